@@ -67,7 +67,9 @@ impl Transaction {
         }
         metadata.validate_producer(producer)?;
         match metadata.state {
-            TransactionState::Ongoing if asked == Outcome::Commit && step.holds.postpone(&metadata.partitions) => {
+            TransactionState::Ongoing
+                if asked == Outcome::Commit && step.holds.postpone(&metadata.partitions, step.topics) =>
+            {
                 return Err(KafkaError::ConcurrentTransactions);
             }
             TransactionState::Ongoing => {}

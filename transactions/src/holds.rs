@@ -15,6 +15,7 @@ use crate::requests::{Effect, LinkRefusal, RequestId, Response};
 use bytes::Bytes;
 use protocol::metadata::links::Patterns;
 use protocol::metadata::names::OFFSETS_TOPIC;
+use protocol::metadata::topics::TopicsImage;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -40,13 +41,14 @@ pub struct Hold {
 }
 
 impl Hold {
-    pub(crate) fn has_topic_of(&self, partitions: &Partitions) -> bool {
-        self.is_for_backup || partitions.names().any(|topic| self.topics.contains(topic))
+    pub(crate) fn has_topic_of(&self, partitions: &Partitions, topics: &TopicsImage) -> bool {
+        self.is_for_backup || partitions.names(topics).any(|topic| self.topics.contains(topic))
     }
 
     /// Whether a marker in one of these partitions changes the cut.
-    pub(crate) fn is_touched_by(&self, partitions: &Partitions) -> bool {
-        self.has_topic_of(partitions) || self.has_groups && partitions.names().any(|topic| topic == OFFSETS_TOPIC)
+    pub(crate) fn is_touched_by(&self, partitions: &Partitions, topics: &TopicsImage) -> bool {
+        self.has_topic_of(partitions, topics)
+            || self.has_groups && partitions.names(topics).any(|topic| topic == OFFSETS_TOPIC)
     }
 }
 
@@ -97,8 +99,8 @@ impl Holding {
 
 impl Holds {
     /// Whether a transaction with these partitions may not commit now.
-    pub(crate) fn postpone(&self, partitions: &Partitions) -> bool {
-        self.all.values().any(|holding| holding.hold.is_touched_by(partitions))
+    pub(crate) fn postpone(&self, partitions: &Partitions, topics: &TopicsImage) -> bool {
+        self.all.values().any(|holding| holding.hold.is_touched_by(partitions, topics))
     }
 
     /// Begins a hold that waits for the commits of these transactional ids. Returns whether there are none.
@@ -122,11 +124,11 @@ impl Holds {
     }
 
     /// Markers of a transactional id were written, and those of `left` are still missing. Returns the holds that waited for nothing else.
-    pub(crate) fn markers_written(&mut self, id: &str, left: Option<&Partitions>) -> Vec<Ready> {
+    pub(crate) fn markers_written(&mut self, id: &str, left: Option<&Partitions>, topics: &TopicsImage) -> Vec<Ready> {
         let mut ready = Vec::new();
         for Holding { hold, finishing, .. } in self.all.values_mut() {
             let is_last = |finishing: &mut Finishing| {
-                if !left.is_some_and(|left| hold.is_touched_by(left)) {
+                if !left.is_some_and(|left| hold.is_touched_by(left, topics)) {
                     finishing.transactional_ids.remove(id);
                 }
                 finishing.transactional_ids.is_empty()

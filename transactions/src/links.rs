@@ -71,7 +71,7 @@ impl Links {
     ) -> bool {
         let has_joined = |link: &Link| {
             metadata.state == TransactionState::Ongoing
-                && self.of_transaction(id, metadata.partitions.names()).any(|joined| joined.id == link.id)
+                && self.of_transaction(id, metadata.partitions.names(&self.topics)).any(|joined| joined.id == link.id)
         };
         let mut wanted = self.of_transaction(id, topics.iter().map(|topic| topic.name.as_str()));
         wanted.any(|link| link.state == LinkState::Draining && !has_joined(link))
@@ -88,7 +88,7 @@ impl Transaction {
         }
         let is_closed = |link: &Link| !link.state.takes_writes();
         let may_commit = |permits: &Permits| {
-            let topics = self.metadata.iter().flat_map(|metadata| metadata.partitions.names());
+            let topics = self.metadata.iter().flat_map(|metadata| metadata.partitions.names(step.topics));
             let may_write = |link: &Link| link.writing(permits.get(&link.id).copied(), step.now.mono).is_allowed();
             links.of_transaction(id, topics).all(may_write)
         };
@@ -115,7 +115,7 @@ impl Transaction {
     /// Links have changed, or the log was replayed (`is_resumed`): decides when an ongoing transaction is aborted.
     pub(crate) fn follow_links(&mut self, step: &mut Step<'_>, is_resumed: bool) {
         if let Some(metadata) = self.metadata.as_mut().filter(|metadata| metadata.state == TransactionState::Ongoing) {
-            let links = step.links.of_transaction(step.transactional_id, metadata.partitions.names());
+            let links = step.links.of_transaction(step.transactional_id, metadata.partitions.names(step.topics));
             let states: Vec<LinkState> = links.map(|link| link.state).collect();
             if states.iter().any(|state| !state.takes_writes()) {
                 self.abort_at = Some(step.now.mono);

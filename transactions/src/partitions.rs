@@ -3,6 +3,7 @@
 use crate::limits::{PARTITION_BYTES, TOPIC_BYTES};
 use crate::requests::Partition;
 use protocol::ids::TopicId;
+use protocol::metadata::topics::TopicsImage;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,9 +42,9 @@ impl Partitions {
         self.0.is_empty()
     }
 
-    /// The names of the topics.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().map(|(name, _)| name.as_str())
+    /// The names that the topics have now. One may have been deleted during the transaction, and restored under another name.
+    pub(crate) fn names<'a>(&'a self, topics: &'a TopicsImage) -> impl Iterator<Item = &'a str> {
+        self.0.keys().map(|(name, id)| id.and_then(|id| topics.get(id)).map_or(name, |topic| &topic.name).as_str())
     }
 
     /// The ids of the topics, in the order of [`Self::topics`].

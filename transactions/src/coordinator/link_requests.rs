@@ -48,7 +48,8 @@ impl Coordinator {
         }
         let mut finishing = BTreeSet::new();
         for (id, transaction) in self.open_transactions() {
-            let commit = unfinished_commit(transaction).filter(|(left, _)| hold.is_touched_by(left));
+            let commit =
+                unfinished_commit(transaction).filter(|(left, _)| hold.is_touched_by(left, &self.settings.topics));
             let Some((_, decided_at)) = commit else { continue };
             if !u64::try_from(now.wall.saturating_sub(decided_at)).is_ok_and(|ms| ms >= HOLD_PATIENCE_MS) {
                 finishing.insert(id.clone());
@@ -63,14 +64,15 @@ impl Coordinator {
     /// After markers of this transactional id were written: answers the holds that waited for them last.
     pub(super) fn answer_holds(&mut self, id: &str) -> Vec<Effect> {
         let left = self.transactions.get(id).and_then(unfinished_commit).map(|(left, _)| left);
-        let ready = self.holds.markers_written(id, left);
+        let ready = self.holds.markers_written(id, left, &self.settings.topics);
         ready.into_iter().map(|(request, hold)| self.held(request, &hold)).collect()
     }
 
     /// Open transactions are counted here, before the ends are read. So whatever does not count has all its markers in the cut.
     fn held(&self, request: RequestId, hold: &Hold) -> Effect {
         let counts = |(id, transaction): &(&String, &Transaction)| {
-            let has_topic = |metadata: &TransactionMetadata| hold.has_topic_of(&metadata.partitions);
+            let has_topic =
+                |metadata: &TransactionMetadata| hold.has_topic_of(&metadata.partitions, &self.settings.topics);
             hold.counted_ids.matches(id) || transaction.metadata.as_ref().is_some_and(has_topic)
         };
         let mut held =
@@ -78,7 +80,8 @@ impl Coordinator {
         if hold.is_for_backup {
             let torn = self.open_transactions().filter(|(_, transaction)| unfinished_commit(transaction).is_some());
             let torn = torn.filter_map(|(_, transaction)| transaction.metadata.as_ref());
-            held.torn_topics = torn.flat_map(|metadata| metadata.partitions.names()).map(str::to_owned).collect();
+            held.torn_topics =
+                torn.flat_map(|metadata| metadata.partitions.names(&self.settings.topics)).map(str::to_owned).collect();
             held.torn_topics.extend(self.restored_without_commit().map(|(_, topic)| topic.clone()));
         }
         if !hold.carried_ids.0.is_empty() {

@@ -17,8 +17,12 @@ const NAMESAKE: TopicId = TopicId(Uuid::from_u128(11));
 impl World {
     /// From now on this is the only live topic, and has the name `events`.
     fn events_is(&mut self, topic: TopicId) {
+        self.only_topic_is(topic, "events");
+    }
+
+    fn only_topic_is(&mut self, topic: TopicId, name: &str) {
         let (mut image, metadata_version) = (MetadataImage::default(), METADATA_VERSION_MAX);
-        let (cluster_id, name) = (Uuid::from_u128(9), "events".to_owned());
+        let (cluster_id, name) = (Uuid::from_u128(9), name.to_owned());
         image.fold(&Fact::ClusterFormed(ClusterFormed { cluster_id, incarnation: 1, metadata_version }));
         image.fold(&Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 1, created_ms: 0 }));
         self.settings.topics = image.topics;
@@ -93,4 +97,18 @@ fn no_cut_is_exact_while_a_restored_topic_lacks_a_commit_marker() {
     assert!(matches!(held, Ok(LinkResponse::Held(held)) if held.torn_topics.contains("events")));
     world.write_markers();
     assert!(world.ask::<Linked>(0, hold(of_events(4))).is_ok());
+}
+
+#[test]
+fn a_cut_holds_the_commit_of_a_topic_that_was_restored_under_another_name() {
+    let mut world = World::new();
+    world.events_is(ORIGINAL);
+    let producer = world.init(None).expect("it is the first");
+    assert_eq!(world.add(5, producer, 0), 0);
+    world.only_topic_is(ORIGINAL, "rescued");
+    assert!(world.ask::<Linked>(0, hold(Hold { topics: ["rescued".to_owned()].into(), ..of_events(1) })).is_ok());
+    world.send(5, end(producer, true));
+    assert!(world.marks.is_empty());
+    assert_eq!(world.release(1), Ok(LinkResponse::Released));
+    assert_eq!(world.marked_topics(), [ORIGINAL]);
 }
