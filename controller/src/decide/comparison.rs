@@ -47,7 +47,9 @@ pub(super) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
 
     let may_be_better = |b: &BrokerId| match logs.end(*b) {
         Some(_) if !has_witness && logs.is_member(*b) && !is_witness(*b) => true,
-        Some(end) => logs.rank(&end) > logs.rank(&best) && (logs.is_member(*b) || !has_witness),
+        Some(end) => {
+            logs.rank(&end) > logs.rank(&best) && (!has_witness || (logs.is_member(*b) && logs.is_starting(*b)))
+        }
         None => !has_witness || (logs.is_member(*b) && image.brokers.is_active(*b)),
     };
     let rivals: Vec<_> = old.electable().filter(may_be_better).collect();
@@ -58,7 +60,7 @@ pub(super) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     let is_unwritable = is_alone && electorate.rule(old).min_replicas > 1;
     let patience = |b: &BrokerId| match logs.is_left_behind(*b) {
         true => sessions.timers().session_timeout_ms,
-        false if is_unwritable || logs.end(*b).is_some() => COMPARISON_WAIT_MS_MAX,
+        false if is_unwritable || (logs.end(*b).is_some() && logs.is_starting(*b)) => COMPARISON_WAIT_MS_MAX,
         false if logs.is_member(*b) => COMPARISON_WAIT_MS,
         false => COMPARISON_WAIT_MS_MIN,
     };
@@ -122,6 +124,11 @@ impl Logs<'_> {
 
     fn is_member(&self, broker: BrokerId) -> bool {
         self.old.isr.contains(&broker) || self.old.elr.contains(&broker)
+    }
+
+    /// A broker that is stopping reports its logs too, but is not about to become active.
+    fn is_starting(&self, broker: BrokerId) -> bool {
+        self.image.brokers.get(broker).is_some_and(|b| b.last_unfenced_epoch != Some(b.epoch))
     }
 
     /// Orders logs by length. Only committed records are deleted, so a log that ends below a member's log start is incomplete, even if

@@ -8,6 +8,7 @@ use super::election::Electorate;
 use super::limits::PARTITIONS_NAMED_MAX;
 use super::lookup::{self, live};
 use super::text::{counted, some_of};
+use super::unconfirmed::Unconfirmed;
 use super::{Decide, Deciding, fencing, position, upgrade};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, TopicPartition};
@@ -34,7 +35,8 @@ impl Decide for wire::ShutdownBrokerRequest {
         let at = BrokerRef { broker, epoch: known.epoch };
         match known.state {
             BrokerState::Active => {
-                let interrupted = if self.force { Vec::new() } else { interrupted(image, at) };
+                let interrupted =
+                    if self.force { Vec::new() } else { interrupted(image, &on.sessions.unconfirmed, at) };
                 if !interrupted.is_empty() {
                     return Err(would_interrupt(broker, &interrupted));
                 }
@@ -51,13 +53,18 @@ impl Decide for wire::ShutdownBrokerRequest {
 }
 
 /// Partitions that would be unavailable without this broker, each with the reason.
-fn interrupted(image: &MetadataImage, at: BrokerRef) -> Vec<String> {
+fn interrupted(image: &MetadataImage, unconfirmed: &Unconfirmed, at: BrokerRef) -> Vec<String> {
     let mut after = Draft::new(image.clone());
     after.push(Fact::BrokerShutdownBegan(at));
     let after = after.state();
     let interrupted = |at: TopicPartition| {
         let (topic, old) = live(after, at)?;
-        let new = Electorate::new(after, topic).after_election(at.partition, old);
+        // Two members that have restarted are compared at once. A single one would wait for this broker.
+        let electorate = match old.isr.iter().chain(&old.elr).filter(|b| after.brokers.is_active(**b)).count() {
+            1 => Electorate::new(after, topic).doubting(unconfirmed),
+            _ => Electorate::new(after, topic),
+        };
+        let new = electorate.after_election(at.partition, old);
         let writable = |p: &Partition| p.leader.is_some() && image.satisfies(topic, p, &p.isr);
         let why = match (old.leader.is_some() && new.leader.is_none(), writable(old) && !writable(&new)) {
             (true, _) => "no other replica could lead it",

@@ -3,6 +3,7 @@
 use super::*;
 use crate::decide::tests::scene::Scene;
 use crate::decide::tests::world::*;
+use protocol::error::ErrorCode;
 use protocol::rpc::pb::admin::v1 as wire;
 
 /// All three brokers have died while the partition had this ISR.
@@ -170,4 +171,25 @@ fn a_snapshot_from_before_the_first_write_does_not_hide_what_a_power_cut_took_fr
         world.pass(1_000, &[1, 2, 3]);
         assert_eq!(world.image.topics.last_unclean(at).map(|election| election.log_end), Some(log_end));
     }
+}
+
+#[test]
+fn two_members_do_not_wait_for_a_leader_that_is_stopping() {
+    let (mut world, at) = led_by_1("2");
+    world.set_isr(at, &[1]);
+    [2, 3].into_iter().for_each(|id| restart(&mut world, at, id));
+    world.execute(wire::ShutdownBrokerRequest { broker_id: 1, force: false }).expect("the others can lead");
+    for (id, log_end) in [(1, 200), (2, 100), (3, 150)] {
+        world.report_end(at, id, log_end);
+    }
+    assert_eq!(elected(&world, at), Some((3, false)));
+}
+
+#[test]
+fn a_leader_is_not_shut_down_if_its_only_successor_would_have_to_wait_for_it() {
+    let (mut world, at) = led_by_1("2");
+    world.set_isr(at, &[1, 2]);
+    restart(&mut world, at, 2);
+    let refusal = world.refused(execute(wire::ShutdownBrokerRequest { broker_id: 1, force: false }));
+    assert_eq!(refusal.code, ErrorCode::RefusedBySafetyRule);
 }
