@@ -131,6 +131,10 @@ impl Cutter {
         if self.failure.is_none() {
             let answer = answer.map_err(|error| CutError::Failed { broker: from, step: self.step, error });
             let failure = answer.and_then(|response| self.take(from, response)).err();
+            // Otherwise the backup would wait for a silent broker once for each order.
+            if failure.is_some() && self.step == Step::Ends {
+                self.all_brokers.remove(&from);
+            }
             match &mut self.doubts {
                 Some(doubts) => doubts.note(failure.map(|failure| failure.to_string())),
                 None => self.failure = failure,
@@ -151,7 +155,7 @@ impl Cutter {
 
     /// Begins the next step for which there is anybody to ask. After a failure that can only be the release.
     fn ask_next(&mut self) -> Asks {
-        if self.step == Step::Ends && self.failure.is_none() {
+        if self.step == Step::Ends && self.failure.is_none() && !self.all_brokers.is_empty() {
             let orders = self.orders.values().copied().chain([CutOrder::Normal]);
             if let Some(next) = orders.filter(|order| *order > self.reading).min() {
                 self.reading = next;

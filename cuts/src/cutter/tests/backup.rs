@@ -88,3 +88,15 @@ fn a_topic_that_a_broker_knows_of_is_never_left_out_of_an_exact_cut() {
     let complete = cut(&new, true);
     assert_eq!((complete.inexact, complete.topics.len()), (None, 2));
 }
+
+#[test]
+fn a_silent_broker_is_asked_for_its_ends_only_once() {
+    let mut image = cluster();
+    create(&mut image, 12, "_schemas", &[1]);
+    let (asked, _) = take_with(Scope::default(), (&image, &image), 1, |_, broker, response| match broker {
+        3 => Err(ApiError::new(ErrorCode::Overloaded, "no answer")),
+        _ => Ok(response),
+    });
+    let times = |broker| asked.iter().filter(|ask| **ask == (Step::Ends, broker)).count();
+    assert_eq!([1, 2, 3].map(times), [2, 2, 1]);
+}
