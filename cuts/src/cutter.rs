@@ -109,7 +109,7 @@ impl Cutter {
             coordinated: Epochs::new(),
             held: Epochs::new(),
             ends: BTreeMap::new(),
-            cut: Cut { id, is_atomic: true, batch_no: u64::MAX, ..Cut::default() },
+            cut: Cut { id, is_atomic: true, is_ordered: true, batch_no: u64::MAX, ..Cut::default() },
             failure: None,
             doubts: is_for_backup.then(Doubts::default),
         };

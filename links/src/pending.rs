@@ -96,6 +96,7 @@ impl Pending {
         let head = Head {
             id: cut.id,
             is_atomic: cut.is_atomic,
+            is_ordered: cut.is_ordered,
             asked_wall: asked.wall,
             topics: theirs.topics.0.clone(),
             excluded_topics: theirs.excluded_topics.0.clone(),

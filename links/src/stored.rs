@@ -137,6 +137,9 @@ pub(crate) struct Head {
     pub(crate) topics: Vec<String>,
     #[prost(string, repeated, tag = "7")]
     pub(crate) excluded_topics: Vec<String>,
+    /// False in the cuts of releases that do not know `cut.order`.
+    #[prost(bool, tag = "8")]
+    pub(crate) is_ordered: bool,
 }
 
 /// A piece of a cut: some partitions of a topic, some offsets of a group, a transactional id, or a topic that it lacks.

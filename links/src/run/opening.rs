@@ -110,7 +110,9 @@ fn offsets_go_back(cx: &Cx, plan: &Plan) -> Option<String> {
     let before = topics.filter(|topic| cx.image.cut_order(topic) == CutOrder::Before);
     let names: BTreeSet<&str> = before.map(|topic| topic.name.as_str()).collect();
     let names = first_of(names.first()?, names.len());
-    Some(format!("topic {names} goes back to the cut, so that source connectors skip nothing; see cut.order"))
+    Some(format!(
+        "topic {names} goes back to the cut, because it seems to hold offsets of source connectors; see cut.order"
+    ))
 }
 
 /// The warning for a failover that cannot keep the order of the cut.
@@ -243,7 +245,8 @@ impl Run {
         report.is_atomic = torn.is_empty();
         // A cut from Kafka may tear transactions, but it has the order.
         let is_only_from_kafka = torn.len() == 1 && !aim.keeps_all && cut.is_some_and(|cut| !cut.head.is_atomic);
-        if aim.uses_cut && !report.is_atomic && !is_only_from_kafka {
+        let keeps_order = (report.is_atomic || is_only_from_kafka) && cut.is_some_and(|cut| cut.head.is_ordered);
+        if aim.uses_cut && !keeps_order {
             report.warnings.extend(offsets_may_be_ahead(cx));
         }
         report.warnings.extend(

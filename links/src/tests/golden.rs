@@ -127,6 +127,7 @@ fn a_cut_with_every_kind_of_part_and_the_removal_of_one() {
         asked_wall: 4,
         topics: vec!["*".to_owned()],
         excluded_topics: vec!["e".to_owned()],
+        is_ordered: false,
     };
     let mut cut = StoredCut {
         head,

@@ -332,6 +332,21 @@ fn a_failover_takes_offsets_back_to_the_cut_and_other_topics_only_if_asked() {
 }
 
 #[test]
+fn a_failover_to_the_cut_of_an_older_release_warns_that_offsets_may_be_ahead() {
+    let mut world = World::new();
+    world.orders_cuts = false;
+    world.sites[0].cluster.create(id(2), "shop.offsets");
+    world.sites[0].cluster.set(ConfigResource::Topic(id(2)), "cleanup.policy", "compact");
+    world.create(&terms()).unwrap();
+    world.run(3_000);
+    (world.is_cut, world.is_producing) = (true, false);
+    world.switch(1, Failover).unwrap();
+    world.run_until(5_000, |world| world.takes_writes(1));
+    let report = world.last_switch(1);
+    assert!(report.is_atomic && report.warnings.iter().any(|warning| warning.contains("shop.offsets may be ahead")));
+}
+
+#[test]
 fn keep_all_rewinds_nothing_and_says_that_it_is_not_atomic() {
     let mut world = torn(&terms());
     world.switch_with(1, SwitchLinkRequest { kind: Failover.into(), keep_all: true, ..Default::default() }).unwrap();

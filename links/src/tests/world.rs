@@ -59,6 +59,8 @@ pub(super) struct World {
     pub(super) refuses_calls: bool,
     pub(super) is_kafka: bool,
     pub(super) is_producing: bool,
+    /// False: the owner runs a release without `cut.order`.
+    pub(super) orders_cuts: bool,
     /// Partitions that are compared, but not copied.
     pub(super) stalled: BTreeSet<TopicPartition>,
     /// A site's coordinator crashes instead of the effect with this number.
@@ -84,6 +86,7 @@ impl World {
             refuses_calls: false,
             is_kafka: false,
             is_producing: true,
+            orders_cuts: true,
             stalled: BTreeSet::new(),
             crash: None,
             committed: Vec::new(),
@@ -176,7 +179,12 @@ impl World {
             return;
         };
         let response = response.map(|response| match response {
-            Response::Sync(sync) => peer_response::Response::Sync(sync),
+            Response::Sync(mut sync) => {
+                if let Some(cut) = &mut sync.cut {
+                    cut.is_ordered &= self.orders_cuts;
+                }
+                peer_response::Response::Sync(sync)
+            }
             other => panic!("a Sync was answered with {other:?}"),
         });
         self.answer_peer(giver, job, response);

@@ -2,6 +2,7 @@
 //! state for topics that are not restored.
 
 use protocol::metadata::configs::cut_order::{CutOrder, SCHEMA_TOPIC};
+use protocol::metadata::features::Feature;
 use protocol::rpc::pb::admin::v1::ResourceKind;
 
 use super::choice::Found;
@@ -13,6 +14,7 @@ pub(super) fn warn(draft: &mut Draft<'_>, found: &Found) {
     let state = &found.chosen.state;
     let settings = stored(state.catalog(), ResourceKind::ResourceCluster).into_values().next().unwrap_or_default();
     let (then, here) = (in_force(SCHEMA_TOPIC, &[&settings]), in_force(SCHEMA_TOPIC, &[&draft.settings]));
+    let is_ordered = state.catalog().metadata_version >= u32::from(Feature::CutOrder.since());
     for (id, topic) in state.live_topics() {
         let order = CutOrder::of(&topic.name, then, |key| {
             let mut configs = topic.configs.iter().chain(&topic.inherited);
@@ -22,6 +24,9 @@ pub(super) fn warn(draft: &mut Draft<'_>, found: &Found) {
         let text = match (found.names.get(&id), order) {
             (None, CutOrder::Before) => {
                 "topics with offsets are left out, so source connectors may not send again what the restored topics lack"
+            }
+            (Some(_), CutOrder::Before) if !is_ordered => {
+                "the cut may be from a release without cut.order, so offsets of source connectors may be ahead of the records"
             }
             (None, CutOrder::After) if !is_here => {
                 "topics with schemas are left out, so the restored records may be unreadable, or be read with other schemas"

@@ -148,6 +148,7 @@ impl Answers {
         Ok(Cut {
             id,
             is_atomic: false,
+            is_ordered: true,
             topics,
             groups: self.groups(layout, terms)?,
             open_transactions,
