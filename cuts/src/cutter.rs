@@ -194,6 +194,7 @@ impl Cutter {
         self.cut.groups.extend(response.groups);
         self.cut.transactional_ids.extend(response.transactional_ids);
         self.cut.open_transactions += response.open_transactions;
+        self.cut.unmarked_topics.extend(response.unmarked_topics);
         for TopicEnds { topic_id: id, partitions } in response.topics {
             let topic = topic_id(&id).map_err(|error| CutError::Failed { broker, step: self.step, error })?;
             if !self.is_reading(topic) {

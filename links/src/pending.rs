@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::sync::Arc;
 
+use crate::catalog::findings::shown;
 use crate::effects::Now;
 use crate::limits::{OFFSET_METADATA_BYTES_MAX, PENDING_CUTS_MAX, TRANSACTIONAL_ID_BYTES_MAX};
 use crate::stored::Head;
@@ -33,6 +34,8 @@ pub(crate) struct Pending {
     pub(crate) members: BTreeMap<String, Vec<MemberRecord>>,
     pub(crate) transactional_ids: BTreeMap<String, Bytes>,
     pub(crate) open_transactions: u64,
+    /// A deleted topic of the link that lacks a commit marker. If the mirror restored it, the transaction would be aborted there.
+    pub(crate) unmarked_topic: Option<String>,
     /// Topics that were deleted in either cluster at about its time.
     pub(crate) deleted: BTreeSet<TopicId>,
     /// The turn and the revision of the terms that the owner enforced, if they were the mirror's.
@@ -111,6 +114,7 @@ impl Pending {
             members,
             transactional_ids,
             open_transactions,
+            unmarked_topic: cut.unmarked_topics.iter().find(|name| ours.selects_topic(name)).map(|name| shown(name)),
             deleted: BTreeSet::new(),
             enforced: None,
         })

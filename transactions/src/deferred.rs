@@ -9,7 +9,7 @@ use crate::requests::Partition;
 use crate::step::Step;
 use crate::transaction::{Ending, Outcome, Transaction, TransactionMetadata};
 use protocol::ids::TopicId;
-use protocol::metadata::topics::TopicsImage;
+use protocol::metadata::topics::{Topic, TopicsImage};
 
 /// The deferred markers of one transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,11 +66,10 @@ impl Transaction {
         self.deferred.iter().flat_map(|deferred| deferred.partitions.ids()).any(|id| topic.is_none() || id == topic)
     }
 
-    /// The present names of the topics that are restored and still lack a commit marker.
-    pub(crate) fn restored_without_commit<'a>(&'a self, topics: &'a TopicsImage) -> impl Iterator<Item = &'a String> {
+    /// The topics that still lack a commit marker, whether they are deleted or have just been restored.
+    pub(crate) fn lacking_commit<'a>(&'a self, topics: &'a TopicsImage) -> impl Iterator<Item = &'a Topic> {
         let commits = self.deferred.iter().filter(|deferred| deferred.ending.outcome == Outcome::Commit);
-        let known = commits.flat_map(|deferred| deferred.partitions.ids()).filter_map(|id| topics.get(id?));
-        known.filter(|topic| topic.is_live()).map(|topic| &topic.name)
+        commits.flat_map(|deferred| deferred.partitions.ids()).filter_map(|id| topics.get(id?))
     }
 
     pub(crate) fn deferred_bytes(&self) -> usize {

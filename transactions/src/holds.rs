@@ -61,6 +61,8 @@ pub struct Held {
     pub ids: Vec<(String, Bytes)>,
     /// For the backup: all topics of the commits that still lack a marker somewhere.
     pub torn_topics: BTreeSet<String>,
+    /// For a link: the deleted topics that get a commit marker if they are restored. Only this cluster can write it.
+    pub unmarked_topics: BTreeSet<String>,
 }
 
 #[derive(Debug)]

@@ -105,6 +105,7 @@ impl CutStep {
         let outcome = transactions_outcome(at, answer).map(|response| {
             let LinkResponse::Held(held) = response else { return };
             self.response.open_transactions += held.open_transactions;
+            self.response.unmarked_topics.extend(held.unmarked_topics);
             let ids = held.ids.into_iter().map(|(id, record_value)| wire::TransactionalId { id, record_value });
             self.response.transactional_ids.extend(ids);
             self.torn_topics.extend(held.torn_topics);

@@ -79,6 +79,7 @@ pub(super) struct Site {
     /// A partition of `__consumer_offsets` that cannot be written.
     pub(super) unwritable: Option<u32>,
     pub(super) is_transaction_log_down: bool,
+    pub(super) unmarked_topics: Vec<String>,
 }
 
 fn offsets_in(topics: &[TopicOffsets]) -> Vec<(TopicPartition, u64)> {
@@ -114,6 +115,7 @@ impl Site {
             refuses_links: false,
             unwritable: None,
             is_transaction_log_down: false,
+            unmarked_topics: Vec::new(),
         }
     }
 
@@ -270,8 +272,14 @@ impl Site {
             Step::Hold => {
                 let is_wanted = step.scope.as_ref().is_some_and(|scope| !scope.transactional_ids.is_empty());
                 let transactional_ids = if is_wanted { self.transactional_ids.clone() } else { Vec::new() };
-                let open_transactions = self.open_transactions;
-                CutResponse { coordinators, transactional_ids, open_transactions, ..CutResponse::default() }
+                let (open_transactions, unmarked_topics) = (self.open_transactions, self.unmarked_topics.clone());
+                CutResponse {
+                    coordinators,
+                    transactional_ids,
+                    open_transactions,
+                    unmarked_topics,
+                    ..CutResponse::default()
+                }
             }
             Step::Offsets => CutResponse { coordinators, groups: self.groups.clone(), ..CutResponse::default() },
             Step::Ends => CutResponse { topics: self.ends(&self.online()), ..CutResponse::default() },

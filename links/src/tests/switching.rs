@@ -188,6 +188,20 @@ fn a_switchover_warns_of_the_delayed_configs_that_it_drops_and_not_of_deleted_to
 }
 
 #[test]
+fn a_deleted_topic_that_lacks_a_commit_marker_prevents_a_switchover_and_is_named_in_a_failover() {
+    let linked = |unmarked: &str| {
+        let mut world = World::linked(&terms());
+        world.sites[0].unmarked_topics = vec![unmarked.to_owned()];
+        world.run(3_000);
+        world
+    };
+    assert!(linked("local").switch(1, Switchover).is_ok());
+    let mut world = linked("shop.old");
+    assert!(world.switch(1, Switchover).unwrap_err().message.contains("shop.old"));
+    assert!(world.switch(1, Failover).unwrap().warnings.iter().any(|warning| warning.contains("shop.old")));
+}
+
+#[test]
 fn a_switchover_is_refused_by_name() {
     let refusal = |world: &mut World, site| world.switch(site, Switchover).unwrap_err().message;
     let mut world = World::linked(&terms());

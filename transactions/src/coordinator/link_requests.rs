@@ -8,6 +8,7 @@ use crate::links::{Import, importable};
 use crate::partitions::Partitions;
 use crate::requests::{Effect, LinkRefusal, LinkRequest, LinkResponse, Now, RequestId, Response};
 use crate::transaction::{Outcome, Transaction, TransactionMetadata, TransactionState};
+use protocol::metadata::topics::Topic;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -32,17 +33,18 @@ impl Coordinator {
         self.open.iter().filter_map(|id| self.transactions.get_key_value(id))
     }
 
-    /// The topics that are restored and still lack a commit marker, each after the transactional id of that commit.
-    fn restored_without_commit(&self) -> impl Iterator<Item = (&String, &String)> {
+    /// The names of the chosen topics that still lack a deferred commit marker, each after the transactional id of that commit.
+    fn lacking_commit(&self, is_chosen: fn(&Topic) -> bool) -> impl Iterator<Item = (&String, &String)> {
         let deferring = self.deferring.iter().filter_map(|id| self.transactions.get_key_value(id));
-        deferring.flat_map(|(id, transaction)| {
-            transaction.restored_without_commit(&self.settings.topics).map(move |topic| (id, topic))
+        deferring.flat_map(move |(id, transaction)| {
+            let chosen = transaction.lacking_commit(&self.settings.topics).filter(move |topic| is_chosen(topic));
+            chosen.map(move |topic| (id, &topic.name))
         })
     }
 
     fn hold(&mut self, request: RequestId, hold: &Arc<Hold>, now: Now) -> Result<Vec<Effect>, LinkRefusal> {
         if !hold.is_for_backup
-            && let Some((id, _)) = self.restored_without_commit().find(|(_, topic)| hold.topics.contains(*topic))
+            && let Some((id, _)) = self.lacking_commit(Topic::is_live).find(|(_, topic)| hold.topics.contains(*topic))
         {
             return Err(LinkRefusal::Stuck(id.clone()));
         }
@@ -82,7 +84,9 @@ impl Coordinator {
             let torn = torn.filter_map(|(_, transaction)| transaction.metadata.as_ref());
             held.torn_topics =
                 torn.flat_map(|metadata| metadata.partitions.names(&self.settings.topics)).map(str::to_owned).collect();
-            held.torn_topics.extend(self.restored_without_commit().map(|(_, topic)| topic.clone()));
+            held.torn_topics.extend(self.lacking_commit(Topic::is_live).map(|(_, topic)| topic.clone()));
+        } else {
+            held.unmarked_topics = self.lacking_commit(Topic::is_restorable).map(|(_, topic)| topic.clone()).collect();
         }
         if !hold.carried_ids.0.is_empty() {
             let idle = self.transactions.iter().filter(|(_, transaction)| !transaction.is_open());

@@ -7,7 +7,7 @@ use kafka::messages::*;
 use protocol::ids::TopicId;
 use protocol::metadata::draft::Fold;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::{ClusterFormed, Fact, METADATA_VERSION_MAX, TopicCreated};
+use protocol::metadata::record::{ClusterFormed, Fact, METADATA_VERSION_MAX, TopicCreated, TopicDeleted};
 use transactions::{Hold, LinkRefusal, LinkResponse, Request, topic_ids};
 use uuid::Uuid;
 
@@ -111,4 +111,20 @@ fn a_cut_holds_the_commit_of_a_topic_that_was_restored_under_another_name() {
     assert!(world.marks.is_empty());
     assert_eq!(world.release(1), Ok(LinkResponse::Released));
     assert_eq!(world.marked_topics(), [ORIGINAL]);
+}
+
+#[test]
+fn a_cut_names_a_deleted_topic_that_lacks_a_commit_marker() {
+    for commit in [false, true] {
+        let (mut world, _) = World::ended_while_deleted(5, commit);
+        world.events_is(ORIGINAL);
+        let mut image = MetadataImage { topics: world.settings.topics.clone(), ..MetadataImage::default() };
+        image.fold(&Fact::TopicDeleted(TopicDeleted { topic: ORIGINAL, at_ms: 1 }));
+        world.settings.topics = image.topics;
+        world.coordinator.configure(world.settings.clone(), world.now());
+        let Ok(LinkResponse::Held(held)) = world.ask::<Linked>(0, hold(of_events(1))) else {
+            panic!("it does not hold")
+        };
+        assert_eq!(held.unmarked_topics.contains("events"), commit);
+    }
 }
