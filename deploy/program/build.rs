@@ -7,7 +7,7 @@ use std::process::Command;
 const DIGITS: usize = 12;
 
 /// The tracked files that go into the program, as git pathspecs. Changes to others do not count as modifications.
-const SOURCES: [&str; 7] = ["*.rs", "*.proto", "*Cargo.toml", "Cargo.lock", ".cargo", ":!integration-tests", ":!fuzz"];
+const SOURCES: [&str; 6] = ["*.rs", "*.proto", "*Cargo.toml", "Cargo.lock", ".cargo", ":!integration-tests"];
 
 fn main() {
     let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it for build scripts"));

@@ -58,7 +58,7 @@ fn every_kafka_request_that_brokers_answer_is_fuzzed() {
 
 #[test]
 fn libfuzzer_has_the_same_targets() {
-    let root = tidy::root().join("fuzz");
+    let root = tidy::root().join("integration-tests/fuzz");
     let manifest = std::fs::read_to_string(root.join("Cargo.toml")).expect("the manifest of the targets");
     let manifest: toml::Value = toml::from_str(&manifest).expect("a manifest is toml");
     let bins = manifest["bin"].as_array().expect("its targets");
@@ -69,7 +69,7 @@ fn libfuzzer_has_the_same_targets() {
         assert!(source.contains(&format!("fuzz::run(\"{name}\", bytes)")), "{path} runs another body than {name}");
         listed.insert(name.to_owned());
     }
-    assert_eq!(listed, names(), "fuzz/Cargo.toml and TARGETS");
+    assert_eq!(listed, names(), "integration-tests/fuzz/Cargo.toml and TARGETS");
     let files = std::fs::read_dir(root.join("fuzz_targets")).expect("the targets").count();
     assert_eq!(files, TARGETS.len(), "files that no target names");
 }

@@ -6,6 +6,18 @@ use planted::Bug;
 use std::path::PathBuf;
 use std::process::Command;
 
+/// The crates below `broker/` that ARCHITECTURE.md does not list among its layers. Their modules may refer to each other.
+const BESIDE_THE_LAYERS: [&str; 8] = [
+    "broker/backup/archive",
+    "broker/backup/core",
+    "broker/backup/restore",
+    "broker/backup/store",
+    "broker/cuts",
+    "broker/groups",
+    "broker/links/core",
+    "broker/transactions",
+];
+
 fn files() -> Vec<tidy::RustFile> {
     let files = tidy::rust_files(&tidy::root()).expect("the source tree is readable");
     assert!(files.len() > 40, "only {} files found: some are missing", files.len());
@@ -137,7 +149,8 @@ fn every_dependency_between_crates_points_down_in_the_diagram() {
 #[test]
 fn the_modules_of_a_brokers_crates_import_each_other_in_no_cycle() {
     let (workspace, files) = (workspace(), files());
-    let crates: Vec<_> = workspace.members().filter(|member| member.starts_with("broker")).collect();
+    let is_layer = |member: &&str| member.starts_with("broker") && !BESIDE_THE_LAYERS.contains(member);
+    let crates: Vec<_> = workspace.members().filter(is_layer).collect();
     assert!(crates.len() > 1, "the broker's crates are not being found");
     none(crates.into_iter().flat_map(|folder| layers::module_cycles(folder, &files)).collect());
 }

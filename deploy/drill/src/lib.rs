@@ -1,6 +1,6 @@
 //! Judges what a drill has recorded, and writes its report.
 //!
-//! The shell in `deploy/src/drill/` fills a [`Recording`]: what was acknowledged, what could be read afterwards, and what the cluster had
+//! The shell in `deploy/program/commands/src/drill/` fills a [`Recording`]: what was acknowledged, what could be read afterwards, and what the cluster had
 //! promised. [`Report::new`] measures it and gives the verdict. A report is shown as [`text()`], as [`html()`], or serialized as JSON.
 //!
 //! Loss is found by comparing acknowledgements with records that were read back, and never taken from a figure of the cluster. Nothing

@@ -1,5 +1,5 @@
 //! Fuzzing: a target for every piece of code that reads bytes from outside. `tests/fuzz.rs` and `seawall-fuzz` make the
-//! inputs from a seed, and `fuzz/` uses the same targets with libFuzzer.
+//! inputs from a seed, and `integration-tests/fuzz/` uses the same targets with libFuzzer.
 //!
 //! A target accepts any bytes without a panic, and asserts that whatever was accepted is consistent: it can be written
 //! and read again.

@@ -52,7 +52,15 @@ pub struct Ban {
 /// The bans: rules about dependencies that the diagram in ARCHITECTURE.md cannot express.
 pub const BANS: [Ban; 5] = [
     Ban {
-        crates: &["access", "broker/replica", "groups", "log", "protocol", "protocol/kafka", "transactions"],
+        crates: &[
+            "protocol/access",
+            "broker/replica",
+            "broker/groups",
+            "log",
+            "protocol",
+            "protocol/kafka",
+            "broker/transactions",
+        ],
         features: Features::Default,
         packages: &["tokio", "tonic", "hyper", "rand", "openraft", "sled"],
         why: "simulations run it without a runtime, a network or randomness",
@@ -66,7 +74,7 @@ pub const BANS: [Ban; 5] = [
     },
     Ban { crates: &["controller"], features: Features::All, packages: &["sled"], why: "only brokers keep checkpoints" },
     Ban {
-        crates: &["deploy", "deploy/program"],
+        crates: &["deploy/program/commands", "deploy/program"],
         features: Features::All,
         packages: &["proptest", "seawall-planted"],
         why: "the program contains no code of tests",

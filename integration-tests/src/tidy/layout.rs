@@ -12,12 +12,12 @@ pub const PURE: [&str; 21] = [
     "log/src/retention.rs",
     "controller/src/decide",
     "broker/engine/src/partition/compaction_choice.rs",
-    "cuts/src",
+    "broker/cuts/src",
     "deploy/drill/src",
-    "links/src",
-    "backup/src",
-    "backup/archive/src",
-    "backup/restore/src",
+    "broker/links/core/src",
+    "broker/backup/core/src",
+    "broker/backup/archive/src",
+    "broker/backup/restore/src",
     "broker/mirror/src/planner",
     "broker/replica/src",
     "broker/membership/src/lifecycle/state.rs",
@@ -50,7 +50,7 @@ const IMPURE: [&str; 14] = [
 ];
 
 /// Pure code in this folder may have the first two of them. It waits only for traits, which the simulator implements too.
-const AWAITING: &str = "backup/";
+const AWAITING: &str = "broker/backup/";
 
 /// A crate that may be named only in some folders.
 struct Boundary {
@@ -141,8 +141,8 @@ mod tests {
     #[test]
     fn only_the_backup_may_wait_in_pure_code() {
         let text = "async fn f() {\n    tokio::g().await\n}\n";
-        assert_eq!(impure(&RustFile::new("cuts/src/a.rs", text)).len(), 3);
-        assert_eq!(impure(&RustFile::new("backup/src/a.rs", text)).len(), 1);
+        assert_eq!(impure(&RustFile::new("broker/cuts/src/a.rs", text)).len(), 3);
+        assert_eq!(impure(&RustFile::new("broker/backup/core/src/a.rs", text)).len(), 1);
     }
 
     #[test]

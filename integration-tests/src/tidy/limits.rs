@@ -27,10 +27,6 @@ pub fn from_code(files: &[RustFile]) -> BTreeMap<String, i128> {
 /// `log/src/batch/limits.rs` becomes `log::batch::limits`.
 fn module_path(path: &str) -> String {
     let mut parts: Vec<&str> = path.trim_end_matches(".rs").split('/').filter(|part| *part != "src").collect();
-    // This crate is in the folder of another one.
-    if parts.starts_with(&["protocol", "transport"]) {
-        parts.remove(0);
-    }
     // The crate `client` re-exports the modules of this one.
     if parts.starts_with(&["client", "core"]) {
         parts.remove(1);

@@ -19,21 +19,7 @@ pub mod workspace;
 use std::path::{Path, PathBuf};
 
 /// The top-level folders that hold the workspace's crates, in dependency order.
-pub const CRATES: [&str; 13] = [
-    "access",
-    "protocol",
-    "groups",
-    "transactions",
-    "cuts",
-    "links",
-    "backup",
-    "log",
-    "controller",
-    "broker",
-    "client",
-    "deploy",
-    "integration-tests",
-];
+pub const CRATES: [&str; 7] = ["protocol", "log", "controller", "broker", "client", "deploy", "integration-tests"];
 
 /// The root directory of the repository.
 pub fn root() -> PathBuf {

@@ -22,7 +22,7 @@ const EXITS: [(Exit, &str); 9] = [
 const RESOURCES: [&str; 4] = ["topic", "group", "transactional-id", "cluster"];
 
 pub(super) fn page() -> Page {
-    let mut page = Page::new("Errors", "protocol/src/error.rs or deploy/src/docs/errors.rs");
+    let mut page = Page::new("Errors", "protocol/src/error.rs or deploy/program/commands/src/docs/errors.rs");
     page.heading(2, "Exit codes");
     page.table(["code", "meaning"], EXITS.map(|(exit, meaning)| [(exit as u8).to_string(), meaning.to_owned()]));
     page.paragraph(

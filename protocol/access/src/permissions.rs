@@ -178,7 +178,7 @@ pub const fn of(method: &str) -> Permission {
         }
         row += 1;
     }
-    panic!("the method has no row in access/src/permissions.rs");
+    panic!("the method has no row in protocol/access/src/permissions.rs");
 }
 
 const fn is_same(one: &str, other: &str) -> bool {

@@ -9,7 +9,7 @@ use std::path::Path;
 
 /// The methods of all services, as the table writes them.
 fn services() -> BTreeSet<String> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../protocol/proto");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto");
     let files = std::fs::read_dir(folder).expect("the services").map(|file| file.expect("a file").path());
     let methods = files.flat_map(|file| {
         let text = std::fs::read_to_string(&file).expect("a definition");

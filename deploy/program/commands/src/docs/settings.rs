@@ -12,7 +12,8 @@ const HEADER: [&str; 4] = ["key", "default", "allowed", "meaning"];
 const NO_EFFECT: &str = "No effect: ";
 
 pub(super) fn page() -> Page {
-    let mut page = Page::new("Settings", "protocol/src/metadata/configs.rs or deploy/src/docs/node_settings.rs");
+    let mut page =
+        Page::new("Settings", "protocol/src/metadata/configs.rs or deploy/program/commands/src/docs/node_settings.rs");
     page.paragraph(
         "The cluster keeps the settings of [topics](#topics), [brokers](#brokers), [the cluster](#the-cluster) and [groups](#groups), \
          and changes take effect without a restart. Those of [nodes](#nodes) are in each node's configuration file. \
