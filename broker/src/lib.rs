@@ -10,12 +10,12 @@ pub mod log_targets;
 mod metrics;
 pub mod node;
 
+pub use broker_grpc as rpc;
+pub use broker_kafka::error_code as kafka_error;
 pub use coordinators as coordinator;
 pub use engine::disk::{checkpoints, recovery, registry_writer, restart_state};
 pub use engine::partition::strays;
 pub use engine::{fatal, metadata, partition, replication, vitals};
-pub use grpc_api as rpc;
-pub use kafka_api::error_code as kafka_error;
 pub use remote;
 pub use replica;
 pub use requests::{self, logins};

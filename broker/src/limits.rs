@@ -1,9 +1,9 @@
 //! Limits and timers of a broker's process, each with its reason. Those of the layers below are re-exported, except
 //! the replica's and the coordinators'.
 
+pub use broker_grpc::limits::*;
+pub use broker_kafka::limits::*;
 pub use engine::limits::*;
-pub use grpc_api::limits::*;
-pub use kafka_api::limits::*;
 pub use membership::limits::*;
 pub use requests::limits::*;
 

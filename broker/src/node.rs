@@ -39,9 +39,11 @@ use transport::tls::{Credentials, TlsError};
 use uuid::Uuid;
 
 use crate::config::Config;
-use archiving::Backups;
 use audit::AuditThreads;
 use background::Tasks;
+use broker_backup::Backups;
+use broker_grpc::data::DataService;
+use broker_grpc::recovery::RecoveryService;
 use certificates::Certificates;
 use coordinators::Coordinators;
 use engine::disk::checkpoints::CheckpointWriter;
@@ -61,8 +63,6 @@ use engine::shard::{Services, ShardParts};
 use engine::time::lease_cell::LeaseCell;
 use engine::time::wall_clock::WallClock;
 use group_lag::{LagMeter, with_lag};
-use grpc_api::data::DataService;
-use grpc_api::recovery::RecoveryService;
 use membership::handles::Handles;
 use membership::history::History;
 use membership::lifecycle::state::Phase;
@@ -444,7 +444,7 @@ fn data_service(config: &Config, handles: &Handles, cluster_id: Uuid, producer_i
 /// The page of metrics, with the lag of the groups and links that this broker coordinates, and of the backup.
 fn with_lags(
     render: Render,
-    kafka: &kafka_api::Service,
+    kafka: &broker_kafka::Service,
     backups: Backups,
     dialer: Dialer,
     handles: &Handles,
@@ -471,7 +471,7 @@ fn kafka_service(
     data: &DataService,
     dialer: Dialer,
     logins: Logins,
-) -> Result<(kafka_api::Service, Vec<Worker>), StartError> {
+) -> Result<(broker_kafka::Service, Vec<Worker>), StartError> {
     let timers = Timers::from_rtt(config.max_inter_dc_rtt_ms);
     let groups = Coordinators::new(data.me, handles.images.clone());
     let peers = Peers::new(handles.images.clone(), dialer);
@@ -484,11 +484,11 @@ fn kafka_service(
     let (links, for_links) =
         links::start(config, handles, (&data.context, &admin, logins.audit()), (&groups, &transactions))?;
     tokio::spawn(requests::produce::schema_ids::watch(data.me, data.context.clone(), handles.stop.clone()));
-    let reconnects = kafka_api::Reconnects::new(handles.stop.clone());
+    let reconnects = broker_kafka::Reconnects::new(handles.stop.clone());
     if config.reconnects_on_fence {
         tokio::spawn(reconnects.clone().after_fencing(data.me, handles.images.clone()));
     }
-    let service = kafka_api::Service {
+    let service = broker_kafka::Service {
         me: data.me,
         cluster_id: data.cluster_id,
         context: data.context.clone(),

@@ -11,7 +11,7 @@ use crate::gate::caller;
 use requests::Listener;
 
 #[derive(Debug, Clone)]
-pub(crate) struct BackupsService(pub(crate) archiving::Backups);
+pub(crate) struct BackupsService(pub(crate) broker_backup::Backups);
 
 #[tonic::async_trait]
 impl Backups for BackupsService {

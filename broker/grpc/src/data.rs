@@ -21,9 +21,9 @@ use uuid::Uuid;
 
 use crate::gate::caller;
 use crate::{limits, translate};
+use broker_links::steering::Use;
+use broker_links::{Links, Named};
 use engine::mailbox::answer::PartitionAnswer;
-use linking::steering::Use;
-use linking::{Links, Named};
 use requests::logins::login_has_ended;
 use requests::produce::{self, Produce, ProduceReplies, ProduceReply, Produced};
 use requests::quotas::{fetch_bytes_max, hold};

@@ -12,9 +12,9 @@ use tonic::{Request, Response, Status};
 
 use crate::gate::caller;
 use crate::group_messages as messages;
+use broker_links::steering::Use;
+use broker_links::{Links, Named};
 use coordinators::Coordinators;
-use linking::steering::Use;
-use linking::{Links, Named};
 use requests::admin::Admin;
 use requests::groups::{ask, list, refusal};
 use requests::{Caller, Listener};

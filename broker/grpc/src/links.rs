@@ -10,7 +10,7 @@ use crate::gate::caller;
 use requests::Listener;
 
 #[derive(Debug, Clone)]
-pub(crate) struct LinksService(pub(crate) linking::Links);
+pub(crate) struct LinksService(pub(crate) broker_links::Links);
 
 #[tonic::async_trait]
 impl Links for LinksService {

@@ -16,8 +16,8 @@ use crate::links::LinksService;
 use crate::recovery::RecoveryService;
 use crate::replication::ReplicationService;
 use crate::txn::TxnService;
-use archiving::Backups;
-use linking::Links;
+use broker_backup::Backups;
+use broker_links::Links;
 use requests::scout::Scout;
 use requests::transaction_coordinators::Transactions;
 

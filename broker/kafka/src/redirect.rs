@@ -1,4 +1,4 @@
-//! Sends Kafka clients to the cluster that owns their link. `linking::steering` decides who goes; this says it in a way that
+//! Sends Kafka clients to the cluster that owns their link. `broker_links::steering` decides who goes; this says it in a way that
 //! Java, librdkafka and franz-go act on without a restart (docs/decisions/0021-cluster-links.md).
 //!
 //! Metadata and FindCoordinator name the owner's brokers, and Produce is refused with the owner's leaders as hints. Other
@@ -27,7 +27,7 @@ use crate::handlers::groups::{GROUP_KEY, KEYS_SINCE, TRANSACTION_KEY};
 use crate::limits::REDIRECTED_CLOSE_MS;
 use crate::service::Service;
 use crate::table;
-use linking::steering::{Course, Use};
+use broker_links::steering::{Course, Use};
 use requests::Caller;
 
 /// The redirects of one connection.

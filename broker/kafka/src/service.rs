@@ -8,8 +8,8 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::reconnect::Reconnects;
+use broker_links::Links;
 use coordinators::Coordinators;
-use linking::Links;
 use requests::admin::Admin;
 use requests::logins::Logins;
 use requests::transaction_coordinators::Transactions;

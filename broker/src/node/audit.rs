@@ -6,7 +6,7 @@ use transport::channel::Dialer;
 use transport::machine::{SpawnError, Worker};
 
 use crate::config::Config;
-use grpc_api::data::DataService;
+use broker_grpc::data::DataService;
 use membership::handles::Handles;
 use requests::admin::Admin;
 use requests::audit::{Audit, File, Queue};

@@ -5,7 +5,7 @@ use tokio::sync::watch;
 use transport::machine::{SpawnError, Worker};
 
 use crate::config::Config;
-use archiving::{Backups, Parts};
+use broker_backup::{Backups, Parts};
 use membership::handles::Handles;
 use store::Stores;
 
@@ -13,7 +13,7 @@ use store::Stores;
 pub(super) fn start(
     config: &Config,
     handles: &Handles,
-    below: &kafka_api::Service,
+    below: &broker_kafka::Service,
     registered: watch::Receiver<Option<BrokerEpoch>>,
 ) -> Result<(Backups, [Worker; 2]), SpawnError> {
     let stores = Stores::new(config.stores.clone(), config.source.clone());
@@ -29,5 +29,5 @@ pub(super) fn start(
         links: below.links.clone(),
         stores,
     };
-    archiving::start(parts, handles.backup.clone(), handles.stop.clone())
+    broker_backup::start(parts, handles.backup.clone(), handles.stop.clone())
 }

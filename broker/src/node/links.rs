@@ -5,8 +5,8 @@ use transport::machine::Worker;
 
 use super::StartError;
 use crate::config::Config;
+use broker_links::{Links, Parts};
 use coordinators::Coordinators;
-use linking::{Links, Parts};
 use membership::handles::Handles;
 use mirror::Mirrors;
 use remote::Remotes;
@@ -39,6 +39,6 @@ pub(super) fn start(
         mirrors,
     };
     let timers = Timers::from_rtt(config.max_inter_dc_rtt_ms);
-    let (links, coordinating) = linking::start(parts, handles.links.clone(), timers, stop.clone())?;
+    let (links, coordinating) = broker_links::start(parts, handles.links.clone(), timers, stop.clone())?;
     Ok((links, [copying, coordinating]))
 }

@@ -24,7 +24,7 @@ pub(crate) struct RpcListener {
     pub(crate) acceptor: Option<Acceptor>,
     pub(crate) routes: Routes,
     /// None = gRPC only.
-    pub(crate) kafka: Option<(kafka_api::Service, LoginPolicy)>,
+    pub(crate) kafka: Option<(broker_kafka::Service, LoginPolicy)>,
     /// It accepts connections once this is true. None = at once.
     pub(crate) opens: Option<watch::Receiver<bool>>,
     pub(crate) stop: CancellationToken,

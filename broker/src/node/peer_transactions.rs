@@ -16,12 +16,12 @@ use crate::limits::TRANSACTION_QUESTIONS_MAX;
 /// The gRPC service `transactions.v1`, which passes each request to the Kafka handlers.
 #[derive(Debug, Clone)]
 pub(crate) struct TransactionsService {
-    kafka: kafka_api::Service,
+    kafka: broker_kafka::Service,
     places: Arc<Semaphore>,
 }
 
 impl TransactionsService {
-    pub(crate) fn new(kafka: kafka_api::Service) -> Self {
+    pub(crate) fn new(kafka: broker_kafka::Service) -> Self {
         Self { kafka, places: Arc::new(Semaphore::new(TRANSACTION_QUESTIONS_MAX)) }
     }
 }

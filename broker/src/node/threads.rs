@@ -18,17 +18,17 @@ use super::certificates::Certificates;
 use crate::config::Config;
 use crate::node::listener::RpcListener;
 use crate::node::peer_transactions::TransactionsService;
-use archiving::Backups;
+use broker_backup::Backups;
+use broker_grpc::admin::AdminForward;
+use broker_grpc::data::DataService;
+use broker_grpc::gate::Gate;
+use broker_grpc::groups::GroupsService;
+use broker_grpc::recovery::RecoveryService;
+use broker_grpc::replication::ReplicationService;
+use broker_grpc::routes::{ClientServices, client_routes, internal_routes};
+use broker_grpc::txn::TxnService;
 use engine::shard::{Shard, ShardParts};
 use engine::watchdog::Watchdog;
-use grpc_api::admin::AdminForward;
-use grpc_api::data::DataService;
-use grpc_api::gate::Gate;
-use grpc_api::groups::GroupsService;
-use grpc_api::recovery::RecoveryService;
-use grpc_api::replication::ReplicationService;
-use grpc_api::routes::{ClientServices, client_routes, internal_routes};
-use grpc_api::txn::TxnService;
 use membership::handles::Handles;
 use requests::Listener;
 use requests::logins::LoginPolicy;
@@ -42,7 +42,7 @@ pub(super) fn listeners<H: Health>(
     data: DataService,
     recovery: RecoveryService,
     health: HealthServer<H>,
-    (kafka, backups): (&kafka_api::Service, Backups),
+    (kafka, backups): (&broker_kafka::Service, Backups),
 ) -> Vec<RpcListener> {
     let (guard, stop) = (certificates.guard(), handles.stop.clone());
     let quota_usage = data.context.quota_usage.clone();

@@ -6,10 +6,10 @@ use protocol::error::ApiError;
 use protocol::ids::BrokerId;
 use std::ops::Range;
 
+use broker_kafka::write_markers;
 use coordinators::Cluster;
 use coordinators::limits::{MARKERS_PATIENCE_MS, PRODUCER_IDS_TAKEN};
 use engine::metadata::images::Images;
-use kafka_api::write_markers;
 use requests::transaction_coordinators::Transactions;
 use requests::{Caller, Context};
 

@@ -1,12 +1,12 @@
 //! The watchdog of broker 1, with real sockets and the real replication service of broker 3.
 
+use broker_grpc::replication::ReplicationService;
 use engine::mailbox::{ShardSender, Shards};
 use engine::metadata::images::Images;
 use engine::testing::shared_with_third;
 use engine::vitals::Monitor;
 use engine::watchdog::Watchdog;
 use futures_util::StreamExt;
-use grpc_api::replication::ReplicationService;
 use protocol::ids::{BatchNo, BrokerId};
 use protocol::metadata::record::Endpoint;
 use std::net::SocketAddr;

@@ -22,7 +22,7 @@ use transport::{clock, machine};
 use crate::limits::{APPLIED_MS, ARCHIVIST_POLL_MS, ARCHIVIST_SEARCH_MS, COMMAND_MS, WINDOW_MS};
 use crate::parts::{Backups, expect_backups, expect_encryption};
 use archive::{Archive, ArchiveError, check_conditional_writes, check_pin_name};
-use linking::within;
+use broker_links::within;
 use requests::Caller;
 use store::Opened;
 

@@ -17,7 +17,7 @@ use crate::limits::{LINKS_PATIENCE_MS, REPORT_INTERVAL_MS};
 use crate::parts::{Backups, Question};
 use crate::reports::Reporter;
 use backup::{Archivist, Done, Job, Now, StoreDone, StoreJob, Tuning, run_store_job};
-use linking::within;
+use broker_links::within;
 use membership::handles::BackupReports;
 use requests::Caller;
 

@@ -21,8 +21,8 @@ use crate::limits::{BROKER_PATIENCE_MS, CUT_PATIENCE_MS, UPLOAD_PATIENCE_MS};
 use crate::parts::{Backups, Parts};
 use archive::{Archive, check_conditional_writes};
 use backup::{Leader, Logs, Tuning};
+use broker_links::within;
 use engine::limits::DISK_FLOOR_BYTES;
-use linking::within;
 use requests::{backup_partitions, cuts};
 
 impl Logs for Parts {

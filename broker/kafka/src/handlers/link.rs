@@ -6,7 +6,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::rpc::pb::link::v1::{PeerRequest, PeerResponse, peer_response};
 
 use crate::service::{Asked, Service};
-use linking::payload;
+use broker_links::payload;
 
 pub(crate) async fn link(service: &Service, asked: &Asked, request: LinkRequest) -> LinkResponse {
     // Check the permission first: decoded, a message can take many times its size.

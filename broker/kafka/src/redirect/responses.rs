@@ -10,8 +10,8 @@ use protocol::rpc::pb::link::v1::{Directory, DirectoryPartition, DirectoryTopic}
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-use linking::steering::Course;
-use linking::{endpoint_for, read_only};
+use broker_links::steering::Course;
+use broker_links::{endpoint_for, read_only};
 use requests::Caller;
 
 /// Added to a broker's id when it is named as a coordinator. Both clusters often use the same ids, and a client that knows

@@ -13,8 +13,8 @@ use super::coordinators::{Coordinator, Coordinators, Whose, partition_of_name};
 use crate::sim::linked::outside::{LinkMessage, LinkOut, LinkOutcome, LinkRequest, LinkResponse, Return};
 use crate::sim::wire::{Asks, Caller};
 use broker::coordinator::link_gates::with_permits;
+use broker_links::decider::LinkDecider;
 use copying::Copying;
-use linking::decider::LinkDecider;
 use links::catalog::Reader;
 use links::{Done, Gate, Job, JobId, inspect};
 use orders::Orders;
@@ -32,11 +32,11 @@ use std::collections::BTreeMap;
 pub(in crate::sim) const PEER: &str = "other";
 
 /// How long a broker waits for the response to a call.
-const PATIENCE_MS: Millis = linking::limits::BROKER_PATIENCE_MS;
+const PATIENCE_MS: Millis = broker_links::limits::BROKER_PATIENCE_MS;
 /// The same for a request that it has passed on to the coordinator.
-const COORDINATOR_PATIENCE_MS: Millis = linking::limits::COORDINATOR_PATIENCE_MS;
+const COORDINATOR_PATIENCE_MS: Millis = broker_links::limits::COORDINATOR_PATIENCE_MS;
 /// The pause before it looks for the coordinator again.
-const RETRY_MS: Millis = 4 * linking::limits::COORDINATOR_RETRY_MS;
+const RETRY_MS: Millis = 4 * broker_links::limits::COORDINATOR_RETRY_MS;
 
 /// Why a broker has made a call.
 #[derive(Debug)]
@@ -289,7 +289,7 @@ impl Process {
     }
 
     fn begin_forward(&mut self, from: Return, request: CoordinatorRequest, now: Millis) {
-        let until = self.now(now).at + linking::limits::COORDINATOR_SEARCH_MS;
+        let until = self.now(now).at + broker_links::limits::COORDINATOR_SEARCH_MS;
         self.forward(Forward { from, request, until }, now);
     }
 

@@ -11,7 +11,7 @@ use broker::coordinator::cut_step::{CutStep, Work};
 use broker::coordinator::imports::{self, Questions};
 use broker::partition::end_search::EndSearch;
 use broker::requests::backup_partitions::Which;
-use linking::limits::IMAGE_PATIENCE_MS;
+use broker_links::limits::IMAGE_PATIENCE_MS;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{LinkId, Millis, TopicPartition};
 use protocol::metadata::names::LINKS_TOPIC;
