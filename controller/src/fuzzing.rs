@@ -5,9 +5,9 @@
 use crate::decide::admin::config_target;
 use crate::decide::batch::{Plan, run_batch};
 use crate::decide::command::{Command, Execute, Heartbeat, Now, ProveRestart};
-use crate::decide::explain;
 use crate::decide::limits::BATCH_FACT_BYTES_MAX;
 use crate::decide::sessions::Sessions;
+use crate::decide::survival::explain;
 use crate::rpc::{admin_wire, lifecycle_wire};
 use access::Secret;
 use prost::Message;

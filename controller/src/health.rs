@@ -2,13 +2,13 @@
 //! controllers, since an active one needs the smallest `max.inter.dc.rtt.ms` and everybody's clocks from its first moment.
 
 use crate::clock;
-use crate::decide::brokers::why_fenced;
 use crate::decide::health::DiskTrend;
 use crate::decide::health::{
     BrokerReport, Certificate, Condition, ControllerReport, Descriptors, Disk, Finding, PartitionProblems, Reports,
     problems, verdict,
 };
 use crate::decide::health::{Incarnations, LinksHeard, SetAside};
+use crate::decide::membership::brokers::why_fenced;
 use crate::decide::sessions::ClockOwner;
 use crate::limits::{MEMBER_ANSWER_DEADLINE, MEMBER_POLL_INTERVAL};
 use crate::quorum::{Member, VoterId};

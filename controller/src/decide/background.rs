@@ -3,12 +3,16 @@
 //! All of this work is derived from the image and the sessions, so another controller can continue it at any time. Each
 //! batch does a limited part (docs/design.md, "Decisions").
 
+use super::backup;
 use super::changes::{Budget, Work};
 use super::command::Now;
-use super::review::review;
+use super::leaders::review::review;
+use super::leaders::{elections, eviction, grace, unclean};
+use super::membership::fencing;
+use super::membership::standing;
+use super::replicas::{drain, moves, replication};
+use super::resources::deleted;
 use super::sessions::Sessions;
-use super::standing;
-use super::{backup, deleted, demotion, drain, elections, fencing, grace, moves, replication, unclean};
 use protocol::metadata::draft::Draft;
 use protocol::metadata::image::MetadataImage;
 
@@ -20,13 +24,13 @@ pub(super) fn find_work(draft: &mut Draft<MetadataImage>, sessions: &mut Session
     backup::appoint(work);
     backup::yielding::yield_for_room(work);
     backup::yielding::resume(work);
-    if !(demotion::demote(work) && elections::elect_leaderless(work) && moves::finish(work)) {
+    if !(eviction::demote(work) && elections::elect_leaderless(work) && moves::finish(work)) {
         return true;
     }
     let is_reviewed = review(work);
     drain::drain(work);
     replication::continue_changes(work);
-    super::observers::maintain(work);
+    super::replicas::observers::maintain(work);
     if !unclean::elect_by_policy(work) {
         return true;
     }

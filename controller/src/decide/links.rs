@@ -8,7 +8,8 @@ mod mirror_access;
 mod mirror_topics;
 mod rewinds;
 
-use super::{Decide, Deciding, position, upgrade};
+use super::resources::upgrade;
+use super::{Decide, Deciding, position};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::LinkId;
 use protocol::limits::{LINKS_MAX, PRODUCER_PREFIX_MAX};

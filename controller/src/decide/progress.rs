@@ -3,7 +3,7 @@
 //! The progress is reset after a takeover, and after a batch that was not applied. A reset only repeats some scans; it
 //! never changes a decision.
 
-use super::review::ReviewProgress;
+use super::leaders::review::ReviewProgress;
 use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, Millis, TopicId, TopicPartition};
 use protocol::metadata::record::BrokerRef;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +51,7 @@ pub(super) struct ScanProgress {
     pub(super) last_discarded: usize,
     pub(super) drain: DrainProgress,
     pub(super) replication: ReplicationProgress,
-    pub(super) observers: super::observers::ObserverProgress,
+    pub(super) observers: super::replicas::observers::ObserverProgress,
     pub(super) grace: GraceProgress,
 }
 

@@ -16,11 +16,11 @@ pub use contact::Contact;
 pub use reports::Loads;
 
 use super::command::{Heartbeat, HeartbeatAnswer, ReportedEnd};
+use super::leaders::unconfirmed::Unconfirmed;
 use super::limits::{BROKERS_MAX, PREFERRED_HOLD_MS};
 use super::lookup;
+use super::membership::standing::Watch;
 use super::progress::ScanProgress;
-use super::standing::Watch;
-use super::unconfirmed::Unconfirmed;
 use clocks::Clocks;
 use protocol::error::ApiError;
 use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, Millis, TopicPartition};

@@ -5,7 +5,8 @@ use super::{Answer, Context, admin_wire, forecasts};
 use crate::clock;
 use crate::decide::admin::{ConfigTarget, config_target};
 use crate::decide::command::{Command, Execute, Reply};
-use crate::decide::{check_fields, explain, lookup};
+use crate::decide::survival::explain;
+use crate::decide::{check_fields, lookup};
 use crate::health;
 use crate::limits::{APPLIED_CHECK_INTERVAL, APPLIED_WAIT_MAX, MEMBER_ANSWER_DEADLINE, MEMBERSHIP_DEADLINE};
 use crate::quorum::{ChangeError, VoterChange};
@@ -240,7 +241,8 @@ impl Admin for AdminService {
         let image = self.0.readable()?;
         let avoided = self.0.decider.sessions().lock().avoided(&image, transport::clock::now());
         let open_to_elr = self.0.decider.sessions().lock().open_to_elr();
-        let described = machine::blocking(move || crate::decide::maintenance::describe(&image, &avoided, &open_to_elr));
+        let described =
+            machine::blocking(move || crate::decide::membership::maintenance::describe(&image, &avoided, &open_to_elr));
         Ok(Response::new(ListDemotionsResponse { demotions: described.await.map_err(forecasts::stopped)? }))
     }
 

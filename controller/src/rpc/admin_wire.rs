@@ -1,11 +1,12 @@
 //! What the admin service answers to questions: the image, sessions and the quorum's status as messages.
 
 use crate::decide::admin::{partition_states, to_u32};
-use crate::decide::brokers::why_fenced;
 use crate::decide::health::{Finding, is_under_replicated};
-use crate::decide::leader_preference::preferred_leader;
+use crate::decide::leaders::leader_preference::preferred_leader;
+use crate::decide::membership::brokers::why_fenced;
+use crate::decide::replicas::{drain, moves};
 use crate::decide::sessions::Sessions;
-use crate::decide::{drain, goals, moves};
+use crate::decide::survival::goals;
 use crate::quorum::guard::DcVerdict;
 use crate::quorum::{Lead, QuorumStatus, VoterId, VoterNode, VoterSpec, VoterStatus};
 use protocol::error::ApiError;

@@ -3,9 +3,9 @@
 
 use super::Context;
 use crate::clock;
-use crate::decide::foresight::sites::{self, Losses, Voter};
 use crate::decide::limits::CONTROLLER_SILENT_MS;
-use crate::decide::standing::Standing;
+use crate::decide::membership::standing::Standing;
+use crate::decide::survival::foresight::sites::{self, Losses, Voter};
 use crate::limits::{FORECAST_AGE_MS_MAX, FORECAST_QUICK_MS, FORECAST_REST_FACTOR};
 use crate::metrics as name;
 use parking_lot::Mutex;

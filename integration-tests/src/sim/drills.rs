@@ -9,7 +9,7 @@ use super::plan::Drill;
 use super::sites::area;
 use super::sometimes::Sometimes;
 use super::world::World;
-use controller::decide::foresight::{Forecast, Writes, foresee};
+use controller::decide::survival::foresight::{Forecast, Writes, foresee};
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::configs::BALANCE_PAUSED;
 use protocol::metadata::topics::{Partition, Topic};

@@ -4,10 +4,11 @@
 //! has ended. A restore never adopts or removes a topic that it has not created.
 
 use super::wrong_state;
+use crate::decide::Deciding;
 use crate::decide::command::Execute;
 use crate::decide::limits::CLUSTER_PARTITIONS_MAX;
 use crate::decide::links::{avoid_prefix, guards};
-use crate::decide::{Deciding, topics};
+use crate::decide::resources::topics;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{LeaderEpoch, TopicId};
 use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX, RESTORE_EPOCH_CHOICES};

@@ -4,10 +4,10 @@
 //! is behind. It holds back again once there has been a margin to both for some time, which a new controller has to observe anew.
 
 use crate::decide::changes::Work;
-use crate::decide::fencing::is_alive;
 use crate::decide::limits::{
     BACKUP_BEHIND_MS, BACKUP_RESUME_FREE_PERCENT, BACKUP_RESUME_MS, BACKUP_YIELD_FREE_PERCENT,
 };
+use crate::decide::membership::fencing::is_alive;
 use protocol::metadata::backup::Backup;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::record::Fact;

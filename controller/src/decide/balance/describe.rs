@@ -3,7 +3,7 @@
 use super::{BrokerShare, Mode, Plan, Share, Step, Stuck, is_paused};
 use crate::decide::limits::{BALANCE_MOVING_LISTED_MAX, MOVES_LISTED_MAX};
 use crate::decide::lookup::live;
-use crate::decide::moves;
+use crate::decide::replicas::moves;
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;

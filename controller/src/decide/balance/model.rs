@@ -10,7 +10,7 @@ use super::{Reason, Step, Timing};
 use crate::decide::limits::{
     BALANCE_BYTES_FLOOR, BALANCE_DISK_TARGET_PERCENT, BALANCE_SHAPE_REPLICAS_MAX, BALANCE_SHARED_DISK_PERCENT,
 };
-use crate::decide::placement::spread_rank;
+use crate::decide::replicas::placement::spread_rank;
 use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::configs::{LEADER_LOCALITY, OBSERVERS, Placement, SURVIVE};

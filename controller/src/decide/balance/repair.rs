@@ -9,7 +9,7 @@ use crate::decide::limits::{
     BALANCE_DISK_MAX_PERCENT, BALANCE_DISK_TARGET_PERCENT, BALANCE_NAMED_MAX, BALANCE_RELIEF_BYTES_MIN,
     BALANCE_REPAIR_SETTLE_MS, BALANCE_SPARE_STUCK_MS, MOVE_REDIRECT_MS,
 };
-use crate::decide::placement::{choose, spread_rank};
+use crate::decide::replicas::placement::{choose, spread_rank};
 use crate::decide::text::{counted, some_of};
 use protocol::ids::BrokerId;
 use protocol::metadata::configs::Placement;

@@ -12,7 +12,7 @@ use crate::decide::limits::{
     BALANCE_REPAIRS_PER_BROKER,
 };
 use crate::decide::lookup::live;
-use crate::decide::moves::is_stuck;
+use crate::decide::replicas::moves::is_stuck;
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::image::MetadataImage;
 use std::collections::BTreeMap;

@@ -7,7 +7,7 @@
 use super::gauge::Gauge;
 use super::model::{Model, Part};
 use crate::decide::limits::BALANCE_SWEEPS_MAX;
-use crate::decide::placement::choose;
+use crate::decide::replicas::placement::choose;
 use std::cmp::Reverse;
 
 /// Which replicas a pass over the partitions may move.

@@ -2,8 +2,8 @@
 //! brokers, not of partitions.
 
 use crate::decide::limits::BALANCE_LOAD_MAX;
+use crate::decide::membership::standing::Fitness;
 use crate::decide::sessions::{Loads, Sessions};
-use crate::decide::standing::Fitness;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::image::MetadataImage;

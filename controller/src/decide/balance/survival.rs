@@ -1,7 +1,7 @@
 //! The rule that no move of the balancer lowers what a partition survives. The planner and the decider both apply it.
 
-use crate::decide::goals::survived;
-use crate::decide::placement::spread_rank;
+use crate::decide::replicas::placement::spread_rank;
+use crate::decide::survival::goals::survived;
 use protocol::ids::BrokerId;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::topics::{Partition, Topic};

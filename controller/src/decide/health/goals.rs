@@ -4,11 +4,11 @@
 //! A shortfall that somebody has chosen, such as a small replication factor under `survive=auto`, is only a note.
 
 use super::finding::{Finding, Kind};
-use crate::decide::goal_settings::missing_brokers;
-use crate::decide::goals::{self, Growth};
 use crate::decide::limits::HEALTH_TOPICS_NAMED_MAX;
+use crate::decide::resources::topics::takes_replicas;
+use crate::decide::survival::goal_settings::missing_brokers;
+use crate::decide::survival::goals::{self, Growth};
 use crate::decide::text::some_of;
-use crate::decide::topics::takes_replicas;
 use protocol::locality::Locality;
 use protocol::metadata::configs::{BALANCE_MODE, SURVIVE};
 use protocol::metadata::features::Feature;

@@ -4,7 +4,7 @@
 use super::incarnations::{Incarnations, SetAside};
 use super::links::LinksHeard;
 use super::partitions::PartitionProblems;
-use crate::decide::avoidance::Unwell;
+use crate::decide::membership::avoidance::Unwell;
 use crate::decide::sessions::BackupHeard;
 use protocol::ids::{BrokerId, Millis};
 use protocol::timers::Timers;

@@ -4,8 +4,8 @@
 //! gives the command that weakens a rule only for partitions which cannot do without the slow link.
 
 use super::finding::{Finding, Kind};
-use crate::decide::avoidance::{Cause, Unwell};
 use crate::decide::limits::HEALTH_NAMED_MAX;
+use crate::decide::membership::avoidance::{Cause, Unwell};
 use crate::decide::text::{broker_list, counted};
 use protocol::ids::BrokerId;
 use protocol::locality::DataCentre;

@@ -1,8 +1,8 @@
 //! Findings about active brokers that are unwell or demoted.
 
 use super::finding::{Finding, Kind};
-use crate::decide::avoidance::{Cause, Unwell};
 use crate::decide::limits::SHARED_STALL_NOTED_MS;
+use crate::decide::membership::avoidance::{Cause, Unwell};
 use crate::decide::text::{broker_list, counted};
 use protocol::ids::BrokerId;
 use protocol::locality::DataCentre;

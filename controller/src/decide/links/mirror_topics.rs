@@ -3,9 +3,10 @@
 //! A mirror topic has the id that it has at the source. It is linked, and its leader epochs are raised, in the batch that creates it, so
 //! no producer can ever write to it. A live topic outside the link is never adopted, whatever its name or id.
 
+use crate::decide::Deciding;
 use crate::decide::command::Execute;
 use crate::decide::limits::TOPIC_PARTITIONS_MAX;
-use crate::decide::{Deciding, configs, deleted, topics};
+use crate::decide::resources::{configs, deleted, topics};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX};

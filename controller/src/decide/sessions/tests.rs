@@ -3,7 +3,7 @@
 use super::*;
 use crate::decide::batch::run_batch;
 use crate::decide::command::{Command, Register, Reply};
-use crate::decide::fencing::is_alive;
+use crate::decide::membership::fencing::is_alive;
 use crate::decide::tests::world::{World, b, delete, execute, timers};
 use protocol::error::ErrorCode;
 use protocol::metadata::record::Fact;

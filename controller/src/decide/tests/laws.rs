@@ -616,7 +616,7 @@ impl Model {
     fn check_healed(&mut self) {
         for id in 1..=BROKERS {
             let broker = self.image.brokers.get(b(id)).expect("registered");
-            let why = crate::decide::brokers::why_fenced(&self.image, &self.sessions, broker, self.mono);
+            let why = crate::decide::membership::brokers::why_fenced(&self.image, &self.sessions, broker, self.mono);
             assert!(broker.is_active(), "broker {id} is {:?}: {why:?}", broker.state);
         }
         for at in self.at() {

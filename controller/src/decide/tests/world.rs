@@ -109,7 +109,7 @@ impl World {
     }
 
     pub(in crate::decide) fn why(&self, id: u32) -> Vec<String> {
-        crate::decide::brokers::why_fenced(&self.image, &self.sessions, self.broker(id), self.mono)
+        crate::decide::membership::brokers::why_fenced(&self.image, &self.sessions, self.broker(id), self.mono)
     }
 
     pub(in crate::decide) fn partition(&self, at: TopicPartition) -> &Partition {

@@ -8,7 +8,7 @@ use crate::decide::changes::push_changes;
 use crate::decide::command::Command;
 use crate::decide::limits::BALANCE_REPAIRS_PER_BROKER;
 use crate::decide::lookup::live;
-use crate::decide::placement::coverage;
+use crate::decide::replicas::placement::coverage;
 use crate::decide::tests::world::{World, b, bs, configs, timers};
 use protocol::ids::{BrokerId, TopicPartition};
 use protocol::metadata::draft::Draft;
@@ -105,7 +105,7 @@ impl Cluster {
     pub(super) fn put(&mut self, at: TopicPartition, brokers: &[u32], is_pinned: bool) {
         let mode = crate::decide::balance::Mode::of(&self.world.image);
         self.set("balance.mode", "off");
-        let change = crate::decide::moves::begin(at.partition, self.world.partition(at), &bs(brokers));
+        let change = crate::decide::replicas::moves::begin(at.partition, self.world.partition(at), &bs(brokers));
         let change = change.unwrap_or(PartitionChange { partition: at.partition, ..PartitionChange::default() });
         let mut draft = Draft::new(self.world.image.clone());
         push_changes(&mut draft, vec![(at, PartitionChange { is_pinned: Some(is_pinned), ..change })]);

@@ -4,7 +4,7 @@ use super::cluster::{Cluster, GIB, MIB, ONE_RACK, THREE_DCS};
 use crate::decide::balance::{Reason, Step};
 use crate::decide::command::Command;
 use crate::decide::limits::BALANCE_SPARE_WAIT_MS;
-use crate::decide::placement::coverage;
+use crate::decide::replicas::placement::coverage;
 use crate::decide::tests::world::{b, bs, configs};
 use protocol::ids::TopicPartition;
 use protocol::rpc::pb::admin::v1::{AlterReplicationRequest, ResourceKind};

@@ -5,8 +5,8 @@
 use super::cluster::{Cluster, GIB, MIB, scaled};
 use crate::decide::balance::{Plan, Snapshot, plan};
 use crate::decide::command::Command;
-use crate::decide::foresight::sites::{Losses, Voter};
 use crate::decide::health::problems;
+use crate::decide::survival::foresight::sites::{Losses, Voter};
 use crate::decide::tests::world::{World, b};
 use protocol::metadata::record::BrokerRef;
 use std::time::Instant;

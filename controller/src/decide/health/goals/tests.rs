@@ -1,7 +1,7 @@
 //! What health says about topics that fall short of their goal.
 
 use super::*;
-use crate::decide::goals::tests::*;
+use crate::decide::survival::goals::tests::*;
 use crate::decide::tests::world::*;
 
 fn only(world: &World) -> Finding {

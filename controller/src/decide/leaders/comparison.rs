@@ -1,0 +1,164 @@
+//! Elects a leader by comparing logs, when all candidates have restarted (docs/design.md, "Restarts").
+//!
+//! Any one of them may run on an old copy of its disk, so the longest log of two or more members wins. A member that has nobody to be
+//! compared with waits, but never for ever. If a better log may still exist then, its leader epoch is marked as unclean, so that the
+//! other replicas keep and report whatever they have to cut.
+
+use super::electorate::Electorate;
+use super::unclean::reported;
+use crate::decide::command::{Now, ReportedEnd};
+use crate::decide::limits::{COMPARISON_WAIT_MS, COMPARISON_WAIT_MS_MAX, COMPARISON_WAIT_MS_MIN};
+use crate::decide::lookup::live;
+use crate::decide::membership::replaced_disks::has_own_disk;
+use crate::decide::sessions::Sessions;
+use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::metadata::configs::FlushPolicy;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::record::{PartitionChange, RecoveryState};
+use protocol::metadata::recovery::epoch_floor;
+use protocol::metadata::topics::Partition;
+
+/// The best election that the reports so far allow.
+pub(crate) struct Outcome {
+    pub(crate) leader: BrokerId,
+    pub(crate) change: PartitionChange,
+    /// Replicas that may have a better log, and are silent or not active.
+    pub(crate) missing: Vec<BrokerId>,
+    /// How much longer they are waited for.
+    pub(crate) wait_ms: Millis,
+}
+
+/// Compares the logs of a leaderless partition. None until an active member of its ISR or ELR has reported.
+pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: TopicPartition) -> Option<Outcome> {
+    let (topic, old) = live(image, at).filter(|(_, old)| old.leader.is_none())?;
+    let electorate = Electorate::new(image, topic).deciding(sessions.standing(), now.wall);
+    let ends = old.electable().filter_map(|b| Some((b, reported(sessions, at, old, b)?))).collect();
+    let logs = Logs { image, old, ends };
+    let member = electorate.fittest(old, &logs.longest(|b, _| logs.is_member(b)))?;
+    let own = logs.end(member)?;
+    // The proof of a fenced broker may yet fail.
+    let is_witness = |b: BrokerId| logs.is_member(b) && image.brokers.get(b).is_some_and(|b| b.proved);
+    let has_witness = logs.ends.iter().any(|(b, _)| *b != member && is_witness(*b));
+    // A broker that is unwell may not have synced what it reports.
+    let is_well = |b: BrokerId| !sessions.standing().unwell.contains_key(&b);
+    let extends = |b: BrokerId, end: &ReportedEnd| !has_witness && is_well(b) && logs.extends(end, &own);
+    let leader = electorate.fittest(old, &logs.longest(extends)).unwrap_or(member);
+    let best = logs.end(leader)?;
+
+    let may_be_better = |b: &BrokerId| match logs.end(*b) {
+        Some(_) if !has_witness && logs.is_member(*b) && !is_witness(*b) => true,
+        Some(end) => {
+            logs.rank(&end) > logs.rank(&best) && (!has_witness || (logs.is_member(*b) && logs.is_starting(*b)))
+        }
+        None => !has_witness || (logs.is_member(*b) && image.brokers.is_active(*b)),
+    };
+    let rivals: Vec<_> = old.electable().filter(may_be_better).collect();
+    let is_missing = |b: &BrokerId| logs.end(*b).is_none() || !image.brokers.is_active(*b);
+    let missing: Vec<_> = rivals.iter().copied().filter(is_missing).collect();
+    // Waiting costs little while `acks=all` would be refused anyway.
+    let is_alone = old.hosts().all(|b| b == member || !image.brokers.is_active(b));
+    let is_unwritable = is_alone && electorate.rule(old).min_replicas > 1;
+    let patience = |b: &BrokerId| match logs.is_left_behind(*b) {
+        true => sessions.timers().session_timeout_ms,
+        false if is_unwritable || (logs.end(*b).is_some() && logs.is_starting(*b)) => COMPARISON_WAIT_MS_MAX,
+        false if logs.is_member(*b) => COMPARISON_WAIT_MS,
+        false => COMPARISON_WAIT_MS_MIN,
+    };
+    let since = sessions.unconfirmed.waits_since(member, at).unwrap_or(now.mono);
+    let wait_ms = missing.iter().map(patience).max().map_or(0, |ms| (since + ms).saturating_sub(now.mono));
+
+    let mut change = electorate.install(at.partition, old, leader)?;
+    if leader != member || rivals.iter().any(|b| !logs.is_left_behind(*b)) {
+        change.recovery = Some(RecoveryState::Recovering);
+    }
+    Some(Outcome { leader, change, missing, wait_ms })
+}
+
+/// The last member of a partition without syncs, if it has no records although other replicas have had some.
+///
+/// An empty log is the only kind that passes the proof after a power cut, and it does so on a snapshot from before the first write, too.
+/// The others may have lost records, so the member has to leave the ELR, and `unclean.recovery.policy` decides.
+pub(crate) fn disproved(image: &MetadataImage, sessions: &Sessions, at: TopicPartition) -> Option<BrokerId> {
+    let (topic, old) = live(image, at)?;
+    let ([], &[member]) = (&old.isr[..], &old.elr[..]) else { return None };
+    let log_end = |b: BrokerId| reported(sessions, at, old, b).map(|end| end.log_end);
+    let is_in_doubt = log_end(member) == Some(0) && sessions.unconfirmed.contains(member, at);
+    if !is_in_doubt || image.topic_config(at.topic).flush_policy == FlushPolicy::Sync {
+        return None;
+    }
+    let others = || old.electable().filter(|b| *b != member);
+    let is_back = |b: BrokerId| log_end(b).is_some() && image.brokers.get(b).is_some_and(|b| has_own_disk(image, b));
+    // Under such a rule the ELR had a second member, whose proof can only have failed for a log that was written to.
+    let has_failed_proof =
+        image.partition_rule(topic, old).min_replicas > 1 && others().next().is_some() && others().all(is_back);
+    (has_failed_proof || others().any(|b| log_end(b) > Some(0))).then_some(member)
+}
+
+impl Outcome {
+    /// For operators: why the election has not happened yet. None if it is due.
+    pub(crate) fn why_waiting(&self) -> Option<String> {
+        let missing: Vec<_> = self.missing.iter().map(|b| format!("broker {b}")).collect();
+        (self.wait_ms > 0).then(|| {
+            format!(
+                "broker {} may have restarted from an old copy of its disk, so its election waits up to {} ms to compare its log with \
+                 that of {}; `seawall partition elect --unclean --now` ends the wait",
+                self.leader,
+                self.wait_ms,
+                missing.join(" or ")
+            )
+        })
+    }
+}
+
+/// What the replicas of one partition have reported.
+struct Logs<'a> {
+    image: &'a MetadataImage,
+    old: &'a Partition,
+    ends: Vec<(BrokerId, ReportedEnd)>,
+}
+
+impl Logs<'_> {
+    fn end(&self, broker: BrokerId) -> Option<ReportedEnd> {
+        self.ends.iter().find(|(b, _)| *b == broker).map(|(_, end)| *end)
+    }
+
+    fn is_member(&self, broker: BrokerId) -> bool {
+        self.old.isr.contains(&broker) || self.old.elr.contains(&broker)
+    }
+
+    /// A broker that is stopping reports its logs too, but is not about to become active.
+    fn is_starting(&self, broker: BrokerId) -> bool {
+        self.image.brokers.get(broker).is_some_and(|b| b.last_unfenced_epoch != Some(b.epoch))
+    }
+
+    /// Orders logs by length. Only committed records are deleted, so a log that ends below a member's log start is incomplete, even if
+    /// that member has no records left and knows no epoch.
+    fn rank(&self, end: &ReportedEnd) -> (bool, Option<u32>, u64) {
+        let reaches_starts = self.ends.iter().all(|(b, other)| !self.is_member(*b) || other.log_start <= end.log_end);
+        (reaches_starts, end.last_epoch, end.log_end)
+    }
+
+    /// The active brokers with the longest log, among those that `counts` accepts.
+    fn longest(&self, counts: impl Fn(BrokerId, &ReportedEnd) -> bool) -> Vec<BrokerId> {
+        let counted = || self.ends.iter().filter(|(b, end)| self.image.brokers.is_active(*b) && counts(*b, end));
+        let best = counted().map(|(_, end)| self.rank(end)).max();
+        counted().filter(|(_, end)| Some(self.rank(end)) == best).map(|(b, _)| *b).collect()
+    }
+
+    /// Whether a log has all of a member's log and more, and nothing that was deleted or given up. A later epoch does not show that:
+    /// its records may never have been committed, and the member's may.
+    fn extends(&self, end: &ReportedEnd, member: &ReportedEnd) -> bool {
+        let continues = member.log_end == 0 || (end.last_epoch == member.last_epoch && end.log_start < end.log_end);
+        let is_current = end.last_epoch >= self.old.unclean_epoch.map(|epoch| epoch.0);
+        continues && is_current && !end.damaged && end.log_end > member.log_end && end.log_start >= member.log_start
+    }
+
+    /// Whether the broker has not registered since an operator recovered the cluster. If it returns, it keeps what it cuts anyway.
+    fn is_left_behind(&self, broker: BrokerId) -> bool {
+        let floor = u64::from(epoch_floor(self.image.cluster.incarnation).0);
+        self.image.brokers.get(broker).is_none_or(|b| b.epoch.0 < floor)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,99 @@
+//! Remembers which members of an ISR or ELR have restarted since a leader last saw their logs.
+//!
+//! A restart proof cannot tell a disk from a copy that was made while the previous process ran. So such a member is *unconfirmed*, and
+//! only `comparison` elects it. This state is never stored: a new controller doubts every member that is not following a leader.
+
+use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::record::Fact;
+use protocol::metadata::topics::Partition;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The leader epoch of a member's latest report of its log end, and when it first reported in that epoch.
+type FirstReport = Option<(LeaderEpoch, Millis)>;
+
+/// At most one entry for each replica.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Unconfirmed {
+    members: BTreeMap<BrokerId, BTreeMap<TopicPartition, FirstReport>>,
+    /// The brokers that have registered with this controller. The others may never have restarted.
+    restarted: BTreeSet<BrokerId>,
+    /// Members that join an ISR in the batch being written.
+    joining: Vec<(BrokerId, TopicPartition)>,
+}
+
+impl Unconfirmed {
+    /// For a controller that knows only the image.
+    pub(crate) fn of(image: &MetadataImage) -> Self {
+        let mut unconfirmed = Self::default();
+        for topic in image.topics.iter() {
+            for (partition, state) in (0..).zip(topic.partitions.iter()) {
+                let at = TopicPartition { topic: topic.id, partition };
+                let members = state.isr.iter().chain(&state.elr);
+                for broker in members.filter(|b| !(topic.is_live() && is_in_sync(image, state, **b))) {
+                    unconfirmed.members.entry(*broker).or_default().insert(at, None);
+                }
+            }
+        }
+        unconfirmed
+    }
+
+    pub(crate) fn contains(&self, broker: BrokerId, at: TopicPartition) -> bool {
+        self.members.get(&broker).is_some_and(|partitions| partitions.contains_key(&at))
+    }
+
+    pub(crate) fn has_seen_restart(&self, broker: BrokerId) -> bool {
+        self.restarted.contains(&broker)
+    }
+
+    /// Takes a fact of the batch being written. `image` includes it.
+    pub(crate) fn note(&mut self, fact: &Fact, image: &MetadataImage) {
+        match fact {
+            Fact::BrokerRegistered(new) => {
+                let deleted = image.topics.deleted_partitions_after(None);
+                let deleted = deleted.filter(|(_, state)| state.is_electable(new.broker)).map(|(at, _)| at);
+                let replicas = image.topics.replicas_on(new.broker).chain(deleted);
+                self.members.insert(new.broker, replicas.map(|at| (at, None)).collect());
+                self.restarted.insert(new.broker);
+                self.joining.retain(|(broker, _)| *broker != new.broker);
+            }
+            Fact::PartitionsChanged(changed) => {
+                for change in &changed.changes {
+                    let at = TopicPartition { topic: changed.topic, partition: change.partition };
+                    let Some((_, state)) = crate::decide::lookup::live(image, at) else { continue };
+                    for broker in &state.isr {
+                        if self.contains(*broker, at) && is_in_sync(image, state, *broker) {
+                            self.joining.push((*broker, at));
+                        }
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn batch_finished(&mut self, applied: bool) {
+        for (broker, at) in std::mem::take(&mut self.joining) {
+            if applied && let Some(partitions) = self.members.get_mut(&broker) {
+                partitions.remove(&at);
+            }
+        }
+    }
+
+    /// Records that a replica has reported its log end in this leader epoch.
+    pub(crate) fn reported(&mut self, broker: BrokerId, at: TopicPartition, epoch: LeaderEpoch, now: Millis) {
+        if let Some(first) = self.members.get_mut(&broker).and_then(|partitions| partitions.get_mut(&at)) {
+            *first = first.filter(|(reported_in, _)| *reported_in == epoch).or(Some((epoch, now)));
+        }
+    }
+
+    /// Since when a member that has reported its log end has been waiting for an election.
+    pub(crate) fn waits_since(&self, broker: BrokerId, at: TopicPartition) -> Option<Millis> {
+        self.members.get(&broker)?.get(&at)?.map(|(_, since)| since)
+    }
+}
+
+/// A broker leaves every ISR before it is unfenced, so an unfenced member has joined under its current registration.
+fn is_in_sync(image: &MetadataImage, state: &Partition, broker: BrokerId) -> bool {
+    state.leader.is_some() && state.isr.contains(&broker) && image.brokers.get(broker).is_some_and(|b| !b.is_fenced())
+}

@@ -1,0 +1,114 @@
+//! Observers follow their setting and their brokers, and are never taken from a partition that depends on them.
+
+use super::*;
+use crate::decide::sessions::Sessions;
+use crate::decide::survival::goals::tests::*;
+use crate::decide::tests::world::*;
+use protocol::error::ErrorCode;
+
+fn observed(setting: &str) -> (World, TopicPartition) {
+    let mut world = new_cluster(&THREE_BY_TWO);
+    let at = world.topic("t", 1, 0, &[("observers", setting)]);
+    (world, at)
+}
+
+#[test]
+fn an_observer_stays_while_it_is_promoted_or_the_partition_has_no_leader() {
+    let world = new_cluster(&THREE_BY_TWO);
+    let mut hosts = Hosts::new(&world.image, BTreeSet::new());
+    let plain = Partition { replicas: bs(&[1, 3]), observers: bs(&[5]), leader: Some(b(1)), ..Partition::default() };
+    assert_eq!(hosts.observers(&[], &plain, 0), []);
+    assert_eq!(hosts.observers(&[], &Partition { promoted: bs(&[5]), ..plain.clone() }, 0), [b(5)]);
+    assert_eq!(hosts.observers(&[], &Partition { leader: None, ..plain }, 0), [b(5)]);
+}
+
+#[test]
+fn replicas_stay_out_of_the_area_of_observers_if_the_goal_allows_that() {
+    let mut world = new_cluster(&THREE_BY_TWO);
+    for (name, replicas, expected) in [("open", 0, "aabb"), ("three", 3, "abc")] {
+        world.topic(name, 4, replicas, &[("observers", "eu/c:1")]);
+        assert_eq!(layouts(&world, name), [expected]);
+        assert!(topic(&world, name).partitions.iter().all(|p| matches!(p.observers[..], [BrokerId(5 | 6)])));
+    }
+    assert_eq!([5, 6].map(|id| world.image.topics.replica_count_on(b(id))), [6, 6]);
+}
+
+#[test]
+fn observers_follow_the_setting_a_few_partitions_at_a_time_and_leave_in_a_new_epoch() {
+    let mut world = new_cluster(&THREE_BY_TWO);
+    let at = world.topic("t", 50, 0, &[]);
+    settle(&mut world);
+    let count = |world: &World| topic(world, "t").partitions.iter().map(|p| p.observers.len()).sum::<usize>();
+    set(&mut world, "t", &[("observers", "eu/c:1")]).expect("set");
+    assert_eq!(count(&world), OBSERVER_CHANGES_MAX);
+    settle(&mut world);
+    assert_eq!(count(&world), 50);
+    let epoch = world.partition(at).leader_epoch;
+    set(&mut world, "t", &[("observers", "")]).expect("set");
+    world.sessions = Sessions::new(timers());
+    world.sessions.takeover(&world.image, world.mono);
+    settle(&mut world);
+    assert_eq!(count(&world), 0, "another controller continues");
+    assert!(world.partition(at).leader_epoch > epoch);
+}
+
+#[test]
+fn a_drain_moves_an_observer_and_no_replica() {
+    let (mut world, at) = observed("eu/c:1");
+    let before = world.partition(at).clone();
+    world.place(before.observers[0].0, "drain");
+    settle(&mut world);
+    assert_eq!(world.partition(at).observers, [b(11 - before.observers[0].0)]);
+    assert_eq!(world.partition(at).replicas, before.replicas);
+}
+
+#[test]
+fn an_observer_whose_broker_is_gone_is_replaced_unless_its_whole_area_is_away() {
+    let (mut world, at) = observed("eu/c:1");
+    let first = world.partition(at).observers[0].0;
+    world.kill(&[first]);
+    settle(&mut world);
+    assert_eq!(world.partition(at).observers, [b(first)], "it is only away");
+    set(&mut world, "", &[("broker.gone.ms", "1000")]).expect("set");
+    settle(&mut world);
+    assert_eq!(world.partition(at).observers, [b(11 - first)]);
+    world.kill(&[5, 6]);
+    settle(&mut world);
+    assert_eq!(world.partition(at).observers, [b(11 - first)]);
+}
+
+#[test]
+fn brokers_that_return_from_an_outage_one_by_one_keep_their_observers() {
+    let (mut world, at) = observed("eu/c:1");
+    set(&mut world, "", &[("broker.gone.ms", "12000")]).expect("set");
+    let before = world.partition(at).observers.clone();
+    world.kill(&[5, 6]);
+    world.pass(20_000, &[1, 2, 3, 4]);
+    let other = 11 - before[0].0;
+    world.restart(other, 2);
+    world.prove(other, &[]);
+    world.unfence(other);
+    assert!(world.broker(other).is_active(), "{:?}", world.why(other));
+    settle(&mut world);
+    assert_eq!(world.partition(at).observers, before);
+}
+
+#[test]
+fn a_replica_can_move_to_the_broker_that_observes_the_partition() {
+    let (mut world, at) = observed("eu/c:1");
+    let observer = world.partition(at).observers[0].0;
+    assert_eq!(move_to(&mut world, &[1, 2, 3, observer], Default::default()).error, None);
+    settle(&mut world);
+    let state = world.partition(at);
+    assert_eq!((&state.replicas, &state.observers), (&bs(&[1, 2, 3, observer]), &bs(&[11 - observer])));
+}
+
+#[test]
+fn areas_without_enough_brokers_and_areas_that_overlap_are_refused() {
+    let mut world = new_cluster(&THREE_BY_TWO);
+    for bad in ["us:1", "eu/c:3", "eu/c/1:2", "eu:1,eu/c:1", "eu/c:1,eu/c:1"] {
+        let error = world.refused(execute(create("t", 1, 0, &[("observers", bad)])));
+        assert_names(&error, ErrorCode::InvalidConfig, "observers", bad);
+        assert_eq!(set(&mut world, "", &[("observers", bad)]), Err(error));
+    }
+}
