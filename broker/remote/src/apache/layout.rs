@@ -1,8 +1,5 @@
 //! What Kafka's Metadata and ListGroups say about a link: its topics with their leaders, its groups with their coordinators, and what has
 //! become of topics that are no longer listed. Pure.
-//!
-//! A topic counts as deleted only after Kafka has said for a while that it does not know the id. A topic that is merely not listed may
-//! be hidden by an ACL.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 

@@ -196,3 +196,18 @@ fn a_change_that_takes_several_commands_opens_nothing_in_between() {
     follow_checking(&mut mirror, &source.catalog(), |mirror| assert!(!reads(mirror, "guest", "shop.a")));
     assert!(!reads(&mirror, "ann", "shop.a"));
 }
+
+#[test]
+fn an_old_copy_does_not_get_the_readers_of_its_namesake() {
+    let (mut source, mut mirror) = permissive_pair();
+    source.add_acls(&["allow ann read topic shop.a"]);
+    mirror.follow(&source.catalog(), 0);
+    source.delete(id(1));
+    source.create(id(3), "shop.a");
+    revoke(&mut source, "allow ann read topic shop.a");
+    source.add_acls(&["allow bob read topic shop.a"]);
+    let followed = mirror.follow(&pb::Catalog { hash: 0, deleted_topics: Vec::new(), ..source.catalog() }, 0);
+    assert!(has(&followed, "link-acl-skipped") && !reads(&mirror, "bob", "shop.a"));
+    mirror.follow(&source.catalog(), 0);
+    assert!(reads(&mirror, "bob", "shop.a"), "the copy has been replaced");
+}

@@ -236,6 +236,7 @@ impl<'a> Comparison<'a> {
             in_effect.extend(taken);
         }
         let mut add: Vec<Acl> = listed.difference(&in_effect).cloned().collect();
+        self.withhold_from_old_copies(&mut add);
         let mut remove = surplus(seen, listed.clone(), local.into_iter(), is_complete);
         remove.retain(|acl| !self.protects_unlisted(acl));
         let others = changed(&here.acls, &add, remove.iter().chain(&closing_acls));
@@ -248,6 +249,20 @@ impl<'a> Comparison<'a> {
         let after = Authorizer { acls: changed(&here.acls, &add, &remove), super_users, ..here.clone() };
         source.note_excess(&after, &listed, self.findings);
         (add, remove)
+    }
+
+    /// ACLs go by name, so a permission on the source's new topic would also open the copy of the one that it has replaced.
+    fn withhold_from_old_copies(&mut self, add: &mut Vec<Acl>) {
+        let unlisted: BTreeSet<&str> = self.unlisted.iter().copied().collect();
+        for topic in self.catalog.topics.iter().filter(|topic| unlisted.contains(topic.name.as_str())) {
+            let opens = |acl: &mut Acl| {
+                acl.effect == Effect::Allow && Acls::from_iter([&*acl]).covers(ResourceType::Topic, &topic.name)
+            };
+            for acl in add.extract_if(.., opens) {
+                let what = format!("it waits until the old copy of topic {} has left the link", topic.name);
+                self.findings.add(Kind::Acl, &acls::describe(&acl), &what);
+            }
+        }
     }
 
     fn protects_unlisted(&self, acl: &Acl) -> bool {
