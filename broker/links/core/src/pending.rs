@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use crate::catalog::findings::shown;
 use crate::effects::Now;
-use crate::limits::{OFFSET_METADATA_BYTES_MAX, PENDING_CUTS_MAX, TRANSACTIONAL_ID_BYTES_MAX};
+use crate::limits::{FINDINGS_LISTED_MAX, OFFSET_METADATA_BYTES_MAX, PENDING_CUTS_MAX, TRANSACTIONAL_ID_BYTES_MAX};
 use crate::stored::Head;
 use crate::survey::Log;
 
@@ -34,8 +34,6 @@ pub(crate) struct Pending {
     pub(crate) members: BTreeMap<String, Vec<MemberRecord>>,
     pub(crate) transactional_ids: BTreeMap<String, Bytes>,
     pub(crate) open_transactions: u64,
-    /// A deleted topic of the link that lacks a commit marker. If the mirror restored it, the transaction would be aborted there.
-    pub(crate) unmarked_topic: Option<String>,
     /// Topics that were deleted in either cluster at about its time.
     pub(crate) deleted: BTreeSet<TopicId>,
     /// The turn and the revision of the terms that the owner enforced, if they were the mirror's.
@@ -96,10 +94,12 @@ impl Pending {
             check_length("transactional_id", id.id.len() + id.record_value.len(), TRANSACTIONAL_ID_BYTES_MAX)?;
             transactional_ids.insert(id.id, id.record_value);
         }
+        let unmarked: BTreeSet<_> = cut.unmarked_topics.iter().filter(|name| ours.selects_topic(name)).collect();
         let head = Head {
             id: cut.id,
             is_atomic: cut.is_atomic,
             is_ordered: cut.is_ordered,
+            unmarked_topics: unmarked.into_iter().take(FINDINGS_LISTED_MAX).map(|name| shown(name)).collect(),
             asked_wall: asked.wall,
             topics: theirs.topics.0.clone(),
             excluded_topics: theirs.excluded_topics.0.clone(),
@@ -114,7 +114,6 @@ impl Pending {
             members,
             transactional_ids,
             open_transactions,
-            unmarked_topic: cut.unmarked_topics.iter().find(|name| ours.selects_topic(name)).map(|name| shown(name)),
             deleted: BTreeSet::new(),
             enforced: None,
         })

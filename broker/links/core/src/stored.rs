@@ -140,6 +140,9 @@ pub(crate) struct Head {
     /// False in the cuts of releases that do not know `cut.order`.
     #[prost(bool, tag = "8")]
     pub(crate) is_ordered: bool,
+    /// Deleted topics of the link that lack a commit marker. If the mirror restored one, the transaction would be aborted in it.
+    #[prost(string, repeated, tag = "9")]
+    pub(crate) unmarked_topics: Vec<String>,
 }
 
 /// A piece of a cut: some partitions of a topic, some offsets of a group, a transactional id, or a topic that it lacks.

@@ -31,8 +31,6 @@ pub(super) struct Mirror {
     pub(super) no_cut: Trouble,
     /// What keeps the oldest cut from being stored.
     pub(super) behind: Option<String>,
-    /// [`Pending::unmarked_topic`] of the newest cut.
-    pub(super) unmarked_topic: Option<String>,
     pub(super) catalog: Option<Catalog>,
     /// How many partitions the owner's topics have, by its directory. A fenced cluster gets no catalog, and Kafka gives no directory.
     pub(super) partition_counts: Option<BTreeMap<TopicId, usize>>,
@@ -134,7 +132,6 @@ impl Run {
             Err(why) => return mirror.no_cut.note(cx.now, shortened(&why)),
         };
         mirror.no_cut.clear();
-        mirror.unmarked_topic.clone_from(&cut.unmarked_topic);
         cut.deleted = deleted;
         cut.enforced = theirs.filter(|theirs| enforces(theirs, link)).map(|_| (link.turn, link.terms.revision));
         cut.head.is_last = response.is_last_cut && !is_kafka(link);

@@ -299,7 +299,7 @@ impl Run {
         }
         let not_last = if cut.open_transactions > 0 {
             Some(format!("open transactions to end ({} left)", cut.open_transactions))
-        } else if let Some(topic) = &checked.unmarked_topic {
+        } else if let Some(topic) = checked.head.unmarked_topics.first() {
             Some(format!("the deleted topic {topic} to be restored, since it lacks the marker of a commit"))
         } else if link.state != LinkState::Closed || cut.batch_no < self.state_batch {
             Some("all brokers to close the link".to_owned())

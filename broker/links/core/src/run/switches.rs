@@ -325,10 +325,10 @@ impl Run {
         if let Some(topic) = self.left_out(cx.image, cut).first() {
             return Some(format!("it is incomplete: topic {topic} has not caught up"));
         }
-        if let Some(topic) = &self.mirror.unmarked_topic {
+        if let Some(topic) = cut.head.unmarked_topics.first() {
             return Some(format!(
                 "a transaction was committed after its topic {topic} had been deleted, and only the owner can complete it; restore \
-                 the topic there, or exclude it from the link"
+                 the topic there, with --as if its name is taken"
             ));
         }
         let rpo_ms = self.confirmed.map_or(u64::MAX, |asked| asked.age(now));
@@ -385,7 +385,7 @@ impl Run {
         if request.at_cut && (!switch.uses_cut || self.cut.is_none()) {
             return Err(wrong_state(format!("link {} has no cut to go back to; leave out --at-cut", link.name)));
         }
-        switch.report.warnings.extend(self.mirror.unmarked_topic.iter().map(|topic| {
+        switch.report.warnings.extend(self.cut.iter().flat_map(|cut| &cut.head.unmarked_topics).map(|topic| {
             format!("a transaction was committed after topic {topic} had been deleted; if you restore that here, it is aborted in it")
         }));
         if let Some(at) = self.peer.heard_at.filter(|_| self.peer.is_present(cx.now) && self.peer.is_owner(link)) {

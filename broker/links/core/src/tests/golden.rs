@@ -128,6 +128,7 @@ fn a_cut_with_every_kind_of_part_and_the_removal_of_one() {
         topics: vec!["*".to_owned()],
         excluded_topics: vec!["e".to_owned()],
         is_ordered: false,
+        unmarked_topics: Vec::new(),
     };
     let mut cut = StoredCut {
         head,

@@ -198,6 +198,8 @@ fn a_deleted_topic_that_lacks_a_commit_marker_prevents_a_switchover_and_is_named
     assert!(linked("local").switch(1, Switchover).is_ok());
     let mut world = linked("shop.old");
     assert!(world.switch(1, Switchover).unwrap_err().message.contains("shop.old"));
+    world.is_cut = true;
+    world.restart(1);
     assert!(world.switch(1, Failover).unwrap().warnings.iter().any(|warning| warning.contains("shop.old")));
 }
 
