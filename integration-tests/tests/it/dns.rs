@@ -53,10 +53,12 @@ fn use_names(cluster: &TestCluster, name: NodeName) {
 #[test]
 fn a_controller_and_leaders_are_elected_while_dns_is_silent() {
     let has_namespaces = Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|exit| exit.success());
-    let (true, Ok(_name_server)) = (has_namespaces, UdpSocket::bind((NAME_SERVER, 53))) else {
+    if !has_namespaces {
         eprintln!("SKIPPED: a name server of the test's own needs root and mount namespaces");
         return;
-    };
+    }
+    let _name_server =
+        UdpSocket::bind((NAME_SERVER, 53)).expect("no resolver listens on all addresses of this machine");
     let cluster = TestCluster::formatted(program(), &Options::default());
     let (names, hosts) = (cluster.names(), cluster.folder().join("hosts"));
     write(&hosts, &names.iter().map(|name| format!("127.0.0.1 {name}.test\n")).collect::<String>());
