@@ -30,7 +30,8 @@ pub(crate) struct Outcome {
 
 /// Compares the logs of a leaderless partition. None until an active member of its ISR or ELR has reported.
 pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: TopicPartition) -> Option<Outcome> {
-    let (topic, old) = live(image, at).filter(|(_, old)| old.leader.is_none())?;
+    let (topic, old) =
+        live(image, at).filter(|(_, old)| old.leader.is_none() && !is_contradicted(image, sessions, at))?;
     let electorate = Electorate::new(image, topic).deciding(sessions.standing(), now.wall);
     let ends = old.electable().filter_map(|b| Some((b, reported(sessions, at, old, b)?))).collect();
     let logs = Logs { image, old, ends };
@@ -74,24 +75,25 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     Some(Outcome { leader, change, missing, wait_ms })
 }
 
-/// The last member of a partition without syncs, if it has no records although other replicas have had some.
+/// Whether the last member of a partition without syncs has no records, although other replicas have had some.
 ///
 /// An empty log is the only kind that passes the proof after a power cut, and it does so on a snapshot from before the first write, too.
-/// The others may have lost records, so the member has to leave the ELR, and `unclean.recovery.policy` decides.
-pub(crate) fn disproved(image: &MetadataImage, sessions: &Sessions, at: TopicPartition) -> Option<BrokerId> {
-    let (topic, old) = live(image, at)?;
-    let ([], &[member]) = (&old.isr[..], &old.elr[..]) else { return None };
+/// The others may have lost records, so the election is an unclean one. It needs no operator: any log has all that this member has.
+pub(crate) fn is_contradicted(image: &MetadataImage, sessions: &Sessions, at: TopicPartition) -> bool {
+    let Some((topic, old)) = live(image, at) else { return false };
+    let ([], &[member]) = (&old.isr[..], &old.elr[..]) else { return false };
     let log_end = |b: BrokerId| reported(sessions, at, old, b).map(|end| end.log_end);
-    let is_in_doubt = log_end(member) == Some(0) && sessions.unconfirmed.contains(member, at);
+    let is_in_doubt =
+        image.brokers.is_active(member) && log_end(member) == Some(0) && sessions.unconfirmed.contains(member, at);
     if !is_in_doubt || image.topic_config(at.topic).flush_policy == FlushPolicy::Sync {
-        return None;
+        return false;
     }
     let others = || old.electable().filter(|b| *b != member);
     let is_back = |b: BrokerId| log_end(b).is_some() && image.brokers.get(b).is_some_and(|b| has_own_disk(image, b));
     // Under such a rule the ELR had a second member, whose proof can only have failed for a log that was written to.
     let has_failed_proof =
         image.partition_rule(topic, old).min_replicas > 1 && others().next().is_some() && others().all(is_back);
-    (has_failed_proof || others().any(|b| log_end(b) > Some(0))).then_some(member)
+    has_failed_proof || others().any(|b| log_end(b) > Some(0))
 }
 
 impl Outcome {

@@ -1,7 +1,7 @@
 //! Elections for many partitions: on request, when brokers have come back, and to return leadership to preferred
 //! replicas.
 
-use super::comparison::{compare, disproved};
+use super::comparison::compare;
 use super::electorate::Electorate;
 use super::leader_preference::{area_rank, best_leader, preferred_leader};
 use super::unclean;
@@ -145,8 +145,7 @@ pub(crate) fn elect_leaderless(work: &mut Work<'_>) -> bool {
         let may_have_candidate = old.isr.iter().chain(&old.elr).any(|b| image.brokers.is_active(*b));
         let compared =
             || compare(image, sessions, now, at).filter(|outcome| outcome.wait_ms == 0).map(|outcome| outcome.change);
-        may_have_candidate
-            .then(|| electorate(topic).elect(at.partition, old, disproved(image, sessions, at)).or_else(compared))?
+        may_have_candidate.then(|| electorate(topic).elect(at.partition, old, None).or_else(compared))?
     });
     push_changes(work.draft, changes);
     work.sessions.progress.leaderless = Some((active, position));

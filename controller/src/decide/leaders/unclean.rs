@@ -3,7 +3,7 @@
 //! Records may be lost, so such an election happens only at the request of an operator or of the topic's
 //! `unclean.recovery.policy`. A fact records the log end of the elected replica.
 
-use super::comparison::compare;
+use super::comparison::{compare, is_contradicted};
 use super::electorate::Electorate;
 use super::grace;
 use crate::decide::changes::{Work, push_changes};
@@ -86,7 +86,7 @@ pub(crate) fn elect(
         return Err(ApiError::new(ErrorCode::ElectionNotNeeded, text));
     }
     let would = if request.dry_run { "would be" } else { "was" };
-    if Electorate::new(image, topic).has_candidate(old) {
+    if Electorate::new(image, topic).has_candidate(old) && !is_contradicted(image, sessions, at) {
         let change = choose_member(image, sessions, now, at, request.now)?;
         let text = match change.recovery {
             Some(RecoveryState::Recovering) => format!(
@@ -271,6 +271,7 @@ fn is_elected_by_policy(image: &MetadataImage, sessions: &Sessions, at: TopicPar
     let Some((topic, old)) = live(image, at) else { return false };
     let config = image.topic_config(at.topic);
     match config.unclean_recovery_policy {
+        _ if is_contradicted(image, sessions, at) => true,
         UncleanRecoveryPolicy::Longest => true,
         UncleanRecoveryPolicy::Manual => false,
         UncleanRecoveryPolicy::Auto => {
