@@ -1,4 +1,4 @@
-//! Decides which clients a broker sends to the other cluster of a link ([why so](../../../docs/decisions/0021-cluster-links.md)).
+//! Decides which clients a broker sends to the other cluster of a link ([why so](../../../../docs/decisions/0021-cluster-links.md)).
 //!
 //! State: what the coordinator has said about each link's owner, and which clients have tried to write lately. Input: what a
 //! request names. Invariants:

@@ -1,5 +1,5 @@
 //! The drill `mistake`: somebody trims a partition and then deletes its topic, while the applications run. The topic is undeleted as
-//! docs/operations/topics.md says, and a copy from the moment before is restored beside it, as docs/operations/backup.md says.
+//! docs/operations/topics.md says, and a copy from the moment before is restored beside it, as docs/operations/undo-mistake.md says.
 //!
 //! A trimmed record counts as readable only if that copy has it at its old offset.
 

@@ -1,5 +1,5 @@
 //! The drill `outage`: a cluster is lost with all its disks, and a new one is restored from the backup. The commands are those of
-//! docs/operations/backup.md.
+//! docs/operations/lose-everything.md.
 
 use super::disaster::Disaster;
 use super::run::Run;

@@ -1,5 +1,5 @@
 //! The drill `region`: the owner of a cluster link is lost, its mirror takes over, and the old owner returns and becomes the owner again. The
-//! commands are those of docs/operations/links.md.
+//! commands are those of docs/operations/lose-region.md.
 //!
 //! The applications know the brokers of both regions, and the drill never moves them: they have to follow by themselves.
 
