@@ -219,7 +219,7 @@ pub const BALANCE_MOVING_LISTED_MAX: usize = 100;
 pub const COMPARISON_WAIT_MS: Millis = 30_000;
 /// The same for a replica outside the ELR, which may have been gone for long.
 pub const COMPARISON_WAIT_MS_MIN: Millis = 10_000;
-/// The same if `acks=all` would be refused anyway, or a broker that is still starting has a longer log: enough for a machine to boot.
+/// The same if `acks=all` would be refused anyway, or that replica's broker has begun to come back: enough for a machine to boot.
 pub const COMPARISON_WAIT_MS_MAX: Millis = 120_000;
 /// Time between two checks for partitions to recover under `unclean.recovery.policy=longest`.
 pub const UNCLEAN_CHECK_MS: Millis = 500;

@@ -59,9 +59,11 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     // Waiting costs little while `acks=all` would be refused anyway.
     let is_alone = old.hosts().all(|b| b == member || !image.brokers.is_active(b));
     let is_unwritable = is_alone && electorate.rule(old).min_replicas > 1;
+    // A broker's return makes the partition writable, but must not end the wait just before its report.
+    let is_arriving = |b: BrokerId| logs.is_starting(b) || (!has_witness && image.brokers.is_active(b));
     let patience = |b: &BrokerId| match logs.is_left_behind(*b) {
         true => sessions.timers().session_timeout_ms,
-        false if is_unwritable || (logs.end(*b).is_some() && logs.is_starting(*b)) => COMPARISON_WAIT_MS_MAX,
+        false if is_unwritable || is_arriving(*b) => COMPARISON_WAIT_MS_MAX,
         false if logs.is_member(*b) => COMPARISON_WAIT_MS,
         false => COMPARISON_WAIT_MS_MIN,
     };
