@@ -20,13 +20,14 @@ impl World {
         self.only_topic_is(topic, "events");
     }
 
-    fn only_topic_is(&mut self, topic: TopicId, name: &str) {
+    fn only_topic_is(&mut self, topic: TopicId, name: &str) -> MetadataImage {
         let (mut image, metadata_version) = (MetadataImage::default(), METADATA_VERSION_MAX);
         let (cluster_id, name) = (Uuid::from_u128(9), name.to_owned());
         image.fold(&Fact::ClusterFormed(ClusterFormed { cluster_id, incarnation: 1, metadata_version }));
         image.fold(&Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 1, created_ms: 0 }));
-        self.settings.topics = image.topics;
+        self.settings.topics = image.topics.clone();
         self.coordinator.configure(self.settings.clone(), self.now());
+        image
     }
 
     /// A transaction has written to the original, and has ended after a namesake replaced that.
@@ -117,8 +118,7 @@ fn a_cut_holds_the_commit_of_a_topic_that_was_restored_under_another_name() {
 fn a_cut_names_a_deleted_topic_that_lacks_a_commit_marker() {
     for commit in [false, true] {
         let (mut world, _) = World::ended_while_deleted(5, commit);
-        world.events_is(ORIGINAL);
-        let mut image = MetadataImage { topics: world.settings.topics.clone(), ..MetadataImage::default() };
+        let mut image = world.only_topic_is(ORIGINAL, "events");
         image.fold(&Fact::TopicDeleted(TopicDeleted { topic: ORIGINAL, at_ms: 1 }));
         world.settings.topics = image.topics;
         world.coordinator.configure(world.settings.clone(), world.now());

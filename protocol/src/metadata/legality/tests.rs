@@ -104,7 +104,7 @@ fn the_cluster_is_formed_first_and_its_incarnation_only_grows() {
 
 #[test]
 fn a_metadata_version_that_this_build_does_not_support_is_refused() {
-    for version in [0, 1, METADATA_VERSION_MAX + 1, 9] {
+    for version in [0, 1, METADATA_VERSION_MAX + 1, u16::MAX] {
         let fact = Fact::MetadataVersionFinalized(MetadataVersionFinalized { version });
         let supported = format!("expected 2 or more, and this build supports up to {METADATA_VERSION_MAX}");
         refuses(&cluster(), fact, &format!("metadata.version {version}: {supported}"));
