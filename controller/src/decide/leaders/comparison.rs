@@ -9,6 +9,7 @@ use super::unclean::reported;
 use crate::decide::command::{Now, ReportedEnd};
 use crate::decide::limits::{COMPARISON_WAIT_MS, COMPARISON_WAIT_MS_MAX, COMPARISON_WAIT_MS_MIN};
 use crate::decide::lookup::live;
+use crate::decide::membership::fencing::is_alive;
 use crate::decide::membership::replaced_disks::has_own_disk;
 use crate::decide::sessions::Sessions;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
@@ -39,18 +40,22 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     let own = logs.end(member)?;
     // The proof of a fenced broker may yet fail.
     let is_witness = |b: BrokerId| logs.is_member(b) && image.brokers.get(b).is_some_and(|b| b.proved);
-    let has_witness = logs.ends.iter().any(|(b, _)| *b != member && is_witness(*b));
+    // A longer log on a broker that is not active confirms nothing.
+    let has_witness =
+        logs.ends.iter().any(|(b, end)| *b != member && is_witness(*b) && logs.rank(end) <= logs.rank(&own));
     // A broker that is unwell may not have synced what it reports.
     let is_well = |b: BrokerId| !sessions.standing().unwell.contains_key(&b);
     let extends = |b: BrokerId, end: &ReportedEnd| !has_witness && is_well(b) && logs.extends(end, &own);
     let leader = electorate.fittest(old, &logs.longest(extends)).unwrap_or(member);
     let best = logs.end(leader)?;
 
+    // A broker that is stopping reports its logs too, but is not about to become active.
+    let is_starting = |b: BrokerId| {
+        image.brokers.get(b).is_some_and(|b| b.last_unfenced_epoch != Some(b.epoch) && is_alive(sessions, b, now.mono))
+    };
     let may_be_better = |b: &BrokerId| match logs.end(*b) {
         Some(_) if !has_witness && logs.is_member(*b) && !is_witness(*b) => true,
-        Some(end) => {
-            logs.rank(&end) > logs.rank(&best) && (!has_witness || (logs.is_member(*b) && logs.is_starting(*b)))
-        }
+        Some(end) => logs.rank(&end) > logs.rank(&best) && (!has_witness || (logs.is_member(*b) && is_starting(*b))),
         None => !has_witness || (logs.is_member(*b) && image.brokers.is_active(*b)),
     };
     let rivals: Vec<_> = old.electable().filter(may_be_better).collect();
@@ -60,7 +65,7 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     let is_alone = old.hosts().all(|b| b == member || !image.brokers.is_active(b));
     let is_unwritable = is_alone && electorate.rule(old).min_replicas > 1;
     // A broker's return makes the partition writable, but must not end the wait just before its report.
-    let is_arriving = |b: BrokerId| logs.is_starting(b) || (!has_witness && image.brokers.is_active(b));
+    let is_arriving = |b: BrokerId| is_starting(b) || (!has_witness && image.brokers.is_active(b));
     let patience = |b: &BrokerId| match logs.is_left_behind(*b) {
         true => sessions.timers().session_timeout_ms,
         false if is_unwritable || is_arriving(*b) => COMPARISON_WAIT_MS_MAX,
@@ -128,11 +133,6 @@ impl Logs<'_> {
 
     fn is_member(&self, broker: BrokerId) -> bool {
         self.old.isr.contains(&broker) || self.old.elr.contains(&broker)
-    }
-
-    /// A broker that is stopping reports its logs too, but is not about to become active.
-    fn is_starting(&self, broker: BrokerId) -> bool {
-        self.image.brokers.get(broker).is_some_and(|b| b.last_unfenced_epoch != Some(b.epoch))
     }
 
     /// Orders logs by length. Only committed records are deleted, so a log that ends below a member's log start is incomplete, even if

@@ -193,3 +193,15 @@ fn a_leader_is_not_shut_down_if_its_only_successor_would_have_to_wait_for_it() {
     let refusal = world.refused(execute(wire::ShutdownBrokerRequest { broker_id: 1, force: false }));
     assert_eq!(refusal.code, ErrorCode::RefusedBySafetyRule);
 }
+
+#[test]
+fn an_old_disk_is_not_confirmed_by_the_longer_log_of_a_leader_that_is_stopping() {
+    let (mut world, at) = led_by_1("2");
+    world.set_isr(at, &[1, 2]);
+    restart(&mut world, at, 2);
+    world.execute(wire::ShutdownBrokerRequest { broker_id: 1, force: true }).expect("it is forced");
+    for (id, log_end) in [(1, 200), (2, 100), (3, 50)] {
+        world.report_end(at, id, log_end);
+    }
+    assert_eq!(elected(&world, at), None);
+}
