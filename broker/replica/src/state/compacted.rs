@@ -63,8 +63,8 @@ impl Leadership {
         // broker that lost records in a restart remains a member, and fenced, until the controller has checked its
         // proof. Until then it ignores `CopyAnew`.
         let is_member = self.isr.maximal().any(|id| id == s.follower) || self.view.elr.contains(&s.follower);
-        // An old copy of a disk can pass that check.
-        let is_old_copy = self.view.elr.contains(&s.follower) && s.log_end < own.high_watermark.get();
+        // An old copy of a disk can pass that check. The high watermark cannot tell, since it may be out of date after a restart.
+        let is_old_copy = self.view.elr.contains(&s.follower) && s.log_end < own.log.end;
         let is_complete = (self.view.is_proved(s.follower) && !is_old_copy)
             || (is_member && self.known_high_watermark(own).is_some_and(|committed| s.log_end >= committed));
         if is_complete || s.log_end >= own.log.forgotten {

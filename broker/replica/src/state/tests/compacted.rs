@@ -44,6 +44,15 @@ fn a_follower_that_lacks_forgotten_tombstones_copies_the_log_anew() {
     assert!(!begins_anew(&mut rig, 5, 0, 20));
 }
 
+#[test]
+fn an_old_disk_in_the_elr_copies_anew_although_the_leader_has_lost_its_high_watermark() {
+    let mut rig = Rig::over(RecoveredLog { forgotten: 20, ..Rig::log(&[(0, 30, 1)]) }, 0);
+    let view = compacted(PartitionView { leader_epoch: LeaderEpoch(5), ..view() });
+    rig.assign(PartitionView { isr: [ME].into(), elr: [THREE].into(), ..view });
+    assert!(begins_anew(&mut rig, 1, 19, 0));
+    assert!(!begins_anew(&mut rig, 2, 20, 0));
+}
+
 /// A broker that has lost its last records in a restart is a fenced member until the controller knows of it.
 #[test]
 fn a_member_copies_the_log_anew_only_if_it_lacks_committed_records() {
