@@ -11,6 +11,7 @@ use super::world::{World, uuid};
 use crate::sim::plan::{LEDGER, MAIN, TABLE, TopicPlan};
 use access::Secret;
 use controller::decide::command::{Command, Execute};
+use controller::decide::limits::COMPARISON_WAIT_MS_MAX;
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::configs::LEADERSHIP;
 use protocol::metadata::record::ConfigResource;
@@ -257,6 +258,11 @@ impl World {
                 if p.leader.is_none() && (!strict || !self.laws.has_acked(at)) {
                     let able = |b: &&BrokerId| image.brokers.get(**b).is_some_and(|b| b.is_active() && b.proved);
                     let able = p.isr.iter().chain(&p.elr).find(able);
+                    // A restarted member waits for a second log, which a broker that is gone never reports.
+                    let may_wait = self.now < self.healed_at + COMPARISON_WAIT_MS_MAX + UNCLEAN_AFTER_MS;
+                    if able.is_some() && may_wait && self.waits_only_for_the_gone(p) {
+                        continue;
+                    }
                     let what = || format!("{at}: nobody leads, though broker {able:?} may and could");
                     holds(Law::EverythingHeals, able.is_none(), what)?;
                     // Alternate between the controller's choice, which is the longest undamaged log, and the first replica.
