@@ -2,7 +2,7 @@
 //!
 //! This crate is the top one of the broker's layers, which ARCHITECTURE.md shows. It reads the [`config`], and [`node`] puts
 //! the layers together, starts and stops them. It also re-exports the parts of the lower layers that the program and the
-//! simulations use, so that those depend on this crate alone.
+//! tests use, so that those depend on this crate alone.
 
 pub mod config;
 pub mod limits;

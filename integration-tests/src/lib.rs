@@ -12,11 +12,8 @@ pub mod linked;
 pub mod mutants;
 pub mod network_tests;
 pub mod observe;
-pub mod panics;
-pub mod random;
 pub mod regions;
 pub mod service_sim;
-pub mod sim;
 pub mod slots;
 pub mod small_disk;
 pub mod syscalls;
@@ -24,3 +21,5 @@ pub mod tidy;
 pub mod torture;
 pub mod wait;
 pub mod wire;
+
+pub use simulator::{panics, random};

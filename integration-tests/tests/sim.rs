@@ -2,11 +2,11 @@
 //! those of `.ci/run core-sim`. `seawall-sim --seed N` repeats a seed and prints what happens.
 
 use integration_tests::service_sim::old_disk;
-use integration_tests::sim::backed;
-use integration_tests::sim::linked::{self, LinkPlan, Scene};
-use integration_tests::sim::regressions::{Regression, built_in_folder};
-use integration_tests::sim::runner::combine_features;
-use integration_tests::sim::{Feature, Plan, Sometimes, run};
+use simulator::backed;
+use simulator::linked::{self, LinkPlan, Scene};
+use simulator::regressions::{Regression, built_in_folder};
+use simulator::runner::combine_features;
+use simulator::{Feature, Plan, Sometimes, run};
 
 /// `seawall-sim regressions` also checks that each of them fails with its bug planted.
 #[test]

@@ -11,7 +11,7 @@ mod jars;
 mod known;
 mod names;
 mod pair;
-#[path = "../../src/random.rs"]
+#[path = "../../simulator/src/random.rs"]
 pub mod random;
 mod report;
 pub mod servers;

@@ -2,7 +2,7 @@
 //! `seawall-sim services` runs the
 //! service simulation, `seawall-sim mutants` tests the tests with planted bugs.
 
-use integration_tests::{mutants, service_sim, sim};
+use integration_tests::{mutants, service_sim};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
@@ -13,10 +13,8 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     match words.split_first() {
         Some((verb, rest)) if verb == "mutants" => mutants::main(rest),
-        Some((verb, rest)) if verb == "links" => sim::linked::cli::main(rest),
-        Some((verb, rest)) if verb == "backup" => sim::backed::cli::main(rest),
         // `ring2` is its former name.
         Some((verb, rest)) if verb == "services" || verb == "ring2" => service_sim::main(rest),
-        _ => sim::cli::main(words.into_iter()),
+        _ => simulator::cli::main(&words),
     }
 }

@@ -152,7 +152,7 @@ fn cpu() -> Duration {
 #[must_use]
 pub fn describe(target: &Target, seed: u64, failure: &Failure) -> String {
     let Failure { number, input, why } = failure;
-    let (name, commit) = (target.name, crate::sim::runner::commit());
+    let (name, commit) = (target.name, simulator::runner::commit());
     let mut hex = String::new();
     for byte in input.iter().take(SHOWN_BYTES_MAX) {
         write!(hex, "{byte:02x}").expect("a string takes everything");

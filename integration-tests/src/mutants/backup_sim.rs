@@ -4,9 +4,9 @@
 
 use super::link_sim::{bugs_of, judged};
 use super::{Detector, Seen};
-use crate::sim::Law;
-use crate::sim::backed::{BackupPlan, run};
 use planted::Bug;
+use simulator::Law;
+use simulator::backed::{BackupPlan, run};
 
 /// The core simulation with a backup.
 pub(super) const DETECTOR: Detector =

@@ -1,9 +1,9 @@
 //! Bugs in decisions, which the core simulation should notice. Each run is a seed.
 
 use super::{Detector, Seen};
-use crate::sim::regressions::{Regression, built_in_folder};
-use crate::sim::{Feature, Law, Plan, Selection, run};
 use planted::{Bug, planted};
+use simulator::regressions::{Regression, built_in_folder};
+use simulator::{Feature, Law, Plan, Selection, run};
 
 /// The core simulation.
 pub(super) const DETECTOR: Detector =

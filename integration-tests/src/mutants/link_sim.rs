@@ -3,9 +3,9 @@
 //! A bug counts as caught only by the law that it was planted for, so that every law is shown to work.
 
 use super::{Detector, Seen};
-use crate::sim::Law;
-use crate::sim::linked::{LinkPlan, run};
 use planted::{Bug, planted};
+use simulator::Law;
+use simulator::linked::{LinkPlan, run};
 
 /// The core simulation with two linked clusters.
 pub(super) const DETECTOR: Detector =

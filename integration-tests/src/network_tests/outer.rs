@@ -4,7 +4,7 @@
 use super::Failure;
 use super::net::{CLIENTS, Net};
 use super::nodes::SLOTS;
-use crate::sim::runner::commit;
+use simulator::runner::commit;
 use std::path::Path;
 use std::process::ExitStatus;
 use tokio::process::Command;

@@ -4,8 +4,8 @@
 
 use super::report::{distribution, too_little};
 use super::{Plan, Report, run, run_in_own_process};
-use crate::sim::runner::commit;
 use planted::{Bug, planted};
+use simulator::runner::commit;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::process::ExitCode;

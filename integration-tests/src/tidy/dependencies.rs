@@ -50,7 +50,7 @@ pub struct Ban {
 }
 
 /// The bans: rules about dependencies that the diagram in ARCHITECTURE.md cannot express.
-pub const BANS: [Ban; 5] = [
+pub const BANS: [Ban; 6] = [
     Ban {
         crates: &[
             "protocol/access",
@@ -78,6 +78,12 @@ pub const BANS: [Ban; 5] = [
         features: Features::All,
         packages: &["proptest", "seawall-planted"],
         why: "the program contains no code of tests",
+    },
+    Ban {
+        crates: &["integration-tests/simulator"],
+        features: Features::Default,
+        packages: &["seawall-client-cli", "seawall-console", "seawall-backup-store"],
+        why: "it has to be quick to build with optimisations",
     },
 ];
 

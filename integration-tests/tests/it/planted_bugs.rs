@@ -7,8 +7,8 @@ use integration_tests::cluster::TestCluster;
 use integration_tests::mutants::{DETECTORS, Found, hunt};
 use integration_tests::panics;
 use integration_tests::service_sim::old_disk;
-use integration_tests::sim::{Plan, run};
 use planted::{Bug, planted};
+use simulator::{Plan, run};
 use std::panic::AssertUnwindSafe;
 
 /// One of so many seeds of the core simulation must notice the bug.

@@ -1,0 +1,302 @@
+//! What a broker does when the archivist or a restore asks: steps of cuts, uploads, seals, keeps and surveys. And how they ask.
+//!
+//! Never: decides anything about the backup. Invariant: every request has one outcome, within a bounded time.
+
+use super::run::Run;
+use super::scenes::Scene;
+use super::store::Remote;
+use super::tasks::Port;
+use crate::process::{BackupOrder, Process};
+use crate::wire::{Answer, CoordinatorAnswer, Heard, Origin, ToBroker, TransactionsAnswer};
+use crate::world::uuid;
+use archive::{Archive, Host, Keys};
+use backup::{Leader, Throttle, Tuning};
+use coordinators::cut_step::{CutStep, Work};
+use coordinators::imports;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Either, join_all, select};
+use kafka::error::KafkaError;
+use parking_lot::Mutex;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::extract::{Extract, ExtractRequest};
+use protocol::ids::{BrokerId, HistoryId, Millis, TopicPartition};
+use protocol::metadata::image::MetadataImage;
+use protocol::rpc::backup::{history_id, restore_id};
+use protocol::rpc::commands::{AdminCommand, AdminOutcome};
+use protocol::rpc::pb::archivist::v1::broker_request::Request;
+use protocol::rpc::pb::archivist::v1::{BrokerRequest, BrokerResponse, StoreChecked};
+use protocol::rpc::pb::cuts::v1::{CutRequest, CutResponse, Step};
+use requests::backup_partitions::Which;
+use restore::{Append, Notes, Shape, Source};
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+/// How long a broker waits for another one's response, and how often it looks whether that one is fenced.
+const PATIENCE_MS: Millis = 30_000;
+const LOOK_MS: Millis = 250;
+/// How long it waits for an image, for its own coordinators and partitions, and for the controllers.
+const OWN_PATIENCE_MS: Millis = 12_000;
+/// After this long, a connection that has lost a message is found broken.
+const BROKEN_AFTER_MS: Millis = 2_000;
+/// The longest time that a slow request waits for its turn.
+const SLOW_MS: Millis = 400;
+
+/// What the tasks of one broker process share.
+#[derive(Clone)]
+pub(super) struct Broker {
+    pub(super) id: BrokerId,
+    pub(super) port: Port,
+    pub(super) source: Source,
+    pub(super) notes: Notes,
+    pub(super) tuning: Tuning,
+    archive: Arc<Mutex<Option<Archive>>>,
+    throttle: Arc<Throttle>,
+}
+
+impl std::fmt::Debug for Broker {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "broker {}", self.id)
+    }
+}
+
+fn unanswered(by: &str) -> ApiError {
+    ApiError::new(ErrorCode::Timeout, format!("{by} has not answered"))
+}
+
+fn refusal(at: TopicPartition, code: ErrorCode) -> ApiError {
+    ApiError::new(code, format!("partition {at}"))
+}
+
+pub(super) fn source(port: &Port, keys: Arc<Keys>) -> Source {
+    Source { store: Arc::new(Remote(port.clone())), keys, host: Arc::new(port.clone()) }
+}
+
+impl Broker {
+    pub(super) fn new(run: &Run, process: &Process) -> Self {
+        let port = run.tasks.port(Some(process));
+        let (source, id, tuning) = (source(&port, run.plan.keys()), process.who().id, run.plan.tuning);
+        Self { id, port, source, notes: Notes::default(), tuning, archive: Arc::default(), throttle: Arc::default() }
+    }
+
+    pub(super) fn image(&self) -> BoxFuture<'static, Arc<MetadataImage>> {
+        self.port.here(|process, _| process.shard().image().clone())
+    }
+
+    /// The image, once it has this batch.
+    pub(super) async fn image_with(&self, batch_no: u64) -> Result<Arc<MetadataImage>, ApiError> {
+        let until = self.port.now_ms() + OWN_PATIENCE_MS;
+        while self.port.now_ms() < until {
+            let image = self.image().await;
+            if image.batch_no.0 >= batch_no {
+                return Ok(image);
+            }
+            self.port.timer(10).await;
+        }
+        Err(unanswered("the metadata feed"))
+    }
+
+    pub(super) async fn archive(&self, history: HistoryId) -> Result<Archive, ApiError> {
+        let known = self.archive.lock().clone();
+        if let Some(archive) = known.filter(|archive| archive.id() == history) {
+            return Ok(archive);
+        }
+        let Source { store, keys, host } = self.source.clone();
+        let archive = Archive::open(store, keys, host, history).await?;
+        *self.archive.lock() = Some(archive.clone());
+        Ok(archive)
+    }
+
+    /// Gives up on a broker that is fenced, which may still carry the request out.
+    pub(super) async fn ask(&self, to: BrokerId, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
+        let (from, until) = (self.id, self.port.now_ms() + PATIENCE_MS);
+        let gone = || ApiError::new(ErrorCode::NotReachable, format!("broker {to} is gone"));
+        let mut response = self.port.ask(move |run, reply| run.carry_request((from, to), request, reply));
+        while self.port.now_ms() < until {
+            if let Either::Left((outcome, _)) = select(&mut response, self.port.timer(LOOK_MS)).await {
+                return outcome.unwrap_or_else(|| Err(gone()));
+            }
+            if to != from && self.image().await.brokers.get(to).is_none_or(|broker| broker.is_fenced()) {
+                return Err(gone());
+            }
+        }
+        Err(unanswered("a broker"))
+    }
+
+    pub(super) async fn command(&self, command: AdminCommand) -> Result<AdminOutcome, ApiError> {
+        let from = self.id;
+        let outcome = self.port.ask(move |run, reply| {
+            let (number, id, seed) = (run.number(), uuid(&mut run.rng), run.rng.number());
+            let command = run.world.admin_command(command, id, seed);
+            run.commands.insert(number, reply);
+            run.world.ask(from, command, Origin::Outside(from, number));
+            run.after(OWN_PATIENCE_MS, move |run| drop(run.commands.remove(&number)));
+        });
+        outcome.await.unwrap_or_else(|| Err(unanswered("the controller")))
+    }
+
+    async fn obey(&self, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
+        let (image, mut response) = (self.image_with(request.batch_no).await?, BrokerResponse::default());
+        let (throttle, tuning) = (&*self.throttle, self.tuning);
+        throttle.set_rate(image.backup_settings().upload_bytes_per_second);
+        match request.request.expect("a request always asks something") {
+            Request::Cut(cut) => response.cut = Some(self.cut_step(&image, &cut).await?),
+            Request::Upload(upload) => {
+                let archive = &self.archive(history_id(&request.history)?).await?;
+                response.uploaded =
+                    Some(backup::upload(Leader { archive, logs: self, throttle, tuning }, upload).await);
+            }
+            Request::Seal(seal) => {
+                let (archive, is_anew) = (&self.archive(history_id(&request.history)?).await?, seal.is_anew);
+                response.sealed = Some(backup::seal(Leader { archive, logs: self, throttle, tuning }, seal).await?);
+                self.port.with(move |run| run.saw_if(is_anew, Scene::SealedAnew)).await;
+            }
+            Request::Keep(keep) => {
+                let history = history_id(&request.history)?;
+                self.port.here(move |process, _| process.keep_stored(history, &keep)).await?;
+            }
+            Request::CheckStore(check) => {
+                self.archive(history_id(&check.history)?).await?;
+                response.store_checked = Some(StoreChecked { free_bytes: 1 << 40 });
+            }
+            Request::SurveyRestore(survey) => {
+                let ends = self.port.here(|process, now| process.committed_ends(Which::Restoring, now)).await;
+                response.restore_survey = Some(self.notes.survey(restore_id(&survey.restore_id)?, ends));
+            }
+            Request::RestoreOffsets(offsets) => {
+                for (at, question) in imports::restored(&image, self.id, offsets)? {
+                    imports::offsets_answered(at, self.ask_groups(at, question).await)?;
+                }
+            }
+            other => unreachable!("no restore of this simulation asks for {other:?}"),
+        }
+        Ok(response)
+    }
+
+    async fn cut_step(&self, image: &MetadataImage, cut: &CutRequest) -> Result<CutResponse, ApiError> {
+        let mut step = CutStep::new(image, self.id, cut)?;
+        match step.work() {
+            Work::Transactions(partitions, question) => {
+                let asked = partitions.iter().map(|at| self.ask_transactions(*at, question.clone()));
+                let answers = join_all(asked.collect::<Vec<_>>()).await;
+                partitions.iter().zip(answers).for_each(|(at, answer)| step.transactions_answered(*at, answer));
+            }
+            Work::Groups(partitions, question) => {
+                let asked = partitions.iter().map(|at| self.ask_groups(*at, question.clone()));
+                let answers = join_all(asked.collect::<Vec<_>>()).await;
+                partitions.iter().zip(answers).for_each(|(at, answer)| step.groups_answered(*at, answer));
+            }
+            Work::Ends => {
+                step.ends_read(self.port.here(|process, now| process.committed_ends(Which::Backed, now)).await)
+            }
+            Work::Survey(link) => unreachable!("there is no link {link}"),
+        }
+        step.finish(&*self.image().await)
+    }
+
+    fn order(&self, order: BackupOrder) -> BoxFuture<'static, Option<Heard>> {
+        self.port.call(self.id, OWN_PATIENCE_MS, move |call| ToBroker::Backup(call, Box::new(order)))
+    }
+
+    fn ask_groups(&self, at: TopicPartition, question: groups::Request) -> BoxFuture<'static, CoordinatorAnswer> {
+        let answer =
+            |heard| if let Some(Heard::Group(answer)) = heard { answer } else { Err(KafkaError::NotCoordinator) };
+        self.order(BackupOrder::Groups(at, question)).map(answer).boxed()
+    }
+
+    fn ask_transactions(
+        &self,
+        at: TopicPartition,
+        question: transactions::Request,
+    ) -> BoxFuture<'static, TransactionsAnswer> {
+        let answer = |heard| match heard {
+            Some(Heard::Transactions(answer)) => answer,
+            _ => Err(KafkaError::NotCoordinator),
+        };
+        self.order(BackupOrder::Transactions(at, question)).map(answer).boxed()
+    }
+
+    fn write(&self, order: BackupOrder) -> BoxFuture<'static, Result<u64, ApiError>> {
+        let outcome = |heard| match heard {
+            Some(Heard::Leader(Answer::Written { base })) => Ok(base),
+            Some(Heard::Leader(Answer::Refused(code))) => Err(ApiError::new(code, "the partition has refused")),
+            _ => Err(unanswered("the partition")),
+        };
+        self.order(order).map(outcome).boxed()
+    }
+}
+
+impl backup::Logs for Broker {
+    fn extract(&self, requests: Vec<ExtractRequest>, room: usize) -> BoxFuture<'_, Vec<Result<Extract, ApiError>>> {
+        Box::pin(async move {
+            // Anything may happen to a log between two reads.
+            self.port.rest(0, if self.port.chance(3) { 400 } else { 3 }).await;
+            let answers = self.port.here(move |process, now| {
+                let answers = process.extract(&requests, room, now).into_iter().zip(&requests);
+                answers.map(|(answer, asked)| answer.map_err(|code| refusal(asked.at, code))).collect::<Vec<_>>()
+            });
+            answers.await
+        })
+    }
+}
+
+impl restore::Target for Broker {
+    fn shape(&self, at: TopicPartition) -> BoxFuture<'static, Result<Shape, ApiError>> {
+        self.port.here(move |process, _| {
+            let shape = process.shard().log_shape(at).map_err(|code| refusal(at, code))?;
+            Ok(Shape { leader_epoch: shape.leader_epoch, start: shape.start, end: shape.end })
+        })
+    }
+
+    fn append(&self, append: Append) -> BoxFuture<'static, Result<u64, ApiError>> {
+        self.write(BackupOrder::Append(append))
+    }
+
+    fn trim(&self, before: Vec<(TopicPartition, u64)>) -> BoxFuture<'static, Result<(), ApiError>> {
+        self.write(BackupOrder::Trim(before)).map(|outcome| outcome.map(drop)).boxed()
+    }
+}
+
+type Reply = oneshot::Sender<Result<BrokerResponse, ApiError>>;
+
+impl Run {
+    /// Sends something from one broker to another. If it is lost, it is dropped when the connection is found broken.
+    fn send(&mut self, from: BrokerId, to: BrokerId, arrive: impl FnOnce(&mut Run) + Send + 'static) {
+        let net = &self.world.net;
+        let delay = if from == to {
+            Some(0)
+        } else {
+            net.send(net.broker(from), net.broker(to), self.world.now, &mut self.rng)
+        };
+        match delay {
+            Some(delay) => self.after(delay, arrive),
+            None => self.after(BROKEN_AFTER_MS, move |_| drop(arrive)),
+        }
+    }
+
+    fn carry_request(&mut self, (from, to): (BrokerId, BrokerId), request: BrokerRequest, reply: Reply) {
+        if matches!(&request.request, Some(Request::Cut(cut)) if cut.step() == Step::Offsets) {
+            self.hold_has_begun();
+        }
+        self.send(from, to, move |run| {
+            let Some(broker) = run.duties.get(&to).map(|duties| duties.broker.clone()) else { return };
+            let is_upload = matches!(request.request, Some(Request::Upload(_)));
+            if is_upload {
+                run.upload_has_begun(to);
+            }
+            let began = run.world.now;
+            let is_slow = run.world.faults && run.rng.chance(run.plan.slow_requests);
+            run.tasks.spawn(&broker.port.clone(), async move {
+                if is_slow {
+                    broker.port.rest(1, SLOW_MS).await;
+                }
+                let outcome = broker.obey(request).await;
+                let sent = broker.port.with(move |run| {
+                    let was_frozen = run.world.nodes.get(&to).is_some_and(|node| node.frozen_until > began);
+                    run.saw_if(is_upload && was_frozen, Scene::UploadMetFrozenLeader);
+                    run.send(to, from, move |_| drop(reply.send(outcome)));
+                });
+                sent.await;
+            });
+        });
+    }
+}

@@ -1,0 +1,206 @@
+//! What a broker does by itself, as its image says: it hosts the archivist and the overseer of a restore, and fills its partitions.
+//! It also tells the controllers how full its disk is.
+//!
+//! Never: decides anything about the backup or the restore.
+
+use super::brokers::Broker;
+use super::plan::{DISK_LOW_BYTES, DISK_SHORT_BYTES, EVENTS};
+use super::run::Run;
+use super::scenes::Scene;
+use crate::clock::wall;
+use crate::vitals::Room;
+use archive::Host;
+use backup::{Archivist, Done, Job};
+use futures_util::future::{BoxFuture, Either, select};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{BrokerId, HistoryId, Millis, RestoreId, TopicPartition};
+use protocol::metadata::backup::Term;
+use protocol::metadata::image::MetadataImage;
+use protocol::rpc::commands::AdminRequest;
+use protocol::rpc::pb::admin::v1::ChangeBackupRequest;
+use restore::{Overseer, Share};
+use std::sync::Arc;
+
+/// The longest time until a broker's tasks notice a new image.
+const LOOK_MS: Millis = 100;
+
+/// A task that runs as long as the image gives the same reason for it.
+struct Duty<K>(Option<(K, u64)>);
+
+pub(super) struct Duties {
+    pub(super) broker: Broker,
+    archivist: Duty<(Term, HistoryId)>,
+    overseer: Duty<(Term, RestoreId)>,
+    filling: Duty<Share>,
+}
+
+impl<K: PartialEq + Clone> Duty<K> {
+    fn follow(
+        &mut self,
+        run: &mut Run,
+        broker: &Broker,
+        wanted: Option<K>,
+        work: fn(Broker, K) -> BoxFuture<'static, ()>,
+    ) {
+        if self.0.as_ref().map(|(reason, _)| reason) != wanted.as_ref() {
+            self.0.iter().for_each(|(_, task)| run.tasks.end(*task));
+            self.0 = wanted.map(|reason| (reason.clone(), run.tasks.spawn(&broker.port, work(broker.clone(), reason))));
+        }
+    }
+}
+
+impl Run {
+    /// Lets every broker that runs begin and end its duties, now and again and again.
+    pub(super) fn follow_images(&mut self) {
+        self.after(LOOK_MS, Self::follow_images);
+        for id in self.world.nodes.keys().copied().collect::<Vec<_>>() {
+            let (known, who) = (self.duties.remove(&id), self.world.process(id).map(|process| process.who()));
+            if let Some(dead) = known.as_ref().and_then(|duties| duties.broker.port.who).filter(|old| Some(*old) != who)
+            {
+                self.tasks.end_all_of(dead);
+            }
+            let Some(process) = self.world.process(id) else { continue };
+            let (image, epoch) = (process.shard().image().clone(), process.epoch());
+            let mut duties = known.filter(|duties| duties.broker.port.who == who).unwrap_or_else(|| Duties {
+                broker: Broker::new(self, process),
+                archivist: Duty(None),
+                overseer: Duty(None),
+                filling: Duty(None),
+            });
+            if self.frozen_ms(id) == 0 {
+                let term =
+                    image.backup.term().copied().filter(|term| (term.broker, Some(term.broker_epoch)) == (id, epoch));
+                let (history, restore) = (image.backup.running(), image.backup.running_restore());
+                let Duties { broker, archivist, overseer, filling } = &mut duties;
+                archivist
+                    .follow(self, broker, term.zip(history.map(|it| it.history)), |b, why| archive(b, why).boxed());
+                overseer.follow(self, broker, term.zip(restore.map(|it| it.id)), |b, _| oversee(b).boxed());
+                filling.follow(self, broker, Share::of(&image, id), |b, share| fill(b, share).boxed());
+            }
+            self.duties.insert(id, duties);
+            self.measure_disk(id);
+        }
+    }
+
+    /// The size of a broker's log of the topic that only retention keeps small. It stands for the whole disk.
+    pub(super) fn disk_bytes(&self, id: BrokerId) -> u64 {
+        let at = self.image().topics.by_name(EVENTS).map(|topic| TopicPartition { topic: topic.id, partition: 0 });
+        at.and_then(|at| self.world.process(id)?.log_of(at)).map_or(0, log::Log::size_bytes)
+    }
+
+    fn measure_disk(&mut self, id: BrokerId) {
+        let room = match self.disk_bytes(id) {
+            _ if self.world.now < self.operator.short_until => Room::Short,
+            DISK_SHORT_BYTES.. => Room::Short,
+            DISK_LOW_BYTES.. => Room::Low,
+            _ => Room::Plenty,
+        };
+        if room != Room::Plenty || self.world.process(id).is_some_and(|process| process.full) {
+            self.laws.pressed_at = Some(self.world.now);
+        }
+        self.world.nodes.get_mut(&id).into_iter().for_each(|node| node.monitor.room = room);
+    }
+}
+
+async fn fill(broker: Broker, share: Share) {
+    broker.port.rest(0, broker.port.with(|run| run.plan.fill_delay_ms).await).await;
+    restore::fill(&broker.source, &broker, &share, &broker.notes).await;
+}
+
+/// Waits for a job to end, but not beyond the deadline or the next look at the image.
+async fn next_done<D>(
+    broker: &Broker,
+    jobs: &mut FuturesUnordered<BoxFuture<'static, D>>,
+    deadline: Option<Millis>,
+) -> Option<D> {
+    let pause =
+        broker.port.timer(deadline.map_or(LOOK_MS, |due| due.saturating_sub(broker.port.now_ms()).clamp(1, LOOK_MS)));
+    if jobs.is_empty() {
+        pause.await;
+        return None;
+    }
+    match select(jobs.next(), pause).await {
+        Either::Left((done, _)) => done,
+        Either::Right(_) => None,
+    }
+}
+
+async fn image_and_time(broker: &Broker) -> (Arc<MetadataImage>, backup::Now) {
+    let error_ms = broker.port.with(|run| run.operator.wall_error_ms).await;
+    let both = broker.port.here(move |process, now| {
+        let (mono, wall) = (process.setup.clock.shows(now), (wall(now) + error_ms).unsigned_abs());
+        (process.shard().image().clone(), backup::Now { mono, wall, has_lease: process.lease_runs(now) })
+    });
+    both.await
+}
+
+async fn archive(broker: Broker, (term, history): (Term, HistoryId)) {
+    let ((image, now), id) = (image_and_time(&broker).await, broker.id);
+    let mut batch_no = image.batch_no;
+    let mut archivist = Archivist::new(term, (*image).clone(), broker.tuning, broker.port.between(0, 1 << 62), now);
+    let (mut jobs, mut done) = (FuturesUnordered::new(), None);
+    loop {
+        let (image, now) = image_and_time(&broker).await;
+        if image.backup.term() != Some(&term) || image.backup.running().is_none() {
+            return;
+        }
+        if std::mem::replace(&mut batch_no, image.batch_no) != image.batch_no {
+            archivist.set_image((*image).clone());
+        }
+        let mut begun = done.map_or_else(Vec::new, |done| archivist.done(done, now));
+        begun.extend(archivist.tick(now));
+        jobs.extend(begun.into_iter().map(|job| archivists_job(broker.clone(), history, job).boxed()));
+        let report = archivist.report(now);
+        broker.port.with(move |run| run.reported(id, report)).await;
+        done = next_done(&broker, &mut jobs, archivist.next_deadline()).await;
+    }
+}
+
+async fn archivists_job(broker: Broker, history: HistoryId, job: Job) -> Done {
+    match job {
+        Job::AskBroker { id, to, request } => {
+            let outcome = broker.ask(to, request).await;
+            let uploads = outcome.iter().filter_map(|response| response.uploaded.as_ref());
+            let restarts = uploads.flat_map(|uploaded| &uploaded.partitions).filter_map(|one| one.restart.as_ref());
+            let scenes: Vec<_> = restarts.filter_map(|restart| Scene::of_restart(restart.cause())).collect();
+            broker.port.with(move |run| scenes.into_iter().for_each(|scene| run.saw_if(true, scene))).await;
+            Done::Broker(id, outcome)
+        }
+        Job::AskLinks { id } => Done::Links(id, Err(ApiError::new(ErrorCode::Internal, "this cluster has no link"))),
+        Job::Store { id, job } => match broker.archive(history).await {
+            Ok(archive) => Done::Store(id, backup::run_store_job(&archive, job).await),
+            Err(error) => Done::Store(id, Err(error)),
+        },
+    }
+}
+
+async fn oversee(broker: Broker) {
+    let Some(mut overseer) = Overseer::new(&*broker.image().await) else { return };
+    let (mut jobs, mut done) = (FuturesUnordered::new(), None);
+    loop {
+        let (image, now) = (broker.image().await, broker.port.now_ms());
+        let mut begun = overseer.set_image(&image, now);
+        begun.extend(done.map_or_else(Vec::new, |done| overseer.done(done, now)));
+        begun.extend(overseer.tick(now));
+        jobs.extend(begun.into_iter().map(|job| overseers_job(broker.clone(), job).boxed()));
+        let progress = overseer.progress(now);
+        broker.port.with(move |run| run.operator.restore_progress = Some(progress)).await;
+        done = next_done(&broker, &mut jobs, overseer.next_deadline()).await;
+    }
+}
+
+async fn overseers_job(broker: Broker, job: restore::Job) -> restore::Done {
+    match job {
+        restore::Job::AskBroker { id, to, request } => restore::Done::Broker(id, broker.ask(to, request).await),
+        restore::Job::Command { id, request } => {
+            let response =
+                |outcome| ChangeBackupRequest::response(outcome).expect("an outcome is of its command's kind");
+            restore::Done::Command(id, broker.command(request.into()).await.map(response))
+        }
+        restore::Job::Load { id, restore, topics } => {
+            restore::Done::Loaded(id, restore::load_goal(&broker.source, &restore, &topics).await)
+        }
+    }
+}

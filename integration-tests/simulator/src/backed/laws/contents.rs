@@ -1,0 +1,56 @@
+//! Compares the batches that a backup gives back with those that were committed. They have to be the same, byte by byte. Of a compacted
+//! topic, each record has to be one that was written at its offset, and each key has to have the value that it had, or none.
+
+use super::history::{Batch, History, Record, committed};
+use crate::backed::scenes::{BackupTally, Scene};
+use bytes::Bytes;
+use protocol::batch::Header;
+use protocol::extract::Position;
+use std::collections::BTreeMap;
+
+/// The last committed record of each key, from an offset on.
+fn latest<'a>(batches: impl IntoIterator<Item = &'a Batch>, start: u64) -> BTreeMap<&'a Bytes, &'a Record> {
+    let mut records: Vec<_> = committed(batches).into_iter().map(|(record, _)| record).collect();
+    records.sort_unstable_by_key(|record| record.offset);
+    let keyed = records.into_iter().filter(|record| record.offset >= start);
+    keyed.filter_map(|record| Some((record.key.as_ref()?, record))).collect()
+}
+
+/// Says how `found` differs from the history between `start` and `end`.
+pub(super) fn compare(
+    history: &History,
+    (start, end): (u64, Position),
+    mut found: Vec<(Header, Bytes)>,
+    tally: &mut BackupTally,
+) -> Result<(), String> {
+    if end.offset > start && !history.has_committed(end) {
+        return Err(format!("no log was ever committed up to {end:?}"));
+    }
+    let counts = |header: &Header| header.next_offset() > start && header.record_count > 0;
+    let mut written = history.before(end);
+    written.retain(|batch| counts(&batch.header));
+    found.retain(|(header, _)| counts(header));
+    if written.iter().map(|batch| &batch.bytes).eq(found.iter().map(|(_, bytes)| bytes)) {
+        return Ok(());
+    }
+    if !history.is_compacted {
+        let same = written.iter().zip(&found).take_while(|(written, found)| written.bytes == found.1).count();
+        let (written, found) = (written.get(same).map(|batch| batch.header), found.get(same).map(|batch| batch.0));
+        return Err(format!("where the log had {written:?}, there is {found:?}"));
+    }
+    let found: Vec<_> = found.into_iter().map(|(header, bytes)| Batch::new(header, bytes)).collect();
+    let all: Vec<_> = written.iter().flat_map(|batch| &batch.records).collect();
+    let was_written =
+        |record: &Record| all.binary_search_by_key(&record.offset, |it| it.offset).is_ok_and(|at| all[at] == record);
+    if let Some(record) = found.iter().flat_map(|batch| &batch.records).find(|record| !was_written(record)) {
+        return Err(format!("the log never had {record:?}"));
+    }
+    let (then, now) = (latest(written, start), latest(&found, start));
+    let value = |record: Option<&&Record>| record.filter(|record| !record.is_tombstone).map(|record| record.offset);
+    if let Some(key) = then.keys().chain(now.keys()).find(|key| value(then.get(**key)) != value(now.get(**key))) {
+        return Err(format!("key {key:?} had {:?}, and has {:?}", then.get(*key), now.get(*key)));
+    }
+    tally.saw_if(true, Scene::CompactedCutRead);
+    tally.saw_if(then.len() > now.len(), Scene::ForgottenKeyStayedDeleted);
+    Ok(())
+}

@@ -1,0 +1,261 @@
+//! The cuts in the store. Each is noted when it is written, and is read later as a restore would, by the product's readers but without
+//! faults.
+
+use super::BackupLaws;
+use super::contents::compare;
+use crate::backed::scenes::Scene;
+use crate::clock::wall;
+use crate::laws::{Law, holds};
+use crate::world::World;
+use archive::testing::{MemoryStore, TestHost, block_on};
+use archive::{Archive, ArchiveError, Chosen, Keys, Moment, Part, State, Topics, Wanted};
+use bytes::Bytes;
+use futures_util::StreamExt;
+use protocol::batch::Header;
+use protocol::extract::Position;
+use protocol::ids::{HistoryId, Millis, TopicId, TopicPartition};
+use protocol::metadata::configs::FlushPolicy;
+use protocol::rpc::convert::topic_id_bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+const YEAR_MS: u64 = 365 * 86_400_000;
+
+#[derive(Default)]
+pub(in crate::backed) struct Cuts {
+    archive: Option<Archive>,
+    /// The state at each cut, and when it was written.
+    pub(super) written: Vec<(State, Millis)>,
+    /// For each partition and epoch, the highest offset that a cut has called stored.
+    pub(super) stored: BTreeMap<TopicPartition, BTreeMap<u32, u64>>,
+    /// The cuts that a later one has called exact and complete, or that were read as such.
+    complete: BTreeSet<u64>,
+    /// How far each partition was committed when the newest cut was written.
+    committed: BTreeMap<TopicPartition, u64>,
+    /// All cuts up to this one were read.
+    read_to: u64,
+    pub(in crate::backed) pins: BTreeMap<String, u64>,
+    /// The objects that expiry has deleted.
+    pub(in crate::backed) deleted: BTreeSet<String>,
+}
+
+/// Where a cut's row begins and ends.
+pub(super) fn span(state: &State, at: TopicPartition) -> Option<(u64, Position)> {
+    state.row(at).map(|row| (row.start, row.end.unwrap_or_default().into()))
+}
+
+/// Whether a cut has a topic, and calls its ends exact.
+pub(super) fn is_exact_for(state: &State, topic: TopicId) -> bool {
+    let inexact = state.head().inexact.as_ref();
+    state.topic(topic).is_some_and(|topic| topic.last_live_cut.is_none())
+        && inexact.is_none_or(|inexact| !inexact.everything && !inexact.topic_ids.contains(&topic_id_bytes(topic)))
+}
+
+impl Cuts {
+    pub(in crate::backed) fn open(&mut self, store: Arc<MemoryStore>, keys: Arc<Keys>, id: HistoryId) {
+        let opened = block_on(Archive::open(store, keys, TestHost::new(0), id));
+        self.archive = Some(opened.expect("the operator has just created it"));
+    }
+
+    pub(in crate::backed) fn newest(&self) -> Option<&State> {
+        self.written.last().map(|(state, _)| state)
+    }
+
+    pub(super) fn get(&self, number: u64) -> Option<&(State, Millis)> {
+        self.written.get(usize::try_from(number.checked_sub(1)?).ok()?)
+    }
+
+    pub(super) fn newest_complete(&self) -> Option<&(State, Millis)> {
+        self.get(*self.complete.last()?)
+    }
+
+    /// The law that an error of a reader breaks.
+    fn broken(&self, what: &str, error: &ArchiveError) -> String {
+        let is_gone = matches!(error, ArchiveError::Missing { .. } | ArchiveError::NotInBackup(_));
+        let law =
+            if is_gone && !self.deleted.is_empty() { Law::NothingNeededExpires } else { Law::CutsRestoreTheirEnds };
+        law.broken(format!("{what} cannot be read: {error}"))
+    }
+
+    /// The next cut and the state at it. None: it is not written yet.
+    fn next(&self, archive: &Archive) -> Result<Option<State>, ArchiveError> {
+        let mut state = self.newest().cloned().unwrap_or_default();
+        let stored = match block_on(archive.read_cut(state.head().number + 1)) {
+            Err(ArchiveError::Missing { .. }) => return Ok(None),
+            other => other?,
+        };
+        let changed = stored.cut.catalog.as_ref().filter(|_| stored.cut.catalog != state.head().catalog);
+        let catalog = changed.map(|catalog| block_on(archive.read_catalog(catalog)).map(Arc::new)).transpose()?;
+        state.apply(&stored.cut, stored.hash, stored.size, catalog)?;
+        Ok(Some(state))
+    }
+
+    fn floor(&self, archive: &Archive) -> Result<u64, String> {
+        block_on(archive.floor()).map_err(|error| self.broken("the floor", &error))
+    }
+}
+
+/// The batches of the partitions for which a cut is complete.
+fn complete_partitions(
+    archive: &Archive,
+    chosen: &Chosen,
+) -> Result<BTreeMap<TopicPartition, Vec<(Header, Bytes)>>, ArchiveError> {
+    let complete = chosen.spans.keys().copied().filter(|at| chosen.lacks.iter().all(|lack| lack.at != *at));
+    let from: BTreeMap<_, _> = complete.map(|at| (at, 0)).collect();
+    let mut found: BTreeMap<_, Vec<_>> = from.keys().map(|at| (*at, Vec::new())).collect();
+    for part in block_on(archive.records(chosen, &from, false).collect::<Vec<_>>()) {
+        let Part::Piece(mut piece) = part? else { unreachable!("nothing is skipped unless that is asked for") };
+        let batches = piece.infos.iter().map(|info| (info.header, piece.batches.split_to(info.len)));
+        found.entry(piece.at).or_default().extend(batches);
+    }
+    Ok(found)
+}
+
+impl BackupLaws {
+    /// The store has taken a cut.
+    pub(in crate::backed) fn cut_written(&mut self, world: &mut World) -> Result<(), String> {
+        let Some(archive) = &self.cuts.archive else { return Ok(()) };
+        let next = self.cuts.next(archive).map_err(|error| self.cuts.broken("the newest cut", &error))?;
+        let Some(state) = next else { return Ok(()) };
+        self.judge_freshness(&state)?;
+        let head = state.head();
+        for (at, row) in state.rows() {
+            let deleted_to = self.histories.get(at).map_or(0, |history| history.deleted_to);
+            let what = || format!("cut {} lets {at} start at {}, and no log has", head.number, row.start);
+            holds(Law::CutsRestoreTheirEnds, row.start <= deleted_to, what)?;
+            let stored = Position::from(row.copy.as_ref().and_then(|copy| copy.stored).unwrap_or_default());
+            if let Some(epoch) = stored.epoch {
+                let highest = self.cuts.stored.entry(*at).or_default().entry(epoch).or_default();
+                *highest = stored.offset.max(*highest);
+            }
+        }
+        world.trace.fold([world.now, head.number, head.complete]);
+        let before = self.cuts.newest();
+        let changed = state.rows().iter().filter(|(at, row)| before.and_then(|it| it.row(**at)) != Some(*row));
+        let rows: Vec<_> = changed.map(|(at, row)| (at, row.start, row.end, &row.copy)).collect();
+        let (number, complete, inexact) = (head.number, head.complete, &head.inexact);
+        world.trace.note(world.now, None, format_args!("cut {number}, complete: {complete}, {inexact:?}"));
+        if world.trace.is_read() {
+            rows.iter().for_each(|row| world.trace.line(world.now, None, &format!("  row {row:?}")));
+        }
+        self.tally.cuts += 1;
+        self.tally.saw_if(head.time_ms.abs_diff(wall(world.now).unsigned_abs()) > YEAR_MS, Scene::CutWithWrongTime);
+        self.cuts.complete.extend((complete > 0).then_some(complete));
+        self.cuts.written.push((state, world.now));
+        Ok(())
+    }
+
+    /// A cut is taken after the one before it was written, so it has what was committed by then. A topic that does not sync may lose that.
+    fn judge_freshness(&mut self, state: &State) -> Result<(), String> {
+        let now = self.histories.iter().map(|(at, history)| (*at, history.committed_to)).collect();
+        for (at, committed) in std::mem::replace(&mut self.cuts.committed, now) {
+            if is_exact_for(state, at.topic) && self.image.topic_config(at.topic).flush_policy == FlushPolicy::Sync {
+                let (number, end) = (state.head().number, span(state, at).map_or(0, |(_, end)| end.offset));
+                let what = || format!("cut {number} ends {at} at {end}, and {committed} was committed before it began");
+                holds(Law::ExactCutsAreConsistent, end >= committed, what)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Restores every partition for which a cut is complete, and compares it with what was committed at its end.
+    fn read(&mut self, world: &World, moment: Moment) -> Result<(), String> {
+        let Some(archive) = self.cuts.archive.clone() else { return Ok(()) };
+        let name = format!("{moment:?}");
+        let wanted = Wanted { moment, topics: Topics::All, groups: true, inexact: true };
+        let chosen = block_on(archive.choose(&wanted)).map_err(|error| self.cuts.broken(&name, &error))?;
+        let found = complete_partitions(&archive, &chosen).map_err(|error| self.cuts.broken(&name, &error))?;
+        let number = chosen.state.head().number;
+        let law = if number <= self.cuts.read_to { Law::NothingNeededExpires } else { Law::CutsRestoreTheirEnds };
+        let what = || format!("cut {number} was called complete, and lacks {:?}: {:?}", chosen.lacks, chosen.warnings);
+        holds(law, chosen.is_exact || !self.cuts.complete.contains(&number), what)?;
+        self.tally.saw_if(chosen.is_exact && chosen.through > number, Scene::CompletedByLaterCut);
+        for (at, batches) in found {
+            let row = self.cuts.get(number).and_then(|(state, _)| span(state, at));
+            let Some(((start, end), history)) = row.zip(self.histories.get(&at)) else {
+                holds(Law::CutsRestoreTheirEnds, batches.is_empty(), || format!("cut {number} has no row of {at}"))?;
+                continue;
+            };
+            let name = chosen.state.topic(at.topic).map_or("", |topic| &topic.name);
+            let differs = |how| {
+                Law::CutsRestoreTheirEnds.broken(format!("cut {number}, {name} ({at}) from {start} to {end:?}: {how}"))
+            };
+            compare(history, (start, end), batches, &mut self.tally).map_err(differs)?;
+            if end.offset <= start {
+                continue;
+            }
+            let newest =
+                self.cuts.newest().and_then(|state| span(state, at)).filter(|(_, last)| last.epoch > end.epoch);
+            let is_lost = newest.is_some_and(|(first, last)| first < end.offset && !history.leads(end, last));
+            let is_live = world.quorum.image.topics.get(at.topic).is_some_and(|topic| topic.is_live());
+            let is_sealed =
+                chosen.state.row(at).and_then(|row| row.copy.as_ref()).is_some_and(|copy| copy.index.is_some());
+            self.tally.partitions_read += 1;
+            self.tally.saw_if(is_lost, Scene::LostRecordsRead);
+            self.tally.saw_if(!is_live, Scene::DeletedTopicRead);
+            self.tally.saw_if(is_sealed, Scene::SealedCutRead);
+            self.tally.saw_if(history.deleted_to > start, Scene::DeletedRecordsRead);
+            self.tally.saw_if(history.deleted_by_mistake_to > start, Scene::ShortRetentionSurvived);
+        }
+        Ok(())
+    }
+
+    /// Reads the cuts that the next expiry may remove. Those after the newest complete one stay, and may still be completed.
+    pub(in crate::backed) fn judge_new_cuts(&mut self, world: &World) -> Result<(), String> {
+        let (Some(archive), Some(&complete)) = (&self.cuts.archive, self.cuts.complete.last()) else { return Ok(()) };
+        for number in self.cuts.floor(archive)?.max(self.cuts.read_to + 1)..=complete {
+            self.read(world, Moment::Cut(number))?;
+            self.cuts.read_to = number;
+        }
+        Ok(())
+    }
+
+    /// After an expiry: the window is long enough, and its first cut, the pinned ones and that of a restore can be read.
+    pub(in crate::backed) fn judge_window(&mut self, world: &World, keep_ms: Millis) -> Result<(), String> {
+        let (Some(archive), Some(_)) = (self.cuts.archive.clone(), self.cuts.newest()) else { return Ok(()) };
+        let floor = self.cuts.floor(&archive)?;
+        if floor > 1 {
+            // A restore to the first moment of the window needs a cut from before it. A cut is taken after the one before it was
+            // written, and a clock may be a little fast.
+            let (taken_after, newest) =
+                (self.cuts.get(floor - 1).map_or(0, |(_, at)| *at), self.cuts.newest_complete());
+            let age = newest.map_or(0, |(_, at)| at.saturating_sub(taken_after));
+            let what = || format!("a window of {keep_ms} ms begins with cut {floor}, which is at most {age} ms old");
+            holds(Law::NothingNeededExpires, age >= keep_ms * 9 / 10, what)?;
+        }
+        self.read(world, Moment::Cut(floor))?;
+        for (name, number) in self.cuts.pins.clone() {
+            self.read(world, Moment::Pin(name))?;
+            self.tally.saw_if(number < floor, Scene::PinnedCutOutlivedWindow);
+        }
+        let backup = &world.quorum.image.backup;
+        let Some(restore) = backup.running_restore() else { return Ok(()) };
+        let chosen = block_on(archive.chosen(
+            restore.cut,
+            restore.through,
+            &backup.restoring.values().copied().collect(),
+            false,
+        ));
+        let read = chosen.and_then(|chosen| complete_partitions(&archive, &chosen));
+        read.map(drop).map_err(|error| self.cuts.broken("the cut of the restore", &error))
+    }
+
+    /// Reads every cut in the window, unless it was read before and nothing has been deleted. Then the whole history has to verify, and a
+    /// restore that names no moment has to find the newest complete cut.
+    pub(super) fn judge_all_cuts(&mut self, world: &World) -> Result<(), String> {
+        let Some(archive) = self.cuts.archive.clone() else { return Ok(()) };
+        let first = if self.cuts.deleted.is_empty() { self.cuts.read_to + 1 } else { self.cuts.floor(&archive)? };
+        (first..=self.cuts.written.len() as u64).try_for_each(|number| self.read(world, Moment::Cut(number)))?;
+        self.cuts.pins.clone().into_keys().try_for_each(|name| self.read(world, Moment::Pin(name)))?;
+        let verified =
+            block_on(archive.verify(true, &|_| {})).map_err(|error| self.cuts.broken("the history", &error))?;
+        let law = if self.cuts.deleted.is_empty() { Law::CutsRestoreTheirEnds } else { Law::NothingNeededExpires };
+        holds(law, verified.damage.is_empty(), || format!("verify finds {:?}", verified.damage))?;
+        let wanted = Wanted { moment: Moment::Latest, topics: Topics::All, groups: true, inexact: false };
+        let latest = block_on(archive.choose(&wanted)).map_err(|error| self.cuts.broken("the latest cut", &error))?;
+        let (chosen, complete) = (latest.state.head().number, self.cuts.complete.last().copied().unwrap_or(0));
+        holds(Law::CutsResume, chosen >= complete, || {
+            format!("a restore takes cut {chosen}, and {complete} is complete")
+        })
+    }
+}

@@ -1,0 +1,147 @@
+//! Every batch that any replica has ever had of one partition, by leader epoch. A position names one history: the batches of its epoch
+//! before it, and the history in which that epoch began.
+//!
+//! Nothing is ever forgotten here, so a history also has what retention, compaction and unclean elections have removed.
+
+use crate::laws::is_commit;
+use crate::linked::read;
+use crate::process::value_of;
+use bytes::Bytes;
+use log::Log;
+use protocol::batch::{Header, Limits, records};
+use protocol::extract::Position;
+use std::collections::BTreeMap;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Record {
+    pub(super) offset: u64,
+    /// What its producer knows it by.
+    pub(super) value: u64,
+    pub(super) key: Option<Bytes>,
+    pub(super) is_tombstone: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Batch {
+    pub(super) header: Header,
+    pub(super) bytes: Bytes,
+    /// A marker has none.
+    pub(super) records: Vec<Record>,
+    /// For a marker: whether it commits.
+    pub(super) commits: Option<bool>,
+}
+
+impl Batch {
+    pub(super) fn new(header: Header, bytes: Bytes) -> Self {
+        if header.attributes.is_control() {
+            return Self { header, commits: is_commit(&bytes), bytes, records: Vec::new() };
+        }
+        let stored = records(&bytes, &Limits::default()).into_iter().flatten().filter_map(Result::ok);
+        let records = stored.map(|stored| Record {
+            offset: stored.offset,
+            value: value_of(&stored.record).unwrap_or(u64::MAX),
+            is_tombstone: stored.record.value.is_none(),
+            key: stored.record.key,
+        });
+        Self { header, records: records.collect(), bytes, commits: None }
+    }
+}
+
+#[derive(Debug)]
+struct Epoch {
+    /// Where its first batch was appended.
+    began: Position,
+    end: u64,
+    /// How much of it has been below a high watermark.
+    committed_to: u64,
+    batches: Vec<Batch>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct History {
+    pub(super) is_compacted: bool,
+    /// The highest log start of any replica, and of any under `retention.ms=1`.
+    pub(super) deleted_to: u64,
+    pub(super) deleted_by_mistake_to: u64,
+    /// The highest high watermark of any replica.
+    pub(super) committed_to: u64,
+    epochs: BTreeMap<u32, Epoch>,
+}
+
+impl History {
+    pub(super) fn new(is_compacted: bool) -> Self {
+        Self { is_compacted, ..Self::default() }
+    }
+
+    /// Reads what no other replica has shown yet.
+    pub(super) fn look(&mut self, log: &Log, high_watermark: u64) -> Result<(), String> {
+        self.committed_to = self.committed_to.max(high_watermark);
+        self.deleted_to = self.deleted_to.max(log.start_offset());
+        let (entries, mut before) = (log.epochs().entries(), None);
+        let ends = entries.iter().skip(1).map(|next| next.start).chain([log.end_offset()]);
+        for (entry, end) in entries.iter().zip(ends) {
+            let began = Position { offset: entry.start, epoch: before.replace(entry.epoch) };
+            let epoch = self.epochs.entry(entry.epoch).or_insert(Epoch {
+                began,
+                end: entry.start,
+                committed_to: 0,
+                batches: Vec::new(),
+            });
+            epoch.committed_to = epoch.committed_to.max(end.min(high_watermark));
+            if epoch.end < end {
+                let found = read(log, epoch.end.max(log.start_offset()), end)?.into_iter();
+                epoch.batches.extend(found.map(|(header, bytes)| Batch::new(header, Bytes::copy_from_slice(&bytes))));
+                epoch.end = end;
+            }
+        }
+        Ok(())
+    }
+
+    /// Each epoch of the history that leads to a position, last first, with its number and where it ends there.
+    fn back_from(&self, end: Position) -> impl Iterator<Item = (u32, &Epoch, u64)> {
+        let of = move |position: Position| Some((position.epoch?, self.epochs.get(&position.epoch?)?, position.offset));
+        std::iter::successors(of(end), move |(_, epoch, _)| of(epoch.began))
+    }
+
+    /// Whether some log has been committed up to this position.
+    pub(super) fn has_committed(&self, position: Position) -> bool {
+        self.back_from(position)
+            .next()
+            .is_some_and(|(_, epoch, end)| epoch.began.offset < end && end <= epoch.committed_to)
+    }
+
+    pub(super) fn leads(&self, earlier: Position, to: Position) -> bool {
+        self.back_from(to).any(|(number, _, end)| Some(number) == earlier.epoch && earlier.offset <= end)
+    }
+
+    /// The batches that lead to a position, in order.
+    pub(super) fn before(&self, end: Position) -> Vec<&Batch> {
+        let epochs: Vec<_> = self.back_from(end).collect();
+        let parts = epochs.into_iter().rev().map(|(_, epoch, end)| {
+            &epoch.batches[..epoch.batches.partition_point(|batch| batch.header.next_offset() <= end)]
+        });
+        parts.flatten().collect()
+    }
+
+    /// All batches of all histories.
+    pub(super) fn batches(&self) -> impl Iterator<Item = &Batch> {
+        self.epochs.values().flat_map(|epoch| &epoch.batches)
+    }
+}
+
+/// The records that a `read_committed` reader gets of these batches, each with the offset of the batch or marker that commits it.
+pub(super) fn committed<'a>(batches: impl IntoIterator<Item = &'a Batch>) -> Vec<(&'a Record, u64)> {
+    let (mut open, mut found) = (BTreeMap::<i64, Vec<&Record>>::new(), Vec::new());
+    for Batch { header, records, commits, .. } in batches {
+        let visible = match commits {
+            Some(commits) => open.remove(&header.producer_id).filter(|_| *commits).unwrap_or_default(),
+            None if header.attributes.is_transactional() => {
+                open.entry(header.producer_id).or_default().extend(records);
+                continue;
+            }
+            None => records.iter().collect(),
+        };
+        found.extend(visible.into_iter().map(|record| (record, header.base_offset)));
+    }
+    found
+}

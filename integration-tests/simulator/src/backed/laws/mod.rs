@@ -1,0 +1,168 @@
+//! The laws of backups. They look at the logs of all replicas and at the store as anybody could, and know nothing of how the archivist
+//! and the leaders decide.
+//!
+//! This file follows the cluster, and checks that nothing is deleted which the backup lacks.
+
+mod contents;
+mod cuts;
+mod exactness;
+mod history;
+mod restores;
+
+use super::scenes::{BackupTally, Scene};
+use crate::laws::{Law, holds};
+use crate::linked::partitions_in;
+use crate::process::Process;
+use crate::told::Who;
+use crate::world::World;
+use cuts::{Cuts, span};
+use engine::partition::Partition;
+use history::History;
+use protocol::extract::Position;
+use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::metadata::backup::RestoreState;
+use protocol::metadata::image::MetadataImage;
+use replica::RoleName;
+use std::collections::BTreeMap;
+
+/// What the names of the pipelines' groups and transactional ids begin with.
+pub(super) const PIPELINE: &str = "pipeline-";
+/// The group that commits without transactions.
+pub(super) const COPIER: &str = "copier";
+/// How late the controllers may act on a disk that was filling up. They can be frozen, and messages can be late.
+const YIELDS_WITHIN_MS: Millis = 20_000;
+
+/// A transaction that a pipeline has begun.
+#[derive(Debug)]
+pub(super) struct Transaction {
+    pub(super) group: String,
+    /// The offset in the input that it commits, if any.
+    pub(super) next_position: Option<u64>,
+    /// Its first value in each partition.
+    pub(super) parts: Vec<(TopicPartition, u64)>,
+}
+
+/// How far a replica had deleted and compacted, while it had this process, role and generation of its log.
+#[derive(Debug, Clone, Copy)]
+struct Removed {
+    by: (Who, RoleName, u64),
+    start: u64,
+    compacted: u64,
+}
+
+#[derive(Default)]
+pub(super) struct BackupLaws {
+    pub(super) cuts: Cuts,
+    pub(super) transactions: Vec<Transaction>,
+    /// For each offset that the copier commits, up to where it had written its output.
+    pub(super) copied: BTreeMap<u64, u64>,
+    pub(super) tally: BackupTally,
+    /// When some disk last had little room.
+    pub(super) pressed_at: Option<Millis>,
+    histories: BTreeMap<TopicPartition, History>,
+    removed: BTreeMap<(BrokerId, TopicPartition), Removed>,
+    restored: BTreeMap<TopicPartition, restores::Origin>,
+    /// The controllers' image, as last seen.
+    image: MetadataImage,
+}
+
+impl BackupLaws {
+    /// An event has happened in the cluster, perhaps at this broker.
+    pub(super) fn look(&mut self, world: &World, broker: Option<BrokerId>) -> Result<(), String> {
+        if world.quorum.image.batch_no != self.image.batch_no {
+            let before = std::mem::replace(&mut self.image, world.quorum.image.clone());
+            self.committed(world, &before)?;
+        }
+        let Some(process) = broker.and_then(|id| world.process(id)) else { return Ok(()) };
+        for partition in process.touched.iter().filter_map(|at| process.partition(*at)) {
+            let (at, image) = (partition.at(), process.image());
+            if image.topics.get(at.topic).is_some_and(|topic| !topic.is_internal()) {
+                let new = || History::new(image.topic_config(at.topic).compaction.is_some());
+                self.histories
+                    .entry(at)
+                    .or_insert_with(new)
+                    .look(partition.log(), partition.replica().high_watermark())?;
+                self.judge_removals(process, partition)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn committed(&mut self, world: &World, before: &MetadataImage) -> Result<(), String> {
+        let after = &world.quorum.image.backup;
+        let holds_back = before.backup.running().zip(after.running()).map(|(was, is)| (was.holds_back, is.holds_back));
+        self.tally.saw_if(holds_back == Some((true, false)), Scene::Yielded);
+        self.tally.saw_if(holds_back == Some((false, true)), Scene::HeldBackAgain);
+        let has_reason = self.pressed_at.is_some_and(|at| world.now <= at + YIELDS_WITHIN_MS);
+        let what = || format!("the backup yields, and a disk last had little room at {:?}", self.pressed_at);
+        holds(Law::NothingUnstoredIsDeleted, has_reason || holds_back != Some((true, false)), what)?;
+        match before.backup.running_restore().zip(after.restore.as_ref()) {
+            Some((was, is)) if is.id == was.id && is.state == RestoreState::Done => {
+                self.restore_has_ended(world, before, was.cut)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A follower deletes what its leader has deleted, which may have had another image. It compacts by itself.
+    fn judge_removals(&mut self, process: &Process, partition: &Partition) -> Result<(), String> {
+        let (at, log, role, image) = (partition.at(), partition.log(), partition.replica().role(), process.image());
+        let Some(history) = self.histories.get_mut(&at) else { return Ok(()) };
+        let segments = if history.is_compacted { log.segments() } else { Vec::new() };
+        let compacted = segments.iter().filter(|it| it.compacted > it.base).map(|it| it.compacted).max().unwrap_or(0);
+        let now = Removed { by: (process.who(), role, log.generation()), start: log.start_offset(), compacted };
+        let Some(before) = self.removed.insert((process.who().id, at), now).filter(|before| before.by == now.by) else {
+            return Ok(());
+        };
+        let deleted = (now.start > before.start && matches!(role, RoleName::Leader(_))).then_some(now.start);
+        let Some(offset) = deleted.max((now.compacted > before.compacted).then_some(now.compacted)) else {
+            return Ok(());
+        };
+        let Some(backup) = image.backup.running().filter(|_| !image.backup.is_restoring(at.topic)) else {
+            return Ok(());
+        };
+        if image.topic_config(at.topic).retention_ms == Some(1) {
+            history.deleted_by_mistake_to = now.start;
+        }
+        let (removed, stored) =
+            (Position { offset, epoch: log.epochs().epoch_at(offset - 1) }, self.cuts.stored.get(&at));
+        let mut positions =
+            stored.into_iter().flatten().map(|(epoch, offset)| Position { offset: *offset, epoch: Some(*epoch) });
+        let is_stored = offset <= before.start || positions.any(|stored| history.leads(removed, stored));
+        self.tally.saw_if(!is_stored, Scene::UnstoredRecordsDeleted);
+        let what =
+            || format!("{at} has gone from {before:?} to {now:?} at {removed:?}, and the cuts have stored {stored:?}");
+        holds(Law::NothingUnstoredIsDeleted, is_stored || !backup.holds_back, what)
+    }
+
+    /// Whether some cut is complete that was taken after this time.
+    pub(super) fn has_cut_since(&self, since: Millis) -> bool {
+        let before = self.cuts.newest_complete().and_then(|(state, _)| self.cuts.get(state.head().number - 1));
+        before.is_some_and(|(_, written_at)| *written_at >= since)
+    }
+
+    /// What keeps the newest complete cut from having everything that is committed.
+    pub(super) fn missing_in_newest_cut(&self, world: &World) -> Option<String> {
+        let Some((state, _)) = self.cuts.newest_complete() else { return Some("no cut is complete".to_owned()) };
+        let image = &world.quorum.image;
+        partitions_in(image).find_map(|(at, topic)| {
+            let leader = image.topics.partition(at).and_then(|partition| world.process(partition.leader?));
+            let (log_end, end) =
+                (leader.and_then(|it| it.ends(at)).map(|(end, _)| end), span(state, at).map(|(_, end)| end.offset));
+            let number = state.head().number;
+            (end.is_none() || end != log_end).then(|| {
+                format!(
+                    "{} ({at}) ends at {log_end:?}, and at {end:?} in cut {number}, the newest complete one",
+                    topic.name
+                )
+            })
+        })
+    }
+
+    /// The run has come to rest.
+    pub(super) fn judge(&mut self, world: &World) -> Result<(), String> {
+        self.judge_exact_cuts(&world.quorum.image)?;
+        self.judge_all_cuts(world)?;
+        self.judge_restored_groups()
+    }
+}

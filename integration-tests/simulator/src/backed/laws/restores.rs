@@ -1,0 +1,118 @@
+//! What a restore promises: each replica of a restored topic has the records of the cut when the topic opens, its groups have the cut's
+//! offsets, and producers lose no write to it afterwards.
+
+use super::contents::compare;
+use super::cuts::{is_exact_for, span};
+use super::exactness::offsets_in;
+use super::{BackupLaws, PIPELINE};
+use crate::backed::run::Run;
+use crate::backed::scenes::Scene;
+use crate::laws::{Law, holds};
+use crate::linked::read;
+use crate::world::World;
+use protocol::ids::{BrokerId, TopicPartition};
+use protocol::metadata::configs::FlushPolicy;
+use protocol::metadata::image::MetadataImage;
+
+const LAW: Law = Law::RestoredTopicEqualsItsCut;
+
+/// Where a restored partition has come from.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Origin {
+    at: TopicPartition,
+    cut: u64,
+}
+
+impl BackupLaws {
+    /// The controllers have opened the topics that were being restored `before`.
+    pub(super) fn restore_has_ended(&mut self, world: &World, before: &MetadataImage, cut: u64) -> Result<(), String> {
+        for (topic, source) in &before.backup.restoring {
+            self.tally.saw_if(true, Scene::TopicRestored);
+            let is_exact = self.cuts.get(cut).is_some_and(|(state, _)| is_exact_for(state, *source));
+            holds(LAW, is_exact, || format!("topic {source} was restored from cut {cut}, which is inexact for it"))?;
+            let partitions = before.topics.get(*topic).into_iter().flat_map(|topic| topic.partitions.iter());
+            for (number, partition) in (0..).zip(partitions) {
+                let at = TopicPartition { topic: *topic, partition: number };
+                let origin = Origin { at: TopicPartition { topic: *source, ..at }, cut };
+                self.restored.insert(at, origin);
+                let has_moved = partition.leader_epoch > before.links.foreign_log(at).restored_below;
+                self.tally.saw_if(has_moved, Scene::RestoreOutlivedLeader);
+                // An unclean election may lose anything.
+                for id in partition.isr.iter().filter(|_| partition.unclean_epoch.is_none()) {
+                    let judged = self.judge_replica(world, (*id, at), origin);
+                    judged.map_err(|how| LAW.broken(format!("{at} on broker {id}, from {origin:?}: {how}")))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn judge_replica(
+        &mut self,
+        world: &World,
+        (id, at): (BrokerId, TopicPartition),
+        origin: Origin,
+    ) -> Result<(), String> {
+        let registered =
+            world.quorum.image.brokers.get(id).filter(|broker| !broker.is_fenced()).map(|broker| broker.epoch);
+        let process = world.process(id).filter(|process| registered.is_some() && process.epoch() == registered);
+        let Some(log) = process.and_then(|process| process.log_of(at)) else { return Ok(()) };
+        let (start, end) =
+            self.cuts.get(origin.cut).and_then(|(state, _)| span(state, origin.at)).ok_or("the cut has no row")?;
+        let (first, last) = (log.start_offset(), log.end_offset());
+        if first > start || last != end.offset.max(start) {
+            return Err(format!("the log has {first}..{last}, and the cut {start}..{}", end.offset));
+        }
+        let history = self.histories.get(&origin.at).ok_or("no broker has had the partition")?;
+        compare(history, (start, end), read(log, start, last)?, &mut self.tally)
+    }
+
+    /// Nobody commits offsets in a restored topic, so the newest cut shows what the restore has committed.
+    pub(super) fn judge_restored_groups(&mut self) -> Result<(), String> {
+        for (at, origin) in &self.restored {
+            let Some((newest, (cut, _))) = self.cuts.newest().zip(self.cuts.get(origin.cut)) else { continue };
+            let (mut then, now) = (offsets_in(cut, origin.at), offsets_in(newest, *at));
+            let end = span(cut, origin.at).map_or(0, |(_, end)| end.offset);
+            then.values_mut().for_each(|offset| *offset = end.min(*offset));
+            holds(LAW, then == now, || format!("{at} has the offsets {now:?}, and {origin:?} has {then:?}"))?;
+            self.tally.saw_if(now.keys().any(|group| group.starts_with(PIPELINE)), Scene::PipelineRestored);
+        }
+        Ok(())
+    }
+
+    pub(in crate::backed) fn hanging_transaction(&self, world: &World) -> Option<String> {
+        self.restored.keys().find_map(|at| {
+            let leader = world.process(world.quorum.image.topics.partition(*at)?.leader?)?;
+            let replica = leader.partition(*at)?.replica();
+            let stable = replica.last_stable_offset();
+            (stable < replica.log_end()).then(|| format!("a transaction hangs in {at} at offset {stable}"))
+        })
+    }
+}
+
+impl Run {
+    /// A producer's batch was acknowledged.
+    pub(in crate::backed) fn acknowledged(&mut self, at: TopicPartition, producer: i64, base: u64, values: &[u64]) {
+        let Some(history) = self.laws.histories.get(&at).filter(|_| self.laws.restored.contains_key(&at)) else {
+            return;
+        };
+        let restored_below = Some(self.image().links.foreign_log(at).restored_below.0);
+        let own = || history.batches().filter(|batch| batch.header.producer_id == producer);
+        let is_stored = own().any(|batch| {
+            batch.header.base_offset == base
+                && batch.records.iter().map(|record| record.value).eq(values.iter().copied())
+        });
+        let is_old = own().any(|batch| batch.header.leader_epoch < restored_below);
+        self.saw_if(is_old, Scene::RestoredProducerWroteAgain);
+        self.check(holds(LAW, is_stored, || {
+            format!("{at} has acknowledged {values:?} at {base}, and never had them there")
+        }));
+    }
+
+    /// That is fatal for a real producer. A topic that does not sync may have lost the batch before.
+    pub(in crate::backed) fn refused_as_out_of_order(&mut self, at: TopicPartition, sequence: i32) {
+        let is_safe = self.laws.restored.contains_key(&at)
+            && self.image().topic_config(at.topic).flush_policy == FlushPolicy::Sync;
+        self.check(holds(LAW, !is_safe, || format!("{at} refuses a producer's batch {sequence} as out of order")));
+    }
+}

@@ -1,0 +1,194 @@
+//! A plan holds everything that decides a run with a backup: the cluster and its faults, the store, the sizes of the backup, the load,
+//! and what the operator does.
+//!
+//! Each part is drawn from a random stream of its own, and most plans lack most faults, so that the ones they have occur often.
+
+use super::incidents::Incident;
+use crate::buggify::Point;
+use crate::draw::{basic_plan, durable_topic, stream, topic};
+use crate::faults::Fault;
+use crate::linked::{FAULTS, POINTS};
+use crate::plan::{LEDGER, NetPlan, Plan, TABLE, TopicPlan};
+use crate::random::Random;
+use archive::Keys;
+use backup::Tuning;
+use protocol::ids::Millis;
+use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The topic that pipelines and the copier read. It has one partition.
+pub(super) const INPUT: &str = "input";
+/// The topic whose old records are removed, by retention and on request.
+pub(super) const EVENTS: &str = "events";
+/// The topic that does not sync and has unclean elections. It is compacted in most plans.
+pub(super) const LOOSE: &str = "loose";
+/// The topic with one replica, which is offline whenever that is. The operator's mistakes hit it.
+pub(super) const SINGLE: &str = "single";
+
+/// With a log of [`EVENTS`] of this size, a broker says that its disk is nearly full, and then that it is short of room.
+pub(super) const DISK_LOW_BYTES: u64 = 90_000;
+pub(super) const DISK_SHORT_BYTES: u64 = 160_000;
+/// With this size, its disk would be full.
+pub(super) const DISK_BYTES: u64 = 400_000;
+
+pub(super) const HOUR_MS: Millis = 3_600_000;
+
+/// Everything that decides a run with a backup.
+#[derive(Debug, Clone)]
+pub struct BackupPlan {
+    pub(super) seed: u64,
+    pub(super) cluster: Plan,
+    /// When the operator starts the backup.
+    pub(super) start_at_ms: Millis,
+    pub(super) is_encrypted: bool,
+    pub(super) tuning: Tuning,
+    /// The longest usual time that a call takes to the store, and back.
+    pub(super) store_delay_ms: Millis,
+    /// How many of a thousand calls to the store go wrong.
+    pub(super) store_faults: u64,
+    /// How many of a hundred requests between brokers are slow, so that applications get on between the steps of a cut.
+    pub(super) slow_requests: u64,
+    /// For how long the store is away once all other faults have ended.
+    pub(super) outage_ms: Millis,
+    /// The window of the operator's expiry. None: nothing expires.
+    pub(super) keep_ms: Option<Millis>,
+    pub(super) restores: u64,
+    /// The longest time until a leader begins to fill the partitions of a restore.
+    pub(super) fill_delay_ms: Millis,
+    pub(super) incidents: Vec<Incident>,
+    /// The longest time between two of them.
+    pub(super) incident_pause_ms: Millis,
+    /// The first has transactions whose epoch rises, the second the older kind, and so on.
+    pub(super) pipelines: usize,
+    /// The longest time between two batches of a producer or of the copier.
+    pub(super) pause_ms: Millis,
+    /// The same for the transactions of a pipeline, each of which costs as much as seven batches.
+    pub(super) pipeline_pause_ms: Millis,
+}
+
+impl BackupPlan {
+    /// The plan of a seed.
+    #[must_use]
+    pub fn of(seed: u64) -> Self {
+        let mut rng = stream(seed, "backup");
+        let has = |incident: &Incident| stream(seed, &format!("incident {incident:?}")).chance(45);
+        // Most of what can go wrong with a copy needs an unclean election, so some plans have nothing else.
+        let incidents: Vec<_> = if rng.chance(15) {
+            vec![Incident::UncleanElection]
+        } else {
+            Incident::ALL.into_iter().filter(has).collect()
+        };
+        // Only a long window shows whether a wrong clock shortens it.
+        let keeps_ms: &[_] = if incidents.contains(&Incident::WrongClocks) {
+            &[Some(1_000), Some(15_000)]
+        } else {
+            &[None, Some(1_000), Some(1_000), Some(4_000)]
+        };
+        let tuning = Tuning {
+            pack_bytes: *rng.one_of(&[8_192, 65_536]),
+            own_bytes: *rng.one_of(&[2_048, 16_384]),
+            read_bytes: *rng.one_of(&[1_024, 16_384]),
+            full_after_ms: *rng.one_of(&[5_000, 20_000]),
+        };
+        Self {
+            seed,
+            cluster: cluster(seed),
+            start_at_ms: *rng.one_of(&[1_500, 1_500, 1_500, 6_000, 12_000]),
+            is_encrypted: rng.chance(30),
+            tuning,
+            store_delay_ms: *rng.one_of(&[5, 30, 120]),
+            store_faults: *rng.one_of(&[0, 5, 20, 60]),
+            slow_requests: *rng.one_of(&[0, 10, 25]),
+            // An hour takes as long as twenty other runs.
+            outage_ms: match (seed % 200, rng.below(10)) {
+                (100, _) => HOUR_MS,
+                (_, 0) => 10_000,
+                (_, 1) => 70_000,
+                _ => 0,
+            },
+            keep_ms: *rng.one_of(keeps_ms),
+            restores: rng.between(0, 3),
+            fill_delay_ms: *rng.one_of(&[0, 0, 6_000]),
+            incidents,
+            incident_pause_ms: *rng.one_of(&[4_000, 8_000, 16_000]),
+            pipelines: *rng.one_of(&[1, 2, 2]),
+            pause_ms: *rng.one_of(&[200, 350]),
+            pipeline_pause_ms: *rng.one_of(&[800, 1_600]),
+        }
+    }
+
+    /// The simulated time that a run takes at least.
+    #[must_use]
+    pub fn lasts_ms(&self) -> Millis {
+        self.cluster.faults_until_ms + self.outage_ms
+    }
+
+    pub(super) fn keys(&self) -> Arc<Keys> {
+        if self.is_encrypted { archive::testing::keys(1) } else { Arc::new(Keys::none()) }
+    }
+}
+
+/// The cluster's own applications never start, so its load plays no part.
+fn cluster(seed: u64) -> Plan {
+    let mut rng = stream(seed, "backed cluster");
+    let brokers = vec![0; *rng.one_of(&[3, 3, 4])];
+    let (slowest, fastest) = *rng.one_of(&[(1_000, 1_000), (960, 1_040)]);
+    let mut faults = BTreeMap::from([(Fault::Kill, 2)]);
+    for fault in FAULTS.into_iter().chain([Fault::FullDisk]) {
+        if rng.chance(35) {
+            *faults.entry(fault).or_default() += rng.between(1, 6);
+        }
+    }
+    let configs = [
+        ("retention.check.interval.ms", 1_000),
+        ("backup.interval.ms", *rng.one_of(&[300, 500, 1_000, 2_000])),
+        ("backup.seal.bytes", *rng.one_of(&[8_192, 30_000, 1 << 28])),
+        ("backup.seal.ms", *rng.one_of(&[4_000, 12_000])),
+        ("backup.upload.bytes.per.second", *rng.one_of(&[65_536, 1 << 30, 1 << 30])),
+    ];
+    Plan {
+        controllers: vec![0; 3],
+        vitals: true,
+        clocks: (0..brokers.len() + 3).map(|_| rng.between(slowest, fastest)).collect(),
+        brokers,
+        faults_from_ms: rng.between(4_000, 12_000),
+        faults_until_ms: *rng.one_of(&[25_000, 35_000, 45_000]),
+        fault_pause_ms: *rng.one_of(&[(2_000, 9_000), (5_000, 20_000), (15_000, 40_000)]),
+        buggify: Point::bits(POINTS.into_iter().filter(|_| rng.chance(12))),
+        faults,
+        configs: configs.into_iter().map(|(key, value): (&str, u64)| (key.to_owned(), value.to_string())).collect(),
+        net: NetPlan {
+            near_ms: *rng.one_of(&[2, 6, 25]),
+            far_ms: 0,
+            loss: *rng.one_of(&[0, 0, 2, 5]),
+            twice: *rng.one_of(&[0, 0, 30]),
+            late: *rng.one_of(&[0, 0, 3]),
+        },
+        topics: topics(&mut rng),
+        ..basic_plan(seed)
+    }
+}
+
+fn topics(rng: &mut Random) -> Vec<TopicPlan> {
+    let with = |mut topic: TopicPlan, configs: &[(&str, &str)]| {
+        topic.configs.extend(configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+        topic
+    };
+    let policy = *rng.one_of(&["compact", "compact,delete"]);
+    // A copy that misses tombstones begins again, which hides what else compaction has done to it.
+    let tombstones_ms = *rng.one_of(&["500", "500", "600000"]);
+    let compacted =
+        [("cleanup.policy", policy), ("min.cleanable.dirty.ratio", "0.01"), ("delete.retention.ms", tombstones_ms)];
+    let loose = topic(LOOSE, 1, 2, "os", 1);
+    vec![
+        durable_topic(OFFSETS_TOPIC, 2),
+        durable_topic(TRANSACTIONS_TOPIC, 2),
+        durable_topic(INPUT, 1),
+        durable_topic(LEDGER, 2),
+        with(durable_topic(EVENTS, 1), &[("retention.bytes", "40000")]),
+        with(durable_topic(TABLE, 1), &compacted),
+        if rng.chance(70) { with(loose, &compacted) } else { loose },
+        topic(SINGLE, 1, 1, "sync", 1),
+    ]
+}

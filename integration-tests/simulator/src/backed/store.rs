@@ -1,0 +1,212 @@
+//! The store: a bucket in memory, behind calls that take time, fail, stall, lose their answers, take effect late, and flip bits.
+//!
+//! Never: damages what is stored. Invariant: every call ends within [`PATIENCE_MS`], although its write may come later.
+
+use super::run::Run;
+use super::scenes::Scene;
+use super::tasks::Port;
+use crate::clock::wall;
+use crate::laws::Law;
+use crate::told::Who;
+use archive::store::{Call, Entry, Listing, Store, StoreError};
+use archive::testing::{MemoryStore, block_on};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use protocol::ids::Millis;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// After this long, the store's client gives a call up.
+const PATIENCE_MS: Millis = 3_000;
+/// How much later a write that was given up may still take effect.
+const LATE_MS: Millis = 9_000;
+
+#[derive(Debug)]
+pub(super) struct Bucket {
+    /// The objects. The laws read them here, without faults.
+    pub(super) objects: Arc<MemoryStore>,
+    pub(super) away_until: Millis,
+    /// How far the store's clock is ahead.
+    pub(super) ahead_ms: u64,
+    /// Whether a broker has created an object since the last cut, which no cut can name yet.
+    has_unnamed: bool,
+}
+
+impl Bucket {
+    pub(super) fn new() -> Self {
+        Self { objects: MemoryStore::new(), away_until: 0, ahead_ms: 0, has_unnamed: false }
+    }
+
+    pub(super) fn time(&self, now: Millis) -> u64 {
+        wall(now).unsigned_abs() + self.ahead_ms
+    }
+}
+
+/// What becomes of a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Answered,
+    /// Like `Answered`, with one wrong bit if it is a read.
+    Flipped,
+    Failed,
+    Unheard,
+    AnswerLost,
+    Late,
+}
+
+impl Run {
+    /// The fate of a call, and the time until it reaches the store.
+    fn draw_fate(&mut self) -> (Fate, Millis) {
+        let (rng, delay) = (&mut self.rng, self.plan.store_delay_ms);
+        let delay = rng.between(1, delay);
+        if self.world.now < self.bucket.away_until {
+            return (*rng.one_of(&[Fate::Failed, Fate::Unheard]), delay);
+        }
+        if !self.world.faults || rng.below(1_000) >= self.plan.store_faults {
+            return (Fate::Answered, delay);
+        }
+        let (class, fate, delay) = match rng.below(6) {
+            0 => ("store stalled", Fate::Answered, rng.between(delay, PATIENCE_MS - self.plan.store_delay_ms)),
+            1 => ("store flipped a bit", Fate::Flipped, delay),
+            2 => ("store failed", Fate::Failed, delay),
+            3 => ("store did not answer", Fate::Unheard, delay),
+            4 => ("store's answer lost", Fate::AnswerLost, delay),
+            _ => ("store acted late", Fate::Late, rng.between(PATIENCE_MS, PATIENCE_MS + LATE_MS)),
+        };
+        self.world.laws.tally.fault(class);
+        (fate, delay)
+    }
+}
+
+/// The store as one client reaches it.
+#[derive(Debug, Clone)]
+pub(super) struct Remote(pub(super) Port);
+
+impl Remote {
+    /// `act` gets the run, and whether to flip a bit.
+    fn call<T: Send + 'static>(
+        &self,
+        act: impl FnOnce(&mut Run, bool) -> Result<T, StoreError> + Send + 'static,
+    ) -> Call<'static, T> {
+        let answer = self.0.ask(move |run, reply| {
+            let (fate, delay) = run.draw_fate();
+            let act = move |run: &mut Run| {
+                run.bucket.objects.set_time(run.bucket.time(run.world.now));
+                act(run, fate == Fate::Flipped)
+            };
+            match fate {
+                Fate::Answered | Fate::Flipped => run.after(delay, move |run| {
+                    let (outcome, back) = (act(run), run.rng.between(1, run.plan.store_delay_ms));
+                    run.after(back, move |_| drop(reply.send(outcome)));
+                }),
+                Fate::Failed => run.after(delay, move |_| drop(reply)),
+                Fate::Unheard => run.after(PATIENCE_MS, move |_| drop(reply)),
+                Fate::AnswerLost | Fate::Late => {
+                    run.after(delay, move |run| drop(act(run)));
+                    run.after(PATIENCE_MS, move |_| drop(reply));
+                }
+            }
+        });
+        answer.map(|answer| answer.unwrap_or_else(|| Err(StoreError::Unreachable("no answer".to_owned())))).boxed()
+    }
+
+    /// Only the operator may delete and lock.
+    fn expect_operator(&self, name: &str) {
+        if let Some(who) = self.0.who {
+            let broken = Law::NothingNeededExpires.broken(format!("broker {} deletes or locks {name}", who.id));
+            drop(self.0.with(move |run| run.check(Err(broken))));
+        }
+    }
+}
+
+fn flipped(run: &mut Run, flips: bool, bytes: Bytes) -> Bytes {
+    if !flips || bytes.is_empty() {
+        return bytes;
+    }
+    let (mut bytes, at) = (bytes.to_vec(), run.rng.below(bytes.len() as u64));
+    bytes[usize::try_from(at).unwrap_or(0)] ^= 1 << run.rng.below(8);
+    bytes.into()
+}
+
+impl Store for Remote {
+    fn create<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> Call<'a, ()> {
+        let (name, who) = (name.to_owned(), self.0.who);
+        self.call(move |run, _| {
+            let created = block_on(run.bucket.objects.create(&name, parts));
+            run.created(who, &name, created.is_ok());
+            created
+        })
+    }
+
+    fn read<'a>(&'a self, name: &'a str, max_bytes: u64) -> Call<'a, Bytes> {
+        let name = name.to_owned();
+        self.call(move |run, flips| {
+            let bytes = block_on(run.bucket.objects.read(&name, max_bytes))?;
+            Ok(flipped(run, flips, bytes))
+        })
+    }
+
+    fn read_range<'a>(&'a self, name: &'a str, range: Range<u64>) -> Call<'a, Bytes> {
+        let name = name.to_owned();
+        self.call(move |run, flips| {
+            let bytes = block_on(run.bucket.objects.read_range(&name, range))?;
+            Ok(flipped(run, flips, bytes))
+        })
+    }
+
+    fn describe<'a>(&'a self, name: &'a str) -> Call<'a, Entry> {
+        let name = name.to_owned();
+        self.call(move |run, _| block_on(run.bucket.objects.describe(&name)))
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> Call<'a, Listing> {
+        let folder = folder.to_owned();
+        self.call(move |run, _| block_on(run.bucket.objects.list(&folder)))
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> Call<'a, ()> {
+        self.expect_operator(name);
+        let name = name.to_owned();
+        self.call(move |run, _| {
+            let deleted = block_on(run.bucket.objects.delete(&name));
+            run.saw_if(deleted.is_err(), Scene::LockKeptObject);
+            if deleted.is_ok() {
+                run.saw_if(run.bucket.has_unnamed, Scene::ExpiredDuringUpload);
+                run.saw_if(run.image().backup.running_restore().is_some(), Scene::ExpiredDuringRestore);
+                run.saw_if(run.bucket.ahead_ms > 0, Scene::ExpiredByWrongClock);
+                run.laws.cuts.deleted.insert(name);
+            }
+            deleted
+        })
+    }
+
+    fn lock<'a>(&'a self, name: &'a str, until_ms: u64) -> Call<'a, ()> {
+        self.expect_operator(name);
+        let name = name.to_owned();
+        self.call(move |run, _| block_on(run.bucket.objects.lock(&name, until_ms)))
+    }
+}
+
+impl Run {
+    /// Somebody has tried to create an object.
+    fn created(&mut self, by: Option<Who>, name: &str, is_new: bool) {
+        let is_cut = name.contains("cuts/");
+        if is_new && by.is_some() {
+            self.bucket.has_unnamed = !is_cut;
+        }
+        if !is_cut {
+            return;
+        }
+        let archivist = self.image().backup.term().map(|term| term.broker);
+        let is_former = by.is_some_and(|who| Some(who.id) != archivist);
+        self.saw_if(is_former, Scene::FormerArchivistOfferedCut);
+        if is_new {
+            let verdict = self.laws.cut_written(&mut self.world);
+            self.check(verdict);
+            let inexact = self.laws.cuts.newest().and_then(|state| state.head().inexact.as_ref());
+            let is_all_inexact = inexact.is_some_and(|inexact| inexact.everything);
+            let is_hold_broken = std::mem::take(&mut self.operator.is_hold_broken);
+            self.saw_if(is_hold_broken && is_all_inexact, Scene::BrokenHoldMadeCutInexact);
+        }
+    }
+}

@@ -1,0 +1,297 @@
+//! The command line of `seawall-sim`.
+//!
+//! It exits with 0 if all is well, 1 if a check failed, and 2 if an argument or a file is wrong.
+
+use super::regressions::{FOLDER, Regression, Verdict};
+use super::runner::{Job, Ledger, Report, Source, combine_features, commit, failure, twice};
+use super::{Feature, Plan, Selection, run_aloud};
+use planted::{Bug, planted};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+const USAGE: &str = "usage:
+  seawall-sim --seed N [PLANS] [--planted BUG]     run one seed, and print everything that happens
+  seawall-sim --plan FILE [--planted BUG]          the same for a stored plan
+  seawall-sim plan --seed N [PLANS]                print the plan of a seed, in the format of a plan file
+  seawall-sim run --seeds A..B [PLANS] [--jobs J] [--minutes M] [--ledger FILE] [--planted BUG] [--first]
+  seawall-sim twice --seeds A..B [PLANS]           check that the same seed gives the same run
+  seawall-sim pairs [--without FEATURE]            check that every pair of features works together in some run
+  seawall-sim regressions [--dir DIR]              check that each regression plan still reproduces its bug
+  seawall-sim regressions --renew [--seeds A..B]   the same, and find a new seed for each plan that does not
+  seawall-sim links ...                            two clusters with a link; without arguments it says more
+  seawall-sim backup ...                           a cluster with a backup; without arguments it says more
+PLANS says how a seed becomes a plan. By default the seed draws all of it.
+  --with FEATURE, --without FEATURE                force a feature on or off; may be repeated
+  --hopeless, --recovering                         short for --with hopeless and --with recoveries
+  --plan FILE                                      use this plan, and replace only its seed";
+
+/// The number of seeds that one line of the ledger covers.
+const SEEDS_A_LINE: u64 = 1_000;
+
+/// A job of at least this many seeds must show every rare event.
+const SEEDS_FOR_SOMETIMES: usize = 1_000;
+
+/// The seeds that `regressions --renew` tries by default.
+const SEEDS_FOR_RENEWAL: Range<u64> = 1..2_001;
+
+#[derive(Debug, Default)]
+struct Options {
+    seed: Option<u64>,
+    seeds: Option<Range<u64>>,
+    jobs: Option<usize>,
+    minutes: Option<u64>,
+    ledger: Ledger,
+    bug: Option<Bug>,
+    first: bool,
+    selection: Selection,
+    plan: Option<PathBuf>,
+    dir: Option<PathBuf>,
+    renew: bool,
+}
+
+impl Options {
+    fn source(&self) -> Result<Source, String> {
+        match &self.plan {
+            None => Ok(Source::Drawn(self.selection.clone())),
+            Some(_) if self.selection != Selection::default() => {
+                Err("--plan fixes all features, so none can be chosen beside it".to_owned())
+            }
+            Some(path) => Ok(Source::File(path.clone(), Box::new(Plan::read(path)?))),
+        }
+    }
+}
+
+fn parse(mut words: impl Iterator<Item = String>) -> Result<(String, Options), String> {
+    let (mut verb, mut options) = (String::new(), Options::default());
+    while let Some(word) = words.next() {
+        if !word.starts_with("--") && verb.is_empty() {
+            verb = word;
+            continue;
+        }
+        let mut value = || words.next().ok_or_else(|| format!("{word} lacks its value"));
+        let number = |text: String| text.parse::<u64>().map_err(|_| format!("{word} is {text:?}, wanted: a number"));
+        match word.as_str() {
+            "--first" => options.first = true,
+            "--renew" => options.renew = true,
+            "--hopeless" => _ = options.selection.with.insert(Feature::Hopeless),
+            "--recovering" => _ = options.selection.with.insert(Feature::Recoveries),
+            "--with" => _ = options.selection.with.insert(feature(&value()?)?),
+            "--without" => _ = options.selection.without.insert(feature(&value()?)?),
+            "--seed" => options.seed = Some(number(value()?)?),
+            "--jobs" => options.jobs = Some(usize::try_from(number(value()?)?).unwrap_or(1)),
+            "--minutes" => options.minutes = Some(number(value()?)?),
+            "--ledger" => options.ledger = Some(value()?.into()),
+            "--plan" => options.plan = Some(value()?.into()),
+            "--dir" => options.dir = Some(value()?.into()),
+            "--seeds" => options.seeds = Some(range(&value()?)?),
+            "--planted" => options.bug = Some(bug(&value()?)?),
+            _ => return Err(format!("unknown argument {word}")),
+        }
+    }
+    let contradiction = options.selection.with.intersection(&options.selection.without).next().copied();
+    match contradiction {
+        Some(both) => Err(format!("{} is given with both --with and --without", both.name())),
+        None => Ok((verb, options)),
+    }
+}
+
+fn feature(name: &str) -> Result<Feature, String> {
+    let unknown = || format!("no feature {name:?}; known: {}", Feature::ALL.map(Feature::name).join(", "));
+    Feature::ALL.into_iter().find(|feature| feature.name() == name).ok_or_else(unknown)
+}
+
+pub(super) fn bug(name: &str) -> Result<Bug, String> {
+    Bug::named(name).ok_or_else(|| format!("no bug {name:?}; known: {}", Bug::ALL.map(Bug::name).join(", ")))
+}
+
+pub(super) fn range(text: &str) -> Result<Range<u64>, String> {
+    let ends = text.split_once("..").and_then(|(a, b)| Some(a.parse().ok()?..b.parse().ok()?));
+    ends.ok_or_else(|| format!("--seeds is {text:?}, wanted: A..B"))
+}
+
+/// The program.
+#[must_use]
+pub fn main(words: &[String]) -> ExitCode {
+    match words.split_first() {
+        Some((verb, rest)) if verb == "links" => return crate::linked::cli::main(rest),
+        Some((verb, rest)) if verb == "backup" => return crate::backed::cli::main(rest),
+        _ => {}
+    }
+    match parse(words.iter().cloned()).and_then(|(verb, options)| go(&verb, &options)) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::from(1),
+        Err(why) => {
+            eprintln!("seawall-sim: {why}\n{USAGE}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+fn go(verb: &str, options: &Options) -> Result<bool, String> {
+    if options.bug.is_some() {
+        planted::compiled_in()?;
+    }
+    let source = options.source()?;
+    let seed = match &source {
+        Source::File(_, plan) => options.seed.or(Some(plan.seed)),
+        Source::Drawn(_) => options.seed,
+    };
+    match (verb, seed, options.seeds.clone()) {
+        ("", Some(seed), None) => Ok(replay(seed, options.bug, &source)),
+        ("plan", Some(seed), None) => {
+            print!("{}", source.plan(seed).to_toml());
+            Ok(true)
+        }
+        ("run", _, Some(seeds)) if options.seed.is_none() => many(seeds, source, options),
+        ("twice", _, Some(seeds)) if options.seed.is_none() => Ok(compare(seeds, &source)),
+        ("pairs", None, None) => Ok(pairs(&options.selection)),
+        ("regressions", None, _) => regressions(options),
+        _ => Err("the arguments fit none of these forms".into()),
+    }
+}
+
+fn replay(seed: u64, bug: Option<Bug>, source: &Source) -> bool {
+    let plan = source.plan(seed);
+    println!("commit {}\n{}", commit(), plan.to_toml());
+    let outcome = match bug {
+        Some(bug) => planted(bug, || run_aloud(plan)),
+        None => run_aloud(plan),
+    };
+    match &outcome {
+        Ok(tally) => println!("clean: {tally:#?}"),
+        Err(text) => println!("{}", failure(seed, text, bug, source)),
+    }
+    outcome.is_ok()
+}
+
+fn pairs(selection: &Selection) -> bool {
+    let features: Vec<_> = Feature::ALL.into_iter().filter(|feature| !selection.without.contains(feature)).collect();
+    let outcome = combine_features(&features);
+    match &outcome {
+        Ok(lines) => println!("{}\nevery pair of features did its work in one run", lines.join("\n")),
+        Err(text) => println!("{text}"),
+    }
+    outcome.is_ok()
+}
+
+fn regressions(options: &Options) -> Result<bool, String> {
+    planted::compiled_in()?;
+    let mut all_good = true;
+    for regression in Regression::all_in(options.dir.as_deref().unwrap_or(Path::new(FOLDER)))? {
+        let (is_good, text) = match regression.check() {
+            Verdict::Reproduces(law) => (true, format!("passes, and breaks {} with its bug", law.name())),
+            Verdict::Fails(text) => (false, format!("FAILS without its bug: {text}")),
+            Verdict::Stale if options.renew => renew(&regression, options.seeds.clone().unwrap_or(SEEDS_FOR_RENEWAL)),
+            Verdict::Stale => {
+                (false, "STALE: it breaks no law with its bug. Run `seawall-sim regressions --renew`".to_owned())
+            }
+        };
+        println!("{}: {text}", regression.path.display());
+        all_good &= is_good;
+    }
+    Ok(all_good)
+}
+
+/// Returns whether the plan reproduces its bug again, and a message.
+fn renew(regression: &Regression, seeds: Range<u64>) -> (bool, String) {
+    match regression.renew(seeds.clone()) {
+        Ok(Some(seed)) => (true, format!("was stale, and has seed {seed} now")),
+        Ok(None) => (false, format!("STALE with all seeds in {seeds:?}. Try other --seeds, or edit the plan")),
+        Err(text) => (false, text),
+    }
+}
+
+fn many(seeds: Range<u64>, source: Source, options: &Options) -> Result<bool, String> {
+    let job = Job {
+        seeds,
+        threads: options.jobs.unwrap_or(1),
+        limit: options.minutes.map(|m| Duration::from_secs(m * 60)),
+        first_only: options.first,
+        bug: options.bug,
+        source,
+    };
+    if job.seeds.is_empty() {
+        return Err(format!("--seeds {}..{} holds no seed", job.seeds.start, job.seeds.end));
+    }
+    let report = in_parts(&job, options)?;
+    print!("commit {}\n{}", commit(), report.text());
+    for (seed, text) in report.broken.iter().take(10) {
+        println!("{}", failure(*seed, text, options.bug, &job.source));
+    }
+    if let Some(seed) = report.broken.keys().next() {
+        println!("the plan of seed {seed}:\n{}", job.source.plan(*seed).to_toml());
+    }
+    let never = report.never();
+    let (few, too_little) = (report.clean.len() < SEEDS_FOR_SOMETIMES, report.too_little());
+    let is_usual = job.source == Source::Drawn(Selection::default());
+    let proves = !is_usual || few || (never.is_empty() && too_little.is_empty());
+    println!("never seen: {never:?}");
+    println!("too little of: {too_little:?}");
+    if let Source::Drawn(selection) = &job.source {
+        println!("features that never worked in the same run: {:?}", report.missing_pairs(selection));
+    }
+    let ran = (report.clean.len() + report.broken.len()) as u64;
+    let asked = job.seeds.end - job.seeds.start;
+    if ran < asked && options.minutes.is_none() && !options.first {
+        println!("only {ran} of {asked} seeds were run");
+        return Ok(false);
+    }
+    Ok(report.broken.is_empty() && proves && ran > 0)
+}
+
+/// Runs a job. With a ledger it runs in parts, so that a job which is interrupted has recorded most of its seeds.
+fn in_parts(job: &Job, options: &Options) -> Result<Report, String> {
+    let Some(ledger) = &options.ledger else { return Ok(job.run()) };
+    let (mut whole, began) = (Report::default(), Instant::now());
+    let mut first = job.seeds.start;
+    while first < job.seeds.end && job.limit.is_none_or(|limit| began.elapsed() < limit) {
+        let last = (first + SEEDS_A_LINE).min(job.seeds.end);
+        let limit = job.limit.map(|limit| limit.saturating_sub(began.elapsed()));
+        let part = Job { seeds: first..last, limit, ..job.clone() }.run();
+        part.append_to(ledger, options.bug).map_err(|e| format!("{}: {e}", ledger.display()))?;
+        let stop = options.first && !part.broken.is_empty();
+        whole.merge(part);
+        if stop {
+            break;
+        }
+        first = last;
+    }
+    Ok(whole)
+}
+
+fn compare(seeds: Range<u64>, source: &Source) -> bool {
+    let differing = twice(seeds.clone(), source);
+    println!("{} seeds twice, {} differ: {differing:?}", seeds.end.saturating_sub(seeds.start), differing.len());
+    differing.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(text: &str) -> Result<(String, Options), String> {
+        parse(text.split_whitespace().map(str::to_owned))
+    }
+
+    #[test]
+    fn arguments_are_read_and_wrong_ones_named() {
+        let (verb, options) = words("run --seeds 3..9 --jobs 2 --planted partition-sync --first").expect("legal");
+        assert_eq!((verb.as_str(), options.seeds, options.jobs), ("run", Some(3..9), Some(2)));
+        assert!(options.first && options.bug == Some(Bug::PartitionSync));
+        let (_, options) = words("--seed 1 --recovering --with groups --without moves").expect("legal");
+        assert_eq!(options.selection.arguments(), " --with groups --with recoveries --without moves");
+        for (wrong, named) in [
+            ("--seed x", "--seed"),
+            ("run --seeds 3", "A..B"),
+            ("--planted z", "known"),
+            ("--q 1", "--q"),
+            ("--with z", "known: layout, groups"),
+            ("--with moves --without moves", "both"),
+        ] {
+            let error = words(wrong).expect_err(wrong);
+            assert!(error.contains(named), "{error}");
+        }
+    }
+}

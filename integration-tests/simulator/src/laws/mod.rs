@@ -1,0 +1,470 @@
+//! The invariants that must hold in every run, checked from outside of the cores: after each event for what it touched, and
+//! at the end.
+//!
+//! A broken law is an `Err` whose text names the [`Law`], and the run stops there. This file checks who leads and for how
+//! long. The other laws are in:
+//!
+//! * `commits`: the metadata log and every image
+//! * `replicas`, with `history` and `values`: logs, acknowledgements, reads, and what members of the ISR hold
+//! * `counted`: the replicas that a leader counts for its high watermark
+//! * `alters`: requests to change the ISR
+//! * `rule` and `sites`: the durability rule, and what survives the loss of a data centre
+//! * `groups`, `transactions` and `tables`: consumer groups, transactions and compacted partitions
+
+mod alters;
+mod commits;
+mod counted;
+mod groups;
+mod history;
+mod law;
+mod replicas;
+mod rule;
+mod sites;
+mod tables;
+mod transactions;
+mod values;
+
+use self::groups::Groups;
+pub(super) use super::node::Node;
+use super::sometimes::Sometimes;
+use super::tally::Tally;
+use super::told::{Told, Who};
+use alters::Alters;
+use commits::Commits;
+use counted::Wanted;
+use engine::metadata::feed::{FeedFault, FeedReader};
+use engine::partition::Partition;
+pub use law::Law;
+pub(super) use law::holds;
+use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
+use protocol::metadata::batch::MetadataBatch;
+use protocol::metadata::configs::FlushPolicy;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::record::Fact;
+use protocol::rpc::pb::metadata::v1::{FeedBatch, FeedItem, feed_item::Item};
+use replica::input::Acks;
+use replicas::{Ack, Replicas};
+pub(super) use rule::{Rule, may_degrade, setting};
+use std::collections::{BTreeMap, BTreeSet};
+pub(super) use tables::judge as judge_table;
+use transactions::Transactions;
+pub(super) use transactions::is_commit;
+use values::Values;
+
+/// Values by offset, of one replica's log.
+pub(super) type Contents = BTreeMap<u64, u64>;
+
+#[derive(Debug, Default)]
+pub(super) struct Laws {
+    /// Acknowledged: offset -> value.
+    acked: BTreeMap<TopicPartition, BTreeMap<u64, u64>>,
+    /// Seen by readers: offset -> value.
+    read: BTreeMap<TopicPartition, BTreeMap<u64, u64>>,
+    leaders: BTreeMap<(TopicPartition, LeaderEpoch), Who>,
+    /// Unclean elections that an operator has asked for.
+    unclean_asked: BTreeSet<TopicPartition>,
+    /// When the batch committed that ended a leader's epoch.
+    deposed: BTreeMap<(TopicPartition, LeaderEpoch), Millis>,
+    commits: Commits,
+    replicas: Replicas,
+    values: Values,
+    alters: Alters,
+    balancer: sites::BalancerMoves,
+    groups: Groups,
+    pub(super) transactions: Transactions,
+    /// How long a lease lasts on the slowest broker's clock, ms.
+    pub(super) lease_bound_ms: Millis,
+    pub(super) lease_ms: Millis,
+    /// The cluster has a link, which may rewind the topics of applications. The laws of links check their records.
+    pub(super) is_linked: bool,
+    pub(super) tally: Tally,
+}
+
+impl Laws {
+    /// Records one event, and checks the laws that it concerns.
+    pub(super) fn observe(&mut self, now: Millis, told: &Told<'_>) -> Result<(), String> {
+        match *told {
+            Told::Committed { batch, before, after } => self.committed(now, batch, before, after),
+            Told::Dropped { batch, .. } => {
+                self.commits.settled(batch);
+                Ok(())
+            }
+            Told::Active { .. } => {
+                self.commits.nobody_answers();
+                Ok(())
+            }
+            Told::Decided { facts, decided } => {
+                self.balancer.decided(decided.iter().map(|(command, _)| command));
+                self.commits.decided(now, self.lease_ms, facts, decided)
+            }
+            Told::Recovered { lost, newest, first } => {
+                self.recovered_controllers(now, lost, newest, first);
+                Ok(())
+            }
+            Told::Image { who, before, image } => self.commits.image_of(who, before, image),
+            Told::UncleanAsked { at } => {
+                self.unclean_asked.insert(at);
+                Ok(())
+            }
+            Told::DeleteAsked { at, before } => {
+                self.replicas.delete_asked(at, before);
+                Ok(())
+            }
+            Told::Started { who, incarnation, .. } => {
+                self.commits.started(who, incarnation);
+                Ok(())
+            }
+            Told::Answered { broker, fenced: false, .. } => self.commits.heard(now, broker),
+            Told::Ended { who, power: true } => {
+                self.replicas.power_fails(who.id, &self.commits);
+                Ok(())
+            }
+            Told::Asked { values, .. } => {
+                self.values.asked(values);
+                Ok(())
+            }
+            Told::Refused { at, values, code, .. } => self.values.refused(at, values, code),
+            Told::Written { who, at, acks: Acks::All, base, values, .. } => {
+                let is_retry = self.transactions.has(values) && self.values.were_asked_again(values);
+                self.replicas.acks.push(Ack { who, at, base, values: values.to_vec(), is_retry });
+                self.acknowledged(at, base, values)
+            }
+            Told::Deleted { .. }
+            | Told::Written { .. }
+            | Told::Read { .. }
+            | Told::Latest { .. }
+            | Told::Earliest { .. } => self.served(now, told),
+            Told::Leads { who, at, epoch } => self.leads(at, epoch, who),
+            Told::Proposed { who, at, attempt, partition_epoch, isr } => {
+                self.replicas.wants(Wanted { who, at, isr: isr.to_vec() });
+                self.alters.proposed(who, at, partition_epoch, attempt)
+            }
+            Told::AlterAnswered { who, at, attempt } => {
+                self.alters.answered(who, at, attempt);
+                Ok(())
+            }
+            Told::MemberConfirmed { .. }
+            | Told::MemberForgotten { .. }
+            | Told::MemberReads { .. }
+            | Told::MemberEnded { .. }
+            | Told::OffsetHeard { .. } => self.groups.observe(now, told, &mut self.tally),
+            _ => self.transactions.observe(now, told),
+        }
+    }
+
+    fn committed(
+        &mut self,
+        now: Millis,
+        batch: &MetadataBatch,
+        before: &MetadataImage,
+        after: &MetadataImage,
+    ) -> Result<(), String> {
+        for fact in &batch.facts {
+            if let Fact::UncleanElection(unclean) = fact {
+                let at = TopicPartition { topic: unclean.topic, partition: unclean.partition };
+                // A topic that does not sync comes back by itself once it has no replica that is known to be complete.
+                let is_by_policy = before.topic_config(at.topic).flush_policy != FlushPolicy::Sync
+                    || after.topic_config(at.topic).flush_policy != FlushPolicy::Sync;
+                let asked = self.unclean_asked.contains(&at) || is_by_policy;
+                let what = || format!("{at}: an unclean election that nobody asked for");
+                holds(Law::ElectedFromMembers, asked, what)?;
+                self.give_up(at);
+            }
+            if let Fact::TopicDeleted(deleted) = fact {
+                self.groups.topic_deleted(deleted.topic);
+                self.transactions.deleted.insert(deleted.topic);
+            }
+            if let Fact::TopicUndeleted(restored) = fact {
+                self.transactions.deleted.remove(&restored.topic);
+            }
+        }
+        if self.is_linked {
+            super::linked::partitions_in(after).for_each(|(at, _)| self.give_up(at));
+        }
+        self.balancer.committed(before, after, &mut self.tally)?;
+        self.replicas.retained(after);
+        if batch.facts.iter().any(|fact| matches!(fact, Fact::ConfigSet(_) | Fact::ConfigUnset(_))) {
+            self.replicas.configured(after);
+        }
+        self.depose(now, before, after);
+        self.commits.settled(batch);
+        self.commits.committed(batch, before, after)
+    }
+
+    /// Tries a power cut on a sample of all flushes only. Each try copies the whole disk.
+    pub(super) fn sample_power_cuts(&mut self) {
+        self.replicas.samples_all = true;
+    }
+
+    /// Stops checking the records of a partition that is allowed to lose some.
+    fn give_up(&mut self, at: TopicPartition) {
+        self.acked.remove(&at);
+        self.read.remove(&at);
+        self.replicas.give_up(at);
+        self.transactions.give_up(at);
+    }
+
+    /// The controllers were recovered from the image `newest`. Only partitions at risk may lose records by that.
+    fn recovered_controllers(
+        &mut self,
+        now: Millis,
+        lost: &MetadataImage,
+        newest: &MetadataImage,
+        first: &MetadataImage,
+    ) {
+        at_risk_in_recovery(lost, newest).into_iter().for_each(|at| self.give_up(at));
+        self.depose(now, lost, first);
+        self.commits.begin_again(first);
+    }
+
+    /// Checks an answer that a broker may give only while it leads, or for one lease after it was deposed.
+    fn served(&mut self, now: Millis, told: &Told<'_>) -> Result<(), String> {
+        match *told {
+            Told::Deleted { who, at, epoch, .. } | Told::Written { who, at, epoch, .. } => {
+                self.served_under_lease(now, who, at, epoch)
+            }
+            Told::Read { who, at, epoch, flagged, records, .. } => {
+                self.replicas.read(who, at, records)?;
+                if !self.replicas.is_given_up(at) {
+                    self.read.entry(at).or_default().extend(records.iter().copied());
+                }
+                // Followers do not claim to know the newest records.
+                let leads = self.leaders.get(&(at, epoch)) == Some(&who);
+                if flagged || !leads { Ok(()) } else { self.served_under_lease(now, who, at, epoch) }
+            }
+            Told::Latest { who, at, offset, epoch, flagged } => {
+                self.replicas.latest(who, at, offset)?;
+                if flagged { Ok(()) } else { self.served_under_lease(now, who, at, epoch) }
+            }
+            Told::Earliest { who, at, epoch, flagged: false, .. } => self.served_under_lease(now, who, at, epoch),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether anything was ever acknowledged under acks=all in this partition and must be there.
+    pub(super) fn has_acked(&self, at: TopicPartition) -> bool {
+        self.acked.get(&at).is_some_and(|records| !records.is_empty())
+    }
+
+    /// The batch that has just committed was decided by a controller that has been deposed since. It could not know which
+    /// leases its successor renewed, so its fencings are not checked against leases.
+    pub(super) fn decided_long_ago(&mut self) {
+        self.commits.fenced.clear();
+    }
+
+    /// A broker has had its turn: looks at what it touched, and at what is promised of whom since.
+    pub(super) fn after(&mut self, now: Millis, id: BrokerId, nodes: &BTreeMap<BrokerId, Node>) -> Result<(), String> {
+        let Some(node) = nodes.get(&id) else { return Ok(()) };
+        let quiet = node.disk.clone();
+        quiet.unhooked(|| {
+            for at in self.replicas.look(node, &mut self.values)? {
+                self.replicas.member_holds(at, id, node, &self.commits)?;
+            }
+            self.look_at_transactions(now, node)?;
+            self.replicas.judge_counts(nodes)?;
+            for ack in std::mem::take(&mut self.replicas.acks) {
+                self.replicas.acknowledged(&ack, nodes, &self.commits, &mut self.values)?;
+            }
+            Ok(())
+        })
+    }
+
+    /// What transactions have come to in the partitions that a broker has touched.
+    fn look_at_transactions(&mut self, now: Millis, node: &Node) -> Result<(), String> {
+        let Some(process) = node.process.as_ref().filter(|_| self.transactions.are_on) else { return Ok(()) };
+        for at in &process.touched {
+            if let Some((partition, history)) = process.partition(*at).zip(self.replicas.history(*at)) {
+                self.transactions.follow(now, *at, history, &mut self.tally)?;
+                self.transactions.look(process.who(), partition)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A process has recovered its disk.
+    pub(super) fn recovered(&mut self, id: BrokerId, nodes: &BTreeMap<BrokerId, Node>) -> Result<(), String> {
+        let Some(node) = nodes.get(&id) else { return Ok(()) };
+        node.disk.clone().unhooked(|| self.replicas.started(id, node, &self.commits))
+    }
+
+    /// The controllers have had their turn: looks at members who were fenced, were let in or gained a place.
+    pub(super) fn after_commits(&mut self, now: Millis, nodes: &BTreeMap<BrokerId, Node>) -> Result<(), String> {
+        for (id, epoch) in std::mem::take(&mut self.commits.fenced) {
+            let Some(node) = nodes.get(&id) else { continue };
+            let lives = node.process.as_ref().filter(|p| p.epoch() == Some(epoch) && !p.wants_to_leave());
+            let what = || format!("broker {id} is fenced as {epoch} while it lives and its lease runs");
+            holds(Law::FencedAfterSilence, lives.is_none_or(|p| !p.lease_runs(now)), what)?;
+        }
+        for (id, epoch, needed) in std::mem::take(&mut self.commits.let_in) {
+            let process = nodes.get(&id).and_then(|n| n.process.as_ref()).filter(|p| p.epoch() == Some(epoch));
+            let has = process.map(|p| p.image().batch_no);
+            let what = || format!("broker {id} is let in, its image is at {has:?}; batch {needed} called for it");
+            holds(Law::UnfencedWhenFit, has.is_none_or(|has| has >= needed), what)?;
+        }
+        for (at, id) in std::mem::take(&mut self.commits.gained) {
+            if let Some(node) = nodes.get(&id) {
+                let quiet = node.disk.clone();
+                quiet.unhooked(|| self.replicas.member_holds(at, id, node, &self.commits))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whatever image a node has, a batch with a fact that it does not know goes no further.
+    pub(super) fn meets_the_unknown(&self, id: BrokerId, image: &MetadataImage) -> Result<(), String> {
+        let after = image.batch_no.next();
+        let data = unknown_batch(image.batch_no.0);
+        let chain_hash = protocol::metadata::batch::chain(image.chain_hash, &data);
+        let item = FeedBatch { batch_no: after.0, chain_hash, data: data.into() };
+        let taken = FeedReader::default().take(image, FeedItem { item: Some(Item::Batch(item)) });
+        let halted = matches!(&taken, Err(FeedFault::Halt(_)));
+        holds(Law::UnknownFactHalts, halted, || format!("broker {id} met an unknown fact and goes on"))
+    }
+
+    fn depose(&mut self, now: Millis, before: &MetadataImage, after: &MetadataImage) {
+        for topic in before.topics.iter() {
+            for (partition, was) in (0u32..).zip(topic.partitions.iter()) {
+                let at = TopicPartition { topic: topic.id, partition };
+                let is = after.topics.partition(at).map(|p| p.leader_epoch);
+                if is != Some(was.leader_epoch) {
+                    self.deposed.entry((at, was.leader_epoch)).or_insert(now);
+                }
+            }
+        }
+    }
+
+    fn served_under_lease(
+        &mut self,
+        now: Millis,
+        who: Who,
+        at: TopicPartition,
+        epoch: LeaderEpoch,
+    ) -> Result<(), String> {
+        let Some(since) = self.deposed.get(&(at, epoch)) else { return Ok(()) };
+        let late = now - since;
+        self.tally.stale_service_ms = self.tally.stale_service_ms.max(late);
+        if late <= self.lease_bound_ms {
+            return Ok(());
+        }
+        let what = format!("{at}: broker {} served in epoch {epoch} {late} ms after it was deposed", who.id);
+        Err(Law::LeaseBound.broken(what))
+    }
+
+    /// An acknowledgement left the leader. No offset is acknowledged with two values.
+    pub(super) fn acknowledged(&mut self, at: TopicPartition, base: u64, values: &[u64]) -> Result<(), String> {
+        self.tally.acked += values.len() as u64;
+        let partition = self.commits.image().and_then(|image| image.topics.partition(at));
+        if partition.is_some_and(|partition| partition.protection.degraded.is_some()) {
+            self.tally.sometimes(Sometimes::AckedWhileDegraded);
+        }
+        if self.is_linked && self.replicas.is_given_up(at) {
+            return Ok(());
+        }
+        let known = self.acked.entry(at).or_default();
+        for (offset, value) in (base..).zip(values) {
+            if let Some(before) = known.insert(offset, *value)
+                && before != *value
+            {
+                let what = format!("{at} offset {offset} was acknowledged with {before} and with {value}");
+                return Err(Law::OneValuePerOffset.broken(what));
+            }
+        }
+        Ok(())
+    }
+
+    /// A process leads in an epoch. No epoch has two leaders, nor two lives of one.
+    pub(super) fn leads(&mut self, at: TopicPartition, epoch: LeaderEpoch, who: Who) -> Result<(), String> {
+        match self.leaders.insert((at, epoch), who) {
+            None => {
+                let earlier = (at, LeaderEpoch::default())..(at, epoch);
+                self.tally.leader_changes += u64::from(self.leaders.range(earlier).next().is_some());
+            }
+            Some(before) if before == who => {}
+            Some(before) => {
+                return Err(
+                    Law::OneLeaderPerEpoch.broken(format!("{at} epoch {epoch} is led by {before:?} and {who:?}"))
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether replicas may remove older records of a key.
+    pub(super) fn is_compacted(&self, at: TopicPartition) -> bool {
+        self.replicas.is_compacted(at)
+    }
+
+    /// After healing: what is left of a compacted log.
+    pub(super) fn compacted(&self, id: BrokerId, partition: &Partition) -> Result<(), String> {
+        let (at, high_watermark) = (partition.at(), partition.replica().high_watermark());
+        match self.replicas.history(at) {
+            Some(history) => tables::judge(at, id, history.batches_from(0), partition.log(), high_watermark),
+            None => Ok(()),
+        }
+    }
+
+    /// After healing: every record that was acknowledged, or that a reader was given, is where it was, on every replica,
+    /// and replicas agree.
+    pub(super) fn settled(
+        &self,
+        at: TopicPartition,
+        start: u64,
+        replicas: &[(BrokerId, Contents)],
+    ) -> Result<(), String> {
+        // Without retention only delete requests may remove records, so the start offset that replicas report is not trusted.
+        let start = self.replicas.allowed_start(at).unwrap_or(start);
+        for (law, known) in [(Law::AckedSurvives, &self.acked), (Law::WhatWasReadStays, &self.read)] {
+            let known = known.get(&at).into_iter().flatten().filter(|(offset, _)| **offset >= start);
+            for ((offset, value), (id, contents)) in known.flat_map(|k| replicas.iter().map(move |r| (k, r))) {
+                let found = contents.get(offset);
+                let what = || format!("{at} offset {offset}: a client knows {value}, broker {id} has {found:?}");
+                holds(law, found == Some(value), what)?;
+            }
+        }
+        for (offset, value) in self.replicas.committed_values(at).filter(|(offset, _)| *offset >= start) {
+            for (id, contents) in replicas {
+                let found = contents.get(&offset);
+                let what = || format!("{at} offset {offset}: committed is {value}, broker {id} has {found:?}");
+                holds(Law::CommittedStays, found == Some(&value), what)?;
+            }
+        }
+        for pair in replicas.windows(2) {
+            if pair[0].1 != pair[1].1 {
+                let what = format!("{at}: the logs of {} and {} differ", pair[0].0, pair[1].0);
+                return Err(Law::ReplicasAgree.broken(what));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The partitions that may lose records if the controllers' image `lost` is replaced by the older `survivor`: those for which
+/// the survivor counts on a replica that has left the ISR and the ELR since.
+pub(super) fn at_risk_in_recovery(lost: &MetadataImage, survivor: &MetadataImage) -> Vec<TopicPartition> {
+    let mut at_risk = Vec::new();
+    for topic in survivor.topics.iter() {
+        for (partition, known) in (0_u32..).zip(topic.partitions.iter()) {
+            let at = TopicPartition { topic: topic.id, partition };
+            let latest = lost.topics.partition(at);
+            let stayed = |b: &BrokerId| latest.is_some_and(|p| p.isr.contains(b) || p.elr.contains(b));
+            if !known.isr.iter().chain(&known.elr).all(stayed) {
+                at_risk.push(at);
+            }
+        }
+    }
+    at_risk
+}
+
+/// A batch of one fact whose kind no build knows yet, as it would be stored: (base, [(kind, version, bytes)]).
+fn unknown_batch(base: u64) -> Vec<u8> {
+    // Unsigned numbers are written seven bits a byte, lowest first.
+    let mut bytes = Vec::new();
+    let mut number = base;
+    while number >= 0x80 {
+        bytes.push(u8::try_from(number & 0x7f).unwrap_or(0) | 0x80);
+        number >>= 7;
+    }
+    bytes.push(u8::try_from(number).unwrap_or(0));
+    bytes.extend([1, 0xe7, 0x07, 1, 0]);
+    bytes
+}

@@ -1,0 +1,444 @@
+//! Replicas and what is promised of them, seen from outside of their cores: logs are read as anybody could read them.
+//!
+//! This file keeps the history of each partition, how far each log was compared with it, what was acknowledged, and which
+//! records a machine must still have after a power cut. A partition is not checked after an unclean election.
+//! A tainted disk may lack any record until it has caught up. The exception is a replaced disk whose restart proof was
+//! accepted: the proof claims that it has the records. Likewise a disk from a snapshot must have them as soon as it leads.
+
+use super::commits::Commits;
+use super::counted::{Counted, Wanted};
+use super::history::History;
+use super::law::{Law, holds};
+use super::rule::satisfied;
+use super::sites::survives_a_site;
+use super::values::Values;
+use crate::node::Node;
+use crate::process::Process;
+use crate::told::Who;
+use engine::partition::Partition;
+use protocol::ids::{BrokerId, TopicPartition};
+use protocol::metadata::configs::FlushPolicy;
+use protocol::metadata::image::MetadataImage;
+use replica::RoleName;
+use std::collections::{BTreeMap, BTreeSet};
+use uuid::Uuid;
+
+/// How a replica stood when it was last looked at.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Seen {
+    life: u64,
+    slot: u32,
+    generation: u64,
+    high_watermark: u64,
+    start: u64,
+    durable: u64,
+    /// Its log was compared with history up to here.
+    same: u64,
+}
+
+/// End of what was acknowledged under acks=all; and of what was while the topic said `sync`.
+#[derive(Debug, Clone, Copy, Default)]
+struct Acked {
+    end: u64,
+    synced: u64,
+}
+
+/// An acknowledgement that has just left.
+#[derive(Debug, Clone)]
+pub(super) struct Ack {
+    pub(super) who: Who,
+    pub(super) at: TopicPartition,
+    pub(super) base: u64,
+    pub(super) values: Vec<u64>,
+    /// It may be for a batch that was committed before, which needs nobody any more.
+    pub(super) is_retry: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Replicas {
+    histories: BTreeMap<TopicPartition, History>,
+    /// Largest high watermark that any replica has had, those with tainted disks included.
+    committed: BTreeMap<TopicPartition, u64>,
+    seen: BTreeMap<(BrokerId, TopicPartition), Seen>,
+    /// The highest log end that each replica has had, in any life.
+    reached: BTreeMap<(BrokerId, TopicPartition), u64>,
+    acked: BTreeMap<TopicPartition, Acked>,
+    owed: BTreeMap<BrokerId, Vec<(TopicPartition, u64)>>,
+    homes: BTreeMap<BrokerId, Uuid>,
+    /// What the last start of each broker found damaged or missing.
+    wanting: BTreeMap<BrokerId, BTreeSet<TopicPartition>>,
+    unclean: BTreeSet<TopicPartition>,
+    /// What may be removed of each partition.
+    allowed: BTreeMap<TopicPartition, Allowed>,
+    pub(super) acks: Vec<Ack>,
+    counted: Counted,
+    /// Power cuts are tried on a sample of all flushes, also in logs that were cut.
+    pub(super) samples_all: bool,
+}
+
+/// What may be removed from the head of a partition.
+#[derive(Debug, Clone, Copy, Default)]
+struct Allowed {
+    /// Clients asked for everything below to be deleted.
+    asked: u64,
+    /// `retention.bytes` was set at some time.
+    by_size: bool,
+}
+
+impl Replicas {
+    /// Stops checking a partition.
+    pub(super) fn give_up(&mut self, at: TopicPartition) {
+        self.unclean.insert(at);
+    }
+
+    /// Whether a partition is not checked any more.
+    pub(super) fn is_given_up(&self, at: TopicPartition) -> bool {
+        self.unclean.contains(&at)
+    }
+
+    /// A client asks for records to be deleted.
+    pub(super) fn delete_asked(&mut self, at: TopicPartition, before: u64) {
+        let allowed = self.allowed.entry(at).or_default();
+        allowed.asked = allowed.asked.max(before);
+    }
+
+    /// Where the log of a partition may begin at most, if deletes alone say so.
+    pub(super) fn allowed_start(&self, at: TopicPartition) -> Option<u64> {
+        let allowed = self.allowed.get(&at).copied().unwrap_or_default();
+        (!allowed.by_size && !self.is_given_up(at)).then_some(allowed.asked)
+    }
+
+    /// What is committed in a partition, unless it was given up.
+    pub(super) fn history(&self, at: TopicPartition) -> Option<&History> {
+        self.histories.get(&at).filter(|_| !self.is_given_up(at))
+    }
+
+    /// Whether the partition is compacted. It stays so when it is given up.
+    pub(super) fn is_compacted(&self, at: TopicPartition) -> bool {
+        self.histories.get(&at).is_some_and(|history| history.is_compacted)
+    }
+
+    /// Every value that was ever below a high watermark, unless the partition was given up.
+    pub(super) fn committed_values(&self, at: TopicPartition) -> impl Iterator<Item = (u64, u64)> + '_ {
+        self.history(at).into_iter().flat_map(History::values)
+    }
+
+    /// A leader asks for an ISR.
+    pub(super) fn wants(&mut self, wanted: Wanted) {
+        if !self.unclean.contains(&wanted.at) {
+            self.counted.wanted.push(wanted);
+        }
+    }
+
+    /// Whom leaders have counted in the last turn holds what it was counted for.
+    pub(super) fn judge_counts(&mut self, nodes: &BTreeMap<BrokerId, Node>) -> Result<(), String> {
+        self.counted.judge_risen(nodes)?;
+        self.counted.judge_wanted(nodes)
+    }
+
+    /// Settings changed: where the topic does not sync any more, a new member's copy need not be durable.
+    pub(super) fn configured(&mut self, image: &MetadataImage) {
+        for (at, acked) in &mut self.acked {
+            if image.topic_config(at.topic).flush_policy != FlushPolicy::Sync {
+                acked.synced = 0;
+            }
+        }
+    }
+
+    /// Which partitions have a limit of their size.
+    pub(super) fn retained(&mut self, image: &MetadataImage) {
+        for topic in image.topics.iter() {
+            let config = image.topic_config(topic.id);
+            let (retained, compacts) = (config.retention_bytes.is_some(), config.compaction.is_some());
+            for partition in 0..u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX) {
+                let at = TopicPartition { topic: topic.id, partition };
+                self.allowed.entry(at).or_default().by_size |= retained;
+                if compacts {
+                    self.histories.entry(at).or_default().is_compacted = true;
+                }
+            }
+        }
+    }
+
+    /// Notes which records a machine that loses its power now must have when it starts again.
+    pub(super) fn power_fails(&mut self, id: BrokerId, commits: &Commits) {
+        let Some(image) = commits.image() else { return };
+        let member = |at: &TopicPartition| {
+            image.topics.partition(*at).is_some_and(|p| p.isr.contains(&id) || p.elr.contains(&id))
+        };
+        let owes = |at: TopicPartition| Some((at, self.acked.get(&at)?.synced)).filter(|(_, synced)| *synced > 0);
+        self.owed.insert(id, image.topics.replicas_on(id).filter(member).filter_map(owes).collect());
+    }
+
+    /// A process has recovered its disk: what it owed, and what its places call for, is there.
+    pub(super) fn started(&mut self, id: BrokerId, node: &Node, commits: &Commits) -> Result<(), String> {
+        let owed = self.owed.remove(&id).unwrap_or_default();
+        let (Some(process), Some(image)) = (&node.process, commits.image()) else { return Ok(()) };
+        let placed: BTreeSet<_> = image.topics.replicas_on(id).collect();
+        let wanting: BTreeSet<_> = process.found_wanting().filter(|at| placed.contains(at)).collect();
+        let known = self.wanting.insert(id, wanting.clone()).unwrap_or_default();
+        if node.tainted {
+            return Ok(());
+        }
+        // What was set aside stays wanting until it is begun anew. A directory that was announced and of which nothing
+        // was durable yet may be gone.
+        let had = |at: &&TopicPartition| self.seen.get(&(id, **at)).is_some_and(|seen| seen.durable > 0);
+        let new = wanting.difference(&known).filter(|at| !process.was_set_aside(**at)).find(had);
+        let what = || format!("broker {id} finds {new:?} damaged or missing on a disk that nobody hurt");
+        holds(Law::SoundDisksStart, new.is_none(), what)?;
+        for (at, synced) in owed {
+            let lives = image.topics.get(at.topic).is_some_and(protocol::metadata::topics::Topic::is_live);
+            if lives && process.is_whole(at) && !self.unclean.contains(&at) {
+                self.has(at, id, process, synced, synced)?;
+            }
+        }
+        let places: Vec<_> = image.topics.replicas_on(id).collect();
+        places.into_iter().try_for_each(|at| self.member_holds(at, id, node, commits))
+    }
+
+    /// Looks at the partitions that a process has just touched. Returns those whose log was cut.
+    pub(super) fn look(&mut self, node: &Node, values: &mut Values) -> Result<Vec<TopicPartition>, String> {
+        let mut cut = Vec::new();
+        let Some(process) = &node.process else { return Ok(cut) };
+        if !node.tainted {
+            self.homes.insert(node.id, process.directory());
+        }
+        for at in &process.touched {
+            let reached = self.reached.entry((node.id, *at)).or_default();
+            *reached = process.log_of(*at).map_or(0, log::Log::end_offset).max(*reached);
+            if let Some(partition) = process.partition(*at).filter(|_| !self.unclean.contains(at)) {
+                let (durable, generation) =
+                    self.seen.get(&(node.id, *at)).map_or((0, 0), |s| (s.durable, s.generation));
+                if self.look_at(process, partition, node.tainted, values)? {
+                    cut.push(*at);
+                }
+                // A truncation that fails halfway leaves the old end in memory. The process stops without telling it to anybody.
+                let is_half_cut = partition.log().is_poisoned() && partition.log().generation() != generation;
+                if !is_half_cut {
+                    survives(*at, node, process, durable, self.samples_all)?;
+                }
+            } else if process.log_of(*at).is_none() && !placed(process, node.id, *at) {
+                // Its replica was moved away: what it had is no measure of what comes in its place.
+                self.seen.remove(&(node.id, *at));
+            }
+        }
+        Ok(cut)
+    }
+
+    fn look_at(
+        &mut self,
+        process: &Process,
+        partition: &Partition,
+        tainted: bool,
+        values: &mut Values,
+    ) -> Result<bool, String> {
+        let who = process.who();
+        let (at, id, log) = (partition.at(), who.id, partition.log());
+        let (high_watermark, start) = (partition.replica().high_watermark(), log.start_offset());
+        let durable = log.durable_end();
+        if let RoleName::Leader(epoch) = partition.replica().role() {
+            // In its first turn it may have appended something.
+            let first = log.epochs().last().filter(|last| last.epoch == epoch.0);
+            self.counted.leads(at, epoch, id, first.map_or(log.end_offset(), |first| first.start));
+        }
+        let (slot, generation) = (partition.instance().slot, log.generation());
+        let before = self.seen.get(&(id, at)).copied().filter(|s| (s.life, s.slot) == (who.life, slot));
+        let same = before.map_or(start, |s| s.same.min(log.end_offset()).max(start));
+        let mut now = Seen { life: who.life, slot, generation, high_watermark, start, durable, same };
+        if before.is_some_and(|before| before == now) {
+            return Ok(false);
+        }
+        let history = self.histories.entry(at).or_default();
+        history.trimmed_to = history.trimmed_to.max(start);
+        if let Some(before) = before {
+            let (from, to) = (before.high_watermark, high_watermark);
+            let what = || format!("{at}: the high watermark of broker {id} went from {from} to {to}");
+            // An empty log that begins anew may begin with the batch that covers where it was told to begin, when the
+            // disk takes the new beginning and not the batch itself: nothing is lost that it ever had.
+            let led = matches!(partition.replica().role(), RoleName::Leader(_));
+            let empty = before.start == from && start == log.end_offset() && start == to;
+            let anew = empty && history.covers(to, from);
+            // A follower that missed tombstones which the leader has removed copies the whole log again.
+            let anew = (anew || history.is_compacted) && !led && generation > before.generation;
+            holds(Law::HighWatermarkRises, to >= from || anew, what)?;
+            if to > from && matches!(partition.replica().role(), RoleName::Leader(_)) {
+                self.counted.risen.push((who, at));
+            }
+            let allowed = self.allowed.get(&at).copied().unwrap_or_default();
+            // Retention runs at the end of a turn, so it may remove what a leader has committed in that same turn.
+            // `WatermarkIsHeld` checks that the ISR holds those records.
+            let own = if allowed.by_size && led && may_commit(process, at) { from.max(to) } else { from };
+            let committed = self.committed.get(&at).copied().unwrap_or_default().max(own);
+            let what = || format!("{at}: broker {id} dropped its head up to {start}, committed is {committed}");
+            holds(Law::TrimsAreCommitted, start == before.start || start <= committed, what)?;
+            // How large files are is for the disk to know: where retention goes by size, only what is committed is asked.
+            if !allowed.by_size {
+                let most = allowed.asked;
+                let what = || format!("{at}: broker {id} dropped its head up to {start}, allowed is {most}");
+                // A follower that resets its log begins at its leader's start offset, which is bounded in the same way.
+                holds(Law::TrimsAreCommitted, start <= before.start.max(most), what)?;
+            }
+        }
+        let committed = self.committed.entry(at).or_default();
+        *committed = high_watermark.max(*committed);
+        if !tainted && high_watermark > same {
+            let mut fresh = Vec::new();
+            let compared = history.compare(log, same, high_watermark, true, &mut fresh);
+            now.same = compared.map_err(|e| format!("{e}: {at} on broker {id}, below {high_watermark}"))?;
+            values.committed(at, &fresh)?;
+        } else if tainted {
+            history.take_before_compaction(log, high_watermark, values, at)?;
+        }
+        self.seen.insert((id, at), now);
+        Ok(before.is_some_and(|before| before.generation != generation))
+    }
+
+    /// An acknowledgement under acks=all has left a leader.
+    pub(super) fn acknowledged(
+        &mut self,
+        ack: &Ack,
+        nodes: &BTreeMap<BrokerId, Node>,
+        commits: &Commits,
+        values: &mut Values,
+    ) -> Result<(), String> {
+        let Ack { who, at, base, .. } = *ack;
+        let end = base + ack.values.len() as u64;
+        let node = nodes.get(&who.id);
+        let Some(process) = node.and_then(|n| n.process.as_ref()).filter(|p| p.who() == who) else { return Ok(()) };
+        let Some(topic) = process.image().topics.get(at.topic).filter(|_| !self.unclean.contains(&at)) else {
+            return Ok(());
+        };
+        if let Some(image) = commits.image().filter(|_| !ack.is_retry) {
+            survives_a_site(at, end, image, process.image(), nodes, &self.reached)?;
+        }
+        let isr = topic.partition(at.partition).map_or(&[][..], |p| &p.isr);
+        let what = || format!("{at}: broker {} acknowledged {base}..{end}, its image has ISR {isr:?}", who.id);
+        holds(Law::AckNeedsTheRule, ack.is_retry || satisfied(process.image(), at, isr), what)?;
+        if node.is_some_and(|n| !n.tainted)
+            && let Some(log) = process.log_of(at)
+        {
+            let (mut fresh, history) = (Vec::new(), self.histories.entry(at).or_default());
+            let from = self.seen.get(&(who.id, at)).map_or(log.start_offset(), |s| s.same.max(log.start_offset()));
+            history.compare(log, from, end, true, &mut fresh)?;
+            values.committed(at, &fresh)?;
+            for (offset, value) in (base..).zip(&ack.values).filter(|(offset, _)| *offset >= log.start_offset()) {
+                let found = history.value(offset);
+                let what = || format!("{at}: offset {offset} was acknowledged as {value}, committed is {found:?}");
+                holds(Law::OneValuePerOffset, found.is_none_or(|found| found == *value), what)?;
+            }
+        }
+        let acked = self.acked.entry(at).or_default();
+        acked.end = acked.end.max(end);
+        let syncs = |image: &MetadataImage| image.topic_config(at.topic).flush_policy == FlushPolicy::Sync;
+        if syncs(process.image()) && commits.image().is_some_and(syncs) {
+            acked.synced = acked.synced.max(end);
+        }
+        let place = commits.image().and_then(|image| image.topics.partition(at));
+        let members: Vec<_> = place.into_iter().flat_map(|p| p.isr.iter().chain(&p.elr).copied()).collect();
+        members.into_iter().try_for_each(|m| match nodes.get(&m) {
+            Some(node) => self.member_holds(at, m, node, commits),
+            None => Ok(()),
+        })
+    }
+
+    /// If it is a member of ISR or ELR, a broker that runs holds everything acknowledged.
+    pub(super) fn member_holds(
+        &mut self,
+        at: TopicPartition,
+        id: BrokerId,
+        node: &Node,
+        commits: &Commits,
+    ) -> Result<(), String> {
+        let (Some(image), Some(acked)) = (commits.image(), self.acked.get(&at).copied()) else { return Ok(()) };
+        let member = image.topics.partition(at).is_some_and(|p| p.isr.contains(&id) || p.elr.contains(&id));
+        let Some(process) = node.process.as_ref().filter(|_| member && !self.unclean.contains(&at)) else {
+            return Ok(());
+        };
+        let registered = image.brokers.get(id).filter(|b| Some(b.epoch) == process.epoch());
+        let proved = registered.is_some_and(|b| b.proved);
+        let empty = self.homes.get(&id).is_some_and(|home| *home != process.directory());
+        let is_live = image.topics.get(at.topic).is_some_and(protocol::metadata::topics::Topic::is_live);
+        let leads = is_live && image.topics.partition(at).is_some_and(|p| p.leader == Some(id));
+        let is_trusted = proved && (empty || (node.is_from_snapshot && leads));
+        // A log that the start itself found wanting, and set aside, proves nothing.
+        if (node.tainted && !is_trusted) || (!proved && !process.is_whole(at)) {
+            return Ok(());
+        }
+        // What a policy left to the page cache may be gone until a proof says that it is not.
+        let end = if proved { acked.end } else { acked.synced };
+        self.has(at, id, process, end, acked.synced)
+    }
+
+    fn has(
+        &mut self,
+        at: TopicPartition,
+        id: BrokerId,
+        process: &Process,
+        needed: u64,
+        durably: u64,
+    ) -> Result<(), String> {
+        let log = process.log_of(at);
+        let (end, durable) = log.map_or((0, 0), |log| (log.end_offset(), log.durable_end()));
+        let what = || {
+            format!("{at}: broker {id} counts and holds up to {end}, durably {durable}; needed: {needed}, {durably}")
+        };
+        holds(Law::MembersHoldTheAcked, end >= needed && durable >= durably, what)?;
+        let Some(log) = log else { return Ok(()) };
+        let known = self.seen.get_mut(&(id, at)).filter(|s| s.life == process.who().life);
+        let from = known.as_ref().map_or(0, |s| s.same).max(log.start_offset());
+        let Some(history) = self.histories.get_mut(&at).filter(|h| h.end() >= needed && from < needed) else {
+            return Ok(());
+        };
+        let same = history.compare(log, from, needed, false, &mut Vec::new());
+        let same = same.map_err(|e| format!("{e}: {at} on broker {id}, which counts"))?;
+        if let Some(seen) = known {
+            seen.same = seen.same.max(same);
+        }
+        Ok(())
+    }
+
+    /// Records left a broker.
+    pub(super) fn read(&self, who: Who, at: TopicPartition, records: &[(u64, u64)]) -> Result<(), String> {
+        let Some(history) = self.histories.get(&at).filter(|_| !self.unclean.contains(&at)) else { return Ok(()) };
+        let end = self.committed.get(&at).copied().unwrap_or_default();
+        for (offset, value) in records {
+            let what = || format!("{at}: broker {} served offset {offset}, committed is {end}", who.id);
+            holds(Law::ReadsAreCommitted, *offset < end, what)?;
+            let found = history.value(*offset);
+            let what = || format!("{at}: broker {} served {value} at {offset}, committed is {found:?}", who.id);
+            holds(Law::OneValuePerOffset, found.is_none_or(|found| found == *value), what)?;
+        }
+        Ok(())
+    }
+
+    /// "Latest" left a broker.
+    pub(super) fn latest(&self, who: Who, at: TopicPartition, offset: u64) -> Result<(), String> {
+        let Some(end) = self.committed.get(&at).filter(|_| !self.unclean.contains(&at)) else { return Ok(()) };
+        let what = || format!("{at}: broker {} calls {offset} the latest, committed is {end}", who.id);
+        holds(Law::ReadsAreCommitted, offset <= *end, what)
+    }
+}
+
+/// Whether the ISR in a process's image satisfies the durability rule, without which a leader commits nothing.
+fn may_commit(process: &Process, at: TopicPartition) -> bool {
+    let image = process.image();
+    image.topics.partition(at).is_some_and(|p| satisfied(image, at, &p.isr))
+}
+
+fn placed(process: &Process, id: BrokerId, at: TopicPartition) -> bool {
+    process.image().topics.partition(at).is_some_and(|p| p.hosts().any(|host| host == id))
+}
+
+/// What a log that was cut in this life calls durable is there after a power cut that keeps nothing else. Of other logs
+/// a sample is looked at.
+fn survives(at: TopicPartition, node: &Node, process: &Process, before: u64, samples_all: bool) -> Result<(), String> {
+    let Some(log) = process.log_of(at).filter(|_| !node.tainted) else { return Ok(()) };
+    let (durable, cut) = (log.durable_end(), log.generation() > 0 && !samples_all);
+    if durable <= before || !(cut || durable % 64 == 0) {
+        return Ok(());
+    }
+    let found = process.after_power_cut(at, &node.disk);
+    let id = node.id;
+    let what = || format!("{at}: broker {id} calls its log durable to {durable}; after a power cut: {found:?}");
+    holds(Law::DurableSurvives, found.as_ref().is_ok_and(|end| *end >= durable), what)
+}

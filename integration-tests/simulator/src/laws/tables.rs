@@ -1,0 +1,94 @@
+//! The laws of compacted partitions, checked as by a consumer that reads a whole log with `read_committed` and keeps the
+//! latest value of each key. They do not say which records a replica should have removed.
+
+use super::law::{Law, holds};
+use super::transactions::is_commit;
+use crate::process::value_of;
+use bytes::Bytes;
+use log::Log;
+use protocol::batch::{Header, Limits, batches, records};
+use protocol::ids::{BrokerId, TopicPartition};
+use std::collections::BTreeMap;
+
+/// Offset and value by key.
+type Table = BTreeMap<Bytes, (u64, u64)>;
+
+/// Key and value by offset. A tombstone has no value.
+type Records = BTreeMap<u64, (Bytes, Option<u64>)>;
+
+#[derive(Debug, Default)]
+struct Reader {
+    /// Records that belong to no transaction, or to a committed one.
+    visible: Records,
+    /// Records that wait for their marker, by producer.
+    open: BTreeMap<i64, Records>,
+}
+
+impl Reader {
+    fn read(&mut self, batch: &Bytes) {
+        let Ok(header) = Header::parse(batch) else { return };
+        if header.attributes.is_control() {
+            let Some(commit) = is_commit(batch) else { return };
+            let ended = self.open.remove(&header.producer_id).filter(|_| commit);
+            return self.visible.extend(ended.unwrap_or_default());
+        }
+        let is_transactional = header.attributes.is_transactional();
+        let into = if is_transactional { self.open.entry(header.producer_id).or_default() } else { &mut self.visible };
+        for stored in records(batch, &Limits::default()).into_iter().flatten().filter_map(Result::ok) {
+            let Some(key) = stored.record.key.clone() else { continue };
+            let value = stored.record.value.as_ref().map(|_| value_of(&stored.record).unwrap_or(u64::MAX));
+            into.insert(stored.offset, (key, value));
+        }
+    }
+
+    /// The table of a consumer that begins at this offset.
+    fn into_table(mut self, start: u64) -> Table {
+        let mut table = Table::new();
+        for (offset, (key, value)) in self.visible.split_off(&start) {
+            match value {
+                Some(value) => table.insert(key, (offset, value)),
+                None => table.remove(&key),
+            };
+        }
+        table
+    }
+}
+
+/// A log up to its high watermark gives the same table as everything that was committed from its start offset on. How far the start
+/// may rise is the matter of [`Law::TrimsAreCommitted`].
+pub(crate) fn judge<'a>(
+    at: TopicPartition,
+    id: BrokerId,
+    committed: impl Iterator<Item = &'a Bytes>,
+    log: &Log,
+    high_watermark: u64,
+) -> Result<(), String> {
+    let (mut expected, mut found) = (Reader::default(), Reader::default());
+    committed.for_each(|batch| expected.read(batch));
+    let mut next = log.start_offset();
+    while next < high_watermark {
+        let read = log.read(next, 1, high_watermark, true).map_err(|e| format!("{at}: {e}"))?;
+        let batch = batches(&read).next().and_then(Result::ok);
+        let upto = batch.as_ref().and_then(|batch| Header::parse(batch).ok()).map(|header| header.next_offset());
+        let what =
+            || format!("{at}: broker {id} has nothing to read at {next}, its high watermark is {high_watermark}");
+        let Some((batch, upto)) = batch.zip(upto).filter(|(_, upto)| *upto > next) else {
+            return holds(Law::EveryOffsetIsReadable, false, what);
+        };
+        for offset in next + 1..upto {
+            let same = log.read(offset, 1, high_watermark, true).map_err(|e| format!("{at}: {e}"))?;
+            let what = || format!("{at}: broker {id} has nothing to read at {offset}");
+            holds(Law::EveryOffsetIsReadable, !same.is_empty(), what)?;
+        }
+        found.read(&batch);
+        next = upto;
+    }
+    let (expected, found) = (expected.into_table(log.start_offset()), found.into_table(log.start_offset()));
+    for (key, expected) in &expected {
+        let found = found.get(key);
+        let what = || format!("{at}: {key:?} is {expected:?}, and broker {id} has {found:?}");
+        holds(Law::LatestValuesStay, found == Some(expected), what)?;
+    }
+    let back = found.iter().find(|(key, _)| !expected.contains_key(*key));
+    holds(Law::LatestValuesStay, back.is_none(), || format!("{at}: {back:?} was deleted, and broker {id} has it"))
+}

@@ -1,0 +1,317 @@
+//! The laws of transactions, checked against what is committed in the partitions and what the producers were told.
+//!
+//! They use neither the decisions of coordinators nor the producer state of replicas. Partitions that are allowed to lose
+//! records are not checked.
+
+use super::history::History;
+use super::law::{Law, holds};
+use crate::sometimes::Sometimes;
+use crate::tally::Tally;
+use crate::told::{Told, TransactionName, Who};
+use bytes::Bytes;
+use engine::partition::Partition;
+use kafka::records::EndTransactionMarker;
+use protocol::batch::{Header, Limits, records};
+use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What became of a transaction.
+#[derive(Debug, Default)]
+struct Fate {
+    is_commit_asked: bool,
+    /// What a marker, an answer or an offset says.
+    outcome: Option<bool>,
+    /// Since when somebody outside of the cluster can know that it is committed.
+    committed_at: Option<Millis>,
+    has_offset: bool,
+    values: Vec<(TopicPartition, u64)>,
+}
+
+/// A transaction without a marker, in one partition.
+#[derive(Debug, Default)]
+struct Open {
+    first: u64,
+    records: Vec<(u64, u64)>,
+}
+
+/// What is committed in a partition.
+#[derive(Debug, Default)]
+struct Committed {
+    /// History is known up to here.
+    next: u64,
+    /// Some records below that were gone before the history could take them in.
+    has_gaps: bool,
+    is_compacted: bool,
+    /// By producer.
+    open: BTreeMap<i64, Open>,
+    /// First offset of each transaction that has ended, and the offset after its marker.
+    ended: Vec<(u64, u64)>,
+    /// What readers of committed transactions get at each offset; None: nothing. Records of open ones are missing.
+    readable: BTreeMap<u64, Option<u64>>,
+    /// Values of transactions, each with the offset after its batch.
+    stored: BTreeMap<u64, u64>,
+    /// The newest process with each transactional id, and its last value.
+    newest: BTreeMap<usize, (u64, u64)>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Transactions {
+    /// There are any in this run.
+    pub(crate) are_on: bool,
+    /// Topics that are deleted now. What is known of them is kept, and has to hold again once they are restored.
+    pub(super) deleted: BTreeSet<TopicId>,
+    all: BTreeMap<TransactionName, Fate>,
+    by_value: BTreeMap<u64, TransactionName>,
+    partitions: BTreeMap<TopicPartition, Committed>,
+    /// High watermarks and last stable offsets of replicas, by process and slot.
+    stable: BTreeMap<(BrokerId, TopicPartition), (Who, u32, u64, u64)>,
+}
+
+impl Committed {
+    /// The lowest and the highest correct last stable offset of a replica with this high watermark. The lowest counts only
+    /// markers below the high watermark, the highest all committed ones. A replica need not know of a transaction whose records
+    /// are all below its log start, so the highest counts only records from there on.
+    fn stable(&self, start: u64, high_watermark: u64) -> (u64, u64) {
+        let open = self.open.values().map(|open| open.first).min().unwrap_or(u64::MAX).min(high_watermark);
+        let later = self.ended.iter().rev().take_while(|(_, end)| *end > high_watermark);
+        let least = later.map(|(first, _)| *first).min().unwrap_or(u64::MAX).min(open);
+        let first_left = |open: &Open| open.records.iter().map(|(offset, _)| *offset).find(|offset| *offset >= start);
+        let most = self.open.values().filter_map(first_left).min().unwrap_or(u64::MAX).min(high_watermark);
+        (least.max(start), most.max(start))
+    }
+
+    /// Takes in a value of a transaction, in a batch that ends at `end`. A replica may forget a batch that it has deleted, and
+    /// then stores a retry of it again (R21).
+    fn store(&mut self, name: TransactionName, value: u64, end: u64, trimmed_to: u64) -> Result<(), String> {
+        let newest = self.newest.entry(name.id).or_default();
+        let what = || format!("{name:?} writes {value} below {end} after process {}", newest.0);
+        holds(Law::ZombiesStayOut, name.worker >= newest.0, what)?;
+        let before = self.stored.insert(value, end);
+        let may_come = before.map_or(*newest < (name.worker, value), |before| before <= trimmed_to);
+        let what = || format!("{value} of {name:?} is below {end}, and {newest:?} came before");
+        holds(Law::StoredOnceInOrder, may_come, what)?;
+        *newest = (name.worker, value).max(*newest);
+        Ok(())
+    }
+}
+
+impl Transactions {
+    /// Whether these were written in transactions, or are markers, which have no values.
+    pub(super) fn has(&self, values: &[u64]) -> bool {
+        values.iter().all(|value| self.by_value.contains_key(value))
+    }
+
+    /// Records the events of transactions, and ignores all others.
+    pub(super) fn observe(&mut self, now: Millis, told: &Told<'_>) -> Result<(), String> {
+        match *told {
+            Told::TransactionWrites { transaction, at, values } => {
+                let fate = self.all.entry(transaction).or_default();
+                fate.values.extend(values.iter().map(|value| (at, *value)));
+                self.by_value.extend(values.iter().map(|value| (*value, transaction)));
+                Ok(())
+            }
+            Told::TransactionOffset { transaction } => {
+                self.all.entry(transaction).or_default().has_offset = true;
+                Ok(())
+            }
+            Told::TransactionEnds { transaction, commit } => {
+                self.all.entry(transaction).or_default().is_commit_asked |= commit;
+                Ok(())
+            }
+            Told::TransactionEnded { transaction, commit } => {
+                self.decided(now, transaction, commit, "its producer was told")
+            }
+            Told::TransactionsPosition { id, offset, asked_at } => self.position(now, id, offset, asked_at),
+            Told::StableRead { who, at, from, next, records } => self.read(who, at, from..next, records),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that markers, offsets and the producer's answer all agree on a transaction's outcome.
+    fn decided(&mut self, now: Millis, name: TransactionName, commit: bool, by: &str) -> Result<(), String> {
+        let fate = self.all.entry(name).or_default();
+        let what = || format!("{name:?} ends with commit {commit}: {by}. Known before: {fate:?}");
+        let may = fate.outcome.is_none_or(|outcome| outcome == commit) && (fate.is_commit_asked || !commit);
+        holds(Law::TransactionsAreWhole, may, what)?;
+        fate.outcome = Some(commit);
+        if commit {
+            fate.committed_at.get_or_insert(now);
+        }
+        Ok(())
+    }
+
+    /// Checks that a group's offset is that of a committed transaction, and not older than the last one known to be committed.
+    fn position(&mut self, now: Millis, id: usize, offset: i64, asked_at: Millis) -> Result<(), String> {
+        let of_id = self.all.iter().filter(|(name, fate)| name.id == id && fate.has_offset);
+        let known = of_id.filter(|(_, fate)| fate.committed_at.is_some_and(|at| at < asked_at)).map(|(name, _)| name);
+        let newest = known.map(|name| name.number).max().unwrap_or_default();
+        let number = u64::try_from(offset).unwrap_or_default();
+        let what = || format!("the group of id {id} is at {offset}, and transaction {newest} was committed before");
+        holds(Law::TransactionsAreWhole, number >= newest, what)?;
+        match self.all.keys().find(|name| name.number == number).copied() {
+            Some(name) => self.decided(now, name, true, "its offset counts"),
+            None => Ok(()),
+        }
+    }
+
+    fn read(
+        &self,
+        who: Who,
+        at: TopicPartition,
+        range: std::ops::Range<u64>,
+        records: &[(u64, u64)],
+    ) -> Result<(), String> {
+        let Some(known) = self.partitions.get(&at).filter(|known| !known.has_gaps) else { return Ok(()) };
+        // The history lacks what only a tainted disk has committed so far, and there may be markers among that.
+        let is_ahead = |(_, _, high_watermark, _): &(Who, u32, u64, u64)| *high_watermark > known.next;
+        if range.end > known.next || self.stable.get(&(who.id, at)).is_some_and(is_ahead) {
+            return Ok(());
+        }
+        if known.is_compacted {
+            // Any record may have been compacted away. `tables` checks that the latest ones stay.
+            let wrong = records.iter().find(|(offset, value)| known.readable.get(offset) != Some(&Some(*value)));
+            let what = || format!("{at}: broker {} served {wrong:?}, which is aborted or not stable", who.id);
+            return holds(Law::ReadersGetTheCommitted, wrong.is_none(), what);
+        }
+        let mut found = records.iter().copied();
+        for offset in range.clone() {
+            let expected = known.readable.get(&offset);
+            let what = || format!("{at}: broker {} served {offset} of {range:?}, which is not stable", who.id);
+            holds(Law::ReadersGetTheCommitted, expected.is_some(), what)?;
+            let Some(Some(value)) = expected else { continue };
+            let next = found.next();
+            let what =
+                || format!("{at}: broker {} served {next:?}, and {value} at {offset} comes next in {range:?}", who.id);
+            holds(Law::ReadersGetTheCommitted, next == Some((offset, *value)), what)?;
+        }
+        let more = found.next();
+        let what = || format!("{at}: broker {} served {more:?}, which does not count", who.id);
+        holds(Law::ReadersGetTheCommitted, more.is_none(), what)
+    }
+
+    /// Takes in what was committed since.
+    pub(super) fn follow(
+        &mut self,
+        now: Millis,
+        at: TopicPartition,
+        history: &History,
+        tally: &mut Tally,
+    ) -> Result<(), String> {
+        let known = self.partitions.entry(at).or_default();
+        if known.next >= history.end() {
+            return Ok(());
+        }
+        known.is_compacted = history.is_compacted;
+        let mut ends = Vec::new();
+        for batch in history.batches_from(known.next) {
+            let Ok(header) = Header::parse(batch) else { continue };
+            let lacks_records = u64::from(header.record_count) < header.next_offset() - header.base_offset;
+            known.has_gaps |= header.base_offset > known.next || lacks_records;
+            if known.next < header.base_offset.min(history.trimmed_to) {
+                // Their markers may be among the batches that were deleted before the history saw them.
+                known.open.clear();
+            }
+            known.next = header.next_offset();
+            if header.attributes.is_control() {
+                known.readable.insert(header.base_offset, None);
+                let Some(commit) = is_commit(batch) else { continue };
+                let Some(open) = known.open.remove(&header.producer_id) else { continue };
+                known.ended.push((open.first, header.next_offset()));
+                known.readable.extend(open.records.iter().map(|(offset, value)| (*offset, commit.then_some(*value))));
+                ends.push((open, commit));
+                continue;
+            }
+            let stored = records(batch, &Limits::default()).into_iter().flatten().filter_map(Result::ok);
+            let stored = stored.map(|stored| {
+                let value = crate::process::value_of(&stored.record).unwrap_or(u64::MAX);
+                (stored.offset, value)
+            });
+            if !header.attributes.is_transactional() {
+                known.readable.extend(stored.map(|(offset, value)| (offset, Some(value))));
+                continue;
+            }
+            let first = header.base_offset;
+            for (offset, value) in stored {
+                let open = known.open.entry(header.producer_id).or_insert(Open { first, records: Vec::new() });
+                open.records.push((offset, value));
+                let Some(name) = self.by_value.get(&value) else { continue };
+                known
+                    .store(*name, value, header.next_offset(), history.trimmed_to)
+                    .map_err(|e| format!("{e}, in {at}"))?;
+            }
+        }
+        for (open, commit) in ends {
+            if open.first < history.trimmed_to {
+                tally.sometimes(Sometimes::OpenTransactionTrimmed);
+            }
+            if history.is_compacted {
+                tally.sometimes(Sometimes::TransactionInCompactedTopic);
+            }
+            let names = open.records.iter().filter_map(|(_, value)| self.by_value.get(value).copied());
+            let names: BTreeSet<_> = names.collect();
+            let what = || format!("{at}: one marker ends {names:?}");
+            holds(Law::TransactionsAreWhole, names.len() <= 1, what)?;
+            for name in names {
+                self.decided(now, name, commit, &format!("its marker in {at}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Looks at the last stable offset of a replica.
+    pub(super) fn look(&mut self, who: Who, partition: &Partition) -> Result<(), String> {
+        let (at, slot, replica) = (partition.at(), partition.instance().slot, partition.replica());
+        let (high_watermark, found) = (replica.high_watermark(), replica.last_stable_offset());
+        let before = self.stable.insert((who.id, at), (who, slot, high_watermark, found));
+        // An empty log may begin anew a little lower.
+        let before = before.filter(|before| (before.0, before.1) == (who, slot) && before.2 <= high_watermark);
+        let before = before.map_or(0, |before| before.3);
+        let what = || format!("{at}: the last stable offset of broker {} went from {before} to {found}", who.id);
+        holds(Law::StableOffsetIsRight, found >= before, what)?;
+        let is_known = |known: &&Committed| known.next >= high_watermark && !known.has_gaps;
+        let Some(known) = self.partitions.get(&at).filter(is_known) else { return Ok(()) };
+        let (least, most) = known.stable(partition.log().start_offset(), high_watermark);
+        let what =
+            || format!("{at}: the last stable offset of broker {} is {found}, right is {least} to {most}", who.id);
+        holds(Law::StableOffsetIsRight, (least..=most).contains(&found), what)
+    }
+
+    /// Stops checking a partition, and the records that transactions have written to it.
+    pub(super) fn give_up(&mut self, at: TopicPartition) {
+        self.partitions.remove(&at);
+        self.all.values_mut().for_each(|fate| fate.values.retain(|(there, _)| *there != at));
+    }
+
+    fn live(&self) -> impl Iterator<Item = (&TopicPartition, &Committed)> {
+        self.partitions.iter().filter(|(at, _)| !self.deleted.contains(&at.topic))
+    }
+
+    /// Everything has healed and nobody writes any more.
+    pub(crate) fn settled(&self) -> Result<(), String> {
+        for (at, known) in self.live() {
+            let what = || format!("{at}: nobody ends {:?}", known.open);
+            holds(Law::TransactionsEnd, known.open.is_empty(), what)?;
+        }
+        for (name, fate) in &self.all {
+            for (at, value) in fate.values.iter().filter(|(at, _)| !self.deleted.contains(&at.topic)) {
+                let Some(known) = self.partitions.get(at).filter(|known| !known.has_gaps) else { continue };
+                let (commit, stored) = (fate.outcome == Some(true), known.stored.contains_key(value));
+                let what = || format!("{at}: {value} of {name:?} is missing, and that is committed");
+                holds(Law::TransactionsAreWhole, stored || !commit, what)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Partitions in which a transaction is open.
+    pub(crate) fn open(&self) -> Vec<TopicPartition> {
+        let open = self.live().filter(|(_, known)| !known.open.is_empty());
+        open.map(|(at, _)| *at).collect()
+    }
+}
+
+/// Whether a marker commits or aborts its transaction. None: the batch holds no marker.
+pub(crate) fn is_commit(batch: &Bytes) -> Option<bool> {
+    let record = records(batch, &Limits::default()).ok()?.next()?.ok()?.record;
+    EndTransactionMarker::read(&record.key?, &record.value?).ok()?.map(|marker| marker.commit)
+}

@@ -1,0 +1,58 @@
+//! The core simulation: the product's pure cores in one seeded event loop, without a runtime. The controllers' decisions run
+//! over a model of the quorum; lifecycle, replicas and coordinators run over the real storage engine on simulated disks.
+//!
+//! A [`Plan`] decides a run completely. The simulation owns time, the event queue and the faults. The outcome is judged by
+//! `laws`, which knows nothing of how the cores work.
+
+pub mod backed;
+mod balancing;
+mod buggify;
+pub mod cli;
+mod clients;
+mod clock;
+mod disks;
+mod draw;
+mod drills;
+mod end;
+mod faults;
+mod features;
+mod follow;
+mod laws;
+mod layouts;
+pub mod linked;
+mod measures;
+mod members;
+mod moves;
+mod network;
+mod node;
+mod operator;
+mod outbox;
+pub mod panics;
+mod peers;
+mod plan;
+mod process;
+mod quorum;
+pub mod random;
+mod recovery;
+pub mod regressions;
+pub mod runner;
+mod sites;
+mod sometimes;
+mod tally;
+mod told;
+mod trace;
+mod traffic;
+mod vitals;
+mod watch;
+mod wire;
+mod workers;
+mod world;
+
+pub use buggify::Point;
+pub use faults::Fault;
+pub use features::{Feature, Selection};
+pub use laws::Law;
+pub use plan::Plan;
+pub use sometimes::Sometimes;
+pub use tally::Tally;
+pub use world::{run, run_aloud};

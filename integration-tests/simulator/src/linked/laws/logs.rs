@@ -1,0 +1,231 @@
+//! Every batch that a leader of either cluster has ever written to one partition, as a tree: a batch's parent is the batch that was
+//! before it in its writer's log. A history is a path from the root. Each replica's log is read as anybody could read it, and has
+//! to lie on one path.
+//!
+//! The tree never forgets a batch, so a history also has what retention and compaction have removed.
+
+use crate::laws::{Law, holds, is_commit};
+use crate::linked::Side;
+use crate::linked::scenes::{LinkTally, Scene};
+use crate::process::value_of;
+use crate::told::Who;
+use bytes::Bytes;
+use engine::partition::Partition;
+use log::Log;
+use protocol::batch::{Header, Limits, batches, records};
+use protocol::ids::BrokerId;
+use replica::RoleName;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// A batch, as its writer stored it.
+#[derive(Debug)]
+pub(super) struct Written {
+    pub(super) bytes: Bytes,
+    pub(super) header: Header,
+    /// By offset. A marker has none.
+    pub(super) values: Vec<(u64, u64)>,
+    /// For a marker: whether it commits.
+    pub(super) commits: Option<bool>,
+    pub(super) parent: Option<usize>,
+    pub(super) writer: Side,
+    /// Where its writer's log began.
+    pub(super) log_start: u64,
+    /// Whether it has been below a high watermark in each cluster.
+    pub(super) is_committed: [bool; 2],
+}
+
+/// How far a replica's log has been read.
+#[derive(Debug)]
+struct Cursor {
+    /// The process, the partition's slot in it, and the log's generation. If any changes, the log is read again.
+    of: (Who, u32, u64),
+    next: u64,
+    last: Option<usize>,
+    uncommitted: VecDeque<usize>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Tree {
+    pub(super) is_compacted: bool,
+    pub(super) batches: Vec<Written>,
+    /// By leader epoch and first offset.
+    named: BTreeMap<(u32, u64), usize>,
+    cursors: BTreeMap<(Side, BrokerId), Cursor>,
+}
+
+/// The batches of a log from an offset up to another.
+pub(crate) fn read(log: &Log, mut next: u64, upto: u64) -> Result<Vec<(Header, Bytes)>, String> {
+    let mut found = Vec::new();
+    while next < upto {
+        let (bytes, before) = (log.read(next, 1 << 20, upto, true).map_err(|error| error.to_string())?, next);
+        for batch in batches(&bytes) {
+            let batch = batch.map_err(|error| error.to_string())?;
+            let header = Header::parse(&batch).map_err(|error| error.to_string())?;
+            next = header.next_offset();
+            found.push((header, batch));
+        }
+        if next == before {
+            break;
+        }
+    }
+    Ok(found)
+}
+
+/// The records of a batch, as offsets and values.
+pub(super) fn values_in(batch: &Bytes) -> Vec<(u64, u64)> {
+    let stored = records(batch, &Limits::default()).into_iter().flatten().filter_map(Result::ok);
+    stored.map(|stored| (stored.offset, value_of(&stored.record).unwrap_or(u64::MAX))).collect()
+}
+
+/// The producers of which a log has records in a transaction, and no marker after them.
+pub(super) fn open_in(log: &Log) -> Result<BTreeSet<i64>, String> {
+    let mut open = BTreeSet::new();
+    for (header, _) in read(log, log.start_offset(), log.end_offset())? {
+        if header.attributes.is_control() {
+            open.remove(&header.producer_id);
+        } else if header.attributes.is_transactional() && header.record_count > 0 {
+            open.insert(header.producer_id);
+        }
+    }
+    Ok(open)
+}
+
+impl Tree {
+    /// Reads what is new in a replica's log, and notes what it has committed.
+    pub(super) fn look(
+        &mut self,
+        (side, who): (Side, Who),
+        partition: &Partition,
+        tally: &mut LinkTally,
+    ) -> Result<(), String> {
+        let log = partition.log();
+        let (of, start, end) =
+            ((who, partition.instance().slot, log.generation()), log.start_offset(), log.end_offset());
+        let known = self.cursors.remove(&(side, who.id));
+        let known = known.filter(|cursor| cursor.of == of && (start..=end).contains(&cursor.next));
+        let mut cursor = known.unwrap_or(Cursor { of, next: start, last: None, uncommitted: VecDeque::new() });
+        for (header, batch) in read(log, cursor.next, end)? {
+            let epoch = header.leader_epoch.unwrap_or_default();
+            let is_own = matches!(partition.replica().role(), RoleName::Leader(led) if led.0 == epoch);
+            if is_own && header.record_count > 0 && self.covering(epoch, header.base_offset).is_none() {
+                self.take(side, &batch, header, cursor.last, start);
+            }
+            if let Some(number) = self.identify(&header, &batch)? {
+                self.judge_place(side, cursor.last, number)?;
+                cursor.last = Some(number);
+                cursor.uncommitted.push_back(number);
+            }
+            cursor.next = header.next_offset();
+        }
+        let high_watermark = partition.replica().high_watermark();
+        while let Some(number) = cursor.uncommitted.pop_front_if(|n| self.end_of(*n) <= high_watermark) {
+            self.commit(side, number, tally);
+        }
+        self.cursors.insert((side, who.id), cursor);
+        Ok(())
+    }
+
+    fn end_of(&self, number: usize) -> u64 {
+        self.batches[number].header.next_offset()
+    }
+
+    /// The batch of this epoch that has this offset.
+    fn covering(&self, epoch: u32, offset: u64) -> Option<usize> {
+        let (_, number) = self.named.range((epoch, 0)..=(epoch, offset)).next_back()?;
+        (offset < self.end_of(*number)).then_some(*number)
+    }
+
+    fn take(&mut self, writer: Side, batch: &Bytes, header: Header, last: Option<usize>, log_start: u64) {
+        let is_marker = header.attributes.is_control();
+        let parent = self.ending_at(header.base_offset, last);
+        self.named.insert((header.leader_epoch.unwrap_or_default(), header.base_offset), self.batches.len());
+        self.batches.push(Written {
+            bytes: Bytes::copy_from_slice(batch),
+            header,
+            values: if is_marker { Vec::new() } else { values_in(batch) },
+            commits: is_marker.then(|| is_commit(batch)).flatten(),
+            parent,
+            writer,
+            log_start,
+            is_committed: [false; 2],
+        });
+    }
+
+    /// The batch with which a history ends at `end`, if `last` is the last one that a log still has of it.
+    fn ending_at(&self, end: u64, last: Option<usize>) -> Option<usize> {
+        let fits = |number: &usize| {
+            let batch = &self.batches[*number];
+            let covers = batch.header.base_offset < end && end <= batch.header.next_offset();
+            covers && batch.is_committed[batch.writer] && last.is_none_or(|last| self.leads_to(last, *number))
+        };
+        last.filter(|last| self.end_of(*last) == end).or_else(|| (0..self.batches.len()).rev().find(fits))
+    }
+
+    /// Whether a batch is in the history that ends with `later`.
+    pub(super) fn leads_to(&self, number: usize, later: usize) -> bool {
+        self.back_from(Some(later)).find(|other| *other <= number) == Some(number)
+    }
+
+    /// The history that ends with this batch, last batch first.
+    pub(super) fn back_from(&self, last: Option<usize>) -> impl Iterator<Item = usize> + '_ {
+        std::iter::successors(last, |number| self.batches[*number].parent)
+    }
+
+    /// Which written batch a stored one is. None: compaction has left no record in it.
+    fn identify(&self, header: &Header, batch: &Bytes) -> Result<Option<usize>, String> {
+        let (epoch, base) = (header.leader_epoch.unwrap_or_default(), header.base_offset);
+        let unknown = |offset| Law::MirrorIsAPrefix.broken(format!("no leader wrote offset {offset} in epoch {epoch}"));
+        let differs = |number: usize| {
+            let Written { writer, values, .. } = &self.batches[number];
+            format!("epoch {epoch} and offset {base} name {values:?} of {writer}, and {:?}", values_in(batch))
+        };
+        let whole = self.covering(epoch, base);
+        if whole.is_some_and(|number| self.batches[number].bytes == *batch) {
+            return Ok(whole);
+        }
+        if !self.is_compacted {
+            return Err(whole.map_or_else(|| unknown(base), |n| Law::EpochAndOffsetNameOneBatch.broken(differs(n))));
+        }
+        let mut found = None;
+        for (offset, value) in values_in(batch) {
+            let number = self.covering(epoch, offset).ok_or_else(|| unknown(offset))?;
+            let is_left = values_in(&self.batches[number].bytes).contains(&(offset, value));
+            holds(Law::EpochAndOffsetNameOneBatch, is_left, || differs(number))?;
+            found = Some(number);
+        }
+        Ok(found)
+    }
+
+    /// Checks that a batch may follow `last` in a log of this cluster.
+    fn judge_place(&self, side: Side, last: Option<usize>, number: usize) -> Result<(), String> {
+        let Written { header, writer, parent, is_committed, .. } = &self.batches[number];
+        let name = |header: &Header| format!("offset {} of epoch {:?}", header.base_offset, header.leader_epoch);
+        let what = || format!("it has {}, which {writer} has not committed", name(header));
+        holds(Law::MirrorIsAPrefix, *writer == side || is_committed[*writer], what)?;
+        let Some(last) = last else { return Ok(()) };
+        let follows = *parent == Some(last) || (self.is_compacted && self.leads_to(last, number));
+        let what = || format!("{} follows {}, which it never did", name(header), name(&self.batches[last].header));
+        holds(Law::MirrorIsAPrefix, follows, what)
+    }
+
+    fn commit(&mut self, side: Side, number: usize, tally: &mut LinkTally) {
+        let mut next = Some(number);
+        while let Some(batch) = next.map(|number| &mut self.batches[number]).filter(|batch| !batch.is_committed[side]) {
+            batch.is_committed[side] = true;
+            tally.saw_if(batch.writer != side, Scene::BatchCopied);
+            next = batch.parent;
+        }
+    }
+
+    /// The last batch of the history that a replica's log belongs to.
+    pub(super) fn tip(&self, side: Side, broker: BrokerId) -> Option<usize> {
+        let cursor = self.cursors.get(&(side, broker))?;
+        self.ending_at(cursor.next, cursor.last)
+    }
+
+    /// The batch that has these values from `base` on, and that this cluster has committed.
+    pub(super) fn committed_with(&self, side: Side, base: u64, values: &[u64]) -> Option<usize> {
+        let wanted: Vec<(u64, u64)> = (base..).zip(values.iter().copied()).collect();
+        self.batches.iter().rposition(|batch| batch.values == wanted && batch.is_committed[side])
+    }
+}

@@ -1,0 +1,324 @@
+//! The laws of links, checked by an observer that sees both clusters: their logs, their disks, the controllers' images, and what
+//! applications were told. It never asks a coordinator what it has done.
+//!
+//! * `logs`: what each log may contain, checked after every turn of a broker
+//! * `owners`: who may acknowledge writes, and what may be lost
+//! * `rewinds`: what has to be kept aside
+//! * `outcome`: transactions and pipelines, checked at the end
+//!
+//! The laws of a single cluster go on checking its metadata, its leaders and its internal topics.
+
+pub(super) mod logs;
+mod outcome;
+mod owners;
+mod rewinds;
+
+use super::Side;
+use super::plan::{INPUT, LOOSE};
+use super::scenes::{LinkTally, Scene};
+use crate::laws::{Law, holds, judge_table};
+use crate::world::World;
+use logs::Tree;
+pub(super) use outcome::Transaction;
+use outcome::{Surviving, Transactions};
+use owners::{Owners, Promise};
+use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::{Link, LinkState, RewindTo};
+use protocol::metadata::names::{LINKS_TOPIC, TRANSACTIONS_TOPIC};
+use protocol::metadata::topics::Topic;
+use rewinds::Rewinds;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Debug)]
+pub(super) struct LinkLaws {
+    trees: BTreeMap<TopicPartition, Tree>,
+    owners: Owners,
+    rewinds: Rewinds,
+    transactions: Transactions,
+    /// Acknowledged batches, by their place in the tree.
+    acknowledged: BTreeMap<(TopicPartition, usize), Promise>,
+    /// The operator has asked this cluster to fail over, and it has not stopped copying since.
+    is_failover_asked: [bool; 2],
+    /// It has stopped copying on that command, and not because the other cluster had handed the link over.
+    is_failing_over: [bool; 2],
+    /// The link has stopped holding compaction back at some time.
+    has_let_go: bool,
+    /// Partitions that a failover has rewound since then.
+    rewound_unheld: BTreeSet<TopicPartition>,
+    pub(super) tally: LinkTally,
+}
+
+/// The run's only link.
+pub(super) fn link_in(image: &MetadataImage) -> Option<&Link> {
+    image.links.iter().next()
+}
+
+/// The partitions that applications use.
+pub(crate) fn partitions_in(image: &MetadataImage) -> impl Iterator<Item = (TopicPartition, &Topic)> {
+    let topics = image.topics.iter().filter(|topic| topic.is_live() && !topic.is_internal());
+    topics.flat_map(|topic| {
+        let numbers = (0_u32..).take(topic.partitions.len());
+        numbers.map(move |partition| (TopicPartition { topic: topic.id, partition }, topic))
+    })
+}
+
+/// Whether some partition of a topic has lost its leader between two images.
+fn has_moved(before: &MetadataImage, after: &MetadataImage, name: &str) -> bool {
+    let Some((was, is)) = before.topics.by_name(name).zip(after.topics.by_name(name)) else { return false };
+    was.partitions.iter().zip(is.partitions.iter()).any(|(was, is)| was.leader.is_some() && was.leader != is.leader)
+}
+
+impl LinkLaws {
+    pub(super) fn new(bound_ms: Option<Millis>) -> Self {
+        Self {
+            trees: BTreeMap::new(),
+            owners: Owners::new(bound_ms),
+            rewinds: Rewinds::default(),
+            transactions: Transactions::default(),
+            acknowledged: BTreeMap::new(),
+            is_failover_asked: [false; 2],
+            is_failing_over: [false; 2],
+            has_let_go: false,
+            rewound_unheld: BTreeSet::new(),
+            tally: LinkTally::default(),
+        }
+    }
+
+    /// The cluster that has opened last.
+    pub(super) fn owner(&self) -> Side {
+        self.owners.owner()
+    }
+
+    pub(super) fn failover_asked(&mut self, side: Side) {
+        self.is_failover_asked[side] = true;
+    }
+
+    /// No broker of this cluster runs.
+    pub(super) fn is_down(&mut self, side: Side, image: &MetadataImage) {
+        // An owner that has not heard from its mirror since a switchover does not wait for it, and a failover warns of that.
+        if link_in(image).is_some_and(|link| link.is_mirrored) {
+            self.owners.is_down(side);
+        }
+    }
+
+    pub(super) fn has_started_after_failover(&self, side: Side) -> bool {
+        self.owners.has_started_after_failover(side)
+    }
+
+    /// A broker has had its turn: looks at the logs that it has touched.
+    pub(super) fn look(&mut self, side: Side, world: &World, id: BrokerId) -> Result<(), String> {
+        let Some(process) = world.process(id) else { return Ok(()) };
+        for at in &process.touched {
+            let Some((tree, partition)) = self.trees.get_mut(at).zip(process.partition(*at)) else { continue };
+            let looked = tree.look((side, process.who()), partition, &mut self.tally);
+            looked.map_err(|text| format!("{text}: {at} on broker {id}"))?;
+            if let Some(rewind) = world.quorum.image.links.foreign_log(*at).rewind {
+                self.rewinds.look(side, process, *at, rewind)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The controllers of a cluster have committed a batch.
+    pub(super) fn committed(&mut self, side: Side, worlds: &[World; 2], before: &MetadataImage) -> Result<(), String> {
+        let (world, after) = (&worlds[side], &worlds[side].quorum.image);
+        let [was, is] = [before, after].map(|image| link_in(image).map(|link| link.state));
+        if is == Some(LinkState::Stopping) && was != is {
+            let is_handed_over = link_in(&worlds[side.other()].quorum.image).is_some_and(|link| link.state.copies());
+            self.is_failing_over[side] = std::mem::take(&mut self.is_failover_asked[side]) && !is_handed_over;
+            let was_switching = was == Some(LinkState::TakingOver);
+            self.tally.saw_if(self.is_failing_over[side] && was_switching, Scene::FailoverDuringSwitchover);
+        }
+        if is.is_some_and(LinkState::takes_writes) && side != self.owner() && !was.is_none_or(LinkState::owns) {
+            let is_failover = std::mem::take(&mut self.is_failing_over[side]);
+            self.owners.opened(side, world.now, is_failover);
+            self.tally.saw(if is_failover { Scene::Failover } else { Scene::Switchover });
+        }
+        self.has_let_go |= link_in(after).is_some_and(|link| !link.holds_back);
+        let revision = |image| link_in(image).map(|link| link.terms.revision);
+        self.tally.saw_if(was.is_some() && revision(before) != revision(after), Scene::TermsChanged);
+        self.count_steps(world, before, (was, is));
+        for (at, topic) in partitions_in(after) {
+            self.trees.entry(at).or_default().is_compacted |= after.topic_config(at.topic).compaction.is_some();
+            let (old, new) = (before.links.foreign_log(at), after.links.foreign_log(at));
+            self.tally.saw_if(new.is_waiting && !old.is_waiting, Scene::PartitionWaited);
+            let leader = |image: &MetadataImage| image.topics.partition(at).and_then(|partition| partition.leader);
+            if is.is_some() && leader(after).is_some() && before.topics.partition(at).is_some() {
+                let scene = if side == self.owner() { Scene::SourceLeaderChanged } else { Scene::MirrorLeaderChanged };
+                self.tally.saw_if(leader(before) != leader(after), scene);
+            }
+            let Some(rewind) = new.rewind.filter(|_| new.rewind != old.rewind) else { continue };
+            self.count_rewind(side, at, rewind.to, was);
+            if self.has_let_go && was == Some(LinkState::Stopping) {
+                self.rewound_unheld.insert(at);
+            }
+            let hosts = topic.partition(at.partition).into_iter().flat_map(|partition| partition.hosts());
+            for node in hosts.filter_map(|id| world.nodes.get(&id)) {
+                self.rewinds.ordered(side, node, at, &mut self.tally);
+                node.process.iter().try_for_each(|process| self.rewinds.look(side, process, at, rewind))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn count_steps(
+        &mut self,
+        world: &World,
+        before: &MetadataImage,
+        (was, is): (Option<LinkState>, Option<LinkState>),
+    ) {
+        use LinkState::{Closed, Draining, Owning, Resyncing, Stopping, TakingOver};
+        let (after, tally) = (&world.quorum.image, &mut self.tally);
+        tally.saw_if(matches!((was, is), (Some(Draining | Closed), Some(Owning))), Scene::SwitchoverCancelled);
+        let is_holding = world.outside.as_ref().is_some_and(|outside| outside.holds_until > world.now);
+        tally.saw_if(is_holding && has_moved(before, after, TRANSACTIONS_TOPIC), Scene::CoordinatorMovedDuringHold);
+        let scene = match was {
+            Some(TakingOver) => Scene::CoordinatorLostWhileTakingOver,
+            Some(Draining) => Scene::CoordinatorLostWhileDraining,
+            Some(Closed) => Scene::CoordinatorLostWhileClosed,
+            Some(Stopping) => Scene::CoordinatorLostWhileStopping,
+            Some(Resyncing) => Scene::CoordinatorLostWhileResyncing,
+            _ => return,
+        };
+        tally.saw_if(has_moved(before, after, LINKS_TOPIC), scene);
+    }
+
+    fn count_rewind(&mut self, side: Side, at: TopicPartition, to: RewindTo, state: Option<LinkState>) {
+        let tree = &self.trees[&at];
+        let had_records = tree.batches.iter().any(|batch| batch.is_committed[side]);
+        let scene = match to {
+            RewindTo::End(_) if state != Some(LinkState::Resyncing) => return,
+            RewindTo::End(_) => Scene::ResyncRewoundToDivergence,
+            RewindTo::Empty(_) if !had_records => Scene::MirrorBeganAboveZero,
+            RewindTo::Empty(_) if tree.is_compacted => Scene::CompactedLogCopiedAnew,
+            RewindTo::Empty(_) => Scene::LinkOvertaken,
+        };
+        self.tally.saw(scene);
+    }
+
+    /// The acknowledgement of a batch is leaving a broker.
+    pub(super) fn acknowledged(
+        &mut self,
+        (side, now): (Side, Millis),
+        at: TopicPartition,
+        base: u64,
+        values: &[u64],
+    ) -> Result<(), String> {
+        self.owners.may_write(side).map_err(|text| format!("{text}: {values:?} in {at}"))?;
+        let tree = self.trees.entry(at).or_default();
+        let Some(number) = tree.committed_with(side, base, values) else {
+            let what = format!("{at}: {values:?} were acknowledged at offset {base}, and are not stored there");
+            return Err(Law::SwitchoverLosesNothing.broken(what));
+        };
+        self.tally.acked += 1;
+        self.tally.saw_if(side != self.owners.owner(), Scene::BothClustersWrote);
+        self.tally.saw_if(tree.batches[number].writer != side, Scene::RetryStoredOnceAcrossSwitch);
+        self.acknowledged.insert((at, number), self.owners.promise(side, now, now));
+        Ok(())
+    }
+
+    pub(super) fn transaction_begins(&mut self, number: u64, transaction: Transaction) {
+        self.transactions.begin(number, transaction);
+    }
+
+    pub(super) fn commit_asked(&mut self, number: u64) {
+        self.transactions.asked_to_commit.insert(number);
+    }
+
+    /// A pipeline has heard that its transaction is committed, in answer to a request that it sent at `asked_at`.
+    pub(super) fn commit_acknowledged(&mut self, side: Side, number: u64, asked_at: Millis, now: Millis) {
+        self.tally.commits += 1;
+        self.transactions.acknowledged.insert(number, self.owners.promise(side, asked_at, now));
+    }
+
+    /// A cluster has told a pipeline its group's offset in this partition.
+    pub(super) fn position(&self, side: Side, world: &World, at: TopicPartition, offset: u64) -> Result<(), String> {
+        let running = world.nodes.values().filter_map(|node| node.process.as_ref()?.ends(at));
+        let leader = world.quorum.image.topics.partition(at).and_then(|partition| partition.leader);
+        // Replicas that are behind say nothing about what the cluster has.
+        if leader.and_then(|leader| world.process(leader)?.ends(at)).is_none() {
+            return Ok(());
+        }
+        let end = running.map(|(end, _)| end).max().unwrap_or_default();
+        let what = || format!("a group is at offset {offset} of {at}, and the logs of {side} end at {end}");
+        holds(Law::OffsetsMatchTheOutput, offset <= end, what)
+    }
+
+    /// The last batch of the history that the owner's leader has.
+    fn tip(&self, worlds: &[World; 2], at: TopicPartition) -> Option<usize> {
+        let leader = worlds[self.owner()].quorum.image.topics.partition(at)?.leader?;
+        self.trees.get(&at)?.tip(self.owner(), leader)
+    }
+
+    /// Describes a transaction that is open at one of the owner's replicas, if there is any.
+    pub(super) fn open_transaction(&self, worlds: &[World; 2]) -> Option<String> {
+        let processes = worlds[self.owner()].nodes.values().filter_map(|node| node.process.as_ref());
+        let mut replicas = processes.flat_map(|process| self.trees.keys().filter_map(move |at| process.partition(*at)));
+        replicas.find_map(|partition| {
+            let (at, replica) = (partition.at(), partition.replica());
+            match logs::open_in(partition.log()) {
+                Ok(open) if !open.is_empty() => Some(format!("the transactions of {open:?} hang in {at}")),
+                Ok(_) => (replica.last_stable_offset() < replica.high_watermark())
+                    .then(|| format!("readers of {at} are held at offset {}", replica.last_stable_offset())),
+                Err(text) => Some(text),
+            }
+        })
+    }
+
+    /// Everything has healed, and all logs end at the same offsets.
+    pub(super) fn judge(&mut self, worlds: &[World; 2]) -> Result<(), String> {
+        let (mut surviving, mut lost, mut input) = (Surviving::default(), Vec::new(), Vec::new());
+        for (at, topic) in partitions_in(&worlds[self.owner()].quorum.image) {
+            let tree = &self.trees[&at];
+            let history: BTreeSet<usize> = tree.back_from(self.tip(worlds, at)).collect();
+            let batches = || history.iter().map(|number| &tree.batches[*number]);
+            Side::BOTH.into_iter().try_for_each(|side| self.judge_replicas(side, worlds, at, &history))?;
+            surviving.read(at, batches())?;
+            if topic.name == INPUT {
+                input = batches().flat_map(|batch| batch.values.iter().copied()).collect();
+            }
+            // An unclean election may lose any record of the topic that does not sync.
+            let promised = self.acknowledged.range((at, 0)..(at, usize::MAX)).filter(|_| topic.name != LOOSE);
+            for ((_, number), promise) in promised.filter(|((_, number), _)| !history.contains(number)) {
+                lost.push((*promise, format!("{:?} in {at}", tree.batches[*number].values)));
+            }
+        }
+        self.tally.saw_if(!lost.is_empty(), Scene::AcknowledgedRecordsLost);
+        let whole = self.transactions.judge_wholeness(&surviving)?;
+        self.transactions.judge_pipelines(&whole, &input)?;
+        lost.extend(self.transactions.lost(&whole, &mut self.tally));
+        self.owners.judge_losses(&lost)?;
+        self.transactions.count_torn(self.trees.values(), &whole, &mut self.tally);
+        let mut nodes = Side::BOTH.into_iter().flat_map(|side| worlds[side].nodes.values().map(move |n| (side, n)));
+        nodes.try_for_each(|(side, node)| self.rewinds.judge(side, node, &mut self.tally))
+    }
+
+    /// Checks that every replica in a cluster has the surviving history, apart from what it may remove.
+    fn judge_replicas(
+        &self,
+        side: Side,
+        worlds: &[World; 2],
+        at: TopicPartition,
+        history: &BTreeSet<usize>,
+    ) -> Result<(), String> {
+        let (tree, image) = (&self.trees[&at], &worlds[side].quorum.image);
+        let config = image.topic_config(at.topic);
+        let is_trimmed = config.retention_bytes.is_some() || (tree.is_compacted && config.deletes);
+        for id in image.topics.partition(at).into_iter().flat_map(|partition| partition.hosts()) {
+            let Some(partition) = worlds[side].process(id).and_then(|process| process.partition(at)) else { continue };
+            let (log, tip) = (partition.log(), tree.tip(side, id));
+            let is_empty = log.start_offset() == log.end_offset();
+            let what = || format!("{at}: broker {id} of {side} ends with another history than the owner's leader");
+            holds(Law::MirrorIsAPrefix, is_empty || tip.as_ref() == history.last(), what)?;
+            let what = || format!("{at}: the log of broker {id} of {side} begins at {}", log.start_offset());
+            holds(Law::MirrorIsAPrefix, is_trimmed || log.start_offset() == 0, what)?;
+            // A rewind cannot bring back a value that compaction has removed for the sake of a rewound record.
+            if tree.is_compacted && !self.rewound_unheld.contains(&at) {
+                let committed = history.iter().map(|number| &tree.batches[*number].bytes);
+                judge_table(at, id, committed, log, log.end_offset()).map_err(|text| format!("{text}, in {side}"))?;
+            }
+        }
+        Ok(())
+    }
+}

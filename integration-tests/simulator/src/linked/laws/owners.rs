@@ -1,0 +1,138 @@
+//! Which cluster may acknowledge a write at each moment, and which acknowledged writes a change of the owner may lose.
+//!
+//! The changes are taken from the controllers' images, and the times from the simulation's own clock.
+
+use crate::laws::{Law, holds};
+use crate::linked::Side;
+use protocol::ids::Millis;
+use std::collections::BTreeMap;
+
+/// The rate of the slowest clock that a plan may have, in thousandths. The bound lasts that much longer on it.
+const SLOWEST_CLOCK: Millis = 960;
+
+/// A cluster has become the owner.
+#[derive(Debug, Clone, Copy)]
+struct Opening {
+    side: Side,
+    at: Millis,
+    is_failover: bool,
+}
+
+/// When an acknowledgement was given.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Promise {
+    /// How many changes of the owner there had been when its cluster became the owner.
+    era: usize,
+    /// The cluster took the request no earlier than this.
+    taken_at: Millis,
+    answered_at: Millis,
+}
+
+#[derive(Debug)]
+pub(super) struct Owners {
+    bound_ms: Option<Millis>,
+    /// The first is the creation of the topics.
+    openings: Vec<Opening>,
+    /// All brokers of the former owner have been down at once since the last opening.
+    has_restarted: bool,
+}
+
+impl Owners {
+    pub(super) fn new(bound_ms: Option<Millis>) -> Self {
+        Self { bound_ms, openings: vec![Opening { side: Side::East, at: 0, is_failover: false }], has_restarted: false }
+    }
+
+    fn last(&self) -> Opening {
+        *self.openings.last().expect("there is a first owner")
+    }
+
+    pub(super) fn owner(&self) -> Side {
+        self.last().side
+    }
+
+    pub(super) fn opened(&mut self, side: Side, at: Millis, is_failover: bool) {
+        self.openings.push(Opening { side, at, is_failover });
+        self.has_restarted = false;
+    }
+
+    /// No broker of this cluster runs, and it knows that it has had a mirror.
+    pub(super) fn is_down(&mut self, side: Side) {
+        self.has_restarted |= side != self.owner();
+    }
+
+    /// Whether this is an old owner whose brokers have all started after a failover.
+    pub(super) fn has_started_after_failover(&self, side: Side) -> bool {
+        side != self.owner() && self.last().is_failover && self.has_restarted
+    }
+
+    /// Checks that a cluster may acknowledge a batch now.
+    pub(super) fn may_write(&self, side: Side) -> Result<(), String> {
+        let Opening { side: owner, at, is_failover } = self.last();
+        if side == owner {
+            return Ok(());
+        }
+        let what = || format!("{side} acknowledges a write, and {owner} has been the owner since {at} ms");
+        holds(Law::SwitchoverLosesNothing, is_failover, what)?;
+        holds(Law::BoundHolds, self.bound_ms.is_none(), what)?;
+        holds(Law::OldSourceTakesNoWrite, !self.has_restarted, what)
+    }
+
+    pub(super) fn promise(&self, side: Side, taken_at: Millis, answered_at: Millis) -> Promise {
+        let era = self.openings.iter().rposition(|opening| opening.side == side).unwrap_or_default();
+        Promise { era, taken_at, answered_at }
+    }
+
+    /// Checks that only failovers have lost what was acknowledged, and each no more than the bound allows.
+    pub(super) fn judge_losses(&self, lost: &[(Promise, String)]) -> Result<(), String> {
+        let mut first: BTreeMap<usize, Millis> = BTreeMap::new();
+        for (Promise { era, answered_at, .. }, name) in lost {
+            let is_by_failover = self.openings.get(era + 1).is_some_and(|opening| opening.is_failover);
+            let what = || format!("{name} was acknowledged at {answered_at} ms, and is lost without a failover");
+            holds(Law::SwitchoverLosesNothing, is_by_failover, what)?;
+            let since = first.entry(*era).or_insert(*answered_at);
+            *since = (*since).min(*answered_at);
+        }
+        let Some(bound_ms) = self.bound_ms else { return Ok(()) };
+        for (Promise { era, taken_at, .. }, name) in lost {
+            let since = first[era];
+            let what = || format!("a failover lost what was acknowledged at {since} ms, and {name} of {taken_at} ms");
+            holds(Law::BoundHolds, *taken_at <= since + (bound_ms * 1_000).div_ceil(SLOWEST_CLOCK), what)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn broken(outcome: Result<(), String>) -> Option<Law> {
+        outcome.err().and_then(|text| Law::named_in(&text))
+    }
+
+    #[test]
+    fn an_old_owner_may_write_only_after_a_failover_without_a_bound_and_until_it_restarts() {
+        let after = |bound_ms, is_failover| {
+            let mut owners = Owners::new(bound_ms);
+            owners.opened(Side::West, 100, is_failover);
+            owners
+        };
+        assert_eq!(broken(after(None, false).may_write(Side::East)), Some(Law::SwitchoverLosesNothing));
+        assert_eq!(broken(after(Some(5_000), true).may_write(Side::East)), Some(Law::BoundHolds));
+        let mut owners = after(None, true);
+        assert_eq!(owners.may_write(Side::East), Ok(()));
+        owners.is_down(Side::East);
+        assert_eq!(broken(owners.may_write(Side::East)), Some(Law::OldSourceTakesNoWrite));
+        assert_eq!(owners.may_write(Side::West), Ok(()));
+    }
+
+    #[test]
+    fn losses_need_a_failover_and_span_at_most_the_bound() {
+        let mut owners = Owners::new(Some(960));
+        let lost = |last| [2_000, last].map(|at| (Promise { era: 0, taken_at: at, answered_at: at }, String::new()));
+        assert_eq!(broken(owners.judge_losses(&lost(2_000))), Some(Law::SwitchoverLosesNothing));
+        owners.opened(Side::West, 9_000, true);
+        assert_eq!(owners.judge_losses(&lost(3_000)), Ok(()));
+        assert_eq!(broken(owners.judge_losses(&lost(3_001))), Some(Law::BoundHolds));
+    }
+}

@@ -1,0 +1,358 @@
+//! The operator of a link, and the incidents that happen to whole clusters and to the WAN.
+//!
+//! The operator creates the link, resyncs an owner that is fenced and a mirror that has diverged, and fails over only after a dry run
+//! has promised whole transactions and the bound. Commands go to any broker, and may get no answer.
+
+use super::Side;
+use super::laws::{link_in, partitions_in};
+use super::outside::{LinkMessage, LinkOutcome, LinkRequest, LinkResponse, Return};
+use super::pair::{Pair, PairEvent};
+use super::pipelines::PREFIX;
+use super::plan::{EVENTS, Incident, TOMBSTONES_MS};
+use super::scenes::Scene;
+use crate::wire::{Ask, Event, ToBroker};
+use protocol::ids::{BrokerId, Millis};
+use protocol::metadata::links::LinkState;
+use protocol::metadata::names::LINKS_TOPIC;
+use protocol::rpc::pb::admin::v1::LinkTerms;
+use protocol::rpc::pb::links::v1::coordinator_request::Request;
+use protocol::rpc::pb::links::v1::coordinator_response::Response;
+use protocol::rpc::pb::links::v1::*;
+use std::collections::BTreeMap;
+
+/// The link's name.
+const NAME: &str = "dr";
+
+/// The problem by which a mirror reports that it has set a log aside and copied it anew. It stays for a day.
+pub(super) const OVERTAKEN: &str = "link-overtaken";
+
+/// From the warning that the old owner is not under its bound, as it is for a moment after a switchover.
+const STILL_WRITES: &str = "takes writes until it hears";
+
+/// How long the operator goes on asking for a switchover that the mirror refuses.
+const INSISTS_MS: Millis = 8_000;
+
+/// Something that is due for the operator.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Deed {
+    /// Looks at both clusters, and does what they need.
+    Look,
+    Switch(Side, SwitchKind),
+    /// Asks what a failover would do, until the answer is good or the time has come.
+    ConsiderFailover(Side, Millis),
+    /// All brokers of a cluster die, and the operator fails over.
+    LoseOwner(Side),
+    /// Deletes what the owner's topics allow.
+    DeleteRecords(Side),
+}
+
+/// Why the operator has asked.
+#[derive(Debug, Clone, Copy)]
+enum Asked {
+    Command,
+    Switchover,
+    DryRun,
+    Describe,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Operator {
+    asked: BTreeMap<u64, Asked>,
+    last_call: u64,
+    next_incident_at: Millis,
+    /// The cluster that should fail over.
+    fails_over: Option<Side>,
+    /// An incident whose switchover has not been accepted yet, and until when the operator asks for it.
+    switches_over: Option<(Incident, Millis)>,
+    /// When a paused link should go on.
+    resumes_at: Millis,
+    /// What each cluster has last said about the link, and when.
+    pub(super) described: [Option<(Millis, LinkDescription)>; 2],
+}
+
+impl Pair {
+    pub(super) fn state(&self, side: Side) -> Option<LinkState> {
+        link_in(&self.worlds[side].quorum.image).map(|link| link.state)
+    }
+
+    pub(super) fn operate(&mut self, deed: Deed) -> Result<(), String> {
+        match deed {
+            Deed::Look => return self.look(),
+            Deed::Switch(..) | Deed::ConsiderFailover(..) | Deed::LoseOwner(_) if !self.has_faults => {}
+            Deed::Switch(side, kind) => self.switch(side, kind, false),
+            Deed::ConsiderFailover(side, until) => {
+                self.operator.fails_over.take_if(|_| self.now > until);
+                if self.operator.fails_over == Some(side) {
+                    self.switch(side, SwitchKind::Failover, true);
+                    self.after(1_000, PairEvent::Operator(deed));
+                }
+            }
+            Deed::LoseOwner(side) => return self.lose_owner(side),
+            Deed::DeleteRecords(side) => self.delete_records(side),
+        }
+        Ok(())
+    }
+
+    fn look(&mut self) -> Result<(), String> {
+        let pause = self.rng.between(400, 1_200);
+        self.after(pause, PairEvent::Operator(Deed::Look));
+        if self.state(Side::West).is_none() {
+            self.create();
+            return Ok(());
+        }
+        for side in Side::BOTH {
+            let is_paused = link_in(&self.worlds[side].quorum.image).is_some_and(|link| link.terms.is_paused);
+            if is_paused && self.now >= self.operator.resumes_at && self.rng.chance(60) {
+                self.set_paused(side, false);
+            } else if self.state(side) == Some(LinkState::Fenced) && self.rng.chance(60) {
+                self.switch(side, SwitchKind::Resync, false);
+            } else if !self.has_faults || self.rng.chance(30) {
+                let request = DescribeLinksRequest { name: NAME.to_owned(), with_partitions: true };
+                self.command(side, Request::Describe(request), Asked::Describe);
+            }
+        }
+        let is_mirrored = self.state(self.laws.owner().other()).is_some_and(LinkState::copies);
+        if !is_mirrored || self.operator.next_incident_at == 0 {
+            self.pause_incidents(0);
+        }
+        self.operator.switches_over.take_if(|(_, until)| !self.has_faults || self.now > *until);
+        if self.operator.switches_over.is_some() {
+            self.switch(self.laws.owner().other(), SwitchKind::Switchover, false);
+            return Ok(());
+        }
+        if self.has_faults && self.now >= self.operator.next_incident_at { self.incident() } else { Ok(()) }
+    }
+
+    fn create(&mut self) {
+        let own = vec![format!("{PREFIX}*")];
+        let terms = LinkTerms {
+            topics: self.plan.topics.iter().map(|topic| topic.name.clone()).collect(),
+            groups: own.clone(),
+            transactional_ids: own,
+            max_lag_ms: self.plan.max_lag_ms.unwrap_or_default(),
+            ..Default::default()
+        };
+        let (name, peer) = (NAME.to_owned(), crate::process::PEER.to_owned());
+        self.note(format_args!("the operator creates the link"));
+        let request = CreateLinkRequest { name, peer, terms: Some(terms), ..Default::default() };
+        self.command(Side::West, Request::Create(request), Asked::Command);
+    }
+
+    fn switch(&mut self, side: Side, kind: SwitchKind, dry_run: bool) {
+        self.note(format_args!("the operator asks {side} for {kind:?}, dry run: {dry_run}"));
+        let request = SwitchLinkRequest { name: NAME.to_owned(), kind: kind.into(), dry_run, ..Default::default() };
+        let asked = match kind {
+            _ if dry_run => Asked::DryRun,
+            SwitchKind::Switchover => Asked::Switchover,
+            _ => Asked::Command,
+        };
+        self.command(side, Request::Switch(request), asked);
+    }
+
+    fn set_paused(&mut self, side: Side, is_paused: bool) {
+        self.note(format_args!("the operator asks {side} to {} the link", if is_paused { "pause" } else { "resume" }));
+        let request = AlterLinkRequest { name: NAME.to_owned(), is_paused: Some(is_paused), ..Default::default() };
+        self.command(side, Request::Alter(request), Asked::Command);
+    }
+
+    /// The mirror has begun a switchover, so the rest of its incident follows.
+    fn switchover_began(&mut self, mirror: Side) {
+        self.note(format_args!("{mirror} begins a switchover"));
+        let Some((incident, _)) = self.operator.switches_over.take() else { return };
+        let (soon, any) = (self.rng.between(1, 1_000), *self.rng.one_of(&Side::BOTH));
+        self.pause_incidents(2 * soon);
+        match incident {
+            Incident::CancelledSwitchover => {
+                self.after(soon, PairEvent::Operator(Deed::Switch(any, SwitchKind::Cancel)))
+            }
+            Incident::InterruptedSwitchover => self.after(soon, PairEvent::Operator(Deed::LoseOwner(mirror.other()))),
+            _ => {}
+        }
+    }
+
+    fn command(&mut self, side: Side, request: Request, asked: Asked) {
+        let to = self.any_broker(side).and_then(|id| self.worlds[side].process(id));
+        let Some(to) = to.map(|process| process.who()) else { return };
+        self.operator.last_call += 1;
+        self.operator.asked.insert(self.operator.last_call, asked);
+        let request = LinkRequest::Command(CoordinatorRequest { request: Some(request) });
+        let message = LinkMessage::request(Return::Operator(self.operator.last_call), request);
+        self.worlds[side].to_broker(to.id, to.life, 2, message);
+    }
+
+    pub(super) fn operator_hears(&mut self, side: Side, number: u64, outcome: LinkOutcome) {
+        let Some(asked) = self.operator.asked.remove(&number) else { return };
+        let response = match outcome {
+            Ok(LinkResponse::Coordinator(CoordinatorResponse { response: Some(response) })) => response,
+            other => return self.note(format_args!("{side} answers the operator's {asked:?} with {other:?}")),
+        };
+        match (asked, response) {
+            (Asked::DryRun, Response::Switch(SwitchLinkResponse { report: Some(report) })) => {
+                self.note(format_args!("{side} would fail over: atomic: {}, {:?}", report.is_atomic, report.warnings));
+                let may_overlap = report.warnings.iter().any(|warning| warning.contains(STILL_WRITES));
+                let is_safe = report.is_atomic && !(may_overlap && self.plan.max_lag_ms.is_some());
+                if is_safe && self.has_faults && self.operator.fails_over == Some(side) {
+                    self.laws.failover_asked(side);
+                    self.switch(side, SwitchKind::Failover, false);
+                }
+            }
+            (Asked::Switchover, _) => self.switchover_began(side),
+            (_, Response::Describe(DescribeLinksResponse { mut links })) => {
+                links.pop().into_iter().for_each(|description| self.described(side, description));
+            }
+            _ => self.note(format_args!("{side} accepts the operator's command")),
+        }
+    }
+
+    fn described(&mut self, side: Side, description: LinkDescription) {
+        let says = |description: &LinkDescription| {
+            let switch = description.last_switch.as_ref().map(|report| (report.step.clone(), report.failure.clone()));
+            (description.problems.iter().map(|problem| problem.kind.clone()).collect::<Vec<_>>(), switch)
+        };
+        if self.operator.described[side].as_ref().map(|(_, known)| says(known)) != Some(says(&description)) {
+            let problems: Vec<_> = description.problems.iter().map(|problem| &problem.message).collect();
+            self.note(format_args!("{side} reports {problems:?}; its last switch: {:?}", says(&description).1));
+        }
+        let is_overtaken = |said: &LinkDescription| said.problems.iter().any(|problem| problem.kind == OVERTAKEN);
+        let was_overtaken = self.operator.described[side].as_ref().is_some_and(|(_, known)| is_overtaken(known));
+        self.laws.tally.saw_if(is_overtaken(&description) && !was_overtaken, Scene::OvertakingReported);
+        let mut partitions = description.topic_status.iter().flat_map(|topic| &topic.partitions);
+        let has_diverged = partitions.any(|partition| partition.state() == CopyState::Diverged);
+        self.operator.described[side] = Some((self.now, description));
+        if has_diverged && self.state(side) == Some(LinkState::Mirroring) {
+            self.switch(side, SwitchKind::Resync, false);
+        }
+    }
+
+    /// The controllers of a cluster have changed the link.
+    pub(super) fn link_changed(&mut self, side: Side, was: Option<LinkState>, is: LinkState) {
+        use LinkState::{Mirroring, Owning, Resyncing, Stopping};
+        let (tally, other) = (&mut self.laws.tally, link_in(&self.worlds[side.other()].quorum.image));
+        tally.saw_if((was, is) == (Some(Mirroring), Resyncing), Scene::DivergedMirrorResynced);
+        if (was, is) == (Some(Stopping), Owning) {
+            let runs = self.worlds[side.other()].nodes.values().any(|node| node.process.is_some());
+            let is_behind_split = runs && other.is_some_and(|link| link.state == Owning) && self.wan.is_split(self.now);
+            tally.saw_if(is_behind_split && self.plan.max_lag_ms.is_some(), Scene::BoundedFailoverBehindSplit);
+        }
+        if matches!(is, Stopping | Owning) {
+            self.operator.fails_over.take_if(|failing| *failing == side);
+        }
+        if was != Some(is) && self.rng.chance(self.plan.crash_percent) {
+            let side = if self.rng.chance(75) { side } else { side.other() };
+            let (world, delay, power) = (&mut self.worlds[side], self.rng.between(1, 120), self.rng.chance(30));
+            let links = world.quorum.image.topics.by_name(LINKS_TOPIC);
+            if let Some(id) = links.and_then(|topic| topic.partition(0)?.leader) {
+                world.after(delay, Event::Strike { id, power });
+            }
+        }
+    }
+
+    /// No incident begins for this long, and for a pause after that.
+    fn pause_incidents(&mut self, lasts: Millis) {
+        let (shortest, longest) = self.plan.incident_pause_ms;
+        let next = self.now + lasts + self.rng.between(shortest, longest);
+        self.operator.next_incident_at = self.operator.next_incident_at.max(next);
+    }
+
+    fn incident(&mut self) -> Result<(), String> {
+        let all = self.plan.incidents.iter().flat_map(|(incident, weight)| (0..*weight).map(move |_| *incident));
+        let all: Vec<Incident> = all.collect();
+        if all.is_empty() {
+            return Ok(());
+        }
+        let (incident, owner, any) = (*self.rng.one_of(&all), self.laws.owner(), *self.rng.one_of(&Side::BOTH));
+        let (soon, lasts) = (self.rng.between(1, 2_000), self.rng.between(2_000, 9_000));
+        self.note(format_args!("incident: {incident:?}"));
+        self.pause_incidents(0);
+        match incident {
+            Incident::Switchover | Incident::CancelledSwitchover | Incident::InterruptedSwitchover => {
+                self.operator.switches_over = Some((incident, self.now + INSISTS_MS));
+                self.switch(owner.other(), SwitchKind::Switchover, false);
+            }
+            Incident::Pause => {
+                self.operator.resumes_at = self.now + lasts / 2;
+                self.set_paused(any, true);
+            }
+            Incident::OwnerLost => return self.lose_owner(owner),
+            Incident::FailoverBehindSplit => {
+                let lasts = lasts + self.plan.max_lag_ms.unwrap_or_default();
+                self.split(lasts);
+                self.fail_over(owner.other(), lasts);
+            }
+            Incident::NeedlessFailover => self.fail_over(owner.other(), lasts),
+            Incident::Split => self.split(lasts),
+            Incident::Blackout => return self.take_down(any, soon, true),
+            Incident::LongSleep => {
+                // It has to sleep through other incidents.
+                self.operator.next_incident_at = self.now;
+                let Some(id) = self.any_broker(owner.other()) else { return Ok(()) };
+                self.laws.tally.fault("broker down for long", 1);
+                return self.keep_down(owner.other(), id, lasts * 6, false);
+            }
+            Incident::Overtake => {
+                self.split(lasts);
+                self.after(lasts * 3 / 4, PairEvent::Operator(Deed::DeleteRecords(owner)));
+            }
+            Incident::ShortOfRoom => {
+                // A link copies a compacted topic anew at most once an hour.
+                self.plan.incidents.remove(&incident);
+                let lasts = lasts + TOMBSTONES_MS + 5_000;
+                self.split(lasts);
+                self.worlds[owner].outside.iter_mut().for_each(|outside| outside.short_until = self.now + lasts);
+            }
+        }
+        Ok(())
+    }
+
+    /// Splits the WAN in both directions, or in one.
+    fn split(&mut self, lasts: Millis) {
+        let cut = *self.rng.one_of(&[&Side::BOTH[..], &Side::BOTH[..], &[Side::East], &[Side::West]]);
+        self.note(format_args!("nothing from {cut:?} crosses the WAN for {lasts} ms"));
+        self.laws.tally.fault(if cut.len() == 2 { "WAN split" } else { "WAN split one way" }, 1);
+        cut.iter().for_each(|side| self.wan.cut(*side, self.now + lasts));
+        self.pause_incidents(lasts);
+    }
+
+    fn fail_over(&mut self, side: Side, within: Millis) {
+        self.operator.fails_over = Some(side);
+        let hesitates = self.rng.between(1, 1_500);
+        self.after(hesitates, PairEvent::Operator(Deed::ConsiderFailover(side, self.now + within)));
+    }
+
+    /// The owner's brokers die. Sometimes the WAN is still split when they start again.
+    fn lose_owner(&mut self, side: Side) -> Result<(), String> {
+        let lasts = self.rng.between(3_000, 7_000) + self.plan.max_lag_ms.unwrap_or_default();
+        if self.rng.chance(50) {
+            self.split(lasts + 4_000);
+        }
+        self.fail_over(side.other(), lasts);
+        let power = self.rng.chance(50);
+        self.take_down(side, lasts, power)
+    }
+
+    fn take_down(&mut self, side: Side, lasts: Millis, power: bool) -> Result<(), String> {
+        self.laws.tally.fault("whole cluster down", 1);
+        self.pause_incidents(lasts);
+        let ids: Vec<BrokerId> = self.worlds[side].nodes.keys().copied().collect();
+        ids.into_iter().try_for_each(|id| self.keep_down(side, id, lasts, power))
+    }
+
+    fn keep_down(&mut self, side: Side, id: BrokerId, lasts: Millis, power: bool) -> Result<(), String> {
+        if let Some(node) = self.worlds[side].nodes.get_mut(&id) {
+            node.down_until = node.down_until.max(self.now + lasts);
+        }
+        self.worlds[side].kill(id, power)
+    }
+
+    /// Deletes all records of the topics that are trimmed anyway, and that have no transactions.
+    fn delete_records(&mut self, side: Side) {
+        let image = self.worlds[side].quorum.image.clone();
+        for (at, _) in partitions_in(&image).filter(|(_, topic)| topic.name == EVENTS) {
+            let leader = image.topics.partition(at).and_then(|partition| self.worlds[side].process(partition.leader?));
+            if let Some(to) = leader.map(|process| process.who()) {
+                let ask = Ask::Delete { before: None, patience: 2_000 };
+                self.worlds[side].to_broker(to.id, to.life, 2, ToBroker::Ask { op: 0, at, ask });
+            }
+        }
+    }
+}

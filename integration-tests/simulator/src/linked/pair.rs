@@ -1,0 +1,328 @@
+//! The event loop of a run with a link. Both clusters, and what is outside of them, have a queue each; the earliest event of the
+//! three comes next, so that all advance in one simulated time.
+
+use super::Side;
+use super::laws::{LinkLaws, link_in};
+use super::operator::{Deed, Operator};
+use super::outside::{LinkMessage, Outbound, Return};
+use super::pipelines::Pipeline;
+use super::plan::LinkPlan;
+use super::producers::Producer;
+use super::scenes::LinkTally;
+use super::wan::Wan;
+use crate::random::Random;
+use crate::trace::Trace;
+use crate::wire::{Answer, Ask, Heard, ToBroker};
+use crate::world::World;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::metadata::image::MetadataImage;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How long an application waits for an answer.
+const PATIENCE_MS: Millis = 1_600;
+
+/// How much of a run is printed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Detail {
+    /// Nothing.
+    None,
+    /// Faults, the operator's commands with their answers, and every change of the link.
+    Story,
+    /// Every message as well.
+    Everything,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Application {
+    Producer(usize),
+    Pipeline(usize),
+}
+
+/// What is due outside of the clusters.
+#[derive(Debug)]
+pub(super) enum PairEvent {
+    Turn(Application),
+    /// An application hears the answer to a call, or gives up waiting for it.
+    Hears(u64, Option<Box<Heard>>),
+    Operator(Deed),
+}
+
+/// A call of an application.
+#[derive(Debug)]
+struct Call {
+    application: Application,
+    side: Side,
+    /// The batch that it brings.
+    batch: Option<(TopicPartition, Vec<u64>)>,
+}
+
+pub(super) struct Pair {
+    pub(super) plan: LinkPlan,
+    pub(super) worlds: [World; 2],
+    pub(super) now: Millis,
+    pub(super) rng: Random,
+    pub(super) wan: Wan,
+    pub(super) laws: LinkLaws,
+    pub(super) trace: Trace,
+    pub(super) has_faults: bool,
+    /// The run is ending, so no batch and no transaction begins.
+    pub(super) is_quiet: bool,
+    pub(super) producers: Vec<Producer>,
+    pub(super) pipelines: BTreeMap<usize, Pipeline>,
+    /// The ids that each cluster has given to producers, without its prefix.
+    pub(super) producer_ids: [BTreeSet<i64>; 2],
+    pub(super) operator: Operator,
+    /// By time, and then in the order in which they were scheduled.
+    queue: BTreeMap<(Millis, u64), PairEvent>,
+    scheduled: u64,
+    /// Calls stay until their answer has left the cluster and has been heard, because the laws hear of late answers too.
+    calls: BTreeMap<u64, Call>,
+    last_call: u64,
+    last_value: u64,
+    /// The controllers' images, as the laws have last seen them.
+    images: [MetadataImage; 2],
+}
+
+/// Runs a plan to its end.
+///
+/// # Errors
+/// The law that broke, with what broke it.
+pub fn run(plan: LinkPlan) -> Result<LinkTally, String> {
+    run_aloud(plan, Detail::None)
+}
+
+/// The same, and prints what happens.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_aloud(plan: LinkPlan, detail: Detail) -> Result<LinkTally, String> {
+    let mut pair = Pair::new(plan, detail);
+    pair.run().map_err(|text| format!("seed {} at {} ms: {text}", pair.plan.seed, pair.now))
+}
+
+impl Pair {
+    fn new(plan: LinkPlan, detail: Detail) -> Self {
+        let trace = |name| Trace::named(name, detail == Detail::Everything, detail == Detail::Story);
+        let worlds = Side::BOTH.map(|side| World::linked(plan.cluster(side), trace(side.name())));
+        let mut pair = Self {
+            worlds,
+            now: 1,
+            rng: Random::new(plan.seed),
+            wan: Wan::new(plan.wan.clone()),
+            laws: LinkLaws::new(plan.max_lag_ms),
+            trace: trace("    "),
+            has_faults: true,
+            is_quiet: false,
+            producers: (0..plan.producers + 2).map(Producer::new).collect(),
+            pipelines: BTreeMap::new(),
+            producer_ids: Default::default(),
+            operator: Operator::default(),
+            queue: BTreeMap::new(),
+            scheduled: 0,
+            calls: BTreeMap::new(),
+            last_call: 0,
+            last_value: 0,
+            images: Default::default(),
+            plan,
+        };
+        let (producers, pipelines) = (0..pair.producers.len(), 0..pair.plan.pipelines);
+        for application in producers.map(Application::Producer).chain(pipelines.map(Application::Pipeline)) {
+            pair.after(1_200, PairEvent::Turn(application));
+        }
+        pair.after(pair.plan.link_at_ms, PairEvent::Operator(Deed::Look));
+        pair
+    }
+
+    pub(super) fn after(&mut self, delay: Millis, event: PairEvent) {
+        self.scheduled += 1;
+        self.queue.insert((self.now + delay, self.scheduled), event);
+    }
+
+    /// Lets everything happen that is due until then.
+    pub(super) fn go(&mut self, until: Millis) -> Result<(), String> {
+        loop {
+            let own = self.queue.first_key_value().map_or(Millis::MAX, |((at, _), _)| *at);
+            let [east, west] = [&self.worlds[Side::East], &self.worlds[Side::West]].map(World::next_at);
+            let next = own.min(east).min(west);
+            self.now = self.now.max(next.min(until));
+            self.worlds.iter_mut().for_each(|world| world.now = self.now);
+            if next > until {
+                return Ok(());
+            }
+            if next != own {
+                let side = if next == east { Side::East } else { Side::West };
+                self.step(side).map_err(|text| format!("{text} ({side})"))?;
+            } else if let Some((_, event)) = self.queue.pop_first() {
+                self.happen(event)?;
+            }
+        }
+    }
+
+    /// Lets the next event of a cluster happen, shows the laws what it has changed, and carries what leaves the cluster.
+    fn step(&mut self, side: Side) -> Result<(), String> {
+        let broker = self.worlds[side].step()?;
+        let world = &self.worlds[side];
+        if world.quorum.image.batch_no != self.images[side].batch_no {
+            let before = std::mem::replace(&mut self.images[side], world.quorum.image.clone());
+            self.laws.committed(side, &self.worlds, &before)?;
+            self.tell_changes(side, &before);
+        }
+        let world = &mut self.worlds[side];
+        broker.into_iter().try_for_each(|id| self.laws.look(side, world, id))?;
+        if world.nodes.values().all(|node| node.process.is_none()) {
+            self.laws.is_down(side, &world.quorum.image);
+        }
+        let outbound = world.outside.as_mut().map(|outside| std::mem::take(&mut outside.outbound));
+        outbound.into_iter().flatten().try_for_each(|outbound| self.carry(side, outbound))
+    }
+
+    fn tell_changes(&mut self, side: Side, before: &MetadataImage) {
+        let after = self.images[side].clone();
+        for (at, topic) in super::laws::partitions_in(&after) {
+            let log = after.links.foreign_log(at);
+            if log != before.links.foreign_log(at) {
+                self.note(format_args!("{side}: {}/{} ({at}) has {log:?}", topic.name, at.partition));
+            }
+        }
+        let Some(link) = link_in(&after).filter(|link| link_in(before) != Some(*link)) else { return };
+        let (state, turn) = (link.state.name(), link.turn);
+        self.note(format_args!(
+            "{side} is {state} in turn {turn}, mirrored: {}, holds back: {}",
+            link.is_mirrored, link.holds_back
+        ));
+        self.link_changed(side, link_in(before).map(|link| link.state), link.state);
+    }
+
+    pub(super) fn note(&mut self, what: std::fmt::Arguments<'_>) {
+        self.trace.note(self.now, None, what);
+    }
+
+    fn carry(&mut self, from: Side, outbound: Outbound) -> Result<(), String> {
+        match outbound {
+            Outbound::Application(call, heard) => return self.answered(call, heard),
+            Outbound::Operator(number, outcome) => self.operator_hears(from, number, outcome),
+            Outbound::Request { from: caller, number, to, request } => {
+                let Some(delay) = self.wan.send(from, self.now, &mut self.rng) else { return Ok(()) };
+                let to = to.or_else(|| self.any_broker(from.other()));
+                let there = &mut self.worlds[from.other()];
+                if let Some(to) = to.and_then(|id| there.process(id)).map(|process| process.who()) {
+                    there.to_broker(to.id, to.life, delay, LinkMessage::request(Return::Peer(caller, number), request));
+                } else if let Some(back) = self.wan.send(from.other(), self.now + delay, &mut self.rng) {
+                    let refused = Err(ApiError::new(ErrorCode::PeerUnreachable, "the connection was refused"));
+                    self.worlds[from].to_broker(
+                        caller.id,
+                        caller.life,
+                        delay + back,
+                        LinkMessage::response(number, refused),
+                    );
+                }
+            }
+            Outbound::Response { to, number, outcome } => {
+                if let Some(delay) = self.wan.send(from, self.now, &mut self.rng) {
+                    self.worlds[from.other()].to_broker(to.id, to.life, delay, LinkMessage::response(number, outcome));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// An answer to an application has left its broker. Some are lost, so that what has succeeded is tried again.
+    fn answered(&mut self, number: u64, heard: Heard) -> Result<(), String> {
+        if let Some((Call { side, batch: Some((at, values)), .. }, Heard::Leader(Answer::Written { base }))) =
+            self.calls.get(&number).map(|call| (call, &heard))
+        {
+            self.laws.acknowledged((*side, self.now), *at, *base, values)?;
+        }
+        if !(self.has_faults && self.rng.chance(1)) {
+            let delay = self.rng.between(1, 6);
+            self.after(delay, PairEvent::Hears(number, Some(Box::new(heard))));
+        }
+        Ok(())
+    }
+
+    fn happen(&mut self, event: PairEvent) -> Result<(), String> {
+        match event {
+            PairEvent::Turn(Application::Producer(number)) => self.produce(number),
+            PairEvent::Turn(Application::Pipeline(number)) => self.pipe(number),
+            PairEvent::Operator(deed) => return self.operate(deed),
+            PairEvent::Hears(number, heard) => {
+                let Some(Call { application, side, .. }) = self.calls.get(&number) else { return Ok(()) };
+                let (application, outside) = (*application, self.worlds[*side].outside.as_mut());
+                let is_waited_for = outside.is_some_and(|outside| outside.waited_for.remove(&number));
+                if heard.is_some() {
+                    self.calls.remove(&number);
+                }
+                if !is_waited_for {
+                    return Ok(());
+                }
+                if self.trace.is_read() {
+                    self.trace.line(self.now, None, &format!("{application:?} hears for call {number}: {heard:?}"));
+                }
+                return match (application, heard.map(|heard| *heard)) {
+                    (Application::Pipeline(number), heard) => self.pipeline_hears(number, heard),
+                    (Application::Producer(number), Some(Heard::Leader(answer))) => {
+                        self.producer_hears(number, Some(answer))
+                    }
+                    (Application::Producer(number), _) => self.producer_hears(number, None),
+                };
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends an application's request to a broker. The application hears the answer, or that none came.
+    pub(super) fn call(
+        &mut self,
+        application: Application,
+        (side, to): (Side, Option<BrokerId>),
+        request: impl FnOnce(u64) -> ToBroker,
+    ) {
+        self.last_call += 1;
+        let (number, message) = (self.last_call, request(self.last_call));
+        let batch = match &message {
+            ToBroker::Ask { at, ask: Ask::Append { batch, .. } | Ask::Idempotent { batch, .. }, .. } => {
+                Some((*at, batch.values.clone()))
+            }
+            _ => None,
+        };
+        self.calls.insert(number, Call { application, side, batch });
+        let world = &mut self.worlds[side];
+        if let Some(outside) = &mut world.outside {
+            outside.waited_for.insert(number);
+        }
+        let Some(to) = to.and_then(|id| world.process(id)).map(|process| process.who()) else {
+            return self.after(30, PairEvent::Hears(number, None));
+        };
+        world.to_broker(to.id, to.life, self.rng.between(1, 6), message);
+        self.after(PATIENCE_MS, PairEvent::Hears(number, None));
+    }
+
+    /// Some broker of a cluster that runs.
+    pub(super) fn any_broker(&mut self, side: Side) -> Option<BrokerId> {
+        let running: Vec<_> = self.worlds[side].nodes.values().filter(|node| node.process.is_some()).collect();
+        (!running.is_empty()).then(|| self.rng.one_of(&running).id)
+    }
+
+    /// Finds a broker in some broker's image, which may be old.
+    pub(super) fn ask_around(
+        &mut self,
+        side: Side,
+        find: impl FnOnce(&MetadataImage) -> Option<BrokerId>,
+    ) -> Option<BrokerId> {
+        let asked = self.any_broker(side)?;
+        find(self.worlds[side].process(asked)?.image())
+    }
+
+    /// The cluster that an application uses next: with this chance in percent, the one that has opened last.
+    pub(super) fn followed(&mut self, side: Side, percent: u64) -> Side {
+        if side != self.laws.owner() && self.rng.chance(percent) { side.other() } else { side }
+    }
+
+    /// Values for a batch that nobody has written yet.
+    pub(super) fn new_values(&mut self) -> Vec<u64> {
+        let first = self.last_value + 1;
+        self.last_value += self.rng.between(1, 3);
+        (first..=self.last_value).collect()
+    }
+}

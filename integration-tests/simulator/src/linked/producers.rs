@@ -1,0 +1,130 @@
+//! Idempotent producers. Most follow the owner, sooner or later, and send their last batch again wherever they arrive. Each cluster
+//! also has one that never leaves it, so that mirrors and old owners are always offered writes.
+//!
+//! Each has one batch in flight, with acks=all, and never gives it up.
+
+use super::Side;
+use super::laws::{link_in, partitions_in};
+use super::pair::{Application, Pair, PairEvent};
+use super::plan::LOOSE;
+use super::scenes::Scene;
+use crate::laws::{Law, holds};
+use crate::plan::LEDGER;
+use crate::wire::{Answer, Ask, InTransaction, ToBroker};
+use protocol::error::ErrorCode;
+use protocol::ids::{Millis, TopicPartition};
+use std::collections::BTreeMap;
+
+/// How long a leader may take for a batch.
+const PATIENCE_MS: Millis = 1_200;
+
+#[derive(Debug)]
+pub(super) struct Producer {
+    side: Side,
+    follows: bool,
+    id: Option<i64>,
+    sequences: BTreeMap<TopicPartition, i32>,
+    batch: Option<(TopicPartition, Vec<u64>)>,
+    /// When a batch was last acknowledged.
+    pub(super) written_at: Millis,
+}
+
+impl Producer {
+    /// The first two stay in their clusters.
+    pub(super) fn new(number: usize) -> Self {
+        let side = if number == 1 { Side::West } else { Side::East };
+        Self { side, follows: number >= 2, id: None, sequences: BTreeMap::new(), batch: None, written_at: 0 }
+    }
+
+    /// Whether its writes have to succeed while this cluster is the owner.
+    pub(super) fn is_served_by(&self, owner: Side) -> bool {
+        self.follows || self.side == owner
+    }
+}
+
+impl Pair {
+    /// A producer sends its next batch, or its last one again.
+    pub(super) fn produce(&mut self, number: usize) {
+        if self.is_quiet {
+            return;
+        }
+        if self.producers[number].follows {
+            self.producers[number].side = self.followed(self.producers[number].side, 5);
+        }
+        self.prepare_batch(number);
+        let Producer { side, id, sequences, batch, .. } = &self.producers[number];
+        let (side, Some((id, (at, values)))) = (*side, id.zip(batch.clone())) else {
+            return self.after(100, PairEvent::Turn(Application::Producer(number)));
+        };
+        let sequence = sequences.get(&at).copied().unwrap_or_default();
+        let batch = InTransaction { producer: (id, 0), sequence, values, confirmation: None };
+        let to = self.ask_around(side, |image| image.topics.partition(at)?.leader);
+        let ask = Ask::Idempotent { batch, patience: PATIENCE_MS };
+        self.call(Application::Producer(number), (side, to), |op| ToBroker::Ask { op, at, ask });
+    }
+
+    fn prepare_batch(&mut self, number: usize) {
+        if self.producers[number].batch.is_none() {
+            let east = &self.worlds[Side::East].quorum.image;
+            let all = partitions_in(east).filter(|(at, topic)| topic.name != LEDGER || at.partition == 0);
+            let all: Vec<TopicPartition> = all.map(|(at, _)| at).collect();
+            if all.is_empty() {
+                return;
+            }
+            self.producers[number].batch = Some((*self.rng.one_of(&all), self.new_values()));
+            if self.rng.chance(3) {
+                self.producers[number].id = None;
+            }
+        }
+        if self.producers[number].id.is_none() {
+            self.producers[number].id = self.new_producer_id(self.producers[number].side);
+            self.producers[number].sequences.clear();
+        }
+    }
+
+    fn new_producer_id(&mut self, side: Side) -> Option<i64> {
+        let broker = self.any_broker(side)?;
+        let process = self.worlds[side].nodes.get_mut(&broker)?.process.as_mut()?;
+        let (id, without_prefix) = process.prefixed_producer_id()?;
+        self.producer_ids[side].insert(without_prefix);
+        let is_twin = self.producer_ids[side.other()].contains(&without_prefix);
+        self.laws.tally.saw_if(is_twin, Scene::ProducerIdsDifferOnlyInPrefix);
+        Some(id)
+    }
+
+    /// A producer hears an answer, or gives up waiting for it.
+    pub(super) fn producer_hears(&mut self, number: usize, answer: Option<Answer>) -> Result<(), String> {
+        let pause = self.rng.between(20, self.plan.pause_ms);
+        self.after(pause, PairEvent::Turn(Application::Producer(number)));
+        let producer = &mut self.producers[number];
+        let side = producer.side;
+        match answer {
+            Some(Answer::Written { .. }) => {
+                if let Some((at, values)) = producer.batch.take() {
+                    *producer.sequences.entry(at).or_default() += i32::try_from(values.len()).unwrap_or(0);
+                }
+                producer.written_at = self.now;
+                return Ok(());
+            }
+            Some(Answer::Refused(ErrorCode::OutOfOrderSequence)) => {
+                // That is fatal for a real producer. Only an unclean election may cause it for one that follows the owner.
+                let (at, id) = (producer.batch.take().map(|(at, _)| at), producer.id.take());
+                let topic = at.and_then(|at| self.worlds[side].quorum.image.topics.get(at.topic));
+                let is_excused = !producer.follows || topic.is_some_and(|topic| topic.name == LOOSE);
+                let what = || format!("producer {id:?} is told by {side} that its batch for {at:?} is out of order");
+                holds(Law::LinkComesToRest, is_excused, what)?;
+            }
+            Some(Answer::Refused(ErrorCode::LagBoundReached)) => self.laws.tally.saw(Scene::BoundRefusedWrite),
+            Some(Answer::Refused(ErrorCode::LinkClosed)) => {
+                let believes = link_in(&self.worlds[side].quorum.image).is_some_and(|link| link.state.takes_writes());
+                let is_old = believes && self.laws.has_started_after_failover(side);
+                self.laws.tally.saw_if(is_old, Scene::RestartedSourceRefusedWrite);
+            }
+            _ => {}
+        }
+        if self.producers[number].follows {
+            self.producers[number].side = self.followed(side, 50);
+        }
+        Ok(())
+    }
+}

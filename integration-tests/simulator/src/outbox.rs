@@ -1,0 +1,165 @@
+//! What a process's partitions want done around them, in order. The process carries it out when the turn ends.
+
+use engine::fatal::Fatal;
+use engine::partition::io::{
+    IsrProposal, Need, PartitionInstance, PartitionIo, PushedBatches, RegistryEntry, Subscription,
+};
+use engine::shard::core::CoreIo;
+use engine::time::clocks::WallTime;
+use log::retention::Arrival;
+use log::{Compaction, FlushJob};
+use protocol::error::ErrorCode;
+use protocol::ids::{BrokerId, LinkId, Millis, TopicPartition};
+use protocol::metadata::links::{Permit, Writing};
+use replica::Checkpoint;
+use replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
+use replica::foreign::LinkView;
+use replica::input::{RequestId, ToFollower};
+use replica::read::WireState;
+use std::collections::BTreeMap;
+
+#[derive(Debug)]
+pub(super) enum Out {
+    Reply(TopicPartition, RequestId, ProduceOutcome),
+    DeleteReply(TopicPartition, RequestId, Result<u64, ErrorCode>),
+    ToFollower(Subscription, ToFollower),
+    Push(Subscription, PushedBatches),
+    ToLeader(TopicPartition, BrokerId, ToLeader),
+    Flush(PartitionInstance, Box<FlushJob>),
+    Save(PartitionInstance, RegistryEntry),
+    Alter(IsrProposal),
+    Report(TopicPartition, LogEndReport),
+    Moved(TopicPartition, Checkpoint),
+    SetAside(TopicPartition),
+    Removed(TopicPartition),
+    Compact(PartitionInstance, Box<Compaction>),
+    Fatal(String),
+}
+
+#[derive(Debug)]
+pub(super) struct Outbox {
+    pub(super) out: Vec<Out>,
+    /// The disk has no room for records.
+    pub(super) full: bool,
+    /// The watcher of free space refuses the next batch, although there is room.
+    pub(super) refuses: bool,
+    /// The time, as the process has it.
+    pub(super) wall: WallTime,
+    /// Streams take what they are given; else one push a turn.
+    pub(super) credits: bool,
+    /// What the coordinator of links has granted the process.
+    pub(super) permits: BTreeMap<LinkId, Option<Permit>>,
+}
+
+impl Outbox {
+    pub(super) fn new() -> Self {
+        Self {
+            out: Vec::new(),
+            full: false,
+            refuses: false,
+            wall: WallTime::exactly(0),
+            credits: true,
+            permits: BTreeMap::new(),
+        }
+    }
+}
+
+impl PartitionIo for Outbox {
+    fn reply(&mut self, at: TopicPartition, id: RequestId, outcome: ProduceOutcome, _: WireState) {
+        self.out.push(Out::Reply(at, id, outcome));
+    }
+
+    fn delete_reply(&mut self, at: TopicPartition, id: RequestId, outcome: Result<u64, ErrorCode>, _: WireState) {
+        self.out.push(Out::DeleteReply(at, id, outcome));
+    }
+
+    fn to_follower(&mut self, to: Subscription, message: ToFollower) {
+        self.out.push(Out::ToFollower(to, message));
+    }
+
+    fn may_push(&self, to: Subscription) -> bool {
+        self.credits || !self.out.iter().any(|out| matches!(out, Out::Push(other, _) if *other == to))
+    }
+
+    fn has_room(&self, _: TopicPartition, _: Need) -> bool {
+        !self.full
+    }
+
+    fn wall_ms(&self) -> i64 {
+        self.wall.ms
+    }
+
+    fn arrival(&self) -> Arrival {
+        self.wall.arrival()
+    }
+
+    fn may_copy(&mut self, _: Subscription, _: Millis) -> bool {
+        true
+    }
+
+    fn copied(&mut self, _: Subscription, _: usize) {}
+
+    fn push(&mut self, to: Subscription, push: PushedBatches) {
+        self.out.push(Out::Push(to, push));
+    }
+
+    fn to_leader(&mut self, at: TopicPartition, leader: BrokerId, message: ToLeader) {
+        self.out.push(Out::ToLeader(at, leader, message));
+    }
+
+    fn flush(&mut self, instance: PartitionInstance, job: FlushJob) {
+        self.out.push(Out::Flush(instance, Box::new(job)));
+    }
+
+    fn save(&mut self, instance: PartitionInstance, entry: RegistryEntry) {
+        self.out.push(Out::Save(instance, entry));
+    }
+
+    fn alter(&mut self, proposal: IsrProposal) {
+        self.out.push(Out::Alter(proposal));
+    }
+
+    fn report_log_end(&mut self, at: TopicPartition, report: LogEndReport) {
+        self.out.push(Out::Report(at, report));
+    }
+
+    fn moved(&mut self, at: TopicPartition, checkpoint: Option<Checkpoint>) {
+        self.out.extend(checkpoint.map(|checkpoint| Out::Moved(at, checkpoint)));
+    }
+
+    fn writing(&self, link: &LinkView, now: Millis) -> Writing {
+        link.writing(self.permits.get(&link.id).copied().flatten(), now)
+    }
+
+    fn fatal(&mut self, fatal: Fatal) {
+        self.out.push(Out::Fatal(fatal.to_string()));
+    }
+}
+
+impl CoreIo for Outbox {
+    fn take_room(&mut self, _: TopicPartition, _: Need, _: usize) -> bool {
+        !(self.full || self.refuses)
+    }
+
+    fn give_back_room(&mut self, _: usize) {}
+
+    fn has_many_flushes(&self) -> bool {
+        false
+    }
+
+    fn set_aside(&mut self, at: TopicPartition) {
+        self.out.push(Out::SetAside(at));
+    }
+
+    fn removed(&mut self, at: TopicPartition) {
+        self.out.push(Out::Removed(at));
+    }
+
+    fn compact(&mut self, instance: PartitionInstance, compaction: Compaction) {
+        self.out.push(Out::Compact(instance, Box::new(compaction)));
+    }
+
+    /// Removed data are deleted in each round of housekeeping.
+    fn wake_remover(&mut self) {}
+    fn count_stalled(&mut self, _: u64) {}
+}

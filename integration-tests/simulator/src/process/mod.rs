@@ -1,0 +1,421 @@
+//! One broker process: a shard over the real cores and log, with the work of its threads done one message at a time.
+//!
+//! Never: knows the world's time or draws a random number. What takes time is asked for and comes back as a message.
+
+mod backup;
+mod coordinators;
+mod life;
+mod links;
+mod look;
+mod markers;
+mod serve;
+
+pub(super) use self::backup::BackupOrder;
+use self::coordinators::Coordinators;
+pub(super) use self::coordinators::partition_of_name;
+use self::links::LinkShell;
+pub(super) use self::links::{CopyRequest, CopyResponse, PEER};
+use self::markers::MarkerWork;
+pub(super) use self::markers::OLD_PRODUCER;
+use super::buggify::Point;
+use super::clock::{Clock, wall as true_wall};
+use super::laws::{Law, Laws};
+use super::node::{ROOT, Remembered};
+use super::outbox::{Out, Outbox};
+use super::sometimes::Sometimes;
+use super::told::{Told, Who};
+use super::wire::{Answer, Attempt, Question, ToBroker, Wish};
+use controller::decide::command::{AlterPartition, AlterPartitions};
+use engine::disk::checkpoints::Checkpoints;
+use engine::disk::recovery::recover;
+use engine::disk::registry_writer::key;
+use engine::disk::restart_state::RestartState;
+use engine::metadata::feed::FeedReader;
+use engine::partition::io::{IsrProposal, PartitionInstance, RegistryEntry};
+use engine::shard::core::{CoreParts, ShardCore};
+use engine::time::clocks::{Clocks, WallTime};
+use log::data_dir::{DataDir, Expected, Role};
+use log::registry::{Event, Registry};
+use log::storage::Storage;
+use log::storage::memory::MemStorage;
+use log::{Compaction, FlushJob, Flushed, JournalConfig, Progress, SparesConfig, make_durable};
+use membership::lifecycle::state::{Input as LifeInput, Lifecycle};
+use protocol::error::ErrorCode;
+use protocol::ids::{BrokerEpoch, BrokerId, Millis, TopicPartition};
+use protocol::metadata::image::MetadataImage;
+use protocol::rpc::pb::metadata::v1::FeedItem;
+use protocol::timers::Timers;
+use replica::effect::LogEndReport;
+use replica::input::RequestId;
+use replica::{Lease, Now, RoleName};
+pub(super) use serve::value_of;
+use serve::{Leaving, Request};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use uuid::Uuid;
+
+/// A journal that takes every small flush and is full soon.
+const JOURNAL: JournalConfig = JournalConfig { file_bytes: 16 * 1024, least_jobs: 1, range_bytes: 4 * 1024 };
+
+/// Every segment that is dropped is written over.
+const SPARES: SparesConfig = SparesConfig { bytes: 1 << 20, least_bytes: 1 };
+
+/// What a process is started with.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Setup {
+    pub(super) id: BrokerId,
+    pub(super) life: u64,
+    pub(super) timers: Timers,
+    pub(super) incarnation: Uuid,
+    pub(super) clock: Clock,
+    pub(super) buggify: u64,
+    /// The cluster is one of two with a link, or has a backup. Its applications are outside of it.
+    pub(super) is_linked: bool,
+}
+
+/// Where the feed of this process comes from.
+#[derive(Debug, Default)]
+pub(super) struct FeedState {
+    /// Which controller.
+    pub(super) source: usize,
+    /// Counts streams; an item of an earlier one is dropped.
+    pub(super) stream: u64,
+    reader: FeedReader,
+    /// Items that came and were not taken yet.
+    held: Vec<FeedItem>,
+}
+
+#[derive(Debug)]
+pub(super) struct Process {
+    pub(super) setup: Setup,
+    clocks: Clocks,
+    data: Arc<DataDir>,
+    remembered: Arc<Remembered>,
+    registry: Registry,
+    restart_state: RestartState,
+    /// Partitions that an earlier process has set aside, and that have no new log in the registry yet.
+    set_aside: BTreeSet<log::registry::PartitionKey>,
+    pub(super) claimed: BrokerEpoch,
+    pub(super) admissible: bool,
+    lifecycle: Lifecycle,
+    /// The image holds a formed cluster: registration may begin.
+    may_register: bool,
+    lease: Lease,
+    pub(super) feed: FeedState,
+    core: ShardCore<Outbox>,
+    requests: BTreeMap<RequestId, Request>,
+    next_request: u64,
+    flushes: BTreeMap<u64, (PartitionInstance, FlushJob)>,
+    next_flush: u64,
+    /// Flushes that are done and of which nobody has heard.
+    flushed: BTreeMap<u64, (PartitionInstance, Flushed)>,
+    leaving: BTreeMap<u64, Leaving>,
+    next_leaving: u64,
+    groups: Coordinators<groups::Coordinator>,
+    transactions: Coordinators<transactions::Coordinator>,
+    marking: MarkerWork,
+    pub(super) links: LinkShell,
+    /// How many producer ids this process has given out.
+    given_ids: i64,
+    /// The disk has no room for records at present.
+    pub(super) full: bool,
+    /// How often logs were truncated or reset here.
+    truncations: u64,
+    /// Segments and truncations of each log, as last seen.
+    shapes: BTreeMap<TopicPartition, (usize, u64)>,
+    /// Partitions that the present turn touched.
+    pub(super) touched: BTreeSet<TopicPartition>,
+    /// Flushes begun in this turn; the world says when they run.
+    pub(super) started: Vec<u64>,
+    /// Flushes that are done; the world says when they are heard of.
+    pub(super) finished: Vec<u64>,
+    /// Answers that leave later; the world says when.
+    pub(super) delayed: Vec<u64>,
+    /// Answers that left in this turn.
+    pub(super) answers: Vec<(u64, Answer)>,
+    /// What partitions asked for in this turn and the world must carry.
+    pub(super) outgoing: Vec<Out>,
+    pub(super) wishes: Vec<Wish>,
+    pub(super) seen: Vec<Sometimes>,
+}
+
+impl Process {
+    /// A start: locks and recovers the data directory, as a broker does before it opens a socket.
+    pub(super) fn start(setup: Setup, disk: &MemStorage, remembered: Arc<Remembered>) -> Result<Self, String> {
+        let id = setup.id;
+        let text = |e: &dyn std::fmt::Display| Law::SoundDisksStart.broken(format!("broker {id} cannot start: {e}"));
+        let storage: Arc<dyn Storage> = Arc::new(disk.clone());
+        let expected = Expected { cluster_id: None, node_id: id.0, role: Role::Broker };
+        let data = DataDir::open(storage, Path::new(ROOT), &expected).map_err(|e| text(&e))?.with_journal(JOURNAL);
+        let data = Arc::new(data.with_spares(SPARES));
+        let mut restart_state = engine::disk::recovery::read_restart_state(&data).map_err(|e| text(&e))?;
+        let mut registry = Registry::open(data.storage(), &data.registry_dir()).map_err(|e| text(&e))?;
+        let set_aside = registry.iter().filter(|(_, entry)| entry.set_aside).map(|(key, _)| *key).collect();
+        let found = recover(&data, &mut registry, &*remembered, 1).map_err(|e| text(&e))?;
+        restart_state.found = found.found;
+        let mut seen = Vec::new();
+        if restart_state.clean.is_some() {
+            seen.push(Sometimes::CleanRestart);
+        }
+        if found.partitions.values().any(|opened| opened.damaged) {
+            seen.push(Sometimes::DamageFound);
+        }
+        let source = usize::try_from(id.0).unwrap_or(0);
+        let (recovered, slots) = (found.partitions, Arc::new(AtomicU32::new(1)));
+        let parts = CoreParts { shard: (0, 1), me: id, data: data.clone(), recovered, slots };
+        Ok(Self {
+            setup,
+            clocks: Clocks::default(),
+            data,
+            remembered,
+            registry,
+            restart_state,
+            set_aside,
+            claimed: BrokerEpoch(0),
+            admissible: false,
+            lifecycle: Lifecycle::new(setup.timers),
+            may_register: false,
+            lease: Lease::NONE,
+            feed: FeedState { source, ..FeedState::default() },
+            core: ShardCore::new(parts, Outbox::new(), 0),
+            requests: BTreeMap::new(),
+            next_request: 0,
+            flushes: BTreeMap::new(),
+            next_flush: 0,
+            flushed: BTreeMap::new(),
+            leaving: BTreeMap::new(),
+            next_leaving: 0,
+            groups: Coordinators::default(),
+            transactions: Coordinators::default(),
+            marking: MarkerWork::default(),
+            links: LinkShell::default(),
+            given_ids: 0,
+            full: false,
+            truncations: 0,
+            shapes: BTreeMap::new(),
+            touched: BTreeSet::new(),
+            started: Vec::new(),
+            finished: Vec::new(),
+            delayed: Vec::new(),
+            answers: Vec::new(),
+            outgoing: Vec::new(),
+            wishes: vec![Wish::Follow],
+            seen,
+        })
+    }
+
+    pub(super) fn who(&self) -> Who {
+        Who { id: self.setup.id, life: self.setup.life }
+    }
+
+    /// The image that it has applied.
+    pub(super) fn image(&self) -> &MetadataImage {
+        self.core.image()
+    }
+
+    fn is(&self, point: Point) -> bool {
+        point.is_on(self.setup.buggify)
+    }
+
+    /// The time here, by this process's wall clock and those of the controllers that it has heard.
+    fn wall(&self, now: Millis) -> WallTime {
+        let (own, local) = (self.setup.clock.wall(now), self.setup.clock.shows(now));
+        self.clocks.middle(own, local).time(own, local)
+    }
+
+    fn now(&self, now: Millis) -> Now {
+        Now { at: self.setup.clock.shows(now), lease: self.lease }
+    }
+
+    /// Takes one message and does everything that follows from it. `now` is the world's.
+    pub(super) fn take(&mut self, message: ToBroker, now: Millis, laws: &mut Laws) -> Result<(), String> {
+        self.touched.clear();
+        let (wall, credits) = (self.wall(now), !self.is(Point::CreditsScarce));
+        let io = &mut self.core.io;
+        (io.full, io.wall, io.credits) = (self.full, wall, credits);
+        match message {
+            ToBroker::Wake => {
+                self.take_held(now, laws)?;
+                self.live(LifeInput::Tick, now);
+            }
+            ToBroker::ActiveControllerAt(batch_no) => self.live(LifeInput::ActiveControllerAt(batch_no), now),
+            ToBroker::Registered(Ok(registered)) => {
+                self.admissible = registered.proof_admissible;
+                laws.tally.proofs += u64::from(self.admissible);
+                self.seen.push(if self.admissible { Sometimes::ProvedRestart } else { Sometimes::UnprovedRestart });
+                self.live(LifeInput::Registered { epoch: registered.epoch, rtt_ms: 0 }, now);
+            }
+            ToBroker::Registered(Err(code)) => {
+                self.seen.extend((code == ErrorCode::StaleBrokerView).then_some(Sometimes::StaleRegistration));
+                self.live(LifeInput::RegisterFailed(code), now);
+            }
+            ToBroker::ProofTaken(Ok(())) => self.live(LifeInput::ProofTaken, now),
+            ToBroker::ProofTaken(Err(code)) => self.live(LifeInput::ProofFailed(code), now),
+            ToBroker::Answer(answer) => {
+                // Nobody sets the controllers' clocks wrong in this world, and each has one name.
+                let local = self.setup.clock.shows(now);
+                self.clocks.heard(answer.controller, true, true_wall(now), local, local);
+                self.live(LifeInput::Answer(answer), now);
+            }
+            ToBroker::Feed { stream, item } => self.fed(stream, item, now, laws)?,
+            ToBroker::FeedBroke(stream, _) => self.change_source(stream),
+            ToBroker::Partition { at, input, payload, .. } => self.core.receive(at, *input, payload, self.now(now)),
+            ToBroker::IsrResult { attempt: Attempt { instance, number }, outcome } => {
+                laws.observe(now, &Told::AlterAnswered { who: self.who(), at: instance.at, attempt: number })?;
+                let leads = |p: &engine::partition::Partition| matches!(p.replica().role(), RoleName::Leader(_));
+                if !self.core.partition(instance.at).is_some_and(leads) {
+                    self.seen.push(Sometimes::StaleIsrAnswer);
+                }
+                self.core.isr_result(instance, number, outcome, self.now(now));
+            }
+            ToBroker::RunFlush(number) => self.run_flush(number, now),
+            ToBroker::HearFlush(number) => {
+                if let Some((instance, flushed)) = self.flushed.remove(&number) {
+                    self.core.flushed(instance, Ok(flushed), self.now(now));
+                }
+            }
+            ToBroker::Saved(instance, entry) => self.save(instance, entry, now),
+            ToBroker::Ask { op, at, ask } => self.ask(op, at, ask, now, laws)?,
+            ToBroker::AskGroup(question) => self.ask_coordinator::<groups::Coordinator>(*question, now),
+            ToBroker::AskTransactions(question) => {
+                let request = self.with_permits(question.request);
+                self.ask_coordinator::<transactions::Coordinator>(Question { request, ..*question }, now);
+            }
+            ToBroker::WriteMarkers(call) => self.write_markers(*call, now, laws)?,
+            ToBroker::MarkersWritten(answer) => self.markers_written(*answer, now),
+            ToBroker::Link(message) => self.take_for_link(*message, now),
+            ToBroker::Backup(call, order) => self.take_for_backup(call, *order, now),
+            ToBroker::Leave(number) => self.leave(number, now, laws)?,
+            ToBroker::Stop => self.live(LifeInput::Stop, now),
+        }
+        self.run_links(now);
+        self.run_coordinators(now, laws)?;
+        self.end_turn(now, laws)?;
+        self.take_own_answers();
+        self.take_answers_for_links(now);
+        Ok(())
+    }
+
+    /// When it wants to be woken, on the world's clock.
+    pub(super) fn due(&self) -> Millis {
+        let due =
+            self.core.next_deadline().min(self.housekeeping_at()).min(self.coordinators_due()).min(self.links_due());
+        let due = self.lifecycle.next_deadline().map_or(due, |lifecycle| lifecycle.min(due));
+        self.setup.clock.when(due)
+    }
+
+    fn run_flush(&mut self, number: u64, now: Millis) {
+        let Some((instance, job)) = self.flushes.remove(&number) else { return };
+        let journal = Some(self.data.journal()).filter(|_| !self.is(Point::NoJournal));
+        match make_durable(journal, vec![job]).pop().expect("one job has one outcome") {
+            Ok(flushed) if self.is(Point::LateFlushes) => {
+                self.flushed.insert(number, (instance, flushed));
+                self.finished.push(number);
+            }
+            outcome => self.core.flushed(instance, outcome, self.now(now)),
+        }
+        if let Err(error) = self.data.journal().upkeep() {
+            self.core.flushed(instance, Err(error), self.now(now));
+        }
+    }
+
+    /// Compacts a log at once.
+    fn compact(&mut self, instance: PartitionInstance, mut compaction: Compaction, now: Now) {
+        let outcome = loop {
+            match compaction.step(u64::MAX) {
+                Ok(Progress::Working(_)) => {}
+                Ok(Progress::Ready) if self.core.switch(instance, &mut compaction, now) => {
+                    self.seen.push(Sometimes::SegmentCompacted);
+                    let is_trimmed = self.core.log_of(instance.at).is_some_and(|log| log.start_offset() > 0);
+                    self.seen.extend(is_trimmed.then_some(Sometimes::CompactedLogTrimmed));
+                }
+                Ok(Progress::Ready | Progress::Done) => break Ok(()),
+                Err(error) => break Err(error),
+            }
+        };
+        drop(compaction);
+        self.core.compacted(instance, outcome, now);
+    }
+
+    fn save(&mut self, instance: PartitionInstance, entry: RegistryEntry, now: Millis) {
+        let event = match entry {
+            RegistryEntry::Directory => Event::DirCreated,
+            RegistryEntry::Policy(policy) => Event::PolicySaved(policy),
+        };
+        if self.record(instance.at, event) {
+            self.core.saved(instance, entry, self.now(now));
+        }
+    }
+
+    /// Makes an event durable in the registry; false: the process dies of it.
+    fn record(&mut self, at: TopicPartition, event: Event) -> bool {
+        let recorded = self.registry.record(&[(key(at), event)]);
+        if let Err(error) = &recorded {
+            self.wishes.push(Wish::Dead(format!("registry: {error}")));
+        }
+        recorded.is_ok()
+    }
+
+    /// Ends the turn: housekeeping if it is due, flushes and pushes start, answers leave if the lease still permits.
+    fn end_turn(&mut self, now: Millis, laws: &mut Laws) -> Result<(), String> {
+        let (moment, who) = (self.now(now), self.who());
+        if moment.at >= self.housekeeping_at() {
+            self.run_housekeeping(moment);
+        }
+        for at in self.core.finish_turn(moment) {
+            self.touched.insert(at);
+            let Some(partition) = self.core.partition(at) else { continue };
+            let (segments, cuts) = (partition.log().segments().len(), partition.log().generation());
+            let before = self.shapes.insert(at, (segments, cuts)).unwrap_or((segments, 0));
+            self.seen.extend((segments > before.0).then_some(Sometimes::SegmentRolled));
+            self.seen.extend((cuts > before.1).then_some(Sometimes::Truncation));
+            self.truncations += cuts.saturating_sub(before.1);
+            if let RoleName::Leader(epoch) = partition.replica().role() {
+                laws.observe(now, &Told::Leads { who, at, epoch })?;
+            }
+        }
+        let (mut alters, mut reports) = (Vec::new(), Vec::new());
+        for out in std::mem::take(&mut self.core.io.out) {
+            match out {
+                Out::Reply(at, id, outcome) => self.produced(at, id, outcome, now, laws)?,
+                Out::DeleteReply(at, id, outcome) => self.deleted(at, id, outcome, now, laws)?,
+                Out::Flush(instance, job) => {
+                    self.next_flush += 1;
+                    self.flushes.insert(self.next_flush, (instance, *job));
+                    self.started.push(self.next_flush);
+                }
+                Out::Moved(at, checkpoint) => self.remembered.remember(&[(at, checkpoint)]),
+                Out::Alter(proposal) => alters.push(proposal),
+                Out::Report(at, report) => reports.push((at, report)),
+                Out::SetAside(at) => _ = self.record(at, Event::SetAside),
+                Out::Removed(at) => self.removed(at),
+                Out::Compact(instance, compaction) => self.compact(instance, *compaction, moment),
+                Out::Fatal(text) => self.wishes.push(Wish::Dead(text)),
+                other => self.outgoing.push(other),
+            }
+        }
+        self.want_reports(reports);
+        self.want_alters(alters, now, laws)
+    }
+
+    fn want_reports(&mut self, reports: Vec<(TopicPartition, LogEndReport)>) {
+        if let Some(epoch) = self.epoch().filter(|_| !reports.is_empty()) {
+            self.wishes.push(Wish::Report(epoch, reports));
+        }
+    }
+
+    fn want_alters(&mut self, alters: Vec<IsrProposal>, now: Millis, laws: &mut Laws) -> Result<(), String> {
+        let Some(epoch) = self.epoch().filter(|_| !alters.is_empty()) else { return Ok(()) };
+        let (who, mut attempts, mut partitions) = (self.who(), Vec::new(), Vec::new());
+        for IsrProposal { instance, attempt, leader_epoch, partition_epoch, new_isr: isr } in alters {
+            let at = instance.at;
+            laws.observe(now, &Told::Proposed { who, at, attempt, partition_epoch, isr: &isr })?;
+            attempts.push(Attempt { instance, number: attempt });
+            partitions.push(AlterPartition { at, leader_epoch, partition_epoch, isr });
+        }
+        self.wishes.push(Wish::Alter(AlterPartitions { broker: who.id, epoch, partitions }, attempts));
+        Ok(())
+    }
+}

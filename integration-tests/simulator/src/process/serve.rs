@@ -1,0 +1,448 @@
+//! What applications ask of a process: produce, read, list offsets, delete records; and what leaves it, when.
+//!
+//! Invariant: an answer that needs a lease is judged at the moment it leaves.
+
+use super::Process;
+use crate::buggify::Point;
+use crate::clock::wall;
+use crate::laws::Laws;
+use crate::sometimes::Sometimes;
+use crate::told::Told;
+use crate::wire::{Answer, Ask, InTransaction};
+use bytes::Bytes;
+use engine::mailbox::answer::{self, Batches, PartitionAnswer, ReplicaState};
+use engine::partition::{FoundOffset, OffsetQuestion};
+use protocol::batch::{BatchBuilder, Compression, Header, Limits, Record, RecordHeader, batches, set_transactional};
+use protocol::error::ErrorCode;
+use protocol::ids::{LeaderEpoch, Millis, TopicPartition};
+use protocol::metadata::batch::chain;
+use replica::effect::ProduceOutcome;
+use replica::input::{Acks, Produce, RequestId};
+use replica::producers::Sequence;
+use replica::read::{FetchQuery, ReadRefusal, WireState};
+use replica::transactions::TransactionBatch;
+use replica::{Now, RoleName};
+use std::collections::BTreeSet;
+
+/// Who waits for the answer of a replica.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Asker {
+    /// A client, by its operation.
+    Client(u64),
+    /// The coordinator in this partition that has this number.
+    Coordinator(u64),
+    /// Whoever has asked for the marker of this number.
+    Marker(u64),
+    /// The mirror's planner, for this job.
+    Copy(mirror::planner::JobId),
+    Nobody,
+}
+
+/// A batch to append.
+#[derive(Debug)]
+pub(super) struct Batch {
+    pub(super) bytes: Bytes,
+    /// What the laws know its records by.
+    pub(super) values: Vec<u64>,
+    pub(super) transaction: Option<TransactionBatch>,
+}
+
+/// A request that the replica has and has not answered.
+#[derive(Debug)]
+pub(super) struct Request {
+    asker: Asker,
+    what: What,
+}
+
+#[derive(Debug)]
+enum What {
+    Produce { acks: Acks, epoch: LeaderEpoch, values: Vec<u64> },
+    Delete { epoch: LeaderEpoch },
+}
+
+/// An answer that has been made and has not left.
+#[derive(Debug)]
+pub(super) struct Leaving {
+    op: u64,
+    at: TopicPartition,
+    answer: PartitionAnswer<Made>,
+}
+
+#[derive(Debug)]
+enum Made {
+    Records(Read),
+    Latest(u64),
+    Earliest(u64),
+}
+
+/// What a reader gets.
+#[derive(Debug)]
+struct Read {
+    /// By offset.
+    records: Vec<(u64, u64)>,
+    /// For those that read committed transactions only: the offset that was asked for.
+    stable_from: Option<u64>,
+    /// Offset after the last batch, and its epoch.
+    next: Option<u64>,
+    last: Option<LeaderEpoch>,
+}
+
+/// A set of keys is in use for this many values, counted over all topics. That takes about as long as a long outage.
+const KEYS_LAST: u64 = 300;
+
+/// The number of bytes that are added to a value, so that segments fill. A topic with `retention.bytes` needs several.
+fn padding(value: u64, is_large: bool, has_retention: bool) -> usize {
+    let varying = usize::try_from(value % 900).unwrap_or(0);
+    match (has_retention, is_large) {
+        (true, _) => 2_000 + varying,
+        (false, true) => 200 + varying,
+        (false, false) => 0,
+    }
+}
+
+impl Process {
+    pub(super) fn ask(
+        &mut self,
+        op: u64,
+        at: TopicPartition,
+        ask: Ask,
+        now: Millis,
+        laws: &mut Laws,
+    ) -> Result<(), String> {
+        self.touched.insert(at);
+        let moment = self.now(now);
+        match ask {
+            Ask::Produce { acks, epoch, values, patience } => {
+                let batch = Batch { bytes: self.batch(at, &values, None, now), values, transaction: None };
+                // The free-space check refuses this batch although there is room.
+                self.core.io.refuses = self.is(Point::NoRoomNow) && op.is_multiple_of(61);
+                self.produce(Asker::Client(op), at, (acks, epoch, patience), batch, now);
+                self.core.io.refuses = false;
+            }
+            Ask::Append { batch, patience } => {
+                let InTransaction { producer: (producer, epoch), confirmation, .. } = batch;
+                let transaction = Some(TransactionBatch::Records { producer, epoch, confirmation });
+                let batch = Batch {
+                    bytes: self.batch(at, &batch.values, Some((&batch, true)), now),
+                    values: batch.values,
+                    transaction,
+                };
+                self.produce(Asker::Client(op), at, (Acks::All, None, patience), batch, now);
+            }
+            Ask::Idempotent { batch, patience } => {
+                let bytes = self.batch(at, &batch.values, Some((&batch, false)), now);
+                let batch = Batch { bytes, values: batch.values, transaction: None };
+                self.produce(Asker::Client(op), at, (Acks::All, None, patience), batch, now);
+            }
+            Ask::Confirm { producer, bumps_epoch } => {
+                let partition = self.core.partition(at).ok_or(ErrorCode::NotLeader);
+                let needed = partition.and_then(|partition| partition.replica().confirmation(producer, bumps_epoch));
+                self.answers.push((op, needed.map_or_else(Answer::Refused, Answer::Confirmation)));
+            }
+            Ask::Delete { before, patience } => self.delete(Asker::Client(op), at, before, patience, now, laws)?,
+            Ask::Read { query, max_bytes } => {
+                let (read, known) = self.core.read(at, &query, max_bytes, moment);
+                match read.and_then(|bytes| self.core.with_aborted(at, &query, bytes, moment)) {
+                    Ok(read) => {
+                        let role = self.core.partition(at).map(|partition| partition.replica().role());
+                        if matches!(role, Some(RoleName::Follower(..))) && !read.bytes.is_empty() {
+                            self.seen.push(Sometimes::FollowerRead);
+                        }
+                        self.leave_later(op, at, Made::Records(decoded(&read, &query)), known, moment);
+                    }
+                    Err(refusal) => self.refuse_read(op, refusal),
+                }
+            }
+            Ask::Offset { latest, epoch } => {
+                let question = if latest { OffsetQuestion::Latest } else { OffsetQuestion::Earliest };
+                let (found, known) = self.core.offset_for(at, question, epoch, moment);
+                match found {
+                    Ok(Some(FoundOffset { offset, .. })) => {
+                        let made = if latest { Made::Latest(offset) } else { Made::Earliest(offset) };
+                        self.leave_later(op, at, made, known, moment);
+                    }
+                    Ok(None) => self.answers.push((op, Answer::Refused(ErrorCode::OffsetNotAvailable))),
+                    Err(refusal) => self.refuse_read(op, refusal),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Hands a batch to its partition: with these acks, for this leader epoch, until the patience ends.
+    pub(super) fn produce(
+        &mut self,
+        asker: Asker,
+        at: TopicPartition,
+        (acks, leader_epoch, patience): (Acks, Option<LeaderEpoch>, Millis),
+        Batch { bytes: batch, values, transaction }: Batch,
+        now: Millis,
+    ) {
+        let (moment, header) = (self.now(now), Header::parse(&batch).expect("it was built here"));
+        let (offsets, sequence) = (header.last_offset_delta + 1, Sequence::of(&header));
+        let id = self.enter(asker, What::Produce { acks, epoch: self.leader_epoch(at), values });
+        let (deadline, bytes) = (moment.at + patience, u32::try_from(batch.len()).unwrap_or(u32::MAX));
+        let append_time_ms = None;
+        let request =
+            Produce { id, acks, deadline, leader_epoch, offsets, bytes, sequence, append_time_ms, transaction };
+        self.core.produce(at, request, batch, moment);
+    }
+
+    /// Asks a partition to delete the records before an offset.
+    pub(super) fn delete(
+        &mut self,
+        asker: Asker,
+        at: TopicPartition,
+        before: Option<u64>,
+        patience: Millis,
+        now: Millis,
+        laws: &mut Laws,
+    ) -> Result<(), String> {
+        if self.core.partition(at).is_some() {
+            laws.observe(now, &Told::DeleteAsked { at, before: before.unwrap_or(u64::MAX) })?;
+        }
+        let (moment, id) = (self.now(now), self.enter(asker, What::Delete { epoch: self.leader_epoch(at) }));
+        self.core.delete_records(at, id, before, moment.at + patience, moment);
+        Ok(())
+    }
+
+    /// Sends a client the answer of a replica.
+    fn answer(&mut self, asker: Asker, answer: Answer) {
+        if let Asker::Client(op) = asker {
+            self.answers.push((op, answer));
+        }
+    }
+
+    fn leader_epoch(&self, at: TopicPartition) -> LeaderEpoch {
+        self.core.partition(at).map(|p| p.replica().wire_state().leader_epoch).unwrap_or_default()
+    }
+
+    /// Notes a request to append foreign batches.
+    pub(super) fn enter_append(&mut self, asker: Asker, at: TopicPartition) -> RequestId {
+        self.enter(asker, What::Produce { acks: Acks::All, epoch: self.leader_epoch(at), values: Vec::new() })
+    }
+
+    fn enter(&mut self, asker: Asker, what: What) -> RequestId {
+        self.next_request += 1;
+        let id = RequestId(self.next_request);
+        self.requests.insert(id, Request { asker, what });
+        id
+    }
+
+    /// `producer`: the batch as its producer has numbered it, and whether it is in a transaction.
+    fn batch(
+        &self,
+        at: TopicPartition,
+        values: &[u64],
+        producer: Option<(&InTransaction, bool)>,
+        now: Millis,
+    ) -> Bytes {
+        let large = self.is(Point::LargeBatches);
+        let config = self.image().topic_config(at.topic);
+        let mut builder = BatchBuilder::new(Compression::None);
+        for value in values {
+            if config.compaction.is_some() {
+                push_keyed(&mut builder, *value, now);
+                continue;
+            }
+            let mut bytes = value.to_be_bytes().to_vec();
+            bytes.resize(8 + padding(*value, large, config.retention_bytes.is_some()), 0);
+            builder.push(wall(now), None, Some(&bytes), &[]).expect("a value of a few bytes fits a batch");
+        }
+        if let Some((InTransaction { producer: (id, epoch), sequence, .. }, _)) = producer {
+            builder.set_producer(*id, *epoch, *sequence);
+        }
+        let mut batch = builder.build().expect("a batch of a few values is within the limits");
+        if producer.is_some_and(|(_, is_transactional)| is_transactional) {
+            set_transactional(&mut batch, false);
+        }
+        Bytes::from(batch)
+    }
+
+    /// A produce is decided: its answer leaves at once, under the lease as it is now.
+    pub(super) fn produced(
+        &mut self,
+        at: TopicPartition,
+        id: RequestId,
+        outcome: ProduceOutcome,
+        now: Millis,
+        laws: &mut Laws,
+    ) -> Result<(), String> {
+        let Some(Request { asker, what: What::Produce { acks, epoch, values } }) = self.requests.remove(&id) else {
+            return Ok(());
+        };
+        let (who, outcome) = (self.who(), answer::produced(outcome, &self.now(now)));
+        match asker {
+            Asker::Coordinator(number) => self.appended(at, number, outcome, now),
+            Asker::Marker(number) => self.marker_answered(number, outcome),
+            Asker::Copy(job) => self.copied(job, outcome, now),
+            Asker::Client(_) | Asker::Nobody => {}
+        }
+        let code = match outcome {
+            Ok(base) => {
+                self.answer(asker, Answer::Written { base });
+                match acks {
+                    Acks::None => self.seen.push(Sometimes::AcksZero),
+                    Acks::Leader => self.seen.push(Sometimes::AcksOne),
+                    Acks::All => {}
+                }
+                return laws.observe(now, &Told::Written { who, at, epoch, acks, base, values: &values });
+            }
+            Err(code) => code,
+        };
+        match code {
+            ErrorCode::NotEnoughReplicas => self.seen.push(Sometimes::NotEnoughReplicas),
+            ErrorCode::Timeout | ErrorCode::OutcomeUnknown => self.seen.push(Sometimes::ProduceTimedOut),
+            ErrorCode::LeaseExpired | ErrorCode::LeaseExpiredAfterAppend => {
+                self.seen.push(Sometimes::LeaseRefusedAnswer);
+            }
+            _ => {}
+        }
+        self.answer(asker, Answer::Refused(code));
+        laws.observe(now, &Told::Refused { who, at, acks, values: &values, code })
+    }
+
+    pub(super) fn deleted(
+        &mut self,
+        at: TopicPartition,
+        id: RequestId,
+        outcome: Result<u64, ErrorCode>,
+        now: Millis,
+        laws: &mut Laws,
+    ) -> Result<(), String> {
+        let Some(Request { asker, what: What::Delete { epoch } }) = self.requests.remove(&id) else { return Ok(()) };
+        let outcome = answer::deleted(outcome, &self.now(now));
+        if let Asker::Coordinator(number) = asker {
+            self.trimmed(at, number, outcome, now);
+        }
+        match outcome {
+            Ok(before) => {
+                self.seen.extend(matches!(asker, Asker::Client(_)).then_some(Sometimes::RecordsDeleted));
+                self.answer(asker, Answer::Offset(before));
+                laws.observe(now, &Told::Deleted { who: self.who(), at, epoch, before })
+            }
+            Err(code) => {
+                self.answer(asker, Answer::Refused(code));
+                Ok(())
+            }
+        }
+    }
+
+    fn refuse_read(&mut self, op: u64, refusal: ReadRefusal) {
+        let answer = match refusal {
+            ReadRefusal::Diverged { end, .. } => {
+                self.seen.push(Sometimes::DivergedReader);
+                Answer::Diverged(end)
+            }
+            ReadRefusal::Code(code) => {
+                if code == ErrorCode::OffsetNotAvailable {
+                    self.seen.push(Sometimes::OffsetNotAvailable);
+                }
+                Answer::Refused(code)
+            }
+        };
+        self.answers.push((op, answer));
+    }
+
+    fn leave_later(&mut self, op: u64, at: TopicPartition, made: Made, known: WireState, moment: Now) {
+        let state = ReplicaState {
+            broker: self.setup.id,
+            // A mirror shows clients another epoch than the one in which it serves them.
+            leader_epoch: self.leader_epoch(at),
+            high_watermark: known.high_watermark,
+            last_stable: known.last_stable,
+            log_start: known.log_start,
+            unleased: false,
+        };
+        let answer = PartitionAnswer { outcome: Ok(made), state: Some(state), lease: moment.lease };
+        self.next_leaving += 1;
+        self.leaving.insert(self.next_leaving, Leaving { op, at, answer });
+        self.delayed.push(self.next_leaving);
+    }
+
+    /// An answer leaves: under the lease, under its grace flagged, else refused.
+    pub(super) fn leave(&mut self, number: u64, now: Millis, laws: &mut Laws) -> Result<(), String> {
+        let Some(Leaving { op, at, mut answer }) = self.leaving.remove(&number) else { return Ok(()) };
+        answer.check_lease(&self.now(now));
+        let (who, state) = (self.who(), answer.state.expect("a replica has made it"));
+        let made = match answer.outcome {
+            Ok(made) => made,
+            Err(refusal) => {
+                self.seen.push(Sometimes::LeaseRefusedAnswer);
+                self.answers.push((op, Answer::Refused(refusal.code)));
+                return Ok(());
+            }
+        };
+        let (epoch, upto, flagged) = (state.leader_epoch, state.high_watermark, state.unleased);
+        self.seen.push(if flagged { Sometimes::FlaggedRead } else { Sometimes::UnflaggedRead });
+        match made {
+            Made::Records(Read { records, stable_from, next, last }) => {
+                laws.observe(now, &Told::Read { who, at, epoch, flagged, upto, records: &records })?;
+                if let Some((from, next)) = stable_from.zip(next) {
+                    laws.observe(now, &Told::StableRead { who, at, from, next, records: &records })?;
+                }
+                let answer = if self.setup.is_linked { Answer::Values(records) } else { Answer::Records(next, last) };
+                self.answers.push((op, answer));
+            }
+            Made::Latest(offset) => {
+                laws.observe(now, &Told::Latest { who, at, epoch, flagged, offset })?;
+                self.answers.push((op, Answer::Offset(offset)));
+            }
+            Made::Earliest(offset) => {
+                laws.observe(now, &Told::Earliest { who, at, epoch, flagged, offset })?;
+                self.answers.push((op, Answer::Offset(offset)));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Decodes a fetch answer as a client does. With `read_committed` it skips markers, and the records of the aborted
+/// transactions that the answer lists.
+fn decoded(read: &Batches, query: &FetchQuery) -> Read {
+    let (mut records, mut next, mut last) = (Vec::new(), None, None);
+    let (mut aborted, mut leaves_out) = (read.aborted.iter().peekable(), BTreeSet::new());
+    for batch in batches(&read.bytes).filter_map(Result::ok) {
+        let Ok(header) = Header::parse(&batch) else { continue };
+        (next, last) = (Some(header.next_offset()), header.leader_epoch.map(LeaderEpoch));
+        while let Some(one) = aborted.next_if(|one| one.first <= header.last_offset()) {
+            leaves_out.insert(one.producer);
+        }
+        if query.stable_only && header.attributes.is_control() {
+            leaves_out.remove(&header.producer_id);
+            continue;
+        }
+        if header.attributes.is_transactional() && leaves_out.contains(&header.producer_id) {
+            continue;
+        }
+        let stored = protocol::batch::records(&batch, &Limits::default()).into_iter().flatten();
+        let stored = stored.filter_map(Result::ok).filter(|stored| stored.offset >= query.offset);
+        records.extend(stored.map(|stored| (stored.offset, value_of(&stored.record).unwrap_or(u64::MAX))));
+    }
+    Read { records, stable_from: query.stable_only.then_some(query.offset), next, last }
+}
+
+/// Adds a record for a compacted topic. One key is written all the time, the others only for a while. A third of the records
+/// are tombstones, so some keys end up deleted.
+fn push_keyed(builder: &mut BatchBuilder, value: u64, now: Millis) {
+    let is_hot = value.is_multiple_of(5);
+    let key = if is_hot { "hot".to_owned() } else { format!("{} {}", value / KEYS_LAST, value % 7) };
+    // The values are large, so that a few of them fill a segment.
+    let content = (!value.is_multiple_of(3)).then(|| vec![b'x'; 1_500 + usize::try_from(value % 800).unwrap_or(0)]);
+    let number = RecordHeader { key: "n".into(), value: Some(Bytes::copy_from_slice(&value.to_be_bytes())) };
+    let pushed = builder.push(wall(now), Some(key.as_bytes()), content.as_deref(), &[number]);
+    pushed.expect("a value of a few bytes fits a batch");
+}
+
+/// What the laws know a record by: the number that its producer wrote, or a hash of a coordinator's record, which has a
+/// key.
+pub(crate) fn value_of(record: &Record) -> Option<u64> {
+    let number = record.headers.first().and_then(|header| header.value.as_deref());
+    if let Some(number) = number.and_then(|bytes| bytes.first_chunk::<8>()) {
+        return Some(u64::from_be_bytes(*number));
+    }
+    if let Some(key) = &record.key {
+        return Some(chain(chain(0, key), record.value.as_deref().unwrap_or_default()));
+    }
+    record.value.as_deref().and_then(|bytes| bytes.first_chunk::<8>()).map(|bytes| u64::from_be_bytes(*bytes))
+}

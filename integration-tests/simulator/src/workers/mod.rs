@@ -1,0 +1,331 @@
+//! Transactional producers: they start, pause, die, and are replaced while they still run. `worker` has their side of the
+//! protocol. This file carries their requests to leaders and coordinators, and tells the laws about the answers.
+//!
+//! Each producer has one request in flight. Where a broker may have forwarded a request, it can arrive after the producer has
+//! given up on it.
+
+pub(super) mod worker;
+
+use super::buggify::Point;
+use super::laws::{Law, holds};
+use super::linked::outside::Outbound;
+use super::plan::{LEDGER, TABLE};
+use super::process::{OLD_PRODUCER, partition_of_name};
+use super::sometimes::Sometimes;
+use super::told::{Told, TransactionName};
+use super::wire::{Ask, Asks, Event, Heard, Question, ToBroker};
+use super::world::World;
+use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use replica::input::Acks;
+use std::collections::{BTreeMap, VecDeque};
+use transactions::Partition;
+use worker::{Call, News, Piece, Says, Step, Worker};
+
+/// How long a transaction may be open, ms.
+const TIMEOUT_MS: Millis = 4_000;
+/// How long a producer waits for an answer, ms.
+const PATIENCE_MS: Millis = 1_500;
+/// How long a producer waits before it looks for a missing topic again, ms.
+const MISSING_TOPIC_PAUSE_MS: Millis = 100;
+/// How long each producer may take to commit after the faults, and open transactions to end after the producers stop, ms.
+const WORKS_IN_MS: Millis = 60_000;
+
+/// The running producers, and what they have done so far.
+#[derive(Debug, Default)]
+pub(super) struct Workers {
+    all: BTreeMap<u64, Worker>,
+    begun: u64,
+    transactions: u64,
+    /// The run is ending, so no producer or transaction begins.
+    are_silent: bool,
+    /// Questions to leaders, with who has asked.
+    asked: BTreeMap<u64, u64>,
+    /// How many transactions of each id were committed.
+    committed: BTreeMap<usize, u64>,
+}
+
+impl Workers {
+    /// Whether somebody still waits for this call.
+    pub(super) fn wait_for(&self, worker: u64, call: u64) -> bool {
+        self.all.get(&worker).and_then(|worker| worker.call).is_some_and(|open| open.number == call)
+    }
+}
+
+fn name_of(id: usize) -> String {
+    if id == 0 { OLD_PRODUCER.to_owned() } else { format!("tx{id}") }
+}
+
+impl World {
+    /// Producers come and go. After the faults, only those come who are missing.
+    pub(super) fn workers(&mut self) {
+        let pause = self.rng.between(300, 1_000);
+        self.after(pause, Event::Workers);
+        for id in 0..self.plan.load.transactions {
+            let newest = self.work.all.values().filter(|worker| worker.name.id == id && !worker.is_replaced);
+            let newest = newest.map(|worker| worker.name.worker).next();
+            match newest {
+                None => self.begin_worker(id),
+                Some(worker) if self.faults && self.rng.chance(12) => self.disturb_worker(id, worker),
+                Some(_) => {}
+            }
+        }
+    }
+
+    fn begin_worker(&mut self, id: usize) {
+        // A group has no position in a deleted topic, so the offsets are those of a topic that cannot be deleted.
+        let Some(topic) = self.quorum.image.topics.by_name(OFFSETS_TOPIC).filter(|_| !self.work.are_silent) else {
+            return;
+        };
+        let reads = (topic.name.clone(), topic.id.0);
+        // A predecessor that has no epoch yet is ended: it could get a later epoch than its successor, and fence that one.
+        self.work.all.retain(|_, worker| worker.name.id != id || worker.step != Step::Begin);
+        for worker in self.work.all.values_mut().filter(|worker| worker.name.id == id) {
+            worker.is_replaced = true;
+        }
+        self.work.begun += 1;
+        let (worker, bumps_epoch) = (self.work.begun, id == 0 || self.rng.chance(60));
+        let name = TransactionName { number: 0, id, worker };
+        self.work.all.insert(worker, Worker::new(name, name_of(id), bumps_epoch, reads));
+        self.after(1, Event::Worker(worker));
+    }
+
+    fn disturb_worker(&mut self, id: usize, number: u64) {
+        let (kind, pause) = (self.rng.below(4), self.rng.between(300, 7_000));
+        let what = match kind {
+            0 => {
+                self.work.all.remove(&number);
+                "dies"
+            }
+            1 => {
+                self.begin_worker(id);
+                "is replaced"
+            }
+            _ => {
+                self.work.all.get_mut(&number).into_iter().for_each(|worker| worker.acts_at = self.now + pause);
+                "sleeps"
+            }
+        };
+        self.trace.note(self.now, None, format_args!("producer {number} of id {id} {what}"));
+    }
+
+    /// A producer's turn.
+    pub(super) fn worker(&mut self, number: u64) -> Result<(), String> {
+        let now = self.now;
+        let Some(worker) = self.work.all.get(&number) else { return Ok(()) };
+        let (call, acts_at) = (worker.call, worker.acts_at);
+        let next = self.rng.between(20, 100).max(acts_at.saturating_sub(now));
+        self.after(next, Event::Worker(number));
+        let life = |id: BrokerId| self.nodes.get(&id).filter(|node| node.process.is_some()).map(|node| node.life);
+        match call {
+            Some(call) if call.to.is_none_or(|(id, then)| life(id) != Some(then)) => {
+                self.worker_hears(number, call.number, None)
+            }
+            None if acts_at <= now => self.worker_speaks(number),
+            _ => Ok(()),
+        }
+    }
+
+    /// Sends a producer's next request.
+    fn worker_speaks(&mut self, number: u64) -> Result<(), String> {
+        let Some(worker) = self.work.all.get(&number) else { return Ok(()) };
+        let (id, name, step) = (worker.id.clone(), worker.name, worker.step);
+        let offsets = partition_of_name(&self.quorum.image, OFFSETS_TOPIC, &id);
+        let Some(offsets) = offsets.and_then(|at| i32::try_from(at.partition).ok()) else { return Ok(()) };
+        let Some(says) = worker.says(&Partition { topic: OFFSETS_TOPIC.to_owned(), topic_id: None, index: offsets })
+        else {
+            return self.worker_goes_on(number);
+        };
+        if step == Step::End {
+            let told = Told::TransactionEnds { transaction: name, commit: worker.commits };
+            self.laws.observe(self.now, &told)?;
+        }
+        let may_come_late = worker.may_come_late() || matches!(step, Step::Write(_));
+        let is_late = may_come_late && self.faults && self.rng.chance(2);
+        let to = self.whom_it_asks(number, &says);
+        self.next_op += 1;
+        let call = self.next_op;
+        if let Some(worker) = self.work.all.get_mut(&number) {
+            worker.call = Some(Call { number: call, to, asked_at: self.now });
+        }
+        self.after(PATIENCE_MS, Event::WorkerHears { worker: number, call, answer: None });
+        let is_lost = self.faults && self.rng.below(1_000) < self.plan.net.loss;
+        let Some((broker, life)) = to.filter(|_| !is_lost) else { return Ok(()) };
+        let slow = if Point::SlowClients.is_on(self.plan.buggify) { 60 } else { 6 };
+        let delay = if is_late { self.rng.between(500, 5_000) } else { self.rng.between(1, slow) };
+        let asks = if is_late { Asks::Nobody } else { Asks::Worker(number) };
+        let client = |version| groups::Client {
+            id: format!("w{number}"),
+            host: "/10.0.0.2".to_owned(),
+            viewer: groups::Viewer::default(),
+            version,
+        };
+        let message = match says {
+            Says::Leader(at, ask) => {
+                self.work.asked.insert(call, number);
+                if let Ask::Append { batch, .. } = &ask {
+                    let told = Told::Asked { at, to: broker, acks: Acks::All, values: &batch.values };
+                    self.laws.observe(self.now, &told)?;
+                }
+                ToBroker::Ask { op: call, at, ask }
+            }
+            Says::Group(version, request) => {
+                ToBroker::AskGroup(Box::new(Question { asks, call, name: id, client: client(version), request }))
+            }
+            Says::Transactions(version, request) => {
+                ToBroker::AskTransactions(Box::new(Question { asks, call, name: id, client: client(version), request }))
+            }
+        };
+        self.to_broker(broker, life, delay, message);
+        Ok(())
+    }
+
+    /// The broker that a question goes to, as some broker's image has it, which may be old.
+    fn whom_it_asks(&mut self, number: u64, says: &Says) -> Option<(BrokerId, u64)> {
+        let running: Vec<_> = self.nodes.values().filter_map(|node| node.process.as_ref()).collect();
+        if running.is_empty() {
+            return None;
+        }
+        let known = self.rng.one_of(&running);
+        let worker = self.work.all.get_mut(&number)?;
+        let to = match says {
+            Says::Leader(at, _) => known.image().topics.partition(*at)?.leader?,
+            Says::Group(..) | Says::Transactions(..) => {
+                let of_group = matches!(says, Says::Group(..));
+                let topic = if of_group { OFFSETS_TOPIC } else { TRANSACTIONS_TOPIC };
+                let believed = &mut worker.coordinators[usize::from(of_group)];
+                *believed = believed.or_else(|| known.coordinator_of(topic, &worker.id));
+                (*believed)?
+            }
+        };
+        self.nodes.get(&to).filter(|node| node.process.is_some()).map(|node| (node.id, node.life))
+    }
+
+    /// Somebody has answered: the answer travels, and may be lost.
+    pub(super) fn worker_answered(&mut self, worker: u64, call: u64, heard: Heard) {
+        if self.outside.is_some() {
+            return self.send_out(Outbound::Application(call, heard));
+        }
+        if self.faults && self.rng.below(1_000) < self.plan.net.loss {
+            return;
+        }
+        let slow = if Point::SlowClients.is_on(self.plan.buggify) { 200 } else { 6 };
+        let delay = self.rng.between(1, slow);
+        self.after(delay, Event::WorkerHears { worker, call, answer: Some(Box::new(heard)) });
+    }
+
+    /// Who has asked this of a leader, if it was a producer with transactions.
+    pub(super) fn worker_who_asked(&mut self, op: u64) -> Option<u64> {
+        self.work.asked.remove(&op)
+    }
+
+    /// A producer hears an answer, or gives up waiting for it.
+    pub(super) fn worker_hears(&mut self, number: u64, call: u64, answer: Option<Box<Heard>>) -> Result<(), String> {
+        let now = self.now;
+        let Some(worker) = self.work.all.get_mut(&number) else { return Ok(()) };
+        let Some(call) = worker.call.take_if(|open| open.number == call) else { return Ok(()) };
+        let (name, asked_at) = (worker.name, call.asked_at);
+        let news = worker.hear(answer.map(|answer| *answer), now, &mut self.rng);
+        let (commit, has_ended) = (worker.commits, worker.has_ended);
+        match news {
+            News::Nothing => {}
+            News::OffsetTaken => self.laws.observe(now, &Told::TransactionOffset { transaction: name })?,
+            News::Position(offset) => {
+                self.laws.observe(now, &Told::TransactionsPosition { id: name.id, offset, asked_at })?;
+                self.begin_transaction(number)?;
+            }
+            News::Ended => {
+                self.laws.observe(now, &Told::TransactionEnded { transaction: name, commit })?;
+                let what = if commit { Sometimes::TransactionCommitted } else { Sometimes::TransactionAborted };
+                self.laws.tally.sometimes(what);
+                *self.work.committed.entry(name.id).or_default() += u64::from(commit);
+                self.worker_goes_on(number)?;
+            }
+            News::Fenced => self.laws.tally.sometimes(Sometimes::ProducerFenced),
+        }
+        if has_ended {
+            self.work.all.remove(&number);
+        }
+        let speaks = self.work.all.get(&number).is_some_and(|worker| worker.call.is_none() && worker.acts_at <= now);
+        if speaks { self.worker_speaks(number) } else { Ok(()) }
+    }
+
+    /// A transaction is over.
+    fn worker_goes_on(&mut self, number: u64) -> Result<(), String> {
+        if self.work.are_silent {
+            self.work.all.remove(&number);
+            return Ok(());
+        }
+        let (asks, pause) = (self.rng.chance(20), self.rng.between(20, 400));
+        let Some(worker) = self.work.all.get_mut(&number) else { return Ok(()) };
+        worker.acts_at = self.now + pause;
+        if worker.pauses(asks) { Ok(()) } else { self.begin_transaction(number) }
+    }
+
+    fn begin_transaction(&mut self, number: u64) -> Result<(), String> {
+        if self.work.are_silent {
+            self.work.all.remove(&number);
+            return Ok(());
+        }
+        let Some(ledger) = self.quorum.image.topics.by_name(LEDGER) else {
+            if let Some(worker) = self.work.all.get_mut(&number) {
+                (worker.step, worker.acts_at) = (Step::Position, self.now + MISSING_TOPIC_PAUSE_MS);
+            }
+            return Ok(());
+        };
+        let table = self.quorum.image.topics.by_name(TABLE);
+        let mut pieces = VecDeque::new();
+        for _ in 0..self.rng.between(1, 3) {
+            let topic = table.filter(|_| self.rng.chance(40)).unwrap_or(ledger);
+            let partition = u32::try_from(self.rng.below(topic.partitions.len() as u64)).unwrap_or(0);
+            let values: Vec<u64> = (0..self.rng.between(1, 3)).map(|i| self.values + i).collect();
+            self.values += values.len() as u64;
+            let at = TopicPartition { topic: topic.id, partition };
+            pieces.push_back(Piece::Batch { at, topic: topic.name.clone(), values });
+        }
+        if self.rng.chance(50) {
+            pieces.push_back(Piece::Offset);
+        }
+        let commits = self.rng.chance(75);
+        self.work.transactions += 1;
+        let transaction = self.work.transactions;
+        let Some(worker) = self.work.all.get_mut(&number) else { return Ok(()) };
+        worker.begin(transaction, pieces, commits);
+        let (transaction, pieces) = (worker.name, worker.pieces.clone());
+        for piece in &pieces {
+            if let Piece::Batch { at, values, .. } = piece {
+                self.laws.observe(self.now, &Told::TransactionWrites { transaction, at: *at, values })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that every producer commits a transaction after the faults. Then they stop, and no transaction may stay open.
+    pub(super) fn settle_workers(&mut self) -> Result<(), String> {
+        if self.plan.load.transactions == 0 {
+            return Ok(());
+        }
+        if self.plan.hopeless {
+            // A partition that the producers need may be lost for good.
+            self.work.are_silent = true;
+            return Ok(());
+        }
+        let (before, until) = (self.work.committed.clone(), self.now + WORKS_IN_MS);
+        let idle = |world: &Self| {
+            let gets_on = |id: &usize| world.work.committed.get(id) > before.get(id);
+            (0..world.plan.load.transactions).find(|id| !gets_on(id))
+        };
+        while self.now < until && idle(self).is_some() {
+            self.go(self.now + 100)?;
+        }
+        let what = || format!("producer {:?} does not get on: {:#?}", idle(self), self.work.all);
+        holds(Law::TransactionsEnd, idle(self).is_none(), what)?;
+        self.work.are_silent = true;
+        let until = self.now + WORKS_IN_MS;
+        while self.now < until && !(self.work.all.is_empty() && self.laws.transactions.open().is_empty()) {
+            self.go(self.now + 100)?;
+        }
+        let what = || format!("open in {:?}, producers {:#?}", self.laws.transactions.open(), self.work.all);
+        holds(Law::TransactionsEnd, self.laws.transactions.open().is_empty(), what)
+    }
+}
