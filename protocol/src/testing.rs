@@ -428,6 +428,7 @@ impl FactGen {
             topic: topic.id,
             partition: u32::try_from(partition).ok()?,
             leader,
+            leader_epoch: None,
             last_epoch: (!self.rng.one_in(3)).then_some(3),
             log_end: self.rng.bits() >> 40,
             forced_now: self.rng.one_in(2),

@@ -54,6 +54,8 @@ pub struct Unclean {
     pub epoch: Option<LeaderEpoch>,
     /// The offset from which an operator or the topic's policy last gave records up. Health has reported that.
     pub given_up_from: Option<u64>,
+    /// The leader epoch that began with that election, unless an older `metadata.version` has recorded it.
+    pub given_up_in: Option<LeaderEpoch>,
 }
 
 /// One partition in the applied image.
@@ -118,6 +120,7 @@ impl PartitionView {
             unclean: Unclean {
                 epoch: partition.unclean_epoch,
                 given_up_from: image.topics.last_unclean(at).map(|election| election.log_end),
+                given_up_in: image.topics.last_unclean(at).and_then(|election| election.leader_epoch),
             },
             lossless_since: image.cluster.lossless_since.map(|since| since.max(unclean)),
             foreign: ForeignView::of(image, at, topic),

@@ -58,7 +58,7 @@ impl Node {
 
     fn proves(&self, same_boot: bool) -> bool {
         let (_, recovered) = self.start();
-        restart_state(recovered.found, same_boot).proves(at(), EPOCH)
+        restart_state(recovered.found, same_boot).proves(at(), EPOCH, FlushPolicy::Sync)
     }
 }
 
@@ -98,7 +98,7 @@ fn synced_records_survive_a_power_loss_and_are_proved_complete() {
     node.disk.crash(&mut || false);
     let (_, recovered) = node.start();
     assert_eq!(recovered.partitions[&at()].log.end_offset(), 20);
-    assert!(restart_state(recovered.found, false).proves(at(), EPOCH));
+    assert!(restart_state(recovered.found, false).proves(at(), EPOCH, FlushPolicy::Sync));
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn start_and_prove(disk: &MemStorage) -> Option<bool> {
     let state = read_restart_state(&data).ok()?;
     let mut registry = Registry::open(data.storage(), &data.registry_dir()).ok()?;
     let found = recover(&data, &mut registry, &NoCheckpoints, 1).ok()?.found;
-    Some(RestartState { found, ..state }.proves(at(), EPOCH))
+    Some(RestartState { found, ..state }.proves(at(), EPOCH, FlushPolicy::Sync))
 }
 
 /// A registered broker that was killed with records in the page cache.
@@ -219,7 +219,7 @@ fn records_that_only_the_journal_has_survive_a_power_loss() {
     node.disk.crash(&mut || false);
     let (_, recovered) = node.start();
     assert_eq!(recovered.partitions[&at()].log.end_offset(), 7);
-    assert!(restart_state(recovered.found, false).proves(at(), EPOCH));
+    assert!(restart_state(recovered.found, false).proves(at(), EPOCH, FlushPolicy::Sync));
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn after_damage_in_the_journal_a_partition_is_not_proved_complete() {
         let (data, recovered) = node.start();
         assert!(recovered.partitions[&at()].log.end_offset() > 0, "start {start}: the records stay");
         assert!(recovered.partitions[&at()].damaged, "start {start}");
-        assert!(!restart_state(recovered.found, true).proves(at(), EPOCH), "start {start}");
+        assert!(!restart_state(recovered.found, true).proves(at(), EPOCH, FlushPolicy::Sync), "start {start}");
         drop(data);
         node.disk.kill_process();
     }
@@ -248,7 +248,7 @@ fn a_deleted_partition_directory_stays_a_loss_at_every_start() {
     drop(data);
     for start in 0..3 {
         let (data, recovered) = node.start();
-        assert!(!restart_state(recovered.found, true).proves(at(), EPOCH), "start {start}");
+        assert!(!restart_state(recovered.found, true).proves(at(), EPOCH, FlushPolicy::Sync), "start {start}");
         assert!(recovered.partitions[&at()].damaged);
         drop(data);
         node.disk.kill_process();
@@ -272,7 +272,7 @@ fn a_damaged_log_is_set_aside_and_no_later_start_proves_the_empty_one() {
     for start in 0..3 {
         let (data, recovered) = node.start();
         assert_eq!(recovered.partitions[&at()].log.end_offset(), 0, "start {start}");
-        assert!(!restart_state(recovered.found, true).proves(at(), EPOCH), "start {start}");
+        assert!(!restart_state(recovered.found, true).proves(at(), EPOCH, FlushPolicy::Sync), "start {start}");
         assert_eq!(data.strays().expect("lists").len(), 1, "the damaged bytes are kept, once");
         drop(data);
         node.disk.kill_process();
@@ -315,7 +315,7 @@ fn a_log_whose_transactions_cannot_be_found_is_set_aside() {
         let found = &recovered.partitions[&at()];
         assert_eq!((found.log.end_offset(), found.damaged), (left, has_transactions));
         assert_eq!(data.strays().expect("lists").len(), usize::from(has_transactions));
-        assert_eq!(restart_state(recovered.found, true).proves(at(), EPOCH), !has_transactions);
+        assert_eq!(restart_state(recovered.found, true).proves(at(), EPOCH, FlushPolicy::Sync), !has_transactions);
     }
 }
 
@@ -353,7 +353,7 @@ fn one_failed_read_does_not_give_a_log_up() {
     assert_eq!(recovered.partitions[&at()].log.end_offset(), 20);
     assert!(!recovered.found[&at()].cut_little, "it is unknown what the first attempt cut off");
     assert!(
-        restart_state(recovered.found, true).proves(at(), EPOCH),
+        restart_state(recovered.found, true).proves(at(), EPOCH, FlushPolicy::Sync),
         "by `sync` nothing that counted can have been cut"
     );
     assert!(data.strays().expect("lists").is_empty());
@@ -366,7 +366,7 @@ fn a_log_that_lost_everything_unsynced_is_not_taken_for_an_empty_one() {
     node.disk.crash(&mut || false);
     let (_, recovered) = node.start();
     let found = recovered.found[&at()];
-    assert!(!found.empty && !restart_state(recovered.found, false).proves(at(), EPOCH), "{found:?}");
+    assert!(!found.empty && !restart_state(recovered.found, false).proves(at(), EPOCH, FlushPolicy::Sync), "{found:?}");
 }
 
 /// The first acknowledgement of a partition waits for the sync and until the registry has the directory, but not for
@@ -425,7 +425,7 @@ fn a_partition_that_was_set_aside_and_has_no_new_directory_stays_unproved() {
     for start in 0..3 {
         let (data, recovered) = node.start();
         assert!(!recovered.partitions[&at()].directory_saved, "start {start}: only a new log saves it");
-        assert!(!restart_state(recovered.found, true).proves(at(), EPOCH), "start {start}");
+        assert!(!restart_state(recovered.found, true).proves(at(), EPOCH, FlushPolicy::Sync), "start {start}");
         drop(data);
         node.disk.kill_process();
     }

@@ -61,6 +61,7 @@ features! {
     7 ClusterLinks "Cluster links, the topic `__links`, and producer ids that differ between clusters";
     8 Backup "Backup and restore";
     9 DistinctEpochs "Leader epochs that differ between two mirrors of a topic, and between partitions that are added to its copies";
+    9 ElectionEpochs "Telling what an unclean election gave up from what an old disk lost later";
     9 CutOrder "Choosing the order in which cuts read topics, and `link failover --at-cut`";
 }
 

@@ -387,6 +387,9 @@ pub struct UncleanElection {
     pub partition: u32,
     /// Who was elected.
     pub leader: BrokerId,
+    /// The leader epoch that the election began. None before `metadata.version` 9.
+    #[cfg_attr(feature = "testing", serde(skip))]
+    pub leader_epoch: Option<LeaderEpoch>,
     /// Epoch of its last batch. None for an empty log.
     pub last_epoch: Option<u32>,
     /// The end of its log. Records from there on may be lost.

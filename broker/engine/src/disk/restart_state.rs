@@ -4,8 +4,9 @@
 //! between.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use protocol::ids::{BrokerEpoch, TopicPartition};
+use protocol::ids::{BrokerEpoch, BrokerId, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
+use protocol::metadata::image::MetadataImage;
 use std::collections::BTreeMap;
 
 /// What recovery found of one partition's directory.
@@ -53,15 +54,23 @@ impl RestartState {
         self.clean == Some(claimed.0)
     }
 
-    /// Whether the partition provably has every record that this broker has acknowledged.
-    pub fn proves(&self, at: TopicPartition, claimed: BrokerEpoch) -> bool {
+    /// The restart proof of broker `me`: its partitions in this image that have lost nothing.
+    pub fn proof(&self, image: &MetadataImage, me: BrokerId, claimed: BrokerEpoch) -> Vec<TopicPartition> {
+        let replicas = image.topics.replicas_on(me).chain(image.topics.deleted_replicas_on(me));
+        replicas.filter(|at| self.proves(*at, claimed, image.topic_config(at.topic).flush_policy)).collect()
+    }
+
+    /// Whether the partition provably has every record that this broker has acknowledged. `policy` is its topic's.
+    pub fn proves(&self, at: TopicPartition, claimed: BrokerEpoch, policy: FlushPolicy) -> bool {
         // No directory exists and none is expected, so the partition never had a record.
         let Some(found) = self.found.get(&at) else { return true };
         if !found.whole {
             return false;
         }
         let page_cache = self.same_boot && claimed.0 == self.epoch && found.cut_little;
-        found.empty || found.policy == FlushPolicy::Sync || self.is_clean(claimed) || page_cache
+        // A disk that knows nothing of the topic's looser policy may be a snapshot from before the change.
+        let is_synced = found.policy == FlushPolicy::Sync && policy == FlushPolicy::Sync;
+        found.empty || is_synced || self.is_clean(claimed) || page_cache
     }
 }
 
@@ -80,31 +89,37 @@ mod tests {
     #[test]
     fn a_whole_synced_log_and_one_that_never_existed_are_proved_complete() {
         let state = state(WHOLE);
-        assert!(state.proves(at(0), CLAIMED));
-        assert!(state.proves(at(1), CLAIMED), "no directory, and none in the registry");
+        assert!(state.proves(at(0), CLAIMED, FlushPolicy::Sync));
+        assert!(state.proves(at(1), CLAIMED, FlushPolicy::Sync), "no directory, and none in the registry");
+    }
+
+    #[test]
+    fn a_synced_log_proves_nothing_after_a_power_cut_if_its_topic_no_longer_syncs() {
+        assert!(!state(WHOLE).proves(at(0), CLAIMED, FlushPolicy::Os));
+        assert!(RestartState { clean: Some(CLAIMED.0), ..state(WHOLE) }.proves(at(0), CLAIMED, FlushPolicy::Os));
     }
 
     #[test]
     fn a_damaged_missing_or_set_aside_log_is_never_proved() {
         let mut broken = state(Found { whole: false, ..WHOLE });
         (broken.clean, broken.same_boot) = (Some(5), true);
-        assert!(!broken.proves(at(0), CLAIMED));
+        assert!(!broken.proves(at(0), CLAIMED, FlushPolicy::Sync));
     }
 
     #[test]
     fn an_unsynced_log_is_proved_by_a_clean_stop_or_by_the_page_cache() {
         for policy in [FlushPolicy::Os, FlushPolicy::Interval] {
             let mut state = state(Found { policy, cut_little: true, ..WHOLE });
-            assert!(!state.proves(at(0), CLAIMED));
+            assert!(!state.proves(at(0), CLAIMED, FlushPolicy::Sync));
             state.same_boot = true;
-            assert!(state.proves(at(0), CLAIMED));
-            assert!(!state.proves(at(0), BrokerEpoch(4)), "the boot belongs to another epoch");
+            assert!(state.proves(at(0), CLAIMED, FlushPolicy::Sync));
+            assert!(!state.proves(at(0), BrokerEpoch(4), FlushPolicy::Sync), "the boot belongs to another epoch");
             state.found.insert(at(0), Found { policy, ..WHOLE });
-            assert!(!state.proves(at(0), CLAIMED), "more than one batch was cut");
+            assert!(!state.proves(at(0), CLAIMED, FlushPolicy::Sync), "more than one batch was cut");
             state.clean = Some(5);
-            assert!(state.proves(at(0), CLAIMED));
+            assert!(state.proves(at(0), CLAIMED, FlushPolicy::Sync));
             state.clean = Some(4);
-            assert!(!state.proves(at(0), CLAIMED), "the marker of another incarnation");
+            assert!(!state.proves(at(0), CLAIMED, FlushPolicy::Sync), "the marker of another incarnation");
         }
     }
 

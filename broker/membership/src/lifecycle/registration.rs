@@ -104,8 +104,7 @@ pub(super) async fn send_proof(
     let cluster = parts.handles.images.cluster();
     let me = parts.registrant.me;
     let image = parts.handles.images.load();
-    let replicas = image.topics.replicas_on(me).chain(image.topics.deleted_replicas_on(me));
-    let proved: Vec<_> = replicas.filter(|at| claimed.is_some_and(|c| parts.restart_state.proves(*at, c))).collect();
+    let proved = claimed.map(|claimed| parts.restart_state.proof(&image, me, claimed)).unwrap_or_default();
     let mut chunks: Vec<&[_]> = proved.chunks(limits::PROOF_PARTITIONS_PER_REQUEST).collect();
     if chunks.is_empty() {
         chunks.push(&[]);

@@ -163,6 +163,7 @@ impl Replica {
             }
             Input::Flushed { generation, upto } => {
                 if self.own.log.flushed(generation, upto) {
+                    effects.extend(self.log_end_report().map(Effect::ReportLogEnd));
                     self.acknowledge(effects);
                 }
             }
@@ -385,15 +386,21 @@ impl Replica {
     }
 
     /// While nobody leads: the report for the active controller. To be sent again when another one becomes active.
+    ///
+    /// Under `flush.policy=sync` it waits for the flush, or a replica that has just caught up could be elected for committed records
+    /// that are not on its disk.
     pub fn log_end_report(&self) -> Option<LogEndReport> {
         let Role::Leaderless(view) = &self.role else { return None };
-        Some(self.own.report(view.leader_epoch))
+        (!self.own.log.awaits_sync()).then(|| self.own.report(view.leader_epoch))
     }
 
     /// Whether an unclean election that health has reported explains the loss of the records from this offset on.
     pub fn is_given_up(&self, from: u64) -> bool {
         // A log that has followed the elected leader has no records left that the election gave up.
-        let unclean = self.view().map(|view| view.unclean).filter(|unclean| self.own.agreed_epoch() < unclean.epoch);
+        let unclean = self
+            .view()
+            .map(|view| view.unclean)
+            .filter(|unclean| self.own.agreed_epoch() < unclean.given_up_in.or(unclean.epoch));
         unclean.and_then(|unclean| unclean.given_up_from).is_some_and(|end| from <= end)
     }
 }

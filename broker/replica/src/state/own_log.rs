@@ -62,6 +62,11 @@ impl OwnLog {
         if self.directory_is_saved() { self.durable_end } else { 0 }
     }
 
+    /// Whether the policy asks for a sync of records that the log has, and it has not finished.
+    pub(super) fn awaits_sync(&self) -> bool {
+        self.policy.synced_only() && self.durable_end < self.end
+    }
+
     pub(super) fn directory_is_saved(&self) -> bool {
         self.directory == Directory::Saved
     }

@@ -15,7 +15,7 @@ use crate::decide::sessions::Sessions;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::{PartitionChange, RecoveryState};
+use protocol::metadata::record::{LossCause, PartitionChange, RecoveryState};
 use protocol::metadata::recovery::epoch_floor;
 use protocol::metadata::topics::Partition;
 
@@ -41,8 +41,9 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     // The proof of a fenced broker may yet fail.
     let is_witness = |b: BrokerId| logs.is_member(b) && image.brokers.get(b).is_some_and(|b| b.proved);
     // A longer log on a broker that is not active confirms nothing.
-    let has_witness =
-        logs.ends.iter().any(|(b, end)| *b != member && is_witness(*b) && logs.rank(end) <= logs.rank(&own));
+    let witnesses =
+        || logs.ends.iter().filter(|(b, end)| *b != member && is_witness(*b) && logs.rank(end) <= logs.rank(&own));
+    let has_witness = witnesses().next().is_some();
     // A broker that is unwell may not have synced what it reports.
     let is_well = |b: BrokerId| !sessions.standing().unwell.contains_key(&b);
     let extends = |b: BrokerId, end: &ReportedEnd| !has_witness && is_well(b) && logs.extends(end, &own);
@@ -76,13 +77,14 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     let wait_ms = missing.iter().map(patience).max().map_or(0, |ms| (since + ms).saturating_sub(now.mono));
 
     let mut change = electorate.install(at.partition, old, leader)?;
-    if leader != member || rivals.iter().any(|b| !logs.is_left_behind(*b)) {
+    let may_diverge = has_witness && !witnesses().any(|(_, end)| continues(&own, end));
+    if leader != member || may_diverge || rivals.iter().any(|b| !logs.is_left_behind(*b)) {
         change.recovery = Some(RecoveryState::Recovering);
     }
     Some(Outcome { leader, change, missing, wait_ms })
 }
 
-/// Whether the last member of a partition without syncs has no records, although other replicas have had some.
+/// Whether the last member of a partition has no records, although other replicas have had unsynced ones.
 ///
 /// An empty log is the only kind that passes the proof after a power cut, and it does so on a snapshot from before the first write, too.
 /// The others may have lost records, so the election is an unclean one. It needs no operator: any log has all that this member has.
@@ -92,15 +94,26 @@ pub(crate) fn is_contradicted(image: &MetadataImage, sessions: &Sessions, at: To
     let log_end = |b: BrokerId| reported(sessions, at, old, b).map(|end| end.log_end);
     let is_in_doubt =
         image.brokers.is_active(member) && log_end(member) == Some(0) && sessions.unconfirmed.contains(member, at);
-    if !is_in_doubt || image.topic_config(at.topic).flush_policy == FlushPolicy::Sync {
+    if !is_in_doubt {
         return false;
     }
     let others = || old.electable().filter(|b| *b != member);
     let is_back = |b: BrokerId| log_end(b).is_some() && image.brokers.get(b).is_some_and(|b| has_own_disk(image, b));
+    if image.topic_config(at.topic).flush_policy == FlushPolicy::Sync {
+        // The policy may have been changed just before the power cut, or after it.
+        let is_intact = |b: BrokerId| reported(sessions, at, old, b).is_some_and(|end| !end.damaged);
+        return others().any(|b| is_back(b) && is_intact(b) && sessions.unconfirmed.has_failed_proof(b, at));
+    }
     // Under such a rule the ELR had a second member, whose proof can only have failed for a log that was written to.
     let has_failed_proof =
         image.partition_rule(topic, old).min_replicas > 1 && others().next().is_some() && others().all(is_back);
     has_failed_proof || others().any(|b| log_end(b) > Some(0))
+}
+
+/// Whether the `longest` log certainly continues that of another member. If that one ends in an earlier epoch, a later leader may have
+/// committed its last records, while the longest is an old copy that has uncommitted ones in their place.
+fn continues(longest: &ReportedEnd, other: &ReportedEnd) -> bool {
+    other.last_epoch == longest.last_epoch || other.log_end <= longest.log_start
 }
 
 impl Outcome {
@@ -157,10 +170,15 @@ impl Logs<'_> {
         continues && is_current && !end.damaged && end.log_end > member.log_end && end.log_start >= member.log_start
     }
 
-    /// Whether the broker has not registered since an operator recovered the cluster. If it returns, it keeps what it cuts anyway.
+    /// Whether an operator has given up the broker's data centre, and it has not registered since.
     fn is_left_behind(&self, broker: BrokerId) -> bool {
-        let floor = u64::from(epoch_floor(self.image.cluster.incarnation).0);
-        self.image.brokers.get(broker).is_none_or(|b| b.epoch.0 < floor)
+        let cluster = &self.image.cluster;
+        let mut given_up = cluster.lost_dcs.iter().filter(|loss| loss.cause == LossCause::Failover);
+        let floor = u64::from(epoch_floor(cluster.incarnation).0);
+        self.image
+            .brokers
+            .get(broker)
+            .is_none_or(|b| b.epoch.0 < floor && given_up.any(|loss| loss.dc.contains(&b.locality)))
     }
 }
 

@@ -81,6 +81,9 @@ fn drop_unproved(work: &mut Work<'_>, at: BrokerRef) -> bool {
             Some(at.broker),
         )
     });
+    if image.brokers.get(at.broker).is_some_and(|broker| broker.proof_admissible) {
+        work.sessions.unconfirmed.proofs_failed(at.broker, changes.iter().map(|(partition, _)| *partition));
+    }
     push_changes(work.draft, changes);
     work.sessions.progress.set_scan_of(at, ScanReason::Unproved, position);
     position.done

@@ -16,6 +16,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::configs::{FlushPolicy, UncleanRecoveryPolicy};
 use protocol::metadata::draft::Draft;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{Fact, LeaderChange, PartitionChange, RecoveryState, UncleanElection};
 use protocol::metadata::topics::{Partition, Topic};
@@ -103,11 +104,13 @@ pub(crate) fn elect(
     if !request.dry_run {
         // An observer may have the only copy that is left. It can lead only as a promoted one.
         let promoted = (!old.is_electable(leader)).then(|| [&old.promoted[..], &[leader]].concat());
+        let leader_epoch = image.cluster.allows(Feature::ElectionEpochs).then(|| old.leader_epoch.next());
         push_changes(draft, vec![(at, PartitionChange { promoted, ..Electorate::unclean(at.partition, leader) })]);
         draft.push(Fact::UncleanElection(UncleanElection {
             topic: at.topic,
             partition: at.partition,
             leader,
+            leader_epoch,
             last_epoch: end.last_epoch,
             log_end: end.log_end,
             forced_now,

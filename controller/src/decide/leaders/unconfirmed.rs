@@ -18,6 +18,8 @@ pub(crate) struct Unconfirmed {
     members: BTreeMap<BrokerId, BTreeMap<TopicPartition, FirstReport>>,
     /// The brokers that have registered with this controller. The others may never have restarted.
     restarted: BTreeSet<BrokerId>,
+    /// Replicas whose restart proof has failed on their own disk, and that have not been in the ISR since.
+    failed_proofs: BTreeMap<BrokerId, BTreeSet<TopicPartition>>,
     /// Members that join an ISR in the batch being written.
     joining: Vec<(BrokerId, TopicPartition)>,
 }
@@ -46,6 +48,14 @@ impl Unconfirmed {
         self.restarted.contains(&broker)
     }
 
+    pub(crate) fn proofs_failed(&mut self, broker: BrokerId, partitions: impl Iterator<Item = TopicPartition>) {
+        self.failed_proofs.entry(broker).or_default().extend(partitions);
+    }
+
+    pub(crate) fn has_failed_proof(&self, broker: BrokerId, at: TopicPartition) -> bool {
+        self.failed_proofs.get(&broker).is_some_and(|partitions| partitions.contains(&at))
+    }
+
     /// Takes a fact of the batch being written. `image` includes it.
     pub(crate) fn note(&mut self, fact: &Fact, image: &MetadataImage) {
         match fact {
@@ -54,6 +64,8 @@ impl Unconfirmed {
                 let deleted = deleted.filter(|(_, state)| state.is_electable(new.broker)).map(|(at, _)| at);
                 let replicas = image.topics.replicas_on(new.broker).chain(deleted);
                 self.members.insert(new.broker, replicas.map(|at| (at, None)).collect());
+                let hosted = &self.members[&new.broker];
+                self.failed_proofs.entry(new.broker).or_default().retain(|at| hosted.contains_key(at));
                 self.restarted.insert(new.broker);
                 self.joining.retain(|(broker, _)| *broker != new.broker);
             }
@@ -76,6 +88,7 @@ impl Unconfirmed {
         for (broker, at) in std::mem::take(&mut self.joining) {
             if applied && let Some(partitions) = self.members.get_mut(&broker) {
                 partitions.remove(&at);
+                self.failed_proofs.entry(broker).or_default().remove(&at);
             }
         }
     }

@@ -36,7 +36,7 @@ use engine::metadata::feed::{FeedFault, FeedReader};
 use engine::partition::Partition;
 pub use law::Law;
 pub(super) use law::holds;
-use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
+use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicId, TopicPartition};
 use protocol::metadata::batch::MetadataBatch;
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::image::MetadataImage;
@@ -63,6 +63,8 @@ pub(super) struct Laws {
     leaders: BTreeMap<(TopicPartition, LeaderEpoch), Who>,
     /// Unclean elections that an operator has asked for.
     unclean_asked: BTreeSet<TopicPartition>,
+    /// The topics that have had another flush policy than `sync`.
+    unsynced: BTreeSet<TopicId>,
     /// When the batch committed that ended a leader's epoch.
     deposed: BTreeMap<(TopicPartition, LeaderEpoch), Millis>,
     commits: Commits,
@@ -159,13 +161,13 @@ impl Laws {
         before: &MetadataImage,
         after: &MetadataImage,
     ) -> Result<(), String> {
+        let topics = after.topics.iter().map(|topic| topic.id);
+        self.unsynced.extend(topics.filter(|id| after.topic_config(*id).flush_policy != FlushPolicy::Sync));
         for fact in &batch.facts {
             if let Fact::UncleanElection(unclean) = fact {
                 let at = TopicPartition { topic: unclean.topic, partition: unclean.partition };
-                // A topic that does not sync comes back by itself once it has no replica that is known to be complete.
-                let is_by_policy = before.topic_config(at.topic).flush_policy != FlushPolicy::Sync
-                    || after.topic_config(at.topic).flush_policy != FlushPolicy::Sync;
-                let asked = self.unclean_asked.contains(&at) || is_by_policy;
+                // A topic that has gone without syncs comes back by itself once it has no replica that is known to be complete.
+                let asked = self.unclean_asked.contains(&at) || self.unsynced.contains(&at.topic);
                 let what = || format!("{at}: an unclean election that nobody asked for");
                 holds(Law::ElectedFromMembers, asked, what)?;
                 self.give_up(at);

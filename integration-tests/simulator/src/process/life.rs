@@ -59,10 +59,7 @@ impl Process {
 
     /// Partitions that this start can prove, as the image has them.
     pub(crate) fn proved(&self) -> Vec<TopicPartition> {
-        let me = self.setup.id;
-        let topics = &self.image().topics;
-        let places = topics.replicas_on(me).chain(topics.deleted_replicas_on(me));
-        places.filter(|at| self.admissible && self.restart_state.proves(*at, self.claimed)).collect()
+        if self.admissible { self.restart_state.proof(self.image(), self.setup.id, self.claimed) } else { Vec::new() }
     }
 
     /// The claim to register with, and what it was chosen by.

@@ -296,7 +296,16 @@ fn unclean_elections_are_recorded_until_the_topic_is_purged() {
     let record = |partition, leader| {
         let leader = BrokerId(leader);
         let at_ms = 1;
-        UncleanElection { topic: topic(), partition, leader, last_epoch: None, log_end: 9, forced_now: false, at_ms }
+        UncleanElection {
+            topic: topic(),
+            partition,
+            leader,
+            leader_epoch: None,
+            last_epoch: None,
+            log_end: 9,
+            forced_now: false,
+            at_ms,
+        }
     };
     refuses(&image, Fact::UncleanElection(record(1, 1)), "no partition 1");
     refuses(&image, Fact::UncleanElection(record(0, 4)), "no replica");

@@ -10,7 +10,7 @@ use super::links::{
 use super::shared::{
     BrokerRefV1, ConfigResourceV1, ConfigSetV1, DataCentreLostV1, DataCentreV1, EndpointV1, GoalV1,
     GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1, PartitionReplicationChangedV1, ProtectionV1,
-    RecoveryStateV1, TopicFollowsGoalV1, UncleanElectionV1,
+    RecoveryStateV1, TopicFollowsGoalV1, UncleanElectionV1, UncleanElectionV2,
 };
 use super::{Stores, stored_enums, stored_structs};
 use crate::metadata::envelope::kinds;
@@ -38,7 +38,7 @@ kinds! { pub Fact, values need feature_of_value;
     12 TopicPurged [1: TopicPurgedV1, Base];
     13 ConfigSet [1: ConfigSetV1, Base];
     14 ConfigUnset [1: ConfigUnsetV1, Base];
-    15 UncleanElection [1: UncleanElectionV1, Base];
+    15 UncleanElection [1: UncleanElectionV1, Base] [2: UncleanElectionV2, ElectionEpochs];
     16 BrokerRemoved [1: BrokerRefV1, BrokerRemoval];
     17 TopicUndeleted [1: TopicUndeletedV1, TopicRestore];
     18 TopicDiscarded [1: TopicDiscardedV1, TopicRestore];

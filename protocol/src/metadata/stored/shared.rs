@@ -40,6 +40,17 @@ stored_structs! {
         log_end: u64,
         forced_now: bool,
         at_ms: u64,
+    } without { leader_epoch: None }
+
+    struct UncleanElectionV2 for UncleanElection {
+        topic: Uuid,
+        partition: u32,
+        leader: u32,
+        last_epoch: Option<u32>,
+        log_end: u64,
+        forced_now: bool,
+        at_ms: u64,
+        leader_epoch: Option<u32>,
     }
 
     struct DataCentreV1 for DataCentre { region: String, dc: String }

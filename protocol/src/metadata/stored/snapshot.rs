@@ -9,6 +9,7 @@ use super::links::{ForeignLogRestoredV1, ForeignLogRestoredV2, LinkV1, ProducerP
 use super::shared::{
     ConfigSetV1, DataCentreLostV1, EndpointV1, GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1,
     PartitionReplicationChangedV1, ProtectionV1, RecoveryStateV1, TopicFollowsGoalV1, UncleanElectionV1,
+    UncleanElectionV2,
 };
 use super::{Stores, stored_enums, stored_structs};
 use crate::metadata::brokers::{Broker, BrokerState};
@@ -30,7 +31,7 @@ kinds! { pub Restored, values need feature_of_value;
     1004 TopicRestored [1: TopicV1, Base];
     1005 PartitionsRestored [1: PartitionsRestoredV1, Base] [2: PartitionsRestoredV2, SurvivalGoals];
     1006 ConfigRestored [1: ConfigSetV1, Base];
-    1007 UncleanRestored [1: UncleanElectionV1, Base];
+    1007 UncleanRestored [1: UncleanElectionV1, Base] [2: UncleanElectionV2, ElectionEpochs];
     1008 SnapshotEnded [1: SnapshotEndedV1, Base];
     1009 RecoveryRestored [1: RecoveryRestoredV1, Base];
     1010 AccessRestored [1: AccessChangeV1, AccessControl];

@@ -174,7 +174,11 @@ fn records_that_a_leader_with_an_old_disk_lacks_are_reported_with_or_without_a_h
         trio.commit(|view| {
             (view.leader, view.leader_epoch) = (Some(BrokerId(3)), view.leader_epoch.next());
             (view.isr, view.elr) = ([BrokerId(3)].into(), [BrokerId(1), BrokerId(2)].into());
-            view.unclean = replica::view::Unclean { epoch: is_marked.then_some(view.leader_epoch), given_up_from };
+            view.unclean = replica::view::Unclean {
+                epoch: is_marked.then_some(view.leader_epoch),
+                given_up_from,
+                given_up_in: None,
+            };
         });
         trio.reconnect();
         assert_eq!((trio.log(1).1, trio.kept(1)), (3, kept));
@@ -183,14 +187,18 @@ fn records_that_a_leader_with_an_old_disk_lacks_are_reported_with_or_without_a_h
 
 #[test]
 fn an_earlier_unclean_election_does_not_explain_the_loss_of_later_records() {
-    let mut trio = Trio::split(true);
-    trio.commit(|view| {
-        view.unclean = replica::view::Unclean { epoch: Some(view.leader_epoch), given_up_from: Some(3) };
-        (view.leader, view.leader_epoch) = (Some(BrokerId(3)), view.leader_epoch.next());
-        (view.isr, view.elr) = ([BrokerId(3)].into(), [BrokerId(1), BrokerId(2)].into());
-    });
-    trio.reconnect();
-    assert_eq!((trio.log(1).1, trio.kept(1)), (3, (2, 0)));
+    for is_marked in [false, true] {
+        let mut trio = Trio::split(true);
+        trio.commit(|view| {
+            let (elected_in, next) = (view.leader_epoch, view.leader_epoch.next());
+            let epoch = Some(if is_marked { next } else { elected_in });
+            view.unclean = replica::view::Unclean { epoch, given_up_from: Some(3), given_up_in: Some(elected_in) };
+            (view.leader, view.leader_epoch) = (Some(BrokerId(3)), next);
+            (view.isr, view.elr) = ([BrokerId(3)].into(), [BrokerId(1), BrokerId(2)].into());
+        });
+        trio.reconnect();
+        assert_eq!((trio.log(1).1, trio.kept(1)), (3, (2, 0)));
+    }
 }
 
 #[test]

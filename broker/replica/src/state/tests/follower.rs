@@ -294,6 +294,21 @@ fn without_a_leader_the_log_end_is_reported_once_per_epoch_and_on_request() {
 }
 
 #[test]
+fn without_a_leader_records_are_reported_only_once_they_are_synced() {
+    let (mut rig, subscription) = copying();
+    rig.push(subscription, &[(0, 6, 5)], 6);
+    rig.assign(PartitionView {
+        leader: None,
+        leader_epoch: LeaderEpoch(6),
+        partition_epoch: PartitionEpoch(9),
+        ..view()
+    });
+    assert_eq!((rig.replica.role(), rig.replica.log_end_report()), (RoleName::Leaderless, None));
+    let effects = rig.flushed(6);
+    assert!(matches!(effects[..], [Effect::ReportLogEnd(report)] if report.log_end == 6), "{effects:?}");
+}
+
+#[test]
 fn without_its_own_registration_in_the_image_a_replica_is_idle() {
     let mut other = following(TWO, 5);
     other.members.get_mut(&ME).expect("me").broker_epoch = None;

@@ -1,9 +1,11 @@
 //! Elections among brokers that have restarted, one of them from an old copy of its disk.
 
 use super::*;
+use crate::decide::command::{Command, ReportLogEnds};
 use crate::decide::tests::scene::Scene;
 use crate::decide::tests::world::*;
 use protocol::error::ErrorCode;
+use protocol::metadata::recovery::{begin_again, next_incarnation};
 use protocol::rpc::pb::admin::v1 as wire;
 
 /// All three brokers have died while the partition had this ISR.
@@ -158,9 +160,10 @@ fn a_restart_keeps_a_member_from_relieving_a_stuck_leader_and_a_new_controller_d
 
 #[test]
 fn a_snapshot_from_before_the_first_write_does_not_hide_what_a_power_cut_took_from_an_unsynced_topic() {
-    for log_end in [0, 50] {
+    // The topic may have gone back to `sync` before the records were synced.
+    for (policy, log_end) in [("os", 0), ("os", 50), ("sync", 0), ("sync", 50)] {
         let (mut world, at) = after_power_cut("2", &[1, 2, 3]);
-        world.execute(configs(wire::ResourceKind::ResourceTopic, "t", &[("flush.policy", "os")], &[])).expect("set");
+        world.execute(configs(wire::ResourceKind::ResourceTopic, "t", &[("flush.policy", policy)], &[])).expect("set");
         come_back(&mut world, at, 1, 0);
         for id in [2, 3] {
             world.restart(id, 2);
@@ -204,4 +207,28 @@ fn an_old_disk_is_not_confirmed_by_the_longer_log_of_a_leader_that_is_stopping()
         world.report_end(at, id, log_end);
     }
     assert_eq!(elected(&world, at), None);
+}
+
+#[test]
+fn an_old_disk_waits_for_the_others_after_a_recovery_of_the_controllers_too() {
+    let (mut world, at) = after_power_cut("2", &[1, 2, 3]);
+    world.image = begin_again(&world.image, next_incarnation(1, 7), 3);
+    world.sessions = Sessions::new(timers());
+    world.sessions.takeover(&world.image, world.mono);
+    come_back(&mut world, at, 1, 100);
+    world.pass(2 * COMPARISON_WAIT_MS, &[1]);
+    assert_eq!(elected(&world, at), None);
+    come_back(&mut world, at, 2, 200);
+    assert_eq!(elected(&world, at), Some((2, false)));
+}
+
+#[test]
+fn a_log_that_wins_only_by_a_later_epoch_leads_in_an_epoch_that_is_marked() {
+    let (mut world, at) = after_power_cut("2", &[1, 2, 3]);
+    restart(&mut world, at, 1);
+    let leader_epoch = world.partition(at).leader_epoch;
+    let ends = vec![ReportedEnd { at, leader_epoch, last_epoch: Some(1), log_end: 100, log_start: 0, damaged: false }];
+    world.run(Command::ReportLogEnds(ReportLogEnds { broker: b(1), epoch: world.epoch(1), ends })).expect("taken");
+    come_back(&mut world, at, 2, 200);
+    assert_eq!(elected(&world, at), Some((1, true)));
 }
