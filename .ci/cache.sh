@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Keeps builds between runs, in a cache outside the clone. `.ci/run`, `.ci/cargo` and `.ci/nightly` read this file.
+# Keeps builds between runs, in a cache outside the clone. `.ci/run`, `.ci/cargo` and `.ci/soak` read this file.
 #
 # Cargo judges a source file by its modification time, and tests have the path of their sources compiled in. Clones that only shared a
 # target folder would rebuild everything, or take each other's programs for their own. So all builds use one copy of the sources in the

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # The steps that are due when their files change. `.ci/run` reads this file, and `.ci/steps` lists their files.
-# Their sizes suit two slow cores. `.ci/nightly` has the full sizes.
+# Their sizes suit two slow cores. `.ci/soak` has the full sizes.
 
 step_docs() {
   # With --document-private-items, links to private items work.
@@ -41,7 +41,7 @@ step_service-sim() {
   "$SIMS/seawall-sim" services --seeds 1..16
 }
 
-# Tests of the tests: each plants a bug and must notice it. One of them takes minutes and is left for the night.
+# Tests of the tests: each plants a bug and must notice it. One of them takes minutes and is left to the soak.
 step_planted() {
   install_tool strace strace
   local -a skip=(--skip planted_bugs::a_missing_partition_sync_is_seen)
@@ -63,7 +63,7 @@ step_fuzz() {
   "$TOOLS/seawall-fuzz" --inputs 2000
 }
 
-# The runs with random faults are left for the night: they need optimised nodes that lose their unsynced data when they are killed.
+# The runs with random faults are left to the soak: they need optimised nodes that lose their unsynced data when they are killed.
 step_network() {
   install_tool ip iproute2
   install_tool nft nftables

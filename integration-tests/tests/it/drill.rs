@@ -1,4 +1,4 @@
-//! `seawall drill`: a drill passes, a drill shows a loss, and none leaves anything behind. `.ci/nightly drills` runs all of them.
+//! `seawall drill`: a drill passes, a drill shows a loss, and none leaves anything behind. `.ci/soak drills` runs all of them.
 
 use crate::program;
 use integration_tests::command::seawall;

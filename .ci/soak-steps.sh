@@ -1,18 +1,14 @@
-#!/usr/bin/env bash
-# Every test at its full size. It goes on after a failure, and lists the outcome of each step at the end.
-# Usage: .ci/nightly                   all steps, which takes a night
-#        .ci/nightly systems backlog   only these steps
-# A step that returns 4 lacks something on this machine, such as Docker or PostgreSQL. That is listed, and is no failure.
-set -uo pipefail
-cd "$(dirname "$0")/.." || exit 1
+# shellcheck shell=bash
+# The long tests. `.ci/soak` reads this file.
 
-source .ci/cache.sh
-lock_cache .ci/nightly "$@"
-
-readonly STEPS=(
-  ci assertions install differential systems suites backlog failover exactly-once access hostile
-  service-sim mutants torture fuzz network datacentres drills links backup traffic balancer console-scale compose link-sim backup-sim core-sim
+declare -a STEPS=(
+  core-sim link-sim backup-sim hard-seeds regressions service-sim torture fuzz network datacentres links backup failover exactly-once
+  access hostile drills assertions differential systems suites backlog traffic balancer console-scale compose install ci planted remove-checks
 )
+# A hunt can take minutes, so each planted bug is a step of its own.
+for patch in integration-tests/mistakes/[a-z]*.patch; do
+  STEPS+=("bug:$(basename "$patch" .patch)")
+done
 readonly CLIENTS=integration-tests/clients
 readonly CLONE="$PWD"
 readonly SEAWALL="$TARGET/release/seawall" SIMS="$TARGET/sims-build/sims"
@@ -22,9 +18,9 @@ readonly CHECKED="$SIMS/seawall-power-loss"
 with_cluster() (
   program="$1"
   shift
-  export XDG_STATE_HOME="$TARGET/nightly"
-  trap '"$program" dev purge --data-dir "$TARGET/nightly/dev"' EXIT
-  "$program" dev --data-dir "$TARGET/nightly/dev" --port-base 27100 --no-kafka-port --detach >/dev/null
+  export XDG_STATE_HOME="$TARGET/soak"
+  trap '"$program" dev purge --data-dir "$TARGET/soak/dev"' EXIT
+  "$program" dev --data-dir "$TARGET/soak/dev" --port-base 27100 --no-kafka-port --detach >/dev/null
   "$@" -b 127.0.0.1:27210
 )
 
@@ -51,24 +47,25 @@ all_drills() {
   done
 }
 
-# `step NAME`: runs one step, and stops it at its first failure.
+# `step NAME SEED`: runs one step, and stops it at its first failure.
 step() (
   set -e
+  seed="$2"
   case "$1" in
-    # These steps of .ci/run have only one size.
-    ci) .ci/run lockfile fmt scripts clippy docs test package manual bench kafka-clients console manifests observe ;;
+    # These slow steps of .ci/run have only one size.
+    ci) .ci/run docs bench console manifests observe ;;
     # The other steps test the release build. These nodes have debug assertions and overflow checks.
     assertions)
       SEAWALL_TEST_CHAOS=full cargo test --locked --workspace --test it
       "$SIMS/seawall-hostile" all --program "$CHECKED"
-      cargo run --locked -p seawall-kafka-differential -- --seeds 1001..1301 --program "$CHECKED"
+      cargo run --locked -p seawall-kafka-differential -- --seeds "$seed..$((seed + 300))" --program "$CHECKED"
       "$CLIENTS/failover/run" --outcomes-only --program "$CHECKED"
       "$CLIENTS/exactly-once/run" --quick --program "$CHECKED"
       "$CLIENTS/access/run" --program "$CHECKED"
       with_cluster "$CHECKED" "$CLIENTS/run" java kafka-tools confluent-kafka kafka-python aiokafka kafkajs sarama franz-go
       ;;
     install) install_from_git ;;
-    differential) cargo run --locked -p seawall-kafka-differential -- --seeds 1..1001 --program "$SEAWALL" ;;
+    differential) cargo run --locked -p seawall-kafka-differential -- --seeds "$seed..$((seed + 1000))" --program "$SEAWALL" ;;
     systems) "$CLIENTS/systems/run" all --program "$SEAWALL" ;;
     suites) PATH="$TARGET/release:$PATH" with_cluster "$SEAWALL" "$CLIENTS/suites/run" all ;;
     backlog) with_cluster "$SEAWALL" "$CLIENTS/run" franz-go-backlog ;;
@@ -81,18 +78,14 @@ step() (
       "$SIMS/seawall-hostile" overload --seconds 60 --program "$SEAWALL"
       "$SIMS/seawall-hostile" full-disk --program "$SEAWALL"
       ;;
-    service-sim)
-      SEAWALL_TEST_CHAOS=full .ci/run planted
-      "$SIMS/seawall-sim" services --seeds 1..101
-      ;;
-    mutants)
-      "$SIMS/seawall-sim" mutants
-      integration-tests/mistakes/remove-checks
-      ;;
+    service-sim) "$SIMS/seawall-sim" services --seeds "$seed..$((seed + 100))" ;;
+    planted) SEAWALL_TEST_CHAOS=full .ci/run planted ;;
+    remove-checks) integration-tests/mistakes/remove-checks ;;
+    bug:*) "$SIMS/seawall-sim" mutants --only "${1#bug:}" ;;
     torture) "$SIMS/seawall-torture" all ;;
-    fuzz) "$SIMS/seawall-fuzz" --inputs 200000 ;;
+    fuzz) "$SIMS/seawall-fuzz" --inputs 200000 --seed "$seed" ;;
     network)
-      "$SIMS/seawall-network" run --seed 1 --minutes 5
+      "$SIMS/seawall-network" run --seed "$seed" --minutes 5
       "$SIMS/seawall-network" pair-cut --times 10
       ;;
     datacentres) "$CLIENTS/datacentres/run" --program "$SEAWALL" --wan "$SIMS/seawall-network" --outcomes-only ;;
@@ -109,43 +102,18 @@ step() (
       "$SIMS/seawall-dc-loss" --losses 20
       integration-tests/src/compose/smoke
       ;;
-    link-sim) "$SIMS/seawall-sim" links --seeds 1..10001 --jobs "$(nproc)" ;;
-    backup-sim) "$SIMS/seawall-sim" backup --seeds 1..10001 --jobs "$(nproc)" ;;
-    core-sim)
-      "$SIMS/seawall-sim" run --hopeless --seeds 1..301 --jobs "$(nproc)"
-      "$SIMS/seawall-sim" run --recovering --seeds 1..301 --jobs "$(nproc)"
-      "$SIMS/seawall-sim" run --with groups --with transactions --with compaction --with recoveries --with moves --seeds 1..2001 --jobs "$(nproc)"
+    link-sim) "$SIMS/seawall-sim" links --seeds "$seed..$((seed + 500))" --jobs "$(nproc)" ;;
+    backup-sim) "$SIMS/seawall-sim" backup --seeds "$seed..$((seed + 500))" --jobs "$(nproc)" ;;
+    core-sim) "$SIMS/seawall-sim" run --seeds "$seed..$((seed + 2000))" --jobs "$(nproc)" ;;
+    hard-seeds)
+      "$SIMS/seawall-sim" run --hopeless --seeds "$seed..$((seed + 300))" --jobs "$(nproc)"
+      "$SIMS/seawall-sim" run --recovering --seeds "$seed..$((seed + 300))" --jobs "$(nproc)"
+      "$SIMS/seawall-sim" run --with groups --with transactions --with compaction --with recoveries --with moves --seeds "$seed..$((seed + 500))" --jobs "$(nproc)"
+      ;;
+    regressions)
       "$SIMS/seawall-sim" regressions
       "$SIMS/seawall-sim" pairs
-      "$SIMS/seawall-sim" twice --seeds 1..101
-      "$SIMS/seawall-sim" run --seeds 1..1000000 --jobs "$(nproc)" --minutes 480 --ledger "$TARGET/seeds.txt"
+      "$SIMS/seawall-sim" twice --seeds "$seed..$((seed + 100))"
       ;;
   esac
 )
-
-[ $# -gt 0 ] || set -- "${STEPS[@]}"
-for name in "$@"; do
-  if [[ " ${STEPS[*]} " != *" $name "* ]]; then
-    echo "there is no step $name; the steps are: ${STEPS[*]}" >&2
-    exit 2
-  fi
-done
-set -e
-enter_cache
-.ci/run release build-sims
-set +e
-outcomes=() result=0
-for name in "$@"; do
-  printf '\n== %s\n' "$name"
-  begin=$SECONDS
-  step "$name"
-  case $? in
-    0) outcome=passed ;;
-    4) outcome="NOT TESTED" ;;
-    *) outcome=FAILED result=1 ;;
-  esac
-  outcomes+=("$(printf '%-14s %-10s %6d s' "$name" "$outcome" "$((SECONDS - begin))")")
-done
-printf '\n'
-printf '%s\n' "${outcomes[@]}"
-exit "$result"
