@@ -16,10 +16,10 @@ use std::path::Path;
 /// The topic with three synced replicas that a plan gets if it has drawn none. Operators never delete it.
 pub(super) const MAIN: &str = "main";
 
-/// The topic that transactional producers write to. Operators never delete it.
+/// The topic that transactional producers write to.
 pub(super) const LEDGER: &str = "ledger";
 
-/// The compacted topic. Transactional producers write to it as well. Operators never delete it.
+/// The compacted topic. Transactional producers write to it as well.
 pub(super) const TABLE: &str = "table";
 
 /// The longest time that a plan may name: one simulated hour.

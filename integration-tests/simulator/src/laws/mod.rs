@@ -166,8 +166,12 @@ impl Laws {
         for fact in &batch.facts {
             if let Fact::UncleanElection(unclean) = fact {
                 let at = TopicPartition { topic: unclean.topic, partition: unclean.partition };
-                // A topic that has gone without syncs comes back by itself once it has no replica that is known to be complete.
-                let asked = self.unclean_asked.contains(&at) || self.unsynced.contains(&at.topic);
+                // A topic that does not sync comes back by itself once it has no replica that is known to be complete. So may one that
+                // has returned to `sync`, but only with everything that it has acknowledged since.
+                let is_by_policy = self.unsynced.contains(&at.topic)
+                    && (after.topic_config(at.topic).flush_policy != FlushPolicy::Sync
+                        || unclean.log_end >= self.replicas.acked_under_sync(at));
+                let asked = self.unclean_asked.contains(&at) || is_by_policy;
                 let what = || format!("{at}: an unclean election that nobody asked for");
                 holds(Law::ElectedFromMembers, asked, what)?;
                 self.give_up(at);

@@ -96,6 +96,11 @@ impl Replicas {
         self.unclean.contains(&at)
     }
 
+    /// The end of what has been acknowledged since the topic last had a looser policy than `sync`.
+    pub(super) fn acked_under_sync(&self, at: TopicPartition) -> u64 {
+        self.acked.get(&at).map_or(0, |acked| acked.synced)
+    }
+
     /// A client asks for records to be deleted.
     pub(super) fn delete_asked(&mut self, at: TopicPartition, before: u64) {
         let allowed = self.allowed.entry(at).or_default();
