@@ -13,9 +13,10 @@ use crate::decide::membership::fencing::is_alive;
 use crate::decide::membership::replaced_disks::has_own_disk;
 use crate::decide::sessions::Sessions;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::metadata::brokers::Broker;
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::{LossCause, PartitionChange, RecoveryState};
+use protocol::metadata::record::{DataCentreLost, LossCause, PartitionChange, RecoveryState};
 use protocol::metadata::recovery::epoch_floor;
 use protocol::metadata::topics::Partition;
 
@@ -78,7 +79,7 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
 
     let mut change = electorate.install(at.partition, old, leader)?;
     let may_diverge = has_witness && !witnesses().any(|(_, end)| continues(&own, end));
-    if leader != member || may_diverge || rivals.iter().any(|b| !logs.is_left_behind(*b)) {
+    if leader != member || may_diverge || rivals.iter().any(|b| !logs.is_given_up(*b)) {
         change.recovery = Some(RecoveryState::Recovering);
     }
     Some(Outcome { leader, change, missing, wait_ms })
@@ -170,15 +171,23 @@ impl Logs<'_> {
         continues && is_current && !end.damaged && end.log_end > member.log_end && end.log_start >= member.log_start
     }
 
-    /// Whether an operator has given up the broker's data centre, and it has not registered since.
+    /// The data centres that an operator has given up with a failover, unless the broker has registered since.
+    fn failovers_missed_by(&self, broker: &Broker) -> impl Iterator<Item = &DataCentreLost> {
+        let is_away = broker.epoch.0 < u64::from(epoch_floor(self.image.cluster.incarnation).0);
+        self.image.cluster.lost_dcs.iter().filter(move |loss| is_away && loss.cause == LossCause::Failover)
+    }
+
+    /// Whether the broker has been away since a failover, which has to end in the time that `dc status` has predicted.
     fn is_left_behind(&self, broker: BrokerId) -> bool {
-        let cluster = &self.image.cluster;
-        let mut given_up = cluster.lost_dcs.iter().filter(|loss| loss.cause == LossCause::Failover);
-        let floor = u64::from(epoch_floor(cluster.incarnation).0);
+        self.image.brokers.get(broker).is_none_or(|b| self.failovers_missed_by(b).next().is_some())
+    }
+
+    /// Whether it is also in the data centre that was given up.
+    fn is_given_up(&self, broker: BrokerId) -> bool {
         self.image
             .brokers
             .get(broker)
-            .is_none_or(|b| b.epoch.0 < floor && given_up.any(|loss| loss.dc.contains(&b.locality)))
+            .is_none_or(|b| self.failovers_missed_by(b).any(|loss| loss.dc.contains(&b.locality)))
     }
 }
 
