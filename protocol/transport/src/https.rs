@@ -1,4 +1,4 @@
-//! Seawall's HTTP client, built on hyper.
+//! Requests to web servers. All of them go through one [`Client`].
 //!
 //! [`get`] downloads a small document from an address that the operator has configured, such as the public keys of a token issuer. Every
 //! host but this machine is reached over TLS, through a proxy if the environment names one. A few redirects are followed, but none that
@@ -7,28 +7,24 @@
 //! [`post_form`] sends a form with a secret to such an address. It follows no redirect, which could lead the secret anywhere.
 //!
 //! [`get_page`] reads a page from the metrics listener of a node, which speaks plain HTTP. It uses no proxy and follows no redirect.
-//!
-//! A [`Dialer`] only opens connections, for a client that keeps them and makes its own requests.
 
+mod client;
+mod connection;
 mod proxy;
 #[cfg(test)]
 mod tests;
 
-use crate::machine::Wire;
+pub use client::{Client, Dialer};
+
 use crate::tls::web_client;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
-use proxy::Proxy;
-use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -57,6 +53,10 @@ const SYSTEM_CAS: [&str; 5] = [
 /// Looks up an environment variable.
 type Variables<'a> = &'a (dyn Fn(&str) -> Option<String> + Sync);
 
+fn environment(name: &str) -> Option<String> {
+    std::env::var(name).ok()
+}
+
 /// Where a document is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Source {
@@ -77,7 +77,7 @@ impl fmt::Display for Source {
 pub struct SourceError;
 
 /// Why a document was not read.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error)]
 pub enum GetError {
     #[error("no answer within {DEADLINE:?}")]
     TimedOut,
@@ -133,27 +133,25 @@ impl Source {
 
 /// Reads a document of at most `limit` bytes.
 pub async fn get(source: &Source, limit: usize) -> Result<Vec<u8>, GetError> {
-    get_with(source, limit, &|name| std::env::var(name).ok()).await
+    get_with(source, limit, &environment).await
 }
 
 async fn get_with(source: &Source, limit: usize, variables: Variables<'_>) -> Result<Vec<u8>, GetError> {
     let following = async {
         let mut address = source.address.clone();
         for _ in 0..=REDIRECTS_MAX {
-            match read(&address, source.ca.as_deref(), limit, variables).await? {
-                Answer::Document(bytes) => return Ok(bytes),
-                Answer::Moved(location) => address = redirected(&address, &location)?,
+            let request = Request::get(&address).header(header::ACCEPT, "application/json, */*");
+            let response = send(request, Bytes::new(), source.ca.as_deref(), variables).await?;
+            let location = response.headers().get(header::LOCATION).and_then(|location| location.to_str().ok());
+            match (response.status().as_u16(), location) {
+                (200, _) => return read_body(response, limit).await,
+                (301 | 302 | 303 | 307 | 308, Some(location)) => address = redirected(&address, location)?,
+                (status, _) => return Err(GetError::Status(status)),
             }
         }
         Err(GetError::Redirects)
     };
     tokio::time::timeout(DEADLINE, following).await.unwrap_or(Err(GetError::TimedOut))
-}
-
-/// What a server says.
-enum Answer {
-    Document(Vec<u8>),
-    Moved(String),
 }
 
 /// Where a redirect leads.
@@ -186,10 +184,6 @@ pub(crate) fn system_ca(variables: Variables<'_>, exists: impl Fn(&Path) -> bool
     named.or_else(|| SYSTEM_CAS.iter().map(PathBuf::from).find(|path| exists(path))).ok_or(GetError::NoCa)
 }
 
-async fn read(address: &Uri, ca: Option<&Path>, limit: usize, variables: Variables<'_>) -> Result<Answer, GetError> {
-    request(open(address, ca, variables).await?, address, limit).await
-}
-
 /// Sends a form. Returns the status, whatever it is, and a body of at most `limit` bytes.
 pub async fn post_form(
     source: &Source,
@@ -198,70 +192,14 @@ pub async fn post_form(
     limit: usize,
 ) -> Result<(u16, Vec<u8>), GetError> {
     let posting = async {
-        let stream = open(&source.address, source.ca.as_deref(), &|name| std::env::var(name).ok()).await?;
-        let request = get_request(&source.address)
-            .method("POST")
+        let request = Request::post(&source.address)
             .header(header::AUTHORIZATION, authorization)
             .header(header::ACCEPT, "application/json")
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-        exchange(stream, request, form.into(), |response| async move {
-            let status = response.status().as_u16();
-            Ok((status, read_body(response, limit).await?))
-        })
-        .await
+        let response = send(request, form.into(), source.ca.as_deref(), &environment).await?;
+        Ok((response.status().as_u16(), read_body(response, limit).await?))
     };
     tokio::time::timeout(DEADLINE, posting).await.unwrap_or(Err(GetError::TimedOut))
-}
-
-async fn open(address: &Uri, ca: Option<&Path>, variables: Variables<'_>) -> Result<Box<dyn Wire>, GetError> {
-    let host = address.host().unwrap_or_default();
-    let port = address.port_u16().unwrap_or(if is_tls(address) { 443 } else { 80 });
-    let stream = match Proxy::for_server(host, port, variables)? {
-        Some(proxy) => proxy.connect(host, port).await?,
-        None => crate::tcp::connect(bare(host), port).await.map_err(failed)?,
-    };
-    if !is_tls(address) {
-        return Ok(Box::new(stream));
-    }
-    let ca = ca.map_or_else(|| system_ca(variables, Path::exists), |ca| Ok(ca.to_owned()))?;
-    Ok(Box::new(secured(stream, bare(host), &ca).await?))
-}
-
-/// Opens connections to web servers, and reads its CAs only once. The caller decides which addresses are safe, and limits the time.
-#[derive(Debug, Clone, Default)]
-pub struct Dialer {
-    /// None: it reaches only `http` addresses.
-    tls: Option<Arc<ClientConfig>>,
-}
-
-impl Dialer {
-    /// A dialer for `https` addresses too. `ca`: a file with the CAs to trust, instead of those of the system. It blocks.
-    pub fn with_tls(ca: Option<&Path>) -> Result<Self, GetError> {
-        let of_system = || system_ca(&|name| std::env::var(name).ok(), Path::exists);
-        let ca = ca.map_or_else(of_system, |ca| Ok(ca.to_owned()))?;
-        Ok(Self { tls: Some(Arc::new(web_client(&ca).map_err(failed)?)) })
-    }
-
-    /// Connects to the server of an address. Only TLS goes through a proxy.
-    pub async fn connect(&self, address: &Uri) -> Result<Box<dyn Wire>, GetError> {
-        let host = address.host().unwrap_or_default();
-        let port = address.port_u16().unwrap_or(if is_tls(address) { 443 } else { 80 });
-        let (config, proxy) = match is_tls(address) {
-            true => {
-                let config = self.tls.clone().ok_or(GetError::NoCa)?;
-                (Some(config), Proxy::for_server(host, port, &|name| std::env::var(name).ok())?)
-            }
-            false => (None, None),
-        };
-        let stream = match proxy {
-            Some(proxy) => proxy.connect(host, port).await?,
-            None => crate::tcp::connect(bare(host), port).await.map_err(failed)?,
-        };
-        stream.set_nodelay(true).map_err(failed)?;
-        let Some(config) = config else { return Ok(Box::new(stream)) };
-        let name = ServerName::try_from(bare(host).to_owned()).map_err(failed)?;
-        Ok(Box::new(TlsConnector::from(config).connect(name, stream).await.map_err(failed)?))
-    }
 }
 
 /// Speaks TLS with a server, which needs a certificate of this CA for its name.
@@ -271,59 +209,24 @@ pub async fn secured(stream: TcpStream, host: &str, ca: &Path) -> Result<TlsStre
     TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(failed)
 }
 
-/// Requests a document over an open connection.
-async fn request<S>(stream: S, address: &Uri, limit: usize) -> Result<Answer, GetError>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let request = get_request(address).header(header::ACCEPT, "application/json, */*");
-    exchange(stream, request, Bytes::new(), |response| async move {
-        let location = response.headers().get(header::LOCATION).and_then(|location| location.to_str().ok());
-        match (response.status().as_u16(), location) {
-            (200, _) => {}
-            (301 | 302 | 303 | 307 | 308, Some(location)) => return Ok(Answer::Moved(location.to_owned())),
-            (status, _) => return Err(GetError::Status(status)),
-        }
-        read_body(response, limit).await.map(Answer::Document)
-    })
-    .await
-}
-
 /// Reads a page over plain HTTP. Returns the status, whatever it is, and a body of at most `limit` bytes. The caller limits the time.
 pub async fn get_page(server: SocketAddr, path: &str, limit: usize) -> Result<(u16, Vec<u8>), GetError> {
-    let address: Uri = format!("http://{server}{path}").parse().map_err(failed)?;
-    let stream = TcpStream::connect(server).await.map_err(failed)?;
-    let request = get_request(&address).header(header::CONNECTION, "close");
-    exchange(stream, request, Bytes::new(), |response| async move {
-        let status = response.status().as_u16();
-        Ok((status, read_body(response, limit).await?))
-    })
-    .await
+    let request = Request::get(format!("http://{server}{path}")).header(header::CONNECTION, "close");
+    let response = send(request, Bytes::new(), None, &environment).await?;
+    Ok((response.status().as_u16(), read_body(response, limit).await?))
 }
 
-fn get_request(address: &Uri) -> Builder {
-    Request::get(address.path_and_query().map_or("/", |path| path.as_str()))
-        .header(header::HOST, authority(address))
-        .header(header::USER_AGENT, USER_AGENT)
-        .header(header::ACCEPT_ENCODING, "identity")
-}
-
-/// Sends one request, and drives the connection while `read` consumes the response.
-async fn exchange<S, F, T>(
-    stream: S,
+/// Sends one request on a new connection. The CAs are read each time, so a renewed file takes effect at once.
+async fn send(
     request: Builder,
     body: Bytes,
-    read: impl FnOnce(Response<Incoming>) -> F,
-) -> Result<T, GetError>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    F: Future<Output = Result<T, GetError>>,
-{
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
-    let request = request.body(Full::new(body)).map_err(failed)?;
-    let outcome = async move { read(sender.send_request(request).await.map_err(failed)?).await };
-    // The connection finishes when `sender` is dropped, or earlier if the server closes it. Its errors also reach `outcome`.
-    tokio::join!(outcome, connection).0
+    ca: Option<&Path>,
+    variables: Variables<'_>,
+) -> Result<Response<Incoming>, GetError> {
+    let request = request.header(header::ACCEPT_ENCODING, "identity").body(Full::new(body)).map_err(failed)?;
+    let plain = Dialer::plain(DEADLINE);
+    let dialer = if is_tls(request.uri()) { plain.with_tls_from(ca, variables)? } else { plain };
+    Client::new(dialer).send(request).await
 }
 
 async fn read_body(response: Response<Incoming>, limit: usize) -> Result<Vec<u8>, GetError> {

@@ -1,29 +1,22 @@
-//! Sends the requests of `object_store` over HTTP/1.1, and keeps the connections.
+//! Passes the requests of `object_store` to the HTTP client, and checks the answers.
 //!
-//! It connects only to the store and to the source of credentials that the settings imply, and follows no redirect. Every answer is read
-//! whole, within a limit of size and of time. One whose status is not 2xx becomes a [`Failure`]. Only a read is ever sent twice: a second
-//! write could find the object of the first, and take it for somebody else's.
+//! It connects only to the store and to the source of credentials that the settings imply. Every answer is read whole, within a limit of
+//! size and of time. One whose status is not 2xx becomes a [`Failure`].
 
 use crate::failure::{Answer, Failure, element};
-use crate::limits::{ANSWER, CONNECT, DOCUMENT_BYTES_MAX, IDLE, IDLE_CONNECTIONS_MAX, time_for};
+use crate::limits::{ANSWER, DOCUMENT_BYTES_MAX, IDLE, IDLE_CONNECTIONS_MAX, time_for};
 use futures_util::future::BoxFuture;
-use http::{HeaderValue, Response, Uri, header};
+use http::{Response, Uri};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper_util::rt::TokioIo;
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
 };
-use parking_lot::Mutex;
 use std::error::Error;
 use std::sync::Arc;
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
-use transport::https::Dialer;
-
-const USER_AGENT: &str = concat!("seawall/", env!("CARGO_PKG_VERSION"));
+use transport::https::{Client, Dialer, GetError};
 
 /// In the extensions of a request for an object: how many bytes its answer may have.
 #[derive(Debug, Clone, Copy)]
@@ -58,22 +51,8 @@ pub(crate) struct Connector(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     origins: Origins,
-    to_store: Dialer,
-    to_logins: Dialer,
-    /// Connections to the store, with the time of their last use, oldest first.
-    idle: Mutex<Vec<(Instant, Connection)>>,
-}
-
-#[derive(Debug)]
-struct Connection {
-    sender: SendRequest<HttpRequestBody>,
-    driver: JoinHandle<()>,
-}
-
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.driver.abort();
-    }
+    to_store: Client<HttpRequestBody>,
+    to_logins: Client<HttpRequestBody>,
 }
 
 /// An error with its causes, which say what the network has done.
@@ -88,24 +67,23 @@ fn late(address: &Uri) -> Failure {
 
 impl Connector {
     pub(crate) fn new(origins: Origins, to_store: Dialer, to_logins: Dialer) -> Self {
-        Self(Arc::new(Shared { origins, to_store, to_logins, idle: Mutex::default() }))
+        let to_store = Client::pooled(to_store, IDLE_CONNECTIONS_MAX, IDLE);
+        Self(Arc::new(Shared { origins, to_store, to_logins: Client::new(to_logins) }))
     }
 
-    pub(crate) async fn send(&self, mut request: HttpRequest) -> Result<Response<Vec<u8>>, Failure> {
+    pub(crate) async fn send(&self, request: HttpRequest) -> Result<Response<Vec<u8>>, Failure> {
         let address = request.uri().clone();
         let is_store = self.0.origins.admit(&address)?;
         let bytes_max = request.extensions().get::<BytesMax>().map_or(DOCUMENT_BYTES_MAX, |max| max.0);
         let sent = request.body().content_length() as u64;
-        address_to_server(&mut request).map_err(|error| broken(&address, &error))?;
-        let asking = timeout(time_for(sent), self.ask(&address, is_store, request));
-        let (connection, response) = asking.await.map_err(|_| late(&address))??;
-        let (head, body) = response.into_parts();
+        let client = if is_store { &self.0.to_store } else { &self.0.to_logins };
+        let (head, body) = match timeout(time_for(sent), client.send(request)).await {
+            Ok(Ok(response)) => response.into_parts(),
+            Ok(Err(GetError::TimedOut)) | Err(_) => return Err(late(&address)),
+            Ok(Err(error)) => return Err(broken(&address, &error)),
+        };
         let is_success = head.status.is_success();
         let body = read_body(&address, body, if is_success { bytes_max } else { DOCUMENT_BYTES_MAX }).await;
-        // A store may refuse an upload before it has read it, and the rest is then still on its way.
-        if is_store && body.is_ok() && (is_success || sent == 0) {
-            self.put_back(connection);
-        }
         if is_success {
             let body = body?;
             check_listing(&address, &body)?;
@@ -119,47 +97,6 @@ impl Connector {
             return Err(Failure::Answer(answer));
         }
         Err(Failure::Login { origin: origin_of(&address), status: answer.status, code: answer.code })
-    }
-
-    async fn ask(
-        &self,
-        address: &Uri,
-        is_store: bool,
-        request: HttpRequest,
-    ) -> Result<(Connection, Response<Incoming>), Failure> {
-        while is_store && let Some(mut connection) = self.take_idle() {
-            if connection.sender.ready().await.is_err() {
-                continue;
-            }
-            match connection.sender.send_request(request.clone()).await {
-                Ok(response) => return Ok((connection, response)),
-                // The store may have closed the connection just now. A cancelled request was not sent.
-                Err(error) if error.is_canceled() || request.method().is_safe() => break,
-                Err(error) => return Err(broken(address, &error)),
-            }
-        }
-        let dialer = if is_store { &self.0.to_store } else { &self.0.to_logins };
-        let stream = timeout(CONNECT, dialer.connect(address)).await.map_err(|_| late(address))?;
-        let stream = stream.map_err(|error| broken(address, &error))?;
-        let (sender, driver) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| broken(address, &error))?;
-        // Its errors also reach the request.
-        let driver = tokio::spawn(async move { driver.await.unwrap_or_default() });
-        let mut connection = Connection { sender, driver };
-        let response = connection.sender.send_request(request).await.map_err(|error| broken(address, &error))?;
-        Ok((connection, response))
-    }
-
-    fn take_idle(&self) -> Option<Connection> {
-        let mut idle = self.0.idle.lock();
-        idle.retain(|(since, _)| since.elapsed() < IDLE);
-        idle.pop().map(|(_, connection)| connection)
-    }
-
-    fn put_back(&self, connection: Connection) {
-        let mut idle = self.0.idle.lock();
-        if idle.len() < IDLE_CONNECTIONS_MAX {
-            idle.push((Instant::now(), connection));
-        }
     }
 }
 
@@ -177,16 +114,6 @@ fn check_listing(address: &Uri, body: &[u8]) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::Network(format!("the answer of {} is not a complete listing", origin_of(address))))
-}
-
-/// Moves the host from the address into a header, as a server that is no proxy expects it.
-fn address_to_server(request: &mut HttpRequest) -> Result<(), http::Error> {
-    let address = request.uri().clone();
-    let host = HeaderValue::from_str(address.authority().map(|authority| authority.as_str()).unwrap_or_default())?;
-    request.headers_mut().insert(header::HOST, host);
-    request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static(USER_AGENT));
-    *request.uri_mut() = address.path_and_query().map_or("/", |path| path.as_str()).parse::<Uri>()?;
-    Ok(())
 }
 
 async fn read_body(address: &Uri, mut body: Incoming, limit: u64) -> Result<Vec<u8>, Failure> {

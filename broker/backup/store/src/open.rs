@@ -7,7 +7,7 @@ use crate::bucket::Bucket;
 use crate::config::{BucketConfig, Credentials, Naming, Place, Secret, SecretSource, Service, StoreConfig};
 use crate::connector::{Connector, Origins, origin_of};
 use crate::directory::Directory;
-use crate::limits::FILE_BYTES_MAX;
+use crate::limits::{CONNECT, FILE_BYTES_MAX};
 use crate::s3::S3;
 use archive::Keys;
 use archive::store::Store;
@@ -135,9 +135,9 @@ impl Material {
     fn connector(&self, config: &BucketConfig) -> Result<Connector, ApiError> {
         let dialer = |origin: Option<&String>, ca: Option<&Path>| match origin {
             Some(origin) if origin.starts_with("https:") => {
-                Dialer::with_tls(ca).map_err(|error| self.unusable("tls.ca", error))
+                Dialer::plain(CONNECT).with_tls(ca).map_err(|error| self.unusable("tls.ca", error))
             }
-            _ => Ok(Dialer::default()),
+            _ => Ok(Dialer::plain(CONNECT)),
         };
         let origins = origins(config);
         let to_store = dialer(Some(&origins.store), config.ca.as_deref())?;

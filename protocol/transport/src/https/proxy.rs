@@ -43,19 +43,32 @@ fn first_set(variables: Variables<'_>, names: &[&'static str]) -> Option<(&'stat
     names.iter().find_map(|name| Some((*name, variables(name).filter(|value| !value.trim().is_empty())?)))
 }
 
-impl Proxy {
+/// What the environment says about proxies.
+pub(super) struct Proxies {
+    /// The variable that names one, and its value.
+    named: Option<(&'static str, String)>,
+    exceptions: String,
+}
+
+impl Proxies {
+    pub(super) fn read(variables: Variables<'_>) -> Self {
+        let exceptions = first_set(variables, &NO_PROXY).map(|(_, list)| list.to_ascii_lowercase()).unwrap_or_default();
+        Self { named: first_set(variables, &PROXY), exceptions }
+    }
+
     /// The proxy for a server. None: connect directly.
-    pub(super) fn for_server(host: &str, port: u16, variables: Variables<'_>) -> Result<Option<Self>, GetError> {
-        let listed = first_set(variables, &NO_PROXY).map(|(_, list)| list.to_ascii_lowercase()).unwrap_or_default();
+    pub(super) fn for_server(&self, host: &str, port: u16) -> Result<Option<Proxy>, GetError> {
         let host = host.to_ascii_lowercase();
-        let mut entries = listed.split([',', ' ']).filter(|entry| !entry.is_empty());
+        let mut entries = self.exceptions.split([',', ' ']).filter(|entry| !entry.is_empty());
         if is_loopback(&host) || entries.any(|entry| covers(entry, bare(&host), port)) {
             return Ok(None);
         }
-        let Some((variable, value)) = first_set(variables, &PROXY) else { return Ok(None) };
-        Self::read(variable, value.trim()).map(Some).ok_or(GetError::ProxyAddress { variable })
+        let Some((variable, value)) = &self.named else { return Ok(None) };
+        Proxy::read(variable, value.trim()).map(Some).ok_or(GetError::ProxyAddress { variable })
     }
+}
 
+impl Proxy {
     fn read(variable: &'static str, value: &str) -> Option<Self> {
         let (scheme, rest) = value.split_once("://").unwrap_or(("http", value));
         let (kind, default_port) = match scheme.to_ascii_lowercase().as_str() {
@@ -142,7 +155,7 @@ mod tests {
     /// The address of the proxy for a host, with these variables. Nothing is connected to.
     fn chosen(host: &str, set: &[(&str, &str)]) -> Result<Option<String>, String> {
         let variables = |name: &str| set.iter().find(|(set, _)| *set == name).map(|(_, value)| (*value).to_owned());
-        let proxy = Proxy::for_server(host, 443, &variables).map_err(|error| error.to_string())?;
+        let proxy = Proxies::read(&variables).for_server(host, 443).map_err(|error| error.to_string())?;
         Ok(proxy.map(|proxy| proxy.address))
     }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use rustls::pki_types::PrivatePkcs8KeyDer;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
@@ -88,6 +88,26 @@ async fn a_page_is_returned_with_any_status_if_it_is_http_and_within_the_limit()
 }
 
 #[tokio::test]
+async fn an_abandoned_upload_is_not_sent_to_its_end() {
+    const SIZE: usize = 64 << 20;
+    let (listener, address) = listen().await;
+    let client = Client::pooled(Dialer::plain(DEADLINE), 1, DEADLINE);
+    let request = Request::put(format!("http://{address}/")).body(Full::new(Bytes::from(vec![0; SIZE])));
+    let reads_head = async {
+        let (mut stream, _) = listener.accept().await.expect("a client");
+        answer(&mut stream, "").await;
+        stream
+    };
+    let mut stream = tokio::select! {
+        biased;
+        outcome = client.send(request.expect("a request")) => panic!("nobody has answered: {outcome:?}"),
+        stream = reads_head => stream,
+    };
+    let received = stream.read_to_end(&mut Vec::new()).await.expect("the client closes the connection");
+    assert!(received < SIZE, "{received}");
+}
+
+#[tokio::test]
 async fn a_few_redirects_are_followed() {
     let (document, requests) = ask(&[&redirect("certs"), &redirect("/jwks#top"), DOCUMENT], 5).await;
     assert_eq!(document.expect("a document"), b"keys");
@@ -119,14 +139,21 @@ fn the_systems_certificates_are_found_where_distributions_keep_them() {
     assert_eq!(system_ca(&named, |_| true).expect("it is named"), Path::new("/own.pem"));
 }
 
-/// Asks `issuer.example` through a mock proxy, which plays that server itself once `greet` has opened the tunnel.
-async fn through_proxy<T>(scheme: &str, greet: impl AsyncFnOnce(&mut TcpStream) -> T) -> T {
-    let key = rcgen::KeyPair::generate().expect("a key");
+fn new_ca() -> (rcgen::CertifiedIssuer<'static, rcgen::KeyPair>, tempfile::NamedTempFile) {
     let mut authority = rcgen::CertificateParams::default();
     authority.distinguished_name.push(rcgen::DnType::CommonName, "a CA");
     authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let authority = rcgen::CertifiedIssuer::self_signed(authority, rcgen::KeyPair::generate().expect("a key"));
     let authority = authority.expect("a CA");
+    let ca = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&ca, authority.pem()).expect("it is writable");
+    (authority, ca)
+}
+
+/// Asks `issuer.example` through a mock proxy, which plays that server itself once `greet` has opened the tunnel.
+async fn through_proxy<T>(scheme: &str, greet: impl AsyncFnOnce(&mut TcpStream) -> T) -> T {
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let (authority, ca) = new_ca();
     let names = rcgen::CertificateParams::new(["issuer.example".to_owned()]).expect("a name");
     let chain = vec![names.signed_by(&key, &authority).expect("a certificate").der().clone()];
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -134,8 +161,6 @@ async fn through_proxy<T>(scheme: &str, greet: impl AsyncFnOnce(&mut TcpStream) 
     let config = config.expect("they are supported").with_no_client_auth();
     let config = config.with_single_cert(chain, PrivatePkcs8KeyDer::from(key.serialize_der()).into());
     let acceptor = TlsAcceptor::from(Arc::new(config.expect("the key fits")));
-    let ca = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(&ca, authority.pem()).expect("it is writable");
 
     let (listener, address) = listen().await;
     let variables = |name: &str| (name == "HTTPS_PROXY").then(|| format!("{scheme}{address}"));
@@ -179,7 +204,8 @@ async fn a_socks_proxy_is_asked_for_the_server_by_its_name() {
 async fn the_refusal_of_a_proxy_names_it() {
     let (listener, address) = listen().await;
     let variables = |name: &str| (name == "all_proxy").then(|| format!("ann:hunter2@{address}"));
-    let source = Source::new("https://issuer.example/keys", Some(PathBuf::new())).expect("an address");
+    let (_, ca) = new_ca();
+    let source = Source::new("https://issuer.example/keys", Some(ca.path().into())).expect("an address");
     let serves = async { answer(&mut listener.accept().await.expect("a client").0, "HTTP/1.1 407 No\r\n\r\n").await };
     let error = tokio::join!(get_with(&source, 5, &variables), serves).0.expect_err("it refuses").to_string();
     assert!(error.starts_with(&format!("the proxy {address} of all_proxy: ")), "{error}");

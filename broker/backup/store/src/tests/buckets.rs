@@ -152,8 +152,8 @@ async fn no_other_server_is_connected_to() {
     let mock = Mock::start(move |_| answer(307, &location, "")).await;
     assert_has(&refusal(s3(&mock, "").read("x", 9).await), &["no redirect is followed"]);
 
-    let connector =
-        |logins| Connector::new(Origins { store: mock.endpoint.clone(), logins }, Dialer::default(), Dialer::default());
+    let dialer = || Dialer::plain(crate::limits::CONNECT);
+    let connector = |logins| Connector::new(Origins { store: mock.endpoint.clone(), logins }, dialer(), dialer());
     let failure = connector(vec![]).send(get(&format!("{}/x", other.endpoint))).await.unwrap_err();
     assert_eq!((failure, other.connections()), (Failure::Foreign(other.endpoint.clone()), 0));
 
