@@ -3,8 +3,9 @@
 //! It connects only to the store and to the source of credentials that the settings imply. Every answer is read whole, within a limit of
 //! size and of time. One whose status is not 2xx becomes a [`Failure`].
 
-use crate::failure::{Answer, Failure, element};
+use crate::failure::{Answer, Failure};
 use crate::limits::{ANSWER, DOCUMENT_BYTES_MAX, IDLE, IDLE_CONNECTIONS_MAX, time_for};
+use crate::xml::{self, element};
 use futures_util::future::BoxFuture;
 use http::{Response, Uri};
 use http_body_util::BodyExt;
@@ -110,7 +111,7 @@ fn check_listing(address: &Uri, body: &[u8]) -> Result<(), Failure> {
     let Some(root) = root else { return Ok(()) };
     let page = String::from_utf8_lossy(body);
     let ends_early = element(&page, "IsTruncated") == "true" && element(&page, "NextContinuationToken").is_empty();
-    if page.contains(root) && !ends_early {
+    if xml::root(&page).is_some_and(|name| name.contains(root)) && !ends_early {
         return Ok(());
     }
     Err(Failure::Network(format!("the answer of {} is not a complete listing", origin_of(address))))

@@ -5,6 +5,7 @@
 //! Of a store's answer, only its code and message are repeated, since the rest may quote the signed request.
 
 use crate::limits::EXPLANATION_CHARS_MAX;
+use crate::xml::element;
 use archive::store::StoreError;
 use std::error::Error;
 use std::fmt;
@@ -64,19 +65,6 @@ impl Action {
             Self::Lock => "lock",
         }
     }
-}
-
-/// The contents of each element with this name. The documents of stores are flat, and these elements have no attributes.
-pub(crate) fn elements<'a>(xml: &'a str, name: &str) -> Vec<&'a str> {
-    let (open, close) = (format!("<{name}>"), format!("</{name}>"));
-    xml.split(open.as_str()).skip(1).filter_map(|rest| Some(rest.split_once(close.as_str())?.0)).collect()
-}
-
-/// The text of the first element with this name; empty if there is none.
-pub(crate) fn element(xml: &str, name: &str) -> String {
-    let entities = [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&#34;", "\""), ("&apos;", "'"), ("&#39;", "'")];
-    let text = elements(xml, name).first().copied().unwrap_or_default().to_owned();
-    entities.iter().fold(text, |text, (entity, sign)| text.replace(entity, sign)).replace("&amp;", "&")
 }
 
 /// The beginning of a text from outside, fit for a terminal.

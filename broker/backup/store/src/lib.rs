@@ -19,6 +19,7 @@ mod s3;
 mod stores;
 #[cfg(test)]
 mod tests;
+mod xml;
 
 pub use host::RealHost;
 pub use open::{Opened, open};

@@ -4,7 +4,8 @@
 //! wrote is then the first version of that name. A lock is never shortened, and never changes its mode.
 
 use crate::connector::Connector;
-use crate::failure::{Failure, element, elements};
+use crate::failure::Failure;
+use crate::xml::{element, elements, root};
 use archive::store::{Entry, Listing};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -52,7 +53,7 @@ fn time_ms(xml: &str, name: &str) -> Result<u64, Failure> {
 impl FirstVersions {
     /// Adds a page, which has the versions of a key from the newest to the oldest.
     fn add(&mut self, page: &str) -> Result<(), Failure> {
-        if !page.contains("<ListVersionsResult") {
+        if root(page).as_deref() != Some("ListVersionsResult") {
             return Err(unreadable("list of versions"));
         }
         for version in elements(page, "Version") {
@@ -61,7 +62,7 @@ impl FirstVersions {
             let entry = Entry { name: name.clone(), size, created_ms: time_ms(version, "LastModified")? };
             self.objects.insert(name, (entry, element(version, "VersionId")));
         }
-        let folders = elements(page, "CommonPrefixes").into_iter().map(|folder| element(folder, "Prefix"));
+        let folders = elements(page, "CommonPrefixes").map(|folder| element(folder, "Prefix"));
         self.folders.extend(folders.map(|folder| folder.trim_end_matches('/').to_owned()));
         Ok(())
     }
