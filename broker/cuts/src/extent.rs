@@ -3,11 +3,13 @@
 //! Each broker works this out from its own image, and sends a hash of it with every answer. If all hashes are the same, the cut covers
 //! everything in the newest image that any broker answered from, although the broker that takes it may never have seen that image.
 
+use fnv::FnvHasher;
 use protocol::ids::{LinkId, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::metadata::topics::Topic;
 use std::collections::BTreeMap;
+use std::hash::Hasher;
 
 /// The topics of a holder and those of the coordinators, each with its number of partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,9 +54,25 @@ impl Extent {
 
     /// What brokers compare. It is FNV-1a, and must be the same in every release.
     pub fn fingerprint(&self) -> u64 {
-        let internal = [self.transaction_partitions, self.offset_partitions].into_iter().flat_map(u32::to_be_bytes);
-        let topics = self.topics().flat_map(|(id, count)| id.0.into_bytes().into_iter().chain(count.to_be_bytes()));
-        let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        internal.chain(topics).fold(0xcbf2_9ce4_8422_2325, mix)
+        let mut hasher = FnvHasher::default();
+        hasher.write(&self.transaction_partitions.to_be_bytes());
+        hasher.write(&self.offset_partitions.to_be_bytes());
+        for (id, count) in self.topics() {
+            hasher.write(id.0.as_bytes());
+            hasher.write(&count.to_be_bytes());
+        }
+        hasher.finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_fingerprint_is_that_of_earlier_releases() {
+        let id = protocol::rpc::convert::topic_id(b"0123456789abcdef").unwrap();
+        let extent = Extent { topics: [(id, 3)].into(), transaction_partitions: 1, offset_partitions: 2 };
+        assert_eq!(extent.fingerprint(), 0x9934_0030_62c0_d6c1);
     }
 }

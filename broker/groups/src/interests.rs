@@ -1,7 +1,9 @@
 //! Tracks which groups use which topics, so that a topic change costs nothing for unaffected groups.
 
 use crate::topics::Topics;
+use fnv::FnvHasher;
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hasher;
 use uuid::Uuid;
 
 /// An aspect of the topic metadata that a group depends on.
@@ -22,9 +24,9 @@ impl Interest {
     fn state(&self, topics: &dyn Topics) -> State {
         match self {
             Self::Names => {
-                let bytes = topics.names().flat_map(|name| name.bytes().chain([0]));
-                let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-                (Uuid::from_u64_pair(0, topics.visibility_version()), bytes.fold(0xcbf2_9ce4_8422_2325, mix))
+                let mut hasher = FnvHasher::default();
+                topics.names().flat_map(|name| name.bytes().chain([0])).for_each(|byte| hasher.write_u8(byte));
+                (Uuid::from_u64_pair(0, topics.visibility_version()), hasher.finish())
             }
             Self::Topic(name) => {
                 topics.by_name(name).map_or((Uuid::nil(), 0), |topic| (topic.id, topic.partitions.into()))

@@ -9,9 +9,11 @@ use crate::expression::compile;
 use crate::limits::EXPRESSION_TOPICS_MAX;
 use crate::step::Step;
 use crate::topics::{Topics, Viewer};
+use fnv::FnvHasher;
 use kafka::messages::ConsumerGroupRegularExpressionValue;
 use kafka::pattern::Pattern;
 use std::collections::BTreeSet;
+use std::hash::Hasher;
 use uuid::Uuid;
 
 /// The regular expression of a member, if it has one.
@@ -32,12 +34,6 @@ fn simplified(viewer: &Viewer, topics: &dyn Topics) -> Viewer {
 
 /// The half of a fingerprint that covers the topics themselves, and not the members' permissions.
 const TOPICS_HASH_MASK: i64 = 0xffff_ffff;
-
-fn mix(hash: &mut u64, bytes: &[u8]) {
-    for byte in bytes {
-        *hash = (*hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-    }
-}
 
 impl ConsumerGroup {
     /// The existing topics that a member reads.
@@ -80,19 +76,19 @@ impl ConsumerGroup {
 
     /// A fingerprint of what an assignment depends on: the ids and the partitions of these topics, and who may not see them.
     pub(super) fn fingerprint(&self, topics: &dyn Topics) -> i64 {
-        let (mut of_topics, mut of_hidden) = (0, 0);
+        let (mut of_topics, mut of_hidden) = (FnvHasher::with_key(0), FnvHasher::with_key(0));
         for topic in self.subscribed_topics().into_iter().filter_map(|name| topics.by_name(name)) {
-            mix(&mut of_topics, topic.id.as_bytes());
-            mix(&mut of_topics, &topic.partitions.to_be_bytes());
+            of_topics.write(topic.id.as_bytes());
+            of_topics.write(&topic.partitions.to_be_bytes());
         }
         for (text, resolved) in &self.expressions {
             for viewer in self.viewers(text, topics).into_iter().flatten() {
                 for hidden in resolved.topics.iter().filter(|name| !topics.is_visible(name, &viewer)) {
-                    mix(&mut of_hidden, format!("{} {:?} {hidden}", viewer.principal, viewer.address).as_bytes());
+                    of_hidden.write(format!("{} {:?} {hidden}", viewer.principal, viewer.address).as_bytes());
                 }
             }
         }
-        of_topics.cast_signed() ^ (of_hidden.cast_signed() & !TOPICS_HASH_MASK)
+        of_topics.finish().cast_signed() ^ (of_hidden.finish().cast_signed() & !TOPICS_HASH_MASK)
     }
 
     /// Whether topics or permissions have changed since the current epoch began. Permissions are compared only once the

@@ -9,6 +9,7 @@ use super::layout::Layout;
 use crate::errors::code_name;
 use crate::limits::CONFIGS_READ_MAX;
 use access::{Effect, Operation, PatternType, ResourceType};
+use fnv::FnvHasher;
 use kafka::error::KafkaError;
 use kafka::messages::*;
 use prost::Message;
@@ -20,6 +21,7 @@ use protocol::rpc::convert::uuid_bytes;
 use protocol::rpc::pb::admin::v1::{Acl, ConfigEntry, Quota, QuotaEntity};
 use protocol::rpc::pb::link::v1::{Authorization, Catalog, CatalogGroup, CatalogTopic};
 use std::collections::BTreeMap;
+use std::hash::Hasher;
 use uuid::Uuid;
 
 /// Kafka's numbers for the resources that have configs.
@@ -244,12 +246,10 @@ impl Parts<'_> {
             Ok(quotas) => catalog.quotas = quotas,
             Err(why) => catalog.quotas_missing = why,
         }
-        catalog.hash = fnv(&catalog.encode_to_vec()).max(1);
+        // The hash only has to tell one catalog from the next.
+        let mut hasher = FnvHasher::default();
+        hasher.write(&catalog.encode_to_vec());
+        catalog.hash = hasher.finish().max(1);
         catalog
     }
-}
-
-/// FNV-1a. It only has to tell one catalog from the next.
-fn fnv(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
