@@ -179,6 +179,8 @@ impl Cutter {
     }
 
     fn ask(&mut self, step: Step, brokers: BTreeSet<BrokerId>) -> Asks {
+        assert!(self.waiting_for.is_empty(), "a step begins only after all answers to the one before");
+        assert!(!brokers.is_empty(), "a step that asks nobody would never end");
         (self.step, self.waiting_for) = (step, brokers);
         let scope = Some(self.scope.clone());
         let request = CutRequest { id: self.cut.id, scope, step: step.into(), hold_ms: HOLD_MS };
@@ -254,6 +256,7 @@ impl Cutter {
     }
 
     fn outcome(&mut self, image: &MetadataImage) -> Result<Cut, CutError> {
+        assert!(self.step == Step::Release || self.transaction_brokers.is_empty(), "every hold is released");
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
@@ -266,7 +269,9 @@ impl Cutter {
         }
         for (topic, count) in self.extent.topics() {
             let ends = (0..count).filter_map(|partition| self.ends.remove(&TopicPartition { topic, partition }));
-            cut.topics.push(TopicEnds { topic_id: topic_id_bytes(topic), partitions: ends.collect() });
+            let partitions: Vec<_> = ends.collect();
+            assert!(partitions.len() == count as usize || cut.inexact.is_some(), "an exact cut has every partition");
+            cut.topics.push(TopicEnds { topic_id: topic_id_bytes(topic), partitions });
         }
         cut.groups.sort_by(|one, other| one.group.cmp(&other.group));
         cut.transactional_ids.sort_by(|one, other| one.id.cmp(&other.id));

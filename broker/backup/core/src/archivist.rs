@@ -180,8 +180,10 @@ impl Archivist {
         mem::take(&mut self.jobs)
     }
 
-    /// Goes on with the step. No call to the store is under way.
+    /// Goes on with the step.
     fn advance(&mut self, now: Now) {
+        let is_calling_store = self.work.asked.values().any(|asked| matches!(asked, Asked::Store));
+        assert!(!is_calling_store, "a step goes on only after the store has answered");
         self.wake_at = None;
         if !now.has_lease && !matches!(self.step, Step::Halted(_)) {
             self.status.obstacle = Some(format!("broker {}, which writes the cuts, has no lease", self.term.broker));

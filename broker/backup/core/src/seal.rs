@@ -47,6 +47,7 @@ pub async fn seal(leader: Leader<'_>, request: Seal) -> Result<Sealed, ApiError>
     }
     run.copy_to(end).await?;
     let Run { pack, places, horizon, start, offset, .. } = run;
+    assert!(places.windows(2).all(|pair| pair[0].end == pair[1].base), "a sealed stretch has no gap");
     let Some(own) = stretch(None, &places).filter(|_| offset == end) else { return Err(changed()) };
     leader.archive.write_pack(pack).await?;
     earlier.retain(|stretch| stretch.end > start);

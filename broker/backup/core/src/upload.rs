@@ -40,7 +40,9 @@ pub async fn upload(leader: Leader<'_>, request: Upload) -> Uploaded {
     run.writes.until_fewer_than(1).await;
     let Run { mut parts, writes, .. } = run;
     for (index, place) in writes.stored {
-        let Part { report, read_to, fingerprint, .. } = &mut parts[index];
+        let Part { report, copy, read_to, fingerprint, .. } = &mut parts[index];
+        let stored = report.places.last().map_or(archive::stored_offset(copy), |last| last.end);
+        assert_eq!(place.base, stored, "uploaded places continue the copy without a gap");
         report.fingerprint = fingerprint.filter(|_| place.end == *read_to);
         report.places.push(place);
     }
@@ -372,6 +374,8 @@ impl Run<'_> {
     }
 
     fn write(&mut self, Pack { writer, places }: Pack) {
+        let others = self.writes.under_way.len() + usize::from(self.shared.is_some());
+        assert!(others < PACKS_IN_MEMORY, "a pack is begun only when there is room for it");
         let archive = self.leader.archive;
         if self.writes.failure.is_none() && !places.is_empty() {
             self.writes.under_way.push_back(Box::pin(async move { archive.write_pack(writer).await.map(|()| places) }));

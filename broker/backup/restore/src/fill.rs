@@ -271,6 +271,8 @@ impl Pass<'_> {
     /// Trims the partitions that are left, and notes them as filled.
     async fn trim(&mut self) {
         let lanes: Vec<Busy> = std::mem::take(&mut self.lanes).into_values().collect();
+        assert!(lanes.iter().all(|busy| busy.bytes == 0), "a filled partition has no uncommitted append");
+        assert!(lanes.iter().all(|busy| busy.lane.is_complete()), "a filled partition reaches the cut's end");
         for some in lanes.chunks(PARTITIONS_AT_ONCE) {
             let before = starts(some);
             let outcome = if before.is_empty() { Ok(()) } else { self.target.trim(before).await };

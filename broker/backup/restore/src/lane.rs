@@ -72,7 +72,7 @@ impl Lane {
         if self.read < end {
             return Err(self.lacks(end));
         }
-        if self.tip >= end {
+        if self.is_complete() {
             return Ok(None);
         }
         let filler = Bytes::from(batch::gap(end - 1, end, self.extent.epoch));
@@ -81,11 +81,18 @@ impl Lane {
         Ok(Some(self.append(filler, vec![info], end)))
     }
 
+    /// Whether the log reaches the cut's end once the appends in flight are committed.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.tip >= self.extent.end
+    }
+
     fn lacks(&self, upto: u64) -> ApiError {
         damaged(format!("the backup lacks the offsets {} to {upto}", self.read))
     }
 
     fn append(&mut self, batches: Bytes, infos: Vec<BatchInfo>, end: u64) -> Append {
+        assert!(end <= self.extent.end, "nothing beyond the cut is restored");
+        assert!(end <= self.read, "the log passes only offsets that the backup has accounted for");
         let from = std::mem::replace(&mut self.tip, end);
         self.is_empty = false;
         Append { at: self.at, leader_epoch: self.leader_epoch, from, batches, infos }

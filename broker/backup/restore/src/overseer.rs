@@ -233,6 +233,7 @@ impl Overseer {
     }
 
     fn loaded(&mut self, goal: &Goal) -> Result<(), ApiError> {
+        assert!(self.tally.is_none(), "the cut is loaded once, so no confirmed offset is queued again");
         self.tally = Some(Tally::new(&self.image, goal)?);
         let ids = self.image.backup.restoring.iter().map(|(here, source)| (*source, *here)).collect();
         let chosen = goal.groups.iter().filter(|group| self.restore.groups.matches(&group.group));
@@ -272,6 +273,7 @@ impl Overseer {
         for group in std::mem::take(&mut self.unsorted) {
             sorted.entry(coordinator_index(&group.group, count)).or_default().push(group);
         }
+        assert!(sorted.is_empty() || self.uncommitted.is_empty(), "unconfirmed offsets are never replaced");
         self.uncommitted.extend(sorted.into_iter().map(|(partition, groups)| (partition, parcels(groups))));
         let partitions: Vec<u32> = self.uncommitted.keys().copied().collect();
         partitions.into_iter().filter_map(|partition| self.commit_next(partition, now)).collect()

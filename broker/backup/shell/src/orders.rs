@@ -107,13 +107,13 @@ impl Backups {
     }
 
     async fn upload(self, backup: Backup, order: Upload) -> Result<Uploaded, ApiError> {
-        let _turn = self.writing.upload_turn.acquire().await;
+        let _turn = self.writing.upload_turn.acquire().await.expect("the semaphore is never closed");
         let archive = self.archive(&backup).await?;
         Ok(backup::upload(self.leader(&archive), order).await)
     }
 
     async fn seal(self, backup: Backup, order: Seal) -> Result<Sealed, ApiError> {
-        let _turn = self.writing.seal_turns.acquire().await;
+        let _turn = self.writing.seal_turns.acquire().await.expect("the semaphore is never closed");
         let archive = self.archive(&backup).await?;
         backup::seal(self.leader(&archive), order).await
     }

@@ -54,6 +54,7 @@ impl Directory {
             check_name(name)?;
         }
         let (root, path, own_name) = (Arc::clone(&self.root), self.root.join(name), name.to_owned());
+        assert!(path.starts_with(&root), "a checked name is relative to the store");
         let working = async {
             let turn = Arc::clone(&self.threads).acquire_owned().await;
             let blocking = move || {

@@ -269,6 +269,7 @@ impl LinkCopy {
 
     /// Appends the ranges that continue the log.
     fn append_in_turn(&mut self, part: Part, jobs: &mut Jobs, now: Millis) {
+        assert!(self.origin.copies, "a link that only compares logs appends nothing");
         let (link, at) = (self.id, part.at);
         let Some(partition) = self.current(part) else { return };
         let (Phase::Copying(stream), led) = (&mut partition.phase, partition.led) else { return };

@@ -49,7 +49,9 @@ impl Budget {
     pub(super) fn reserve(&mut self, response: JobId, bytes: usize, is_lagging: bool) {
         self.total += bytes;
         self.lagging += if is_lagging { bytes } else { 0 };
-        self.holds.insert(response, Hold { bytes, is_lagging, users: 1 });
+        assert!(self.total <= COPY_BUDGET_BYTES, "a request is sent only if the budget has room for its response");
+        let earlier = self.holds.insert(response, Hold { bytes, is_lagging, users: 1 });
+        assert!(earlier.is_none(), "a response has one reservation");
     }
 
     /// Frees what a response of `bytes` leaves of its reservation.
@@ -62,9 +64,7 @@ impl Budget {
     }
 
     pub(super) fn share(&mut self, response: JobId) {
-        if let Some(hold) = self.holds.get_mut(&response) {
-            hold.users += 1;
-        }
+        self.holds.get_mut(&response).expect("a request keeps its reservation while its response is read").users += 1;
     }
 
     pub(super) fn release(&mut self, response: JobId) {

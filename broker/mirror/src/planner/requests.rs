@@ -235,7 +235,8 @@ impl LinkCopy {
             return;
         }
         let (link, broker, lane, reserved) = (self.id, request.broker, request.lane, request.reserved);
-        self.sources.entry(broker).or_default().busy.insert(lane);
+        let was_free = self.sources.entry(broker).or_default().busy.insert(lane);
+        assert!(was_free, "a connection has one request in flight");
         let ask = |id| Effect::Ask(Ask { id, link, broker: Some(broker), lane, question });
         let id = jobs.begin(link, Pending::Request(request), ask);
         jobs.budget.reserve(id, reserved, matches!(lane, Lane::Bulk(_)));

@@ -202,6 +202,10 @@ impl Stream {
         let RangeState::Arrived { response, mut run } = self.ranges.remove(index).state else { return None };
         run.continue_from(self.tip, own_from);
         if let Some(last) = run.infos.last() {
+            assert!(self.tip.is_empty || run.base() >= Some(from), "no offset is appended twice");
+            assert!(last.header.next_offset() > from, "an append moves the log end forward");
+            assert!(last.header.leader_epoch >= self.tip.epoch, "leader epochs never fall within a log");
+            assert!(last.header.leader_epoch < Some(own_from.0), "copied epochs stay below this cluster's own");
             self.tip = Tip { end: last.header.next_offset(), epoch: last.header.leader_epoch, is_empty: false };
             self.uncommitted_bytes += run.bytes.len();
             self.appends += 1;
@@ -210,6 +214,7 @@ impl Stream {
     }
 
     pub(super) fn committed(&mut self, bytes: usize) {
+        assert!(self.appends > 0 && bytes <= self.uncommitted_bytes, "each append is committed once");
         self.uncommitted_bytes -= bytes;
         self.appends -= 1;
         self.window = if self.is_caught_up() && self.appends == 0 && bytes < WINDOW_BYTES_MIN / 2 {

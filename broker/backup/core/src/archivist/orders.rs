@@ -103,6 +103,7 @@ impl Archivist {
             }
         }
         let peer = self.work.peers.entry(from).or_default();
+        assert!(peer.is_uploading, "a broker has one upload at a time");
         peer.is_uploading = false;
         match failure {
             Some(error) if status::is_about_store(error.code) => status::note(&mut peer.trouble, error, now.mono),
@@ -191,6 +192,7 @@ impl Archivist {
 
     pub(super) fn kept(&mut self, by: BrokerId, has_arrived: bool) {
         let peer = self.work.peers.entry(by).or_default();
+        assert!(peer.is_being_told, "a broker is sent one list of keeps at a time");
         peer.is_being_told = false;
         peer.told = peer.told.filter(|_| has_arrived);
     }

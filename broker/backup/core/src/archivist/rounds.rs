@@ -157,6 +157,9 @@ impl Archivist {
         let Round { image, began_at, time_ms, inexact, groups, .. } = *round;
         let (number, elapsed_ms) = (self.work.head.number + 1, self.elapsed_ms(now));
         let is_full = self.is_full_due(elapsed_ms);
+        let knows_previous = self.work.state.head().number == self.work.head.number;
+        assert!(is_full || knows_previous, "a cut lists only changes if the state of the cut before is known");
+        assert!(now.has_lease, "a cut is drafted only under the broker's lease");
         let topics = self.rows((number, elapsed_ms), is_full, now);
         let catalog = self.changed_catalog(&image);
         let (work, complete) = (&self.work, self.status.newest_complete);
@@ -231,6 +234,7 @@ impl Archivist {
         let Step::Writing(draft) = mem::take(&mut self.step) else { return Ok(()) };
         let Draft { cut, began_at, catalog, encoded } = *draft;
         let encoded = encoded.expect("a cut is encoded before it is written");
+        assert_eq!(cut.number, self.work.head.number + 1, "cuts are written in order, without a gap");
         self.has_written = true;
         if let Err(error) = self.work.state.apply(&cut, encoded.hash, encoded.size, catalog) {
             self.load_again();

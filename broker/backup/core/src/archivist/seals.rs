@@ -58,7 +58,8 @@ impl Archivist {
         self.status.seal_troubles.retain(|at, _| is_live(at) && work.state.row(*at).is_some_and(has_live_tail));
         for (_, at) in due {
             if let Some((to, sealing)) = self.sealing(at) {
-                self.work.seals.insert(at, sealing);
+                let earlier = self.work.seals.insert(at, sealing);
+                assert!(earlier.is_none(), "a partition has one seal at a time");
                 self.work.peers.entry(to).or_default().seals_waiting.push_back(at);
                 self.begin_seal(to);
             }
@@ -146,7 +147,8 @@ impl Archivist {
                 self.status.seal_troubles.extend(trouble.map(|trouble| (at, trouble)));
             }
         }
-        self.work.peers.entry(to).or_default().seals_running -= 1;
+        let running = &mut self.work.peers.entry(to).or_default().seals_running;
+        *running = running.checked_sub(1).expect("only a running seal is answered");
         self.begin_seal(to);
     }
 
