@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::error::CutError;
 use crate::extent::Extent;
 use crate::limits::HOLD_MS;
-use inexact::Doubts;
+use inexact::Exactness;
 
 /// Requests to send, at most one for each broker.
 pub type Asks = Vec<(BrokerId, CutRequest)>;
@@ -67,7 +67,7 @@ pub struct Cutter {
     cut: Cut,
     failure: Option<CutError>,
     /// Only for the backup, which has no `failure`.
-    doubts: Option<Doubts>,
+    exactness: Option<Exactness>,
 }
 
 impl Cutter {
@@ -111,7 +111,7 @@ impl Cutter {
             ends: BTreeMap::new(),
             cut: Cut { id, is_atomic: true, is_ordered: true, batch_no: u64::MAX, ..Cut::default() },
             failure: None,
-            doubts: is_for_backup.then(Doubts::default),
+            exactness: is_for_backup.then(Exactness::default),
         };
         let asks = cutter.ask_next();
         Ok((cutter, asks))
@@ -135,16 +135,16 @@ impl Cutter {
             if failure.is_some() && self.step == Step::Ends {
                 self.all_brokers.remove(&from);
             }
-            match &mut self.doubts {
-                Some(doubts) => doubts.note(failure.map(|failure| failure.to_string())),
+            match &mut self.exactness {
+                Some(exactness) => exactness.note(failure.map(|failure| failure.to_string())),
                 None => self.failure = failure,
             }
         }
         if !self.waiting_for.is_empty() {
             return Progress::default();
         }
-        if let Some(doubts) = &mut self.doubts {
-            doubts.end_step(self.step);
+        if let Some(exactness) = &mut self.exactness {
+            exactness.end_step(self.step);
         } else if self.failure.is_none() {
             self.failure = self.end_step(image, now_ms).err();
         }
@@ -188,8 +188,8 @@ impl Cutter {
     }
 
     fn take(&mut self, broker: BrokerId, response: CutResponse) -> Result<(), CutError> {
-        match &mut self.doubts {
-            Some(doubts) => doubts.take(self.step, broker, &response),
+        match &mut self.exactness {
+            Some(exactness) => exactness.take(self.step, broker, &response),
             None => self.expect_agreement(broker, &response)?,
         }
         self.cut.batch_no = self.cut.batch_no.min(response.batch_no);
@@ -261,11 +261,11 @@ impl Cutter {
             return Err(failure);
         }
         let mut cut = std::mem::take(&mut self.cut);
-        if let Some(mut doubts) = self.doubts.take() {
-            if let Some(newer) = doubts.newer_extent(self.fingerprint, image) {
+        if let Some(mut exactness) = self.exactness.take() {
+            if let Some(newer) = exactness.newer_extent(self.fingerprint, image) {
                 self.extent = newer;
             }
-            doubts.judge(&mut cut, &self.extent, image, |at| self.ends.contains_key(&at));
+            exactness.judge(&mut cut, &self.extent, image, |at| self.ends.contains_key(&at));
         }
         for (topic, count) in self.extent.topics() {
             let ends = (0..count).filter_map(|partition| self.ends.remove(&TopicPartition { topic, partition }));

@@ -171,7 +171,7 @@ impl Archivist {
             (Some(Asked::Seal { to, at }), Done::Broker(_, answer)) => {
                 self.seal_answered(to, at, part(answer, |all| all.sealed), now);
             }
-            (Some(Asked::Keep(to)), Done::Broker(_, answer)) => self.kept(to, answer.is_ok()),
+            (Some(Asked::Keep(to)), Done::Broker(_, answer)) => self.keeps_answered(to, answer.is_ok()),
             (Some(Asked::Links), Done::Links(_, answer)) => self.links_answered(answer.ok(), now),
             (Some(Asked::Store), Done::Store(_, Ok(done))) => self.stored(done, now),
             (Some(Asked::Store), Done::Store(_, Err(error))) => self.store_failed(error, now),
@@ -207,7 +207,7 @@ impl Archivist {
         match (done, &mut self.step) {
             (StoreDone::Catalog(catalog), Step::Writing(draft)) => draft.set_catalog(catalog),
             (StoreDone::Encoded(encoded), Step::Writing(draft)) => draft.encoded = Some(encoded),
-            (StoreDone::Loaded(loaded), _) => self.take_up(*loaded, now),
+            (StoreDone::Loaded(loaded), _) => self.resume_from(*loaded, now),
             (StoreDone::Written, _) => {
                 if let Err(error) = self.written(now) {
                     return self.store_failed(error, now);
@@ -243,7 +243,7 @@ impl Archivist {
         (self.step, self.work) = (Step::Loading, Work::default());
     }
 
-    fn take_up(&mut self, Loaded { head, hash, state }: Loaded, now: Now) {
+    fn resume_from(&mut self, Loaded { head, hash, state }: Loaded, now: Now) {
         if let Some(reason) =
             head.author.filter(|_| state.is_some()).and_then(|author| self.refusal(author, head.number))
         {

@@ -47,7 +47,7 @@ pub(crate) struct Entry {
     /// The copy of a seal that has run out of time, with the number and the `elapsed_ms` of its cut.
     pub(crate) unsealed: Option<Box<(pb::Copy, (u64, u64))>>,
     /// The keep that its replicas were last sent, and the partition's epoch at that time.
-    pub(crate) told: Option<(pb::Position, PartitionEpoch)>,
+    pub(crate) keep_sent: Option<(pb::Position, PartitionEpoch)>,
 }
 
 /// The copy for which an upload was ordered.
@@ -121,8 +121,8 @@ impl Entry {
 
     /// Takes what a leader has reported about the copy that had this mark.
     pub(crate) fn take(&mut self, mark: Mark, report: PartitionUploaded, partition: &Partition) -> Taken {
-        let has_looked = report.error.is_none() || report.restart.is_some() || !report.places.is_empty();
-        if !has_looked || !self.still_wants(mark, &report) {
+        let has_compared = report.error.is_none() || report.restart.is_some() || !report.places.is_empty();
+        if !has_compared || !self.is_report_current(mark, &report) {
             return Taken::Nothing;
         }
         if report.restart.is_some_and(|restart| restart.cause() == RestartCause::Diverged) {
@@ -157,7 +157,7 @@ impl Entry {
     }
 
     /// Another leader's report may have come first, or a cut may have adopted a seal whose horizon this leader has not looked for.
-    fn still_wants(&self, mark: Mark, report: &PartitionUploaded) -> bool {
+    fn is_report_current(&self, mark: Mark, report: &PartitionUploaded) -> bool {
         if self.is_checked && report.leader_epoch < self.leader_epoch {
             return false;
         }

@@ -120,13 +120,13 @@ impl Part {
 
     /// Takes the answer to [`Self::request`]. Returns whether the partition has come any further.
     fn take(&mut self, answer: Result<Extract, ApiError>) -> bool {
-        answer.and_then(|log| self.go_on(log)).unwrap_or_else(|error| {
+        answer.and_then(|log| self.take_extract(log)).unwrap_or_else(|error| {
             (self.has_ended, self.report.error) = (true, Some(error.into()));
             true
         })
     }
 
-    fn go_on(&mut self, mut log: Extract) -> Result<bool, ApiError> {
+    fn take_extract(&mut self, mut log: Extract) -> Result<bool, ApiError> {
         let sample_at = self.sample_at();
         if let Some(offset) = sample_at {
             match Sample::of(&mem::take(&mut log.batches)) {

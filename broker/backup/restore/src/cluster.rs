@@ -46,7 +46,7 @@ pub(crate) fn broker_request(image: &MetadataImage, request: broker_request::Req
 }
 
 /// Pauses and returns true if another attempt may help. Everything that a restore asks for can be repeated without harm.
-pub(crate) async fn tries_again(host: &dyn Host, error: &ApiError, began: Millis) -> bool {
+pub(crate) async fn pause_for_retry(host: &dyn Host, error: &ApiError, began: Millis) -> bool {
     if error.code.next() == Next::GiveUp || host.now_ms() >= began + REQUEST_PATIENCE_MS {
         return false;
     }
@@ -55,11 +55,15 @@ pub(crate) async fn tries_again(host: &dyn Host, error: &ApiError, began: Millis
 }
 
 /// Gives a command, and repeats it while the controllers are changing.
-pub(crate) async fn give(cluster: &dyn Cluster, host: &dyn Host, command: AdminCommand) -> Result<(), ApiError> {
+pub(crate) async fn send_command(
+    cluster: &dyn Cluster,
+    host: &dyn Host,
+    command: AdminCommand,
+) -> Result<(), ApiError> {
     let began = host.now_ms();
     loop {
         let Err(error) = cluster.command(command.clone()).await else { return Ok(()) };
-        if !tries_again(host, &error, began).await {
+        if !pause_for_retry(host, &error, began).await {
             return Err(error);
         }
     }

@@ -38,12 +38,12 @@ pub async fn fill(source: &Source, target: &dyn Target, share: &Share, notes: &N
             notes,
             restore,
             lanes: BTreeMap::new(),
-            flying: FuturesUnordered::new(),
+            in_flight: FuturesUnordered::new(),
             bytes: 0,
             has_committed: false,
         };
         let error = pass.run(source, share).await.err();
-        notes.with(restore, |book| book.error = error);
+        notes.with(restore, |notes| notes.error = error);
         pause_ms = if pass.has_committed { BACKOFF_MS_MIN } else { (2 * pause_ms).min(BACKOFF_MS_MAX) };
         if !unfilled(share, notes).is_empty() {
             source.host.pause(pause_ms).await;
@@ -52,21 +52,21 @@ pub async fn fill(source: &Source, target: &dyn Target, share: &Share, notes: &N
 }
 
 fn unfilled(share: &Share, notes: &Notes) -> Vec<(TopicPartition, Led)> {
-    notes.with(share.restore.id, |book| {
+    notes.with(share.restore.id, |notes| {
         let all = share.partitions.iter().map(|(at, led)| (*at, *led));
-        all.filter(|(at, led)| book.of(*at).filled_in != Some(led.leader_epoch)).collect()
+        all.filter(|(at, led)| notes.of(*at).filled_in != Some(led.leader_epoch)).collect()
     })
 }
 
 /// The end of an append.
-struct Landed {
+struct Appended {
     source: TopicPartition,
     bytes: usize,
     outcome: Result<u64, ApiError>,
 }
 
 /// A partition that takes part in a pass.
-struct Busy {
+struct Filling {
     lane: Lane,
     /// Appended and not committed.
     bytes: usize,
@@ -79,8 +79,8 @@ struct Pass<'a> {
     notes: &'a Notes,
     restore: RestoreId,
     /// By the partition in the backup. One that fails is removed.
-    lanes: BTreeMap<TopicPartition, Busy>,
-    flying: FuturesUnordered<BoxFuture<'static, Landed>>,
+    lanes: BTreeMap<TopicPartition, Filling>,
+    in_flight: FuturesUnordered<BoxFuture<'static, Appended>>,
     bytes: usize,
     has_committed: bool,
 }
@@ -88,19 +88,19 @@ struct Pass<'a> {
 impl Pass<'_> {
     async fn run(&mut self, source: &Source, share: &Share) -> Result<(), ApiError> {
         let archive = source.open(share.restore.history).await?;
-        let chosen = match self.notes.with(self.restore, |book| book.chosen.clone()) {
+        let chosen = match self.notes.with(self.restore, |notes| notes.chosen.clone()) {
             Some(chosen) => chosen,
             None => Arc::new(reload(&archive, &share.restore, &share.topics).await?),
         };
-        self.notes.with(self.restore, |book| book.chosen = Some(chosen.clone()));
+        self.notes.with(self.restore, |notes| notes.chosen = Some(chosen.clone()));
         let goal = Goal { extents: extents(&chosen, &chosen.state), groups: Vec::new() };
         self.enter_all(&goal, share).await?;
         let copied = self.copy(&archive, &chosen, share.restore.skips_damaged).await;
         for source in self.lanes.keys().copied().collect::<Vec<_>>() {
             self.close(source, copied.is_ok());
         }
-        while let Some(landed) = self.flying.next().await {
-            self.land(landed);
+        while let Some(appended) = self.in_flight.next().await {
+            self.finish_append(appended);
         }
         self.trim().await;
         copied
@@ -120,7 +120,7 @@ impl Pass<'_> {
                     match shape {
                         Ok(shape) => self.enter(at, led, shape, goal, share.restore.skips_damaged)?,
                         Err(error) => {
-                            self.notes.with(self.restore, |book| book.of(at).error = Some(error));
+                            self.notes.with(self.restore, |notes| notes.of(at).error = Some(error));
                             waiting.push((at, led));
                         }
                     }
@@ -129,7 +129,7 @@ impl Pass<'_> {
         }
         // The others only wait for their turn. Their logs may be open long before this pass ends, and the next one finds out.
         if !self.lanes.is_empty() {
-            self.notes.with(self.restore, |book| waiting.iter().for_each(|(at, _)| book.of(*at).error = None));
+            self.notes.with(self.restore, |notes| waiting.iter().for_each(|(at, _)| notes.of(*at).error = None));
         }
         Ok(())
     }
@@ -138,11 +138,11 @@ impl Pass<'_> {
         let extent = goal.extent(led.source)?;
         // A former leader may have skipped records, and died before it could say so.
         let is_outgrown = extent.is_outgrown(shape.start, shape.end);
-        let read = self.notes.with(self.restore, |book| book.of(at).read);
+        let read = self.notes.with(self.restore, |notes| notes.of(at).read);
         let lane = Lane::new(at, extent, shape, if skips && !is_outgrown { read } else { u64::MAX });
         // The first batch may begin before the start, and a follower may have missed the trim.
         let needs_trim = !is_outgrown && (shape.start < extent.start || extent.start > 0 && shape.end < extent.end);
-        self.lanes.insert(led.source, Busy { lane, bytes: 0, needs_trim });
+        self.lanes.insert(led.source, Filling { lane, bytes: 0, needs_trim });
         Ok(())
     }
 
@@ -160,21 +160,21 @@ impl Pass<'_> {
             if wasted >= WASTED_BYTES_MAX {
                 (parts, wasted) = (archive.records(chosen, &self.unread(), skips_damaged), 0);
             }
-            while let Some(landed) = self.flying.next().now_or_never().flatten() {
-                self.land(landed);
+            while let Some(appended) = self.in_flight.next().now_or_never().flatten() {
+                self.finish_append(appended);
             }
             self.await_partition(source).await;
-            while self.bytes >= IN_FLIGHT_BYTES || self.flying.len() >= APPENDS_IN_FLIGHT {
-                let Some(landed) = self.flying.next().await else { break };
-                self.land(landed);
+            while self.bytes >= IN_FLIGHT_BYTES || self.in_flight.len() >= APPENDS_IN_FLIGHT {
+                let Some(appended) = self.in_flight.next().await else { break };
+                self.finish_append(appended);
             }
         }
         Ok(())
     }
 
     fn unread(&self) -> BTreeMap<TopicPartition, u64> {
-        let unread = self.lanes.iter().filter(|(_, busy)| busy.lane.read < busy.lane.extent.end);
-        unread.map(|(source, busy)| (*source, busy.lane.read)).collect()
+        let unread = self.lanes.iter().filter(|(_, filling)| filling.lane.read < filling.lane.extent.end);
+        unread.map(|(source, filling)| (*source, filling.lane.read)).collect()
     }
 
     /// Appends a part, unless its partition has failed. Returns that partition.
@@ -183,13 +183,13 @@ impl Pass<'_> {
             Part::Piece(piece) => piece.at,
             Part::Skipped { at, .. } => *at,
         };
-        let Some(Busy { lane, .. }) = self.lanes.get_mut(&source) else { return source };
+        let Some(Filling { lane, .. }) = self.lanes.get_mut(&source) else { return source };
         let (outcome, skipped) = match part {
             Part::Piece(piece) => (lane.take(piece.from, &piece.batches, &piece.infos), None),
             Part::Skipped { base, end, .. } => (lane.skip(base, end).map(|()| None), Some((base, end))),
         };
-        self.notes.with(self.restore, |book| {
-            let note = book.of(lane.at);
+        self.notes.with(self.restore, |notes| {
+            let note = notes.of(lane.at);
             note.read = note.read.max(lane.read);
             if let Some((base, end)) = skipped.filter(|(base, end)| base < end) {
                 note.skip(base, end);
@@ -201,8 +201,8 @@ impl Pass<'_> {
 
     /// Ends a partition's appends. If reading has failed, one that is not complete only leaves the pass.
     fn close(&mut self, source: TopicPartition, has_read_all: bool) {
-        let Some(busy) = self.lanes.get_mut(&source) else { return };
-        match busy.lane.close() {
+        let Some(filling) = self.lanes.get_mut(&source) else { return };
+        match filling.lane.close() {
             Err(_) if !has_read_all => _ = self.lanes.remove(&source),
             outcome => self.send(source, outcome),
         }
@@ -210,27 +210,27 @@ impl Pass<'_> {
 
     fn send(&mut self, source: TopicPartition, outcome: Result<Option<Append>, ApiError>) {
         match (outcome, self.lanes.get_mut(&source)) {
-            (Ok(Some(append)), Some(busy)) => {
+            (Ok(Some(append)), Some(filling)) => {
                 let bytes = append.batches.len();
-                busy.bytes += bytes;
+                filling.bytes += bytes;
                 self.bytes += bytes;
                 let committed = self.target.append(append);
-                self.flying.push(committed.map(move |outcome| Landed { source, bytes, outcome }).boxed());
+                self.in_flight.push(committed.map(move |outcome| Appended { source, bytes, outcome }).boxed());
             }
             (Err(error), _) => self.fail(source, error),
             _ => {}
         }
     }
 
-    fn land(&mut self, Landed { source, bytes, outcome }: Landed) {
+    fn finish_append(&mut self, Appended { source, bytes, outcome }: Appended) {
         self.bytes -= bytes;
         self.has_committed |= outcome.is_ok();
         match (outcome, self.lanes.get_mut(&source)) {
-            (Ok(_), Some(busy)) => {
-                busy.bytes -= bytes;
-                self.notes.with(self.restore, |book| {
-                    book.error = None;
-                    book.of(busy.lane.at).error = None;
+            (Ok(_), Some(filling)) => {
+                filling.bytes -= bytes;
+                self.notes.with(self.restore, |notes| {
+                    notes.error = None;
+                    notes.of(filling.lane.at).error = None;
                 });
             }
             (Err(error), _) => self.fail(source, error),
@@ -240,13 +240,13 @@ impl Pass<'_> {
 
     /// Only a partition's first error is noted. The appends after it fail because the log does not end where they begin.
     fn fail(&mut self, source: TopicPartition, error: ApiError) {
-        if let Some(busy) = self.lanes.remove(&source) {
-            self.notes.with(self.restore, |book| book.of(busy.lane.at).error = Some(error));
+        if let Some(filling) = self.lanes.remove(&source) {
+            self.notes.with(self.restore, |notes| notes.of(filling.lane.at).error = Some(error));
         }
     }
 
     fn is_full(&self, source: TopicPartition) -> bool {
-        self.lanes.get(&source).is_some_and(|busy| busy.bytes >= PARTITION_IN_FLIGHT_BYTES)
+        self.lanes.get(&source).is_some_and(|filling| filling.bytes >= PARTITION_IN_FLIGHT_BYTES)
     }
 
     /// Waits until a partition has room for another append, or gives it up for this pass.
@@ -254,15 +254,15 @@ impl Pass<'_> {
         if !self.is_full(source) {
             return;
         }
-        let mut patience = self.host.pause(STALL_MS);
+        let mut timeout = self.host.pause(STALL_MS);
         while self.is_full(source) {
-            let landed = match select(self.flying.next(), &mut patience).await {
-                Either::Left((landed, _)) => landed,
+            let appended = match select(self.in_flight.next(), &mut timeout).await {
+                Either::Left((appended, _)) => appended,
                 Either::Right(_) => None,
             };
             let stalled = || ApiError::new(ErrorCode::Timeout, format!("nothing was committed for {STALL_MS} ms"));
-            match landed {
-                Some(landed) => self.land(landed),
+            match appended {
+                Some(appended) => self.finish_append(appended),
                 None => self.fail(source, stalled()),
             }
         }
@@ -270,15 +270,15 @@ impl Pass<'_> {
 
     /// Trims the partitions that are left, and notes them as filled.
     async fn trim(&mut self) {
-        let lanes: Vec<Busy> = std::mem::take(&mut self.lanes).into_values().collect();
-        assert!(lanes.iter().all(|busy| busy.bytes == 0), "a filled partition has no uncommitted append");
-        assert!(lanes.iter().all(|busy| busy.lane.is_complete()), "a filled partition reaches the cut's end");
+        let lanes: Vec<Filling> = std::mem::take(&mut self.lanes).into_values().collect();
+        assert!(lanes.iter().all(|filling| filling.bytes == 0), "a filled partition has no uncommitted append");
+        assert!(lanes.iter().all(|filling| filling.lane.is_complete()), "a filled partition reaches the cut's end");
         for some in lanes.chunks(PARTITIONS_AT_ONCE) {
             let before = starts(some);
             let outcome = if before.is_empty() { Ok(()) } else { self.target.trim(before).await };
-            self.notes.with(self.restore, |book| {
-                for Busy { lane, needs_trim, .. } in some {
-                    let note = book.of(lane.at);
+            self.notes.with(self.restore, |notes| {
+                for Filling { lane, needs_trim, .. } in some {
+                    let note = notes.of(lane.at);
                     note.error = outcome.clone().err().filter(|_| *needs_trim);
                     note.filled_in = note.error.is_none().then_some(lane.leader_epoch);
                 }
@@ -287,8 +287,12 @@ impl Pass<'_> {
     }
 }
 
-fn starts(lanes: &[Busy]) -> Vec<(TopicPartition, u64)> {
-    lanes.iter().filter(|busy| busy.needs_trim).map(|busy| (busy.lane.at, busy.lane.extent.start)).collect()
+fn starts(lanes: &[Filling]) -> Vec<(TopicPartition, u64)> {
+    lanes
+        .iter()
+        .filter(|filling| filling.needs_trim)
+        .map(|filling| (filling.lane.at, filling.lane.extent.start))
+        .collect()
 }
 
 #[cfg(test)]
@@ -305,9 +309,18 @@ mod tests {
         logs.0.lock().is_frozen = true;
         let (leader_epoch, restore) = (LeaderEpoch(1), RestoreId::default());
         let lane = Lane::new(at, Extent::default(), Shape { leader_epoch, start: 0, end: 0 }, u64::MAX);
-        let (lanes, flying) = (BTreeMap::from([(at, Busy { lane, bytes: 0, needs_trim: false })]), Default::default());
-        let mut pass =
-            Pass { host: &*host, target: &logs, notes: &notes, restore, lanes, flying, bytes: 0, has_committed: false };
+        let (lanes, in_flight) =
+            (BTreeMap::from([(at, Filling { lane, bytes: 0, needs_trim: false })]), Default::default());
+        let mut pass = Pass {
+            host: &*host,
+            target: &logs,
+            notes: &notes,
+            restore,
+            lanes,
+            in_flight,
+            bytes: 0,
+            has_committed: false,
+        };
         let batches = vec![0_u8; PARTITION_IN_FLIGHT_BYTES / 2].into();
         let half = Append { at, leader_epoch, from: 0, batches, infos: Vec::new() };
         for is_kept in [true, false] {
@@ -316,6 +329,6 @@ mod tests {
             assert_eq!(pass.lanes.contains_key(&at), is_kept);
         }
         assert_eq!(pass.bytes, PARTITION_IN_FLIGHT_BYTES);
-        assert_eq!(notes.with(restore, |book| book.of(at).error.take()).unwrap().code, ErrorCode::Timeout);
+        assert_eq!(notes.with(restore, |notes| notes.of(at).error.take()).unwrap().code, ErrorCode::Timeout);
     }
 }

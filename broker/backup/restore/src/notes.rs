@@ -35,7 +35,7 @@ impl Note {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Book {
+pub(crate) struct RestoreNotes {
     restore: RestoreId,
     /// The cut, so that a change of leaders does not cost reading it again.
     pub(crate) chosen: Option<Arc<Chosen>>,
@@ -44,7 +44,7 @@ pub(crate) struct Book {
     pub(crate) partitions: BTreeMap<TopicPartition, Note>,
 }
 
-impl Book {
+impl RestoreNotes {
     pub(crate) fn of(&mut self, at: TopicPartition) -> &mut Note {
         self.partitions.entry(at).or_default()
     }
@@ -52,39 +52,39 @@ impl Book {
 
 /// Shared by a broker's fills and its answers to surveys. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Notes(Arc<Mutex<Book>>);
+pub struct Notes(Arc<Mutex<RestoreNotes>>);
 
 impl Notes {
     /// Forgets any other restore first.
-    pub(crate) fn with<T>(&self, restore: RestoreId, work: impl FnOnce(&mut Book) -> T) -> T {
-        let mut book = self.0.lock();
-        if book.restore != restore {
-            *book = Book { restore, ..Book::default() };
+    pub(crate) fn with<T>(&self, restore: RestoreId, work: impl FnOnce(&mut RestoreNotes) -> T) -> T {
+        let mut notes = self.0.lock();
+        if notes.restore != restore {
+            *notes = RestoreNotes { restore, ..RestoreNotes::default() };
         }
-        work(&mut book)
+        work(&mut notes)
     }
 
     /// Says why the broker cannot even begin to fill.
     pub fn fail(&self, restore: RestoreId, error: ApiError) {
-        self.with(restore, |book| book.error = Some(error));
+        self.with(restore, |notes| notes.error = Some(error));
     }
 
     /// Frees the memory of a restore that has ended.
     pub fn clear(&self) {
-        *self.0.lock() = Book::default();
+        *self.0.lock() = RestoreNotes::default();
     }
 
     /// The answer to `SurveyRestore`, given the ends of the partitions that the broker leads.
     pub fn survey(&self, restore: RestoreId, ends: Vec<TopicEnds>) -> RestoreSurvey {
         let guard = self.0.lock();
-        let (book, nothing) = (Some(&*guard).filter(|book| book.restore == restore), Note::default());
-        let error = book.and_then(|book| book.error.clone()).map(Into::into);
+        let (notes, nothing) = (Some(&*guard).filter(|notes| notes.restore == restore), Note::default());
+        let error = notes.and_then(|notes| notes.error.clone()).map(Into::into);
         let mut survey = RestoreSurvey { partitions: Vec::new(), error };
         for ends in ends {
             let Ok(topic) = topic_id(&ends.topic_id) else { continue };
             for end in ends.partitions {
                 let at = TopicPartition { topic, partition: end.partition };
-                let note = book.and_then(|book| book.partitions.get(&at)).unwrap_or(&nothing);
+                let note = notes.and_then(|notes| notes.partitions.get(&at)).unwrap_or(&nothing);
                 let ranges = note.skipped.iter().map(|(base, end)| SkippedRange { base: *base, end: *end });
                 survey.partitions.push(PartitionRestored {
                     topic_id: ends.topic_id.clone(),

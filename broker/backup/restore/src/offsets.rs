@@ -36,7 +36,7 @@ pub(crate) fn coordinator(image: &MetadataImage, group: &str) -> Result<BrokerId
 }
 
 /// Divides groups into lists that each fit a request. A large group is spread over several.
-pub(crate) fn parcels(groups: Vec<GroupOffsets>) -> Vec<Vec<GroupOffsets>> {
+pub(crate) fn split_into_requests(groups: Vec<GroupOffsets>) -> Vec<Vec<GroupOffsets>> {
     let (mut full, mut open, mut bytes) = (Vec::new(), Vec::<GroupOffsets>::new(), 0);
     for GroupOffsets { group, offsets, .. } in groups {
         for offset in offsets {

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cluster::{about, broker_request};
 use crate::goal::Goal;
 use crate::limits::{LOAD_RETRY_MS, PROBLEMS_MAX, SURVEY_MS, SURVEY_PARTITIONS_PER_MS, TROUBLE_MS};
-use crate::offsets::{coordinator, is_mirrored, parcels, translated};
+use crate::offsets::{coordinator, is_mirrored, split_into_requests, translated};
 use crate::share::source_topics;
 use crate::tally::{Tally, named};
 
@@ -274,7 +274,7 @@ impl Overseer {
             sorted.entry(coordinator_index(&group.group, count)).or_default().push(group);
         }
         assert!(sorted.is_empty() || self.uncommitted.is_empty(), "unconfirmed offsets are never replaced");
-        self.uncommitted.extend(sorted.into_iter().map(|(partition, groups)| (partition, parcels(groups))));
+        self.uncommitted.extend(sorted.into_iter().map(|(partition, groups)| (partition, split_into_requests(groups))));
         let partitions: Vec<u32> = self.uncommitted.keys().copied().collect();
         partitions.into_iter().filter_map(|partition| self.commit_next(partition, now)).collect()
     }

@@ -28,7 +28,7 @@ use protocol::rpc::convert::uuid_bytes;
 use protocol::rpc::pb::archive::v1::Pin;
 use protocol::rpc::pb::backup::v1::{RestoreBackupRequest, RestoreBackupResponse};
 
-use crate::cluster::{Asker, Cluster, give};
+use crate::cluster::{Asker, Cluster, send_command};
 use crate::limits::{PIN_MS, REQUESTS_AT_ONCE};
 use crate::source::Source;
 use draft::Draft;
@@ -113,14 +113,14 @@ impl Plan {
         }
         for stage in stages {
             for some in stage.chunks(REQUESTS_AT_ONCE) {
-                let given: Vec<_> = some.iter().map(|command| give(cluster, host, command.clone())).collect();
+                let given: Vec<_> = some.iter().map(|command| send_command(cluster, host, command.clone())).collect();
                 try_join_all(given).await.map_err(interrupted)?;
             }
         }
         resets.commit(cluster, host).await.map_err(interrupted)?;
         if let Some(creation) = creation {
             for command in creation.commands {
-                give(cluster, host, command.into()).await.map_err(interrupted)?;
+                send_command(cluster, host, command.into()).await.map_err(interrupted)?;
             }
             response.restore_id = uuid_bytes(creation.restore.id.0);
         }

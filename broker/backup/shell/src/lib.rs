@@ -1,14 +1,14 @@
 //! Backup and restore on a broker. The crates `backup` and `restore` make the decisions; this one moves their messages.
 //!
-//! The broker that the controller has appointed runs the archivist (`office`), and reports what it knows (`reports`). Every broker takes
+//! The broker that the controller has appointed runs the archivist (`archivist`), and reports what it knows (`reports`). Every broker takes
 //! the commands of operators (`commands`), does what the archivist asks (`orders`), and has its part in a restore (`restore`).
 // What is public here is used only by the layers above, and most of it is clear from its name.
 #![allow(missing_docs)]
 
+mod archivist;
 mod commands;
 mod counted;
 pub mod limits;
-mod office;
 mod orders;
 mod parts;
 mod reports;

@@ -27,7 +27,7 @@ impl Backups {
     }
 
     /// Answers what another broker asks for a restore.
-    pub(crate) async fn obey_restore(&self, request: Request) -> Result<BrokerResponse, ApiError> {
+    pub(crate) async fn handle_restore_request(&self, request: Request) -> Result<BrokerResponse, ApiError> {
         let (parts, mut response) = (&self.parts, BrokerResponse::default());
         match request {
             Request::SurveyRestore(survey) => {

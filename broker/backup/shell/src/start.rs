@@ -24,7 +24,7 @@ pub fn start(
     };
     let archivist = backups.clone();
     let archiving = async move {
-        stop.run_until_cancelled(archivist.hold_office(asked, reports)).await;
+        stop.run_until_cancelled(archivist.run_archivist(asked, reports)).await;
     };
     let moving = Worker::start_with_sockets("backup", move || Ok::<_, SpawnError>(moving))?;
     let archiving = Worker::start_with_sockets("archivist", move || Ok::<_, SpawnError>(archiving))?;

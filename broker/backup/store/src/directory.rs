@@ -106,12 +106,12 @@ fn create(root: &Path, path: &Path, partial: &Path, parts: &[Bytes]) -> io::Resu
     file.sync_all()?;
     let folders = folders(root, path);
     folders.iter().try_for_each(|folder| make_folder(folder))?;
-    let linked = fs::hard_link(partial, path);
+    let published = fs::hard_link(partial, path);
     // Another writer may have made a folder, or the object, and not have synced it yet.
     for folder in folders.into_iter().rev().chain([root]) {
         File::open(folder)?.sync_all()?;
     }
-    linked
+    published
 }
 
 /// Removes what crashes have left of objects. What stays only takes room.

@@ -21,7 +21,7 @@ use crate::extent::Extent;
 type Coordinators = BTreeMap<u32, Option<Coordinated>>;
 
 #[derive(Debug, Default)]
-pub(super) struct Doubts {
+pub(super) struct Exactness {
     /// Those of the step under way.
     coordinators: Coordinators,
     held: Coordinators,
@@ -36,7 +36,7 @@ pub(super) struct Doubts {
     reason: Option<String>,
 }
 
-impl Doubts {
+impl Exactness {
     pub(super) fn note(&mut self, reason: Option<String>) {
         self.reason = self.reason.take().or(reason);
     }

@@ -173,12 +173,12 @@ impl LinkCopy {
             Verdict::Agrees if self.origin.copies => self.start_copying(part, broker),
             Verdict::Agrees => self.conclude(at, CopyState::Agrees, None, jobs, now),
             Verdict::Overtaken => self.conclude(at, CopyState::Overtaken, None, jobs, now),
-            Verdict::Diverged(offset) if self.believes_divergence(part, now) => {
+            Verdict::Diverged(offset) if self.confirm_divergence(part, now) => {
                 self.conclude(at, CopyState::Diverged, Some(offset), jobs, now);
             }
             Verdict::Diverged(_) => {
                 if let Some(partition) = self.rest(at, now + BACKOFF_MS_MAX, jobs) {
-                    partition.doubts_leader = true;
+                    partition.needs_leader_lookup = true;
                     partition
                         .status
                         .set(CopyState::Unspecified, "the source's leader has an older epoch than this log");
@@ -188,7 +188,7 @@ impl LinkCopy {
     }
 
     /// A deposed leader lacks the epochs of its successors, so a leader below our last epoch has to keep saying so.
-    fn believes_divergence(&mut self, part: Part, now: Millis) -> bool {
+    fn confirm_divergence(&mut self, part: Part, now: Millis) -> bool {
         let Some(partition) = self.current(part) else { return false };
         let Phase::Comparing(search) = &partition.phase else { return false };
         partition.leader.map(|leader| leader.epoch) >= search.tip().epoch

@@ -44,7 +44,7 @@ pub(super) struct Partition {
     pub(super) phase: Phase,
     pub(super) leader: Option<Leader>,
     /// Whether to ask for the leader before the next attempt.
-    pub(super) doubts_leader: bool,
+    pub(super) needs_leader_lookup: bool,
     /// Attempts that have failed since the last progress.
     pub(super) failures: u32,
     /// Since when a leader with a lower epoch than ours has been reporting a divergence.
@@ -59,7 +59,7 @@ pub(super) struct Partition {
 pub(super) enum Phase {
     Resting { until: Millis },
     FindingLeader,
-    Shaping,
+    ReadingShape,
     Comparing(Search),
     Copying(Stream),
 }
@@ -115,7 +115,7 @@ impl LinkCopy {
                     attempt: jobs.number(),
                     phase: Phase::FindingLeader,
                     leader: None,
-                    doubts_leader: true,
+                    needs_leader_lookup: true,
                     failures: 0,
                     diverging_since: None,
                     goes_alone: false,
@@ -152,7 +152,7 @@ impl LinkCopy {
             Phase::Resting { until } => _ = self.resting.remove(&(until, at)),
             Phase::Copying(mut stream) => stream.give_up().into_iter().for_each(|held| jobs.budget.release(held)),
             Phase::Comparing(search) => partition.compared = search.compared(),
-            Phase::FindingLeader | Phase::Shaping => {}
+            Phase::FindingLeader | Phase::ReadingShape => {}
         }
         if let Some(source) = partition.leader.and_then(|leader| self.sources.get_mut(&leader.broker)) {
             source.remove(at);
@@ -182,7 +182,7 @@ impl LinkCopy {
     pub(super) fn retry(&mut self, at: TopicPartition, detail: &str, jobs: &mut Jobs, now: Millis) {
         let failures = self.partitions.get(&at).map_or(0, |partition| partition.failures).saturating_add(1);
         let Some(partition) = self.rest(at, now + backoff(failures), jobs) else { return };
-        (partition.failures, partition.doubts_leader) = (failures, true);
+        (partition.failures, partition.needs_leader_lookup) = (failures, true);
         partition.compared = partition.compared.map(|compared| Compared { leader_epoch: None, ..compared });
         let state = if failures < FAILURES_REPORTED { CopyState::Unspecified } else { CopyState::Failed };
         partition.status.set(state, detail);
@@ -192,7 +192,7 @@ impl LinkCopy {
     pub(super) fn begin(&mut self, at: TopicPartition, leader: Leader, jobs: &mut Jobs) {
         let link = self.id;
         let Some(partition) = self.halt(at, jobs) else { return };
-        (partition.leader, partition.doubts_leader, partition.phase) = (Some(leader), false, Phase::Shaping);
+        (partition.leader, partition.needs_leader_lookup, partition.phase) = (Some(leader), false, Phase::ReadingShape);
         let part = Part { at, attempt: partition.attempt, offset: 0 };
         jobs.begin(link, Pending::Shape(part), |id| Effect::Shape { id, at });
     }
@@ -203,7 +203,7 @@ impl LinkCopy {
             self.resting.remove(&(until, at));
             let Some(partition) = self.partitions.get_mut(&at) else { continue };
             partition.phase = Phase::FindingLeader;
-            let Some(leader) = partition.leader.filter(|_| !partition.doubts_leader) else {
+            let Some(leader) = partition.leader.filter(|_| !partition.needs_leader_lookup) else {
                 self.discovery.topics.insert(at.topic);
                 continue;
             };
@@ -233,8 +233,9 @@ impl LinkCopy {
             let Some(partition) = self.partitions.get(&at) else { continue };
             let (is_waiting, old) = (matches!(partition.phase, Phase::FindingLeader), partition.leader);
             // Metadata can be stale, so a lower epoch is believed only by a partition that has had an error.
-            let is_news =
-                |new: Leader| old.is_none_or(|old| old != new && (new.epoch >= old.epoch || partition.doubts_leader));
+            let is_news = |new: Leader| {
+                old.is_none_or(|old| old != new && (new.epoch >= old.epoch || partition.needs_leader_lookup))
+            };
             match leaders.get(&at) {
                 Some(Some(leader)) if is_waiting || is_news(*leader) => self.begin(at, *leader, jobs),
                 Some(None) if is_waiting => self.retry(at, "the partition has no leader at the source", jobs, now),
@@ -264,7 +265,7 @@ impl LinkCopy {
         self.error = Some(error);
     }
 
-    pub(super) fn shaped(&mut self, part: Part, shape: Shape, jobs: &mut Jobs, now: Millis) {
+    pub(super) fn shape_read(&mut self, part: Part, shape: Shape, jobs: &mut Jobs, now: Millis) {
         let kind = self.origin.kind;
         let Some(partition) = self.current(part) else { return };
         let Some(leader) = partition.leader.filter(|_| shape.leader_epoch == partition.led.leader_epoch) else {

@@ -172,7 +172,7 @@ fn finish(link: &mut LinkCopy, (id, pending): (JobId, Pending), done: Done, jobs
         (Pending::Request(request), Done::Fetched(fetched)) => link.fetched(id, &request, fetched, jobs, now),
         (Pending::Request(request), Done::Starts(starts)) => link.starts_found(&request, &starts, jobs, now),
         (Pending::Request(request), done) => link.request_failed(&request, &error(done), jobs, now),
-        (Pending::Shape(part), Done::Shape(shape)) => link.shaped(part, shape, jobs, now),
+        (Pending::Shape(part), Done::Shape(shape)) => link.shape_read(part, shape, jobs, now),
         (Pending::Sample(part), Done::Sampled { ours, high_watermark }) => {
             link.sampled(part, ours, high_watermark, jobs, now)
         }

@@ -24,7 +24,7 @@ pub(super) struct Clock {
 
 impl Clock {
     /// Whether `time` has come. If not, the planner is woken then.
-    pub(super) fn is_due(&mut self, time: Millis) -> bool {
+    pub(super) fn poll_deadline(&mut self, time: Millis) -> bool {
         if time > self.now {
             self.deadline = Some(self.deadline.map_or(time, |deadline| deadline.min(time)));
         }
@@ -58,11 +58,11 @@ impl LinkCopy {
     pub(super) fn ask(&mut self, jobs: &mut Jobs, clock: &mut Clock) {
         self.wake(jobs, clock.now);
         if let Some((until, _)) = self.resting.first() {
-            clock.is_due(*until);
+            clock.poll_deadline(*until);
         }
         self.find_leaders(jobs, clock);
         for broker in self.sources.keys().copied().collect::<Vec<_>>() {
-            if self.sources.get(&broker).is_some_and(|source| clock.is_due(source.quiet_until)) {
+            if self.sources.get(&broker).is_some_and(|source| clock.poll_deadline(source.quiet_until)) {
                 self.compare(broker, jobs, clock.now);
                 self.poll(broker, jobs, clock);
             }
@@ -70,12 +70,12 @@ impl LinkCopy {
     }
 
     fn find_leaders(&mut self, jobs: &mut Jobs, clock: &mut Clock) {
-        if clock.is_due(self.discovery.refresh_at) {
+        if clock.poll_deadline(self.discovery.refresh_at) {
             self.discovery.refresh_at = clock.now + LEADERS_REFRESH_MS;
             self.discovery.topics.extend(self.partitions.keys().map(|at| at.topic));
             self.sources.retain(|_, source| source.is_in_use() || source.quiet_until > clock.now);
         }
-        if self.discovery.is_busy || self.discovery.topics.is_empty() || !clock.is_due(self.discovery.next_at) {
+        if self.discovery.is_busy || self.discovery.topics.is_empty() || !clock.poll_deadline(self.discovery.next_at) {
             return;
         }
         let (mut topics, mut partitions) = (Vec::new(), 0);
@@ -146,7 +146,7 @@ impl LinkCopy {
         let max_bytes = source.poll_bytes.min(source.fetch_bytes).min(allowed);
         if source.copying.is_empty()
             || source.busy.contains(&Lane::Poll)
-            || !clock.is_due(source.poll_at.max(self.throttle.ready_at(THROTTLE_POLL_CREDIT_MS)))
+            || !clock.poll_deadline(source.poll_at.max(self.throttle.ready_at(THROTTLE_POLL_CREDIT_MS)))
             || !jobs.budget.has_room(Purpose::CaughtUp, max_bytes)
         {
             return;
@@ -165,7 +165,7 @@ impl LinkCopy {
         let max_wait_ms = if is_complete { POLL_WAIT_MS } else { source.poll_pace_ms() };
         source.poll_at = clock.now + source.poll_pace_ms();
         if parts.is_empty() {
-            clock.is_due(source.poll_at);
+            clock.poll_deadline(source.poll_at);
         }
         let request = Request { broker, lane: Lane::Poll, sent_at: clock.now, reserved: max_bytes, charged: 0, parts };
         let fetch = Fetch { max_wait_ms, max_bytes, reserved_bytes: max_bytes, partitions };
@@ -177,7 +177,7 @@ impl LinkCopy {
         let Some(source) = self.sources.get_mut(&broker) else { return false };
         let Some(lane) = source.free_lane() else { return false };
         let size = source.fetch_bytes.min(self.throttle.fetch_bytes_max(1));
-        if !clock.is_due(source.quiet_until.max(self.throttle.ready_at(0))) {
+        if !clock.poll_deadline(source.quiet_until.max(self.throttle.ready_at(0))) {
             return false;
         }
         let (mut draft, mut expected, mut max_bytes, mut reserved) = (Draft::default(), 0, size, size);

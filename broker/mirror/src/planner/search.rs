@@ -159,7 +159,7 @@ impl Search {
         self.claimed_start = None;
         match log_start.zip(high_watermark) {
             Some((start, high_watermark)) => self.explain_refusal(start, high_watermark),
-            None if self.has_step_left() => Verdict::FindStart,
+            None if self.use_step() => Verdict::FindStart,
             None => Verdict::Unknown("the source's log start keeps moving".into()),
         }
     }
@@ -183,7 +183,7 @@ impl Search {
     }
 
     fn step_down(&mut self, to: u64) -> Verdict {
-        if to >= self.offset || self.claimed_start.is_some() || self.contents.is_some() || !self.has_step_left() {
+        if to >= self.offset || self.claimed_start.is_some() || self.contents.is_some() || !self.use_step() {
             return Verdict::Unknown(format!(
                 "the source's answers about offset {} contradict each other",
                 self.offset
@@ -193,7 +193,7 @@ impl Search {
         Verdict::AskAgain
     }
 
-    fn has_step_left(&mut self) -> bool {
+    fn use_step(&mut self) -> bool {
         self.steps += 1;
         self.steps <= SEARCH_STEPS_MAX
     }

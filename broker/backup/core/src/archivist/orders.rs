@@ -27,9 +27,9 @@ pub(super) struct Peer {
     pub(super) trouble: Option<Trouble>,
     pub(super) seals_running: usize,
     pub(super) seals_waiting: VecDeque<TopicPartition>,
-    is_being_told: bool,
+    has_keeps_in_flight: bool,
     /// The process that has had every keep, and when it was last sent all of them.
-    told: Option<(BrokerEpoch, Millis)>,
+    all_keeps_sent: Option<(BrokerEpoch, Millis)>,
 }
 
 impl Archivist {
@@ -156,13 +156,14 @@ impl Archivist {
         let mut keeps: BTreeMap<BrokerId, (bool, Keep)> = BTreeMap::new();
         for broker in image.brokers.iter() {
             let peer = work.peers.entry(broker.id).or_default();
-            if broker.is_fenced() || peer.is_being_told {
-                peer.told = None;
+            if broker.is_fenced() || peer.has_keeps_in_flight {
+                peer.all_keeps_sent = None;
                 continue;
             }
-            let gets_all = peer.told.is_none_or(|(epoch, at)| epoch != broker.epoch || now >= at + ALL_KEEPS_MS);
+            let gets_all =
+                peer.all_keeps_sent.is_none_or(|(epoch, at)| epoch != broker.epoch || now >= at + ALL_KEEPS_MS);
             if gets_all {
-                peer.told = Some((broker.epoch, now));
+                peer.all_keeps_sent = Some((broker.epoch, now));
             }
             keeps.insert(broker.id, (gets_all, Keep::default()));
         }
@@ -176,8 +177,8 @@ impl Archivist {
             let held = work.seals.get(at).and_then(|seal| seal.keep);
             let stored = held.or(row.copy.as_ref().and_then(|copy| copy.stored));
             // A new replica has no keep, and a rewind makes replicas forget theirs.
-            let told = Some((stored.unwrap_or_default(), state.partition_epoch));
-            let has_changed = mem::replace(&mut entry.told, told) != told;
+            let keep_sent = Some((stored.unwrap_or_default(), state.partition_epoch));
+            let has_changed = mem::replace(&mut entry.keep_sent, keep_sent) != keep_sent;
             for host in state.hosts() {
                 if let Some((_, keep)) = keeps.get_mut(&host).filter(|(gets_all, _)| *gets_all || has_changed) {
                     add(keep, *at, PartitionKeep { partition: at.partition, stored });
@@ -185,16 +186,16 @@ impl Archivist {
             }
         }
         for (to, (_, keep)) in keeps.into_iter().filter(|(_, (_, keep))| !keep.topics.is_empty()) {
-            self.work.peers.entry(to).or_default().is_being_told = true;
+            self.work.peers.entry(to).or_default().has_keeps_in_flight = true;
             self.ask(to, Request::Keep(keep), Asked::Keep(to));
         }
     }
 
-    pub(super) fn kept(&mut self, by: BrokerId, has_arrived: bool) {
+    pub(super) fn keeps_answered(&mut self, by: BrokerId, has_arrived: bool) {
         let peer = self.work.peers.entry(by).or_default();
-        assert!(peer.is_being_told, "a broker is sent one list of keeps at a time");
-        peer.is_being_told = false;
-        peer.told = peer.told.filter(|_| has_arrived);
+        assert!(peer.has_keeps_in_flight, "a broker is sent one list of keeps at a time");
+        peer.has_keeps_in_flight = false;
+        peer.all_keeps_sent = peer.all_keeps_sent.filter(|_| has_arrived);
     }
 }
 

@@ -258,13 +258,13 @@ impl World {
 
     fn carry_out(&mut self, job: Job) -> Done {
         match job {
-            Job::AskBroker { id, to, request } => Done::Broker(id, self.obey(to, request.request.unwrap())),
+            Job::AskBroker { id, to, request } => Done::Broker(id, self.handle_request(to, request.request.unwrap())),
             Job::AskLinks { .. } => panic!("the cluster has no links"),
             Job::Store { id, job } => Done::Store(id, block_on(run_store_job(&self.archive, job))),
         }
     }
 
-    fn obey(&mut self, me: BrokerId, request: Request) -> Result<BrokerResponse, ApiError> {
+    fn handle_request(&mut self, me: BrokerId, request: Request) -> Result<BrokerResponse, ApiError> {
         let (mut response, throttle) = (BrokerResponse::default(), Throttle::default());
         match request {
             Request::Cut(_) => response.cut = Some(self.ends(me)),

@@ -8,7 +8,7 @@ use protocol::rpc::commands::AdminCommand;
 
 use super::fitting::{Brokers, Values};
 use super::report::Report;
-use crate::cluster::{Asker, Cluster, give};
+use crate::cluster::{Asker, Cluster, send_command};
 
 pub(super) struct Draft<'a> {
     pub(super) cluster: &'a dyn Cluster,
@@ -37,7 +37,7 @@ impl<'a> Draft<'a> {
 
     /// Has the controller judge a command that has `validate_only`.
     pub(super) async fn try_out(&self, command: AdminCommand) -> Result<(), ApiError> {
-        give(self.cluster, self.host, command).await
+        send_command(self.cluster, self.host, command).await
     }
 
     pub(super) fn add_stage(&mut self, commands: Vec<AdminCommand>) {

@@ -17,9 +17,9 @@ use std::collections::BTreeMap;
 use super::choice::Found;
 use super::draft::Draft;
 use super::report::Names;
-use crate::cluster::{Cluster, broker_request, tries_again};
+use crate::cluster::{Cluster, broker_request, pause_for_retry};
 use crate::limits::REQUESTS_AT_ONCE;
-use crate::offsets::{coordinator, is_mirrored, parcels, translated};
+use crate::offsets::{coordinator, is_mirrored, split_into_requests, translated};
 use crate::tally::named;
 
 /// The offsets that have to change.
@@ -135,7 +135,7 @@ fn compare(draft: &mut Draft<'_>, then: &GroupOffsets, now: &GroupNow, resets: &
         resets.with_members.push(&then.group);
     }
     let changed = GroupOffsets { group: then.group.clone(), offsets, ..Default::default() };
-    resets.groups.extend(parcels(vec![changed]).into_iter().flatten());
+    resets.groups.extend(split_into_requests(vec![changed]).into_iter().flatten());
 }
 
 async fn read(cluster: &dyn Cluster, host: &dyn Host, group: &str) -> Result<GroupNow, ApiError> {
@@ -167,7 +167,7 @@ async fn ask(
             Err(error) => Err(error),
         };
         let Err(error) = &answer else { return answer };
-        if !tries_again(host, error, began).await {
+        if !pause_for_retry(host, error, began).await {
             return answer;
         }
     }

@@ -13,7 +13,7 @@ use protocol::rpc::pb::cuts::v1::{CommittedOffset, GroupOffsets};
 
 use super::world::{Log, World, id, topic, warns, whole};
 use crate::limits::{OFFSETS_BYTES, SURVEY_MS, TROUBLE_MS};
-use crate::offsets::parcels;
+use crate::offsets::split_into_requests;
 use crate::{Done, Job, Overseer, load_goal};
 
 struct Overseen {
@@ -151,7 +151,7 @@ fn a_large_group_is_spread_over_requests_and_loses_no_offset() {
     let offset =
         |partition| CommittedOffset { partition, metadata: "m".repeat(OFFSETS_BYTES / 4), ..Default::default() };
     let group = GroupOffsets { group: "wide".to_owned(), offsets: (0..10).map(offset).collect(), ..Default::default() };
-    let parcels = parcels(vec![group.clone()]);
+    let parcels = split_into_requests(vec![group.clone()]);
     assert_eq!(parcels.len(), 3);
     assert!(parcels.into_iter().flatten().flat_map(|part| part.offsets).eq(group.offsets));
 }

@@ -58,7 +58,7 @@ fn what_compaction_and_transactions_leave_in_a_log_passes_without_a_copy() {
 }
 
 #[test]
-fn a_cut_off_batch_and_what_overlaps_the_log_are_dropped() {
+fn a_truncated_batch_and_what_overlaps_the_log_are_dropped() {
     let bytes = [stamped(2, 0, 2), stamped(2, 2, 2), stamped(2, 4, 2)].concat();
     for missing in 1..=bytes.len() / 3 {
         let run = continued(bytes[..bytes.len() - missing].to_vec(), 2);

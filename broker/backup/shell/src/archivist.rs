@@ -28,7 +28,7 @@ fn backup_of(image: &MetadataImage) -> Option<Backup> {
 
 impl Backups {
     /// Runs until the broker ends.
-    pub(crate) async fn hold_office(&self, mut questions: mpsc::Receiver<Question>, reports: BackupReports) {
+    pub(crate) async fn run_archivist(&self, mut questions: mpsc::Receiver<Question>, reports: BackupReports) {
         let mut applied = self.parts.context.images.subscribe();
         loop {
             let term = self.own_term(&self.parts.context.images.load());
