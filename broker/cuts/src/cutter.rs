@@ -51,12 +51,12 @@ pub struct Cutter {
     transaction_brokers: BTreeSet<BrokerId>,
     /// Empty if the scope has no groups.
     group_brokers: BTreeSet<BrokerId>,
-    /// Also those that lead nothing, since a broker's permit to write runs from when it took part.
+    /// Includes brokers that lead nothing, because a broker's permit to write dates from its part in a cut.
     all_brokers: BTreeSet<BrokerId>,
     step: Step,
     /// The topics whose order is not the normal one.
     orders: BTreeMap<TopicId, CutOrder>,
-    /// Whose ends count in [`Step::Ends`]. Brokers report all ends each time, so those of older releases can take part.
+    /// The order of the topics that [`Step::Ends`] now reads. Brokers report all ends each time, so older releases can take part.
     reading: CutOrder,
     waiting_for: BTreeSet<BrokerId>,
     /// The coordinators that have carried out the step under way.

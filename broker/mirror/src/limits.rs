@@ -96,7 +96,7 @@ pub const SAMPLE_READS_MAX: usize = 8;
 
 /// Shortest time between two requests for the source's leaders, ms, so that one serves many partitions.
 pub const LEADERS_PACE_MS: Millis = 100;
-/// How often all leaders are asked for without a reason, ms. A leader that is cut off from its controllers reports no error.
+/// How often all leaders are asked for without a reason, ms. A leader that is disconnected from its controllers reports no error.
 pub const LEADERS_REFRESH_MS: Millis = 60_000;
 /// Partitions in the topics of one such request, so that a response has about a megabyte.
 pub const LEADERS_PARTITIONS_MAX: usize = 20_000;

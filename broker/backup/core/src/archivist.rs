@@ -9,7 +9,7 @@
 //!     faster, it forgets all that is in no cut, and loads the history again. So there is one chain.
 //!   * It does the same if the store has lost the cut before, so a store that goes back to an older state leaves no gap.
 //!   * A round begins after the cut before is written, and a cut is encoded once, however often it has to be sent.
-//!   * It writes nothing without its broker's lease, so one that is cut off leaves the history to its successor.
+//!   * It writes nothing without its broker's lease, so a disconnected archivist leaves the history to its successor.
 
 mod orders;
 mod rounds;
@@ -76,7 +76,7 @@ enum Asked {
     Keep(BrokerId),
 }
 
-/// All that rests on the cut that was loaded. It is thrown away if the history turns out to have gone on otherwise.
+/// The state that builds on the loaded cut. It is discarded if the store turns out to have another newest cut.
 #[derive(Debug, Default)]
 struct Work {
     /// The newest cut, without rows and groups. After a take-over, `state` does not have it.

@@ -19,13 +19,13 @@ use crate::continuation::{empty, later, restarted};
 pub(crate) struct Entry {
     pub(crate) start: u64,
     pub(crate) end: pb::Position,
-    /// Of the leader that has reported the end in the newest cut. None: nobody has.
+    /// The epoch of the leader that has reported the end in the newest cut. None: nobody has.
     pub(crate) end_epoch: Option<u32>,
     pub(crate) copy: pb::Copy,
-    /// In which a leader last found its log to agree with the copy.
+    /// The epoch in which a leader last found its log to agree with the copy.
     pub(crate) leader_epoch: u32,
     pub(crate) rewinds: u32,
-    /// Whether a leader has told this archivist so. The cut that it loaded may be a clone's.
+    /// Whether a leader has confirmed the copy to this archivist. A loaded cut does not prove it: a clone may have written it.
     pub(crate) is_checked: bool,
     /// The copy is of a topic that was created no later than this, since 1970.
     created_by_ms: u64,
@@ -127,7 +127,7 @@ impl Entry {
         }
         if report.restart.is_some_and(|restart| restart.cause() == RestartCause::Diverged) {
             if report.leader_epoch > partition.leader_epoch.0 {
-                // The fact may be on its way.
+                // The image is behind, and may still lack the election that explains the loss.
                 return Taken::Nothing;
             }
             if !self.explains_loss(&report, partition) {

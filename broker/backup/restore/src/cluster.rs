@@ -54,7 +54,7 @@ pub(crate) async fn pause_for_retry(host: &dyn Host, error: &ApiError, began: Mi
     true
 }
 
-/// Gives a command, and repeats it while the controllers are changing.
+/// Sends a command, and repeats it while the controllers are changing.
 pub(crate) async fn send_command(
     cluster: &dyn Cluster,
     host: &dyn Host,

@@ -127,7 +127,7 @@ impl Pass<'_> {
                 }
             }
         }
-        // The others only wait for their turn. Their logs may be open long before this pass ends, and the next one finds out.
+        // Partitions that are left to the next pass report no error: their logs may open long before this one ends.
         if !self.lanes.is_empty() {
             self.notes.with(self.restore, |notes| waiting.iter().for_each(|(at, _)| notes.of(*at).error = None));
         }

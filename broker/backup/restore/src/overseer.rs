@@ -139,7 +139,7 @@ impl Overseer {
             tally.sample(now);
         }
         let (unfilled, skipped_records) = (tally.unfilled(&self.image), tally.skipped_records());
-        // Groups have gone on from their offsets in topics that were open.
+        // If the topics were open before, groups have committed newer offsets, which must not be set back.
         let commits = !tally.were_open;
         self.troubles.retain(|task, _| !matches!(task, Task::Survey(broker) if !unfilled.leaders.contains(broker)));
         let leaderless = unfilled.leaderless.map(|at| format!("{} has no leader", named(&self.image, at)));

@@ -1,6 +1,6 @@
 //! The overseer's account of how far each partition has come.
 //!
-//! Invariant: a partition counts as filled only by the word of the leader that the image names, in its present epoch, and only if
+//! Invariant: a partition counts as filled only on a report from the leader that the image names, in its present epoch, and only if
 //! its committed log ends exactly where the cut does, or shows that it was open before. An election can lose records, so every new
 //! leader has to say it again.
 

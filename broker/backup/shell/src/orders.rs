@@ -1,6 +1,6 @@
 //! Requests between brokers: how they are sent, and what a broker does for them.
 //!
-//! Nobody checks who gives an order, because those of a former archivist are still true. They only have to be for the running backup.
+//! A request must be for the running backup. Its sender's term is not checked, because a former archivist's requests do no harm.
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};

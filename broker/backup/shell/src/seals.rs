@@ -1,6 +1,6 @@
 //! The seals that run on a broker. One may take hours, so it outlasts the request that has begun it, and the same request asks again.
 //!
-//! Invariant: only questions keep a seal alive, so it ends soon after its archivist or the backup has.
+//! Invariant: a seal runs only while the archivist keeps asking about it, so it ends soon after the term or the backup.
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared, WeakShared};

@@ -1,6 +1,6 @@
 //! A store in a directory, which may be on a network file system.
 //!
-//! An object is written under another name, synced, and then linked to its own. So it appears all at once, and of two writers only one
+//! An object is written under another name, synced, and then hard-linked to its own. So it appears all at once, and of two writers only one
 //! succeeds. The directory itself is never created: if it is missing, it is probably not mounted, and a backup would fill the local disk.
 
 use crate::failure::Action;

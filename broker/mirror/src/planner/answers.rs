@@ -187,7 +187,7 @@ impl LinkCopy {
         }
     }
 
-    /// A deposed leader lacks the epochs of its successors, so a leader below our last epoch has to keep saying so.
+    /// A deposed leader lacks the epochs of its successors, so one below our last epoch must report the divergence for [`DOUBT_MS`].
     fn confirm_divergence(&mut self, part: Part, now: Millis) -> bool {
         let Some(partition) = self.current(part) else { return false };
         let Phase::Comparing(search) = &partition.phase else { return false };
@@ -213,7 +213,7 @@ impl LinkCopy {
         if is_caught_up {
             (partition.failures, partition.goes_alone) = (0, false);
         }
-        // A partition that has failed at its next batch will probably do so again, so that stands until one is committed.
+        // The batch that has failed will probably fail again, so the state stays `Failed` until a batch is committed.
         if is_caught_up || partition.status.state != CopyState::Failed {
             partition.status.set(CopyState::Agrees, "");
         }
@@ -255,7 +255,7 @@ impl LinkCopy {
         }
         self.append_in_turn(part, jobs, now);
         let Some(Phase::Copying(stream)) = self.current(part).map(|partition| &mut partition.phase) else { return };
-        // Memory beyond a reservation must not wait for other records, which may need it themselves.
+        // An oversize response that cannot be appended yet is dropped: the records before it may need its memory.
         if response.is_oversize
             && let Some(held) = stream.forget(part.offset)
         {

@@ -14,7 +14,7 @@ pub struct Assignment {
     pub partitions: BTreeMap<TopicPartition, Led>,
 }
 
-/// What everything that is known about a source depends on. If it changes, the link starts afresh.
+/// Where a link copies from, and how. If this changes, the planner forgets all that it knows about the source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Origin {
     pub peer: String,

@@ -40,7 +40,7 @@ pub(super) struct Tip {
 }
 
 impl Run {
-    /// Checks the answer to a fetch from `offset`. A last batch that is cut off is dropped.
+    /// Checks the answer to a fetch from `offset`. A truncated last batch is dropped.
     pub(super) fn check(records: Bytes, offset: u64) -> Self {
         let limits = Limits::with_max_batch_bytes(MAX_BATCH_BYTES_CEILING);
         let (mut infos, mut len, mut repaired) = (Vec::<BatchInfo>::new(), 0, None::<BytesMut>);
@@ -138,7 +138,7 @@ impl Run {
 
 /// Checks the first batch, if it is all there. Also returns the bytes to store in its place, if it needed a repair.
 fn check_first(bytes: &[u8], limits: &Limits) -> Result<Option<(BatchInfo, Option<Bytes>)>, BatchError> {
-    // Messages of the old formats can be shorter than a header, and must not pass for a batch that is cut off.
+    // Messages of the old formats can be shorter than a header, and must not pass for a truncated batch.
     if let Some(&magic) = bytes.get(MAGIC_AT).filter(|magic| **magic != 2) {
         return Err(BatchError::Magic { magic });
     }

@@ -1,7 +1,7 @@
 //! The memory that responses take, for all links of a broker.
 //!
 //! Batches are slices of their response, so a response counts in full until nothing uses any part of it. Ranges that wait
-//! for earlier records can never fill the part that a fetch from a log end may use, so the budget cannot deadlock.
+//! for earlier records always leave room to fetch those records, so the budget cannot deadlock.
 
 use std::collections::BTreeMap;
 

@@ -149,7 +149,7 @@ pub struct Answer {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// Unchecked batches, of which the last may be cut off.
+    /// Unchecked batches, of which the last may be truncated.
     Records(Bytes),
     /// The source's largest epoch that is not above ours, and where it ends there.
     Diverged(EpochEnd),

@@ -58,7 +58,7 @@ impl Default for Source {
 }
 
 impl Source {
-    /// Its place among the lagging partitions is dropped when its turn comes, which saves a search.
+    /// The partition stays in the queue `lagging` until its turn comes, which saves a search.
     pub(super) fn remove(&mut self, at: TopicPartition) {
         self.to_compare.remove(&at);
         self.to_find_start.remove(&at);

@@ -2,8 +2,8 @@
 //!
 //! A lagging partition is read in parallel ranges. Fetches are limited in bytes and not in offsets, so a range's size is
 //! an estimate: what it brings too much is dropped, and what it lacks is fetched afterwards. A range is used only once
-//! the log has reached the offset that it was fetched from, or its first batch. So no gap is believed that the source
-//! has not shown at the log end.
+//! the log has reached the offset that it was fetched from, or its first batch. So offsets are skipped only if a fetch
+//! from the log end, or from before it, has shown that the source lacks them.
 
 use protocol::ids::LeaderEpoch;
 

@@ -28,7 +28,7 @@ pub(super) struct Peer {
     pub(super) seals_running: usize,
     pub(super) seals_waiting: VecDeque<TopicPartition>,
     has_keeps_in_flight: bool,
-    /// The process that has had every keep, and when it was last sent all of them.
+    /// The broker's epoch and the time when it was last sent all its keeps. None: it may have missed some.
     all_keeps_sent: Option<(BrokerEpoch, Millis)>,
 }
 
@@ -48,7 +48,7 @@ impl Archivist {
         if peer.is_uploading || work.waiting_places >= PLACES_MAX {
             return;
         }
-        // A copy that is beyond its end, or beside it, is looked at once in a round.
+        // A copy that is ahead of the cut's end, or has another epoch there, is compared with the log once in a round.
         let is_first = mem::take(&mut peer.has_new_ends);
         let (mut partitions, mut marks) = (Vec::new(), BTreeMap::new());
         for at in image.topics.led_by(to) {

@@ -28,14 +28,14 @@ use crate::{ends, offsets};
 /// A cut that is not drafted yet.
 #[derive(Debug)]
 pub(super) struct Round {
-    /// The one whose partitions the cut covers.
+    /// The image whose partitions the cut covers.
     image: MetadataImage,
     /// The topics that were mirrors when it began.
     mirrors: BTreeSet<TopicId>,
     began_at: Millis,
     time_ms: u64,
     inexact: Option<Inexact>,
-    /// Those that have changed.
+    /// The groups whose offsets have changed.
     groups: Vec<GroupOffsets>,
 }
 
@@ -117,7 +117,7 @@ impl Archivist {
             round.image = self.image.clone();
         }
         match outcome {
-            // Asked only now, the links have a cut that is at least as new as the offsets that they gave the groups.
+            // Links are asked last, so that their cuts are at least as new as the mirrored offsets in this one.
             Ok(cut) if !round.mirrors.is_empty() => {
                 self.step = Step::AskingLinks(Box::new((round, cut)));
                 let id = self.begin_job(Asked::Links);

@@ -125,7 +125,7 @@ impl Archivist {
         now: Now,
     ) {
         match answer {
-            // A broker says so only after it has waited for a while.
+            // The seal is still running. The broker has waited before it answered, so asking again is no busy loop.
             Ok(sealed) if sealed.index.is_none() => return self.ask_about_seal(to, at),
             Ok(sealed) => {
                 self.status.seal_troubles.remove(&at);

@@ -109,7 +109,7 @@ impl SourceLog {
         (!(self.start..=self.end).contains(&wanted.offset)).then_some(Outcome::OutOfRange)
     }
 
-    /// Reads at most `room` bytes, or one batch if it is the first of the response. Kafka cuts off the last batch.
+    /// Reads at most `room` bytes, or one batch if it is the first of the response. Kafka truncates the last batch.
     pub(super) fn read(&self, kind: PeerKind, broker: u32, wanted: &Wanted, room: usize, is_first: bool) -> Answer {
         let (high_watermark, log_start) = (Some(self.high_watermark()), Some(self.start));
         match self.refuses(kind, broker, wanted) {
