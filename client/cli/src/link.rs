@@ -177,6 +177,9 @@ pub struct Alter {
     /// Let the mirror serve readers again
     #[arg(long, conflicts_with = "redirect")]
     no_redirect: bool,
+    /// Select more even if the mirror's ACLs allow what the owner refuses, or cannot be compared
+    #[arg(long)]
+    allow_wider_access: bool,
 }
 
 #[derive(Debug, Args)]
@@ -280,7 +283,7 @@ impl Alter {
             return Err(Failure::new(Exit::Usage, "there is nothing to change")
                 .advise("`seawall link alter --help` lists what can be changed"));
         }
-        Ok(AlterLinkRequest { name: self.name, ..changes })
+        Ok(AlterLinkRequest { name: self.name, allow_wider_access: self.allow_wider_access, ..changes })
     }
 }
 
@@ -350,6 +353,7 @@ mod tests {
     #[test]
     fn a_change_leaves_alone_what_it_does_not_name() {
         let unchanged = AlterLinkRequest { name: "dr".to_owned(), ..Default::default() };
+        assert!(altered(" --topics wages --allow-wider-access").unwrap().allow_wider_access);
         assert_eq!(altered(" --max-lag off").unwrap(), AlterLinkRequest { max_lag_ms: Some(0), ..unchanged.clone() });
         assert_eq!(
             altered(" --no-redirect").unwrap(),

@@ -17,6 +17,7 @@ pub(crate) mod testing;
 mod tests;
 pub(crate) mod topics;
 
+pub(crate) use follower::without_own_topics;
 pub use follower::{Followed, Follower};
 
 use access::quotas::Name;

@@ -94,7 +94,8 @@ impl Creations {
         let terms = Some((&terms_of(&request)?).into());
         let link = LinkId(Uuid::from_u64_pair(out.unique(), out.unique()));
         self.check_room(link)?;
-        let inspect = InspectRequest { from: Some(inspect::identity(image)), terms, name: request.name.clone() };
+        let inspect =
+            InspectRequest { from: Some(inspect::identity(image)), terms, name: request.name.clone(), offer: None };
         let job = out.ask_peer(link, &request.peer, peer_request::Request::Inspect(inspect));
         self.stages.insert(link, Stage::Inspecting(job, id, request));
         Ok(())

@@ -62,7 +62,7 @@ fn beside_others(image: &MetadataImage, name: &str, terms: &Terms, cluster: &str
     gaps
 }
 
-/// Answers a cluster that is about to link to this one. Errors: `InvalidName` and `InvalidRequest` with the field, and
+/// Answers a cluster that is about to link to this one, or to make its link select more. Errors: `InvalidName` and `InvalidRequest` with the field, and
 /// `UnsupportedVersion` if this cluster has not been upgraded.
 pub fn answer(
     image: &MetadataImage,
@@ -85,8 +85,21 @@ pub fn answer(
     }
     links::check_name(&request.name)?;
     let terms = read_terms(request.terms.as_ref())?;
+    if let Some(offer) = &request.offer {
+        // Without its end of the link, this cluster copies nothing.
+        let link = image.links.by_name(&request.name);
+        let gaps = link.map_or_else(Vec::new, |link| added_access(image, &link.terms, &terms, offer));
+        return Ok(InspectResponse { gaps, has_judged_offer: true, ..response });
+    }
     let gaps = beside_others(image, &request.name, &terms, "the source");
     Ok(InspectResponse { catalog: Some(catalog::of_image(image, &terms, None, reader)), gaps, ..response })
+}
+
+/// Where this mirror's ACLs would allow more than the owner's `catalog`, among the resources that `new` selects and `old` does not.
+pub(crate) fn added_access(image: &MetadataImage, old: &Terms, new: &Terms, catalog: &Catalog) -> Vec<Gap> {
+    let (terms, mut findings) = (catalog::without_own_topics(image, new), Findings::default());
+    Comparison::new(image, &terms, catalog, &mut findings).note_excess_beyond(old);
+    findings.gaps(false).into_iter().filter(|gap| gap.is_blocking).collect()
 }
 
 /// Judges a new link by the source's answer. Errors: those for bad fields; and, unless it is a dry run, the first blocking gap, as
@@ -123,7 +136,7 @@ pub fn judge(
     }
 }
 
-fn refusal(gap: &Gap, others: usize) -> ApiError {
+pub(crate) fn refusal(gap: &Gap, others: usize) -> ApiError {
     let code = if gap.kind == NAME_CLASH { ErrorCode::LinkClash } else { ErrorCode::InvalidRequest };
     let more = if others > 0 { format!(" ({others} more: `seawall link check` lists them)") } else { String::new() };
     ApiError {
@@ -133,7 +146,7 @@ fn refusal(gap: &Gap, others: usize) -> ApiError {
 }
 
 /// The gaps that the source has found itself. If they are too many, the blocking ones are kept.
-fn reported(gaps: &[Gap]) -> impl Iterator<Item = Gap> {
+pub(crate) fn reported(gaps: &[Gap]) -> impl Iterator<Item = Gap> {
     let ordered = gaps.iter().filter(|gap| gap.is_blocking).chain(gaps.iter().filter(|gap| !gap.is_blocking));
     let kept = ordered.take(PEER_GAPS_MAX).map(|gap| Gap {
         is_blocking: gap.is_blocking,
@@ -249,7 +262,7 @@ mod tests {
     }
 
     fn inspected(source: &Cluster, name: &str) -> InspectResponse {
-        let asked = InspectRequest { from: None, terms: Some((&terms()).into()), name: name.to_owned() };
+        let asked = InspectRequest { from: None, terms: Some((&terms()).into()), name: name.to_owned(), offer: None };
         answer(&source.image, &asked, &OVER_TLS).expect("the request is sound")
     }
 
@@ -321,6 +334,7 @@ mod tests {
             ..Catalog::default()
         };
         let kafka = InspectResponse {
+            has_judged_offer: false,
             identity: Some(Identity { cluster_id: "kafka".to_owned(), is_kafka: true, producer_prefix: 0 }),
             catalog: Some(catalog),
             groups: Vec::new(),

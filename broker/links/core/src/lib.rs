@@ -24,6 +24,7 @@ mod stored;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod widening;
 
 pub use coordinator::Coordinator;
 pub use effects::{Done, Effect, Job, JobId, Now, Record, RequestId};

@@ -1,5 +1,6 @@
 //! Two coordinators with modelled brokers, 150 ms apart. Site 0 begins as the source, and site 1 as the mirror.
 
+mod altering;
 mod copying;
 mod golden;
 mod site;

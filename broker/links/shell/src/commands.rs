@@ -38,7 +38,8 @@ impl Links {
         let terms = request.terms.clone().unwrap_or_default();
         protocol::rpc::links::terms(&terms)?;
         let (from, name) = (Some(inspect::identity(&image)), request.name.clone());
-        let inspected = self.inspect_peer(&request.peer, InspectRequest { from, terms: Some(terms), name }).await?;
+        let inspected =
+            self.inspect_peer(&request.peer, InspectRequest { from, terms: Some(terms), name, offer: None }).await?;
         let plan = inspect::judge(&self.parts.context.images.load(), &request, &inspected)?;
         if request.dry_run {
             return Ok(plan);

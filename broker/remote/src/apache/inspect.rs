@@ -59,5 +59,6 @@ pub(super) async fn answer(
         catalog: Some(survey.catalog.clone()),
         groups: groups.collect(),
         gaps: evidence.gaps(),
+        has_judged_offer: false,
     })
 }

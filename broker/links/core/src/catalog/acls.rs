@@ -44,6 +44,14 @@ fn patterns(terms: &Terms, resource: ResourceType) -> Option<&Patterns> {
     }
 }
 
+/// Whether a link with these terms has this resource.
+pub(super) fn selects(terms: &Terms, resource: ResourceType, name: &str) -> bool {
+    match resource {
+        ResourceType::Topic => terms.selects_topic(name),
+        _ => patterns(terms, resource).is_some_and(|own| own.matches(name)),
+    }
+}
+
 /// The prefix of the names that a pattern stands for. None: it stands for one name.
 pub(super) fn prefix(pattern: &Pattern) -> Option<&str> {
     match pattern.kind {
@@ -74,7 +82,7 @@ pub(super) fn reaches_excluded(terms: &Terms, pattern: &Pattern) -> bool {
 }
 
 /// The parts of `pattern` that `of_link` matches.
-fn intersect(pattern: &Pattern, of_link: &Patterns) -> Vec<Pattern> {
+pub(super) fn intersect(pattern: &Pattern, of_link: &Patterns) -> Vec<Pattern> {
     let Some(prefix) = prefix(pattern) else {
         return of_link.matches(&pattern.name).then(|| pattern.clone()).into_iter().collect();
     };

@@ -107,8 +107,15 @@ impl<'a> Source<'a> {
         closed.into_iter().filter(|one| !others.covers(one.resource, &sample(one))).map(closing_acl).collect()
     }
 
-    /// Reports what `mirror` allows and the source refuses, once it has the closing ACLs and the `copied` ACLs.
-    pub(super) fn note_excess(&self, mirror: &Authorizer, copied: &BTreeSet<Acl>, findings: &mut Findings) {
+    /// Reports what `mirror` allows and the source refuses, once it has the closing ACLs and the `copied` ACLs. Resources that
+    /// `accepted` selects are skipped.
+    pub(super) fn note_excess(
+        &self,
+        mirror: &Authorizer,
+        copied: &BTreeSet<Acl>,
+        accepted: &Terms,
+        findings: &mut Findings,
+    ) {
         self.note_unknown(mirror, findings);
         let is_own = |acl: &Acl| {
             let (fit, taken) = acls::narrow(self.terms, acl);
@@ -121,9 +128,10 @@ impl<'a> Source<'a> {
         }
         let own: Acls = own.iter().collect();
         let named = mirror.acls.iter().chain(self.authorizer.acls.iter()).map(|acl| acl.pattern);
-        for pattern in self.within_link(named.chain(everything())) {
+        let once_excluded = acls::intersect(&literal(ResourceType::Topic, WILDCARD), &accepted.excluded_topics);
+        for pattern in self.within_link(named.chain(once_excluded).chain(everything())) {
             let (resource, name) = (pattern.resource, sample(&pattern));
-            if !mirror.is_open && !own.covers(resource, &name) {
+            if acls::selects(accepted, resource, &name) || (!mirror.is_open && !own.covers(resource, &name)) {
                 continue;
             }
             let Some(excess) = mirror.excess(resource, &name, &self.authorizer) else { continue };
@@ -135,7 +143,7 @@ impl<'a> Source<'a> {
             findings.add(
                 Kind::WiderAcl,
                 &subject,
-                &format!("{excess} it by an ACL of this cluster, but not at the source"),
+                &format!("{excess} it by an ACL of the mirror, but not at the source"),
             );
         }
     }

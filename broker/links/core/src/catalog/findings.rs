@@ -144,7 +144,7 @@ impl Findings {
         let mut gaps = Vec::new();
         for (kind, found) in &self.0 {
             let exposes = *kind == Kind::WiderAcl && !allows_wider_access;
-            let way_out = if exposes { ", or create the link with --allow-wider-access" } else { "" };
+            let way_out = if exposes { ", or accept that with --allow-wider-access" } else { "" };
             let unlisted = found.count - found.listed.len();
             let rest = (unlisted > 0).then(|| (format!("{unlisted} more"), "they are not listed".to_owned()));
             gaps.extend(found.listed.iter().cloned().chain(rest).map(|(subject, what)| Gap {

@@ -51,10 +51,10 @@ pub struct Follower {
 }
 
 /// The link's terms without this cluster's own topics. The owner can widen the patterns to these, and must gain no rights on them.
-fn without_own_topics(image: &MetadataImage, link: &Link) -> Terms {
-    let mut terms = link.terms.clone();
+pub(crate) fn without_own_topics(image: &MetadataImage, of_link: &Terms) -> Terms {
+    let mut terms = of_link.clone();
     let own = image.topics.iter().filter(|topic| topic.is_live() && image.links.of_topic(topic.id).is_none());
-    let matched = own.filter(|topic| link.terms.selects_topic(&topic.name));
+    let matched = own.filter(|topic| of_link.selects_topic(&topic.name));
     terms.excluded_topics.0.extend(matched.map(|topic| topic.name.clone()));
     terms
 }
@@ -104,7 +104,7 @@ impl Follower {
         }
         let absent = topics::unlisted(image, link, catalog);
         if let Some(followed) = lost_source(image, link, &absent) {
-            let terms = without_own_topics(image, link);
+            let terms = without_own_topics(image, &link.terms);
             let denials = Comparison::new(image, &terms, catalog, &mut Findings::default()).denials();
             return Followed { changes: denials.into_iter().map(Change::MirrorAccess).collect(), ..followed };
         }
@@ -113,7 +113,7 @@ impl Follower {
         let mut changes = topics::changes(image, link, catalog, &mut round, &mut findings);
         let delayed_configs = round.delayed.len() + usize::from(round.unlisted > 0);
         topics::note_restorable(image, link, &mut round);
-        let terms = without_own_topics(image, link);
+        let terms = without_own_topics(image, &link.terms);
         let mut comparison = Comparison::new(image, &terms, catalog, &mut findings);
         comparison.unlisted = absent;
         comparison.note_incomplete(link.peer_kind);

@@ -70,6 +70,8 @@ pub(crate) struct Comparison<'a> {
     protected: BTreeSet<Principal>,
     /// The mirror's topics that the source does not list. Its ACLs no longer protect them.
     pub(super) unlisted: Vec<&'a str>,
+    /// Wider access to what these terms select is not reported.
+    accepted: Terms,
     findings: &'a mut Findings,
 }
 
@@ -87,7 +89,7 @@ impl<'a> Comparison<'a> {
         };
         let powerful = authorizer.acls.iter().filter(is_powerful).map(|acl| acl.principal);
         let protected = powerful.chain(authorizer.super_users.iter().cloned()).collect();
-        Self { image, terms, catalog, protected, unlisted: Vec::new(), findings }
+        Self { image, terms, catalog, protected, unlisted: Vec::new(), accepted: Terms::default(), findings }
     }
 
     /// The next changes. Each kind has a command of its own, so that one that is refused does not hold up the others.
@@ -217,6 +219,12 @@ impl<'a> Comparison<'a> {
         Some(wire::MirrorAccess { acls: Some(next_acl_command(add, Vec::new(), false)?), ..Default::default() })
     }
 
+    /// Compares only the ACLs, and reports wider access only to resources that `accepted` does not select.
+    pub(crate) fn note_excess_beyond(mut self, accepted: &Terms) {
+        self.accepted = accepted.clone();
+        self.acl_difference(&mut BTreeSet::new());
+    }
+
     /// The ACLs to add, and those to remove.
     fn acl_difference(&mut self, seen: &mut BTreeSet<Acl>) -> (Vec<Acl>, Vec<Acl>) {
         let listed = self.listed_acls();
@@ -247,7 +255,7 @@ impl<'a> Comparison<'a> {
         let administrators = self.protected.iter().filter(|user| **user != Principal::everyone()).cloned();
         let super_users = administrators.collect::<BTreeSet<_>>().into();
         let after = Authorizer { acls: changed(&here.acls, &add, &remove), super_users, ..here.clone() };
-        source.note_excess(&after, &listed, self.findings);
+        source.note_excess(&after, &listed, &self.accepted, self.findings);
         (add, remove)
     }
 

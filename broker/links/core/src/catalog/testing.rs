@@ -201,7 +201,7 @@ impl Cluster {
         self.apply(Fact::EpochsRaised(EpochsRaised { topic, partitions }));
     }
 
-    pub(super) fn mirror_access(&mut self, request: wire::MirrorAccess) {
+    pub(crate) fn mirror_access(&mut self, request: wire::MirrorAccess) {
         let (acls, users, quotas) =
             (request.acls.unwrap_or_default(), request.users.unwrap_or_default(), request.quotas.unwrap_or_default());
         let mut changes = Vec::new();

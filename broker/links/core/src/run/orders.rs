@@ -21,12 +21,16 @@ use crate::exchange::{check_identity, inspected, synced};
 use crate::inspect;
 use crate::limits::ORDER_PATIENCE_MS;
 use crate::store::Store;
+use crate::widening;
 
 #[derive(Debug)]
 enum What {
     Create(CreateLinkResponse),
-    Alter(Box<AlterLinkRequest>),
-    Delete { is_forced: bool },
+    /// With the altered link, if the ACLs are compared for it.
+    Alter(Box<AlterLinkRequest>, Option<Box<Link>>),
+    Delete {
+        is_forced: bool,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,13 +100,18 @@ impl Run {
         let link = cx.link;
         self.check_no_order(link)?;
         let next = self.altered(link, request)?;
-        let stage = if next.peer == link.peer {
+        let needs_check = !request.allow_wider_access && widening::needs_check(cx.image, link, &next.terms);
+        let stage = if needs_check {
+            let inspect = widening::request(cx.image, &next)?;
+            Stage::Asking(cx.out.ask_peer(link.id, &next.peer, peer_request::Request::Inspect(inspect)))
+        } else if next.peer == link.peer {
             Stage::Ready
         } else {
             let inspect = InspectRequest { from: Some(inspect::identity(cx.image)), ..InspectRequest::default() };
             Stage::Asking(cx.out.ask_peer(link.id, &next.peer, peer_request::Request::Inspect(inspect)))
         };
-        self.take_order(cx, id, What::Alter(Box::new(request.clone())), stage, Vec::new());
+        let what = What::Alter(Box::new(request.clone()), needs_check.then(|| Box::new(next)));
+        self.take_order(cx, id, what, stage, Vec::new());
         Ok(())
     }
 
@@ -231,6 +240,12 @@ impl Run {
                     Err(ApiError { message, ..error })
                 }
             },
+            What::Alter(_, Some(ref next)) => {
+                inspected(result).map_err(widening::unchecked).and_then(|(identity, answer)| {
+                    check_identity(link, &identity)?;
+                    widening::check(cx.image, link, next, &answer)
+                })
+            }
             _ => inspected(result).and_then(|(identity, _)| check_identity(link, &identity)),
         };
         match checked {
@@ -269,8 +284,15 @@ impl Run {
                 self.remove(cx, store);
                 order.stage = Stage::Commanded;
             }
-            (What::Alter(request), Stage::Ready) => {
+            (What::Alter(request, checked), Stage::Ready) => {
                 let next = self.altered(link, request)?;
+                // The peer's terms, or a change of roles, may have arrived since the command was given.
+                let is_checked = checked.as_ref().is_some_and(|checked| {
+                    checked.turn == next.turn && !widening::selects_more(&checked.terms, &next.terms)
+                });
+                if !is_checked && !request.allow_wider_access && widening::needs_check(cx.image, link, &next.terms) {
+                    return Err(wrong_state(format!("link {} has changed meanwhile; try again", link.name)));
+                }
                 order.warnings = self.warnings_about(cx, &next.terms);
                 if next == *link {
                     return Ok(Some(Response::Alter(AlterLinkResponse {

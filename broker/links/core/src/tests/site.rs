@@ -189,6 +189,7 @@ impl Site {
             }
             Some(Change::Remove(_)) => self.cluster.apply(Fact::LinkRemoved(LinkRemoved { link })),
             Some(Change::MirrorTopic(request)) => self.cluster.mirror_topic(request),
+            Some(Change::MirrorAccess(request)) => self.cluster.mirror_access(request),
             Some(Change::DeleteMirror(request)) => self.cluster.delete(topic_id(&request.topic_id)?),
             Some(Change::Rewind(rewinds)) => {
                 for order in rewinds.partitions {

@@ -61,6 +61,8 @@ pub(super) struct World {
     pub(super) is_producing: bool,
     /// False: the owner runs a release without `cut.order`.
     pub(super) orders_cuts: bool,
+    /// False: the peer runs a release that ignores the offer in an Inspect.
+    pub(super) judges_offers: bool,
     /// Partitions that are compared, but not copied.
     pub(super) stalled: BTreeSet<TopicPartition>,
     /// A site's coordinator crashes instead of the effect with this number.
@@ -87,6 +89,7 @@ impl World {
             is_kafka: false,
             is_producing: true,
             orders_cuts: true,
+            judges_offers: true,
             stalled: BTreeSet::new(),
             crash: None,
             committed: Vec::new(),
@@ -218,7 +221,8 @@ impl World {
         let response = match request.request.unwrap() {
             _ if self.is_cut => Err(ApiError::new(ErrorCode::PeerUnreachable, "it is cut off")),
             _ if self.refuses_calls => Err(ApiError::new(ErrorCode::PeerUnreachable, "connection refused")),
-            peer_request::Request::Inspect(request) => {
+            peer_request::Request::Inspect(mut request) => {
+                request.offer.take_if(|_| !self.judges_offers);
                 let mut response = inspect::answer(&self.sites[other].cluster.image, &request, &OVER_TLS).unwrap();
                 response.identity = Some(self.identity(other));
                 Ok(peer_response::Response::Inspect(response))

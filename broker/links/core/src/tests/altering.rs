@@ -1,0 +1,99 @@
+//! An alteration that selects more must not give anybody more rights at the mirror than at the owner.
+
+use protocol::error::ErrorCode;
+use protocol::metadata::links::Terms;
+use protocol::metadata::record::ConfigResource;
+use protocol::rpc::pb::links::v1::{AlterLinkRequest, PatternList};
+
+use super::world::{World, terms};
+use crate::catalog::testing::{id, patterns};
+
+/// Both sites enforce ACLs, and the link leaves out `shop.cards` and `wages`. The mirror gets `acls` once the link runs.
+fn with_acls_at_mirror(acls: &[&str]) -> World {
+    let mut world = World::new();
+    for site in &mut world.sites {
+        site.cluster.set(ConfigResource::Cluster, "super.users", "User:root");
+        site.cluster.set(ConfigResource::Cluster, "authorization.enable", "true");
+    }
+    world.sites[0].cluster.create(id(2), "wages");
+    world.sites[0].cluster.create(id(3), "shop.cards");
+    world.create(&Terms { excluded_topics: patterns(&["shop.cards"]), ..terms() }).unwrap();
+    world.sites[1].cluster.add_acls(acls);
+    world.run(3_000);
+    world
+}
+
+fn list(of: &[&str]) -> Option<PatternList> {
+    Some(PatternList { patterns: patterns(of).0 })
+}
+
+fn add_wages() -> AlterLinkRequest {
+    AlterLinkRequest { topics: list(&["shop.*", "wages"]), ..Default::default() }
+}
+
+fn revisions(world: &mut World) -> [u64; 2] {
+    world.run(3_000);
+    [0, 1].map(|site| world.sites[site].link().unwrap().terms.revision)
+}
+
+#[test]
+fn selecting_more_is_refused_at_either_end_if_the_mirror_would_allow_more() {
+    let none = AlterLinkRequest::default;
+    let cases = [
+        ("allow eve read topic *", "wages", add_wages()),
+        ("allow eve read topic *", "shop.cards", AlterLinkRequest { excluded_topics: list(&[]), ..none() }),
+        ("allow eve read group *", "hr.", AlterLinkRequest { groups: list(&["hr.*"]), ..none() }),
+        (
+            "allow eve write transactional-id *",
+            "hr.",
+            AlterLinkRequest { transactional_ids: list(&["hr.*"]), ..none() },
+        ),
+    ];
+    for (acl, resource, request) in cases {
+        for site in 0..2 {
+            let mut world = with_acls_at_mirror(&[acl]);
+            let refusal = world.alter(site, request.clone()).expect_err(resource);
+            for part in ["User:eve", resource, "--allow-wider-access"] {
+                assert!(refusal.message.contains(part), "site {site}: {refusal}");
+            }
+            assert_eq!(revisions(&mut world), [1, 1]);
+            world.alter(site, AlterLinkRequest { allow_wider_access: true, ..request.clone() }).unwrap();
+            assert_eq!(revisions(&mut world), [2, 2]);
+        }
+    }
+}
+
+#[test]
+fn only_the_rights_on_what_is_added_are_compared() {
+    for site in 0..2 {
+        let mut world = with_acls_at_mirror(&["allow eve read topic *", "allow eve read group *"]);
+        assert!(world.problems(1).contains(&"link-access-wider".to_owned()));
+        world.sites[0].cluster.add_acls(&["allow eve read topic wages"]);
+        world.alter(site, add_wages()).unwrap();
+        assert_eq!(revisions(&mut world), [2, 2]);
+    }
+}
+
+#[test]
+fn only_selecting_more_needs_the_other_cluster() {
+    for site in 0..2 {
+        let mut world = with_acls_at_mirror(&[]);
+        world.refuses_calls = true;
+        let refusal = world.alter(site, add_wages()).unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::PeerUnreachable);
+        assert!(refusal.message.contains("--allow-wider-access"), "{refusal}");
+        let (is_paused, throttle, max_lag_ms) = (Some(true), Some(1 << 20), Some(30_000));
+        world.alter(site, AlterLinkRequest { is_paused, throttle, max_lag_ms, ..Default::default() }).unwrap();
+        let (topics, excluded_topics) = (list(&["shop.orders"]), list(&[]));
+        world.alter(site, AlterLinkRequest { topics, excluded_topics, ..Default::default() }).unwrap();
+        world.alter(site, AlterLinkRequest { allow_wider_access: true, ..add_wages() }).unwrap();
+    }
+}
+
+#[test]
+fn an_older_mirror_is_not_taken_to_have_compared_its_acls() {
+    let mut world = with_acls_at_mirror(&[]);
+    world.judges_offers = false;
+    assert_eq!(world.alter(0, add_wages()).unwrap_err().code, ErrorCode::UnsupportedVersion);
+    world.alter(1, add_wages()).expect("an older owner only has to list its ACLs");
+}
