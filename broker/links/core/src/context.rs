@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 
 use crate::effects::{Done, Effect, Job, JobId, Now, Record, RequestId};
 use crate::limits::{APPEND_BYTES, JOB_PATIENCE_MS, PROBLEM_AFTER_MS};
+use crate::store::Store;
 
 /// A job that has no result yet.
 #[derive(Debug)]
@@ -120,17 +121,26 @@ pub(crate) struct Cx<'a> {
     pub(crate) link: &'a Link,
     pub(crate) now: Now,
     pub(crate) out: &'a mut Out,
-    /// The earliest time that something in this step has waited for.
+    pub(crate) store: &'a mut Store,
+    /// The earliest time for which this step has set a timer.
     pub(crate) wake: Option<Millis>,
 }
 
-impl Cx<'_> {
-    /// Whether this time has come. If not, there will be another step when it does. `Millis::MAX` never comes.
-    pub(crate) fn is_due(&mut self, at: Millis) -> bool {
+impl<'a> Cx<'a> {
+    pub(crate) fn new(image: &'a MetadataImage, link: &'a Link, out: &'a mut Out, store: &'a mut Store) -> Self {
+        Self { image, link, now: out.now, out, store, wake: None }
+    }
+
+    /// Whether this time has come. A part that waits for it also names it in its `set_timers`.
+    pub(crate) fn is_due(&self, at: Millis) -> bool {
+        at <= self.now.mono
+    }
+
+    /// Asks for another step at this time, unless it has passed. `Millis::MAX` never comes.
+    pub(crate) fn wake_at(&mut self, at: Millis) {
         if at > self.now.mono && at < Millis::MAX {
             self.wake = Some(self.wake.map_or(at, |wake| wake.min(at)));
         }
-        at <= self.now.mono
     }
 
     /// Asks a broker, which first waits for the image of this step.

@@ -80,7 +80,7 @@ impl Coordinator {
         }
         let due = self.runs.iter().filter(|(_, run)| run.wake.is_some_and(|wake| wake <= now.mono));
         for link in due.map(|(link, _)| *link).collect::<Vec<_>>() {
-            self.step(link, |_, _, _| {});
+            self.step(link, |_, _| {});
         }
         self.finish()
     }
@@ -121,13 +121,9 @@ impl Coordinator {
                 self.out.reply_now(id, Ok(Response::Describe(response)));
             }
             Request::Create(request) => self.creations.create(&self.image, &mut self.out, id, request)?,
-            Request::Alter(request) => self.order(id, &request.name, |run, cx, _| run.alter(cx, id, &request))?,
-            Request::Delete(request) => {
-                self.order(id, &request.name, |run, cx, _| run.delete(cx, id, request.force))?
-            }
-            Request::Switch(request) => {
-                self.order(id, &request.name, |run, cx, store| run.switch(cx, store, id, &request))?
-            }
+            Request::Alter(request) => self.order(id, &request.name, |run, cx| run.alter(cx, id, &request))?,
+            Request::Delete(request) => self.order(id, &request.name, |run, cx| run.delete(cx, id, request.force))?,
+            Request::Switch(request) => self.order(id, &request.name, |run, cx| run.switch(cx, id, &request))?,
             Request::Sync(sync) => self.sync(id, sync)?,
         }
         Ok(())
@@ -147,7 +143,7 @@ impl Coordinator {
         let mut links: Vec<_> =
             if request.name.is_empty() { self.image.links.iter().collect() } else { vec![self.named(&request.name)?] };
         links.sort_by_key(|link| &link.name);
-        let describe = |link: &Link| Some(self.runs.get(&link.id)?.describe(&self.image, link, request, self.out.now));
+        let describe = |link: &Link| Some(self.runs.get(&link.id)?.describe(&self.image, request, self.out.now));
         Ok(DescribeLinksResponse { links: links.into_iter().filter_map(describe).collect() })
     }
 
@@ -155,11 +151,11 @@ impl Coordinator {
         &mut self,
         id: RequestId,
         name: &str,
-        give: impl FnOnce(&mut Run, &mut Cx, &mut Store) -> Result<(), ApiError>,
+        give: impl FnOnce(&mut Run, &mut Cx) -> Result<(), ApiError>,
     ) -> Result<(), ApiError> {
         let link = self.named(name)?.id;
-        self.step(link, |run, cx, store| {
-            if let Err(error) = give(run, cx, store) {
+        self.step(link, |run, cx| {
+            if let Err(error) = give(run, cx) {
                 cx.out.reply_now(id, Err(error));
             }
         });
@@ -170,7 +166,7 @@ impl Coordinator {
         let incoming = Incoming::read(&self.image, id, sync)?;
         let link = incoming.theirs.id;
         if self.runs.contains_key(&link) {
-            self.step(link, |run, cx, store| run.called(cx, store, incoming));
+            self.step(link, |run, cx| run.called(cx, incoming));
         } else if incoming.request.is_new && !incoming.request.is_deleted && !self.store.was_deleted(link) {
             self.creations.arrive(&self.image, &mut self.out, incoming)?;
         } else {
@@ -183,18 +179,17 @@ impl Coordinator {
     fn deliver(&mut self, done: Done) {
         let Some(link) = self.out.finish(&done) else { return };
         if let Some(done) = self.creations.done(&self.image, &mut self.out, link, done) {
-            self.step(link, |run, cx, store| run.done(cx, store, done));
+            self.step(link, |run, cx| run.done(cx, done));
         }
     }
 
     /// Gives a link an input, and lets it do all that it can.
-    fn step(&mut self, link: LinkId, input: impl FnOnce(&mut Run, &mut Cx, &mut Store)) {
+    fn step(&mut self, link: LinkId, input: impl FnOnce(&mut Run, &mut Cx)) {
         let (Some(link), Some(run)) = (self.image.links.get(link), self.runs.get_mut(&link)) else { return };
-        let mut cx = Cx { image: &self.image, link, now: self.out.now, out: &mut self.out, wake: None };
-        run.observe(&mut cx, &mut self.store);
-        input(run, &mut cx, &mut self.store);
-        run.advance(&mut cx, &mut self.store);
-        run.wake = cx.wake;
+        let mut cx = Cx::new(&self.image, link, &mut self.out, &mut self.store);
+        run.observe(&mut cx);
+        input(run, &mut cx);
+        run.advance(&mut cx);
     }
 
     /// Brings the runs in line with the image, so that no input meets a link in a state that it has left.
@@ -211,20 +206,21 @@ impl Coordinator {
             }
         }
         for link in self.image.links.iter() {
-            self.runs.entry(link.id).or_insert_with(|| Run::load(&mut self.store, &mut self.out, link.id));
+            let mut cx = Cx::new(&self.image, link, &mut self.out, &mut self.store);
+            self.runs.entry(link.id).or_insert_with(|| Run::load(&mut cx));
         }
         self.hand_over();
         for link in self.runs.keys().copied().collect::<Vec<_>>() {
-            self.step(link, |_, _, _| {});
+            self.step(link, |_, _| {});
         }
     }
 
     /// Passes the requests that have created links on to their runs.
     fn hand_over(&mut self) {
         for (link, created) in self.creations.take_finished(&self.image, &mut self.out) {
-            self.step(link, |run, cx, store| match created {
+            self.step(link, |run, cx| match created {
                 Created::Mirror(id, response) => run.created(cx, id, response),
-                Created::Source(incoming) => run.called(cx, store, *incoming),
+                Created::Source(incoming) => run.called(cx, *incoming),
             });
         }
     }

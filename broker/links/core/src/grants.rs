@@ -98,6 +98,10 @@ impl Grants {
         }
     }
 
+    pub(crate) fn set_timers(&self, cx: &mut Cx) {
+        self.brokers.values().filter(|told| told.job.is_none()).for_each(|told| cx.wake_at(told.next_at));
+    }
+
     pub(crate) fn done(&mut self, job: JobId, answer: &mut Answer, now: Now) {
         for told in self.brokers.values_mut() {
             let Some((_, content)) = told.job.take_if(|(id, _)| *id == job) else { continue };

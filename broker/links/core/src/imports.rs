@@ -172,6 +172,11 @@ impl<T: Item + Default> Imports<T> {
         }
     }
 
+    pub(crate) fn set_timers(&self, cx: &mut Cx) {
+        cx.wake_at(self.nudge_at);
+        self.slots.iter().for_each(|slot| cx.wake_at(slot.retry_at));
+    }
+
     pub(crate) fn done(&mut self, job: JobId, answer: &Answer, now: Now) {
         for slot in &mut self.slots {
             let Some((_, broker)) = slot.job.take_if(|(id, _)| *id == job) else { continue };

@@ -31,7 +31,7 @@ impl Lane {
     }
 
     /// Whether it is idle, and has paused after a failure.
-    pub(crate) fn is_ready(&self, cx: &mut Cx) -> bool {
+    pub(crate) fn is_ready(&self, cx: &Cx) -> bool {
         self.is_idle(cx.image) && (self.error.is_none() || cx.is_due(self.retry_at))
     }
 
@@ -64,6 +64,15 @@ impl Lane {
         }
     }
 
+    pub(crate) fn set_timers(&self, cx: &mut Cx) {
+        if self.error.is_some() {
+            cx.wake_at(self.retry_at);
+        }
+        if self.trouble.latest().is_some() {
+            cx.wake_at(self.retry_at + UNNEEDED_AFTER_MS);
+        }
+    }
+
     /// Takes the result of a command, if it is one of this lane.
     pub(crate) fn done(&mut self, job: JobId, result: &Result<ChangeLinkResponse, ApiError>, now: Now) {
         if !self.running.remove(&job) {
@@ -91,16 +100,20 @@ mod tests {
 
     use super::*;
     use crate::context::Out;
+    use crate::store::Store;
 
     #[test]
     fn a_failure_is_forgotten_when_its_command_is_not_given_again() {
         let (image, link, mut out) = (MetadataImage::default(), Link::default(), Out::new(0));
-        let mut cx = Cx { image: &image, link: &link, now: Now { mono: 0, wall: 0 }, out: &mut out, wake: None };
+        let mut store = Store::default();
+        let mut cx = Cx::new(&image, &link, &mut out, &mut store);
         let mut lane = Lane::default();
         lane.submit(&mut cx, vec![Change::Rewind(RewindPartitions::default())]);
         let job = *lane.running.first().expect("it was given");
         lane.done(job, &Err(ApiError::new(ErrorCode::Timeout, "no answer")), cx.now);
+        cx.now.mono = RETRY_MS;
         lane.pump(&mut cx);
+        lane.set_timers(&mut cx);
         assert_eq!(lane.trouble.latest(), Some("no answer"));
         cx.now.mono = cx.wake.expect("it wants another step");
         lane.pump(&mut cx);

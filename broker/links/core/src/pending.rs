@@ -165,7 +165,12 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    pub(crate) fn newest(&self) -> Option<Arc<Pending>> {
+    pub(crate) fn newest(&self) -> Option<&Pending> {
+        self.newest.as_deref()
+    }
+
+    /// The newest cut, for use while the queue changes.
+    pub(crate) fn share_newest(&self) -> Option<Arc<Pending>> {
         self.newest.clone()
     }
 

@@ -8,20 +8,23 @@ use protocol::metadata::links::{Link, LinkState, Terms};
 use protocol::rpc::links;
 use protocol::rpc::pb::admin::v1::{LinkRecord, LinkTerms};
 use protocol::rpc::pb::link::v1::{InspectRequest, PeerResponse, SyncRequest, peer_request};
-use protocol::rpc::pb::links::v1::{AlterLinkRequest, AlterLinkResponse, CreateLinkResponse, DeleteLinkResponse};
-use protocol::rpc::pb::links::v1::{PatternList, coordinator_response::Response};
+use protocol::rpc::pb::links::v1::coordinator_response::Response;
+use protocol::rpc::pb::links::v1::{
+    AlterLinkRequest, AlterLinkResponse, CreateLinkResponse, DeleteLinkResponse, PatternList,
+};
 
-use super::steering::added_users;
+use super::calling::introduction;
+use super::is_kafka;
+use super::peer::added_users;
+use super::role::Role;
+use super::shared::Shared;
 use super::switches::wrong_state;
-use super::{Run, is_kafka};
 use crate::context::{Cx, Out, seconds, topics_of};
 use crate::creation::check_bound;
 use crate::effects::{JobId, RequestId};
 use crate::exchange::{check_identity, inspected, synced};
-use crate::inspect;
 use crate::limits::ORDER_PATIENCE_MS;
-use crate::store::Store;
-use crate::widening;
+use crate::{inspect, widening};
 
 #[derive(Debug)]
 enum What {
@@ -43,7 +46,7 @@ enum Stage {
 }
 
 #[derive(Debug)]
-pub(super) struct Order {
+struct Order {
     id: RequestId,
     what: What,
     stage: Stage,
@@ -51,36 +54,39 @@ pub(super) struct Order {
     warnings: Vec<String>,
 }
 
-impl Order {
-    pub(super) fn waits_for(&self, job: JobId) -> bool {
-        self.stage == Stage::Asking(job)
-    }
-
-    pub(super) fn is_deletion(&self) -> bool {
-        matches!(self.what, What::Delete { .. })
-    }
-
-    /// Answers when the link is gone. That is an error unless it was to be deleted.
-    pub(super) fn end(self, out: &mut Out, error: ApiError) {
-        let is_wanted = self.is_deletion();
-        out.reply(
-            self.id,
-            if is_wanted { Ok(Response::Delete(DeleteLinkResponse { warnings: self.warnings })) } else { Err(error) },
-        );
-    }
+#[derive(Debug, Default)]
+pub(super) struct Orders {
+    current: Option<Order>,
 }
 
 fn is_switching(link: &Link) -> bool {
     matches!(link.state, LinkState::TakingOver | LinkState::Stopping | LinkState::Draining | LinkState::Closed)
 }
 
-impl Run {
+impl Orders {
+    pub(super) fn waits_for(&self, job: JobId) -> bool {
+        self.current.as_ref().is_some_and(|order| order.stage == Stage::Asking(job))
+    }
+
+    pub(super) fn is_deleting(&self) -> bool {
+        matches!(self.current, Some(Order { what: What::Delete { .. }, .. }))
+    }
+
+    /// Answers when the link is gone. That is an error unless it was to be deleted.
+    pub(super) fn end(self, out: &mut Out, error: ApiError) {
+        let Some(Order { id, what, warnings, .. }) = self.current else { return };
+        match what {
+            What::Delete { .. } => out.reply(id, Ok(Response::Delete(DeleteLinkResponse { warnings }))),
+            _ => out.reply(id, Err(error)),
+        }
+    }
+
     fn take_order(&mut self, cx: &Cx, id: RequestId, what: What, stage: Stage, warnings: Vec<String>) {
-        self.order = Some(Order { id, what, stage, since: cx.now.mono, warnings });
+        self.current = Some(Order { id, what, stage, since: cx.now.mono, warnings });
     }
 
     fn check_no_order(&self, link: &Link) -> Result<(), ApiError> {
-        match self.order {
+        match self.current {
             Some(_) => {
                 Err(ApiError::new(ErrorCode::Overloaded, format!("link {} is busy with another command", link.name)))
             }
@@ -89,17 +95,23 @@ impl Run {
     }
 
     /// The mirror's end exists. The operator is answered once the source has its own, or has refused.
-    pub(crate) fn created(&mut self, cx: &mut Cx, id: RequestId, response: CreateLinkResponse) {
-        if self.order.is_some() {
+    pub(super) fn created(&mut self, cx: &mut Cx, id: RequestId, response: CreateLinkResponse) {
+        if self.current.is_some() {
             return cx.out.reply(id, Ok(Response::Create(response)));
         }
         self.take_order(cx, id, What::Create(response), Stage::Commanded, Vec::new());
     }
 
-    pub(crate) fn alter(&mut self, cx: &mut Cx, id: RequestId, request: &AlterLinkRequest) -> Result<(), ApiError> {
+    pub(super) fn alter(
+        &mut self,
+        cx: &mut Cx,
+        shared: &Shared,
+        id: RequestId,
+        request: &AlterLinkRequest,
+    ) -> Result<(), ApiError> {
         let link = cx.link;
         self.check_no_order(link)?;
-        let next = self.altered(link, request)?;
+        let next = altered(shared, link, request)?;
         let needs_check = !request.allow_wider_access && widening::needs_check(cx.image, link, &next.terms);
         let stage = if needs_check {
             let inspect = widening::request(cx.image, &next)?;
@@ -115,77 +127,18 @@ impl Run {
         Ok(())
     }
 
-    /// The link after an alteration.
-    fn altered(&self, link: &Link, request: &AlterLinkRequest) -> Result<Link, ApiError> {
-        if is_switching(link) {
-            return Err(wrong_state(format!("link {} cannot be altered while it is {}", link.name, link.state.name())));
-        }
-        let old = LinkTerms::from(&link.terms);
-        let list = |new: &Option<PatternList>, old: Vec<String>| new.as_ref().map_or(old, |new| new.patterns.clone());
-        let mut terms = links::terms(&LinkTerms {
-            revision: old.revision,
-            topics: list(&request.topics, old.topics),
-            excluded_topics: list(&request.excluded_topics, old.excluded_topics),
-            groups: list(&request.groups, old.groups),
-            transactional_ids: list(&request.transactional_ids, old.transactional_ids),
-            users: list(&request.users, old.users),
-            max_lag_ms: request.max_lag_ms.unwrap_or(old.max_lag_ms),
-            throttle: request.throttle.unwrap_or(old.throttle),
-            redirects: request.redirects.unwrap_or(old.redirects),
-            is_paused: request.is_paused.unwrap_or(old.is_paused),
-        })?;
-        check_bound(link.peer_kind, &terms)?;
-        if let Some(users) = added_users(&link.terms, &terms).filter(|_| link.state.owns() && !is_kafka(link)) {
-            let why = "the link would replace their passwords there";
-            return Err(wrong_state(format!("add the users {users:?} to link {} at its mirror: {why}", link.name)));
-        }
-        // Also to undo terms of the peer that this cluster has not been able to take.
-        if terms != link.terms || self.newer_terms(link).is_some() {
-            terms.revision = self.peer.end.as_ref().map_or(0, |theirs| theirs.terms.revision).max(terms.revision) + 1;
-        }
-        let next = Link { terms, peer: request.peer.clone().unwrap_or_else(|| link.peer.clone()), ..link.clone() };
-        links::link(&LinkRecord::from(&next))
-    }
-
-    fn warnings_about(&self, cx: &Cx, new: &Terms) -> Vec<String> {
-        let (link, old, mut warnings) = (cx.link, &cx.link.terms, Vec::new());
-        if let Some(bound) = old.max_lag_ms.filter(|bound| new.max_lag_ms.is_none_or(|new| new > *bound)) {
-            warnings.push(match (link.state.owns(), new.max_lag_ms) {
-                (true, _) => format!(
-                    "this voids the fence: until the mirror hears of it, a failover there waits only for the old bound of {}, \
-                     and both clusters could take writes",
-                    seconds(bound)
-                ),
-                (false, None) => "this voids the fence: after a failover, an owner that is cut off goes on taking writes".to_owned(),
-                (false, Some(new)) => format!("a failover now waits for the bound of {}, and a tenth more", seconds(new)),
-            });
-        }
-        if let Some(bound) =
-            new.max_lag_ms.filter(|_| (new.max_lag_ms, new.is_paused) != (old.max_lag_ms, old.is_paused))
-        {
-            if new.is_paused {
-                warnings
-                    .push(format!("while the link is paused, the owner stops taking writes after {}", seconds(bound)));
-            } else if !old.is_paused && self.confirmed.is_some_and(|asked| asked.age(cx.now) > bound / 2) {
-                warnings.push("the mirror is so far behind that the owner will slow down or refuse writes".to_owned());
-            }
-        }
-        let leaving = topics_of(cx.image, link.id).filter(|topic| !new.selects_topic(&topic.name)).count();
-        if leaving > 0 {
-            warnings
-                .push(format!("{leaving} topics leave the link; their copies become ordinary topics that take writes"));
-        }
-        if new != old && !is_kafka(link) && !self.peer.is_present(cx.now) {
-            warnings.push("the other cluster does not answer, and keeps the old terms until it does".to_owned());
-        }
-        warnings
-    }
-
-    pub(crate) fn delete(&mut self, cx: &mut Cx, id: RequestId, is_forced: bool) -> Result<(), ApiError> {
+    pub(super) fn delete(
+        &mut self,
+        cx: &mut Cx,
+        shared: &Shared,
+        role: &Role,
+        id: RequestId,
+        is_forced: bool,
+    ) -> Result<(), ApiError> {
         let link = cx.link;
         self.check_no_order(link)?;
         let risk = match link.state {
-            LinkState::Owning if self.opening.waiting.is_none() => None,
+            LinkState::Owning if role.waiting().is_none() => None,
             LinkState::Owning => Some("partitions that wait for the rewind of a failover would take writes without it"),
             LinkState::Draining | LinkState::Closed => Some("a switchover is under way"),
             LinkState::Fenced => {
@@ -197,7 +150,7 @@ impl Run {
             return Err(wrong_state(format!("link {} is deleted here only with --force, because {risk}", link.name)));
         }
         let mut warnings = Vec::new();
-        if link.state.owns() && !is_kafka(link) && !self.peer.is_gone {
+        if link.state.owns() && !is_kafka(link) && !shared.peer.is_gone {
             warnings.push(
                 "the other cluster keeps its copies read-only until the link is failed over or deleted there"
                     .to_owned(),
@@ -208,16 +161,16 @@ impl Run {
         let stage = if is_kafka(link) || link.peer.is_empty() {
             Stage::Ready
         } else {
-            let request = SyncRequest { is_deleted: true, ..Self::introduction(cx) };
+            let request = SyncRequest { is_deleted: true, ..introduction(cx) };
             Stage::Asking(cx.out.ask_peer(link.id, &link.peer, peer_request::Request::Sync(request)))
         };
         self.take_order(cx, id, What::Delete { is_forced }, stage, warnings);
         Ok(())
     }
 
-    pub(super) fn order_answered(&mut self, cx: &mut Cx, result: Result<PeerResponse, ApiError>) {
+    pub(super) fn answered(&mut self, cx: &mut Cx, result: Result<PeerResponse, ApiError>) {
         let link = cx.link;
-        let Some(mut order) = self.order.take() else { return };
+        let Some(mut order) = self.current.take() else { return };
         let checked = match order.what {
             What::Delete { is_forced } => match synced(cx.image, link, result).map(|synced| synced.theirs) {
                 Ok(Some(theirs)) if theirs.turn > link.turn && !is_forced => Err(wrong_state(format!(
@@ -249,15 +202,15 @@ impl Run {
             _ => inspected(result).and_then(|(identity, _)| check_identity(link, &identity)),
         };
         match checked {
-            Ok(()) => self.order = Some(Order { stage: Stage::Ready, ..order }),
+            Ok(()) => self.current = Some(Order { stage: Stage::Ready, ..order }),
             Err(error) => cx.out.reply(order.id, Err(error)),
         }
     }
 
-    pub(super) fn obey(&mut self, cx: &mut Cx, store: &mut Store) {
-        let Some(mut order) = self.order.take() else { return };
-        let outcome = self.carry_out(cx, store, &mut order).transpose().or_else(|| {
-            let why = self.peer.error.as_ref().filter(|_| matches!(order.what, What::Create(_)));
+    pub(super) fn advance(&mut self, cx: &mut Cx, shared: &mut Shared) {
+        let Some(mut order) = self.current.take() else { return };
+        let outcome = carry_out(cx, shared, &mut order).transpose().or_else(|| {
+            let why = shared.peer.error.as_ref().filter(|_| matches!(order.what, What::Create(_)));
             let message = match why {
                 Some(why) => format!("the link exists here, but its source has not confirmed it yet: {}", why.message),
                 None => {
@@ -268,50 +221,115 @@ impl Run {
         });
         match outcome {
             Some(outcome) => cx.out.reply(order.id, outcome),
-            None => self.order = Some(order),
+            None => self.current = Some(order),
         }
     }
 
-    /// Takes an order further. Returns its answer once there is one.
-    fn carry_out(&mut self, cx: &mut Cx, store: &mut Store, order: &mut Order) -> Result<Option<Response>, ApiError> {
-        let link = cx.link;
-        let is_idle = self.record_lane.is_idle(cx.image);
-        match (&order.what, order.stage) {
-            (What::Create(response), _) => return Ok(self.memo.is_synced.then(|| Response::Create(response.clone()))),
-            (_, Stage::Asking(_)) => {}
-            _ if !is_idle => {}
-            (What::Delete { .. }, Stage::Ready) => {
-                self.remove(cx, store);
-                order.stage = Stage::Commanded;
-            }
-            (What::Alter(request, checked), Stage::Ready) => {
-                let next = self.altered(link, request)?;
-                // The peer's terms, or a change of roles, may have arrived since the command was given.
-                let is_checked = checked.as_ref().is_some_and(|checked| {
-                    checked.turn == next.turn && !widening::selects_more(&checked.terms, &next.terms)
-                });
-                if !is_checked && !request.allow_wider_access && widening::needs_check(cx.image, link, &next.terms) {
-                    return Err(wrong_state(format!("link {} has changed meanwhile; try again", link.name)));
-                }
-                order.warnings = self.warnings_about(cx, &next.terms);
-                if next == *link {
-                    return Ok(Some(Response::Alter(AlterLinkResponse {
-                        link: Some(link.into()),
-                        warnings: Vec::new(),
-                    })));
-                }
-                self.set(cx, next);
-                order.stage = Stage::Commanded;
-            }
-            (_, Stage::Commanded) => {
-                if let Some(error) = &self.record_lane.error {
-                    return Err(error.clone());
-                }
-                let response = AlterLinkResponse { link: Some(link.into()), warnings: order.warnings.clone() };
-                // A deletion is answered when the link has left the image.
-                return Ok((!order.is_deletion()).then_some(Response::Alter(response)));
-            }
+    pub(super) fn set_timers(&self, cx: &mut Cx) {
+        if let Some(order) = &self.current {
+            cx.wake_at(order.since + ORDER_PATIENCE_MS);
         }
-        Ok(None)
     }
+}
+
+/// The link after an alteration.
+fn altered(shared: &Shared, link: &Link, request: &AlterLinkRequest) -> Result<Link, ApiError> {
+    if is_switching(link) {
+        return Err(wrong_state(format!("link {} cannot be altered while it is {}", link.name, link.state.name())));
+    }
+    let old = LinkTerms::from(&link.terms);
+    let list = |new: &Option<PatternList>, old: Vec<String>| new.as_ref().map_or(old, |new| new.patterns.clone());
+    let mut terms = links::terms(&LinkTerms {
+        revision: old.revision,
+        topics: list(&request.topics, old.topics),
+        excluded_topics: list(&request.excluded_topics, old.excluded_topics),
+        groups: list(&request.groups, old.groups),
+        transactional_ids: list(&request.transactional_ids, old.transactional_ids),
+        users: list(&request.users, old.users),
+        max_lag_ms: request.max_lag_ms.unwrap_or(old.max_lag_ms),
+        throttle: request.throttle.unwrap_or(old.throttle),
+        redirects: request.redirects.unwrap_or(old.redirects),
+        is_paused: request.is_paused.unwrap_or(old.is_paused),
+    })?;
+    check_bound(link.peer_kind, &terms)?;
+    if let Some(users) = added_users(&link.terms, &terms).filter(|_| link.state.owns() && !is_kafka(link)) {
+        let why = "the link would replace their passwords there";
+        return Err(wrong_state(format!("add the users {users:?} to link {} at its mirror: {why}", link.name)));
+    }
+    // Also to undo terms of the peer that this cluster has not been able to take.
+    if terms != link.terms || shared.peer.newer_terms(link).is_some() {
+        terms.revision = shared.peer.end.as_ref().map_or(0, |theirs| theirs.terms.revision).max(terms.revision) + 1;
+    }
+    let next = Link { terms, peer: request.peer.clone().unwrap_or_else(|| link.peer.clone()), ..link.clone() };
+    links::link(&LinkRecord::from(&next))
+}
+
+fn warnings_about(cx: &Cx, shared: &Shared, new: &Terms) -> Vec<String> {
+    let (link, old, mut warnings) = (cx.link, &cx.link.terms, Vec::new());
+    if let Some(bound) = old.max_lag_ms.filter(|bound| new.max_lag_ms.is_none_or(|new| new > *bound)) {
+        warnings.push(match (link.state.owns(), new.max_lag_ms) {
+                (true, _) => format!(
+                    "this voids the fence: until the mirror hears of it, a failover there waits only for the old bound of {}, \
+                     and both clusters could take writes",
+                    seconds(bound)
+                ),
+                (false, None) => "this voids the fence: after a failover, an owner that is cut off goes on taking writes".to_owned(),
+                (false, Some(new)) => format!("a failover now waits for the bound of {}, and a tenth more", seconds(new)),
+            });
+    }
+    if let Some(bound) = new.max_lag_ms.filter(|_| (new.max_lag_ms, new.is_paused) != (old.max_lag_ms, old.is_paused)) {
+        if new.is_paused {
+            warnings.push(format!("while the link is paused, the owner stops taking writes after {}", seconds(bound)));
+        } else if !old.is_paused && shared.confirmed.is_some_and(|asked| asked.age(cx.now) > bound / 2) {
+            warnings.push("the mirror is so far behind that the owner will slow down or refuse writes".to_owned());
+        }
+    }
+    let leaving = topics_of(cx.image, link.id).filter(|topic| !new.selects_topic(&topic.name)).count();
+    if leaving > 0 {
+        warnings.push(format!("{leaving} topics leave the link; their copies become ordinary topics that take writes"));
+    }
+    if new != old && !is_kafka(link) && !shared.peer.is_present(cx.now) {
+        warnings.push("the other cluster does not answer, and keeps the old terms until it does".to_owned());
+    }
+    warnings
+}
+
+/// Takes an order further. Returns its answer once there is one.
+fn carry_out(cx: &mut Cx, shared: &mut Shared, order: &mut Order) -> Result<Option<Response>, ApiError> {
+    let link = cx.link;
+    let is_idle = shared.record_lane.is_idle(cx.image);
+    match (&order.what, order.stage) {
+        (What::Create(response), _) => return Ok(shared.memo.is_synced.then(|| Response::Create(response.clone()))),
+        (_, Stage::Asking(_)) => {}
+        _ if !is_idle => {}
+        (What::Delete { .. }, Stage::Ready) => {
+            shared.remove_record(cx);
+            order.stage = Stage::Commanded;
+        }
+        (What::Alter(request, checked), Stage::Ready) => {
+            let next = altered(shared, link, request)?;
+            // The peer's terms, or a change of roles, may have arrived since the command was given.
+            let is_checked = checked.as_ref().is_some_and(|checked| {
+                checked.turn == next.turn && !widening::selects_more(&checked.terms, &next.terms)
+            });
+            if !is_checked && !request.allow_wider_access && widening::needs_check(cx.image, link, &next.terms) {
+                return Err(wrong_state(format!("link {} has changed meanwhile; try again", link.name)));
+            }
+            order.warnings = warnings_about(cx, shared, &next.terms);
+            if next == *link {
+                return Ok(Some(Response::Alter(AlterLinkResponse { link: Some(link.into()), warnings: Vec::new() })));
+            }
+            shared.set_record(cx, next);
+            order.stage = Stage::Commanded;
+        }
+        (_, Stage::Commanded) => {
+            if let Some(error) = &shared.record_lane.error {
+                return Err(error.clone());
+            }
+            let response = AlterLinkResponse { link: Some(link.into()), warnings: order.warnings.clone() };
+            // A deletion is answered when the link has left the image.
+            return Ok(matches!(order.what, What::Alter(..)).then_some(Response::Alter(response)));
+        }
+    }
+    Ok(None)
 }

@@ -1,17 +1,24 @@
 //! Finds what needs an operator. A healthy link has no problem, and one that does not copy has one within seconds.
 
-use protocol::ids::{Millis, TopicId};
+use protocol::ids::TopicId;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::rpc::pb::admin::v1::LinkProblem;
 use protocol::rpc::pb::links::v1::{CopyState, SwitchKind};
 use std::collections::BTreeMap;
 
-use super::{Run, claims, is_kafka};
+use super::describe::{lag, rpo_ms};
+use super::following::topics_left_out;
+use super::mirror::Mirror;
+use super::role::Role;
+use super::shared::Shared;
+use super::switch_progress::awaited;
+use super::{claims, is_kafka};
 use crate::context::{Cx, Trouble, is_refusal, name_of, numbered, seconds, since_wall, topics_of};
 use crate::effects::Now;
 use crate::limits::{LOSS_SHOWN_MS, PROBLEM_AFTER_MS, RPO_PROBLEM_MS};
-use crate::state_topics::{self, Concern};
+use crate::state_topics;
+use crate::state_topics::Concern;
 
 /// What the last survey has shown, summed up so that describing a link costs little.
 #[derive(Debug, Default)]
@@ -30,6 +37,58 @@ impl Faults {
     /// Why some partition is not being copied.
     pub(super) fn first(&self) -> Option<String> {
         self.diverged.latest().or(self.missing.latest()).or(self.failed.latest()).map(str::to_owned)
+    }
+
+    pub(super) fn sum_up(&mut self, cx: &Cx, shared: &Shared, role: &Role) {
+        let (image, link, now) = (cx.image, cx.link, cx.now);
+        let mut lags = BTreeMap::new();
+        let mut found: [Option<(String, usize)>; 4] = Default::default();
+        let mut note = |kind: usize, text: &dyn Fn() -> String| found[kind].get_or_insert_with(|| (text(), 0)).1 += 1;
+        for topic in topics_of(image, link.id) {
+            let lag = numbered(topic)
+                .try_fold(0_u64, |sum, (at, _)| Some(sum.saturating_add(lag(shared, role.newest_cut(), link, at)?)));
+            lags.extend(lag.map(|lag| (topic.id, lag)));
+            if link.is_mirrored && shared.confirmed.is_some() && !shared.grants.keep().contains_key(&topic.id) {
+                note(3, &|| format!("topic {}", topic.name));
+            }
+            for (at, log) in numbered(topic).filter_map(|(at, _)| Some((at, shared.surveys.seen.get(at)?))) {
+                let name = || name_of(image, at);
+                match log.state {
+                    CopyState::Diverged => {
+                        let from = log.copy.diverges_at.unwrap_or(0);
+                        note(0, &|| format!("{} has diverged from the source at offset {from}", name()));
+                    }
+                    CopyState::Missing => match shared.surplus(at) {
+                        None => note(1, &|| format!("the source does not have {}, or hides it", name())),
+                        // It contradicts nothing, and the other cluster gets it with the next switchover.
+                        Some(_) if log.end.high_watermark == 0 => {}
+                        Some(_) => {
+                            note(0, &|| format!("{} has diverged from the source, which does not have it", name()))
+                        }
+                    },
+                    CopyState::Failed => note(2, &|| format!("{} cannot be copied: {}", name(), log.copy.detail)),
+                    _ => {}
+                }
+            }
+        }
+        if let Some((broker, error)) = &shared.surveys.seen.copy_error {
+            found[2] = Some((format!("broker {broker} cannot copy: {}", error.message), 1));
+        }
+        let Faults { diverged, missing, failed, unconfirmed, .. } = self;
+        for (trouble, found) in [diverged, missing, failed, unconfirmed].into_iter().zip(found) {
+            match found {
+                Some((first, count)) => trouble.note(now, first_of(&first, count)),
+                None => trouble.clear(),
+            }
+        }
+        self.lags = lags;
+        self.state_topics = match role.catalog() {
+            _ if link.state.owns() && link.is_mirrored => {
+                state_topics::left_out(image, &link.terms).iter().map(|name| Concern::left_out(name)).collect()
+            }
+            Some(catalog) if link.state.copies() => state_topics::concerns(image, &link.terms, catalog),
+            _ => Vec::new(),
+        };
     }
 }
 
@@ -52,264 +111,222 @@ pub(super) fn first_of(first: &str, count: usize) -> String {
     if count > 1 { format!("{first} (and {} more)", count - 1) } else { first.to_owned() }
 }
 
-impl Run {
-    pub(super) fn sum_up(&mut self, cx: &Cx) {
-        let (image, link, now) = (cx.image, cx.link, cx.now);
-        let mut lags = BTreeMap::new();
-        let mut found: [Option<(String, usize)>; 4] = Default::default();
-        let mut note = |kind: usize, text: &dyn Fn() -> String| found[kind].get_or_insert_with(|| (text(), 0)).1 += 1;
-        for topic in topics_of(image, link.id) {
-            let lag = numbered(topic).try_fold(0_u64, |sum, (at, _)| Some(sum.saturating_add(self.lag(link, at)?)));
-            lags.extend(lag.map(|lag| (topic.id, lag)));
-            if link.is_mirrored && self.confirmed.is_some() && !self.grants.keep().contains_key(&topic.id) {
-                note(3, &|| format!("topic {}", topic.name));
+pub(super) fn problems(
+    shared: &Shared,
+    role: &Role,
+    faults: &Faults,
+    image: &MetadataImage,
+    link: &Link,
+    now: Now,
+) -> Vec<LinkProblem> {
+    let mut list = List { link, problems: Vec::new() };
+    // After a move off Kafka, the other cluster no longer matters.
+    let has_peer = !is_kafka(link) || link.state.copies();
+    if has_peer {
+        of_peer(shared, &mut list, now);
+        of_lag(shared, role, faults, &mut list, image, now);
+    }
+    of_state(shared, role, &mut list, image, now);
+    if let Some(mirror) = role.mirror().filter(|_| link.state.copies()) {
+        of_copies(shared, mirror, faults, &mut list, image, now);
+    }
+    of_losses(shared, &mut list, now);
+    for alike in faults.state_topics.chunk_by(|one, other| one.what == other.what) {
+        let Concern { topic, what, cure } = &alike[0];
+        list.add("link-state-topic", false, format!("topic {} {what}", first_of(topic, alike.len())), cure);
+    }
+    if let Some(why) = shared.peer.refused_terms(link) {
+        let cure = "`seawall link alter {} --users ...` here gives both clusters this one's terms";
+        list.add("link-change-refused", false, why, cure);
+    }
+    let catalog_lane = role.mirror().map(|mirror| &mirror.following.catalog_lane);
+    let lanes =
+        [&shared.record_lane, &shared.partition_lane].into_iter().chain(catalog_lane).chain([&shared.peer.prefix_lane]);
+    let imports = role.importer().into_iter().flat_map(|of| [&of.offsets.trouble, &of.transactional_ids.trouble]);
+    for why in lanes.map(|lane| &lane.trouble).chain(imports).filter_map(|trouble| trouble.lasting(now)) {
+        let cure = "remove the cause, or change the link with `seawall link alter {}`; it is tried again every second";
+        list.add("link-change-refused", false, format!("a change that the link needs has failed: {why}"), cure);
+    }
+    list.problems
+}
+
+fn of_peer(shared: &Shared, list: &mut List, now: Now) {
+    let (link, silent_ms) = (list.link, now.mono.saturating_sub(shared.peer.heard_at.unwrap_or(shared.began)));
+    let is_needed = link.state.copies() || link.is_mirrored;
+    if let Some(error) = shared.peer.error.as_ref().filter(|error| is_refusal(error)) {
+        let cure = format!("check `peer.{}.*` on the brokers here, and the link's user and its ACLs there", link.peer);
+        list.add("link-refused", is_needed, format!("peer {} cannot be used: {}", link.peer, error.message), &cure);
+    } else if silent_ms >= PROBLEM_AFTER_MS {
+        let why = shared.peer.error.as_ref().map_or(String::new(), |error| format!(": {}", error.message));
+        let cure = match link.state.copies() {
+            true => "check the network and the other cluster; if that is lost, `seawall link failover {}`",
+            false => {
+                "check the network and the other cluster; if that is lost for good, `seawall link delete {} --force`"
             }
-            for (at, log) in numbered(topic).filter_map(|(at, _)| Some((at, self.seen.get(at)?))) {
-                let name = || name_of(image, at);
-                match log.state {
-                    CopyState::Diverged => {
-                        let from = log.copy.diverges_at.unwrap_or(0);
-                        note(0, &|| format!("{} has diverged from the source at offset {from}", name()));
-                    }
-                    CopyState::Missing => match self.surplus(at) {
-                        None => note(1, &|| format!("the source does not have {}, or hides it", name())),
-                        // It contradicts nothing, and the other cluster gets it with the next switchover.
-                        Some(_) if log.end.high_watermark == 0 => {}
-                        Some(_) => {
-                            note(0, &|| format!("{} has diverged from the source, which does not have it", name()))
-                        }
-                    },
-                    CopyState::Failed => note(2, &|| format!("{} cannot be copied: {}", name(), log.copy.detail)),
-                    _ => {}
-                }
-            }
-        }
-        if let Some((broker, error)) = &self.seen.copy_error {
-            found[2] = Some((format!("broker {broker} cannot copy: {}", error.message), 1));
-        }
-        let Faults { diverged, missing, failed, unconfirmed, .. } = &mut self.faults;
-        for (trouble, found) in [diverged, missing, failed, unconfirmed].into_iter().zip(found) {
-            match found {
-                Some((first, count)) => trouble.note(now, first_of(&first, count)),
-                None => trouble.clear(),
-            }
-        }
-        self.faults.lags = lags;
-        self.faults.state_topics = match &self.mirror.catalog {
-            _ if link.state.owns() && link.is_mirrored => {
-                state_topics::left_out(image, &link.terms).iter().map(|name| Concern::left_out(name)).collect()
-            }
-            Some(catalog) if link.state.copies() => state_topics::concerns(image, &link.terms, catalog),
-            _ => Vec::new(),
         };
+        let message = format!("the other cluster has not been heard for {}{why}", seconds(silent_ms));
+        list.add("link-unreachable", is_needed, message, cure);
+    } else if shared.peer.is_gone {
+        let cure = match link.state.copies() {
+            true => "`seawall link failover {}` makes the copies writable; then `seawall link delete {}`",
+            false => "`seawall link delete {} --force`",
+        };
+        list.add(
+            "link-refused",
+            is_needed,
+            "the other cluster has deleted its end of the link, or lost its metadata",
+            cure,
+        );
     }
-
-    pub(super) fn problems(&self, image: &MetadataImage, link: &Link, now: Now) -> Vec<LinkProblem> {
-        let mut list = List { link, problems: Vec::new() };
-        // After a move off Kafka, the other cluster no longer matters.
-        let has_peer = !is_kafka(link) || link.state.copies();
-        if has_peer {
-            self.of_peer(&mut list, now);
-            self.of_lag(&mut list, image, now);
-        }
-        self.of_state(&mut list, image, now);
-        if link.state.copies() {
-            self.of_copies(&mut list, image, now);
-        }
-        self.of_losses(&mut list, now);
-        for alike in self.faults.state_topics.chunk_by(|one, other| one.what == other.what) {
-            let Concern { topic, what, cure } = &alike[0];
-            list.add("link-state-topic", false, format!("topic {} {what}", first_of(topic, alike.len())), cure);
-        }
-        if let Some(why) = self.refused_terms(link) {
-            let cure = "`seawall link alter {} --users ...` here gives both clusters this one's terms";
-            list.add("link-change-refused", false, why, cure);
-        }
-        let lanes = [&self.record_lane, &self.partition_lane, &self.mirror.catalog_lane, &self.peer.prefix_lane];
-        let imports = [&self.offsets.trouble, &self.transactional_ids.trouble];
-        for why in lanes.iter().map(|lane| &lane.trouble).chain(imports).filter_map(|trouble| trouble.lasting(now)) {
-            let cure =
-                "remove the cause, or change the link with `seawall link alter {}`; it is tried again every second";
-            list.add("link-change-refused", false, format!("a change that the link needs has failed: {why}"), cure);
-        }
-        list.problems
+    let has_met = shared.peer.first_heard_at.is_some_and(|at| now.mono >= at + PROBLEM_AFTER_MS);
+    let there = has_met && shared.peer.end.as_ref().is_some_and(|theirs| theirs.peer.is_empty());
+    if there || (link.peer.is_empty() && shared.peer.has_searched && shared.peer.name.is_none()) {
+        let (who, whom) = if there { ("the other cluster", "this one") } else { ("this cluster", "the other one") };
+        let message = format!("{who} has no peer for {whom}, so it cannot become the mirror");
+        list.add("link-no-way-back", false, message, &format!("set `peer.NAME.bootstrap` on the brokers of {who}"));
     }
+}
 
-    fn silent_ms(&self, now: Now) -> Millis {
-        now.mono.saturating_sub(self.peer.heard_at.unwrap_or(self.began))
+fn of_lag(shared: &Shared, role: &Role, faults: &Faults, list: &mut List, image: &MetadataImage, now: Now) {
+    let link = list.link;
+    if link.terms.is_paused {
+        list.add("link-paused", false, "the link is paused, so its RPO grows", "`seawall link resume {}`");
     }
-
-    fn of_peer(&self, list: &mut List, now: Now) {
-        let (link, silent_ms) = (list.link, self.silent_ms(now));
-        let is_needed = link.state.copies() || link.is_mirrored;
-        if let Some(error) = self.peer.error.as_ref().filter(|error| is_refusal(error)) {
-            let cure =
-                format!("check `peer.{}.*` on the brokers here, and the link's user and its ACLs there", link.peer);
-            list.add("link-refused", is_needed, format!("peer {} cannot be used: {}", link.peer, error.message), &cure);
-        } else if silent_ms >= PROBLEM_AFTER_MS {
-            let why = self.peer.error.as_ref().map_or(String::new(), |error| format!(": {}", error.message));
-            let cure = match link.state.copies() {
-                true => "check the network and the other cluster; if that is lost, `seawall link failover {}`",
-                false => {
-                    "check the network and the other cluster; if that is lost for good, `seawall link delete {} --force`"
-                }
-            };
-            let message = format!("the other cluster has not been heard for {}{why}", seconds(silent_ms));
-            list.add("link-unreachable", is_needed, message, cure);
-        } else if self.peer.is_gone {
-            let cure = match link.state.copies() {
-                true => "`seawall link failover {}` makes the copies writable; then `seawall link delete {}`",
-                false => "`seawall link delete {} --force`",
-            };
-            list.add(
-                "link-refused",
-                is_needed,
-                "the other cluster has deleted its end of the link, or lost its metadata",
-                cure,
-            );
-        }
-        let has_met = self.peer.first_heard_at.is_some_and(|at| now.mono >= at + PROBLEM_AFTER_MS);
-        let there = has_met && self.peer.end.as_ref().is_some_and(|theirs| theirs.peer.is_empty());
-        if there || (link.peer.is_empty() && self.peer.has_searched && self.peer.name.is_none()) {
-            let (who, whom) = if there { ("the other cluster", "this one") } else { ("this cluster", "the other one") };
-            let message = format!("{who} has no peer for {whom}, so it cannot become the mirror");
-            list.add("link-no-way-back", false, message, &format!("set `peer.NAME.bootstrap` on the brokers of {who}"));
+    let (no_cut, behind) = match role {
+        Role::Owner(owner) => (owner.no_cut.lasting(now), None),
+        Role::Mirror(mirror) => (mirror.copying.no_cut.lasting(now), mirror.copying.behind.as_ref()),
+        Role::Fenced(_) => (None, None),
+    };
+    if let Some(why) = no_cut.filter(|_| shared.peer.is_present(now) && !link.terms.is_paused) {
+        let cure = "see `seawall cluster health` at the source; a topic that stays offline can be excluded with `seawall link alter {}`";
+        list.add("link-no-cut", true, format!("the source gives no cut: {why}"), cure);
+    }
+    // An owner's new coordinator knows the RPO only once the mirror has had the time to call.
+    let is_known = shared.confirmed.is_some() || now.mono >= shared.began + PROBLEM_AFTER_MS;
+    let why = behind.map_or(String::new(), |why| format!(": {why}"));
+    if let Some(rpo_ms) = rpo_ms(shared, image, link, now).filter(|rpo_ms| is_known && *rpo_ms > RPO_PROBLEM_MS) {
+        let cure = "remove the link's other problems; if there are none, raise its throttle or the network's bandwidth";
+        list.add("link-rpo", false, format!("a failover would lose the last {}{why}", seconds(rpo_ms)), cure);
+    }
+    let is_bound = link.is_mirrored || (link.state.copies() && shared.memo.is_fence_sure);
+    if let Some(bound) = link.terms.max_lag_ms.filter(|_| is_bound && is_known) {
+        let cure = "bring the mirror back, or lift the bound at the owner with `seawall link alter {} --max-lag off`";
+        let age = shared.unconfirmed_ms(link, now).unwrap_or(0);
+        let lag = format!("the last confirmed cut is {} old, and the bound is {}", seconds(age), seconds(bound));
+        if age >= bound {
+            list.add("link-bound-reached", true, format!("the owner refuses writes: {lag}"), cure);
+        } else if age > bound / 2 {
+            list.add("link-throttling", false, format!("the owner slows its producers down: {lag}"), cure);
         }
     }
-
-    fn of_lag(&self, list: &mut List, image: &MetadataImage, now: Now) {
-        let link = list.link;
-        if link.terms.is_paused {
-            list.add("link-paused", false, "the link is paused, so its RPO grows", "`seawall link resume {}`");
-        }
-        let no_cut = if link.state.owns() { &self.owner.no_cut } else { &self.mirror.no_cut };
-        if let Some(why) = no_cut.lasting(now).filter(|_| self.peer.is_present(now) && !link.terms.is_paused) {
-            let cure = "see `seawall cluster health` at the source; a topic that stays offline can be excluded with `seawall link alter {}`";
-            list.add("link-no-cut", true, format!("the source gives no cut: {why}"), cure);
-        }
-        // An owner's new coordinator knows the RPO only once the mirror has had the time to call.
-        let is_known = self.confirmed.is_some() || now.mono >= self.began + PROBLEM_AFTER_MS;
-        let why = self.mirror.behind.as_ref().map_or(String::new(), |why| format!(": {why}"));
-        if let Some(rpo_ms) = self.rpo_ms(image, link, now).filter(|rpo_ms| is_known && *rpo_ms > RPO_PROBLEM_MS) {
-            let cure =
-                "remove the link's other problems; if there are none, raise its throttle or the network's bandwidth";
-            list.add("link-rpo", false, format!("a failover would lose the last {}{why}", seconds(rpo_ms)), cure);
-        }
-        let is_bound = link.is_mirrored || (link.state.copies() && self.memo.is_fence_sure);
-        if let Some(bound) = link.terms.max_lag_ms.filter(|_| is_bound && is_known) {
-            let cure =
-                "bring the mirror back, or lift the bound at the owner with `seawall link alter {} --max-lag off`";
-            let age = self.unconfirmed_ms(link, now).unwrap_or(0);
-            let lag = format!("the last confirmed cut is {} old, and the bound is {}", seconds(age), seconds(bound));
-            if age >= bound {
-                list.add("link-bound-reached", true, format!("the owner refuses writes: {lag}"), cure);
-            } else if age > bound / 2 {
-                list.add("link-throttling", false, format!("the owner slows its producers down: {lag}"), cure);
-            }
-        }
-        if !link.holds_back {
-            let cure = "give the brokers room and let the mirror catch up; the link then holds back again by itself";
-            let message =
-                "retention and compaction no longer wait for the mirror: a disk was short of room, or a day had no cut";
-            list.add("link-not-holding-back", false, message, cure);
-        }
-        if let Some(topic) = self.faults.unconfirmed.lasting(now) {
-            let cure = "wait for the first copy; `seawall link describe {}` at the mirror shows how far it has come";
-            list.add("link-incomplete", false, format!("the mirror has not caught up with {topic}"), cure);
-        }
-    }
-
-    fn of_state(&self, list: &mut List, image: &MetadataImage, now: Now) {
-        let link = list.link;
-        let has_lasted = now.mono >= self.state_since + PROBLEM_AFTER_MS;
-        if self.memo.disputed_turn != 0 {
-            let cure =
-                "the cluster with the smaller id is fenced; `seawall link resync {}` there sets its writes aside";
-            list.add(
-                "link-two-owners",
-                true,
-                format!("both clusters have been the owner in turn {}", self.memo.disputed_turn),
-                cure,
-            );
-        }
-        match link.state {
-            LinkState::Fenced => {
-                let message = format!(
-                    "the other cluster has taken the link over in turn {}; nothing is written or copied here",
-                    link.turn
-                );
-                list.add("link-fenced", true, message, "`seawall link resync {}` makes this cluster the mirror");
-            }
-            LinkState::Owning if link.is_mirrored && has_lasted && !self.may_write(image, link) => {
-                let message =
-                    "this cluster has restarted, and takes no writes until it knows that the mirror has not taken over";
-                let cure = "bring the mirror back; if it has certainly not failed over, `seawall link reopen {}`";
-                list.add("link-waiting-for-peer", true, message, cure);
-            }
-            LinkState::Owning if !link.is_mirrored && has_lasted && !is_kafka(link) => {
-                let cure = "`seawall link resync {}` in the other cluster makes it the mirror";
-                list.add("link-not-mirrored", false, "no cluster copies what is written here", cure);
-            }
-            LinkState::Closed | LinkState::Stopping if has_lasted => {
-                let message =
-                    format!("no cluster takes writes, while a switch waits for {}", self.step(image, link, now));
-                let mut cure = "remove the cause; the switch then goes on by itself".to_owned();
-                let is_waiting = self.opening.is_importing && self.running(SwitchKind::Failover).is_some();
-                if let Some(loss) = self.risk_of_opening().filter(|_| is_waiting) {
-                    cure = format!("{cure}. `seawall link failover {{}} --keep-all` opens at once, but {loss}");
-                }
-                list.add("link-closed", true, message, &cure);
-            }
-            _ => {}
-        }
-        let is_ownerless = !claims(link.state) && self.peer.end.as_ref().is_some_and(|theirs| !claims(theirs.state));
-        if is_ownerless && has_lasted && self.peer.is_present(now) {
-            let cure = "`seawall link failover {}` in the cluster that is to take writes";
-            list.add("link-no-owner", true, "neither cluster is the owner", cure);
-        }
-        if let Some((count, first)) = self.opening.waiting {
-            let message =
-                format!("{} was offline in the failover, and serves nobody", first_of(&name_of(image, first), count));
-            list.add("link-partitions-waiting", true, message, "bring its replicas back; it then follows by itself");
-        }
-    }
-
-    /// Records that were set aside stay so, whichever cluster owns the link.
-    fn of_losses(&self, list: &mut List, now: Now) {
-        let losses = self.memo.losses.iter().filter(|loss| since_wall(loss.wall, now) < LOSS_SHOWN_MS);
-        if let Some(loss) = losses.clone().next_back() {
-            let cure = "the old logs are in strays/ on the brokers here; keep records for longer at the source, or the lag shorter";
-            list.add("link-overtaken", false, first_of(&loss.message, losses.count()), cure);
-        }
-    }
-
-    fn of_copies(&self, list: &mut List, image: &MetadataImage, now: Now) {
-        let link = list.link;
-        if let Some(why) = self.faults.diverged.latest().filter(|_| link.state != LinkState::Resyncing) {
-            let cure = "the records here may be the only copy; `seawall link resync {}` sets them aside and copies on";
-            list.add("link-diverged", true, why, cure);
-        }
-        if let Some(why) = self.faults.missing.lasting(now) {
-            let cure = "let the link's user read the topic at the source, or exclude it with `seawall link alter {}`";
-            list.add("link-missing", false, why, cure);
-        }
-        if let Some(why) = self.faults.failed.lasting(now).filter(|_| self.peer.is_present(now)) {
-            list.add("link-copy-failed", true, why, "remove the cause; copying is tried again by itself");
-        }
-        let left_out = self.cut.as_ref().map(|cut| self.left_out(image, cut));
+    if !link.holds_back {
+        let cure = "give the brokers room and let the mirror catch up; the link then holds back again by itself";
         let message =
-            match left_out {
-                Some(topics) => {
-                    topics.first().map(|topic| format!("the cuts leave out topic {}", first_of(topic, topics.len())))
-                }
-                None => Some(self.mirror.behind.as_ref().map_or("no cut has been stored yet".to_owned(), |why| {
-                    format!("no cut has been stored yet: {why}")
-                })),
-            };
-        if let Some(message) = message.filter(|_| now.mono >= self.state_since + PROBLEM_AFTER_MS) {
-            let cure = "wait until the copy has caught up; until then a failover is not atomic";
-            list.add("link-incomplete", false, message, cure);
-        }
-        list.problems.extend(self.mirror.problems.iter().cloned());
+            "retention and compaction no longer wait for the mirror: a disk was short of room, or a day had no cut";
+        list.add("link-not-holding-back", false, message, cure);
     }
+    if let Some(topic) = faults.unconfirmed.lasting(now) {
+        let cure = "wait for the first copy; `seawall link describe {}` at the mirror shows how far it has come";
+        list.add("link-incomplete", false, format!("the mirror has not caught up with {topic}"), cure);
+    }
+}
+
+fn of_state(shared: &Shared, role: &Role, list: &mut List, image: &MetadataImage, now: Now) {
+    let link = list.link;
+    let has_lasted = now.mono >= shared.state_since + PROBLEM_AFTER_MS;
+    if shared.memo.disputed_turn != 0 {
+        let cure = "the cluster with the smaller id is fenced; `seawall link resync {}` there sets its writes aside";
+        list.add(
+            "link-two-owners",
+            true,
+            format!("both clusters have been the owner in turn {}", shared.memo.disputed_turn),
+            cure,
+        );
+    }
+    match link.state {
+        LinkState::Fenced => {
+            let message = format!(
+                "the other cluster has taken the link over in turn {}; nothing is written or copied here",
+                link.turn
+            );
+            list.add("link-fenced", true, message, "`seawall link resync {}` makes this cluster the mirror");
+        }
+        LinkState::Owning if link.is_mirrored && has_lasted && !shared.may_write(image, link) => {
+            let message =
+                "this cluster has restarted, and takes no writes until it knows that the mirror has not taken over";
+            let cure = "bring the mirror back; if it has certainly not failed over, `seawall link reopen {}`";
+            list.add("link-waiting-for-peer", true, message, cure);
+        }
+        LinkState::Owning if !link.is_mirrored && has_lasted && !is_kafka(link) => {
+            let cure = "`seawall link resync {}` in the other cluster makes it the mirror";
+            list.add("link-not-mirrored", false, "no cluster copies what is written here", cure);
+        }
+        LinkState::Closed | LinkState::Stopping if has_lasted => {
+            let message = format!(
+                "no cluster takes writes, while a switch waits for {}",
+                awaited(shared, role, image, link, now)
+            );
+            let mut cure = "remove the cause; the switch then goes on by itself".to_owned();
+            if let Role::Mirror(mirror) = role
+                && mirror.opening.is_importing
+                && shared.switches.running(SwitchKind::Failover).is_some()
+                && let Some(loss) = mirror.opening.risk(&mirror.importer)
+            {
+                cure = format!("{cure}. `seawall link failover {{}} --keep-all` opens at once, but {loss}");
+            }
+            list.add("link-closed", true, message, &cure);
+        }
+        _ => {}
+    }
+    let is_ownerless = !claims(link.state) && shared.peer.end.as_ref().is_some_and(|theirs| !claims(theirs.state));
+    if is_ownerless && has_lasted && shared.peer.is_present(now) {
+        let cure = "`seawall link failover {}` in the cluster that is to take writes";
+        list.add("link-no-owner", true, "neither cluster is the owner", cure);
+    }
+    if let Some((count, first)) = role.waiting() {
+        let message =
+            format!("{} was offline in the failover, and serves nobody", first_of(&name_of(image, first), count));
+        list.add("link-partitions-waiting", true, message, "bring its replicas back; it then follows by itself");
+    }
+}
+
+/// Records that were set aside stay so, whichever cluster owns the link.
+fn of_losses(shared: &Shared, list: &mut List, now: Now) {
+    let losses = shared.memo.losses.iter().filter(|loss| since_wall(loss.wall, now) < LOSS_SHOWN_MS);
+    if let Some(loss) = losses.clone().next_back() {
+        let cure = "the old logs are in strays/ on the brokers here; keep records for longer at the source, or the lag shorter";
+        list.add("link-overtaken", false, first_of(&loss.message, losses.count()), cure);
+    }
+}
+
+fn of_copies(shared: &Shared, mirror: &Mirror, faults: &Faults, list: &mut List, image: &MetadataImage, now: Now) {
+    let link = list.link;
+    if let Some(why) = faults.diverged.latest().filter(|_| link.state != LinkState::Resyncing) {
+        let cure = "the records here may be the only copy; `seawall link resync {}` sets them aside and copies on";
+        list.add("link-diverged", true, why, cure);
+    }
+    if let Some(why) = faults.missing.lasting(now) {
+        let cure = "let the link's user read the topic at the source, or exclude it with `seawall link alter {}`";
+        list.add("link-missing", false, why, cure);
+    }
+    if let Some(why) = faults.failed.lasting(now).filter(|_| shared.peer.is_present(now)) {
+        list.add("link-copy-failed", true, why, "remove the cause; copying is tried again by itself");
+    }
+    let left_out = shared.cut.as_ref().map(|cut| topics_left_out(mirror.following.catalog.as_ref(), image, cut));
+    let message =
+        match left_out {
+            Some(topics) => {
+                topics.first().map(|topic| format!("the cuts leave out topic {}", first_of(topic, topics.len())))
+            }
+            None => {
+                Some(mirror.copying.behind.as_ref().map_or("no cut has been stored yet".to_owned(), |why| {
+                    format!("no cut has been stored yet: {why}")
+                }))
+            }
+        };
+    if let Some(message) = message.filter(|_| now.mono >= shared.state_since + PROBLEM_AFTER_MS) {
+        let cure = "wait until the copy has caught up; until then a failover is not atomic";
+        list.add("link-incomplete", false, message, cure);
+    }
+    list.problems.extend(mirror.following.problems.iter().cloned());
 }

@@ -13,14 +13,15 @@ use protocol::rpc::pb::admin::v1::{AwaitPartitions, PartitionRewind, RewindParti
 use protocol::rpc::pb::links::v1::{CopyState, PartitionOutcome, SwitchKind, Trim, broker_request::Request};
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Run;
+use super::copying::Copying;
 use super::problems::first_of;
-use super::tombstones::tombstone_ms;
+use super::shared::Shared;
+use super::tombstones::{find_missed_tombstones, tombstone_ms};
 use crate::context::{Cx, name_of, numbered, partitions_of, since_wall, topics_of};
-use crate::limits::{LOSSES_MAX, PARTITIONS_PER_COMMAND, PROBLEM_AFTER_MS, ROUND_MS};
+use crate::limits::{PARTITIONS_PER_COMMAND, PROBLEM_AFTER_MS, ROUND_MS};
 use crate::pending::Pending;
-use crate::store::{Kind, Store, key};
-use crate::stored::{Loss, Starts};
+use crate::store::{Kind, key};
+use crate::stored::Starts;
 use crate::survey::{Log, by_leader};
 
 #[derive(Debug, Default)]
@@ -63,36 +64,44 @@ fn records(log: &Log) -> u64 {
     log.end.high_watermark.saturating_sub(log.end.log_start)
 }
 
-impl Run {
+impl Repairs {
+    pub(super) fn load(cx: &Cx) -> Self {
+        let stored = cx.store.named(Kind::Starts, cx.link.id).into_iter();
+        let starts = stored.filter_map(|(name, starts)| Some((topic_id(&name).ok()?, starts))).collect();
+        Self { starts, ..Self::default() }
+    }
+
     /// Acts on a survey. Returns whether the next one should follow soon.
-    pub(super) fn repair(&mut self, cx: &mut Cx, store: &mut Store) -> bool {
+    pub(super) fn repair(&mut self, cx: &mut Cx, shared: &mut Shared, copying: &Copying) -> bool {
         let (image, link) = (cx.image, cx.link);
-        if link.terms.is_paused || !self.peer.is_present(cx.now) || !self.peer.is_owner(link) {
+        if link.terms.is_paused || !shared.peer.is_present(cx.now) || !shared.peer.is_owner(link) {
             return false;
         }
-        if let Some(newest) = self.mirror.queue.newest() {
-            self.find_missed_tombstones(cx, store, &newest);
-            self.trim(cx, store, &newest);
+        if let Some(newest) = copying.queue.newest() {
+            find_missed_tombstones(cx, shared, copying, newest);
+            self.trim(cx, shared, newest);
         }
-        if !self.partition_lane.is_ready(cx) {
+        if !shared.partition_lane.is_ready(cx) {
             return true;
         }
-        let recopies = self.recopies(cx, store);
+        let recopies = recopies(cx, shared);
         let (mut rewinds, mut outcomes, mut released) = (Vec::new(), Vec::new(), Vec::new());
         let mut overtaken = BTreeMap::new();
         for topic in topics_of(image, link.id) {
             for (at, _) in numbered(topic) {
                 // What a failover has left undone here is found as a divergence.
                 released.extend(image.links.foreign_log(at).is_waiting.then_some(at));
-                let Some(log) = self.seen.get(at).filter(|log| may_be_rewound(image, at, log)) else { continue };
-                let start = self.source_start(at, log);
+                let Some(log) = shared.surveys.seen.get(at).filter(|log| may_be_rewound(image, at, log)) else {
+                    continue;
+                };
+                let start = source_start(copying.queue.newest(), at, log);
                 if log.state == CopyState::Overtaken && start > log.end.high_watermark {
                     rewinds.push((at, RewindTo::Empty(start)));
                     if records(log) > 0 {
                         overtaken.entry(topic.id).or_insert((at, log.end.high_watermark, start, 0)).3 += 1;
                     }
-                } else if let Some((to, outcome)) =
-                    self.resync_of(cx, topic, at).filter(|_| link.state == LinkState::Resyncing)
+                } else if let Some((to, outcome)) = resync_of(cx, shared, copying.queue.newest(), topic, at)
+                    .filter(|_| link.state == LinkState::Resyncing)
                 {
                     rewinds.push((at, to));
                     outcomes.push(outcome);
@@ -105,145 +114,57 @@ impl Run {
             let others =
                 if count > 1 { format!(", and others of {} more partitions,", count - 1) } else { String::new() };
             let lost = format!("the records of {} from offset {from} to {}{others}", name_of(image, at), to - 1);
-            self.note_loss(cx, store, topic, format!("the source has deleted {lost} before they were copied"));
+            shared.note_loss(cx, topic, format!("the source has deleted {lost} before they were copied"));
         }
-        self.report(cx, store, SwitchKind::Resync, outcomes);
+        shared.switches.report(cx, SwitchKind::Resync, outcomes);
         let mut changes = rewind(image, &rewinds);
         changes.extend(wait(&released, false));
         let is_busy = !changes.is_empty();
-        self.partition_lane.submit(cx, changes);
+        shared.partition_lane.submit(cx, changes);
         if link.state == LinkState::Resyncing {
-            self.check_resync(cx, store, is_busy || !recopies.is_empty());
+            self.check_resync(cx, shared, copying, is_busy || !recopies.is_empty());
         }
-        is_busy || (link.state == LinkState::Resyncing && cx.now.mono < self.state_since + PROBLEM_AFTER_MS)
-    }
-
-    /// Where the source's log starts, or lower.
-    fn source_start(&self, at: TopicPartition, log: &Log) -> u64 {
-        let in_cut = || Some(self.mirror.queue.newest()?.end(at)?.log_start);
-        log.copy.peer_log_start.or_else(in_cut).unwrap_or(0)
-    }
-
-    /// The log of a partition that the owner's topic does not have: this cluster added it before it lost the link.
-    pub(super) fn surplus(&self, at: TopicPartition) -> Option<&Log> {
-        let count = *self.mirror.partition_counts.as_ref()?.get(&at.topic)?;
-        self.seen.get(at).filter(|log| log.state == CopyState::Missing && at.partition as usize >= count)
-    }
-
-    /// Names the topics that the owner does not have. `has_namesakes`: it has others under their names.
-    fn only_here(&self, cx: &Cx, has_namesakes: bool) -> Option<String> {
-        let counts = self.mirror.partition_counts.as_ref()?;
-        let mut topics = topics_of(cx.image, cx.link.id)
-            .filter(|topic| !counts.contains_key(&topic.id))
-            .filter(|topic| self.mirror.topic_names.contains(&topic.name) == has_namesakes);
-        let first = topics.next()?;
-        Some(first_of(&first.name, topics.count() + 1))
-    }
-
-    /// What a resync says about topics whose names the owner uses for others. They may have the only copy of acknowledged records.
-    pub(super) fn namesakes(&self, cx: &Cx) -> Option<String> {
-        let names = self.only_here(cx, true)?;
-        Some(format!(
-            "the owner has another topic named {names}, which is not copied while the one here exists; that one is deleted only \
-             if the owner has had it and deleted it"
-        ))
-    }
-
-    /// What a resync says about the other topics that the owner does not have. Mere absence removes nothing.
-    pub(super) fn absent_topics(&self, cx: &Cx) -> Option<String> {
-        let names = self.only_here(cx, false)?;
-        Some(format!(
-            "the owner does not have topic {names}; unless it was deleted there, its records stay, and may have parts of \
-             transactions that the owner lacks"
-        ))
-    }
-
-    /// What a resync does to a partition, if that has diverged.
-    pub(super) fn resync_of(&self, cx: &Cx, topic: &Topic, at: TopicPartition) -> Option<(RewindTo, PartitionOutcome)> {
-        let outcome = |end, rewound_records| {
-            let (topic, partition) = (topic.name.clone(), at.partition);
-            PartitionOutcome { topic, partition, end, rewound_records, ..PartitionOutcome::default() }
-        };
-        if let Some(log) = self.surplus(at).filter(|log| log.end.high_watermark > 0) {
-            return Some((RewindTo::Empty(0), outcome(0, records(log))));
-        }
-        let log = self.seen.get(at).filter(|log| log.state == CopyState::Diverged)?;
-        let from = log.copy.diverges_at.filter(|from| *from < log.end.high_watermark)?;
-        // Compaction may have removed values for the sake of records that go now. A former owner has compacted only below what
-        // the new one has, and a mirror below its cuts.
-        let was_mirror = self.running(SwitchKind::Resync).map_or(cx.link.state.copies(), |switch| switch.uses_cut);
-        let is_below_cut = was_mirror && self.cut.as_ref().and_then(|cut| cut.end(at)).is_none_or(|end| from < end);
-        let is_spoilt = (is_below_cut || !cx.link.holds_back) && tombstone_ms(cx.image, topic.id).is_some();
-        let (to, end, rewound_records) = if is_spoilt || from < log.end.log_start {
-            let start = self.source_start(at, log);
-            (RewindTo::Empty(start), start, records(log))
-        } else {
-            (RewindTo::End(from), from, log.end.high_watermark - from)
-        };
-        Some((to, outcome(end, rewound_records)))
+        is_busy || (link.state == LinkState::Resyncing && cx.now.mono < shared.state_since + PROBLEM_AFTER_MS)
     }
 
     /// Ends a resync once every log agrees. One that the source hides, or whose topic it lacks, is reported and not waited for.
-    fn check_resync(&mut self, cx: &mut Cx, store: &mut Store, is_busy: bool) {
+    fn check_resync(&mut self, cx: &mut Cx, shared: &mut Shared, copying: &Copying, is_busy: bool) {
         let is_resolved = |at: TopicPartition| {
             let agrees = |log: &Log| matches!(log.state, CopyState::Agrees | CopyState::Missing);
-            self.seen.get(at).is_some_and(|log| agrees(log) && may_be_rewound(cx.image, at, log))
+            shared.surveys.seen.get(at).is_some_and(|log| agrees(log) && may_be_rewound(cx.image, at, log))
         };
-        self.repairs.unresolved = partitions_of(cx.image, cx.link.id).map(|(at, _)| at).find(|at| !is_resolved(*at));
-        let has_compared = self.mirror.queue.newest().is_some();
-        if self.repairs.unresolved.is_none() && has_compared && !is_busy && self.running(SwitchKind::Resync).is_some() {
-            let warning = self.absent_topics(cx);
-            if let Some(switch) = &mut self.switch {
+        self.unresolved = partitions_of(cx.image, cx.link.id).map(|(at, _)| at).find(|at| !is_resolved(*at));
+        let has_compared = copying.queue.newest().is_some();
+        if self.unresolved.is_none()
+            && has_compared
+            && !is_busy
+            && shared.switches.running(SwitchKind::Resync).is_some()
+        {
+            let warning = absent_topics(cx, shared);
+            if let Some(switch) = &mut shared.switches.latest {
                 switch.report.warnings.extend(warning);
             }
-            self.end_switch(cx, store, None);
+            shared.switches.end(cx, None);
         }
-    }
-
-    pub(super) fn note_loss(&mut self, cx: &mut Cx, store: &mut Store, topic: TopicId, message: String) {
-        let (topic_id, losses) = (topic_id_bytes(topic), &mut self.memo.losses);
-        losses.retain(|loss| loss.topic_id != topic_id);
-        losses.push(Loss { topic_id, wall: cx.now.wall, message });
-        losses.drain(..losses.len().saturating_sub(LOSSES_MAX));
-        self.remember(cx, store);
-    }
-
-    /// The partitions that still have to be copied anew.
-    fn recopies(&mut self, cx: &mut Cx, store: &mut Store) -> BTreeSet<TopicPartition> {
-        let (image, mut open) = (cx.image, BTreeSet::new());
-        let before = self.memo.recopies.len();
-        self.memo.recopies.retain(|recopy| {
-            let Ok(topic) = topic_id(&recopy.topic_id) else { return false };
-            let at = TopicPartition { topic, partition: recopy.partition };
-            let log = image.links.foreign_log(at);
-            // A rewind to a divergence that has taken the number leaves the order open.
-            let is_done =
-                log.rewind.is_some_and(|last| last.number >= recopy.number && matches!(last.to, RewindTo::Empty(_)));
-            !is_done && image.links.of_topic(topic).is_some() && open.insert(at)
-        });
-        if self.memo.recopies.len() != before {
-            self.remember(cx, store);
-        }
-        open
     }
 
     /// Follows the source's log starts once `delete.grace.ms` has passed. One set of them waits at a time for each topic.
-    fn trim(&mut self, cx: &mut Cx, store: &mut Store, newest: &Pending) {
+    fn trim(&mut self, cx: &mut Cx, shared: &Shared, newest: &Pending) {
         let (image, link) = (cx.image, cx.link);
-        if cx.now.mono < self.repairs.trim_at {
+        if cx.now.mono < self.trim_at {
             return;
         }
-        self.repairs.trim_at = cx.now.mono + ROUND_MS;
+        self.trim_at = cx.now.mono + ROUND_MS;
         let grace_ms = image.config_number(ConfigResource::Cluster, "delete.grace.ms").unwrap_or(Millis::MAX);
         let (mut trims, mut wanted) = (Vec::new(), BTreeMap::new());
-        for (topic, stored) in self.cut.iter().flat_map(|cut| &cut.topics) {
+        for (topic, stored) in shared.cut.iter().flat_map(|cut| &cut.topics) {
             let place = |partition: u32| TopicPartition { topic: *topic, partition };
             let start = |(number, end): (u32, &u64)| newest.end(place(number)).map_or(0, |new| new.log_start.min(*end));
             let present: Vec<u64> = (0..).zip(&stored.ends).map(start).collect();
-            let old = self.repairs.starts.get(topic);
+            let old = self.starts.get(topic);
             let starts = old.cloned().unwrap_or_else(|| Starts { wall: cx.now.wall, offsets: present.clone() });
             let offsets = (0..).map(place).zip(starts.offsets.iter().zip(&present).map(|(old, new)| *old.min(new)));
-            let is_open = |(at, offset): &(TopicPartition, u64)| match self.seen.get(*at) {
+            let is_open = |(at, offset): &(TopicPartition, u64)| match shared.surveys.seen.get(*at) {
                 Some(log) => log.end.log_start < *offset,
                 None => old.is_some() && *offset > 0 && image.links.of_topic(*topic).is_some(),
             };
@@ -256,16 +177,101 @@ impl Run {
             }
         }
         let name = |topic: &TopicId| key(Kind::Starts, link.id, topic.0.as_bytes());
-        for topic in self.repairs.starts.keys().filter(|topic| !wanted.contains_key(*topic)) {
-            store.remove(cx.out, &name(topic));
+        for topic in self.starts.keys().filter(|topic| !wanted.contains_key(*topic)) {
+            cx.store.remove(cx.out, &name(topic));
         }
-        for (topic, starts) in wanted.iter().filter(|(topic, _)| !self.repairs.starts.contains_key(*topic)) {
-            store.put(cx.out, name(topic), starts);
+        for (topic, starts) in wanted.iter().filter(|(topic, _)| !self.starts.contains_key(*topic)) {
+            cx.store.put(cx.out, name(topic), starts);
         }
-        self.repairs.starts = wanted;
+        self.starts = wanted;
         // The next survey shows whether they have worked.
         for (leader, before) in by_leader(image, trims) {
             cx.ask_broker(leader, Request::Trim(Trim { before }));
         }
     }
+}
+
+/// Where the source's log starts, or lower.
+fn source_start(newest: Option<&Pending>, at: TopicPartition, log: &Log) -> u64 {
+    let in_cut = || Some(newest?.end(at)?.log_start);
+    log.copy.peer_log_start.or_else(in_cut).unwrap_or(0)
+}
+
+/// Names the topics that the owner does not have. `has_namesakes`: it has others under their names.
+fn only_here(cx: &Cx, shared: &Shared, has_namesakes: bool) -> Option<String> {
+    let counts = shared.peer.partition_counts.as_ref()?;
+    let mut topics = topics_of(cx.image, cx.link.id)
+        .filter(|topic| !counts.contains_key(&topic.id))
+        .filter(|topic| shared.peer.topic_names.contains(&topic.name) == has_namesakes);
+    let first = topics.next()?;
+    Some(first_of(&first.name, topics.count() + 1))
+}
+
+/// What a resync says about topics whose names the owner uses for others. They may have the only copy of acknowledged records.
+pub(super) fn namesakes(cx: &Cx, shared: &Shared) -> Option<String> {
+    let names = only_here(cx, shared, true)?;
+    Some(format!(
+        "the owner has another topic named {names}, which is not copied while the one here exists; that one is deleted only \
+             if the owner has had it and deleted it"
+    ))
+}
+
+/// What a resync says about the other topics that the owner does not have. Mere absence removes nothing.
+pub(super) fn absent_topics(cx: &Cx, shared: &Shared) -> Option<String> {
+    let names = only_here(cx, shared, false)?;
+    Some(format!(
+        "the owner does not have topic {names}; unless it was deleted there, its records stay, and may have parts of \
+             transactions that the owner lacks"
+    ))
+}
+
+/// What a resync does to a partition, if that has diverged.
+pub(super) fn resync_of(
+    cx: &Cx,
+    shared: &Shared,
+    newest: Option<&Pending>,
+    topic: &Topic,
+    at: TopicPartition,
+) -> Option<(RewindTo, PartitionOutcome)> {
+    let outcome = |end, rewound_records| {
+        let (topic, partition) = (topic.name.clone(), at.partition);
+        PartitionOutcome { topic, partition, end, rewound_records, ..PartitionOutcome::default() }
+    };
+    if let Some(log) = shared.surplus(at).filter(|log| log.end.high_watermark > 0) {
+        return Some((RewindTo::Empty(0), outcome(0, records(log))));
+    }
+    let log = shared.surveys.seen.get(at).filter(|log| log.state == CopyState::Diverged)?;
+    let from = log.copy.diverges_at.filter(|from| *from < log.end.high_watermark)?;
+    // Compaction may have removed values for the sake of records that go now. A former owner has compacted only below what
+    // the new one has, and a mirror below its cuts.
+    let was_mirror =
+        shared.switches.running(SwitchKind::Resync).map_or(cx.link.state.copies(), |switch| switch.uses_cut);
+    let is_below_cut = was_mirror && shared.cut.as_ref().and_then(|cut| cut.end(at)).is_none_or(|end| from < end);
+    let is_spoilt = (is_below_cut || !cx.link.holds_back) && tombstone_ms(cx.image, topic.id).is_some();
+    let (to, end, rewound_records) = if is_spoilt || from < log.end.log_start {
+        let start = source_start(newest, at, log);
+        (RewindTo::Empty(start), start, records(log))
+    } else {
+        (RewindTo::End(from), from, log.end.high_watermark - from)
+    };
+    Some((to, outcome(end, rewound_records)))
+}
+
+/// The partitions that still have to be copied anew.
+fn recopies(cx: &mut Cx, shared: &mut Shared) -> BTreeSet<TopicPartition> {
+    let (image, mut open) = (cx.image, BTreeSet::new());
+    let before = shared.memo.recopies.len();
+    shared.memo.recopies.retain(|recopy| {
+        let Ok(topic) = topic_id(&recopy.topic_id) else { return false };
+        let at = TopicPartition { topic, partition: recopy.partition };
+        let log = image.links.foreign_log(at);
+        // A rewind to a divergence that has taken the number leaves the order open.
+        let is_done =
+            log.rewind.is_some_and(|last| last.number >= recopy.number && matches!(last.to, RewindTo::Empty(_)));
+        !is_done && image.links.of_topic(topic).is_some() && open.insert(at)
+    });
+    if shared.memo.recopies.len() != before {
+        shared.save_memo(cx);
+    }
+    open
 }

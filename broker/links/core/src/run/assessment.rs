@@ -1,0 +1,161 @@
+//! Says what a failover costs: in the report of a real one, and in the answers to dry runs.
+
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::Millis;
+use protocol::metadata::configs::cut_order::CutOrder;
+use protocol::rpc::pb::link::v1::Catalog;
+use protocol::rpc::pb::links::v1::coordinator_response::Response;
+use protocol::rpc::pb::links::v1::{SwitchLinkResponse, SwitchReport};
+use std::collections::BTreeSet;
+
+use super::following::topics_left_out;
+use super::is_kafka;
+use super::probe::{Aim, Plan, Probe};
+use super::problems::first_of;
+use super::role::Role;
+use super::shared::Shared;
+use super::switches::add_outcomes;
+use crate::context::{Cx, Out, name_of, seconds, topics_of};
+use crate::effects::{JobId, RequestId};
+use crate::limits::{DRY_RUNS_MAX, OFFLINE_PATIENCE_MS};
+use crate::stored::Switch;
+use crate::survey::Answer;
+
+#[derive(Debug)]
+struct DryRun {
+    id: RequestId,
+    report: SwitchReport,
+    probe: Probe,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct DryRuns(Vec<DryRun>);
+
+impl DryRuns {
+    pub(super) fn begin(&mut self, cx: &mut Cx, id: RequestId, switch: Switch) -> Result<(), ApiError> {
+        if self.0.len() >= DRY_RUNS_MAX {
+            return Err(ApiError::bad(ErrorCode::Overloaded, "dry runs", self.0.len() + 1, DRY_RUNS_MAX));
+        }
+        let aim = Aim {
+            uses_cut: switch.uses_cut,
+            keeps_all: switch.keeps_all,
+            is_at_cut: switch.report.is_at_cut,
+            is_for_waiting: false,
+            needs_settled: false,
+        };
+        self.0.push(DryRun { id, report: switch.report, probe: Probe::begin(cx, aim) });
+        Ok(())
+    }
+
+    pub(super) fn done(&mut self, job: JobId, answer: &mut Answer) {
+        self.0.iter_mut().for_each(|dry_run| dry_run.probe.gather.done(job, answer));
+    }
+
+    pub(super) fn advance(&mut self, cx: &mut Cx, shared: &Shared, role: &Role) {
+        for mut dry_run in std::mem::take(&mut self.0) {
+            let until = dry_run.probe.gather.began + OFFLINE_PATIENCE_MS;
+            let Some(plan) = dry_run.probe.poll(cx, shared, role.newest_cut(), Some(until)) else {
+                self.0.push(dry_run);
+                continue;
+            };
+            let fence_ends = role.mirror().map_or(0, |mirror| mirror.fence.ends(&shared.memo));
+            assess(cx, shared, role.catalog(), fence_ends, dry_run.probe.aim, &plan, &mut dry_run.report);
+            add_outcomes(&mut dry_run.report, plan.outcomes);
+            cx.out.reply_now(dry_run.id, Ok(Response::Switch(SwitchLinkResponse { report: Some(dry_run.report) })));
+        }
+    }
+
+    pub(super) fn set_timers(&self, cx: &mut Cx) {
+        for DryRun { probe, .. } in &self.0 {
+            probe.set_timers(cx);
+            cx.wake_at(probe.gather.began + OFFLINE_PATIENCE_MS);
+        }
+    }
+
+    pub(super) fn end(self, out: &mut Out, error: &ApiError) {
+        self.0.iter().for_each(|dry_run| out.reply(dry_run.id, Err(error.clone())));
+    }
+}
+
+/// Names the topics that lose records for their order, since that may be a guess from the name.
+fn offsets_go_back(cx: &Cx, plan: &Plan) -> Option<String> {
+    let topics = plan.rewinds.iter().filter_map(|(at, _)| cx.image.topics.get(at.topic));
+    let before = topics.filter(|topic| cx.image.cut_order(topic) == CutOrder::Before);
+    let names: BTreeSet<&str> = before.map(|topic| topic.name.as_str()).collect();
+    let names = first_of(names.first()?, names.len());
+    Some(format!(
+        "topic {names} goes back to the cut, because it seems to hold offsets of source connectors; see cut.order"
+    ))
+}
+
+/// The warning for a failover that cannot keep the order of the cut.
+fn offsets_may_be_ahead(cx: &Cx) -> Option<String> {
+    let mut topics = topics_of(cx.image, cx.link.id).filter(|topic| cx.image.cut_order(topic) == CutOrder::Before);
+    let first = topics.next()?;
+    let names = first_of(&first.name, 1 + topics.count());
+    Some(format!(
+        "topic {names} may be ahead of the records; reset the offsets of source connectors, or they skip some"
+    ))
+}
+
+/// Fills in what a failover's report says about the link as a whole.
+pub(super) fn assess(
+    cx: &Cx,
+    shared: &Shared,
+    catalog: Option<&Catalog>,
+    fence_ends: Millis,
+    aim: Aim,
+    plan: &Plan,
+    report: &mut SwitchReport,
+) {
+    let (link, cut) = (cx.link, shared.cut.as_ref().filter(|_| aim.uses_cut));
+    let mut torn = Vec::new();
+    match cut {
+        None => torn.push("there is no cut, so the logs and the offsets of groups stay as they are".to_owned()),
+        Some(_) if aim.keeps_all => torn.push("--keep-all keeps what came after the cut".to_owned()),
+        Some(cut) if !cut.head.is_atomic => torn.push("Kafka gives no consistent cuts".to_owned()),
+        Some(_) => {}
+    }
+    if let Some(cut) = cut {
+        let left_out = plan.outcomes.iter().find(|outcome| outcome.is_incomplete).map(|outcome| outcome.topic.clone());
+        let left_out = left_out.or_else(|| topics_left_out(catalog, cx.image, cut).into_iter().next());
+        torn.extend(left_out.map(|topic| format!("the cut leaves out topic {topic}, which has not caught up")));
+        report.rpo_ms = shared.confirmed.filter(|_| !cut.is_hollow()).map(|asked| asked.age(cx.now));
+        report.groups = cut.groups.len() as u64;
+    }
+    torn.extend(plan.short.map(|at| format!("{} has lost records of the cut", name_of(cx.image, at))));
+    report.is_atomic = torn.is_empty();
+    // A cut from Kafka may tear transactions, but it has the order.
+    let is_only_from_kafka = torn.len() == 1 && !aim.keeps_all && cut.is_some_and(|cut| !cut.head.is_atomic);
+    let keeps_order = (report.is_atomic || is_only_from_kafka) && cut.is_some_and(|cut| cut.head.is_ordered);
+    if aim.uses_cut && !keeps_order {
+        report.warnings.extend(offsets_may_be_ahead(cx));
+    }
+    report
+        .warnings
+        .extend(torn.into_iter().map(|why| format!("this failover is not atomic, and may tear transactions: {why}")));
+    report.warnings.extend(offsets_go_back(cx, plan));
+    if is_kafka(link) {
+        report
+            .warnings
+            .push("nothing keeps producers from writing to Kafka if it is still running; stop them".to_owned());
+    } else if !aim.uses_cut || !shared.memo.is_fence_sure {
+        let until = "if the other cluster is still running, it takes writes until it hears of this failover";
+        report.warnings.push(format!("{until}; a resync there sets them aside"));
+        if link.terms.max_lag_ms.is_some() {
+            report.warnings.push("no cut has been stored under the bound, so more than that may be lost".to_owned());
+        }
+    }
+    let wait_ms = fence_ends.saturating_sub(cx.now.mono);
+    if aim.uses_cut && shared.memo.fence_ms > 0 && wait_ms > 0 {
+        let bound = seconds(shared.memo.fence_ms);
+        report
+            .warnings
+            .push(format!("writes begin in {}, when the old owner's bound of {bound} has run out", seconds(wait_ms)));
+    }
+    if !link.holds_back && !plan.rewinds.is_empty() {
+        report
+            .warnings
+            .push("compaction was not held back, so keys in rewound records may lose their older values".to_owned());
+    }
+}

@@ -1,0 +1,88 @@
+//! Keeps the owner's latest catalog at a mirror, and gives the controller the changes that [`Follower`] finds for it.
+
+use protocol::ids::TopicId;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::LinkState;
+use protocol::rpc::convert::topic_id;
+use protocol::rpc::pb::admin::v1::LinkProblem;
+use protocol::rpc::pb::link::v1::Catalog;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::shared::Shared;
+use crate::catalog::Follower;
+use crate::context::Cx;
+use crate::lane::Lane;
+use crate::limits::FOLLOWS_MAX;
+use crate::stored::StoredCut;
+
+#[derive(Debug, Default)]
+pub(super) struct Following {
+    pub(super) catalog: Option<Catalog>,
+    follower: Follower,
+    follows_left: u8,
+    /// The metadata here lacks nothing of the catalog that it can have.
+    pub(super) is_catalog_applied: bool,
+    pub(super) catalog_lane: Lane,
+    pub(super) problems: Vec<LinkProblem>,
+    pub(super) delayed: Vec<String>,
+    pub(super) delayed_configs: usize,
+}
+
+impl Following {
+    /// Takes an answer of the owner, which has a catalog only if that has changed. Returns the topics that are deleted in either cluster.
+    pub(super) fn received(&mut self, cx: &Cx, catalog: Option<Catalog>) -> BTreeSet<TopicId> {
+        // The new catalog is younger than the answer's cut, so it may list a topic that was restored in between.
+        let mut deleted = deleted_topics(cx, self.catalog.as_ref());
+        if catalog.is_some() {
+            deleted.extend(deleted_topics(cx, catalog.as_ref()));
+            (self.catalog, self.is_catalog_applied) = (catalog, false);
+        }
+        self.follows_left = FOLLOWS_MAX;
+        deleted
+    }
+
+    pub(super) fn advance(&mut self, cx: &mut Cx, shared: &mut Shared) {
+        let link = cx.link;
+        if self.follows_left == 0 || !link.state.copies() || link.terms.is_paused || !self.catalog_lane.is_ready(cx) {
+            return;
+        }
+        let Some(catalog) = &self.catalog else { return };
+        let followed = self.follower.follow(cx.image, link, catalog, cx.now.mono);
+        (self.problems, self.delayed, self.delayed_configs) =
+            (followed.problems, followed.delayed, followed.delayed_configs);
+        let was_applied = std::mem::replace(&mut self.is_catalog_applied, followed.changes.is_empty());
+        self.follows_left = if self.is_catalog_applied { 0 } else { self.follows_left - 1 };
+        self.catalog_lane.submit(cx, followed.changes);
+        if self.is_catalog_applied && !was_applied {
+            // New topics may be all that a cut waits for, and the catalog all that a switchover waits for.
+            shared.surveys.begin_by(0);
+            shared.peer.is_urgent |= link.state == LinkState::TakingOver && self.has_everything(shared);
+        }
+    }
+
+    /// Whether the mirror could take over without losing anything.
+    pub(super) fn has_everything(&self, shared: &Shared) -> bool {
+        let is_whole = |cut: &StoredCut| cut.head.is_last && cut.incomplete.is_empty();
+        shared.cut.as_ref().is_some_and(is_whole) && self.is_catalog_applied
+    }
+}
+
+/// The topics of a link that are deleted here, or at the source if there is a catalog.
+pub(super) fn deleted_topics(cx: &Cx, catalog: Option<&Catalog>) -> BTreeSet<TopicId> {
+    let here = cx.image.topics.deleted().filter(|topic| cx.link.terms.selects_topic(&topic.name));
+    let there = catalog.into_iter().flat_map(|catalog| &catalog.deleted_topics).filter_map(|id| topic_id(id).ok());
+    here.map(|topic| topic.id).chain(there).collect()
+}
+
+/// The names of the topics that a cut leaves out.
+pub(super) fn topics_left_out(catalog: Option<&Catalog>, image: &MetadataImage, cut: &StoredCut) -> Vec<String> {
+    let listed = catalog.into_iter().filter(|_| !cut.incomplete.is_empty()).flat_map(|catalog| &catalog.topics);
+    let there: BTreeMap<&[u8], &String> = listed.map(|topic| (&topic.topic_id[..], &topic.name)).collect();
+    let name = |id: &TopicId| {
+        let here = image.topics.get(*id).filter(|topic| topic.is_live());
+        // One that is in neither place has been deleted.
+        here.map(|topic| &topic.name).or_else(|| there.get(&id.0.as_bytes()[..]).copied()).cloned()
+    };
+    let restored = cut.deleted.difference(&cut.incomplete).filter(|id| image.links.of_topic(**id).is_some());
+    cut.incomplete.iter().chain(restored).filter_map(name).collect()
+}

@@ -1,0 +1,96 @@
+//! The role of the cluster that copies, up to the moment at which it opens as the owner. It only connects its parts.
+
+use protocol::metadata::links::{Link, LinkState};
+use protocol::rpc::pb::links::v1::SwitchKind;
+
+use super::copying::Copying;
+use super::fence::Fence;
+use super::following::Following;
+use super::importer::Importer;
+use super::is_kafka;
+use super::opening::Opening;
+use super::repairs::Repairs;
+use super::shared::Shared;
+use crate::context::{Cx, Moment};
+use crate::effects::Now;
+use crate::limits::{CATCH_UP_POLL_MS, PARTITIONS_PER_POLL_MS, POLL_MS, ROUND_MS};
+
+#[derive(Debug)]
+pub(super) struct Mirror {
+    pub(super) following: Following,
+    pub(super) copying: Copying,
+    pub(super) repairs: Repairs,
+    pub(super) importer: Importer,
+    pub(super) fence: Fence,
+    pub(super) opening: Opening,
+}
+
+impl Mirror {
+    pub(super) fn begin(cx: &Cx, shared: &mut Shared) -> Self {
+        Self {
+            following: Following::default(),
+            copying: Copying::resume(shared, cx.now),
+            repairs: Repairs::load(cx),
+            importer: Importer::default(),
+            // An earlier coordinator's clock means nothing here, so the fence counts from now.
+            fence: Fence { from: cx.now.mono },
+            opening: Opening::new(cx.now),
+        }
+    }
+
+    pub(super) fn state_changed(&mut self, now: Now) {
+        (self.opening, self.copying.standstill) = (Opening::new(now), None);
+        self.importer.state_changed();
+    }
+
+    pub(super) fn advance(&mut self, cx: &mut Cx, shared: &mut Shared) {
+        let Self { following, copying, importer, fence, opening, .. } = self;
+        if cx.link.state == LinkState::Stopping && !opening.is_importing {
+            match shared.switches.running(SwitchKind::Switchover) {
+                Some(_) => opening.begin_imports(cx, shared, copying, importer, None, true),
+                None => opening.fail_over(cx, shared, copying, following, fence, importer),
+            }
+        }
+        importer.advance(cx, shared);
+    }
+
+    /// Acts on a survey that has just ended.
+    pub(super) fn copy(&mut self, cx: &mut Cx, shared: &mut Shared) {
+        let link = cx.link;
+        self.copying.drop_rewound(cx, shared);
+        let is_busy = self.repairs.repair(cx, shared, &self.copying);
+        if let Some(newest) = self.copying.queue.share_newest() {
+            self.copying.chase(shared, &newest);
+            self.copying.store_reached(cx, shared, &self.following, &mut self.fence, &newest);
+        }
+        if std::mem::take(&mut self.copying.must_import) {
+            let offsets = self
+                .copying
+                .offsets_within(cx, shared, |at| shared.surveys.seen.get(at).map(|log| log.end.high_watermark));
+            if !link.terms.groups.0.is_empty() {
+                self.importer.offsets.want(offsets);
+            }
+        }
+        let is_near = self.copying.queue.cuts().last().is_some_and(|cut| cx.now.mono < cut.asked.mono + 2 * ROUND_MS);
+        let pause = match link.state {
+            LinkState::TakingOver => POLL_MS,
+            _ if is_near || is_busy => CATCH_UP_POLL_MS,
+            _ => return,
+        };
+        shared.surveys.begin_by(cx.now.mono + pause + shared.surveys.seen.partitions / PARTITIONS_PER_POLL_MS);
+    }
+
+    /// Whether the mirror has everything that Kafka has had for a while.
+    pub(super) fn has_stood_still(&self, shared: &Shared, link: &Link) -> bool {
+        let is_final = self.copying.standstill.is_some_and(|since| shared.confirmed >= Some(Moment::at(since)));
+        is_kafka(link) && link.state == LinkState::TakingOver && is_final && self.following.has_everything(shared)
+    }
+
+    pub(super) fn set_timers(&self, cx: &mut Cx, shared: &Shared) {
+        self.importer.set_timers(cx);
+        if cx.link.state == LinkState::Stopping {
+            self.opening.set_timers(cx);
+            cx.wake_at(self.fence.ends(&shared.memo));
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! The role of the cluster that takes writes: it judges its cuts, acts on what the mirror confirms, and hands the link over.
+//!
+//! Invariant: a last cut is taken while every broker has the link closed, all logs are settled and no transaction is open.
+
+use protocol::ids::{Millis, TopicId};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::{Link, LinkState};
+use protocol::rpc::pb::cuts::v1::{Cut, PartitionEnd};
+use protocol::rpc::pb::link::v1::Catalog;
+use protocol::rpc::pb::links::v1::SwitchKind;
+use std::collections::BTreeMap;
+
+use super::copying::to_store;
+use super::following::deleted_topics;
+use super::opening::OfflinePartitions;
+use super::shared::Shared;
+use super::switches::{add_ends, new_switch};
+use crate::catalog;
+use crate::catalog::Reader;
+use crate::context::{Cx, Moment, Trouble, mix, name_of, partitions_of};
+use crate::effects::Now;
+use crate::exchange::Incoming;
+use crate::limits::{POLL_MS, RETRY_MS};
+use crate::pending::Pending;
+use crate::stored::Switch;
+
+#[derive(Debug)]
+pub(super) struct Taken {
+    pub(super) cut: Cut,
+    pub(super) checked: Pending,
+    pub(super) history: u64,
+    /// What keeps it from being the last cut.
+    pub(super) not_last: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Owner {
+    pub(super) offline: OfflinePartitions,
+    /// No cut begins before this time.
+    pub(super) cut_at: Millis,
+    pub(super) no_cut: Trouble,
+    /// A cut that counts as confirmed until the mirror has had the time to confirm one.
+    pub(super) baseline: Option<u64>,
+    confirmed_cut: u64,
+    /// Of the latest cut under the present record.
+    pub(super) open_transactions: Option<u64>,
+    pub(super) not_last: Option<String>,
+    /// The last cut, if it is the latest that the mirror was given.
+    pub(super) last: Option<Pending>,
+    /// With the number of its image, and its reader.
+    catalog: Option<((u64, bool, String), Catalog)>,
+}
+
+impl Owner {
+    pub(super) fn record_changed(&mut self) {
+        (self.baseline, self.open_transactions, self.not_last, self.last) = (None, None, None, None);
+        self.cut_at = 0;
+    }
+
+    pub(super) fn confirmed_cut(&self, link: &Link) -> u64 {
+        if link.is_mirrored { self.confirmed_cut } else { self.baseline.unwrap_or(0) }
+    }
+
+    pub(super) fn catalog(&mut self, cx: &Cx, incoming: &Incoming) -> &Catalog {
+        let made_for = (cx.image.batch_no.0, incoming.is_encrypted, incoming.login.clone());
+        self.catalog.take_if(|(key, _)| *key != made_for);
+        let make = || {
+            let reader = Reader { is_encrypted: incoming.is_encrypted, login: &incoming.login };
+            (made_for, catalog::of_image(cx.image, &cx.link.terms, Some(cx.link.id), &reader))
+        };
+        &self.catalog.get_or_insert_with(make).1
+    }
+
+    /// Takes the id and the ends of the cut that the mirror has stored.
+    pub(super) fn confirm(
+        &mut self,
+        cx: &mut Cx,
+        shared: &mut Shared,
+        id: u64,
+        ends: BTreeMap<TopicId, Vec<PartitionEnd>>,
+        age_ms: Millis,
+    ) {
+        if cx.link.is_mirrored && id != self.confirmed_cut {
+            self.confirmed_cut = id;
+            let offsets = |ends: Vec<PartitionEnd>| ends.iter().map(|end| end.high_watermark).collect();
+            shared.grants.set_keep(ends.into_iter().map(|(topic, ends)| (topic, offsets(ends))).collect());
+            shared.note_confirmed(cx, Moment::ago(age_ms, cx.now));
+        }
+    }
+
+    pub(super) fn note_cut(&mut self, cx: &Cx, shared: &mut Shared, taken: &Result<Taken, String>, is_baseline: bool) {
+        let is_switching = cx.link.state != LinkState::Owning;
+        match taken {
+            Ok(taken) => {
+                self.no_cut.clear();
+                self.open_transactions = Some(taken.cut.open_transactions);
+                self.not_last.clone_from(&taken.not_last);
+                self.cut_at = cx.now.mono + if is_switching { POLL_MS } else { 0 };
+                if is_baseline {
+                    self.baseline = Some(taken.cut.id);
+                    shared.confirmed = Some(Moment::at(taken.checked.asked.mono));
+                }
+            }
+            Err(why) => {
+                self.no_cut.note(cx.now, why.clone());
+                self.cut_at = cx.now.mono + if is_switching { POLL_MS } else { RETRY_MS };
+            }
+        }
+    }
+
+    /// Acts on what a Sync of its mirror says about a switchover. `confirmed` is the id of the mirror's cut.
+    pub(super) fn asked_to_switch(
+        &mut self,
+        cx: &mut Cx,
+        shared: &mut Shared,
+        incoming: &Incoming,
+        confirmed: Option<u64>,
+    ) {
+        let (link, request) = (cx.link, &incoming.request);
+        let is_known = shared.switches.latest.as_ref().is_some_and(|switch| switch.report.id == request.switchover);
+        if shared.switches.has_handed_over(link) {
+            return;
+        }
+        if shared.switches.is_giving() && !is_known {
+            shared.switches.end(cx, Some("the mirror has given it up".to_owned()));
+        } else if shared.switches.is_giving() && request.is_ready {
+            self.hand_over(cx, shared, incoming, confirmed);
+        } else if request.switchover != 0
+            && !is_known
+            && (link.state, link.is_mirrored) == (LinkState::Owning, true)
+            && link.terms == incoming.theirs.terms
+            && shared.record_lane.is_idle(cx.image)
+        {
+            let mut switch = Switch { is_giving: true, ..new_switch(cx, SwitchKind::Switchover, link.turn + 1) };
+            switch.report.id = request.switchover;
+            shared.switches.begin(cx, switch);
+            if link.peer.is_empty() {
+                shared.switches.end(cx, Some("the source has no peer for this cluster".to_owned()));
+            } else if self.offline.waiting.is_some() {
+                shared.switches.end(cx, Some("partitions of the source still wait for an earlier failover".to_owned()));
+            }
+        }
+    }
+
+    /// Decides for good that the mirror becomes the owner, if it has everything. The last cut becomes this cluster's first.
+    fn hand_over(&mut self, cx: &mut Cx, shared: &mut Shared, incoming: &Incoming, confirmed: Option<u64>) {
+        let (image, link) = (cx.image, cx.link);
+        let has_catalog = self.catalog(cx, incoming).hash == incoming.request.catalog_hash;
+        let Some(last) = self.last.as_ref().filter(|last| has_catalog && Some(last.head.id) == confirmed) else {
+            return;
+        };
+        if link.state != LinkState::Closed || partitions_of(image, link.id).any(|(at, _)| last.end(at).is_none()) {
+            return;
+        }
+        let mut cut = to_store(image, last, |_| true);
+        cut.transactional_ids.clear();
+        cut.deleted = deleted_topics(cx, None);
+        cx.store.write_cut(cx.out, link.id, &mut cut);
+        if let Some(mut switch) = shared.switches.latest.take() {
+            add_ends(cx, &mut switch.report, &cut);
+            switch.handed_step = link.step;
+            shared.switches.set(cx, switch);
+        }
+        shared.cut = Some(cut);
+    }
+
+    pub(super) fn set_timers(&self, cx: &mut Cx) {
+        cx.wake_at(self.cut_at);
+        self.offline.passes.set_timers(cx);
+    }
+}
+
+/// A number that changes whenever a partition of the link may have lost committed records.
+fn history(image: &MetadataImage, link: &Link) -> u64 {
+    let losses = partitions_of(image, link.id).filter_map(|(at, partition)| {
+        let (high, low) = at.topic.0.as_u64_pair();
+        let epoch = u64::from(partition.unclean_epoch?.0);
+        Some(mix(mix(high ^ mix(low)) ^ ((epoch << 32) | u64::from(at.partition))))
+    });
+    losses.fold(mix(mix(image.cluster.incarnation) ^ link.turn), u64::wrapping_add)
+}
+
+pub(super) fn judge(cx: &Cx, shared: &Shared, cut: Cut, began: Now) -> Result<Taken, String> {
+    let (image, link) = (cx.image, cx.link);
+    let checked = Pending::new(cut.clone(), began, &link.terms, &link.terms).map_err(|error| error.message)?;
+    // The history is read from this image, which must know every election that the cut has seen.
+    let is_known = |at, epoch: u32| image.topics.partition(at).is_some_and(|known| known.leader_epoch.0 >= epoch);
+    if let Some((at, _)) = checked.iter().find(|(at, end)| !is_known(*at, end.leader_epoch)) {
+        return Err(format!("{} has just changed its leader", name_of(image, at)));
+    }
+    let not_last = if cut.open_transactions > 0 {
+        Some(format!("open transactions to end ({} left)", cut.open_transactions))
+    } else if let Some(topic) = checked.head.unmarked_topics.first() {
+        Some(format!("the deleted topic {topic} to be restored, since it lacks the marker of a commit"))
+    } else if link.state != LinkState::Closed || cut.batch_no < shared.state_batch {
+        Some("all brokers to close the link".to_owned())
+    } else {
+        let unsettled = checked.iter().find(|(_, end)| !end.is_settled);
+        unsettled.map(|(at, _)| format!("the replicas of {} to have all its records", name_of(image, at)))
+    };
+    Ok(Taken { cut, checked, history: history(image, link), not_last })
+}

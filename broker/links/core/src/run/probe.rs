@@ -1,0 +1,204 @@
+//! Finds where a failover would end each log, by a survey and then a search for commit markers beyond the cut. It changes nothing.
+
+use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::metadata::configs::cut_order::CutOrder;
+use protocol::metadata::links::RewindTo;
+use protocol::metadata::topics::Topic;
+use protocol::rpc::convert::topic_id;
+use protocol::rpc::pb::links::v1::{FindEnds, FoundEnd, PartitionOutcome, broker_request::Request};
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::shared::Shared;
+use crate::context::{Cx, numbered, partitions_of, topics_of};
+use crate::effects::JobId;
+use crate::limits::SURVEY_MS_MIN;
+use crate::pending::Pending;
+use crate::survey::{Answer, Gather, Seen, by_leader};
+
+/// How the partitions of a pass are treated.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Aim {
+    pub(super) uses_cut: bool,
+    pub(super) keeps_all: bool,
+    /// Ordinary topics go back to exactly the cut, too.
+    pub(super) is_at_cut: bool,
+    /// The pass is about the partitions that wait, instead of the others.
+    pub(super) is_for_waiting: bool,
+    /// False in a dry run, during which the mirror goes on copying.
+    pub(super) needs_settled: bool,
+}
+
+/// One pass: a survey, and then the search for commit markers.
+#[derive(Debug)]
+pub(super) struct Probe {
+    pub(super) aim: Aim,
+    pub(super) gather: Gather,
+    /// Some during the search.
+    seen: Option<Seen>,
+}
+
+/// What a pass has found.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub(super) outcomes: Vec<PartitionOutcome>,
+    pub(super) rewinds: Vec<(TopicPartition, RewindTo)>,
+    /// Partitions that have to be looked at later.
+    pub(super) offline: Vec<TopicPartition>,
+    /// Where the others end, or will.
+    pub(super) ends: BTreeMap<TopicPartition, u64>,
+    /// A partition that has lost records of the cut.
+    pub(super) short: Option<TopicPartition>,
+}
+
+/// Repeats passes, one at a time.
+#[derive(Debug, Default)]
+pub(super) struct Passes {
+    pub(super) probe: Option<Probe>,
+    pub(super) next_at: Millis,
+}
+
+impl Aim {
+    fn has(self, cx: &Cx, at: TopicPartition) -> bool {
+        cx.image.links.foreign_log(at).is_waiting == self.is_for_waiting
+    }
+}
+
+impl Probe {
+    pub(super) fn begin(cx: &mut Cx, aim: Aim) -> Self {
+        let partitions = partitions_of(cx.image, cx.link.id).filter(|(at, _)| aim.has(cx, *at));
+        let leaders: BTreeSet<BrokerId> = partitions.filter_map(|(_, partition)| partition.leader).collect();
+        Self { aim, gather: Gather::survey(cx, leaders), seen: None }
+    }
+
+    /// Takes a pass further. Its survey is not waited for beyond `until`.
+    pub(super) fn poll(
+        &mut self,
+        cx: &mut Cx,
+        shared: &Shared,
+        newest: Option<&Pending>,
+        until: Option<Millis>,
+    ) -> Option<Plan> {
+        let (image, aim) = (cx.image, self.aim);
+        if self.seen.is_none() {
+            let limit = until.map(|until| until.max(self.gather.began + SURVEY_MS_MIN));
+            if !self.gather.is_complete(image) && !limit.is_some_and(|limit| cx.is_due(limit)) {
+                return None;
+            }
+            let seen = Seen::of(std::mem::take(&mut self.gather.answers), image, shared.state_batch);
+            let mut from = Vec::new();
+            for topic in topics_of(image, cx.link.id) {
+                let goes_back = is_cut(shared, aim, topic) && !aim.keeps_all;
+                for (at, _) in numbered(topic).filter(|(at, _)| aim.has(cx, *at)) {
+                    let Some(log) = seen.get(at).filter(|log| log.is_settled || !aim.needs_settled) else { continue };
+                    let offset = if goes_back { shared.floor(at).max(log.end.log_start) } else { u64::MAX };
+                    from.push((at, offset.min(log.end.high_watermark)));
+                }
+            }
+            let searches = by_leader(image, from).map(|(leader, from)| (leader, Request::FindEnds(FindEnds { from })));
+            (self.gather, self.seen) = (Gather::begin(cx, searches), Some(seen));
+        }
+        let seen = self.seen.as_ref().filter(|_| self.gather.is_complete(image))?;
+        let ends = self.gather.answers.iter().flat_map(|(_, answer)| &answer.ends);
+        let found = ends.filter_map(|end| {
+            Some((TopicPartition { topic: topic_id(&end.topic_id).ok()?, partition: end.partition }, end))
+        });
+        Some(plan(cx, shared, newest, aim, seen, &found.collect()))
+    }
+
+    pub(super) fn set_timers(&self, cx: &mut Cx) {
+        cx.wake_at(self.gather.began + SURVEY_MS_MIN);
+    }
+}
+
+impl Passes {
+    /// Begins a pass when one is due, and returns its plan when it ends.
+    pub(super) fn advance(
+        &mut self,
+        cx: &mut Cx,
+        shared: &Shared,
+        newest: Option<&Pending>,
+        aim: Aim,
+        until: Option<Millis>,
+    ) -> Option<Plan> {
+        let mut probe = match self.probe.take() {
+            Some(probe) => probe,
+            None if shared.partition_lane.is_ready(cx) && cx.is_due(self.next_at) => Probe::begin(cx, aim),
+            None => return None,
+        };
+        let plan = probe.poll(cx, shared, newest, until);
+        self.probe = plan.is_none().then_some(probe);
+        plan
+    }
+
+    pub(super) fn done(&mut self, job: JobId, answer: &mut Answer) {
+        if let Some(probe) = &mut self.probe {
+            probe.gather.done(job, answer);
+        }
+    }
+
+    pub(super) fn set_timers(&self, cx: &mut Cx) {
+        match &self.probe {
+            Some(probe) => probe.set_timers(cx),
+            None => cx.wake_at(self.next_at),
+        }
+    }
+}
+
+/// Whether a topic's partitions go back to the cut.
+fn is_cut(shared: &Shared, aim: Aim, topic: &Topic) -> bool {
+    aim.uses_cut && shared.cut.as_ref().is_some_and(|cut| cut.covers(topic))
+}
+
+fn plan(
+    cx: &Cx,
+    shared: &Shared,
+    newest: Option<&Pending>,
+    aim: Aim,
+    seen: &Seen,
+    found: &BTreeMap<TopicPartition, &FoundEnd>,
+) -> Plan {
+    let (image, mut plan) = (cx.image, Plan::default());
+    for topic in topics_of(image, cx.link.id) {
+        let is_cut = is_cut(shared, aim, topic);
+        let is_exact = match image.cut_order(topic) {
+            CutOrder::Before => true,
+            CutOrder::Normal => aim.is_at_cut,
+            // Running producers may use the schemas beyond the cut.
+            CutOrder::After => false,
+        };
+        for (at, partition) in numbered(topic).filter(|(at, _)| aim.has(cx, *at)) {
+            let mut outcome = PartitionOutcome {
+                topic: topic.name.clone(),
+                partition: at.partition,
+                is_incomplete: !is_cut,
+                ..PartitionOutcome::default()
+            };
+            // The search counts only if it was in the log that the survey has seen.
+            let log = seen.get(at).filter(|log| log.end.leader_epoch == partition.leader_epoch.0);
+            if let Some(found) = found.get(&at).filter(|_| log.is_some()) {
+                let at_cut = shared.floor(at).max(log.map_or(0, |log| log.end.log_start));
+                let end = if is_exact { found.end.min(at_cut) } else { found.end };
+                let goes_back = is_cut && !aim.keeps_all && end < found.high_watermark;
+                outcome.end = if goes_back { end } else { found.high_watermark };
+                outcome.rewound_records = found.high_watermark - outcome.end;
+                let source_end =
+                    log.and_then(|log| log.copy.peer_high_watermark).unwrap_or(0).max(shared.source_end(newest, at));
+                outcome.lost_records = source_end.saturating_sub(found.high_watermark);
+                outcome.aborted_transactions = u32::try_from(found.open_producers.len()).unwrap_or(u32::MAX);
+                plan.rewinds.extend(goes_back.then_some((at, RewindTo::End(end))));
+                plan.ends.insert(at, outcome.end);
+                plan.short = plan.short.or((is_cut && outcome.end < shared.floor(at)).then_some(at));
+            } else if aim.is_for_waiting || (is_cut && !aim.keeps_all) {
+                (outcome.end, outcome.is_waiting) = (shared.floor(at), true);
+                plan.offline.push(at);
+            } else {
+                // Nothing has to be done to it, so it opens whenever it comes back.
+                let known = log.or(shared.surveys.seen.get(at)).map(|log| log.end.high_watermark);
+                outcome.end = known.unwrap_or(0).max(shared.floor(at));
+                plan.ends.insert(at, outcome.end);
+            }
+            plan.outcomes.push(outcome);
+        }
+    }
+    plan
+}

@@ -1,0 +1,155 @@
+//! What every role of a link works with: its records in `__links`, and what the peer, the brokers and the controller have last said.
+
+use protocol::ids::{Millis, TopicId, TopicPartition};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::{Link, LinkState};
+use protocol::rpc::convert::topic_id_bytes;
+use protocol::rpc::pb::admin::v1::{RemoveLink, change_link_request::Change};
+use protocol::rpc::pb::links::v1::CopyState;
+
+use super::fence::widen_fence;
+use super::peer::Peer;
+use super::surveys::Surveys;
+use super::switches::Switches;
+use crate::context::{Cx, Moment, since_wall};
+use crate::effects::Now;
+use crate::grants::Grants;
+use crate::lane::Lane;
+use crate::limits::{CONFIRMATION_STORED_MS, LOSSES_MAX};
+use crate::pending::Pending;
+use crate::store::{Kind, key};
+use crate::stored::{Loss, Memo, StoredCut};
+use crate::survey::Log;
+
+#[derive(Debug, Default)]
+pub(super) struct Shared {
+    /// When this coordinator took the link on.
+    pub(super) began: Millis,
+    /// When this coordinator first saw the link's state, and in which image.
+    pub(super) state_since: Millis,
+    pub(super) state_batch: u64,
+    /// Since when retention and compaction are not held back.
+    pub(super) unheld_since: Millis,
+
+    pub(super) memo: Memo,
+    pub(super) switches: Switches,
+    /// An owner has one only for partitions that a failover has left waiting, and while it hands the link over.
+    pub(super) cut: Option<StoredCut>,
+    /// When the last cut that was stored or confirmed in this role was asked for.
+    pub(super) confirmed: Option<Moment>,
+    /// A turn in which a running broker has a permit, or for which an operator has vouched.
+    pub(super) permitted_turn: u64,
+
+    /// Changes of the link's record, and the last of them.
+    pub(super) record_lane: Lane,
+    pub(super) last_set: Option<Link>,
+    pub(super) partition_lane: Lane,
+    pub(super) surveys: Surveys,
+    pub(super) grants: Grants,
+    pub(super) peer: Peer,
+}
+
+impl Shared {
+    pub(super) fn load(cx: &mut Cx) -> Self {
+        let (link, now) = (cx.link.id, cx.now.mono);
+        Self {
+            began: now,
+            unheld_since: now,
+            memo: cx.store.get(&key(Kind::Memo, link, &[])).unwrap_or_default(),
+            switches: Switches { latest: cx.store.get(&key(Kind::Switch, link, &[])), since: now },
+            cut: cx.store.load_cut(cx.out, link),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn record_changed(&mut self, cx: &Cx, old: &Link) {
+        let (link, now) = (cx.link, cx.now);
+        self.peer.is_urgent = true;
+        if old.holds_back {
+            self.unheld_since = now.mono;
+        }
+        if self.memo.turn != link.turn {
+            (self.memo.turn, self.memo.confirmed_wall) = (link.turn, now.wall);
+        }
+        if link.state.copies() {
+            widen_fence(&mut self.memo, link.terms.max_lag_ms);
+        }
+        if link.is_mirrored || link.state == LinkState::Mirroring {
+            self.memo.disputed_turn = 0;
+        }
+    }
+
+    pub(super) fn state_changed(&mut self, cx: &Cx) {
+        (self.state_since, self.state_batch) = (cx.now.mono, cx.image.batch_no.0);
+        self.surveys.restart();
+    }
+
+    pub(super) fn save_memo(&self, cx: &mut Cx) {
+        cx.store.put(cx.out, key(Kind::Memo, cx.link.id, &[]), &self.memo);
+    }
+
+    pub(super) fn set_record(&mut self, cx: &mut Cx, next: Link) {
+        self.record_lane.submit(cx, vec![Change::Set((&next).into())]);
+        self.last_set = Some(next);
+    }
+
+    pub(super) fn remove_record(&mut self, cx: &mut Cx) {
+        cx.store.note_deleted(cx.out, cx.link.id);
+        self.record_lane.submit(cx, vec![Change::Remove(RemoveLink {})]);
+    }
+
+    pub(super) fn note_confirmed(&mut self, cx: &mut Cx, asked: Moment) {
+        self.confirmed = self.confirmed.max(Some(asked));
+        if since_wall(self.memo.confirmed_wall, cx.now) >= CONFIRMATION_STORED_MS.saturating_add(asked.age(cx.now)) {
+            self.memo.confirmed_wall = cx.now.wall.saturating_sub_unsigned(asked.age(cx.now));
+            self.save_memo(cx);
+        }
+    }
+
+    pub(super) fn note_loss(&mut self, cx: &mut Cx, topic: TopicId, message: String) {
+        let (topic_id, losses) = (topic_id_bytes(topic), &mut self.memo.losses);
+        losses.retain(|loss| loss.topic_id != topic_id);
+        losses.push(Loss { topic_id, wall: cx.now.wall, message });
+        losses.drain(..losses.len().saturating_sub(LOSSES_MAX));
+        self.save_memo(cx);
+    }
+
+    /// The age of the last stored or confirmed cut. An owner that has not heard of one falls back on what is in its log.
+    pub(super) fn unconfirmed_ms(&self, link: &Link, now: Now) -> Option<Millis> {
+        let is_silent = link.is_mirrored && self.peer.called_at.is_none();
+        let logged = is_silent.then(|| Moment::of_wall(self.memo.confirmed_wall, now));
+        self.confirmed.or(logged).map(|asked| asked.age(now))
+    }
+
+    /// Whether this cluster is known to be the owner in its turn.
+    pub(super) fn may_write(&self, image: &MetadataImage, link: &Link) -> bool {
+        let is_known = self.peer.end.is_some() || self.permitted_turn == link.turn;
+        is_known && self.peer.outranking(image, link).is_none()
+    }
+
+    /// The turn in which the old owner has become the mirror, if it has and this cluster has its last cut.
+    pub(super) fn handed_turn(&self, link: &Link) -> Option<u64> {
+        let theirs = self.peer.end.as_ref().filter(|theirs| theirs.state.copies() && theirs.turn > link.turn)?;
+        (link.state.copies() && self.cut.as_ref()?.head.is_last).then_some(theirs.turn)
+    }
+
+    /// The log of a partition that the owner's topic does not have: this cluster added it before it lost the link.
+    pub(super) fn surplus(&self, at: TopicPartition) -> Option<&Log> {
+        let count = *self.peer.partition_counts.as_ref()?.get(&at.topic)?;
+        self.surveys.seen.get(at).filter(|log| log.state == CopyState::Missing && at.partition as usize >= count)
+    }
+
+    /// Where a partition ended at the stored cut, or 0.
+    pub(super) fn floor(&self, at: TopicPartition) -> u64 {
+        self.cut.as_ref().and_then(|cut| cut.end(at)).unwrap_or(0)
+    }
+
+    /// The highest offset that the source is known to have had.
+    pub(super) fn source_end(&self, newest: Option<&Pending>, at: TopicPartition) -> u64 {
+        let in_cut = newest.and_then(|cut| cut.end(at).map(|end| end.high_watermark));
+        in_cut
+            .max(self.surveys.seen.get(at).and_then(|log| log.copy.peer_high_watermark))
+            .unwrap_or(0)
+            .max(self.floor(at))
+    }
+}
