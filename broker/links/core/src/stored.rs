@@ -67,6 +67,9 @@ pub(crate) struct Loss {
     pub(crate) wall: i64,
     #[prost(string, tag = "3")]
     pub(crate) message: String,
+    /// The message warns that deleted keys may remain. Releases before 0.4 do not set it, so their warning may be repeated once.
+    #[prost(bool, tag = "4")]
+    pub(crate) warns_of_deleted_keys: bool,
 }
 
 /// A partition has to be copied anew, by the rewind with this number.

@@ -114,7 +114,7 @@ impl Repairs {
             let others =
                 if count > 1 { format!(", and others of {} more partitions,", count - 1) } else { String::new() };
             let lost = format!("the records of {} from offset {from} to {}{others}", name_of(image, at), to - 1);
-            shared.note_loss(cx, topic, format!("the source has deleted {lost} before they were copied"));
+            shared.note_loss(cx, topic, format!("the source has deleted {lost} before they were copied"), false);
         }
         shared.switches.report(cx, SwitchKind::Resync, outcomes);
         let mut changes = rewind(image, &rewinds);

@@ -106,10 +106,10 @@ impl Shared {
         }
     }
 
-    pub(super) fn note_loss(&mut self, cx: &mut Cx, topic: TopicId, message: String) {
+    pub(super) fn note_loss(&mut self, cx: &mut Cx, topic: TopicId, message: String, warns_of_deleted_keys: bool) {
         let (topic_id, losses) = (topic_id_bytes(topic), &mut self.memo.losses);
         losses.retain(|loss| loss.topic_id != topic_id);
-        losses.push(Loss { topic_id, wall: cx.now.wall, message });
+        losses.push(Loss { topic_id, wall: cx.now.wall, message, warns_of_deleted_keys });
         losses.drain(..losses.len().saturating_sub(LOSSES_MAX));
         self.save_memo(cx);
     }

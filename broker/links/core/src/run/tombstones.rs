@@ -68,12 +68,12 @@ fn copy_anew_or_warn(cx: &mut Cx, shared: &mut Shared, topic: &Topic, partitions
     if recent.is_some() || catch_up(shared, topic.id).is_some_and(|noted| noted.is_recopy) {
         let warning = format!("the compacted topic {name} may have keys that were deleted: {why}");
         let message = match recent {
-            Some(loss) if loss.message.contains(&warning) => return,
+            Some(loss) if loss.warns_of_deleted_keys => return,
             // The report about a log that is set aside must stay.
             Some(loss) => format!("{warning}; before that, {}", loss.message),
             None => warning,
         };
-        return shared.note_loss(cx, topic.id, message);
+        return shared.note_loss(cx, topic.id, message, true);
     }
     let recopy = |at: &TopicPartition| {
         let number = cx.image.links.foreign_log(*at).rewinds() + 1;
@@ -82,7 +82,7 @@ fn copy_anew_or_warn(cx: &mut Cx, shared: &mut Shared, topic: &Topic, partitions
     shared.memo.recopies.extend(partitions.iter().map(recopy));
     shared.memo.catch_ups.retain(|noted| noted.topic_id != topic_id);
     shared.memo.catch_ups.push(CatchUp { topic_id, wall: cx.now.wall, is_recopy: true });
-    shared.note_loss(cx, topic.id, format!("the compacted topic {name} is copied anew: {why}"));
+    shared.note_loss(cx, topic.id, format!("the compacted topic {name} is copied anew: {why}"), false);
 }
 
 /// Call before `next` replaces the stored cut, whose time is all that the next coordinator would know about a topic's lag.

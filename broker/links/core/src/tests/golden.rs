@@ -43,7 +43,7 @@ fn a_memo() {
         forgotten_turn: 2,
         turn: 3,
         confirmed_wall: 4,
-        losses: vec![Loss { topic_id: bytes("T"), wall: 5, message: "m".to_owned() }],
+        losses: vec![Loss { topic_id: bytes("T"), wall: 5, message: "m".to_owned(), warns_of_deleted_keys: false }],
         recopies: vec![Recopy { topic_id: bytes("T"), partition: 6, number: 7 }],
         disputed_turn: 8,
         catch_ups: vec![CatchUp { topic_id: bytes("T"), wall: 9, is_recopy: true }],
@@ -51,6 +51,12 @@ fn a_memo() {
     let value = "01 0801 10ac02 1801 2002 2803 3004 3a17 0a10T 1005 1a016d 4216 0a10T 1006 1807 4808 \
                  5216 0a10T 1009 1801";
     check(key(Kind::Memo, link(), &[]), memo, record("01 L", value));
+}
+
+#[test]
+fn a_memo_with_a_warning_of_deleted_keys() {
+    let memo = Memo { losses: vec![Loss { warns_of_deleted_keys: true, ..Loss::default() }], ..Memo::default() };
+    check(key(Kind::Memo, link(), &[]), memo, record("01 L", "01 3a02 2001"));
 }
 
 #[test]
