@@ -42,6 +42,8 @@ impl Gate {
     /// Takes a grant, and returns the permit after it. A grant without a turn takes nothing away.
     pub fn grant(&mut self, link: LinkId, grant: &Grant) -> Option<Permit> {
         let memory = self.links.entry(link).or_default();
+        let rank = |permit: Permit| (permit.turn, permit.confirmed_at);
+        let before = memory.permit.map(rank);
         if let Some(turn) = grant.turn {
             match memory.permit {
                 Some(permit) if permit.turn > turn => return memory.permit,
@@ -56,6 +58,7 @@ impl Gate {
             // A few stay, because the steps of two cuts can arrive out of order.
             memory.cuts.drain(..index.saturating_sub(PENDING_CUTS_MAX));
         }
+        assert!(memory.permit.map(rank) >= before, "a permit never goes back");
         memory.permit
     }
 

@@ -76,6 +76,7 @@ impl Grants {
     }
 
     pub(crate) fn advance(&mut self, cx: &mut Cx, word: Word) {
+        assert!(word.turn.is_none() || cx.link.state.owns(), "only an owner permits writes");
         let image = cx.image;
         self.content.word = word;
         self.brokers.retain(|id, _| image.brokers.get(*id).is_some());

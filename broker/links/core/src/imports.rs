@@ -166,6 +166,7 @@ impl<T: Item + Default> Imports<T> {
             let job = cx.ask_broker(leader, T::request(items, sent.to_vec(), cx.now));
             for number in sent {
                 let slot = &mut self.slots[*number as usize];
+                assert!(slot.job.is_none(), "a partition has one import under way at a time");
                 (slot.job, slot.is_sent) = (Some((job, leader)), true);
             }
             numbers = rest;

@@ -199,6 +199,7 @@ impl Queue {
                 self.cuts.remove(index);
             }
         }
+        assert!(self.cuts.len() <= PENDING_CUTS_MAX, "the queue of cuts is bounded");
         continues
     }
 

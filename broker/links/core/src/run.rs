@@ -164,6 +164,7 @@ impl Run {
 
     /// Does all that can be done now. Each part may enable those after it, and none those before it.
     pub(crate) fn advance(&mut self, cx: &mut Cx) {
+        assert!(self.role.fits(cx.link.state), "a step begins by giving the link the role of its state");
         self.lanes().for_each(|lane| lane.pump(cx));
         let (shared, role) = (&mut self.shared, &mut self.role);
         self.orders.advance(cx, shared);

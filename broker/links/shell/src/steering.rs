@@ -130,6 +130,7 @@ impl Steering {
             self.following.pop_first();
         }
         self.following.insert((link, visitor.clone()), now + FOLLOWING_MS);
+        assert!(self.following.len() <= FOLLOWING_MAX, "the clients that are remembered are bounded");
     }
 
     fn is_following(&self, link: LinkId, visitor: &Visitor, now: Millis) -> bool {

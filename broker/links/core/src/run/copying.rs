@@ -184,6 +184,7 @@ impl Copying {
         fence: &mut Fence,
         newest: &Pending,
     ) {
+        assert!(cx.link.state.copies(), "no newer cut is stored once the mirror has stopped copying");
         let mut behind = None;
         let reached = self.queue.cuts().find_map(|cut| match self.reached_topics(cx, shared, following, cut, newest) {
             Ok(topics) => Some((cut.clone(), topics)),
@@ -197,6 +198,7 @@ impl Copying {
         let link = cx.link;
         let mut cut = to_store(cx.image, &reached, |topic| topics.contains(topic));
         keep_the_absent(cx, shared, following, &reached, &mut cut);
+        assert!(cut.incomplete.iter().all(|id| !cut.topics.contains_key(id)), "a topic is in a cut or left out");
         note_catch_ups(cx, shared, &cut);
         cx.store.write_cut(cx.out, link.id, &mut cut);
         shared.grants.set_keep(cut.ends());

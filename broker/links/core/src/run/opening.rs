@@ -52,6 +52,7 @@ impl Opening {
         fence: &Fence,
         importer: &mut Importer,
     ) {
+        assert!(!self.is_importing, "offsets are imported only after the last rewind");
         let Some(switch) = shared.switches.running(SwitchKind::Failover) else { return };
         let (uses_cut, keeps_all, is_planned) = (switch.uses_cut, switch.keeps_all, switch.is_planned);
         let aim =
@@ -100,6 +101,7 @@ impl Opening {
         ends: Option<&BTreeMap<TopicPartition, u64>>,
         is_switchover: bool,
     ) {
+        assert_eq!(cx.link.state, LinkState::Stopping, "the last import comes between copying and opening");
         let terms = &cx.link.terms;
         if shared.cut.is_some() && (is_switchover || ends.is_some()) && !terms.groups.0.is_empty() {
             let offsets = copying.offsets_within(cx, shared, |at| ends?.get(&at).copied());

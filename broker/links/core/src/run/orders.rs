@@ -82,6 +82,7 @@ impl Orders {
     }
 
     fn take_order(&mut self, cx: &Cx, id: RequestId, what: What, stage: Stage, warnings: Vec<String>) {
+        assert!(self.current.is_none(), "an order is answered before the next one is taken");
         self.current = Some(Order { id, what, stage, since: cx.now.mono, warnings });
     }
 

@@ -144,6 +144,7 @@ impl Owner {
 
     /// Decides for good that the mirror becomes the owner, if it has everything. The last cut becomes this cluster's first.
     fn hand_over(&mut self, cx: &mut Cx, shared: &mut Shared, incoming: &Incoming, confirmed: Option<u64>) {
+        assert!(shared.switches.is_giving(), "a link is handed over only in a switchover");
         let (image, link) = (cx.image, cx.link);
         let has_catalog = self.catalog(cx, incoming).hash == incoming.request.catalog_hash;
         let Some(last) = self.last.as_ref().filter(|last| has_catalog && Some(last.head.id) == confirmed) else {

@@ -73,6 +73,7 @@ impl Repairs {
 
     /// Acts on a survey. Returns whether the next one should follow soon.
     pub(super) fn repair(&mut self, cx: &mut Cx, shared: &mut Shared, copying: &Copying) -> bool {
+        assert!(cx.link.state.copies(), "only a mirror gives up records for the sake of its source");
         let (image, link) = (cx.image, cx.link);
         if link.terms.is_paused || !shared.peer.is_present(cx.now) || !shared.peer.is_owner(link) {
             return false;

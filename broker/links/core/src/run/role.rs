@@ -50,7 +50,7 @@ impl Role {
         if cx.link.state.owns() { Self::Owner(Box::default()) } else { Self::Fenced(Box::default()) }
     }
 
-    fn fits(&self, state: LinkState) -> bool {
+    pub(super) fn fits(&self, state: LinkState) -> bool {
         match self {
             Self::Owner(_) => state.owns(),
             Self::Mirror(_) => is_of_mirror(state),

@@ -89,11 +89,13 @@ impl Shared {
     }
 
     pub(super) fn set_record(&mut self, cx: &mut Cx, next: Link) {
+        assert!(self.record_lane.is_idle(cx.image), "the record changes one command at a time");
         self.record_lane.submit(cx, vec![Change::Set((&next).into())]);
         self.last_set = Some(next);
     }
 
     pub(super) fn remove_record(&mut self, cx: &mut Cx) {
+        assert!(self.record_lane.is_idle(cx.image), "the record changes one command at a time");
         cx.store.note_deleted(cx.out, cx.link.id);
         self.record_lane.submit(cx, vec![Change::Remove(RemoveLink {})]);
     }
