@@ -53,6 +53,6 @@ impl LinkNodes for LinksService {
     }
 
     async fn ask_broker(&self, request: Request<BrokerRequest>) -> Result<Response<BrokerResponse>, Status> {
-        self.0.obey(request.into_inner()).await.map(Response::new).map_err(status)
+        self.0.handle_broker_request(request.into_inner()).await.map(Response::new).map_err(status)
     }
 }

@@ -184,7 +184,7 @@ pub(crate) fn is_refusal(error: &ApiError) -> bool {
     error.code.next() == Next::GiveUp && error.code != ErrorCode::PeerUnreachable
 }
 
-/// A text from outside, cut to a length that can be stored and shown.
+/// A text from outside, truncated to a length that can be stored and shown.
 pub(crate) fn shortened(text: &str) -> String {
     text.char_indices().take_while(|(at, _)| *at < ERROR_TEXT_BYTES_MAX).map(|(_, letter)| letter).collect()
 }

@@ -14,9 +14,9 @@ use crate::effects::{JobId, Now};
 use crate::limits::{IDLE_ROUND_MS, RETRY_MS, ROUND_MS};
 use crate::survey::{Answer, topic_offsets};
 
-/// The small fields of a grant.
+/// Whether this cluster or the other may take writes: the fields of a grant that are the same for every broker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Word {
+pub(crate) struct Ownership {
     pub(crate) turn: Option<u64>,
     pub(crate) confirmed_cut: u64,
     pub(crate) is_owner_open: bool,
@@ -25,14 +25,14 @@ pub(crate) struct Word {
 /// Stands for the content of a grant. The large fields are counted each time they change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Content {
-    word: Word,
+    ownership: Ownership,
     keep: u64,
     directory: u64,
 }
 
 /// What one broker process has been told.
 #[derive(Debug, Default)]
-struct Told {
+struct Recipient {
     /// Its registration, and whether it is fenced.
     process: (BrokerEpoch, bool),
     job: Option<(JobId, Content)>,
@@ -46,7 +46,7 @@ pub(crate) struct Grants {
     content: Content,
     keep: BTreeMap<TopicId, Vec<u64>>,
     directory: Option<Directory>,
-    brokers: BTreeMap<BrokerId, Told>,
+    brokers: BTreeMap<BrokerId, Recipient>,
 }
 
 impl Grants {
@@ -69,51 +69,55 @@ impl Grants {
         self.directory = Some(directory);
     }
 
-    /// Whether every broker that may write has been given the present word.
+    /// Whether every broker that may write has been given the present [`Ownership`].
     pub(crate) fn has_reached_all(&self, image: &MetadataImage) -> bool {
-        let has = |id: BrokerId| self.brokers.get(&id).and_then(|told| told.has).map(|content| content.word);
-        image.brokers.iter().all(|broker| broker.is_fenced() || has(broker.id) == Some(self.content.word))
+        let has =
+            |id: BrokerId| self.brokers.get(&id).and_then(|recipient| recipient.has).map(|content| content.ownership);
+        image.brokers.iter().all(|broker| broker.is_fenced() || has(broker.id) == Some(self.content.ownership))
     }
 
-    pub(crate) fn advance(&mut self, cx: &mut Cx, word: Word) {
-        assert!(word.turn.is_none() || cx.link.state.owns(), "only an owner permits writes");
+    pub(crate) fn advance(&mut self, cx: &mut Cx, ownership: Ownership) {
+        assert!(ownership.turn.is_none() || cx.link.state.owns(), "only an owner permits writes");
         let image = cx.image;
-        self.content.word = word;
+        self.content.ownership = ownership;
         self.brokers.retain(|id, _| image.brokers.get(*id).is_some());
         for broker in image.brokers.iter() {
-            let (told, process) = (self.brokers.entry(broker.id).or_default(), (broker.epoch, broker.is_fenced()));
-            if told.process != process {
-                *told = Told { process, ..Told::default() };
+            let (recipient, process) = (self.brokers.entry(broker.id).or_default(), (broker.epoch, broker.is_fenced()));
+            if recipient.process != process {
+                *recipient = Recipient { process, ..Recipient::default() };
             }
-            let is_news = told.has != Some(self.content) && !told.has_failed;
-            if told.job.is_some() || !(is_news || cx.is_due(told.next_at)) {
+            let is_news = recipient.has != Some(self.content) && !recipient.has_failed;
+            if recipient.job.is_some() || !(is_news || cx.is_due(recipient.next_at)) {
                 continue;
             }
             let kept = |at: TopicPartition| Some((at, *self.keep.get(&at.topic)?.get(at.partition as usize)?));
             let keep = topic_offsets(image.topics.replicas_on(broker.id).filter_map(kept));
-            let has_directory = told.has.is_some_and(|has| has.directory == self.content.directory);
+            let has_directory = recipient.has.is_some_and(|has| has.directory == self.content.directory);
             let directory = self.directory.as_ref().filter(|_| !has_directory).cloned();
-            let Word { turn, confirmed_cut, is_owner_open } = word;
+            let Ownership { turn, confirmed_cut, is_owner_open } = ownership;
             let grant = Grant { turn, confirmed_cut, keep, directory, is_owner_open };
-            told.job = Some((cx.ask_broker(broker.id, Request::Grant(grant)), self.content));
+            recipient.job = Some((cx.ask_broker(broker.id, Request::Grant(grant)), self.content));
         }
     }
 
     pub(crate) fn set_timers(&self, cx: &mut Cx) {
-        self.brokers.values().filter(|told| told.job.is_none()).for_each(|told| cx.wake_at(told.next_at));
+        self.brokers
+            .values()
+            .filter(|recipient| recipient.job.is_none())
+            .for_each(|recipient| cx.wake_at(recipient.next_at));
     }
 
     pub(crate) fn done(&mut self, job: JobId, answer: &mut Answer, now: Now) {
-        for told in self.brokers.values_mut() {
-            let Some((_, content)) = told.job.take_if(|(id, _)| *id == job) else { continue };
-            told.has_failed = !matches!(answer.take(), Some(Ok(_)));
-            told.has = (!told.has_failed).then_some(content);
-            let pause = match (told.has_failed, told.process.1) {
+        for recipient in self.brokers.values_mut() {
+            let Some((_, content)) = recipient.job.take_if(|(id, _)| *id == job) else { continue };
+            recipient.has_failed = !matches!(answer.take(), Some(Ok(_)));
+            recipient.has = (!recipient.has_failed).then_some(content);
+            let pause = match (recipient.has_failed, recipient.process.1) {
                 (false, _) => IDLE_ROUND_MS,
                 (true, true) => ROUND_MS,
                 (true, false) => RETRY_MS,
             };
-            told.next_at = now.mono + pause;
+            recipient.next_at = now.mono + pause;
         }
     }
 }

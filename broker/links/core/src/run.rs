@@ -176,7 +176,7 @@ impl Run {
         }
         if shared.surveys.finish(cx, shared.state_batch) {
             if let Some(mirror) = role.mirror_mut().filter(|_| cx.link.state.copies()) {
-                mirror.copy(cx, shared);
+                mirror.survey_ended(cx, shared);
             }
             self.faults.sum_up(cx, shared, role);
         }
@@ -184,8 +184,8 @@ impl Run {
         switch_progress::conclude(cx, shared, role);
         self.dry_runs.advance(cx, shared, role);
         role.advance(cx, shared);
-        let word = role.word(cx, shared);
-        shared.grants.advance(cx, word);
+        let ownership = role.ownership(cx, shared);
+        shared.grants.advance(cx, ownership);
         steering::steer(cx, shared, role);
         self.caller.call(cx, shared, role, self.orders.is_deleting());
         self.responder.serve(cx, shared, role);

@@ -50,7 +50,7 @@ pub(crate) struct Memo {
 pub(crate) struct CatchUp {
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) topic_id: Bytes,
-    /// When its logs last lacked no tombstone for a key that they had.
+    /// The last time at which it had certainly missed no tombstone.
     #[prost(int64, tag = "2")]
     pub(crate) wall: i64,
     /// It is being copied anew because it may have missed tombstones.
@@ -221,8 +221,8 @@ impl StoredCut {
         u32::try_from(*self.topics.get(&at.topic)?.epochs.get(at.partition as usize)?).ok()
     }
 
-    /// Whether it has none of the topics that there are, so that its age says nothing about a loss.
-    pub(crate) fn is_hollow(&self) -> bool {
+    /// Whether it leaves out every topic, so that its age is no RPO.
+    pub(crate) fn omits_all_topics(&self) -> bool {
         self.topics.is_empty() && !self.incomplete.is_empty()
     }
 

@@ -107,7 +107,7 @@ impl Links {
         let is_slow = matches!(request.request, Some(FindEnds(_) | Trim(_)));
         let patience_ms = if is_slow { LOG_WORK_PATIENCE_MS } else { BROKER_PATIENCE_MS };
         if to == self.parts.me {
-            return within(patience_ms, "this broker", self.obey(request)).await;
+            return within(patience_ms, "this broker", self.handle_broker_request(request)).await;
         }
         let call = |channel| async move { link_nodes_client(channel).ask_broker(request).await };
         self.parts.transactions.peers.call(to, patience_ms, call).await

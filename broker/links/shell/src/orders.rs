@@ -18,7 +18,7 @@ use crate::parts::{Links, Parts};
 use requests::{cuts, link_imports, link_partitions};
 
 impl Links {
-    pub async fn obey(&self, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
+    pub async fn handle_broker_request(&self, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
         let Parts { me, context, admin, groups, transactions, .. } = &*self.parts;
         let link = link_id(&request.link_id)?;
         let image = self.image_from(BatchNo(request.batch_no)).await?;
@@ -32,7 +32,7 @@ impl Links {
         let mut response = BrokerResponse { batch_no: image.batch_no.0, ..Default::default() };
         match order {
             Request::Cut(step) => {
-                self.note_part(link, &step);
+                self.note_cut_time(link, &step);
                 response.cut = Some(cuts::answer(context, groups, transactions, step).await?);
             }
             Request::Survey(survey) => return Ok(self.survey(link, survey, response).await),
@@ -64,7 +64,7 @@ impl Links {
     }
 
     /// Notes the time before the ends are read, so that whatever this broker has acknowledged until then is in the cut.
-    fn note_part(&self, link: LinkId, step: &CutRequest) {
+    fn note_cut_time(&self, link: LinkId, step: &CutRequest) {
         if step.step() == Step::Ends {
             self.gate.lock().took_part(link, step.id, clock::now());
         }

@@ -38,7 +38,7 @@ pub struct Links {
     pub(crate) coordinators: Coordinators<LinkDecider>,
     pub(crate) gate: Arc<Mutex<Gate>>,
     pub(crate) steering: Arc<Mutex<Steering>>,
-    /// Changes whenever the coordinator has said something on which held requests may go on.
+    /// Changes whenever the coordinator sends a grant, which may release held requests.
     pub(crate) granted: watch::Sender<()>,
     /// The links' lines on the page of metrics. Empty unless this broker coordinates.
     pub(crate) metrics: Arc<Mutex<String>>,

@@ -65,7 +65,7 @@ impl Links {
         }
     }
 
-    /// What to do with a request that uses something of this link. [`Course::Hold`] means that it has been held in vain.
+    /// What to do with a request that uses something of this link. [`Course::Hold`] means that the wait for an owner has timed out.
     pub async fn steer(&self, link: LinkId, caller: &Caller, using: Use) -> Course {
         let visitor = Visitor::new(
             caller.address.map(|address| address.ip()),

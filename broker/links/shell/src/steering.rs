@@ -119,7 +119,7 @@ impl Steering {
             (_, Use::Write) if is_open && !sends_writers => Course::Refuse,
             (_, Use::Write) => Course::Hold,
             // Right after a switch, the epochs that this cluster would show are lower than those that the client has seen.
-            (None, Use::Lookup) if is_sent && owner.is_newly_missed(link.turn, now) => Course::Hold,
+            (None, Use::Lookup) if is_sent && now < owner.start_hold(link.turn, now) => Course::Hold,
             (_, Use::Read | Use::Lookup) => Course::Here,
         }
     }
@@ -139,10 +139,11 @@ impl Steering {
 }
 
 impl Owner {
-    fn is_newly_missed(&mut self, turn: u64, now: Millis) -> bool {
+    /// Starts the wait for the owner to open, once in each turn. Returns when it ends.
+    fn start_hold(&mut self, turn: u64, now: Millis) -> Millis {
         let since = self.missed.filter(|(missed, _)| *missed == turn).map_or(now, |(_, since)| since);
         self.missed = Some((turn, since));
-        now < since + HOLD_MS
+        since + HOLD_MS
     }
 }
 

@@ -108,7 +108,7 @@ struct OfKind {
 #[derive(Debug, Default)]
 pub(crate) struct Findings(BTreeMap<Kind, OfKind>);
 
-/// A text from the other cluster, cut to a bounded length and without control characters.
+/// A text from the other cluster, truncated to a bounded length and without control characters.
 pub(crate) fn shown(text: &str) -> String {
     text.chars().take(FINDING_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

@@ -116,7 +116,7 @@ pub(super) fn changes(
                 findings.add(Kind::Clash, &format!("topic {}", topic.name), what);
             }
             (_, Some(local)) => note_same_id(local, topic, findings),
-            // A former owner may have created its topic while it was cut off, or a recovery at the source has lost it.
+            // A former owner may have created its topic while it was disconnected, or a recovery at the source has lost it.
             (Some(local), None) if !deleted.contains(&local.id) => {
                 let what = "it is not copied, because the link has another topic of that name here, which the source is not known to have deleted";
                 findings.add(Kind::Clash, &format!("topic {}", topic.name), what);

@@ -16,7 +16,7 @@ use protocol::rpc::pb::links::v1::coordinator_response::Response;
 use std::collections::BTreeMap;
 
 use super::owner::{Taken, judge};
-use super::peer::hear;
+use super::peer::note_peer_record;
 use super::role::Role;
 use super::shared::Shared;
 use crate::context::{Cx, Out, is_running};
@@ -83,12 +83,14 @@ impl Responder {
         };
         let mut held = Held { incoming, since: cx.now.mono, cut: None };
         // A rival is answered before this end is fenced, or it would never learn that there were two owners.
-        if !hear(cx, shared, role, &held.incoming.from, Some(&held.incoming.theirs)) || shared.peer.is_rival(link) {
+        if !note_peer_record(cx, shared, role, &held.incoming.from, Some(&held.incoming.theirs))
+            || shared.peer.is_rival(link)
+        {
             return answer(cx, shared, role, held);
         }
         if held.incoming.request.is_deleted {
-            // A mirror that went with its owner would make its topics writable without a cut.
-            shared.peer.has_dismissed_us |= link.state.owns() && !held.incoming.theirs.state.owns();
+            // Only an owner follows the peer's deletion. At a mirror, that would make the topics writable without a cut.
+            shared.peer.has_mirror_left |= link.state.owns() && !held.incoming.theirs.state.owns();
             shared.peer.is_gone = true;
             held.incoming.request.wants_cut = false;
         } else if let Role::Owner(owner) = role

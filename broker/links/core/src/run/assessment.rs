@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use super::following::topics_left_out;
 use super::is_kafka;
-use super::probe::{Aim, Plan, Probe};
+use super::probe::{Options, Plan, Probe};
 use super::problems::first_of;
 use super::role::Role;
 use super::shared::Shared;
@@ -36,14 +36,14 @@ impl DryRuns {
         if self.0.len() >= DRY_RUNS_MAX {
             return Err(ApiError::bad(ErrorCode::Overloaded, "dry runs", self.0.len() + 1, DRY_RUNS_MAX));
         }
-        let aim = Aim {
+        let options = Options {
             uses_cut: switch.uses_cut,
             keeps_all: switch.keeps_all,
             is_at_cut: switch.report.is_at_cut,
             is_for_waiting: false,
             needs_settled: false,
         };
-        self.0.push(DryRun { id, report: switch.report, probe: Probe::begin(cx, aim) });
+        self.0.push(DryRun { id, report: switch.report, probe: Probe::begin(cx, options) });
         Ok(())
     }
 
@@ -59,7 +59,7 @@ impl DryRuns {
                 continue;
             };
             let fence_ends = role.mirror().map_or(0, |mirror| mirror.fence.ends(&shared.memo));
-            assess(cx, shared, role.catalog(), fence_ends, dry_run.probe.aim, &plan, &mut dry_run.report);
+            assess(cx, shared, role.catalog(), fence_ends, dry_run.probe.options, &plan, &mut dry_run.report);
             add_outcomes(&mut dry_run.report, plan.outcomes);
             cx.out.reply_now(dry_run.id, Ok(Response::Switch(SwitchLinkResponse { report: Some(dry_run.report) })));
         }
@@ -104,15 +104,15 @@ pub(super) fn assess(
     shared: &Shared,
     catalog: Option<&Catalog>,
     fence_ends: Millis,
-    aim: Aim,
+    options: Options,
     plan: &Plan,
     report: &mut SwitchReport,
 ) {
-    let (link, cut) = (cx.link, shared.cut.as_ref().filter(|_| aim.uses_cut));
+    let (link, cut) = (cx.link, shared.cut.as_ref().filter(|_| options.uses_cut));
     let mut torn = Vec::new();
     match cut {
         None => torn.push("there is no cut, so the logs and the offsets of groups stay as they are".to_owned()),
-        Some(_) if aim.keeps_all => torn.push("--keep-all keeps what came after the cut".to_owned()),
+        Some(_) if options.keeps_all => torn.push("--keep-all keeps what came after the cut".to_owned()),
         Some(cut) if !cut.head.is_atomic => torn.push("Kafka gives no consistent cuts".to_owned()),
         Some(_) => {}
     }
@@ -120,15 +120,15 @@ pub(super) fn assess(
         let left_out = plan.outcomes.iter().find(|outcome| outcome.is_incomplete).map(|outcome| outcome.topic.clone());
         let left_out = left_out.or_else(|| topics_left_out(catalog, cx.image, cut).into_iter().next());
         torn.extend(left_out.map(|topic| format!("the cut leaves out topic {topic}, which has not caught up")));
-        report.rpo_ms = shared.confirmed.filter(|_| !cut.is_hollow()).map(|asked| asked.age(cx.now));
+        report.rpo_ms = shared.confirmed.filter(|_| !cut.omits_all_topics()).map(|asked| asked.age(cx.now));
         report.groups = cut.groups.len() as u64;
     }
     torn.extend(plan.short.map(|at| format!("{} has lost records of the cut", name_of(cx.image, at))));
     report.is_atomic = torn.is_empty();
     // A cut from Kafka may tear transactions, but it has the order.
-    let is_only_from_kafka = torn.len() == 1 && !aim.keeps_all && cut.is_some_and(|cut| !cut.head.is_atomic);
+    let is_only_from_kafka = torn.len() == 1 && !options.keeps_all && cut.is_some_and(|cut| !cut.head.is_atomic);
     let keeps_order = (report.is_atomic || is_only_from_kafka) && cut.is_some_and(|cut| cut.head.is_ordered);
-    if aim.uses_cut && !keeps_order {
+    if options.uses_cut && !keeps_order {
         report.warnings.extend(offsets_may_be_ahead(cx));
     }
     report
@@ -139,7 +139,7 @@ pub(super) fn assess(
         report
             .warnings
             .push("nothing keeps producers from writing to Kafka if it is still running; stop them".to_owned());
-    } else if !aim.uses_cut || !shared.memo.is_fence_sure {
+    } else if !options.uses_cut || !shared.memo.is_fence_sure {
         let until = "if the other cluster is still running, it takes writes until it hears of this failover";
         report.warnings.push(format!("{until}; a resync there sets them aside"));
         if link.terms.max_lag_ms.is_some() {
@@ -147,7 +147,7 @@ pub(super) fn assess(
         }
     }
     let wait_ms = fence_ends.saturating_sub(cx.now.mono);
-    if aim.uses_cut && shared.memo.fence_ms > 0 && wait_ms > 0 {
+    if options.uses_cut && shared.memo.fence_ms > 0 && wait_ms > 0 {
         let bound = seconds(shared.memo.fence_ms);
         report
             .warnings

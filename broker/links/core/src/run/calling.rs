@@ -11,7 +11,7 @@ use protocol::rpc::pb::cuts::v1::{Cut, PartitionEnd, TopicEnds};
 use protocol::rpc::pb::link::v1::{PeerResponse, SyncRequest, peer_request};
 use protocol::rpc::pb::links::v1::SwitchKind;
 
-use super::peer::hear;
+use super::peer::note_peer_record;
 use super::role::Role;
 use super::shared::Shared;
 use super::{claims, is_kafka};
@@ -97,7 +97,7 @@ impl Caller {
                 return;
             }
         };
-        if !hear(cx, shared, role, &from, theirs.as_ref()) {
+        if !note_peer_record(cx, shared, role, &from, theirs.as_ref()) {
             return;
         }
         // The peer holds such calls until it has news, so asking again at once costs little.

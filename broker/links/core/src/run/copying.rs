@@ -30,7 +30,7 @@ pub(super) struct Copying {
     pub(super) no_cut: Trouble,
     /// What keeps the oldest cut from being stored.
     pub(super) behind: Option<String>,
-    /// For each topic, a time at which the source had nothing that the mirror still lacks.
+    /// For each topic, the time up to which the mirror has all of the source's records.
     pub(super) current_at: BTreeMap<TopicId, Moment>,
     /// For each topic that is behind, the ends that it is to reach next.
     targets: BTreeMap<TopicId, (Moment, Vec<u64>)>,
@@ -65,7 +65,7 @@ pub(super) fn rewinds(image: &MetadataImage, topic: TopicId, partitions: usize) 
     (0..).take(partitions).map(of).sum()
 }
 
-/// A cut with those of its topics that are named.
+/// The stored form of a cut. Topics for which `has` is false are listed as incomplete.
 pub(super) fn to_store(image: &MetadataImage, cut: &Pending, has: impl Fn(&TopicId) -> bool) -> StoredCut {
     let topic = |(id, ends): (&TopicId, &Vec<PartitionEnd>)| {
         let rewinds = rewinds(image, *id, ends.len());
@@ -156,7 +156,7 @@ impl Copying {
     }
 
     /// Finds out how far each topic is behind, whatever the others do.
-    pub(super) fn chase(&mut self, shared: &Shared, newest: &Pending) {
+    pub(super) fn update_topic_lags(&mut self, shared: &Shared, newest: &Pending) {
         let seen = &shared.surveys.seen;
         self.current_at.retain(|topic, _| newest.topics.contains_key(topic));
         self.targets.retain(|topic, _| newest.topics.contains_key(topic));
@@ -197,7 +197,7 @@ impl Copying {
         let Some((reached, topics)) = reached else { return };
         let link = cx.link;
         let mut cut = to_store(cx.image, &reached, |topic| topics.contains(topic));
-        keep_the_absent(cx, shared, following, &reached, &mut cut);
+        carry_over_absent_topics(cx, shared, following, &reached, &mut cut);
         assert!(cut.incomplete.iter().all(|id| !cut.topics.contains_key(id)), "a topic is in a cut or left out");
         note_catch_ups(cx, shared, &cut);
         cx.store.write_cut(cx.out, link.id, &mut cut);
@@ -309,8 +309,9 @@ fn why_behind(shared: &Shared, image: &MetadataImage, at: TopicPartition, end: &
     }
 }
 
-/// Names the topics here that the source has left out of a cut, and keeps offsets that it does not speak of. A lost permission looks like a deletion.
-fn keep_the_absent(cx: &Cx, shared: &Shared, following: &Following, reached: &Pending, cut: &mut StoredCut) {
+/// Marks the mirror topics that the source's cut lacks as incomplete, and keeps their groups' earlier offsets. They may be missing only
+/// because the link's login has lost a permission.
+fn carry_over_absent_topics(cx: &Cx, shared: &Shared, following: &Following, reached: &Pending, cut: &mut StoredCut) {
     let (image, link) = (cx.image, cx.link);
     let listed: BTreeSet<&[u8]> =
         following.catalog.iter().flat_map(|catalog| &catalog.topics).map(|topic| &topic.topic_id[..]).collect();

@@ -105,15 +105,15 @@ fn delayed_changes(mirror: &Mirror, image: &MetadataImage, link: &Link) -> Vec<S
     mirror.following.delayed.iter().cloned().chain(trims).collect()
 }
 
-/// None while the mirror has no topic to show for its cuts.
+/// None while the mirror's cuts leave out every topic.
 pub(super) fn rpo_ms(shared: &Shared, image: &MetadataImage, link: &Link, now: Now) -> Option<Millis> {
-    let is_hollow = if link.state.owns() {
+    let omits_all_topics = if link.state.owns() {
         let has_topics = image.links.topics_of(link.id).next().is_some();
         !link.is_mirrored || (shared.confirmed.is_some() && shared.grants.keep().is_empty() && has_topics)
     } else {
-        link.state == LinkState::Fenced || shared.cut.as_ref().is_none_or(|cut| cut.is_hollow())
+        link.state == LinkState::Fenced || shared.cut.as_ref().is_none_or(|cut| cut.omits_all_topics())
     };
-    shared.unconfirmed_ms(link, now).filter(|_| !is_hollow)
+    shared.unconfirmed_ms(link, now).filter(|_| !omits_all_topics)
 }
 
 /// The records of a partition that the mirror lacks, or has not confirmed.

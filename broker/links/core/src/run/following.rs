@@ -20,7 +20,7 @@ pub(super) struct Following {
     pub(super) catalog: Option<Catalog>,
     follower: Follower,
     follows_left: u8,
-    /// The metadata here lacks nothing of the catalog that it can have.
+    /// Everything in the catalog that can be applied here has been.
     pub(super) is_catalog_applied: bool,
     pub(super) catalog_lane: Lane,
     pub(super) problems: Vec<LinkProblem>,

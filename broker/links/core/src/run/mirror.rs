@@ -55,12 +55,12 @@ impl Mirror {
     }
 
     /// Acts on a survey that has just ended.
-    pub(super) fn copy(&mut self, cx: &mut Cx, shared: &mut Shared) {
+    pub(super) fn survey_ended(&mut self, cx: &mut Cx, shared: &mut Shared) {
         let link = cx.link;
         self.copying.drop_rewound(cx, shared);
         let is_busy = self.repairs.repair(cx, shared, &self.copying);
         if let Some(newest) = self.copying.queue.share_newest() {
-            self.copying.chase(shared, &newest);
+            self.copying.update_topic_lags(shared, &newest);
             self.copying.store_reached(cx, shared, &self.following, &mut self.fence, &newest);
         }
         if std::mem::take(&mut self.copying.must_import) {

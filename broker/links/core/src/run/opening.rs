@@ -17,7 +17,7 @@ use super::copying::Copying;
 use super::fence::Fence;
 use super::following::Following;
 use super::importer::Importer;
-use super::probe::{Aim, Passes};
+use super::probe::{Options, Passes};
 use super::problems::first_of;
 use super::repairs::{rewind, wait};
 use super::shared::Shared;
@@ -55,12 +55,18 @@ impl Opening {
         assert!(!self.is_importing, "offsets are imported only after the last rewind");
         let Some(switch) = shared.switches.running(SwitchKind::Failover) else { return };
         let (uses_cut, keeps_all, is_planned) = (switch.uses_cut, switch.keeps_all, switch.is_planned);
-        let aim =
-            Aim { uses_cut, keeps_all, is_at_cut: switch.report.is_at_cut, is_for_waiting: false, needs_settled: true };
+        let options = Options {
+            uses_cut,
+            keeps_all,
+            is_at_cut: switch.report.is_at_cut,
+            is_for_waiting: false,
+            needs_settled: true,
+        };
         if !is_planned && self.passes.probe.is_none() {
             copying.drop_rewound(cx, shared);
         }
-        let Some(mut plan) = self.passes.advance(cx, shared, copying.queue.newest(), aim, Some(self.patience_until))
+        let Some(mut plan) =
+            self.passes.advance(cx, shared, copying.queue.newest(), options, Some(self.patience_until))
         else {
             return;
         };
@@ -72,7 +78,15 @@ impl Opening {
         if is_planned {
             plan.outcomes.retain(|outcome| outcome.is_waiting || outcome.rewound_records > 0);
         } else if let Some(mut switch) = shared.switches.latest.take() {
-            assess(cx, shared, following.catalog.as_ref(), fence.ends(&shared.memo), aim, &plan, &mut switch.report);
+            assess(
+                cx,
+                shared,
+                following.catalog.as_ref(),
+                fence.ends(&shared.memo),
+                options,
+                &plan,
+                &mut switch.report,
+            );
             switch.is_planned = true;
             add_outcomes(&mut switch.report, std::mem::take(&mut plan.outcomes));
             shared.switches.set(cx, switch);
@@ -201,8 +215,9 @@ impl OfflinePartitions {
             }
         }
         let is_at_cut = shared.switches.latest.as_ref().is_some_and(|switch| switch.report.is_at_cut);
-        let aim = Aim { uses_cut: true, keeps_all: false, is_at_cut, is_for_waiting: true, needs_settled: true };
-        let Some(mut plan) = self.passes.advance(cx, shared, None, aim, None) else { return };
+        let options =
+            Options { uses_cut: true, keeps_all: false, is_at_cut, is_for_waiting: true, needs_settled: true };
+        let Some(mut plan) = self.passes.advance(cx, shared, None, options, None) else { return };
         plan.outcomes.retain(|outcome| !outcome.is_waiting);
         shared.switches.report(cx, SwitchKind::Failover, plan.outcomes);
         for (at, _) in &plan.rewinds {

@@ -274,7 +274,7 @@ fn warnings_about(cx: &Cx, shared: &Shared, new: &Terms) -> Vec<String> {
                      and both clusters could take writes",
                     seconds(bound)
                 ),
-                (false, None) => "this voids the fence: after a failover, an owner that is cut off goes on taking writes".to_owned(),
+                (false, None) => "this voids the fence: after a failover, an owner that is disconnected goes on taking writes".to_owned(),
                 (false, Some(new)) => format!("a failover now waits for the bound of {}, and a tenth more", seconds(new)),
             });
     }

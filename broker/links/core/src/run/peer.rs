@@ -27,7 +27,7 @@ pub(super) struct Peer {
     /// It has no end of the link any more.
     pub(super) is_gone: bool,
     /// It was the mirror and has deleted its end, so this one goes, too.
-    pub(super) has_dismissed_us: bool,
+    pub(super) has_mirror_left: bool,
     /// Why the last call has failed.
     pub(super) error: Option<ApiError>,
     /// Why it has refused to create its end.
@@ -117,8 +117,14 @@ pub(super) fn added_users<'a>(old: &Terms, new: &'a Terms) -> Option<&'a str> {
     })
 }
 
-/// Takes what the peer says about its end. Returns false if a later word has overtaken it.
-pub(super) fn hear(cx: &mut Cx, shared: &mut Shared, role: &mut Role, from: &Identity, theirs: Option<&Link>) -> bool {
+/// Takes what the peer says about its end. Returns false if a newer record has arrived already.
+pub(super) fn note_peer_record(
+    cx: &mut Cx,
+    shared: &mut Shared,
+    role: &mut Role,
+    from: &Identity,
+    theirs: Option<&Link>,
+) -> bool {
     let (link, now) = (cx.link, cx.now);
     if let (Some(known), Some(theirs)) = (&shared.peer.end, theirs) {
         // Steps go back when the peer recovers its controllers from an older state, so they count only for a moment.

@@ -17,7 +17,7 @@ use crate::survey::{Answer, Gather, Seen, by_leader};
 
 /// How the partitions of a pass are treated.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Aim {
+pub(super) struct Options {
     pub(super) uses_cut: bool,
     pub(super) keeps_all: bool,
     /// Ordinary topics go back to exactly the cut, too.
@@ -31,7 +31,7 @@ pub(super) struct Aim {
 /// One pass: a survey, and then the search for commit markers.
 #[derive(Debug)]
 pub(super) struct Probe {
-    pub(super) aim: Aim,
+    pub(super) options: Options,
     pub(super) gather: Gather,
     /// Some during the search.
     seen: Option<Seen>,
@@ -57,17 +57,17 @@ pub(super) struct Passes {
     pub(super) next_at: Millis,
 }
 
-impl Aim {
+impl Options {
     fn has(self, cx: &Cx, at: TopicPartition) -> bool {
         cx.image.links.foreign_log(at).is_waiting == self.is_for_waiting
     }
 }
 
 impl Probe {
-    pub(super) fn begin(cx: &mut Cx, aim: Aim) -> Self {
-        let partitions = partitions_of(cx.image, cx.link.id).filter(|(at, _)| aim.has(cx, *at));
+    pub(super) fn begin(cx: &mut Cx, options: Options) -> Self {
+        let partitions = partitions_of(cx.image, cx.link.id).filter(|(at, _)| options.has(cx, *at));
         let leaders: BTreeSet<BrokerId> = partitions.filter_map(|(_, partition)| partition.leader).collect();
-        Self { aim, gather: Gather::survey(cx, leaders), seen: None }
+        Self { options, gather: Gather::survey(cx, leaders), seen: None }
     }
 
     /// Takes a pass further. Its survey is not waited for beyond `until`.
@@ -78,7 +78,7 @@ impl Probe {
         newest: Option<&Pending>,
         until: Option<Millis>,
     ) -> Option<Plan> {
-        let (image, aim) = (cx.image, self.aim);
+        let (image, options) = (cx.image, self.options);
         if self.seen.is_none() {
             let limit = until.map(|until| until.max(self.gather.began + SURVEY_MS_MIN));
             if !self.gather.is_complete(image) && !limit.is_some_and(|limit| cx.is_due(limit)) {
@@ -87,10 +87,12 @@ impl Probe {
             let seen = Seen::of(std::mem::take(&mut self.gather.answers), image, shared.state_batch);
             let mut from = Vec::new();
             for topic in topics_of(image, cx.link.id) {
-                let goes_back = is_cut(shared, aim, topic) && !aim.keeps_all;
-                for (at, _) in numbered(topic).filter(|(at, _)| aim.has(cx, *at)) {
-                    let Some(log) = seen.get(at).filter(|log| log.is_settled || !aim.needs_settled) else { continue };
-                    let offset = if goes_back { shared.floor(at).max(log.end.log_start) } else { u64::MAX };
+                let goes_back = is_in_cut(shared, options, topic) && !options.keeps_all;
+                for (at, _) in numbered(topic).filter(|(at, _)| options.has(cx, *at)) {
+                    let Some(log) = seen.get(at).filter(|log| log.is_settled || !options.needs_settled) else {
+                        continue;
+                    };
+                    let offset = if goes_back { shared.cut_end(at).max(log.end.log_start) } else { u64::MAX };
                     from.push((at, offset.min(log.end.high_watermark)));
                 }
             }
@@ -102,7 +104,7 @@ impl Probe {
         let found = ends.filter_map(|end| {
             Some((TopicPartition { topic: topic_id(&end.topic_id).ok()?, partition: end.partition }, end))
         });
-        Some(plan(cx, shared, newest, aim, seen, &found.collect()))
+        Some(plan(cx, shared, newest, options, seen, &found.collect()))
     }
 
     pub(super) fn set_timers(&self, cx: &mut Cx) {
@@ -117,12 +119,12 @@ impl Passes {
         cx: &mut Cx,
         shared: &Shared,
         newest: Option<&Pending>,
-        aim: Aim,
+        options: Options,
         until: Option<Millis>,
     ) -> Option<Plan> {
         let mut probe = match self.probe.take() {
             Some(probe) => probe,
-            None if shared.partition_lane.is_ready(cx) && cx.is_due(self.next_at) => Probe::begin(cx, aim),
+            None if shared.partition_lane.is_ready(cx) && cx.is_due(self.next_at) => Probe::begin(cx, options),
             None => return None,
         };
         let plan = probe.poll(cx, shared, newest, until);
@@ -145,40 +147,40 @@ impl Passes {
 }
 
 /// Whether a topic's partitions go back to the cut.
-fn is_cut(shared: &Shared, aim: Aim, topic: &Topic) -> bool {
-    aim.uses_cut && shared.cut.as_ref().is_some_and(|cut| cut.covers(topic))
+fn is_in_cut(shared: &Shared, options: Options, topic: &Topic) -> bool {
+    options.uses_cut && shared.cut.as_ref().is_some_and(|cut| cut.covers(topic))
 }
 
 fn plan(
     cx: &Cx,
     shared: &Shared,
     newest: Option<&Pending>,
-    aim: Aim,
+    options: Options,
     seen: &Seen,
     found: &BTreeMap<TopicPartition, &FoundEnd>,
 ) -> Plan {
     let (image, mut plan) = (cx.image, Plan::default());
     for topic in topics_of(image, cx.link.id) {
-        let is_cut = is_cut(shared, aim, topic);
+        let is_in_cut = is_in_cut(shared, options, topic);
         let is_exact = match image.cut_order(topic) {
             CutOrder::Before => true,
-            CutOrder::Normal => aim.is_at_cut,
+            CutOrder::Normal => options.is_at_cut,
             // Running producers may use the schemas beyond the cut.
             CutOrder::After => false,
         };
-        for (at, partition) in numbered(topic).filter(|(at, _)| aim.has(cx, *at)) {
+        for (at, partition) in numbered(topic).filter(|(at, _)| options.has(cx, *at)) {
             let mut outcome = PartitionOutcome {
                 topic: topic.name.clone(),
                 partition: at.partition,
-                is_incomplete: !is_cut,
+                is_incomplete: !is_in_cut,
                 ..PartitionOutcome::default()
             };
             // The search counts only if it was in the log that the survey has seen.
             let log = seen.get(at).filter(|log| log.end.leader_epoch == partition.leader_epoch.0);
             if let Some(found) = found.get(&at).filter(|_| log.is_some()) {
-                let at_cut = shared.floor(at).max(log.map_or(0, |log| log.end.log_start));
+                let at_cut = shared.cut_end(at).max(log.map_or(0, |log| log.end.log_start));
                 let end = if is_exact { found.end.min(at_cut) } else { found.end };
-                let goes_back = is_cut && !aim.keeps_all && end < found.high_watermark;
+                let goes_back = is_in_cut && !options.keeps_all && end < found.high_watermark;
                 outcome.end = if goes_back { end } else { found.high_watermark };
                 outcome.rewound_records = found.high_watermark - outcome.end;
                 let source_end =
@@ -187,14 +189,14 @@ fn plan(
                 outcome.aborted_transactions = u32::try_from(found.open_producers.len()).unwrap_or(u32::MAX);
                 plan.rewinds.extend(goes_back.then_some((at, RewindTo::End(end))));
                 plan.ends.insert(at, outcome.end);
-                plan.short = plan.short.or((is_cut && outcome.end < shared.floor(at)).then_some(at));
-            } else if aim.is_for_waiting || (is_cut && !aim.keeps_all) {
-                (outcome.end, outcome.is_waiting) = (shared.floor(at), true);
+                plan.short = plan.short.or((is_in_cut && outcome.end < shared.cut_end(at)).then_some(at));
+            } else if options.is_for_waiting || (is_in_cut && !options.keeps_all) {
+                (outcome.end, outcome.is_waiting) = (shared.cut_end(at), true);
                 plan.offline.push(at);
             } else {
                 // Nothing has to be done to it, so it opens whenever it comes back.
                 let known = log.or(shared.surveys.seen.get(at)).map(|log| log.end.high_watermark);
-                outcome.end = known.unwrap_or(0).max(shared.floor(at));
+                outcome.end = known.unwrap_or(0).max(shared.cut_end(at));
                 plan.ends.insert(at, outcome.end);
             }
             plan.outcomes.push(outcome);

@@ -248,8 +248,8 @@ pub(super) fn resync_of(
     let was_mirror =
         shared.switches.running(SwitchKind::Resync).map_or(cx.link.state.copies(), |switch| switch.uses_cut);
     let is_below_cut = was_mirror && shared.cut.as_ref().and_then(|cut| cut.end(at)).is_none_or(|end| from < end);
-    let is_spoilt = (is_below_cut || !cx.link.holds_back) && tombstone_ms(cx.image, topic.id).is_some();
-    let (to, end, rewound_records) = if is_spoilt || from < log.end.log_start {
+    let may_lack_values = (is_below_cut || !cx.link.holds_back) && tombstone_ms(cx.image, topic.id).is_some();
+    let (to, end, rewound_records) = if may_lack_values || from < log.end.log_start {
         let start = source_start(newest, at, log);
         (RewindTo::Empty(start), start, records(log))
     } else {

@@ -12,7 +12,7 @@ use super::owner::Owner;
 use super::shared::Shared;
 use crate::context::Cx;
 use crate::effects::{JobId, Now};
-use crate::grants::Word;
+use crate::grants::Ownership;
 use crate::pending::Pending;
 use crate::survey::Answer;
 
@@ -143,16 +143,16 @@ impl Role {
     }
 
     /// What brokers are told besides offsets and the directory.
-    pub(super) fn word(&self, cx: &Cx, shared: &Shared) -> Word {
+    pub(super) fn ownership(&self, cx: &Cx, shared: &Shared) -> Ownership {
         let link = cx.link;
         if let Self::Owner(owner) = self {
             let turn = shared.may_write(cx.image, link).then_some(link.turn);
-            return Word { turn, confirmed_cut: owner.confirmed_cut(link), is_owner_open: false };
+            return Ownership { turn, confirmed_cut: owner.confirmed_cut(link), is_owner_open: false };
         }
         let is_open = match &shared.peer.end {
             Some(theirs) => theirs.state.takes_writes() && theirs.turn >= link.turn,
             None => is_kafka(link),
         };
-        Word { is_owner_open: is_open && shared.peer.is_present(cx.now), ..Word::default() }
+        Ownership { is_owner_open: is_open && shared.peer.is_present(cx.now), ..Ownership::default() }
     }
 }

@@ -142,7 +142,7 @@ impl Shared {
     }
 
     /// Where a partition ended at the stored cut, or 0.
-    pub(super) fn floor(&self, at: TopicPartition) -> u64 {
+    pub(super) fn cut_end(&self, at: TopicPartition) -> u64 {
         self.cut.as_ref().and_then(|cut| cut.end(at)).unwrap_or(0)
     }
 
@@ -152,6 +152,6 @@ impl Shared {
         in_cut
             .max(self.surveys.seen.get(at).and_then(|log| log.copy.peer_high_watermark))
             .unwrap_or(0)
-            .max(self.floor(at))
+            .max(self.cut_end(at))
     }
 }

@@ -17,7 +17,7 @@ pub(super) fn steer(cx: &mut Cx, shared: &mut Shared, role: &Role) {
     }
     // Partitions that a failover has left waiting would otherwise take writes without their rewind.
     let has_waiting = || partitions_of(cx.image, cx.link.id).any(|(at, _)| cx.image.links.foreign_log(at).is_waiting);
-    if shared.peer.rejection.is_some() || (shared.peer.has_dismissed_us && !has_waiting()) {
+    if shared.peer.rejection.is_some() || (shared.peer.has_mirror_left && !has_waiting()) {
         if shared.record_lane.is_ready(cx) {
             shared.remove_record(cx);
         }

@@ -94,7 +94,7 @@ pub(super) fn switch(
     Ok(())
 }
 
-/// Whether it is too early to say that there is no owner. Calls also fail while a coordinator moves, here or there. And the word that
+/// Whether it is too early to say that there is no owner. Calls also fail while a coordinator moves, here or there. And the message that
 /// has just ended this cluster's turn may be from before the peer had opened.
 fn expects_owner_soon(cx: &Cx, shared: &Shared) -> bool {
     let link = cx.link;

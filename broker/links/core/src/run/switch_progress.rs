@@ -46,7 +46,7 @@ pub(super) fn set_timers(cx: &mut Cx, shared: &Shared) {
     }
 }
 
-/// Ends the switch if it has come to its end, one way or the other, and begins one that the state calls for.
+/// Ends the switch if it has succeeded or failed. Begins one if this cluster must open and none is running.
 pub(super) fn conclude(cx: &mut Cx, shared: &mut Shared, role: &Role) {
     let link = cx.link;
     if let Some(outcome) = outcome(cx, shared, role) {
@@ -60,7 +60,7 @@ pub(super) fn conclude(cx: &mut Cx, shared: &mut Shared, role: &Role) {
     let has_last = shared.cut.as_ref().is_some_and(|cut| cut.head.is_last);
     let (kind, turn) = match shared.handed_turn(link) {
         _ if is_taking => return,
-        // It was given up too late.
+        // The switchover was cancelled here after the owner had handed the link over.
         Some(turn) => (SwitchKind::Switchover, turn),
         None if link.state != LinkState::Stopping => return,
         None => (if has_last { SwitchKind::Switchover } else { SwitchKind::Failover }, link.turn),

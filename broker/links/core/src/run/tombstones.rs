@@ -26,7 +26,7 @@ fn catch_up(shared: &Shared, topic: TopicId) -> Option<&CatchUp> {
     shared.memo.catch_ups.iter().find(|noted| noted.topic_id == topic.0.as_bytes()[..])
 }
 
-/// When the logs of a topic last lacked no tombstone for a key that they had. None if that is not known.
+/// The last time at which a topic had certainly missed no tombstone. None if that is not known.
 fn safe_at(cx: &Cx, shared: &Shared, copying: &Copying, topic: &Topic) -> Option<Moment> {
     let noted = catch_up(shared, topic.id).map(|noted| Moment::of_wall(noted.wall, cx.now));
     let is_former_owner =

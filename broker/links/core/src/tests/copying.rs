@@ -96,9 +96,9 @@ fn a_link_that_is_deleted_at_the_source_is_not_created_again_and_its_copy_stays_
 fn a_mirror_is_deleted_only_by_force_and_takes_the_other_end_with_it() {
     let mut world = World::linked(&terms());
     assert_eq!(delete(&mut world, 1, false), Err(ErrorCode::WrongLinkState));
-    world.is_cut = true;
+    world.is_disconnected = true;
     assert_eq!(delete(&mut world, 0, false), Err(ErrorCode::PeerUnreachable));
-    world.is_cut = false;
+    world.is_disconnected = false;
     assert_eq!(delete(&mut world, 1, true), Ok(()));
     assert_eq!(world.states(), [None, None]);
     assert_eq!(world.sites[1].coordinator.snapshot(None, usize::MAX).len(), 1, "only its id is remembered");
@@ -165,11 +165,11 @@ fn terms_follow_from_either_side_and_on_a_tie_the_owner_wins() {
         world.run(1_500);
         assert_eq!(throttles(&world), [Some(1 + site as u64); 2]);
     }
-    world.is_cut = true;
+    world.is_disconnected = true;
     world.alter(1, throttle(10)).unwrap();
     let lifted = world.alter(0, AlterLinkRequest { max_lag_ms: Some(0), ..throttle(20) }).unwrap();
     assert!(lifted.warnings[0].contains("voids the fence"));
-    world.is_cut = false;
+    world.is_disconnected = false;
     world.run(12_000);
     assert_eq!(throttles(&world), [Some(20); 2]);
     assert_eq!(
@@ -181,14 +181,14 @@ fn terms_follow_from_either_side_and_on_a_tie_the_owner_wins() {
 #[test]
 fn a_link_that_does_not_copy_says_so_within_seconds() {
     let mut world = World::linked(&Terms { max_lag_ms: Some(20_000), ..terms() });
-    world.is_cut = true;
+    world.is_disconnected = true;
     world.run(6_000);
     assert!((0..2).all(|site| has(&mut world, site, "link-unreachable")));
     world.run(6_000);
     assert!((0..2).all(|site| has(&mut world, site, "link-throttling") && has(&mut world, site, "link-rpo")));
     world.run(9_000);
     assert!(!world.takes_writes(0) && (0..2).all(|site| has(&mut world, site, "link-bound-reached")));
-    world.is_cut = false;
+    world.is_disconnected = false;
     world.run(12_000);
     world.assert_healthy();
     world.sites[0].offline.insert(orders(1));
@@ -255,9 +255,9 @@ fn a_source_that_is_short_of_room_stops_holding_back_and_compacted_topics_are_co
     world.create(&terms()).unwrap();
     world.run(3_000);
     for is_short_of_room in [false, true] {
-        (world.is_cut, world.sites[0].is_short_of_room) = (true, is_short_of_room);
+        (world.is_disconnected, world.sites[0].is_short_of_room) = (true, is_short_of_room);
         world.run(20_000);
-        (world.is_cut, world.sites[0].is_short_of_room) = (false, false);
+        (world.is_disconnected, world.sites[0].is_short_of_room) = (false, false);
         world.run(13_000);
         assert_eq!(has(&mut world, 0, "link-not-holding-back"), is_short_of_room);
         assert_eq!(

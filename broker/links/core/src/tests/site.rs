@@ -220,7 +220,11 @@ impl Site {
         self.set_aside += (before - log.entries.len()) as u64;
     }
 
-    pub(super) fn obey(&mut self, request: BrokerRequest, now: Millis) -> Result<BrokerResponse, ApiError> {
+    pub(super) fn handle_broker_request(
+        &mut self,
+        request: BrokerRequest,
+        now: Millis,
+    ) -> Result<BrokerResponse, ApiError> {
         let link = links::link_id(&request.link_id)?;
         let mut response = BrokerResponse { batch_no: self.cluster.image.batch_no.0, ..BrokerResponse::default() };
         match request.request.unwrap() {

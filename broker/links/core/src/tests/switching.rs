@@ -66,7 +66,7 @@ fn torn(terms: &Terms) -> World {
     let mut world = World::linked(terms);
     world.stalled.insert(orders(1));
     world.run(1_500);
-    (world.is_cut, world.is_producing) = (true, false);
+    (world.is_disconnected, world.is_producing) = (true, false);
     world.stalled.clear();
     assert!(world.sites[1].log(orders(0)).end() > world.sites[1].log(orders(1)).end());
     world
@@ -130,11 +130,11 @@ fn a_source_whose_mirror_vanishes_reopens_unless_the_mirror_might_open() {
         let mut world = World::linked(&terms());
         world.switch(1, Switchover).unwrap();
         world.run(after_ms);
-        (world.is_cut, world.is_producing) = (true, false);
+        (world.is_disconnected, world.is_producing) = (true, false);
         world.run(35_000);
         outcomes.push(world.sites[0].state().unwrap());
         assert!(world.takes_writes(0) || world.sites[0].state() == Some(Mirroring));
-        world.is_cut = false;
+        world.is_disconnected = false;
         world.run(11_000);
         assert!(world.takes_writes(0) != world.takes_writes(1), "{:?} after {after_ms} ms", world.states());
         assert_nothing_lost(&mut world);
@@ -198,7 +198,7 @@ fn a_deleted_topic_that_lacks_a_commit_marker_prevents_a_switchover_and_is_named
     assert!(linked("local").switch(1, Switchover).is_ok());
     let mut world = linked("shop.old");
     assert!(world.switch(1, Switchover).unwrap_err().message.contains("shop.old"));
-    world.is_cut = true;
+    world.is_disconnected = true;
     world.restart(1);
     assert!(world.switch(1, Failover).unwrap().warnings.iter().any(|warning| warning.contains("shop.old")));
 }
@@ -297,7 +297,7 @@ fn a_restored_topic_is_not_taken_for_one_that_is_younger_than_the_cut() {
         world.sites[0].cluster.apply(Fact::TopicLinked(TopicLinked { topic, link }));
         world.run(2_500);
         assert_eq!(world.sites[1].log(at).committed(), [0]);
-        (world.is_cut, world.is_producing) = (true, false);
+        (world.is_disconnected, world.is_producing) = (true, false);
         world.restart(1);
         world.switch(1, Failover).unwrap();
         world.run_until(200, |world| world.takes_writes(1));
@@ -323,7 +323,7 @@ fn ahead_of_the_cut() -> (World, [TopicPartition; 2]) {
         world.stalled.insert(orders(1));
         world.run(500);
     }
-    (world.is_cut, world.is_producing) = (true, false);
+    (world.is_disconnected, world.is_producing) = (true, false);
     (world, both)
 }
 
@@ -355,7 +355,7 @@ fn a_failover_to_the_cut_of_an_older_release_warns_that_offsets_may_be_ahead() {
     world.sites[0].cluster.set(ConfigResource::Topic(id(2)), "cleanup.policy", "compact");
     world.create(&terms()).unwrap();
     world.run(3_000);
-    (world.is_cut, world.is_producing) = (true, false);
+    (world.is_disconnected, world.is_producing) = (true, false);
     world.switch(1, Failover).unwrap();
     world.run_until(5_000, |world| world.takes_writes(1));
     let report = world.last_switch(1);
@@ -404,7 +404,7 @@ fn a_coordinator_without_groups_of_the_link_does_not_hold_up_the_others_on_its_b
     world.sites[1].unwritable = Some(1 - coordinator_index("shop.billing", 2));
     world.create(&terms()).unwrap();
     world.run(3_000);
-    (world.is_cut, world.is_producing) = (true, false);
+    (world.is_disconnected, world.is_producing) = (true, false);
     world.restart(1);
     world.switch(1, Failover).unwrap();
     world.run_until(2_000, |world| world.takes_writes(1));
@@ -417,7 +417,7 @@ fn a_link_that_the_old_owner_deletes_stays_until_its_partitions_have_followed_th
     world.sites[1].offline.insert(orders(0));
     world.switch(1, Failover).unwrap();
     world.run_until(3_500, |world| world.sites[1].takes_writes(orders(1), world.now));
-    world.is_cut = false;
+    world.is_disconnected = false;
     world.run_until(12_000, |world| world.sites[0].state() == Some(Fenced));
     world.run(500);
     world.ask(0, Request::Delete(DeleteLinkRequest { name: "dr".to_owned(), force: true })).unwrap();
@@ -435,7 +435,7 @@ fn a_switch_waits_for_a_coordinator_with_older_offsets_unless_the_operator_gives
         world.sites[1].unwritable = Some(0);
         world.run(7_000);
         assert!(world.switch(1, Switchover).unwrap_err().message.contains("cannot be stored here"));
-        (world.is_cut, world.is_producing) = (true, false);
+        (world.is_disconnected, world.is_producing) = (true, false);
         world.switch(1, Failover).unwrap();
         world.run(10_000);
         let keep_all =
@@ -473,7 +473,7 @@ fn a_failover_waits_for_a_transaction_coordinator_only_if_that_may_have_stale_id
         world.run(5_000);
         world.restart(0);
         world.run(3_000);
-        (world.is_cut, world.is_producing, world.sites[0].is_transaction_log_down) = (true, false, true);
+        (world.is_disconnected, world.is_producing, world.sites[0].is_transaction_log_down) = (true, false, true);
         world.switch(0, Failover).unwrap();
         world.run(10_000);
         assert_eq!(world.takes_writes(0), !is_stale);
@@ -495,7 +495,7 @@ fn a_failover_waits_for_a_transaction_coordinator_only_if_that_may_have_stale_id
 fn with_a_bound_the_source_stops_before_the_mirror_opens() {
     for (restarts, lowers) in [(false, false), (true, false), (false, true), (true, true)] {
         let mut world = World::linked(&bound(6_000));
-        world.is_cut = true;
+        world.is_disconnected = true;
         if lowers {
             // The source does not hear of it.
             world.alter(1, AlterLinkRequest { max_lag_ms: Some(2_000), ..Default::default() }).unwrap();
@@ -539,11 +539,11 @@ fn fenced() -> World {
 /// Likewise, with a change of which site 1 hears nothing.
 fn fenced_after(change: impl FnOnce(&mut World)) -> World {
     let mut world = World::linked(&terms());
-    world.is_cut = true;
+    world.is_disconnected = true;
     change(&mut world);
     world.switch(1, Failover).unwrap();
     world.run(500);
-    (world.is_cut, world.is_producing) = (false, false);
+    (world.is_disconnected, world.is_producing) = (false, false);
     world.run_until(12_000, |world| world.sites[0].state() == Some(Fenced));
     world.run(2_500);
     world
@@ -644,7 +644,7 @@ fn a_resync_survives_a_crash_at_every_step() {
 #[test]
 fn a_source_that_has_restarted_writes_only_after_a_word_of_the_mirror_or_an_operator() {
     let mut world = World::linked(&terms());
-    world.is_cut = true;
+    world.is_disconnected = true;
     world.restart(0);
     world.run(1_000);
     assert!(world.takes_writes(0), "a running broker keeps its permit");
@@ -666,7 +666,7 @@ fn a_source_that_starts_after_a_failover_takes_no_write() {
     world.switch(1, Failover).unwrap();
     world.sites[0].gate = Gate::default();
     world.restart(0);
-    world.is_cut = false;
+    world.is_disconnected = false;
     world.run(12_000);
     assert_eq!((world.states(), world.has_had_two_writers), ([Some(Fenced), Some(Owning)], false));
 }
@@ -675,7 +675,7 @@ fn a_source_that_starts_after_a_failover_takes_no_write() {
 fn a_new_coordinator_refuses_no_resync_before_it_has_called_the_owner() {
     let mut world = torn(&terms());
     world.switch(1, Failover).unwrap();
-    world.is_cut = false;
+    world.is_disconnected = false;
     world.run(12_000);
     world.restart(0);
     assert_eq!(world.switch(0, Resync).unwrap_err().code, ErrorCode::NotCoordinator);
@@ -686,7 +686,7 @@ fn a_new_coordinator_refuses_no_resync_before_it_has_called_the_owner() {
 #[test]
 fn a_resync_waits_for_an_owner_that_was_still_opening_when_it_fenced_this_cluster() {
     let mut world = torn(&terms());
-    world.is_cut = false;
+    world.is_disconnected = false;
     world.switch(1, Failover).unwrap();
     world.run_until(2_000, |world| world.sites[0].state() == Some(Fenced));
     assert_eq!(world.switch(0, Resync).unwrap_err().code, ErrorCode::NotCoordinator);
@@ -699,7 +699,7 @@ fn a_resync_waits_through_failed_calls_and_is_refused_only_when_the_owner_stays_
     for is_new_coordinator in [true, false] {
         let mut world = torn(&terms());
         world.switch(1, Failover).unwrap();
-        world.is_cut = false;
+        world.is_disconnected = false;
         world.run(12_000);
         world.refuses_calls = true;
         if is_new_coordinator {
@@ -724,7 +724,7 @@ fn of_two_owners_in_one_turn_exactly_one_stays_and_both_report_it() {
     let link = world.sites[0].link().unwrap().clone();
     world.sites[0].cluster.apply(Fact::LinkSet(Link { turn: 2, step: link.step + 1, is_mirrored: false, ..link }));
     world.run(500);
-    world.is_cut = false;
+    world.is_disconnected = false;
     world.run(15_000);
     assert_eq!(world.states().iter().filter(|state| **state == Some(Owning)).count(), 1, "{:?}", world.states());
     assert!((0..2).all(|site| world.problems(site).contains(&"link-two-owners".to_owned())));
@@ -750,7 +750,7 @@ fn a_switchover_from_kafka_needs_it_to_stand_still_and_says_what_has_moved() {
     world.switch(1, Switchover).unwrap();
     assert!(world.run_until(5_000, |world| world.takes_writes(1)) >= 3_000);
     assert_eq!((&world.sites[1].logs, world.sites[1].offset()), (&world.sites[0].logs, world.sites[0].offset()));
-    world.is_cut = true;
+    world.is_disconnected = true;
     world.restart(1);
     world.run(20_000);
     assert!(world.takes_writes(1) && world.problems(1).is_empty());
@@ -759,7 +759,7 @@ fn a_switchover_from_kafka_needs_it_to_stand_still_and_says_what_has_moved() {
 #[test]
 fn a_failover_from_kafka_says_that_it_is_not_atomic() {
     let mut world = from_kafka();
-    world.is_cut = true;
+    world.is_disconnected = true;
     world.switch(1, Failover).unwrap();
     world.run_until(200, |world| world.takes_writes(1));
     let report = world.last_switch(1);

@@ -21,7 +21,7 @@ use crate::{Coordinator, Done, Effect, Job, JobId, Now, RequestId, catalog, insp
 
 const ONE_WAY_MS: Millis = 75;
 const LOCAL_MS: Millis = 2;
-/// A peer that is cut off does not refuse connections, it hangs.
+/// A peer that is disconnected does not refuse connections, it hangs.
 const PEER_PATIENCE_MS: Millis = 10_000;
 /// Producers and fetchers work this often.
 const BEAT_MS: Millis = 50;
@@ -54,7 +54,7 @@ pub(super) struct World {
     replies: BTreeMap<RequestId, Result<Response, ApiError>>,
     /// Requests of the operator that a coordinator has not answered.
     asked: BTreeSet<RequestId>,
-    pub(super) is_cut: bool,
+    pub(super) is_disconnected: bool,
     /// Calls between the sites fail at once.
     pub(super) refuses_calls: bool,
     pub(super) is_kafka: bool,
@@ -84,7 +84,7 @@ impl World {
             calls: BTreeMap::new(),
             replies: BTreeMap::new(),
             asked: BTreeSet::new(),
-            is_cut: false,
+            is_disconnected: false,
             refuses_calls: false,
             is_kafka: false,
             is_producing: true,
@@ -194,7 +194,7 @@ impl World {
     }
 
     fn answer_peer(&mut self, giver: Giver, job: JobId, response: Result<peer_response::Response, ApiError>) {
-        if self.is_cut {
+        if self.is_disconnected {
             let error = ApiError::new(ErrorCode::PeerUnreachable, "it does not answer");
             return self.finish(PEER_PATIENCE_MS, giver, Done::Peer(job, Err(error)));
         }
@@ -219,7 +219,7 @@ impl World {
     fn ask_peer(&mut self, giver: Giver, job: JobId, request: PeerRequest) {
         let other = 1 - giver.0;
         let response = match request.request.unwrap() {
-            _ if self.is_cut => Err(ApiError::new(ErrorCode::PeerUnreachable, "it is cut off")),
+            _ if self.is_disconnected => Err(ApiError::new(ErrorCode::PeerUnreachable, "it is disconnected")),
             _ if self.refuses_calls => Err(ApiError::new(ErrorCode::PeerUnreachable, "connection refused")),
             peer_request::Request::Inspect(mut request) => {
                 request.offer.take_if(|_| !self.judges_offers);
@@ -260,7 +260,7 @@ impl World {
             Job::AskPeer { id, request, .. } => return self.ask_peer(giver, id, request),
             // Brokers and the controller refuse a former coordinator.
             _ if site.epoch != giver.1 => return,
-            Job::AskBroker { id, request, .. } => Done::Broker(id, site.obey(request, now)),
+            Job::AskBroker { id, request, .. } => Done::Broker(id, site.handle_broker_request(request, now)),
             Job::Command { id, request } => Done::Command(id, site.command(request)),
             Job::FindPeer { id, .. } => Done::PeerFound(id, Some("other".to_owned())),
         };
@@ -292,7 +292,7 @@ impl World {
     fn fetch(&mut self, site: usize) {
         let compares = |state: LinkState| state.copies() || state == LinkState::Fenced;
         let link = self.sites[site].link().filter(|link| compares(link.state) && !link.terms.is_paused);
-        let Some(state) = link.map(|link| link.state).filter(|_| !self.is_cut) else {
+        let Some(state) = link.map(|link| link.state).filter(|_| !self.is_disconnected) else {
             return self.sites[site].copies.clear();
         };
         for at in self.sites[site].online() {
