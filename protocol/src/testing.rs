@@ -12,6 +12,7 @@ use crate::ids::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
 use crate::locality::Locality;
 use crate::metadata::batch::MetadataBatch;
 use crate::metadata::brokers::Broker;
+use crate::metadata::events::Event;
 use crate::metadata::features::Feature;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::record::*;
@@ -142,6 +143,11 @@ impl FactGen {
             86..87 => {
                 let (topic, more) = (self.topic(image, true)?, self.rng.below(4));
                 let replication_factor = u16::try_from(1 + more).unwrap_or(1);
+                // In place of a fact without effect.
+                if replication_factor == topic.replication_factor && image.cluster.allows(Feature::Events) {
+                    let event = Event { kind: "election".to_owned(), slot: replication_factor, ..Event::default() };
+                    return Some(Fact::EventRecorded(Event { subjects: vec![topic.name.clone()], ..event }));
+                }
                 Some(Fact::TopicReplicationChanged(TopicReplicationChanged { topic: topic.id, replication_factor }))
             }
             87..92 => self.deleted(image),

@@ -63,6 +63,7 @@ features! {
     9 DistinctEpochs "Leader epochs that differ between two mirrors of a topic, and between partitions that are added to its copies";
     9 ElectionEpochs "Telling what an unclean election gave up from what an old disk lost later";
     9 CutOrder "Choosing the order in which cuts read topics, and `link failover --at-cut`";
+    9 Events "Keeping events, for `seawall events`";
 }
 
 /// Lowest `metadata.version` that this build supports.

@@ -84,6 +84,7 @@ impl MetadataImage {
             Fact::RestoreBegan(f) => self.fold_restore(f, delta),
             Fact::TopicRestoring(f) => self.fold_restoring(f, delta),
             Fact::RestoreEnded(f) => self.fold_restore_end(f, delta),
+            Fact::EventRecorded(f) => self.events.put(f.clone()),
         }
     }
 

@@ -7,6 +7,7 @@ use super::cluster::ClusterImage;
 use super::config_values::{ConfigsImage, GroupConfigsImage};
 use super::delta::Delta;
 use super::draft::Fold;
+use super::events::EventsImage;
 use super::links::LinksImage;
 use super::record::Fact;
 use super::topics::{Topic, TopicsImage, number};
@@ -36,6 +37,8 @@ pub struct MetadataImage {
     pub links: LinksImage,
     /// Backup and restore.
     pub backup: BackupImage,
+    /// The latest decisions, with their reasons.
+    pub events: EventsImage,
 }
 
 /// Why a batch was not applied.

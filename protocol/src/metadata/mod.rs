@@ -19,6 +19,7 @@ pub mod delta;
 pub mod draft;
 pub mod durability;
 mod envelope;
+pub mod events;
 mod excerpt;
 pub mod failover;
 pub mod features;

@@ -5,6 +5,7 @@
 
 use super::backup::{Backup, Restore, Term};
 pub use super::envelope::{Envelope, FactError, FactTooNew, Format};
+use super::events::Event;
 use super::features::Feature;
 pub use super::features::{METADATA_VERSION_MAX, METADATA_VERSION_MIN};
 use super::links::{Link, Rewind};
@@ -100,6 +101,8 @@ pub enum Fact {
     TopicRestoring(TopicRestoring),
     /// The running restore ended. Its topics open, and join the link that this cluster owns for them; or they are deleted and discarded.
     RestoreEnded(RestoreEnded),
+    /// An event was recorded for operators, or has grown. It changes nothing else.
+    EventRecorded(Event),
 }
 
 impl Fact {

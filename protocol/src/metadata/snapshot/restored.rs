@@ -6,6 +6,7 @@ use super::super::backup::{Backup, BackupImage, Restore, RestoringRestored, Term
 use super::super::brokers::{Broker, BrokersImage};
 use super::super::cluster::ClusterImage;
 use super::super::configs::{self, AUTHORIZATION_KEYS};
+use super::super::events::Event;
 use super::super::image::MetadataImage;
 use super::super::legality::{Verdict, check_lists, ensure};
 use super::super::links::{ForeignLogRestored, Link};
@@ -69,6 +70,7 @@ pub enum Restored {
     RestoreRestored(Restore),
     /// A topic of the restore that is under way.
     RestoringRestored(RestoringRestored),
+    EventRestored(Event),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -128,6 +130,7 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
         access,
         links,
         backup,
+        events,
     } = image;
     let BrokersImage { brokers } = brokers;
     let Access { authorizer: _, credentials: _, quotas: _ } = access;
@@ -174,6 +177,7 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
         .chain(foreign.map(Restored::ForeignLogRestored))
         .chain(prefix)
         .chain(of_backup(backup))
+        .chain(events.iter().cloned().map(Restored::EventRestored))
 }
 
 fn of_backup(image: &BackupImage) -> impl Iterator<Item = Restored> {
@@ -279,6 +283,7 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
         Restored::TermRestored(f) => image.backup.restore_term(f),
         Restored::RestoreRestored(f) => image.backup.restore_restore(f),
         Restored::RestoringRestored(f) => image.restore_restoring(f),
+        Restored::EventRestored(f) => restore_event(image, f),
         Restored::SnapshotBegan(_) | Restored::SnapshotEnded(_) => {
             Err("only the first and the last fact may be of this kind".to_owned())
         }
@@ -314,6 +319,12 @@ fn restore_config(image: &mut MetadataImage, f: &ConfigSet) -> Verdict {
     if f.resource == ConfigResource::Cluster && AUTHORIZATION_KEYS.contains(&f.key.as_str()) {
         image.follow_authorization();
     }
+    Ok(())
+}
+
+fn restore_event(image: &mut MetadataImage, f: Event) -> Verdict {
+    ensure(image.events.get(&f.kind, f.slot).is_none(), || format!("two events {} in slot {}", f.kind, f.slot))?;
+    image.events.put(f);
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use super::links::{
     TopicLinkedV1,
 };
 use super::shared::{
-    BrokerRefV1, ConfigResourceV1, ConfigSetV1, DataCentreLostV1, DataCentreV1, EndpointV1, GoalV1,
+    BrokerRefV1, ConfigResourceV1, ConfigSetV1, DataCentreLostV1, DataCentreV1, EndpointV1, EventV1, GoalV1,
     GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1, PartitionReplicationChangedV1, ProtectionV1,
     RecoveryStateV1, TopicFollowsGoalV1, UncleanElectionV1, UncleanElectionV2,
 };
@@ -62,6 +62,7 @@ kinds! { pub Fact, values need feature_of_value;
     36 RestoreBegan [1: RestoreV1, Backup];
     37 TopicRestoring [1: TopicRestoringV1, Backup];
     38 RestoreEnded [1: RestoreEndedV1, Backup];
+    39 EventRecorded [1: EventV1, Events];
 }
 
 fn feature_of_value(fact: &Fact) -> Option<Feature> {

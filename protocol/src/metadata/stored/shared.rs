@@ -3,6 +3,7 @@
 use super::{Stores, stored_enums, stored_structs};
 use crate::ids::TopicPartition;
 use crate::locality::{DataCentre, Locality};
+use crate::metadata::events::Event;
 use crate::metadata::record::{
     BrokerRef, ConfigResource, ConfigSet, DataCentreLost, Endpoint, GroupConfigChanged, ListenersAnnounced, LossCause,
     NamedListener, PartitionReplicationChanged, RecoveryState, TopicFollowsGoal, UncleanElection,
@@ -11,6 +12,19 @@ use crate::metadata::survival::{Degraded, Goal, Protection};
 use uuid::Uuid;
 
 stored_structs! {
+    struct EventV1 for Event {
+        kind: String,
+        slot: u16,
+        number: u64,
+        is_warning: bool,
+        at_ms: u64,
+        last_ms: u64,
+        count: u64,
+        subjects: Vec<String>,
+        reason: String,
+        dropped_ms: Option<u64>,
+    }
+
     struct EndpointV1 for Endpoint { host: String, port: u16 }
 
     struct LocalityV1 for Locality { region: String, dc: String, rack: String }

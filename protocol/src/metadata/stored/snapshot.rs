@@ -7,7 +7,7 @@ use super::access::AccessChangeV1;
 use super::backup::{BackupV1, RestoreV1, RestoringRestoredV1, TermV1};
 use super::links::{ForeignLogRestoredV1, ForeignLogRestoredV2, LinkV1, ProducerPrefixChosenV1, TopicLinkedV1};
 use super::shared::{
-    ConfigSetV1, DataCentreLostV1, EndpointV1, GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1,
+    ConfigSetV1, DataCentreLostV1, EndpointV1, EventV1, GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1,
     PartitionReplicationChangedV1, ProtectionV1, RecoveryStateV1, TopicFollowsGoalV1, UncleanElectionV1,
     UncleanElectionV2,
 };
@@ -49,6 +49,7 @@ kinds! { pub Restored, values need feature_of_value;
     1022 TermRestored [1: TermV1, Backup];
     1023 RestoreRestored [1: RestoreV1, Backup];
     1024 RestoringRestored [1: RestoringRestoredV1, Backup];
+    1025 EventRestored [1: EventV1, Events];
 }
 
 fn feature_of_value(fact: &Restored) -> Option<Feature> {

@@ -6,6 +6,7 @@ use crate::locality::{DataCentre, Locality};
 use crate::metadata::brokers::{Broker, BrokerState, BrokerView};
 use crate::metadata::cluster::ClusterImage;
 use crate::metadata::envelope::{Envelope, FactError};
+use crate::metadata::events::Event;
 use crate::metadata::record::*;
 use crate::metadata::snapshot::*;
 use crate::metadata::survival::{Degraded, Goal, Protection};
@@ -136,6 +137,7 @@ fn facts() -> Vec<Fact> {
     .into_iter()
     .chain(links::facts())
     .chain(backup::facts())
+    .chain([Fact::EventRecorded(event())])
     .collect()
 }
 
@@ -278,7 +280,23 @@ fn restored() -> Vec<Restored> {
     .into_iter()
     .chain(links::restored())
     .chain(backup::restored())
+    .chain([Restored::EventRestored(event())])
     .collect()
+}
+
+fn event() -> Event {
+    Event {
+        kind: "broker-fenced".to_owned(),
+        slot: 300,
+        number: 70_000,
+        is_warning: true,
+        at_ms: 1_700_000_000_006,
+        last_ms: 1_700_000_000_007,
+        count: 3,
+        subjects: vec!["broker 1".to_owned(), "broker 2".to_owned()],
+        reason: "it has shut down".to_owned(),
+        dropped_ms: Some(1_600_000_000_000),
+    }
 }
 
 fn path(name: &str) -> PathBuf {
@@ -358,7 +376,7 @@ fn an_unknown_kind_halts_with_a_message_that_says_so() {
         assert!(text.contains("must be upgraded"), "{text}");
     }
     let error = Restored::from_envelope(&Fact::TopicPurged(TopicPurged { topic: topic() }).to_envelope());
-    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_024, .. })), "{error:?}");
+    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_025, .. })), "{error:?}");
 }
 
 #[test]

@@ -80,6 +80,7 @@ fn version_1_of_each_kind_needs_the_metadata_version_that_released_programs_expe
             24..=26 => 6,
             27..=33 => 7,
             34..=38 => 8,
+            39 => 9,
             _ => continue,
         };
         assert_eq!(fact.since(), expected, "{}", fact.name());
