@@ -11,6 +11,7 @@ pub use handle::{DeciderHandle, Outcome};
 use crate::clock;
 use crate::decide::batch::{Plan, run_batch, run_on_full_disk};
 use crate::decide::command::Command;
+use crate::decide::events::{self, Recorder, Round};
 use crate::decide::limits::COMMANDS_MAX;
 use crate::decide::sessions::Sessions;
 use crate::decide::survival::goals::settings_of_new_cluster;
@@ -21,7 +22,10 @@ use bytes::Bytes;
 use handle::Request;
 use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::Millis;
 use protocol::metadata::batch::MetadataBatch;
+use protocol::metadata::events::Event;
+use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{ClusterFormed, Fact, METADATA_VERSION_MAX};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -41,6 +45,7 @@ pub struct Decider {
     waiting: VecDeque<Request>,
     /// Number of commands in the last round.
     last: usize,
+    recorder: Recorder,
 }
 
 /// Why deciding in a term ended.
@@ -72,8 +77,8 @@ impl Decider {
             quorum: Arc::clone(&quorum),
             history: Arc::clone(&history),
         };
-        let waiting = VecDeque::new();
-        (Self { queue, sessions, active, quorum, history, cluster_id, tick, waiting, last: 0 }, handle)
+        let (waiting, recorder) = (VecDeque::new(), Recorder::default());
+        (Self { queue, sessions, active, quorum, history, cluster_id, tick, waiting, last: 0, recorder }, handle)
     }
 
     /// Runs until every handle is gone.
@@ -102,10 +107,13 @@ impl Decider {
             unresolved = None;
             self.sessions.lock().takeover(&self.quorum.committed(), transport::clock::now());
             self.active.send_replace(Some(term));
-            tracing::info!(term, "this controller is active");
+            self.recorder.take_over(&self.quorum.committed(), self.quorum.me().id, term, clock::wall());
+            self.log_events(clock::wall());
             let ended = self.decide_in(term, &mut lead).await;
             self.active.send_replace(None);
             self.sessions.lock().step_down();
+            // No further round may come to log the totals.
+            self.log_events(Millis::MAX);
             self.refuse_queued();
             match ended {
                 Ended::LostLead => tracing::info!(term, "this controller is no longer active"),
@@ -218,10 +226,7 @@ impl Decider {
         if commands.is_empty() {
             commands.push(Command::Tick);
         }
-        let Plan { facts, replies, more } = match self.quorum.is_disk_full() {
-            false => run_batch(&image, &mut self.sessions.lock(), clock::now(), &commands),
-            true => run_on_full_disk(&image, &mut self.sessions.lock(), clock::now(), &commands, &disk_full()),
-        };
+        let (Plan { facts, replies, more }, recorder) = self.plan(&image, &commands);
         let decided: Vec<Request> = self.waiting.drain(..replies.len().min(count)).collect();
         self.last = decided.len();
         let is_unwritten = facts.is_empty();
@@ -235,6 +240,8 @@ impl Decider {
             Ok(()) => {
                 self.sessions.lock().batch_finished(true);
                 decided.into_iter().zip(replies).for_each(|(request, outcome)| reply(request, outcome));
+                self.recorder = recorder;
+                self.log_events(clock::wall());
                 if is_unwritten && !self.waiting.is_empty() {
                     tokio::time::sleep(UNWRITTEN_BATCH_PAUSE).await;
                 }
@@ -245,6 +252,31 @@ impl Decider {
                 Err(ended)
             }
         }
+    }
+
+    /// Decides a batch and adds its events. The recorder that is returned counts once the batch is applied.
+    fn plan(&self, image: &MetadataImage, commands: &[Command]) -> (Plan, Recorder) {
+        let is_disk_full = self.quorum.is_disk_full();
+        let mut sessions = self.sessions.lock();
+        let now = clock::now();
+        let mut plan = match is_disk_full {
+            false => run_batch(image, &mut sessions, now, commands),
+            true => run_on_full_disk(image, &mut sessions, now, commands, &disk_full()),
+        };
+        let accepted = commands.iter().zip(&plan.replies).filter(|(_, reply)| reply.is_ok());
+        let round = Round { image, sessions: &sessions, now, commands: accepted.map(|(command, _)| command).collect() };
+        let mut recorder = self.recorder.clone();
+        recorder.record(&round, &plan.facts);
+        if !is_disk_full {
+            recorder.append_to(&round, &mut plan.facts);
+        }
+        (plan, recorder)
+    }
+
+    /// Logs new events, and the totals of those that took several batches and are over at this time.
+    fn log_events(&mut self, now_ms: Millis) {
+        self.recorder.take_totals(now_ms).iter().for_each(|event| log_event(event, "total of event"));
+        self.recorder.take_new().iter().for_each(|event| log_event(event, "event"));
     }
 
     /// Replies without facts describe the image, so no other controller may have changed it meanwhile.
@@ -288,7 +320,7 @@ impl Decider {
     }
 
     /// Writes the first facts of a new cluster.
-    async fn form_cluster(&self, term: u64) -> Result<(), Ended> {
+    async fn form_cluster(&mut self, term: u64) -> Result<(), Ended> {
         let image = self.quorum.committed();
         if image.cluster.is_formed() {
             return Ok(());
@@ -297,7 +329,19 @@ impl Decider {
             ClusterFormed { cluster_id: self.cluster_id, incarnation: 1, metadata_version: METADATA_VERSION_MAX };
         let facts = std::iter::once(Fact::ClusterFormed(formed)).chain(settings_of_new_cluster()).collect();
         let batch = MetadataBatch { base: image.batch_no, facts };
-        self.write(term, &batch).await.map_err(|(_, ended)| ended)
+        self.write(term, &batch).await.map_err(|(_, ended)| ended)?;
+        let sessions = self.sessions.lock();
+        let round = Round { image: &image, sessions: &sessions, now: clock::now(), commands: Vec::new() };
+        self.recorder.record(&round, &batch.facts);
+        Ok(())
+    }
+}
+
+fn log_event(event: &Event, message: &str) {
+    let (Event { number, kind, reason, .. }, subject) = (event, events::subject(event));
+    match event.is_warning {
+        true => tracing::warn!(number, kind, subject, reason, "{message}"),
+        false => tracing::info!(number, kind, subject, reason, "{message}"),
     }
 }
 

@@ -1,6 +1,8 @@
 //! Makes the data directory of the controller that begins a new incarnation of the cluster, after most controllers were lost. The identity
 //! is written last. Until then the next run deletes what an interrupted one left behind, but never anything else.
 
+use crate::clock;
+use crate::decide::events::record_incarnation;
 use crate::quorum::VoterSpec;
 use crate::quorum::recovery::{is_untouched, write_first_state};
 use crate::succession::files::Files;
@@ -55,6 +57,11 @@ pub fn recovered_incarnation(storage: &Arc<dyn Storage>, root: &Path) -> Result<
         return Err(RecoveryError::HasLed { path: root.to_owned(), found });
     }
     Ok(Some(<[u8; 8]>::try_from(&bytes[..]).map(u64::from_le_bytes).map_err(|_| taken())?))
+}
+
+/// Adds the event of a recovery to the first image of its incarnation.
+pub fn record_recovery(first: &mut MetadataImage) {
+    record_incarnation(first, None, clock::wall());
 }
 
 /// Makes `root` the data directory of controller `me`, the only voter of the incarnation that begins with `image`.

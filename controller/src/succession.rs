@@ -10,6 +10,7 @@ pub(crate) mod announce;
 pub(crate) mod files;
 
 use crate::clock;
+use crate::decide::events::record_incarnation;
 use crate::limits::RIVAL_MEMORY_MS;
 use crate::quorum::recovery::Survivor;
 use crate::quorum::{Halt, Quorum, VoterId, VoterNode, VoterSpec};
@@ -294,6 +295,7 @@ impl Succession {
             if is_lossless {
                 record_lossless(&mut image, &survivor.image);
             }
+            record_incarnation(&mut image, Some(&sites.lost), at_ms);
             files.prepare_founder(&me, &image, &lineage_of(&image, sites.lost.to_string(), controllers))?;
             Ok(image.cluster.incarnation)
         });

@@ -225,6 +225,7 @@ methods! {
             |request| (ResourceType::Topic, &request.topic);
         describe_sites: DescribeSitesRequest => DescribeSitesResponse, lookup(), |_| THE_CLUSTER;
         list_demotions: ListDemotionsRequest => ListDemotionsResponse, lookup(), |_| THE_CLUSTER;
+        list_events: ListEventsRequest => ListEventsResponse, lookup(), |_| THE_CLUSTER;
         await_applied: AwaitAppliedRequest => AwaitAppliedResponse, lookup(), |_| THE_CLUSTER;
     }
 }

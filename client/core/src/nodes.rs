@@ -145,6 +145,7 @@ calls! {
     admin::explain_partition via admin_client(ExplainPartitionRequest) -> ExplainPartitionResponse;
     admin::describe_sites via admin_client(DescribeSitesRequest) -> DescribeSitesResponse;
     admin::list_demotions via admin_client(ListDemotionsRequest) -> ListDemotionsResponse;
+    admin::list_events via admin_client(ListEventsRequest) -> ListEventsResponse;
     admin::await_applied via admin_client(AwaitAppliedRequest) -> AwaitAppliedResponse;
     admin::metadata_hash via admin_client(MetadataHashRequest) -> MetadataHashResponse;
 }

@@ -730,6 +730,7 @@ impl Admin for Node {
         explain_partition(ExplainPartitionRequest) -> ExplainPartitionResponse;
         describe_sites(DescribeSitesRequest) -> DescribeSitesResponse;
         list_demotions(ListDemotionsRequest) -> ListDemotionsResponse;
+        list_events(ListEventsRequest) -> ListEventsResponse;
         metadata_hash(MetadataHashRequest) -> MetadataHashResponse;
         await_applied(AwaitAppliedRequest) -> AwaitAppliedResponse;
     }

@@ -265,3 +265,17 @@ pub const DISK_SLOTS_MAX: usize = 288;
 pub const DISK_PERIODS: [usize; 3] = [1, 6, 36];
 /// Share of the allowed file descriptors, in percent, at which health starts to warn.
 pub const DESCRIPTORS_USED_PERCENT: u64 = 80;
+
+/// Events of one kind that are kept. Every node holds them, and one answer has those of all kinds.
+pub const EVENTS_PER_KIND: u16 = 100;
+/// Decisions with the same kind and reason are one event until there is a pause of this length. The batches after one failure follow
+/// each other much sooner.
+pub const EVENT_PAUSE_MS: Millis = 2_000;
+/// The longest time that one event covers, so that lasting trouble is reported again.
+pub const EVENT_WINDOW_MS: Millis = 10_000;
+/// Events of one kind that begin within [`EVENT_WINDOW_MS`]. One more counts all further decisions.
+pub const EVENTS_PER_WINDOW: usize = 10;
+/// Subjects that an event names: as many as fit into a line.
+pub const EVENT_SUBJECTS_MAX: usize = 3;
+/// Bytes of events in one batch: a quarter of what [`BATCH_FACT_BYTES_MAX`] leaves free. Others wait for the next batch.
+pub const BATCH_EVENT_BYTES_MAX: usize = 16 << 10;

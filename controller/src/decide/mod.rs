@@ -11,6 +11,7 @@ pub mod balance;
 pub mod batch;
 mod changes;
 pub mod command;
+pub(crate) mod events;
 pub mod health;
 pub(crate) mod leaders;
 pub mod limits;

@@ -6,7 +6,7 @@ use crate::clock;
 use crate::decide::admin::{ConfigTarget, config_target};
 use crate::decide::command::{Command, Execute, Reply};
 use crate::decide::survival::explain;
-use crate::decide::{check_fields, lookup};
+use crate::decide::{check_fields, events, lookup};
 use crate::health;
 use crate::limits::{APPLIED_CHECK_INTERVAL, APPLIED_WAIT_MAX, MEMBER_ANSWER_DEADLINE, MEMBERSHIP_DEADLINE};
 use crate::quorum::{ChangeError, VoterChange};
@@ -244,6 +244,11 @@ impl Admin for AdminService {
         let described =
             machine::blocking(move || crate::decide::membership::maintenance::describe(&image, &avoided, &open_to_elr));
         Ok(Response::new(ListDemotionsResponse { demotions: described.await.map_err(forecasts::stopped)? }))
+    }
+
+    async fn list_events(&self, request: Request<ListEventsRequest>) -> Answer<ListEventsResponse> {
+        let image = self.0.readable()?;
+        Ok(Response::new(events::list(&image, request.into_inner().since_ms)?))
     }
 
     async fn await_applied(&self, request: Request<AwaitAppliedRequest>) -> Answer<AwaitAppliedResponse> {

@@ -128,7 +128,7 @@ const TABLE: &[Row] = &[
     ),
     row(&["admin.ListReassignments", "ListPartitionReassignments"], &[to(Describe, Cluster)]),
     row(&["admin.DescribeSites", "admin.ListDemotions"], &[to(Describe, Cluster)]),
-    row(&["admin.DescribeBalance"], &[to(Describe, Cluster)]),
+    row(&["admin.DescribeBalance", "admin.ListEvents"], &[to(Describe, Cluster)]),
     row(&["admin.Reassign", "admin.AlterReplication", "AlterPartitionReassignments"], &[to(Alter, Cluster)]),
     row(&["admin.ElectLeaders", "ElectLeaders"], &[to(Alter, Cluster)]),
     row(&["admin.ShutdownBroker", "admin.RemoveBroker"], &[to(Alter, Cluster)]),

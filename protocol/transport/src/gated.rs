@@ -94,6 +94,7 @@ gated!(
     explain_partition: ExplainPartitionRequest -> ExplainPartitionResponse,
     describe_sites: DescribeSitesRequest -> DescribeSitesResponse,
     list_demotions: ListDemotionsRequest -> ListDemotionsResponse,
+    list_events: ListEventsRequest -> ListEventsResponse,
     await_applied: AwaitAppliedRequest -> AwaitAppliedResponse,
 );
 

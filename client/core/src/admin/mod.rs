@@ -10,6 +10,7 @@ mod backup;
 mod balance;
 mod calls;
 mod diagnosis;
+mod events;
 mod groups;
 mod links;
 mod sites;

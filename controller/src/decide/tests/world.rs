@@ -5,6 +5,7 @@
 
 use crate::decide::batch::{Plan, run_batch};
 use crate::decide::command::*;
+use crate::decide::events::{Recorder, Round};
 use crate::decide::sessions::{ClockOwner, HeartbeatDecision, Sessions};
 use access::Secret;
 use protocol::error::{ApiError, ErrorCode};
@@ -32,6 +33,8 @@ pub(in crate::decide) struct World {
     pub(in crate::decide) mono: u64,
     pub(in crate::decide) streams: BTreeMap<u32, u64>,
     pub(in crate::decide) last_facts: Vec<Fact>,
+    /// Sees every batch, but adds no facts to it.
+    pub(in crate::decide) recorder: Recorder,
 }
 
 pub(in crate::decide) fn b(id: u32) -> BrokerId {
@@ -64,6 +67,7 @@ impl World {
             mono: 10_000,
             streams: BTreeMap::new(),
             last_facts: Vec::new(),
+            recorder: Recorder::default(),
         };
         let formed = ClusterFormed { cluster_id: Uuid::from_u128(1), incarnation: 1, metadata_version };
         world.apply(vec![Fact::ClusterFormed(formed)]);
@@ -121,6 +125,8 @@ impl World {
         let now = self.now();
         let plan = run_batch(&self.image, &mut self.sessions, now, commands);
         self.last_facts.clone_from(&plan.facts);
+        let round = Round { image: &self.image, sessions: &self.sessions, now, commands: commands.iter().collect() };
+        self.recorder.record(&round, &plan.facts);
         if !plan.facts.is_empty() {
             self.apply(plan.facts.clone());
         }

@@ -78,6 +78,8 @@ async fn a_cut_off_controller_never_claims_an_outcome_it_cannot_know() {
     cluster.heal();
     let image = cluster.converged(&ALL).await;
     assert!(image.brokers.get(BrokerId(3)).is_some());
+    let active: Vec<_> = image.events.of_kind("controller-active").flat_map(|event| &event.subjects).collect();
+    assert!([old, new].iter().all(|id| active.contains(&&format!("controller {id}"))), "{active:?}");
     if refused.code.effect() == Effect::None {
         assert!(image.brokers.get(BrokerId(2)).is_none(), "said certainly not, and did: {refused}");
     }

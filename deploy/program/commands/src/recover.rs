@@ -6,7 +6,7 @@ use client::cli::recover::{Arguments, prepare_succession};
 use client::cli::{Exit, Failure, Globals};
 use controller::config::Config;
 use controller::quorum::{VoterId, VoterNode, VoterSpec};
-use controller::recovery::{RecoveryError, format_recovered, recovered_incarnation};
+use controller::recovery::{RecoveryError, format_recovered, record_recovery, recovered_incarnation};
 use log::storage::Storage;
 use log::storage::file::FileStorage;
 use std::net::SocketAddr;
@@ -44,6 +44,7 @@ pub(crate) fn run(arguments: &Arguments, globals: Globals) -> Result<Exit, Failu
         image.cluster.former_voters = u16::try_from(config.voters.len()).unwrap_or(u16::MAX);
     }
     runtime.shutdown_background();
+    record_recovery(&mut image);
     let me = VoterSpec { voter: VoterId { id, directory: Uuid::new_v4() }, node };
     format_recovered(&storage, &dir, &me, &image, &former).map_err(refused)?;
     eprintln!(
