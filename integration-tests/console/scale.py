@@ -55,6 +55,7 @@ def pages(tab: Tab) -> list[tuple[list[str], Locator]]:
         (["backup"], main.get_by_text("has no backup")),
         (["access"], main.get_by_text("There are no ACLs")),
         (["charts"], main.get_by_role("img").first),
+        (["events"], tab.rows("Events").first),
     ]
 
 

@@ -18,6 +18,7 @@ mod dc_dismiss;
 mod dc_failover;
 mod dc_status;
 pub mod discover;
+mod events;
 mod exit;
 mod explain;
 pub mod format;
@@ -108,6 +109,9 @@ pub enum Command {
     /// Show and change configs of the cluster, a broker or a topic
     #[command(subcommand, alias = "configs")]
     Config(configs::Verb),
+    /// Show what the cluster has decided and why: fencings, elections, failovers, restores
+    #[command(after_help = EXIT_CODES)]
+    Events(events::Arguments),
     /// Explain the state of a partition, and what the next failure would do to it
     #[command(subcommand)]
     Explain(explain::Verb),
@@ -155,6 +159,7 @@ pub async fn perform(command: Command, globals: Globals) -> Exit {
         Command::Acl(verb) => access::acl::run(verb, &context).await,
         Command::Quota(verb) => access::quota::run(verb, &context).await,
         Command::Config(verb) => configs::run(verb, &context).await,
+        Command::Events(arguments) => events::run(arguments, &context).await,
         Command::Explain(verb) => explain::run(verb, &context).await,
         Command::Metadata(verb) => metadata::run(verb, &context).await,
     };

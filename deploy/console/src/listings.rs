@@ -1,5 +1,5 @@
-//! The routes that show links, the backup, transactions, deleted topics and access rules. Each answers with the view that its command
-//! prints as JSON. Those that pages poll are cached for each user, and say how old they are.
+//! The routes that show events, links, the backup, transactions, deleted topics and access rules. Each answers with the view that its
+//! command prints as JSON. Those that pages poll are cached for each user, and say how old they are.
 
 use crate::api::Aged;
 use crate::cache::Fetched;
@@ -12,6 +12,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use client_cli::views::acl::AclList;
 use client_cli::views::backup::{BackupStatus, Cut};
+use client_cli::views::events::EventList;
 use client_cli::views::link::{Link, LinkList};
 use client_cli::views::quota::QuotaList;
 use client_cli::views::topic::DeletedTopicList;
@@ -24,6 +25,7 @@ use std::sync::Arc;
 
 pub(crate) fn routes() -> Router<Console> {
     Router::new()
+        .route("/api/events", get(events))
         .route("/api/links", get(links))
         .route("/api/link", get(link))
         .route("/api/backup", get(backup))
@@ -40,6 +42,10 @@ type AgedAnswer<T> = Answer<Aged<Arc<T>>>;
 
 fn aged<T>(cached: Fetched<T>) -> AgedAnswer<T> {
     cached.map(|(view, freshness)| Json(Aged { view, freshness }))
+}
+
+async fn events(user: User) -> AgedAnswer<EventList> {
+    aged(user.cached("events", REFRESH, |admin: Admin| async move { EventList::gather(&admin, 0).await }).await)
 }
 
 async fn links(user: User) -> AgedAnswer<LinkList> {

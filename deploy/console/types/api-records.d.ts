@@ -1,4 +1,4 @@
-// The console's API for records, actions, links, the backup, transactions and access rules.
+// The console's API for records, actions, links, the backup, transactions, access rules and events.
 // Errors have the same shape as those of all other routes. Times are in ms since 1970.
 
 // ---------------------------------------------------------------- Records
@@ -367,4 +367,14 @@ export interface DeletedTopicList {
     restorable: boolean;
     restorable_until_ms: number | null;
   }[];
+}
+
+// ---------------------------------------------------------------- Events
+
+/** GET api/events. */
+export interface EventList {
+  /** Oldest first. Each stands for `count` decisions, from `at_ms` to `last_ms`. */
+  events: { number: number; at_ms: number; last_ms: number; level: "info" | "warning"; kind: string; count: number; subject: string; reason: string }[];
+  /** Events of these kinds up to these times have made room for newer ones. */
+  dropped: { kind: string; until_ms: number }[];
 }

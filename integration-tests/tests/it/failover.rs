@@ -64,6 +64,11 @@ fn a_secured_cluster_fails_over_in_both_directions_and_loses_no_record() {
     cluster.produce("events", 1_000..1_100);
     assert_eq!(cluster.consume("events"), (0..1_100).collect());
     await_finding(&cluster, 2, "controllers-missing");
+    let events = cluster.cli_ok(&["events"]);
+    assert!(
+        events.contains("data centre local/dc1: `seawall dc failover`") && events.contains("rule-degraded"),
+        "{events}"
+    );
 
     bring_back(&cluster, "dc1");
     await_healthy(&cluster);

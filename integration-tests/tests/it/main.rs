@@ -13,6 +13,7 @@ mod disk;
 mod dns;
 mod drain;
 mod drill;
+mod events;
 mod failover;
 mod health;
 mod lines;

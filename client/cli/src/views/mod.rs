@@ -18,6 +18,7 @@ pub mod config;
 pub mod config_import;
 pub mod dc;
 pub mod deletion;
+pub mod events;
 pub mod explain;
 pub mod failover;
 pub mod group;

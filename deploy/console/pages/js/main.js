@@ -11,6 +11,7 @@ import { accessPage } from "./views/access.js";
 import { backupPage } from "./views/backup.js";
 import { brokerPage, brokersPage } from "./views/brokers.js";
 import { chartsPage } from "./views/charts.js";
+import { eventsPage } from "./views/events.js";
 import { frame, restoreTheme, SECTIONS } from "./views/frame.js";
 import { groupPage, groupsPage } from "./views/groups.js";
 import { linkPage, linksPage } from "./views/links.js";
@@ -93,6 +94,8 @@ function startPage([section = "map", name, tab], query, signal) {
       return accessPage(signal);
     case "charts":
       return chartsPage(signal);
+    case "events":
+      return eventsPage(signal);
     default:
       return () => [heading("No such page"), h("p", null, "The console has no page at this address. ", h("a", { href: "#/" }, "Go to the map."))];
   }

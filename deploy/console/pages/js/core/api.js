@@ -13,6 +13,7 @@ import { queryString } from "./router.js";
  *   record: Records.RecordView, actions: Records.ActionList, links: Records.LinkList, link: Records.Link, backup: Records.BackupStatus,
  *   "backup/window": Records.BackupWindow, transactions: Records.TransactionList, transaction: Records.TransactionDetails,
  *   users: Records.UserList, acls: Records.AclList, quotas: Records.QuotaList, "deleted-topics": Records.DeletedTopicList,
+ *   events: Records.EventList,
  * }} Gets
  */
 

@@ -24,6 +24,7 @@ export const SECTIONS = [
   { name: "transactions", title: "Transactions", icon: "transactions" },
   { name: "access", title: "Access", icon: "access" },
   { name: "charts", title: "Charts", icon: "charts" },
+  { name: "events", title: "Events", icon: "events" },
 ];
 
 const THEME_KEY = "seawall-theme";
