@@ -88,12 +88,12 @@ fn version_1_of_each_kind_needs_the_metadata_version_that_released_programs_expe
 }
 
 #[test]
-fn version_2_needs_metadata_version_6_for_partitions_and_8_for_foreign_logs() {
+fn each_version_2_needs_the_metadata_version_that_introduced_it() {
     let facts = facts().into_iter().map(|fact| (fact.to_envelope().version, fact.since()));
     let restored = restored().into_iter().map(|fact| (fact.to_envelope().version, fact.since()));
     assert_eq!(
         facts.chain(restored).filter(|(version, _)| *version == 2).collect::<Vec<_>>(),
-        [(2, 6), (2, 6), (2, 6), (2, 8)]
+        [(2, 6), (2, 6), (2, 9), (2, 6), (2, 9), (2, 8)]
     );
 }
 
