@@ -139,7 +139,7 @@ pub struct Create {
     /// Make the mirror send all clients of the link to the owner, so that they can list both clusters
     #[arg(long)]
     redirect: bool,
-    /// Accept that this cluster's own ACLs allow what the source refuses
+    /// Accept that this cluster's own ACLs or settings allow what the source refuses
     #[arg(long)]
     allow_wider_access: bool,
     /// Only check; exits with 3 if the link could not be created

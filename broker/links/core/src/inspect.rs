@@ -303,6 +303,21 @@ mod tests {
     }
 
     #[test]
+    fn a_mirror_without_authorization_does_not_copy_closed_topics_unless_that_is_accepted() {
+        let (mut source, mirror) = (source(), Cluster::new(2));
+        source.set(ConfigResource::Cluster, "super.users", "User:root");
+        source.set(ConfigResource::Cluster, "authorization.enable", "true");
+        let inspected = inspected(&source, "new");
+        let refusal = judge(&mirror.image, &request("new", false), &inspected).expect_err("everybody could read");
+        assert!(
+            ["authorization.enable", "--allow-wider-access"].iter().all(|part| refusal.message.contains(part)),
+            "{refusal}"
+        );
+        let accepting = CreateLinkRequest { allow_wider_access: true, ..request("new", false) };
+        judge(&mirror.image, &accepting, &inspected).expect("it is accepted");
+    }
+
+    #[test]
     fn a_link_to_the_cluster_itself_and_every_clash_block() {
         let refusal = |mirror: &Cluster, source: &Cluster| {
             let inspected = inspected(source, "new");

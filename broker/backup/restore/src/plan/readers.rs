@@ -1,7 +1,7 @@
 //! Compares who may read a restored topic with who may read its original.
 //!
-//! A plan that gives a topic more readers is refused, unless the operator accepts that. There are two exceptions, which get a warning: what
-//! an operator has allowed on the original's own name since the cut, and a cluster without authorization, where everybody may restore.
+//! A plan that gives a topic more readers is refused, unless the operator accepts that. What an operator has allowed on the original's
+//! own name since the cut only gets a warning.
 
 use access::{Acl, Acls, Authorizer, ResourceType};
 use protocol::cluster_id::kafka_form;
@@ -44,6 +44,13 @@ pub(super) fn check(draft: &mut Draft<'_>, found: &Found, request: &RestoreBacku
         let is_wider_by_name = by_new_name.is_some();
         let Some(excess) = by_new_name.or_else(|| after.excess_reader(name, &then, former)) else { continue };
         if after.is_open {
+            if !request.allow_wider_access {
+                let limit = format!(
+                    "true, because {former} was closed at the cut and everybody could read it here; switch it on and log in as a \
+                     super user, or add --allow-wider-access"
+                );
+                return Err(ApiError::bad(ErrorCode::RefusedBySafetyRule, AUTHORIZATION, "false", limit));
+            }
             let warning = "authorization is off here, so everybody may read topics that were closed at the cut";
             draft.report.warn_of(name, warning);
             continue;

@@ -67,7 +67,9 @@ fn the_caller_stays_a_super_user_and_keeps_its_password() {
 fn a_caller_without_a_login_is_neither_locked_out_nor_made_a_super_user() {
     let mut world = secured_backup();
     world.asker.principal = Principal::anonymous();
-    assert!(warns(&world.restore(&whole()).unwrap(), "authorization stays off"));
+    assert_eq!(world.refusal(&whole()).code, ErrorCode::RefusedBySafetyRule);
+    let accepting = RestoreBackupRequest { allow_wider_access: true, ..whole() };
+    assert!(warns(&world.restore(&accepting).unwrap(), "authorization stays off"));
     let authorizer = world.image().access.authorizer;
     assert!(authorizer.is_open && authorizer.super_users.iter().map(Principal::name).eq(["root"]));
 }
@@ -81,7 +83,9 @@ fn a_topic_that_was_closed_is_not_restored_as_an_open_one() {
     world.back_up_settings(&PERMISSIVE);
     world.scribe.catalog.acls = vec![acl("bob")];
     world.round();
-    assert!(warns(&world.plan(&topic("orders", "")).unwrap().response(), "authorization is off here"));
+    let accepting = RestoreBackupRequest { allow_wider_access: true, ..topic("orders", "") };
+    assert!(world.refusal(&topic("orders", "")).message.contains("authorization.enable"));
+    assert!(warns(&world.plan(&accepting).unwrap().response(), "authorization is off here"));
     PERMISSIVE.iter().for_each(|(key, value)| world.site.0.lock().set(CLUSTER, key, value));
     let with_acls = |name| RestoreBackupRequest { acls: true, ..topic("orders", name) };
     for request in [topic("orders", ""), topic("orders", "old"), with_acls("old")] {
@@ -90,7 +94,6 @@ fn a_topic_that_was_closed_is_not_restored_as_an_open_one() {
     assert!(!warns(&world.plan(&with_acls("")).unwrap().response(), "may read"));
     world.site.0.lock().apply(Fact::AccessChanged(access::Change::AclAdded(rights::acl(&acl("eve")).unwrap())));
     assert_eq!(world.refusal(&topic("orders", "")).code, ErrorCode::RefusedBySafetyRule);
-    let accepting = RestoreBackupRequest { allow_wider_access: true, ..topic("orders", "") };
     assert!(warns(&world.restore(&accepting).unwrap(), "User:eve may read orders"));
 }
 

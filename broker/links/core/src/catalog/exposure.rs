@@ -156,10 +156,10 @@ impl<'a> Source<'a> {
                 let what = "it is true here, and until the source is upgraded it does not say what it has closed";
                 findings.add(Kind::WiderSettings, ALLOW_WITHOUT_ACL, what);
             }
-            Authorization::UnknownDefault if mirror.is_open && !is_complete => {
+            Authorization::UnknownDefault if mirror.is_open => {
                 findings.add(Kind::WiderSettings, AUTHORIZATION, "it is off here, and Kafka has an authorizer");
             }
-            Authorization::UnknownDefault if allows || mirror.is_open => {
+            Authorization::UnknownDefault if allows => {
                 let what = "Kafka does not reveal it. Here everybody may use a topic or group that has no ACL";
                 findings.add(Kind::UnknownDefault, ALLOW_WITHOUT_ACL, what);
             }

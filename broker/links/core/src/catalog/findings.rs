@@ -143,7 +143,7 @@ impl Findings {
     pub(crate) fn gaps(&self, allows_wider_access: bool) -> Vec<Gap> {
         let mut gaps = Vec::new();
         for (kind, found) in &self.0 {
-            let exposes = *kind == Kind::WiderAcl && !allows_wider_access;
+            let exposes = matches!(kind, Kind::WiderAcl | Kind::WiderSettings) && !allows_wider_access;
             let way_out = if exposes { ", or accept that with --allow-wider-access" } else { "" };
             let unlisted = found.count - found.listed.len();
             let rest = (unlisted > 0).then(|| (format!("{unlisted} more"), "they are not listed".to_owned()));
