@@ -161,7 +161,9 @@ impl Archivist {
             };
             let Some((entry, ordered)) = entries.get_mut(at).zip(sealing.order.copy.as_ref()) else { return false };
             let under = (entry.restarts, entry.leader_epoch, entry.rewinds);
-            if under != sealing.under || entry.end_epoch != Some(entry.leader_epoch) {
+            // A topic that is purged and created again with its id counts its restarts and epochs from the beginning.
+            let is_same_copy = !entry.is_new && entry.copy.generation == ordered.generation;
+            if !is_same_copy || under != sealing.under || entry.end_epoch != Some(entry.leader_epoch) {
                 return false;
             }
             if entry.start < sealed.first || entry.end.offset < sealed.horizon.unwrap_or_default().offset {

@@ -4,7 +4,7 @@ use archive::Moment;
 use archive::testing::block_on;
 use protocol::ids::BrokerId;
 use protocol::metadata::names::coordinator_index;
-use protocol::metadata::record::{ConfigResource, Fact, TopicDeleted};
+use protocol::metadata::record::{ConfigResource, Fact, TopicDeleted, TopicPurged};
 use protocol::rpc::pb::archive::v1::Catalog;
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
 use protocol::rpc::pb::cuts::v1::{CommittedOffset, Coordinated, Cut, GroupOffsets};
@@ -58,6 +58,27 @@ fn a_seal_of_one_leadership_is_not_adopted_in_the_next() {
     assert!(world.copy(0).index.is_none());
     world.round(&mut running);
     assert_eq!(world.copy(0).sealed.unwrap().offset, 40);
+}
+
+#[test]
+fn a_late_seal_of_a_purged_topic_is_not_adopted_by_a_new_one_with_its_id() {
+    let mut world = World::new(1, SMALL);
+    let mut running = sealing(&mut world);
+    world.produce(0, 40);
+    let is_seal =
+        |job: &Job| matches!(job, Job::AskBroker { request, .. } if matches!(request.request, Some(Request::Seal(_))));
+    world.run_until(&mut running, 2 * INTERVAL_MS, is_seal);
+    let late = world.carry_out(running.jobs.pop_front().unwrap());
+    world.fold(Fact::TopicDeleted(TopicDeleted { topic: at(0).topic, at_ms: 1 }));
+    world.fold(Fact::TopicPurged(TopicPurged { topic: at(0).topic }));
+    world.round(&mut running);
+    world.create_topic(1, world.now.wall + 1);
+    world.produce(0, 3);
+    world.round(&mut running);
+    running.jobs.extend(running.archivist.done(late, world.now));
+    world.run(&mut running, 2 * INTERVAL_MS);
+    assert_eq!(world.copy(0).index, None);
+    world.assert_backed_up();
 }
 
 #[test]

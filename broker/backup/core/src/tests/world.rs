@@ -256,7 +256,7 @@ impl World {
         Leader { archive: &self.archive, logs: &self.logs, throttle, tuning: self.tuning }
     }
 
-    fn carry_out(&mut self, job: Job) -> Done {
+    pub(super) fn carry_out(&mut self, job: Job) -> Done {
         match job {
             Job::AskBroker { id, to, request } => Done::Broker(id, self.handle_request(to, request.request.unwrap())),
             Job::AskLinks { .. } => panic!("the cluster has no links"),
