@@ -230,7 +230,9 @@ async fn send(
 }
 
 async fn read_body(response: Response<Incoming>, limit: usize) -> Result<Vec<u8>, GetError> {
-    match Limited::new(response.into_body(), limit).collect().await {
+    // Dropping the head of a refusal would close the connection.
+    let (_head, body) = response.into_parts();
+    match Limited::new(body, limit).collect().await {
         Ok(body) => Ok(body.to_bytes().to_vec()),
         Err(error) if error.is::<LengthLimitError>() => Err(GetError::Length { limit }),
         Err(error) => Err(failed(&*error)),

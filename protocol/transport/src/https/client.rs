@@ -111,7 +111,7 @@ where
         request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static(USER_AGENT));
         if let Some(pooled) = &self.pooled {
             match Self::send_once(pooled, request.clone()).await {
-                // The server may have closed the idle connection just now.
+                // The server may have closed an idle connection just now. The error does not say whether this one was idle.
                 Err(error) if request.method().is_safe() && !error.is_connect() => {}
                 outcome => return outcome.map_err(cause_of),
             }
@@ -123,12 +123,20 @@ where
         client: &legacy::Client<Connector, B>,
         mut request: Request<B>,
     ) -> Result<Response<Incoming>, legacy::Error> {
+        let has_body = request.body().size_hint().exact() != Some(0);
         let connection = capture_connection(&mut request);
         let mut sending = client.request(request);
         // It is dropped before `sending`, which could return the connection to the pool.
         let guard = AbortOnDrop::new(connection);
-        let outcome = (&mut sending).await;
-        guard.disarm();
+        let mut outcome = (&mut sending).await;
+        match &mut outcome {
+            // A server may refuse an upload before it has read it. The connection then lasts only as long as the response's head.
+            Ok(response) if has_body && !response.status().is_success() => {
+                guard.forbid_reuse();
+                response.extensions_mut().insert(std::sync::Arc::new(guard));
+            }
+            _ => guard.disarm(),
+        }
         outcome
     }
 }

@@ -74,6 +74,14 @@ impl AbortOnDrop {
         Self(Some(connection))
     }
 
+    pub(super) fn forbid_reuse(&self) {
+        if let Some(captured) = &self.0
+            && let Some(connected) = &*captured.connection_metadata()
+        {
+            connected.poison();
+        }
+    }
+
     pub(super) fn disarm(mut self) {
         self.0 = None;
     }

@@ -108,6 +108,23 @@ async fn an_abandoned_upload_is_not_sent_to_its_end() {
 }
 
 #[tokio::test]
+async fn a_refused_upload_is_not_sent_to_its_end() {
+    const SIZE: usize = 64 << 20;
+    let (listener, address) = listen().await;
+    let client = Client::pooled(Dialer::plain(DEADLINE), 1, DEADLINE);
+    let request = Request::put(format!("http://{address}/")).body(Full::new(Bytes::from(vec![0; SIZE])));
+    let refuses = async {
+        let (mut stream, _) = listener.accept().await.expect("a client");
+        answer(&mut stream, "HTTP/1.1 403 Forbidden\r\nContent-Length: 2\r\n\r\nno").await;
+        stream
+    };
+    let (response, mut stream) = tokio::join!(client.send(request.expect("a request")), refuses);
+    assert_eq!(read_body(response.expect("a refusal"), 10).await.expect("its reason"), b"no");
+    let received = stream.read_to_end(&mut Vec::new()).await.expect("the client closes the connection");
+    assert!(received < SIZE, "{received}");
+}
+
+#[tokio::test]
 async fn a_few_redirects_are_followed() {
     let (document, requests) = ask(&[&redirect("certs"), &redirect("/jwks#top"), DOCUMENT], 5).await;
     assert_eq!(document.expect("a document"), b"keys");
