@@ -97,7 +97,8 @@ fn registered(out: &mut Decisions, round: &Round<'_>, new: &BrokerRegistered) {
 }
 
 fn fenced(out: &mut Decisions, round: &Round<'_>, facts: &[Fact], at: BrokerRef) {
-    let has_stopped = round.image.brokers.get(at.broker).is_some_and(|b| b.state == BrokerState::ShuttingDown);
+    let has_stopped = round.image.brokers.get(at.broker).is_some_and(|b| b.state == BrokerState::ShuttingDown)
+        && round.image.topics.in_sync_replicas_on(at.broker).next().is_none();
     let is_replaced = facts.iter().any(|fact| matches!(fact, Fact::BrokerRegistered(new) if new.broker == at.broker));
     let silence = format!("it sent no heartbeat for {} ms", round.sessions.timers().session_timeout_ms);
     let reason = match round.sessions.contact(at.broker, at.epoch) {
@@ -122,7 +123,7 @@ fn of_topics(out: &mut Decisions, round: &Round<'_>, facts: &[Fact], fact: &Fact
         Fact::TopicUndeleted(f) => {
             let is_asked = round.admin_commands().any(|c| matches!(c, AdminCommand::RestoreTopic(_)));
             let reason = if is_asked { "a client asked for it" } else { "a link mirrors it again" };
-            out.info("topic-restored", topic(f.topic), reason);
+            out.info("topic-restored", format!("topic {}", f.name), reason);
         }
         Fact::TopicDiscarded(f) => {
             out.warn("topic-discarded", topic(f.topic), "a disk is short of room, so it cannot be restored any more");

@@ -82,6 +82,8 @@ pub(crate) fn record_incarnation(first: &mut MetadataImage, lost: Option<&DataCe
     };
     let cost = match first.cluster.lossless_since {
         Some(_) => "it was provably safe",
+        // Only a failover leaves its verdict in the image.
+        None if lost.is_none() => "the command's verdict says whether changes of metadata may be missing",
         None => "the latest changes of metadata may be missing",
     };
     let reason =

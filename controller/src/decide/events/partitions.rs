@@ -117,7 +117,7 @@ impl Causes<'_> {
                 );
             }
             (None, Some(to)) => {
-                let reason = "there was no leader, and a replica with every committed record is available";
+                let reason = "there was no leader, and an in-sync or eligible replica is available";
                 out.info("election", format_args!("{change} (broker {to})"), reason);
             }
             (Some(from), Some(to)) if from != to => {

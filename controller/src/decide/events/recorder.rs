@@ -15,6 +15,17 @@ use std::collections::BTreeMap;
 
 const TOO_MANY: &str = "various reasons: there were too many events of this kind to list each";
 
+/// Pairs of kinds that undo each other.
+const OPPOSITES: [[&str; 2]; 7] = [
+    ["broker-fenced", "broker-unfenced"],
+    ["partition-offline", "election"],
+    ["partition-offline", "election-marked"],
+    ["partition-offline", "election-unclean"],
+    ["rule-degraded", "rule-restored"],
+    ["dc-lost", "dc-returned"],
+    ["topic-deleted", "topic-restored"],
+];
+
 /// The events of one term. A round works on a clone, which is dropped unless its batch is applied.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Recorder {
@@ -116,6 +127,12 @@ fn is_recent(event: &Event, now_ms: Millis) -> bool {
     now_ms.abs_diff(event.at_ms) < EVENT_WINDOW_MS
 }
 
+/// If so, adding to the event could show a subject's history in reverse.
+fn is_followed_by_opposite(events: &EventsImage, event: &Event) -> bool {
+    let kinds = OPPOSITES.iter().filter(|pair| pair.contains(&event.kind.as_str())).flatten();
+    kinds.filter(|kind| **kind != event.kind).any(|kind| events.of_kind(kind).any(|other| other.number > event.number))
+}
+
 /// The event that holds these decisions: a recent one with them added, or a new one in the oldest slot of its kind.
 pub(super) fn place(events: &EventsImage, mut decided: Event, now_ms: Millis) -> Event {
     let recent: Vec<&Event> = events.of_kind(&decided.kind).filter(|event| is_recent(event, now_ms)).collect();
@@ -127,7 +144,7 @@ pub(super) fn place(events: &EventsImage, mut decided: Event, now_ms: Millis) ->
     let is_flood = recent.len() >= EVENTS_PER_WINDOW;
     let open = match is_flood {
         true => latest(&decided.reason).or_else(|| latest(TOO_MANY)),
-        false => latest(&decided.reason).filter(continues),
+        false => latest(&decided.reason).filter(continues).filter(|event| !is_followed_by_opposite(events, event)),
     };
     if let Some(open) = open {
         return Event {

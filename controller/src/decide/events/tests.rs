@@ -255,3 +255,14 @@ fn events_outlast_a_recovery_and_a_snapshot() {
     world.recorder.take_over(&image, 4, 1, WALL_0);
     assert_logs(&mut world, &["quorum-recovered the controllers: `seawall quorum recover`", "controller-active"]);
 }
+
+#[test]
+fn a_broker_is_not_shown_as_unfenced_before_it_was_fenced() {
+    let mut events = protocol::metadata::events::EventsImage::default();
+    for (kind, broker) in [("broker-unfenced", 1), ("broker-fenced", 2), ("broker-unfenced", 2)] {
+        let decided = Event { kind: kind.to_owned(), count: 1, subjects: vec![broker.to_string()], ..Event::default() };
+        events.put(super::recorder::place(&events, decided, 1_000));
+    }
+    let last = events.iter().max_by_key(|event| event.number).expect("there are events");
+    assert_eq!((last.kind.as_str(), last.count), ("broker-unfenced", 1));
+}
