@@ -25,11 +25,11 @@ pub(crate) fn selects_more(old: &Terms, new: &Terms) -> bool {
         || adds(&old.transactional_ids, &new.transactional_ids)
 }
 
-/// Whether the ACLs must be compared before `link` gets these terms. Without authorization, an owner refuses nothing, and a mirror
-/// has only administrators. Kafka never becomes a mirror.
+/// Whether the ACLs must be compared before `link` gets these terms. An owner without authorization refuses nothing, and Kafka never
+/// becomes a mirror.
 pub(crate) fn needs_check(image: &MetadataImage, link: &Link, terms: &Terms) -> bool {
-    let has_left_kafka = link.state.owns() && link.peer_kind == PeerKind::Kafka;
-    !image.access.authorizer.is_open && !has_left_kafka && selects_more(&link.terms, terms)
+    let exposes_nothing = link.state.owns() && (image.access.authorizer.is_open || link.peer_kind == PeerKind::Kafka);
+    !exposes_nothing && selects_more(&link.terms, terms)
 }
 
 /// What to ask the peer about the altered link `next`.

@@ -156,6 +156,9 @@ impl<'a> Source<'a> {
                 let what = "it is true here, and until the source is upgraded it does not say what it has closed";
                 findings.add(Kind::WiderSettings, ALLOW_WITHOUT_ACL, what);
             }
+            Authorization::Unspecified if mirror.is_open && !self.catalog.acls.is_empty() => {
+                findings.add(Kind::WiderSettings, AUTHORIZATION, "it is off here, and the source has ACLs");
+            }
             Authorization::UnknownDefault if mirror.is_open => {
                 findings.add(Kind::WiderSettings, AUTHORIZATION, "it is off here, and Kafka has an authorizer");
             }

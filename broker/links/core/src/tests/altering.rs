@@ -97,3 +97,13 @@ fn an_older_mirror_is_not_taken_to_have_compared_its_acls() {
     assert_eq!(world.alter(0, add_wages()).unwrap_err().code, ErrorCode::UnsupportedVersion);
     world.alter(1, add_wages()).expect("an older owner only has to list its ACLs");
 }
+
+#[test]
+fn a_mirror_without_authorization_is_not_given_more_closed_topics() {
+    for site in 0..2 {
+        let mut world = with_acls_at_mirror(&[]);
+        world.sites[1].cluster.set(ConfigResource::Cluster, "authorization.enable", "false");
+        world.run(3_000);
+        assert!(world.alter(site, add_wages()).unwrap_err().message.contains("authorization.enable"));
+    }
+}
