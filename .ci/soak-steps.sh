@@ -20,7 +20,7 @@ with_cluster() (
   shift
   export XDG_STATE_HOME="$TARGET/soak"
   trap '"$program" dev purge --data-dir "$TARGET/soak/dev"' EXIT
-  "$program" dev --data-dir "$TARGET/soak/dev" --port-base 27100 --no-kafka-port --detach >/dev/null
+  "$program" dev --data-dir "$TARGET/soak/dev" --port-base 27100 --no-kafka-port --detach >/dev/null || exit 1
   "$@" -b 127.0.0.1:27210
 )
 
@@ -34,8 +34,8 @@ install_from_git() {
 # Every drill in every layout, also with sites that fall silent, and then those that have to fail. Each pause must be as predicted.
 all_drills() {
   local setting code
-  "$SEAWALL" drill run all --layout 1dc,3dc,2.5dc,2dc,2regions --report "$TARGET/drills.html" --keep-logs "$TARGET/drill-logs" | tee "$TARGET/drills.txt"
-  "$SEAWALL" drill run all --fault freeze,cut --report "$TARGET/drills-silent.html" --keep-logs "$TARGET/drill-logs" | tee -a "$TARGET/drills.txt"
+  "$SEAWALL" drill run all --layout 1dc,3dc,2.5dc,2dc,2regions --report "$TARGET/drills.html" --keep-logs "$TARGET/drill-logs" | tee "$TARGET/drills.txt" || return 1
+  "$SEAWALL" drill run all --fault freeze,cut --report "$TARGET/drills-silent.html" --keep-logs "$TARGET/drill-logs" | tee -a "$TARGET/drills.txt" || return 1
   if grep "not as predicted" "$TARGET/drills.txt"; then return 1; fi
   for setting in acks=1 survive=broker; do
     code=0
