@@ -49,6 +49,11 @@ pub fn epoch_floor(incarnation: u64) -> LeaderEpoch {
 }
 
 impl ClusterImage {
+    /// Whether `seawall dc failover` has begun the present incarnation.
+    pub fn began_with_failover(&self) -> bool {
+        self.incarnation >= GENERATION && self.incarnation % GENERATION >= NUMBERS_PER_ORIGIN
+    }
+
     /// The leader epoch of a new partition. Another incarnation may have added a partition with the same number, and only the epochs
     /// tell the two logs apart. Older programs start at 0, and all nodes have to build the same image.
     pub(super) fn first_leader_epoch(&self) -> LeaderEpoch {

@@ -13,10 +13,9 @@ use crate::decide::membership::fencing::is_alive;
 use crate::decide::membership::replaced_disks::has_own_disk;
 use crate::decide::sessions::Sessions;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
-use protocol::metadata::brokers::Broker;
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::{DataCentreLost, LossCause, PartitionChange, RecoveryState};
+use protocol::metadata::record::{LossCause, PartitionChange, RecoveryState};
 use protocol::metadata::recovery::epoch_floor;
 use protocol::metadata::topics::Partition;
 
@@ -103,7 +102,7 @@ pub(crate) fn is_contradicted(image: &MetadataImage, sessions: &Sessions, at: To
     if image.topic_config(at.topic).flush_policy == FlushPolicy::Sync {
         // The policy may have been changed just before the power cut, or after it.
         let is_intact = |b: BrokerId| reported(sessions, at, old, b).is_some_and(|end| !end.damaged);
-        return others().any(|b| is_back(b) && is_intact(b) && sessions.unconfirmed.has_failed_proof(b, at));
+        return others().all(is_back) && others().any(|b| is_intact(b) && sessions.unconfirmed.has_failed_proof(b, at));
     }
     // Under such a rule the ELR had a second member, whose proof can only have failed for a log that was written to.
     let has_failed_proof =
@@ -171,23 +170,18 @@ impl Logs<'_> {
         continues && is_current && !end.damaged && end.log_end > member.log_end && end.log_start >= member.log_start
     }
 
-    /// The data centres that an operator has given up with a failover, unless the broker has registered since.
-    fn failovers_missed_by(&self, broker: &Broker) -> impl Iterator<Item = &DataCentreLost> {
-        let is_away = broker.epoch.0 < u64::from(epoch_floor(self.image.cluster.incarnation).0);
-        self.image.cluster.lost_dcs.iter().filter(move |loss| is_away && loss.cause == LossCause::Failover)
-    }
-
     /// Whether the broker has been away since a failover, which has to end in the time that `dc status` has predicted.
     fn is_left_behind(&self, broker: BrokerId) -> bool {
-        self.image.brokers.get(broker).is_none_or(|b| self.failovers_missed_by(b).next().is_some())
+        let cluster = &self.image.cluster;
+        let floor = u64::from(epoch_floor(cluster.incarnation).0);
+        self.image.brokers.get(broker).is_none_or(|b| cluster.began_with_failover() && b.epoch.0 < floor)
     }
 
-    /// Whether it is also in the data centre that was given up.
+    /// Whether it is also in the data centre that the operator has given up.
     fn is_given_up(&self, broker: BrokerId) -> bool {
-        self.image
-            .brokers
-            .get(broker)
-            .is_none_or(|b| self.failovers_missed_by(b).any(|loss| loss.dc.contains(&b.locality)))
+        let mut given_up = self.image.cluster.lost_dcs.iter().filter(|loss| loss.cause == LossCause::Failover);
+        self.is_left_behind(broker)
+            && self.image.brokers.get(broker).is_none_or(|b| given_up.any(|loss| loss.dc.contains(&b.locality)))
     }
 }
 
