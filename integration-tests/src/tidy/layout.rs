@@ -97,7 +97,9 @@ pub fn impure(file: &RustFile) -> Vec<String> {
     }
     let (mut found, forbidden) = (Vec::new(), if file.path.starts_with(AWAITING) { &IMPURE[2..] } else { &IMPURE[..] });
     for (number, line) in file.source.code_lines(false) {
-        for word in forbidden.iter().filter(|word| line.contains(**word)) {
+        // A method's name may begin like the keyword.
+        let names = |word: &str| line.contains(word) && (word != ".await" || !word_positions(line, "await").is_empty());
+        for word in forbidden.iter().filter(|word| names(word)) {
             found.push(format!("{}:{}: pure code names {}", file.path, number + 1, word.trim()));
         }
     }

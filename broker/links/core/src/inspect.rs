@@ -355,8 +355,11 @@ mod tests {
             groups: Vec::new(),
             gaps: vec![warning("share-group", "group shop.queue", "it is not copied".to_owned())],
         };
-        let expected = ["topic", "share-group", "topic-config", "acl", "quota"];
-        assert_eq!(gaps(&Cluster::new(2), &kafka), expected.map(|kind| (kind.to_owned(), kind == "topic")));
+        let expected = ["topic", "access", "share-group", "topic-config", "acl", "quota"];
+        assert_eq!(
+            gaps(&Cluster::new(2), &kafka),
+            expected.map(|kind| (kind.to_owned(), matches!(kind, "topic" | "access")))
+        );
     }
 
     #[test]
