@@ -5,9 +5,11 @@ use crate::decide::admin::{ConfigTarget, config_target};
 use crate::decide::leaders::grace;
 use crate::decide::links::guards;
 use crate::decide::replicas::placement;
+use crate::decide::sessions::Sessions;
 use crate::decide::survival::goal_settings;
 use crate::decide::{Decide, Deciding, decide_or_validate, lookup, position};
 use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::Millis;
 use protocol::metadata::configs::groups::check_group_settings;
 use protocol::metadata::configs::synonyms::{Changes, resolve};
 use protocol::metadata::configs::{CLEANUP_POLICY, COMPACTION_LAG_KEYS, LEASE_GRACE, check_compaction_lags};
@@ -20,6 +22,7 @@ use protocol::metadata::topics::Topic;
 use protocol::rpc::pb::admin::v1 as wire;
 use std::collections::BTreeSet;
 
+mod flush_policy;
 mod groups;
 
 /// Sets and unsets configs of one resource, all or none.
@@ -29,7 +32,7 @@ impl Decide for wire::AlterConfigsRequest {
     }
 
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::AlterConfigsResponse, ApiError> {
-        decide_or_validate(on.draft, self.validate_only, |draft| alter(draft, self))?;
+        decide_or_validate(on.draft, self.validate_only, |draft| alter(draft, on.sessions, on.now.mono, self))?;
         if !self.validate_only && keys(self).any(|key| key == LEASE_GRACE) {
             grace::restart_wait(on.sessions, on.draft.state().batch_no);
         }
@@ -61,7 +64,12 @@ pub(crate) fn push(draft: &mut Draft<MetadataImage>, resource: ConfigResource, c
     }
 }
 
-fn alter(draft: &mut Draft<MetadataImage>, request: &wire::AlterConfigsRequest) -> Result<(), ApiError> {
+fn alter(
+    draft: &mut Draft<MetadataImage>,
+    sessions: &Sessions,
+    now: Millis,
+    request: &wire::AlterConfigsRequest,
+) -> Result<(), ApiError> {
     let image = &draft.state().clone();
     let resource = match config_target(request.kind, &request.name)? {
         ConfigTarget::Cluster => ConfigResource::Cluster,
@@ -78,6 +86,7 @@ fn alter(draft: &mut Draft<MetadataImage>, request: &wire::AlterConfigsRequest) 
     keys(request).try_for_each(|key| crate::decide::membership::replaced_disks::check_key(key))?;
     let (grace_before, changes) = (grace::current(image), resolve(image, resource, changes)?);
     push(draft, resource, changes);
+    flush_policy::check(image, draft.state(), resource, sessions, now)?;
     grace::keep_larger(draft, grace_before);
     goal_settings::adopt_internal_topics(image, draft);
     goal_settings::check(image, draft.state(), resource)?;

@@ -162,8 +162,9 @@ fn a_restart_keeps_a_member_from_relieving_a_stuck_leader_and_a_new_controller_d
 fn a_snapshot_from_before_the_first_write_does_not_hide_what_a_power_cut_took_from_an_unsynced_topic() {
     // The topic may have gone back to `sync` before the records were synced.
     for (policy, log_end) in [("os", 0), ("os", 50), ("sync", 0), ("sync", 50)] {
-        let (mut world, at) = after_power_cut("2", &[1, 2, 3]);
+        let (mut world, at) = led_by_1("2");
         world.execute(configs(wire::ResourceKind::ResourceTopic, "t", &[("flush.policy", policy)], &[])).expect("set");
+        world.kill(&[1, 2, 3]);
         come_back(&mut world, at, 1, 0);
         for id in [2, 3] {
             world.restart(id, 2);

@@ -164,3 +164,35 @@ fn settings_under_which_no_member_could_stay_in_a_group_are_refused() {
         assert_names(&error, ErrorCode::InvalidConfig, key, value);
     }
 }
+
+#[test]
+fn a_topic_keeps_syncing_while_its_replicas_are_down() {
+    let changes = [
+        (ResourceTopic, "t", ("flush.policy", "os")),
+        (ResourceTopic, "t", ("flush.messages", "1000")),
+        (ResourceCluster, "", ("flush.policy", "interval")),
+    ];
+    for (kind, name, setting) in changes {
+        for are_fenced in [false, true] {
+            let mut world = World::of(3);
+            let at = world.topic("t", 1, 3, &[]);
+            if are_fenced {
+                world.kill(&[1, 2, 3]);
+            }
+            world.sessions = Sessions::new(world.sessions.timers());
+            world.sessions.takeover(&world.image, world.mono);
+            let refusal = world.refused(change(kind, name, &[setting], &[]));
+            assert_eq!(refusal.code, ErrorCode::RefusedBySafetyRule);
+            assert!(refusal.message.contains("t/0 waits for broker"), "{refusal:?}");
+            world.run(change(kind, name, &[("retention.ms", "5000")], &[])).expect("other settings may change");
+            for id in [1, 2] {
+                world.restart(id, 2);
+                world.prove(id, &[at]);
+                world.unfence(id);
+            }
+            world.pass(10_000, &[1, 2]);
+            [1, 2].into_iter().for_each(|id| world.report_end(at, id, 5));
+            world.run(change(kind, name, &[setting], &[])).expect("the partition has a leader again");
+        }
+    }
+}
