@@ -66,7 +66,15 @@ fn cluster() -> &'static (MetadataImage, Sessions) {
             let proof = ProveRestart { broker: BrokerId(id), epoch, proved: Vec::new(), last: true };
             ask(&mut image, &mut sessions, Command::ProveRestart(proof));
             let (broker, applied) = (BrokerId(id), image.batch_no);
-            let heartbeat = Heartbeat { broker, epoch, stream: 1, applied, wants_unfence: true, wants_shutdown: false };
+            let heartbeat = Heartbeat {
+                broker,
+                epoch,
+                stream: 1,
+                applied,
+                wants_unfence: true,
+                wants_shutdown: false,
+                is_rejoining: false,
+            };
             sessions.answer_heartbeat(&image, &heartbeat, NOW.mono, true);
             ask(&mut image, &mut sessions, Command::Heartbeat(heartbeat));
             assert!(image.brokers.get(broker).is_some_and(|b| b.is_active()), "broker {id} is not active");

@@ -127,6 +127,8 @@ pub struct Heartbeat {
     pub wants_unfence: bool,
     /// The broker wants to shut down.
     pub wants_shutdown: bool,
+    /// The broker may be eligible to lead a partition whose ISR it has not joined since it started.
+    pub is_rejoining: bool,
 }
 
 /// A leader's proposals for new ISRs.

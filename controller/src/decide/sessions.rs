@@ -221,6 +221,9 @@ impl Sessions {
     ) -> HeartbeatDecision {
         let known = image.brokers.get(heartbeat.broker).map(|b| b.epoch);
         let counts = known == Some(heartbeat.epoch) && self.on_heartbeat(image, heartbeat, now);
+        if counts && !heartbeat.is_rejoining && self.unconfirmed.note_rejoined(heartbeat.broker) {
+            self.progress.review.schedule_pass();
+        }
         // If the heartbeat's epoch is higher than the image's, this controller has not applied the registration yet.
         if !quorum_fresh || !self.is_active() || known.is_some_and(|epoch| epoch < heartbeat.epoch) {
             return HeartbeatDecision::Silent;

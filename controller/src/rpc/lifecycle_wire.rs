@@ -76,6 +76,7 @@ pub(crate) fn heartbeat(request: &wire::HeartbeatRequest, stream: u64) -> Conver
         applied: BatchNo(request.applied_batch_no),
         wants_unfence: request.wants_unfence,
         wants_shutdown: request.wants_shutdown,
+        is_rejoining: request.is_rejoining,
     })
 }
 

@@ -310,6 +310,8 @@ impl World {
 
     pub(super) fn beat(&mut self, id: BrokerId, life: u64, beat: membership::lifecycle::state::Heartbeat) {
         let report = self.report(id).map(Box::new);
+        let process = self.nodes.get_mut(&id).and_then(|node| node.process.as_mut());
+        let is_rejoining = process.is_none_or(|process| process.update_rejoining(beat.epoch));
         for to in (0..self.quorum.members.len()).filter(|to| beat.only.is_none_or(|only| only == number(*to))) {
             let (from, site) = (self.net.broker(id), self.net.controller(to));
             let delay = self.net.send(from, site, self.now, &mut self.rng);
@@ -321,6 +323,7 @@ impl World {
                 applied: beat.applied,
                 wants_unfence: beat.wants_unfence,
                 wants_shutdown: beat.wants_shutdown,
+                is_rejoining,
             };
             // A stream keeps its order.
             let arrives = self.beats.arrives((id, to), self.now + delay);

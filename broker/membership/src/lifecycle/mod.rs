@@ -8,5 +8,6 @@ mod heartbeats;
 mod loads;
 mod parts;
 mod registration;
+pub mod rejoining;
 pub mod state;
 pub mod task;

@@ -18,6 +18,7 @@ use super::loads::LoadReports;
 use super::parts::Event;
 pub use super::parts::{LifecycleParts, Registrant};
 use super::registration::{register, send_proof, store_epoch};
+use super::rejoining::Rejoining;
 use super::state::{Effect, FatalReason, Heartbeat, HeartbeatAnswer, ImageSummary, Input, Lifecycle};
 use crate::{limits, metrics};
 use engine::fatal::Fatal;
@@ -32,6 +33,7 @@ pub struct LifecycleTask {
     state: Lifecycle,
     streams: HeartbeatStreams,
     loads: LoadReports,
+    rejoining: Rejoining,
     events: mpsc::Sender<Event>,
     queue: mpsc::Receiver<Event>,
     /// The previous epoch that this registration claimed.
@@ -48,6 +50,7 @@ impl LifecycleTask {
         Self {
             state: Lifecycle::new(parts.timers),
             streams: HeartbeatStreams::new(parts.clone(), events.clone()),
+            rejoining: Rejoining::default(),
             loads: LoadReports::new(parts.handles.vitals.clone()),
             parts,
             events,
@@ -222,6 +225,7 @@ impl LifecycleTask {
             applied_batch_no: heartbeat.applied.0,
             wants_unfence: heartbeat.wants_unfence,
             wants_shutdown: heartbeat.wants_shutdown,
+            is_rejoining: self.rejoining.update(&image, self.parts.registrant.me, heartbeat.epoch),
             applied_chain_hash: if is_applied { image.chain_hash } else { 0 },
             report: Some(self.report()),
             short_of_room: self.parts.handles.disk.is_short(),

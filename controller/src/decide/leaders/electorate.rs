@@ -92,9 +92,9 @@ impl<'a> Electorate<'a> {
         let lost = |b: BrokerId| unproved == Some(b) || self.cannot_prove(b);
         let stays = |b: &BrokerId| self.image.brokers.is_active(*b) && !lost(*b);
         let is_doubted = |b: BrokerId| self.is_doubted(number, old, b);
-        // A change of controller alone must not keep a stuck leader in place. That leader knows its high watermark, and reports any loss.
-        let has_restarted = |b: BrokerId| self.unconfirmed.is_some_and(|u| u.has_seen_restart(b));
-        let may_relieve = |b: &BrokerId| stays(b) && !(is_doubted(*b) && has_restarted(*b));
+        // A change of controller alone must not keep a stuck leader in place.
+        let has_rejoined = |b: BrokerId| self.unconfirmed.is_some_and(|u| u.has_rejoined(b));
+        let may_relieve = |b: &BrokerId| stays(b) && (!is_doubted(*b) || has_rejoined(*b));
         let stays = |b: &BrokerId| stays(b) && !is_doubted(*b);
         let mut isr: Vec<_> = old.isr.iter().copied().filter(stays).collect();
         let leader = self.isr_candidate(old, &isr).or_else(|| self.elr_candidate(old, |b| lost(b) || is_doubted(b)));

@@ -48,9 +48,14 @@ impl ReviewProgress {
             Fact::TopicUndeleted(f) => _ = self.topics.insert(f.topic),
             Fact::ConfigSet(f) => self.note_config(f.resource, &f.key),
             Fact::ConfigUnset(f) => self.note_config(f.resource, &f.key),
-            Fact::BrokerRegistered(_) | Fact::BrokerRemoved(_) => self.inputs = None,
+            Fact::BrokerRegistered(_) | Fact::BrokerRemoved(_) => self.schedule_pass(),
             _ => {}
         }
+    }
+
+    /// Schedules a pass over all topics.
+    pub(crate) fn schedule_pass(&mut self) {
+        self.inputs = None;
     }
 
     fn note_config(&mut self, resource: ConfigResource, key: &str) {
@@ -59,7 +64,7 @@ impl ReviewProgress {
         }
         match resource {
             ConfigResource::Topic(topic) => _ = self.topics.insert(topic),
-            ConfigResource::Cluster | ConfigResource::Broker(_) => self.inputs = None,
+            ConfigResource::Cluster | ConfigResource::Broker(_) => self.schedule_pass(),
         }
     }
 

@@ -16,8 +16,10 @@ type FirstReport = Option<(LeaderEpoch, Millis)>;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Unconfirmed {
     members: BTreeMap<BrokerId, BTreeMap<TopicPartition, FirstReport>>,
-    /// The brokers that have registered with this controller. The others may never have restarted.
+    /// The brokers that have registered with this controller.
     restarted: BTreeSet<BrokerId>,
+    /// The brokers whose heartbeats say that leaders have seen all their logs since they started.
+    rejoined: BTreeSet<BrokerId>,
     /// Replicas whose restart proof has failed on their own disk, and that have not been in the ISR since.
     failed_proofs: BTreeMap<BrokerId, BTreeSet<TopicPartition>>,
     /// Members that join an ISR in the batch being written.
@@ -44,8 +46,14 @@ impl Unconfirmed {
         self.members.get(&broker).is_some_and(|partitions| partitions.contains_key(&at))
     }
 
-    pub(crate) fn has_seen_restart(&self, broker: BrokerId) -> bool {
-        self.restarted.contains(&broker)
+    /// Whether the broker's replicas are unconfirmed only because the controller has changed.
+    pub(crate) fn has_rejoined(&self, broker: BrokerId) -> bool {
+        self.rejoined.contains(&broker) && !self.restarted.contains(&broker)
+    }
+
+    /// Records that a broker has rejoined. Returns true if that is news, and may allow an election.
+    pub(crate) fn note_rejoined(&mut self, broker: BrokerId) -> bool {
+        self.rejoined.insert(broker) && self.has_rejoined(broker) && self.members.contains_key(&broker)
     }
 
     pub(crate) fn proofs_failed(&mut self, broker: BrokerId, partitions: impl Iterator<Item = TopicPartition>) {

@@ -243,6 +243,7 @@ impl Trial {
                 applied: reported.unwrap_or_default().max(self.image.batch_no),
                 wants_unfence: false,
                 wants_shutdown: false,
+                is_rejoining: false,
             };
             self.sessions.on_heartbeat(&self.image, &heartbeat, self.now.mono);
             let (now, timeout) = (self.now.mono, self.sessions.timers().session_timeout_ms);

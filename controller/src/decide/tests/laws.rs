@@ -207,6 +207,7 @@ impl Model {
             applied: node.applied,
             wants_unfence,
             wants_shutdown: node.stopping,
+            is_rejoining: false,
         };
         self.standby.on_heartbeat(&self.image, &beat, self.mono);
         match self.sessions.answer_heartbeat(&self.image, &beat, self.mono, true) {

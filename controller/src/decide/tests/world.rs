@@ -32,6 +32,8 @@ pub(in crate::decide) struct World {
     pub(in crate::decide) sessions: Sessions,
     pub(in crate::decide) mono: u64,
     pub(in crate::decide) streams: BTreeMap<u32, u64>,
+    /// The brokers whose heartbeats say `is_rejoining`.
+    pub(in crate::decide) rejoining: Vec<u32>,
     pub(in crate::decide) last_facts: Vec<Fact>,
     /// Sees every batch, but adds no facts to it.
     pub(in crate::decide) recorder: Recorder,
@@ -66,6 +68,7 @@ impl World {
             sessions: Sessions::new(timers()),
             mono: 10_000,
             streams: BTreeMap::new(),
+            rejoining: Vec::new(),
             last_facts: Vec::new(),
             recorder: Recorder::default(),
         };
@@ -186,6 +189,7 @@ impl World {
             applied: self.image.batch_no,
             wants_unfence: false,
             wants_shutdown: false,
+            is_rejoining: self.rejoining.contains(&id),
         }
     }
 

@@ -22,6 +22,14 @@ use uuid::Uuid;
 const HELD_MAX: usize = 8;
 
 impl Process {
+    /// Returns what the next heartbeat reports as `is_rejoining`.
+    pub(crate) fn update_rejoining(&mut self, epoch: protocol::ids::BrokerEpoch) -> bool {
+        let mut rejoining = self.rejoining;
+        let is_rejoining = rejoining.update(self.image(), self.who().id, epoch);
+        self.rejoining = rejoining;
+        is_rejoining
+    }
+
     pub(super) fn live(&mut self, input: LifeInput, now: Millis) {
         let mut effects = Vec::new();
         self.lifecycle.step(input, self.setup.clock.shows(now), &mut effects);

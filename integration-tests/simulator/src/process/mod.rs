@@ -39,6 +39,7 @@ use log::registry::{Event, Registry};
 use log::storage::Storage;
 use log::storage::memory::MemStorage;
 use log::{Compaction, FlushJob, Flushed, JournalConfig, Progress, SparesConfig, make_durable};
+use membership::lifecycle::rejoining::Rejoining;
 use membership::lifecycle::state::{Input as LifeInput, Lifecycle};
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, Millis, TopicPartition};
@@ -100,6 +101,7 @@ pub(super) struct Process {
     pub(super) claimed: BrokerEpoch,
     pub(super) admissible: bool,
     lifecycle: Lifecycle,
+    rejoining: Rejoining,
     /// The image holds a formed cluster: registration may begin.
     may_register: bool,
     lease: Lease,
@@ -176,6 +178,7 @@ impl Process {
             claimed: BrokerEpoch(0),
             admissible: false,
             lifecycle: Lifecycle::new(setup.timers),
+            rejoining: Rejoining::default(),
             may_register: false,
             lease: Lease::NONE,
             feed: FeedState { source, ..FeedState::default() },

@@ -159,6 +159,22 @@ fn a_restart_keeps_a_member_from_relieving_a_stuck_leader_and_a_new_controller_d
 }
 
 #[test]
+fn a_member_that_restarted_under_an_earlier_controller_does_not_relieve_a_stuck_leader() {
+    let (world, at) = led_by_1("2");
+    let mut scene = Scene::of(world);
+    scene.hang(1);
+    scene.world.set_isr(at, &[1, 2]);
+    scene.world.rejoining = vec![2];
+    restart(&mut scene.world, at, 2);
+    scene.change_controller();
+    scene.pass(15_000);
+    assert_eq!(elected(&scene.world, at), Some((1, false)));
+    scene.world.rejoining.clear();
+    scene.pass(1_000);
+    assert_eq!(elected(&scene.world, at), Some((2, false)));
+}
+
+#[test]
 fn a_snapshot_from_before_the_first_write_does_not_hide_what_a_power_cut_took_from_an_unsynced_topic() {
     // The topic may have gone back to `sync` before the records were synced.
     for (policy, log_end) in [("os", 0), ("os", 50), ("sync", 0), ("sync", 50)] {

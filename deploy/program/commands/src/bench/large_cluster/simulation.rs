@@ -264,7 +264,15 @@ impl Simulation {
 
     fn heartbeat(&self, id: BrokerId) -> Heartbeat {
         let (epoch, applied) = (self.broker(id).epoch, self.image.batch_no);
-        Heartbeat { broker: id, epoch, stream: STREAM, applied, wants_unfence: true, wants_shutdown: false }
+        Heartbeat {
+            broker: id,
+            epoch,
+            stream: STREAM,
+            applied,
+            wants_unfence: true,
+            wants_shutdown: false,
+            is_rejoining: false,
+        }
     }
 }
 
