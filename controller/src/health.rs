@@ -52,6 +52,12 @@ fn condition(report: &NodeReport, arrived: Millis) -> Condition {
         seconds_left: reported.not_after.saturating_sub(signed(report.wall_clock_ms) / 1_000),
         lifetime_seconds: reported.not_after.saturating_sub(reported.not_before),
     };
+    let kept = |aside: protocol::rpc::pb::common::v1::SetAside| SetAside {
+        partitions: aside.partitions,
+        records: aside.records,
+        directory: aside.directory,
+        examples: aside.examples,
+    };
     Condition {
         clock_ahead_ms: known(report.wall_clock_ms).map(|theirs| signed(theirs).saturating_sub(signed(arrived))),
         disk: (disk != Disk::default()).then_some(disk),
@@ -60,12 +66,8 @@ fn condition(report: &NodeReport, arrived: Millis) -> Condition {
             .map(|allowed| Descriptors { used: report.descriptors_used, allowed }),
         rtt_ms: known(report.max_inter_dc_rtt_ms),
         stalled_transactions: report.stalled_transactions,
-        set_aside: report.set_aside.clone().map(|aside| SetAside {
-            partitions: aside.partitions,
-            records: aside.records,
-            directory: aside.directory,
-            examples: aside.examples,
-        }),
+        set_aside: report.set_aside.clone().map(kept),
+        recent_tails: report.recent_tails.clone().map(kept),
         certificates: report.certificates.iter().map(certificate).collect(),
         token_keys_error: Some(report.token_keys_error.clone()).filter(|error| !error.is_empty()),
     }

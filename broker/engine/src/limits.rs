@@ -210,3 +210,5 @@ pub const END_SEARCH_STEPS_PER_MESSAGE: usize = 8;
 pub const EXTRACT_STEP_BYTES: usize = 1024 * 1024;
 /// Partitions that it reads in such a step. Each may have to open a file.
 pub const EXTRACT_STEP_PARTITIONS: usize = 256;
+/// Days for which health mentions a truncated tail, after the day (UTC) on which it was truncated.
+pub const RECENT_TAIL_DAYS: u64 = 1;

@@ -26,6 +26,7 @@ struct State {
     ended: CancellationToken,
     diverged: AtomicBool,
     set_aside: Mutex<Option<SetAside>>,
+    recent_tails: Mutex<Option<SetAside>>,
     /// Locked while an incarnation is written to the data directory.
     storing: Mutex<()>,
 }
@@ -105,6 +106,15 @@ impl History {
     /// The records of earlier incarnations that this broker has set aside, and that nobody has dismissed.
     pub fn set_aside(&self) -> Option<SetAside> {
         self.0.set_aside.lock().clone()
+    }
+
+    /// The records that this broker has truncated lately without knowing whether they were acknowledged.
+    pub(crate) fn recent_tails(&self) -> Option<SetAside> {
+        self.0.recent_tails.lock().clone()
+    }
+
+    pub(crate) fn report_recent_tails(&self, records: Option<SetAside>) {
+        *self.0.recent_tails.lock() = records;
     }
 
     pub(crate) fn report_set_aside(&self, records: Option<SetAside>) {

@@ -6,18 +6,21 @@ use log::data_dir::DataDir;
 use log::{Damage, LogError, StateFile};
 use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::TopicPartition;
 use protocol::metadata::record::Endpoint;
 use protocol::metadata::recovery::follows;
 use protocol::rpc::pb::common::v1::SetAside;
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
-use transport::machine;
+use transport::{clock, machine};
 
 use crate::limits::{ANNOUNCEMENT_STORE_MS, CONTROLLERS_MAX, SET_ASIDE_CHECK_MS, SET_ASIDE_EXAMPLES};
 use crate::link::Controllers;
 use engine::metadata::images::Images;
-use engine::partition::set_aside;
+use engine::partition::{set_aside, strays};
 
 /// The file in the data directory with the last announcement.
 const FILE: &str = "announced";
@@ -139,19 +142,25 @@ impl Succession {
         if dismiss {
             set_aside::dismiss(&self.data)?;
         }
-        let (found, image) = (set_aside::acknowledged(&self.data)?, self.images.load());
+        let (data, history) = (&*self.data, &self.controllers.history);
+        history.report_set_aside(self.report(&set_aside::acknowledged(data)?, &set_aside::acknowledged_dir(data)));
+        let tails = set_aside::recent_tails(data, clock::wall_ms())?;
+        history.report_recent_tails(self.report(&tails, &strays::tails_dir(data)));
+        Ok(())
+    }
+
+    fn report(&self, found: &BTreeMap<TopicPartition, u64>, directory: &Path) -> Option<SetAside> {
+        let image = self.images.load();
         let examples = found.keys().take(SET_ASIDE_EXAMPLES).map(|at| match image.topics.get(at.topic) {
             Some(topic) => format!("{}/{}", topic.name, at.partition),
             None => format!("{}/{}", at.topic, at.partition),
         });
-        let report = SetAside {
+        (!found.is_empty()).then(|| SetAside {
             partitions: found.len() as u64,
             records: found.values().sum(),
-            directory: set_aside::acknowledged_dir(&self.data).display().to_string(),
+            directory: directory.display().to_string(),
             examples: examples.collect(),
-        };
-        self.controllers.history.report_set_aside(Some(report).filter(|report| report.partitions > 0));
-        Ok(())
+        })
     }
 
     /// Stops reporting the records that are set aside now, and returns the directory in which they stay.
@@ -185,7 +194,6 @@ mod tests {
     use log::storage::Storage;
     use log::storage::memory::MemStorage;
     use protocol::metadata::recovery::next_incarnation;
-    use std::path::Path;
     use transport::channel::Dialer;
     use uuid::Uuid;
 

@@ -19,10 +19,10 @@ impl Partition {
             Effect::Append { produced, base, end, leader_epoch } => {
                 return self.append(produced, base, end, leader_epoch, out).map(Some);
             }
-            Effect::Truncate { to, keep_aside } => return self.cut(to, Cut::Tail, keep_aside).map(Some),
-            Effect::Reset { start, keep_aside } => return self.cut(start, Cut::All, keep_aside).map(Some),
+            Effect::Truncate { to, keep_aside } => return self.cut(to, Cut::Tail, keep_aside, out).map(Some),
+            Effect::Reset { start, keep_aside } => return self.cut(start, Cut::All, keep_aside, out).map(Some),
             Effect::ResetForCopy { start, forgotten, keep_aside, overruled } => {
-                return self.cut(start, Cut::ForCopy { forgotten, overruled }, keep_aside).map(Some);
+                return self.cut(start, Cut::ForCopy { forgotten, overruled }, keep_aside, out).map(Some);
             }
             Effect::AdvanceStart { to } => return self.advance_start(to).map(Some),
             Effect::Forward { base, end } => self.forward(base, end, now, out),
@@ -217,7 +217,7 @@ impl Partition {
     /// Truncates the log, or replaces it with an empty one that starts at `to`. With `keep_aside`, the records that an
     /// unclean election has overruled are first copied to a file, since an operator may still want them. A log that is
     /// to be copied again is moved aside as a whole; see [`log::Log::former`].
-    fn cut(&mut self, to: u64, what: Cut, keep_aside: bool) -> Result<Input, Fatal> {
+    fn cut(&mut self, to: u64, what: Cut, keep_aside: bool, out: &dyn PartitionIo) -> Result<Input, Fatal> {
         let (start, before) = (self.log.start_offset(), self.log.end_offset());
         let is_tail = matches!(what, Cut::Tail);
         let overruled = match what {
@@ -230,7 +230,7 @@ impl Partition {
             Cut::All => Some(self.replica.high_watermark()),
             Cut::ForCopy { .. } => None,
         };
-        let kept = self.keep_cut(to, overruled, unsure);
+        let kept = self.keep_cut(to, overruled, unsure, out.wall_ms());
         let cut = kept.and_then(|()| match what {
             Cut::Tail => self.log.truncate(to).map(drop),
             Cut::All => self.log.reset(to),

@@ -1,7 +1,8 @@
 //! Records that a recovery or an old disk has overruled: the ends of logs, and whole logs that the new incarnation never knew, has moved
 //! away, or cannot compare with its own. Those that may have been committed go to `strays/acknowledged/`, and are reported for as long as
 //! they are there. Dismissing them moves them to `strays/tails/`. So it is with the diverged records that a link's resync
-//! rewinds. Any other tail of this cluster's own records goes to `strays/tails/` at once, so none is cut without a copy.
+//! rewinds. Any other tail of this cluster's own records goes to `strays/tails/` at once, with the day in its name, and is reported
+//! as a recent tail for a while. So none is cut without a copy and a report.
 
 use log::LogError;
 use log::data_dir::{DataDir, parse_partition};
@@ -13,12 +14,22 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use super::{Partition, strays};
-use crate::limits::{DISK_FLOOR_BYTES, SMALL_COPY_BYTES};
+use crate::limits::{DISK_FLOOR_BYTES, RECENT_TAIL_DAYS, SMALL_COPY_BYTES};
+
+const DAY_MS: i64 = 86_400_000;
+/// Precedes the number of days since 1970 in the name of a tail.
+const DAY_PREFIX: &str = "day-";
 
 impl Partition {
     /// Keeps what is about to be cut. `overruled`: the records from this offset on may include committed ones. `unsure`: the leader may
     /// never have had the records from this offset on. The log goes on at `to`.
-    pub(super) fn keep_cut(&self, to: u64, overruled: Option<u64>, unsure: Option<u64>) -> Result<(), LogError> {
+    pub(super) fn keep_cut(
+        &self,
+        to: u64,
+        overruled: Option<u64>,
+        unsure: Option<u64>,
+        wall_ms: i64,
+    ) -> Result<(), LogError> {
         let (now, own_from) = (self.replica.wire_state().leader_epoch, self.replica.foreign().log.own_from);
         // A foreign epoch is always far below the leader's.
         let is_recovered = |epoch: u32| is_across_recovery(LeaderEpoch(epoch).max(own_from), now);
@@ -37,7 +48,8 @@ impl Partition {
         let dir = if is_reported { acknowledged_dir(&self.data) } else { strays::tails_dir(&self.data) };
         tracing::warn!(partition = %self.at, from, end, dir = %dir.display(), "the leader lacks records that may have been acknowledged: setting them aside");
         // With the epoch in its name, the file cannot replace other records that once had the same offsets.
-        strays::keep_tail_in(&dir, &format!("{epoch}.batches"), &self.log, &self.data, self.at, from)
+        let day = if overruled.is_some() { String::new() } else { format!("{DAY_PREFIX}{}.", wall_ms / DAY_MS) };
+        strays::keep_tail_in(&dir, &format!("{epoch}.{day}batches"), &self.log, &self.data, self.at, from)
     }
 
     /// Fails unless a copy of the records from this offset on leaves the free space that producers need. Otherwise it would stop the
@@ -95,8 +107,7 @@ pub fn dismissed_dir(data: &DataDir) -> PathBuf {
     strays::tails_dir(data)
 }
 
-fn names(data: &DataDir) -> Result<Vec<String>, LogError> {
-    let dir = acknowledged_dir(data);
+fn names(data: &DataDir, dir: PathBuf) -> Result<Vec<String>, LogError> {
     match data.storage().list(&dir) {
         Ok(entries) => Ok(entries.into_iter().map(|entry| entry.name).collect()),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -115,16 +126,29 @@ fn parse(name: &str) -> Option<(TopicPartition, u64)> {
 
 /// How many offsets each partition has set aside and not dismissed.
 pub fn acknowledged(data: &DataDir) -> Result<BTreeMap<TopicPartition, u64>, LogError> {
+    Ok(count_offsets(&names(data, acknowledged_dir(data))?))
+}
+
+/// How many offsets each partition has recently truncated without knowing whether they were acknowledged.
+pub fn recent_tails(data: &DataDir, wall_ms: i64) -> Result<BTreeMap<TopicPartition, u64>, LogError> {
+    let day_of = |name: &str| name.split('.').find_map(|part| part.strip_prefix(DAY_PREFIX)?.parse::<i64>().ok());
+    let mut names = names(data, strays::tails_dir(data))?;
+    names.retain(|name| day_of(name).is_some_and(|day| day.abs_diff(wall_ms / DAY_MS) <= RECENT_TAIL_DAYS));
+    Ok(count_offsets(&names))
+}
+
+fn count_offsets(names: &[String]) -> BTreeMap<TopicPartition, u64> {
     let mut found = BTreeMap::new();
-    for (at, count) in names(data)?.iter().filter_map(|name| parse(name)) {
+    for (at, count) in names.iter().filter_map(|name| parse(name)) {
         *found.entry(at).or_default() += count;
     }
-    Ok(found)
+    found
 }
 
 /// Moves the acknowledged records to the other kept tails. Durable on return.
 pub fn dismiss(data: &DataDir) -> Result<(), LogError> {
-    let (storage, from, to, names) = (data.storage(), acknowledged_dir(data), dismissed_dir(data), names(data)?);
+    let (storage, from, to) = (data.storage(), acknowledged_dir(data), dismissed_dir(data));
+    let names = names(data, from.clone())?;
     if names.is_empty() {
         return Ok(());
     }

@@ -250,6 +250,7 @@ impl LifecycleTask {
             descriptors_used: open.0,
             descriptors_allowed: open.1,
             set_aside: self.parts.handles.controllers.history.set_aside(),
+            recent_tails: self.parts.handles.controllers.history.recent_tails(),
             max_inter_dc_rtt_ms: self.parts.timers.rtt_ms,
             stalled_transactions: self.parts.handles.stalled.load(Ordering::Relaxed),
             certificates: self.parts.handles.certificates.iter().flat_map(|set| set.expiry_report()).collect(),

@@ -25,6 +25,7 @@ use std::collections::BTreeMap;
 
 const QUORUM_RECOVERED: &str = "quorum-recovered";
 const DC_FAILOVER: &str = "dc-failover";
+pub(crate) const ELECTION_MARKED: &str = "election-marked";
 
 /// What a batch was decided on.
 pub(crate) struct Round<'a> {

@@ -106,7 +106,7 @@ impl Causes<'_> {
             (_, Some(to)) if new.unclean_epoch != old.unclean_epoch => {
                 let reason =
                     "the leader's log could not be confirmed after a restart; replicas set aside what it lacks";
-                out.warn("election-marked", format_args!("{change} (broker {to})"), reason);
+                out.warn(super::ELECTION_MARKED, format_args!("{change} (broker {to})"), reason);
             }
             (Some(from), None) => {
                 let trouble = self.trouble(from).unwrap_or("cannot go on");

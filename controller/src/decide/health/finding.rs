@@ -100,6 +100,8 @@ kinds! {
     NotHeardYet = "not-heard-yet", Unknown;
     EmptyBrokerDown = "empty-broker-down", Note;
     UncleanElection = "unclean-election", Note;
+    UnconfirmedElection = "unconfirmed-election", Note;
+    RecordsTruncated = "records-truncated", Note;
     BrokerPaused = "broker-paused", Note;
     BrokerDraining = "broker-draining", Note;
     GoalOverridden = "goal-overridden", Note;

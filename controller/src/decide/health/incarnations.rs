@@ -19,7 +19,7 @@ pub(crate) struct Incarnations {
     pub(crate) rivals: BTreeMap<u64, Vec<String>>,
 }
 
-/// Acknowledged records that a broker has cut from its logs.
+/// Records that a broker has removed from its logs, and kept in files.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SetAside {
     pub(crate) partitions: u64,
@@ -36,6 +36,8 @@ pub(super) fn findings(image: &MetadataImage, reports: &Reports, found: &mut Vec
     found.extend(known.rivals.iter().map(|(theirs, addresses)| rival(image, known, *theirs, addresses)));
     let aside = reports.brokers.iter().filter_map(|(id, report)| Some((*id, report.condition.set_aside.as_ref()?)));
     found.extend(aside.map(|(broker, records)| set_aside(broker, records)));
+    let tails = reports.brokers.iter().filter_map(|(id, report)| Some((*id, report.condition.recent_tails.as_ref()?)));
+    found.extend(tails.map(|(broker, records)| truncated(broker, records)));
     if let Some(finding) = awaited(image, known).or_else(|| layout(image, known)) {
         found.retain(|other| !matches!(other.kind, Kind::VotersInOneCentre | Kind::ControllersMissing));
         found.push(finding);
@@ -61,14 +63,33 @@ fn rival(image: &MetadataImage, known: &Incarnations, theirs: u64, addresses: &[
     }
 }
 
+impl SetAside {
+    fn extent(&self) -> String {
+        let more = self.partitions.saturating_sub(self.examples.len() as u64);
+        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        format!("up to {} in {}{more}", self.records, self.examples.join(", "))
+    }
+}
+
+fn truncated(broker: BrokerId, tails: &SetAside) -> Finding {
+    Finding {
+        why: format!("a new leader did not have them: {}", tails.extent()),
+        cost: "they may have been acknowledged if they had acks=1, or if brokers were restored from snapshots"
+            .to_owned(),
+        next: format!(
+            "in either case, print them on that broker with `seawall log dump --records {}`, and produce again what you need",
+            tails.directory
+        ),
+        ..Finding::of(Kind::RecordsTruncated, &format!("broker {broker}"), "has truncated records today or yesterday")
+    }
+}
+
 fn set_aside(broker: BrokerId, aside: &SetAside) -> Finding {
-    let SetAside { partitions, records, directory, examples } = aside;
-    let more = partitions.saturating_sub(examples.len() as u64);
-    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    let directory = &aside.directory;
     Finding {
         why: format!(
-            "they may have been acknowledged before a failover, a recovery or the election of a broker with an old disk, and the cluster may lack them now: up to {records} in {}{more}",
-            examples.join(", ")
+            "they may have been acknowledged before a failover, a recovery or the election of a broker with an old disk, and the cluster may lack them now: {}",
+            aside.extent()
         ),
         cost: "consumers do not get them".to_owned(),
         next: format!(
@@ -170,10 +191,11 @@ mod tests {
             reports.incarnations.rivals.insert(7, vec!["c1:9093".to_owned()]);
             let examples = vec!["orders/0".to_owned()];
             let set_aside = Some(SetAside { partitions: 3, records: 9, directory: "/d".to_owned(), examples });
-            let condition = Condition { set_aside, ..Condition::default() };
+            let condition = Condition { recent_tails: set_aside.clone(), set_aside, ..Condition::default() };
             reports.brokers.insert(b(1), BrokerReport { condition, ..BrokerReport::default() });
         });
-        assert_eq!(kinds(&found), [Kind::RivalIncarnation, Kind::RecordsSetAside]);
+        assert_eq!(kinds(&found), [Kind::RivalIncarnation, Kind::RecordsSetAside, Kind::RecordsTruncated]);
+        assert!(found[2].why.ends_with("up to 9 in orders/0 and 2 more"), "{found:?}");
         assert!(found[0].why.contains("incarnation 7 runs at c1:9093"), "{found:?}");
         assert!(found[0].next.contains("--lost eu/west --overrule"), "{found:?}");
         assert!(found[1].why.ends_with("up to 9 in orders/0 and 2 more"), "{found:?}");

@@ -46,6 +46,7 @@ pub(crate) fn verdict(image: &MetadataImage, reports: &Reports, now: Millis) -> 
     found.extend(site_lag::finding(image, &reports.problems.site_lag, &reports.unwell));
     nodes::findings(image, reports, &mut found);
     found.extend(unclean::finding(image, reports.wall_ms));
+    found.extend(unclean::unconfirmed(image, reports.wall_ms));
     addresses::findings(image, reports, &mut found);
     links::findings(image.links.iter(), &reports.links, now, &mut found);
     backup::findings(image, &reports.backup, now, &mut found);

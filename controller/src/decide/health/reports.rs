@@ -79,6 +79,8 @@ pub(crate) struct Condition {
     pub(crate) stalled_transactions: u64,
     /// Acknowledged records that a broker has set aside, and that nobody has dismissed.
     pub(crate) set_aside: Option<SetAside>,
+    /// Records that a broker has truncated lately without knowing whether they were acknowledged.
+    pub(crate) recent_tails: Option<SetAside>,
     /// Its certificates and CAs that have expired, or expire soon.
     pub(crate) certificates: Vec<Certificate>,
     /// Why a broker that accepts tokens has no keys to check them with.

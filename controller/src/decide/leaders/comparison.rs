@@ -78,7 +78,11 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
 
     let mut change = electorate.install(at.partition, old, leader)?;
     let may_diverge = has_witness && !witnesses().any(|(_, end)| continues(&own, end));
-    if leader != member || may_diverge || rivals.iter().any(|b| !logs.is_given_up(*b)) {
+    // Others may have lost unsynced records just after the topic had returned to `sync`, and a snapshot would hide that.
+    let may_hide_loss = !has_witness
+        && image.topic_config(at.topic).flush_policy == FlushPolicy::Sync
+        && logs.ends.iter().any(|(b, end)| !end.damaged && sessions.unconfirmed.has_failed_proof(*b, at));
+    if leader != member || may_diverge || may_hide_loss || rivals.iter().any(|b| !logs.is_given_up(*b)) {
         change.recovery = Some(RecoveryState::Recovering);
     }
     Some(Outcome { leader, change, missing, wait_ms })

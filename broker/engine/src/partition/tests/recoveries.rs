@@ -1,6 +1,6 @@
 //! A replica returns after a recovery of the cluster, with records that the new leader lacks.
 
-use super::super::set_aside::{acknowledged, acknowledged_dir, dismiss, dismissed_dir};
+use super::super::set_aside::{acknowledged, acknowledged_dir, dismiss, dismissed_dir, recent_tails};
 use super::*;
 use crate::limits::DISK_FLOOR_BYTES;
 use protocol::limits::RECOVERY_GAP;
@@ -214,4 +214,26 @@ fn records_that_only_their_leader_has_acknowledged_are_kept_after_a_clean_electi
     trio.reconnect();
     trio.assert_equal(3);
     assert_eq!(trio.kept(1), (0, 1));
+}
+
+/// Two snapshots confirm each other, and a failover takes its replicas for complete. So neither election is marked.
+#[test]
+fn records_above_a_lost_high_watermark_are_reported_for_a_day_after_an_election_that_seemed_clean() {
+    for is_failover in [false, true] {
+        let mut trio = Trio::split(true);
+        trio.power_cycle(1);
+        if is_failover {
+            trio.recover_with_3(LOSSLESS);
+        } else {
+            trio.commit(|view| {
+                (view.leader, view.leader_epoch) = (Some(BrokerId(3)), view.leader_epoch.next());
+                (view.isr, view.elr) = ([BrokerId(3)].into(), [BrokerId(1), BrokerId(2)].into());
+            });
+        }
+        trio.reconnect();
+        trio.power_cycle(1);
+        let after = |hours: i64| recent_tails(trio.data(1), hours * 3_600_000).expect("a sound disk");
+        assert_eq!([after(0), after(24), after(48)], [[(AT, 2)].into(), [(AT, 2)].into(), [].into()]);
+        assert_eq!(trio.kept(1), (0, 1));
+    }
 }

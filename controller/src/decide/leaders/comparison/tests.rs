@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::decide::command::{Command, ReportLogEnds};
+use crate::decide::health;
+use crate::decide::limits::UNCLEAN_SHOWN_MS;
 use crate::decide::tests::scene::Scene;
 use crate::decide::tests::world::*;
 use protocol::error::ErrorCode;
@@ -248,4 +250,26 @@ fn a_log_that_wins_only_by_a_later_epoch_leads_in_an_epoch_that_is_marked() {
     world.run(Command::ReportLogEnds(ReportLogEnds { broker: b(1), epoch: world.epoch(1), ends })).expect("taken");
     come_back(&mut world, at, 2, 200);
     assert_eq!(elected(&world, at), Some((1, true)));
+}
+
+#[test]
+fn health_tells_of_a_synced_log_that_leads_after_the_others_have_lost_unsynced_records() {
+    let (mut world, at) = after_power_cut("2", &[1, 2, 3]);
+    come_back(&mut world, at, 1, 100);
+    for id in [2, 3] {
+        world.restart(id, 2);
+        world.report_end(at, id, 100);
+        world.prove(id, &[]);
+        world.unfence(id);
+    }
+    world.pass(2_000, &[1, 2, 3]);
+    assert_eq!(elected(&world, at), Some((1, true)));
+    let mut image = world.image.clone();
+    world.recorder.take_new().into_iter().for_each(|event| image.events.put(event));
+    let notes = |wall_ms| {
+        let found = health::verdict(&image, &health::Reports { wall_ms, ..Default::default() }, world.mono);
+        found.into_iter().filter(|f| f.kind == health::Kind::UnconfirmedElection).map(|f| f.why).collect::<String>()
+    };
+    assert!(notes(world.now().wall).ends_with("t/0 (broker 1)"));
+    assert_eq!(notes(world.now().wall + UNCLEAN_SHOWN_MS), "");
 }
