@@ -584,9 +584,11 @@ impl Model {
                 self.elections += 1;
                 assert!(image.brokers.is_active(leader), "{at}: {leader} elected while not active");
                 if change.recovery == Some(RecoveryState::Recovering) && lossy.contains(&at) {
-                    // An empty member cannot be told from an old disk. Passing it over gives up nothing.
-                    let has_member = old.isr.iter().chain(&old.elr).any(|b| image.brokers.is_active(*b));
-                    assert!(!has_member || self.committed[&at] == 0, "{at}: {old:?}");
+                    // A lone, empty member cannot be told from a snapshot if others have lost records.
+                    let is_contradicted =
+                        |b: &BrokerId| old.isr.is_empty() && old.elr == [*b] && self.committed[&at] == 0;
+                    let mut members = old.isr.iter().chain(&old.elr).filter(|b| image.brokers.is_active(**b));
+                    assert!(members.all(is_contradicted), "{at}: {old:?}");
                     self.unclean += 1;
                     let end = self.nodes[&leader.0].ends.get(&at).copied().unwrap_or(0);
                     self.committed.insert(at, end);

@@ -166,11 +166,13 @@ impl Laws {
         for fact in &batch.facts {
             if let Fact::UncleanElection(unclean) = fact {
                 let at = TopicPartition { topic: unclean.topic, partition: unclean.partition };
-                // A topic that does not sync comes back by itself once it has no replica that is known to be complete. So may one that
-                // has returned to `sync`, but only with everything that it has acknowledged since.
-                let is_by_policy = self.unsynced.contains(&at.topic)
-                    && (after.topic_config(at.topic).flush_policy != FlushPolicy::Sync
-                        || unclean.log_end >= self.replicas.acked_under_sync(at));
+                // A topic that does not sync comes back by itself once it has no replica that is known to be complete. One that has
+                // returned to `sync` waits for an operator then. It may only pass over a member that could be a snapshot, and has to
+                // keep everything that it has acknowledged since.
+                let passes_over_member = self.unsynced.contains(&at.topic)
+                    && before.topics.partition(at).is_some_and(|old| !old.elr.is_empty())
+                    && unclean.log_end >= self.replicas.acked_under_sync(at);
+                let is_by_policy = passes_over_member || after.topic_config(at.topic).flush_policy != FlushPolicy::Sync;
                 let asked = self.unclean_asked.contains(&at) || is_by_policy;
                 let what = || format!("{at}: an unclean election that nobody asked for");
                 holds(Law::ElectedFromMembers, asked, what)?;
