@@ -221,7 +221,7 @@ impl Sessions {
     ) -> HeartbeatDecision {
         let known = image.brokers.get(heartbeat.broker).map(|b| b.epoch);
         let counts = known == Some(heartbeat.epoch) && self.on_heartbeat(image, heartbeat, now);
-        if counts && !heartbeat.is_rejoining && self.unconfirmed.note_rejoined(heartbeat.broker) {
+        if counts && self.unconfirmed.on_heartbeat(heartbeat) {
             self.progress.review.schedule_pass();
         }
         // If the heartbeat's epoch is higher than the image's, this controller has not applied the registration yet.

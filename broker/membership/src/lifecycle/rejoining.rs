@@ -2,30 +2,40 @@
 //! pass that proof, too. Heartbeats report this, because a controller that became active after the restart cannot tell it from the image.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use protocol::ids::{BatchNo, BrokerEpoch, BrokerId};
+use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::topics::Topic;
 
-/// The progress of one process. Once it has rejoined, every place that it gets comes from following a leader.
-#[derive(Debug, Clone, Copy, Default)]
+/// The progress of one process.
+#[derive(Debug, Clone, Default)]
 pub struct Rejoining {
-    /// The last image that was examined.
-    examined: Option<BatchNo>,
-    is_over: bool,
+    /// The partitions in which it has such a place. None until it is unfenced; after that the list only shrinks.
+    places: Option<Vec<TopicPartition>>,
+    /// The last image that was examined, and the result.
+    examined: Option<(BatchNo, bool)>,
 }
 
 impl Rejoining {
-    /// Examines an image, and returns whether the process with this registration is still rejoining.
+    /// Examines an image, and returns whether the process with this registration has yet to rejoin a partition of a live topic.
     pub fn update(&mut self, image: &MetadataImage, me: BrokerId, epoch: BrokerEpoch) -> bool {
-        if !self.is_over && self.examined.replace(image.batch_no) != Some(image.batch_no) {
-            let topics = &image.topics;
-            let is_in_elr = |at| topics.partition(at).is_some_and(|state| state.elr.contains(&me));
-            // A broker leaves every ISR before it is unfenced, except those of deleted topics.
-            let is_member = |at| is_in_elr(at) || topics.partition(at).is_some_and(|state| state.isr.contains(&me));
-            self.is_over = image.brokers.get(me).is_some_and(|broker| broker.epoch == epoch && !broker.is_fenced())
-                && !topics.deleted_replicas_on(me).any(is_member)
-                && !topics.replicas_on(me).any(is_in_elr);
+        if let Some((_, result)) = self.examined.filter(|(batch_no, _)| *batch_no == image.batch_no) {
+            return result;
         }
-        !self.is_over
+        let topics = &image.topics;
+        if self.places.is_none() && image.brokers.get(me).is_some_and(|b| b.epoch == epoch && !b.is_fenced()) {
+            self.places = Some(topics.replicas_on(me).chain(topics.deleted_replicas_on(me)).collect());
+        }
+        let Some(places) = &mut self.places else { return true };
+        let is_live = |at: &TopicPartition| topics.get(at.topic).is_some_and(Topic::is_live);
+        // A broker leaves every ISR before it is unfenced, except those of deleted topics. These are restored without a leader.
+        places.retain(|at| {
+            topics.partition(*at).is_some_and(|state| {
+                state.elr.contains(&me) || (state.isr.contains(&me) && (state.leader.is_none() || !is_live(at)))
+            })
+        });
+        let result = places.iter().any(is_live);
+        self.examined = Some((image.batch_no, result));
+        result
     }
 }
 
@@ -33,6 +43,7 @@ impl Rejoining {
 mod tests {
     use super::*;
     use engine::testing::{at, image};
+    use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{Fact, PartitionChange, PartitionsChanged};
 
     #[test]

@@ -3,7 +3,8 @@
 //! A restart proof cannot tell a disk from a copy that was made while the previous process ran. So such a member is *unconfirmed*, and
 //! only `comparison` elects it. This state is never stored: a new controller doubts every member that is not following a leader.
 
-use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
+use crate::decide::command::Heartbeat;
+use protocol::ids::{BatchNo, BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::Fact;
 use protocol::metadata::topics::Partition;
@@ -20,6 +21,8 @@ pub(crate) struct Unconfirmed {
     restarted: BTreeSet<BrokerId>,
     /// The brokers whose heartbeats say that leaders have seen all their logs since they started.
     rejoined: BTreeSet<BrokerId>,
+    /// They say nothing of deleted topics, so they count only from the batch on that may last have restored one.
+    heartbeats_from: BatchNo,
     /// Replicas whose restart proof has failed on their own disk, and that have not been in the ISR since.
     failed_proofs: BTreeMap<BrokerId, BTreeSet<TopicPartition>>,
     /// Members that join an ISR in the batch being written.
@@ -29,7 +32,7 @@ pub(crate) struct Unconfirmed {
 impl Unconfirmed {
     /// For a controller that knows only the image.
     pub(crate) fn of(image: &MetadataImage) -> Self {
-        let mut unconfirmed = Self::default();
+        let mut unconfirmed = Self { heartbeats_from: image.batch_no, ..Self::default() };
         for topic in image.topics.iter() {
             for (partition, state) in (0..).zip(topic.partitions.iter()) {
                 let at = TopicPartition { topic: topic.id, partition };
@@ -51,8 +54,12 @@ impl Unconfirmed {
         self.rejoined.contains(&broker) && !self.restarted.contains(&broker)
     }
 
-    /// Records that a broker has rejoined. Returns true if that is news, and may allow an election.
-    pub(crate) fn note_rejoined(&mut self, broker: BrokerId) -> bool {
+    /// Returns true if the heartbeat has news that may allow an election.
+    pub(crate) fn on_heartbeat(&mut self, heartbeat: &Heartbeat) -> bool {
+        let broker = heartbeat.broker;
+        if heartbeat.is_rejoining || heartbeat.applied < self.heartbeats_from {
+            return false;
+        }
         self.rejoined.insert(broker) && self.has_rejoined(broker) && self.members.contains_key(&broker)
     }
 
@@ -76,6 +83,10 @@ impl Unconfirmed {
                 self.failed_proofs.entry(new.broker).or_default().retain(|at| hosted.contains_key(at));
                 self.restarted.insert(new.broker);
                 self.joining.retain(|(broker, _)| *broker != new.broker);
+            }
+            Fact::TopicUndeleted(_) => {
+                self.rejoined.clear();
+                self.heartbeats_from = BatchNo(image.batch_no.0 + 1);
             }
             Fact::PartitionsChanged(changed) => {
                 for change in &changed.changes {

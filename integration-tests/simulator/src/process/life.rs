@@ -24,7 +24,7 @@ const HELD_MAX: usize = 8;
 impl Process {
     /// Returns what the next heartbeat reports as `is_rejoining`.
     pub(crate) fn update_rejoining(&mut self, epoch: protocol::ids::BrokerEpoch) -> bool {
-        let mut rejoining = self.rejoining;
+        let mut rejoining = std::mem::take(&mut self.rejoining);
         let is_rejoining = rejoining.update(self.image(), self.who().id, epoch);
         self.rejoining = rejoining;
         is_rejoining

@@ -28,7 +28,12 @@ pub(super) fn check(
     };
     let awaited = |state: &Partition| {
         let is_served = state.leader.is_some() && state.isr.iter().any(runs);
-        state.isr.iter().chain(&state.elr).copied().find(|id| !is_served && !runs(id))
+        state
+            .isr
+            .iter()
+            .chain(&state.elr)
+            .copied()
+            .find(|id| !is_served && before.brokers.get(*id).is_some() && !runs(id))
     };
     let syncs = |image: &MetadataImage, topic: &Topic| image.topic_config(topic.id).flush_policy == FlushPolicy::Sync;
     let stops_syncing = |topic: &&Topic| {

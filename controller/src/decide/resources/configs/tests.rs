@@ -169,7 +169,7 @@ fn settings_under_which_no_member_could_stay_in_a_group_are_refused() {
 fn a_topic_keeps_syncing_while_its_replicas_are_down() {
     let changes = [
         (ResourceTopic, "t", ("flush.policy", "os")),
-        (ResourceTopic, "t", ("flush.messages", "1000")),
+        (ResourceTopic, "t", ("flush.ms", "1000")),
         (ResourceCluster, "", ("flush.policy", "interval")),
     ];
     for (kind, name, setting) in changes {
