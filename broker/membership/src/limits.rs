@@ -9,6 +9,8 @@ pub const CONTROLLERS_MAX: usize = 32;
 pub const ANNOUNCEMENT_STORE_MS: u64 = 500;
 /// Time between two counts of the records that were set aside after a recovery, ms: how late health may learn of them.
 pub const SET_ASIDE_CHECK_MS: u64 = 1_000;
+/// One in so many of those checks also lists the truncated tails, of which there can be many more.
+pub const CHECKS_PER_TAIL_COUNT: u32 = 5;
 /// Partitions with such records that are reported by name. Every heartbeat repeats them.
 pub const SET_ASIDE_EXAMPLES: usize = 3;
 /// Items of the metadata feed folded into one image: a busy broker plans once for what came meanwhile, and a thread is

@@ -17,7 +17,9 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use transport::{clock, machine};
 
-use crate::limits::{ANNOUNCEMENT_STORE_MS, CONTROLLERS_MAX, SET_ASIDE_CHECK_MS, SET_ASIDE_EXAMPLES};
+use crate::limits::{
+    ANNOUNCEMENT_STORE_MS, CHECKS_PER_TAIL_COUNT, CONTROLLERS_MAX, SET_ASIDE_CHECK_MS, SET_ASIDE_EXAMPLES,
+};
 use crate::link::Controllers;
 use engine::metadata::images::Images;
 use engine::partition::{set_aside, strays};
@@ -144,8 +146,13 @@ impl Succession {
         }
         let (data, history) = (&*self.data, &self.controllers.history);
         history.report_set_aside(self.report(&set_aside::acknowledged(data)?, &set_aside::acknowledged_dir(data)));
-        let tails = set_aside::recent_tails(data, clock::wall_ms())?;
-        history.report_recent_tails(self.report(&tails, &strays::tails_dir(data)));
+        Ok(())
+    }
+
+    /// Counts the recent tails for heartbeats to report. Blocks.
+    fn count_tails(&self) -> Result<(), LogError> {
+        let tails = set_aside::recent_tails(&self.data, clock::wall_ms())?;
+        self.controllers.history.report_recent_tails(self.report(&tails, &strays::tails_dir(&self.data)));
         Ok(())
     }
 
@@ -177,9 +184,14 @@ impl Succession {
     pub async fn watch_set_aside(self: Arc<Self>, stop: CancellationToken) {
         let mut checks = tokio::time::interval(Duration::from_millis(SET_ASIDE_CHECK_MS));
         checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut turns = (0..CHECKS_PER_TAIL_COUNT).cycle();
         while stop.run_until_cancelled(checks.tick()).await.is_some() {
-            let succession = Arc::clone(&self);
-            if let Ok(Err(error)) = machine::blocking(move || succession.count(false)).await {
+            let (succession, counts_tails) = (Arc::clone(&self), turns.next() == Some(0));
+            let count = move || {
+                succession.count(false)?;
+                if counts_tails { succession.count_tails() } else { Ok(()) }
+            };
+            if let Ok(Err(error)) = machine::blocking(count).await {
                 tracing::warn!(%error, "the records that were set aside cannot be listed");
             }
         }

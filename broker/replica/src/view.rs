@@ -160,6 +160,12 @@ impl PartitionView {
         is_across_recovery(epoch, self.leader_epoch) && self.lossless_since.is_none_or(|since| epoch < since)
     }
 
+    /// Whether an unclean or unconfirmed election may have lost records that this cluster committed up to this epoch.
+    pub fn predates_unclean(&self, epoch: LeaderEpoch) -> bool {
+        // A mirror can fetch its records again.
+        !self.foreign.is_mirror() && Some(epoch.max(self.foreign.log.own_from)) < self.unclean.epoch
+    }
+
     /// Whether broker `id` is an observer that is not promoted.
     pub fn is_observer(&self, id: BrokerId) -> bool {
         self.members.get(&id).is_some_and(|member| !member.can_join_isr)

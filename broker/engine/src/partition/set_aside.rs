@@ -48,7 +48,7 @@ impl Partition {
         let dir = if is_reported { acknowledged_dir(&self.data) } else { strays::tails_dir(&self.data) };
         tracing::warn!(partition = %self.at, from, end, dir = %dir.display(), "the leader lacks records that may have been acknowledged: setting them aside");
         // With the epoch in its name, the file cannot replace other records that once had the same offsets.
-        let day = if overruled.is_some() { String::new() } else { format!("{DAY_PREFIX}{}.", wall_ms / DAY_MS) };
+        let day = if is_reported { String::new() } else { format!("{DAY_PREFIX}{}.", wall_ms / DAY_MS) };
         strays::keep_tail_in(&dir, &format!("{epoch}.{day}batches"), &self.log, &self.data, self.at, from)
     }
 
@@ -129,7 +129,7 @@ pub fn acknowledged(data: &DataDir) -> Result<BTreeMap<TopicPartition, u64>, Log
     Ok(count_offsets(&names(data, acknowledged_dir(data))?))
 }
 
-/// How many offsets each partition has recently truncated without knowing whether they were acknowledged.
+/// How many offsets each partition has recently truncated, apart from those that [`acknowledged`] counts.
 pub fn recent_tails(data: &DataDir, wall_ms: i64) -> Result<BTreeMap<TopicPartition, u64>, LogError> {
     let day_of = |name: &str| name.split('.').find_map(|part| part.strip_prefix(DAY_PREFIX)?.parse::<i64>().ok());
     let mut names = names(data, strays::tails_dir(data))?;

@@ -289,7 +289,12 @@ impl Following {
 
     fn cut(&mut self, to: u64, reset: bool, own: &mut Own, now: Now, effects: &mut Vec<Effect>) -> Option<LogOp> {
         let overruled = to < own.high_watermark.get();
-        let predates_unclean = to < own.log.end && own.agreed_epoch() < self.view.unclean.epoch;
+        let predates_unclean = if to < own.log.end {
+            own.agreed_epoch() < self.view.unclean.epoch
+        } else {
+            // The leader's retention has passed this log, so nobody can tell whether it ever had these records.
+            own.log.start < own.log.end && own.agreed_epoch().is_some_and(|epoch| self.view.predates_unclean(epoch))
+        };
         let keep_aside = overruled || predates_unclean || self.may_be_overruled(own);
         let copies_anew = overruled && !reset && self.view.config.compacts;
         // An empty mirror starts earlier if the first foreign batch reaches below its start.

@@ -470,7 +470,7 @@ impl Leadership {
         let answer = self.compare_epochs(s, own);
         let cuts_first = s.last_epoch.is_some_and(|last| match answer {
             ToFollower::Diverged { .. } => true,
-            ToFollower::BeginAt { .. } => is_across_recovery(last, self.epoch()),
+            ToFollower::BeginAt { .. } => is_across_recovery(last, self.epoch()) || self.view.predates_unclean(last),
             _ => false,
         });
         if !cuts_first && self.must_copy_anew(s, own) { self.copy_anew(own) } else { answer }

@@ -74,10 +74,10 @@ impl SetAside {
 fn truncated(broker: BrokerId, tails: &SetAside) -> Finding {
     Finding {
         why: format!("a new leader did not have them: {}", tails.extent()),
-        cost: "they may have been acknowledged if they had acks=1, or if brokers were restored from snapshots"
+        cost: "they may have been acknowledged if they had acks=1, after an unclean election, or if brokers run on snapshots"
             .to_owned(),
         next: format!(
-            "in either case, print them on that broker with `seawall log dump --records {}`, and produce again what you need",
+            "if so, print the newest files {}/*.day-* on that broker with `seawall log dump --records`, and produce again what you need",
             tails.directory
         ),
         ..Finding::of(Kind::RecordsTruncated, &format!("broker {broker}"), "has truncated records today or yesterday")

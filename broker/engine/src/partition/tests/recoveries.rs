@@ -237,3 +237,19 @@ fn records_above_a_lost_high_watermark_are_reported_for_a_day_after_an_election_
         assert_eq!(trio.kept(1), (0, 1));
     }
 }
+
+#[test]
+fn records_that_an_old_disk_lacks_are_reported_though_its_retention_has_passed_them() {
+    let mut trio = Trio::split(true);
+    let before = trio.log(1).2;
+    trio.cut_off = [BrokerId(1), BrokerId(2)].into();
+    trio.commit(|view| {
+        (view.leader, view.leader_epoch) = (Some(BrokerId(3)), view.leader_epoch.next());
+        (view.isr, view.elr) = ([BrokerId(3)].into(), [].into());
+        (view.rule.min_replicas, view.unclean.epoch) = (1, Some(view.leader_epoch));
+    });
+    trio.outrun();
+    trio.reconnect();
+    trio.assert_equal(8);
+    assert_eq!(trio.reported(1), before.to_vec());
+}

@@ -131,7 +131,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         Ok(())
     }
 
-    /// The offsets of a log that leaves this broker, if it may have acknowledged records that a recovery has lost. No
+    /// The offsets of a log that leaves this broker, if it may have acknowledged records that a recovery or an election has lost. No
     /// leader will compare it with its own any more, so all of it counts.
     fn overruled_offsets(&self, at: TopicPartition) -> Option<Range<u64>> {
         let Some(log) = self.log_of(at) else { return self.overruled.get(&at).cloned() };
@@ -142,7 +142,11 @@ impl<Io: CoreIo> ShardCore<Io> {
         };
         let agreed = agreed.filter(|_| !offsets.is_empty())?;
         let may_be_lost = match PartitionView::of(&self.image, at, self.me) {
-            Some(view) => view.may_lack(agreed),
+            Some(view) => {
+                let is_wanted =
+                    self.image.topics.get(at.topic).is_some_and(|topic| topic.is_live() || topic.is_restorable());
+                view.may_lack(agreed) || (is_wanted && view.predates_unclean(agreed))
+            }
             // If no recovery has lost the partition, its topic was purged.
             None => {
                 let cluster = &self.image.cluster;

@@ -185,12 +185,12 @@ fn a_topic_keeps_syncing_while_its_replicas_are_down() {
             assert_eq!(refusal.code, ErrorCode::RefusedBySafetyRule);
             assert!(refusal.message.contains("t/0 waits for broker"), "{refusal:?}");
             world.run(change(kind, name, &[("retention.ms", "5000")], &[])).expect("other settings may change");
+            world.pass(30_000, &[]);
             for id in [1, 2] {
                 world.restart(id, 2);
                 world.prove(id, &[at]);
                 world.unfence(id);
             }
-            world.pass(10_000, &[1, 2]);
             [1, 2].into_iter().for_each(|id| world.report_end(at, id, 5));
             world.run(change(kind, name, &[setting], &[])).expect("the partition has a leader again");
         }

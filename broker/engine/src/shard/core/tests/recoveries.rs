@@ -2,7 +2,10 @@
 
 use super::*;
 use crate::partition::set_aside::{acknowledged, dismiss};
-use protocol::metadata::record::METADATA_VERSION_MAX;
+use protocol::metadata::draft::Fold;
+use protocol::metadata::record::{
+    Fact, LeaderChange, METADATA_VERSION_MAX, PartitionChange, PartitionsChanged, RecoveryState,
+};
 use protocol::metadata::recovery::{begin_again, next_incarnation};
 use replica::producers::Producers;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -119,4 +122,19 @@ fn a_report_waits_for_room_and_never_replaces_an_earlier_one() {
     core.plan_everything(NOW);
     assert_eq!(reported(&core), 1);
     dismiss(&core.data).expect("the name is free");
+}
+
+#[test]
+fn a_replica_that_is_moved_away_after_an_unconfirmed_election_is_reported() {
+    for (recovery, expected) in [(Some(RecoveryState::Recovering), (1, 0)), (None, (0, 1))] {
+        let (mut core, mut image) = (core(&MemStorage::new()), image());
+        for (leader, recovery) in [(LeaderChange::Nobody, None), (LeaderChange::Broker(BrokerId(2)), recovery)] {
+            let changes = vec![PartitionChange { leader, recovery, ..Default::default() }];
+            image.fold(&Fact::PartitionsChanged(PartitionsChanged { topic: at(10, 0).topic, changes }));
+        }
+        find(&mut core, at(10, 0));
+        take(&mut core, image);
+        core.carry_out(Op::Remove(at(10, 0)), EPOCH, NOW).expect("a sound disk");
+        assert_eq!((reported(&core), core.data.removed().expect("lists").len()), expected);
+    }
 }
