@@ -2,24 +2,18 @@
 
 pub mod chaos;
 pub mod checker;
-pub mod cluster;
-pub mod command;
 pub mod compose;
 pub mod damage;
 pub mod fuzz;
 pub mod hostile;
-pub mod linked;
+pub mod kit;
 pub mod mutants;
 pub mod network_tests;
 pub mod observe;
-pub mod regions;
 pub mod service_sim;
-pub mod slots;
-pub mod small_disk;
 pub mod syscalls;
 pub mod tidy;
 pub mod torture;
-pub mod wait;
 pub mod wire;
 
 pub use simulator::{panics, random};

@@ -5,7 +5,7 @@
 //! no influence. Exit codes: 0 measured, 1 something failed, 2 wrong arguments.
 
 use deploy::dev::state::State;
-use integration_tests::cluster::{Options, TestCluster};
+use integration_tests::kit::cluster::{Options, TestCluster};
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;

@@ -1,8 +1,8 @@
 //! Causes the faults of a plan in a cluster of real processes. After each round every node is ready again.
 
 use super::plan::Round;
-use crate::cluster::TestCluster;
-use crate::wait::hold_fault;
+use crate::kit::cluster::TestCluster;
+use crate::kit::wait::hold_fault;
 use deploy::dev::layout::{NodeName, Role};
 use deploy::dev::process::Signal;
 use std::time::Duration;
@@ -72,12 +72,12 @@ pub fn run(cluster: &TestCluster, round: &Round, done: &mut Done, fell_behind: &
         Round::LongControllerOutage { node } => {
             cluster.kill(*node);
             done.killed(*node);
-            crate::wait::eventually("the others have compacted what the controller misses", || {
+            crate::kit::wait::eventually("the others have compacted what the controller misses", || {
                 if fell_behind() { Ok(()) } else { Err("not yet".to_owned()) }
             });
             cluster.start_nodes(&[*node]);
         }
     }
     let everyone = cluster.names();
-    cluster.cluster.wait_ready(&everyone, crate::wait::PATIENCE, |_| ()).unwrap_or_else(|error| panic!("{error}"));
+    cluster.cluster.wait_ready(&everyone, crate::kit::wait::PATIENCE, |_| ()).unwrap_or_else(|error| panic!("{error}"));
 }

@@ -5,7 +5,7 @@
 use super::history::{RunHistory, source};
 use super::stamp::{Partition, Stamp};
 use crate::checker::event::{Answer, NO_ANSWER, Op, Process};
-use crate::wait::{eventually_async, within_patience_async};
+use crate::kit::wait::{eventually_async, within_patience_async};
 use crate::wire;
 use bytes::Bytes;
 use protocol::batch::{Limits, batches, records};

@@ -235,7 +235,7 @@ async fn change(address: String, turn: usize) -> bool {
 pub async fn set_for_cluster(bootstrap: &str, configs: &[(&str, &str)]) {
     let set: Vec<ConfigEntry> =
         configs.iter().map(|(key, value)| ConfigEntry { key: (*key).to_owned(), value: (*value).to_owned() }).collect();
-    crate::wait::eventually_async("the cluster's configs are set", || async {
+    crate::kit::wait::eventually_async("the cluster's configs are set", || async {
         let address = bootstrap.split(',').next().unwrap_or_default();
         let request = AlterConfigsRequest {
             kind: ResourceKind::ResourceCluster.into(),

@@ -9,7 +9,7 @@ use crate::chaos::stamp::Partition;
 use crate::chaos::workload::ClientState;
 use crate::checker::event::Phase;
 use crate::checker::{Verdict, report};
-use crate::command::sh;
+use crate::kit::command::sh;
 use deploy::bench::stats::Distribution;
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -6,7 +6,7 @@ use super::{CLIENT_PORT, CONTROLLER_PORT, DCS, Failure, HTTP_PORT, TOPIC, bootst
 use crate::chaos::history::RunHistory;
 use crate::chaos::read_back;
 use crate::checker::event::Step;
-use crate::wait::{hold_fault, within_patience, within_patience_async};
+use crate::kit::wait::{hold_fault, within_patience, within_patience_async};
 use client::ClientConfig;
 use client::admin::{Admin, wire};
 use deploy::http;

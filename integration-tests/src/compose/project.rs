@@ -1,9 +1,9 @@
 //! An instance of `deploy/compose/three-dc.yaml`, with the commands that docs/operations/compose.md gives to operators.
 
 use super::Failure;
-use crate::command::sh;
+use crate::kit::command::sh;
+use crate::kit::wait::within_patience;
 use crate::tidy;
-use crate::wait::within_patience;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 

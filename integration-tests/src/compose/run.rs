@@ -134,7 +134,7 @@ async fn create_topic(admin: &client::admin::Admin) -> Result<(), Failure> {
         replicas: 3,
         configs: configs.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec(),
     };
-    crate::wait::within_patience_async("the topic is created", || async {
+    crate::kit::wait::within_patience_async("the topic is created", || async {
         match admin.create_topic(&wanted, false).await {
             Ok(_) => Ok(()),
             // The answer to the first request was lost.

@@ -55,7 +55,7 @@ pub fn main(words: &[String]) -> ExitCode {
             Run::start(&program, options.size).and_then(|mut run| run.large_requests(options.clients))
         }
         What::FullDisk => {
-            if let Some(why) = crate::small_disk::refusal() {
+            if let Some(why) = crate::kit::small_disk::refusal() {
                 eprintln!("this machine cannot mount a small file system, so nothing was tested: {why}");
                 return ExitCode::from(NO_DISK);
             }

@@ -3,8 +3,8 @@
 use super::run::Run;
 use super::victim::{TOPIC, fill};
 use super::watch::pids;
-use crate::small_disk::SmallDisk;
-use crate::wait::within_patience;
+use crate::kit::small_disk::SmallDisk;
+use crate::kit::wait::within_patience;
 use crate::wire;
 use bytes::Bytes;
 use deploy::dev::layout::{NodeName, Role};
@@ -66,7 +66,7 @@ impl Run {
         self.check_retention(broker, led, &disks[0])?;
         disks.iter().try_for_each(SmallDisk::free)?;
         let names = self.cluster.names();
-        let ready = self.cluster.cluster.wait_ready(&names, crate::wait::PATIENCE, |_| ());
+        let ready = self.cluster.cluster.wait_ready(&names, crate::kit::wait::PATIENCE, |_| ());
         ready.map_err(|error| error.to_string())?;
         self.wait_until_in_sync()?;
         let after = self.work_for(4)?;
@@ -112,7 +112,7 @@ impl Run {
         self.cluster.kill(name);
         let small = SmallDisk::mount(&self.folder().join(format!("{name}.image")), &self.cluster.data_dir(name))?;
         self.cluster.cluster.start(&[name]).map_err(|error| error.to_string())?;
-        let ready = self.cluster.cluster.wait_ready(&[name], crate::wait::PATIENCE, |_| ());
+        let ready = self.cluster.cluster.wait_ready(&[name], crate::kit::wait::PATIENCE, |_| ());
         ready.map_err(|error| error.to_string())?;
         Ok(small)
     }

@@ -74,7 +74,7 @@ impl Run {
         let mut short = 0;
         while !loading.is_finished() {
             short = short.max(self.under_replicated()?);
-            crate::wait::hold_fault(Duration::from_millis(250));
+            crate::kit::wait::hold_fault(Duration::from_millis(250));
         }
         let flow = self.runtime.block_on(loading).map_err(|error| error.to_string())??;
         let ended = Instant::now();

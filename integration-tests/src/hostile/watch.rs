@@ -1,6 +1,6 @@
 //! Watches the nodes' processes during an attack: that they keep running, and how much memory they use.
 
-use crate::cluster::TestCluster;
+use crate::kit::cluster::TestCluster;
 use deploy::dev::layout::NodeName;
 use deploy::dev::process::ProcessState;
 use std::collections::BTreeMap;

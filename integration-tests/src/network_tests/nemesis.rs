@@ -8,7 +8,7 @@ use super::plan::{EVERYTHING, Fault, Round};
 use super::wan::{Link, WanHandle, pairs};
 use crate::chaos::history::RunHistory;
 use crate::checker::event::Step;
-use crate::wait::hold_fault;
+use crate::kit::wait::hold_fault;
 use deploy::dev::process::{ProcessState, Signal};
 use std::time::Duration;
 

@@ -5,8 +5,8 @@
 //! receiver, as in a real network; the kernel would report a drop by the sender at once.
 
 use super::Failure;
-use crate::command::sh;
-use crate::wait::eventually;
+use crate::kit::command::sh;
+use crate::kit::wait::eventually;
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

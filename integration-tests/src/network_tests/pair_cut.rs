@@ -11,7 +11,7 @@ use super::run::{cluster, runtime};
 use super::wan::WanHandle;
 use crate::chaos::read_back;
 use crate::chaos::workload::patient_producer;
-use crate::wait::hold_fault;
+use crate::kit::wait::hold_fault;
 use crate::wire;
 use client::ProducerRecord;
 use deploy::dev::layout::NodeName;

@@ -6,8 +6,8 @@
 
 use super::Failure;
 use super::net::{DCS, Net, ROUTER};
+use crate::kit::wait::hold_fault;
 use crate::random::Random;
-use crate::wait::hold_fault;
 use nfq::{Message, Queue, Verdict};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};

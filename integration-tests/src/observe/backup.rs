@@ -1,8 +1,8 @@
 //! The alert and the panels of the backup. They get a small cluster of their own, whose store is a directory that can be taken away.
 
 use super::prometheus::Prometheus;
-use crate::cluster::{Options, TestCluster};
-use crate::wait::within_patience;
+use crate::kit::cluster::{Options, TestCluster};
+use crate::kit::wait::within_patience;
 
 /// The alert that has its cause here.
 pub const ALERT: &str = "SeawallBackupOld";

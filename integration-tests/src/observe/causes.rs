@@ -1,8 +1,8 @@
 //! For each alert a way to cause it, and to repair the cluster afterwards.
 
-use crate::cluster::TestCluster;
-use crate::command::sh;
-use crate::wait::{hold_fault, within_patience};
+use crate::kit::cluster::TestCluster;
+use crate::kit::command::sh;
+use crate::kit::wait::{hold_fault, within_patience};
 use deploy::cert::issue::{Authority, Subject, Wanted};
 use deploy::dev::layout::NodeName;
 use deploy::dev::process::Signal;
@@ -207,7 +207,7 @@ impl Damage {
         }
         let killed = std::mem::take(&mut self.killed);
         cluster.cluster.start(&killed).map_err(|error| error.to_string())?;
-        let ready = cluster.cluster.wait_ready(&cluster.names(), crate::wait::PATIENCE, |_| ());
+        let ready = cluster.cluster.wait_ready(&cluster.names(), crate::kit::wait::PATIENCE, |_| ());
         ready.map_err(|error| error.to_string())
     }
 
@@ -261,7 +261,7 @@ impl Damage {
         self.disk = Some(SmallDisk::mount(dir.clone())?);
         sh("cp", &["-a", &format!("{}/.", aside.display()), &at])?;
         cluster.cluster.start(&[name]).map_err(|error| error.to_string())?;
-        let ready = cluster.cluster.wait_ready(&[name], crate::wait::PATIENCE, |_| ());
+        let ready = cluster.cluster.wait_ready(&[name], crate::kit::wait::PATIENCE, |_| ());
         ready.map_err(|error| error.to_string())?;
         sh("fallocate", &["-l", FILLED, &format!("{at}/ballast")]).map(drop)
     }

@@ -1,8 +1,8 @@
 //! The alerts and panels of cluster links. They need two clusters, so they get the regions of `seawall dev`. Prometheus watches west.
 
 use super::prometheus::Prometheus;
-use crate::regions::TestRegions;
-use crate::wait::within_patience;
+use crate::kit::regions::TestRegions;
+use crate::kit::wait::within_patience;
 
 const RPO_HIGH: &str = "SeawallLinkRpoHigh";
 const NEAR_BOUND: &str = "SeawallLinkNearBound";

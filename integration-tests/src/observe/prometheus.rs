@@ -2,7 +2,7 @@
 //!
 //! Waiting times (`for:`) are removed and all ranges shortened, so that an alert fires after seconds.
 
-use crate::wait::within_patience;
+use crate::kit::wait::within_patience;
 use deploy::dev::layout::Node;
 use deploy::http;
 use serde_json::Value;

@@ -4,7 +4,7 @@ use super::http2::Sent;
 use super::line::Effect;
 use super::proof::{Disks, FileRange};
 use super::{Moment, trace};
-use crate::wait::PATIENCE;
+use crate::kit::wait::PATIENCE;
 use crate::wire;
 use bytes::Bytes;
 use deploy::dev::layout::Node;

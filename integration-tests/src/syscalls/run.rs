@@ -2,9 +2,9 @@
 
 use super::probe::{self, Traces};
 use super::proof::{Claim, Proof};
-use crate::cluster::{Options, TestCluster};
+use crate::kit::cluster::{Options, TestCluster};
+use crate::kit::wait::{eventually, hold_fault};
 use crate::mutants::{self, Detector};
-use crate::wait::{eventually, hold_fault};
 use bytes::Bytes;
 use deploy::dev::layout::{Node, NodeName, Role};
 use planted::Bug;

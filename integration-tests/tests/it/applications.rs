@@ -4,9 +4,9 @@
 use crate::backup::Store;
 use crate::standalone::{ok, run};
 use crate::{POWER_LOSS, program};
-use integration_tests::cluster::{Options, TestCluster};
-use integration_tests::linked::Pair;
-use integration_tests::wait::eventually;
+use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::linked::Pair;
+use integration_tests::kit::wait::eventually;
 use serde_json::{Value, json};
 
 const COMPACTED: &str = "--partitions 1 --config cleanup.policy=compact";

@@ -3,7 +3,7 @@
 use crate::program;
 use crate::standalone::{self, Node};
 use deploy::dev::layout::Role;
-use integration_tests::cluster::{Options, TestCluster};
+use integration_tests::kit::cluster::{Options, TestCluster};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 

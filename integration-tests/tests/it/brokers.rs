@@ -3,8 +3,8 @@
 use crate::health::wait_for_health;
 use crate::program;
 use deploy::dev::layout::{NodeName, Role};
-use integration_tests::cluster::{Options, TestCluster};
-use integration_tests::wait::eventually;
+use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::wait::eventually;
 use serde_json::Value;
 
 /// Exit code of a refusal by a safety rule.

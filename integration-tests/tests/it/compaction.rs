@@ -2,8 +2,8 @@
 
 use crate::program;
 use deploy::dev::layout::NodeName;
-use integration_tests::cluster::{Options, TestCluster};
-use integration_tests::wait::eventually;
+use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::wait::eventually;
 
 /// Compacts as soon as a second has passed.
 const CONFIGS: [&str; 3] = ["cleanup.policy=compact", "segment.ms=1000", "min.cleanable.dirty.ratio=0"];

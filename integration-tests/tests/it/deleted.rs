@@ -2,7 +2,7 @@
 
 use crate::program;
 use deploy::dev::layout::NodeName;
-use integration_tests::cluster::{Options, TestCluster};
+use integration_tests::kit::cluster::{Options, TestCluster};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 

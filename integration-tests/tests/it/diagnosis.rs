@@ -4,8 +4,8 @@ use crate::program;
 use deploy::dev::layout::{NodeName, Role};
 use deploy::dev::process::Signal;
 use deploy::http;
-use integration_tests::cluster::{Options, TestCluster};
-use integration_tests::wait::eventually;
+use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::wait::eventually;
 use serde_json::Value;
 
 /// The JSON of a command that must exit with this code. Its timeout is what an operator may be kept waiting.

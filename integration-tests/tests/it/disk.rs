@@ -2,9 +2,9 @@
 
 use crate::{POWER_LOSS, program};
 use deploy::dev::layout::{NodeName, Role};
-use integration_tests::cluster::{Options, TestCluster};
 use integration_tests::damage;
-use integration_tests::wait::eventually;
+use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::wait::eventually;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -84,7 +84,10 @@ fn replace(cluster: &TestCluster, name: NodeName) {
     let status = cluster.quorum_status();
     let voters = status["voters"].as_array().cloned().unwrap_or_default();
     assert!(voters.len() == 3 && voters.iter().any(|voter| voter["directory"] == directory), "{status}");
-    cluster.cluster.wait_ready(&[name], integration_tests::wait::PATIENCE, |_| ()).expect("the new voter is ready");
+    cluster
+        .cluster
+        .wait_ready(&[name], integration_tests::kit::wait::PATIENCE, |_| ())
+        .expect("the new voter is ready");
 }
 
 #[test]
@@ -103,7 +106,10 @@ fn a_controller_with_a_new_disk_joins_again() {
         let replaced = voters.len() == 3 && voters.iter().all(|voter| voter["directory"] != old);
         if replaced { Ok(()) } else { Err(status.to_string()) }
     });
-    cluster.cluster.wait_ready(&[victim], integration_tests::wait::PATIENCE, |_| ()).expect("the new voter is ready");
+    cluster
+        .cluster
+        .wait_ready(&[victim], integration_tests::kit::wait::PATIENCE, |_| ())
+        .expect("the new voter is ready");
 }
 
 fn segment_containing(cluster: &TestCluster, name: NodeName, needle: &[u8]) -> PathBuf {

@@ -3,8 +3,8 @@
 use crate::program;
 use deploy::dev::cluster::Cluster;
 use deploy::dev::layout::NodeName;
-use integration_tests::cluster::{Options, TestCluster};
-use integration_tests::wait::PATIENCE;
+use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::wait::PATIENCE;
 use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};

@@ -4,8 +4,8 @@
 use crate::health::wait_for_health;
 use crate::{program, size};
 use deploy::dev::layout::{NodeName, Role};
-use integration_tests::cluster::{Options, TestCluster};
-use integration_tests::wait::{eventually, hold_fault};
+use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::wait::{eventually, hold_fault};
 use serde_json::Value;
 use std::io::Write;
 use std::process::Child;

@@ -1,9 +1,9 @@
 //! `seawall drill`: a drill passes, a drill shows a loss, and none leaves anything behind. `.ci/soak drills` runs all of them.
 
 use crate::program;
-use integration_tests::command::seawall;
-use integration_tests::slots::Slot;
-use integration_tests::wait::{PATIENCE, eventually};
+use integration_tests::kit::command::seawall;
+use integration_tests::kit::slots::Slot;
+use integration_tests::kit::wait::{PATIENCE, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::io::Read;

@@ -2,8 +2,8 @@
 
 use crate::program;
 use deploy::dev::layout::NodeName;
-use integration_tests::cluster::{Options, TestCluster};
-use integration_tests::wait::eventually;
+use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::wait::eventually;
 use serde_json::Value;
 
 /// Waits for such an event, and returns the newest.

@@ -3,8 +3,8 @@
 use crate::program;
 use deploy::dev::layout::NodeName;
 use deploy::http;
-use integration_tests::cluster::{Options, TestCluster};
-use integration_tests::wait::eventually;
+use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::wait::eventually;
 use protocol::limits::RTT_MS_DEFAULT;
 use protocol::timers::Timers;
 use std::collections::BTreeSet;

@@ -1,8 +1,8 @@
 //! Writes numbered lines with the command line while nodes are killed, and checks that none is missing.
 
 use deploy::dev::layout::NodeName;
-use integration_tests::cluster::TestCluster;
-use integration_tests::wait::{eventually, hold_fault};
+use integration_tests::kit::cluster::TestCluster;
+use integration_tests::kit::wait::{eventually, hold_fault};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::process::Child;

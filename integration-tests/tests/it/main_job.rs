@@ -4,7 +4,7 @@
 use crate::lines::{Writer, leader_of};
 use crate::{program, size};
 use deploy::dev::layout::NodeName;
-use integration_tests::cluster::{Options, TestCluster};
+use integration_tests::kit::cluster::{Options, TestCluster};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -5,9 +5,9 @@
 use crate::health::wait_for_health;
 use crate::program;
 use deploy::dev::layout::NodeName;
-use integration_tests::cluster::{Options, TestCluster};
-use integration_tests::small_disk::SmallDisk;
-use integration_tests::wait::eventually;
+use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::small_disk::SmallDisk;
+use integration_tests::kit::wait::eventually;
 
 /// Number of records in a topic that exists all the time.
 const LINES: u64 = 5_000;

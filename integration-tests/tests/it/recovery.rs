@@ -3,8 +3,8 @@
 use crate::operator::add_controller;
 use crate::program;
 use deploy::dev::layout::NodeName;
-use integration_tests::cluster::{Options, TestCluster};
-use integration_tests::wait::eventually;
+use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::wait::eventually;
 use serde_json::Value;
 use std::process::Output;
 

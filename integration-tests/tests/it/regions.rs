@@ -1,8 +1,8 @@
 //! `seawall dev --layout 2regions`, used as its hints say.
 
 use crate::program;
-use integration_tests::regions::TestRegions;
-use integration_tests::wait::eventually;
+use integration_tests::kit::regions::TestRegions;
+use integration_tests::kit::wait::eventually;
 use serde_json::Value;
 use std::io::Write;
 use std::process::Stdio;

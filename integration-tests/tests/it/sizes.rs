@@ -1,8 +1,8 @@
 //! The largest records, through the command line, replication, recompression and compaction.
 
 use crate::program;
-use integration_tests::cluster::{Options, TestCluster};
-use integration_tests::wait::eventually;
+use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::wait::eventually;
 
 const MIB: usize = 1 << 20;
 

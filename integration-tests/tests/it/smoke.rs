@@ -3,8 +3,8 @@
 use crate::program;
 use deploy::dev::cluster::NodeState;
 use deploy::dev::layout::NodeName;
-use integration_tests::cluster::{Options, TestCluster};
-use integration_tests::wait::eventually;
+use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::wait::eventually;
 use std::collections::BTreeSet;
 
 #[test]

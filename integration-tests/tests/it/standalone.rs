@@ -1,8 +1,8 @@
 //! `seawall standalone`, `seawall dev` with one broker, and the import of Kafka's settings.
 
 use crate::program;
-use integration_tests::command::seawall;
-use integration_tests::wait::{PATIENCE, eventually};
+use integration_tests::kit::command::seawall;
+use integration_tests::kit::wait::{PATIENCE, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::fs::File;

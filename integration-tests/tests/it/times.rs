@@ -2,8 +2,8 @@
 
 use crate::{program, runtime};
 use bytes::Bytes;
-use integration_tests::cluster::{Options, TestCluster};
-use integration_tests::wait::eventually;
+use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::wait::eventually;
 use integration_tests::wire;
 use protocol::batch::{BatchBuilder, Compression};
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -6,8 +6,8 @@ use client::{
     TransactionError,
 };
 use deploy::dev::layout::NodeName;
-use integration_tests::cluster::{Options, TestCluster};
-use integration_tests::wait::eventually;
+use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::wait::eventually;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 

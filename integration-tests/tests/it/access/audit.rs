@@ -3,8 +3,8 @@
 use crate::program;
 use deploy::dev::layout::NodeName;
 use deploy::dev::process::Signal;
-use integration_tests::cluster::{Options, TestCluster};
-use integration_tests::wait::eventually;
+use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::wait::eventually;
 use protocol::metadata::names::AUDIT_TOPIC;
 use serde_json::Value;
 

@@ -16,8 +16,8 @@ use client::admin::wire::AlterAclsRequest;
 use client::{Admin, ClientConfig, NewTopic};
 use deploy::dev::tls;
 use grants::Case;
-use integration_tests::cluster::{Options, TestCluster};
-use integration_tests::wait::PATIENCE;
+use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::wait::PATIENCE;
 use std::path::PathBuf;
 use tokio::time::timeout;
 

@@ -2,8 +2,8 @@
 
 use crate::program;
 use bytes::Bytes;
-use integration_tests::cluster::{Options, TestCluster};
-use integration_tests::wait::{PATIENCE, eventually};
+use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::wait::{PATIENCE, eventually};
 use kafka::error::KafkaError;
 use kafka::frame::{self, Request, RequestHeader};
 use kafka::messages::*;

@@ -1,8 +1,8 @@
 //! What operators and applications change while a link runs.
 
 use super::{linked, numbers};
-use integration_tests::linked::{Pair, Region};
-use integration_tests::wait::eventually;
+use integration_tests::kit::linked::{Pair, Region};
+use integration_tests::kit::wait::eventually;
 use serde_json::Value;
 
 fn has_delayed(link: &Value, text: &str) -> bool {

@@ -3,7 +3,7 @@
 use super::{lines, numbers};
 use crate::program;
 use deploy::dev::layout::NodeName;
-use integration_tests::linked::{CREATE, Pair, Region};
+use integration_tests::kit::linked::{CREATE, Pair, Region};
 use serde_json::Value;
 
 fn broker(id: &Value) -> NodeName {

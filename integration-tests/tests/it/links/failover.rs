@@ -4,8 +4,8 @@ use super::{lines, linked, numbers};
 use crate::runtime;
 use client::{Admin, ClientConfig, Consumer, ConsumerConfig, Producer, ProducerConfig, ProducerRecord};
 use deploy::dev::layout::NodeName;
-use integration_tests::linked::Pair;
-use integration_tests::wait::{PATIENCE, eventually};
+use integration_tests::kit::linked::Pair;
+use integration_tests::kit::wait::{PATIENCE, eventually};
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 

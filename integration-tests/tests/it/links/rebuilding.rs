@@ -3,8 +3,8 @@
 use super::{lines, linked};
 use crate::backup::Store;
 use crate::standalone::{ok, run};
-use integration_tests::linked::{CREATE, Pair};
-use integration_tests::wait::eventually;
+use integration_tests::kit::linked::{CREATE, Pair};
+use integration_tests::kit::wait::eventually;
 
 #[test]
 fn what_a_rebuilt_region_has_written_is_reported_and_set_aside() {

@@ -2,8 +2,8 @@
 
 use crate::program;
 use deploy::dev::layout::{NodeName, Role};
-use integration_tests::linked::{CREATE, Pair, Region};
-use integration_tests::wait::eventually;
+use integration_tests::kit::linked::{CREATE, Pair, Region};
+use integration_tests::kit::wait::eventually;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 

@@ -4,9 +4,9 @@ use super::{assert_copy_of_stored, await_output, released_program, unpack, upgra
 use crate::backup::Store;
 use crate::program;
 use deploy::dev::cluster::Cluster;
-use integration_tests::linked::Region;
-use integration_tests::slots::Slot;
-use integration_tests::wait::{PATIENCE, eventually};
+use integration_tests::kit::linked::Region;
+use integration_tests::kit::slots::Slot;
+use integration_tests::kit::wait::{PATIENCE, eventually};
 use std::path::Path;
 
 /// The folder in which they ran.

@@ -1,7 +1,7 @@
 //! A small file system on a loop device in the place of a node's data directory, for tests that fill a disk. It is
 //! unmounted when dropped. Needs root.
 
-use crate::command::sh;
+use crate::kit::command::sh;
 use std::path::{Path, PathBuf};
 
 /// Its size: more than a broker needs to accept records.

@@ -1,8 +1,8 @@
 //! The two regions of `seawall dev --layout 2regions` for one test, in a temporary folder and on free ports. They are removed when dropped.
 
-use crate::cluster::new_folder;
-use crate::command::seawall;
-use crate::slots::Slot;
+use crate::kit::cluster::new_folder;
+use crate::kit::command::seawall;
+use crate::kit::slots::Slot;
 use deploy::dev::cluster::Cluster;
 use deploy::dev::regions::Regions;
 use std::path::{Path, PathBuf};

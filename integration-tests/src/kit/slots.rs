@@ -32,7 +32,7 @@ impl Slot {
     /// When [`VARIABLE`] is invalid, or the temporary folder is not writable.
     pub fn beside_others() -> Self {
         let (slots, _first_in_line) = (configured(), locked("queue"));
-        crate::wait::without_deadline(|| (0..slots).find_map(Self::if_free))
+        crate::kit::wait::without_deadline(|| (0..slots).find_map(Self::if_free))
     }
 
     /// Waits until no other cluster runs, and keeps it that way. This is for tests that measure rates, load the machine

@@ -1,10 +1,10 @@
 //! A cluster of real processes for one test, in a temporary folder and on free ports. It is removed when dropped.
 //!
-//! [`crate::slots`] limits how many of them run at once.
+//! [`crate::kit::slots`] limits how many of them run at once.
 
-use crate::command::seawall;
-use crate::slots::Slot;
-use crate::wait::PATIENCE;
+use crate::kit::command::seawall;
+use crate::kit::slots::Slot;
+use crate::kit::wait::PATIENCE;
 use deploy::dev::cluster::{Cluster, DevError, NodeState};
 use deploy::dev::layout::{Node, NodeName, Role, Spec, bootstrap};
 use deploy::dev::process::{ProcessState, Signal};
@@ -274,7 +274,7 @@ impl TestCluster {
     /// # Panics
     /// When that takes too long.
     pub fn wait_stopped(&self, name: NodeName) {
-        crate::wait::eventually(&format!("{name} stops"), || match self.state_of(name) {
+        crate::kit::wait::eventually(&format!("{name} stops"), || match self.state_of(name) {
             NodeState::Stopped => Ok(()),
             state => Err(format!("{state:?}")),
         });
@@ -290,7 +290,7 @@ impl TestCluster {
         for process in &processes {
             process.signal(Signal::KILL).expect("the test's own process");
         }
-        crate::wait::eventually("every process is gone", || {
+        crate::kit::wait::eventually("every process is gone", || {
             let alive = processes.iter().filter(|p| p.state() != ProcessState::Gone).count();
             if alive == 0 { Ok(()) } else { Err(format!("{alive} live")) }
         });
@@ -389,7 +389,7 @@ impl TestCluster {
     }
 
     fn status_of(&self, subject: &str) -> Value {
-        crate::wait::eventually("a controller answers", || {
+        crate::kit::wait::eventually("a controller answers", || {
             let output = self.cli(&[subject, "status", "-o", "json"]);
             if !output.status.success() {
                 return Err(format!("{output:?}"));

@@ -2,9 +2,9 @@
 //!
 //! Commands are given as lines, as an operator would type them. Waits check what the command line shows, not the nodes' insides.
 
-use crate::cluster::{TestCluster, new_folder};
-use crate::slots::Slot;
-use crate::wait::{PATIENCE, eventually};
+use crate::kit::cluster::{TestCluster, new_folder};
+use crate::kit::slots::Slot;
+use crate::kit::wait::{PATIENCE, eventually};
 use deploy::dev::cluster::{Cluster, DevError};
 use deploy::dev::layout::Spec;
 use deploy::dev::regions::Regions;
