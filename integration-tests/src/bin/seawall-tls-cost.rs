@@ -5,7 +5,7 @@
 //! no influence. Exit codes: 0 measured, 1 something failed, 2 wrong arguments.
 
 use deploy::dev::state::State;
-use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::{Options, TestCluster};
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
@@ -112,7 +112,7 @@ fn write_records(path: &Path, mb: usize) -> std::io::Result<()> {
 /// Writes all records to a new cluster and reads them.
 fn one(arguments: &Arguments, records: &Path, tls: bool) -> Result<[Cost; 2], String> {
     let cluster = TestCluster::start(&arguments.program, &Options { tls, ..Options::default() }.alone());
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "3", "--replicas", "3"]);
+    cluster.run("topic create events --partitions 3 --replicas 3");
     let state = cluster.cluster.state().map_err(|error| error.to_string())?;
     let text = |error: std::io::Error| error.to_string();
     let cost = |words: &[&str], input: Stdio| {

@@ -6,6 +6,7 @@
 use super::history::source;
 use super::workload::{ClientState, pause};
 use crate::checker::event::{Answer, Change, Op, Process};
+use crate::kit::eventually_async;
 use crate::random::Random;
 use crate::wire::{self, EARLIEST, LATEST};
 use bytes::Bytes;
@@ -197,7 +198,7 @@ pub async fn change_configs(
 /// # Errors
 /// The value is wrong, or no change was acknowledged.
 pub async fn check_configs(bootstrap: &str, topic: &str, kept: &Mutex<Configs>) -> Result<u64, String> {
-    let described = crate::kit::wait::eventually_async("the topic's configs are described", || async {
+    let described = eventually_async("the topic's configs are described", || async {
         let address = bootstrap.split(',').next().unwrap_or_default();
         let request = DescribeConfigsRequest { kind: ResourceKind::ResourceTopic.into(), name: topic.to_owned() };
         wire::call(wire::admin(address).describe_configs(request)).await

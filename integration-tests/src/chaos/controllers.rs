@@ -1,6 +1,6 @@
 //! Compares the controllers: their images while they run, and their Raft logs on disk after they were killed.
 
-use crate::kit::wait::eventually_async;
+use crate::kit::eventually_async;
 use crate::wire;
 use bytes::Bytes;
 use deploy::log_tool::{find, inspect};

@@ -142,6 +142,16 @@ impl RunHistory {
     }
 }
 
+/// Whether the checker has found a history valid.
+///
+/// # Errors
+/// Its anomalies and doubts, in short.
+pub fn verdict(findings: &Findings) -> Result<(), String> {
+    let anomalies = findings.by_class().into_iter().map(|(class, times)| format!("{class} {times} times"));
+    let all: Vec<_> = anomalies.chain(findings.doubts.iter().map(|doubt| format!("doubt: {doubt}"))).collect();
+    if findings.verdict() == Verdict::Valid { Ok(()) } else { Err(all.join(", ")) }
+}
+
 /// Who answered.
 pub fn source(state: &DataState) -> Source {
     Source { epoch: Some(state.leader_epoch), node: Some(state.node_id) }

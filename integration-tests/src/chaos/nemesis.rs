@@ -1,8 +1,7 @@
 //! Causes the faults of a plan in a cluster of real processes. After each round every node is ready again.
 
 use super::plan::Round;
-use crate::kit::cluster::TestCluster;
-use crate::kit::wait::hold_fault;
+use crate::kit::{TestCluster, eventually, hold_fault};
 use deploy::dev::layout::{NodeName, Role};
 use deploy::dev::process::Signal;
 use std::time::Duration;
@@ -49,9 +48,9 @@ pub fn run(cluster: &TestCluster, round: &Round, done: &mut Done, fell_behind: &
             cluster.start_nodes(nodes);
         }
         Round::Pause { node, for_ms } => {
-            cluster.cluster.signal(*node, Signal::STOP).unwrap_or_else(|error| panic!("{error}"));
+            cluster.signal(*node, Signal::STOP);
             hold_fault(Duration::from_millis(*for_ms));
-            cluster.cluster.signal(*node, Signal::CONT).unwrap_or_else(|error| panic!("{error}"));
+            cluster.signal(*node, Signal::CONT);
             done.pauses += 1;
         }
         Round::KillAll { order } => {
@@ -67,17 +66,16 @@ pub fn run(cluster: &TestCluster, round: &Round, done: &mut Done, fell_behind: &
                 hold_fault(Duration::from_millis(*gap_ms));
             }
             // The broker that died last has all records and starts last. The others wait for it, or are in the ELR.
-            cluster.cluster.start(brokers).unwrap_or_else(|error| panic!("{error}"));
+            cluster.spawn(brokers);
         }
         Round::LongControllerOutage { node } => {
             cluster.kill(*node);
             done.killed(*node);
-            crate::kit::wait::eventually("the others have compacted what the controller misses", || {
+            eventually("the others have compacted what the controller misses", || {
                 if fell_behind() { Ok(()) } else { Err("not yet".to_owned()) }
             });
             cluster.start_nodes(&[*node]);
         }
     }
-    let everyone = cluster.names();
-    cluster.cluster.wait_ready(&everyone, crate::kit::wait::PATIENCE, |_| ()).unwrap_or_else(|error| panic!("{error}"));
+    cluster.wait_ready(&cluster.names()).unwrap_or_else(|why| panic!("{why}"));
 }

@@ -5,7 +5,7 @@
 use super::history::{RunHistory, source};
 use super::stamp::{Partition, Stamp};
 use crate::checker::event::{Answer, NO_ANSWER, Op, Process};
-use crate::kit::wait::{eventually_async, within_patience_async};
+use crate::kit::{eventually_async, within_patience_async};
 use crate::wire;
 use bytes::Bytes;
 use protocol::batch::{Limits, batches, records};
@@ -18,6 +18,8 @@ const READER: Process = (1_000, 1);
 /// What was read of a partition.
 #[derive(Debug, Default, Clone)]
 pub struct ReadBack {
+    /// The id of its topic.
+    pub topic_id: uuid::Uuid,
     /// The first offset that exists.
     pub log_start: u64,
     /// The offset after the last record.
@@ -199,7 +201,8 @@ async fn read_from(
         let high_watermark = u64::try_from(state.high_watermark).ok();
         let high_watermark = high_watermark.ok_or("the high watermark is not known yet")?;
         if next >= high_watermark {
-            return Ok(ReadBack { log_start, upto: next });
+            let topic_id = uuid::Uuid::from_slice(id).map_err(|error| error.to_string())?;
+            return Ok(ReadBack { topic_id, log_start, upto: next });
         }
         if empty {
             return Err(format!("nothing at {next}, high watermark {high_watermark}"));

@@ -1,5 +1,7 @@
 //! Compares the logs of replicas on disk, batch by batch, after all processes were killed.
 
+use super::read_back::ReadBack;
+use super::stamp::Partition;
 use bytes::Bytes;
 use deploy::log_tool::inspect;
 use std::collections::BTreeMap;
@@ -44,6 +46,48 @@ pub enum Heads {
     Kept,
     /// Yes: a replica may have older segments than another.
     Removed,
+}
+
+/// How much [`compare`] has found in all replicas together.
+#[derive(Debug, Default)]
+pub struct Compared {
+    /// Number of batches.
+    pub batches: usize,
+    /// Number of segments.
+    pub segments: usize,
+}
+
+/// Compares every two replicas of each partition, up to where it was read while all were in the ISR. `dirs` are the data directories of
+/// brokers 1, 2 and so on. Only the `trimmed` topics may have lost their oldest records.
+///
+/// # Errors
+/// A replica is missing, ends too early, or differs from another.
+pub fn compare(
+    dirs: &[PathBuf],
+    partitions: &BTreeMap<Partition, ReadBack>,
+    trimmed: &[&str],
+) -> Result<Compared, String> {
+    let mut compared = Compared::default();
+    for ((topic, partition), ReadBack { topic_id, upto, .. }) in partitions {
+        let heads = if trimmed.contains(&topic.as_str()) { Heads::Removed } else { Heads::Kept };
+        let mut earlier = Vec::new();
+        for (broker, dir) in (1..).zip(dirs) {
+            let place = format!("{topic}/{partition}: broker {broker}");
+            let log = read(dir, *topic_id, *partition).ok_or_else(|| format!("{place} has no log"))?;
+            if log.end < *upto {
+                return Err(format!("{place} has it up to {}, and it was read up to {upto}", log.end));
+            }
+            for (other, theirs) in (1..).zip(&earlier) {
+                if let Some(why) = difference(&log, theirs, *upto, heads) {
+                    return Err(format!("{place} differs from broker {other}: {why}"));
+                }
+            }
+            compared.batches += log.batches.len();
+            compared.segments += log.segments;
+            earlier.push(log);
+        }
+    }
+    Ok(compared)
 }
 
 /// How two replicas differ below `upto`, if they do.

@@ -5,6 +5,7 @@
 use super::history::{NOT_WRITTEN, RunHistory, code_of};
 use super::stamp::Stamp;
 use crate::checker::event::{Answer, Op, Source};
+use crate::kit::eventually_async;
 use crate::wire;
 use client::{Producer, ProducerConfig, ProducerRecord};
 use futures_util::StreamExt;
@@ -235,7 +236,7 @@ async fn change(address: String, turn: usize) -> bool {
 pub async fn set_for_cluster(bootstrap: &str, configs: &[(&str, &str)]) {
     let set: Vec<ConfigEntry> =
         configs.iter().map(|(key, value)| ConfigEntry { key: (*key).to_owned(), value: (*value).to_owned() }).collect();
-    crate::kit::wait::eventually_async("the cluster's configs are set", || async {
+    eventually_async("the cluster's configs are set", || async {
         let address = bootstrap.split(',').next().unwrap_or_default();
         let request = AlterConfigsRequest {
             kind: ResourceKind::ResourceCluster.into(),

@@ -3,18 +3,16 @@
 use super::project::Project;
 use super::rto::{Outage, outages};
 use super::{DCS, Failure, TOPIC, bootstrap, losses};
-use crate::chaos::read_back::{self, ReadBack};
-use crate::chaos::replicas::{self, Heads};
-use crate::chaos::stamp::Partition;
+use crate::chaos::history::verdict;
+use crate::chaos::read_back;
+use crate::chaos::replicas;
 use crate::chaos::workload::ClientState;
 use crate::checker::event::Phase;
-use crate::checker::{Verdict, report};
-use crate::kit::command::sh;
+use crate::checker::report;
+use crate::kit::sh;
 use deploy::bench::stats::Distribution;
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
-use uuid::Uuid;
 
 /// Judges a run. Returns how long each loss interrupted the writers.
 ///
@@ -26,8 +24,6 @@ use uuid::Uuid;
 pub async fn judge(project: &Project, shared: &ClientState, folder: &Path) -> Result<Vec<Outage>, Failure> {
     shared.history.phase(Phase::FinalReads);
     let partitions = read_back::read_topic(&shared.history, &bootstrap(), TOPIC.topic).await;
-    let (id, _) = read_back::whole_topic(&bootstrap(), TOPIC.topic).await;
-    let topic = Uuid::from_slice(&id).map_err(|error| error.to_string())?;
     // All at once, so that a replica could not learn anything after the others had died.
     let containers = losses::services().iter().map(|node| project.container(node)).collect::<Result<Vec<_>, _>>()?;
     let mut words = vec!["kill"];
@@ -36,47 +32,16 @@ pub async fn judge(project: &Project, shared: &ClientState, folder: &Path) -> Re
     for dc in DCS {
         project.is_down(dc)?;
     }
-    let compared = compare(project, topic, &partitions, folder)?;
+    let dirs = DCS.map(|dc| project.copy_data(dc, folder)).collect::<Result<Vec<_>, _>>()?;
+    let compared = replicas::compare(&dirs, &partitions, &[])?.batches;
     eprintln!("{compared} batches of three replicas compared on disk: equal");
     let (history, findings) = shared.history.judge();
     eprint!("{}", report::text(&history, &findings));
-    if findings.verdict() != Verdict::Valid {
-        let classes = findings.by_class().into_iter().map(|(class, times)| format!("{class} {times} times"));
-        return Err(format!("the checker: {}", classes.chain(findings.doubts).collect::<Vec<_>>().join(", ")));
-    }
+    verdict(&findings).map_err(|why| format!("the checker: {why}"))?;
     if findings.counts.acknowledged == 0 || compared == 0 {
         return Err("nothing was acknowledged, so the run proves nothing".to_owned());
     }
     Ok(outages(&history.events))
-}
-
-fn compare(
-    project: &Project,
-    topic: Uuid,
-    partitions: &BTreeMap<Partition, ReadBack>,
-    folder: &Path,
-) -> Result<usize, Failure> {
-    let dirs = DCS.map(|dc| project.copy_data(dc, folder)).collect::<Result<Vec<_>, _>>()?;
-    let mut batches = 0;
-    for ((name, partition), back) in partitions {
-        let read = |dir| replicas::read(dir, topic, *partition).ok_or(format!("no log of {name}/{partition}"));
-        let logs = dirs.iter().map(|dir| read(dir)).collect::<Result<Vec<_>, _>>()?;
-        for (at, log) in logs.iter().enumerate() {
-            batches += log.batches.len();
-            if log.end < back.upto {
-                return Err(format!(
-                    "{name}/{partition}: broker {} ends at {}, read to {}",
-                    at + 1,
-                    log.end,
-                    back.upto
-                ));
-            }
-            if let Some(why) = replicas::difference(&logs[0], log, back.upto, Heads::Kept) {
-                return Err(format!("{name}/{partition}: brokers 1 and {} differ: {why}", at + 1));
-            }
-        }
-    }
-    Ok(batches)
 }
 
 /// Prints all losses and their statistics. Returns the longest time without a write to a partition.

@@ -6,10 +6,9 @@ use super::{CLIENT_PORT, CONTROLLER_PORT, DCS, Failure, HTTP_PORT, TOPIC, bootst
 use crate::chaos::history::RunHistory;
 use crate::chaos::read_back;
 use crate::checker::event::Step;
-use crate::kit::wait::{hold_fault, within_patience, within_patience_async};
+use crate::kit::{hold_fault, page_is_ok, within_patience, within_patience_async};
 use client::ClientConfig;
 use client::admin::{Admin, wire};
-use deploy::http;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
@@ -121,11 +120,7 @@ fn is_cut(project: &Project, dc: u32) -> Result<String, Failure> {
 pub async fn wait_until_whole() -> Result<(), Failure> {
     let addresses = DCS.flat_map(|dc| [controller(dc, HTTP_PORT), broker(dc, HTTP_PORT)]);
     for address in addresses {
-        within_patience(&format!("{address} is ready"), || match http::get(&address, "/readyz") {
-            Ok(answer) if answer.status == 200 => Ok(()),
-            Ok(answer) => Err(answer.body),
-            Err(error) => Err(error.to_string()),
-        })?;
+        within_patience(&format!("{address} is ready"), || page_is_ok(&address, "/readyz"))?;
     }
     read_back::becomes_whole(&bootstrap(), TOPIC.topic).await.map(drop)
 }

@@ -1,8 +1,7 @@
 //! An instance of `deploy/compose/three-dc.yaml`, with the commands that docs/operations/compose.md gives to operators.
 
 use super::Failure;
-use crate::kit::command::sh;
-use crate::kit::wait::within_patience;
+use crate::kit::{sh, stderr, within_patience};
 use crate::tidy;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -154,7 +153,7 @@ impl Project {
         match probe.status.code() {
             Some(0) => Ok(true),
             Some(7) => Ok(false),
-            _ => Err(format!("{service} probes {address}: {}", String::from_utf8_lossy(&probe.stderr))),
+            _ => Err(format!("{service} probes {address}: {}", stderr(&probe))),
         }
     }
 

@@ -8,16 +8,15 @@ use crate::chaos::history::{self, NOT_WRITTEN, RunHistory};
 use crate::chaos::stamp::Stamp;
 use crate::chaos::workload::{self, ClientState};
 use crate::checker::event::{Op, Phase};
+use crate::kit::{Signals, runtime, within_patience_async};
 use client::admin::NewTopic;
 use client::{Producer, ProducerConfig, ProducerRecord};
 use protocol::error::ErrorCode;
 use std::path::Path;
-use std::process::ExitStatus;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::process::Command;
-use tokio::signal::unix::{SignalKind, signal};
 
 /// Pause after each acknowledged record. The writers only show when writes are interrupted.
 const WRITER_PAUSE: Duration = Duration::from_millis(5);
@@ -41,8 +40,7 @@ pub struct Options {
 pub fn outer(words: &[String]) -> Result<(), Failure> {
     let project = Project::named(&format!("seawall-drill-{}", std::process::id()))?;
     let folder = tempfile::Builder::new().prefix("seawall-drill-").tempdir().map_err(|error| error.to_string())?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
-    let outcome = runtime.block_on(supervise(&project, folder.path(), words));
+    let outcome = runtime().block_on(supervise(&project, folder.path(), words));
     if outcome.is_err() {
         eprintln!("{}", project.last_lines());
         eprintln!("the history is kept: {}", folder.keep().display());
@@ -53,25 +51,13 @@ pub fn outer(words: &[String]) -> Result<(), Failure> {
 
 async fn supervise(project: &Project, folder: &Path, words: &[String]) -> Result<(), Failure> {
     // From here on signals are handled, so that the project gets removed.
-    let listen = |kind| signal(kind).map_err(|error| format!("signals: {error}"));
-    let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+    let signals = Signals::listen();
     project.up()?;
     let network = format!("--net=/proc/{}/ns/net", project.pid("client")?);
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
-    let mut child = Command::new("nsenter")
-        .args([&network, "--"])
-        .arg(program)
-        .args(["inner", project.name()])
-        .arg(folder)
-        .args(words)
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|error| format!("nsenter: {error}"))?;
-    let status: ExitStatus = tokio::select! {
-        status = child.wait() => status.map_err(|error| format!("the run in the client's network: {error}"))?,
-        _ = interrupt.recv() => return Err("interrupted".to_owned()),
-        _ = terminate.recv() => return Err("terminated".to_owned()),
-    };
+    let mut command = Command::new("nsenter");
+    command.args([&network, "--"]).arg(program).args(["inner", project.name()]).arg(folder).args(words);
+    let status = signals.supervise(command).await.map_err(|error| format!("nsenter: {error}"))?.ok_or("interrupted")?;
     if status.success() { Ok(()) } else { Err(format!("the run in the client's network: {status}")) }
 }
 
@@ -86,8 +72,7 @@ pub fn inner(project: &str, folder: &Path, options: Options) -> Result<(), Failu
     let project = Project::named(project)?;
     let history = RunHistory::begin(&folder.join("run.history"), "dc-loss", 0, history::rules(), &[TOPIC]);
     let shared = Arc::new(ClientState::new(history));
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(|e| e.to_string())?;
-    runtime.block_on(async {
+    runtime().block_on(async {
         let admin = administrator()?;
         create_topic(&admin).await?;
         losses::wait_until_whole().await?;
@@ -134,7 +119,7 @@ async fn create_topic(admin: &client::admin::Admin) -> Result<(), Failure> {
         replicas: 3,
         configs: configs.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec(),
     };
-    crate::kit::wait::within_patience_async("the topic is created", || async {
+    within_patience_async("the topic is created", || async {
         match admin.create_topic(&wanted, false).await {
             Ok(_) => Ok(()),
             // The answer to the first request was lost.

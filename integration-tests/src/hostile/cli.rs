@@ -2,6 +2,7 @@
 
 use super::attacks::ATTACKS;
 use super::run::{Run, Size, attacks};
+use crate::kit::SmallDisk;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -55,7 +56,7 @@ pub fn main(words: &[String]) -> ExitCode {
             Run::start(&program, options.size).and_then(|mut run| run.large_requests(options.clients))
         }
         What::FullDisk => {
-            if let Some(why) = crate::kit::small_disk::refusal() {
+            if let Some(why) = SmallDisk::refusal(|at| SmallDisk::mount(&at.with_extension("image"), at)) {
                 eprintln!("this machine cannot mount a small file system, so nothing was tested: {why}");
                 return ExitCode::from(NO_DISK);
             }

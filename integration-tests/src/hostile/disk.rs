@@ -2,13 +2,10 @@
 
 use super::run::Run;
 use super::victim::{TOPIC, fill};
-use super::watch::pids;
-use crate::kit::small_disk::SmallDisk;
-use crate::kit::wait::within_patience;
+use crate::kit::{SmallDisk, page_is_ok, within_patience};
 use crate::wire;
 use bytes::Bytes;
 use deploy::dev::layout::{NodeName, Role};
-use deploy::http;
 use protocol::batch::{BatchBuilder, Compression};
 use protocol::error::ErrorCode;
 use protocol::rpc::pb::data::v1::RoutingTopic;
@@ -40,34 +37,32 @@ impl Run {
         self.wait_until_in_sync()?;
         let led = self.partition_only_on(broker)?;
         let segments = "segment.bytes=16777216";
-        self.cluster.cli_ok(&["topic", "create", OLD, "--partitions", "3", "--replicas", "1", "--config", segments]);
+        self.cluster.run(&["topic", "create", OLD, "--partitions", "3", "--replicas", "1", "--config", segments]);
         let old = self.led_by(broker, OLD)?;
         self.runtime.block_on(fill(&self.client, OLD, old, OLD_MIB))?;
         let work = self.work_for(2)?;
         if work.failed > 0 {
             return Err(format!("before: {} records were not acknowledged", work.failed));
         }
-        let before = pids(&self.cluster)?;
+        let before = self.cluster.pids()?;
         for disk in &disks {
             disk.fill()?;
         }
         self.wait_until_refused(broker, led)?;
         self.wait_until_replaced(broker)?;
         println!("full: the broker refuses records as DISK_FULL, and leads only what no other broker can");
-        self.cluster.cli_ok(&["topic", "create", "while-full", "--partitions", "3", "--replicas", "2"]);
-        self.cluster.cli_ok(&["topic", "delete", "while-full", "--yes"]);
+        self.cluster.run("topic create while-full --partitions 3 --replicas 2");
+        self.cluster.run("topic delete while-full --yes");
         println!("full: topics are created and deleted");
         self.check_reads_and_deletes(broker, led)?;
         println!("full: records are read and deleted on the full broker");
-        if pids(&self.cluster)? != before {
+        if self.cluster.pids()? != before {
             return Err("a node with a full disk has restarted".to_owned());
         }
         self.check_vote(controller)?;
         self.check_retention(broker, led, &disks[0])?;
         disks.iter().try_for_each(SmallDisk::free)?;
-        let names = self.cluster.names();
-        let ready = self.cluster.cluster.wait_ready(&names, crate::kit::wait::PATIENCE, |_| ());
-        ready.map_err(|error| error.to_string())?;
+        self.cluster.wait_ready(&self.cluster.names())?;
         self.wait_until_in_sync()?;
         let after = self.work_for(4)?;
         println!("freed: {} records acknowledged, {} not", after.acknowledged.len(), after.failed);
@@ -75,7 +70,7 @@ impl Run {
             return Err("records are refused although there is room".to_owned());
         }
         let same =
-            pids(&self.cluster)?.into_iter().all(|(name, pid)| name.role == Role::Controller || before[&name] == pid);
+            self.cluster.pids()?.into_iter().all(|(name, pid)| name.role == Role::Controller || before[&name] == pid);
         if !same {
             return Err("a node has restarted".to_owned());
         }
@@ -90,8 +85,8 @@ impl Run {
     /// Creates [`ALONE`], and returns the number of the broker's partition, which has one record.
     fn partition_only_on(&self, broker: NodeName) -> Result<u32, String> {
         // The balancer would move the partition off the full disk.
-        self.cluster.cli_ok(&["config", "set", "balance.mode=off"]);
-        self.cluster.cli_ok(&["topic", "create", ALONE, "--partitions", "3", "--replicas", "1"]);
+        self.cluster.run("config set balance.mode=off");
+        self.cluster.run(&["topic", "create", ALONE, "--partitions", "3", "--replicas", "1"]);
         let partition = self.led_by(broker, ALONE)?;
         within_patience("the broker takes a record", || match self.send_record(broker, partition)? {
             None => Ok(partition),
@@ -111,9 +106,7 @@ impl Run {
     fn move_to_small_disk(&self, name: NodeName) -> Result<SmallDisk, String> {
         self.cluster.kill(name);
         let small = SmallDisk::mount(&self.folder().join(format!("{name}.image")), &self.cluster.data_dir(name))?;
-        self.cluster.cluster.start(&[name]).map_err(|error| error.to_string())?;
-        let ready = self.cluster.cluster.wait_ready(&[name], crate::kit::wait::PATIENCE, |_| ());
-        ready.map_err(|error| error.to_string())?;
+        self.cluster.start_nodes(&[name]);
         Ok(small)
     }
 
@@ -123,7 +116,7 @@ impl Run {
 
     /// A partition that the broker leads. Waits until there is one.
     fn led_by(&self, broker: NodeName, topic: &str) -> Result<u32, String> {
-        self.cluster.cli_or(&["partition", "elect", topic], &[0]);
+        self.cluster.run_or(&["partition", "elect", topic], &[0]);
         within_patience("the broker leads a partition", || {
             let topic = self.routing(topic)?.topics.into_iter().next().ok_or("the topic is unknown")?;
             let led = topic.partitions.iter().find(|partition| partition.leader_id == broker.id);
@@ -153,8 +146,8 @@ impl Run {
     fn check_retention(&self, broker: NodeName, partition: u32, disk: &SmallDisk) -> Result<(), String> {
         disk.leave(TOO_LITTLE)?;
         self.wait_until_refused(broker, partition)?;
-        self.cluster.cli_ok(&["config", "set", "retention.check.interval.ms=1000"]);
-        self.cluster.cli_ok(&["topic", "alter", OLD, "--config", "retention.bytes=1048576"]);
+        self.cluster.run("config set retention.check.interval.ms=1000");
+        self.cluster.run(&["topic", "alter", OLD, "--config", "retention.bytes=1048576"]);
         within_patience("retention has made room", || match self.send_record(broker, partition)? {
             None => Ok(()),
             other => Err(format!("it answers {other:?}, {} bytes are free", disk.available()?)),
@@ -167,7 +160,7 @@ impl Run {
     fn check_vote(&self, controller: NodeName) -> Result<(), String> {
         let term = self.gauge(controller, TERM)?;
         self.cluster.kill(controller);
-        self.cluster.cluster.start(&[controller]).map_err(|error| error.to_string())?;
+        self.cluster.spawn(&[controller]);
         within_patience("the controller with the full disk follows again", || self.follows(controller))?;
         let after = self.gauge(controller, TERM)?;
         println!("full: the controller was killed in term {term}, and follows again in term {after}");
@@ -184,14 +177,14 @@ impl Run {
         within_patience("another one is active, by the vote of the one with the full disk", || {
             others.iter().copied().find(|name| *name != first && active(name)).ok_or_else(|| "none is".to_owned())
         })?;
-        self.cluster.cluster.start(&[first]).map_err(|error| error.to_string())?;
+        self.cluster.spawn(&[first]);
         println!("full: the active controller was killed, and another one elected by the vote of the full one");
         within_patience("the killed controller follows again", || self.follows(first))
     }
 
     /// The value of a metric.
     fn gauge(&self, name: NodeName, gauge: &str) -> Result<f64, String> {
-        let page = http::get(&self.cluster.node(name).metrics(), "/metrics").map_err(|error| error.to_string())?.body;
+        let page = self.cluster.page(name, "/metrics")?.body;
         let line = page.lines().find(|line| line.starts_with(gauge)).ok_or_else(|| format!("no {gauge}"))?;
         let number = line.rsplit(' ').next().and_then(|number| number.parse().ok());
         number.ok_or_else(|| format!("{line}: no number"))
@@ -212,8 +205,6 @@ impl Run {
     }
 
     fn follows(&self, controller: NodeName) -> Result<(), String> {
-        let answer =
-            http::get(&self.cluster.node(controller).metrics(), "/readyz").map_err(|error| error.to_string())?;
-        if answer.status == 200 { Ok(()) } else { Err(answer.body) }
+        page_is_ok(&self.cluster.node(controller).metrics(), "/readyz")
     }
 }

@@ -4,7 +4,7 @@
 
 use super::kafka_attacks::{BY_NAME, message};
 use super::run::{Run, budget_kib};
-use super::watch::{Watch, pids, resident_kib};
+use super::watch::{Watch, resident_kib};
 use broker::limits::KAFKA_REQUEST_BYTES_MAX;
 use bytes::Bytes;
 use kafka::frame::read_response;
@@ -126,12 +126,12 @@ impl Run {
     /// # Panics
     /// When the topic cannot be created.
     pub fn large_requests(&mut self, clients: u32) -> Result<(), String> {
-        self.cluster.cli_ok(&["config", "set", "retention.check.interval.ms=500"]);
+        self.cluster.run("config set retention.check.interval.ms=500");
         let mut create = vec!["topic", "create", TOPIC, "--partitions", "1", "--replicas", "3"];
         create.extend(CONFIGS.into_iter().flat_map(|config| ["--config", config]));
-        self.cluster.cli_ok(&create);
+        self.cluster.run(&create);
         let (leader, _) = self.leader_of(TOPIC)?;
-        let nodes = pids(&self.cluster)?;
+        let nodes = self.cluster.pids()?;
         let budgets: BTreeMap<_, _> =
             nodes.iter().map(|(node, pid)| (*node, budget_kib(node.role, resident_kib(*pid)))).collect();
         let (watch, patience) = (Watch::start(nodes.clone()), PATIENCE_PER_CLIENT * clients);
@@ -154,7 +154,7 @@ impl Run {
         if let Some((node, _)) = highest.iter().find(|(node, kib)| **kib > budgets[*node]) {
             return Err(format!("large-requests: {node} took more memory than it may"));
         }
-        if failed > 0 || pids(&self.cluster)? != nodes {
+        if failed > 0 || self.cluster.pids()? != nodes {
             return Err(format!("large-requests: {failed} records of the victim failed, or a node has restarted"));
         }
         if !nodes.keys().any(|node| self.cluster.log_text(*node).contains("claims to have 2147483647 bytes")) {

@@ -2,6 +2,7 @@
 
 use super::run::Run;
 use super::victim::TOPIC;
+use crate::kit::hold_fault;
 use client::{ClientConfig, Producer, ProducerConfig, ProducerRecord};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -74,7 +75,7 @@ impl Run {
         let mut short = 0;
         while !loading.is_finished() {
             short = short.max(self.under_replicated()?);
-            crate::kit::wait::hold_fault(Duration::from_millis(250));
+            hold_fault(Duration::from_millis(250));
         }
         let flow = self.runtime.block_on(loading).map_err(|error| error.to_string())??;
         let ended = Instant::now();

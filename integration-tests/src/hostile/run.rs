@@ -8,22 +8,19 @@ use super::attacks::{ATTACKS, Attack, Target};
 use super::kafka_victim;
 use super::table::{Row, table};
 use super::victim::{self, PARTITIONS, TOPIC, Work};
-use super::watch::{Watch, pids, resident_kib};
-use crate::kit::cluster::{Options, TestCluster};
-use crate::kit::wait::{hold_fault, within_patience};
+use super::watch::{Watch, resident_kib};
+use crate::kit::{Options, TestCluster, hold_fault, page_is_ok, script, sh, within_patience};
 use crate::wire;
 use broker::limits::{FETCH_BUDGET_BYTES, PRODUCE_BUDGET_BYTES};
 use client::ClientConfig;
 use deploy::dev::layout::Role;
 use deploy::dev::tls;
-use deploy::http;
 use protocol::metadata::record::Endpoint;
 use protocol::rpc::pb::data::v1::{RoutingRequest, RoutingResponse};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 use transport::channel::{Dialer, Traffic, data_client};
@@ -92,12 +89,12 @@ impl Run {
     pub fn start(program: &str, size: Size) -> Result<Self, String> {
         many_descriptors()?;
         let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
-        let limited = with_descriptors(size.descriptors, program, folder.path()).map_err(|error| error.to_string())?;
-        let cluster =
-            TestCluster::start(&limited.to_string_lossy(), &Options { tls: size.tls, ..Options::default() }.alone());
+        let body = format!("ulimit -n {} && exec '{program}' \"$@\"", size.descriptors);
+        let limited = script(&folder.path().join("seawall-limited"), &body);
+        let cluster = TestCluster::start(&limited, &Options { tls: size.tls, ..Options::default() }.alone());
         let count = PARTITIONS.to_string();
-        cluster.cli_ok(&["topic", "create", TOPIC, "--partitions", &count, "--replicas", "3"]);
-        cluster.cli_ok(&["topic", "create", BULK, "--partitions", "1", "--replicas", "3"]);
+        cluster.run(&["topic", "create", TOPIC, "--partitions", &count, "--replicas", "3"]);
+        cluster.run(&["topic", "create", BULK, "--partitions", "1", "--replicas", "3"]);
         let runtime = Builder::new_multi_thread().enable_all().build().map_err(|error| error.to_string())?;
         let dialer = if size.tls {
             let files = tls::client(cluster.cluster.root()).into();
@@ -218,7 +215,7 @@ impl Run {
     }
 
     fn turn(&mut self, name: &'static str, attack: Attack) -> Result<Row, String> {
-        let before = pids(&self.cluster)?;
+        let before = self.cluster.pids()?;
         self.speaks_kafka = attack.is_over_kafka();
         let calm = self.work_until(Instant::now() + self.calm_time())?;
         let busy = self.work_beside_spinning_threads()?;
@@ -240,7 +237,7 @@ impl Run {
         let (calm, busy, attacked) = (calm.p99(), busy.p99(), work.p99());
         let row = Row { name, acknowledged: work.acknowledged.len(), calm, busy, attacked, resident, done };
         println!("{name}: {}; {}", row.times(), row.done);
-        if pids(&self.cluster)? != before {
+        if self.cluster.pids()? != before {
             return Err(format!("{name}: a node has restarted"));
         }
         for (node, kib) in &highest {
@@ -264,10 +261,7 @@ impl Run {
             return Ok(());
         }
         for node in self.cluster.nodes() {
-            let answer = http::get(&node.metrics(), "/healthz").map_err(|error| format!("{}: {error}", node.name))?;
-            if answer.status != 200 {
-                return Err(format!("{}: /healthz says {}", node.name, answer.status));
-            }
+            page_is_ok(&node.metrics(), "/healthz").map_err(|why| format!("{}: {why}", node.name))?;
         }
         Ok(())
     }
@@ -328,10 +322,8 @@ fn attackers() -> Result<Runtime, String> {
 /// still finishes its time slice before another one can run.
 fn lower_priority_of_this_thread() -> Result<(), String> {
     let me = std::fs::read_link("/proc/thread-self").map_err(|error| error.to_string())?;
-    let me = me.file_name().ok_or("a thread without a number")?.to_os_string();
-    let output = Command::new("chrt").args(["--idle", "--pid", "0"]).arg(me).output();
-    let output = output.map_err(|error| format!("chrt: {error}"))?;
-    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
+    let me = me.file_name().ok_or("a thread without a number")?.to_string_lossy();
+    sh("chrt", &["--idle", "--pid", "0", &me]).map(drop)
 }
 
 /// Raises this process's limit of file descriptors, because all attackers are in it.
@@ -339,15 +331,6 @@ fn many_descriptors() -> Result<(), String> {
     let given = getrlimit(Resource::Nofile);
     let most = Rlimit { current: given.maximum, maximum: given.maximum };
     setrlimit(Resource::Nofile, most).map_err(|error| error.to_string())
-}
-
-/// A script that runs `program` with so many file descriptors.
-fn with_descriptors(most: u32, program: &str, folder: &Path) -> std::io::Result<PathBuf> {
-    use std::os::unix::fs::PermissionsExt;
-    let path = folder.join("seawall-limited");
-    std::fs::write(&path, format!("#!/bin/sh\nulimit -n {most} && exec '{program}' \"$@\"\n"))?;
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755))?;
-    Ok(path)
 }
 
 /// Makes the attacks with these names, or all.

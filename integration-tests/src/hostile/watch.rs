@@ -1,8 +1,6 @@
-//! Watches the nodes' processes during an attack: that they keep running, and how much memory they use.
+//! Watches how much memory the nodes use during an attack.
 
-use crate::kit::cluster::TestCluster;
 use deploy::dev::layout::NodeName;
-use deploy::dev::process::ProcessState;
 use std::collections::BTreeMap;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
@@ -10,23 +8,6 @@ use std::time::Duration;
 
 /// How often memory is read.
 const POLL: Duration = Duration::from_millis(50);
-
-/// The process id of each node.
-///
-/// # Errors
-/// A node has ended.
-pub fn pids(cluster: &TestCluster) -> Result<BTreeMap<NodeName, i32>, String> {
-    let state = cluster.cluster.state().map_err(|error| error.to_string())?;
-    let mut found = BTreeMap::new();
-    for node in &state.nodes {
-        let process = state.process(node.name).ok_or_else(|| format!("{} has no process", node.name))?;
-        if process.state() == ProcessState::Gone {
-            return Err(format!("{} has ended", node.name));
-        }
-        found.insert(node.name, process.pid);
-    }
-    Ok(found)
-}
 
 /// Resident memory of a process, KiB.
 #[must_use]

@@ -1,75 +1,114 @@
-//! The two regions of `seawall dev --layout 2regions` for one test, in a temporary folder and on free ports. They are removed when dropped.
+//! Two clusters that have each other as peers, with a WAN between them that a test can disturb.
 
-use crate::kit::cluster::new_folder;
-use crate::kit::command::seawall;
-use crate::kit::slots::Slot;
-use deploy::dev::cluster::Cluster;
+use super::sandbox::Sandbox;
+use super::{Cli, Options, Slot, TestCluster, eventually};
 use deploy::dev::regions::Regions;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use deploy::dev::wan::Conditions;
+use std::path::Path;
+use std::sync::Arc;
 
-/// Ports that both regions need.
-const PORT_STEP: u16 = 400;
-
-/// Two linked clusters of real processes.
-pub struct TestRegions {
-    /// For commands on their nodes.
+/// Two regions.
+pub struct Pair {
+    /// The first owner.
+    pub east: TestCluster,
+    /// The first mirror.
+    pub west: TestCluster,
+    /// Their folder and their WAN.
     pub regions: Regions,
-    program: PathBuf,
-    folder: tempfile::TempDir,
-    slot: Slot,
 }
 
-impl TestRegions {
-    /// Starts them with these further options of `seawall dev`. No other test cluster runs meanwhile.
-    ///
-    /// # Panics
-    /// When they do not start.
-    pub fn start(program: &str, options: &[&str]) -> Self {
-        let (slot, folder) = (Slot::alone(), new_folder());
-        let place = Cluster::new(&folder.path().join("regions"), Path::new(program)).expect("the path is absolute");
-        let regions = Regions::new(&place).expect("the path is absolute");
-        let made = Self { regions, program: program.into(), folder, slot };
-        for port_base in made.slot.ports.clone().step_by(usize::from(PORT_STEP)) {
-            let mut command =
-                made.command(&format!("dev --layout 2regions --detach --no-kafka-port --port-base {port_base}"));
-            let output = command.args(options).arg("--data-dir").arg(place.root()).output().expect("the program runs");
-            if output.status.success() {
-                return made;
+impl Pair {
+    /// Starts two clusters, each with one controller and this many brokers. They have no link yet.
+    pub fn start(program: &str, brokers: u32) -> Self {
+        Self::launch(program, brokers, false)
+    }
+
+    /// Starts two clusters with one broker each, TLS, logins and ACLs. Their peers log in as the user `link`, which does not exist yet.
+    pub fn secure(program: &str) -> Self {
+        Self::launch(program, 1, true)
+    }
+
+    fn launch(program: &str, brokers: u32, secure: bool) -> Self {
+        let options = Options { controllers: 1, brokers, dcs: 1, secure, ..Options::default() };
+        let sandbox = Sandbox::new(program, Slot::beside_others());
+        let regions = Regions::new(&sandbox.place).expect("the path is absolute");
+        sandbox.on_free_ports(|port_base| {
+            regions.create(&options.spec(port_base), Conditions::default()).and_then(|()| regions.start_wan())
+        });
+        let pair = Self::open(sandbox);
+        for region in pair.both() {
+            region.spawn(&region.names());
+        }
+        for region in pair.both() {
+            region.finish_first_start();
+            region.run_soon(&format!("config set default.replication.factor={brokers}"));
+        }
+        pair
+    }
+
+    /// Lets `seawall dev --layout 2regions` start and link them, with these further options. No other test cluster runs meanwhile.
+    /// The returned command line finds them as a user's does: by `-b east` and `-b west`.
+    pub fn by_dev(program: &str, options: &[&str]) -> (Self, Cli) {
+        let sandbox = Sandbox::new(program, Slot::alone());
+        sandbox.run_dev(Path::new(program), &[&["--layout", "2regions", "--no-kafka-port"][..], options].concat());
+        let cli = sandbox.cli(Path::new(program));
+        (Self::open(sandbox), cli)
+    }
+
+    /// Two stopped regions whose files `unpack` puts into the given folder.
+    pub fn stored(program: &str, unpack: impl FnOnce(&Path)) -> Self {
+        let sandbox = Sandbox::new(program, Slot::alone());
+        unpack(sandbox.place.root());
+        Self::open(sandbox)
+    }
+
+    fn open(sandbox: Sandbox) -> Self {
+        let regions = Regions::new(&sandbox.place).expect("the path is absolute");
+        let sandbox = Arc::new(sandbox);
+        let [east, west] = regions.clusters().clone().map(|cluster| TestCluster::open(cluster, sandbox.clone()));
+        Self { east, west, regions }
+    }
+
+    /// East, then west.
+    pub fn both(&self) -> [&TestCluster; 2] {
+        [&self.east, &self.west]
+    }
+
+    /// The addresses of both clusters, for clients that follow a link.
+    pub fn bootstrap(&self) -> String {
+        format!("{},{}", self.east.bootstrap(), self.west.bootstrap())
+    }
+
+    /// The folder with all files of both regions.
+    pub fn root(&self) -> &Path {
+        self.regions.root()
+    }
+
+    /// Changes the WAN.
+    pub fn set_wan(&self, conditions: Conditions) {
+        self.regions.set_conditions(conditions).unwrap_or_else(|error| panic!("{error}"));
+    }
+
+    /// Lets nothing through the WAN.
+    pub fn cut(&self) {
+        self.set_wan(Conditions { is_cut: true, ..Conditions::default() });
+    }
+
+    /// Lets everything through the WAN at once.
+    pub fn heal(&self) {
+        self.set_wan(Conditions::default());
+    }
+
+    /// Waits until both have the same records in a topic, at the same offsets and with the same timestamps. Returns how many.
+    pub fn await_equal(&self, topic: &str) -> usize {
+        eventually(&format!("both regions have the same {topic}"), || {
+            let (east, west) = (self.east.records(topic)?, self.west.records(topic)?);
+            let first = east.iter().zip(&west).find(|(ours, theirs)| ours != theirs);
+            if east == west {
+                Ok(east.len())
+            } else {
+                Err(format!("{} and {} records; {first:?}", east.len(), west.len()))
             }
-            let said = String::from_utf8_lossy(&output.stderr);
-            assert!(said.contains("is taken"), "{said}");
-            made.regions.purge().expect("the test's own folder");
-        }
-        panic!("no {PORT_STEP} free ports in a row in {:?}", made.slot.ports);
-    }
-
-    /// The program with the words of this line as arguments. It finds these regions, and does not touch the user's own record of a cluster.
-    pub fn command(&self, line: &str) -> Command {
-        let mut command = seawall(&self.program);
-        command
-            .args(line.split(' '))
-            .env("XDG_STATE_HOME", self.folder.path())
-            .env("XDG_DATA_HOME", self.folder.path());
-        command
-    }
-
-    /// Runs a command, and returns its stdout.
-    ///
-    /// # Panics
-    /// When it fails.
-    pub fn run(&self, line: &str) -> String {
-        let Output { status, stdout, stderr } = self.command(line).output().expect("the program runs");
-        let stdout = String::from_utf8_lossy(&stdout).into_owned();
-        assert!(status.success(), "seawall {line}: {status}\n{stdout}{}", String::from_utf8_lossy(&stderr));
-        stdout
-    }
-}
-
-impl Drop for TestRegions {
-    fn drop(&mut self) {
-        if let Err(error) = self.regions.purge() {
-            eprintln!("cannot remove the regions: {error}");
-        }
+        })
     }
 }

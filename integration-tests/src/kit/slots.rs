@@ -7,7 +7,7 @@ use std::ops::Range;
 
 /// The variable that sets how many clusters may run at once. The default is one for every two cores, which suits
 /// unoptimised nodes.
-pub const VARIABLE: &str = "SEAWALL_TEST_CLUSTERS";
+const VARIABLE: &str = "SEAWALL_TEST_CLUSTERS";
 
 /// The ports of all slots. They are below 32768, where systems begin to assign ports by themselves.
 const PORTS: Range<u16> = 20_000..32_000;
@@ -29,10 +29,10 @@ impl Slot {
     /// Waits for a free slot.
     ///
     /// # Panics
-    /// When [`VARIABLE`] is invalid, or the temporary folder is not writable.
+    /// When `SEAWALL_TEST_CLUSTERS` is invalid, or the temporary folder is not writable.
     pub fn beside_others() -> Self {
         let (slots, _first_in_line) = (configured(), locked("queue"));
-        crate::kit::wait::without_deadline(|| (0..slots).find_map(Self::if_free))
+        super::wait::without_deadline(|| (0..slots).find_map(Self::if_free))
     }
 
     /// Waits until no other cluster runs, and keeps it that way. This is for tests that measure rates, load the machine

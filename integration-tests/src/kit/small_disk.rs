@@ -1,7 +1,7 @@
-//! A small file system on a loop device in the place of a node's data directory, for tests that fill a disk. It is
+//! A small file system in the place of a node's data directory, for tests that fill a disk. It is
 //! unmounted when dropped. Needs root.
 
-use crate::kit::command::sh;
+use super::sh;
 use std::path::{Path, PathBuf};
 
 /// Its size: more than a broker needs to accept records.
@@ -30,16 +30,36 @@ impl SmallDisk {
     /// # Errors
     /// There is no root, loop device or `mkfs.ext4`.
     pub fn mount(image: &Path, at: &Path) -> Result<Self, String> {
-        let (file, place) = (image.to_string_lossy().into_owned(), at.to_string_lossy().into_owned());
-        let aside = image.with_extension("aside").to_string_lossy().into_owned();
+        let file = image.to_string_lossy();
         sh("truncate", &["-s", SIZE, &file])?;
         sh("mkfs.ext4", &["-q", "-F", "-m", "0", &file])?;
-        sh("cp", &["-a", &format!("{place}/."), &aside])?;
         // The kernel frees the loop device when it is unmounted.
-        sh("mount", &["-o", "loop", &file, &place])?;
+        Self::mount_with(&["-o", "loop", &file], at)
+    }
+
+    /// Like [`Self::mount`], with a file system of this size in memory.
+    ///
+    /// # Errors
+    /// There is no root.
+    pub fn in_memory(size: &str, at: &Path) -> Result<Self, String> {
+        Self::mount_with(&["-t", "tmpfs", "-o", &format!("size={size}"), "tmpfs"], at)
+    }
+
+    fn mount_with(options: &[&str], at: &Path) -> Result<Self, String> {
+        let (place, aside) = (at.to_string_lossy(), at.with_extension("aside").display().to_string());
+        sh("cp", &["-a", &format!("{place}/."), &aside])?;
+        sh("mount", &[options, &[&*place]].concat())?;
         let mounted = Self { at: at.to_path_buf() };
         sh("cp", &["-a", &format!("{aside}/."), &place])?;
         Ok(mounted)
+    }
+
+    /// Why `mount` does not work on this machine, if so. It is given an empty folder.
+    pub fn refusal(mount: impl FnOnce(&Path) -> Result<Self, String>) -> Option<String> {
+        let folder = tempfile::tempdir().expect("a temporary folder can be made");
+        let at = folder.path().join("at");
+        std::fs::create_dir(&at).expect("the test's own folder");
+        mount(&at).err()
     }
 
     /// Free space in bytes.
@@ -56,8 +76,15 @@ impl SmallDisk {
     /// # Errors
     /// The file system refuses.
     pub fn fill(&self) -> Result<(), String> {
-        let length = self.available()?.saturating_sub(LEFT).to_string();
-        sh("fallocate", &["-l", &length, &self.ballast().to_string_lossy()]).map(drop)
+        self.take(self.available()?.saturating_sub(LEFT))
+    }
+
+    /// Fills so many bytes of it.
+    ///
+    /// # Errors
+    /// The file system refuses.
+    pub fn take(&self, bytes: u64) -> Result<(), String> {
+        sh("fallocate", &["-l", &bytes.to_string(), &self.ballast().to_string_lossy()]).map(drop)
     }
 
     /// Frees space until so much is free.
@@ -69,29 +96,15 @@ impl SmallDisk {
         sh("truncate", &["-s", &format!("-{more}"), &self.ballast().to_string_lossy()]).map(drop)
     }
 
-    /// Frees what [`Self::fill`] took.
+    /// Frees what was filled, if anything was.
     ///
     /// # Errors
-    /// It was not filled.
+    /// The file system refuses.
     pub fn free(&self) -> Result<(), String> {
-        std::fs::remove_file(self.ballast()).map_err(|error| error.to_string())
+        sh("rm", &["-f", &self.ballast().to_string_lossy()]).map(drop)
     }
 
     fn ballast(&self) -> PathBuf {
         self.at.join("ballast")
     }
-}
-
-/// Why this machine cannot mount a small file system, if so.
-#[must_use]
-pub fn refusal() -> Option<String> {
-    let folder = match tempfile::tempdir() {
-        Ok(folder) => folder,
-        Err(error) => return Some(error.to_string()),
-    };
-    let at = folder.path().join("at");
-    std::fs::create_dir(&at)
-        .err()
-        .map(|e| e.to_string())
-        .or_else(|| SmallDisk::mount(&folder.path().join("image"), &at).err())
 }

@@ -62,13 +62,22 @@ where
 }
 
 /// Waits until `check` returns something, however long other tests take to make that possible.
-pub fn without_deadline<T>(mut check: impl FnMut() -> Option<T>) -> T {
+pub(super) fn without_deadline<T>(mut check: impl FnMut() -> Option<T>) -> T {
     loop {
         match check() {
             Some(value) => return value,
             None => std::thread::sleep(POLL),
         }
     }
+}
+
+/// The condition that a server answers `path` with status 200.
+///
+/// # Errors
+/// What it answers instead.
+pub fn page_is_ok(address: &str, path: &str) -> Result<(), String> {
+    let page = deploy::http::get(address, path).map_err(|error| error.to_string())?;
+    if page.status == 200 { Ok(()) } else { Err(format!("{path} answers {}: {}", page.status, page.body)) }
 }
 
 /// Waits while a fault lasts.

@@ -1,18 +1,18 @@
 //! The clients of a run.
 
-use super::nodes::{CHECKED, CUT, TOPICS, bootstrap, controllers};
+use super::nodes::{CHECKED, CUT, TOPICS};
 use crate::chaos::admins::{self, Configs};
 use crate::chaos::applications::threads::input_target;
 use crate::chaos::metadata::{self, Watch};
 use crate::chaos::readers::{self, Session};
 use crate::chaos::workload::{self, ClientState, Target};
+use crate::kit::TestCluster;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
-use uuid::Uuid;
 
 /// Number of clients that create and delete topics.
 const ADMINS: u32 = 2;
@@ -63,31 +63,36 @@ fn targets() -> Vec<Target> {
 
 impl Clients {
     /// Starts all clients.
-    pub fn start(runtime: &Runtime, shared: &Arc<ClientState>, cluster_id: Uuid, seed: u64) -> Self {
+    pub fn start(runtime: &Runtime, shared: &Arc<ClientState>, nodes: &TestCluster, seed: u64) -> Self {
         let _inside = runtime.enter();
         let mut tasks = vec![];
         for (number, target) in (1..).zip(targets()) {
-            let producer = target.producer(&bootstrap());
+            let producer = target.producer(&nodes.bootstrap());
             tasks.push(runtime.spawn(workload::write(shared.clone(), producer, target, number)));
         }
         for (number, topic) in (0..).zip(TOPICS) {
             let topic = (topic.topic, topic.partitions);
-            tasks.push(runtime.spawn(Session::consumer(shared.clone(), &bootstrap(), number, topic).run()));
+            tasks.push(runtime.spawn(Session::consumer(shared.clone(), &nodes.bootstrap(), number, topic).run()));
         }
         let checked = (CHECKED.topic, CHECKED.partitions);
-        for (number, address) in (1..).zip(bootstrap().split(',')) {
+        for (number, address) in (1..).zip(nodes.bootstrap().split(',')) {
             tasks.push(runtime.spawn(Session::listener(shared.clone(), address, number, checked).run()));
         }
         for number in 0..ADMINS {
-            tasks.push(runtime.spawn(admins::change_topics(shared.clone(), bootstrap(), number, seed)));
+            tasks.push(runtime.spawn(admins::change_topics(shared.clone(), nodes.bootstrap(), number, seed)));
         }
-        let deleter = admins::delete_records(shared.clone(), bootstrap(), CUT.topic, CUT.partitions, seed);
+        let deleter = admins::delete_records(shared.clone(), nodes.bootstrap(), CUT.topic, CUT.partitions, seed);
         tasks.push(runtime.spawn(deleter));
         let configs = Arc::new(Mutex::new(Configs::default()));
-        tasks.push(runtime.spawn(admins::change_configs(shared.clone(), bootstrap(), CHECKED.topic, configs.clone())));
+        tasks.push(runtime.spawn(admins::change_configs(
+            shared.clone(),
+            nodes.bootstrap(),
+            CHECKED.topic,
+            configs.clone(),
+        )));
         let watch = Arc::new(Mutex::new(Watch::default()));
-        let follower = runtime.spawn(metadata::follow(watch.clone(), controllers(), cluster_id));
-        let consumer = runtime.spawn(readers::library(shared.clone(), bootstrap(), CHECKED.topic));
+        let follower = runtime.spawn(metadata::follow(watch.clone(), nodes.controllers(), nodes.id()));
+        let consumer = runtime.spawn(readers::library(shared.clone(), nodes.bootstrap(), CHECKED.topic));
         Self { shared: shared.clone(), watch, configs, tasks, consumer, follower }
     }
 

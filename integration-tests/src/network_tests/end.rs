@@ -3,36 +3,31 @@
 use super::Failure;
 use super::clients::Results;
 use super::net::DCS;
-use super::nodes::{CHECKED, CUT, Nodes, TOPICS, bootstrap, controllers};
-use crate::chaos::applications::INPUT;
+use super::nodes::{CHECKED, CUT, TOPICS, check_logs};
 use crate::chaos::applications::threads::Running;
 use crate::chaos::history::Watched;
-use crate::chaos::replicas::{self, Heads};
+use crate::chaos::history::verdict;
+use crate::chaos::replicas;
 use crate::chaos::stamp::Partition;
 use crate::chaos::workload::ClientState;
 use crate::chaos::{admins, controllers as raft, read_back};
 use crate::checker::event::Phase;
-use crate::checker::{Findings, Verdict, report};
+use crate::checker::{Findings, report};
+use crate::kit::TestCluster;
 use deploy::dev::layout::NodeName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use tokio::runtime::Runtime;
-use uuid::Uuid;
 
 /// So many kinds of faults must have taken effect.
 const CLASSES_MIN: usize = 8;
 
-/// What was read of a topic.
-struct Read {
-    topic: &'static str,
-    id: Uuid,
-    heads: Heads,
-    partitions: BTreeMap<Partition, read_back::ReadBack>,
-}
+/// What was read of each partition.
+type Partitions = BTreeMap<Partition, read_back::ReadBack>;
 
 /// What a cluster that recovered shows.
 struct Whole {
-    topics: Vec<Read>,
+    partitions: Partitions,
     /// How many changes of a config were acknowledged. The error: its value is not one of them.
     configs: Result<u64, Failure>,
     agreement: raft::Agreement,
@@ -60,7 +55,7 @@ impl Checks {
 /// # Panics
 /// When a cluster that recovered cannot be read completely, or a disk cannot be read.
 pub fn judge(
-    nodes: &Nodes,
+    nodes: &TestCluster,
     runtime: &Runtime,
     shared: &ClientState,
     results: &Results,
@@ -70,54 +65,46 @@ pub fn judge(
     shared.history.phase(Phase::FinalReads);
     let mut checks = Checks::default();
     let whole = checks.add("recovers", back).is_some();
-    let read = if whole { Some(runtime.block_on(read_all(shared, results))?) } else { None };
+    let read = whole.then(|| runtime.block_on(read_all(nodes, shared, results)));
     checks.add("applications-recover", caught_up);
     if whole {
         checks.add("applications", applications.read_back(runtime));
     } else {
         for topic in TOPICS {
-            checks
-                .add("readable", runtime.block_on(read_back::read_remains(&shared.history, &bootstrap(), topic.topic)));
+            checks.add(
+                "readable",
+                runtime.block_on(read_back::read_remains(&shared.history, &nodes.bootstrap(), topic.topic)),
+            );
         }
     }
-    checks.add("no-node-dies", nodes.check_alive());
-    nodes.kill_remaining()?;
+    checks.add("no-node-dies", nodes.pids());
+    nodes.kill_all();
     checks.add("metadata", check_metadata(shared, results));
     if let Some(read) = read {
-        checks.add("replicas", compare(nodes, &read.topics));
+        checks.add("replicas", compare(nodes, &read.partitions));
         checks.add("raft-logs", compare_controllers(nodes, read.agreement));
         checks.add(
             "configs",
             read.configs.map(|changes| eprintln!("{changes} changes of a config, and the last value is one of them")),
         );
-        checks.add("consumer", consumed_everything(results, &read.topics));
+        checks.add("consumer", consumed_everything(results, &read.partitions));
     }
     let (history, findings) = shared.history.judge();
     eprint!("{}", report::text(&history, &findings));
-    let valid = if findings.verdict() == Verdict::Valid { Ok(()) } else { Err(anomalies(&findings)) };
-    checks.add("checker", valid);
-    checks.add("clean-logs", nodes.check_logs());
+    checks.add("checker", verdict(&findings));
+    checks.add("clean-logs", check_logs(nodes));
     checks.add("clients", client_errors(shared));
     checks.add("enough", enough(shared, &findings));
     checks.verdict()
 }
 
-/// The checker's findings in short. Its full report was printed before.
-fn anomalies(findings: &Findings) -> Failure {
-    let anomalies = findings.by_class().into_iter().map(|(class, times)| format!("{class} {times} times"));
-    anomalies.chain(findings.doubts.iter().map(|doubt| format!("doubt: {doubt}"))).collect::<Vec<_>>().join(", ")
-}
-
-async fn read_all(shared: &ClientState, results: &Results) -> Result<Whole, Failure> {
-    let mut topics = vec![];
-    for (topic, heads) in [(CHECKED.topic, Heads::Kept), (CUT.topic, Heads::Removed), (INPUT.topic, Heads::Kept)] {
-        let partitions = read_back::read_topic(&shared.history, &bootstrap(), topic).await;
-        let (id, _) = read_back::whole_topic(&bootstrap(), topic).await;
-        let id = Uuid::from_slice(&id).map_err(|error| error.to_string())?;
-        topics.push(Read { topic, id, heads, partitions });
+async fn read_all(nodes: &TestCluster, shared: &ClientState, results: &Results) -> Whole {
+    let mut partitions = Partitions::new();
+    for watched in TOPICS {
+        partitions.extend(read_back::read_topic(&shared.history, &nodes.bootstrap(), watched.topic).await);
     }
-    let configs = admins::check_configs(&bootstrap(), CHECKED.topic, &results.configs).await;
-    Ok(Whole { topics, configs, agreement: raft::wait_for_agreement(&controllers()).await })
+    let configs = admins::check_configs(&nodes.bootstrap(), CHECKED.topic, &results.configs).await;
+    Whole { partitions, configs, agreement: raft::wait_for_agreement(&nodes.controllers()).await }
 }
 
 /// Checks the committed metadata, and adds the leaders to the history.
@@ -145,35 +132,14 @@ fn check_metadata(shared: &ClientState, results: &Results) -> Result<(), Failure
 }
 
 /// Compares the replicas of every partition on disk.
-fn compare(nodes: &Nodes, read: &[Read]) -> Result<(), Failure> {
-    let mut batches = 0;
-    for (read, ((topic, partition), back)) in
-        read.iter().flat_map(|read| read.partitions.iter().map(move |p| (read, p)))
-    {
-        let logs: Vec<_> = (1..=DCS)
-            .map(|broker| {
-                let log = replicas::read(&nodes.data_dir(NodeName::broker(broker)), read.id, *partition);
-                log.ok_or_else(|| format!("broker {broker} has no log of {topic}/{partition}"))
-            })
-            .collect::<Result<_, Failure>>()?;
-        for log in &logs {
-            if log.end < back.upto {
-                return Err(format!("{topic}/{partition}: a replica ends at {}, read to {}", log.end, back.upto));
-            }
-            batches += log.batches.len();
-        }
-        for (one, other) in [(0, 1), (0, 2), (1, 2)] {
-            if let Some(why) = replicas::difference(&logs[one], &logs[other], back.upto, read.heads) {
-                return Err(format!("{topic}/{partition}: brokers {} and {} differ: {why}", one + 1, other + 1));
-            }
-        }
-    }
-    eprintln!("{batches} batches compared on disk");
+fn compare(nodes: &TestCluster, read: &Partitions) -> Result<(), Failure> {
+    let dirs: Vec<_> = (1..=DCS).map(|id| nodes.data_dir(NodeName::broker(id))).collect();
+    eprintln!("{} batches compared on disk", replicas::compare(&dirs, read, &[CUT.topic])?.batches);
     Ok(())
 }
 
 /// Compares the Raft logs of all controllers on disk.
-fn compare_controllers(nodes: &Nodes, agreement: raft::Agreement) -> Result<(), Failure> {
+fn compare_controllers(nodes: &TestCluster, agreement: raft::Agreement) -> Result<(), Failure> {
     let logs: Vec<_> = (1..=DCS).map(|id| raft::read(&nodes.data_dir(NodeName::controller(id)))).collect();
     let mut entries = 0;
     for (one, other) in [(0, 1), (0, 2), (1, 2)] {
@@ -191,9 +157,8 @@ fn compare_controllers(nodes: &Nodes, agreement: raft::Agreement) -> Result<(), 
     Ok(())
 }
 
-fn consumed_everything(results: &Results, read: &[Read]) -> Result<(), Failure> {
-    let checked = read.iter().filter(|read| read.topic == CHECKED.topic).flat_map(|read| &read.partitions);
-    for ((topic, partition), back) in checked {
+fn consumed_everything(results: &Results, read: &Partitions) -> Result<(), Failure> {
+    for ((topic, partition), back) in read.iter().filter(|((topic, _), _)| topic == CHECKED.topic) {
         let next = results.consumed.get(partition).copied().unwrap_or(0);
         if next < back.upto {
             return Err(format!(

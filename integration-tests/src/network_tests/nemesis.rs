@@ -3,12 +3,14 @@
 //! Every step goes into the history. The checker rejects a run with a fault that had no effect.
 
 use super::Failure;
-use super::nodes::{Nodes, address_of, all, namespace_of};
+use super::net::Net;
+use super::nodes::leader;
 use super::plan::{EVERYTHING, Fault, Round};
 use super::wan::{Link, WanHandle, pairs};
 use crate::chaos::history::RunHistory;
 use crate::checker::event::Step;
-use crate::kit::wait::hold_fault;
+use crate::kit::{TestCluster, hold_fault};
+use deploy::dev::layout::NodeName;
 use deploy::dev::process::{ProcessState, Signal};
 use std::time::Duration;
 
@@ -21,7 +23,9 @@ const OVERLAP: Duration = Duration::from_millis(700);
 /// What carries faults out.
 pub struct Nemesis<'a> {
     /// The processes.
-    pub nodes: &'a mut Nodes,
+    pub nodes: &'a TestCluster,
+    /// Their namespaces.
+    pub net: &'a Net,
     /// The links between data centres.
     pub wan: &'a mut WanHandle,
     /// The history.
@@ -58,14 +62,14 @@ impl Nemesis<'_> {
         }
         hold_fault(Duration::from_millis(round.quiet_ms));
         // Otherwise a node that died by itself would count as killed by a later fault.
-        self.nodes.check_alive()
+        self.nodes.pids().map(drop)
     }
 
     /// Followers do not talk to each other, so a cut between them has no effect. This replaces the first node of the
     /// pair by the leader of the quorum or of the first partition.
     fn with_traffic(&self, fault: &Fault) -> Result<Fault, Failure> {
         let Fault::CutPair(class, one, other) = fault else { return Ok(fault.clone()) };
-        let leader = self.nodes.leader(one.role)?;
+        let leader = leader(self.nodes, one.role)?;
         Ok(Fault::CutPair(class, if leader == *other { *one } else { leader }, *other))
     }
 
@@ -77,16 +81,13 @@ impl Nemesis<'_> {
         self.history.fault(id, class, &target, Step::Begins);
         match fault {
             Fault::Kill(_, nodes) => {
-                self.nodes.kill(nodes)?;
+                self.kill(nodes)?;
                 self.history.fault(id, class, &target, Step::Confirmed("gone".to_owned()));
             }
-            Fault::Pause(_, node) => self.nodes.signal(*node, Signal::STOP)?,
+            Fault::Pause(_, node) => self.signal(*node, Signal::STOP)?,
             Fault::CutDc(dc) => self.set_links(|from, to| from == *dc || to == *dc, cut())?,
             Fault::CutDcOneWay(dc) => self.set_links(|from, _| from == *dc, cut())?,
-            Fault::CutPair(_, one, other) => {
-                self.nodes.net().drop_from(&namespace_of(*one), &address_of(*other))?;
-                self.nodes.net().drop_from(&namespace_of(*other), &address_of(*one))?;
-            }
+            Fault::CutPair(_, one, other) => self.net.separate(*one, *other)?,
             Fault::Delay(delay_ms) => self.wan.set_all(Link { delay_ms: *delay_ms, ..Link::default() })?,
             Fault::Loss(loss) => self.wan.set_all(Link { loss: *loss, ..Link::default() })?,
             Fault::Flap(_) => {}
@@ -102,16 +103,34 @@ impl Nemesis<'_> {
             self.history.fault(active.id, class, &target, Step::Confirmed(seen));
         }
         match &active.fault {
-            Fault::Kill(_, nodes) => self.nodes.start(nodes)?,
-            Fault::Pause(_, node) => self.nodes.signal(*node, Signal::CONT)?,
+            Fault::Kill(_, nodes) => self.start(nodes)?,
+            Fault::Pause(_, node) => self.signal(*node, Signal::CONT)?,
             Fault::CutPair(_, one, other) => {
-                self.nodes.net().drop_nothing(&namespace_of(*one))?;
-                self.nodes.net().drop_nothing(&namespace_of(*other))?;
+                self.net.drop_nothing(*one)?;
+                self.net.drop_nothing(*other)?;
             }
             _ => self.wan.set_all(Link::default())?,
         }
         self.history.fault(active.id, class, &target, Step::Ends);
         Ok(())
+    }
+
+    // These return errors where the kit would panic, so that the history is judged even if a node has died by itself.
+    fn kill(&self, nodes: &[NodeName]) -> Result<(), Failure> {
+        let all_ran = self.nodes.kill_together(nodes) == nodes.len();
+        if all_ran { Ok(()) } else { Err(format!("one of {nodes:?} died by itself")) }
+    }
+
+    fn start(&self, nodes: &[NodeName]) -> Result<(), Failure> {
+        self.nodes.cluster.start(nodes).map_err(|error| error.to_string())
+    }
+
+    fn signal(&self, node: NodeName, signal: Signal) -> Result<(), Failure> {
+        self.nodes.cluster.signal(node, signal).map_err(|error| error.to_string())
+    }
+
+    fn is_paused(&self, node: NodeName) -> bool {
+        self.nodes.process(node).is_some_and(|process| process.state() == ProcessState::Paused)
     }
 
     fn set_links(&mut self, of: impl Fn(u32, u32) -> bool, link: Link) -> Result<(), Failure> {
@@ -139,10 +158,8 @@ impl Nemesis<'_> {
         };
         Ok(match fault {
             Fault::Kill(..) => 0,
-            Fault::Pause(_, node) => u64::from(self.nodes.state(*node) == ProcessState::Paused),
-            Fault::CutPair(_, one, other) => {
-                self.nodes.net().dropped(&namespace_of(*one))? + self.nodes.net().dropped(&namespace_of(*other))?
-            }
+            Fault::Pause(_, node) => u64::from(self.is_paused(*node)),
+            Fault::CutPair(_, one, other) => self.net.dropped(*one)? + self.net.dropped(*other)?,
             Fault::CutDc(dc) | Fault::Flap(dc) => {
                 self.wan.counts()?.iter().filter(|(ends, _)| of(dc)(ends)).map(|(_, count)| count.dropped).sum()
             }
@@ -159,11 +176,11 @@ impl Nemesis<'_> {
     /// # Errors
     /// The test itself fails.
     pub fn heal(&mut self) -> Result<(), Failure> {
-        let frozen: Vec<_> = all().into_iter().filter(|node| self.nodes.state(*node) == ProcessState::Paused).collect();
-        let woken = frozen.into_iter().map(|node| self.nodes.signal(node, Signal::CONT));
+        let frozen: Vec<_> = self.nodes.names().into_iter().filter(|node| self.is_paused(*node)).collect();
+        let woken = frozen.into_iter().map(|node| self.signal(node, Signal::CONT));
         let mut ended: Vec<Result<(), Failure>> = woken.collect();
         ended.push(self.wan.set_all(Link::default()));
-        ended.extend(all().iter().map(|node| self.nodes.net().drop_nothing(&namespace_of(*node))));
+        ended.extend(self.nodes.names().iter().map(|node| self.net.drop_nothing(*node)));
         ended.into_iter().collect()
     }
 
@@ -174,9 +191,9 @@ impl Nemesis<'_> {
     pub fn everything(&mut self) -> Result<(), Failure> {
         let id = self.history.planned(EVERYTHING, "all");
         self.history.fault(id, EVERYTHING, "all", Step::Begins);
-        self.nodes.kill(&all())?;
+        self.kill(&self.nodes.names())?;
         self.history.fault(id, EVERYTHING, "all", Step::Confirmed("all gone".to_owned()));
-        self.nodes.start(&all())?;
+        self.start(&self.nodes.names())?;
         self.history.fault(id, EVERYTHING, "all", Step::Ends);
         Ok(())
     }

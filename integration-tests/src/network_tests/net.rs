@@ -5,8 +5,9 @@
 //! receiver, as in a real network; the kernel would report a drop by the sender at once.
 
 use super::Failure;
-use crate::kit::command::sh;
-use crate::kit::wait::eventually;
+use super::nodes::{address_of, namespace_of};
+use crate::kit::{eventually, sh};
+use deploy::dev::layout::NodeName;
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -150,28 +151,31 @@ impl Net {
         command
     }
 
-    /// Drops everything from this address to this node.
+    /// Drops everything between two nodes.
     ///
     /// # Errors
     /// The kernel refuses.
-    pub fn drop_from(&self, node: &str, address: &str) -> Result<(), Failure> {
-        self.inside(node, &format!("nft add element ip seawall cut {{ {address} }}")).map(|_| ())
+    pub fn separate(&self, one: NodeName, other: NodeName) -> Result<(), Failure> {
+        for (node, from) in [(one, other), (other, one)] {
+            self.inside(&namespace_of(node), &format!("nft add element ip seawall cut {{ {} }}", address_of(from)))?;
+        }
+        Ok(())
     }
 
     /// Stops dropping packets at this node.
     ///
     /// # Errors
     /// The kernel refuses.
-    pub fn drop_nothing(&self, node: &str) -> Result<(), Failure> {
-        self.inside(node, "nft flush set ip seawall cut").map(|_| ())
+    pub fn drop_nothing(&self, node: NodeName) -> Result<(), Failure> {
+        self.inside(&namespace_of(node), "nft flush set ip seawall cut").map(|_| ())
     }
 
     /// How many packets this node has dropped.
     ///
     /// # Errors
     /// The kernel refuses or prints no counter.
-    pub fn dropped(&self, node: &str) -> Result<u64, Failure> {
-        let text = self.inside(node, "nft list chain ip seawall i")?;
+    pub fn dropped(&self, node: NodeName) -> Result<u64, Failure> {
+        let text = self.inside(&namespace_of(node), "nft list chain ip seawall i")?;
         let mut words = text.split_whitespace().skip_while(|word| *word != "packets");
         let count = words.nth(1).and_then(|word| word.parse().ok());
         count.ok_or_else(|| format!("no counter in {text}"))

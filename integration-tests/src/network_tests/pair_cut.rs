@@ -6,12 +6,11 @@
 
 use super::Failure;
 use super::net::Net;
-use super::nodes::{Nodes, address_of, bootstrap, namespace_of};
-use super::run::{cluster, runtime};
+use super::nodes::{self, check_logs};
 use super::wan::WanHandle;
 use crate::chaos::read_back;
 use crate::chaos::workload::patient_producer;
-use crate::kit::wait::hold_fault;
+use crate::kit::{Options, TestCluster, hold_fault, runtime};
 use crate::wire;
 use client::ProducerRecord;
 use deploy::dev::layout::NodeName;
@@ -61,40 +60,43 @@ fn gaps(shared: &Mutex<Gaps>) -> std::sync::MutexGuard<'_, Gaps> {
 /// # Errors
 /// The test itself fails, a gap is too long, or a cut had no effect.
 pub fn inner(net: u32, folder: &Path, program: &Path, times: u32) -> Result<(), Failure> {
-    let own = std::env::current_exe().map_err(|error| error.to_string())?;
-    let _router = WanHandle::start(&Net::of(net), &own.to_string_lossy(), 1)?;
-    let nodes = cluster(net, program, folder, &[])?;
-    nodes.cli(&["topic", "create", "pair", "--partitions", "1", "--replicas", "3"])?;
-    let runtime = runtime()?;
+    let net = Net::of(net);
+    let _router = WanHandle::start(&net, 1)?;
+    let nodes = nodes::start(&net, program, folder, Options::default());
+    nodes.try_run("topic create pair --partitions 1 --replicas 3")?;
+    let runtime = runtime();
     let stop = Arc::new(AtomicBool::new(false));
     let shared = Arc::new(Mutex::new(Gaps::new(Instant::now())));
-    let writer = runtime.spawn(write(stop.clone(), shared.clone()));
+    let writer = runtime.spawn(write(nodes.bootstrap(), stop.clone(), shared.clone()));
     let mut worst = Duration::ZERO;
     for time in 1..=times {
-        let gap = once(time, &nodes, &runtime, &shared)?;
+        let gap = once(time, &net, &nodes, &runtime, &shared)?;
         worst = worst.max(gap);
-        nodes.check_alive()?;
+        nodes.pids()?;
     }
     stop.store(true, Ordering::Relaxed);
     runtime.block_on(writer).map_err(|error| error.to_string())?;
-    nodes.check_logs()?;
+    check_logs(&nodes)?;
     println!("longest gap of acks=all {} ms, allowed {} ms", worst.as_millis(), GAP_MAX.as_millis());
     if worst > GAP_MAX { Err("the gap is longer than allowed".to_owned()) } else { Ok(()) }
 }
 
 /// Makes one cut and returns its longest gap.
-fn once(time: u32, nodes: &Nodes, runtime: &Runtime, shared: &Mutex<Gaps>) -> Result<Duration, Failure> {
-    let (_, partitions) = runtime.block_on(read_back::whole_topic(&bootstrap(), "pair"));
+fn once(
+    time: u32,
+    net: &Net,
+    nodes: &TestCluster,
+    runtime: &Runtime,
+    shared: &Mutex<Gaps>,
+) -> Result<Duration, Failure> {
+    let (_, partitions) = runtime.block_on(read_back::whole_topic(&nodes.bootstrap(), "pair"));
     let led = partitions.first().ok_or("no partition")?;
     let leader = NodeName::broker(led.leader_id);
     let other = *led.replicas.iter().find(|id| **id != leader.id).ok_or("no follower")?;
     let follower = NodeName::broker(other);
-    let dropped = || {
-        Ok::<_, Failure>(nodes.net().dropped(&namespace_of(leader))? + nodes.net().dropped(&namespace_of(follower))?)
-    };
+    let dropped = || Ok::<_, Failure>(net.dropped(leader)? + net.dropped(follower)?);
     let before = dropped()?;
-    nodes.net().drop_from(&namespace_of(leader), &address_of(follower))?;
-    nodes.net().drop_from(&namespace_of(follower), &address_of(leader))?;
+    net.separate(leader, follower)?;
     *gaps(shared) = Gaps::new(Instant::now());
     hold_fault(CUT / 2);
     let halfway = gaps(shared).acks;
@@ -105,8 +107,8 @@ fn once(time: u32, nodes: &Nodes, runtime: &Runtime, shared: &Mutex<Gaps>) -> Re
     };
     let isr = runtime.block_on(isr_of(&led.leader));
     let dropped = dropped()? - before;
-    nodes.net().drop_nothing(&namespace_of(leader))?;
-    nodes.net().drop_nothing(&namespace_of(follower))?;
+    net.drop_nothing(leader)?;
+    net.drop_nothing(follower)?;
     println!(
         "{time}: {leader} cut from {follower}, {dropped} packets dropped, longest gap {} ms, {halfway} acknowledged in the \
          first half and {} in the second, ISR {isr:?}",
@@ -133,8 +135,8 @@ async fn isr_of(address: &str) -> Result<Vec<u32>, Failure> {
 }
 
 /// Writes one record after the other and measures the gaps.
-async fn write(stop: Arc<AtomicBool>, shared: Arc<Mutex<Gaps>>) {
-    let producer = patient_producer(&bootstrap(), "all");
+async fn write(bootstrap: String, stop: Arc<AtomicBool>, shared: Arc<Mutex<Gaps>>) {
+    let producer = patient_producer(&bootstrap, "all");
     while !stop.load(Ordering::Relaxed) {
         let sent = producer.send(ProducerRecord::new("pair", "x").partition(0)).await;
         let Ok(delivery) = sent else { continue };

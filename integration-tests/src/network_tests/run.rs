@@ -7,7 +7,7 @@ use super::clients::Clients;
 use super::end;
 use super::nemesis::Nemesis;
 use super::net::Net;
-use super::nodes::{Nodes, TOPICS, all, bootstrap};
+use super::nodes::{self, TOPICS};
 use super::plan::Plan;
 use super::wan::WanHandle;
 use crate::chaos::applications::Feature;
@@ -17,9 +17,7 @@ use crate::chaos::read_back;
 use crate::chaos::workload::ClientState;
 use crate::checker::Rules;
 use crate::checker::event::Phase;
-use crate::kit::cluster::with_planted;
-use crate::kit::command::sh;
-use crate::kit::wait::hold_fault;
+use crate::kit::{self, TestCluster, hold_fault, runtime, sh};
 use planted::Bug;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -66,29 +64,6 @@ pub fn permitted() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Starts a new cluster and waits until it is ready.
-///
-/// # Errors
-/// The test itself fails, or a node does not become ready.
-pub fn cluster(net: u32, program: &Path, folder: &Path, settings: &[&str]) -> Result<Nodes, Failure> {
-    let mut nodes = Nodes::format(Net::of(net), program, folder, settings)?;
-    nodes.start(&all())?;
-    nodes.wait_ready()?;
-    Ok(nodes)
-}
-
-/// A runtime for the clients.
-///
-/// # Errors
-/// No threads can be made.
-pub fn runtime() -> Result<Runtime, Failure> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .map_err(|error| error.to_string())
-}
-
 /// The command `run`, inside the network.
 ///
 /// # Errors
@@ -97,33 +72,25 @@ pub fn runtime() -> Result<Runtime, Failure> {
 /// # Panics
 /// When a client panics, or a disk cannot be read.
 pub fn inner(net: u32, folder: &Path, options: &Options) -> Result<(), Failure> {
+    let net = Net::of(net);
     // It must run first, because it decides about every packet between data centres.
-    let mut router = WanHandle::start(&Net::of(net), &current()?, options.seed)?;
-    let rtt = format!("\"max.inter.dc.rtt.ms\" = {RTT_MS}");
-    let settings = ["\"storage\" = \"power-loss\"", rtt.as_str()];
-    let program = options.planted.map(|bug| with_planted(bug, &options.program.to_string_lossy(), folder));
-    let program = program.unwrap_or_else(|| options.program.clone());
-    let mut nodes = cluster(net, &program, folder, &settings)?;
+    let mut router = WanHandle::start(&net, options.seed)?;
+    let rtt = format!("max.inter.dc.rtt.ms={RTT_MS}");
+    let wanted = kit::Options { planted: options.planted, ..kit::Options::default() };
+    let nodes = nodes::start(&net, &options.program, folder, wanted.with(&["storage=power-loss", &rtt]));
     for topic in TOPICS {
-        nodes.cli(&[
-            "topic",
-            "create",
-            topic.topic,
-            "--partitions",
-            &topic.partitions.to_string(),
-            "--replicas",
-            "3",
-        ])?;
+        nodes.try_run(&format!("topic create {} --partitions {} --replicas 3", topic.topic, topic.partitions))?;
     }
     let ns = |time: Duration| u64::try_from(time.as_nanos()).ok();
     let rules = Rules { liveness_ns: ns(LIVENESS), recency_ns: ns(RECENCY), ..history::rules() };
     let history = RunHistory::begin(&folder.join("run.history"), "network tests", options.seed, rules, &TOPICS);
     let shared = Arc::new(ClientState::new(history));
-    let runtime = runtime()?;
-    let clients = Clients::start(&runtime, &shared, nodes.cluster_id(), options.seed);
-    let mut applications = Running::start(&runtime, &shared.history, bootstrap(), &Feature::ALL, options.seed)?;
-    let lasted = faults(options, &mut nodes, &mut router, &shared);
-    let healed = Nemesis { nodes: &mut nodes, wan: &mut router, history: &shared.history }.heal();
+    let runtime = runtime();
+    let clients = Clients::start(&runtime, &shared, &nodes, options.seed);
+    let mut applications = Running::start(&runtime, &shared.history, nodes.bootstrap(), &Feature::ALL, options.seed)?;
+    let mut nemesis = Nemesis { nodes: &nodes, net: &net, wan: &mut router, history: &shared.history };
+    let lasted = faults(options, &mut nemesis, &shared);
+    let healed = nemesis.heal();
     // The clients' history is judged even if causing or ending a fault has failed. In that case it gets no phase
     // `Healed`, so that the checker does not demand a recovery that nobody has waited for.
     let lasted = lasted.map_err(|why| format!("during the faults: {why}"));
@@ -153,29 +120,24 @@ pub fn inner(net: u32, folder: &Path, options: &Options) -> Result<(), Failure> 
 }
 
 /// Waits until every node is ready and every replica in sync.
-fn wait_until_recovered(nodes: &Nodes, runtime: &Runtime) -> Result<(), Failure> {
-    nodes.wait_ready()?;
+fn wait_until_recovered(nodes: &TestCluster, runtime: &Runtime) -> Result<(), Failure> {
+    nodes.wait_ready(&nodes.names())?;
     for topic in TOPICS {
-        runtime.block_on(read_back::becomes_whole(&bootstrap(), topic.topic))?;
+        runtime.block_on(read_back::becomes_whole(&nodes.bootstrap(), topic.topic))?;
     }
     Ok(())
 }
 
-fn current() -> Result<String, Failure> {
-    Ok(std::env::current_exe().map_err(|error| error.to_string())?.to_string_lossy().into_owned())
-}
-
-fn faults(options: &Options, nodes: &mut Nodes, wan: &mut WanHandle, shared: &ClientState) -> Result<(), Failure> {
+fn faults(options: &Options, nemesis: &mut Nemesis<'_>, shared: &ClientState) -> Result<(), Failure> {
     let until = Instant::now() + Duration::from_secs_f64(options.minutes * 60.0);
     let mut plan = Plan::new(options.seed);
-    let mut nemesis = Nemesis { nodes, wan, history: &shared.history };
     let mut rounds: usize = 0;
     while Instant::now() < until {
         nemesis.round(&plan.round())?;
         rounds += 1;
         if rounds.is_multiple_of(super::plan::CLASSES.len()) {
             nemesis.everything()?;
-            nemesis.nodes.wait_ready()?;
+            nemesis.nodes.wait_ready(&nemesis.nodes.names())?;
         }
     }
     eprintln!("{rounds} rounds, {} acknowledged", shared.acks());

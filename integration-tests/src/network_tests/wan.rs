@@ -6,7 +6,7 @@
 
 use super::Failure;
 use super::net::{DCS, Net, ROUTER};
-use crate::kit::wait::hold_fault;
+use crate::kit::hold_fault;
 use crate::random::Random;
 use nfq::{Message, Queue, Verdict};
 use std::collections::BTreeMap;
@@ -206,9 +206,10 @@ impl WanHandle {
     ///
     /// # Errors
     /// It does not start.
-    pub fn start(net: &Net, program: &str, seed: u64) -> Result<Self, Failure> {
+    pub fn start(net: &Net, seed: u64) -> Result<Self, Failure> {
+        let program = std::env::current_exe().map_err(|error| error.to_string())?.display().to_string();
         let mut child = net
-            .command(ROUTER, program)
+            .command(ROUTER, &program)
             .args(["wan", &seed.to_string()])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

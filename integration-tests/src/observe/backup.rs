@@ -1,8 +1,7 @@
 //! The alert and the panels of the backup. They get a small cluster of their own, whose store is a directory that can be taken away.
 
 use super::prometheus::Prometheus;
-use crate::kit::cluster::{Options, TestCluster};
-use crate::kit::wait::within_patience;
+use crate::kit::{Options, TestCluster};
 
 /// The alert that has its cause here.
 pub const ALERT: &str = "SeawallBackupOld";
@@ -26,24 +25,14 @@ pub fn all(program: &str, rules: &str, dashboard: impl Fn(&Prometheus) -> Result
     let setting = format!("broker:store.near.url=file://{}", store.display());
     let cluster = TestCluster::start(program, &Options { controllers: 1, ..Options::default() }.with(&[&setting]));
     let prometheus = Prometheus::start(folder.path(), &rules.replace(THRESHOLD[0], THRESHOLD[1]), cluster.nodes())?;
-    cluster.cli_ok(&["config", "set", "backup.interval.ms=500"]);
-    cluster.cli_ok(&["topic", "create", "events"]);
+    cluster.run("config set backup.interval.ms=500");
+    cluster.run("topic create events");
     cluster.produce("events", 0..100);
-    cluster.cli_ok(&["backup", "start", "--store", "near", "--plaintext"]);
+    cluster.run("backup start --store near --plaintext");
     dashboard(&prometheus)?;
-    expect(&prometheus, false, "while the backup runs")?;
+    prometheus.await_firing(&[ALERT], &[], "while the backup runs")?;
     std::fs::rename(&store, &away).map_err(text)?;
-    expect(&prometheus, true, "while the store is away")?;
+    prometheus.await_firing(&[ALERT], &[ALERT], "while the store is away")?;
     std::fs::rename(&away, &store).map_err(text)?;
-    expect(&prometheus, false, "after the store has come back")
-}
-
-fn expect(prometheus: &Prometheus, fires: bool, when: &str) -> Result<(), String> {
-    let what = format!("{ALERT} {} {when}", if fires { "fires" } else { "is silent" });
-    within_patience(&what, || match prometheus.firing()? {
-        firing if firing.iter().any(|name| name == ALERT) == fires => Ok(()),
-        firing => Err(format!("{firing:?} fire")),
-    })?;
-    println!("{what}");
-    Ok(())
+    prometheus.await_firing(&[ALERT], &[], "after the store has come back")
 }

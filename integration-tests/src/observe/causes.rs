@@ -1,16 +1,12 @@
 //! For each alert a way to cause it, and to repair the cluster afterwards.
 
-use crate::kit::cluster::TestCluster;
-use crate::kit::command::sh;
-use crate::kit::wait::{hold_fault, within_patience};
+use crate::kit::{SmallDisk, TestCluster, hold_fault, within_patience};
 use deploy::cert::issue::{Authority, Subject, Wanted};
 use deploy::dev::layout::NodeName;
 use deploy::dev::process::Signal;
 use deploy::dev::tls;
-use deploy::http;
 use protocol::identity::{NodeIdentity, NodeRole};
 use std::net::TcpStream;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -20,8 +16,8 @@ use std::time::Duration;
 const SOCKETS: usize = transport::limits::HTTP_CONNECTIONS_MAX + 20;
 
 /// Size of the small disk, and how much of it is filled. The remainder is less than a broker needs to accept records.
-const DISK: &str = "size=1200m";
-const FILLED: &str = "1100M";
+const DISK: &str = "1200m";
+const FILLED: u64 = 1_100 << 20;
 
 /// How long a broker is frozen at a time: long enough for the alert, too short for the session timeout.
 const STALL: Duration = Duration::from_millis(1_600);
@@ -115,42 +111,16 @@ struct Stalls {
     thread: JoinHandle<Result<(), String>>,
 }
 
-/// A small file system in the place of a data directory. It is unmounted when dropped.
-#[derive(Debug)]
-struct SmallDisk {
-    at: PathBuf,
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        if let Err(why) = sh("umount", &["-l", &self.at.to_string_lossy()]) {
-            eprintln!("{why}");
-        }
-    }
-}
-
-impl SmallDisk {
-    fn mount(at: PathBuf) -> Result<Self, String> {
-        sh("mount", &["-t", "tmpfs", "-o", DISK, "tmpfs", &at.to_string_lossy()])?;
-        Ok(Self { at })
-    }
-}
-
 /// Why this machine cannot mount a small file system, or None if it can.
 pub fn refusal() -> Option<String> {
-    let folder = match tempfile::tempdir() {
-        Ok(folder) => folder,
-        Err(error) => return Some(format!("a temporary folder: {error}")),
-    };
-    SmallDisk::mount(folder.path().to_path_buf()).err()
+    SmallDisk::refusal(|at| SmallDisk::in_memory(DISK, at))
 }
 
 /// Replaces a broker's certificate. The broker loads it while it runs.
 fn replace_certificate(cluster: &TestCluster, name: NodeName, days: u32) -> Result<(), String> {
     let (ca, ..) = tls::files(cluster.cluster.root(), name);
     let folder = ca.parent().ok_or("the authority has no folder")?;
-    let state = cluster.cluster.state().map_err(|error| error.to_string())?;
-    let node = NodeIdentity { cluster: state.cluster_id, role: NodeRole::Broker, id: name.id };
+    let node = NodeIdentity { cluster: cluster.id(), role: NodeRole::Broker, id: name.id };
     let wanted = Wanted { subject: Subject::Node(node), hosts: vec!["127.0.0.1".to_owned()], days };
     let issued = Authority::open(folder).and_then(|authority| authority.issue(&wanted));
     let written = issued.and_then(|issued| issued.write(folder, &name.to_string(), true));
@@ -165,7 +135,7 @@ impl Damage {
     pub fn make(&mut self, cause: Cause, cluster: &TestCluster) -> Result<(), String> {
         match cause {
             Cause::GroupStops => {
-                cluster.cli_ok(&["consume", "events", "--group", STOPPED, "--from", "earliest", "--count", "1"]);
+                cluster.run(&["consume", "events", "--group", STOPPED, "--from", "earliest", "--count", "1"]);
                 self.group = Some(STOPPED);
             }
             Cause::BrokerDies => self.kill(cluster, NodeName::broker(1)),
@@ -190,7 +160,7 @@ impl Damage {
     pub fn repair(&mut self, cluster: &TestCluster) -> Result<(), String> {
         self.sockets.clear();
         if let Some(group) = self.group.take() {
-            cluster.cli_ok(&["group", "delete", group, "--yes"]);
+            cluster.run(&["group", "delete", group, "--yes"]);
         }
         if let Some(name) = self.ending.take() {
             replace_certificate(cluster, name, VALID_LONG)?;
@@ -199,16 +169,9 @@ impl Damage {
             stalls.stop.store(true, Ordering::Relaxed);
             stalls.thread.join().map_err(|_| "the stalls panicked".to_owned())??;
         }
-        if let Some(disk) = &self.disk {
-            let ballast = disk.at.join("ballast");
-            if ballast.exists() {
-                std::fs::remove_file(ballast).map_err(|error| error.to_string())?;
-            }
-        }
-        let killed = std::mem::take(&mut self.killed);
-        cluster.cluster.start(&killed).map_err(|error| error.to_string())?;
-        let ready = cluster.cluster.wait_ready(&cluster.names(), crate::kit::wait::PATIENCE, |_| ());
-        ready.map_err(|error| error.to_string())
+        self.disk.iter().try_for_each(SmallDisk::free)?;
+        cluster.spawn(&std::mem::take(&mut self.killed));
+        cluster.wait_ready(&cluster.names())
     }
 
     fn kill(&mut self, cluster: &TestCluster, name: NodeName) {
@@ -218,21 +181,21 @@ impl Damage {
 
     /// Two controllers are left. Kills the one that is not active, so that the active one has no majority.
     fn isolate_active(&mut self, cluster: &TestCluster) -> Result<(), String> {
-        let page =
-            |name: NodeName, path: &str| http::get(&cluster.node(name).metrics(), path).map_err(|e| e.to_string());
         let [left, right] = [NodeName::controller(2), NodeName::controller(3)];
         let (active, other) = within_patience("one of two controllers is active", || {
             for (one, other) in [(left, right), (right, left)] {
-                if page(one, "/metrics")?.body.contains("\nseawall_controller_active_controller_count 1") {
+                if cluster.page(one, "/metrics")?.body.contains("\nseawall_controller_active_controller_count 1") {
                     return Ok((one, other));
                 }
             }
             Err("neither says so".to_owned())
         })?;
         self.kill(cluster, other);
-        within_patience(&format!("{active} is not ready without a majority"), || match page(active, "/readyz")? {
-            answer if answer.status == 503 => Ok(()),
-            answer => Err(answer.body),
+        within_patience(&format!("{active} is not ready without a majority"), || {
+            match cluster.page(active, "/readyz")? {
+                answer if answer.status == 503 => Ok(()),
+                answer => Err(answer.body),
+            }
         })
     }
 
@@ -253,17 +216,10 @@ impl Damage {
 
     /// Moves the broker's data directory to a small disk and fills that.
     fn fill_disk(&mut self, cluster: &TestCluster, name: NodeName) -> Result<(), String> {
-        let dir = cluster.data_dir(name);
-        let aside = cluster.folder().join("aside");
-        let (at, from) = (dir.to_string_lossy().into_owned(), format!("{}/.", dir.display()));
         cluster.kill(name);
-        sh("cp", &["-a", &from, &aside.to_string_lossy()])?;
-        self.disk = Some(SmallDisk::mount(dir.clone())?);
-        sh("cp", &["-a", &format!("{}/.", aside.display()), &at])?;
-        cluster.cluster.start(&[name]).map_err(|error| error.to_string())?;
-        let ready = cluster.cluster.wait_ready(&[name], crate::kit::wait::PATIENCE, |_| ());
-        ready.map_err(|error| error.to_string())?;
-        sh("fallocate", &["-l", FILLED, &format!("{at}/ballast")]).map(drop)
+        let disk = self.disk.insert(SmallDisk::in_memory(DISK, &cluster.data_dir(name))?);
+        cluster.start_nodes(&[name]);
+        disk.take(FILLED)
     }
 
     /// Takes all connections of the HTTP port, until one is refused.

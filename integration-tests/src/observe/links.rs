@@ -1,8 +1,7 @@
 //! The alerts and panels of cluster links. They need two clusters, so they get the regions of `seawall dev`. Prometheus watches west.
 
 use super::prometheus::Prometheus;
-use crate::kit::regions::TestRegions;
-use crate::kit::wait::within_patience;
+use crate::kit::Pair;
 
 const RPO_HIGH: &str = "SeawallLinkRpoHigh";
 const NEAR_BOUND: &str = "SeawallLinkNearBound";
@@ -23,44 +22,23 @@ const RPO_THRESHOLD: [&str; 2] =
 /// # Panics
 /// When the regions do not start, or a command fails.
 pub fn all(program: &str, rules: &str, dashboard: impl Fn(&Prometheus) -> Result<(), String>) -> Result<(), String> {
-    let regions = TestRegions::start(program, &[]);
-    let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
-    let west = regions.regions.clusters()[1].state().map_err(|error| error.to_string())?;
-    let prometheus = Prometheus::start(folder.path(), &rules.replace(RPO_THRESHOLD[0], RPO_THRESHOLD[1]), &west.nodes)?;
+    let (pair, regions) = Pair::by_dev(program, &[]);
+    let rules = rules.replace(RPO_THRESHOLD[0], RPO_THRESHOLD[1]);
+    let prometheus = Prometheus::start(pair.west.folder(), &rules, pair.west.nodes())?;
     regions.run("topic create events -b east");
     regions.run("link alter dr --max-lag 16s -b west");
     dashboard(&prometheus)?;
-    exactly(&prometheus, &[], "while the link mirrors")?;
+    prometheus.await_firing(&ALERTS, &[], "while the link mirrors")?;
 
     regions.run("dev wan --cut");
-    exactly(&prometheus, &[RPO_HIGH, NEAR_BOUND], "while the WAN is cut")?;
+    prometheus.await_firing(&ALERTS, &[RPO_HIGH, NEAR_BOUND], "while the WAN is cut")?;
     regions.run("dev wan --heal");
-    exactly(&prometheus, &[], "after the WAN has healed")?;
+    prometheus.await_firing(&ALERTS, &[], "after the WAN has healed")?;
 
     regions.run("link alter dr --max-lag off -b west");
     regions.run("link switchover dr --yes -b west");
     regions.run("link failover dr --yes -b east");
-    within_patience(&format!("{FENCED} fires after a failover"), || match firing(&prometheus)? {
-        firing if firing.contains(&FENCED) => Ok(()),
-        firing => Err(format!("{firing:?} fire")),
-    })?;
-    println!("{FENCED} fires after a failover");
+    prometheus.await_firing(&[FENCED], &[FENCED], "after a failover")?;
     regions.run("link resync dr --yes -b west");
-    exactly(&prometheus, &[], "after the resync")
-}
-
-/// The alerts of links that fire, in the order of [`ALERTS`]. Others do, too, in a region with a single controller.
-fn firing(prometheus: &Prometheus) -> Result<Vec<&'static str>, String> {
-    let firing = prometheus.firing()?;
-    Ok(ALERTS.into_iter().filter(|alert| firing.iter().any(|name| name == alert)).collect())
-}
-
-fn exactly(prometheus: &Prometheus, expected: &[&str], when: &str) -> Result<(), String> {
-    let what = format!("of the alerts of links, {expected:?} fire {when}");
-    within_patience(&what, || match firing(prometheus)? {
-        firing if firing == expected => Ok(()),
-        firing => Err(format!("{firing:?} fire")),
-    })?;
-    println!("{what}");
-    Ok(())
+    prometheus.await_firing(&ALERTS, &[], "after the resync")
 }

@@ -2,7 +2,7 @@
 //!
 //! Waiting times (`for:`) are removed and all ranges shortened, so that an alert fires after seconds.
 
-use crate::kit::wait::within_patience;
+use crate::kit::{page_is_ok, sh, within_patience};
 use deploy::dev::layout::Node;
 use deploy::http;
 use serde_json::Value;
@@ -23,11 +23,7 @@ pub struct Prometheus {
 
 /// Why Prometheus cannot be run on this machine, or None if it can.
 pub fn refusal() -> Option<String> {
-    match Command::new("prometheus").arg("--version").output() {
-        Ok(output) if output.status.success() => None,
-        Ok(output) => Some(format!("prometheus --version: {}", output.status)),
-        Err(error) => Some(format!("prometheus: {error}")),
-    }
+    sh("prometheus", &["--version"]).err()
 }
 
 /// The alert rules without their `for:` delays, and with shortened ranges.
@@ -75,11 +71,7 @@ impl Prometheus {
             .spawn()
             .map_err(|error| format!("prometheus: {error}"))?;
         let server = Self { process, address };
-        within_patience("prometheus is ready", || match http::get(&server.address, "/-/ready") {
-            Ok(answer) if answer.status == 200 => Ok(()),
-            Ok(answer) => Err(answer.body),
-            Err(error) => Err(error.to_string()),
-        })?;
+        within_patience("prometheus is ready", || page_is_ok(&server.address, "/-/ready"))?;
         Ok(server)
     }
 
@@ -111,6 +103,21 @@ impl Prometheus {
         names.sort();
         names.dedup();
         Ok(names)
+    }
+
+    /// Waits until, of the `watched` alerts, exactly the `expected` ones fire.
+    ///
+    /// # Errors
+    /// That takes too long.
+    pub fn await_firing(&self, watched: &[&str], expected: &[&str], when: &str) -> Result<(), String> {
+        let what = format!("of {watched:?}, {expected:?} fire {when}");
+        within_patience(&what, || {
+            let firing = self.firing()?;
+            let is_right = |alert: &&str| firing.iter().any(|name| name == alert) == expected.contains(alert);
+            if watched.iter().all(is_right) { Ok(()) } else { Err(format!("{firing:?} fire")) }
+        })?;
+        println!("{what}");
+        Ok(())
     }
 
     /// The names of all loaded rules.

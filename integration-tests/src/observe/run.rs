@@ -4,8 +4,7 @@ use super::backup;
 use super::causes::{self, CAUSES, Damage, Repair};
 use super::links;
 use super::prometheus::{self, Prometheus, RANGE};
-use crate::kit::cluster::{Options, TestCluster};
-use crate::kit::wait::{hold_fault, within_patience};
+use crate::kit::{Options, TestCluster, hold_fault, runtime, within_patience};
 use crate::tidy;
 use client::{ClientConfig, Consumer, ConsumerConfig, Producer, ProducerConfig, ProducerRecord};
 use deploy::dev::tls;
@@ -43,17 +42,17 @@ pub fn all(program: &str) -> Result<(), String> {
 fn one_cluster(program: &str) -> Result<(), String> {
     let cluster = TestCluster::start(program, &Options { tls: true, ..Options::default() }.alone());
     for (topic, replicas) in TOPICS {
-        cluster.cli_ok(&["topic", "create", topic, "--partitions", "6", "--replicas", replicas]);
+        cluster.run(&["topic", "create", topic, "--partitions", "6", "--replicas", replicas]);
     }
     // Its rule needs every data centre, so it is degraded when one is lost.
     let everywhere = ["--config", "min.insync.dcs=3", "--config", "dc.loss.policy=degrade"];
-    cluster.cli_ok(&[["topic", "create", "everywhere", "--replicas", "3"].as_slice(), &everywhere].concat());
+    cluster.run(&[["topic", "create", "everywhere", "--replicas", "3"].as_slice(), &everywhere].concat());
     let folder = cluster.folder().join("prometheus");
     std::fs::create_dir(&folder).map_err(|error| error.to_string())?;
     let rules = read("deploy/prometheus/alerts.yaml")?;
     let prometheus = Prometheus::start(&folder, &rules, cluster.nodes())?;
     every_rule_has_a_cause(&prometheus)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(|e| e.to_string())?;
+    let runtime = runtime();
     let stop = Arc::new(AtomicBool::new(false));
     let config = || {
         let files = tls::client(cluster.cluster.root()).into();
@@ -145,14 +144,7 @@ fn alerts(prometheus: &Prometheus, cluster: &TestCluster) -> Result<(), String> 
             return Err(format!("{early} fires before {cause:?}"));
         }
         let fired = damage.make(cause, cluster).and_then(|()| {
-            for alert in alerts {
-                within_patience(&format!("{alert} fires after {cause:?}"), || {
-                    let firing = prometheus.firing()?;
-                    if firing.iter().any(|name| name == alert) { Ok(()) } else { Err(format!("{firing:?} fire")) }
-                })?;
-                println!("{alert} fires: {cause:?}");
-            }
-            Ok(())
+            alerts.iter().try_for_each(|alert| prometheus.await_firing(&[alert], &[alert], &format!("after {cause:?}")))
         });
         if repair == Repair::Now || fired.is_err() {
             damage.repair(cluster)?;
@@ -174,7 +166,7 @@ fn wait_until_silent(prometheus: &Prometheus, cluster: &TestCluster) -> Result<(
         }
         if firing.iter().any(|alert| alert == "SeawallPreferredLeaderImbalance") {
             // The election is refused until the preferred replica is back in the ISR, so its result is ignored.
-            cluster.cli(&["partition", "elect"]);
+            cluster.cli("partition elect");
         }
         Err(format!("{firing:?} fire"))
     })

@@ -4,7 +4,7 @@ use super::http2::Sent;
 use super::line::Effect;
 use super::proof::{Disks, FileRange};
 use super::{Moment, trace};
-use crate::kit::wait::PATIENCE;
+use crate::kit::{PATIENCE, script, sh};
 use crate::wire;
 use bytes::Bytes;
 use deploy::dev::layout::Node;
@@ -19,7 +19,6 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
@@ -52,30 +51,21 @@ const SIZES: u64 = 7;
 
 /// Why `strace` does not work on this machine, or None if it does.
 pub fn refusal() -> Option<String> {
-    let mut command = Command::new(STRACE[0]);
-    match command.args(&STRACE[1..]).args(["-o", "/dev/null", "/bin/true"]).output() {
-        Err(error) => Some(format!("strace: {error}")),
-        Ok(output) if !output.status.success() => Some(String::from_utf8_lossy(&output.stderr).into_owned()),
-        Ok(_) => None,
-    }
+    sh(STRACE[0], &[&STRACE[1..], &["-o", "/dev/null", "/bin/true"]].concat()).err()
 }
 
 /// Makes a script that runs `program` with planted bugs. Nodes are traced into `folder`, other commands are not.
 ///
 /// # Panics
 /// When the script cannot be written.
-pub fn traced(program: &str, folder: &Path, bugs: &[Bug]) -> PathBuf {
-    use std::os::unix::fs::PermissionsExt;
+pub fn traced(program: &str, folder: &Path, bugs: &[Bug]) -> String {
     let path = folder.join("seawall-traced");
     let (strace, folder) = (STRACE.map(|word| format!("'{word}'")).join(" "), folder.display());
     let slow = if bugs.contains(&Bug::AnswerBeforeSync) { SLOW_DISK } else { "" };
     let bugs = bugs.iter().map(|bug| bug.name()).collect::<Vec<_>>().join(",");
     let plant = if bugs.is_empty() { String::new() } else { format!("export {}={bugs}\n", planted::VARIABLE) };
     let node = format!("exec {strace} {slow} -o '{folder}'/$$.trace '{program}' \"$@\"");
-    let text = format!("#!/bin/sh\n{plant}if [ \"$2\" = --config ]; then {node}; fi\nexec '{program}' \"$@\"\n");
-    std::fs::write(&path, text).expect("the test's folder is writable");
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).expect("the test's own file");
-    path
+    script(&path, &format!("{plant}if [ \"$2\" = --config ]; then {node}; fi\nexec '{program}' \"$@\""))
 }
 
 /// The traces in a folder. Each must include the end of its process.

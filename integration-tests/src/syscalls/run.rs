@@ -2,8 +2,7 @@
 
 use super::probe::{self, Traces};
 use super::proof::{Claim, Proof};
-use crate::kit::cluster::{Options, TestCluster};
-use crate::kit::wait::{eventually, hold_fault};
+use crate::kit::{Options, TestCluster, eventually, hold_fault, runtime};
 use crate::mutants::{self, Detector};
 use bytes::Bytes;
 use deploy::dev::layout::{Node, NodeName, Role};
@@ -47,7 +46,7 @@ pub struct Run {
 }
 
 fn partitions(cluster: &TestCluster) -> Vec<Value> {
-    let answer = cluster.json(&["topic", "describe", "proven"]);
+    let answer = cluster.json("topic describe proven");
     answer["topics"][0]["partitions"].as_array().cloned().unwrap_or_default()
 }
 
@@ -75,8 +74,7 @@ fn write(cluster: &TestCluster, topic: Uuid, acks: u64) -> Acknowledged {
     let each = acks.div_ceil(leaders.len() as u64);
     let addresses: Vec<String> = leaders.iter().map(|name| cluster.node(*name).address()).collect();
     let topic = Bytes::copy_from_slice(topic.as_bytes());
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    let runtime = runtime.expect("a runtime starts");
+    let runtime = runtime();
     // Pause between two rounds, so that the logs become idle and then active again.
     let round = |round: u64| {
         let count = if round == 0 { each / 2 } else { each - each / 2 };
@@ -147,7 +145,7 @@ pub fn traced(program: &str, bugs: &[Bug], partition_count: u32, acks: u64, topi
     }
     let folder = tempfile::Builder::new().prefix("seawall-traces-").tempdir().expect("a temporary folder");
     let program = probe::traced(program, folder.path(), bugs);
-    let cluster = TestCluster::start(&program.to_string_lossy(), &Options::default().alone());
+    let cluster = TestCluster::start(&program, &Options::default().alone());
     let count = partition_count.to_string();
     let config = ["--partitions", &count, "--config", "segment.bytes=65536", "--config", "flush.policy=sync"];
     let proven = create(&cluster, "proven", &config);

@@ -2,18 +2,15 @@
 //! The tests write what those applications would.
 
 use crate::backup::Store;
-use crate::standalone::{ok, run};
 use crate::{POWER_LOSS, program};
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::linked::Pair;
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{Cli, Options, Pair, TestCluster, eventually, stderr};
 use serde_json::{Value, json};
 
 const COMPACTED: &str = "--partitions 1 --config cleanup.policy=compact";
 const REGISTER: &str = "produce _schemas --key-delimiter |";
 
-fn values(address: &str, topic: &str) -> Vec<String> {
-    ok(address, &format!("consume {topic} --from earliest --until-end"), "").lines().map(str::to_owned).collect()
+fn values(cli: &Cli, topic: &str) -> Vec<String> {
+    cli.consume_lines(topic).lines().map(str::to_owned).collect()
 }
 
 /// The line that registers a schema under this id.
@@ -23,18 +20,22 @@ fn schema(id: u64) -> String {
     format!("{key}|{}\n", json!({"subject": subject, "version": 1, "id": id, "schema": "\"long\"", "deleted": false}))
 }
 
-fn schemas(address: &str) -> Vec<Value> {
-    values(address, "_schemas").iter().map(|value| serde_json::from_str(value).expect("JSON")).collect()
+fn schemas(cli: &Cli) -> Vec<Value> {
+    values(cli, "_schemas").iter().map(|value| serde_json::from_str(value).expect("JSON")).collect()
+}
+
+fn register(cli: &Cli, id: u64) {
+    cli.produce_lines("_schemas", &schema(id), &["--key-delimiter", "|"]);
 }
 
 /// Checks that a registry cannot give out the lost id again, and goes on far above it.
-fn assert_skipped(address: &str, lost: u64) {
-    let output = run(address, REGISTER, &schema(lost));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("schema id"), "id {lost} is given out twice: {output:?}");
-    let skip = schemas(address).pop().expect("the topic has a skip record");
+fn assert_skipped(cli: &Cli, lost: u64) {
+    let output = cli.cli_with(REGISTER, schema(lost).as_bytes());
+    assert!(stderr(&output).contains("schema id"), "id {lost} is given out twice: {output:?}");
+    let skip = schemas(cli).pop().expect("the topic has a skip record");
     let id = skip["id"].as_u64().expect("it has an id");
     assert!(id > lost + 9_000 && skip["deleted"] == true, "{skip}");
-    ok(address, REGISTER, &schema(id + 1));
+    register(cli, id + 1);
 }
 
 #[test]
@@ -56,8 +57,8 @@ fn after_a_failover_a_source_connector_is_not_ahead_of_its_records() {
     east.kill_all();
     west.run("link failover dr --yes");
 
-    let position: usize = values(&west.bootstrap(), "connect-offsets").pop().expect("one").parse().expect("a number");
-    let lines = values(&west.bootstrap(), "lines").len();
+    let position: usize = values(west, "connect-offsets").pop().expect("one").parse().expect("a number");
+    let lines = values(west, "lines").len();
     assert!((10..=lines).contains(&position), "the connector goes on at line {position}, and {lines} have arrived");
 }
 
@@ -66,65 +67,64 @@ fn a_schema_id_that_a_failover_has_lost_is_not_given_out_again() {
     let pair = Pair::start(program(), 1);
     let Pair { east, west, .. } = &pair;
     east.run(&format!("topic create _schemas {COMPACTED}"));
-    ok(&east.bootstrap(), REGISTER, &schema(1));
+    register(east, 1);
     west.run("link create dr --peer east --topics *");
     west.await_caught_up(1);
-    assert!(!run(&west.bootstrap(), REGISTER, &schema(2)).status.success(), "it is a mirror");
+    assert!(!west.cli_with(REGISTER, schema(2).as_bytes()).status.success(), "it is a mirror");
     pair.cut();
-    ok(&east.bootstrap(), REGISTER, &schema(2));
+    register(east, 2);
     east.kill_all();
     west.run("link failover dr --yes");
-    assert_skipped(&west.bootstrap(), 2);
+    assert_skipped(west, 2);
 
-    let before = schemas(&west.bootstrap()).len();
+    let before = schemas(west).len();
     west.kill_all();
-    west.start_nodes(&west.names());
-    ok(&west.bootstrap(), REGISTER, &schema(1));
-    assert_eq!(schemas(&west.bootstrap()).len(), before + 1, "a restart skips nothing");
+    west.start_all();
+    register(west, 1);
+    assert_eq!(schemas(west).len(), before + 1, "a restart skips nothing");
 }
 
 #[test]
 fn a_schema_id_that_a_restore_has_lost_is_not_given_out_again() {
     let cluster = TestCluster::start(program(), &Options { controllers: 1, ..Options::default() });
-    let (at, folder) = (cluster.bootstrap(), tempfile::tempdir().expect("a temporary folder can be made"));
+    let folder = tempfile::tempdir().expect("a temporary folder can be made");
     for topic in ["_schemas", "connect-offsets", "lines"] {
-        ok(&at, &format!("topic create {topic} {COMPACTED}"), "");
+        cluster.run(&format!("topic create {topic} {COMPACTED}"));
     }
     let store = Store::start_backup(&cluster, folder.path());
-    ok(&at, "backup pin empty", "");
-    ok(&at, REGISTER, &schema(1));
-    ok(&at, "backup pin last", "");
-    ok(&at, REGISTER, &schema(2));
+    cluster.run("backup pin empty");
+    register(&cluster, 1);
+    cluster.run("backup pin last");
+    register(&cluster, 2);
 
-    ok(&at, "topic delete _schemas --yes", "");
-    let plan = ok(&at, "backup restore --store far --pin last --topic lines --as old -o json", "");
-    ok(&at, "backup restore --store far --pin empty --topic _schemas --execute --yes", "");
-    assert_skipped(&at, 1);
+    cluster.run("topic delete _schemas --yes");
+    let plan = cluster.run("backup restore --store far --pin last --topic lines --as old -o json");
+    cluster.run("backup restore --store far --pin empty --topic _schemas --execute --yes");
+    assert_skipped(&cluster, 1);
     assert!(plan.contains("connect-offsets") && plan.contains("_schemas"), "{plan}");
     cluster.kill_all();
 
     let node = store.restore_all("last");
     eventually("ids are skipped before anybody writes", || {
-        let found = schemas(&node.address);
+        let found = schemas(&node);
         if found.len() > 1 { Ok(()) } else { Err(format!("{found:?}")) }
     });
-    assert_skipped(&node.address, 2);
+    assert_skipped(&node, 2);
 }
 
 #[test]
 fn schema_ids_are_skipped_after_an_unclean_election() {
     let options = Options { controllers: 1, ..Options::default() }.with(&["storage=power-loss"]);
     let cluster = TestCluster::start(POWER_LOSS, &options);
-    let at = cluster.bootstrap();
-    ok(&at, &format!("topic create _schemas {COMPACTED} --config flush.policy=os"), "");
-    ok(&at, REGISTER, &schema(1));
+    cluster.run(&format!("topic create _schemas {COMPACTED} --config flush.policy=os"));
+    register(&cluster, 1);
     cluster.kill_all();
-    cluster.start_nodes(&cluster.names());
+    cluster.start_all();
     eventually("the partition has a leader again", || {
-        let text = cluster.cli_or(&["explain", "partition", "_schemas/0"], &[0, 3]);
+        let text = cluster.run_or("explain partition _schemas/0", &[0, 3]);
         if text.contains("was elected uncleanly") { Ok(()) } else { Err(text) }
     });
-    assert_skipped(&at, 2);
+    assert_skipped(&cluster, 2);
 }
 
 #[test]

@@ -1,13 +1,11 @@
 //! Bad input is refused with the field, its value and the limit. It changes nothing, and running nodes keep running. A
 //! node that cannot start says why.
 
-use crate::{program, runtime};
+use crate::program;
 use bytes::Bytes;
 use deploy::dev::cluster::NodeState;
 use deploy::dev::layout::NodeName;
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::command::seawall;
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{Options, TestCluster, eventually, runtime, seawall, stderr, stdout};
 use integration_tests::wire;
 use protocol::batch::{BatchBuilder, BatchError, Compression, Header, Limits, Origin, RecordHeader, check};
 use protocol::error::ErrorCode;
@@ -23,20 +21,20 @@ fn small() -> Options {
 /// A cluster of one controller and one broker with the topic `events`.
 fn cluster() -> TestCluster {
     let cluster = TestCluster::start(program(), &small());
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "2", "--replicas", "1"]);
+    cluster.run("topic create events --partitions 2 --replicas 1");
     cluster
 }
 
 /// Runs a command that must fail with this exit code and these words, and must change nothing.
 fn refused(cluster: &TestCluster, arguments: &[&str], exit: i32, says: &[&str]) {
-    let before = cluster.cli_ok(&["topic", "list", "-o", "json"]);
+    let before = cluster.run("topic list -o json");
     let output = cluster.cli(arguments);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let said = stderr(&output);
     assert_eq!(output.status.code(), Some(exit), "seawall {}: {said}", arguments.join(" "));
     for word in says {
         assert!(said.contains(word), "{word:?} is not in: {said}");
     }
-    assert_eq!(cluster.cli_ok(&["topic", "list", "-o", "json"]), before, "the refused command changed something");
+    assert_eq!(cluster.run("topic list -o json"), before, "the refused command changed something");
     for name in cluster.names() {
         assert_eq!(cluster.state_of(name), NodeState::Running, "{name}");
     }
@@ -50,8 +48,8 @@ fn unknown_topics_and_partitions_are_refused() {
     refused(&cluster, &["consume", "nowhere", "--from", "earliest", "--until-end"], 4, &["nowhere"]);
     refused(&cluster, &["consume", "events", "--partition", "7", "--from", "earliest", "--until-end"], 4, &["7"]);
     refused(&cluster, &["partition", "describe", "events/7"], 4, &["7"]);
-    let output = cluster.cli_with(&["produce", "nowhere"], b"line\n");
-    assert_eq!(output.status.code(), Some(4), "{}", String::from_utf8_lossy(&output.stderr));
+    let output = cluster.cli_with("produce nowhere", b"line\n");
+    assert_eq!(output.status.code(), Some(4), "{}", stderr(&output));
 }
 
 #[test]
@@ -104,7 +102,7 @@ fn expect_error(error: &Error, code: ErrorCode) {
 #[test]
 fn invalid_batches_are_refused() {
     let cluster = cluster();
-    cluster.cli_ok(&["topic", "alter", "events", "--config", "max.message.bytes=2048"]);
+    cluster.run("topic alter events --config max.message.bytes=2048");
     let unchecked = Bytes::new();
     eventually("the broker knows the new limit", || {
         let error = refused_batch(&cluster, 0, unchecked.clone(), batch(&[7; 4096]).into());
@@ -124,7 +122,7 @@ fn invalid_batches_are_refused() {
     let other = Bytes::from(uuid::Uuid::new_v4().as_bytes().to_vec());
     expect_error(&refused_batch(&cluster, 0, other, batch(b"value").into()), ErrorCode::WrongCluster);
 
-    let output = cluster.cli(&["consume", "events", "--from", "earliest", "--until-end"]);
+    let output = cluster.cli("consume events --from earliest --until-end");
     assert!(output.status.success() && output.stdout.is_empty(), "a refused batch left something behind");
     check_accepted_records(&cluster);
 }
@@ -132,7 +130,7 @@ fn invalid_batches_are_refused() {
 /// Checks that accepted records can be found by time and read, also behind a batch that was refused because nobody
 /// could decompress it.
 fn check_accepted_records(cluster: &TestCluster) {
-    cluster.cli_ok(&["topic", "create", "odd", "--partitions", "1", "--replicas", "1"]);
+    cluster.run("topic create odd --partitions 1 --replicas 1");
     let now =
         i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis()).expect("fits");
     let build = |compression, time, headers: &[RecordHeader]| {
@@ -153,7 +151,7 @@ fn check_accepted_records(cluster: &TestCluster) {
     assert_eq!(send(build(Compression::Lz4, now - 1_000, &[])), None);
     for (from, offsets) in [(now - 4_000, "0 1 "), (now - 2_500, "1 "), (now - 500, "")] {
         let from = format!("@{from}");
-        let read = cluster.cli_ok(&["consume", "odd", "--from", &from, "--until-end", "--format", "%o "]);
+        let read = cluster.run(&["consume", "odd", "--from", &from, "--until-end", "--format", "%o "]);
         assert_eq!(read, offsets);
     }
     for name in cluster.names() {
@@ -168,7 +166,7 @@ fn run(arguments: &[&str]) -> Output {
 /// The process must end by itself with an error and these words.
 fn does_not_start(arguments: &[&str], says: &[&str]) {
     let output = run(arguments);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let said = stderr(&output);
     assert!(output.status.code().is_some_and(|code| code != 0), "{:?}: {said}", output.status);
     for word in says {
         assert!(said.contains(word), "{word:?} is not in: {said}");
@@ -179,7 +177,7 @@ fn does_not_start(arguments: &[&str], says: &[&str]) {
 fn format_new_id_ignores_the_bootstrap_variable() {
     let mut format = seawall(program());
     let output = format.args(["format", "--new-id"]).env("SEAWALL_BOOTSTRAP", "127.0.0.1:1").output().expect("it runs");
-    let id = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+    let id = stdout(&output).trim().to_owned();
     assert!(output.status.success() && id.parse::<uuid::Uuid>().is_ok(), "{output:?}");
     does_not_start(&["format", "--new-id", "broker"], &["--new-id", "cannot be used with"]);
 }
@@ -195,7 +193,7 @@ fn nodes_do_not_start_with_an_invalid_configuration() {
         does_not_start(&[role, "--config", "nowhere.toml"], &["nowhere.toml"]);
         // The attempts changed nothing: the node starts below.
     }
-    cluster.start_nodes(&cluster.names());
+    cluster.start_all();
 }
 
 #[test]
@@ -252,7 +250,7 @@ fn run_intruder(cluster: &TestCluster, cluster_id: &str, node_id: &str) -> Strin
     let format = [&["format", "broker", "--cluster-id", cluster_id, "--config", &config][..], &overrides].concat();
     assert!(run(&format).status.success());
     let output = run(&[&["broker", "--config", &config][..], &overrides].concat());
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let said = stderr(&output);
     assert!(output.status.code().is_some_and(|code| code != 0), "{:?}: {said}", output.status);
     said
 }

@@ -3,15 +3,14 @@
 use crate::health::wait_for_health;
 use crate::program;
 use deploy::dev::layout::{NodeName, Role};
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{Options, TestCluster, eventually, stderr};
 use serde_json::Value;
 
 /// Exit code of a refusal by a safety rule.
 const REFUSED: i32 = 6;
 
 fn broker(cluster: &TestCluster, id: u64) -> Option<Value> {
-    let listed = cluster.json(&["broker", "list"]);
+    let listed = cluster.json("broker list");
     listed["brokers"].as_array().expect("a list").iter().find(|b| b["id"].as_u64() == Some(id)).cloned()
 }
 
@@ -30,7 +29,7 @@ fn in_sync(cluster: &TestCluster, topic: &str, replicas: usize) {
 /// Runs a command that a safety rule refuses. Returns its message.
 fn refused(cluster: &TestCluster, arguments: &[&str]) -> String {
     let output = cluster.cli(arguments);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let said = stderr(&output);
     assert_eq!(output.status.code(), Some(REFUSED), "{arguments:?}: {said}");
     said
 }
@@ -48,32 +47,32 @@ fn a_fourth_broker_joins_is_drained_stopped_and_removed() {
         Some(b) if b["state"] == "fenced" => Ok(()),
         other => Err(format!("{other:?}")),
     });
-    cluster.cli_ok(&["topic", "create", "late", "--partitions", "3", "--replicas", "3"]);
+    cluster.run("topic create late --partitions 3 --replicas 3");
     cluster.start_nodes(&[NodeName::broker(3)]);
     in_sync(&cluster, "late", 3);
 
     // A safety rule protects the only replica. With more replicas the broker may stop.
-    cluster.cli_ok(&["topic", "create", "single", "--replicas", "1"]);
+    cluster.run("topic create single --replicas 1");
     cluster.produce("single", 0..100);
-    let leader = cluster.json(&["topic", "describe", "single"])["topics"][0]["partitions"][0]["leader"].to_string();
+    let leader = cluster.json("topic describe single")["topics"][0]["partitions"][0]["leader"].to_string();
     let said = refused(&cluster, &["broker", "shutdown", &leader, "--yes"]);
     assert!(said.contains("single/0") && said.contains("--force"), "{said}");
-    let plan = cluster.cli_ok(&["topic", "alter", "single", "--replicas", "3", "--dry-run"]);
+    let plan = cluster.run("topic alter single --replicas 3 --dry-run");
     assert!(plan.contains("1 partition changes"), "{plan}");
-    cluster.cli_ok(&["topic", "alter", "single", "--replicas", "3"]);
+    cluster.run("topic alter single --replicas 3");
     in_sync(&cluster, "single", 3);
 
     cluster.start_nodes(&[fourth]);
-    cluster.cli_ok(&["topic", "create", "spread", "--partitions", "8", "--replicas", "3"]);
+    cluster.run("topic create spread --partitions 8 --replicas 3");
     let has = broker(&cluster, 4).and_then(|b| b["replicas"].as_u64());
     assert!(has > Some(0), "the new broker takes replicas: {has:?}");
 
     let said = refused(&cluster, &["broker", "remove", "4", "--yes"]);
     assert!(said.contains("broker drain 4"), "{said}");
-    cluster.cli_ok(&["broker", "drain", "4", "--yes", "--wait", "5m"]);
+    cluster.run("broker drain 4 --yes --wait 5m");
     let said = refused(&cluster, &["broker", "remove", "4", "--yes"]);
     assert!(said.contains("broker shutdown 4"), "{said}");
-    cluster.cli_ok(&["broker", "shutdown", "4", "--yes", "--wait", "60s"]);
+    cluster.run("broker shutdown 4 --yes --wait 60s");
     cluster.wait_stopped(fourth);
     // The alert uses this metric.
     let fenced = || {
@@ -85,7 +84,7 @@ fn a_fourth_broker_joins_is_drained_stopped_and_removed() {
         count if count > 0.0 => Ok(()),
         count => Err(count.to_string()),
     });
-    cluster.cli_ok(&["broker", "remove", "4", "--yes"]);
+    cluster.run("broker remove 4 --yes");
     assert_eq!(broker(&cluster, 4), None);
     eventually("the alert clears", || match fenced() {
         0.0 => Ok(()),

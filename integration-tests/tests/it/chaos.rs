@@ -5,8 +5,8 @@
 //! Unsynced data dies with a process, so every kill is a power cut. `SEAWALL_TEST_SEED` repeats the faults of a seed,
 //! which each run prints. `SEAWALL_TEST_CHAOS=full` makes the run large.
 
-use crate::{POWER_LOSS, runtime, size};
-use deploy::dev::layout::{NodeName, Role};
+use crate::{POWER_LOSS, size};
+use deploy::dev::layout::Role;
 use deploy::http;
 use integration_tests::chaos::applications::threads::{Running, input_target};
 use integration_tests::chaos::applications::{Feature, INPUT};
@@ -16,13 +16,11 @@ use integration_tests::chaos::nemesis::{self, Done};
 use integration_tests::chaos::observe::Counters;
 use integration_tests::chaos::plan::{Size, plan};
 use integration_tests::chaos::read_back::ReadBack;
-use integration_tests::chaos::replicas::Heads;
 use integration_tests::chaos::workload::{self, ClientState, Target};
 use integration_tests::chaos::{read_back, replicas};
 use integration_tests::checker::Findings;
 use integration_tests::checker::event::{Phase, Step};
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::wait::{eventually, hold_fault};
+use integration_tests::kit::{Options, TestCluster, eventually, hold_fault, runtime};
 use integration_tests::random::Random;
 use planted::Bug;
 use std::collections::BTreeMap;
@@ -107,16 +105,16 @@ fn create_topics(cluster: &TestCluster) {
     let small = ["--config", "segment.bytes=16384"];
     let partitions = PARTITIONS.to_string();
     let checked = ["topic", "create", "checked", "--partitions", &partitions, "--replicas", "3"];
-    cluster.cli_ok(&[&checked[..], &small].concat());
+    cluster.run(&[&checked[..], &small].concat());
     // Retention deletes its oldest records all the time.
     let trimmed =
         ["topic", "create", "trimmed", "--partitions", "2", "--replicas", "3", "--config", "retention.bytes=65536"];
-    cluster.cli_ok(&[&trimmed[..], &small].concat());
+    cluster.run(&[&trimmed[..], &small].concat());
     // It may lose records in a power cut, so its replicas have no restart proof.
     let unsynced =
         ["topic", "create", "unsynced", "--partitions", "2", "--replicas", "3", "--config", "flush.policy=os"];
-    cluster.cli_ok(&[&unsynced[..], &small].concat());
-    cluster.cli_ok(&["topic", "create", INPUT.topic, "--partitions", &INPUT.partitions.to_string(), "--replicas", "3"]);
+    cluster.run(&[&unsynced[..], &small].concat());
+    cluster.run(&["topic", "create", INPUT.topic, "--partitions", &INPUT.partitions.to_string(), "--replicas", "3"]);
 }
 
 /// Clients and readers of metrics that run during the faults.
@@ -174,10 +172,7 @@ impl Background {
         let unsynced = runtime.spawn(workload::write(unchecked.clone(), producer, target, 4));
 
         let watch = Arc::new(Mutex::new(Watch::default()));
-        let controllers: Vec<String> =
-            cluster.nodes().iter().filter(|n| n.name.role == Role::Controller).map(|n| n.address()).collect();
-        let cluster_id = cluster.cluster.state().expect("the cluster is laid out").cluster_id;
-        let follower = runtime.spawn(metadata::follow(watch.clone(), controllers, cluster_id));
+        let follower = runtime.spawn(metadata::follow(watch.clone(), cluster.controllers(), cluster.id()));
         let administrator = runtime.spawn(workload::administer(shared.clone(), bootstrap.clone()));
 
         let counters = Arc::new(Mutex::new(Counters::default()));
@@ -238,15 +233,7 @@ impl Background {
         for topic in CHECKED.map(|watched| watched.topic) {
             read.extend(runtime.block_on(read_back::read_topic(&self.shared.history, &bootstrap, topic)));
         }
-        let ids: Vec<(String, u32, uuid::Uuid)> = CHECKED
-            .map(|watched| watched.topic)
-            .into_iter()
-            .flat_map(|topic| {
-                let (id, led) = runtime.block_on(read_back::whole_topic(&bootstrap, topic));
-                let id = uuid::Uuid::from_slice(&id).expect("a topic id is a uuid");
-                led.into_iter().map(move |led| (topic.to_owned(), led.partition, id))
-            })
-            .collect();
+
         self.scraping.store(false, Ordering::Relaxed);
         self.scraper.join().expect("the scraper only reads");
         self.others.iter().for_each(tokio::task::JoinHandle::abort);
@@ -256,7 +243,8 @@ impl Background {
         for (partition, epoch, leader) in watch.leaders() {
             self.shared.history.led(&partition, epoch, leader);
         }
-        let segments = compare_replicas(cluster, &ids, &read);
+        let dirs: Vec<_> = cluster.of_role(Role::Broker).into_iter().map(|broker| cluster.data_dir(broker)).collect();
+        let compared = replicas::compare(&dirs, &read, &["trimmed"]).unwrap_or_else(|why| panic!("{DIFFER} {why}"));
         let findings = self.shared.history.expect_valid();
         assert_eq!(failures, Vec::<String>::new(), "the applications failed");
         Results {
@@ -264,7 +252,7 @@ impl Background {
             findings,
             summary: watch.summary().clone(),
             counters: self.counters.lock().expect("the scraper did not panic").clone(),
-            segments,
+            segments: compared.segments,
             head_deleted: read.values().any(|back| back.log_start > 0),
             unknown: self.shared.unknown.load(Ordering::Relaxed),
             changes: self.shared.changes.load(Ordering::Relaxed),
@@ -291,38 +279,6 @@ fn scraper(
             hold_fault(SCRAPE);
         }
     })
-}
-
-/// Compares the replicas of every partition up to where it was read. Returns the number of segments.
-fn compare_replicas(
-    cluster: &TestCluster,
-    ids: &[(String, u32, uuid::Uuid)],
-    read: &BTreeMap<(String, u32), ReadBack>,
-) -> usize {
-    let brokers: Vec<NodeName> = cluster.of_role(Role::Broker);
-    let mut segments = 0;
-    for (topic, partition, id) in ids {
-        let back = &read[&(topic.clone(), *partition)];
-        let upto = back.upto;
-        let logs: Vec<_> = brokers
-            .iter()
-            .map(|broker| {
-                let log = replicas::read(&cluster.data_dir(*broker), *id, *partition);
-                log.unwrap_or_else(|| panic!("{broker} has no log of {topic}/{partition}"))
-            })
-            .collect();
-        for (broker, log) in brokers.iter().zip(&logs) {
-            segments += log.segments;
-            // All replicas were in the ISR when the partition was read.
-            let end = log.end;
-            assert!(end >= upto, "{DIFFER} {topic}/{partition}: {broker} has it up to {end}, it was read up to {upto}");
-            let heads = if topic == "trimmed" { Heads::Removed } else { Heads::Kept };
-            if let Some(why) = replicas::difference(&logs[0], log, upto, heads) {
-                panic!("{DIFFER} {topic}/{partition}: {} and {broker}: {why}", brokers[0]);
-            }
-        }
-    }
-    segments
 }
 
 fn judge(run: &Run, done: &Done, results: &Results) {

@@ -2,23 +2,15 @@
 
 use crate::program;
 use deploy::dev::layout::NodeName;
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{Options, TestCluster, eventually, stderr};
 
 /// Compacts as soon as a second has passed.
 const CONFIGS: [&str; 3] = ["cleanup.policy=compact", "segment.ms=1000", "min.cleanable.dirty.ratio=0"];
 
-/// What a command prints, or why it failed: on a busy machine it may run out of time.
-fn ask(cluster: &TestCluster, arguments: &[&str]) -> Result<String, String> {
-    let output = cluster.cli(arguments);
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
-}
-
 /// Waits until these records are left.
 fn compacted(cluster: &TestCluster, expected: &str) {
     let read = ["consume", "profiles", "--from", "earliest", "--until-end", "--format", "%o %k=%v "];
-    eventually("the topic is compacted", || match ask(cluster, &read)? {
+    eventually("the topic is compacted", || match cluster.try_run(&read)? {
         found if found == expected => Ok(()),
         found => Err(found),
     });
@@ -27,18 +19,18 @@ fn compacted(cluster: &TestCluster, expected: &str) {
 #[test]
 fn a_compacted_topic_keeps_the_latest_record_of_each_key_also_on_a_broker_with_a_new_disk() {
     let cluster = TestCluster::start(program(), &Options::default());
-    cluster.cli_ok(&["config", "set", "retention.check.interval.ms=100"]);
+    cluster.run("config set retention.check.interval.ms=100");
     let mut create = vec!["topic", "create", "profiles", "--partitions", "1", "--replicas", "3"];
     CONFIGS.iter().for_each(|config| create.extend(["--config", config]));
-    cluster.cli_ok(&create);
+    cluster.run(&create);
     let write = |lines: &str| cluster.produce_lines("profiles", lines, &["--key-delimiter", ":"]);
     write("ann:1\nbob:1\nann:2\nann:3\n");
     compacted(&cluster, "1 bob=1 3 ann=3 ");
     write("bob:2\n");
     compacted(&cluster, "3 ann=3 4 bob=2 ");
 
-    let refused = cluster.cli_with(&["produce", "profiles"], b"a value without a key\n");
-    assert!(!refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("no key"), "{refused:?}");
+    let refused = cluster.cli_with("produce profiles", b"a value without a key\n");
+    assert!(!refused.status.success() && stderr(&refused).contains("no key"), "{refused:?}");
 
     let broker = NodeName::broker(3);
     cluster.kill(broker);
@@ -46,10 +38,9 @@ fn a_compacted_topic_keeps_the_latest_record_of_each_key_also_on_a_broker_with_a
     cluster.format(broker, &[]);
     cluster.start_nodes(&[broker]);
     eventually("the new disk has everything", || {
-        let described = ask(&cluster, &["topic", "describe", "profiles", "-o", "json"])?;
-        let found: serde_json::Value = serde_json::from_str(&described).expect("it prints JSON");
+        let found = cluster.try_json("topic describe profiles")?;
         let isr = &found["topics"][0]["partitions"][0]["isr"];
-        if isr.as_array().is_some_and(|isr| isr.len() == 3) { Ok(()) } else { Err(described) }
+        if isr.as_array().is_some_and(|isr| isr.len() == 3) { Ok(()) } else { Err(found.to_string()) }
     });
     // With another one gone, the copy counts for what is read.
     cluster.stop(NodeName::broker(1));

@@ -2,7 +2,7 @@
 
 use crate::program;
 use deploy::dev::layout::NodeName;
-use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::{Options, TestCluster};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -13,23 +13,23 @@ const RESTORED_WITHIN: Duration = Duration::from_secs(5);
 fn a_deleted_topic_can_be_restored_after_all_brokers_restarted() {
     let cluster = TestCluster::start(program(), &Options::default());
     let create = ["topic", "create", "orders", "--partitions", "6", "--replicas", "3", "--config", "retention.ms=-1"];
-    cluster.cli_ok(&create);
+    cluster.run(&create);
     cluster.produce("orders", 0..2_000);
-    cluster.cli_ok(&["topic", "delete", "orders", "--yes"]);
+    cluster.run("topic delete orders --yes");
     for broker in [1, 2, 3].map(NodeName::broker) {
         cluster.kill(broker);
         cluster.start_nodes(&[broker]);
     }
     // The old name is in use again.
-    cluster.cli_ok(&["topic", "create", "orders", "--partitions", "1", "--replicas", "3"]);
-    let listed = cluster.json(&["topic", "list", "--deleted"]);
+    cluster.run("topic create orders --partitions 1 --replicas 3");
+    let listed = cluster.json("topic list --deleted");
     assert_eq!((&listed["topics"][0]["name"], &listed["topics"][0]["restorable"]), (&"orders".into(), &true.into()));
 
     let began = Instant::now();
-    cluster.cli_ok(&["topic", "restore", "orders", "--as", "orders-again"]);
+    cluster.run("topic restore orders --as orders-again");
     assert!(began.elapsed() < RESTORED_WITHIN, "restored after {:?}", began.elapsed());
     assert_eq!(cluster.consume("orders-again"), (0..2_000).collect());
-    let described = cluster.cli_ok(&["topic", "describe", "orders-again"]);
+    let described = cluster.run("topic describe orders-again");
     assert!(described.contains("retention.ms=-1"), "{described}");
     cluster.produce("orders-again", 2_000..2_100);
     assert_eq!(cluster.consume("orders-again"), (0..2_100).collect());

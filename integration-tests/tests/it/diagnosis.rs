@@ -3,9 +3,7 @@
 use crate::program;
 use deploy::dev::layout::{NodeName, Role};
 use deploy::dev::process::Signal;
-use deploy::http;
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{Options, TestCluster, eventually, stderr};
 use serde_json::Value;
 
 /// The JSON of a command that must exit with this code. Its timeout is what an operator may be kept waiting.
@@ -25,7 +23,7 @@ fn wait_for_diagnosis(cluster: &TestCluster, parts: &[&str]) {
 
 fn wait_for_page(cluster: &TestCluster, broker: u32, path: &str, status: u16, part: &str) {
     eventually(&format!("{path} of broker {broker} is {status} and says {part:?}"), || {
-        let page = http::get(&cluster.node(NodeName::broker(broker)).metrics(), path).map_err(|e| e.to_string())?;
+        let page = cluster.page(NodeName::broker(broker), path)?;
         if page.status == status && page.body.contains(part) { Ok(()) } else { Err(page.body) }
     });
 }
@@ -33,10 +31,10 @@ fn wait_for_page(cluster: &TestCluster, broker: u32, path: &str, status: u16, pa
 #[test]
 fn a_secured_cluster_without_controllers_explains_itself_and_serves_new_clients() {
     let cluster = TestCluster::start(program(), &Options { tls: true, secure: true, ..Options::default() });
-    cluster.cli_ok(&["topic", "create", "orders", "--partitions", "3", "--replicas", "3"]);
+    cluster.run("topic create orders --partitions 3 --replicas 3");
     cluster.produce("orders", 0..10);
     // The first group creates the topic for offsets, which takes a controller.
-    cluster.cli_ok(&["consume", "orders", "--group", "before", "--from", "earliest", "-n", "10"]);
+    cluster.run("consume orders --group before --from earliest -n 10");
     crate::health::wait_for_health(&cluster, "with all nodes", &[]);
 
     cluster.kill(NodeName::controller(1));
@@ -56,25 +54,25 @@ fn a_secured_cluster_without_controllers_explains_itself_and_serves_new_clients(
         wait_for_page(&cluster, broker, "/insync", 503, "no lease");
     }
     cluster.produce("orders", 10..20);
-    let read = cluster.cli_ok(&["consume", "orders", "--group", "during", "--from", "earliest", "-n", "20"]);
+    let read = cluster.run("consume orders --group during --from earliest -n 20");
     assert_eq!(read.lines().count(), 20);
-    assert!(cluster.cli_or(&["metadata", "hash"], &[7]).contains("no controller answered"));
+    assert!(cluster.run_or("metadata hash", &[7]).contains("no controller answered"));
 
-    cluster.cluster.signal(NodeName::broker(1), Signal::STOP).expect("it runs");
+    cluster.signal(NodeName::broker(1), Signal::STOP);
     wait_for_diagnosis(&cluster, &["broker 1 does not answer", "partitions-offline", "partitions-under-min-isr"]);
     eventually("cluster status shows the silent broker", || {
         let status = said(&cluster, &["cluster", "status"], 3)?;
         if status["brokers"][0]["state"] == "unreachable" { Ok(()) } else { Err(status.to_string()) }
     });
-    cluster.cluster.signal(NodeName::broker(1), Signal::CONT).expect("it runs");
+    cluster.signal(NodeName::broker(1), Signal::CONT);
 }
 
 #[test]
 fn brokers_leave_the_load_balancer_when_their_grace_time_is_over() {
     let cluster = TestCluster::start(program(), &Options { controllers: 1, brokers: 1, dcs: 1, ..Options::default() });
-    cluster.cli_ok(&["config", "set", "lease.grace.ms=3000"]);
+    cluster.run("config set lease.grace.ms=3000");
     // Returns once the broker has applied this change, and so the one before.
-    cluster.cli_ok(&["topic", "create", "orders", "--replicas", "1"]);
+    cluster.run("topic create orders --replicas 1");
     let controllers = cluster.of_role(Role::Controller);
     cluster.kill(controllers[0]);
     wait_for_page(&cluster, 1, "/readyz", 503, "serves nothing");
@@ -86,25 +84,20 @@ fn brokers_leave_the_load_balancer_when_their_grace_time_is_over() {
 #[test]
 fn a_shorter_retention_says_what_it_deletes() {
     let cluster = TestCluster::start(program(), &Options::default());
-    cluster.cli_ok(&["topic", "create", "orders", "--partitions", "3", "--replicas", "3"]);
-    cluster.cli_ok(&["topic", "create", "kept", "--replicas", "3", "--config", "retention.ms=-1"]);
+    cluster.run("topic create orders --partitions 3 --replicas 3");
+    cluster.run("topic create kept --replicas 3 --config retention.ms=-1");
     cluster.produce("orders", 0..300);
     cluster.produce("kept", 0..50);
     let notice = |arguments: &[&str]| {
         let output = cluster.cli(arguments);
         assert!(output.status.success(), "{output:?}");
-        String::from_utf8_lossy(&output.stderr).into_owned()
+        stderr(&output)
     };
     eventually("all records are older than a millisecond", || {
         let said = notice(&["config", "set", "retention.ms=1", "--dry-run"]);
         if said.contains("orders: 300 records") && !said.contains("kept") { Ok(()) } else { Err(said) }
     });
-    assert!(
-        !cluster
-            .cli_ok(&["config", "list"])
-            .lines()
-            .any(|line| line.split_whitespace().take(2).eq(["retention.ms", "1"]))
-    );
+    assert!(!cluster.run("config list").lines().any(|line| line.split_whitespace().take(2).eq(["retention.ms", "1"])));
     // The notice is vague if a leader does not answer in time.
     eventually("a harmless change has no notice", || {
         let said = notice(&["config", "set", "--topic", "orders", "retention.ms=86400000", "--dry-run"]);
@@ -114,6 +107,6 @@ fn a_shorter_retention_says_what_it_deletes() {
         let said = notice(&["topic", "alter", "kept", "--config", "retention.bytes=0", "--dry-run"]);
         if said.contains("kept: 50 records") { Ok(()) } else { Err(said) }
     });
-    cluster.cli_ok(&["topic", "delete", "orders", "--yes"]);
+    cluster.run("topic delete orders --yes");
     assert!(notice(&["config", "set", "delete.grace.ms=0"]).contains("can no longer be restored: orders"));
 }

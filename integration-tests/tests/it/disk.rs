@@ -3,8 +3,7 @@
 use crate::{POWER_LOSS, program};
 use deploy::dev::layout::{NodeName, Role};
 use integration_tests::damage;
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{Options, TestCluster, eventually};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -20,7 +19,7 @@ fn broker_ids(value: &serde_json::Value) -> BTreeSet<u64> {
 #[test]
 fn the_cache_may_be_lost_or_damaged() {
     let cluster = TestCluster::start(program(), &Options::default());
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "3", "--replicas", "3"]);
+    cluster.run("topic create events --partitions 3 --replicas 3");
     cluster.produce("events", 0..3_000);
     let broker = NodeName::broker(1);
     let cache = cluster.data_dir(broker).join("cache");
@@ -46,25 +45,25 @@ fn damaged_controller(settings: &[&str], damage_it: impl Fn(&TestCluster, NodeNa
     // Damage that is not found at the start is found by the regular check, which is frequent here.
     let options = Options::default().with(settings).with(&["controller:scrub.interval.ms=500"]);
     let cluster = TestCluster::start(program(), &options);
-    cluster.cli_ok(&["topic", "create", "needle-in-the-log", "--partitions", "1", "--replicas", "3"]);
+    cluster.run("topic create needle-in-the-log --partitions 1 --replicas 3");
     for number in 0..40 {
         let config = format!("retention.ms={}", 700_000_000 + number);
-        cluster.cli_ok(&["topic", "alter", "needle-in-the-log", "--config", &config]);
+        cluster.run(&["topic", "alter", "needle-in-the-log", "--config", &config]);
     }
     let victim = NodeName::controller(2);
     cluster.kill(victim);
     let file = damage_it(&cluster, victim);
     let name = file.file_name().expect("a file").to_string_lossy().into_owned();
 
-    cluster.cluster.start(&[victim]).expect("the process starts");
+    cluster.spawn(&[victim]);
     cluster.wait_stopped(victim);
     let said = cluster.log_text(victim);
     let last = said.lines().rev().take(30).collect::<Vec<_>>().join("\n");
     assert!(last.contains(&name) && last.contains("byte"), "neither file nor position is named:\n{last}");
-    cluster.cli_ok(&["topic", "create", "others-go-on", "--partitions", "1", "--replicas", "3"]);
+    cluster.run("topic create others-go-on --partitions 1 --replicas 3");
 
     replace(&cluster, victim);
-    cluster.cli_ok(&["topic", "create", "whole-again", "--partitions", "1", "--replicas", "3"]);
+    cluster.run("topic create whole-again --partitions 1 --replicas 3");
 }
 
 /// Formats the controller's disk and adds it as a new voter in place of the old one.
@@ -73,21 +72,14 @@ fn replace(cluster: &TestCluster, name: NodeName) {
     let node = cluster.node(name);
     let directory = uuid::Uuid::new_v4().to_string();
     cluster.format(name, &["--join", "--directory-id", &directory]);
-    cluster.cluster.start(&[name]).expect("the process starts");
+    cluster.spawn(&[name]);
     let voter = format!("{}@{}@{}#{directory}", name.id, node.address(), node.locality());
     let old = format!("{}#{}", name.id, node.directory);
-    eventually("the voter is replaced", || {
-        let output = cluster.cli(&["quorum", "replace", &old, &voter, "--yes"]);
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        if output.status.success() { Ok(()) } else { Err(said) }
-    });
+    cluster.run_soon(&["quorum", "replace", &old, &voter, "--yes"]);
     let status = cluster.quorum_status();
     let voters = status["voters"].as_array().cloned().unwrap_or_default();
     assert!(voters.len() == 3 && voters.iter().any(|voter| voter["directory"] == directory), "{status}");
-    cluster
-        .cluster
-        .wait_ready(&[name], integration_tests::kit::wait::PATIENCE, |_| ())
-        .expect("the new voter is ready");
+    cluster.wait_ready(&[name]).expect("the new voter is ready");
 }
 
 #[test]
@@ -95,10 +87,10 @@ fn a_controller_with_a_new_disk_joins_again() {
     let cluster = TestCluster::start(program(), &Options::default());
     let victim = NodeName::controller(2);
     cluster.kill(victim);
-    cluster.cli_ok(&["topic", "create", "meanwhile", "--partitions", "1", "--replicas", "3"]);
+    cluster.run("topic create meanwhile --partitions 1 --replicas 3");
     cluster.delete_data(victim);
     cluster.format(victim, &[]);
-    cluster.cluster.start(&[victim]).expect("the process starts");
+    cluster.spawn(&[victim]);
     eventually("the new disk votes in place of the old one", || {
         let status = cluster.quorum_status();
         let voters = status["voters"].as_array().cloned().unwrap_or_default();
@@ -106,10 +98,7 @@ fn a_controller_with_a_new_disk_joins_again() {
         let replaced = voters.len() == 3 && voters.iter().all(|voter| voter["directory"] != old);
         if replaced { Ok(()) } else { Err(status.to_string()) }
     });
-    cluster
-        .cluster
-        .wait_ready(&[victim], integration_tests::kit::wait::PATIENCE, |_| ())
-        .expect("the new voter is ready");
+    cluster.wait_ready(&[victim]).expect("the new voter is ready");
 }
 
 fn segment_containing(cluster: &TestCluster, name: NodeName, needle: &[u8]) -> PathBuf {
@@ -156,7 +145,7 @@ fn a_damaged_snapshot_stops_only_its_controller() {
 /// be lost.
 fn worse_disk_is_not_elected(damage_it: impl Fn(&TestCluster, NodeName)) {
     let cluster = TestCluster::start(POWER_LOSS, &Options::default().with(&["storage=power-loss"]));
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "1", "--replicas", "3"]);
+    cluster.run("topic create events --partitions 1 --replicas 3");
     cluster.produce("events", 0..2_000);
     let leader = partition(&cluster, "events")["leader"].as_u64().expect("the partition is led");
     let last = NodeName::broker(u32::try_from(leader).expect("small"));
@@ -169,7 +158,7 @@ fn worse_disk_is_not_elected(damage_it: impl Fn(&TestCluster, NodeName)) {
         let now = partition(&cluster, "events");
         if broker_ids(&now["isr"]).len() == 3 { Ok(()) } else { Err(now.to_string()) }
     });
-    cluster.cli_ok(&["partition", "elect", "events/0"]);
+    cluster.run("partition elect events/0");
     cluster.produce("events", 2_000..3_000);
 
     for other in &others {
@@ -185,7 +174,7 @@ fn worse_disk_is_not_elected(damage_it: impl Fn(&TestCluster, NodeName)) {
     cluster.kill(last);
     damage_it(&cluster, last);
 
-    cluster.cluster.start(&[last]).expect("the process starts");
+    cluster.spawn(&[last]);
     eventually("the damaged broker has registered and left ISR and ELR", || {
         let now = partition(&cluster, "events");
         // The old leadership lasts until the broker is fenced, but there must be no new one.
@@ -235,7 +224,7 @@ fn a_broker_with_an_old_copy_of_its_disk_is_never_elected() {
 #[test]
 fn a_broker_from_a_snapshot_that_starts_first_after_a_power_cut_waits_for_a_longer_log() {
     let cluster = TestCluster::start(program(), &Options::default());
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "1", "--config", "min.insync.replicas=3"]);
+    cluster.run("topic create events --partitions 1 --config min.insync.replicas=3");
     cluster.produce("events", 0..100);
     let (old, snapshot) = (NodeName::broker(1), cluster.folder().join("snapshot"));
     damage::copy(&cluster.data_dir(old), &snapshot);
@@ -246,7 +235,7 @@ fn a_broker_from_a_snapshot_that_starts_first_after_a_power_cut_waits_for_a_long
 
     cluster.start_nodes(&[cluster.of_role(Role::Controller), vec![old]].concat());
     eventually("the partition waits for a second log", || {
-        let said = String::from_utf8_lossy(&cluster.cli(&["explain", "partition", "events/0"]).stdout).into_owned();
+        let said = String::from_utf8_lossy(&cluster.cli("explain partition events/0").stdout).into_owned();
         if said.contains("old copy of its disk") { Ok(()) } else { Err(said) }
     });
     cluster.start_nodes(&[2, 3].map(NodeName::broker));
@@ -261,32 +250,29 @@ fn a_broker_from_a_snapshot_that_starts_first_after_a_power_cut_waits_for_a_long
 fn unsynced_topics_come_back_after_a_power_loss_and_one_command_elects_the_manual_ones() {
     let cluster = TestCluster::start(POWER_LOSS, &Options::default().with(&["storage=power-loss"]));
     let create = ["topic", "create", "--partitions", "70", "--replicas", "3", "--config", "flush.policy=os"];
-    cluster.cli_ok(&[&create[..], &["fast"]].concat());
-    cluster.cli_ok(&[&create[..], &["careful", "--config", "unclean.leader.election.enable=false"]].concat());
+    cluster.run(&[&create[..], &["fast"]].concat());
+    cluster.run(&[&create[..], &["careful", "--config", "unclean.leader.election.enable=false"]].concat());
     let keyed: String = (0..2_000).map(|number| format!("{number}:{number}\n")).collect();
     for topic in ["fast", "careful"] {
         cluster.produce_lines(topic, &keyed, &["--key-delimiter", ":"]);
     }
     cluster.kill_all();
-    cluster.start_nodes(&cluster.names());
+    cluster.start_all();
     eventually("only the manual topic is offline, and all of it can be elected", || {
-        let output = cluster.cli(&["partition", "elect", "--unclean", "--all", "--dry-run", "-o", "json"]);
+        let output = cluster.cli("partition elect --unclean --all --dry-run -o json");
         let plan: serde_json::Value = serde_json::from_slice(&output.stdout).map_err(|_| format!("{output:?}"))?;
         let results = plan["results"].as_array().cloned().unwrap_or_default();
         let is_right = results.len() == 70 && results.iter().all(|result| result["topic"] == "careful");
         if is_right && output.status.success() { Ok(()) } else { Err(plan.to_string()) }
     });
     eventually("health notes the elections", || {
-        let health = cluster.cli_or(&["cluster", "health"], &[3]);
+        let health = cluster.run_or("cluster health", &[3]);
         if health.contains("70 partitions had an unclean election") { Ok(()) } else { Err(health) }
     });
-    assert!(cluster.cli_or(&["explain", "partition", "fast/0"], &[0, 3]).contains("was elected uncleanly"));
-    cluster.cli_or(&["partition", "elect", "--unclean"], &[2]);
+    assert!(cluster.run_or("explain partition fast/0", &[0, 3]).contains("was elected uncleanly"));
+    cluster.run_or("partition elect --unclean", &[2]);
     // A newly elected controller refuses until the replicas have reported their logs to it.
-    eventually("one command elects all of them", || {
-        let output = cluster.cli(&["partition", "elect", "careful", "--unclean", "--yes"]);
-        if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
-    });
+    eventually("one command elects all of them", || cluster.try_run("partition elect careful --unclean --yes"));
     assert_eq!(cluster.status()["offline_partitions"], 0);
     cluster.produce("fast", 0..100);
 }
@@ -295,10 +281,10 @@ fn unsynced_topics_come_back_after_a_power_loss_and_one_command_elects_the_manua
 fn manual_topics_stay_offline_after_a_power_loss_until_an_unclean_election() {
     let cluster = TestCluster::start(POWER_LOSS, &Options::default().with(&["storage=power-loss"]));
     let config = ["--config", "flush.policy=os", "--config", "unclean.recovery.policy=manual"];
-    cluster.cli_ok(&[&["topic", "create", "fast", "--partitions", "1", "--replicas", "3"][..], &config].concat());
+    cluster.run(&[&["topic", "create", "fast", "--partitions", "1", "--replicas", "3"][..], &config].concat());
     cluster.produce("fast", 0..500);
     cluster.kill_all();
-    cluster.start_nodes(&cluster.names());
+    cluster.start_all();
     eventually("ISR and ELR are empty", || {
         let now = partition(&cluster, "fast");
         let places = broker_ids(&now["isr"]).len() + broker_ids(&now["elr"]).len();
@@ -308,13 +294,13 @@ fn manual_topics_stay_offline_after_a_power_loss_until_an_unclean_election() {
     assert_eq!(status["offline_partitions"], 1, "{status}");
 
     eventually("all brokers report the end of their logs", || {
-        let output = cluster.cli(&["partition", "elect", "fast/0", "--unclean", "--dry-run", "-o", "json"]);
+        let output = cluster.cli("partition elect fast/0 --unclean --dry-run -o json");
         let answer: serde_json::Value = serde_json::from_slice(&output.stdout).expect("-o json prints JSON");
         let survivors = answer["results"][0]["survivors"].as_array().cloned().unwrap_or_default();
         let known = survivors.iter().filter(|s| s["answered"] == true && s["log_end"].is_u64()).count();
         if known == 3 { Ok(()) } else { Err(answer.to_string()) }
     });
-    cluster.cli_ok(&["partition", "elect", "fast/0", "--unclean", "--now", "--yes"]);
+    cluster.run("partition elect fast/0 --unclean --now --yes");
     eventually("the partition accepts writes again", || {
         let now = partition(&cluster, "fast");
         if now["leader"].is_null() || broker_ids(&now["isr"]).len() < 2 { Err(now.to_string()) } else { Ok(()) }

@@ -1,14 +1,10 @@
 //! A cluster whose nodes know each other by name goes on while DNS is silent.
 
 use crate::program;
-use deploy::dev::cluster::Cluster;
 use deploy::dev::layout::NodeName;
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::wait::PATIENCE;
+use integration_tests::kit::{Options, TestCluster, script, sh};
 use std::net::UdpSocket;
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 
 /// The test holds port 53 of this address, and never answers.
 const NAME_SERVER: &str = "127.0.53.1";
@@ -18,18 +14,13 @@ fn write(path: impl AsRef<Path>, text: &str) {
 }
 
 /// A script that runs the program with the folder's `hosts` file, and with the silent name server for all other names.
-fn program_with_own_resolver(folder: &Path) -> PathBuf {
+fn program_with_own_resolver(folder: &Path) -> String {
     write(folder.join("resolv.conf"), &format!("nameserver {NAME_SERVER}\noptions timeout:30\n"));
     write(folder.join("nsswitch.conf"), "hosts: files dns\n");
     let mount = |file| format!("mount --bind {}/{file} /etc/{file}", folder.display());
     let mounts = ["hosts", "resolv.conf", "nsswitch.conf"].map(mount).join(" && ");
-    let script = folder.join("seawall");
-    write(
-        &script,
-        &format!("#!/bin/sh\nexec unshare --mount sh -c '{mounts} && exec \"$@\"' sh '{}' \"$@\"\n", program()),
-    );
-    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).expect("the test's own file");
-    script
+    let body = format!("exec unshare --mount sh -c '{mounts} && exec \"$@\"' sh '{}' \"$@\"", program());
+    script(&folder.join("seawall"), &body)
 }
 
 /// Formats a node again, with a host name in every address that other nodes dial.
@@ -52,8 +43,7 @@ fn use_names(cluster: &TestCluster, name: NodeName) {
 
 #[test]
 fn a_controller_and_leaders_are_elected_while_dns_is_silent() {
-    let has_namespaces = Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|exit| exit.success());
-    if !has_namespaces {
+    if sh("unshare", &["--mount", "true"]).is_err() {
         eprintln!("SKIPPED: a name server of the test's own needs root and mount namespaces");
         return;
     }
@@ -62,11 +52,9 @@ fn a_controller_and_leaders_are_elected_while_dns_is_silent() {
     let cluster = TestCluster::formatted(program(), &Options::default());
     let (names, hosts) = (cluster.names(), cluster.folder().join("hosts"));
     write(&hosts, &names.iter().map(|name| format!("127.0.0.1 {name}.test\n")).collect::<String>());
-    let nodes = Cluster::new(cluster.cluster.root(), &program_with_own_resolver(cluster.folder()));
-    let nodes = nodes.expect("the path is absolute");
     names.iter().for_each(|name| use_names(&cluster, *name));
-    nodes.start(&names).and_then(|()| nodes.wait_ready(&names, PATIENCE, |_| ())).expect("the nodes start");
-    cluster.cli_ok(&["topic", "create", "orders", "--partitions", "6"]);
+    cluster.start_all_with(Path::new(&program_with_own_resolver(cluster.folder())));
+    cluster.run("topic create orders --partitions 6");
     for partition in 0..6 {
         cluster.produce_lines("orders", &format!("{partition}\n"), &["--partition", &partition.to_string()]);
     }

@@ -4,8 +4,7 @@
 use crate::health::wait_for_health;
 use crate::{program, size};
 use deploy::dev::layout::{NodeName, Role};
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::wait::{eventually, hold_fault};
+use integration_tests::kit::{Options, TestCluster, eventually, hold_fault, stderr};
 use serde_json::Value;
 use std::io::Write;
 use std::process::Child;
@@ -20,7 +19,7 @@ const BURST: u64 = 200;
 const PAUSE: Duration = Duration::from_millis(50);
 
 fn replicas_of(cluster: &TestCluster, broker: u64) -> u64 {
-    let listed = cluster.json(&["broker", "list"]);
+    let listed = cluster.json("broker list");
     let brokers = listed["brokers"].as_array().expect("a list");
     let found = brokers.iter().find(|b| b["id"].as_u64() == Some(broker)).expect("it is registered");
     found["replicas"].as_u64().expect("a number")
@@ -97,7 +96,7 @@ impl Feeder {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("the feeder only writes");
         let output = self.child.wait_with_output().expect("the program ends");
-        assert!(output.status.success(), "produce: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(output.status.success(), "produce: {}", stderr(&output));
         let sent = self.sent.load(Ordering::Relaxed);
         let seen = cluster.consume(topic);
         let missing: Vec<u64> = (0..sent).filter(|n| !seen.contains(n)).take(10).collect();
@@ -111,13 +110,13 @@ const THROTTLE: &str = "leader.replication.throttled.rate";
 
 /// Gives broker 1 a replica that takes a quarter of an hour to copy, so that its drain lasts until [`THROTTLE`] is unset.
 fn hold_up_drain(cluster: &TestCluster) {
-    cluster.cli_ok(&["topic", "create", "anchor", "--partitions", "1", "--replicas", "3"]);
-    cluster.cli_ok(&["partition", "move", "anchor/0", "--to", "3,2,1", "--wait", "1m"]);
-    cluster.cli_ok(&["partition", "move", "anchor/0", "--unpin"]);
+    cluster.run("topic create anchor --partitions 1 --replicas 3");
+    cluster.run("partition move anchor/0 --to 3,2,1 --wait 1m");
+    cluster.run("partition move anchor/0 --unpin");
     // Each new leader sends a megabyte at once, and the throttle begins after that.
     cluster.produce_lines("anchor", &format!("{}\n", "x".repeat(999)).repeat(10_000), &[]);
-    cluster.cli_ok(&["config", "set", "--topic", "anchor", "leader.replication.throttled.replicas=*"]);
-    cluster.cli_ok(&["config", "set", &format!("{THROTTLE}=10000")]);
+    cluster.run("config set --topic anchor leader.replication.throttled.replicas=*");
+    cluster.run(&["config", "set", &format!("{THROTTLE}=10000")]);
 }
 
 #[test]
@@ -129,15 +128,14 @@ fn a_broker_is_drained_under_load_while_others_die() {
     let partitions = (wanted * 2).to_string();
     let configs = ["--config", "min.insync.replicas=2", "--config", "min.insync.dcs=2"];
     let create = ["topic", "create", "moves", "--partitions", &partitions, "--replicas", "3", "--timeout", "2m"];
-    cluster.cli_ok(&[&create[..], &configs].concat());
+    cluster.run(&[&create[..], &configs].concat());
     let had = replicas_of(&cluster, 1);
     assert!(had >= wanted * 9 / 10, "{had}");
     let feeder = Feeder::start(&cluster, "moves");
     feeder.wait_until_sent(4_000);
 
     let began = Instant::now();
-    let mut drain =
-        cluster.command(&["broker", "drain", "1", "--yes", "--wait", "20m"]).spawn().expect("the program runs");
+    let mut drain = cluster.command("broker drain 1 --yes --wait 20m").spawn().expect("the program runs");
     // Killed one after the other during the drain: the active controller, a broker that gets replicas, and one that leads.
     let victims = [cluster.active_controller(), NodeName::broker(4), NodeName::broker(2)];
     let mut deaths = Vec::new();
@@ -155,7 +153,7 @@ fn a_broker_is_drained_under_load_while_others_die() {
         cluster.start_nodes(&[victim]);
         assert_eq!(below, Vec::<String>::new(), "one killed node must not take an ISR below two of three");
     }
-    cluster.cli_ok(&["config", "unset", THROTTLE]);
+    cluster.run(&["config", "unset", THROTTLE]);
     eventually("the drain ends", || match drain.try_wait().expect("it can be asked") {
         Some(_) => Ok(()),
         None => Err(format!("{} replicas are left", replicas_of(&cluster, 1))),
@@ -163,7 +161,7 @@ fn a_broker_is_drained_under_load_while_others_die() {
     let output = drain.wait_with_output().expect("it has ended");
     eprintln!("{had} replicas drained in {:?}; killed, with what was left: {deaths:?}", began.elapsed());
     assert!(deaths.iter().all(|(_, left)| *left > 0), "the run is invalid: a node was killed after the drain");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{}", stderr(&output));
     assert_eq!(replicas_of(&cluster, 1), 0);
     wait_for_three_in_sync(&cluster, "moves");
     let sent = feeder.finish(&cluster, "moves");
@@ -171,7 +169,7 @@ fn a_broker_is_drained_under_load_while_others_die() {
 
     // Killing a broker without replicas affects no partition, and its directories are gone.
     cluster.kill(NodeName::broker(1));
-    let stays = cluster.json(&["partition", "status"]);
+    let stays = cluster.json("partition status");
     assert_eq!((stays["total"].as_u64(), stays["draining"][0]["replicas"].as_u64()), (Some(0), Some(0)));
     let left = std::fs::read_dir(cluster.data_dir(NodeName::broker(1)).join("partitions"));
     let left = left.map_or(0, Iterator::count);
@@ -181,21 +179,21 @@ fn a_broker_is_drained_under_load_while_others_die() {
 #[test]
 fn a_drain_can_be_cancelled_at_any_time() {
     let cluster = TestCluster::start(program(), &Options { brokers: 6, ..Options::default() });
-    cluster.cli_ok(&["topic", "create", "back", "--partitions", "60", "--replicas", "3"]);
+    cluster.run("topic create back --partitions 60 --replicas 3");
     // At the slowest rate this takes a while. A leader sends the first megabyte at once, so every partition has more
     // than two.
-    cluster.cli_ok(&["topic", "create", "weight", "--partitions", "6", "--replicas", "3"]);
+    cluster.run("topic create weight --partitions 6 --replicas 3");
     let lines = format!("{}\n", "x".repeat(999)).repeat(2_500);
     for partition in ["0", "1", "2", "3", "4", "5"] {
         cluster.produce_lines("weight", &lines, &["--partition", partition]);
     }
-    cluster.cli_ok(&["config", "set", "reassignment.bytes.per.second=65536"]);
+    cluster.run("config set reassignment.bytes.per.second=65536");
     let feeder = Feeder::start(&cluster, "back");
     feeder.wait_until_sent(2_000);
     for broker in ["2", "3", "5"] {
-        cluster.cli_ok(&["broker", "drain", broker, "--yes", "--no-wait"]);
+        cluster.run(&["broker", "drain", broker, "--yes", "--no-wait"]);
         eventually("a replica moves", || {
-            let moving = cluster.json(&["partition", "status"])["total"].as_u64();
+            let moving = cluster.json("partition status")["total"].as_u64();
             if moving > Some(0) { Ok(()) } else { Err(format!("{moving:?}")) }
         });
         if broker == "3" {
@@ -203,13 +201,13 @@ fn a_drain_can_be_cancelled_at_any_time() {
             cluster.kill(active);
             cluster.start_nodes(&[active]);
         }
-        cluster.cli_ok(&["broker", "undrain", broker]);
+        cluster.run(&["broker", "undrain", broker]);
         assert_eq!(below_min_isr(&cluster, "back"), Vec::<String>::new());
     }
-    cluster.cli_ok(&["config", "unset", "reassignment.bytes.per.second"]);
+    cluster.run("config unset reassignment.bytes.per.second");
     eventually("nothing moves and all replicas are in sync", || {
         let status = cluster.status();
-        let moving = cluster.json(&["partition", "status"])["total"].as_u64();
+        let moving = cluster.json("partition status")["total"].as_u64();
         let missing = status["under_replicated"].as_u64();
         if (moving, missing) == (Some(0), Some(0)) { Ok(()) } else { Err(format!("{moving:?}, {missing:?}")) }
     });
@@ -228,18 +226,18 @@ fn bytes_moved(cluster: &TestCluster) -> u64 {
 fn a_move_stays_below_its_rate_limit() {
     const RATE: u64 = 2_000_000;
     let cluster = TestCluster::start(program(), &Options { brokers: 6, ..Options::default() });
-    cluster.cli_ok(&["topic", "create", "big", "--partitions", "1", "--replicas", "3"]);
+    cluster.run("topic create big --partitions 1 --replicas 3");
     let line = format!("{}\n", "x".repeat(999));
     cluster.produce_lines("big", &line.repeat(12_000), &[]);
-    cluster.cli_ok(&["config", "set", &format!("reassignment.bytes.per.second={RATE}")]);
-    let replicas = cluster.json(&["partition", "describe", "big/0"])["replicas"].clone();
+    cluster.run(&["config", "set", &format!("reassignment.bytes.per.second={RATE}")]);
+    let replicas = cluster.json("partition describe big/0")["replicas"].clone();
     let replicas: Vec<u64> = replicas.as_array().expect("a list").iter().filter_map(Value::as_u64).collect();
     // Each moves to the other broker of its data centre.
     let to: Vec<String> = replicas.iter().map(|b| if *b > 3 { b - 3 } else { b + 3 }.to_string()).collect();
     let began = Instant::now();
-    cluster.cli_ok(&["partition", "move", "big/0", "--to", &to.join(","), "--wait", "5m"]);
+    cluster.run(&["partition", "move", "big/0", "--to", &to.join(","), "--wait", "5m"]);
     let (took, bytes) = (began.elapsed(), bytes_moved(&cluster));
-    let now = cluster.json(&["partition", "describe", "big/0"])["replicas"].clone();
+    let now = cluster.json("partition describe big/0")["replicas"].clone();
     let now: Vec<String> = now.as_array().expect("a list").iter().map(ToString::to_string).collect();
     assert_eq!(now, to);
     let rate = bytes as f64 / took.as_secs_f64();

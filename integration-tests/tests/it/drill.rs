@@ -1,9 +1,7 @@
 //! `seawall drill`: a drill passes, a drill shows a loss, and none leaves anything behind. `.ci/soak drills` runs all of them.
 
 use crate::program;
-use integration_tests::kit::command::seawall;
-use integration_tests::kit::slots::Slot;
-use integration_tests::kit::wait::{PATIENCE, eventually};
+use integration_tests::kit::{PATIENCE, Slot, eventually, seawall, stderr};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::io::Read;
@@ -35,7 +33,7 @@ fn nothing_is_left_in(folder: &Path) -> Result<(), String> {
 fn report_of(arguments: &str, code: i32) -> Value {
     let (_slot, folder) = (Slot::alone(), tempfile::tempdir().expect("a temporary folder"));
     let output = drill(folder.path(), arguments).args(["-o", "json"]).output().expect("it starts");
-    assert_eq!(output.status.code(), Some(code), "{}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(output.status.code(), Some(code), "{}", stderr(&output));
     assert_eq!(nothing_is_left_in(folder.path()), Ok(()));
     serde_json::from_slice::<Value>(&output.stdout).expect("JSON")["drills"][0].take()
 }
@@ -127,7 +125,7 @@ fn what_a_drill_cannot_do_is_refused_before_anything_starts() {
         ("node --report missing/report.html", "--report is missing/report.html"),
     ] {
         let output = drill(folder.path(), arguments).current_dir(folder.path()).output().expect("it starts");
-        let stderr = String::from_utf8_lossy(&output.stderr);
+        let stderr = stderr(&output);
         assert!(output.status.code() == Some(2) && stderr.contains(expected), "{arguments}: {stderr}");
     }
     assert_eq!(nothing_is_left_in(folder.path()), Ok(()));

@@ -2,14 +2,13 @@
 
 use crate::program;
 use deploy::dev::layout::NodeName;
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{Options, TestCluster, eventually};
 use serde_json::Value;
 
 /// Waits for such an event, and returns the newest.
 fn await_event(cluster: &TestCluster, kind: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
     eventually(kind, || {
-        let output = cluster.cli(&["events", "--since", "1h", "-o", "json", "--timeout", "3s"]);
+        let output = cluster.cli("events --since 1h -o json --timeout 3s");
         let list: Value = serde_json::from_slice(&output.stdout).map_err(|_| format!("{output:?}"))?;
         let mut events = list["events"].as_array().into_iter().flatten();
         events.rfind(|event| event["kind"] == kind && is_wanted(event)).cloned().ok_or_else(|| list.to_string())
@@ -23,12 +22,12 @@ fn names(event: &Value, subject: &str) -> bool {
 #[test]
 fn events_are_logged_once_and_outlast_the_controller_and_a_restart() {
     let cluster = TestCluster::start(program(), &Options { controllers: 3, brokers: 3, ..Options::default() });
-    cluster.cli_ok(&["topic", "create", "orders", "--partitions", "30"]);
+    cluster.run("topic create orders --partitions 30");
     cluster.kill(NodeName::broker(3));
     let fenced = await_event(&cluster, "broker-fenced", |event| names(event, "broker 3"));
     assert_eq!(fenced["level"], "warning");
     await_event(&cluster, "election", |event| event["reason"] == "the leader was fenced" && names(event, " more"));
-    cluster.cli_ok(&["topic", "delete", "orders", "--yes"]);
+    cluster.run("topic delete orders --yes");
     let deleted = await_event(&cluster, "topic-deleted", |event| names(event, "topic orders"));
     let logged = || {
         cluster.names().into_iter().map(|node| cluster.log_text(node).matches("topic-deleted").count()).sum::<usize>()
@@ -40,9 +39,9 @@ fn events_are_logged_once_and_outlast_the_controller_and_a_restart() {
     assert_eq!(await_event(&cluster, "topic-deleted", |_| true), deleted);
 
     cluster.kill_all();
-    cluster.start_nodes(&cluster.names());
+    cluster.start_all();
     await_event(&cluster, "broker-registered", |event| event["reason"] == "it restarted");
     assert_eq!(await_event(&cluster, "topic-deleted", |_| true), deleted);
     assert_eq!(logged(), 1, "standbys and replays of the log do not repeat it");
-    assert!(cluster.cli_ok(&["events"]).contains("topic orders: a client asked for it"));
+    assert!(cluster.run("events").contains("topic orders: a client asked for it"));
 }

@@ -2,13 +2,12 @@
 
 use crate::program;
 use deploy::dev::layout::NodeName;
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{Options, TestCluster, eventually, stderr, stdout};
 use serde_json::Value;
 
 fn two_sites(options: Options) -> TestCluster {
     let cluster = TestCluster::start(program(), &Options { controllers: 4, brokers: 4, dcs: 2, ..options });
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "4"]);
+    cluster.run("topic create events --partitions 4");
     cluster.produce("events", 0..1_000);
     await_healthy(&cluster);
     cluster
@@ -17,17 +16,13 @@ fn two_sites(options: Options) -> TestCluster {
 /// Waits until health, as this broker reports it, has this text, and returns all of it.
 fn await_finding(cluster: &TestCluster, broker: u32, text: &str) -> String {
     let address = cluster.node(NodeName::broker(broker)).address();
-    eventually(text, || {
-        let output = cluster.cli(&["-b", &address, "cluster", "health", "-o", "json", "--timeout", "3s"]);
-        let health = String::from_utf8_lossy(&output.stdout).into_owned();
-        if health.contains(text) { Ok(health) } else { Err(format!("{output:?}")) }
-    })
+    cluster.await_text(&format!("-b {address} cluster health -o json --timeout 3s"), text)
 }
 
 fn await_healthy(cluster: &TestCluster) {
     eventually("all controllers vote, and every partition has its full rule", || {
-        let output = cluster.cli(&["cluster", "health", "-o", "json", "--timeout", "3s"]);
-        let is_even = String::from_utf8_lossy(&output.stdout).contains("failover-needs-operator");
+        let output = cluster.cli("cluster health -o json --timeout 3s");
+        let is_even = stdout(&output).contains("failover-needs-operator");
         if output.status.success() && is_even { Ok(()) } else { Err(format!("{output:?}")) }
     });
 }
@@ -44,7 +39,7 @@ fn fail_over(cluster: &TestCluster, dc: &str, more: &[&str]) -> Value {
 }
 
 fn bring_back(cluster: &TestCluster, dc: &str) {
-    cluster.cluster.start(&cluster.in_dc(dc)).expect("they start");
+    cluster.spawn(&cluster.in_dc(dc));
 }
 
 #[test]
@@ -52,9 +47,9 @@ fn a_secured_cluster_fails_over_in_both_directions_and_loses_no_record() {
     let cluster = two_sites(Options { tls: true, secure: true, ..Options::default() });
     // During an election it is refused for another reason.
     eventually("a needless failover is refused as such", || {
-        let needless = cluster.cli(&["dc", "failover", "--lost", "local/dc1", "--yes", "--timeout", "20s"]);
+        let needless = cluster.cli("dc failover --lost local/dc1 --yes --timeout 20s");
         assert_eq!(needless.status.code(), Some(6), "{needless:?}");
-        let said = String::from_utf8_lossy(&needless.stderr).into_owned();
+        let said = stderr(&needless);
         if said.contains("no failover is needed") { Ok(()) } else { Err(said) }
     });
 
@@ -64,7 +59,7 @@ fn a_secured_cluster_fails_over_in_both_directions_and_loses_no_record() {
     cluster.produce("events", 1_000..1_100);
     assert_eq!(cluster.consume("events"), (0..1_100).collect());
     await_finding(&cluster, 2, "controllers-missing");
-    let events = cluster.cli_ok(&["events"]);
+    let events = cluster.run("events");
     assert!(
         events.contains("data centre local/dc1: `seawall dc failover`") && events.contains("rule-degraded"),
         "{events}"
@@ -80,14 +75,14 @@ fn a_secured_cluster_fails_over_in_both_directions_and_loses_no_record() {
 
 /// Gives the topic `grown` its second partition, and writes one line to that.
 fn grow(cluster: &TestCluster, line: &str) {
-    cluster.cli_ok(&["topic", "alter", "grown", "--partitions", "2"]);
+    cluster.run("topic alter grown --partitions 2");
     cluster.produce_lines("grown", line, &["--partition", "1"]);
 }
 
 #[test]
 fn records_of_an_overruled_rival_are_reported_until_they_are_dismissed() {
     let cluster = two_sites(Options::default());
-    cluster.cli_ok(&["topic", "create", "grown", "--partitions", "1"]);
+    cluster.run("topic create grown --partitions 1");
     lose(&cluster, "dc2");
     grow(&cluster, "added in dc1\n");
     cluster.produce_lines("events", "only in dc1\n", &["--partition", "0"]);
@@ -99,8 +94,7 @@ fn records_of_an_overruled_rival_are_reported_until_they_are_dismissed() {
     // A broker that starts without a quorum has no metadata, and can only say where the controllers are.
     let survivor = cluster.node(NodeName::broker(2)).address();
     eventually("dc2 fails over, too", || {
-        let output = cluster.cli(&["-b", &survivor, "dc", "failover", "--lost", "local/dc1", "--yes"]);
-        if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
+        cluster.try_run(&["-b", &survivor, "dc", "failover", "--lost", "local/dc1", "--yes"])
     });
     cluster.produce("events", 1_000..1_100);
     grow(&cluster, "added in dc2\n");
@@ -113,7 +107,7 @@ fn records_of_an_overruled_rival_are_reported_until_they_are_dismissed() {
     let health = await_finding(&cluster, 2, "records-set-aside");
     let directory = health.split("log dump --records ").nth(1).and_then(|rest| rest.split('`').next());
     eventually("the records of both topics are set aside", || {
-        let printed = cluster.cli_ok(&["log", "dump", "--records", directory.expect("health has the command")]);
+        let printed = cluster.run(&["log", "dump", "--records", directory.expect("health has the command")]);
         if printed.contains("only in dc1") && printed.contains("added in dc1") { Ok(()) } else { Err(printed) }
     });
     assert_eq!(
@@ -124,8 +118,7 @@ fn records_of_an_overruled_rival_are_reported_until_they_are_dismissed() {
     assert_eq!(cluster.consume("events"), (0..1_100).collect());
 
     eventually("nothing is left to report", || {
-        cluster.cli_ok(&["dc", "dismiss", "--yes"]);
-        let output = cluster.cli(&["cluster", "health", "--timeout", "3s"]);
-        if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
+        cluster.run("dc dismiss --yes");
+        cluster.try_run("cluster health --timeout 3s")
     });
 }

@@ -3,8 +3,7 @@
 use crate::program;
 use deploy::dev::layout::NodeName;
 use deploy::http;
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{Options, TestCluster, eventually};
 use protocol::limits::RTT_MS_DEFAULT;
 use protocol::timers::Timers;
 use std::collections::BTreeSet;
@@ -12,7 +11,7 @@ use std::collections::BTreeSet;
 /// Waits until `cluster health` reports exactly these kinds of findings, apart from notes, with the right exit code.
 pub(crate) fn wait_for_health(cluster: &TestCluster, when: &str, expected: &[&str]) {
     eventually(&format!("{when}, health is {expected:?}"), || {
-        let output = cluster.cli(&["cluster", "health", "-o", "json"]);
+        let output = cluster.cli("cluster health -o json");
         let said: serde_json::Value = serde_json::from_slice(&output.stdout).map_err(|error| error.to_string())?;
         let found = said["findings"].as_array().into_iter().flatten().filter(|finding| finding["level"] != "note");
         let kinds: BTreeSet<_> = found.filter_map(|finding| finding["kind"].as_str()).collect();
@@ -36,7 +35,7 @@ fn lease(cluster: &TestCluster, name: NodeName) -> f64 {
 #[test]
 fn health_reports_exactly_what_is_wrong() {
     let cluster = TestCluster::start(program(), &Options::default());
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "3", "--replicas", "3"]);
+    cluster.run("topic create events --partitions 3 --replicas 3");
     wait_for_health(&cluster, "with all nodes", &[]);
 
     let controller = NodeName::controller(2);

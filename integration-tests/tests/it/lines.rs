@@ -1,8 +1,6 @@
 //! Writes numbered lines with the command line while nodes are killed, and checks that none is missing.
 
-use deploy::dev::layout::NodeName;
-use integration_tests::kit::cluster::TestCluster;
-use integration_tests::kit::wait::{eventually, hold_fault};
+use integration_tests::kit::{TestCluster, eventually, hold_fault, stderr};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::process::Child;
@@ -69,7 +67,7 @@ impl Writer {
     pub(crate) fn finish(self, cluster: &TestCluster) {
         self.feeder.join().expect("the feeder only writes");
         let output = self.program.wait_with_output().expect("the program ends");
-        let said = String::from_utf8_lossy(&output.stderr);
+        let said = stderr(&output);
         eprintln!("{said}");
         assert!(output.status.success(), "produce: {}\n{said}", output.status);
         check(cluster, self.sent.load(Ordering::Relaxed));
@@ -103,12 +101,6 @@ fn check(cluster: &TestCluster, lines: u64) {
     eprintln!("{lines} lines sent, {read} read, {} duplicates", read.saturating_sub(lines));
     assert_eq!(missing, Vec::<usize>::new(), "lines that were acknowledged are missing");
     assert_eq!(disorder, Vec::<String>::new(), "first occurrences out of order");
-}
-
-pub(crate) fn leader_of(cluster: &TestCluster, partition: usize) -> NodeName {
-    let partition = &cluster.json(&["topic", "describe", "job"])["topics"][0]["partitions"][partition];
-    let leader = partition["leader"].as_u64().and_then(|id| u32::try_from(id).ok());
-    NodeName::broker(leader.unwrap_or_else(|| panic!("no leader: {partition}")))
 }
 
 /// Lines of text: the sources of this workspace.

@@ -45,11 +45,6 @@ fn program() -> &'static str {
     NAMED.get_or_init(|| std::env::var("SEAWALL_TEST_PROGRAM").ok()).as_deref().unwrap_or(POWER_LOSS)
 }
 
-/// A runtime for clients in a test.
-fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime starts")
-}
-
 /// A number from the environment, to make a test larger.
 fn size(variable: &str, usual: u64) -> u64 {
     let given = std::env::var(variable).ok();

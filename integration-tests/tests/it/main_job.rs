@@ -1,10 +1,10 @@
 //! Writes a million numbered lines while a partition leader, another broker and the active controller are killed.
 //! Nothing may be missing, and each key keeps its order. `SEAWALL_TEST_LINES` sets the number of lines.
 
-use crate::lines::{Writer, leader_of};
+use crate::lines::Writer;
 use crate::{program, size};
 use deploy::dev::layout::NodeName;
-use integration_tests::kit::cluster::{Options, TestCluster};
+use integration_tests::kit::{Options, TestCluster};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -13,13 +13,13 @@ fn a_million_lines_survive_killed_nodes() {
     let lines = size("SEAWALL_TEST_LINES", 1_000_000);
     let cluster = TestCluster::start(program(), &Options::default().alone());
     let config = ["--config", "min.insync.replicas=2"];
-    cluster.cli_ok(&[&["topic", "create", "job", "--partitions", "6", "--replicas", "3"][..], &config].concat());
+    cluster.run(&[&["topic", "create", "job", "--partitions", "6", "--replicas", "3"][..], &config].concat());
 
     let end = Arc::new(AtomicU64::new(u64::MAX));
     let known_end = Arc::clone(&end);
     let writer = Writer::start(&cluster, move |number| number < known_end.load(Ordering::Relaxed));
     writer.wait_until_sent(lines / 8);
-    let leader = leader_of(&cluster, 0);
+    let leader = cluster.leader_of("job", 0);
     cluster.kill(leader);
     writer.wait_until_sent(writer.sent() + lines / 8);
     cluster.start_nodes(&[leader]);

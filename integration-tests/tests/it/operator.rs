@@ -5,9 +5,7 @@
 use crate::health::wait_for_health;
 use crate::program;
 use deploy::dev::layout::NodeName;
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::small_disk::SmallDisk;
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{Options, SmallDisk, TestCluster, eventually};
 
 /// Number of records in a topic that exists all the time.
 const LINES: u64 = 5_000;
@@ -26,21 +24,21 @@ fn lose_disk(cluster: &TestCluster, node: NodeName) {
 pub(crate) fn add_controller(cluster: &TestCluster, controller: NodeName) {
     let directory = format!("0191b2c3-0000-7000-8000-{:012}", controller.id);
     cluster.format(controller, &["--join", "--directory-id", &directory]);
-    cluster.cluster.start(&[controller]).expect("it starts");
+    cluster.spawn(&[controller]);
     let node = cluster.node(controller);
     let voter = format!("{}@{}@{}#{directory}", controller.id, node.address(), node.locality());
-    cluster.cli_ok(&["quorum", "add", &voter, "--yes"]);
+    cluster.run(&["quorum", "add", &voter, "--yes"]);
 }
 
 fn delete_and_restore(cluster: &TestCluster) {
-    cluster.cli_ok(&["topic", "create", "orders", "--partitions", "3", "--config", "retention.ms=-1"]);
+    cluster.run("topic create orders --partitions 3 --config retention.ms=-1");
     cluster.produce("orders", 0..1_000);
-    cluster.cli_ok(&["topic", "delete", "orders", "--yes"]);
-    assert!(cluster.cli_ok(&["topic", "list", "--deleted"]).contains("orders"));
+    cluster.run("topic delete orders --yes");
+    assert!(cluster.run("topic list --deleted").contains("orders"));
     wait_for_health(cluster, "with a deleted topic", &[]);
-    cluster.cli_ok(&["topic", "restore", "orders"]);
+    cluster.run("topic restore orders");
     check_numbers(cluster, "orders", 1_000);
-    let restored = cluster.json(&["topic", "describe", "orders"]);
+    let restored = cluster.json("topic describe orders");
     assert_eq!(restored["topics"][0]["configs"]["retention.ms"], "-1", "{restored}");
     wait_for_health(cluster, "with the topic restored", &[]);
 }
@@ -67,10 +65,9 @@ fn lose_two_controllers(cluster: &TestCluster) {
     lose_disk(cluster, second);
     wait_for_health(cluster, "without most of the controllers", &["no-active-controller"]);
     eventually("the remaining nodes are sure that there is no active controller", || {
-        let output = cluster.cli(&["quorum", "recover", "--dry-run"]);
-        if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
+        cluster.try_run("quorum recover --dry-run")
     });
-    cluster.cli_ok(&["quorum", "recover", "--execute", "--config", &cluster.config_file(first), "--yes"]);
+    cluster.run(&["quorum", "recover", "--execute", "--config", &cluster.config_file(first), "--yes"]);
     cluster.start_nodes(&[first]);
     add_controller(cluster, second);
     lose_disk(cluster, third);
@@ -83,11 +80,11 @@ fn lose_two_controllers(cluster: &TestCluster) {
 fn add_and_remove_a_broker(cluster: &TestCluster, fourth: NodeName) {
     cluster.start_nodes(&[fourth]);
     wait_for_health(cluster, "with a fourth broker", &[]);
-    cluster.cli_ok(&["topic", "create", "spread", "--partitions", "8"]);
-    cluster.cli_ok(&["broker", "drain", "4", "--yes", "--wait", "5m"]);
-    cluster.cli_ok(&["broker", "shutdown", "4", "--yes", "--wait", "60s"]);
+    cluster.run("topic create spread --partitions 8");
+    cluster.run("broker drain 4 --yes --wait 5m");
+    cluster.run("broker shutdown 4 --yes --wait 60s");
     cluster.wait_stopped(fourth);
-    cluster.cli_ok(&["broker", "remove", "4", "--yes"]);
+    cluster.run("broker remove 4 --yes");
     wait_for_health(cluster, "with the fourth broker removed", &[]);
 }
 
@@ -99,7 +96,7 @@ fn health_reports_exactly_what_is_wrong_during_an_operators_work() {
     let first: Vec<_> = cluster.names().into_iter().filter(|name| *name != fourth).collect();
     cluster.start_nodes(&first);
     wait_for_health(&cluster, "at the start", &[]);
-    cluster.cli_ok(&["topic", "create", "day", "--partitions", "6", "--replicas", "3"]);
+    cluster.run("topic create day --partitions 6 --replicas 3");
     cluster.produce("day", 0..LINES);
 
     delete_and_restore(&cluster);

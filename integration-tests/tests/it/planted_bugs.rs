@@ -3,7 +3,7 @@
 
 use crate::chaos::{DIFFER, INVALID, RULE_VIOLATED, go, options, start};
 use crate::syscalls::{traced, traced_with_journals};
-use integration_tests::kit::cluster::TestCluster;
+use integration_tests::kit::TestCluster;
 use integration_tests::mutants::{DETECTORS, Found, hunt};
 use integration_tests::panics;
 use integration_tests::service_sim::old_disk;

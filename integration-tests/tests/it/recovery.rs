@@ -3,8 +3,7 @@
 use crate::operator::add_controller;
 use crate::program;
 use deploy::dev::layout::NodeName;
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{Options, TestCluster, eventually, stderr, stdout};
 use serde_json::Value;
 use std::process::Output;
 
@@ -18,29 +17,16 @@ fn recover(cluster: &TestCluster, controller: NodeName) -> Output {
     cluster.cli(&["quorum", "recover", "--execute", "--config", &config, "--yes", "-o", "json"])
 }
 
-fn active_brokers(cluster: &TestCluster) -> Result<Value, String> {
-    let output = cluster.cli(&["cluster", "status", "-o", "json", "--timeout", "3s"]);
-    let status: Value = serde_json::from_slice(&output.stdout).map_err(|_| format!("{output:?}"))?;
-    let brokers = status["brokers"].as_array().cloned().unwrap_or_default();
-    let active = brokers.iter().filter(|broker| broker["state"] == "active").count();
-    // Without a controller the command fails, but still prints what the brokers last knew.
-    if output.status.success() && active == 3 && status["under_replicated"] == 0 {
-        Ok(status)
-    } else {
-        Err(status.to_string())
-    }
-}
-
 #[test]
 fn a_cluster_recovers_from_the_loss_of_two_of_three_controllers() {
     let cluster = TestCluster::start(program(), &Options::default());
     let [first, second, third] = [1, 2, 3].map(NodeName::controller);
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "3", "--replicas", "3"]);
+    cluster.run("topic create events --partitions 3 --replicas 3");
     cluster.produce("events", 0..1_000);
 
     let refused = recover(&cluster, second);
     assert_eq!(refused.status.code(), Some(6), "its directory is in use: {refused:?}");
-    let healthy = cluster.cli(&["quorum", "recover", "-o", "json"]);
+    let healthy = cluster.cli("quorum recover -o json");
     assert_eq!((healthy.status.code(), &parsed(&healthy)["recoverable"]), (Some(3), &Value::Bool(false)));
 
     for lost in [second, third] {
@@ -49,7 +35,7 @@ fn a_cluster_recovers_from_the_loss_of_two_of_three_controllers() {
     }
     cluster.produce("events", 1_000..1_100);
     let seen = eventually("the remaining nodes are sure that there is no active controller", || {
-        let output = cluster.cli(&["quorum", "recover", "--dry-run", "-o", "json"]);
+        let output = cluster.cli("quorum recover --dry-run -o json");
         if output.status.success() { Ok(parsed(&output)) } else { Err(format!("{output:?}")) }
     });
     let verdict = seen["verdict"].as_str().unwrap_or_default();
@@ -59,15 +45,15 @@ fn a_cluster_recovers_from_the_loss_of_two_of_three_controllers() {
     let done = recover(&cluster, second);
     assert!(done.status.success(), "{done:?}");
     let again = recover(&cluster, second);
-    let said = String::from_utf8_lossy(&again.stderr).into_owned();
+    let said = stderr(&again);
     assert!(again.status.success() && said.contains("already"), "it can be repeated: {said}");
     let rival = recover(&cluster, third);
-    let said = String::from_utf8_lossy(&rival.stderr).into_owned();
+    let said = stderr(&rival);
     assert!(rival.status.code() == Some(6) && said.contains("another recovery"), "{said}");
 
     let processes = cluster.cluster.state().expect("the state is readable").processes;
-    cluster.cluster.start(&[second]).expect("it starts");
-    let status = eventually("every broker has joined the new incarnation", || active_brokers(&cluster));
+    cluster.spawn(&[second]);
+    let status = cluster.await_in_sync(3);
     assert!(status["incarnation"].as_u64() > Some(1_000_000_000), "{status}");
     assert_eq!(cluster.consume("events"), (0..1_100).collect());
     for broker in [1, 2, 3].map(NodeName::broker) {
@@ -80,7 +66,7 @@ fn a_cluster_recovers_from_the_loss_of_two_of_three_controllers() {
     cluster.delete_data(first);
     assert_eq!(status["cluster_id"], cluster.id().to_string());
     add_controller(&cluster, first);
-    cluster.cli_ok(&["topic", "create", "later", "--partitions", "1", "--replicas", "3"]);
+    cluster.run("topic create later --partitions 1 --replicas 3");
     cluster.produce("later", 0..10);
     assert_eq!(cluster.consume("later"), (0..10).collect());
 }
@@ -91,25 +77,22 @@ fn a_cluster_recovers_from_the_loss_of_two_of_three_controllers() {
 fn a_cluster_recovers_from_the_loss_of_all_controller_disks() {
     let cluster = TestCluster::start(program(), &Options::default());
     let controllers = [1, 2, 3].map(NodeName::controller);
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "3", "--replicas", "3"]);
+    cluster.run("topic create events --partitions 3 --replicas 3");
     cluster.produce("events", 0..100);
-    eventually("all brokers are active", || active_brokers(&cluster));
+    cluster.await_in_sync(3);
 
     controllers.iter().for_each(|lost| cluster.kill(*lost));
     for lost in controllers {
         cluster.delete_data(lost);
         cluster.format(lost, &[]);
     }
-    cluster.cluster.start(&controllers).expect("they start");
+    cluster.spawn(&controllers);
     eventually("health reports lost changes", || {
-        let output = cluster.cli(&["cluster", "health", "-o", "json", "--timeout", "3s"]);
-        let reported = String::from_utf8_lossy(&output.stdout).contains("lost-changes");
+        let output = cluster.cli("cluster health -o json --timeout 3s");
+        let reported = stdout(&output).contains("lost-changes");
         if reported { Ok(()) } else { Err(format!("{output:?}")) }
     });
-    eventually("the recovery that it recommends is possible", || {
-        let output = cluster.cli(&["quorum", "recover", "--dry-run", "-o", "json"]);
-        if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
-    });
+    eventually("the recovery that it recommends is possible", || cluster.try_run("quorum recover --dry-run -o json"));
 
     let [first, others @ ..] = controllers;
     cluster.kill(first);
@@ -119,7 +102,7 @@ fn a_cluster_recovers_from_the_loss_of_all_controller_disks() {
         if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
     });
     others.iter().for_each(|old| cluster.kill(*old));
-    cluster.cluster.start(&[first]).expect("it starts");
-    eventually("every broker has joined the new incarnation", || active_brokers(&cluster));
+    cluster.spawn(&[first]);
+    cluster.await_in_sync(3);
     assert_eq!(cluster.consume("events"), (0..100).collect());
 }

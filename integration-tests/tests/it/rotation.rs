@@ -1,15 +1,13 @@
 //! Replaces the certificate authority and all certificates as docs/operations/certificates.md describes, while a
 //! producer writes.
 
+use crate::program;
 use crate::tls::start_with_tls;
-use crate::{program, runtime};
 use client::{ClientConfig, Producer, ProducerConfig, ProducerRecord};
 use deploy::cert::issue::{Authority, CA_CERT, Subject, Wanted};
 use deploy::dev::layout::{NodeName, Role};
 use deploy::dev::tls;
-use integration_tests::kit::cluster::TestCluster;
-use integration_tests::kit::command::seawall;
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{TestCluster, eventually, runtime, seawall, stderr};
 use protocol::identity::NodeIdentity;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -102,10 +100,7 @@ fn restart(cluster: &TestCluster, nodes: &[NodeName]) {
     for name in nodes {
         cluster.stop(*name);
         cluster.start_nodes(&[*name]);
-        eventually("the cluster is healthy", || {
-            let health = String::from_utf8_lossy(&cluster.cli(&["cluster", "health"]).stdout).into_owned();
-            if health.starts_with("healthy") { Ok(()) } else { Err(health) }
-        });
+        cluster.await_output("cluster health", "healthy", |health| health.starts_with("healthy"));
     }
 }
 
@@ -127,7 +122,7 @@ fn replace_certificates(cluster: &TestCluster, authority: &Authority) {
 #[test]
 fn a_producer_keeps_writing_while_all_certificates_are_replaced() {
     let cluster = start_with_tls();
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "3", "--replicas", "3"]);
+    cluster.run("topic create events --partitions 3 --replicas 3");
     let (ca, old_client) = (tls::client(cluster.cluster.root()).ca, cluster.folder().join("old"));
     let read = |path: &Path| std::fs::read_to_string(path).expect("it is there");
     let old = read(&ca);
@@ -164,7 +159,7 @@ fn a_producer_keeps_writing_while_all_certificates_are_replaced() {
     late.args(["topic", "list", "--timeout", "2s", "-b", &cluster.bootstrap(), "--tls-ca"]).arg(&ca);
     late.arg("--tls-cert").arg(old_client.join("client.pem")).arg("--tls-key").arg(old_client.join("client.key"));
     let output = late.output().expect("the program runs");
-    assert_eq!(output.status.code(), Some(7), "{}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(output.status.code(), Some(7), "{}", stderr(&output));
 }
 
 fn copy_client(cluster: &TestCluster, to: &Path) {

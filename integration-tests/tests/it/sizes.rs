@@ -1,15 +1,14 @@
 //! The largest records, through the command line, replication, recompression and compaction.
 
 use crate::program;
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{Options, TestCluster, eventually};
 
 const MIB: usize = 1 << 20;
 
 fn create(cluster: &TestCluster, topic: &str, replicas: &str, configs: &[&str]) {
     let mut create = vec!["topic", "create", topic, "--partitions", "1", "--replicas", replicas];
     create.extend(configs.iter().chain(&["max.message.bytes=2147483647"]).flat_map(|config| ["--config", *config]));
-    cluster.cli_ok(&create);
+    cluster.run(&create);
 }
 
 fn lengths(cluster: &TestCluster, topic: &str) -> Vec<usize> {
@@ -20,7 +19,7 @@ fn lengths(cluster: &TestCluster, topic: &str) -> Vec<usize> {
 fn the_largest_records_are_replicated_recompressed_and_compacted() {
     let cluster =
         TestCluster::start(program(), &Options { controllers: 1, brokers: 2, dcs: 1, ..Options::default() }.alone());
-    cluster.cli_ok(&["config", "set", "retention.check.interval.ms=100"]);
+    cluster.run("config set retention.check.interval.ms=100");
 
     // The last record needs the replication credit that the large one has taken.
     create(&cluster, "replicated", "2", &["segment.bytes=1048576"]);

@@ -3,14 +3,13 @@
 use crate::program;
 use deploy::dev::cluster::NodeState;
 use deploy::dev::layout::NodeName;
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{Options, TestCluster, eventually, stdout};
 use std::collections::BTreeSet;
 
 #[test]
 fn acknowledged_records_survive_killed_nodes() {
     let cluster = TestCluster::start(program(), &Options::default());
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "6", "--replicas", "3"]);
+    cluster.run("topic create events --partitions 6 --replicas 3");
     cluster.produce("events", 0..2_000);
     assert_eq!(cluster.consume("events"), (0..2_000).collect());
 
@@ -22,27 +21,27 @@ fn acknowledged_records_survive_killed_nodes() {
     let controller = cluster.active_controller();
     cluster.kill(controller);
     cluster.produce("events", 4_000..6_000);
-    cluster.cli_ok(&["topic", "create", "more", "--partitions", "1", "--replicas", "3"]);
+    cluster.run("topic create more --partitions 1 --replicas 3");
     cluster.start_nodes(&[controller]);
     assert_eq!(cluster.consume("events"), (0..6_000).collect());
 
     let killed = cluster.cluster.stop().expect("our own processes");
     assert_eq!(killed, vec![], "a node did not stop by itself");
     assert_eq!(cluster.state_of(broker), NodeState::Stopped);
-    cluster.start_nodes(&cluster.names());
+    cluster.start_all();
     assert_eq!(cluster.consume("events"), (0..6_000).collect());
 
     cluster.kill_all();
-    cluster.start_nodes(&cluster.names());
+    cluster.start_all();
     assert_eq!(cluster.consume("events"), (0..6_000).collect());
 }
 
 #[test]
 fn trimmed_records_stay_deleted_after_a_change_of_leaders() {
     let cluster = TestCluster::start(program(), &Options::default());
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "1", "--replicas", "3"]);
+    cluster.run("topic create events --partitions 1 --replicas 3");
     cluster.produce("events", 0..1_000);
-    cluster.cli_ok(&["topic", "trim", "events", "--partition", "0", "--before", "400", "--yes"]);
+    cluster.run("topic trim events --partition 0 --before 400 --yes");
     for broker in (1..=3).map(NodeName::broker) {
         cluster.kill(broker);
         assert_eq!(cluster.consume("events"), (400..1_000).collect());
@@ -53,13 +52,13 @@ fn trimmed_records_stay_deleted_after_a_change_of_leaders() {
 #[test]
 fn a_paused_leader_is_replaced_and_comes_back_as_a_follower() {
     let cluster = TestCluster::start(program(), &Options::default());
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "3", "--replicas", "3"]);
+    cluster.run("topic create events --partitions 3 --replicas 3");
     cluster.produce("events", 0..1_000);
     let paused = NodeName::broker(2);
-    cluster.cluster.signal(paused, deploy::dev::process::Signal::STOP).expect("our own process");
+    cluster.signal(paused, deploy::dev::process::Signal::STOP);
     cluster.produce("events", 1_000..2_000);
     assert_eq!(cluster.state_of(paused), NodeState::Paused);
-    cluster.cluster.signal(paused, deploy::dev::process::Signal::CONT).expect("our own process");
+    cluster.signal(paused, deploy::dev::process::Signal::CONT);
     eventually("every replica is in the ISR again", || {
         let status = cluster.status();
         if status["under_replicated"] == 0 { Ok(()) } else { Err(status.to_string()) }
@@ -70,10 +69,10 @@ fn a_paused_leader_is_replaced_and_comes_back_as_a_follower() {
 #[test]
 fn all_nodes_of_an_idle_cluster_have_the_same_metadata() {
     let cluster = TestCluster::start(program(), &Options::default());
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "4", "--replicas", "3"]);
+    cluster.run("topic create events --partitions 4 --replicas 3");
     eventually("the hashes of all six nodes agree", || {
-        let output = cluster.cli(&["metadata", "hash", "-o", "json"]);
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        let output = cluster.cli("metadata hash -o json");
+        let text = stdout(&output);
         let hashes: serde_json::Value = serde_json::from_str(&text).map_err(|error| format!("{error}: {text}"))?;
         let nodes = hashes["nodes"].as_array().or_else(|| hashes.as_array()).cloned().unwrap_or_default();
         let distinct: BTreeSet<String> = nodes

@@ -1,9 +1,8 @@
 //! Timestamps of records, as retention and searches by time use them.
 
-use crate::{program, runtime};
+use crate::program;
 use bytes::Bytes;
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{Options, TestCluster, eventually, runtime};
 use integration_tests::wire;
 use protocol::batch::{BatchBuilder, Compression};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -32,7 +31,7 @@ fn produce_at(cluster: &TestCluster, topic: &str, timestamps: &[i64]) {
 }
 
 fn timestamps(cluster: &TestCluster, topic: &str, from: &str) -> Vec<i64> {
-    let read = cluster.cli_ok(&["consume", topic, "--from", from, "--until-end", "--format", "%d\\n"]);
+    let read = cluster.run(&["consume", topic, "--from", from, "--until-end", "--format", "%d\\n"]);
     read.lines().map(|time| time.parse().expect("a time")).collect()
 }
 
@@ -40,13 +39,13 @@ fn timestamps(cluster: &TestCluster, topic: &str, from: &str) -> Vec<i64> {
 fn retention_works_with_wrong_and_missing_timestamps() {
     let small = Options { controllers: 1, brokers: 1, dcs: 1, ..Options::default() };
     let cluster = TestCluster::start(program(), &small);
-    cluster.cli_ok(&["config", "set", "retention.check.interval.ms=100"]);
+    cluster.run("config set retention.check.interval.ms=100");
     for (topic, config) in [
         ("odd", "retention.ms=604800000"),
         ("quiet", "retention.ms=1000"),
         ("appended", "message.timestamp.type=LogAppendTime"),
     ] {
-        cluster.cli_ok(&["topic", "create", topic, "--partitions", "1", "--replicas", "1", "--config", config]);
+        cluster.run(&["topic", "create", topic, "--partitions", "1", "--replicas", "1", "--config", config]);
     }
     let began = now_ms();
     let odd = [-1, 0, DAY_MS, began - 30 * DAY_MS, began + 60_000];

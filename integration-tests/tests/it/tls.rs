@@ -2,14 +2,12 @@
 //! expire, and no node can pretend to be another.
 
 use crate::health::wait_for_health;
-use crate::{program, runtime};
+use crate::program;
 use deploy::cert::issue::{Authority, CA_CERT, Subject, Wanted};
 use deploy::dev::layout::{NodeName, Role};
 use deploy::dev::tls;
 use deploy::http;
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::command::seawall;
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{Options, TestCluster, eventually, runtime, seawall, stderr};
 use integration_tests::wire::ask;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::identity::{NodeIdentity, NodeRole};
@@ -29,7 +27,7 @@ pub(crate) fn start_with_tls() -> TestCluster {
 #[test]
 fn a_cluster_with_tls_survives_a_killed_broker_and_reloads_certificates() {
     let cluster = start_with_tls();
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "3", "--replicas", "3"]);
+    cluster.run("topic create events --partitions 3 --replicas 3");
     cluster.produce("events", 0..2_000);
     let (first, second) = (NodeName::broker(1), NodeName::broker(2));
     cluster.kill(first);
@@ -37,7 +35,7 @@ fn a_cluster_with_tls_survives_a_killed_broker_and_reloads_certificates() {
     assert_eq!(cluster.consume_all("events"), (0..4_000).collect::<Vec<_>>());
     cluster.start_nodes(&[first]);
     // This command asks every controller and broker directly.
-    cluster.cli_ok(&["metadata", "hash"]);
+    cluster.run("metadata hash");
 
     let before = cluster.metric(second, "seawall_tls_reloads_total");
     let root = cluster.cluster.root().join("tls");
@@ -60,7 +58,7 @@ fn a_cluster_with_tls_survives_a_killed_broker_and_reloads_certificates() {
         &path,
     ];
     assert!(!cluster.cli(&made).status.success(), "files are replaced only with --force");
-    cluster.cli_ok(&[&made[..], &["--force"]].concat());
+    cluster.run(&[&made[..], &["--force"]].concat());
     // Both listeners of a broker use these files.
     eventually("broker 2 uses its new certificate", || {
         let reloads = cluster.metric(second, "seawall_tls_reloads_total") - before;
@@ -76,7 +74,7 @@ fn a_cluster_with_tls_survives_a_killed_broker_and_reloads_certificates() {
     let mut imposter = seawall(program());
     imposter.arg("broker").arg("--config").arg(cluster.config_file(first)).args(["-X", &taken[0], "-X", &taken[1]]);
     let output = imposter.output().expect("the program runs");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let said = stderr(&output);
     assert_eq!(output.status.code(), Some(2), "{said}");
     assert!(said.contains("/broker/2") && said.contains("/broker/1"), "{said}");
 }
@@ -84,7 +82,7 @@ fn a_cluster_with_tls_survives_a_killed_broker_and_reloads_certificates() {
 #[test]
 fn a_running_cluster_changes_to_tls() {
     let cluster = TestCluster::start(program(), &Options::default());
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "3", "--replicas", "3"]);
+    cluster.run("topic create events --partitions 3 --replicas 3");
     let (root, names) = (cluster.cluster.root(), cluster.names());
     tls::create(root, cluster.id(), names.iter().copied()).expect("the test's own folder");
     let mut written = 0;
@@ -110,7 +108,7 @@ fn a_running_cluster_changes_to_tls() {
     let mut stranger = seawall(program());
     stranger.args(["quorum", "status", "--timeout", "2s", "-b", &controller]);
     let output = stranger.output().expect("the program runs");
-    assert_eq!(output.status.code(), Some(7), "{}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(output.status.code(), Some(7), "{}", stderr(&output));
 }
 
 /// A dialer with a certificate for any node.
@@ -190,7 +188,7 @@ fn a_node_cannot_pretend_to_be_another() {
         stranger.args(["topic", "list", "--timeout", "2s", "-b", &cluster.bootstrap()]);
         stranger.args(ca.iter().flat_map(|ca| [std::ffi::OsStr::new("--tls-ca"), ca.as_os_str()]));
         let output = stranger.output().expect("the program runs");
-        assert_eq!(output.status.code(), Some(7), "{}", String::from_utf8_lossy(&output.stderr));
+        assert_eq!(output.status.code(), Some(7), "{}", stderr(&output));
     }
 }
 
@@ -227,7 +225,7 @@ fn health_covers_the_cas_and_addresses_of_every_listener() {
     std::fs::write(&both, read(&nodes_ca) + &read(&expired)).expect("the test's own folder");
     std::fs::rename(&both, &nodes_ca).expect("the test's own folder");
     eventually("health names every setting with the expired CA", || {
-        let said = cluster.cli_or(&["cluster", "health", "-o", "json"], &[3]);
+        let said = cluster.run_or("cluster health -o json", &[3]);
         let named = ["tls.ca of controller 1", " tls.ca of broker 1", "client.tls.ca of", "listener.outside.tls.ca of"];
         if named.iter().all(|text| said.contains(text)) { Ok(()) } else { Err(said) }
     });

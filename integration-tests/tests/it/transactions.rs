@@ -1,27 +1,18 @@
 //! Transactions of Seawall's client, and how operators deal with them.
 
-use crate::{program, runtime};
+use crate::program;
 use client::{
     Admin, ClientConfig, Consumer, ConsumerConfig, Producer, ProducerConfig, ProducerRecord, Transaction,
     TransactionError,
 };
 use deploy::dev::layout::NodeName;
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{Options, TestCluster, eventually, runtime, stderr};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 fn producer(cluster: &TestCluster, id: &str) -> Producer {
     let config = ProducerConfig::new(&cluster.bootstrap()).expect("addresses of brokers");
     Producer::new(config.set("transactional.id", id).expect("a name"))
-}
-
-/// What readers of committed records find in a topic, in the order of the numbers.
-fn committed(cluster: &TestCluster, topic: &str) -> Vec<u64> {
-    let text = cluster.cli_ok(&["consume", topic, "--from", "earliest", "--until-end", "--committed"]);
-    let mut numbers: Vec<u64> = text.lines().map(|line| line.parse().expect("only numbers were written")).collect();
-    numbers.sort_unstable();
-    numbers
 }
 
 /// Copies some records in a transaction, as far as they come soon. Returns how many.
@@ -44,7 +35,7 @@ fn each_record_is_copied_once_although_brokers_die_and_transactions_are_given_up
     const RECORDS: u64 = 3_000;
     let cluster = TestCluster::start(program(), &Options::default());
     for topic in ["orders", "invoices"] {
-        cluster.cli_ok(&["topic", "create", topic, "--partitions", "4", "--replicas", "3"]);
+        cluster.run(&["topic", "create", topic, "--partitions", "4", "--replicas", "3"]);
     }
     cluster.produce("orders", 0..RECORDS);
     let client = ClientConfig::new(&cluster.bootstrap()).expect("addresses of brokers");
@@ -86,13 +77,13 @@ fn each_record_is_copied_once_although_brokers_die_and_transactions_are_given_up
         assert!(given_up > 0, "nothing had to be read again");
         eprintln!("{given_up} records were read again after transactions that were dropped, {aborted} were aborted");
     });
-    assert_eq!(committed(&cluster, "invoices"), (0..RECORDS).collect::<Vec<_>>());
+    assert_eq!(cluster.committed("invoices"), (0..RECORDS).collect::<Vec<_>>());
 }
 
 #[test]
 fn a_newer_producer_with_the_same_id_fences_the_older_one() {
     let cluster = TestCluster::start(program(), &Options::default());
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "1", "--replicas", "3"]);
+    cluster.run("topic create events --partitions 1 --replicas 3");
     runtime().block_on(async {
         let (mut older, mut newer) = (producer(&cluster, "t"), producer(&cluster, "t"));
         let transaction = older.transaction().await.expect("it is the first one");
@@ -105,18 +96,18 @@ fn a_newer_producer_with_the_same_id_fences_the_older_one() {
         let refused = older.transaction().await.map(drop);
         assert!(matches!(refused, Err(TransactionError::Fenced(_))), "{refused:?}");
     });
-    assert_eq!(committed(&cluster, "events"), [2]);
+    assert_eq!(cluster.committed("events"), [2]);
 }
 
 #[test]
 fn the_first_transaction_of_a_cluster_waits_for_brokers_that_are_down() {
     let cluster = TestCluster::start(program(), &Options::default());
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "1", "--replicas", "3"]);
+    cluster.run("topic create events --partitions 1 --replicas 3");
     let down = [NodeName::broker(2), NodeName::broker(3)];
     down.iter().for_each(|name| cluster.kill(*name));
     eventually("no topic can be created", || {
-        let created = cluster.cli(&["topic", "create", "probe", "--replicas", "3", "--dry-run"]);
-        let said = String::from_utf8_lossy(&created.stderr).into_owned();
+        let created = cluster.cli("topic create probe --replicas 3 --dry-run");
+        let said = stderr(&created);
         if said.contains("could be in sync now") { Ok(()) } else { Err(said) }
     });
     let runtime = runtime();
@@ -132,14 +123,14 @@ fn the_first_transaction_of_a_cluster_waits_for_brokers_that_are_down() {
     });
     cluster.start_nodes(&down);
     runtime.block_on(written).expect("it does not panic").expect("it has waited");
-    assert_eq!(committed(&cluster, "events"), [1]);
+    assert_eq!(cluster.committed("events"), [1]);
 }
 
 #[test]
 fn a_hanging_transaction_is_found_and_aborted() {
     let cluster = TestCluster::start(program(), &Options::default());
-    cluster.cli_ok(&["topic", "create", "events", "--partitions", "1", "--replicas", "3"]);
-    assert_eq!(cluster.json(&["txn", "list"])["transactions"], serde_json::json!([]));
+    cluster.run("topic create events --partitions 1 --replicas 3");
+    assert_eq!(cluster.json("txn list")["transactions"], serde_json::json!([]));
     cluster.produce("events", 0..1);
     runtime().block_on(async {
         let mut producer = producer(&cluster, "slow");
@@ -150,29 +141,29 @@ fn a_hanging_transaction_is_found_and_aborted() {
             found => Err(format!("{found:?}")),
         });
         cluster.produce("events", 2..3);
-        assert_eq!(committed(&cluster, "events"), [0], "what follows an open transaction waits for it");
+        assert_eq!(cluster.committed("events"), [0], "what follows an open transaction waits for it");
 
-        let found = cluster.json(&["txn", "list", "--open-for", "1ms", "--topic", "events"]);
+        let found = cluster.json("txn list --open-for 1ms --topic events");
         let found = &found["transactions"][0];
         assert_eq!((&found["transactional_id"], &found["state"]), (&"slow".into(), &"Ongoing".into()), "{found}");
-        assert_eq!(cluster.json(&["txn", "list", "--open-for", "1h"])["transactions"], serde_json::json!([]));
-        let described = cluster.json(&["txn", "describe", "slow"]);
+        assert_eq!(cluster.json("txn list --open-for 1h")["transactions"], serde_json::json!([]));
+        let described = cluster.json("txn describe slow");
         let topics = serde_json::json!([{ "topic": "events", "partitions": [0] }]);
         assert_eq!(described["transactions"][0]["topics"], topics);
 
-        cluster.cli_ok(&["txn", "abort", "slow", "--yes"]);
-        eventually("readers go on", || match committed(&cluster, "events") {
+        cluster.run("txn abort slow --yes");
+        eventually("readers go on", || match cluster.committed("events") {
             found if found == [0, 2] => Ok(()),
             found => Err(format!("{found:?}")),
         });
-        cluster.cli_or(&["txn", "abort", "nobody", "--yes"], &[4]);
+        cluster.run_or("txn abort nobody --yes", &[4]);
         let refused = hanging.commit().await;
         assert!(matches!(refused, Err(TransactionError::Aborted(_))), "{refused:?}");
         let next = producer.transaction().await.expect("its id is still its own");
         next.send(ProducerRecord::new("events", "3")).await.expect("a small record");
         next.commit().await.expect("nobody disturbs it");
     });
-    assert_eq!(committed(&cluster, "events"), [0, 2, 3]);
+    assert_eq!(cluster.committed("events"), [0, 2, 3]);
 }
 
 #[test]
@@ -180,7 +171,7 @@ fn each_record_is_copied_once_although_the_input_is_deleted_and_restored() {
     const RECORDS: u64 = 10;
     let cluster = TestCluster::start(program(), &Options::default());
     for topic in ["orders", "invoices"] {
-        cluster.cli_ok(&["topic", "create", topic, "--partitions", "1", "--replicas", "3"]);
+        cluster.run(&["topic", "create", topic, "--partitions", "1", "--replicas", "3"]);
     }
     cluster.produce("orders", 0..RECORDS);
     let config = ConsumerConfig::new(&cluster.bootstrap()).expect("addresses of brokers");
@@ -203,17 +194,17 @@ fn each_record_is_copied_once_although_the_input_is_deleted_and_restored() {
                 transaction.commit().await.expect("the cluster is healthy");
                 break;
             }
-            cluster.cli_ok(&["topic", "delete", "orders", "--yes"]);
+            cluster.run("topic delete orders --yes");
             // It may commit if the coordinator has not heard of the deletion yet, and so stores its offsets.
             if let Err(error) = transaction.commit().await {
                 assert!(matches!(error, TransactionError::Aborted(_)), "{error}");
             }
             consumer.close().await.expect("it has nothing to commit");
-            cluster.cli_ok(&["topic", "restore", "orders"]);
+            cluster.run("topic restore orders");
             cluster.produce("orders", RECORDS..RECORDS + 1);
         }
     });
-    eventually("each record is there once", || match committed(&cluster, "invoices") {
+    eventually("each record is there once", || match cluster.committed("invoices") {
         found if found == Vec::from_iter(0..=RECORDS) => Ok(()),
         found => Err(format!("{found:?}")),
     });
@@ -222,9 +213,9 @@ fn each_record_is_copied_once_although_the_input_is_deleted_and_restored() {
 #[test]
 fn a_transaction_that_ends_while_its_topic_is_deleted_has_its_outcome_after_the_restore() {
     let cluster = TestCluster::start(program(), &Options::default());
-    let create = |topic| cluster.cli_ok(&["topic", "create", topic, "--partitions", "1", "--replicas", "3"]);
+    let create = |topic| cluster.run(&["topic", "create", topic, "--partitions", "1", "--replicas", "3"]);
     let expect = |topic, expected: &[u64]| {
-        eventually("the committed records can be read", || match committed(&cluster, topic) {
+        eventually("the committed records can be read", || match cluster.committed(topic) {
             found if found == expected => Ok(()),
             found => Err(format!("{topic}: {found:?}")),
         });
@@ -239,7 +230,7 @@ fn a_transaction_that_ends_while_its_topic_is_deleted_has_its_outcome_after_the_
                 found if found == [1] => Ok(()),
                 found => Err(format!("{found:?}")),
             });
-            cluster.cli_ok(&["topic", "delete", topic, "--yes"]);
+            cluster.run(&["topic", "delete", topic, "--yes"]);
             if commits {
                 create(topic);
                 transaction.commit().await.expect("its record was written");
@@ -251,8 +242,8 @@ fn a_transaction_that_ends_while_its_topic_is_deleted_has_its_outcome_after_the_
         let brokers = [1, 2, 3].map(NodeName::broker);
         brokers.iter().for_each(|name| cluster.kill(*name));
         cluster.start_nodes(&brokers);
-        cluster.cli_ok(&["topic", "restore", "refunds"]);
-        cluster.cli_ok(&["topic", "restore", "orders", "--as", "old-orders"]);
+        cluster.run("topic restore refunds");
+        cluster.run("topic restore orders --as old-orders");
         let transaction = producer.transaction().await.expect("the cluster is healthy");
         transaction.send(ProducerRecord::new("refunds", "2")).await.expect("a small record");
         transaction.commit().await.expect("the topic is back");

@@ -7,12 +7,10 @@ mod regions;
 
 use crate::backup::Store;
 use crate::lines::Writer;
-use crate::standalone::{self, Node};
 use crate::{program, size};
 use deploy::dev::layout::{NodeName, Role};
 use deploy::dev::process::Signal;
-use integration_tests::kit::cluster::TestCluster;
-use integration_tests::kit::wait::{eventually, hold_fault};
+use integration_tests::kit::{Cli, Standalone, TestCluster, eventually, hold_fault};
 use protocol::metadata::features::Feature;
 use protocol::metadata::record::METADATA_VERSION_MAX;
 use serde_json::{Value, json};
@@ -59,19 +57,6 @@ fn released_program(release: &str, folder: &Path) -> Option<PathBuf> {
     })
 }
 
-/// Waits until every replica is in sync.
-fn wait_until_in_sync(cluster: &TestCluster) {
-    eventually("every replica is in sync", || {
-        let output = cluster.cli(&["cluster", "status", "-o", "json"]);
-        let status: Value = serde_json::from_slice(&output.stdout).map_err(|e| e.to_string())?;
-        let active = status["brokers"].as_array().map_or(0, |b| b.iter().filter(|b| b["state"] == "active").count());
-        match (active, status["under_replicated"].as_u64()) {
-            (3, Some(0)) if output.status.success() => Ok(()),
-            _ => Err(status.to_string()),
-        }
-    });
-}
-
 /// All nodes, controllers first and the active one last of them.
 fn upgrade_order(cluster: &TestCluster) -> Vec<NodeName> {
     let active = cluster.active_controller();
@@ -83,12 +68,8 @@ fn upgrade_order(cluster: &TestCluster) -> Vec<NodeName> {
 /// The list `key` in the JSON of a command. It is repeated until it succeeds, because a busy machine may be between two controllers.
 fn listed(cluster: &TestCluster, arguments: &[&str], key: &str) -> Vec<Value> {
     eventually("the cluster answers", || {
-        let output = cluster.cli(&[arguments, &["-o", "json"]].concat());
-        let answer: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        match answer[key].as_array() {
-            Some(list) if output.status.success() => Ok(list.clone()),
-            _ => Err(format!("{arguments:?}: {output:?}")),
-        }
+        let answer = cluster.try_json(arguments)?;
+        answer[key].as_array().cloned().ok_or_else(|| answer.to_string())
     })
 }
 
@@ -129,13 +110,13 @@ fn goal_and_balancer(cluster: &TestCluster) -> [String; 2] {
 /// Creates a topic with its own replicas and rule, one with the defaults, a deleted one and, if the release has groups, an internal one.
 fn create_topics(cluster: &TestCluster, has_groups: bool) {
     let replicated = ["--replicas", "3", "--config", "min.insync.replicas=2"];
-    cluster.cli_ok(&[&["topic", "create", "job", "--partitions", "6"][..], &replicated].concat());
-    cluster.cli_ok(&["topic", "create", "plain"]);
-    cluster.cli_ok(&["topic", "create", "gone"]);
-    cluster.cli_ok(&["topic", "delete", "gone", "--yes"]);
+    cluster.run(&[&["topic", "create", "job", "--partitions", "6"][..], &replicated].concat());
+    cluster.run("topic create plain");
+    cluster.run("topic create gone");
+    cluster.run("topic delete gone --yes");
     if has_groups {
         cluster.produce("plain", 0..1);
-        cluster.cli_ok(&["consume", "plain", "--group", "billing", "--from", "earliest", "-n", "1"]);
+        cluster.run("consume plain --group billing --from earliest -n 1");
     }
 }
 
@@ -158,11 +139,11 @@ fn lines_survive_a_rolling_upgrade_from_the_third_release() {
 fn upgrade_under_load(release: &str, version: u16, lines: u64) {
     let folder = tempfile::tempdir().expect("a temporary folder can be made");
     let Some(released) = released_program(release, folder.path()) else { return };
-    let cluster = TestCluster::created_by(&released, program());
+    let cluster = TestCluster::by_dev(&released, program(), &[]);
     let has_groups = version >= VERSION_WITH_GROUPS;
     if Feature::Balancer.is_allowed_at(version) {
         // What it moves could not be told from what the upgrade moves.
-        cluster.cli_ok(&["config", "set", "balance.paused=true"]);
+        cluster.run("config set balance.paused=true");
     }
     create_topics(&cluster, has_groups);
     let before = eventually("the topics are listed", || {
@@ -189,14 +170,14 @@ fn upgrade_under_load(release: &str, version: u16, lines: u64) {
             0 => cluster.kill(name),
             1 => cluster.stop(name),
             _ => {
-                cluster.cluster.signal(name, Signal::STOP).expect("our own process");
+                cluster.signal(name, Signal::STOP);
                 hold_fault(FREEZE);
-                cluster.cluster.signal(name, Signal::CONT).expect("our own process");
+                cluster.signal(name, Signal::CONT);
                 cluster.stop(name);
             }
         }
         cluster.start_nodes(&[name]);
-        wait_until_in_sync(&cluster);
+        cluster.await_in_sync(3);
         eprintln!("{name} is upgraded, {} lines sent", writer.sent());
     }
     assert_eq!(cluster.status()["metadata_version"], version, "a new build does not raise it by itself");
@@ -209,8 +190,8 @@ fn upgrade_under_load(release: &str, version: u16, lines: u64) {
         // The released program could still come back.
         assert_eq!(said.contains("cluster upgrade"), !feature.is_allowed_at(version), "{command:?}: {said}");
     }
-    cluster.cli_ok(&["cluster", "upgrade", "--yes"]);
-    cluster.cli_ok(&large_batches);
+    cluster.run("cluster upgrade --yes");
+    cluster.run(&large_batches);
     assert_eq!(cluster.status()["metadata_version"], METADATA_VERSION_MAX);
     writer.wait_until_sent(writer.sent() + lines / 20);
     upgraded.store(true, Ordering::Relaxed);
@@ -247,12 +228,11 @@ fn elect_unclean(cluster: &TestCluster) {
         let active = status["brokers"].as_array().map_or(0, |brokers| brokers.iter().filter(active).count());
         if active == 3 { Ok(()) } else { Err(status.to_string()) }
     });
-    for partition in
-        cluster.json(&["topic", "describe", "os"])["topics"][0]["partitions"].as_array().expect("it was described")
+    for partition in cluster.json("topic describe os")["topics"][0]["partitions"].as_array().expect("it was described")
     {
         if partition["leader"].is_null() {
             let place = format!("os/{}", partition["partition"]);
-            cluster.cli_ok(&["partition", "elect", &place, "--unclean", "--now", "--yes"]);
+            cluster.run(&["partition", "elect", &place, "--unclean", "--now", "--yes"]);
         }
     }
 }
@@ -275,18 +255,18 @@ fn data_of_the_third_release_can_be_read() {
 /// Checks what the first release could not store: a compacted topic, transactions, a group and a user.
 fn assert_kafka_features(cluster: &TestCluster) {
     let read = |topic, more: &[&str]| {
-        cluster.cli_ok(&[&["consume", topic, "--from", "earliest", "--until-end"][..], more].concat())
+        cluster.run(&[&["consume", topic, "--from", "earliest", "--until-end"][..], more].concat())
     };
     let keys = read("keys", &["--format", "%k %v\\n"]);
     let latest: BTreeMap<_, _> = keys.lines().filter_map(|line| line.split_once(' ')).collect();
     assert!(latest.len() == 100 && latest.values().all(|value| value.ends_with("59")), "{latest:?}");
     let committed = read("txn", &["--committed"]);
     assert!(committed.lines().count() == 500 && committed.lines().all(|line| line.starts_with("yes")), "{committed}");
-    let group = cluster.json(&["group", "describe", "billing"]);
+    let group = cluster.json("group describe billing");
     let offsets = group["groups"][0]["partitions"].as_array().expect("the group has offsets").iter();
     assert_eq!(offsets.map(|offset| offset["current_offset"].as_u64()).collect::<Vec<_>>(), [100, 101, 102].map(Some));
     for kind in ["user", "acl", "quota"] {
-        assert!(cluster.cli_ok(&[kind, "list"]).contains("ann"), "the {kind} of ann");
+        assert!(cluster.run(&[kind, "list"]).contains("ann"), "the {kind} of ann");
     }
 }
 
@@ -300,12 +280,12 @@ fn read_stored(release: &str, check_more: impl Fn(&TestCluster)) {
             continue;
         }
         let cluster = TestCluster::stored(program(), |root| unpack_cluster(&packed, root));
-        cluster.start_nodes(&cluster.names());
+        cluster.start_all();
         // From this release on, a cluster recovers from a power cut by itself.
         if release != "4c47c90" {
             elect_unclean(&cluster);
         }
-        wait_until_in_sync(&cluster);
+        cluster.await_in_sync(3);
         let holds_all = |cluster: &TestCluster| {
             for (topic, last) in STORED {
                 assert_eq!(cluster.consume_all(topic), (1..=last).collect::<Vec<_>>(), "{topic} after it was {ended}");
@@ -313,9 +293,9 @@ fn read_stored(release: &str, check_more: impl Fn(&TestCluster)) {
             check_more(cluster);
         };
         holds_all(&cluster);
-        cluster.cli_ok(&["cluster", "upgrade", "--yes"]);
+        cluster.run("cluster upgrade --yes");
         assert_eq!(cluster.cluster.stop().expect("our own processes"), [], "every node stops by itself");
-        cluster.start_nodes(&cluster.names());
+        cluster.start_all();
         holds_all(&cluster);
     }
 }
@@ -323,10 +303,11 @@ fn read_stored(release: &str, check_more: impl Fn(&TestCluster)) {
 #[test]
 fn data_of_the_first_two_releases_can_be_mirrored_after_the_upgrade() {
     copy_stored(|source, folder| {
-        let mirror = Node::start(folder, &[("SEAWALL_PEER_OLD_BOOTSTRAP", source.bootstrap().as_str())]);
+        let mirror =
+            Standalone::start(program(), folder, &[("SEAWALL_PEER_OLD_BOOTSTRAP", source.bootstrap().as_str())]);
         let create = "link create dr --peer old --topics * --groups *";
-        await_output(&mirror.address, &format!("{create} --dry-run"), |_| true);
-        standalone::ok(&mirror.address, create, "");
+        mirror.run_soon(&format!("{create} --dry-run"));
+        mirror.run(create);
         mirror
     });
 }
@@ -335,7 +316,7 @@ fn data_of_the_first_two_releases_can_be_mirrored_after_the_upgrade() {
 fn data_of_the_first_two_releases_can_be_backed_up_and_restored_after_the_upgrade() {
     copy_stored(|source, folder| {
         let store = Store::start_backup(source, folder);
-        source.cli_ok(&["backup", "pin", "all"]);
+        source.run("backup pin all");
         source.kill_all();
         store.restore_all("all")
     });
@@ -343,7 +324,7 @@ fn data_of_the_first_two_releases_can_be_backed_up_and_restored_after_the_upgrad
 
 /// Upgrades the stored cluster of each release, and checks the copy that `copy` makes of it in a folder. That is a single node, because
 /// the stored cluster has taken every slot.
-fn copy_stored(copy: impl Fn(&TestCluster, &Path) -> Node) {
+fn copy_stored(copy: impl Fn(&TestCluster, &Path) -> Standalone) {
     for (release, has_transactions) in [("c2f7606", false), ("54e2009", true)] {
         let folder = tempfile::tempdir().expect("a temporary folder can be made");
         let packed = folder.path().join("packed");
@@ -351,29 +332,29 @@ fn copy_stored(copy: impl Fn(&TestCluster, &Path) -> Node) {
             continue;
         }
         let source = TestCluster::stored(program(), |root| unpack_cluster(&packed, root));
-        source.start_nodes(&source.names());
+        source.start_all();
         elect_unclean(&source);
-        source.cli_ok(&["cluster", "upgrade", "--yes"]);
+        source.run("cluster upgrade --yes");
 
         let node = copy(&source, folder.path());
-        assert_copy_of_stored(&node.address, has_transactions);
+        assert_copy_of_stored(&node, has_transactions);
     }
 }
 
-/// Waits until the cluster at this address has the records and offsets of a stored cluster.
-fn assert_copy_of_stored(address: &str, has_transactions: bool) {
+/// Waits until a cluster has the records and offsets of a stored cluster.
+fn assert_copy_of_stored(cli: &Cli, has_transactions: bool) {
     for (topic, last) in STORED {
-        await_output(address, &format!("consume {topic} --from earliest --until-end"), |read| {
+        await_output(cli, &format!("consume {topic} --from earliest --until-end"), |read| {
             let mut numbers: Vec<Option<u64>> = read.lines().map(|line| line.parse().ok()).collect();
             numbers.sort_unstable();
             numbers.into_iter().eq((1..=last).map(Some))
         });
     }
     if has_transactions {
-        await_output(address, "consume txn --from earliest --until-end --committed", |read| {
+        await_output(cli, "consume txn --from earliest --until-end --committed", |read| {
             read.lines().count() == 500 && read.lines().all(|line| line.starts_with("yes"))
         });
-        await_output(address, "group describe billing -o json", |json| {
+        await_output(cli, "group describe billing -o json", |json| {
             let group: Value = serde_json::from_str(json).unwrap_or_default();
             let offsets = group["groups"][0]["partitions"].as_array().into_iter().flatten();
             offsets.map(|offset| offset["current_offset"].as_u64()).eq([100, 101, 102].map(Some))
@@ -382,14 +363,9 @@ fn assert_copy_of_stored(address: &str, has_transactions: bool) {
 }
 
 /// Repeats a command until it succeeds with the expected output.
-fn await_output(address: &str, command: &str, is_expected: impl Fn(&str) -> bool) {
+fn await_output(cli: &Cli, command: &str, is_expected: impl Fn(&str) -> bool) {
     eventually(&format!("`{command}` has the expected output"), || {
-        let output = standalone::run(address, command, "");
-        let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        if output.status.success() && is_expected(&stdout) {
-            Ok(())
-        } else {
-            Err(format!("{}, {} lines: {stderr}", output.status, stdout.lines().count()))
-        }
+        let text = cli.try_run(command)?;
+        if is_expected(&text) { Ok(()) } else { Err(format!("{} lines", text.lines().count())) }
     });
 }

@@ -5,7 +5,7 @@ use super::worker::Worker;
 use super::{Applications, Feature, INPUT, Setup};
 use crate::chaos::history::RunHistory;
 use crate::chaos::workload::Target;
-use crate::kit::wait::{PATIENCE, within_patience};
+use crate::kit::{PATIENCE, within_patience};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;

@@ -2,13 +2,11 @@
 
 use super::grants::{self, PASSWORD};
 use super::{Door, administrator, grpc, kafka::Clients, secured};
-use crate::runtime;
 use access::scram::ScramMechanism;
 use access::{Operation, ResourceType};
 use client::admin::wire::{Acl, AlterAclsRequest, CommandRequest, RestoreTopicRequest};
 use client::{Admin, NewTopic};
-use integration_tests::kit::cluster::TestCluster;
-use integration_tests::kit::wait::PATIENCE;
+use integration_tests::kit::{PATIENCE, TestCluster, runtime};
 use kafka::error::KafkaError;
 use kafka::messages::*;
 use protocol::rpc::pb::data::v1::DescribeReplicaRequest;

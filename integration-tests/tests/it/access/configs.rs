@@ -2,13 +2,12 @@
 
 use super::grants::{self, ROOT};
 use super::{Door, administrator, grpc, kafka::Clients, secured};
-use crate::{program, runtime};
+use crate::program;
 use access::scram::{Credential, ScramMechanism};
 use access::{CLUSTER, Operation, ResourceType};
 use client::admin::wire::{self, ResourceKind};
 use client::{Admin, NewTopic};
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::wait::PATIENCE;
+use integration_tests::kit::{Options, PATIENCE, TestCluster, runtime};
 use kafka::messages::*;
 use protocol::metadata::configs::NEVER;
 use protocol::rpc::access::credential_wire;
@@ -146,7 +145,7 @@ fn every_config_of_a_topic_reads_back_as_it_was_set() {
         );
         let all = (TOPIC, "all");
         assert_eq!(set_for(&mut kafka, all).await, owned(&TOPIC_CONFIGS));
-        let described = cluster.json(&["topic", "describe", "all"]);
+        let described = cluster.json("topic describe all");
         let expected = TOPIC_CONFIGS.map(|(key, value)| (key.to_owned(), serde_json::Value::from(value)));
         assert_eq!(described["topics"][0]["configs"], serde_json::Value::Object(expected.into_iter().collect()));
         assert_eq!(replace(&mut kafka, ROOT, all, &[]).await, 0);
@@ -228,9 +227,9 @@ fn running_coordinators_follow_the_configs_of_the_cluster_and_of_groups() {
 
         let listed = kafka.ask(ROOT, 1, &ListConfigResourcesRequest { resource_types: vec![GROUP] }).await;
         assert_eq!(listed.config_resources.iter().map(|one| one.resource_name.as_str()).collect::<Vec<_>>(), ["slow"]);
-        assert!(cluster.cli_ok(&["config", "list", "--group", "slow"]).contains("9000"));
-        cluster.cli_ok(&["config", "unset", "--group", "slow", interval]);
-        assert!(!cluster.cli_ok(&["config", "list", "--group", "slow"]).contains("9000"));
+        assert!(cluster.run("config list --group slow").contains("9000"));
+        cluster.run(&["config", "unset", "--group", "slow", interval]);
+        assert!(!cluster.run("config list --group slow").contains("9000"));
     });
 }
 
@@ -310,17 +309,17 @@ fn no_permission_leads_to_a_higher_one() {
 #[test]
 fn kafkas_throttles_limit_the_copy_for_a_new_replica() {
     let cluster = TestCluster::start(program(), &Options { controllers: 1, brokers: 2, dcs: 1, ..Options::default() });
-    cluster.cli_ok(&["topic", "create", "big", "--partitions", "1", "--replicas", "1"]);
+    cluster.run("topic create big --partitions 1 --replicas 1");
     cluster.produce_lines("big", &format!("{}\n", "x".repeat(999)).repeat(6_000), &[]);
     for side in ["leader", "follower"] {
-        let from = cluster.json(&["partition", "describe", "big/0"])["replicas"][0].as_u64().expect("a broker");
+        let from = cluster.json("partition describe big/0")["replicas"][0].as_u64().expect("a broker");
         let (to, rate) = ((3 - from).to_string(), format!("{side}.replication.throttled.rate"));
-        cluster.cli_ok(&["config", "set", &format!("{rate}=2000000")]);
-        cluster.cli_ok(&["config", "set", "--topic", "big", &format!("{side}.replication.throttled.replicas=*")]);
+        cluster.run(&["config", "set", &format!("{rate}=2000000")]);
+        cluster.run(&["config", "set", "--topic", "big", &format!("{side}.replication.throttled.replicas=*")]);
         let began = Instant::now();
-        cluster.cli_ok(&["partition", "move", "big/0", "--to", &to, "--wait", "1m"]);
+        cluster.run(&["partition", "move", "big/0", "--to", &to, "--wait", "1m"]);
         // The last push of up to 1 MiB is not waited for.
         assert!(began.elapsed() >= Duration::from_secs(2), "{side}: 6 MB in {:?}", began.elapsed());
-        cluster.cli_ok(&["config", "unset", &rate]);
+        cluster.run(&["config", "unset", &rate]);
     }
 }

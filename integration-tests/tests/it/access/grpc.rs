@@ -6,7 +6,7 @@ use access::ResourceType;
 use access::authorization::Authorization;
 use bytes::{Buf, BufMut, Bytes};
 use futures_util::stream;
-use integration_tests::kit::wait::PATIENCE;
+use integration_tests::kit::PATIENCE;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use prost_types::field_descriptor_proto::{Label, Type};

@@ -4,7 +4,7 @@ use super::Door;
 use super::grants::{Case, Names, PASSWORD};
 use access::ResourceType;
 use bytes::Bytes;
-use integration_tests::kit::wait::PATIENCE;
+use integration_tests::kit::PATIENCE;
 use kafka::frame::{Request, RequestHeader};
 use kafka::messages::{
     ApiVersionsRequest, ApiVersionsResponse, LINK_SOFTWARE, LinkRequest, LinkResponse, SaslAuthenticateRequest,

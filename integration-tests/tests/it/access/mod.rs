@@ -9,15 +9,14 @@ mod kafka;
 mod left_out;
 mod quotas;
 
-use crate::{program, runtime};
+use crate::program;
 use access::permissions::methods;
 use access::{Operation, ResourceType};
 use client::admin::wire::AlterAclsRequest;
 use client::{Admin, ClientConfig, NewTopic};
 use deploy::dev::tls;
 use grants::Case;
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::wait::PATIENCE;
+use integration_tests::kit::{Options, PATIENCE, TestCluster, runtime};
 use std::path::PathBuf;
 use tokio::time::timeout;
 

@@ -2,8 +2,7 @@
 
 use crate::program;
 use bytes::Bytes;
-use integration_tests::kit::cluster::{Options, TestCluster};
-use integration_tests::kit::wait::{PATIENCE, eventually};
+use integration_tests::kit::{Options, PATIENCE, TestCluster, eventually, stderr};
 use kafka::error::KafkaError;
 use kafka::frame::{self, Request, RequestHeader};
 use kafka::messages::*;
@@ -85,7 +84,7 @@ impl Client {
 fn quotas_limit_what_they_name() {
     let cluster =
         TestCluster::start(program(), &Options { controllers: 1, brokers: 1, dcs: 1, ..Options::default() }.alone());
-    cluster.cli_ok(&["topic", "create", "t", "--partitions", "2", "--replicas", "1"]);
+    cluster.run("topic create t --partitions 2 --replicas 1");
     let mut other = Client::new(&cluster, "other");
     for index in [0, 1].repeat(40) {
         eventually("a batch is stored", || {
@@ -147,15 +146,14 @@ fn our_own_clients_are_limited(cluster: &TestCluster, admin: &mut Client) {
     assert!(begin.elapsed() >= Duration::from_millis(1_900), "400 kB in {:?}", begin.elapsed());
 
     admin.set_quota("user", "ANONYMOUS", "controller_mutation_rate", 0.1);
-    cluster.cli_ok(&["topic", "create", "third", "--partitions", "10", "--replicas", "1"]);
-    let refused =
-        cluster.cli(&["--timeout", "1s", "topic", "create", "fourth", "--partitions", "1", "--replicas", "1"]);
-    let said = String::from_utf8_lossy(&refused.stderr);
+    cluster.run("topic create third --partitions 10 --replicas 1");
+    let refused = cluster.cli("--timeout 1s topic create fourth --partitions 1 --replicas 1");
+    let said = stderr(&refused);
     assert!(!refused.status.success() && said.contains("controller_mutation_rate"), "{said}");
 
     // The first batch is worth minutes, so the next one is refused, although it comes on another connection.
     admin.set_quota("user", "ANONYMOUS", "producer_byte_rate", 100.0);
     cluster.produce_lines("t", &format!("{}\n", "x".repeat(20_000)), &[]);
-    let refused = cluster.cli_with(&["produce", "t", "-X", "delivery.timeout.ms=1500"], b"more\n");
+    let refused = cluster.cli_with("produce t -X delivery.timeout.ms=1500", b"more\n");
     assert!(!refused.status.success(), "{refused:?}");
 }

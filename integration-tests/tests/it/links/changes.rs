@@ -1,16 +1,15 @@
 //! What operators and applications change while a link runs.
 
 use super::{linked, numbers};
-use integration_tests::kit::linked::{Pair, Region};
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{Pair, TestCluster, eventually};
 use serde_json::Value;
 
 fn has_delayed(link: &Value, text: &str) -> bool {
     link["delayed"].as_array().into_iter().flatten().filter_map(Value::as_str).any(|line| line.contains(text))
 }
 
-fn id_of(region: &Region, topic: &str) -> Value {
-    region.report(&format!("topic describe {topic}"))["topics"][0]["topic_id"].clone()
+fn id_of(region: &TestCluster, topic: &str) -> Value {
+    region.json(&format!("topic describe {topic}"))["topics"][0]["topic_id"].clone()
 }
 
 #[test]
@@ -23,7 +22,7 @@ fn no_mistake_at_the_source_destroys_the_copy() {
     west.await_link("the shorter retention waits", |link| {
         has_delayed(link, "retention.ms") && link["partition_count"] == 3
     });
-    let configs = west.report("topic describe shop.orders")["topics"][0]["configs"].clone();
+    let configs = west.json("topic describe shop.orders")["topics"][0]["configs"].clone();
     assert!(configs["max.message.bytes"] == "2000000" && configs["retention.ms"] == "604800000", "{configs}");
     assert_eq!(west.consume_all("shop.orders"), numbers(0..100));
 

@@ -3,7 +3,7 @@
 use super::{lines, numbers};
 use crate::program;
 use deploy::dev::layout::NodeName;
-use integration_tests::kit::linked::{CREATE, Pair, Region};
+use integration_tests::kit::{CREATE, Pair, TestCluster};
 use serde_json::Value;
 
 fn broker(id: &Value) -> NodeName {
@@ -11,7 +11,7 @@ fn broker(id: &Value) -> NodeName {
 }
 
 /// Waits until partition 0 of a topic has a leader and this many replicas in sync, and returns it.
-fn await_in_sync(region: &Region, topic: &str, replicas: usize) -> Value {
+fn await_in_sync(region: &TestCluster, topic: &str, replicas: usize) -> Value {
     let first = |described: &Value| described["topics"][0]["partitions"][0].clone();
     first(&region.await_report(&format!("topic describe {topic}"), &format!("{replicas} are in sync"), |described| {
         first(described)["leader"].is_u64()
@@ -69,7 +69,7 @@ fn a_mirror_stays_exact_when_leaders_die_and_keeps_what_an_unclean_election_remo
     );
     east.produce("shop.orders", 10_000..10_010);
     assert_eq!(pair.await_equal("shop.orders"), 10_010, "the other partitions go on");
-    assert_eq!(west.report("link resync dr --yes")["rewound_records"], 5);
+    assert_eq!(west.json("link resync dr --yes")["rewound_records"], 5);
     assert_eq!(pair.await_equal("shop.frail"), 20);
     west.await_sound("mirroring");
 }

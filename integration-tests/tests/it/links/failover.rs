@@ -1,11 +1,9 @@
 //! Failovers: of a region that is lost, and of one that is only cut off.
 
 use super::{lines, linked, numbers};
-use crate::runtime;
 use client::{Admin, ClientConfig, Consumer, ConsumerConfig, Producer, ProducerConfig, ProducerRecord};
 use deploy::dev::layout::NodeName;
-use integration_tests::kit::linked::Pair;
-use integration_tests::kit::wait::{PATIENCE, eventually};
+use integration_tests::kit::{PATIENCE, Pair, eventually, runtime};
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -65,10 +63,10 @@ fn each_input_of_a_pipeline_counts_once_although_its_region_is_lost() {
     east.kill_all();
     doomed.shutdown_background();
 
-    let plan = west.report("link failover dr --dry-run");
+    let plan = west.json("link failover dr --dry-run");
     assert!(plan["atomic"] == true && plan["rpo_seconds"].as_f64().is_some(), "{plan}");
     assert_eq!(west.await_state("mirroring")["turn"], 1, "a dry run changes nothing");
-    let report = west.report("link failover dr --yes");
+    let report = west.json("link failover dr --yes");
     assert!(report["atomic"] == true && report["turn"] == 2 && report["group_count"] == 1, "{report}");
 
     let survived = west.committed(OUTPUTS[0]);
@@ -121,7 +119,7 @@ fn an_owner_that_was_cut_off_is_fenced_keeps_its_tail_and_gets_the_link_back() {
     let plan =
         east.await_report("link resync dr --dry-run", "three records differ", |plan| plan["rewound_records"] == 3);
     assert_eq!(east.consume_all("shop.orders").len(), 103, "a dry run changes nothing: {plan}");
-    assert_eq!(east.report("link resync dr --yes")["rewound_records"], 3);
+    assert_eq!(east.json("link resync dr --yes")["rewound_records"], 3);
     pair.await_equal("shop.orders");
     assert_eq!(east.consume_all("shop.orders"), numbers(0..110));
 

@@ -8,7 +8,7 @@ mod setup;
 mod switchover;
 
 use crate::program;
-use integration_tests::kit::linked::{CREATE, Pair};
+use integration_tests::kit::{CREATE, Pair};
 use std::ops::Range;
 
 /// Two regions with one broker each, and a link with these further options. `shop.orders` has two partitions with the numbers below 100,

@@ -2,8 +2,8 @@
 
 use crate::program;
 use deploy::dev::layout::{NodeName, Role};
-use integration_tests::kit::linked::{CREATE, Pair, Region};
-use integration_tests::kit::wait::eventually;
+use deploy::dev::secure;
+use integration_tests::kit::{CREATE, Pair, TestCluster, eventually};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,7 @@ const BROKER: NodeName = NodeName { role: Role::Broker, id: 1 };
 const PASSWORDS: [&str; 3] = ["first-secret-of-the-link", "second-secret-of-the-link", "secret-of-the-shop"];
 
 /// Gives the broker another peer, with the CA and the login that it has for its first.
-fn add_peer(region: &Region, name: &str, address: &str) {
+fn add_peer(region: &TestCluster, name: &str, address: &str) {
     let file = region.config_file(BROKER);
     let text = std::fs::read_to_string(&file).expect("the test's own file");
     let copied = text.lines().filter(|line| line.starts_with("\"peer.east.") && !line.contains("bootstrap"));
@@ -22,17 +22,22 @@ fn add_peer(region: &Region, name: &str, address: &str) {
 }
 
 /// Writes a password to a file outside the clusters' folders.
-fn password_file(region: &Region, password: &str) -> String {
+fn password_file(region: &TestCluster, password: &str) -> String {
     let file = region.folder().join("password");
     std::fs::write(&file, password).expect("the test's own folder");
     file.display().to_string()
 }
 
-fn set_password(region: &Region, user: &str, password: &str) {
+fn set_password(region: &TestCluster, user: &str, password: &str) {
     region.run(&format!("user set {user} --new-password-file {}", password_file(region, password)));
 }
 
-fn allow_link(region: &Region) {
+/// The file with the password that a region logs in with at its peer.
+fn link_password_file(region: &TestCluster) -> PathBuf {
+    secure::login(region.cluster.root()).password_file.with_file_name("link.password")
+}
+
+fn allow_link(region: &TestCluster) {
     region.run("acl allow link cluster-action --cluster");
     region.run("acl allow link read,describe --topic shop. --prefixed");
 }
@@ -71,7 +76,7 @@ fn make_every_mistake(Pair { east, west, .. }: &Pair) {
     west.refuses(CREATE, &["topic shop.orders", "of that name"]);
     west.run("topic delete shop.orders --yes");
     for region in [east, west] {
-        assert_eq!(region.report("link list")["links"], serde_json::json!([]), "nothing has changed");
+        assert_eq!(region.json("link list")["links"], serde_json::json!([]), "nothing has changed");
     }
 }
 
@@ -80,7 +85,7 @@ fn neither_a_mirror_nor_another_name_opens_a_closed_topic() {
     let pair = Pair::secure(program());
     let Pair { east, west, .. } = &pair;
     for region in pair.both() {
-        std::fs::write(region.link_password_file(), PASSWORDS[0]).expect("the test's own file");
+        std::fs::write(link_password_file(region), PASSWORDS[0]).expect("the test's own file");
         set_password(region, "link", PASSWORDS[0]);
         set_password(region, "guest", PASSWORDS[2]);
         allow_link(region);
@@ -111,7 +116,7 @@ fn each_mistake_in_the_setup_is_named_users_follow_and_no_password_is_stored() {
     let pair = Pair::secure(program());
     let Pair { east, west, .. } = &pair;
     for region in pair.both() {
-        std::fs::write(region.link_password_file(), PASSWORDS[0]).expect("the test's own file");
+        std::fs::write(link_password_file(region), PASSWORDS[0]).expect("the test's own file");
     }
     east.run("topic create shop.orders");
     east.produce("shop.orders", 0..10);
@@ -132,7 +137,7 @@ fn each_mistake_in_the_setup_is_named_users_follow_and_no_password_is_stored() {
     set_password(east, "link", PASSWORDS[1]);
     west.await_finding("link-refused");
     east.produce("shop.orders", 10..20);
-    std::fs::write(west.link_password_file(), PASSWORDS[1]).expect("the test's own file");
+    std::fs::write(link_password_file(west), PASSWORDS[1]).expect("the test's own file");
     assert_eq!(pair.await_equal("shop.orders"), 20);
     west.await_sound("mirroring");
 
@@ -146,7 +151,7 @@ fn each_mistake_in_the_setup_is_named_users_follow_and_no_password_is_stored() {
     assert_eq!(pair.await_equal("shop.orders"), 30);
     west.await_sound("mirroring");
 
-    let own = pair.both().map(Region::link_password_file);
+    let own = pair.both().map(link_password_file);
     let stored = files_in(pair.root()).into_iter().filter(|file| !own.contains(file)).collect::<Vec<_>>();
     assert!(
         stored.iter().any(|file| file.ends_with("process.log"))

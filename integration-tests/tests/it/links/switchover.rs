@@ -1,12 +1,10 @@
 //! A switchover loses nothing and stores nothing twice, whatever runs or dies meanwhile.
 
 use super::{linked, numbers};
-use crate::runtime;
 use client::{Consumer, ConsumerConfig, Producer, ProducerConfig, ProducerRecord};
 use deploy::dev::layout::NodeName;
 use deploy::dev::wan::Conditions;
-use integration_tests::kit::linked::{Pair, Region};
-use integration_tests::kit::wait::eventually;
+use integration_tests::kit::{Pair, TestCluster, eventually, runtime};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -115,7 +113,7 @@ async fn read_into(config: ConsumerConfig, read: Arc<Mutex<BTreeSet<u64>>>) {
 }
 
 /// The state and the turn of the link. None: no coordinator answers.
-fn end_of(region: &Region) -> Option<(String, u64)> {
+fn end_of(region: &TestCluster) -> Option<(String, u64)> {
     let link: serde_json::Value = serde_json::from_str(&region.try_run("link describe dr -o json").ok()?).ok()?;
     Some((link["state"].as_str()?.to_owned(), link["turn"].as_u64()?))
 }
@@ -128,7 +126,7 @@ fn a_switchover_ends_with_one_owner_although_either_coordinator_dies() {
     let ([mut owner, mut mirror], mut total) = (pair.both(), 100);
     for kills_owner in [true, false] {
         mirror.run_soon("link switchover dr --dry-run");
-        let mut command = mirror.command(&["link", "switchover", "dr", "--yes"]).spawn().expect("the program runs");
+        let mut command = mirror.command("link switchover dr --yes").spawn().expect("the program runs");
         owner.await_link("the switch has reached the owner", |link| link["state"] != "owning");
         let victim = if kills_owner { owner } else { mirror };
         victim.kill(NodeName::broker(1));

@@ -74,7 +74,7 @@ impl Cluster {
     }
 
     /// The same with nodes that the caller has placed.
-    pub(crate) fn create_with(&self, spec: Spec, nodes: Vec<Node>) -> Result<State, DevError> {
+    pub fn create_with(&self, spec: Spec, nodes: Vec<Node>) -> Result<State, DevError> {
         ports::check(&nodes)?;
         let root = self.root.display();
         std::fs::create_dir_all(&self.root).map_err(DevError::io(&root))?;

@@ -133,6 +133,9 @@ pub struct Node {
     /// Whether clients and other nodes reach it through a proxy, as in a drill.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_proxied: bool,
+    /// Its IP address, if a test runs it in a network namespace of its own. Otherwise that is [`HOST`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
 }
 
 pub const HOST: &str = "127.0.0.1";
@@ -144,9 +147,13 @@ const PROXY_OFFSET: u16 = 5;
 pub const ADDRESS_KEYS: [&str; 2] = ["client.listen", "client.advertise"];
 
 impl Node {
+    fn at(&self, port: u16) -> String {
+        format!("{}:{port}", self.host.as_deref().unwrap_or(HOST))
+    }
+
     /// `HOST:PORT` for clients.
     pub fn address(&self) -> String {
-        format!("{HOST}:{}", self.advertised(self.port))
+        self.at(self.advertised(self.port))
     }
 
     /// The port at which others are told to find one of its ports.
@@ -156,7 +163,7 @@ impl Node {
 
     /// `HOST:PORT` for metrics and readiness.
     pub fn metrics(&self) -> String {
-        format!("{HOST}:{}", self.metrics_port)
+        self.at(self.metrics_port)
     }
 
     /// `REGION/DC/RACK`.
@@ -233,6 +240,7 @@ impl Spec {
             internal_port: (name.role == Role::Broker).then_some(port + 1),
             metrics_port: if name.role == Role::Broker { port + 2 } else { port + 1 },
             is_proxied: false,
+            host: None,
         };
         Ok(controllers.chain(brokers).map(node).collect())
     }
@@ -271,16 +279,16 @@ pub fn config_text(root: &Path, spec: &Spec, nodes: &[Node], node: &Node) -> Str
     set("metrics.listen", node.metrics().into());
     match node.name.role {
         Role::Controller => {
-            set("listen", format!("{HOST}:{}", node.port).into());
+            set("listen", node.at(node.port).into());
             set("advertise", node.address().into());
             set("voters", voters(nodes).into());
         }
         Role::Broker => {
             let internal = node.internal_port.unwrap_or_default();
-            set("client.listen", format!("{HOST}:{}", node.port).into());
+            set("client.listen", node.at(node.port).into());
             set("client.advertise", node.address().into());
-            set("internal.listen", format!("{HOST}:{internal}").into());
-            set("internal.advertise", format!("{HOST}:{}", node.advertised(internal)).into());
+            set("internal.listen", node.at(internal).into());
+            set("internal.advertise", node.at(node.advertised(internal)).into());
             let controllers = nodes.iter().filter(|node| node.name.role == Role::Controller);
             set("controllers", controllers.map(Node::address).collect::<Vec<_>>().into());
         }

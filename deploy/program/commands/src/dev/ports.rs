@@ -8,9 +8,9 @@ use std::io;
 use std::net::{Ipv6Addr, TcpListener};
 use std::path::Path;
 
-/// Fails if another program uses a port of the nodes.
+/// Fails if another program uses a port of the nodes. Those in a network of their own cannot be checked from here.
 pub(super) fn check(nodes: &[Node]) -> Result<(), DevError> {
-    for node in nodes {
+    for node in nodes.iter().filter(|node| node.host.is_none()) {
         for port in node.ports() {
             TcpListener::bind((layout::HOST, port)).map_err(|error| DevError::PortTaken(port, node.name, error))?;
         }
