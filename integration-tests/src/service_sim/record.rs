@@ -9,10 +9,12 @@ use crate::checker::anomaly::Class;
 use crate::checker::event::{Answer, Body, Fault, KeyId, Op, Phase, Process, Rules, Step};
 use crate::checker::recorder::Recorder;
 use crate::checker::{Header, file, judge, report};
+use fnv::FnvHasher;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::hash::Hasher;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -123,7 +125,7 @@ impl Record {
             led: BTreeSet::new(),
             accepted: BTreeSet::new(),
             healed: false,
-            hash: 0xcbf2_9ce4_8422_2325,
+            hash: FnvHasher::default().finish(),
             verbose,
             newest_batch_seen: 0,
         }))
@@ -149,9 +151,10 @@ impl Record {
 
     /// Adds a line to the trace.
     pub fn note(&mut self, at: Duration, what: &str) {
-        for byte in at.as_micros().to_be_bytes().iter().chain(what.as_bytes()) {
-            self.hash = (self.hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-        }
+        let mut hasher = FnvHasher::with_key(self.hash);
+        hasher.write(&at.as_micros().to_be_bytes());
+        hasher.write(what.as_bytes());
+        self.hash = hasher.finish();
         if self.verbose {
             println!("{:>9.3} {what}", at.as_secs_f64());
         }
