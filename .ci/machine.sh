@@ -4,7 +4,6 @@
 # A machine may lack what a step needs, such as network namespaces, strace, Docker, Prometheus or PyPI. The last lines of the output
 # list what was skipped. With CI_MAY_SKIP= (empty) that is a failure. Kafka's clients are not in the list: a run without them proves too little.
 export CI_MAY_SKIP="${CI_MAY_SKIP-scripts,package,manual,network,strace,released,full-disk,manifests,compose,observe,console}"
-CI_MAY_SKIP="${CI_MAY_SKIP//ring3/network}"
 
 # Lines for the end of the output. They are in a file, because each step runs in a shell of its own.
 readonly REMARKS="$CACHE/remarks"

@@ -22,7 +22,6 @@ patched_cargo() {
 # Optimises everything, which makes the simulations about eight times as fast.
 step_build-sims() {
   patched_cargo build --profile sims -p seawall-integration-tests --bins
-  ln -sf seawall-network "$SIMS/seawall-ring3" # Another name for it, which scripts may use.
 }
 
 step_core-sim() {

@@ -13,8 +13,7 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     match words.split_first() {
         Some((verb, rest)) if verb == "mutants" => mutants::main(rest),
-        // `ring2` is its former name.
-        Some((verb, rest)) if verb == "services" || verb == "ring2" => service_sim::main(rest),
+        Some((verb, rest)) if verb == "services" => service_sim::main(rest),
         _ => simulator::cli::main(&words),
     }
 }

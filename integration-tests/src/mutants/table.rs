@@ -27,17 +27,11 @@ fn parse(args: &[String]) -> Result<Options, String> {
         let number = || value.parse::<u64>().map_err(|e| format!("{option} {value}: {e}"));
         match option.as_str() {
             "--only" => options.bugs.push(Bug::named(value).ok_or_else(|| format!("{value} is no planted bug"))?),
-            // `--ground` and the two rings are former names.
-            "--detector" | "--ground" => {
-                let name = match value.as_str() {
-                    "ring 1" => "core simulation",
-                    "ring 2" => "service simulation",
-                    name => name,
-                };
-                if DETECTORS.iter().all(|detector| detector.name != name) {
+            "--detector" => {
+                if DETECTORS.iter().all(|detector| detector.name != value) {
                     return Err(format!("{value} is no detector; {USAGE}"));
                 }
-                options.detector = Some(name.to_owned());
+                options.detector = Some(value.clone());
             }
             "--seeds" => options.budget = number()?,
             "--jobs" => options.jobs = usize::try_from(number()?).unwrap_or(jobs).max(1),
@@ -137,8 +131,6 @@ mod tests {
         assert_eq!(options, Options { bugs: vec![Bug::PartitionSync], detector: None, budget: 20, jobs: 1 });
         let claimed = parse(&["--detector".to_owned(), "system calls".to_owned()]).map(|w| w.bugs.len());
         assert_eq!(claimed, Ok(crate::syscalls::DETECTOR.bugs.len()));
-        let named = |option: &str, name: &str| parse(&[option.to_owned(), name.to_owned()]);
-        assert_eq!(named("--ground", "ring 1"), named("--detector", "core simulation"));
         assert_eq!(parse(&[]).map(|w| w.bugs.len()), Ok(Bug::ALL.len()));
         for wrong in ["--only nothing", "--seeds many", "--seeds", "--what 1", "--detector sea"] {
             assert!(parse(&args(wrong)).is_err(), "{wrong}");
