@@ -60,6 +60,9 @@ pub const LINK_NAME_BYTES_MAX: usize = 64;
 /// Patterns in one list of a link's terms. With [`LINK_PATTERN_BYTES_MAX`], all five lists fit a third of a metadata batch.
 pub const LINK_PATTERNS_MAX: usize = 256;
 
+/// ACLs that a link lists as suspended, or as accepted. With the longest names, both lists fit half of a metadata batch.
+pub const LINK_WIDER_ACLS_MAX: usize = 100;
+
 /// Longest pattern of a link, bytes: the longest name of a topic, and a `*`. Longer names of groups are matched by a prefix.
 pub const LINK_PATTERN_BYTES_MAX: usize = TOPIC_NAME_MAX + 1;
 

@@ -260,6 +260,7 @@ fn a_broker_works_for_the_partitions_that_it_leads_while_the_link_copies_or_is_f
         assert_eq!(found, is_active.then_some((state.copies(), Some(2_000), 2)), "{state:?}");
     }
     assert!(assignments(&linked(|link| link.terms.is_paused = true), ME).is_empty());
+    assert!(!assignments(&linked(|link| link.access.awaits_acls = true), ME)[&LINK].origin.copies);
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ use protocol::locality::Locality;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::Endpoint;
+use std::borrow::Cow;
 use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
@@ -136,7 +137,7 @@ impl Caller {
         // Without metadata there are no ACLs yet.
         has_metadata(image)?;
         self.check_session(image)?;
-        let authorizer = &image.access.authorizer;
+        let authorizer = &self.authorizer(image, resource, name);
         let denial = Denial { actor: self.actor(), resource, name };
         if self.is_permitted(authorizer, resource, name) {
             if self.audit.is_on()
@@ -156,8 +157,14 @@ impl Caller {
 
     /// Like `check`, but for filtering a response: returns whether the caller may see a resource, and logs nothing.
     pub fn may_see(&self, image: &MetadataImage, resource: ResourceType, name: &str) -> bool {
-        let is_known = || has_metadata(image).is_ok() && self.is_permitted(&image.access.authorizer, resource, name);
+        let is_known = || {
+            has_metadata(image).is_ok() && self.is_permitted(&self.authorizer(image, resource, name), resource, name)
+        };
         self.listener != Listener::Client || is_known()
+    }
+
+    fn authorizer<'i>(&self, image: &'i MetadataImage, resource: ResourceType, name: &str) -> Cow<'i, Authorizer> {
+        image.authorizer_for(Some(&self.session.principal), resource, name)
     }
 
     fn is_permitted(&self, authorizer: &Authorizer, resource: ResourceType, name: &str) -> bool {
@@ -185,7 +192,7 @@ impl Caller {
 
     /// What the caller may do with a resource, a bit for each operation as in Kafka's messages.
     pub fn operations(&self, image: &MetadataImage, resource: ResourceType, name: &str) -> i32 {
-        image.access.authorizer.operations(self.asker(), resource, name)
+        self.authorizer(image, resource, name).operations(self.asker(), resource, name)
     }
 
     /// The address at which this client reaches `broker`: its listener of the same name as the one that the client

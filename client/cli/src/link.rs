@@ -177,7 +177,7 @@ pub struct Alter {
     /// Let the mirror serve readers again
     #[arg(long, conflicts_with = "redirect")]
     no_redirect: bool,
-    /// Select more even if the mirror's ACLs allow what the owner refuses, or cannot be compared
+    /// Accept what this cluster's ACLs and settings now allow beyond the owner's, and select more without comparing them
     #[arg(long)]
     allow_wider_access: bool,
 }
@@ -277,13 +277,14 @@ impl Alter {
             throttle: self.bounds.throttle,
             redirects: (self.redirect || self.no_redirect).then_some(self.redirect),
             peer: self.peer,
+            allow_wider_access: self.allow_wider_access,
             ..Default::default()
         };
         if changes == AlterLinkRequest::default() {
             return Err(Failure::new(Exit::Usage, "there is nothing to change")
                 .advise("`seawall link alter --help` lists what can be changed"));
         }
-        Ok(AlterLinkRequest { name: self.name, allow_wider_access: self.allow_wider_access, ..changes })
+        Ok(AlterLinkRequest { name: self.name, ..changes })
     }
 }
 
@@ -353,7 +354,7 @@ mod tests {
     #[test]
     fn a_change_leaves_alone_what_it_does_not_name() {
         let unchanged = AlterLinkRequest { name: "dr".to_owned(), ..Default::default() };
-        assert!(altered(" --topics wages --allow-wider-access").unwrap().allow_wider_access);
+        assert!(altered(" --allow-wider-access").unwrap().allow_wider_access);
         assert_eq!(altered(" --max-lag off").unwrap(), AlterLinkRequest { max_lag_ms: Some(0), ..unchanged.clone() });
         assert_eq!(
             altered(" --no-redirect").unwrap(),

@@ -16,7 +16,7 @@ use protocol::limits::{LINKS_MAX, PRODUCER_PREFIX_MAX};
 use protocol::metadata::draft::Draft;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{Link, LinkState};
+use protocol::metadata::links::{Link, LinkAccess, LinkState};
 use protocol::metadata::names::LINKS_TOPIC;
 use protocol::metadata::record::{Fact, LinkRemoved, ProducerPrefixChosen};
 use protocol::rpc::links;
@@ -116,6 +116,9 @@ fn set(
     let new = Link { step: old.map_or(0, |old| old.step) + 1, ..links::link(record)? };
     if new.id != id {
         return Err(ApiError::bad(ErrorCode::InvalidRequest, "id", new.id, format!("{id}, as in link_id")));
+    }
+    if new.access != LinkAccess::default() {
+        upgrade::require(draft.state(), Feature::LinkAccess, "suspending the rights of a mirror")?;
     }
     match old {
         Some(old) => check_change(old, &new)?,

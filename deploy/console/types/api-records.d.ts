@@ -204,6 +204,7 @@ export interface Link {
   problems: Problem[];
   /** Changes at the source that wait for delete.grace.ms. */
   delayed: string[];
+  accepted_access?: string[];
   last_switch: LinkSwitch | null;
 }
 

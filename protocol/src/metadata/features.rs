@@ -64,6 +64,7 @@ features! {
     9 ElectionEpochs "Telling what an unclean election gave up from what an old disk lost later";
     9 CutOrder "Choosing the order in which cuts read topics, and `link failover --at-cut`";
     9 Events "Keeping events, for `seawall events`";
+    9 LinkAccess "Suspending or accepting the rights by which a mirror allows more than its owner";
 }
 
 /// Lowest `metadata.version` that this build supports.

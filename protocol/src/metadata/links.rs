@@ -5,10 +5,12 @@
 
 mod fold;
 mod legality;
+mod rights;
 mod snapshot;
 #[cfg(test)]
 mod tests;
 
+pub use rights::{LinkAccess, WiderRights};
 pub use snapshot::ForeignLogRestored;
 
 use super::image::MetadataImage;
@@ -199,6 +201,7 @@ pub struct Link {
     pub is_mirrored: bool,
     /// Whether retention and compaction stay below the last confirmed cut.
     pub holds_back: bool,
+    pub access: LinkAccess,
 }
 
 /// What the link's coordinator has told one broker process. It is kept in memory only, so a broker starts without one.

@@ -6,9 +6,9 @@ use crate::error::{ApiError, ErrorCode};
 use crate::ids::LinkId;
 use crate::limits::{
     LINK_LAG_MS_MAX, LINK_LAG_MS_MIN, LINK_NAME_BYTES_MAX, LINK_PATTERN_BYTES_MAX, LINK_PATTERNS_MAX,
-    PEER_CLUSTER_BYTES_MAX,
+    LINK_WIDER_ACLS_MAX, PEER_CLUSTER_BYTES_MAX,
 };
-use crate::metadata::links::{Link, LinkState, Patterns, PeerKind, Terms};
+use crate::metadata::links::{Link, LinkAccess, LinkState, Patterns, PeerKind, Terms, WiderRights};
 use bytes::Bytes;
 use std::fmt::Display;
 
@@ -43,7 +43,20 @@ impl From<&Link> for wire::LinkRecord {
             step: link.step,
             is_mirrored: link.is_mirrored,
             holds_back: link.holds_back,
+            access: Some(wire::LinkAccess {
+                is_guarded: link.access.is_guarded,
+                accepted: Some((&link.access.accepted).into()),
+                suspended: Some((&link.access.suspended).into()),
+                awaits_acls: link.access.awaits_acls,
+            }),
         }
+    }
+}
+
+impl From<&WiderRights> for wire::WiderRights {
+    fn from(rights: &WiderRights) -> Self {
+        let acls = rights.acls.iter().map(wire::Acl::from).collect();
+        Self { is_open: rights.is_open, allows_without_acl: rights.allows_without_acl, acls }
     }
 }
 
@@ -129,6 +142,24 @@ pub fn terms(terms: &wire::LinkTerms) -> Result<Terms, ApiError> {
     })
 }
 
+fn wider_rights(field: &str, given: Option<&wire::WiderRights>) -> Result<WiderRights, ApiError> {
+    let Some(given) = given else { return Ok(WiderRights::default()) };
+    if given.acls.len() > LINK_WIDER_ACLS_MAX {
+        return Err(invalid(field, format!("{} ACLs", given.acls.len()), format!("at most {LINK_WIDER_ACLS_MAX}")));
+    }
+    let acls = given.acls.iter().map(super::access::acl).collect::<Result<_, _>>()?;
+    Ok(WiderRights { is_open: given.is_open, allows_without_acl: given.allows_without_acl, acls })
+}
+
+fn link_access(given: &wire::LinkAccess) -> Result<LinkAccess, ApiError> {
+    Ok(LinkAccess {
+        is_guarded: given.is_guarded,
+        accepted: wider_rights("accepted", given.accepted.as_ref())?,
+        suspended: wider_rights("suspended", given.suspended.as_ref())?,
+        awaits_acls: given.awaits_acls,
+    })
+}
+
 /// Reads one end of a link. Errors: `InvalidName`, and `InvalidRequest` with the field.
 pub fn link(record: &wire::LinkRecord) -> Result<Link, ApiError> {
     check_name(&record.name)?;
@@ -148,6 +179,7 @@ pub fn link(record: &wire::LinkRecord) -> Result<Link, ApiError> {
         step: counter("step", record.step)?,
         is_mirrored: record.is_mirrored,
         holds_back: record.holds_back,
+        access: record.access.as_ref().map(link_access).transpose()?.unwrap_or_default(),
     })
 }
 

@@ -43,6 +43,7 @@ fn topics(image: &MetadataImage, previous: &Catalog, last_cut: u64) -> Vec<Catal
         let (id, resource) = (topic_id_bytes(topic.id), ConfigResource::Topic(topic.id));
         let inherited = defaults.iter().copied().filter(|(key, _)| image.configs.get(resource, key).is_none());
         CatalogTopic {
+            has_suspended_rights: image.has_suspended_rights(&topic.name),
             last_live_cut: (!topic.is_live()).then(|| last_live.get(&id).copied().unwrap_or(0)),
             id,
             name: topic.name.clone(),

@@ -11,6 +11,7 @@ mod exposure_tests;
 pub(crate) mod findings;
 mod follower;
 pub(crate) mod rights;
+pub(crate) mod suspension;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
@@ -29,7 +30,7 @@ use protocol::metadata::batch::chain;
 use protocol::metadata::configs::groups::GROUP_SCHEMA;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{Link, Terms};
+use protocol::metadata::links::{Link, Patterns, Terms, WiderRights};
 use protocol::metadata::names::INTERNAL_TOPICS;
 use protocol::metadata::topics::Topic;
 use protocol::rpc::access::{credential_wire, quota_wire};
@@ -56,6 +57,20 @@ pub(crate) fn cluster_id(image: &MetadataImage) -> String {
     if image.cluster.allows(Feature::KafkaClusterId) { kafka_form(id) } else { id.to_string() }
 }
 
+/// Whether `new` selects a topic, group or transactional id that `old` does not.
+pub(crate) fn selects_more(old: &Terms, new: &Terms) -> bool {
+    // A name for each pattern that no narrower pattern matches.
+    let samples = |patterns: &Patterns| -> Vec<String> {
+        let sample = |one: &String| one.strip_suffix('*').map_or_else(|| one.clone(), |prefix| format!("{prefix}\0"));
+        patterns.0.iter().map(sample).collect()
+    };
+    let adds = |old: &Patterns, new: &Patterns| samples(new).iter().any(|name| !old.matches(name));
+    let topics = [samples(&new.topics), samples(&old.excluded_topics)].concat();
+    topics.iter().any(|name| new.selects_topic(name) && !old.selects_topic(name))
+        || adds(&old.groups, &new.groups)
+        || adds(&old.transactional_ids, &new.transactional_ids)
+}
+
 /// What a link with these terms copies. Once `link` exists here, only its own topics are listed.
 pub fn of_image(image: &MetadataImage, terms: &Terms, link: Option<LinkId>, reader: &Reader<'_>) -> pb::Catalog {
     let link = link.filter(|link| image.links.get(*link).is_some());
@@ -80,24 +95,33 @@ pub fn of_image(image: &MetadataImage, terms: &Terms, link: Option<LinkId>, read
         schema_topic: image.schema_topic().to_owned(),
         ..pb::Catalog::default()
     };
-    add_access(&mut catalog, image, terms, reader);
+    let suspended = link.and_then(|link| image.links.get(link)).map(|link| link.access.suspended.clone());
+    add_access(&mut catalog, image, terms, &suspended.unwrap_or_default(), reader);
     // 0 stands for no catalog.
     catalog.hash = chain(0, &catalog.encode_to_vec()).max(1);
     catalog
 }
 
-fn add_access(catalog: &mut pb::Catalog, image: &MetadataImage, terms: &Terms, reader: &Reader<'_>) {
+/// What is still `suspended` after a failover must not reach the former owner either.
+fn add_access(
+    catalog: &mut pb::Catalog,
+    image: &MetadataImage,
+    terms: &Terms,
+    suspended: &WiderRights,
+    reader: &Reader<'_>,
+) {
     let access = &image.access;
     let is_hidden = |user: &str| user == reader.login || access.authorizer.super_users.contains(&Principal::user(user));
     let is_copied = |user: &str| terms.users.matches(user) && !is_hidden(user);
-    let authorization = match (access.authorizer.is_open, access.authorizer.allows_without_acl) {
+    let is_open = access.authorizer.is_open && !suspended.is_open;
+    let authorization = match (is_open, access.authorizer.allows_without_acl && !suspended.allows_without_acl) {
         (true, _) => pb::Authorization::Off,
         (false, false) => pb::Authorization::DeniesByDefault,
         (false, true) => pb::Authorization::AllowsByDefault,
     };
     catalog.set_authorization(authorization);
     // The ACL of a hidden user may be all that closes its resources to the others.
-    let shown = |acl: Acl| match is_hidden(acl.principal.name()) {
+    let shown = |acl: Acl| match is_hidden(acl.principal.name()) || suspended.has_acl(&acl) {
         true => (authorization == pb::Authorization::AllowsByDefault).then(|| exposure::closing_acl(acl.pattern)),
         false => Some(acl),
     };

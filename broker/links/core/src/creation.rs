@@ -15,6 +15,7 @@ use protocol::rpc::pb::links::v1::{CreateLinkRequest, CreateLinkResponse, coordi
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
+use crate::catalog::suspension;
 use crate::context::{Out, command};
 use crate::effects::{Done, JobId, RequestId};
 use crate::exchange::{Incoming, inspected};
@@ -131,6 +132,7 @@ impl Creations {
             state: LinkState::Owning,
             turn: 1,
             holds_back: true,
+            access: suspension::initial(image, false),
             ..Link::default()
         };
         self.stages.insert(link.id, Stage::Setting(set(out, &link)?, Created::Source(Box::new(incoming))));
@@ -212,6 +214,7 @@ fn judge(
         terms,
         turn: 1,
         holds_back: true,
+        access: suspension::initial(image, request.allow_wider_access),
         ..Link::default()
     };
     Ok(Some(Stage::Setting(set(out, &link)?, Created::Mirror(id, response))))

@@ -318,6 +318,24 @@ mod tests {
     }
 
     #[test]
+    fn a_source_whose_rights_cannot_be_compared_blocks_a_link() {
+        use protocol::rpc::pb::link::v1::Authorization::{UnknownDefault, Unspecified};
+        for (authorization, missing, enforces, allows) in [
+            (Unspecified, "", "false", "false"),
+            (UnknownDefault, "refused", "true", "false"),
+            (UnknownDefault, "", "true", "true"),
+        ] {
+            let (mut mirror, mut inspected) = (Cluster::new(2), inspected(&source(), "new"));
+            mirror.set(ConfigResource::Cluster, "super.users", "User:root");
+            mirror.set(ConfigResource::Cluster, "authorization.enable", enforces);
+            mirror.set(ConfigResource::Cluster, "allow.everyone.if.no.acl.found", allows);
+            let catalog = inspected.catalog.as_mut().expect("it was asked for");
+            (catalog.authorization, catalog.acls_missing) = (authorization.into(), missing.to_owned());
+            assert_eq!(gaps(&mirror, &inspected)[0], ("access".to_owned(), true));
+        }
+    }
+
+    #[test]
     fn a_link_to_the_cluster_itself_and_every_clash_block() {
         let refusal = |mirror: &Cluster, source: &Cluster| {
             let inspected = inspected(source, "new");

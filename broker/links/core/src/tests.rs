@@ -5,5 +5,6 @@ mod copying;
 mod golden;
 mod site;
 mod storing;
+mod suspending;
 mod switching;
 mod world;

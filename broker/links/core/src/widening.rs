@@ -1,29 +1,15 @@
 //! Keeps an alteration from selecting topics, groups or transactional ids on which the mirror would allow more than the owner.
 //!
 //! The mirror always does the comparing, because only it knows which of its ACLs the link would replace. A mirror fetches the owner's
-//! catalog for that, and an owner sends its own. What the link selects already is not compared again: health reports that.
+//! catalog for that, and an owner sends its own. What the link selects already is not compared again: the running link does that.
 
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{Link, Patterns, PeerKind, Terms};
+use protocol::metadata::links::{Link, PeerKind, Terms};
 use protocol::rpc::pb::link::v1::{Catalog, InspectRequest, InspectResponse};
 
-use crate::catalog::{self, Reader};
+use crate::catalog::{self, Reader, selects_more};
 use crate::inspect;
-
-/// Whether `new` selects a topic, group or transactional id that `old` does not.
-pub(crate) fn selects_more(old: &Terms, new: &Terms) -> bool {
-    // A name for each pattern that no narrower pattern matches.
-    let samples = |patterns: &Patterns| -> Vec<String> {
-        let sample = |one: &String| one.strip_suffix('*').map_or_else(|| one.clone(), |prefix| format!("{prefix}\0"));
-        patterns.0.iter().map(sample).collect()
-    };
-    let adds = |old: &Patterns, new: &Patterns| samples(new).iter().any(|name| !old.matches(name));
-    let topics = [samples(&new.topics), samples(&old.excluded_topics)].concat();
-    topics.iter().any(|name| new.selects_topic(name) && !old.selects_topic(name))
-        || adds(&old.groups, &new.groups)
-        || adds(&old.transactional_ids, &new.transactional_ids)
-}
 
 /// Whether the ACLs must be compared before `link` gets these terms. An owner without authorization refuses nothing, and Kafka never
 /// becomes a mirror.

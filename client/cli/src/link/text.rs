@@ -53,6 +53,7 @@ pub(super) fn describe(link: &Link) -> String {
         ("copying", format!("{}/s", size(link.bytes_per_second))),
     ];
     lines.extend(link.last_switch.as_ref().map(|switch| ("last switch", last_switch(switch))));
+    lines.extend(link.accepted_access.iter().map(|right| ("accepted access", right.clone())));
     lines.extend(link.delayed.iter().map(|change| ("delayed", change.clone())));
     let problems: String = link.problems.iter().map(problem).collect();
     format!("{}{}{problems}", facts(&lines), topics_table(&link.topics))

@@ -124,6 +124,9 @@ pub struct Link {
     pub problems: Vec<Problem>,
     /// Changes at the source that wait for `delete.grace.ms`.
     pub delayed: Vec<String>,
+    /// The ACLs and settings here that may allow more than the owner does.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub accepted_access: Vec<String>,
     /// The switch that is under way, or else the last one.
     pub last_switch: Option<Switch>,
 }
@@ -148,6 +151,7 @@ impl From<&wire_links::LinkDescription> for Link {
             topics: each(&link.topic_status),
             problems: each(&link.problems),
             delayed: link.delayed.clone(),
+            accepted_access: link.accepted_access.clone(),
             last_switch: link.last_switch.as_ref().map(Switch::from),
         }
     }

@@ -50,8 +50,8 @@ impl Decide for wire::RestoreTopicRequest {
 /// ACLs go by name, so another name could show the records to users who were refused them.
 fn check_readers(image: &MetadataImage, former: &str, name: &str) -> Result<(), ApiError> {
     image.cluster.refuse_internal("new_name", name)?;
-    let authorizer = &image.access.authorizer;
-    let Some(excess) = authorizer.excess_reader(name, authorizer, former) else { return Ok(()) };
+    let [copy, original] = [name, former].map(|name| image.authorizer_for(None, access::ResourceType::Topic, name));
+    let Some(excess) = copy.excess_reader(name, &original, former) else { return Ok(()) };
     let limit = format!("a name with no more readers than {former}, but {excess} {name}; set its ACLs first");
     Err(ApiError::bad(ErrorCode::RefusedBySafetyRule, "new_name", name, limit))
 }

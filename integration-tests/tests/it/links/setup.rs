@@ -104,6 +104,20 @@ fn neither_a_mirror_nor_another_name_opens_a_closed_topic() {
         assert!(read.as_ref().is_err_and(|said| said.contains("you may not see it")), "{read:?}");
     }
 
+    let login = format!("--user guest --password-file {}", password_file(west, PASSWORDS[2]));
+    let as_guest = format!("{login} consume shop.orders --from earliest --until-end");
+    west.run("acl allow guest read --topic sh --prefixed");
+    west.await_finding("link-access-suspended");
+    east.produce("shop.orders", 10..20);
+    assert_eq!(pair.await_equal("shop.orders"), 20, "copying goes on");
+    let read = west.try_run(&as_guest);
+    assert!(read.as_ref().is_err_and(|said| said.contains("you may not see it")), "{read:?}");
+    west.run("link alter dr --allow-wider-access");
+    assert_eq!(west.run_soon(&as_guest).lines().count(), 20);
+    west.await_report("link describe dr", "the acceptance is stored", |link| {
+        link["accepted_access"].to_string().contains("User:guest")
+    });
+
     east.run("topic delete shop.orders --yes");
     let restored = east.try_run("topic restore shop.orders --as rescued");
     assert!(restored.as_ref().is_err_and(|said| said.contains("any user may read rescued")), "{restored:?}");

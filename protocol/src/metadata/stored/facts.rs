@@ -4,7 +4,7 @@
 use super::access::AccessChangeV1;
 use super::backup::{BackupV1, RestoreEndedV1, RestoreV1, TermV1, TopicRestoringV1};
 use super::links::{
-    EpochsRaisedV1, LinkRemovedV1, LinkV1, PartitionsRewoundV1, PartitionsWaitingV1, ProducerPrefixChosenV1,
+    EpochsRaisedV1, LinkRemovedV1, LinkV1, LinkV2, PartitionsRewoundV1, PartitionsWaitingV1, ProducerPrefixChosenV1,
     TopicLinkedV1,
 };
 use super::shared::{
@@ -50,7 +50,7 @@ kinds! { pub Fact, values need feature_of_value;
     24 DataCentreLost [1: DataCentreLostV1, DataCentreLoss];
     25 DataCentreReturned [1: DataCentreV1, DataCentreLoss];
     26 TopicFollowsGoal [1: TopicFollowsGoalV1, SurvivalGoals];
-    27 LinkSet [1: LinkV1, ClusterLinks];
+    27 LinkSet [1: LinkV1, ClusterLinks] [2: LinkV2, LinkAccess];
     28 LinkRemoved [1: LinkRemovedV1, ClusterLinks];
     29 TopicLinked [1: TopicLinkedV1, ClusterLinks];
     30 EpochsRaised [1: EpochsRaisedV1, ClusterLinks];

@@ -1,10 +1,12 @@
 //! Stored types of cluster links, for batches and snapshots. They are frozen: a change needs a new type.
 
+use super::access::AclV1;
 use super::shared::TopicPartitionV1;
 use super::{Stores, stored_enums, stored_structs};
 use crate::ids::LeaderEpoch;
 use crate::metadata::links::{
-    ForeignLog, ForeignLogRestored, Link, LinkState, Patterns, PeerKind, Rewind, RewindTo, Terms,
+    ForeignLog, ForeignLogRestored, Link, LinkAccess, LinkState, Patterns, PeerKind, Rewind, RewindTo, Terms,
+    WiderRights,
 };
 use crate::metadata::record::{
     EpochsRaised, LinkRemoved, PartitionsRewound, PartitionsWaiting, ProducerPrefixChosen, RaisedEpoch,
@@ -40,6 +42,26 @@ stored_structs! {
         is_mirrored: bool,
         holds_back: bool,
     }
+    without { access: LinkAccess::default() }
+
+    struct LinkV2 for Link {
+        id: Uuid,
+        name: String,
+        peer: String,
+        peer_cluster: String,
+        peer_kind: PeerKindV1,
+        terms: TermsV1,
+        state: LinkStateV1,
+        turn: u64,
+        step: u64,
+        is_mirrored: bool,
+        holds_back: bool,
+        access: LinkAccessV1,
+    }
+
+    struct LinkAccessV1 for LinkAccess { is_guarded: bool, accepted: WiderRightsV1, suspended: WiderRightsV1, awaits_acls: bool }
+
+    struct WiderRightsV1 for WiderRights { is_open: bool, allows_without_acl: bool, acls: Vec<AclV1> }
 
     struct TermsV1 for Terms {
         revision: u64,

@@ -5,7 +5,7 @@
 
 use super::access::AccessChangeV1;
 use super::backup::{BackupV1, RestoreV1, RestoringRestoredV1, TermV1};
-use super::links::{ForeignLogRestoredV1, ForeignLogRestoredV2, LinkV1, ProducerPrefixChosenV1, TopicLinkedV1};
+use super::links::{ForeignLogRestoredV1, ForeignLogRestoredV2, LinkV1, LinkV2, ProducerPrefixChosenV1, TopicLinkedV1};
 use super::shared::{
     ConfigSetV1, DataCentreLostV1, EndpointV1, EventV1, GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1,
     PartitionReplicationChangedV1, ProtectionV1, RecoveryStateV1, TopicFollowsGoalV1, UncleanElectionV1,
@@ -41,7 +41,7 @@ kinds! { pub Restored, values need feature_of_value;
     1014 LossRestored [1: DataCentreLostV1, DataCentreLoss];
     1015 FollowsGoalRestored [1: TopicFollowsGoalV1, SurvivalGoals];
     1016 LosslessRestored [1: LosslessRestoredV1, DataCentreLoss];
-    1017 LinkRestored [1: LinkV1, ClusterLinks];
+    1017 LinkRestored [1: LinkV1, ClusterLinks] [2: LinkV2, LinkAccess];
     1018 LinkedTopicRestored [1: TopicLinkedV1, ClusterLinks];
     1019 ForeignLogRestored [1: ForeignLogRestoredV1, ClusterLinks] [2: ForeignLogRestoredV2, Backup];
     1020 PrefixRestored [1: ProducerPrefixChosenV1, ClusterLinks];

@@ -39,7 +39,16 @@ pub(super) fn check(draft: &mut Draft<'_>, found: &Found, request: &RestoreBacku
         (authorizer(&of_cluster(state.catalog()), stored.iter().collect())?, authorizer(&draft.settings, acls)?);
     let is_same_cluster =
         found.is_own || found.archive.history().cluster_id == kafka_form(draft.image.cluster.cluster_id);
-    for (former, name) in found.names.iter().filter_map(|(id, name)| Some((&state.topic(*id)?.name, name))) {
+    for (topic, name) in found.names.iter().filter_map(|(id, name)| Some((state.topic(*id)?, name))) {
+        let former = &topic.name;
+        let is_restricted = topic.has_suspended_rights || (is_same_cluster && draft.image.has_suspended_rights(former));
+        if is_restricted && !request.allow_wider_access {
+            let limit = format!(
+                "a topic whose readers can be compared, but a link has suspended rights on {former}, and they would count for \
+                 {name}; check its ACLs, and add --allow-wider-access"
+            );
+            return Err(ApiError::bad(ErrorCode::RefusedBySafetyRule, "topic", name, limit));
+        }
         let by_new_name = after.excess_reader(name, &after, former).filter(|_| is_same_cluster);
         let is_wider_by_name = by_new_name.is_some();
         let Some(excess) = by_new_name.or_else(|| after.excess_reader(name, &then, former)) else { continue };

@@ -98,6 +98,15 @@ fn a_topic_that_was_closed_is_not_restored_as_an_open_one() {
 }
 
 #[test]
+fn a_restore_does_not_bring_back_the_rights_that_a_link_had_suspended() {
+    let mut world = World::new(3);
+    world.scribe.catalog.topics.iter_mut().for_each(|topic| topic.has_suspended_rights = true);
+    world.round();
+    assert!(world.refusal(&whole()).message.contains("suspended"));
+    world.restore(&RestoreBackupRequest { allow_wider_access: true, ..whole() }).unwrap();
+}
+
+#[test]
 fn a_whole_restore_does_not_keep_a_default_that_would_open_its_topics() {
     let world = secured_backup();
     PERMISSIVE.iter().for_each(|(key, value)| world.site.0.lock().set(CLUSTER, key, value));

@@ -44,20 +44,18 @@ fn patterns(terms: &Terms, resource: ResourceType) -> Option<&Patterns> {
     }
 }
 
-/// Whether a link with these terms has this resource.
-pub(super) fn selects(terms: &Terms, resource: ResourceType, name: &str) -> bool {
-    match resource {
-        ResourceType::Topic => terms.selects_topic(name),
-        _ => patterns(terms, resource).is_some_and(|own| own.matches(name)),
-    }
-}
-
 /// The prefix of the names that a pattern stands for. None: it stands for one name.
 pub(super) fn prefix(pattern: &Pattern) -> Option<&str> {
     match pattern.kind {
         PatternType::Prefixed => Some(&pattern.name),
         PatternType::Literal => (pattern.name == WILDCARD).then_some(""),
     }
+}
+
+/// Whether the pattern of an ACL matches this resource.
+pub(super) fn is_about(acl: &Acl, resource: ResourceType, name: &str) -> bool {
+    acl.pattern.resource == resource
+        && prefix(&acl.pattern).map_or(acl.pattern.name == name, |prefix| name.starts_with(prefix))
 }
 
 /// How a pattern that is within the link's patterns lies to the topics that the link leaves out.

@@ -1,4 +1,4 @@
-//! Keeps a mirror from allowing what its source refuses, and reports where it cannot.
+//! Keeps a mirror from allowing what its source refuses, and finds the ACLs and settings that the link has to suspend for that.
 //!
 //! Under `allow.everyone.if.no.acl.found`, any ACL closes its resources, so leaving one out can open them. Where the source is closed and
 //! no ACL here would be about a resource, the mirror gets a *closing ACL*: a denial for a user that nobody is. It never changes this
@@ -108,66 +108,80 @@ impl<'a> Source<'a> {
     }
 
     /// Reports what `mirror` allows and the source refuses, once it has the closing ACLs and the `copied` ACLs. Resources that
-    /// `accepted` selects are skipped.
+    /// `accepted` selects are skipped. Returns the ACLs that are to blame, or would be with authorization on.
     pub(super) fn note_excess(
         &self,
         mirror: &Authorizer,
         copied: &BTreeSet<Acl>,
         accepted: &Terms,
         findings: &mut Findings,
-    ) {
-        self.note_unknown(mirror, findings);
+    ) -> BTreeSet<Acl> {
+        self.note_settings(mirror, findings);
         let is_own = |acl: &Acl| {
             let (fit, taken) = acls::narrow(self.terms, acl);
             let is_covered = fit != Fit::Inexact && taken.iter().all(|part| copied.contains(part));
             !is_covered && !mirror.super_users.contains(&acl.principal) && !self.authorizer.acls.contains(acl)
         };
         let own: Vec<Acl> = mirror.acls.iter().filter(|acl| acl.effect == Effect::Allow && is_own(acl)).collect();
-        if self.authorizer.is_open || (own.is_empty() && !mirror.is_open) {
-            return;
+        let (source, mut wider) = (self.catalog.authorization(), BTreeSet::new());
+        let is_open = matches!(source, Authorization::Off | Authorization::NoAuthorizer);
+        if is_open || own.is_empty() || !self.catalog.acls_missing.is_empty() {
+            return wider;
         }
-        let own: Acls = own.iter().collect();
+        // A source that does not reveal its settings is taken to have the strictest.
+        let allows_without_acl = source == Authorization::AllowsByDefault;
+        let source = Authorizer { allows_without_acl, ..self.authorizer.enforcing() };
+        let denials: Vec<Acl> = mirror.acls.iter().filter(|acl| acl.effect == Effect::Deny).collect();
+        let denying = Authorizer { acls: denials.iter().collect(), allows_without_acl: false, ..mirror.enforcing() };
         let named = mirror.acls.iter().chain(self.authorizer.acls.iter()).map(|acl| acl.pattern);
         let once_excluded = acls::intersect(&literal(ResourceType::Topic, WILDCARD), &accepted.excluded_topics);
         for pattern in self.within_link(named.chain(once_excluded).chain(everything())) {
             let (resource, name) = (pattern.resource, sample(&pattern));
-            if acls::selects(accepted, resource, &name) || (!mirror.is_open && !own.covers(resource, &name)) {
+            if accepted.selects(resource, &name) {
                 continue;
             }
-            let Some(excess) = mirror.excess(resource, &name, &self.authorizer) else { continue };
-            let subject = acls::describe_pattern(&pattern);
-            if mirror.is_open {
-                let what = format!("it is off here, so {excess} {subject}, which the source refuses");
-                return findings.add(Kind::WiderSettings, AUTHORIZATION, &what);
+            for acl in own.iter().filter(|acl| acls::is_about(acl, resource, &name)) {
+                if wider.contains(acl) {
+                    continue;
+                }
+                let mut alone = denying.clone();
+                alone.acls.insert(acl);
+                let Some(excess) = alone.excess(resource, &name, &source) else { continue };
+                wider.insert(acl.clone());
+                if !mirror.is_open {
+                    let what = format!("{excess} it by an ACL of the mirror, but by none of the source");
+                    findings.add(Kind::WiderAcl, &acls::describe_pattern(&pattern), &what);
+                }
             }
-            findings.add(
-                Kind::WiderAcl,
-                &subject,
-                &format!("{excess} it by an ACL of the mirror, but not at the source"),
-            );
         }
+        wider
     }
 
-    fn note_unknown(&self, mirror: &Authorizer, findings: &mut Findings) {
-        let (allows, is_complete) =
-            (!mirror.is_open && mirror.allows_without_acl, self.catalog.acls_missing.is_empty());
-        match self.catalog.authorization() {
-            Authorization::Unspecified if allows && is_complete => {
+    fn note_settings(&self, mirror: &Authorizer, findings: &mut Findings) {
+        use Authorization::{NoAuthorizer, Off, UnknownDefault, Unspecified};
+        let (kind, subject, what) = match self.catalog.authorization() {
+            Off | NoAuthorizer => return,
+            Unspecified if mirror.is_open && self.catalog.acls.is_empty() => {
+                (Kind::Uncompared, AUTHORIZATION, "it is off here, and the source does not say whether it has it on")
+            }
+            Unspecified if mirror.is_open => {
+                (Kind::WiderSettings, AUTHORIZATION, "it is off here, and the source has ACLs")
+            }
+            _ if mirror.is_open => {
+                (Kind::WiderSettings, AUTHORIZATION, "it is off at the mirror, and on at the source")
+            }
+            _ if !self.catalog.acls_missing.is_empty() => (Kind::Uncompared, "ACLs", "the source does not list them"),
+            Unspecified if mirror.allows_without_acl => {
                 let what = "it is true here, and until the source is upgraded it does not say what it has closed";
-                findings.add(Kind::WiderSettings, ALLOW_WITHOUT_ACL, what);
+                (Kind::WiderSettings, ALLOW_WITHOUT_ACL, what)
             }
-            Authorization::Unspecified if mirror.is_open && !self.catalog.acls.is_empty() => {
-                findings.add(Kind::WiderSettings, AUTHORIZATION, "it is off here, and the source has ACLs");
-            }
-            Authorization::UnknownDefault if mirror.is_open => {
-                findings.add(Kind::WiderSettings, AUTHORIZATION, "it is off here, and Kafka has an authorizer");
-            }
-            Authorization::UnknownDefault if allows => {
+            UnknownDefault if mirror.allows_without_acl => {
                 let what = "Kafka does not reveal it. Here everybody may use a topic or group that has no ACL";
-                findings.add(Kind::UnknownDefault, ALLOW_WITHOUT_ACL, what);
+                (Kind::Uncompared, ALLOW_WITHOUT_ACL, what)
             }
-            _ => {}
-        }
+            _ => return,
+        };
+        findings.add(kind, subject, what);
     }
 }
 

@@ -5,7 +5,7 @@ use super::*;
 use crate::context::mix;
 use crate::limits::ACCESS_CHANGES_MAX;
 use access::{Change as AccessChange, Operation, Requester, ResourceType};
-use protocol::metadata::links::LinkState;
+use protocol::metadata::links::{LinkAccess, LinkState};
 use protocol::metadata::record::{ConfigResource, Fact};
 use protocol::rpc::pb::admin::v1::change_link_request::Change;
 use std::collections::BTreeSet;
@@ -44,7 +44,11 @@ fn secured(number: u8, allows_without_acl: bool) -> Cluster {
 
 fn may(cluster: &Cluster, user: &str, operation: Operation, resource: ResourceType, name: &str) -> bool {
     let who = Requester { principal: &Principal::user(user), address: None };
-    cluster.image.access.authorizer.decide(who, operation, resource, name).is_allowed()
+    cluster
+        .image
+        .authorizer_for(Some(who.principal), resource, name)
+        .decide(who, operation, resource, name)
+        .is_allowed()
 }
 
 fn reads(cluster: &Cluster, user: &str, topic: &str) -> bool {
@@ -96,6 +100,15 @@ fn follow_checking(mirror: &mut Cluster, catalog: &pb::Catalog, check: impl Fn(&
     panic!("the changes do not end");
 }
 
+/// Makes the mirror's link suspend what goes beyond the catalog.
+fn guard(mirror: &mut Cluster, catalog: &pb::Catalog) -> LinkAccess {
+    let mut link = mirror.link();
+    link.access.is_guarded = true;
+    let access = suspension::compared(&mirror.image, &link, catalog, &link.terms);
+    mirror.apply(Fact::LinkSet(Link { access: access.clone(), step: link.step + 1, ..link }));
+    access
+}
+
 /// `is_lax`: the mirror's operator has given rights of their own, or switched authorization off.
 fn compare(seed: u64, is_lax: bool) {
     let mut dice = Dice(seed);
@@ -134,6 +147,11 @@ fn compare(seed: u64, is_lax: bool) {
         assert!(is_reported || !is_wider, "seed {seed}: {given:?}");
         assert!(is_lax || !is_reported, "seed {seed}: {followed:?}");
         assert!(mirror.image.topics.by_name(name).is_some(), "seed {seed}");
+        let unguarded = mirror.image.clone();
+        let access = guard(&mut mirror, &of_image(&source.image, &terms, None, &OVER_TLS));
+        assert!(!allows_more_anywhere(&mirror, &source, &NAMES[..usize::from(number)]), "seed {seed}: {access:?}");
+        assert_eq!(access.suspended.occur_in(&unguarded.access.authorizer), is_reported, "seed {seed}");
+        mirror.image = unguarded;
     }
 }
 
@@ -143,7 +161,7 @@ fn a_mirror_never_allows_what_its_source_refuses() {
 }
 
 #[test]
-fn whatever_the_mirrors_own_acls_and_settings_allow_beyond_that_is_reported() {
+fn whatever_the_mirrors_own_acls_and_settings_allow_beyond_that_is_reported_and_suspended() {
     (0..500).for_each(|seed| compare(seed, true));
 }
 
@@ -183,6 +201,23 @@ fn a_topic_of_kafka_stays_closed_whatever_kafka_fails_to_show() {
     ] {
         mirror.follow(&catalog, 0);
         assert_eq!(["shop.a", "shop.b"].map(|topic| reads(&mirror, "guest", topic)), [false, true], "{catalog:?}");
+    }
+}
+
+#[test]
+fn what_kafka_or_an_older_owner_does_not_reveal_counts_as_refused() {
+    for authorization in [pb::Authorization::UnknownDefault, pb::Authorization::Unspecified] {
+        let (mut source, mut mirror) = permissive_pair();
+        source.add_acls(&["allow ann read topic shop.a"]);
+        let catalog = pb::Catalog { authorization: authorization.into(), ..source.catalog() };
+        mirror.follow(&catalog, 0);
+        guard(&mut mirror, &catalog);
+        assert!(reads(&mirror, "ann", "shop.a") && !reads(&mirror, "guest", "shop.b"));
+        mirror.add_acls(&["allow eve read topic *"]);
+        let access = guard(&mut mirror, &catalog);
+        assert!(!reads(&mirror, "eve", "shop.b"));
+        let silent = pb::Catalog { acls: Vec::new(), acls_missing: "no answer".to_owned(), ..catalog };
+        assert_eq!(guard(&mut mirror, &silent), access);
     }
 }
 

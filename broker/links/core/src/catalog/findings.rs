@@ -10,6 +10,9 @@ use std::collections::BTreeMap;
 /// The kind of a [`Gap`] for two things with one name.
 pub(crate) const NAME_CLASH: &str = "name-clash";
 
+/// The kind of a [`LinkProblem`] for a mirror that allows more than its source.
+pub(crate) const ACCESS_WIDER: &str = "link-access-wider";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     /// Kafka has none of the topics that were copied from it.
@@ -24,7 +27,7 @@ pub(crate) enum Kind {
     /// Its settings do, as when it has no authorization at all.
     WiderSettings,
     /// That may be so, and only the operator can tell.
-    UnknownDefault,
+    Uncompared,
     /// Clients of the link would have other rights here.
     Acl,
     /// A right on something outside the link, which is no loss to the link.
@@ -47,7 +50,7 @@ impl Kind {
             Self::Acl | Self::OutsideAcl => "acl",
             Self::User => "user",
             Self::Quota | Self::OutsideQuota => "quota",
-            Self::WiderAcl | Self::WiderSettings | Self::UnknownDefault | Self::Incomplete => "access",
+            Self::WiderAcl | Self::WiderSettings | Self::Uncompared | Self::Incomplete => "access",
         }
     }
 
@@ -55,7 +58,7 @@ impl Kind {
     fn problem(self) -> Option<&'static str> {
         match self {
             Self::SourceLost => Some("link-source-lost"),
-            Self::WiderAcl | Self::WiderSettings => Some("link-access-wider"),
+            Self::WiderAcl | Self::WiderSettings => Some(ACCESS_WIDER),
             Self::Clash => Some("link-name-clash"),
             Self::UnusableTopic => Some("link-topic-unusable"),
             Self::MissingTopic => Some("link-topic-missing"),
@@ -65,7 +68,7 @@ impl Kind {
             Self::User => Some("link-user-skipped"),
             Self::Quota => Some("link-quota-skipped"),
             Self::Incomplete => Some("link-access-incomplete"),
-            Self::OutsideAcl | Self::OutsideQuota | Self::UnknownDefault => None,
+            Self::OutsideAcl | Self::OutsideQuota | Self::Uncompared => None,
         }
     }
 
@@ -76,7 +79,9 @@ impl Kind {
             }
             Self::WiderAcl => "Give both clusters the same ACLs for the link's resources",
             Self::WiderSettings => "Give both clusters the same authorization settings",
-            Self::UnknownDefault => "Unless it is true in Kafka, switch authorization on here and leave it false",
+            Self::Uncompared => {
+                "Let the link's login describe the source's ACLs, and give this cluster authorization that denies by default"
+            }
             Self::Clash => {
                 "Delete the topic in this cluster, or exclude it from the link. To replace an old copy, exclude it, delete it here, and include it again"
             }
@@ -143,7 +148,8 @@ impl Findings {
     pub(crate) fn gaps(&self, allows_wider_access: bool) -> Vec<Gap> {
         let mut gaps = Vec::new();
         for (kind, found) in &self.0 {
-            let exposes = matches!(kind, Kind::WiderAcl | Kind::WiderSettings) && !allows_wider_access;
+            let exposes =
+                matches!(kind, Kind::WiderAcl | Kind::WiderSettings | Kind::Uncompared) && !allows_wider_access;
             let way_out = if exposes { ", or accept that with --allow-wider-access" } else { "" };
             let unlisted = found.count - found.listed.len();
             let rest = (unlisted > 0).then(|| (format!("{unlisted} more"), "they are not listed".to_owned()));

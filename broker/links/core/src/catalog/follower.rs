@@ -14,8 +14,8 @@ use access::ResourceType;
 use protocol::ids::{BatchNo, Millis};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, PeerKind, Terms};
-use protocol::rpc::pb::admin::v1::LinkProblem;
 use protocol::rpc::pb::admin::v1::change_link_request::Change;
+use protocol::rpc::pb::admin::v1::{LinkProblem, MirrorAccess};
 use protocol::rpc::pb::link::v1::Catalog;
 
 /// The result of one round.
@@ -61,9 +61,12 @@ pub(crate) fn without_own_topics(image: &MetadataImage, of_link: &Terms) -> Term
 
 /// Kafka keeps no record of deletions, and a cluster that was formatted again with its old id also lacks its ACLs and offsets. Only a
 /// topic that it still has shows that it is the same. Without one only denials follow: a new topic would then pass for that proof.
+pub(super) fn is_source_lost(image: &MetadataImage, link: &Link, absent: &[&str]) -> bool {
+    link.peer_kind == PeerKind::Kafka && !absent.is_empty() && absent.len() == image.links.topics_of(link.id).count()
+}
+
 fn lost_source(image: &MetadataImage, link: &Link, absent: &[&str]) -> Option<Followed> {
-    let is_lost = link.peer_kind == PeerKind::Kafka && absent.len() == image.links.topics_of(link.id).count();
-    let first = absent.first().filter(|_| is_lost)?;
+    let first = absent.first().filter(|_| is_source_lost(image, link, absent))?;
     let what =
         format!("it shows none of the mirrored topics, such as {first}. The copies stay, and only denials follow");
     let mut findings = Findings::default();
@@ -90,6 +93,19 @@ impl Follower {
         waits
     }
 
+    /// The next change of the ACLs alone.
+    pub(crate) fn follow_acls(&mut self, image: &MetadataImage, link: &Link, catalog: &Catalog) -> Option<Change> {
+        let (terms, mut findings) = (without_own_topics(image, &link.terms), Findings::default());
+        let mut comparison = Comparison::new(image, &terms, catalog, &mut findings);
+        let absent = topics::unlisted(image, link, catalog);
+        if is_source_lost(image, link, &absent) {
+            return comparison.denials().map(Change::MirrorAccess);
+        }
+        comparison.unlisted = absent;
+        let acls = Some(comparison.acls(&mut self.seen)?);
+        Some(Change::MirrorAccess(MirrorAccess { acls, ..MirrorAccess::default() }))
+    }
+
     /// Compares the image with the owner's latest catalog. `now_ms` is from a monotonic clock. A link that does not copy changes nothing.
     pub fn follow(&mut self, image: &MetadataImage, link: &Link, catalog: &Catalog, now_ms: Millis) -> Followed {
         if !link.state.copies() {
@@ -104,9 +120,7 @@ impl Follower {
         }
         let absent = topics::unlisted(image, link, catalog);
         if let Some(followed) = lost_source(image, link, &absent) {
-            let terms = without_own_topics(image, &link.terms);
-            let denials = Comparison::new(image, &terms, catalog, &mut Findings::default()).denials();
-            return Followed { changes: denials.into_iter().map(Change::MirrorAccess).collect(), ..followed };
+            return Followed { changes: self.follow_acls(image, link, catalog).into_iter().collect(), ..followed };
         }
         let (mut findings, mut round) =
             (Findings::default(), Round::new(image, std::mem::take(&mut self.waits), now_ms));
@@ -118,7 +132,7 @@ impl Follower {
         comparison.unlisted = absent;
         comparison.note_incomplete(link.peer_kind);
         let access = comparison.changes(&mut self.seen);
-        if !image.access.authorizer.is_open {
+        if !image.access.authorizer.is_open || link.access.suspended.is_open {
             let mut waits = |name: &str| {
                 self.lacks_acls(image, catalog, name, &mut findings)
                     || self.seen.unsettled.covers(ResourceType::Topic, name)

@@ -72,6 +72,8 @@ pub(crate) struct Comparison<'a> {
     pub(super) unlisted: Vec<&'a str>,
     /// Wider access to what these terms select is not reported.
     accepted: Terms,
+    /// The ACLs of this cluster that were found to allow more than the source.
+    wider: BTreeSet<Acl>,
     findings: &'a mut Findings,
 }
 
@@ -89,7 +91,16 @@ impl<'a> Comparison<'a> {
         };
         let powerful = authorizer.acls.iter().filter(is_powerful).map(|acl| acl.principal);
         let protected = powerful.chain(authorizer.super_users.iter().cloned()).collect();
-        Self { image, terms, catalog, protected, unlisted: Vec::new(), accepted: Terms::default(), findings }
+        Self {
+            image,
+            terms,
+            catalog,
+            protected,
+            unlisted: Vec::new(),
+            accepted: Terms::default(),
+            wider: BTreeSet::new(),
+            findings,
+        }
     }
 
     /// The next changes. Each kind has a command of its own, so that one that is refused does not hold up the others.
@@ -206,7 +217,7 @@ impl<'a> Comparison<'a> {
         listed
     }
 
-    fn acls(&mut self, seen: &mut Seen) -> Option<wire::AlterAclsRequest> {
+    pub(super) fn acls(&mut self, seen: &mut Seen) -> Option<wire::AlterAclsRequest> {
         let (add, remove) = self.acl_difference(&mut seen.acls);
         seen.unsettled = add.iter().chain(&remove).collect();
         next_acl_command(add, remove, self.image.access.authorizer.allows_without_acl)
@@ -225,6 +236,12 @@ impl<'a> Comparison<'a> {
         self.acl_difference(&mut BTreeSet::new());
     }
 
+    /// The ACLs that will still allow more than the source when all changes have been made, and whether those add denials.
+    pub(super) fn wider_acls(mut self) -> (BTreeSet<Acl>, bool) {
+        let (add, _) = self.acl_difference(&mut BTreeSet::new());
+        (self.wider, add.iter().any(|acl| acl.effect == Effect::Deny))
+    }
+
     /// The ACLs to add, and those to remove.
     fn acl_difference(&mut self, seen: &mut BTreeSet<Acl>) -> (Vec<Acl>, Vec<Acl>) {
         let listed = self.listed_acls();
@@ -235,6 +252,10 @@ impl<'a> Comparison<'a> {
         let (mut in_effect, mut local, mut closing_acls) = (BTreeSet::new(), Vec::new(), BTreeSet::new());
         for acl in here.acls.iter().filter(|acl| !self.is_protected(acl)) {
             let (fit, taken) = acls::narrow(self.terms, &acl);
+            // What the source does allow of a suspended ACL needs a copy of its own.
+            if !taken.contains(&acl) && self.image.links.iter().any(|link| link.access.suspended.acls.contains(&acl)) {
+                continue;
+            }
             if taken.contains(&acl) && !is_closing_acl(&acl) {
                 seen.extend((acl.effect == Effect::Allow && source.closes(&acl.pattern)).then(|| acl.clone()));
                 local.push((acl, fit == Fit::Inside));
@@ -255,7 +276,7 @@ impl<'a> Comparison<'a> {
         let administrators = self.protected.iter().filter(|user| **user != Principal::everyone()).cloned();
         let super_users = administrators.collect::<BTreeSet<_>>().into();
         let after = Authorizer { acls: changed(&here.acls, &add, &remove), super_users, ..here.clone() };
-        source.note_excess(&after, &listed, &self.accepted, self.findings);
+        self.wider = source.note_excess(&after, &listed, &self.accepted, self.findings);
         (add, remove)
     }
 
@@ -263,9 +284,8 @@ impl<'a> Comparison<'a> {
     fn withhold_from_old_copies(&mut self, add: &mut Vec<Acl>) {
         let unlisted: BTreeSet<&str> = self.unlisted.iter().copied().collect();
         for topic in self.catalog.topics.iter().filter(|topic| unlisted.contains(topic.name.as_str())) {
-            let opens = |acl: &mut Acl| {
-                acl.effect == Effect::Allow && Acls::from_iter([&*acl]).covers(ResourceType::Topic, &topic.name)
-            };
+            let opens =
+                |acl: &mut Acl| acl.effect == Effect::Allow && acls::is_about(acl, ResourceType::Topic, &topic.name);
             for acl in add.extract_if(.., opens) {
                 let what = format!("it waits until the old copy of topic {} has left the link", topic.name);
                 self.findings.add(Kind::Acl, &acls::describe(&acl), &what);
@@ -274,8 +294,7 @@ impl<'a> Comparison<'a> {
     }
 
     fn protects_unlisted(&self, acl: &Acl) -> bool {
-        let alone = Acls::from_iter([acl]);
-        acl.effect == Effect::Deny && self.unlisted.iter().any(|name| alone.covers(ResourceType::Topic, name))
+        acl.effect == Effect::Deny && self.unlisted.iter().any(|name| acls::is_about(acl, ResourceType::Topic, name))
     }
 
     fn is_of_link(&self, entity: &Entity) -> bool {

@@ -263,6 +263,7 @@ fn answer(cx: &mut Cx, shared: &Shared, role: &mut Role, held: Held) {
         None => {}
     }
     if let Role::Owner(owner) = role {
+        response.refuses_nobody = image.access.authorizer.is_open && !link.access.suspended.is_open;
         response.directory = Some(catalog::directory(image, link));
         if held.incoming.theirs.state.copies() {
             let catalog = owner.catalog(cx, &held.incoming);

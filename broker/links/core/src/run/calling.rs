@@ -113,6 +113,7 @@ impl Caller {
         if link.state.owns() || !shared.peer.is_owner(link) {
             return;
         }
+        shared.peer.refuses_nobody = response.refuses_nobody;
         if let Some(directory) = response.directory.take() {
             let topics = directory.topics.iter();
             let counts = topics.filter_map(|topic| Some((topic_id(&topic.topic_id).ok()?, topic.partitions.len())));

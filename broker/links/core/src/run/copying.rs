@@ -104,7 +104,7 @@ impl Copying {
         asked: Option<Now>,
     ) {
         let link = cx.link;
-        let deleted = following.received(cx, response.catalog);
+        let deleted = following.received(cx, response.catalog, &theirs.unwrap_or(link).terms);
         let Some(asked) = asked else { return };
         let read = |cut| {
             Pending::new(cut, asked, &link.terms, theirs.map_or(&link.terms, |theirs| &theirs.terms))

@@ -1,6 +1,7 @@
 //! Says how a link is doing, from what the coordinator knows already. It asks nobody, and changes nothing.
 
 use protocol::ids::{Millis, TopicPartition};
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::metadata::topics::Topic;
@@ -11,6 +12,7 @@ use super::problems::{Faults, problems};
 use super::role::Role;
 use super::shared::Shared;
 use super::switch_progress::awaited;
+use crate::catalog::suspension;
 use crate::context::{numbered, since_wall, topics_of};
 use crate::effects::Now;
 use crate::pending::Pending;
@@ -57,6 +59,7 @@ impl Status<'_> {
             topic_status,
             problems: problems(self.shared, self.role, self.faults, image, link, now),
             delayed,
+            accepted_access: accepted_access(image, link),
             last_switch: self.last_switch(image, link, has_outcomes, now),
         }
     }
@@ -97,6 +100,13 @@ impl Status<'_> {
         }
         Some(report)
     }
+}
+
+fn accepted_access(image: &MetadataImage, link: &Link) -> Vec<String> {
+    if link.state.copies() && !link.access.is_guarded && image.cluster.allows(Feature::LinkAccess) {
+        return vec!["everything, until the source has listed its ACLs".to_owned()];
+    }
+    suspension::describe(image, &link.access.accepted)
 }
 
 fn delayed_changes(mirror: &Mirror, image: &MetadataImage, link: &Link) -> Vec<String> {

@@ -1,15 +1,17 @@
 //! Keeps the owner's latest catalog at a mirror, and gives the controller the changes that [`Follower`] finds for it.
+//!
+//! Invariant: a catalog is followed only once the link's record suspends the rights that go beyond it, so no topic appears before that.
 
 use protocol::ids::TopicId;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::LinkState;
+use protocol::metadata::links::{Link, LinkAccess, LinkState, Terms};
 use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::admin::v1::LinkProblem;
 use protocol::rpc::pb::link::v1::Catalog;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::shared::Shared;
-use crate::catalog::Follower;
+use crate::catalog::{Follower, selects_more, suspension};
 use crate::context::Cx;
 use crate::lane::Lane;
 use crate::limits::FOLLOWS_MAX;
@@ -18,6 +20,12 @@ use crate::stored::StoredCut;
 #[derive(Debug, Default)]
 pub(super) struct Following {
     pub(super) catalog: Option<Catalog>,
+    /// The terms for which the owner has made it.
+    catalog_terms: Terms,
+    /// What the link's record should say, with the fingerprint of the authorizer and the step of the link for which that was decided.
+    access: Option<((u64, u64), LinkAccess)>,
+    /// The ACLs here may differ from the catalog's.
+    must_follow_acls: bool,
     follower: Follower,
     follows_left: u8,
     /// Everything in the catalog that can be applied here has been.
@@ -30,9 +38,12 @@ pub(super) struct Following {
 
 impl Following {
     /// Takes an answer of the owner, which has a catalog only if that has changed. Returns the topics that are deleted in either cluster.
-    pub(super) fn received(&mut self, cx: &Cx, catalog: Option<Catalog>) -> BTreeSet<TopicId> {
+    pub(super) fn received(&mut self, cx: &Cx, catalog: Option<Catalog>, theirs: &Terms) -> BTreeSet<TopicId> {
         // The new catalog is younger than the answer's cut, so it may list a topic that was restored in between.
         let mut deleted = deleted_topics(cx, self.catalog.as_ref());
+        if catalog.is_some() || self.catalog_terms != *theirs {
+            (self.catalog_terms, self.access) = (theirs.clone(), None);
+        }
         if catalog.is_some() {
             deleted.extend(deleted_topics(cx, catalog.as_ref()));
             (self.catalog, self.is_catalog_applied) = (catalog, false);
@@ -41,19 +52,50 @@ impl Following {
         deleted
     }
 
+    /// What the link's record should say about wider rights.
+    pub(super) fn access(&self, image: &MetadataImage, link: &Link) -> LinkAccess {
+        match self.access.as_ref().filter(|_| link.state.copies()) {
+            Some((_, access)) => {
+                LinkAccess { awaits_acls: access.awaits_acls && self.must_follow_acls, ..access.clone() }
+            }
+            None => suspension::carried_on(image, link),
+        }
+    }
+
     pub(super) fn advance(&mut self, cx: &mut Cx, shared: &mut Shared) {
         let link = cx.link;
-        if self.follows_left == 0 || !link.state.copies() || link.terms.is_paused || !self.catalog_lane.is_ready(cx) {
+        let Some(catalog) = self.catalog.as_ref().filter(|_| link.state.copies()) else { return };
+        let inputs = (cx.image.access.authorizer.fingerprint(), link.step);
+        self.access.take_if(|(known, _)| *known != inputs);
+        self.must_follow_acls |= self.access.is_none();
+        let compare = || (inputs, suspension::compared(cx.image, link, catalog, &self.catalog_terms));
+        if self.access.get_or_insert_with(compare).1 != link.access || !self.catalog_lane.is_ready(cx) {
             return;
         }
-        let Some(catalog) = &self.catalog else { return };
+        // ACLs follow also while the link is paused or cut off, because the copies can be read then, too.
+        let is_idle = self.follows_left == 0 || link.terms.is_paused;
+        if self.must_follow_acls
+            && (is_idle || link.access.awaits_acls)
+            && !selects_more(&self.catalog_terms, &link.terms)
+        {
+            match self.follower.follow_acls(cx.image, link, catalog) {
+                Some(change) => return self.catalog_lane.submit(cx, vec![change]),
+                None => self.must_follow_acls = false,
+            }
+        }
+        if is_idle {
+            return;
+        }
         let followed = self.follower.follow(cx.image, link, catalog, cx.now.mono);
         (self.problems, self.delayed, self.delayed_configs) =
             (followed.problems, followed.delayed, followed.delayed_configs);
         let was_applied = std::mem::replace(&mut self.is_catalog_applied, followed.changes.is_empty());
+        self.must_follow_acls &= !self.is_catalog_applied;
         self.follows_left = if self.is_catalog_applied { 0 } else { self.follows_left - 1 };
         self.catalog_lane.submit(cx, followed.changes);
         if self.is_catalog_applied && !was_applied {
+            // A copy that has been deleted may have been the reason for a suspension.
+            self.access.take_if(|(_, access)| !access.suspended.acls.is_empty());
             // New topics may be all that a cut waits for, and the catalog all that a switchover waits for.
             shared.surveys.begin_by(0);
             shared.peer.is_urgent |= link.state == LinkState::TakingOver && self.has_everything(shared);

@@ -4,7 +4,7 @@
 
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::Millis;
-use protocol::metadata::links::{Link, LinkState, Terms};
+use protocol::metadata::links::{Link, LinkAccess, LinkState, Terms};
 use protocol::rpc::links;
 use protocol::rpc::pb::admin::v1::{LinkRecord, LinkTerms};
 use protocol::rpc::pb::link::v1::{InspectRequest, PeerResponse, SyncRequest, peer_request};
@@ -19,6 +19,7 @@ use super::peer::added_users;
 use super::role::Role;
 use super::shared::Shared;
 use super::switches::wrong_state;
+use crate::catalog::{selects_more, suspension};
 use crate::context::{Cx, Out, seconds, topics_of};
 use crate::creation::check_bound;
 use crate::effects::{JobId, RequestId};
@@ -112,7 +113,7 @@ impl Orders {
     ) -> Result<(), ApiError> {
         let link = cx.link;
         self.check_no_order(link)?;
-        let next = altered(shared, link, request)?;
+        let next = altered(cx, shared, request)?;
         let needs_check = !request.allow_wider_access && widening::needs_check(cx.image, link, &next.terms);
         let stage = if needs_check {
             let inspect = widening::request(cx.image, &next)?;
@@ -138,6 +139,9 @@ impl Orders {
     ) -> Result<(), ApiError> {
         let link = cx.link;
         self.check_no_order(link)?;
+        if let Some(why) = suspension::keeps_from(cx.image, link, &Terms::default()) {
+            return Err(wrong_state(why));
+        }
         let risk = match link.state {
             LinkState::Owning if role.waiting().is_none() => None,
             LinkState::Owning => Some("partitions that wait for the rewind of a failover would take writes without it"),
@@ -234,7 +238,8 @@ impl Orders {
 }
 
 /// The link after an alteration.
-fn altered(shared: &Shared, link: &Link, request: &AlterLinkRequest) -> Result<Link, ApiError> {
+fn altered(cx: &Cx, shared: &Shared, request: &AlterLinkRequest) -> Result<Link, ApiError> {
+    let link = cx.link;
     if is_switching(link) {
         return Err(wrong_state(format!("link {} cannot be altered while it is {}", link.name, link.state.name())));
     }
@@ -258,10 +263,19 @@ fn altered(shared: &Shared, link: &Link, request: &AlterLinkRequest) -> Result<L
         return Err(wrong_state(format!("add the users {users:?} to link {} at its mirror: {why}", link.name)));
     }
     // Also to undo terms of the peer that this cluster has not been able to take.
-    if terms != link.terms || shared.peer.newer_terms(link).is_some() {
+    let only_accepts =
+        *request == AlterLinkRequest { name: request.name.clone(), allow_wider_access: true, ..Default::default() };
+    if terms != link.terms || (shared.peer.newer_terms(link).is_some() && !only_accepts) {
         terms.revision = shared.peer.end.as_ref().map_or(0, |theirs| theirs.terms.revision).max(terms.revision) + 1;
     }
-    let next = Link { terms, peer: request.peer.clone().unwrap_or_else(|| link.peer.clone()), ..link.clone() };
+    let access = if request.allow_wider_access {
+        LinkAccess { awaits_acls: link.access.awaits_acls, ..LinkAccess::default() }
+    } else if let Some(why) = suspension::keeps_from(cx.image, link, &terms) {
+        return Err(wrong_state(why));
+    } else {
+        link.access.clone()
+    };
+    let next = Link { terms, access, peer: request.peer.clone().unwrap_or_else(|| link.peer.clone()), ..link.clone() };
     links::link(&LinkRecord::from(&next))
 }
 
@@ -308,11 +322,11 @@ fn carry_out(cx: &mut Cx, shared: &mut Shared, order: &mut Order) -> Result<Opti
             order.stage = Stage::Commanded;
         }
         (What::Alter(request, checked), Stage::Ready) => {
-            let next = altered(shared, link, request)?;
+            let next = altered(cx, shared, request)?;
             // The peer's terms, or a change of roles, may have arrived since the command was given.
-            let is_checked = checked.as_ref().is_some_and(|checked| {
-                checked.turn == next.turn && !widening::selects_more(&checked.terms, &next.terms)
-            });
+            let is_checked = checked
+                .as_ref()
+                .is_some_and(|checked| checked.turn == next.turn && !selects_more(&checked.terms, &next.terms));
             if !is_checked && !request.allow_wider_access && widening::needs_check(cx.image, link, &next.terms) {
                 return Err(wrong_state(format!("link {} has changed meanwhile; try again", link.name)));
             }

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::role::Role;
 use super::shared::Shared;
 use super::{claims, is_kafka};
+use crate::catalog::suspension;
 use crate::context::Cx;
 use crate::effects::{JobId, Now};
 use crate::inspect;
@@ -38,6 +39,8 @@ pub(super) struct Peer {
     pub(super) partition_counts: Option<BTreeMap<TopicId, usize>>,
     /// The names of those topics.
     pub(super) topic_names: BTreeSet<String>,
+    /// It has said as the owner that it enforces no ACLs.
+    pub(super) refuses_nobody: bool,
     /// There is news that cannot wait for the call under way.
     pub(super) is_urgent: bool,
     /// A cut has been stored that the owner should hear of before the next round.
@@ -88,8 +91,11 @@ impl Peer {
         self.end.as_ref().map(|theirs| theirs.turn).filter(|turn| *turn > link.turn || has_won())
     }
 
-    /// Why a mirror does not take the peer's newer terms. With more users, the owner could set the password of anybody here.
-    pub(super) fn refused_terms(&self, link: &Link) -> Option<String> {
+    /// Why this cluster does not take the peer's newer terms. With more users, the owner could set the password of anybody here.
+    pub(super) fn refused_terms(&self, image: &MetadataImage, link: &Link) -> Option<String> {
+        if let Some(why) = suspension::keeps_from(image, link, self.newer_terms(link)?) {
+            return Some(format!("the other cluster selects less, but {why}"));
+        }
         let users = added_users(&link.terms, self.newer_terms(link).filter(|_| !claims(link.state))?)?;
         Some(format!("the other cluster has added the users {users:?}, which only the mirror may do"))
     }

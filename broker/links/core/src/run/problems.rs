@@ -14,6 +14,8 @@ use super::role::Role;
 use super::shared::Shared;
 use super::switch_progress::awaited;
 use super::{claims, is_kafka};
+use crate::catalog::findings::ACCESS_WIDER;
+use crate::catalog::suspension;
 use crate::context::{Cx, Trouble, is_refusal, name_of, numbered, seconds, since_wall, topics_of};
 use crate::effects::Now;
 use crate::limits::{LOSS_SHOWN_MS, PROBLEM_AFTER_MS, RPO_PROBLEM_MS};
@@ -135,7 +137,8 @@ pub(super) fn problems(
         let Concern { topic, what, cure } = &alike[0];
         list.add("link-state-topic", false, format!("topic {} {what}", first_of(topic, alike.len())), cure);
     }
-    if let Some(why) = shared.peer.refused_terms(link) {
+    of_access(&mut list, image);
+    if let Some(why) = shared.peer.refused_terms(image, link) {
         let cure = "`seawall link alter {} --users ...` here gives both clusters this one's terms";
         list.add("link-change-refused", false, why, cure);
     }
@@ -148,6 +151,20 @@ pub(super) fn problems(
         list.add("link-change-refused", false, format!("a change that the link needs has failed: {why}"), cure);
     }
     list.problems
+}
+
+/// Of the wider rights that a guarded link has found, only the accepted ones are in force.
+fn of_access(list: &mut List, image: &MetadataImage) {
+    let link = list.link;
+    if let Some(at) = list.problems.iter().position(|problem| link.access.is_guarded && problem.kind == ACCESS_WIDER) {
+        match suspension::summary(image, &link.access.accepted) {
+            Some(rights) => list.problems[at].message = format!("rights beyond the source's are accepted: {rights}"),
+            None => _ = list.problems.remove(at),
+        }
+    }
+    if let Some(finding) = suspension::finding(image, link) {
+        list.add("link-access-suspended", false, finding, &suspension::cure(link));
+    }
 }
 
 fn of_peer(shared: &Shared, list: &mut List, now: Now) {

@@ -2,12 +2,13 @@
 //!
 //! Each change names the step that it was decided on, so of two that contradict each other the controller takes only one.
 
-use protocol::metadata::links::{Link, LinkState};
+use protocol::metadata::links::{Link, LinkAccess, LinkState};
 use protocol::rpc::pb::links::v1::SwitchKind;
 
 use super::role::Role;
 use super::shared::Shared;
 use super::{claims, is_kafka};
+use crate::catalog::suspension;
 use crate::context::{Cx, Moment, partitions_of, since_wall};
 use crate::limits::{HOLD_BACK_MS, ROOM_AGAIN_MS};
 
@@ -17,7 +18,8 @@ pub(super) fn steer(cx: &mut Cx, shared: &mut Shared, role: &Role) {
     }
     // Partitions that a failover has left waiting would otherwise take writes without their rewind.
     let has_waiting = || partitions_of(cx.image, cx.link.id).any(|(at, _)| cx.image.links.foreign_log(at).is_waiting);
-    if shared.peer.rejection.is_some() || (shared.peer.has_mirror_left && !has_waiting()) {
+    let suspends = cx.link.access.suspended.occur_in(&cx.image.access.authorizer);
+    if shared.peer.rejection.is_some() || (shared.peer.has_mirror_left && !has_waiting() && !suspends) {
         if shared.record_lane.is_ready(cx) {
             shared.remove_record(cx);
         }
@@ -37,11 +39,21 @@ pub(super) fn steer(cx: &mut Cx, shared: &mut Shared, role: &Role) {
     }
 }
 
+fn next_access(cx: &Cx, role: &Role) -> LinkAccess {
+    match role.mirror() {
+        Some(mirror) => mirror.following.access(cx.image, cx.link),
+        None => suspension::carried_on(cx.image, cx.link),
+    }
+}
+
 fn next_state(cx: &Cx, shared: &Shared, role: &Role) -> Option<Link> {
     let link = cx.link;
     let (state, turn) =
         if claims(link.state) { next_of_owner(cx, shared, role)? } else { next_of_mirror(shared, role, link)? };
-    let mut next = Link { state, turn, ..link.clone() };
+    let mut next = Link { state, turn, access: next_access(cx, role), ..link.clone() };
+    if link.state == LinkState::Fenced && state.copies() {
+        next.access.awaits_acls = next.access.is_guarded && !shared.peer.refuses_nobody;
+    }
     next.is_mirrored &= state.owns() && turn == link.turn;
     if link.state == LinkState::Stopping && state == LinkState::Owning {
         // The old owner needs the tombstones when it comes back. Kafka never does.
@@ -103,6 +115,10 @@ fn next_upkeep(cx: &Cx, shared: &Shared, role: &Role) -> Option<Link> {
     if matches!(link.state, LinkState::Draining | LinkState::Closed | LinkState::Stopping) {
         return None;
     }
+    let access = next_access(cx, role);
+    if access != link.access {
+        return Some(Link { access, ..link.clone() });
+    }
     // From now on brokers need permits, and with a bound a confirmed cut. They get both first, so that no write is refused.
     if link.state == LinkState::Owning && !link.is_mirrored && shared.peer.is_mirror(link) && !shared.peer.is_gone {
         let has_baseline =
@@ -118,7 +134,7 @@ fn next_upkeep(cx: &Cx, shared: &Shared, role: &Role) -> Option<Link> {
     if holds_back != link.holds_back {
         return Some(Link { holds_back, ..link.clone() });
     }
-    let terms = shared.peer.newer_terms(link).filter(|_| shared.peer.refused_terms(link).is_none())?;
+    let terms = shared.peer.newer_terms(link).filter(|_| shared.peer.refused_terms(cx.image, link).is_none())?;
     Some(Link { terms: terms.clone(), ..link.clone() })
 }
 

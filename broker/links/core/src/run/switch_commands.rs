@@ -16,6 +16,7 @@ use super::role::Role;
 use super::shared::Shared;
 use super::switches::{add_ends, add_outcomes, new_switch, wrong_state};
 use super::{claims, is_kafka};
+use crate::catalog::suspension;
 use crate::context::{Cx, name_of, numbered, partitions_of, seconds, topics_of};
 use crate::effects::RequestId;
 use crate::limits::{OWNER_PATIENCE_MS, SWITCHOVER_RPO_MS_MAX};
@@ -168,7 +169,11 @@ fn obstacle(cx: &Cx, shared: &Shared, mirror: &Mirror, faults: &Faults) -> Optio
     if let Some(why) = mirror.following.catalog_lane.trouble.lasting(now) {
         return Some(format!("it is incomplete: a change of the source cannot be made here ({why})"));
     }
-    if let Some(fault) = faults.first().or_else(|| shared.peer.refused_terms(link)) {
+    if let Some(fault) = faults
+        .first()
+        .or_else(|| shared.peer.refused_terms(cx.image, link))
+        .or_else(|| suspension::notice(cx.image, link))
+    {
         return Some(fault);
     }
     // The owner would hand the link over, and this cluster could not open.
@@ -250,6 +255,10 @@ fn plan_failover(cx: &mut Cx, shared: &Shared, request: &SwitchLinkRequest) -> R
     switch.report.warnings.extend(shared.cut.iter().flat_map(|cut| &cut.head.unmarked_topics).map(|topic| {
             format!("a transaction was committed after topic {topic} had been deleted; if you restore that here, it is aborted in it")
         }));
+    switch
+        .report
+        .warnings
+        .extend(suspension::notice(cx.image, link).map(|notice| format!("also after the failover, {notice}")));
     if let Some(at) = shared.peer.heard_at.filter(|_| shared.peer.is_present(cx.now) && shared.peer.is_owner(link)) {
         let ago = seconds(cx.now.mono.saturating_sub(at));
         let warning =

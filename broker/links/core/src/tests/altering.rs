@@ -42,11 +42,11 @@ fn selecting_more_is_refused_at_either_end_if_the_mirror_would_allow_more() {
     let cases = [
         ("allow eve read topic *", "wages", add_wages()),
         ("allow eve read topic *", "shop.cards", AlterLinkRequest { excluded_topics: list(&[]), ..none() }),
-        ("allow eve read group *", "hr.", AlterLinkRequest { groups: list(&["hr.*"]), ..none() }),
+        ("allow eve read group *", "hr.", AlterLinkRequest { groups: list(&["shop.*", "hr.*"]), ..none() }),
         (
             "allow eve write transactional-id *",
             "hr.",
-            AlterLinkRequest { transactional_ids: list(&["hr.*"]), ..none() },
+            AlterLinkRequest { transactional_ids: list(&["shop.*", "hr.*"]), ..none() },
         ),
     ];
     for (acl, resource, request) in cases {
@@ -67,7 +67,7 @@ fn selecting_more_is_refused_at_either_end_if_the_mirror_would_allow_more() {
 fn only_the_rights_on_what_is_added_are_compared() {
     for site in 0..2 {
         let mut world = with_acls_at_mirror(&["allow eve read topic *", "allow eve read group *"]);
-        assert!(world.problems(1).contains(&"link-access-wider".to_owned()));
+        assert!(world.problems(1).contains(&"link-access-suspended".to_owned()));
         world.sites[0].cluster.add_acls(&["allow eve read topic wages"]);
         world.alter(site, add_wages()).unwrap();
         assert_eq!(revisions(&mut world), [2, 2]);

@@ -5,6 +5,7 @@ use crate::ids::{LeaderEpoch, LinkId, TopicPartition};
 use crate::metadata::links::*;
 use crate::metadata::record::*;
 use crate::metadata::snapshot::Restored;
+use access::{Acl, Effect, Host, Operation, Pattern, PatternType, Principal, ResourceType};
 use uuid::Uuid;
 
 const LINK: LinkId = LinkId(Uuid::from_u128(0x11c));
@@ -35,19 +36,34 @@ fn link() -> Link {
         step: 70_000,
         is_mirrored: false,
         holds_back: true,
+        access: LinkAccess::default(),
     }
+}
+
+fn guarded_link() -> Link {
+    let acl = |user: &str| Acl {
+        pattern: Pattern { resource: ResourceType::Topic, kind: PatternType::Prefixed, name: "o".to_owned() },
+        principal: Principal::user(user),
+        host: Host::Any,
+        operation: Operation::Read,
+        effect: Effect::Allow,
+    };
+    let accepted = WiderRights { is_open: false, allows_without_acl: true, acls: vec![acl("ann")] };
+    let suspended = WiderRights { is_open: true, allows_without_acl: false, acls: vec![acl("eve")] };
+    Link { access: LinkAccess { is_guarded: true, accepted, suspended, awaits_acls: false }, ..link() }
 }
 
 fn linked() -> TopicLinked {
     TopicLinked { topic: topic(), link: Some(LINK) }
 }
 
-pub(super) fn facts() -> [Fact; 7] {
+pub(super) fn facts() -> [Fact; 8] {
     let raised = RaisedEpoch { partition: 300, own_from: LeaderEpoch(1 << 20) };
     let rewound = |partition, number, to| RewoundPartition { partition, rewind: Rewind { number, to } };
     let partitions = vec![rewound(300, 1, RewindTo::End(1 << 40)), rewound(0, 200, RewindTo::Empty(7))];
     [
         Fact::LinkSet(link()),
+        Fact::LinkSet(guarded_link()),
         Fact::LinkRemoved(LinkRemoved { link: LINK }),
         Fact::TopicLinked(linked()),
         Fact::EpochsRaised(EpochsRaised { topic: topic(), partitions: vec![raised] }),
@@ -57,12 +73,13 @@ pub(super) fn facts() -> [Fact; 7] {
     ]
 }
 
-pub(super) fn restored() -> [Restored; 5] {
+pub(super) fn restored() -> [Restored; 6] {
     let rewind = Some(Rewind { number: 2, to: RewindTo::End(1 << 40) });
     let log = ForeignLog { own_from: LeaderEpoch(1 << 20), rewind, is_waiting: true, ..ForeignLog::default() };
     let at = TopicPartition { topic: topic(), partition: 300 };
     [
         Restored::LinkRestored(link()),
+        Restored::LinkRestored(guarded_link()),
         Restored::LinkedTopicRestored(linked()),
         Restored::ForeignLogRestored(ForeignLogRestored { at, log }),
         Restored::ForeignLogRestored(ForeignLogRestored {

@@ -93,7 +93,7 @@ fn each_version_2_needs_the_metadata_version_that_introduced_it() {
     let restored = restored().into_iter().map(|fact| (fact.to_envelope().version, fact.since()));
     assert_eq!(
         facts.chain(restored).filter(|(version, _)| *version == 2).collect::<Vec<_>>(),
-        [(2, 6), (2, 6), (2, 9), (2, 6), (2, 9), (2, 8)]
+        [(2, 6), (2, 6), (2, 9), (2, 9), (2, 6), (2, 9), (2, 9), (2, 8)]
     );
 }
 

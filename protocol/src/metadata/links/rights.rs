@@ -1,0 +1,98 @@
+//! Which of a cluster's own ACLs and settings do not count for the topics, groups and transactional ids of a link.
+//!
+//! A mirror has its owner's ACLs, but its own may allow more. A link never deletes those, because they also govern what is outside it. It
+//! *suspends* them for its own resources, so that copying goes on and everybody keeps the rights that the owner gives.
+
+use super::{Link, Terms};
+use crate::limits::LINK_WIDER_ACLS_MAX;
+use crate::metadata::image::MetadataImage;
+use access::{Acl, Acls, Authorizer, Principal, ResourceType};
+use std::borrow::Cow;
+
+/// Settings and ACLs by which a cluster may allow more than the owner of a link.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct WiderRights {
+    /// `authorization.enable=false`.
+    pub is_open: bool,
+    /// `allow.everyone.if.no.acl.found=true`.
+    pub allows_without_acl: bool,
+    /// A list that has reached [`LINK_WIDER_ACLS_MAX`] stands for all ACLs.
+    pub acls: Vec<Acl>,
+}
+
+impl WiderRights {
+    pub fn has_all_acls(&self) -> bool {
+        self.acls.len() >= LINK_WIDER_ACLS_MAX
+    }
+
+    pub fn has_acl(&self, acl: &Acl) -> bool {
+        self.has_all_acls() || self.acls.contains(acl)
+    }
+
+    /// Whether a cluster has one of these. Settings are suspended before anybody chooses them.
+    pub fn occur_in(&self, here: &Authorizer) -> bool {
+        (self.is_open && here.is_open) || (self.allows_without_acl && here.allows_without_acl) || !self.acls.is_empty()
+    }
+}
+
+/// What one end of a link does about wider rights. Unlike the terms, the other end never takes it over.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct LinkAccess {
+    /// False after `--allow-wider-access`, and in a link of release 0.3: what the next comparison finds is accepted.
+    pub is_guarded: bool,
+    pub accepted: WiderRights,
+    pub suspended: WiderRights,
+    /// The cluster was fenced, and copies no records until it has the ACLs that the owner has changed meanwhile.
+    pub awaits_acls: bool,
+}
+
+impl Terms {
+    /// Whether the link has this resource.
+    pub fn selects(&self, resource: ResourceType, name: &str) -> bool {
+        match resource {
+            ResourceType::Topic => self.selects_topic(name),
+            ResourceType::Group => self.groups.matches(name),
+            ResourceType::TransactionalId => self.transactional_ids.matches(name),
+            _ => false,
+        }
+    }
+}
+
+impl MetadataImage {
+    /// Whether a link suspends rights on the topic of this name.
+    pub fn has_suspended_rights(&self, topic: &str) -> bool {
+        self.links.selecting(topic).is_some_and(|link| link.access.suspended.occur_in(&self.access.authorizer))
+    }
+
+    /// The authorizer for one resource: the cluster's, without what a link has suspended. With a `user`, it holds only for that one.
+    pub fn authorizer_for(&self, user: Option<&Principal>, resource: ResourceType, name: &str) -> Cow<'_, Authorizer> {
+        let here = &self.access.authorizer;
+        if self.links.is_empty() {
+            return Cow::Borrowed(here);
+        }
+        let restricts = |link: &&Link| link.access.suspended.occur_in(here) && link.terms.selects(resource, name);
+        let is_local_topic = || {
+            resource == ResourceType::Topic
+                && self.topics.by_name(name).is_some_and(|topic| self.links.of_topic(topic.id).is_none())
+        };
+        let Some(link) = self.links.iter().find(restricts).filter(|_| !is_local_topic()) else {
+            return Cow::Borrowed(here);
+        };
+        let (suspended, mut narrowed) = (&link.access.suspended, here.clone());
+        narrowed.is_open &= !suspended.is_open;
+        // A suspended ACL still closes its resources to the others.
+        narrowed.allows_without_acl &= !suspended.allows_without_acl && !here.acls.covers(resource, name);
+        if suspended.has_all_acls() {
+            narrowed.acls = Acls::default();
+        }
+        let everyone = Principal::everyone();
+        for acl in &suspended.acls {
+            if acl.principal == everyone || user.is_none_or(|user| acl.principal == *user) {
+                narrowed.acls.remove(acl);
+            }
+        }
+        Cow::Owned(narrowed)
+    }
+}
