@@ -77,7 +77,7 @@ fn truncated(broker: BrokerId, tails: &SetAside) -> Finding {
         cost: "they may have been acknowledged if they had acks=1, after an unclean election, or if brokers run on snapshots"
             .to_owned(),
         next: format!(
-            "if so, print the newest files {}/*.day-* on that broker with `seawall log dump --records`, and produce again what you need",
+            "if so, print each of the newest files {}/*.day-* on that broker with `seawall log dump --records`, and produce again what you need",
             tails.directory
         ),
         ..Finding::of(Kind::RecordsTruncated, &format!("broker {broker}"), "has truncated records today or yesterday")
