@@ -141,6 +141,8 @@ pub async fn read_topic(history: &RunHistory, bootstrap: &str, topic: &str) -> B
         let back = read_partition(history, bootstrap, topic, &id, led.partition).await;
         read.insert((topic.to_owned(), led.partition), back);
     }
+    // Callers go on to compare the replicas, and one may have fallen behind meanwhile.
+    whole_topic(bootstrap, topic).await;
     read
 }
 

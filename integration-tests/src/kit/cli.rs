@@ -169,7 +169,7 @@ impl Cli {
     /// Waits until this many brokers are active and every replica is in sync. Returns `cluster status`.
     pub fn await_in_sync(&self, brokers: usize) -> Value {
         eventually(&format!("{brokers} brokers are active, and every replica is in sync"), || {
-            let status = self.try_json("cluster status")?;
+            let status = self.try_json("cluster status --timeout 3s")?;
             let active = status["brokers"].as_array().into_iter().flatten().filter(|it| it["state"] == "active");
             if active.count() == brokers && status["under_replicated"] == 0 {
                 Ok(status)
