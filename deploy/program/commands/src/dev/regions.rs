@@ -111,7 +111,12 @@ impl Regions {
 
     /// Creates the files of both clusters, each as `spec` says. The ports of `west` follow those of `east`. Starts nothing.
     pub fn create(&self, spec: &Spec, conditions: Conditions) -> Result<(), DevError> {
-        let specs = [spec.clone(), western(spec)?];
+        self.create_each([spec.clone(), spec.clone()], conditions)
+    }
+
+    /// The same for two clusters that differ in their settings.
+    pub(super) fn create_each(&self, [east, west]: [Spec; 2], conditions: Conditions) -> Result<(), DevError> {
+        let specs = [east, western(&west)?];
         let root = self.root().display();
         if self.record().is_ok_and(|record| !record.formatted) {
             self.purge()?;

@@ -55,7 +55,7 @@ pub(super) struct UpArgs {
     /// Use TLS, require passwords, and enforce ACLs
     #[arg(long)]
     secure: bool,
-    /// Back up to this directory, unencrypted; a new cluster with the same directory can be restored from it
+    /// Back up to this directory, unencrypted; a new cluster with the same directory can be restored from it. Two regions use DIR/east and DIR/west
     #[arg(long, value_parser = backup::directory, value_name = "DIR")]
     backup: Option<PathBuf>,
     /// With --layout 2regions: the round trip between them, in ms [default: 150]
@@ -85,6 +85,11 @@ impl UpArgs {
             tls: self.tls || self.secure,
             secure: self.secure,
         }
+    }
+
+    /// The arguments for one of two regions. Each has its own store, so that a restore need not choose between their histories.
+    fn in_region(&self, name: &str) -> Self {
+        Self { backup: self.backup.as_ref().map(|directory| directory.join(name)), ..self.clone() }
     }
 
     /// The first argument that differs from an existing cluster: the option, the value of the cluster, and the argument.
@@ -120,9 +125,6 @@ pub(super) fn run(args: &UpArgs) -> Result<Exit, DevError> {
     if args.layout != Some(Layout::TwoRegions) && !has_regions && (args.wan_rtt.is_some() || args.no_link) {
         return Err(DevError::Usage("--wan-rtt and --no-link need --layout 2regions".to_owned()));
     }
-    if args.backup.is_some() && (has_regions || args.layout == Some(Layout::TwoRegions)) {
-        return Err(DevError::Usage("--backup does not work with --layout 2regions".to_owned()));
-    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot_wait)?;
     runtime.block_on(async {
         // Installed before the first node starts, so that a signal always stops all of them.
@@ -133,7 +135,8 @@ pub(super) fn run(args: &UpArgs) -> Result<Exit, DevError> {
         prepare(&cluster, args)?;
         let starting = async {
             let state = start(&cluster, "").await?;
-            Ok::<_, DevError>((backup::start(&cluster, &state, &command_name()).await?, state))
+            let hints = backup::start(&cluster).await?.map(|backup| backup.hints(&command_name()));
+            Ok::<_, DevError>((hints.unwrap_or_default(), state))
         };
         let outcome = tokio::select! {
             outcome = starting => outcome,

@@ -2,7 +2,7 @@
 //! ready, all processes are stopped again.
 
 use super::{UpArgs, admin, announce, check_existing, command_name, credentials, data_dir_option, for_kafka};
-use super::{console_login, print_changes, print_killed, start, start_console};
+use super::{backup, console_login, print_changes, print_killed, start, start_console};
 use crate::dev::cluster::Cluster;
 use crate::dev::error::DevError;
 use crate::dev::layout::bootstrap;
@@ -25,19 +25,19 @@ const LINK: &str = "dr";
 pub(super) async fn run(place: &Cluster, args: &UpArgs, signals: &mut Signals) -> Result<Exit, DevError> {
     let regions = Regions::new(place)?;
     prepare(&regions, args)?;
+    let starting = async { Ok::<_, DevError>((start_all(&regions, args).await?, start_backups(&regions).await?)) };
     let outcome = tokio::select! {
-        outcome = start_all(&regions, args) => outcome,
+        outcome = starting => outcome,
         _ = signals.next() => return stop(&regions).map(|()| Exit::Other),
     };
-    let has_link = outcome.inspect_err(|_| drop(regions.stop()))?;
+    let (has_link, mut notes) = outcome.inspect_err(|_| drop(regions.stop()))?;
     let other = announce(place);
     let option = data_dir_option(place, other.is_some());
-    let mut consoles = String::new();
     for (name, cluster) in regions.named() {
         let login = console_login(cluster, &cluster.state()?);
-        consoles.extend(start_console(cluster, args).map(|url| format!("The console of {name} is at {url}{login}\n")));
+        notes.extend(start_console(cluster, args).map(|url| format!("The console of {name} is at {url}{login}\n")));
     }
-    print!("{}", welcome(&regions, has_link, &consoles, other.as_deref(), &option)?);
+    print!("{}", welcome(&regions, has_link, &notes, other.as_deref(), &option)?);
     if args.detach {
         println!("  {} dev stop{option}", command_name());
         return Ok(Exit::Ok);
@@ -58,7 +58,7 @@ fn prepare(regions: &Regions, args: &UpArgs) -> Result<(), DevError> {
                 "the regions in {root} are already running; `seawall dev stop` stops them"
             )));
         }
-        check_existing(east, &east.state()?, args)?;
+        check_existing(east, &east.state()?, &args.in_region(NAMES[0]))?;
         let before = regions.conditions()?;
         regions.set_conditions(Conditions {
             rtt_ms: args.wan_rtt.unwrap_or(before.rtt_ms),
@@ -67,7 +67,8 @@ fn prepare(regions: &Regions, args: &UpArgs) -> Result<(), DevError> {
         })?;
     } else {
         let rtt_ms = args.wan_rtt.unwrap_or(limits::DEV_WAN_RTT_MS);
-        regions.create(&args.spec(), Conditions { rtt_ms, ..Conditions::default() })?;
+        let specs = NAMES.map(|name| args.in_region(name).spec());
+        regions.create_each(specs, Conditions { rtt_ms, ..Conditions::default() })?;
     }
     if args.no_kafka_port { ports::withdraw(east.root()) } else { east.offer_port(limits::KAFKA_PORT) }
 }
@@ -93,6 +94,15 @@ async fn start_all(regions: &Regions, args: &UpArgs) -> Result<bool, DevError> {
         regions.mark_set_up()?;
     }
     Ok(mirror.describe_link(LINK, false).await.is_ok())
+}
+
+/// Returns a line about each backup.
+async fn start_backups(regions: &Regions) -> Result<String, DevError> {
+    let mut lines = String::new();
+    for (name, cluster) in regions.named() {
+        lines.extend(backup::start(cluster).await?.map(|backup| backup.summary(name)));
+    }
+    Ok(lines)
 }
 
 /// New users and ACLs take a moment to reach every broker, so even a refusal may pass.
@@ -172,7 +182,7 @@ async fn watch(regions: &Regions, signals: &mut Signals) -> Result<(), DevError>
 fn welcome(
     regions: &Regions,
     has_link: bool,
-    consoles: &str,
+    notes: &str,
     other: Option<&Path>,
     option: &str,
 ) -> Result<String, DevError> {
@@ -200,7 +210,7 @@ fn welcome(
     Ok(format!(
         "Seawall is running in two regions. {}
 Each region is a cluster of its own. {link}
-{consoles}
+{notes}
   east  {of_east}
   west  {of_west}
   WAN   {}
