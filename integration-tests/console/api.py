@@ -5,7 +5,7 @@ from functools import partial
 from typing import Any
 
 from browser import Tab
-from cluster import Cluster, Console, Refused, equal, refusal, wait_for
+from cluster import Cluster, Console, Refused, equal, refusal
 
 # A shell or a parser of options would take it for something else.
 AWKWARD = "--it's $HOME `a` \"b\"; *"
@@ -16,14 +16,14 @@ Perform = Callable[[str, dict[str, str]], None]
 
 def change_topics(cluster: Cluster, console: Console, perform: Perform, name: str) -> None:
     def described() -> Any:
-        return cluster.json("topic", "describe", name)["topics"][0]
+        return cluster.view("topic", "describe", name)["topics"][0]
 
     perform("topic.create", {"topic": name, "partitions": "2", "replicas": "3", "survive": "broker", "configs": "segment.ms=7200000"})
     equal(described()["configs"], {"segment.ms": "7200000", "survive": "broker"})
     perform("topic.configure", {"topic": name, "configs": "retention.ms=-1", "unset": "segment.ms"})
     perform("topic.add-partitions", {"topic": name, "partitions": "3"})
     perform("topic.set-replicas", {"topic": name, "replicas": "4"})
-    wait_for("four replicas of three partitions", lambda: [len(part["isr"]) for part in described()["partitions"]] == [4, 4, 4])
+    cluster.wait("four replicas of three partitions", lambda: [len(part["isr"]) for part in described()["partitions"]] == [4, 4, 4])
     equal(described()["configs"], {"retention.ms": "-1", "survive": "broker"})
 
     value = f"{AWKWARD}\nsecond line\n"
@@ -37,7 +37,7 @@ def change_topics(cluster: Cluster, console: Console, perform: Perform, name: st
     perform("group.reset", {"group": AWKWARD, "shift_by": "-1"})
     equal(cluster.committed(AWKWARD), [1])
     perform("group.delete", {"group": AWKWARD})
-    assert AWKWARD not in [group["group"] for group in cluster.json("group", "list")["groups"]]
+    assert AWKWARD not in [group["group"] for group in cluster.view("group", "list")["groups"]]
 
     perform("topic.trim", {"topic": name, "partition": "1", "before": "1"})
     perform("topic.delete", {"topic": name})
@@ -47,7 +47,7 @@ def change_topics(cluster: Cluster, console: Console, perform: Perform, name: st
 
 def change_access(cluster: Cluster, perform: Perform) -> None:
     def users() -> list[str]:
-        return [user["name"] for user in cluster.json("user", "list")["users"]]
+        return [user["name"] for user in cluster.view("user", "list")["users"]]
 
     perform("user.set", {"user": AWKWARD, "password": PASSWORD})
     assert AWKWARD in users()
@@ -60,25 +60,25 @@ def change_access(cluster: Cluster, perform: Perform) -> None:
         perform("acl.add", added)
     for count, removed in enumerate(acls, 1):
         perform("acl.remove", removed)
-        equal(len(cluster.json("acl", "list", f"--of={AWKWARD}")["acls"]), len(acls) - count)
+        equal(len(cluster.view("acl", "list", f"--of={AWKWARD}")["acls"]), len(acls) - count)
 
     quota = {"user": "*", "client_id": AWKWARD, "quota": "consumer_byte_rate"}
     stored = {"user": "", "client_id": AWKWARD, "address": None, "quota": "consumer_byte_rate", "value": 2e6}
     perform("quota.set", quota | {"value": "2000000"})
-    assert stored in cluster.json("quota", "list")["quotas"]
+    assert stored in cluster.view("quota", "list")["quotas"]
     perform("quota.remove", quota)
-    assert stored not in cluster.json("quota", "list")["quotas"]
+    assert stored not in cluster.view("quota", "list")["quotas"]
 
 
 def change_brokers(cluster: Cluster, perform: Perform) -> None:
     perform("balancer.pause", {})
-    wait_for("the pause", lambda: cluster.json("balance", "status")["state"] == "paused")
+    cluster.wait("the pause", lambda: cluster.view("balance", "status")["state"] == "paused")
     perform("broker.drain", {"broker": "6"})
-    wait_for("the drain", lambda: len(cluster.json("partition", "status")["draining"]) == 1)
+    cluster.wait("the drain", lambda: len(cluster.view("partition", "status")["draining"]) == 1)
     perform("broker.undrain", {"broker": "6"})
-    wait_for("the end of the drain", lambda: not cluster.json("partition", "status")["draining"])
+    cluster.wait("the end of the drain", lambda: not cluster.view("partition", "status")["draining"])
     perform("balancer.resume", {})
-    wait_for("the end of the pause", lambda: cluster.json("balance", "status")["state"] != "paused")
+    cluster.wait("the end of the pause", lambda: cluster.view("balance", "status")["state"] != "paused")
 
 
 def actions(cluster: Cluster, console: Console, _: Tab) -> None:
@@ -96,7 +96,7 @@ def actions(cluster: Cluster, console: Console, _: Tab) -> None:
         performed.add(action)
 
     def by_command(action: str, values: dict[str, str]) -> None:
-        cluster.execute("bash", "-c", console.post("actions/plan", action=action, input=values)["command"], stdin=PASSWORD.encode())
+        cluster.shell(console.post("actions/plan", action=action, input=values)["command"], PASSWORD)
 
     for perform in [by_console, by_command]:
         change_topics(cluster, console, perform, perform.__name__)
@@ -107,13 +107,13 @@ def actions(cluster: Cluster, console: Console, _: Tab) -> None:
     destructive = {"topic.add-partitions", "topic.trim", "topic.delete", "group.reset", "group.delete", "broker.drain", "user.remove"}
     equal((destructive | {"acl.remove"}) - confirmed, set())
 
-    cluster.run("quota", "set", "--client-id", "*", "producer_byte_rate=1000000")
+    cluster.command("quota", "set", "--client-id", "*", "producer_byte_rate=1000000")
     equal(refusal(lambda: by_console("quota.set", {"client_id": "*", "value": "1"})), "refused")
 
     cluster.fill("aging", ["old"])
     equal(console.post("actions/plan", action="topic.configure", input={"topic": "aging", "configs": "survive=none"})["confirm"], "aging")
     shorter = {"topic": "aging", "configs": "retention.ms=1"}
-    wait_for("a plan that deletes", lambda: console.post("actions/plan", action="topic.configure", input=shorter)["confirm"] == "aging")
+    cluster.wait("a plan that deletes", lambda: console.post("actions/plan", action="topic.configure", input=shorter)["confirm"] == "aging")
 
 
 def listings(cluster: Cluster, console: Console, _: Tab) -> None:
@@ -124,7 +124,7 @@ def listings(cluster: Cluster, console: Console, _: Tab) -> None:
 
     numbers = [str(number) for number in range(3000)]
     cluster.fill("numbers", [], partitions=70)
-    cluster.run("produce", "numbers", "--key-delimiter", ":", stdin="".join(f"{number}:{number}\n" for number in numbers).encode())
+    cluster.command("produce", "numbers", "--key-delimiter", ":", stdin="".join(f"{number}:{number}\n" for number in numbers).encode())
     newest_first = console.records("numbers", limit=200)
     equal(sorted((record["value"]["text"] for record in newest_first), key=int), numbers)
     times = [record["timestamp"] for record in newest_first]
@@ -136,18 +136,18 @@ def listings(cluster: Cluster, console: Console, _: Tab) -> None:
     in_one = values(partition=5, **{"from": "earliest"})
     equal([values(partition=5, limit=7), values(partition=5, **{"from": "10"})], [in_one[::-1], in_one[10:]])
     begun = console.post("records", topic="numbers", partition=5, limit=1)
-    cluster.run("topic", "trim", "numbers", "--partition", "5", "--before", str(len(in_one) - 2))
+    cluster.command("topic", "trim", "numbers", "--partition", "5", "--before", str(len(in_one) - 2))
     rest = console.post("records", topic="numbers", partition=5, cursor=begun["cursor"])
     equal([[record["value"]["text"] for record in rest["records"]], rest["cursor"]], [[in_one[-2]], None])
 
     tail = console.post("records/tail", topic="numbers", partition=0)
-    cluster.run("produce", "numbers", "--partition", "0", stdin="".join(f"{number}\n" for number in numbers).encode())
+    cluster.command("produce", "numbers", "--partition", "0", stdin="".join(f"{number}\n" for number in numbers).encode())
     tail = console.post("records/tail", topic="numbers", partition=0, cursor=tail["cursor"])
     equal([[record["value"]["text"] for record in tail["records"]], tail["skipped"]], [numbers[:-51:-1], 2950])
 
     large = bytes(range(256)) * 4000
     cluster.fill("large", [])
-    cluster.run("produce", "large", "--whole", stdin=large)
+    cluster.command("produce", "large", "--whole", stdin=large)
     listed, detailed = console.records("large")[0]["value"], console.get("record", topic="large", partition=0, offset=0)["value"]
     equal([listed["size"], listed["hex"], detailed["hex"] == large[: 256 * 1024].hex()], [len(large), large[:2048].hex(), True])
     assert console.fetch("record/download?topic=large&partition=0&offset=0") == large
@@ -163,8 +163,8 @@ def mirror(cluster: Cluster, _: Console, __: Tab) -> None:
     cluster.fill("copied", ["first"])
     with cluster.console("-b", "west") as west:
         cluster_id = west.get("status")["cluster_id"]
-        wait_for("the copy", lambda: any(row["name"] == "copied" and row["records"] for row in west.get("topics")["rows"]))
-        cluster.run("link", "alter", "dr", "--redirect", "-b", "west")
+        cluster.wait("the copy", lambda: any(row["name"] == "copied" and row["records"] for row in west.get("topics")["rows"]))
+        cluster.command("link", "alter", "dr", "--redirect", "-b", "west")
         # A console that has looked up no topic yet is the one that could move.
         with cluster.console("-b", "west") as fresh:
 
@@ -175,26 +175,26 @@ def mirror(cluster: Cluster, _: Console, __: Tab) -> None:
                     return "--redirect" in str(refused)
                 return False
 
-            wait_for("the mirror's refusal", is_sent_away)
+            cluster.wait("the mirror's refusal", is_sent_away)
             equal(refusal(lambda: fresh.post("actions/apply", action="record.produce", input={"topic": "copied", "value": "no"})), "refused")
             fresh.post("actions/apply", action="user.set", input={"user": "western", "password": PASSWORD})
             equal(fresh.get("status")["cluster_id"], cluster_id)
-    equal(["western" in cluster.run("user", "list", "-b", region) for region in ["east", "west"]], [False, True])
+    equal(["western" in cluster.command("user", "list", "-b", region) for region in ["east", "west"]], [False, True])
 
 
 def revoked(cluster: Cluster, console: Console, _: Tab) -> None:
     """Charts lose what their user may no longer see, and a plan does not pass to the next login."""
-    cluster.run("user", "set", "auditor", stdin=PASSWORD.encode())
-    cluster.run("acl", "allow", "auditor", "describe", "--cluster")
+    cluster.command("user", "set", "auditor", stdin=PASSWORD.encode())
+    cluster.command("acl", "allow", "auditor", "describe", "--cluster")
     console.post("login", user="auditor", password=PASSWORD)
-    wait_for("a point in the chart", lambda: any(console.get("history")["series"]["active_brokers"]))
-    cluster.run("acl", "deny", "auditor", "describe", "--cluster")
-    wait_for("an empty chart", lambda: not any(console.get("history")["series"]["active_brokers"]))
+    cluster.wait("a point in the chart", lambda: any(console.get("history")["series"]["active_brokers"]))
+    cluster.command("acl", "deny", "auditor", "describe", "--cluster")
+    cluster.wait("an empty chart", lambda: not any(console.get("history")["series"]["active_brokers"]))
 
     request = {"action": "topic.create", "input": {"topic": "planned", "replicas": "1"}}
     console.post("login", user="admin", password=cluster.password("admin"))
     plan = console.post("actions/plan", **request)
     console.post("login", user="auditor", password=PASSWORD)
-    cluster.run("acl", "allow", "auditor", "create", "--topic", "planned")
+    cluster.command("acl", "allow", "auditor", "create", "--topic", "planned")
     equal(refusal(lambda: console.post("actions/apply", user=plan["user"], **request)), "refused")
-    assert "planned" not in cluster.run("topic", "list")
+    assert "planned" not in cluster.command("topic", "list")

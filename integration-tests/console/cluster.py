@@ -4,52 +4,27 @@ import contextlib
 import http.cookiejar
 import json
 import os
-import random
 import re
 import signal
-import socket
 import subprocess
 import tempfile
-import time
 import urllib.error
 import urllib.parse
 import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
+from testkit.checks import output
+from testkit.report import scratch
+from testkit.seawall import Dev
 
 # Long enough for a slow, busy machine. Only a failing test waits that long.
 PATIENCE_S = 90
-# A dev cluster uses ports up to this far above its base.
-PORTS = 1000
-
-
-def wait_for(what: str, probe: Callable[[], T | None], patience_s: float = PATIENCE_S) -> T:
-    """Repeats `probe` until it returns something true."""
-    deadline = time.monotonic() + patience_s
-    while not (found := probe()):
-        assert time.monotonic() < deadline, f"waited {patience_s} s for {what}"
-        time.sleep(0.2)
-    return found
 
 
 def equal(found: object, expected: object) -> None:
     assert found == expected, f"found {found!r}, expected {expected!r}"
-
-
-def is_free(port: int) -> bool:
-    with socket.socket() as probe, contextlib.suppress(OSError):
-        probe.bind(("127.0.0.1", port))
-        return True
-    return False
-
-
-def free_ports() -> int:
-    """The first of `PORTS` free ports, below those that the kernel gives to clients."""
-    bases = random.sample(range(10_000, 31_000, PORTS), 20)
-    return next(base for base in bases if all(is_free(port) for port in range(base, base + PORTS)))
 
 
 class Refused(Exception):
@@ -112,45 +87,26 @@ class Console:
                 return records
 
 
-class Cluster:
+class Cluster(Dev):
     """Commands find it, with its certificates and its administrator's login, as they find any dev cluster."""
 
-    def __init__(self, program: Path, folder: Path) -> None:
-        self.program, self.folder, self.data = program, folder, folder / "dev"
-        inherited = {name: value for name, value in os.environ.items() if not name.startswith("SEAWALL_")}
-        self.environment = inherited | {"XDG_STATE_HOME": str(folder / "state"), "PATH": f"{folder}:{os.environ['PATH']}"}
-        (folder / "seawall").symlink_to(program)
+    command_seconds = 600
 
-    def execute(self, *command: str | Path, stdin: bytes = b"") -> str:
-        done = subprocess.run(command, input=stdin, capture_output=True, cwd=self.folder, env=self.environment, timeout=600, check=False)
-        assert done.returncode == 0, f"{command} has exited with {done.returncode}: {done.stderr.decode()}"
-        return done.stdout.decode()
-
-    def run(self, *arguments: str, stdin: bytes = b"") -> str:
-        return self.execute(self.program, *arguments, stdin=stdin)
-
-    def json(self, *arguments: str) -> Any:
-        return json.loads(self.run("-o", "json", *arguments))
-
-    def dev(self, *arguments: str) -> str:
-        return self.run("dev", *arguments, "--data-dir", str(self.data))
-
-    def bootstrap(self) -> str:
-        return ",".join(json.loads((self.folder / "state/seawall/dev.json").read_text())["bootstrap"])
-
-    def password(self, user: str) -> str:
-        return (self.data / f"users/{user}.password").read_text().strip()
+    def shell(self, script: str, stdin: str) -> None:
+        """Runs a script in which `seawall` is the program under test."""
+        command = ["bash", "-c", f'seawall() {{ "$0" "$@"; }}\n{script}', self.program]
+        output(subprocess.run(command, input=stdin, text=True, capture_output=True, cwd=self.folder, env=self.environment, check=False))
 
     def fill(self, topic: str, values: list[str], partitions: int = 1) -> None:
         """Creates a topic, and writes the values to its first partition."""
-        self.run("topic", "create", topic, "--partitions", str(partitions), "--wait", f"{PATIENCE_S}s")
-        self.run("produce", topic, "--partition", "0", stdin="".join(f"{value}\n" for value in values).encode())
+        self.command("topic", "create", topic, "--partitions", str(partitions), "--wait", f"{PATIENCE_S}s")
+        self.command("produce", topic, "--partition", "0", stdin="".join(f"{value}\n" for value in values).encode())
 
     def commit(self, group: str, topic: str, to: str) -> None:
-        self.run("group", "reset-offsets", "--topic", topic, "--to", to, "--execute", "--timeout", f"{PATIENCE_S}s", "--", group)
+        self.command("group", "reset-offsets", "--topic", topic, "--to", to, "--execute", "--timeout", f"{PATIENCE_S}s", "--", group)
 
     def committed(self, group: str) -> list[int]:
-        return [row["current_offset"] for row in self.json("group", "describe", "--", group)["groups"][0]["partitions"]]
+        return [row["current_offset"] for row in self.view("group", "describe", "--", group)["groups"][0]["partitions"]]
 
     @contextlib.contextmanager
     def console(self, *options: str) -> Iterator[Console]:
@@ -164,7 +120,7 @@ class Cluster:
                 return re.search(r"(http://127\.0\.0\.1:\d+)\D", printed)
 
             try:
-                yield Console(wait_for("the console's address", address)[1], process.pid)
+                yield Console(self.wait("the console's address", address)[1], process.pid)
                 address()
             finally:
                 process.kill()
@@ -174,12 +130,6 @@ class Cluster:
 @contextlib.contextmanager
 def dev_cluster(program: Path, *options: str) -> Iterator[Cluster]:
     """`{folder}` in an option stands for the scratch folder."""
-    with tempfile.TemporaryDirectory(prefix="seawall-console-") as folder:
-        cluster = Cluster(program, Path(folder))
-        try:
-            filled = [option.format(folder=folder) for option in options]
-            cluster.dev("--detach", "--no-console", "--no-kafka-port", "--port-base", str(free_ports()), *filled)
-            yield cluster
-        finally:
-            if cluster.data.exists():
-                cluster.dev("purge")
+    with scratch("console") as folder, Cluster(program, folder, *(option.format(folder=folder) for option in options)) as cluster:
+        cluster.patience = PATIENCE_S
+        yield cluster

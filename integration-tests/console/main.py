@@ -1,7 +1,6 @@
 """Runs the cases. Those that need the same kind of cluster share one, and each gets a new console and a new tab."""
 
 import argparse
-import signal
 import sys
 import time
 import traceback
@@ -75,8 +74,6 @@ def main() -> int:
         parser.error(f"there is no case {', '.join(unknown)}")
     named = [case for case in USUAL + SCALE if case.name in options.cases or ("scale" in options.cases and case in SCALE)]
     cases, outcomes = named or USUAL, []
-    # So that the clusters are stopped.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     with chromium() as browser:
         for layout in dict.fromkeys(case.cluster for case in cases):
             with dev_cluster(options.program.resolve(), *layout) as cluster:

@@ -4,7 +4,7 @@ import json
 import re
 
 from browser import Tab
-from cluster import Cluster, Console, equal, refusal, wait_for
+from cluster import Cluster, Console, equal, refusal
 from confluent_kafka import Producer
 from playwright.sync_api import expect
 
@@ -19,7 +19,7 @@ def topic(cluster: Cluster, console: Console, tab: Tab) -> None:
     tab.follow("Pages", "Topics")
     plan = tab.plan("Create topic", {"Name": "orders", "Partitions": "3"})
     expect(plan.get_by_role("group", name="Command")).to_contain_text("seawall topic create orders --partitions 3")
-    assert "orders" not in cluster.run("topic", "list"), "a plan changes nothing"
+    assert "orders" not in cluster.command("topic", "list"), "a plan changes nothing"
     tab.apply("Create topic")
     tab.link("orders").click()
     expect(tab.rows("Partitions")).to_have_count(3)
@@ -27,11 +27,11 @@ def topic(cluster: Cluster, console: Console, tab: Tab) -> None:
     tab.follow("Sections", "Records")
     tab.plan("Produce record", {"Key": "order-1", "Value": '{"item":"Anchor"}', "Headers": "source=web", "Partition": "1"})
     tab.apply("Produce record")
-    written = cluster.json("consume", "orders", "--from", "earliest", "--count", "1")
+    written = cluster.view("consume", "orders", "--from", "earliest", "--count", "1")
     equal([written["key"], written["value"], written["headers"]], ["order-1", '{"item":"Anchor"}', [{"key": "source", "value": "web"}]])
     expect(tab.rows("Records")).to_have_count(1)
 
-    cluster.run("produce", "orders", "--partition", "1", stdin="".join(f"filler {number}.\n" for number in range(5000)).encode())
+    cluster.command("produce", "orders", "--partition", "1", stdin="".join(f"filler {number}.\n" for number in range(5000)).encode())
     tab.search("")
     expect(tab.rows("Records").first).to_contain_text("filler 4999.")
     tab.button("Load more").click()
@@ -52,7 +52,7 @@ def topic(cluster: Cluster, console: Console, tab: Tab) -> None:
 
     tab.button("Live tail").click()
     expect(tab.status("Progress")).to_contain_text("Live: 1 record")
-    cluster.run("produce", "orders", "--partition", "2", stdin=b"rope\nanother anchor\n")
+    cluster.command("produce", "orders", "--partition", "2", stdin=b"rope\nanother anchor\n")
     expect(tab.rows("Records").first).to_contain_text("another anchor")
     expect(tab.status("Progress")).to_contain_text("Live: 2 records")
 
@@ -103,8 +103,8 @@ def markup(cluster: Cluster, console: Console, tab: Tab) -> None:
         equal(tab.page.locator("img[src=x], body script").count(), 0)
 
     cluster.fill("markup", [])
-    cluster.run("produce", "markup", "--key", MARKUP, "--header", f"<b>name</b>={MARKUP}", stdin=json.dumps({MARKUP: MARKUP}).encode())
-    cluster.run("produce", "markup", stdin=MARKUP.encode())
+    cluster.command("produce", "markup", "--key", MARKUP, "--header", f"<b>name</b>={MARKUP}", stdin=json.dumps({MARKUP: MARKUP}).encode())
+    cluster.command("produce", "markup", stdin=MARKUP.encode())
     tab.open("topics", "markup", "records", search=MARKUP)
     expect(tab.rows("Records")).to_have_count(2)
     expect(tab.record(0, 1).get_by_role("group", name="Value")).to_contain_text(MARKUP)
@@ -122,9 +122,9 @@ def markup(cluster: Cluster, console: Console, tab: Tab) -> None:
     tab.apply("Reset offsets", MARKUP)
     equal(cluster.committed(MARKUP), [0])
 
-    cluster.run("user", "set", MARKUP, stdin=b"a password")
-    cluster.run("acl", "allow", MARKUP, "read", "--group", MARKUP)
-    cluster.run("quota", "set", "--client-id", MARKUP, "producer_byte_rate=1000000")
+    cluster.command("user", "set", MARKUP, stdin=b"a password")
+    cluster.command("acl", "allow", MARKUP, "read", "--group", MARKUP)
+    cluster.command("quota", "set", "--client-id", MARKUP, "producer_byte_rate=1000000")
     tab.follow("Pages", "Access")
     for table in ["Users", "ACLs", "Quotas"]:
         expect(tab.rows(table).filter(has_text=MARKUP)).to_have_count(1)
@@ -134,7 +134,7 @@ def markup(cluster: Cluster, console: Console, tab: Tab) -> None:
 def transaction(cluster: Cluster, console: Console, tab: Tab) -> None:
     """Find a hanging transaction, and abort it, but not with the plan for the one before."""
     cluster.fill("payments", ["before"])
-    producer = Producer({"bootstrap.servers": cluster.bootstrap(), "transactional.id": MARKUP, "transaction.timeout.ms": 600_000})
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": MARKUP, "transaction.timeout.ms": 600_000})
     producer.init_transactions(60)
     cluster.fill("refunds", [])
     producer.begin_transaction()
@@ -147,7 +147,7 @@ def transaction(cluster: Cluster, console: Console, tab: Tab) -> None:
     producer.begin_transaction()
     producer.produce("payments", b"unfinished")
     equal(producer.flush(60), 0)
-    cluster.run("produce", "payments", stdin=b"after")
+    cluster.command("produce", "payments", stdin=b"after")
     dialog.get_by_role("button", name="Abort transaction").click()
     expect(dialog.get_by_role("alert")).to_contain_text("nothing was changed")
 
@@ -160,7 +160,7 @@ def transaction(cluster: Cluster, console: Console, tab: Tab) -> None:
     tab.plan("Abort transaction")
     expect(tab.rows("Plan")).to_contain_text("payments")
     tab.apply("Abort transaction", MARKUP)
-    wait_for("readers to get past the transaction", lambda: values(True) == ["after", "before"])
+    cluster.wait("readers to get past the transaction", lambda: values(True) == ["after", "before"])
     equal(refusal(lambda: console.get("record", topic="payments", partition=0, offset=3)), "not-found")
 
 
@@ -172,7 +172,7 @@ def drain(cluster: Cluster, console: Console, tab: Tab) -> None:
         expect(tab.button(other)).to_have_count(0)
         tab.plan(title)
         tab.apply(title, name)
-    wait_for("the end of the drain", lambda: not cluster.json("partition", "status")["draining"])
+    cluster.wait("the end of the drain", lambda: not cluster.view("partition", "status")["draining"])
 
 
 def backup(cluster: Cluster, console: Console, tab: Tab) -> None:
@@ -182,7 +182,7 @@ def backup(cluster: Cluster, console: Console, tab: Tab) -> None:
     expect(tab.region("Window")).to_contain_text(re.compile("Any time from .* can be restored"))
     with tab.page.expect_request("**/api/backup/window"):
         tab.page.clock.fast_forward(SELDOM_MS)
-    listed = cluster.json("backup", "list", "--from", f"file://{cluster.folder}/backup")
+    listed = cluster.view("backup", "list", "--from", f"file://{cluster.folder}/backup")
     equal(console.get("backup/window")["oldest_cut"], listed["histories"][0]["oldest_cut"])
 
 
@@ -198,7 +198,7 @@ def data_centre(cluster: Cluster, console: Console, tab: Tab) -> None:
     expect(site).to_have_accessible_name(re.compile("Data centre dc2 (down|lost)"))
     expect(state).to_contain_text("Weak")
     expect(tab.region("Health").get_by_role("listitem").first).to_contain_text("To do")
-    nodes = cluster.json("dev", "status", "--data-dir", str(cluster.data))
+    nodes = cluster.nodes()
     dead, alive = (next(node["address"] for node in nodes if (node["role"], node["dc"]) == ("broker", dc)) for dc in ["dc2", "dc3"])
     with cluster.console("-b", f"{dead},{alive}") as other:
         other.get("status")
@@ -218,7 +218,7 @@ def denied(cluster: Cluster, console: Console, tab: Tab) -> None:
     """Log in, and be held to the cluster's ACLs, under one's own name in its audit log."""
     cluster.fill("ledger", ["for readers"])
     cluster.fill("salaries", ["for nobody"])
-    cluster.run("acl", "allow", "app", "read", "--topic", "ledger")
+    cluster.command("acl", "allow", "app", "read", "--topic", "ledger")
     equal(refusal(lambda: console.records("ledger")), "login")
     tab.open("topics")
     tab.log_in("app", "a wrong password")
@@ -234,15 +234,15 @@ def denied(cluster: Cluster, console: Console, tab: Tab) -> None:
     dialog.get_by_label("Type the name to confirm").fill("ledger")
     dialog.get_by_role("button", name="Delete topic").click()
     expect(dialog.get_by_role("alert")).to_contain_text("Denied.")
-    assert "ledger" in cluster.run("topic", "list")
+    assert "ledger" in cluster.command("topic", "list")
 
     def is_audited() -> bool:
         lines = (cluster.folder / "audit.jsonl").read_text().splitlines()
         return any(all(word in line for word in ['"denied"', '"User:app"', "DeleteTopic"]) for line in lines)
 
-    wait_for("the denial in the audit log", is_audited)
+    cluster.wait("the denial in the audit log", is_audited)
     console.post("login", user="app", password=cluster.password("app"))
-    cluster.run("acl", "allow", "app", "describe", "--topic", "salaries")
+    cluster.command("acl", "allow", "app", "describe", "--topic", "salaries")
     equal(refusal(lambda: console.records("salaries")), "denied")
     equal(refusal(lambda: console.get("record/download", topic="salaries", partition=0, offset=0)), "denied")
 
@@ -257,7 +257,7 @@ def link(cluster: Cluster, console: Console, tab: Tab) -> None:
     for title, is_paused in [("Pause link", True), ("Resume link", False)]:
         expect(tab.plan(title).get_by_role("group", name="Command")).to_contain_text(f"seawall link {title.split()[0].lower()} {name}")
         tab.apply(title)
-        equal(cluster.json("link", "describe", name)["paused"], is_paused)
+        equal(cluster.view("link", "describe", name)["paused"], is_paused)
 
 
 def read_only(cluster: Cluster, console: Console, tab: Tab) -> None:

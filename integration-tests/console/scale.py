@@ -2,19 +2,19 @@
 
 import contextlib
 import os
-import re
 import subprocess
 import time
 from concurrent.futures import Future
 from functools import partial
-from pathlib import Path
 
 from browser import Tab, visit
-from cluster import Cluster, Console, equal, wait_for
+from cluster import Cluster, Console, equal
 from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 from playwright.sync_api import Locator, expect
+from testkit.checks import wait_for
+from testkit.usage import peak_mib, process_meter
 
 TOPICS, PARTITIONS, GROUPS = 100, 100, 1000
 PAGE_S_MAX = 1.0
@@ -27,10 +27,10 @@ MEASURED_S = int(os.environ.get("SEAWALL_TEST_MEASURE_SECONDS", "60"))
 
 
 def populate(cluster: Cluster) -> None:
-    admin = AdminClient({"bootstrap.servers": cluster.bootstrap()})
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     for number in range(TOPICS):
         admin.create_topics([NewTopic(f"topic-{number}", PARTITIONS, 3)])[f"topic-{number}"].result()
-    cluster.run("produce", "topic-0", "--key-delimiter", ":", stdin="".join(f"{number}:v\n" for number in range(10_000)).encode())
+    cluster.command("produce", "topic-0", "--key-delimiter", ":", stdin="".join(f"{number}:v\n" for number in range(10_000)).encode())
     cluster.commit("group-0", "topic-0", "earliest")
     commits: list[Future[ConsumerGroupTopicPartitions]] = []
     for number in range(1, GROUPS):
@@ -61,21 +61,16 @@ def pages(tab: Tab) -> list[tuple[list[str], Locator]]:
 
 def core_percent(cluster: Cluster, tab: Tab) -> float:
     """The processor time that all nodes use, in percent of one core."""
-    pids = [node["pid"] for node in cluster.json("dev", "status", "--data-dir", str(cluster.data))]
-
-    def ticks() -> int:
-        return sum(int(field) for pid in pids for field in Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13])
-
-    before, began = ticks(), time.monotonic()
+    used, began = process_meter(cluster.pids()), time.monotonic()
     tab.page.wait_for_timeout(MEASURED_S * 1000)
-    return 100 * (ticks() - before) / os.sysconf("SC_CLK_TCK") / (time.monotonic() - began)
+    return 100 * used() / (time.monotonic() - began)
 
 
 def many(cluster: Cluster, console: Console, tab: Tab) -> None:
     """With 10,000 partitions and 1,000 groups, every page appears within a second, and ten open consoles cost under 5 % of a core."""
     populate(cluster)
-    wait_for("all groups", lambda: console.get("groups")["total"] == GROUPS)
-    wait_for("a healthy cluster", lambda: console.get("status")["state"] == "healthy", patience_s=600)
+    cluster.wait("all groups", lambda: console.get("groups")["total"] == GROUPS)
+    wait_for("a healthy cluster", 600, lambda: console.get("status")["state"] == "healthy", 0.2)
     slow = []
     for path, content in pages(tab):
         tab.page.goto("about:blank")
@@ -93,7 +88,7 @@ def many(cluster: Cluster, console: Console, tab: Tab) -> None:
         # Pages on one console would share their figures. People with logins do not, and neither do processes.
         consoles = [console, *(stack.enter_context(cluster.console()) for _ in range(CONSOLES - 1))]
         for own, (path, _) in zip(consoles, pages(tab), strict=False):
-            wait_for("the first measurement", partial(own.get, "topics"))
+            cluster.wait("the first measurement", partial(own.get, "topics"))
             stack.enter_context(visit(browser, own)).open(*path)
         watched = core_percent(cluster, tab)
     with console.frozen():
@@ -104,18 +99,17 @@ def many(cluster: Cluster, console: Console, tab: Tab) -> None:
 
 
 def check_memory(console: Console) -> None:
-    peak = re.search(r"VmHWM:\s*(\d+) kB", Path(f"/proc/{console.pid}/status").read_text())
-    assert peak is not None
-    print(f"  the console has used at most {int(peak[1]) // 1024} MiB")
-    assert int(peak[1]) * 1024 < CONSOLE_BYTES_MAX
+    peak = peak_mib([console.pid])
+    print(f"  the console has used at most {peak:.0f} MiB")
+    assert peak * 2**20 < CONSOLE_BYTES_MAX
 
 
 def huge_record(cluster: Cluster, console: Console, tab: Tab) -> None:
     """Records of 100 MiB are listed, searched, shown and downloaded."""
-    cluster.run("topic", "create", "huge", "--replicas", "1", "--config", f"max.message.bytes={100 * MIB}")
+    cluster.command("topic", "create", "huge", "--replicas", "1", "--config", f"max.message.bytes={100 * MIB}")
     for number in range(3):
         value = f"record {number} ".encode().ljust(100 * MIB - 1024, b".") + f"end {number}".encode()
-        cluster.run("produce", "huge", "--whole", stdin=value)
+        cluster.command("produce", "huge", "--whole", stdin=value)
     began = time.monotonic()
     tab.open("topics", "huge", "records")
     expect(tab.rows("Records")).to_contain_text(["record 2", "record 1", "record 0"])
@@ -132,8 +126,8 @@ def huge_record(cluster: Cluster, console: Console, tab: Tab) -> None:
 
 def long_search(cluster: Cluster, console: Console, tab: Tab) -> None:
     """A search through 10 GB shows its progress, can be stopped and continued, and leaves the console free for others."""
-    cluster.run("topic", "create", "haystack", "--partitions", "4", "--replicas", "1")
-    cluster.run("produce", "haystack", stdin=b"the needle")
+    cluster.command("topic", "create", "haystack", "--partitions", "4", "--replicas", "1")
+    cluster.command("produce", "haystack", stdin=b"the needle")
     block = b"".join(os.urandom(500).hex().encode()[1:] + b"\n" for _ in range(10_000))
     with subprocess.Popen([cluster.program, "produce", "haystack"], stdin=subprocess.PIPE, env=cluster.environment) as producer:
         assert producer.stdin is not None
@@ -156,7 +150,7 @@ def long_search(cluster: Cluster, console: Console, tab: Tab) -> None:
         longest = max(longest, time.monotonic() - asked)
         return "there are no more" in text
 
-    wait_for("the end of the search", has_ended, patience_s=1800)
+    wait_for("the end of the search", 1800, has_ended, 0.2)
     print(f"  {progress.inner_text()} That took {time.monotonic() - began:.0f} s, and console and page answered within {longest:.2f} s")
     expect(tab.rows("Records")).to_contain_text(["the needle"])
     assert longest < PAGE_S_MAX

@@ -7,7 +7,6 @@ or the name of an error and what it says. SECRET is a password, or a file with a
 import argparse
 import json
 import os
-import signal
 import subprocess
 import sys
 import tempfile
@@ -15,12 +14,14 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import NamedTuple, Self
+from typing import NamedTuple
 
 import jwt
 from cryptography.hazmat.primitives.asymmetric import rsa
 from jwt.algorithms import RSAAlgorithm
-from systems import free_ports
+from testkit.checks import Failure
+from testkit.report import scratch
+from testkit.seawall import Dev
 
 HERE = Path(__file__).parent
 TIMEOUT = 20  # for what a client does, in seconds
@@ -39,10 +40,6 @@ REFUSAL = "authentication failed: the credentials are invalid"
 
 # kafkajs takes the refusal of a token for a success, and goes on until the connection ends.
 OVERLOOKED = ["KafkaJSConnectionClosedError"]
-
-
-class Failure(Exception):
-    """The product or a client did something else than it should."""
 
 
 def check(what: str, is_right: bool, found: object) -> None:
@@ -68,41 +65,12 @@ class Issuer:
         return file.name
 
 
-class Cluster:
-    """A secured cluster that exists inside of a `with` block."""
-
-    def __init__(self, program: Path, folder: Path, *options: str) -> None:
-        self.program = program
-        self.folder = folder
-        self.options = options
-        self.data = folder / "cluster"
-
-    def __enter__(self) -> Self:
-        self.folder.mkdir()
-        try:
-            self.run("dev", "--secure", "--detach", "--data-dir", self.data, "--port-base", free_ports(150), *self.options)
-            nodes = json.loads(self.run("dev", "status", "-o", "json", "--data-dir", self.data))
-        except BaseException:
-            self.__exit__()
-            raise
-        self.brokers = ",".join(node["address"] for node in nodes if node["role"] == "broker")
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        if self.data.exists():
-            self.run("dev", "purge", "--data-dir", self.data)
-
-    def run(self, *arguments: object, stdin: str = "") -> str:
-        # Other commands of the user must not find this cluster.
-        environment = {**os.environ, "XDG_STATE_HOME": str(self.folder)}
-        command = [str(self.program), *map(str, arguments)]
-        return subprocess.run(command, env=environment, input=stdin, stdout=subprocess.PIPE, text=True, check=True).stdout
-
+class Cluster(Dev):
     def set_password(self, user: str, password: str) -> None:
-        self.run("user", "set", user, stdin=password)
+        self.command("user", "set", user, stdin=password.encode())
 
     def login(self, mechanism: str, user: str, secret: str) -> str:
-        return f"{self.brokers} {self.data}/tls/ca.pem {mechanism} {user} {secret}"
+        return f"{self.bootstrap} {self.data}/tls/ca.pem {mechanism} {user} {secret}"
 
 
 class Client:
@@ -144,12 +112,12 @@ def losers(client: Client) -> list[str]:
 def prepare(test: Test, client: Client) -> str:
     name = client.name
     test.cluster.set_password(name, name)
-    test.cluster.run("acl", "allow", name, "all", "--topic", name, "--group", name, "--transactional-id", name, "--prefixed")
+    test.cluster.command("acl", "allow", name, "all", "--topic", name, "--group", name, "--transactional-id", name, "--prefixed")
     # If a client may not even find a coordinator, kafkajs does not say why.
-    test.cluster.run("acl", "allow", name, "describe", "--group", "others", "--transactional-id", "others")
+    test.cluster.command("acl", "allow", name, "describe", "--group", "others", "--transactional-id", "others")
     for user in losers(client):
         test.cluster.set_password(user, user)
-        test.cluster.run("acl", "allow", user, "write", "--topic", f"{name}-open")
+        test.cluster.command("acl", "allow", user, "write", "--topic", f"{name}-open")
     return "has its users"
 
 
@@ -201,14 +169,14 @@ def lose_access(test: Test, client: Client) -> str:
     changed, removed, revoked = losers(client)
     times = [
         measure("a new password", changed, client.refused, lambda: test.cluster.set_password(changed, "other")),
-        measure("the removal of its user", removed, client.refused, lambda: test.cluster.run("user", "remove", removed)),
-        measure("that of its ACL", revoked, "TOPIC_AUTHORIZATION_FAILED", lambda: test.cluster.run("acl", "remove", revoked)),
+        measure("the removal of its user", removed, client.refused, lambda: test.cluster.command("user", "remove", removed)),
+        measure("that of its ACL", revoked, "TOPIC_AUTHORIZATION_FAILED", lambda: test.cluster.command("acl", "remove", revoked)),
     ]
     return f"still writes after {', '.join(times)}"
 
 
 def log_in_again(test: Test, client: Client) -> str:
-    password = (test.brief.data / "users/app.password").read_text()
+    password = test.brief.password("app")
     login, topic = test.brief.login("SCRAM-SHA-512", "app", password), f"app-{client.name}"
     client.expect("done", "create", login, topic)
     end, count = time.monotonic() + KEPT, 0
@@ -248,7 +216,7 @@ def start_clients(installed: Path) -> Iterable[Client]:
 
 def use_tools(cluster: Cluster, installed: Path) -> None:
     users = cluster.data / "users"
-    command = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{installed}/java/*:{installed}/java", "KafkaTools", cluster.brokers]
+    command = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{installed}/java/*:{installed}/java", "KafkaTools", cluster.bootstrap]
     tools = subprocess.run([*command, users / "admin.properties", users / "app.properties"], check=False, timeout=120)
     check("Kafka's tools", tools.returncode == 0, "see above")
 
@@ -280,10 +248,7 @@ def main() -> None:
     parser.add_argument("--program", type=Path, required=True, metavar="FILE", help="the program seawall")
     parser.add_argument("--clients", type=Path, required=True, metavar="DIR", help="where the clients are installed")
     options = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # So that the clusters are removed.
-    program = options.program.resolve()
-    with tempfile.TemporaryDirectory(prefix="seawall-access-") as name:
-        folder = Path(name)
+    with scratch("access") as folder:
         issuer = Issuer(folder)
         configs = {
             "client.authentication": ",".join([*PASSWORDS, TOKEN]).lower(),
@@ -293,7 +258,10 @@ def main() -> None:
         }
         tokens = [f"-Xbroker:{key}={value}" for key, value in configs.items()]
         lifetime = ["--controllers=1", "--brokers=1", f"-Xbroker:login.lifetime.max.ms={SESSION_MS}"]
-        with Cluster(program, folder / "main", *tokens) as cluster, Cluster(program, folder / "brief", *lifetime) as brief:
+        with (
+            Cluster(options.program, folder / "main", "--secure", *tokens) as cluster,
+            Cluster(options.program, folder / "brief", "--secure", *lifetime) as brief,
+        ):
             try:
                 run(Test(cluster, brief, issuer), options.clients)
             except Failure as failure:

@@ -12,8 +12,8 @@ import faults
 import refusals
 import undoing
 import upkeep
-from report import Event, run_all
-from stores import minio
+from testkit.report import Event, parse, run_all
+from testkit.stores import minio
 
 CHECKS: dict[str, Event] = {
     "disaster": disaster.run,
@@ -34,30 +34,23 @@ BENCHMARKS: dict[str, Event] = {"speed": costs.speed, "producers": costs.produce
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
-    cases = f"{', '.join(CHECKS)}, which is the default; the benchmarks are {', '.join(BENCHMARKS)}"
-    parser.add_argument("cases", nargs="*", metavar="CASE", help=cases)
-    parser.add_argument("--program", required=True)
     parser.add_argument("--clients", required=True, help="the folder in which `run` has installed the clients")
     parser.add_argument("--megabytes", type=int, default=10_000, help="what `speed` restores; it needs three times as much disk, and the store")
     parser.add_argument("--partitions", type=int, default=10_000, help="how many `partitions` writes to")
     parser.add_argument("--rounds", type=int, default=3, help="how often `producers` and `latency` measure with and without a backup")
     stores = "the store of `speed` and `producers`: minio, or a folder that is not on the brokers' disk (default: %(default)s)"
     parser.add_argument("--store", default="/dev/shm", help=stores)
-    parser.add_argument("--outcomes-only", action="store_true", help="missed goals for figures do not change the exit code")
     parser.add_argument("--patience", type=float, default=60, help="seconds to wait for anything")
     parser.add_argument("--logs", metavar="FOLDER", help="keep the logs of nodes and applications there")
     parser.add_argument("--verbose", action="store_true", help="print each command with its output")
     parser.add_argument("--debug", action="store_true", help="applications log what their clients do")
-    options = parser.parse_args()
-    for unknown in set(options.cases) - set(CHECKS | BENCHMARKS):
-        parser.error(f"there is no case {unknown}; the cases are: {', '.join(CHECKS | BENCHMARKS)}")
-    return options
+    return parse(parser, CHECKS | BENCHMARKS, f"by default all but the benchmarks {', '.join(BENCHMARKS)}")
 
 
 def main() -> int:
     options = arguments()
     with minio() as options.minio:
-        return run_all(CHECKS | BENCHMARKS, options.cases or CHECKS, options)
+        return run_all(CHECKS | BENCHMARKS, options.events or CHECKS, options)
 
 
 if __name__ == "__main__":

@@ -13,11 +13,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from clusters import NOW, RESTORE, Cluster, Site, expect, site
-from meters import Growth, Writer, peak_mib, process_meter
+from clusters import NOW, RESTORE, Cluster, Site, site
 from records import create
-from regions import Figure, output, wait_for
-from stores import Store, directory
+from testkit.checks import expect, output, wait_for
+from testkit.records import Growth, Writer
+from testkit.report import Figure
+from testkit.stores import Store, directory
+from testkit.usage import peak_mib, process_meter
 
 PARTITIONS = 6
 RECORD = random.randbytes(10_000)
@@ -87,20 +89,20 @@ def round_trip(place: Site, megabytes: int) -> tuple[Pass, Pass]:
     store, records = new_store(place, f"speed-{megabytes}"), megabytes * 1_000_000 // len(RECORD)
     source = place.cluster()
     create(source, "large", "flush.policy=os", partitions=PARTITIONS)
-    writer = Writer(source.brokers)
+    writer = Writer(source.bootstrap)
     for number in range(records):
         # A batch at a time for each partition.
         writer.write("large", number // 95 % PARTITIONS, RECORD)
     writer.flush()
     source.command("config unset flush.policy --topic large")
     backup = first_backup(source, store)
-    place.destroy(source)
+    source.destroy()
     target = place.cluster()
     os.sync()
     restore = whole_restore(target, store)
-    expect("restored records", Growth(target.brokers, "large", PARTITIONS).records(), records)
+    expect("restored records", Growth(target.bootstrap, "large", PARTITIONS).records(), records)
     expect("replicas", len(target.view("topic describe large")["topics"][0]["partitions"][0]["replicas"]), 3)
-    place.destroy(target)
+    target.destroy()
     if place.options.store != "minio":
         shutil.rmtree(store.path)
     return backup, restore
@@ -112,7 +114,7 @@ def speed(options: argparse.Namespace) -> list[Figure]:
         cluster = place.cluster()
         cluster.command("config set delete.grace.ms=0")
         produced, ideal = (run["mb_per_second"] for run in bench(cluster, f"{FULL_SPEED} --fresh-files"))
-        place.destroy(cluster)
+        cluster.destroy()
         small, large = round_trip(place, options.megabytes // 10), round_trip(place, options.megabytes)
     restored = options.megabytes / large[1].seconds
     return [
@@ -222,19 +224,19 @@ def wide(place: Site, count: int, is_watched: bool) -> tuple[Pass, Pass, list[Fi
     began = time.monotonic()
     source.command(f"topic create wide --partitions {count} --config flush.policy=os --timeout 100s")
     # Not idempotent: librdkafka sends a request for each partition, and would then have only five under way to each broker.
-    writer = Writer(source.brokers, {"enable.idempotence": False})
+    writer = Writer(source.bootstrap, {"enable.idempotence": False})
     write_round(writer, count)
     figures = [Figure("creating the topic and writing to each partition, s", time.monotonic() - began)]
     backup = first_backup(source, store)
     figures += watch(place, source, writer, count) if is_watched else []
     source.command("config set backup.interval.ms=500")
     source.pin("all")
-    records = Growth(source.brokers, "wide", count).records()
-    place.destroy(source)
+    records = Growth(source.bootstrap, "wide", count).records()
+    source.destroy()
     target = place.cluster()
     restore = whole_restore(target, store)
-    expect("restored records", Growth(target.brokers, "wide", count).records(), records)
-    place.destroy(target)
+    expect("restored records", Growth(target.bootstrap, "wide", count).records(), records)
+    target.destroy()
     return backup, restore, figures
 
 

@@ -6,10 +6,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from clusters import NOW, QUICK, RESTORE, Cluster, Site, expect, site
+from clusters import NOW, QUICK, RESTORE, Cluster, Site, site
 from records import Ledger, Records, create, read, same
-from regions import Failure, Figure
-from stores import Store, directory
+from testkit.checks import Failure, expect
+from testkit.report import Figure
+from testkit.stores import Store, directory
 
 WAYS = ["flipped", "cut short", "emptied", "removed"]
 
@@ -60,7 +61,7 @@ def restore_around(place: Site, cluster: Cluster, store: Store, records: Records
     pack = max(store.path.glob("*/packs/*/*/*"), key=lambda file: file.stat().st_size)
     restore = f"{RESTORE} --pin all --topic orders {NOW}"
     with damaged(pack, "flipped"):
-        damage = place.tools.view(f"backup verify {store.options} --read-data", 3)["histories"][0]["damage"]
+        damage = place.tools.view(f"backup verify {store.options} --read-data", code=3)["histories"][0]["damage"]
         ranges = [it["records"] for it in damage if it["records"]]
         named = {(it["partition"], offset) for it in ranges for offset in range(it["first_offset"], it["end_offset"])}
         cluster.refuses(f"{restore} --as stuck", 3, pack.name)

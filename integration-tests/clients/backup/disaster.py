@@ -4,9 +4,11 @@ import argparse
 import time
 
 from applications import GROUPS, ROLES, Application, await_exact, await_progress
-from clusters import NOW, RESTORE, Cluster, Site, expect, site
-from records import ABORTS_ONE_IN, Ledger, Transfers, create, offsets, read
-from regions import Failure, Figure
+from clusters import NOW, RESTORE, Cluster, Site, site
+from records import ABORTS_ONE_IN, Ledger, Transfers, create, read
+from testkit.checks import Failure, expect
+from testkit.report import Figure
+from testkit.seawall import crash
 
 CLIENTS = {"librdkafka": ROLES, "franz-go": ["pipeline"]}
 PASSWORD = "the-password-of-shop"
@@ -47,12 +49,12 @@ def await_old_cut(cluster: Cluster, transfers: Transfers) -> tuple[int, float]:
 
 def start_applications(options: argparse.Namespace, cluster: Cluster, first: int = 0) -> list[Application]:
     """The first has all roles, and the second is a pipeline with the other transaction version and group protocol."""
-    return [Application(options, cluster, client, cluster.brokers, "in", roles, first) for client, roles in CLIENTS.items()]
+    return [Application(options, cluster, client, cluster.bootstrap, "in", roles, first) for client, roles in CLIENTS.items()]
 
 
 def restored_progress(cluster: Cluster, before: Application, role: str, cut_at: float) -> set[int]:
     """Checks and returns the numbers below the restored offsets of a group."""
-    source, committed = read(cluster, "in"), offsets(cluster, f"{before.client}.{role}", "in")
+    source, committed = read(cluster, "in"), cluster.offsets(f"{before.client}.{role}", "in")
     done = {int(record.value or b"") for (partition, offset), record in source.items() if offset < committed.get(partition, 0)}
     expect(f"numbers that the restored {role} would skip", done - set(before.numbers[role]), set())
     # It commits after each poll, so before it reports the numbers of a later one.
@@ -71,7 +73,7 @@ def resume(options: argparse.Namespace, cluster: Cluster, before: Application, c
     try:
         await_progress(applications, options.patience)
         after.stop_producing(options.patience)
-        numbers = set(await_exact(cluster.brokers, "in", list(CLIENTS), options.patience, cluster.login))
+        numbers = set(await_exact(cluster, "in", list(CLIENTS), options.patience))
         cluster.wait("the groups have read the rest", lambda: all(set(after.numbers[role]) >= numbers - done[role] for role in GROUPS))
         for role in GROUPS:
             expect(f"numbers that the {role} has read again", set(after.numbers[role]) & done[role], set())
@@ -93,10 +95,10 @@ def run(options: argparse.Namespace) -> list[Figure]:
         settings, pids = [old.command(line) for line in SETTINGS], old.pids()
         cut, cut_at = await_old_cut(old, transfers)
         expect("the failure of the transfers", transfers.failure, None)
-        killed_at, transfers.is_over = old.crash(pids), True
+        killed_at, transfers.is_over = crash(pids), True
         for application in applications:
             application.kill()
-        place.destroy(old)
+        old.destroy()
 
         new = place.cluster("--secure --brokers 4 --dcs 2")
         new.add_store(store)

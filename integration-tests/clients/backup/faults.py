@@ -8,10 +8,12 @@ import signal
 import threading
 import time
 
-from clusters import NOW, QUICK, RESTORE, Cluster, Site, expect, has_namespaces, site
-from records import PARTITIONS, Ledger, Transfers, create, offsets, read, same, whole_transfers
-from regions import Figure
-from stores import Relay, Store, directory
+from clusters import NOW, QUICK, RESTORE, Cluster, Site, has_namespaces, site
+from records import PARTITIONS, Ledger, Transfers, create, read, same, whole_transfers
+from testkit.checks import expect
+from testkit.report import Figure
+from testkit.seawall import crash
+from testkit.stores import Relay, Store, directory
 
 CHECKED_CUTS = 100
 CATCH_UP_GOAL = 10
@@ -70,17 +72,17 @@ def renamed(options: argparse.Namespace) -> list[Figure]:
         expect("whether the same command continues", cluster.view(f"{restore} --no-wait")["continued"], True)
         # This leader dies while records arrive.
         victim = cluster.view("topic describe orders-old")["topics"][0]["partitions"][0]["leader"] or archivist
-        pid = next(node["pid"] for node in cluster.nodes("broker") if node["id"] == victim)
+        pid = cluster.pid(victim)
         relay.has_passed_records.clear()
         relay.passes_records.set()
         expect("whether records arrive", relay.has_passed_records.wait(options.patience), True)
-        cluster.crash([pid])
+        crash([pid])
         cluster.wait(lambda: f"the restore ends: {cluster.status()}", lambda: cluster.status()["restore"]["state"] == "done")
         cluster.dev(f"start broker-{victim}")
         live.finish()
 
         same("the restored topic", read(cluster, "orders-old"), records)
-        expect("the group's offsets", offsets(cluster, "billing", "orders-old"), offsets(cluster, "billing", "orders"))
+        expect("the group's offsets", cluster.offsets("billing", "orders-old"), cluster.offsets("billing", "orders"))
         # The restored batches have this producer's id, and the sequence numbers that it uses again in another topic.
         more = ledger.write("orders-old", 8)
         expect("new records at old offsets", more.keys() & records.keys(), set())
@@ -194,8 +196,8 @@ def offline(options: argparse.Namespace) -> list[Figure]:
         cluster.wait("some transfers", lambda: len(transfers.committed) > 10)
         cluster.pin("before")
         archivist = cluster.status()["archivist"]
-        pid = next(node["pid"] for node in cluster.nodes("broker") if node["id"] == archivist)
-        cluster.brokers = cluster.environment["SEAWALL_BOOTSTRAP"] = ",".join(node["address"] for node in cluster.nodes("broker") if node["id"] != archivist)
+        pid = cluster.pid(archivist)
+        cluster.connect_to([node["address"] for node in cluster.nodes("broker") if node["id"] != archivist])
         os.kill(pid, signal.SIGSTOP)
         frozen_at = time.monotonic()
         try:
@@ -244,14 +246,14 @@ def clone(options: argparse.Namespace) -> list[Figure]:
             root.rename(place.folder / "between")
             aside.rename(root)
             (place.folder / "between").rename(aside)
-            cluster.start("")
+            cluster.start()
 
         create(cluster, "orders")
         cluster.back_up(store, QUICK)
         common = Ledger(cluster).write("orders", 100)
         cluster.dev("stop")
         shutil.copytree(root, aside)
-        cluster.start("")
+        cluster.start()
         original = common | Ledger(cluster).write("orders", 100)
         cluster.pin("original")
 

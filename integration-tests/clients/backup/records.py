@@ -7,19 +7,10 @@ import time
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-from clusters import Cluster, expect
-from confluent_kafka import (
-    OFFSET_BEGINNING,
-    Consumer,
-    ConsumerGroupTopicPartitions,
-    KafkaError,
-    KafkaException,
-    Message,
-    Producer,
-    TopicPartition,
-)
-from confluent_kafka.admin import AdminClient
-from regions import Failure, wait_for
+from clusters import Cluster
+from confluent_kafka import KafkaError, KafkaException, Message, Producer
+from testkit.checks import Failure, expect
+from testkit.records import read_committed
 
 PARTITIONS = 4
 ABORTS_ONE_IN = 5
@@ -53,38 +44,8 @@ def same(what: str, found: Records, expected: Records) -> None:
 
 
 def read(cluster: Cluster, topic: str) -> Records:
-    """The committed records. It fails if a transaction hangs, since the end is never reached then."""
-    consumer = Consumer(cluster.client | {"group.id": "app-reader", "enable.auto.commit": False, "enable.partition.eof": True})
-    records: Records = {}
-    try:
-        left: set[int] = set()
-
-        def is_known() -> bool:
-            known = consumer.list_topics(topic, cluster.options.patience).topics[topic]
-            left.update([] if known.error else known.partitions)
-            return bool(left)
-
-        cluster.wait(f"{topic} is open", is_known)
-        consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in left])
-
-        def has_all() -> bool:
-            for message in consumer.consume(10_000, 0.05):
-                if not (error := message.error()):
-                    records[place(message)] = Record(message.key(), message.value(), message.timestamp()[1], message.headers())
-                elif error.code() == KafkaError._PARTITION_EOF:
-                    left.discard(place(message)[0])
-            return not left
-
-        wait_for(lambda: f"the ends of {topic} {sorted(left)}", cluster.options.patience, has_all, 0)
-    finally:
-        consumer.close()
-    return records
-
-
-def offsets(cluster: Cluster, group: str, topic: str) -> dict[int, int]:
-    admin = AdminClient(cluster.client)
-    answer = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])[group].result()
-    return {each.partition: each.offset for each in answer.topic_partitions if each.topic == topic}
+    records = read_committed(cluster.client, [topic], cluster.patience)
+    return {place(it): Record(it.key(), it.value(), it.timestamp()[1], it.headers()) for it in records}
 
 
 class Ledger:
@@ -92,7 +53,7 @@ class Ledger:
 
     def __init__(self, cluster: Cluster, settings: dict[str, Any] | None = None) -> None:
         self.producer = Producer(cluster.client | {"enable.idempotence": True} | (settings or {}))
-        self.patience = cluster.options.patience
+        self.patience = cluster.patience
         self.stored: dict[str, Records] = {}
         self.errors: list[KafkaError] = []
 

@@ -5,10 +5,11 @@ import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from clusters import NOW, RESTORE, Cluster, Site, expect, has_namespaces, refusal, site
+from clusters import NOW, RESTORE, Cluster, Site, has_namespaces, site
 from records import Ledger, create
-from regions import Figure
-from stores import SECRET, Store
+from testkit.checks import expect, refusal
+from testkit.report import Figure
+from testkit.stores import SECRET, Store
 
 # A restore leaves 256 MiB free.
 SMALL_DISK_MB = 280
@@ -116,7 +117,7 @@ def run(options: argparse.Namespace) -> list[Figure]:
         source.command("acl allow ann read --topic large")
         Ledger(source).write("large", LARGE_TOPIC_MB * 1_000_000 // RECORD_BYTES, RECORD_BYTES)
         source.pin("all")
-        place.destroy(source)
+        source.destroy()
         target = place.cluster("--brokers 1 --dcs 1")
         create(target, "mine")
         restores(place, target, store)

@@ -6,10 +6,11 @@ import random
 import time
 from datetime import UTC, datetime
 
-from clusters import NOW, QUICK, RESTORE, Cluster, expect, site
-from records import PARTITIONS, Ledger, create, offsets, read, same
-from regions import Figure
-from stores import directory
+from clusters import NOW, QUICK, RESTORE, Cluster, site
+from records import PARTITIONS, Ledger, create, read, same
+from testkit.checks import expect
+from testkit.report import Figure
+from testkit.stores import directory
 
 TOPICS = ["deleted", "trimmed", "expired"]
 UNDO_GOAL = 60
@@ -55,7 +56,7 @@ def small(cluster: Cluster) -> list[Figure]:
 def run(options: argparse.Namespace) -> list[Figure]:
     with site(options, "mistakes") as place:
         store, cluster = place.bucket("mistakes"), place.cluster("--secure")
-        cluster.log_in("admin", (cluster.folder / "dev/users/admin.password").read_text())
+        cluster.log_in("admin", cluster.password("admin"))
         cluster.back_up(store, f"{QUICK} delete.grace.ms=0 retention.check.interval.ms=100")
         cluster.command("quota set --for-user app producer_byte_rate=50000000")
         ledger = Ledger(cluster)
@@ -67,7 +68,7 @@ def run(options: argparse.Namespace) -> list[Figure]:
         figures = small(cluster)
 
         records = {topic: ledger.write(topic, 400, 500) for topic in TOPICS}
-        acls, read_to = cluster.command("acl list"), offsets(cluster, "billing", "trimmed")
+        acls, read_to = cluster.command("acl list"), cluster.offsets("billing", "trimmed")
         configs = [cluster.command(f"config list --topic {topic}") for topic in TOPICS]
         # The cut after the newest one may have been taken already.
         wanted = cluster.status()["newest_cut"]["number"] + 2
@@ -89,7 +90,7 @@ def run(options: argparse.Namespace) -> list[Figure]:
         for topic in TOPICS:
             same(topic, read(cluster, topic), records[topic])
         expect("the configs", [cluster.command(f"config list --topic {topic}") for topic in TOPICS], configs)
-        expect("the ACLs and the group", (cluster.command("acl list"), offsets(cluster, "billing", "trimmed")), (acls, read_to))
+        expect("the ACLs and the group", (cluster.command("acl list"), cluster.offsets("billing", "trimmed")), (acls, read_to))
         cluster.await_sound()
         place.verify(store)
         return figures
@@ -136,7 +137,7 @@ def oddities(options: argparse.Namespace) -> list[Figure]:
         expect("the odd records", len(records["odd"]), 5 * 8)
         dumped = place.tools.command(f"backup dump {store.options} --topic once --output json").splitlines()
         expect("what dump prints", {(it["partition"], it["offset"]) for it in map(json.loads, dumped)}, records["once"].keys())
-        place.destroy(cluster)
+        cluster.destroy()
 
         # A directory that another tool has copied to a bucket can be restored from there, and so can a copy of that.
         bucket, copy = place.bucket("oddities"), directory(place.folder / "copy").but(place.key)

@@ -4,11 +4,12 @@ import argparse
 import json
 import random
 
-from clusters import NOW, QUICK, RESTORE, expect, refusal, site
+from clusters import NOW, QUICK, RESTORE, site
 from faults import Trickle
 from records import PARTITIONS, Ledger, Records, create, read, same
-from regions import Figure
-from stores import directory
+from testkit.checks import expect, refusal
+from testkit.report import Figure
+from testkit.stores import directory
 
 # As in the manual.
 BROKER_RIGHTS = ["PutObject", "GetObject", "GetObjectVersion"]
@@ -57,7 +58,7 @@ def locked(options: argparse.Namespace) -> list[Figure]:
         # Whoever has every right can only hide the objects.
         minio.mc("rm", "--recursive", "--force", "s3/locked/shop")
         cluster.await_finding("backup-halted", "broken")
-        place.destroy(cluster)
+        cluster.destroy()
         new = place.cluster("--brokers 1 --dcs 1")
         new.add_store(store.but({"first.versions": "true"}))
         new.command(f"{RESTORE} --pin last {NOW}")

@@ -12,7 +12,8 @@ import tempfile
 import time
 
 from loads import PARTS, warm_up
-from systems import KAFKA_VERSION, Kafka, Seawall, fetch_kafka
+from testkit.apache import KAFKA_VERSION, Kafka, fetch_kafka
+from testkit.seawall import Dev
 
 TARGET = pathlib.Path(__file__).resolve().parents[3] / "target"
 # Wanted ratios of Seawall to Kafka.
@@ -55,14 +56,18 @@ def parse():
 
 def cluster(system, folder, options):
     if system == "kafka":
-        return Kafka(folder, options.kafka, {})
-    return Seawall(folder, options.kafka, {"flush.policy": system.removeprefix("seawall-")}, options.seawall, ["--no-console"])
+        # Topics of the warm-up are deleted, and would fill the disk for a minute.
+        return Kafka(folder, options.kafka, "log.segment.delete.delay.ms=1000\n")
+    seawall = Dev(options.seawall, folder)
+    seawall.jars, seawall.topic_config = options.kafka, {"flush.policy": system.removeprefix("seawall-")}
+    return seawall
 
 
 def turn(system, folder, options):
     """Starts a system, measures everything, and removes it."""
+    began = time.monotonic()
     with cluster(system, folder, options) as running:
-        figures = {"start, s": running.start_seconds, "others": 0}
+        figures = {"start, s": time.monotonic() - began, "others": 0}
         say("  warm-up")
         # Seawall needs none, but its first writes would pay for memory that the system has not used yet.
         warm_up(running, options.warm_up if system == "kafka" else min(2, options.warm_up))

@@ -10,11 +10,12 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from confluent_kafka import Producer
-
 import librdkafka
-from systems import PARTITIONS, TOOL_OPTIONS, java
-from usage import Meter, memory_mb
+from confluent_kafka import Producer
+from testkit.apache import TOOL_OPTIONS, Kafka, java
+from testkit.cluster import PARTITIONS
+from testkit.seawall import crash
+from testkit.usage import cpu_seconds, machine_seconds, memory_mib
 
 LARGE, SMALL = 1024, 100
 LATENCY_RATE = 1_000
@@ -39,9 +40,14 @@ while True:
 def metered(cluster, work, *arguments):
     """Does some work on an idle disk. Returns its result, the CPU-seconds of the servers, and the share of the machine that others used."""
     os.sync()
-    meter = Meter(cluster.pids)
-    result = work(*arguments)
-    return result, *meter.read()
+    pids = cluster.pids()
+
+    def now():
+        return time.monotonic(), cpu_seconds(pids), sum(os.times()[:4]), sum(machine_seconds())
+
+    before, result = now(), work(*arguments)
+    elapsed, servers, clients, busy = (end - begin for begin, end in zip(before, now()))
+    return result, servers, max(0, busy - servers - clients) / elapsed / os.cpu_count()
 
 
 def written(name, size, records, rate, cpu, others):
@@ -167,7 +173,7 @@ def acls(cluster, seconds):
             if is_on:
                 cluster.command("config", "set", "super.users=User:admin", "authorization.enable=true")
             else:  # With super users, ACLs would be tried out. Brokers would let only a super user remove them.
-                cluster.command("config", "unset", "super.users", "authorization.enable", at=cluster.controllers)
+                cluster.command("config unset super.users authorization.enable -b", ",".join(cluster.addresses("controller")))
             (records, elapsed), cpu, _ = metered(cluster, librdkafka.write, cluster.bootstrap, topic, LARGE, seconds)
             found[is_on] = records / elapsed, cpu / records
         ratios.append(found[True][0] / found[False][0])
@@ -199,12 +205,13 @@ def transactions(cluster, seconds):
 def failover(cluster, _seconds):
     """Kills a leader. Returns how long it takes until a record that was sent later is acknowledged."""
     topic = cluster.create_topic()
-    partition, leader = cluster.leader_to_kill(topic)
+    # Not the broker that is Kafka's active controller too: the loss of both would cost more.
+    controller = cluster.active_controller() if isinstance(cluster, Kafka) else None
+    partition, pid = next((number, cluster.pid(leader)) for number, leader in enumerate(cluster.leaders(topic)) if leader != controller)
     with Pace(cluster, topic, FAILOVER_RATE, {}) as pace:
         pace.send(1, partition=partition)
         pace.producer.flush()
-        cluster.kill_broker(leader)
-        killed = time.monotonic()
+        killed = crash([pid])
 
         def resumed():
             return pace.acknowledged[-1][0] > killed
@@ -244,7 +251,7 @@ def run_tool(cluster, tool, *arguments):
 
 
 def memory(cluster, _seconds):
-    return {"memory of all nodes, MB": memory_mb(cluster.pids)}
+    return {"memory of all nodes, MB": sum(map(memory_mib, cluster.pids())) * 2**20 / 1e6}
 
 
 # In this order: the last one ends a node.

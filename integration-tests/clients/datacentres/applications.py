@@ -1,21 +1,22 @@
 """Applications on librdkafka: an idempotent producer, a group of each protocol, and a pipeline that copies records in transactions.
 Each notes when it makes progress. librdkafka knows only `transaction.version` 1, so `seawall-copier` runs beside them with version 2.
 
-`verify` checks that nothing was lost or stored twice."""
+`verify` checks that nothing was lost or stored twice. `seawall-check` judges the producer's history."""
 
 import bisect
 import itertools
 import subprocess
 import threading
 import time
-from collections import Counter
 from collections.abc import Callable
-from typing import Any
+from functools import partial
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
-from network import Failure, wait_for
+from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer
+from testkit.checks import Failure, expect, expect_once, wait_for
+from testkit.cluster import Cluster, Settings
+from testkit.history import Audit, History
+from testkit.records import abort_and_rewind, number_in, persistently, read_committed, send_offsets
 
-Settings = dict[str, Any]
 TOPICS = ["orders", "copies", "doubles"]
 PARTITIONS = 6
 SEND_INTERVAL = 0.04
@@ -41,27 +42,9 @@ DOCUMENTED_FOR_TRANSACTIONS: Settings = DOCUMENTED | {"socket.timeout.ms": 1000}
 DOCUMENTED_FOR_CONSUMERS: Settings = DOCUMENTED | {"coordinator.query.interval.ms": 1000, "heartbeat.interval.ms": 1000}
 
 
-def java_hash(text: str) -> int:
-    """What Kafka's protocol derives the coordinator of a group or a transactional id from."""
-    value = 0
-    for character in text:
-        value = (31 * value + ord(character)) % 2**32
-    return abs(value - 2**32 if value >= 2**31 else value)
-
-
-def persistently(call: Callable[[], object]) -> None:
-    while True:
-        try:
-            call()
-            return
-        except KafkaException as error:
-            if not error.args[0].retriable():
-                raise
-
-
 class Applications:
-    def __init__(self, brokers: str, copier: str, use_documented_settings: bool, debug: str | None) -> None:
-        self.plain: Settings = {"bootstrap.servers": brokers, "log_level": 0}
+    def __init__(self, cluster: Cluster, copier: str, use_documented_settings: bool, debug: str | None) -> None:
+        self.plain, self.history = cluster.client, History(cluster.folder / "events")
         self.for_producers = self.plain | (DOCUMENTED if use_documented_settings else {})
         self.for_transactions = self.plain | (DOCUMENTED_FOR_TRANSACTIONS if use_documented_settings else {})
         self.for_consumers = self.plain | (DOCUMENTED_FOR_CONSUMERS if use_documented_settings else {})
@@ -70,11 +53,11 @@ class Applications:
         # When each application has finished work on each partition.
         names = ("producer", *PROTOCOLS, "pipeline")
         self.progress: dict[str, list[list[float]]] = {name: [[] for _ in range(PARTITIONS)] for name in names}
-        self.acknowledged: set[bytes] = set()
-        self.consumed: dict[str, set[bytes]] = {group: set() for group in PROTOCOLS}
-        self.copied: set[bytes] = set()
+        self.acknowledged: set[int] = set()
+        self.consumed: dict[str, set[int]] = {group: set() for group in PROTOCOLS}
+        self.copied: set[int] = set()
         self.errors: list[str] = []
-        for work in ((self.produce,), (self.copy,), *((self.consume, group) for group in PROTOCOLS), (self.double, copier, brokers)):
+        for work in ((self.produce,), (self.copy,), *((self.consume, group) for group in PROTOCOLS), (self.double, copier, cluster.bootstrap)):
             threading.Thread(target=self.guard, args=work, daemon=True).start()
 
     def guard(self, work: Callable[..., None], *arguments: str) -> None:
@@ -83,22 +66,24 @@ class Applications:
         except (KafkaException, OSError) as error:
             self.errors.append(f"{work.__name__}: {error}")
 
-    def finished(self, application: str, messages: list[Message], values: set[bytes]) -> None:
-        values.update(message.value() or b"" for message in messages)
+    def finished(self, application: str, messages: list[Message], values: set[int]) -> None:
+        values.update(map(number_in, messages))
         for partition in {message.partition() or 0 for message in messages}:
             self.progress[application][partition].append(time.monotonic())
 
     def produce(self) -> None:
-        def delivered(error: KafkaError | None, message: Message) -> None:
+        def delivered(request: int, error: KafkaError | None, message: Message) -> None:
             if error:
                 self.errors.append(f"a record was not delivered: {error}")
             else:
+                self.history.sent(1, request, message.offset())
                 self.finished("producer", [message], self.acknowledged)
 
         producer = Producer(self.for_producers | {"enable.idempotence": True})
-        for number in itertools.count():
+        for first in itertools.count(step=PARTITIONS):
             for partition in range(PARTITIONS):
-                producer.produce("orders", str(number * PARTITIONS + partition), partition=partition, on_delivery=delivered)
+                request = self.history.send(1, partition, first + partition)
+                producer.produce("orders", str(first + partition), partition=partition, on_delivery=partial(delivered, request))
             producer.poll(0)
             time.sleep(SEND_INTERVAL)
 
@@ -167,43 +152,32 @@ class Applications:
 
         self.await_all(seconds, lambda: [name for name, partitions in self.progress.items() if not all(map(has_progressed, partitions))])
 
-    def verify(self, seconds: float) -> None:
+    def verify(self, checker: str, seconds: float) -> None:
         """Reads all topics from their beginning, while the applications go on."""
-        acknowledged = set(self.acknowledged)
+        acknowledged, until = set(self.acknowledged), self.history.seq
         handled = self.consumed | {"pipeline": self.copied}
         self.await_all(seconds, lambda: [name for name, values in handled.items() if not acknowledged <= values])
         # A transaction is sure to be visible only once the next one has been committed.
         self.await_progress(seconds)
-        topics: dict[str, list[bytes]] = {}
+        records: list[Message] = []
+
+        def stored(topic: str) -> list[int]:
+            return [number_in(it) // (2 if topic == "doubles" else 1) for it in records if it.topic() == topic]
 
         def lagging() -> list[str]:
-            topics.update(self.read(TOPICS))
-            topics["doubles"] = [b"%d" % (int(value) // 2) for value in topics["doubles"]]
-            return [] if acknowledged <= set(topics["doubles"]) else ["seawall-copier"]
+            records[:] = read_committed(self.plain, TOPICS, CALL_TIMEOUT)
+            return [] if acknowledged <= set(stored("doubles")) else ["seawall-copier"]
 
         self.await_all(seconds, lagging)
-        for topic, values in topics.items():
-            stored = Counter(values)
-            lost, repeated = acknowledged - set(stored), [value for value, count in stored.items() if count > 1]
-            if lost or repeated or self.errors:
-                raise Failure(f"{topic}: {len(lost)} acknowledged records are lost, {len(repeated)} are stored twice. {self.errors}")
-
-    def read(self, topics: list[str]) -> dict[str, list[bytes]]:
-        settings = {"group.id": "audit", "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 10}
-        consumer = Consumer(self.plain | settings)
-        consumer.assign([TopicPartition(topic, partition, 0) for topic in topics for partition in range(PARTITIONS)])
-        values: dict[str, list[bytes]] = {topic: [] for topic in topics}
-        ended: set[tuple[str | None, int | None]] = set()
-        while len(ended) < len(topics) * PARTITIONS:
-            message = consumer.poll(CALL_TIMEOUT)
-            if message is None:
-                raise Failure(f"only these partitions can be read to their end: {ended}")
-            if message.error():
-                ended.add((message.topic(), message.partition()))
-            else:
-                values[message.topic() or ""].append(message.value() or b"")
-        consumer.close()
-        return values
+        expect("the applications' errors", self.errors, [])
+        for topic in ("copies", "doubles"):
+            expect_once(topic, stored(topic), [*stored(topic), *acknowledged])
+        # What was acknowledged later may or may not have been read.
+        events = [event for event in self.history.events() if event["seq"] <= until or "Invoke" in event["body"]]
+        audit = Audit(self.history.path.with_name("orders.history"), events)
+        for key in range(PARTITIONS):
+            audit.polled(key, [(it.offset() or 0, number_in(it)) for it in records if (it.topic(), it.partition()) == ("orders", key)])
+        audit.judge(checker)
 
 
 def copy_in_transaction(consumer: Consumer, producer: Producer, messages: list[Message]) -> bool:
@@ -212,14 +186,11 @@ def copy_in_transaction(consumer: Consumer, producer: Producer, messages: list[M
     try:
         for message in messages:
             producer.produce("copies", message.value(), partition=message.partition() or 0)
-        offsets = consumer.position(consumer.assignment())
-        persistently(lambda: producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), CALL_TIMEOUT))
+        send_offsets(producer, consumer, CALL_TIMEOUT)
         persistently(lambda: producer.commit_transaction(CALL_TIMEOUT))
         return True
     except KafkaException as error:
         if error.args[0].fatal():
             raise
-    persistently(lambda: producer.abort_transaction(CALL_TIMEOUT))
-    for partition in consumer.committed(consumer.assignment(), CALL_TIMEOUT):
-        consumer.seek(TopicPartition(partition.topic, partition.partition, partition.offset if partition.offset >= 0 else OFFSET_BEGINNING))
+    abort_and_rewind(producer, consumer, CALL_TIMEOUT)
     return False

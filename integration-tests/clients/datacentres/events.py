@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 
-from cluster import Cluster, Node
-from network import run
+from testkit.checks import run
+from testkit.sites import Node, Sites
 
 # How long the operator of two data centres takes to decide. Nothing can happen meanwhile, so a short time shows as much as a long one.
 OPERATOR_SECONDS = 4
@@ -22,14 +22,14 @@ def site(dc: int) -> list[str]:
 
 
 @contextmanager
-def killed(cluster: Cluster, nodes: list[Node]) -> Iterator[None]:
+def killed(cluster: Sites, nodes: list[Node]) -> Iterator[None]:
     cluster.kill(nodes)
     yield
     cluster.start(nodes)
 
 
 @contextmanager
-def cut(cluster: Cluster, these: list[str], those: list[str], both_ways: bool = True) -> Iterator[None]:
+def cut(cluster: Sites, these: list[str], those: list[str], both_ways: bool = True) -> Iterator[None]:
     cluster.network.cut(these, those, both_ways)
     try:
         yield
@@ -37,20 +37,20 @@ def cut(cluster: Cluster, these: list[str], those: list[str], both_ways: bool = 
         cluster.network.heal()
 
 
-def kill_rack(cluster: Cluster, victim: Node) -> AbstractContextManager[None]:
+def kill_rack(cluster: Sites, victim: Node) -> AbstractContextManager[None]:
     return killed(cluster, [node for node in cluster.nodes(victim.dc) if node.rack == victim.rack])
 
 
-def kill_dc(cluster: Cluster, victim: Node) -> AbstractContextManager[None]:
+def kill_dc(cluster: Sites, victim: Node) -> AbstractContextManager[None]:
     return killed(cluster, cluster.nodes(victim.dc))
 
 
-def cut_dc(cluster: Cluster, victim: Node) -> AbstractContextManager[None]:
+def cut_dc(cluster: Sites, victim: Node) -> AbstractContextManager[None]:
     return cut(cluster, site(victim.dc), [network for dc in range(4) if dc != victim.dc for network in site(dc)])
 
 
 @contextmanager
-def freeze_dc(cluster: Cluster, victim: Node) -> Iterator[None]:
+def freeze_dc(cluster: Sites, victim: Node) -> Iterator[None]:
     for node in cluster.nodes(victim.dc):
         node.send(signal.SIGSTOP)
     yield
@@ -58,20 +58,20 @@ def freeze_dc(cluster: Cluster, victim: Node) -> Iterator[None]:
         node.send(signal.SIGCONT)
 
 
-def cut_link(cluster: Cluster, victim: Node) -> AbstractContextManager[None]:
+def cut_link(cluster: Sites, victim: Node) -> AbstractContextManager[None]:
     return cut(cluster, site(victim.dc), site(3 - victim.dc))
 
 
-def cut_link_one_way(cluster: Cluster, victim: Node) -> AbstractContextManager[None]:
+def cut_link_one_way(cluster: Sites, victim: Node) -> AbstractContextManager[None]:
     return cut(cluster, site(victim.dc), site(3 - victim.dc), both_ways=False)
 
 
-def cut_leader(cluster: Cluster, victim: Node) -> AbstractContextManager[None]:
+def cut_leader(cluster: Sites, victim: Node) -> AbstractContextManager[None]:
     return cut(cluster, [victim.address], [broker.address for broker in cluster.brokers if broker is not victim])
 
 
 @contextmanager
-def hang_syncs(_: Cluster, victim: Node) -> Iterator[None]:
+def hang_syncs(_: Sites, victim: Node) -> Iterator[None]:
     assert victim.process
     calls = "fsync,fdatasync"
     delay = ["-e", f"trace={calls}", "-e", f"inject={calls}:delay_enter=600s"]
@@ -84,7 +84,7 @@ def hang_syncs(_: Cluster, victim: Node) -> Iterator[None]:
 
 
 @contextmanager
-def fill_disk(_: Cluster, victim: Node) -> Iterator[None]:
+def fill_disk(_: Sites, victim: Node) -> Iterator[None]:
     assert victim.folder.is_mount(), "only a file system that was made for this run is filled"
     space, filler = os.statvfs(victim.folder), victim.folder / "filler"
     run("fallocate", "--length", str(space.f_bavail * space.f_frsize - 2**21), str(filler))
@@ -93,7 +93,7 @@ def fill_disk(_: Cluster, victim: Node) -> Iterator[None]:
 
 
 @contextmanager
-def freeze_disk(_: Cluster, victim: Node) -> Iterator[None]:
+def freeze_disk(_: Sites, victim: Node) -> Iterator[None]:
     assert victim.folder.is_mount(), "only a file system that was made for this run is frozen"
     run("fsfreeze", "--freeze", str(victim.folder))
     try:
@@ -105,7 +105,7 @@ def freeze_disk(_: Cluster, victim: Node) -> Iterator[None]:
 @dataclass(frozen=True)
 class Event:
     layout: str
-    fault: Callable[[Cluster, Node], AbstractContextManager[None]]
+    fault: Callable[[Sites, Node], AbstractContextManager[None]]
     goal_seconds: float
     is_silent: bool = False  # Clients get no answer and no error, so they need the documented settings.
     needs_small_disk: bool = False
@@ -116,7 +116,7 @@ class Event:
     def least_seconds(self) -> float:
         return UNCLEAN_SECONDS if self.is_silent or self.is_held else CLEAN_SECONDS
 
-    def operate(self, cluster: Cluster, victim: Node) -> float | None:
+    def operate(self, cluster: Sites, victim: Node) -> float | None:
         """Does what this layout needs an operator for, and returns when the command was given."""
         if self.layout != "2dc":
             return None

@@ -8,10 +8,10 @@ import time
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from cluster import Cluster
 from confluent_kafka import KafkaError, Message, Producer
 from confluent_kafka.admin import AdminClient
-from network import Failure, wait_for
+from testkit.checks import Failure, wait_for
+from testkit.sites import Sites
 
 PARTITIONS = 36
 RECORD = b"x" * 10_000
@@ -111,7 +111,7 @@ def deviation(shares: list[int]) -> float:
     return max(abs(share - mean) for share in shares) / mean
 
 
-def await_balance(cluster: Cluster, watch: Watch) -> None:
+def await_balance(cluster: Sites, watch: Watch) -> None:
     """Waits until the balancer has moved something and says that it is done, and every partition has its preferred leader."""
     asked = 0.0
 
@@ -140,10 +140,10 @@ def explain(moving: list[Delivery], changes: list[tuple[float, int]], baseline: 
     )
 
 
-def grow(cluster: Cluster, quiet_seconds: float) -> dict[str, tuple[float, float]]:
+def grow(cluster: Sites, quiet_seconds: float) -> dict[str, tuple[float, float]]:
     """Returns each figure with its goal. Once the balancer says that it is done, nothing may move for `quiet_seconds`."""
     cluster.command(f"topic create orders --partitions {PARTITIONS}")
-    load, watch = Load(cluster.bootstrap()), Watch(cluster.bootstrap())
+    load, watch = Load(cluster.bootstrap), Watch(cluster.bootstrap)
     cluster.add_brokers([(1, 2), (2, 2), (3, 2)])
     added = time.monotonic()
     await_balance(cluster, watch)

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from events import ALL_CLIENTS, EVENTS
+from testkit.report import parse
 
 # Nothing in a trial reaches the machine's network, and none of its processes or mounts outlives it.
 ISOLATED = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--fork", "--kill-child"]
@@ -22,22 +23,17 @@ Figures = dict[str, tuple[float, float]]  # Each figure with its goal.
 def arguments() -> argparse.Namespace:
     names = [*EVENTS, "grow"]
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("events", nargs="*", metavar="EVENT", help=f"{', '.join(names)}; by default all but {ALL_CLIENTS}")
-    parser.add_argument("--program", required=True)
-    parser.add_argument("--wan", required=True, help="the program seawall-network")
+    parser.add_argument("--wan", required=True, help="the program seawall-network, with seawall-check beside it")
     parser.add_argument("--copier", help="the program seawall-copier; by default the one beside seawall-network")
     parser.add_argument("--probes", help=f"the folder with the programs in Java and Go that {ALL_CLIENTS} needs")
     parser.add_argument("--runs", type=int, default=10, help="runs of each event")
-    parser.add_argument("--outcomes-only", action="store_true", help="missed goals for figures do not change the exit code")
     parser.add_argument("--default-clients", action="store_true", help="clients keep their default settings in all events")
     parser.add_argument("--no-return", action="store_true", help="do not wait for health, and start a new cluster for each run")
     parser.add_argument("--patience", type=float, default=90, help="seconds that the applications may pause")
     parser.add_argument("--quiet-seconds", type=float, default=600, help="how long nothing may move at the end of grow")
     parser.add_argument("--verbose", action="store_true", help="print what health says during the failure, and keep the logs")
     parser.add_argument("--debug", metavar="CONTEXTS", help="librdkafka's debug contexts for the transactional producer, such as eos,broker")
-    options = parser.parse_args()
-    for unknown in set(options.events) - set(names):
-        parser.error(f"there is no event {unknown}; the events are: {', '.join(names)}")
+    options = parse(parser, names, f"by default all but {ALL_CLIENTS}")
     options.events = options.events or [name for name in names if name != ALL_CLIENTS]
     options.copier = options.copier or str(Path(options.wan).with_name("seawall-copier"))
     return options

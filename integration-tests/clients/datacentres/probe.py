@@ -7,8 +7,10 @@ import sys
 import threading
 import time
 
-from applications import CALL_TIMEOUT, DOCUMENTED, DOCUMENTED_FOR_CONSUMERS, DOCUMENTED_FOR_TRANSACTIONS, PARTITIONS, Settings, persistently
+from applications import CALL_TIMEOUT, DOCUMENTED, DOCUMENTED_FOR_CONSUMERS, DOCUMENTED_FOR_TRANSACTIONS, PARTITIONS
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer
+from testkit.cluster import Settings
+from testkit.records import persistently
 
 INTERVAL = 0.1
 

@@ -12,11 +12,13 @@ from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 
-from applications import CALL_TIMEOUT, PARTITIONS, java_hash, persistently
-from cluster import Cluster, Node
+from applications import CALL_TIMEOUT, PARTITIONS
 from confluent_kafka import Consumer, Producer, TopicPartition
 from events import UNCLEAN_SECONDS, cut_dc
-from network import wait_for
+from testkit.checks import wait_for
+from testkit.cluster import coordinating_partition
+from testkit.records import persistently
+from testkit.sites import Node, Sites
 
 APPLICATIONS = {"producer": PARTITIONS, "group": PARTITIONS, "transactions": 1}
 # The longest pause that docs/operations/client-failover.md aims at. Without its settings, the goal is that no transaction times out.
@@ -51,15 +53,15 @@ def create_internal_topics(brokers: str) -> None:
     persistently(lambda: producer.init_transactions(CALL_TIMEOUT))
 
 
-def coordinated_by(cluster: Cluster, victim: Node, topic: str) -> Iterator[str]:
+def coordinated_by(cluster: Sites, victim: Node, topic: str) -> Iterator[str]:
     partitions = cluster.partitions()[topic]
     names = (f"probe-{number}" for number in range(10_000))
-    return (name for name in names if partitions[java_hash(name) % len(partitions)].leader == victim.id)
+    return (name for name in names if partitions[coordinating_partition(name, len(partitions))].leader == victim.id)
 
 
-def silence(cluster: Cluster, victim: Node, options: argparse.Namespace) -> dict[str, tuple[float, float]]:
+def silence(cluster: Sites, victim: Node, options: argparse.Namespace) -> dict[str, tuple[float, float]]:
     """Returns each pause with its goal. A pause that has not ended when the patience does is returned as it is then."""
-    create_internal_topics(cluster.bootstrap())
+    create_internal_topics(cluster.bootstrap)
     groups, ids = (coordinated_by(cluster, victim, topic) for topic in ("__consumer_offsets", "__transaction_state"))
     programs = {
         "librdkafka": [sys.executable, str(Path(__file__).with_name("probe.py"))],
@@ -67,7 +69,7 @@ def silence(cluster: Cluster, victim: Node, options: argparse.Namespace) -> dict
         "franz-go": [f"{options.probes}/franz-go"],
     }
     probes = {
-        (client, kind): Probe([*program, cluster.bootstrap(), next(groups), next(ids), kind])
+        (client, kind): Probe([*program, cluster.bootstrap, next(groups), next(ids), kind])
         for (client, program), kind in itertools.product(programs.items(), GOAL_SECONDS)
     }
 

@@ -9,20 +9,23 @@ import os
 import sys
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
-from applications import COORDINATED, PARTITIONS, TOPICS, Applications, java_hash
-from cluster import Cluster, Node
+from applications import COORDINATED, PARTITIONS, TOPICS, Applications
 from events import ALL_CLIENTS, EVENTS, Event, cut_link, cut_link_one_way
 from growth import grow
-from network import Failure, Network, wait_for
 from silence import silence
+from testkit.checks import Failure, wait_for
+from testkit.cluster import coordinating_partition
+from testkit.network import Network
+from testkit.sites import Node, Sites
 
 # Partitions that make one site the one with more leaders.
 BALLAST = 12
 NO_LEADER = -1
 
 
-def choose_victim(cluster: Cluster, event: Event, number: int) -> Node:
+def choose_victim(cluster: Sites, event: Event, number: int) -> Node:
     """A broker. Even runs take one beside the active controller, and odd runs one in another data centre."""
     if event.needs_small_disk:
         return cluster.brokers[0]
@@ -30,10 +33,10 @@ def choose_victim(cluster: Cluster, event: Event, number: int) -> Node:
     return min(cluster.brokers, key=lambda broker: ((broker.dc == active.dc) == bool(number % 2), broker.rack != active.rack))
 
 
-def make_worst_case(cluster: Cluster, event: Event, victim: Node) -> None:
+def make_worst_case(cluster: Sites, event: Event, victim: Node) -> None:
     """Undoes the elections of earlier runs, and makes the victim the coordinator of all applications."""
     partitions = cluster.partitions()
-    for topic, number in {(topic, java_hash(name) % len(partitions[topic])) for topic, name in COORDINATED}:
+    for topic, number in {(topic, coordinating_partition(name, len(partitions[topic]))) for topic, name in COORDINATED}:
         replicas = [cluster.brokers[id - 1] for id in partitions[topic][number].replicas]
         if replicas[0] is not victim:
             replicas.remove(victim if victim in replicas else next(broker for broker in replicas if broker.dc == victim.dc))
@@ -47,12 +50,12 @@ def make_worst_case(cluster: Cluster, event: Event, victim: Node) -> None:
         if cluster.attempt("partition elect").returncode:
             return False
         now = cluster.partitions()
-        return all(now[topic][java_hash(name) % len(now[topic])].leader == victim.id for topic, name in COORDINATED)
+        return all(now[topic][coordinating_partition(name, len(now[topic]))].leader == victim.id for topic, name in COORDINATED)
 
     wait_for("the preferred replicas lead", 60, is_arranged)
 
 
-def end_hold(cluster: Cluster) -> None:
+def end_hold(cluster: Sites) -> None:
     """Restarts the brokers that have given way, so that they are taken back without a wait."""
     leaders: set[int] = set()
 
@@ -66,12 +69,12 @@ def end_hold(cluster: Cluster) -> None:
     cluster.restart([broker for broker in cluster.brokers if broker.id not in leaders])
 
 
-def summary(cluster: Cluster) -> tuple[bool, str]:
+def summary(cluster: Sites) -> tuple[bool, str]:
     health = cluster.attempt("cluster health")
     return health.returncode == 0, (health.stdout + health.stderr).strip()
 
 
-def try_event(cluster: Cluster, applications: Applications, event: Event, number: int, options: argparse.Namespace) -> dict[str, float]:
+def try_event(cluster: Sites, applications: Applications, event: Event, number: int, options: argparse.Namespace) -> dict[str, float]:
     victim = choose_victim(cluster, event, number)
     make_worst_case(cluster, event, victim)
     applications.await_progress(options.patience)
@@ -91,11 +94,11 @@ def try_event(cluster: Cluster, applications: Applications, event: Event, number
         if event.is_held and number > 0:
             end_hold(cluster)
         wait_for("the cluster is healthy again", 120, lambda: summary(cluster)[0], pause=0.2)
-    applications.verify(options.patience)
+    applications.verify(str(Path(options.wan).with_name("seawall-check")), options.patience)
     return pauses
 
 
-def runs(cluster: Cluster, name: str, first: int, options: argparse.Namespace) -> Iterator[dict[str, tuple[float, float]]]:
+def runs(cluster: Sites, name: str, first: int, options: argparse.Namespace) -> Iterator[dict[str, tuple[float, float]]]:
     if name == "grow":
         yield grow(cluster, options.quiet_seconds)
         return
@@ -105,7 +108,7 @@ def runs(cluster: Cluster, name: str, first: int, options: argparse.Namespace) -
     if name == ALL_CLIENTS:
         yield silence(cluster, choose_victim(cluster, event, first), options)
         return
-    applications = Applications(cluster.bootstrap(), options.copier, event.is_silent and not options.default_clients, options.debug)
+    applications = Applications(cluster, options.copier, event.is_silent and not options.default_clients, options.debug)
     applications.await_progress(60)
     for number in range(first, first + 1 if options.no_return else options.runs):
         yield {what: (pause, event.goal_seconds) for what, pause in try_event(cluster, applications, event, number, options).items()}
@@ -114,7 +117,7 @@ def runs(cluster: Cluster, name: str, first: int, options: argparse.Namespace) -
 def main(name: str, first: int, options: argparse.Namespace) -> int:
     event = EVENTS.get(name)
     small_disk = 1 if event and event.needs_small_disk else None
-    cluster = Cluster(options.program, Network(options.wan), event.layout if event else "3dc-small", small_disk)
+    cluster = Sites(options.program, Network(options.wan), event.layout if event else "3dc-small", small_disk)
     has_passed = False
     try:
         for figures in runs(cluster, name, first, options):

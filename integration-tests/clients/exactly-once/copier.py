@@ -7,21 +7,12 @@ its transaction. If another producer has its id, or the client cannot go on, it 
 import select
 import sys
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer
+from confluent_kafka import Consumer, KafkaException, Producer
+from testkit.records import abort_and_rewind, persistently, send_offsets
 
 RECORDS = 500  # of a transaction, at most
 ABORTED = 20  # Every so many transactions, one is aborted on purpose.
 TIMEOUT = 10
-
-
-def persistently(call, *arguments):
-    """Calls again after temporary errors."""
-    while True:
-        try:
-            return call(*arguments)
-        except KafkaException as error:
-            if not error.args[0].retriable():
-                raise
 
 
 class Copier:
@@ -41,20 +32,12 @@ class Copier:
         self.producer.begin_transaction()
         for message in messages:
             self.producer.produce(self.target, str(2 * int(message.value())), message.key())
-        offsets = self.consumer.position(self.consumer.assignment())
-        persistently(self.producer.send_offsets_to_transaction, offsets, self.consumer.consumer_group_metadata(), TIMEOUT)
+        send_offsets(self.producer, self.consumer, TIMEOUT)
         self.ended += 1
         if self.ended % ABORTED == 0:
-            self.undo()
+            abort_and_rewind(self.producer, self.consumer, TIMEOUT)
         else:
             persistently(self.producer.commit_transaction, TIMEOUT)
-
-    def undo(self):
-        """Ends the transaction, and goes back to where the last one has ended."""
-        persistently(self.producer.abort_transaction, TIMEOUT)
-        for partition in persistently(self.consumer.committed, self.consumer.assignment(), TIMEOUT):
-            partition.offset = partition.offset if partition.offset >= 0 else OFFSET_BEGINNING
-            self.consumer.seek(partition)
 
     def run(self):
         while not select.select([sys.stdin], [], [], 0)[0]:
@@ -66,7 +49,7 @@ class Copier:
             except KafkaException as error:
                 if not error.args[0].txn_requires_abort():
                     raise
-                self.undo()
+                abort_and_rewind(self.producer, self.consumer, TIMEOUT)
         self.consumer.close()
 
 

@@ -8,22 +8,21 @@ import itertools
 import math
 import pathlib
 import random
-import signal
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
-from systems import PARTITIONS, Seawall, wait_until
+from testkit.cluster import PARTITIONS, coordinating_partition
+from testkit.report import scratch
+from testkit.seawall import Dev
 
 HERE = pathlib.Path(__file__).parent
 STEP = 0.02  # Seconds between two turns of the writer.
 PROGRAMS = 2  # that copy from one topic to the next
 DOWN = 2  # For how many seconds a node or program is gone, at most.
 PATIENCE = 120  # for the last records
-COORDINATED = 50  # Partitions of the internal topics.
 # How many seconds after the death of a member its group gives its partitions to others.
 SESSIONS = {"librdkafka": 6, "java": 6, "seawall": 45}
 
@@ -155,25 +154,6 @@ class Copier:
             print(f"{self.name} could not end its last transaction")
 
 
-class Cluster(Seawall):
-    def coordinator(self, topic, name):
-        """The broker that coordinates a name: Java's hash of that selects a partition."""
-        number = 0
-        for letter in name.encode():
-            number = (31 * number + letter) & 0xFFFFFFFF
-
-        def leader():
-            return self.admin.list_topics(topic, timeout=PATIENCE).topics[topic].partitions[(number & 0x7FFFFFFF) % COORDINATED].leader
-
-        wait_until(f"{name} has a coordinator", lambda: leader() >= 0)
-        return leader()
-
-    def restart(self, node, seconds):
-        self.dev("kill", node)
-        time.sleep(seconds)
-        self.dev("start", node)
-
-
 class Faults:
     """Kills one thing after the other."""
 
@@ -185,12 +165,16 @@ class Faults:
             "a coordinator of transactions": lambda: self.coordinator("__transaction_state", random.choice(copiers).name),
             "a controller": lambda: f"controller-{random.randint(1, 3)}",
             "a coordinator of groups": lambda: self.coordinator("__consumer_offsets", random.choice(copiers).source),
-            "a broker": lambda: f"broker-{random.choice(list(cluster.brokers))}",
+            "a broker": lambda: f"broker-{random.randint(1, 3)}",
         }
         self.nodes = itertools.cycle(nodes.items())
 
     def coordinator(self, topic, name):
-        return f"broker-{self.cluster.coordinator(topic, name)}"
+        def leader():
+            leaders = self.cluster.leaders(topic)
+            return max(0, leaders[coordinating_partition(name, len(leaders))])
+
+        return f"broker-{self.cluster.wait(f'{name} has a coordinator', leader)}"
 
     def quiet_for(self, sessions):
         """The copiers in whose groups no member has died for so many sessions."""
@@ -209,7 +193,9 @@ class Faults:
             # A new coordinator gives dead members another session. If that went on, nobody would ever get their partitions.
             if any(node == self.coordinator("__consumer_offsets", copier.source) for copier in self.copiers if copier not in noticed):
                 return
-            self.cluster.restart(node, random.uniform(0, DOWN))
+            self.cluster.dev("kill", node)
+            time.sleep(random.uniform(0, DOWN))
+            self.cluster.dev("start", node)
         self.counts[kind] += 1
 
 
@@ -248,7 +234,7 @@ def watch(cluster, writer, copiers, readers):
     reading.start()
     writer.start()
     begin = time.monotonic()
-    wait_until("the first records have come through", lambda: all(reader.read for reader in readers))
+    cluster.wait("the first records have come through", lambda: all(reader.read for reader in readers))
     while writer.is_alive() or not faults.counts:
         faults.next()
         for copier in copiers:
@@ -294,10 +280,8 @@ def main():
     parser.add_argument("--dev", action="append", default=[], metavar="OPTION", help="an option of `seawall dev`, such as --dev=--port-base=20000")
     parser.add_argument("--java", type=pathlib.Path, required=True, metavar="DIR", help="the classes for Java")
     options = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # So that the cluster is removed.
-    with tempfile.TemporaryDirectory(prefix="seawall-exactly-once-") as folder:
-        with Cluster(pathlib.Path(folder) / "run", None, {}, options.program.resolve(), options.dev) as cluster:
-            passed = run(cluster, options)
+    with scratch("exactly-once") as folder, Dev(options.program, folder, *options.dev) as cluster:
+        passed = run(cluster, options)
     sys.exit(0 if passed else "\nexactly-once: records were lost or repeated")
 
 

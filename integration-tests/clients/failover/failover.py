@@ -3,17 +3,17 @@ a record is missed, if one is read again after it was committed, or if something
 
 import argparse
 import json
-import os
 import pathlib
-import signal
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 
 from confluent_kafka import Producer
-from systems import PARTITIONS, Seawall, wait_until
+from testkit.checks import wait_for
+from testkit.cluster import PARTITIONS
+from testkit.report import scratch
+from testkit.seawall import Dev, crash
 
 MEMBERS = 4
 # The group of each protocol. Their names have the same hash, so they always have the same coordinator.
@@ -152,11 +152,7 @@ def follow(members):
     return read_at, repeated
 
 
-class Cluster(Seawall):
-    def pid(self, broker):
-        nodes = json.loads(self.dev("status", "-o", "json"))
-        return next(node["pid"] for node in nodes if (node["role"], node["id"]) == ("broker", broker))
-
+class Cluster(Dev):
     def coordinator(self, group):
         return self.admin.describe_consumer_groups([group])[group].result().coordinator.id
 
@@ -170,11 +166,10 @@ class Cluster(Seawall):
 
 def kill(pids, faults, writer):
     """Kills these processes, and waits until each group has overcome its fault. Returns the faults."""
-    for pid in pids:
-        os.kill(pid, signal.SIGKILL)
+    crash(pids)
     for fault in faults:
         fault.has_happened(writer)
-    wait_until(f"all is read and committed again after the {faults[0].name} was killed", lambda: all(map(Fault.is_overcome, faults)))
+    wait_for(f"all is read and committed again after the {faults[0].name} was killed", 120, lambda: all(map(Fault.is_overcome, faults)))
     time.sleep(SETTLED)
     for fault in faults:
         fault.end = time.monotonic()
@@ -191,7 +186,7 @@ def kill_all(cluster, topic, writer, groups):
         touched = cluster.led_by(broker, topic)
         return kill([cluster.pid(broker)], [Fault(name, touched, members, limits) for members in survivors], writer)
 
-    wait_until("all partitions have a reader, and all members commit", lambda: all(map(is_ready, groups.values())))
+    cluster.wait("all partitions have a reader, and all members commit", lambda: all(map(is_ready, groups.values())))
     victims = [max(members, key=lambda member: len(member.owned)) for members in groups.values()]
     survivors = [[member for member in members if member not in victims] for members in groups.values()]
     deaths = [Fault("member", victim.owned, members, (SESSION + REBALANCED, None, PAUSE)) for victim, members in zip(victims, survivors)]
@@ -199,11 +194,11 @@ def kill_all(cluster, topic, writer, groups):
 
     any_group = GROUPS[next(iter(groups))]
     coordinator = cluster.coordinator(any_group)
-    others = [broker for broker in cluster.brokers if broker != coordinator]
+    others = [broker for broker in (1, 2, 3) if broker != coordinator]
     broker = max(others, key=lambda broker: len(cluster.led_by(broker, topic)))
     faults.append(kill_broker("broker", broker, (None, None, PAUSE)))
     cluster.dev("start", f"broker-{broker}")
-    wait_until("all replicas are in sync", lambda: cluster.is_in_sync(topic) and cluster.is_in_sync(OFFSETS))
+    cluster.wait("all replicas are in sync", lambda: cluster.is_in_sync(topic) and cluster.is_in_sync(OFFSETS))
 
     faults.append(kill_broker("coordinator", cluster.coordinator(any_group), (None, COMMITS, PAUSE)))
     return dict(zip(groups, zip(*faults)))
@@ -260,10 +255,8 @@ def main():
     parser.add_argument("--program", type=pathlib.Path, required=True, metavar="FILE", help="the program seawall")
     parser.add_argument("--outcomes-only", action="store_true", help="only print how long everything takes")
     options = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # So that the cluster is removed.
-    with tempfile.TemporaryDirectory(prefix="seawall-failover-") as folder:
-        with Cluster(pathlib.Path(folder) / "groups", None, {}, options.program.resolve()) as cluster:
-            passed = run(cluster, [options.protocol] if options.protocol else GROUPS, options.outcomes_only)
+    with scratch("failover") as folder, Cluster(options.program, folder) as cluster:
+        passed = run(cluster, [options.protocol] if options.protocol else GROUPS, options.outcomes_only)
     sys.exit(0 if passed else "\nfailover: a limit was exceeded, or records were lost or repeated")
 
 

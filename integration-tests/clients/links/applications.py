@@ -18,14 +18,17 @@ import subprocess
 import sys
 import threading
 import time
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from itertools import pairwise
 from pathlib import Path
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
-from regions import LINK, Dev, Failure, Regions, wait_for
+from regions import Regions
+from testkit.checks import Failure, difference, expect_once, wait_for
+from testkit.cluster import Cluster
+from testkit.records import number_in, read_committed
+from testkit.seawall import LINK
 
 CLIENTS = ["java", "librdkafka", "franz-go"]
 GROUPS = ["group", "new-group"]
@@ -47,15 +50,15 @@ def program(options: argparse.Namespace, client: str) -> list[str]:
 class Application:
     """One process. Its name is that of its client."""
 
-    def __init__(self, options: argparse.Namespace, regions: Dev, client: str, brokers: str, source: str, roles: list[str], first: int = 0):
+    def __init__(self, options: argparse.Namespace, cluster: Cluster, client: str, brokers: str, source: str, roles: list[str], first: int = 0):
         self.client, self.roles = client, roles
         self.times: dict[str, list[float]] = defaultdict(list)
         self.numbers: dict[str, list[int]] = defaultdict(list)
         self.errors: dict[str, list[str]] = defaultdict(list)
         self.ends: dict[str, str] = {}
-        self.log = (regions.folder / f"{client}.log").open("a", buffering=1)
+        self.log = (cluster.folder / f"{client}.log").open("a", buffering=1)
         command = [*program(options, client), brokers, source, client, str(first), *roles]
-        environment = os.environ | {"TMPDIR": str(regions.folder), "LOGIN": json.dumps(regions.login)}
+        environment = os.environ | {"TMPDIR": str(cluster.folder), "LOGIN": json.dumps(cluster.security)}
         environment |= {"DEBUG": "1"} if options.debug else {}
         self.process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.log, text=True)
         self.listener = threading.Thread(target=self.listen, daemon=True)
@@ -123,21 +126,21 @@ def await_progress(applications: Iterable[Application], seconds: float) -> None:
 
 def create_topics(regions: Regions, region: str, topics: Iterable[str]) -> None:
     for topic in topics:
-        regions.command(region, f"topic create {topic} --partitions {PARTITIONS}")
+        regions[region].command(f"topic create {topic} --partitions {PARTITIONS}")
 
 
 @contextmanager
 def all_clients(options: argparse.Namespace, regions: Regions, knows_both: bool) -> Iterator[list[Application]]:
     """All roles of each client, with topics of their own in east. Clients that know both regions need the mirror to redirect them."""
     create_topics(regions, "east", (f"{client}.{topic}" for client in CLIENTS for topic in ("in", "left", "right")))
-    brokers = regions.bootstrap("east", "west") if knows_both else regions.bootstrap("east")
+    brokers = ",".join(regions[name].bootstrap for name in (regions if knows_both else ["east"]))
     if knows_both:
-        regions.command("west", f"link alter {LINK} --redirect")
-    regions.await_mirror("west", 3 * len(CLIENTS))
+        regions["west"].command(f"link alter {LINK} --redirect")
+    regions["west"].await_mirror(3 * len(CLIENTS))
     applications: list[Application] = []
     try:
         for client in CLIENTS:
-            applications.append(Application(options, regions, client, brokers, f"{client}.in", ROLES))
+            applications.append(Application(options, regions["east"], client, brokers, f"{client}.in", ROLES))
             # On few cores, Java takes long to start beside the others.
             wait_for(f"{client} has started", options.patience, lambda: bool(applications[-1].times["producer"]))
         await_progress(applications, options.patience)
@@ -147,49 +150,21 @@ def all_clients(options: argparse.Namespace, regions: Regions, knows_both: bool)
             application.kill()
 
 
-def committed(brokers: str, topics: list[str], login: dict[str, str] | None = None) -> dict[str, list[tuple[bytes | None, int]]]:
+def committed(cluster: Cluster, topics: list[str]) -> dict[str, list[tuple[bytes | None, int]]]:
     """The key and the number of each record in these topics, without those of open and aborted transactions."""
-    settings = {"bootstrap.servers": brokers, "group.id": "checker", "enable.auto.commit": False, "enable.partition.eof": True}
-    consumer = Consumer(settings | {"fetch.wait.max.ms": 10, "log_level": 0} | (login or {}))
-    left = {(topic, partition) for topic in topics for partition in range(PARTITIONS)}
-    consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for topic, partition in left])
-    records: dict[str, list[tuple[bytes | None, int]]] = {topic: [] for topic in topics}
-
-    def has_all() -> bool:
-        for message in consumer.consume(100_000, 0.05):
-            topic, error = message.topic() or "", message.error()
-            if not error:
-                records[topic].append((message.key(), int(message.value() or b"")))
-            elif error.code() == KafkaError._PARTITION_EOF:
-                left.discard((topic, message.partition() or 0))
-        return not left
-
-    try:
-        wait_for(lambda: f"the ends of {sorted(left)}", 30, has_all, 0)
-    finally:
-        consumer.close()
-    return records
+    records = read_committed(cluster.client, topics, 30)
+    return {topic: [(it.key(), number_in(it)) for it in records if it.topic() == topic] for topic in topics}
 
 
-def difference(what: str, found: Iterable[int], expected: Iterable[int]) -> str | None:
-    """What is wrong, unless each expected number is found once, and no other."""
-    counts, wanted = Counter(found), Counter(set(expected))
-    surplus, missing = sorted(counts - wanted), sorted(wanted - counts)
-    if surplus or missing:
-        return f"{what} lacks {len(missing)} numbers {missing[:5]}, and has {len(surplus)} too often {surplus[:5]}"
-    return None
-
-
-def await_exact(brokers: str, source: str, clients: list[str], seconds: float, login: dict[str, str] | None = None) -> list[int]:
+def await_exact(cluster: Cluster, source: str, clients: list[str], seconds: float) -> list[int]:
     """Waits until the pipelines have copied each number of the source once, and returns those. Nobody may be producing."""
     outputs = [f"{client}.{side}" for client in clients for side in ("left", "right")]
-    numbers = [number for _, number in committed(brokers, [source], login)[source]]
-    if twice := difference(source, numbers, numbers):
-        raise Failure(twice)
+    numbers = [number for _, number in committed(cluster, [source])[source]]
+    expect_once(source, numbers, numbers)
     wrong: list[str] = []
 
     def is_exact() -> bool:
-        copies = committed(brokers, outputs, login)
+        copies = committed(cluster, outputs)
         wrong[:] = filter(None, (difference(topic, (number for _, number in copies[topic]), numbers) for topic in outputs))
         return not wrong
 

@@ -11,8 +11,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 import apache
-from meters import Growth, Writer, cpu_meter, fill, pids, process_meter, threads, without_syncs
-from regions import LINK, PORT_BASE, Failure, Figure, Regions, started
+from regions import PORT_BASE, Regions, started, without_syncs
+from testkit.checks import Failure
+from testkit.records import Growth, Writer, fill
+from testkit.report import Figure
+from testkit.seawall import LINK
+from testkit.usage import cpu_meter, process_meter, threads
 
 PARTITIONS = 6
 RECORD_BYTES = 1_000
@@ -62,25 +66,24 @@ def catch_up(options: argparse.Namespace, copy: Growth, begin: Callable[[], obje
 
 def beside_mirror_maker(options: argparse.Namespace) -> list[Figure]:
     with started(options, f"--no-link -X broker:peer.direct.bootstrap={DIRECT}") as regions:
-        east, west, nodes = regions.bootstrap("east"), regions.bootstrap("west"), pids(regions, "east") + pids(regions, "west")
+        east, west, nodes = regions["east"].bootstrap, regions["west"].bootstrap, regions["east"].pids() + regions["west"].pids()
         if DIRECT not in east.split(","):
             raise Failure(f"{DIRECT} is none of east's brokers: {east}")
         without_syncs(regions)
-        regions.command("east", f"topic create copied --partitions {PARTITIONS}")
-        regions.command("west", f"link create {LINK} --peer direct --topics copied")
+        regions["east"].command(f"topic create copied --partitions {PARTITIONS}")
+        regions["west"].command(f"link create {LINK} --peer direct --topics copied")
         theirs, ours = Growth(west, "east.copied", PARTITIONS), Growth(west, "copied", PARTITIONS)
-        main = "org.apache.kafka.connect.mirror.MirrorMaker"
-        with apache.java(options, "connect", main, MIRROR_MAKER.format(east=east, west=west)) as process:
+        with apache.mirror_maker(options, MIRROR_MAKER.format(east=east, west=west)) as process:
             fill(east, "copied", PARTITIONS, WARM_UP_RECORDS, RECORD_BYTES)
             for copy in (ours, theirs):
                 copy.reach(WARM_UP_RECORDS, options.patience)
-            regions.command("west", f"link pause {LINK}")
+            regions["west"].command(f"link pause {LINK}")
             process.send_signal(signal.SIGSTOP)
             fill(east, "copied", PARTITIONS, RECORDS, RECORD_BYTES)
             used = process_meter([process.pid])
             maker = catch_up(options, theirs, lambda: process.send_signal(signal.SIGCONT), used, [*nodes, process.pid])
-        used = cpu_meter(threads(pids(regions, "west", "broker"), "mirror"))
-        link = catch_up(options, ours, lambda: regions.command("west", f"link resume {LINK}"), used, nodes)
+        used = cpu_meter(threads(regions["west"].pids("broker"), "mirror"))
+        link = catch_up(options, ours, lambda: regions["west"].command(f"link resume {LINK}"), used, nodes)
     return [
         Figure("MirrorMaker, MB/s", maker.megabytes_per_second),
         Figure("link, MB/s", link.megabytes_per_second),
@@ -122,24 +125,24 @@ def transact(writer: Writer, topic: str) -> list[float]:
 
 def costs(options: argparse.Namespace, regions: Regions) -> list[Figure]:
     """Takes turns between a topic outside the link, while the link is paused, and one inside."""
-    east, source, topics = regions.bootstrap("east"), pids(regions, "east"), ("plain", "linked")
+    east, source, topics = regions["east"].bootstrap, regions["east"].pids(), ("plain", "linked")
     without_syncs(regions)
     for topic in topics:
-        regions.command("east", f"topic create {topic} --partitions {PARTITIONS}")
-    regions.command("west", f"link create {LINK} --peer east --topics linked --transactional-ids linked")
+        regions["east"].command(f"topic create {topic} --partitions {PARTITIONS}")
+    regions["west"].command(f"link create {LINK} --peer east --topics linked --transactional-ids linked")
     writer, transactional = Writer(east), {topic: Writer(east, {"transactional.id": topic, "linger.ms": 0}) for topic in topics}
     written: dict[str, list[tuple[float, float]]] = {topic: [] for topic in topics}
     times: dict[str, list[float]] = {topic: [] for topic in topics}
     copied: list[float] = []
-    original, copy = (Growth(regions.bootstrap(region), "linked", PARTITIONS) for region in ("east", "west"))
+    original, copy = (Growth(regions[region].bootstrap, "linked", PARTITIONS) for region in ("east", "west"))
     for topic in topics:
         transactional[topic].producer.init_transactions(60)
     # The first round warms up.
     for number in range(ROUNDS + 1):
         for topic in topics:
-            regions.command("west", f"link {'resume' if topic == 'linked' else 'pause'} {LINK}")
+            regions["west"].command(f"link {'resume' if topic == 'linked' else 'pause'} {LINK}")
             if topic == "linked":
-                regions.await_mirror("west", 1)
+                regions["west"].await_mirror(1)
             took = transact(transactional[topic], topic)
             before = copy.records()
             speed = write(writer, topic, source)
@@ -170,7 +173,7 @@ def at_the_source(options: argparse.Namespace) -> list[Figure]:
     try:
         os.sched_setaffinity(0, cores[-half:])
         with started(options, "--no-link") as regions:
-            pin([*pids(regions, "east"), os.getpid()], cores[:half])
+            pin([*regions["east"].pids(), os.getpid()], cores[:half])
             return costs(options, regions)
     finally:
         pin([os.getpid()], cores)

@@ -6,14 +6,16 @@ two topics, so a transaction that is torn, or an offset that does not match the 
 
 import argparse
 import json
-import os
 import random
-import signal
 import time
 from collections import Counter
 
-from applications import CLIENTS, ROLES, Application, all_clients, await_exact, await_progress, committed, create_topics, difference
-from regions import LINK, Failure, Figure, Regions, other, output, started, wait_for
+from applications import CLIENTS, ROLES, Application, all_clients, await_exact, await_progress, committed, create_topics
+from regions import Regions, other, started
+from testkit.checks import Failure, expect_once, output
+from testkit.cluster import Cluster
+from testkit.report import Figure
+from testkit.seawall import LINK, crash
 
 PIPELINES = ["librdkafka", "streams", "franz-go"]
 TOPICS = ["in", "streams.counts", *(f"{client}.{side}" for client in PIPELINES for side in ("left", "right"))]
@@ -22,15 +24,9 @@ FAILOVER_GOAL = 5
 PARTIAL = 8
 
 
-def kill(regions: Regions, region: str) -> None:
-    """All at once. `seawall dev kill` waits for each node, so the others would have time to go on."""
-    for pid in [node["pid"] for node in regions.nodes(region)]:
-        os.kill(pid, signal.SIGKILL)
-
-
 def fail_over(regions: Regions, to: str, may_be_partial: bool = False) -> float:
     began = time.monotonic()
-    done = regions.attempt(to, f"link failover {LINK} --yes --output json")
+    done = regions[to].attempt(f"link failover {LINK} --yes --output json")
     report = json.loads(done.stdout if may_be_partial and done.returncode == PARTIAL else output(done))
     took = time.monotonic() - began
     if not report["atomic"]:
@@ -40,16 +36,10 @@ def fail_over(regions: Regions, to: str, may_be_partial: bool = False) -> float:
     return took
 
 
-def resync(regions: Regions, region: str) -> None:
-    regions.dev(f"start --region {region}")
-    wait_for(lambda: f"{region} is fenced: {regions.link(region)}", 60, lambda: regions.link(region).get("state") == "fenced", 0.25)
-    regions.command(region, f"link resync {LINK} --yes")
-
-
-def check(options: argparse.Namespace, brokers: str) -> int:
+def check(options: argparse.Namespace, cluster: Cluster) -> int:
     """Returns how many numbers there are."""
-    numbers = await_exact(brokers, "in", PIPELINES, options.patience)
-    records = committed(brokers, ["in", "streams.counts"])
+    numbers = await_exact(cluster, "in", PIPELINES, options.patience)
+    records = committed(cluster, ["in", "streams.counts"])
     counted, expected = dict(records["streams.counts"]), dict(Counter(key for key, _ in records["in"]))
     if counted != expected:
         raise Failure(f"Streams has counted {counted}, and there are {expected}")
@@ -62,7 +52,7 @@ def run(options: argparse.Namespace) -> list[Figure]:
     with started(options) as regions:
 
         def start(client: str, role: str, first: int = 0) -> None:
-            applications.append(Application(options, regions, client, regions.bootstrap(owner), "in", [role], first))
+            applications.append(Application(options, regions["east"], client, regions[owner].bootstrap, "in", [role], first))
 
         try:
             create_topics(regions, owner, TOPICS)
@@ -72,31 +62,31 @@ def run(options: argparse.Namespace) -> list[Figure]:
                 start("franz-go", "producer", number * 1_000_000)
                 await_progress(applications, options.patience)
                 # With the changelog of Streams.
-                regions.await_mirror(other(owner), len(TOPICS) + 1)
+                regions[other(owner)].await_mirror(len(TOPICS) + 1)
                 time.sleep(random.uniform(1, 3))
-                kill(regions, owner)
+                crash(regions[owner].pids())
                 while applications:
                     applications.pop().kill()
                 owner = other(owner)
                 times.append(fail_over(regions, owner))
                 for client in PIPELINES:
                     start(client, "pipeline")
-                resync(regions, other(owner))
-                print(f"run {number}: each of {check(options, regions.bootstrap(owner))} numbers counts once", flush=True)
+                regions[owner].dev(f"start --region {other(owner)}")
+                regions[other(owner)].resync()
+                print(f"run {number}: each of {check(options, regions[owner])} numbers counts once", flush=True)
         finally:
             for application in applications:
                 application.kill()
     return [Figure(f"longest of {len(times)} failovers, s", max(times), FAILOVER_GOAL)]
 
 
-def check_follower(options: argparse.Namespace, brokers: str, application: Application, since: float) -> None:
+def check_follower(options: argparse.Namespace, cluster: Cluster, application: Application, since: float) -> None:
     """Producers and groups have to go on. What is acknowledged after the failover is stored once, and no group skips a number."""
     client = application.client
     application.stop_producing(options.patience)
-    stored = [number for _, number in committed(brokers, [f"{client}.in"])[f"{client}.in"]]
+    stored = [number for _, number in committed(cluster, [f"{client}.in"])[f"{client}.in"]]
     acknowledged = [number for at, number in zip(application.times["producer"], application.numbers["producer"]) if at > since]
-    if wrong := difference(f"{client}.in", stored, [*stored, *acknowledged]):
-        raise Failure(wrong)
+    expect_once(f"{client}.in", stored, [*stored, *acknowledged])
     if set(stored) >= set(application.numbers["producer"]):
         raise Failure(f"the failover has lost nothing of {client}, so there was no gap in its sequence numbers")
     application.await_read(stored, options.patience)
@@ -105,11 +95,11 @@ def check_follower(options: argparse.Namespace, brokers: str, application: Appli
 def follow(options: argparse.Namespace) -> list[Figure]:
     figures = []
     with started(options) as regions, all_clients(options, regions, knows_both=True) as applications:
-        regions.await_mirror("west", 3 * len(CLIENTS))
+        regions["west"].await_mirror(3 * len(CLIENTS))
         # So that producers have acknowledgements, and consumers records, that the mirror lacks.
-        regions.dev("wan --cut")
+        regions["east"].dev("wan --cut")
         time.sleep(1)
-        kill(regions, "east")
+        crash(regions["east"].pids())
         killed = time.monotonic()
         fail_over(regions, "west")
         opened = time.monotonic()
@@ -124,5 +114,5 @@ def follow(options: argparse.Namespace) -> list[Figure]:
                 if outcome == "goes on":
                     figures.append(Figure(f"pause of {one.client} {role}, s", one.longest_pause(role, killed)))
         for one in applications:
-            check_follower(options, regions.bootstrap("west"), one, opened)
+            check_follower(options, regions["west"], one, opened)
     return figures

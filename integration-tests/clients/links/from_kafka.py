@@ -11,8 +11,11 @@ from collections.abc import Iterator
 import apache
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
-from meters import Writer
-from regions import LINK, Failure, Figure, Regions, started, wait_for
+from regions import Regions, started
+from testkit.checks import Failure, wait_for
+from testkit.records import Writer
+from testkit.report import Figure
+from testkit.seawall import LINK
 
 PARTITIONS = 3
 CONFIGS = {
@@ -172,20 +175,20 @@ def go_on(seawall: str, contents: dict[str, Contents], offsets: dict[str, list[i
 
 
 def move(options: argparse.Namespace, regions: Regions) -> list[Figure]:
-    regions.command("west", f"link check {PATTERNS}")
+    regions["west"].command(f"link check {PATTERNS}")
     began = time.monotonic()
-    regions.command("west", f"link create {LINK} {PATTERNS}")
-    regions.await_mirror("west", len(CONFIGS), options.patience)
+    regions["west"].command(f"link create {LINK} {PATTERNS}")
+    regions["west"].await_mirror(len(CONFIGS), options.patience)
     copied = time.monotonic() - began
     for topic in ("compacted", "plain", "trimmed"):
         write(topic, range(RECORDS[topic] * 9 // 10, RECORDS[topic]), Writer(apache.OPEN))
     contents = {topic: committed(apache.OPEN, topic) for topic in CONFIGS}
     offsets = commit_groups(contents)
     began = time.monotonic()
-    regions.command("west", f"link switchover {LINK} --yes")
+    regions["west"].command(f"link switchover {LINK} --yes")
     switched = time.monotonic() - began
-    count = compare(regions.bootstrap("west"), contents)
-    go_on(regions.bootstrap("west"), contents, offsets)
+    count = compare(regions["west"].bootstrap, contents)
+    go_on(regions["west"].bootstrap, contents, offsets)
     return [
         Figure("identical batches", count),
         Figure("identical committed records", sum(len(records) for topic in contents.values() for records in topic)),

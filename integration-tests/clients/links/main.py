@@ -11,7 +11,7 @@ import from_kafka
 import scale
 import switchover
 import wan
-from report import Event, run_all
+from testkit.report import Event, parse, run_all
 
 EVENTS: dict[str, Event] = {
     "switchover": switchover.run,
@@ -27,18 +27,12 @@ EVENTS: dict[str, Event] = {
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("events", nargs="*", metavar="EVENT", help=f"{', '.join(EVENTS)}; by default all")
-    parser.add_argument("--program", required=True)
     parser.add_argument("--clients", required=True, help="the folder in which `run` has installed the clients")
     parser.add_argument("--runs", type=int, default=20, help="how often `failover` loses a region")
-    parser.add_argument("--outcomes-only", action="store_true", help="missed goals for figures do not change the exit code")
     parser.add_argument("--patience", type=float, default=90, help="seconds that the applications may pause")
     parser.add_argument("--logs", metavar="FOLDER", help="keep the logs of nodes and applications there")
     parser.add_argument("--debug", action="store_true", help="clients log what they do")
-    options = parser.parse_args()
-    for unknown in set(options.events) - set(EVENTS):
-        parser.error(f"there is no event {unknown}; the events are: {', '.join(EVENTS)}")
-    return options
+    return parse(parser, EVENTS, "by default all")
 
 
 def main() -> int:

@@ -3,18 +3,19 @@
 `rewinds` is the worst case of a failover: a transaction has been committed in all those partitions since the last cut."""
 
 import argparse
-import os
 import random
-import signal
 import threading
 import time
 from collections import defaultdict
 from itertools import pairwise
 
 from confluent_kafka import KafkaError, Message, Producer
-from failover import FAILOVER_GOAL, fail_over, kill
-from regions import LINK, Failure, Figure, Regions, started, wait_for
+from failover import FAILOVER_GOAL, fail_over
+from regions import Regions, started
 from switchover import PAUSE_GOAL
+from testkit.checks import Failure, wait_for
+from testkit.report import Figure
+from testkit.seawall import LINK, crash
 
 TOPIC = "wide"
 PARTITIONS = 1_000
@@ -64,7 +65,7 @@ class Load(threading.Thread):
 
 
 def rpo(regions: Regions, mirror: str) -> float:
-    return float(regions.view(mirror, "link list")["links"][0]["rpo_seconds"])
+    return float(regions[mirror].view("link list")["links"][0]["rpo_seconds"])
 
 
 def catch_up(options: argparse.Namespace, regions: Regions, mirror: str) -> float:
@@ -97,7 +98,7 @@ def watch(regions: Regions, load: Load) -> list[Figure]:
 
 def switch(options: argparse.Namespace, regions: Regions, load: Load) -> list[Figure]:
     began = time.monotonic()
-    regions.command("west", f"link switchover {LINK} --yes")
+    regions["west"].command(f"link switchover {LINK} --yes")
     ended = time.monotonic()
 
     def waiting() -> int:
@@ -122,7 +123,7 @@ def time_failover(options: argparse.Namespace, regions: Regions, to: str, may_be
         if not error:
             written.append(time.monotonic())
 
-    producer = Producer({"bootstrap.servers": regions.bootstrap(to), "log_level": 0})
+    producer = Producer({"bootstrap.servers": regions[to].bootstrap, "log_level": 0})
     for partition in range(PARTITIONS):
         producer.produce(TOPIC, "x", partition=partition, on_delivery=delivered)
     producer.flush(options.patience)
@@ -136,9 +137,9 @@ def time_failover(options: argparse.Namespace, regions: Regions, to: str, may_be
 
 def run(options: argparse.Namespace) -> list[Figure]:
     with started(options) as regions:
-        regions.command("east", f"topic create {TOPIC} --partitions {PARTITIONS}")
-        regions.await_mirror("west", 1)
-        load = Load(regions.bootstrap("east"))
+        regions["east"].command(f"topic create {TOPIC} --partitions {PARTITIONS}")
+        regions["west"].await_mirror(1)
+        load = Load(regions["east"].bootstrap)
         try:
             # The first write to a partition takes longest, and leaves a backlog.
             wait_for("every partition has records", options.patience, lambda: len(load.by_partition) == PARTITIONS)
@@ -147,7 +148,7 @@ def run(options: argparse.Namespace) -> list[Figure]:
             figures += watch(regions, load)
             figures += switch(options, regions, load)
             print(", ".join(f"{figure.what} {figure.value:.2f}" for figure in figures), flush=True)
-            kill(regions, "west")
+            crash(regions["west"].pids())
         finally:
             load.is_over = True
         return figures + time_failover(options, regions, "east")
@@ -162,26 +163,24 @@ def commit_to_all(options: argparse.Namespace, producer: Producer) -> None:
 
 def rewinds(options: argparse.Namespace) -> list[Figure]:
     with started(options) as regions:
-        regions.command("east", f"topic create {TOPIC} --partitions {PARTITIONS}")
-        regions.command("east", "topic create single --partitions 9 --replicas 1")
-        regions.await_mirror("west", 2)
-        producer = Producer({"bootstrap.servers": regions.bootstrap("east"), "log_level": 0, "transactional.id": TOPIC})
+        regions["east"].command(f"topic create {TOPIC} --partitions {PARTITIONS}")
+        regions["east"].command("topic create single --partitions 9 --replicas 1")
+        regions["west"].await_mirror(2)
+        producer = Producer({"bootstrap.servers": regions["east"].bootstrap, "log_level": 0, "transactional.id": TOPIC})
         producer.init_transactions(options.patience)
         commit_to_all(options, producer)
         catch_up(options, regions, "west")
         # There are no cuts while a partition lacks a leader, but the others are still copied.
-        pids = [node["pid"] for node in regions.nodes("east")]
-        lost = regions.nodes("east", "broker")[0]["pid"]
-        os.kill(lost, signal.SIGKILL)
+        pids, lost = regions["east"].pids(), regions["east"].pid(1)
+        crash([lost])
         commit_to_all(options, producer)
 
         def is_beyond_cut() -> bool:
-            plan = regions.view("west", f"link failover {LINK} --dry-run")
+            plan = regions["west"].view(f"link failover {LINK} --dry-run")
             return sum(partition["rewound_records"] > 0 for partition in plan["partitions"]) == PARTITIONS
 
         wait_for("every partition has a commit beyond the cut", options.patience, is_beyond_cut, 0.5)
-        for pid in set(pids) - {lost}:
-            os.kill(pid, signal.SIGKILL)
+        crash([pid for pid in pids if pid != lost])
         figures = time_failover(options, regions, "west", may_be_partial=True)
-        rewound = sum(partition["rewound_records"] > 0 for partition in regions.link("west")["last_switch"]["partitions"])
+        rewound = sum(partition["rewound_records"] > 0 for partition in regions["west"].link()["last_switch"]["partitions"])
         return [*figures, Figure("rewound partitions", rewound, PARTITIONS, more_is_better=True)]

@@ -3,8 +3,12 @@
 import argparse
 import time
 
-from meters import Growth, fill, peak_mib, pids, without_syncs
-from regions import LINK, Failure, Figure, started
+from regions import started, without_syncs
+from testkit.checks import Failure
+from testkit.records import Growth, fill
+from testkit.report import Figure
+from testkit.seawall import LINK
+from testkit.usage import peak_mib
 
 TOPIC = "backlog"
 RECORD_BYTES = 10_000
@@ -19,19 +23,19 @@ MEMORY_GOAL_MIB = 384
 
 def run(options: argparse.Namespace) -> list[Figure]:
     with started(options, "--no-link") as regions:
-        regions.dev(f"wan --bandwidth {BANDWIDTH}")
+        regions["east"].dev(f"wan --bandwidth {BANDWIDTH}")
         without_syncs(regions)
-        regions.command("east", f"topic create {TOPIC} --partitions 1 --replicas 1")
-        fill(regions.bootstrap("east"), TOPIC, 1, RECORDS, RECORD_BYTES)
-        brokers, copy = pids(regions, "west", "broker"), Growth(regions.bootstrap("west"), TOPIC, 1)
+        regions["east"].command(f"topic create {TOPIC} --partitions 1 --replicas 1")
+        fill(regions["east"].bootstrap, TOPIC, 1, RECORDS, RECORD_BYTES)
+        brokers, copy = regions["west"].pids("broker"), Growth(regions["west"].bootstrap, TOPIC, 1)
         idle_mib = peak_mib(brokers)
 
-        regions.command("west", f"link create {LINK} --peer east --topics {TOPIC} --throttle {THROTTLE}")
+        regions["west"].command(f"link create {LINK} --peer east --topics {TOPIC} --throttle {THROTTLE}")
         copy.reach(1, options.patience)
         time.sleep(SETTLING_SECONDS)
         throttled = copy.per_second(WATCHED_SECONDS) * RECORD_BYTES
 
-        regions.command("west", f"link alter {LINK} --throttle off")
+        regions["west"].command(f"link alter {LINK} --throttle off")
         time.sleep(SETTLING_SECONDS)
         free = copy.per_second(WATCHED_SECONDS) * RECORD_BYTES
         if copy.records() >= RECORDS:

@@ -6,10 +6,10 @@ import os
 import select
 import sys
 import threading
-from collections.abc import Callable
 from typing import Any
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer
+from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer
+from testkit.records import abort_and_rewind, persistently, send_offsets
 
 BROKERS, INPUT, NAME, FIRST, *ROLES = sys.argv[1:]
 INTERVAL = 0.05
@@ -22,16 +22,6 @@ READING = COMMON | {"enable.auto.commit": False, "auto.offset.reset": "earliest"
 
 def say(role: str, kind: str, text: object) -> None:
     os.write(sys.stdout.fileno(), f"{role} {kind} {text}\n".encode())
-
-
-def persistently(call: Callable[[], Any]) -> Any:
-    """Calls again after temporary errors."""
-    while True:
-        try:
-            return call()
-        except KafkaException as error:
-            if not error.args[0].retriable():
-                raise
 
 
 def poll(role: str, consumer: Consumer) -> list[Message]:
@@ -73,8 +63,7 @@ def copy(producer: Producer, consumer: Consumer, messages: list[Message]) -> Non
     producer.begin_transaction()
     for message, side in itertools.product(messages, ["left", "right"]):
         producer.produce(f"{NAME}.{side}", message.value(), message.key())
-    offsets, member = consumer.position(consumer.assignment()), consumer.consumer_group_metadata()
-    persistently(lambda: producer.send_offsets_to_transaction(offsets, member, CALL_TIMEOUT))
+    send_offsets(producer, consumer, CALL_TIMEOUT)
     persistently(lambda: producer.commit_transaction(CALL_TIMEOUT))
 
 
@@ -91,10 +80,7 @@ def pipe() -> None:
             if not error.args[0].txn_requires_abort():
                 raise
             say("pipeline", "error", error)
-            persistently(lambda: producer.abort_transaction(CALL_TIMEOUT))
-            for partition in persistently(lambda: consumer.committed(consumer.assignment(), CALL_TIMEOUT)):
-                partition.offset = partition.offset if partition.offset >= 0 else OFFSET_BEGINNING
-                consumer.seek(partition)
+            abort_and_rewind(producer, consumer, CALL_TIMEOUT)
 
 
 def play(role: str) -> None:

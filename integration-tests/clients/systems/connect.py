@@ -8,6 +8,7 @@ import time
 import processes
 import workers
 from confluent_kafka.admin import NewTopic
+from testkit.seawall import crash
 
 TOPIC = "lines"
 INTERVAL = 0.002  # between two lines
@@ -57,7 +58,7 @@ def test(place, _):
         place.wait_until("both workers have a task", lambda: len({connect.port_of("source"), connect.port_of("sink")} - {None}) == 2)
         connect.kill(connect.port_of("source"))
         goes_on("after the death of the source's worker")
-        cluster.kill_broker(cluster.leaders(TOPIC)[0])
+        crash([cluster.pid(cluster.leaders(TOPIC)[0])])
         goes_on("after the death of the topic's leader")
         writer.end()
         place.wait_until("all lines arrive", lambda: set(range(writer.count)) <= set(lines(sink)))

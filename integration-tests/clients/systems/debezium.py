@@ -9,8 +9,8 @@ import shutil
 import subprocess
 
 import processes
-import systems
 import workers
+from testkit.cluster import free_ports
 
 USER = "postgres"  # PostgreSQL refuses to run as root.
 ROWS = 2_000
@@ -22,7 +22,7 @@ class Database:
 
     def __init__(self, place):
         self.place = place
-        self.port = systems.free_ports(10)
+        self.port = free_ports(10)
         self.programs = max(pathlib.Path("/usr/lib/postgresql").glob("*/bin"))
         self.folder = place.folder / "postgres"
         self.folder.mkdir()

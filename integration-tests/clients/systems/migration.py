@@ -14,9 +14,9 @@ import sys
 import threading
 
 import processes
-import systems
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
+from testkit.cluster import free_ports
 
 WITH_LINK, WITH_MIRRORMAKER = (pathlib.Path(__file__).parents[3] / f"docs/migrate-{name}.md" for name in ("from-kafka", "with-mirrormaker"))
 TOPICS = {"orders": 4, "payments": 2}  # with their numbers of partitions
@@ -43,7 +43,7 @@ class Guide:
 
     def __init__(self, page, place, kafka, seawall):
         self.place = place
-        self.addresses = {"kafka-1:9092": kafka, "seawall-1:9092": seawall, "9999": str(systems.free_ports(10))}
+        self.addresses = {"kafka-1:9092": kafka, "seawall-1:9092": seawall, "9999": str(free_ports(10))}
         pages = [each.read_text() for each in (WITH_LINK, WITH_MIRRORMAKER, page)]
         sections = [section for text in pages for section in re.split(r"^##+ ", text, flags=re.MULTILINE)[1:]]
         self.blocks = {section.partition("\n")[0]: commands_in(section) for section in sections}
@@ -54,7 +54,7 @@ class Guide:
             script.chmod(0o755)
         (place.folder / "bin/seawall").symlink_to(place.program.resolve())
         # The file that Kafka runs with, and a retention that differs from the default of both systems.
-        place.file("server.properties", (place.folder / "kafka.properties").read_text() + "log.retention.hours=-1\n")
+        place.file("server.properties", (place.folder / "kafka-1.properties").read_text() + "log.retention.hours=-1\n")
 
     def run(self, heading, group=""):
         [block] = self.blocks[heading]

@@ -11,9 +11,11 @@ import sys
 import tempfile
 import time
 
-import systems
-from confluent_kafka import OFFSET_BEGINNING, Consumer, ConsumerGroupTopicPartitions, KafkaError, Producer, TopicPartition
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, TopicPartition
 from confluent_kafka.admin import AdminClient
+from testkit.apache import Kafka
+from testkit.records import Writer, read_committed
+from testkit.seawall import Dev
 
 # The programs live briefly, so the optimising compiler would only take the processor from others.
 JAVA = ["java", "-Xmx384M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
@@ -30,19 +32,6 @@ rootLogger.appenderRef.console.ref = console
 """
 PATIENCE = 300  # the longest wait for anything, in seconds
 LAST_LINES = 40  # of a log that are printed if a test fails
-
-
-class Seawall(systems.Seawall):
-    """A cluster that keeps its leaders while Java programs start beside it. Its logs stay when it is removed."""
-
-    def dev(self, *arguments):
-        starts = "--detach" in arguments
-        return super().dev(*arguments, *(["--controllers", "1", "-X", "max.inter.dc.rtt.ms=400"] if starts else []))
-
-    def stop(self):
-        for log in self.folder.glob("cluster/*/process.log"):
-            shutil.copy(log, self.folder.parent / f"{log.parent.name}.log")
-        super().stop()
 
 
 class Place:
@@ -98,26 +87,17 @@ class Place:
             time.sleep(0.1 + time.monotonic() - begin)
 
     def seawall(self, *options):
-        """A cluster with three brokers, for a `with` block. `options` are further ones for `seawall dev`."""
-        return Seawall(self.folder / "seawall", None, {}, self.program, options)
+        """A cluster for a `with` block, which keeps its leaders while Java programs start beside it. `options` are for `seawall dev`."""
+        return Dev(self.program, self.folder / "seawall", "--controllers=1", "-Xmax.inter.dc.rtt.ms=400", *options, logs=self.folder)
 
     def kafka(self):
         """Starts Apache Kafka with one node and returns its address."""
-        port = systems.free_ports(10)
-        client, controller = f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}"
-        settings = self.file(
-            "kafka.properties",
-            f"process.roles=broker,controller\nnode.id=1\nlog.dirs={self.folder}/kafka\ncontroller.listener.names=CONTROLLER\n"
-            f"listeners=PLAINTEXT://{client},CONTROLLER://{controller}\nadvertised.listeners=PLAINTEXT://{client}\n"
-            f"controller.quorum.voters=1@{controller}\noffsets.topic.replication.factor=1\noffsets.topic.num.partitions=5\n"
-            "transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\ngroup.initial.rebalance.delay.ms=0\n",
-        )
-        formatting = self.java("kafka", "kafka.tools.StorageTool", "format", "--cluster-id", "systems", "--config", settings)
-        subprocess.run(formatting, stdout=subprocess.DEVNULL, check=True)
-        self.start("kafka", *self.java("kafka", "kafka.Kafka", settings))
-        admin = self.admin(client)
-        self.wait_until("Kafka answers", lambda: answers(admin))
-        return client
+        kafka = Kafka(self.folder, self.jars / "kafka", nodes=1)
+        kafka.options = [*JAVA[1:], f"-Dlog4j2.configurationFile={self.logging}"]
+        [process] = kafka.__enter__().processes
+        process.name = "kafka"
+        self.processes.append(process)
+        return kafka.bootstrap
 
     def admin(self, brokers):
         return AdminClient({"bootstrap.servers": brokers, "log_level": 0})
@@ -127,13 +107,6 @@ class Place:
         for log in self.folder.glob("*.log"):
             lines = log.read_text(errors="replace").splitlines()
             print(f"\n{log.name}, {len(lines)} lines:", *lines[-LAST_LINES:], sep="\n", file=sys.stderr)
-
-
-def answers(admin):
-    try:
-        return bool(admin.list_topics(timeout=2).brokers)
-    except systems.KafkaException:
-        return False
 
 
 def run(test, description, **more):
@@ -170,19 +143,10 @@ def create_topics(admin, *topics):
 
 def write(brokers, topic, records):
     """Writes records, given as arguments of `Producer.produce`, and waits until all are acknowledged."""
-    errors = []
-    producer = Producer({"bootstrap.servers": brokers, "log_level": 2, "enable.idempotence": True, "linger.ms": 20})
+    writer = Writer(brokers)
     for record in records:
-        while True:
-            try:
-                producer.produce(topic, **record, on_delivery=lambda error, _: error and errors.append(error))
-                break
-            except BufferError:
-                producer.poll(0.1)
-        producer.poll(0)
-    left = producer.flush(PATIENCE)
-    if left or errors:
-        raise RuntimeError(f"{topic}: {left} records were not written, {len(errors)} were refused: {errors[:1]}")
+        writer.write(topic, **{"partition": -1, "value": None, **record})
+    writer.flush()
 
 
 def ends(brokers, topic):
@@ -197,22 +161,7 @@ def ends(brokers, topic):
 
 def read_all(brokers, topic):
     """All committed records of a topic up to its present end, those of a partition in order."""
-    settings = {"group.id": "unused", "log_level": 2, "isolation.level": "read_committed", "enable.auto.commit": False}
-    consumer = Consumer({"bootstrap.servers": brokers, "enable.partition.eof": True, **settings})
-    left = set(consumer.list_topics(topic, timeout=PATIENCE).topics[topic].partitions)
-    consumer.assign([TopicPartition(topic, number, OFFSET_BEGINNING) for number in left])
-    records = []
-    deadline = time.monotonic() + PATIENCE
-    while left:
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"the partitions {left} of {topic} were not read to their ends in {PATIENCE} s")
-        for message in consumer.consume(10_000, 0.2):
-            if message.error() is None:
-                records.append(message)
-            elif message.error().code() == KafkaError._PARTITION_EOF:
-                left.discard(message.partition())
-    consumer.close()
-    return records
+    return read_committed({"bootstrap.servers": brokers, "log_level": 2}, [topic], PATIENCE)
 
 
 def consume(brokers, group, topics, count):

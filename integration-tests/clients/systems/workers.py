@@ -4,7 +4,7 @@ import json
 import urllib.error
 import urllib.request
 
-import systems
+from testkit.cluster import free_ports
 
 SETTINGS = """bootstrap.servers={brokers}
 listeners=http://127.0.0.1:{port}
@@ -33,7 +33,7 @@ class Workers:
             plugins.mkdir()
         self.place = place
         self.processes = {}  # by the port of their interface
-        base = systems.free_ports(10)
+        base = free_ports(10)
         for port in range(base, base + count):
             settings = place.file(f"worker-{port}.properties", SETTINGS.format(brokers=brokers, port=port, plugins=plugins))
             self.processes[port] = place.start(f"worker-{port}", *place.java("connect", "org.apache.kafka.connect.cli.ConnectDistributed", settings))

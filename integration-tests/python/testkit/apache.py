@@ -1,27 +1,24 @@
-"""Starts Apache Kafka or Seawall with three brokers on this machine, and removes it afterwards. All settings are the defaults, apart from
-ports and folders."""
+"""Starts Apache Kafka on this machine."""
 
-import itertools
-import json
-import os
 import shutil
-import signal
-import socket
 import subprocess
-import time
+from pathlib import Path
+from typing import Self
 
-from confluent_kafka import KafkaException
-from confluent_kafka.admin import AdminClient, NewTopic
+from .checks import Failure, run
+from .cluster import REPLICAS, Cluster, free_ports
 
-PARTITIONS = 6
-NODES = [1, 2, 3]
-TIMEOUT = 120
 KAFKA_VERSION = "4.4.0"
 # Those of bin/kafka-server-start.sh.
-SERVER_OPTIONS = """-Xms1G -Xmx1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35
-    -XX:+ExplicitGCInvokesConcurrent -Djava.awt.headless=true""".split()
+SERVER_OPTIONS = ["-Xms1G", "-Xmx1G", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35"]
+SERVER_OPTIONS += ["-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true"]
 TOOL_OPTIONS = ["-Xmx512M"]
-
+ONE_NODE = """offsets.topic.replication.factor=1
+offsets.topic.num.partitions=5
+transaction.state.log.replication.factor=1
+transaction.state.log.min.isr=1
+group.initial.rebalance.delay.ms=0
+"""
 POM = f"""<project xmlns="http://maven.apache.org/POM/4.0.0"><modelVersion>4.0.0</modelVersion>
 <groupId>bench</groupId><artifactId>bench</artifactId><version>1</version><dependencies>
 <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId><version>{KAFKA_VERSION}</version></dependency>
@@ -30,192 +27,71 @@ POM = f"""<project xmlns="http://maven.apache.org/POM/4.0.0"><modelVersion>4.0.0
 """
 
 
-def fetch_kafka(folder):
+def fetch_kafka(folder: Path) -> None:
     """Lets Maven fetch Apache Kafka unless the folder has it."""
     if not list(folder.glob("kafka_2.13-*.jar")):
         folder.mkdir(parents=True, exist_ok=True)
-        pom = folder / "pom.xml"
-        pom.write_text(POM)
-        subprocess.run(["mvn", "-q", "-f", pom, "dependency:copy-dependencies", f"-DoutputDirectory={folder}"], check=True)
+        (folder / "pom.xml").write_text(POM)
+        run("mvn", "-q", "-f", f"{folder}/pom.xml", "dependency:copy-dependencies", f"-DoutputDirectory={folder}")
 
 
-def java(jars, options, *arguments):
+def java(jars: str | Path, options: list[str], *arguments: object) -> list[str]:
     """The command that runs a class of Apache Kafka."""
     return ["java", *options, "-cp", f"{jars}/*", *map(str, arguments)]
 
 
-def free_ports(count):
-    """The first of so many free ports in a row. Neither tests, dev clusters nor outgoing connections use the range 10,000 to 19,000.
-    With SEAWALL_TEST_PORTS=BASE it is 1,000 ports from BASE on."""
+class Kafka(Cluster):
+    """Runs inside of a `with` block. `properties` are further lines for each node's file, and win over those that it has."""
 
-    def is_free(port):
-        with socket.socket() as listener:
-            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                listener.bind(("127.0.0.1", port))
-            except OSError:
-                return False
-            return True
+    def __init__(self, folder: Path, jars: Path, properties: str = "", nodes: int = REPLICAS, protocol: str = "PLAINTEXT") -> None:
+        super().__init__(folder)
+        self.jars, self.log, self.options = jars, folder / "kafka.log", SERVER_OPTIONS
+        self.formatting = ["--cluster-id", "bGlua3MtZnJvbS1rYWZrYQ"]
+        self.processes: list[subprocess.Popen[bytes]] = []
+        self.files, base = {node: folder / f"kafka-{node}.properties" for node in range(1, nodes + 1)}, free_ports(10)
+        self.bootstrap = ",".join(f"127.0.0.1:{base + node}" for node in self.files)
+        voters = ",".join(f"{node}@127.0.0.1:{base + 5 + node}" for node in self.files)
+        for node, file in self.files.items():
+            client = f"{protocol}://127.0.0.1:{base + node}"
+            file.write_text(
+                f"process.roles=broker,controller\nnode.id={node}\nlog.dirs={folder}/kafka/{node}\n"
+                f"listeners={client},CONTROLLER://127.0.0.1:{base + 5 + node}\nadvertised.listeners={client}\n"
+                f"controller.listener.names=CONTROLLER\ncontroller.quorum.voters={voters}\n{ONE_NODE if nodes == 1 else ''}{properties}"
+            )
 
-    first = os.environ.get("SEAWALL_TEST_PORTS")
-    ports = range(int(first), int(first) + 1_000 - count, count) if first else range(10_000, 19_000, count)
-    return next(base for base in ports if all(is_free(base + i) for i in range(count)))
-
-
-def wait_until(what, condition):
-    deadline = time.monotonic() + TIMEOUT
-    while not condition():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"not after {TIMEOUT} s: {what}")
-        time.sleep(0.05)
-
-
-class Cluster:
-    """A cluster that exists inside of a `with` block."""
-
-    def __init__(self, folder, jars, topic_config):
-        self.folder = folder
-        self.jars = jars  # Apache Kafka, also for its clients.
-        self.topic_config = topic_config
-        self.bootstrap = ""
-        self.security = {}  # The settings with which librdkafka connects.
-        self.brokers = {}  # Process ids by broker id.
-        self.pids = []  # Of all nodes.
-        self.numbers = itertools.count(1)
-
-    def __enter__(self):
-        self.folder.mkdir(parents=True)
-        begin = time.monotonic()
+    def __enter__(self) -> Self:
         try:
-            self.start()
-            self.admin = AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 2, **self.security})
-            wait_until("all brokers answer", self.has_brokers)
+            self.run_each(TOOL_OPTIONS, "kafka.tools.StorageTool", "format", *self.formatting, "--config")
+            if any(process.wait() for process in self.processes):
+                raise Failure(f"Kafka cannot format its folders: {self.log.read_text()}")
+            self.run_each(self.options, "kafka.Kafka")
+            self.wait("all brokers of Kafka answer", lambda: self.has_brokers(len(self.pids())), 0.05)
         except BaseException:
             self.__exit__()
             raise
-        self.start_seconds = time.monotonic() - begin
         return self
 
-    def __exit__(self, *_):
-        self.stop()
-        shutil.rmtree(self.folder)
-
-    def has_brokers(self):
-        try:
-            return len(self.admin.list_topics(timeout=5).brokers) == len(NODES)
-        except KafkaException:
-            return False  # None of them listens yet.
-
-    def create_topic(self, name=None):
-        name = name or f"bench-{next(self.numbers)}"
-        topic = NewTopic(name, PARTITIONS, len(NODES), config=self.topic_config)
-        self.admin.create_topics([topic])[name].result()
-        wait_until(f"{name} has leaders", lambda: self.has_leaders(name))
-        return name
-
-    def leaders(self, topic):
-        """The leader of each partition."""
-        partitions = self.admin.list_topics(topic, timeout=TIMEOUT).topics[topic].partitions
-        return [partitions[number].leader for number in sorted(partitions)]
-
-    def has_leaders(self, topic):
-        leaders = self.leaders(topic)
-        return len(leaders) == PARTITIONS and min(leaders) >= 0
-
-    def delete_topic(self, name):
-        self.admin.delete_topics([name])[name].result()
-
-    def kill_broker(self, broker):
-        os.kill(self.brokers[broker], signal.SIGKILL)
-
-    def leader_to_kill(self, topic):
-        """A partition and its leader, which is not the active controller: the loss of both would cost more."""
-        controller = self.active_controller()
-        return next((number, leader) for number, leader in enumerate(self.leaders(topic)) if leader != controller)
-
-
-class Kafka(Cluster):
-    def __init__(self, folder, jars, topic_config, protocol="PLAINTEXT", properties=""):
-        super().__init__(folder, jars, topic_config)
-        self.protocol = protocol  # for clients and replication
-        self.properties = properties  # Further lines for each node's file.
-        self.processes = []
-
-    def start(self):
-        base = free_ports(10)
-        voters = ",".join(f"{node}@127.0.0.1:{base + 5 + node}" for node in NODES)
-        files = {}
-        for node in NODES:
-            client = f"{self.protocol}://127.0.0.1:{base + node}"
-            files[node] = self.folder / f"{node}.properties"
-            files[node].write_text(
-                f"process.roles=broker,controller\nnode.id={node}\nlog.dirs={self.folder}/{node}\n"
-                f"listeners={client},CONTROLLER://127.0.0.1:{base + 5 + node}\nadvertised.listeners={client}\n"
-                f"controller.listener.names=CONTROLLER\ncontroller.quorum.voters={voters}\n"
-                # Topics of the warm-up are deleted, and would fill the disk for a minute.
-                "log.segment.delete.delay.ms=1000\n"
-                f"{self.properties}"
-            )
-        tool = ["kafka.tools.StorageTool", "format", "--cluster-id", "bench", "--config"]
-        formatting = [self.run(TOOL_OPTIONS, *tool, file) for file in files.values()]
-        if any(process.wait() != 0 for process in formatting):
-            raise RuntimeError(f"Kafka cannot format its folders: {(self.folder / 'output').read_text()}")
-        self.brokers = {node: self.run(SERVER_OPTIONS, "kafka.Kafka", file).pid for node, file in files.items()}
-        self.pids = list(self.brokers.values())
-        self.bootstrap = ",".join(f"127.0.0.1:{base + node}" for node in NODES)
-
-    def has_brokers(self):
-        if any(process.poll() is not None for process in self.processes[-len(NODES) :]):
-            raise RuntimeError(f"a node of Kafka has ended: {(self.folder / 'output').read_text()[-2000:]}")
-        return super().has_brokers()
-
-    def run(self, options, *arguments):
-        with open(self.folder / "output", "a") as output:
-            # In a session of its own, so that Ctrl-C leaves it to `stop`.
-            process = subprocess.Popen(java(self.jars, options, *arguments), stdout=output, stderr=output, start_new_session=True)
-        self.processes.append(process)
-        return process
-
-    def stop(self):
+    def __exit__(self, *_: object) -> None:
         for process in self.processes:
             process.kill()
-        for process in self.processes:
             process.wait()
+        shutil.rmtree(self.folder / "kafka", ignore_errors=True)
 
-    def active_controller(self):
+    def run_each(self, options: list[str], *arguments: str) -> None:
+        commands = [java(self.jars, options, *arguments, file) for file in self.files.values()]
+        with self.log.open("a") as log:
+            # In sessions of their own, so that Ctrl-C leaves them to `__exit__`.
+            self.processes = [subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True) for command in commands]
+
+    def pids(self) -> list[int]:
+        if any(process.poll() is not None for process in self.processes):
+            raise Failure(f"a node of Kafka has ended: {self.log.read_text()[-2000:]}")
+        return [process.pid for process in self.processes]
+
+    def pid(self, broker: int) -> int:
+        return self.processes[broker - 1].pid
+
+    def active_controller(self) -> int:
         command = ["org.apache.kafka.tools.MetadataQuorumCommand", "--bootstrap-server", self.bootstrap, "describe", "--status"]
-        status = subprocess.check_output(java(self.jars, TOOL_OPTIONS, *command), text=True, stderr=subprocess.DEVNULL)
+        status = run(*java(self.jars, TOOL_OPTIONS, *command))
         return next(int(line.split()[1]) for line in status.splitlines() if line.startswith("LeaderId:"))
-
-
-class Seawall(Cluster):
-    def __init__(self, folder, jars, topic_config, program, options=()):
-        super().__init__(folder, jars, topic_config)
-        self.program = program
-        self.options = options  # of `seawall dev`
-
-    def start(self):
-        ports = [] if any(option.startswith("--port-base") for option in self.options) else ["--port-base", str(free_ports(150))]
-        self.dev("--detach", *ports, *self.options)
-        nodes = json.loads(self.dev("status", "-o", "json"))
-        self.pids = [node["pid"] for node in nodes]
-        brokers = [node for node in nodes if node["role"] == "broker"]
-        self.brokers = {node["id"]: node["pid"] for node in brokers}
-        self.bootstrap = ",".join(node["address"] for node in brokers)
-        self.controllers = ",".join(node["address"] for node in nodes if node["role"] == "controller")
-
-    def dev(self, *arguments):
-        # Other commands of the user must not find this cluster.
-        environment = {**os.environ, "XDG_STATE_HOME": str(self.folder)}
-        command = [self.program, "dev", *arguments, "--data-dir", self.folder / "cluster"]
-        return subprocess.run(command, env=environment, stdout=subprocess.PIPE, check=True).stdout
-
-    def stop(self):
-        if (self.folder / "cluster").exists():
-            self.dev("purge")
-
-    def command(self, *arguments, at=None):
-        subprocess.run([self.program, "-b", at or self.bootstrap, *arguments], stdout=subprocess.DEVNULL, check=True)
-
-    def active_controller(self):
-        return None  # Controllers are processes of their own.

@@ -5,33 +5,15 @@ Data centre N is 198.18.N.0/24. This process is the machine of the applications,
 import itertools
 import os
 import subprocess
-import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from pathlib import Path
+
+from .checks import Failure, run, wait_for
 
 SITES = range(4)
 ONE_WAY_DELAY_MS = 5
 APPLICATIONS = "198.18.0.2"
 GATEWAY = "198.18.255.1"
-
-
-class Failure(Exception):
-    """Something that had to happen did not."""
-
-
-def run(*words: str, stdin: str = "") -> str:
-    done = subprocess.run(words, input=stdin, text=True, capture_output=True, check=False)
-    if done.returncode:
-        raise Failure(f"{' '.join(words)}: {done.stdout}{done.stderr}")
-    return done.stdout
-
-
-def wait_for(what: str, seconds: float, condition: Callable[[], bool], pause: float = 0.1) -> None:
-    deadline = time.monotonic() + seconds
-    while not condition():
-        if time.monotonic() > deadline:
-            raise Failure(f"not within {seconds} s: {what}")
-        time.sleep(pause)
 
 
 def namespace() -> int:

@@ -1,16 +1,16 @@
-"""What the measuring events share: filling a topic, watching it grow, and what processes use."""
+"""Writes and reads records with librdkafka."""
 
-import os
 import random
 import statistics
 import time
-from collections.abc import Callable, Iterable
-from pathlib import Path
+from collections.abc import Callable
 from typing import Any
 
-from confluent_kafka import KafkaException, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
-from regions import Failure, Regions, wait_for
+
+from .checks import Failure, T, wait_for
+from .cluster import Settings
 
 FLUSH_SECONDS = 120
 
@@ -24,10 +24,10 @@ class Writer:
         reports = {"delivery.report.only.error": True, "on_delivery": lambda error, _: self.errors.append(error)}
         self.producer = Producer({"bootstrap.servers": brokers, **common, **reports, **(settings or {})})
 
-    def write(self, topic: str, partition: int, value: bytes | None, key: bytes | None = None) -> None:
+    def write(self, topic: str, partition: int, value: bytes | None, key: bytes | None = None, **more: Any) -> None:
         while True:
             try:
-                return self.producer.produce(topic, value, key, partition)
+                return self.producer.produce(topic, value, key, partition, **more)
             except BufferError:
                 self.producer.poll(0.002)
 
@@ -70,39 +70,55 @@ class Growth:
         return statistics.linear_regression(times, counts).slope
 
 
-def without_syncs(regions: Regions) -> None:
-    """All nodes share one disk, whose syncs are not what is measured here."""
-    for region in ("east", "west"):
-        regions.command(region, "config set flush.policy=os")
+def read_committed(client: Settings, topics: list[str], seconds: float) -> list[Message]:
+    """All committed records, those of a partition in order."""
+    settings = {"group.id": "app-reader", "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 10}
+    consumer = Consumer(client | settings | {"isolation.level": "read_committed"})
+    records: list[Message] = []
+
+    def partitions() -> set[tuple[str, int]] | None:
+        known = {topic: consumer.list_topics(topic, seconds).topics[topic] for topic in topics}
+        are_open = all(it.partitions and not it.error for it in known.values())
+        return {(topic, number) for topic, it in known.items() for number in it.partitions} if are_open else None
+
+    def has_all() -> bool:
+        for message in consumer.consume(100_000, 0.05):
+            if not (error := message.error()):
+                records.append(message)
+            elif error.code() == KafkaError._PARTITION_EOF:
+                left.discard((message.topic() or "", message.partition() or 0))
+        return not left
+
+    try:
+        left = wait_for(f"{topics} are open", seconds, partitions)
+        consumer.assign([TopicPartition(topic, number, OFFSET_BEGINNING) for topic, number in left])
+        wait_for(lambda: f"the ends of {sorted(left)}", seconds, has_all, 0)
+    finally:
+        consumer.close()
+    return records
 
 
-def pids(regions: Regions, region: str, role: str | None = None) -> list[int]:
-    return [node["pid"] for node in regions.nodes(region, role)]
+def number_in(record: Message) -> int:
+    return int(record.value() or b"")
 
 
-def threads(processes: Iterable[int], name: str | None = None) -> list[Path]:
-    """Their folders in /proc."""
-    every = [thread for pid in processes for thread in Path(f"/proc/{pid}/task").iterdir()]
-    return [thread for thread in every if name is None or (thread / "comm").read_text().strip() == name]
+def persistently(call: Callable[..., T], *arguments: object) -> T:
+    """Calls again after temporary errors."""
+    while True:
+        try:
+            return call(*arguments)
+        except KafkaException as error:
+            if not error.args[0].retriable():
+                raise
 
 
-def cpu_meter(folders: Iterable[Path]) -> Callable[[], float]:
-    """Tells the CPU time, in seconds, that these processes or threads in /proc have used since this call."""
-    files = [folder / "stat" for folder in folders]
-
-    def used() -> float:
-        # The name before the fields may contain spaces.
-        return sum(int(ticks) for file in files for ticks in file.read_text().rpartition(")")[2].split()[11:13]) / os.sysconf("SC_CLK_TCK")
-
-    before = used()
-    return lambda: used() - before
+def send_offsets(producer: Producer, consumer: Consumer, seconds: float) -> None:
+    offsets = consumer.position(consumer.assignment())
+    persistently(producer.send_offsets_to_transaction, offsets, consumer.consumer_group_metadata(), seconds)
 
 
-def process_meter(processes: Iterable[int]) -> Callable[[], float]:
-    return cpu_meter(Path(f"/proc/{pid}") for pid in processes)
-
-
-def peak_mib(processes: Iterable[int]) -> float:
-    """The most memory that one of them has ever had."""
-    lines = (line for pid in processes for line in Path(f"/proc/{pid}/status").read_text().splitlines())
-    return max(int(line.split()[1]) for line in lines if line.startswith("VmHWM:")) / 1024
+def abort_and_rewind(producer: Producer, consumer: Consumer, seconds: float) -> None:
+    """Ends a pipeline's transaction, and goes back to where the last one has ended."""
+    persistently(producer.abort_transaction, seconds)
+    for partition in persistently(consumer.committed, consumer.assignment(), seconds):
+        consumer.seek(TopicPartition(partition.topic, partition.partition, partition.offset if partition.offset >= 0 else OFFSET_BEGINNING))

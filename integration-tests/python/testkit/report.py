@@ -2,18 +2,52 @@
 
 import argparse
 import signal
+import tempfile
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
 
-from regions import Failure, Figure
+from .checks import Failure
+
+
+@dataclass(frozen=True)
+class Figure:
+    what: str
+    value: float
+    goal: float | None = None
+    more_is_better: bool = False
+
+    @property
+    def is_missed(self) -> bool:
+        return self.goal is not None and (self.value < self.goal if self.more_is_better else self.value > self.goal)
+
 
 Event = Callable[[argparse.Namespace], list[Figure]]
 
 
+def parse(parser: argparse.ArgumentParser, events: Collection[str], about: str) -> argparse.Namespace:
+    """Adds the arguments that all suites of events have."""
+    parser.add_argument("events", nargs="*", metavar="EVENT", help=f"{', '.join(events)}; {about}")
+    parser.add_argument("--program", required=True)
+    parser.add_argument("--outcomes-only", action="store_true", help="missed goals for figures do not change the exit code")
+    options = parser.parse_args()
+    for unknown in set(options.events) - set(events):
+        parser.error(f"there is no event {unknown}; the events are: {', '.join(events)}")
+    return options
+
+
+@contextmanager
+def scratch(name: str) -> Iterator[Path]:
+    """A temporary folder. From here on SIGTERM unwinds as Ctrl-C does, since nodes are processes of their own and have to be stopped."""
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    with tempfile.TemporaryDirectory(prefix=f"seawall-{name}-") as folder:
+        yield Path(folder)
+
+
 def run_all(events: Mapping[str, Event], names: Iterable[str], options: argparse.Namespace) -> int:
     """Returns 1 if an outcome is wrong, and 3 if only a goal for a figure is missed."""
-    # The nodes are processes of their own, and have to be stopped on the way out.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     rows, has_failed, has_missed = [], False, False
     for name in names:
         began = time.monotonic()

@@ -8,11 +8,10 @@ import tempfile
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
-from confluent_kafka import Producer
-from confluent_kafka.admin import PartitionMetadata
-from network import Failure, Network, run, wait_for
+from .checks import Failure, run, wait_for
+from .network import Network
+from .seawall import Seawall
 
 Places = list[tuple[int, int]]  # data centre and rack
 TWO_BY_TWO: Places = [(1, 1), (1, 2), (2, 1), (2, 2)]
@@ -53,12 +52,11 @@ class Node:
             self.process.send_signal(number)
 
 
-class Cluster:
+class Sites(Seawall):
     def __init__(self, program: str, network: Network, layout: str, small_disk: int | None = None) -> None:
         """`small_disk` is the id of a broker that gets a file system of its own."""
-        self.program, self.network = program, network
-        self.folder = Path(tempfile.mkdtemp(prefix="seawall-datacentres-"))
-        self.id = self.new_id()
+        super().__init__(program, Path(tempfile.mkdtemp(prefix="seawall-datacentres-")))
+        self.network, self.id = network, self.new_id()
         self.mounts: list[Path] = []
         controllers, brokers = LAYOUTS[layout]
         self.controllers = [Node("controller", n, *place, self.folder / f"c{n}") for n, place in enumerate(controllers, 1)]
@@ -71,7 +69,7 @@ class Cluster:
         self.add_brokers(brokers, small_disk)
 
     def new_id(self) -> str:
-        return run(self.program, "format", "--new-id").strip()
+        return self.command("format --new-id").strip()
 
     def add_brokers(self, places: Places, small_disk: int | None = None) -> None:
         new = [Node("broker", n, *place, self.folder / f"b{n}") for n, place in enumerate(places, len(self.brokers) + 1)]
@@ -83,6 +81,7 @@ class Cluster:
             self.prepare(node, {**listeners, "controllers": controllers, "shards": 1})
         self.start(new)
         self.brokers += new
+        self.connect_to([f"{node.address}:{CLIENT_PORT}" for node in self.brokers])
         wait_for("all brokers are active", 60, self.has_started)
 
     def has_started(self) -> bool:
@@ -133,7 +132,7 @@ class Cluster:
         for path in self.folder.iterdir():
             if path.is_dir():
                 shutil.rmtree(path)
-            elif not keep_logs or path.suffix != ".log":
+            elif not keep_logs or path.suffix not in (".log", ".history"):
                 path.unlink()
         if not keep_logs:
             self.folder.rmdir()
@@ -141,26 +140,6 @@ class Cluster:
     def nodes(self, dc: int | None = None) -> list[Node]:
         return [node for node in self.controllers + self.brokers if dc in (None, node.dc)]
 
-    def bootstrap(self) -> str:
-        return ",".join(f"{node.address}:{CLIENT_PORT}" for node in self.brokers)
-
-    def attempt(self, line: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run([self.program, "-b", self.bootstrap(), *line.split()], input="", text=True, capture_output=True, check=False)
-
-    def command(self, line: str) -> str:
-        done = self.attempt(line)
-        if done.returncode:
-            raise Failure(f"seawall {line}: {done.stdout}{done.stderr}")
-        return done.stdout
-
-    def view(self, line: str) -> Any:
-        return json.loads(self.command(f"{line} --output json"))
-
     def active_controller(self) -> Node:
         active: int = self.view("cluster status")["active_controller"]
         return self.controllers[active - 1]
-
-    def partitions(self) -> dict[str, dict[int, PartitionMetadata]]:
-        """The partitions of each topic, as a new Kafka client sees them."""
-        topics = Producer({"bootstrap.servers": self.bootstrap(), "log_level": 0}).list_topics(timeout=30).topics
-        return {name: topic.partitions for name, topic in topics.items()}

@@ -12,7 +12,8 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from regions import Failure, output, wait_for
+from .checks import Failure, output, wait_for
+from .cluster import free_ports
 
 ROOT = "testadmin"
 # With the characters that break when a secret is taken for part of a URL.
@@ -29,9 +30,6 @@ class Store:
 
     def but(self, changes: dict[str, str]) -> "Store":
         return replace(self, keys=self.keys | changes)
-
-    def settings(self, name: str) -> str:
-        return "".join(f'"store.{name}.{key}" = {json.dumps(value)}\n' for key, value in self.keys.items())
 
     @property
     def variables(self) -> dict[str, str]:
@@ -84,8 +82,7 @@ class Minio:
 
 @contextmanager
 def minio() -> Iterator[Minio]:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = free_ports(1)
     with tempfile.TemporaryDirectory(prefix="seawall-minio-") as name, open(f"{name}/log", "w") as log:
         settings = {"ROOT_USER": ROOT, "ROOT_PASSWORD": SECRET, "BROWSER": "off", "CALLHOME_ENABLE": "off", "UPDATE": "off"}
         environment = {"PATH": os.environ["PATH"], "HOME": name} | {f"MINIO_{key}": value for key, value in settings.items()}

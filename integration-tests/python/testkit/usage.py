@@ -1,44 +1,64 @@
-"""What processes use, from /proc."""
+"""What processes use: processor time, memory and file descriptors."""
 
+import ctypes
 import os
-import resource
 import time
+from collections.abc import Callable, Iterable
+from pathlib import Path
 
+from .checks import Failure
+
+LIBC = ctypes.CDLL(None)
 TICKS = os.sysconf("SC_CLK_TCK")
 
 
-def cpu_seconds(pids):
-    total = 0
+def cpu_seconds(pids: Iterable[int]) -> float:
+    """From the processes' own clocks, which count nanoseconds. The ticks of /proc are too coarse for a few seconds of light load."""
+    total, clock = 0.0, ctypes.c_int()
     for pid in pids:
-        with open(f"/proc/{pid}/stat") as file:
-            fields = file.read().rpartition(")")[2].split()  # The name before it may contain spaces.
-        total += int(fields[11]) + int(fields[12])
-    return total / TICKS
+        if LIBC.clock_getcpuclockid(pid, ctypes.byref(clock)):
+            raise Failure(f"process {pid} has ended")
+        total += time.clock_gettime(clock.value)
+    return total
 
 
-def memory_mb(pids):
-    total = 0
-    for pid in pids:
-        with open(f"/proc/{pid}/status") as file:
-            total += next(int(line.split()[1]) for line in file if line.startswith("VmRSS:"))
-    return total * 1024 / 1e6
+def machine_seconds() -> tuple[float, float]:
+    """The time in which the processors worked, and that in which a virtual machine's host kept them from it."""
+    with open("/proc/stat") as file:
+        user, nice, system, _idle, _wait, hard, soft, stolen = (int(field) for field in file.readline().split()[1:9])
+    return (user + nice + system + hard + soft) / TICKS, stolen / TICKS
 
 
-class Meter:
-    """Processor time since it was created: that of the servers, and how much of the machine other programs took."""
+def threads(processes: Iterable[int], name: str | None = None) -> list[Path]:
+    """Their folders in /proc."""
+    every = [thread for pid in processes for thread in Path(f"/proc/{pid}/task").iterdir()]
+    return [thread for thread in every if name is None or (thread / "comm").read_text().strip() == name]
 
-    def __init__(self, pids):
-        self.pids = pids
-        self.begin = self.now()
 
-    def now(self):
-        with open("/proc/stat") as file:
-            user, nice, system, _idle, _wait, *interrupts = (int(field) for field in file.readline().split()[1:9])
-        clients = [resource.getrusage(who) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN)]
-        client = sum(usage.ru_utime + usage.ru_stime for usage in clients)
-        return time.monotonic(), cpu_seconds(self.pids), client, (user + nice + system + sum(interrupts)) / TICKS
+def cpu_meter(folders: Iterable[Path]) -> Callable[[], float]:
+    """Tells the CPU time, in seconds, that these processes or threads in /proc have used since this call."""
+    files = [folder / "stat" for folder in folders]
 
-    def read(self):
-        """CPU-seconds of the servers, and the share of all processors that other programs used."""
-        elapsed, servers, client, busy = (end - begin for begin, end in zip(self.begin, self.now()))
-        return servers, max(0, busy - servers - client) / elapsed / os.cpu_count()
+    def used() -> float:
+        # The name before the fields may contain spaces.
+        return sum(int(ticks) for file in files for ticks in file.read_text().rpartition(")")[2].split()[11:13]) / os.sysconf("SC_CLK_TCK")
+
+    before = used()
+    return lambda: used() - before
+
+
+def process_meter(processes: Iterable[int]) -> Callable[[], float]:
+    return cpu_meter(Path(f"/proc/{pid}") for pid in processes)
+
+
+def memory_mib(pid: int, field: str = "VmRSS") -> float:
+    return next(int(line.split()[1]) for line in Path(f"/proc/{pid}/status").read_text().splitlines() if line.startswith(field)) / 1024
+
+
+def peak_mib(pids: Iterable[int]) -> float:
+    """The most memory that one of them has ever had."""
+    return max(memory_mib(pid, "VmHWM") for pid in pids)
+
+
+def descriptors(pid: int) -> int:
+    return len(os.listdir(f"/proc/{pid}/fd"))

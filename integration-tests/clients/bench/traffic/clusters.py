@@ -1,7 +1,6 @@
 """Starts the systems that are compared, and gives loads their topics and meters."""
 
 import itertools
-import json
 import os
 import subprocess
 import time
@@ -14,12 +13,15 @@ from typing import Any
 from confluent_kafka import KafkaException, TopicPartition
 from confluent_kafka.admin import OffsetSpec
 from confluent_kafka.cimpl import NewTopic
-from meter import Failure, Meter, Usage, cpu_seconds
-from systems import NODES, TIMEOUT, Cluster, Kafka, Seawall, free_ports, wait_until
+from meter import Meter, Usage
+from testkit.apache import Kafka
+from testkit.checks import PATIENCE, Failure
+from testkit.cluster import REPLICAS
+from testkit.seawall import Dev
+from testkit.stores import directory
+from testkit.usage import cpu_seconds
 
 CURRENT, BASELINE, KAFKA = "current", "baseline", "kafka"
-# Flags of `seawall dev` that older programs lack, along with what they switch off.
-NEWER_FLAGS = ["--no-console", "--no-kafka-port"]
 # Neither setting matters while a load is measured. They save the wait for a new group, and free the disk when a topic is deleted.
 KAFKA_PROPERTIES = "group.initial.rebalance.delay.ms=0\nlog.segment.delete.delay.ms=100\n"
 # The balancer would move leaders in the middle of a turn, which Kafka does not. Older programs have only the second setting.
@@ -35,9 +37,9 @@ def with_tls(ca: Path, certificate: Path, key: Path) -> dict[str, str]:
     return {"security.protocol": "SSL", **files}
 
 
-def new_kafka(folder: Path, jars: Path, tls: bool) -> Cluster:
+def new_kafka(folder: Path, jars: Path, tls: bool) -> Kafka:
     if not tls:
-        return Kafka(folder, jars, {}, properties=KAFKA_PROPERTIES)
+        return Kafka(folder, jars, KAFKA_PROPERTIES)
     key, certificate, both = (folder.with_suffix(suffix) for suffix in (".key", ".crt", ".pem"))
     request = ["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2", "-subj", "/CN=kafka"]
     names = ["-addext", "subjectAltName=IP:127.0.0.1"]
@@ -49,47 +51,29 @@ def new_kafka(folder: Path, jars: Path, tls: bool) -> Cluster:
         "listener.security.protocol.map=SSL:SSL,CONTROLLER:PLAINTEXT\n"
         f"ssl.keystore.type=PEM\nssl.keystore.location={both}\nssl.truststore.type=PEM\nssl.truststore.location={certificate}\n"
     )
-    cluster = Kafka(folder, jars, {}, "SSL", properties)
+    cluster = Kafka(folder, jars, properties, protocol="SSL")
     cluster.security = with_tls(certificate, certificate, key)
     return cluster
 
 
-class Synced(Seawall):
+class Synced(Dev):
     """Any version of Seawall, whose topics sync every write."""
 
-    def __init__(self, folder: Path, program: Path, tls: bool = False) -> None:
-        offered = subprocess.check_output([program, "dev", "--help"], text=True)
-        super().__init__(folder, None, {"flush.policy": "sync"}, program, [flag for flag in NEWER_FLAGS if flag in offered])
-        if tls:
-            self.options.append("--tls")
-            self.security = with_tls(*(folder / "cluster/tls" / name for name in ("ca.pem", "client.pem", "client.key")))
-
-    def start(self) -> None:
-        super().start()
-        known = self.ask(self.bootstrap, "config", "list")
-        self.ask(self.bootstrap, "config", "set", *(f"{key}={value}" for key, value in SEAWALL_CONFIGS.items() if key in known))
-
-    def ask(self, brokers: str, *words: str) -> str:
-        """What a command prints, as JSON."""
-        names = {"ca": "ca", "cert": "certificate", "key": "key"} if self.security else {}
-        tls = [f"--tls-{flag}={self.security[f'ssl.{name}.location']}" for flag, name in names.items()]
-        return subprocess.check_output([self.program, "-b", brokers, *tls, "-o", "json", "--timeout", f"{TIMEOUT}s", *words], text=True)
+    def start(self, *arguments: str) -> None:
+        super().start(*arguments)
+        self.topic_config, known = {"flush.policy": "sync"}, self.command("config list --output json")
+        if "--tls" in arguments:
+            self.security = with_tls(*(self.data / "tls" / name for name in ("ca.pem", "client.pem", "client.key")))
+        self.command("config set", *(f"{key}={value}" for key, value in SEAWALL_CONFIGS.items() if key in known))
 
 
-class Linked(Synced):
+class Linked(Dev):
     """The cluster `east`, with a link that mirrors all its topics to `west`, and with the store `near` for a backup."""
 
-    PORTS = 500
-
-    def start(self) -> None:
-        store = self.folder / "store"
-        store.mkdir()
-        layout = ["--layout=2regions", f"--port-base={free_ports(self.PORTS)}", f"-Xbroker:store.near.url=file://{store}"]
-        self.dev("--detach", *layout, *self.options)
-        nodes = json.loads(self.dev("status", "-o", "json"))
-        east, west = ([node for node in nodes if node["region"] == region] for region in ("east", "west"))
-        self.pids, self.mirror_pids = ([node["pid"] for node in region] for region in (east, west))
-        self.bootstrap, self.mirror = (",".join(node["address"] for node in region if node["role"] == "broker") for region in (east, west))
+    def start(self, *arguments: str) -> None:
+        super().start("--layout=2regions", f"-Xbroker:store.near.url={directory(self.folder / 'store').keys['url']}", *arguments)
+        self.topic_config, self.mirror = {"flush.policy": "sync"}, self.in_region("west")
+        self.mirror_pids = self.mirror.pids()
 
 
 @dataclass(frozen=True)
@@ -104,6 +88,7 @@ class System:
 
     name: str
     cluster: Any
+    pids: list[int]
     # The processes of all clusters that run.
     everybody: list[int]
     # What the meters have read since the list was last emptied.
@@ -112,26 +97,26 @@ class System:
     @contextmanager
     def topics(self, count: int, partitions: int) -> Iterator[list[Topic]]:
         admin, names = self.cluster.admin, [f"traffic-{next(topic_numbers)}" for _ in range(count)]
-        wanted = [NewTopic(name, partitions, len(NODES), config=self.cluster.topic_config) for name in names]
-        for created in admin.create_topics(wanted, request_timeout=TIMEOUT).values():
+        wanted = [NewTopic(name, partitions, REPLICAS, config=self.cluster.topic_config) for name in names]
+        for created in admin.create_topics(wanted, request_timeout=PATIENCE).values():
             created.result()
         topics = [Topic(name, partitions) for name in names]
 
         def are_ready() -> bool:
-            known = admin.list_topics(timeout=TIMEOUT).topics
+            known = admin.list_topics(timeout=PATIENCE).topics
             found = [partition for name in names if name in known for partition in known[name].partitions.values()]
-            if sum(partition.leader >= 0 and len(partition.isrs) == len(NODES) for partition in found) < count * partitions:
+            if sum(partition.leader >= 0 and len(partition.isrs) == REPLICAS for partition in found) < count * partitions:
                 return False
             try:
                 return self.stored(topics) == 0
             except KafkaException:
                 return False  # Kafka names leaders before they have opened their logs.
 
-        wait_until("new topics have leaders and all replicas", are_ready)
+        self.cluster.wait("new topics have leaders and all replicas", are_ready)
         try:
             yield topics
         finally:
-            for deleted in admin.delete_topics(names, request_timeout=TIMEOUT).values():
+            for deleted in admin.delete_topics(names, request_timeout=PATIENCE).values():
                 deleted.result()
 
     @contextmanager
@@ -142,7 +127,7 @@ class System:
     def stored(self, topics: Sequence[Topic]) -> int:
         """How many records consumers can read."""
         wanted = {TopicPartition(topic.name, number): OffsetSpec.latest() for topic in topics for number in range(topic.partitions)}
-        return sum(end.result().offset for end in self.cluster.admin.list_offsets(wanted, request_timeout=TIMEOUT).values())
+        return sum(end.result().offset for end in self.cluster.admin.list_offsets(wanted, request_timeout=PATIENCE).values())
 
     def expect_stored(self, topics: Sequence[Topic], records: float) -> None:
         if (stored := self.stored(topics)) != records:
@@ -159,8 +144,8 @@ class System:
                 return
 
     def meter(self, *clients: int) -> Meter:
-        waiting = [pid for pid in self.everybody if pid not in self.cluster.pids]
-        return Meter(self.cluster.pids, list(clients), waiting, is_java=self.name == KAFKA)
+        waiting = [pid for pid in self.everybody if pid not in self.pids]
+        return Meter(self.pids, list(clients), waiting, is_java=self.name == KAFKA)
 
     def read(self, meter: Meter) -> Usage:
         self.usages.append(meter.read())

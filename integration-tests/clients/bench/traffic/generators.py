@@ -11,8 +11,9 @@ from pathlib import Path
 
 import librdkafka
 from clusters import System, Topic
-from meter import Failure, Usage
-from systems import TOOL_OPTIONS, java
+from meter import Usage
+from testkit.apache import TOOL_OPTIONS, java
+from testkit.checks import Failure
 
 HERE = Path(__file__).resolve().parent
 # Several times the largest batch, so that compression never meets the same record twice.

@@ -2,7 +2,6 @@
 take turns under each load. The exit code is 1 if a measurement has failed; a missed goal does not change it."""
 
 import argparse
-import shutil
 import signal
 import subprocess
 import sys
@@ -15,14 +14,17 @@ from pathlib import Path
 from clusters import BASELINE, CURRENT, KAFKA, Linked, Synced, System, new_kafka
 from confluent_kafka import KafkaException
 from generators import Generators
-from meter import Failure, compiling_share
+from meter import compiling_share
 from results import Results, number
-from systems import KAFKA_VERSION, Cluster, fetch_kafka
+from testkit.apache import KAFKA_VERSION, Kafka, fetch_kafka
+from testkit.checks import Failure
+from testkit.cluster import keep_logs
+from testkit.seawall import Dev
 from workloads import LINKED, LOADS, PLAIN, TLS, Measure, Setting, warm_up
 
 TARGET = Path(__file__).resolve().parents[4] / "target"
 # What one system under one load can fail with. The others are still measured.
-FAILURES = (Failure, KafkaException, OSError, RuntimeError, subprocess.CalledProcessError)
+FAILURES = (Failure, KafkaException, OSError, RuntimeError, subprocess.SubprocessError)
 # Shares of --warm-up: for the cluster with TLS, whose two loads need little of Kafka's code, and at most before each load.
 TLS_WARM_UP, LOAD_WARM_UP = 0.5, 0.25
 # Kafka is warm for a load once Java's compiler takes less than this share of its processor time.
@@ -73,10 +75,10 @@ def noting_failure(results: Results, what: str) -> Iterator[None]:
         results.add_failure(f"{what}: {error}")
 
 
-def new_cluster(options: argparse.Namespace, name: str, kind: str, folder: Path) -> Cluster:
+def new_cluster(options: argparse.Namespace, name: str, kind: str, folder: Path) -> Kafka | Dev:
     if name == KAFKA:
         return new_kafka(folder, options.kafka, kind == TLS)
-    return Linked(folder, options.programs[name]) if kind == LINKED else Synced(folder, options.programs[name], kind == TLS)
+    return (Linked if kind == LINKED else Synced)(options.programs[name], folder, *(["--tls"] if kind == TLS else []))
 
 
 @contextmanager
@@ -87,9 +89,10 @@ def started(options: argparse.Namespace, setting: Setting, names: list[str], kin
     with ExitStack() as stack:
         for name in names:
             say(f"starting {name} ({kind})")
-            cluster = stack.enter_context(new_cluster(options, name, kind, folder / f"{name}-{kind}"))
-            everybody += cluster.pids + (cluster.mirror_pids if kind == LINKED else [])
-            systems.append(System(name, cluster, everybody))
+            cluster = new_cluster(options, name, kind, folder / f"{name}-{kind}")
+            stack.enter_context(cluster)
+            everybody += cluster.pids() + (cluster.mirror_pids if isinstance(cluster, Linked) else [])
+            systems.append(System(name, cluster, cluster.pids(), everybody))
             if name == KAFKA:
                 say("warming it up")
                 warm_up(setting, systems[-1], options.warm_up * (TLS_WARM_UP if kind == TLS else 1))
@@ -129,15 +132,6 @@ def take_turns(options: argparse.Namespace, setting: Setting, load: str, systems
             ready = working[1:] + working[:1]  # No system is always the first.
 
 
-def keep_logs(systems: list[System], folder: Path) -> None:
-    """Copies the logs of Seawall's nodes, which are otherwise deleted with their clusters."""
-    folder.mkdir(exist_ok=True)
-    for system in systems:
-        for log in system.cluster.folder.glob("cluster/*/process.log"):
-            shutil.copy(log, folder / "-".join(log.relative_to(system.cluster.folder.parent).parts))
-    say(f"the nodes' logs are in {folder}")
-
-
 def main() -> int:
     options = parse()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # So that clusters are removed.
@@ -158,7 +152,8 @@ def main() -> int:
                     takers = [system for system in systems if system.name == CURRENT or LOADS[load].is_compared]
                     take_turns(options, setting, load, takers, results)
                 if results.failures:
-                    keep_logs(systems, options.json.with_suffix(".logs"))
+                    keep_logs(folder, options.json.with_suffix(".logs"))
+                    say(f"the nodes' logs are in {options.json.with_suffix('.logs')}")
     print(results.summary())
     return 1 if results.failures else 0
 

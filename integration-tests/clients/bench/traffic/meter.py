@@ -1,6 +1,5 @@
 """Who used the processors during a measurement."""
 
-import ctypes
 import os
 import time
 from collections.abc import Iterable
@@ -8,22 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-LIBC = ctypes.CDLL(None)
-TICKS = os.sysconf("SC_CLK_TCK")
-
-
-class Failure(Exception):
-    """A measurement did not work, so it has no result."""
-
-
-def cpu_seconds(pids: Iterable[int]) -> float:
-    """From the processes' own clocks, which count nanoseconds. The ticks of /proc are too coarse for a few seconds of light load."""
-    total, clock = 0.0, ctypes.c_int()
-    for pid in pids:
-        if LIBC.clock_getcpuclockid(pid, ctypes.byref(clock)):
-            raise Failure(f"process {pid} has ended")
-        total += time.clock_gettime(clock.value)
-    return total
+from testkit.usage import cpu_seconds, machine_seconds
 
 
 def compiler_seconds(pids: Iterable[int]) -> dict[Path, float]:
@@ -34,13 +18,6 @@ def compiler_seconds(pids: Iterable[int]) -> dict[Path, float]:
             if (thread / "comm").read_text().startswith(("C1 Compiler", "C2 Compiler")):
                 found[thread] = int((thread / "schedstat").read_text().split()[0]) / 1e9
     return found
-
-
-def machine_seconds() -> tuple[float, float]:
-    """The time in which the processors worked, and that in which a virtual machine's host kept them from it."""
-    with open("/proc/stat") as file:
-        user, nice, system, _idle, _wait, hard, soft, stolen = (int(field) for field in file.readline().split()[1:9])
-    return (user + nice + system + hard + soft) / TICKS, stolen / TICKS
 
 
 def disk_bytes_read(pids: Iterable[int]) -> int:

@@ -1,6 +1,5 @@
 """What is measured, and the goals. A load prepares a system, and yields a function that measures it for about so many seconds."""
 
-import json
 import math
 import os
 import threading
@@ -15,8 +14,10 @@ from pathlib import Path
 import librdkafka
 from clusters import BASELINE, KAFKA, System, Topic
 from generators import Figures, Generators
-from meter import Failure, Usage, cpu_seconds, disk_bytes_read
-from systems import PARTITIONS, wait_until
+from meter import Usage, disk_bytes_read
+from testkit.checks import Failure
+from testkit.cluster import PARTITIONS
+from testkit.usage import cpu_seconds
 
 LARGE, SMALL = 1024, 100
 RATE = 1_000
@@ -161,7 +162,7 @@ def cold(setting: Setting, system: System) -> Iterator[Measure]:
         os.sync()  # Only clean pages can be evicted.
         evict(files)
         alone, _ = setting.generators.paced(system, recent, RATE, seconds)
-        begun, ended, before = threading.Event(), threading.Event(), disk_bytes_read(system.cluster.pids)
+        begun, ended, before = threading.Event(), threading.Event(), disk_bytes_read(system.pids)
         with ThreadPoolExecutor(1) as pool:
             reading = pool.submit(read_until, begun, ended)
             try:
@@ -170,7 +171,7 @@ def cold(setting: Setting, system: System) -> Iterator[Measure]:
                 ended.set()
                 begun.set()
             size, elapsed = reading.result()
-        if (from_disk := disk_bytes_read(system.cluster.pids) - before) < size / 2:
+        if (from_disk := disk_bytes_read(system.pids) - before) < size / 2:
             raise Failure(f"only {from_disk} of {size} bytes came from the disk; the data must be on a real one")
         return {
             "p99 alone, ms": alone["p99_ms"],
@@ -234,7 +235,7 @@ def idle(setting: Setting, system: System) -> Iterator[Measure]:
 
     def is_mirrored() -> bool:
         time.sleep(0.5)  # Each question starts a process.
-        link = json.loads(linked.ask(linked.mirror, "link", "describe", "dr"))
+        link = linked.mirror.view("link describe dr --timeout 100s")
         is_recent = link["rpo_seconds"] is not None and link["rpo_seconds"] < min(3, time.monotonic() - written)
         return is_recent and link["state"] == "mirroring" and any(mirror["complete"] for mirror in link["topics"])
 
@@ -242,7 +243,7 @@ def idle(setting: Setting, system: System) -> Iterator[Measure]:
         meter, mirror = system.meter(), cpu_seconds(linked.mirror_pids)
         time.sleep(math.ceil(seconds / BACKUP_ROUND_SECONDS) * BACKUP_ROUND_SECONDS)
         usage, mirror = system.read(meter), cpu_seconds(linked.mirror_pids) - mirror
-        backup = json.loads(linked.ask(linked.bootstrap, "backup", "status"))
+        backup = linked.view("backup status --timeout 100s")
         if not is_mirrored() or backup["rpo_seconds"] > 3 * BACKUP_ROUND_SECONDS:
             raise Failure("the link or the backup has fallen behind")
         return {"the cluster, % of a core": 100 * usage.servers / usage.elapsed, "its mirror, % of a core": 100 * mirror / usage.elapsed}
@@ -250,9 +251,9 @@ def idle(setting: Setting, system: System) -> Iterator[Measure]:
     with system.topic(IDLE_PARTITIONS) as topic:
         setting.generators.paced(system, topic, rate=10, seconds=1)  # It begins with a record for each partition.
         written = time.monotonic()
-        linked.ask(linked.bootstrap, "backup", "start", "--store", "near", "--plaintext")
-        linked.ask(linked.bootstrap, "backup", "pin", "written")
-        wait_until("the mirror has caught up", is_mirrored)
+        linked.command("backup", "start", "--store", "near", "--plaintext")
+        linked.command("backup", "pin", "written")
+        linked.wait("the mirror has caught up", is_mirrored)
         system.settle()
         yield measure
 
