@@ -9,6 +9,7 @@ import costs
 import damage
 import disaster
 import faults
+import linked
 import refusals
 import undoing
 import upkeep
@@ -25,6 +26,7 @@ CHECKS: dict[str, Event] = {
     "full-disk": faults.full_disk,
     "offline": faults.offline,
     "clone": faults.clone,
+    "linked": linked.run,
     "locked": upkeep.locked,
     "compacted": upkeep.compacted,
     "damage": damage.run,
