@@ -3,7 +3,7 @@
 
 declare -a STEPS=(
   core-sim link-sim backup-sim hard-seeds regressions service-sim torture fuzz network datacentres links backup failover exactly-once
-  access hostile drills assertions differential systems suites backlog traffic balancer console-scale compose install ci planted remove-checks
+  everything access hostile drills assertions differential systems suites backlog traffic balancer console-scale compose install ci planted remove-checks
 )
 # A hunt can take minutes, so each planted bug is a step of its own.
 for patch in integration-tests/mistakes/[a-z]*.patch; do
@@ -89,6 +89,7 @@ step() (
       "$SIMS/seawall-network" pair-cut --times 10
       ;;
     datacentres) "$CLIENTS/datacentres/run" --program "$SEAWALL" --wan "$SIMS/seawall-network" --outcomes-only ;;
+    everything) "$CLIENTS/everything/run" --seed "$seed" --minutes 15 --program "$SEAWALL" --checker "$SIMS/seawall-check" ;;
     drills) all_drills ;;
     links) "$CLIENTS/links/run" --program "$SEAWALL" --outcomes-only ;;
     backup) .ci/run backup backup-faults ;;

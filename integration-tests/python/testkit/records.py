@@ -73,7 +73,7 @@ class Growth:
 def read_committed(client: Settings, topics: list[str], seconds: float) -> list[Message]:
     """All committed records, those of a partition in order."""
     settings = {"group.id": "app-reader", "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 10}
-    consumer = Consumer(client | settings | {"isolation.level": "read_committed"})
+    consumer = Consumer(settings | {"isolation.level": "read_committed"} | client)
     records: list[Message] = []
 
     def partitions() -> set[tuple[str, int]] | None:
