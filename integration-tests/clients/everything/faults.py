@@ -110,7 +110,11 @@ def failover(world: World) -> None:
     lost = excuse(events, rows, kept, report["began_ms"] - 1_000 * report["rpo_seconds"] - RPO_SLACK_MS)
     tell(world, new, f"{len(lost)} records are lost; it reports at least {report['lost_records']}, and an RPO of {report['rpo_seconds']} s")
     world.judge(events, rows, kept)
-    expect("logs that end earlier than reported", [it for it in report["partitions"] if kept.ends[KEYS[it["topic"], it["partition"]]] < it["end"]], [])
+    expect(
+        "logs that end earlier than reported",
+        [it for it in report["partitions"] if kept.ends[KEYS[it["topic"], it["partition"]]] < it["end"]],
+        [],
+    )
     # Of a transaction whose records had arrived, only the marker is set aside. The records stay in the log, as aborted ones.
     stored = read_committed(new.client | {"isolation.level": "read_uncommitted"}, [TRANSFERS, COPIES], new.patience)
     aborted = lost & set(map(number_in, stored))

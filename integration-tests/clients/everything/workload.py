@@ -91,7 +91,9 @@ class Application:
             for number in range(len(sources) if sources else PARTITIONS):
                 value, partition, source = time.monotonic_ns(), number % PARTITIONS, sources[number] if sources else None
                 place, key = (None, None) if source is None else ((key_of(source), source.offset()), source.value())
-                request = history.invoke(self.id, Write={"transaction": transaction, "key": KEYS[topic, partition], "value": value, "input": place})
+                request = history.invoke(
+                    self.id, Write={"transaction": transaction, "key": KEYS[topic, partition], "value": value, "input": place}
+                )
                 producer.produce(topic, b"%d" % value, key, partition)
                 history.ok(self.id, request)
             prepare()

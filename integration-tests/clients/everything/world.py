@@ -76,7 +76,9 @@ class World:
         settings |= {"debug": self.options.debug, "log_level": 7} if self.options.debug else {}
         command = [sys.executable, workload.__file__, f"{self.folder}/logs", str(self.incarnation), json.dumps(settings)]
         with (self.folder / "logs/applications.log").open("a") as log:
-            self.applications: subprocess.Popen[str] = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
+            self.applications: subprocess.Popen[str] = subprocess.Popen(
+                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True
+            )
         threading.Thread(target=listen, daemon=True).start()
 
     def kill_applications(self) -> None:

@@ -121,4 +121,5 @@ def abort_and_rewind(producer: Producer, consumer: Consumer, seconds: float) -> 
     """Ends a pipeline's transaction, and goes back to where the last one has ended."""
     persistently(producer.abort_transaction, seconds)
     for partition in persistently(consumer.committed, consumer.assignment(), seconds):
-        consumer.seek(TopicPartition(partition.topic, partition.partition, partition.offset if partition.offset >= 0 else OFFSET_BEGINNING))
+        partition.offset = partition.offset if partition.offset >= 0 else OFFSET_BEGINNING
+        consumer.seek(partition)

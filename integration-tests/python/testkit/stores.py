@@ -87,12 +87,18 @@ def minio() -> Iterator[Minio]:
         settings = {"ROOT_USER": ROOT, "ROOT_PASSWORD": SECRET, "BROWSER": "off", "CALLHOME_ENABLE": "off", "UPDATE": "off"}
         environment = {"PATH": os.environ["PATH"], "HOME": name} | {f"MINIO_{key}": value for key, value in settings.items()}
         command = ["minio", "server", "--quiet", "--address", f"127.0.0.1:{port}", f"{name}/data"]
-        server, store = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log), Minio(Path(name), port)
+        server, store = (
+            subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log),
+            Minio(Path(name), port),
+        )
 
         def is_ready() -> bool:
             if server.poll() is not None:
                 raise Failure(f"MinIO has ended: {Path(log.name).read_text()}")
-            with suppress(OSError), urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"{store.endpoint}/minio/health/cluster"):
+            with (
+                suppress(OSError),
+                urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"{store.endpoint}/minio/health/cluster"),
+            ):
                 return True
             return False
 
