@@ -54,17 +54,24 @@ fn stopped(error: impl std::fmt::Display) -> ServeError {
     ServeError::Stopped(error.to_string())
 }
 
+fn check_directory(members: &[VoterId], me: VoterId, from: VoterId) -> Result<(), ServeError> {
+    // A newcomer copies the log from its start. Until it finds itself there, it may not know the leader's present disk either.
+    if members.contains(&from) || !members.contains(&me) {
+        return Ok(());
+    }
+    match members.iter().find(|voter| voter.id == from.id) {
+        Some(known) => Err(ServeError::AnotherDirectory { id: from.id, known: known.directory, given: from.directory }),
+        None => Ok(()),
+    }
+}
+
 impl Quorum {
     /// Refuses a sender whose controller id votes with another directory.
     pub fn check_sender(&self, from: VoterId) -> Result<(), ServeError> {
         let metrics = self.raft.metrics();
         let membership = metrics.borrow_watched().membership_config.clone();
-        let mut same_id = membership.nodes().map(|(voter, _)| *voter).filter(|voter| voter.id == from.id).peekable();
-        let Some(known) = same_id.peek().map(|voter| voter.directory) else { return Ok(()) };
-        if same_id.any(|voter| voter == from) {
-            return Ok(());
-        }
-        Err(ServeError::AnotherDirectory { id: from.id, known, given: from.directory })
+        let members: Vec<_> = membership.nodes().map(|(voter, _)| *voter).collect();
+        check_directory(&members, self.me, from)
     }
 
     /// Refuses all Raft messages while this disk may lack entries that this voter has acknowledged.
@@ -191,5 +198,18 @@ impl Quorum {
         let answer = self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
         metrics::counter!(crate::metrics::SNAPSHOTS_INSTALLED).increment(1);
         Ok(encode(&answer))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_newcomer_that_has_copied_only_the_first_voters_accepts_a_leader_whose_disk_was_replaced() {
+        let voter = |id, disk| VoterId { id, directory: uuid::Uuid::from_u128(disk) };
+        let (first, leader) = ([voter(1, 1), voter(2, 2), voter(3, 3)], voter(1, 11));
+        assert_eq!(check_directory(&first, voter(2, 22), leader), Ok(()));
+        assert!(check_directory(&first, voter(2, 2), leader).is_err());
     }
 }
