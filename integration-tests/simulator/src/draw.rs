@@ -58,9 +58,23 @@ pub(super) fn basic_plan(seed: u64) -> Plan {
     }
 }
 
+/// A fault keeps its random stream when it is renamed, so that seeds keep their plans.
+fn stream_name(fault: Fault) -> String {
+    String::from(match fault {
+        Fault::PowerFailure => "PowerCut",
+        Fault::DcPowerFailure => "DcPowerCut",
+        Fault::PairSplit => "PairCut",
+        Fault::OneWaySplit => "OneWayCut",
+        Fault::DcSplit => "DcCut",
+        Fault::DcSplitOneWay => "DcCutOneWay",
+        Fault::ControllersUnreachable => "ControllersCut",
+        _ => return format!("{fault:?}"),
+    })
+}
+
 fn faults(seed: u64) -> BTreeMap<Fault, u64> {
     let weight = |fault: Fault| {
-        let mut rng = stream(seed, &format!("fault {fault:?}"));
+        let mut rng = stream(seed, &format!("fault {}", stream_name(fault)));
         let drawn = if rng.chance(35) { rng.between(1, 10) } else { 0 };
         // A run without restarts and controller failovers shows little, so every plan has them.
         let always = match fault {

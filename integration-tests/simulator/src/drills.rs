@@ -139,11 +139,13 @@ impl World {
         if drill.fault.is_loss_of_site() && down.is_none() { self.judge_copies(&site, first_image) } else { Ok(()) }
     }
 
-    /// The partitions that have enough replicas left, whichever side of a cut the controllers give up.
+    /// The partitions that have enough replicas left, whichever side of a split the controllers give up.
     fn promised(&self, fault: Fault, victim: BrokerId, down: Option<BrokerId>) -> Vec<TopicPartition> {
         let losses: Vec<Vec<BrokerId>> = match fault {
-            Fault::LeaderCutOff | Fault::HangingDisk => vec![vec![victim]],
-            Fault::LinkCut | Fault::LinkCutOneWay => self.plan.brokers.iter().map(|dc| self.brokers_in(*dc)).collect(),
+            Fault::LeaderIsolated | Fault::HangingDisk => vec![vec![victim]],
+            Fault::SitesSplit | Fault::SitesSplitOneWay => {
+                self.plan.brokers.iter().map(|dc| self.brokers_in(*dc)).collect()
+            }
             _ => vec![self.brokers_in(self.net.dc(self.net.broker(victim)))],
         };
         let image = &self.quorum.image;

@@ -19,8 +19,10 @@ planted::listed! {
     #[expect(missing_docs, reason = "the names say it")]
     pub enum Fault {
         Kill,
-        PowerCut,
-        DcPowerCut,
+        #[serde(alias = "power-cut")]
+        PowerFailure,
+        #[serde(alias = "dc-power-cut")]
+        DcPowerFailure,
         Blackout,
         Pause,
         Stop,
@@ -29,13 +31,18 @@ planted::listed! {
         PauseController,
         LagController,
         RestartController,
-        PairCut,
-        OneWayCut,
+        #[serde(alias = "pair-cut")]
+        PairSplit,
+        #[serde(alias = "one-way-cut")]
+        OneWaySplit,
         Isolated,
-        DcCut,
-        DcCutOneWay,
+        #[serde(alias = "dc-cut")]
+        DcSplit,
+        #[serde(alias = "dc-cut-one-way")]
+        DcSplitOneWay,
         Flapping,
-        ControllersCut,
+        #[serde(alias = "controllers-cut")]
+        ControllersUnreachable,
         SickSync,
         SickSyncEverywhere,
         WriteError,
@@ -50,10 +57,14 @@ planted::listed! {
         WallClockJump,
         SiteKilled,
         SiteFrozen,
-        SiteCutOff,
-        LinkCut,
-        LinkCutOneWay,
-        LeaderCutOff,
+        #[serde(alias = "site-cut-off")]
+        SiteIsolated,
+        #[serde(alias = "stream-cut")]
+        SitesSplit,
+        #[serde(alias = "stream-cut-one-way")]
+        SitesSplitOneWay,
+        #[serde(alias = "leader-cut-off")]
+        LeaderIsolated,
         HangingDisk,
         AllDisksSlow,
         NewBroker,
@@ -66,10 +77,10 @@ impl Fault {
     pub(super) const DRILLS: [Self; 8] = [
         Self::SiteKilled,
         Self::SiteFrozen,
-        Self::SiteCutOff,
-        Self::LinkCut,
-        Self::LinkCutOneWay,
-        Self::LeaderCutOff,
+        Self::SiteIsolated,
+        Self::SitesSplit,
+        Self::SitesSplitOneWay,
+        Self::LeaderIsolated,
         Self::HangingDisk,
         Self::AllDisksSlow,
     ];
@@ -81,7 +92,7 @@ impl Fault {
 
     /// Whether a whole data centre goes away.
     pub(super) fn is_loss_of_site(self) -> bool {
-        matches!(self, Self::SiteKilled | Self::SiteFrozen | Self::SiteCutOff)
+        matches!(self, Self::SiteKilled | Self::SiteFrozen | Self::SiteIsolated)
     }
 
     /// Whether a read of a disk fails or lies.
@@ -94,9 +105,9 @@ impl Fault {
     pub fn name(self) -> &'static str {
         match self {
             Fault::Kill => "kill",
-            Fault::PowerCut => "power cut",
-            Fault::DcPowerCut => "power cut of a data centre",
-            Fault::Blackout => "power cut of everything",
+            Fault::PowerFailure => "power failure",
+            Fault::DcPowerFailure => "power failure of a data centre",
+            Fault::Blackout => "power failure of everything",
             Fault::Pause => "broker frozen",
             Fault::Stop => "clean stop",
             Fault::Depose => "controller deposed",
@@ -104,13 +115,13 @@ impl Fault {
             Fault::PauseController => "controller frozen",
             Fault::LagController => "controller lags",
             Fault::RestartController => "controller restarted",
-            Fault::PairCut => "pair cut",
-            Fault::OneWayCut => "one way cut",
+            Fault::PairSplit => "pair split",
+            Fault::OneWaySplit => "one way split",
             Fault::Isolated => "broker isolated",
-            Fault::DcCut => "data centre cut",
-            Fault::DcCutOneWay => "data centre cut one way",
-            Fault::Flapping => "flapping link",
-            Fault::ControllersCut => "controllers cut off",
+            Fault::DcSplit => "data centre split",
+            Fault::DcSplitOneWay => "data centre split one way",
+            Fault::Flapping => "flapping route",
+            Fault::ControllersUnreachable => "controllers unreachable",
             Fault::SickSync => "failed sync",
             Fault::SickSyncEverywhere => "failed syncs everywhere",
             Fault::WriteError => "failed write",
@@ -125,10 +136,10 @@ impl Fault {
             Fault::WallClockJump => "wall clock jump",
             Fault::SiteKilled => "outage: data centre killed",
             Fault::SiteFrozen => "outage: data centre frozen",
-            Fault::SiteCutOff => "outage: data centre cut off",
-            Fault::LinkCut => "outage: link between data centres cut",
-            Fault::LinkCutOneWay => "outage: link between data centres cut one way",
-            Fault::LeaderCutOff => "broker cut off from the other brokers",
+            Fault::SiteIsolated => "outage: data centre isolated",
+            Fault::SitesSplit => "outage: two data centres split",
+            Fault::SitesSplitOneWay => "outage: two data centres split one way",
+            Fault::LeaderIsolated => "broker isolated from the other brokers",
             Fault::HangingDisk => "hanging disk",
             Fault::AllDisksSlow => "all disks slow",
             Fault::NewBroker => "new broker",
@@ -180,8 +191,8 @@ impl World {
     fn inflict(&mut self, fault: Fault, id: BrokerId) -> Result<bool, String> {
         match fault {
             Fault::Kill => self.strike(id, false),
-            Fault::PowerCut => self.strike(id, true),
-            Fault::DcPowerCut => self.dc_power_cut(id),
+            Fault::PowerFailure => self.strike(id, true),
+            Fault::DcPowerFailure => self.dc_power_failure(id),
             Fault::Blackout => {
                 let ids: Vec<_> = self.nodes.keys().copied().collect();
                 self.laws.tally.blackouts += 1;
@@ -203,14 +214,14 @@ impl World {
                 self.quorum.restart(which, self.timers);
                 Ok(true)
             }
-            Fault::PairCut
-            | Fault::OneWayCut
+            Fault::PairSplit
+            | Fault::OneWaySplit
             | Fault::Isolated
-            | Fault::DcCut
-            | Fault::DcCutOneWay
+            | Fault::DcSplit
+            | Fault::DcSplitOneWay
             | Fault::Flapping
-            | Fault::ControllersCut => {
-                self.cut(fault, id);
+            | Fault::ControllersUnreachable => {
+                self.split(fault, id);
                 Ok(false)
             }
             Fault::WallClockJump => Ok(self.jump(id)),
@@ -218,10 +229,10 @@ impl World {
             Fault::BrokerGone => self.lose_broker(id),
             Fault::SiteKilled
             | Fault::SiteFrozen
-            | Fault::SiteCutOff
-            | Fault::LinkCut
-            | Fault::LinkCutOneWay
-            | Fault::LeaderCutOff
+            | Fault::SiteIsolated
+            | Fault::SitesSplit
+            | Fault::SitesSplitOneWay
+            | Fault::LeaderIsolated
             | Fault::HangingDisk
             | Fault::AllDisksSlow => {
                 let lasts = self.rng.between(2_000, 14_000);
@@ -245,15 +256,15 @@ impl World {
     pub(super) fn inflict_for(&mut self, fault: Fault, id: BrokerId, lasts: Millis) -> Result<bool, String> {
         let until = self.now + lasts;
         match fault {
-            Fault::LeaderCutOff => {
+            Fault::LeaderIsolated => {
                 let others: Vec<_> =
                     self.nodes.keys().filter(|other| **other != id).map(|other| self.net.broker(*other)).collect();
                 let (me, directions) = ([self.net.broker(id)], self.rng.below(4));
                 if directions < 3 {
-                    self.cut_ways(fault, &me, &others, until);
+                    self.block_routes(fault, &me, &others, until);
                 }
                 if directions > 0 {
-                    self.cut_ways(fault, &others, &me, until);
+                    self.block_routes(fault, &others, &me, until);
                 }
                 Ok(false)
             }
@@ -268,14 +279,14 @@ impl World {
     }
 
     /// Closes every way from some nodes to others.
-    pub(super) fn cut_ways(&mut self, fault: Fault, from: &[Site], to: &[Site], until: Millis) {
+    pub(super) fn block_routes(&mut self, fault: Fault, from: &[Site], to: &[Site], until: Millis) {
         let cause = self.cause(fault);
         for (from, to) in from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to))) {
-            self.net.cut(from, to, until, cause);
+            self.net.block(from, to, until, cause);
         }
     }
 
-    /// Kills a broker (or cuts its power) and starts it again later.
+    /// Kills a broker (or takes its power) and starts it again later.
     pub(super) fn strike(&mut self, id: BrokerId, power: bool) -> Result<bool, String> {
         if self.nodes.get(&id).is_none_or(|n| n.process.is_none()) {
             return Ok(false);
@@ -287,12 +298,12 @@ impl World {
     /// A strike that was aimed at this broker, while faults are on.
     pub(super) fn strike_aimed(&mut self, id: BrokerId, power: bool) -> Result<(), String> {
         if self.faults && self.strike(id, power)? {
-            self.struck(if power { Fault::PowerCut } else { Fault::Kill });
+            self.struck(if power { Fault::PowerFailure } else { Fault::Kill });
         }
         Ok(())
     }
 
-    /// Cuts one direction between a broker that has just started and other brokers for a while. It still reaches the
+    /// Blocks one direction between a broker that has just started and other brokers for a while. It still reaches the
     /// controllers.
     pub(super) fn deafen(&mut self, id: BrokerId) {
         let on = Point::StaleAcks.is_on(self.plan.buggify) && self.faults;
@@ -304,15 +315,15 @@ impl World {
             others = vec![*self.rng.one_of(&others)];
         }
         let (until, mute) = (self.now + self.rng.between(1_000, 5_000), self.rng.chance(40));
-        let cause = self.cause(Fault::OneWayCut);
+        let cause = self.cause(Fault::OneWaySplit);
         for other in others {
             let (me, other) = (self.net.broker(id), self.net.broker(other));
             let (from, to) = if mute { (me, other) } else { (other, me) };
-            self.net.cut(from, to, until, cause);
+            self.net.block(from, to, until, cause);
         }
     }
 
-    fn dc_power_cut(&mut self, near: BrokerId) -> Result<bool, String> {
+    fn dc_power_failure(&mut self, near: BrokerId) -> Result<bool, String> {
         let dc = self.net.dc(self.net.broker(near));
         let there: Vec<_> = self.nodes.keys().copied().filter(|id| self.net.dc(self.net.broker(*id)) == dc).collect();
         let took = there.into_iter().try_fold(false, |any, id| Ok::<_, String>(self.strike(id, true)? | any))?;
@@ -335,7 +346,7 @@ impl World {
         (node.frozen_until, node.wakes_at) = (0, Millis::MAX);
         let rng = &mut self.rng;
         if power {
-            self.laws.tally.power_cuts += 1;
+            self.laws.tally.power_failures += 1;
             let kept = rng.between(0, 100);
             node.disk.crash(&mut || rng.chance(kept));
             node.remembered.lose(usize::try_from(rng.below(8)).unwrap_or(0));
@@ -361,8 +372,8 @@ impl World {
 
     /// The others learn that a process is gone: at once when its machine lives on, else when they give up.
     pub(super) fn gone(&mut self, id: BrokerId, stream: u64, resets: bool) {
-        for (follower, leader) in self.links.of(id) {
-            self.break_link(follower, leader);
+        for (follower, leader) in self.streams.of(id) {
+            self.break_stream(follower, leader);
         }
         for to in 0..self.quorum.members.len() {
             let (from, site) = (self.net.broker(id), self.net.controller(to));
@@ -418,7 +429,7 @@ impl World {
         true
     }
 
-    fn cut(&mut self, fault: Fault, id: BrokerId) {
+    fn split(&mut self, fault: Fault, id: BrokerId) {
         let until = self.now + self.rng.between(50, 7_000);
         let me = self.net.broker(id);
         let sites: Vec<Site> = self.net.sites().filter(|site| *site != me).collect();
@@ -429,17 +440,17 @@ impl World {
         let mut ways: Vec<(Site, Site)> = Vec::new();
         let cause = self.cause(fault);
         match fault {
-            Fault::PairCut => ways.extend([(me, other), (other, me)]),
-            Fault::OneWayCut => ways.push(if self.rng.chance(50) { (me, other) } else { (other, me) }),
+            Fault::PairSplit => ways.extend([(me, other), (other, me)]),
+            Fault::OneWaySplit => ways.push(if self.rng.chance(50) { (me, other) } else { (other, me) }),
             Fault::Isolated => sites.iter().for_each(|site| ways.extend([(me, *site), (*site, me)])),
-            Fault::DcCut | Fault::DcCutOneWay => {
+            Fault::DcSplit | Fault::DcSplitOneWay => {
                 let out = self.rng.chance(50);
                 for (a, b) in here.iter().flat_map(|a| there.iter().map(|b| (*a, *b))) {
-                    let both = fault == Fault::DcCut;
+                    let both = fault == Fault::DcSplit;
                     ways.extend((both || out).then_some((a, b)));
                     ways.extend((both || !out).then_some((b, a)));
                 }
-                // An active controller on the minority side of the cut loses its leadership.
+                // An active controller on the minority side of the split loses its leadership.
                 let beside = |c: &Site| here.contains(c) || *c == me;
                 let (inside, outside): (Vec<Site>, Vec<Site>) = controllers.iter().partition(|c| beside(c));
                 let small = if inside.len() < outside.len() { inside } else { outside };
@@ -448,7 +459,7 @@ impl World {
                     self.depose();
                 }
             }
-            Fault::ControllersCut => {
+            Fault::ControllersUnreachable => {
                 let kind = self.rng.below(4);
                 for to in controllers {
                     ways.extend((kind < 3).then_some((me, to)));
@@ -458,21 +469,21 @@ impl World {
             _ => return [(me, other), (other, me)].iter().for_each(|(a, b)| self.net.flap(*a, *b, until, cause)),
         }
         for (from, to) in ways {
-            self.net.cut(from, to, until, cause);
+            self.net.block(from, to, until, cause);
         }
     }
 
-    /// The number of a cut, which counts once it has held up something.
+    /// The number of a split, which counts once it has held up something.
     fn cause(&mut self, fault: Fault) -> u64 {
-        let number = self.cuts.last_key_value().map_or(1, |(last, _)| last + 1);
-        self.cuts.insert(number, (fault, false));
+        let number = self.splits.last_key_value().map_or(1, |(last, _)| last + 1);
+        self.splits.insert(number, (fault, false));
         number
     }
 
-    /// Counts the cuts and the faults of calls to disks that have been felt since.
+    /// Counts the splits and the faults of calls to disks that have been felt since.
     pub(super) fn count_felt(&mut self) {
         for cause in self.net.take_felt() {
-            if let Some((fault, felt)) = self.cuts.get_mut(&cause).filter(|(_, felt)| !felt) {
+            if let Some((fault, felt)) = self.splits.get_mut(&cause).filter(|(_, felt)| !felt) {
                 *felt = true;
                 let fault = *fault;
                 self.struck(fault);

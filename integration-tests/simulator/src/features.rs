@@ -73,9 +73,9 @@ planted::listed! {
         LeaderLocality,
         /// Operators demote brokers and evacuate data centres.
         Demotions,
-        /// Whole data centres are killed, frozen and cut off, and links between them are cut.
+        /// Whole data centres are killed, frozen, isolated and split from each other.
         SiteFaults,
-        /// Brokers answer heartbeats but are useless: they are cut off from the other brokers, or their disks hang.
+        /// Brokers answer heartbeats but are useless: they are isolated from the other brokers, or their disks hang.
         GreyFailures,
     }
 }
@@ -122,7 +122,7 @@ impl Feature {
             Self::LateIsrChanges => saw(Sometimes::IsrGrowthDelayed),
             Self::StaleAcks => saw(Sometimes::AckOfBrokenStream),
             Self::LateFlushes => saw(Sometimes::FlushReportedLate),
-            Self::WeakenedFlushPolicy => saw(Sometimes::PowerCutAfterWeakerPolicy),
+            Self::WeakenedFlushPolicy => saw(Sometimes::PowerFailureAfterWeakerPolicy),
             Self::LaggingControllers => saw(Sometimes::OlderSnapshotSent),
             Self::Layout => tally.acked > 0,
             Self::Balancer => saw(Sometimes::BalancerMoved),
@@ -202,16 +202,16 @@ impl Feature {
     fn points_and_faults(self) -> (&'static [Point], &'static [(Fault, u64)]) {
         match self {
             Self::Hopeless => {
-                (&[], &[(Fault::Damage, 20), (Fault::DiskReplaced, 2), (Fault::OldDisk, 4), (Fault::PowerCut, 6)])
+                (&[], &[(Fault::Damage, 20), (Fault::DiskReplaced, 2), (Fault::OldDisk, 4), (Fault::PowerFailure, 6)])
             }
             Self::LateIsrChanges => (&[Point::LateIsrChanges, Point::QuickRestart], &[(Fault::Kill, 6)]),
             Self::StaleAcks => (
                 &[Point::StaleAcks, Point::HalfOpen, Point::OldStreamsDrain, Point::QuickRestart],
-                &[(Fault::PowerCut, 40), (Fault::DiskReplaced, 8)],
+                &[(Fault::PowerFailure, 40), (Fault::DiskReplaced, 8)],
             ),
             Self::LateFlushes => (
                 &[Point::LateFlushes, Point::QuickRestart],
-                &[(Fault::Isolated, 15), (Fault::Pause, 10), (Fault::PowerCut, 15)],
+                &[(Fault::Isolated, 15), (Fault::Pause, 10), (Fault::PowerFailure, 15)],
             ),
             Self::WeakenedFlushPolicy => (&[Point::WeakenedFlushPolicy, Point::SlowRegistry], &[]),
             Self::LaggingControllers => (
@@ -225,13 +225,13 @@ impl Feature {
                 &[
                     (Fault::SiteKilled, 6),
                     (Fault::SiteFrozen, 4),
-                    (Fault::SiteCutOff, 6),
-                    (Fault::LinkCut, 6),
-                    (Fault::LinkCutOneWay, 4),
+                    (Fault::SiteIsolated, 6),
+                    (Fault::SitesSplit, 6),
+                    (Fault::SitesSplitOneWay, 4),
                 ],
             ),
             Self::GreyFailures => {
-                (&[], &[(Fault::LeaderCutOff, 10), (Fault::HangingDisk, 10), (Fault::AllDisksSlow, 3)])
+                (&[], &[(Fault::LeaderIsolated, 10), (Fault::HangingDisk, 10), (Fault::AllDisksSlow, 3)])
             }
             _ => (&[], &[]),
         }

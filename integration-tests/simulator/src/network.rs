@@ -1,6 +1,6 @@
-//! Which way is open, and how long a message takes: sites, cuts in one or both directions, links that flap.
+//! Which way is open, and how long a message takes: sites, splits in one or both directions, routes that flap.
 //!
-//! Never: carries anything. Invariant: a cut ends by itself; nobody needs to remember to heal it. A cut that held up
+//! Never: carries anything. Invariant: a split ends by itself; nobody needs to remember to heal it. A split that held up
 //! nothing is not reported as felt.
 
 use super::plan::NetPlan;
@@ -9,7 +9,7 @@ use protocol::ids::{BrokerId, Millis};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-/// Period of a flapping link: open for one half, closed for the other.
+/// Period of a flapping route: open for one half, closed for the other.
 pub(super) const FLAP_MS: Millis = 100;
 
 /// Somebody who sends: brokers first, then controllers.
@@ -18,7 +18,7 @@ pub(super) struct Site(pub(super) usize);
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Way {
-    cut_until: Millis,
+    blocked_until: Millis,
     flaps_until: Millis,
     /// Which fault did it last.
     cause: u64,
@@ -60,9 +60,9 @@ impl Network {
     }
 
     /// Nothing passes from one to the other until then, because of the fault with this number.
-    pub(super) fn cut(&mut self, from: Site, to: Site, until: Millis, cause: u64) {
+    pub(super) fn block(&mut self, from: Site, to: Site, until: Millis, cause: u64) {
         let way = &mut self.ways[from.0][to.0];
-        (way.cut_until, way.cause) = (way.cut_until.max(until), cause);
+        (way.blocked_until, way.cause) = (way.blocked_until.max(until), cause);
     }
 
     /// Half of the time nothing passes, because of the fault with this number.
@@ -85,17 +85,17 @@ impl Network {
         let way = self.ways[from.0][to.0];
         let half = FLAP_MS / 2;
         let closed = way.flaps_until > now && now % FLAP_MS < half;
-        let cut = (way.cut_until > now).then_some(way.cut_until);
-        let until = cut.or_else(|| closed.then(|| now - now % FLAP_MS + half));
+        let split = (way.blocked_until > now).then_some(way.blocked_until);
+        let until = split.or_else(|| closed.then(|| now - now % FLAP_MS + half));
         if until.is_some() {
             self.felt.borrow_mut().insert(way.cause);
         }
         until
     }
 
-    /// Whether messages pass in both directions. Asking this does not count as feeling a cut.
+    /// Whether messages pass in both directions. Asking this does not count as feeling a split.
     pub(super) fn connects(&self, a: Site, b: Site, now: Millis) -> bool {
-        self.ways[a.0][b.0].cut_until <= now && self.ways[b.0][a.0].cut_until <= now
+        self.ways[a.0][b.0].blocked_until <= now && self.ways[b.0][a.0].blocked_until <= now
     }
 
     /// How long a message takes that is not lost.
@@ -126,11 +126,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cut_holds_one_way_and_ends() {
+    fn a_split_holds_one_way_and_ends() {
         let plan = NetPlan { near_ms: 2, far_ms: 5, loss: 0, twice: 0, late: 0 };
         let mut net = Network::new(plan, &[0, 1], &[0]);
         let (a, b) = (net.broker(BrokerId(1)), net.broker(BrokerId(2)));
-        net.cut(a, b, 100, 7);
+        net.block(a, b, 100, 7);
         assert_eq!((net.blocked(a, b, 99), net.blocked(a, b, 100), net.blocked(b, a, 50)), (Some(100), None, None));
         net.flap(b, a, 1_000, 8);
         assert_eq!((net.blocked(b, a, 310), net.blocked(b, a, 360)), (Some(350), None));

@@ -226,7 +226,7 @@ impl World {
         if value == "sync" {
             return;
         }
-        self.laws.tally.sometimes(Sometimes::PowerCutAfterWeakerPolicy);
+        self.laws.tally.sometimes(Sometimes::PowerFailureAfterWeakerPolicy);
         let delay = self.rng.between(20, 400);
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
             self.after(delay, Event::Strike { id, power: true });

@@ -8,7 +8,7 @@ use replica::input::SubscriptionId;
 
 /// One direction pair: a follower's stream to a leader.
 #[derive(Debug, Default)]
-pub(super) struct Link {
+pub(super) struct Stream {
     pub(super) generation: u64,
     /// Something waits in it for a way that is closed.
     pub(super) clogged: bool,
@@ -19,22 +19,22 @@ pub(super) struct Link {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Links {
-    links: BTreeMap<(BrokerId, BrokerId), Link>,
+pub(super) struct Streams {
+    streams: BTreeMap<(BrokerId, BrokerId), Stream>,
 }
 
-impl Links {
-    pub(super) fn get(&mut self, follower: BrokerId, leader: BrokerId) -> &mut Link {
-        self.links.entry((follower, leader)).or_default()
+impl Streams {
+    pub(super) fn get(&mut self, follower: BrokerId, leader: BrokerId) -> &mut Stream {
+        self.streams.entry((follower, leader)).or_default()
     }
 
     /// Pairs in which the broker is one end.
     pub(super) fn of(&self, broker: BrokerId) -> Vec<(BrokerId, BrokerId)> {
-        self.links.keys().copied().filter(|(f, l)| *f == broker || *l == broker).collect()
+        self.streams.keys().copied().filter(|(f, l)| *f == broker || *l == broker).collect()
     }
 }
 
-impl Link {
+impl Stream {
     /// When a message to the leader arrives: never before an earlier one.
     pub(super) fn arrives_up(&mut self, at: Millis) -> Millis {
         self.last_up = self.last_up.max(at);

@@ -311,8 +311,8 @@ impl Quorum {
     pub(super) fn catch_up(&mut self, controller: usize, now: Millis, rng: &mut Random) -> bool {
         let applies_late = self.active == Some(controller) && self.is_applying();
         let (newest, member) = (self.log.len(), &mut self.members[controller]);
-        let cut_off = applies_late || self.zombie.is_some_and(|(zombie, _, _)| zombie == controller);
-        if cut_off
+        let is_isolated = applies_late || self.zombie.is_some_and(|(zombie, _, _)| zombie == controller);
+        if is_isolated
             || !member.is_connected
             || member.applied == newest
             || member.lags_until > now

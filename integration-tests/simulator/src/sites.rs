@@ -16,10 +16,10 @@ use protocol::metadata::failover::{Sites, fail_over, record_lossless};
 /// How long the operator takes to declare a data centre lost. What was sent before the outage has arrived by then.
 const FAILOVER_AFTER_MS: Millis = 4_000;
 
-/// For how long a TCP connection still delivers in one direction when the other is cut, before it runs out of acknowledgements.
+/// For how long a TCP connection still delivers in one direction when the other is blocked, before it runs out of acknowledgements.
 const WINDOW_LASTS_MS: Millis = 1_000;
 
-/// A fault of a data centre, or of the link from it to another one.
+/// A fault of a data centre, or of the route from it to another one.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Outage {
     dc: u32,
@@ -43,7 +43,7 @@ impl World {
         (0..self.quorum.members.len()).filter(|c| self.net.dc(self.net.controller(*c)) == dc).collect()
     }
 
-    /// Whether a connection has stalled because one of its directions has been cut for long. Shorter cuts let messages through in the
+    /// Whether a connection has stalled because one of its directions has been blocked for long. Shorter splits let messages through in the
     /// other direction, which is the harder case for safety.
     pub(super) fn has_stalled(&self, a: Site, b: Site) -> bool {
         self.outage.is_some_and(|outage| outage.since + WINDOW_LASTS_MS <= self.now)
@@ -69,7 +69,7 @@ impl World {
     }
 
     /// Begins an outage, unless one is going on or the cluster has one data centre only. Returns whether it counts as a fault already:
-    /// a cut counts once it has held up a message.
+    /// a split counts once it has held up a message.
     pub(super) fn begin_outage(&mut self, fault: Fault, dc: u32, until: Millis) -> Result<bool, String> {
         let other_dcs: Vec<u32> = self.plan.first_brokers().iter().copied().filter(|other| *other != dc).collect();
         if self.outage.is_some() || other_dcs.is_empty() {
@@ -84,20 +84,20 @@ impl World {
         match fault {
             Fault::SiteKilled => self.kill_site(dc, until)?,
             Fault::SiteFrozen => self.freeze_site(dc, until),
-            Fault::LinkCut | Fault::LinkCutOneWay => {
+            Fault::SitesSplit | Fault::SitesSplitOneWay => {
                 let other = *self.rng.one_of(&other_dcs);
                 there.retain(|site| self.net.dc(*site) == other);
             }
             _ => {}
         }
-        let is_cut = !matches!(fault, Fault::SiteKilled | Fault::SiteFrozen);
-        if is_cut || failover_at.is_some() {
-            self.cut_ways(fault, &here, &there, until);
-            if fault != Fault::LinkCutOneWay {
-                self.cut_ways(fault, &there, &here, until);
+        let is_split = !matches!(fault, Fault::SiteKilled | Fault::SiteFrozen);
+        if is_split || failover_at.is_some() {
+            self.block_routes(fault, &here, &there, until);
+            if fault != Fault::SitesSplitOneWay {
+                self.block_routes(fault, &there, &here, until);
             }
         }
-        Ok(!is_cut && failover_at.is_none())
+        Ok(!is_split && failover_at.is_none())
     }
 
     fn kill_site(&mut self, dc: u32, until: Millis) -> Result<(), String> {
@@ -111,14 +111,14 @@ impl World {
             self.quorum.restart(which, self.timers);
             let dead = self.net.controller(which);
             for other in self.net.sites().filter(|site| *site != dead) {
-                self.net.cut(dead, other, until, 0);
-                self.net.cut(other, dead, until, 0);
+                self.net.block(dead, other, until, 0);
+                self.net.block(other, dead, until, 0);
             }
         }
         Ok(())
     }
 
-    /// Cuts a broker's power until then.
+    /// Keeps a broker without power until then.
     pub(super) fn hold_down(&mut self, id: BrokerId, until: Millis) -> Result<(), String> {
         self.nodes.entry(id).and_modify(|node| node.down_until = until);
         self.strike(id, true).map(drop)
@@ -158,7 +158,7 @@ impl World {
     fn fail_over(&mut self, dc: u32, until: Millis) -> Result<(), String> {
         let (here, there): (Vec<Site>, Vec<Site>) = self.net.sites().partition(|site| self.net.dc(*site) == dc);
         // The halves no longer talk to each other, even in a direction that was open.
-        self.cut_ways(Fault::SiteCutOff, &there, &here, until);
+        self.block_routes(Fault::SiteIsolated, &there, &here, until);
         let named = |dc: u32| area(dc).parse().expect("an area of two parts names a data centre");
         let kept = self.plan.controllers.iter().copied().find(|other| *other != dc).unwrap_or(dc);
         let (sites, survivor) = (Sites { lost: named(dc), kept: named(kept) }, &self.quorum.image);

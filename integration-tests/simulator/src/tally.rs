@@ -13,7 +13,7 @@ pub struct Tally {
     /// Processes killed with the page cache kept.
     pub kills: u64,
     /// Machines that lost power.
-    pub power_cuts: u64,
+    pub power_failures: u64,
     /// All brokers lost power at once.
     pub blackouts: u64,
     /// Leadership of a partition began in a new epoch that was not its first.
@@ -69,7 +69,7 @@ impl Tally {
     pub fn add(&mut self, other: &Tally) {
         self.acked += other.acked;
         self.kills += other.kills;
-        self.power_cuts += other.power_cuts;
+        self.power_failures += other.power_failures;
         self.blackouts += other.blackouts;
         self.leader_changes += other.leader_changes;
         self.failovers += other.failovers;

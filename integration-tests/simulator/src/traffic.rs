@@ -71,11 +71,11 @@ impl World {
 
     fn clogged(&mut self, follower: BrokerId, leader: BrokerId) {
         self.laws.tally.sometimes(Sometimes::StreamClogged);
-        let generation = self.links.get(follower, leader).generation;
+        let generation = self.streams.get(follower, leader).generation;
         let patience = self.rng.between(50, 4_000);
-        let link = self.links.get(follower, leader);
-        if !std::mem::replace(&mut link.clogged, true) {
-            self.after(patience, Event::LinkBroke { follower, leader, generation });
+        let stream = self.streams.get(follower, leader);
+        if !std::mem::replace(&mut stream.clogged, true) {
+            self.after(patience, Event::StreamBroke { follower, leader, generation });
         }
     }
 
@@ -85,16 +85,16 @@ impl World {
             self.clogged(to.follower, leader);
         }
         if self.faults && Point::StreamsBreak.is_on(self.plan.buggify) && self.rng.below(500) == 0 {
-            self.break_link(to.follower, leader);
+            self.break_stream(to.follower, leader);
         }
-        let link = self.links.get(to.follower, leader);
-        if !link.subscriptions.contains(&(to.at, to.number)) {
+        let stream = self.streams.get(to.follower, leader);
+        if !stream.subscriptions.contains(&(to.at, to.number)) {
             return;
         }
-        let (at, generation) = (link.arrives_down(arrival), link.generation);
+        let (at, generation) = (stream.arrives_down(arrival), stream.generation);
         let Some(life) = self.nodes.get(&to.follower).map(|n| n.life) else { return };
-        let link = Some((to.follower, leader, generation));
-        let message = ToBroker::Partition { at: to.at, input: Box::new(input), payload, link };
+        let stream = Some((to.follower, leader, generation));
+        let message = ToBroker::Partition { at: to.at, input: Box::new(input), payload, stream };
         self.at(at, Event::Broker { id: to.follower, life, message });
     }
 
@@ -117,42 +117,42 @@ impl World {
                 let lost = Event::Lost { id, life, at, subscription: s.subscription };
                 self.after(if dials { 500 } else { 20 }, lost);
             }
-            return self.break_link(id, leader);
+            return self.break_stream(id, leader);
         };
         if blocked {
             self.clogged(id, leader);
         }
-        let link = self.links.get(id, leader);
+        let stream = self.streams.get(id, leader);
         let input = match message {
             ToLeader::Subscribe(s) => {
-                link.subscriptions.insert((at, s.subscription));
+                stream.subscriptions.insert((at, s.subscription));
                 Input::Subscribe(s)
             }
             ToLeader::Unsubscribe(subscription) => {
-                link.subscriptions.remove(&(at, subscription));
+                stream.subscriptions.remove(&(at, subscription));
                 Input::Unsubscribed { follower: id, subscription }
             }
             ToLeader::Ack(ack) => Input::Ack(ack),
         };
-        let (due, generation) = (link.arrives_up(arrival), link.generation);
-        let link = Some((id, leader, generation));
-        let message = ToBroker::Partition { at, input: Box::new(input), payload: VecDeque::new(), link };
+        let (due, generation) = (stream.arrives_up(arrival), stream.generation);
+        let stream = Some((id, leader, generation));
+        let message = ToBroker::Partition { at, input: Box::new(input), payload: VecDeque::new(), stream };
         self.at(due, Event::Broker { id: leader, life: leader_life, message });
     }
 
-    pub(super) fn break_link(&mut self, follower: BrokerId, leader: BrokerId) {
-        let generation = self.links.get(follower, leader).generation;
+    pub(super) fn break_stream(&mut self, follower: BrokerId, leader: BrokerId) {
+        let generation = self.streams.get(follower, leader).generation;
         let half_open = Point::HalfOpen.is_on(self.plan.buggify) && self.faults && self.rng.chance(30);
         let delay = self.rng.between(0, if half_open { 4_000 } else { 30 });
-        self.after(delay, Event::LinkBroke { follower, leader, generation });
+        self.after(delay, Event::StreamBroke { follower, leader, generation });
     }
 
-    pub(super) fn link_broke(&mut self, follower: BrokerId, leader: BrokerId, generation: u64) {
-        let link = self.links.get(follower, leader);
-        if link.generation != generation {
+    pub(super) fn stream_broke(&mut self, follower: BrokerId, leader: BrokerId, generation: u64) {
+        let stream = self.streams.get(follower, leader);
+        if stream.generation != generation {
             return;
         }
-        let lost = link.breaks();
+        let lost = stream.breaks();
         let lives = |id: BrokerId, nodes: &BTreeMap<BrokerId, Node>| nodes.get(&id).map_or(0, |n| n.life);
         let (follower_life, leader_life) = (lives(follower, &self.nodes), lives(leader, &self.nodes));
         for (at, subscription) in lost {
@@ -174,9 +174,9 @@ impl World {
         at: TopicPartition,
         subscription: SubscriptionId,
     ) {
-        if !self.links.get(follower, leader).subscriptions.contains(&(at, subscription)) {
+        if !self.streams.get(follower, leader).subscriptions.contains(&(at, subscription)) {
             let input = Box::new(Input::Unsubscribed { follower, subscription });
-            self.to_broker(leader, life, 0, ToBroker::Partition { at, input, payload: VecDeque::new(), link: None });
+            self.to_broker(leader, life, 0, ToBroker::Partition { at, input, payload: VecDeque::new(), stream: None });
         }
     }
 

@@ -24,7 +24,7 @@ pub(super) fn watch(before: &MetadataImage, after: &MetadataImage, batch: &Metad
             Fact::DataCentreLost(loss) => {
                 tally.sometimes(Sometimes::SiteLost);
                 if loss.cause == LossCause::CutOff {
-                    tally.sometimes(Sometimes::SiteLostByCut);
+                    tally.sometimes(Sometimes::SiteLostBySplit);
                 }
             }
             Fact::DataCentreReturned(_) => tally.sometimes(Sometimes::SiteReturned),

@@ -168,12 +168,12 @@ pub(super) enum ToBroker {
     },
     /// The feed's stream is gone, for this reason.
     FeedBroke(u64, #[expect(dead_code, reason = "read in the trace")] &'static str),
-    /// An input for a partition, with the bytes it brings. `link` is the generation of the stream it came on.
+    /// An input for a partition, with the bytes it brings. `stream` is the generation of the stream it came on.
     Partition {
         at: TopicPartition,
         input: Box<Input>,
         payload: VecDeque<Parts>,
-        link: Option<(BrokerId, BrokerId, u64)>,
+        stream: Option<(BrokerId, BrokerId, u64)>,
     },
     IsrResult {
         attempt: Attempt,
@@ -309,7 +309,7 @@ pub(super) enum Event {
         until: Millis,
     },
     /// A stream broke: both ends learn of it.
-    LinkBroke {
+    StreamBroke {
         follower: BrokerId,
         leader: BrokerId,
         generation: u64,
@@ -378,8 +378,8 @@ impl ToBroker {
     fn text(&self) -> Option<String> {
         match self {
             Self::Wake | Self::Answer(_) => None,
-            Self::Partition { at, input, payload, link } => {
-                let from = link.map_or_else(String::new, |(f, l, g)| format!(" on stream {g} of b{f} to b{l}"));
+            Self::Partition { at, input, payload, stream } => {
+                let from = stream.map_or_else(String::new, |(f, l, g)| format!(" on stream {g} of b{f} to b{l}"));
                 Some(format!("{}/{}: {input:?}, {} batches{from}", short(at), at.partition, payload.len()))
             }
             Self::Feed { stream, item } => {
@@ -414,7 +414,7 @@ impl Event {
             Self::Client(_) => (24, None),
             Self::Nemesis => (25, None),
             Self::Start(id) => (26, Some(*id)),
-            Self::LinkBroke { follower, .. } => (27, Some(*follower)),
+            Self::StreamBroke { follower, .. } => (27, Some(*follower)),
             Self::Lost { id, .. } => (28, Some(*id)),
             Self::Heard { .. } => (29, None),
             Self::Operator => (30, None),

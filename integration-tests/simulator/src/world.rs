@@ -9,7 +9,7 @@ use super::measures::Measures;
 use super::members::Members;
 use super::network::Network;
 use super::node::Node;
-use super::peers::{Beats, Links};
+use super::peers::{Beats, Streams};
 use super::plan::Plan;
 use super::process::{Process, Setup};
 use super::quorum::Quorum;
@@ -68,14 +68,14 @@ pub(super) struct World {
     pub(super) quorum: Quorum,
     pub(super) net: Network,
     pub(super) nodes: BTreeMap<BrokerId, Node>,
-    pub(super) links: Links,
+    pub(super) streams: Streams,
     pub(super) beats: Beats,
     pub(super) laws: Laws,
     pub(super) measures: Measures,
     pub(super) trace: Trace,
     pub(super) faults: bool,
-    /// Network cuts by number, and whether each has held up a message.
-    pub(super) cuts: BTreeMap<u64, (super::faults::Fault, bool)>,
+    /// Network splits by number, and whether each has held up a message.
+    pub(super) splits: BTreeMap<u64, (super::faults::Fault, bool)>,
     /// Partitions that must take one more write before the run is over.
     pub(super) due: BTreeSet<TopicPartition>,
     /// Clients write on although the faults are over.
@@ -162,13 +162,13 @@ impl World {
             quorum,
             net,
             nodes,
-            links: Links::default(),
+            streams: Streams::default(),
             beats: Beats::default(),
             laws,
             measures: Measures::default(),
             trace: Trace::new(echo),
             faults: true,
-            cuts: BTreeMap::new(),
+            splits: BTreeMap::new(),
             due: BTreeSet::new(),
             settling_writes: false,
             cluster,
@@ -288,7 +288,11 @@ impl World {
             Event::Strike { id, power } => return self.strike_aimed(id, power),
             Event::Lost { id, life, at, subscription } => {
                 let input = Box::new(Input::StreamLost { subscription });
-                return self.deliver(id, life, ToBroker::Partition { at, input, payload: VecDeque::new(), link: None });
+                return self.deliver(
+                    id,
+                    life,
+                    ToBroker::Partition { at, input, payload: VecDeque::new(), stream: None },
+                );
             }
             Event::Heard { client, op, answer } => self.heard(client, op, answer),
             Event::Groups => return self.groups(),
@@ -301,7 +305,7 @@ impl World {
             Event::FeedOpen { id, life, stream } => self.feed_open(id, life, stream),
             Event::FeedServe { id, life, stream } => self.feed_serve(id, life, stream),
             Event::CatchUp { id, life, goal, until } => self.catch_up(id, life, goal, until),
-            Event::LinkBroke { follower, leader, generation } => self.link_broke(follower, leader, generation),
+            Event::StreamBroke { follower, leader, generation } => self.stream_broke(follower, leader, generation),
             Event::Noticed { follower, leader, life, at, subscription } => {
                 self.noticed((follower, leader), life, at, subscription);
             }
@@ -367,8 +371,8 @@ impl World {
             self.at(wakes, Event::Broker { id, life, message });
             return Ok(());
         }
-        if let ToBroker::Partition { link: Some((follower, leader, generation)), .. } = &message
-            && self.links.get(*follower, *leader).generation != *generation
+        if let ToBroker::Partition { stream: Some((follower, leader, generation)), .. } = &message
+            && self.streams.get(*follower, *leader).generation != *generation
         {
             if !(Point::OldStreamsDrain.is_on(self.plan.buggify) && is_ack(&message)) {
                 return Ok(());
@@ -479,7 +483,7 @@ impl World {
         self.laws.tally.sometimes(Sometimes::AckOfBrokenStream);
         let delay = self.rng.between(1, 4_000);
         let ToBroker::Partition { at, input, payload, .. } = message else { return };
-        self.to_broker(id, life, delay, ToBroker::Partition { at, input, payload, link: None });
+        self.to_broker(id, life, delay, ToBroker::Partition { at, input, payload, stream: None });
     }
 
     /// Makes sure that a process is woken when it wants to be.

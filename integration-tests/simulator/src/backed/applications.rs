@@ -2,9 +2,9 @@
 //!
 //! Each has one request in flight, with acks=all. `workers::worker` has the pipelines' side of the protocol.
 
+use super::cluster::Backed;
 use super::laws::{COPIER, PIPELINE, Transaction};
 use super::plan::INPUT;
-use super::run::Run;
 use super::tasks::Port;
 use crate::linked::partitions_in;
 use crate::plan::{LEDGER, TABLE};
@@ -28,7 +28,7 @@ const LEADER_PATIENCE_MS: Millis = 1_200;
 const INPUTS_MAX: usize = 6;
 const PRODUCERS: usize = 2;
 
-impl Run {
+impl Backed {
     pub(super) fn start_applications(&mut self) {
         let port = self.tasks.port(None);
         for number in 0..PRODUCERS {
@@ -240,7 +240,7 @@ async fn copy(application: Application) {
             application.got_on().await;
             continue;
         }
-        let values = port.with(Run::new_values).await;
+        let values = port.with(Backed::new_values).await;
         let (count, patience) = (values.len() as u64, LEADER_PATIENCE_MS);
         let written =
             application.say(Says::Leader(output, Ask::Produce { acks: Acks::All, epoch: None, values, patience }));

@@ -2,7 +2,7 @@
 //!
 //! Never: decides anything about the backup. Invariant: every request has one outcome, within a bounded time.
 
-use super::run::Run;
+use super::cluster::Backed;
 use super::scenes::Scene;
 use super::store::Remote;
 use super::tasks::Port;
@@ -72,7 +72,7 @@ pub(super) fn source(port: &Port, keys: Arc<Keys>) -> Source {
 }
 
 impl Broker {
-    pub(super) fn new(run: &Run, process: &Process) -> Self {
+    pub(super) fn new(run: &Backed, process: &Process) -> Self {
         let port = run.tasks.port(Some(process));
         let (source, id, tuning) = (source(&port, run.plan.keys()), process.who().id, run.plan.tuning);
         Self { id, port, source, notes: Notes::default(), tuning, archive: Arc::default(), throttle: Arc::default() }
@@ -134,7 +134,7 @@ impl Broker {
         outcome.await.unwrap_or_else(|| Err(unanswered("the controller")))
     }
 
-    async fn obey(&self, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
+    async fn handle_request(&self, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
         let (image, mut response) = (self.image_with(request.batch_no).await?, BrokerResponse::default());
         let (throttle, tuning) = (&*self.throttle, self.tuning);
         throttle.set_rate(image.backup_settings().upload_bytes_per_second);
@@ -258,9 +258,9 @@ impl restore::Target for Broker {
 
 type Reply = oneshot::Sender<Result<BrokerResponse, ApiError>>;
 
-impl Run {
+impl Backed {
     /// Sends something from one broker to another. If it is lost, it is dropped when the connection is found broken.
-    fn send(&mut self, from: BrokerId, to: BrokerId, arrive: impl FnOnce(&mut Run) + Send + 'static) {
+    fn send(&mut self, from: BrokerId, to: BrokerId, arrive: impl FnOnce(&mut Backed) + Send + 'static) {
         let net = &self.world.net;
         let delay = if from == to {
             Some(0)
@@ -289,7 +289,7 @@ impl Run {
                 if is_slow {
                     broker.port.rest(1, SLOW_MS).await;
                 }
-                let outcome = broker.obey(request).await;
+                let outcome = broker.handle_request(request).await;
                 let sent = broker.port.with(move |run| {
                     let was_frozen = run.world.nodes.get(&to).is_some_and(|node| node.frozen_until > began);
                     run.saw_if(is_upload && was_frozen, Scene::UploadMetFrozenLeader);

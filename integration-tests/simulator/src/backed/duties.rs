@@ -4,8 +4,8 @@
 //! Never: decides anything about the backup or the restore.
 
 use super::brokers::Broker;
+use super::cluster::Backed;
 use super::plan::{DISK_LOW_BYTES, DISK_SHORT_BYTES, EVENTS};
-use super::run::Run;
 use super::scenes::Scene;
 use crate::clock::wall;
 use crate::vitals::Room;
@@ -39,7 +39,7 @@ pub(super) struct Duties {
 impl<K: PartialEq + Clone> Duty<K> {
     fn follow(
         &mut self,
-        run: &mut Run,
+        run: &mut Backed,
         broker: &Broker,
         wanted: Option<K>,
         work: fn(Broker, K) -> BoxFuture<'static, ()>,
@@ -51,7 +51,7 @@ impl<K: PartialEq + Clone> Duty<K> {
     }
 }
 
-impl Run {
+impl Backed {
     /// Lets every broker that runs begin and end its duties, now and again and again.
     pub(super) fn follow_images(&mut self) {
         self.after(LOOK_MS, Self::follow_images);

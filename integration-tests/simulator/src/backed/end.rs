@@ -1,9 +1,9 @@
 //! How a run with a backup ends: faults stop, the store is away once more while nothing else is wrong, the backup has to catch up, and
 //! the laws judge every cut that is left.
 
+use super::cluster::Backed;
 use super::operator::PIN;
 use super::plan::{DISK_BYTES, HOUR_MS};
-use super::run::Run;
 use super::scenes::{BackupTally, Scene};
 use crate::laws::{Law, holds};
 use crate::linked::partitions_in;
@@ -18,7 +18,7 @@ const IDLE_MS: Millis = 15_000;
 /// The longest pauses of producers and of pipelines while the store is away for an hour.
 const SLOW_PAUSES_MS: (Millis, Millis) = (10_000, 20_000);
 
-impl Run {
+impl Backed {
     /// The whole run.
     pub(super) fn run(&mut self) -> Result<BackupTally, String> {
         self.go(self.plan.cluster.faults_until_ms)?;

@@ -1,8 +1,8 @@
 //! Mistakes of the operator, and faults that are aimed at the backup. They come one after the other, beside the cluster's own faults.
 
 use super::applications::Application;
+use super::cluster::Backed;
 use super::plan::{EVENTS, LOOSE, SINGLE};
-use super::run::Run;
 use super::scenes::Scene;
 use super::tasks::Port;
 use crate::plan::TABLE;
@@ -71,7 +71,7 @@ pub(super) async fn incidents(port: Port) {
     }
 }
 
-impl Run {
+impl Backed {
     /// Returns for how long no other incident begins.
     fn begin_incident(&mut self, incident: Incident) -> Millis {
         let lasts = self.rng.between(3_000, 9_000);

@@ -7,18 +7,18 @@
 mod applications;
 mod brokers;
 pub mod cli;
+mod cluster;
 mod duties;
 mod end;
 mod incidents;
 mod laws;
 mod operator;
 mod plan;
-mod run;
 mod scenes;
 mod store;
 mod tasks;
 
+pub use cluster::{run, run_aloud};
 pub use incidents::Incident;
 pub use plan::BackupPlan;
-pub use run::{run, run_aloud};
 pub use scenes::{BackupTally, Scene};

@@ -1,9 +1,9 @@
 //! What the operator does with the backup: starts it, pins cuts, lets old ones expire, and restores topics under new names.
 
 use super::brokers::{Broker, source};
+use super::cluster::Backed;
 use super::incidents::incidents;
 use super::plan::{EVENTS, INPUT, LOOSE, SINGLE};
-use super::run::Run;
 use super::tasks::Port;
 use crate::clock::wall;
 use crate::laws::{Law, holds};
@@ -51,7 +51,7 @@ pub(super) struct Operator {
     pub(super) restore_progress: Option<RestoreProgress>,
 }
 
-impl Run {
+impl Backed {
     pub(super) fn start_operator(&mut self) {
         let port = self.tasks.port(None);
         self.tasks.spawn(&port.clone(), operate(port));
@@ -193,7 +193,7 @@ async fn restore_some(port: Port, count: u64) {
         port.with(|run| run.operator.restores_planned -= 1).await;
         if port.chance(60) {
             port.rest(0, 500).await;
-            port.with(Run::disturb_restore).await;
+            port.with(Backed::disturb_restore).await;
         }
     }
 }

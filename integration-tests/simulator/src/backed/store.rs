@@ -2,7 +2,7 @@
 //!
 //! Never: damages what is stored. Invariant: every call ends within [`PATIENCE_MS`], although its write may come later.
 
-use super::run::Run;
+use super::cluster::Backed;
 use super::scenes::Scene;
 use super::tasks::Port;
 use crate::clock::wall;
@@ -54,7 +54,7 @@ enum Fate {
     Late,
 }
 
-impl Run {
+impl Backed {
     /// The fate of a call, and the time until it reaches the store.
     fn draw_fate(&mut self) -> (Fate, Millis) {
         let (rng, delay) = (&mut self.rng, self.plan.store_delay_ms);
@@ -86,11 +86,11 @@ impl Remote {
     /// `act` gets the run, and whether to flip a bit.
     fn call<T: Send + 'static>(
         &self,
-        act: impl FnOnce(&mut Run, bool) -> Result<T, StoreError> + Send + 'static,
+        act: impl FnOnce(&mut Backed, bool) -> Result<T, StoreError> + Send + 'static,
     ) -> Call<'static, T> {
         let answer = self.0.ask(move |run, reply| {
             let (fate, delay) = run.draw_fate();
-            let act = move |run: &mut Run| {
+            let act = move |run: &mut Backed| {
                 run.bucket.objects.set_time(run.bucket.time(run.world.now));
                 act(run, fate == Fate::Flipped)
             };
@@ -119,7 +119,7 @@ impl Remote {
     }
 }
 
-fn flipped(run: &mut Run, flips: bool, bytes: Bytes) -> Bytes {
+fn flipped(run: &mut Backed, flips: bool, bytes: Bytes) -> Bytes {
     if !flips || bytes.is_empty() {
         return bytes;
     }
@@ -187,7 +187,7 @@ impl Store for Remote {
     }
 }
 
-impl Run {
+impl Backed {
     /// Somebody has tried to create an object.
     fn created(&mut self, by: Option<Who>, name: &str, is_new: bool) {
         let is_cut = name.contains("cuts/");

@@ -1,9 +1,9 @@
-//! Runs futures in simulated time. A task touches nothing by itself: through its [`Port`] it leaves deeds, which the run carries out.
+//! Runs futures in simulated time. A task touches nothing by itself: through its [`Port`] it leaves actions, which the run carries out.
 //!
 //! Invariants: tasks are polled in the order in which they were woken. A broker's task stands still while its process is frozen, and
 //! ends with it.
 
-use super::run::Run;
+use super::cluster::Backed;
 use crate::clock::Clock;
 use crate::process::Process;
 use crate::random::Random;
@@ -17,19 +17,19 @@ use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 use tokio::sync::oneshot;
 
-pub(super) type Deed = Box<dyn FnOnce(&mut Run) + Send>;
+pub(super) type Action = Box<dyn FnOnce(&mut Backed) + Send>;
 
 /// What tasks and the run share.
 struct Inbox {
-    deeds: VecDeque<Deed>,
+    actions: VecDeque<Action>,
     woken: VecDeque<u64>,
     now: Millis,
     rng: Random,
 }
 
-struct Bell(Arc<Mutex<Inbox>>, u64);
+struct TaskWaker(Arc<Mutex<Inbox>>, u64);
 
-impl Wake for Bell {
+impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         self.0.lock().woken.push_back(self.1);
     }
@@ -49,7 +49,7 @@ pub(super) struct Tasks {
 
 impl Tasks {
     pub(super) fn new(rng: Random) -> Self {
-        let inbox = Inbox { deeds: VecDeque::new(), woken: VecDeque::new(), now: 0, rng };
+        let inbox = Inbox { actions: VecDeque::new(), woken: VecDeque::new(), now: 0, rng };
         Self { inbox: Arc::new(Mutex::new(inbox)), tasks: BTreeMap::new(), last: 0 }
     }
 
@@ -62,7 +62,7 @@ impl Tasks {
     /// Returns the task's number.
     pub(super) fn spawn(&mut self, port: &Port, future: impl Future<Output = ()> + Send + 'static) -> u64 {
         self.last += 1;
-        let waker = Waker::from(Arc::new(Bell(self.inbox.clone(), self.last)));
+        let waker = Waker::from(Arc::new(TaskWaker(self.inbox.clone(), self.last)));
         waker.wake_by_ref();
         self.tasks.insert(self.last, Task { owner: port.who, future: future.boxed(), waker });
         self.last
@@ -78,15 +78,15 @@ impl Tasks {
     }
 }
 
-impl Run {
-    /// Polls tasks and carries out their deeds until all of them wait.
+impl Backed {
+    /// Polls tasks and carries out their actions until all of them wait.
     pub(super) fn run_tasks(&mut self) {
         loop {
             let mut inbox = self.tasks.inbox.lock();
             inbox.now = self.world.now;
-            if let Some(deed) = inbox.deeds.pop_front() {
+            if let Some(action) = inbox.actions.pop_front() {
                 drop(inbox);
-                deed(self);
+                action(self);
             } else if let Some(number) = inbox.woken.pop_front() {
                 drop(inbox);
                 self.poll(number);
@@ -127,34 +127,34 @@ impl std::fmt::Debug for Port {
 }
 
 impl Port {
-    /// Leaves a deed that answers whenever it likes. None: it has dropped the question.
+    /// Leaves an action that answers whenever it likes. None: it has dropped the question.
     pub(super) fn ask<T: Send + 'static>(
         &self,
-        deed: impl FnOnce(&mut Run, oneshot::Sender<T>) + Send + 'static,
+        action: impl FnOnce(&mut Backed, oneshot::Sender<T>) + Send + 'static,
     ) -> BoxFuture<'static, Option<T>> {
         let (reply, answer) = oneshot::channel();
-        self.inbox.lock().deeds.push_back(Box::new(move |run: &mut Run| deed(run, reply)));
+        self.inbox.lock().actions.push_back(Box::new(move |run: &mut Backed| action(run, reply)));
         answer.map(Result::ok).boxed()
     }
 
-    /// Leaves a deed, which is carried out at the same simulated moment.
+    /// Leaves an action, which is carried out at the same simulated moment.
     pub(super) fn with<T: Send + 'static>(
         &self,
-        deed: impl FnOnce(&mut Run) -> T + Send + 'static,
+        action: impl FnOnce(&mut Backed) -> T + Send + 'static,
     ) -> BoxFuture<'static, T> {
-        or_never(self.ask(move |run, reply| drop(reply.send(deed(run)))))
+        or_never(self.ask(move |run, reply| drop(reply.send(action(run)))))
     }
 
     /// Works on the port's own process, at the world's time.
     pub(super) fn here<T: Send + 'static>(
         &self,
-        deed: impl FnOnce(&mut Process, Millis) -> T + Send + 'static,
+        action: impl FnOnce(&mut Process, Millis) -> T + Send + 'static,
     ) -> BoxFuture<'static, T> {
         let who = self.who.expect("only the tasks of a broker have a process");
         or_never(self.ask(move |run, reply| {
             let (now, node) = (run.world.now, run.world.nodes.get_mut(&who.id));
             if let Some(process) = node.and_then(|node| node.process.as_mut()).filter(|process| process.who() == who) {
-                reply.send(deed(process, now)).ok();
+                reply.send(action(process, now)).ok();
             }
         }))
     }

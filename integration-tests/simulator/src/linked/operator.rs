@@ -34,7 +34,7 @@ const INSISTS_MS: Millis = 8_000;
 
 /// Something that is due for the operator.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Deed {
+pub(super) enum Action {
     /// Looks at both clusters, and does what they need.
     Look,
     Switch(Side, SwitchKind),
@@ -75,27 +75,27 @@ impl Pair {
         link_in(&self.worlds[side].quorum.image).map(|link| link.state)
     }
 
-    pub(super) fn operate(&mut self, deed: Deed) -> Result<(), String> {
-        match deed {
-            Deed::Look => return self.look(),
-            Deed::Switch(..) | Deed::ConsiderFailover(..) | Deed::LoseOwner(_) if !self.has_faults => {}
-            Deed::Switch(side, kind) => self.switch(side, kind, false),
-            Deed::ConsiderFailover(side, until) => {
+    pub(super) fn operate(&mut self, action: Action) -> Result<(), String> {
+        match action {
+            Action::Look => return self.look(),
+            Action::Switch(..) | Action::ConsiderFailover(..) | Action::LoseOwner(_) if !self.has_faults => {}
+            Action::Switch(side, kind) => self.switch(side, kind, false),
+            Action::ConsiderFailover(side, until) => {
                 self.operator.fails_over.take_if(|_| self.now > until);
                 if self.operator.fails_over == Some(side) {
                     self.switch(side, SwitchKind::Failover, true);
-                    self.after(1_000, PairEvent::Operator(deed));
+                    self.after(1_000, PairEvent::Operator(action));
                 }
             }
-            Deed::LoseOwner(side) => return self.lose_owner(side),
-            Deed::DeleteRecords(side) => self.delete_records(side),
+            Action::LoseOwner(side) => return self.lose_owner(side),
+            Action::DeleteRecords(side) => self.delete_records(side),
         }
         Ok(())
     }
 
     fn look(&mut self) -> Result<(), String> {
         let pause = self.rng.between(400, 1_200);
-        self.after(pause, PairEvent::Operator(Deed::Look));
+        self.after(pause, PairEvent::Operator(Action::Look));
         if self.state(Side::West).is_none() {
             self.create();
             return Ok(());
@@ -163,9 +163,9 @@ impl Pair {
         self.pause_incidents(2 * soon);
         match incident {
             Incident::CancelledSwitchover => {
-                self.after(soon, PairEvent::Operator(Deed::Switch(any, SwitchKind::Cancel)))
+                self.after(soon, PairEvent::Operator(Action::Switch(any, SwitchKind::Cancel)))
             }
-            Incident::InterruptedSwitchover => self.after(soon, PairEvent::Operator(Deed::LoseOwner(mirror.other()))),
+            Incident::InterruptedSwitchover => self.after(soon, PairEvent::Operator(Action::LoseOwner(mirror.other()))),
             _ => {}
         }
     }
@@ -291,7 +291,7 @@ impl Pair {
             }
             Incident::Overtake => {
                 self.split(lasts);
-                self.after(lasts * 3 / 4, PairEvent::Operator(Deed::DeleteRecords(owner)));
+                self.after(lasts * 3 / 4, PairEvent::Operator(Action::DeleteRecords(owner)));
             }
             Incident::ShortOfRoom => {
                 // A link copies a compacted topic anew at most once an hour.
@@ -306,17 +306,17 @@ impl Pair {
 
     /// Splits the WAN in both directions, or in one.
     fn split(&mut self, lasts: Millis) {
-        let cut = *self.rng.one_of(&[&Side::BOTH[..], &Side::BOTH[..], &[Side::East], &[Side::West]]);
-        self.note(format_args!("nothing from {cut:?} crosses the WAN for {lasts} ms"));
-        self.laws.tally.fault(if cut.len() == 2 { "WAN split" } else { "WAN split one way" }, 1);
-        cut.iter().for_each(|side| self.wan.cut(*side, self.now + lasts));
+        let split = *self.rng.one_of(&[&Side::BOTH[..], &Side::BOTH[..], &[Side::East], &[Side::West]]);
+        self.note(format_args!("nothing from {split:?} crosses the WAN for {lasts} ms"));
+        self.laws.tally.fault(if split.len() == 2 { "WAN split" } else { "WAN split one way" }, 1);
+        split.iter().for_each(|side| self.wan.block(*side, self.now + lasts));
         self.pause_incidents(lasts);
     }
 
     fn fail_over(&mut self, side: Side, within: Millis) {
         self.operator.fails_over = Some(side);
         let hesitates = self.rng.between(1, 1_500);
-        self.after(hesitates, PairEvent::Operator(Deed::ConsiderFailover(side, self.now + within)));
+        self.after(hesitates, PairEvent::Operator(Action::ConsiderFailover(side, self.now + within)));
     }
 
     /// The owner's brokers die. Sometimes the WAN is still split when they start again.

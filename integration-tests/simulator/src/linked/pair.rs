@@ -3,7 +3,7 @@
 
 use super::Side;
 use super::laws::{LinkLaws, link_in};
-use super::operator::{Deed, Operator};
+use super::operator::{Action, Operator};
 use super::outside::{LinkMessage, Outbound, Return};
 use super::pipelines::Pipeline;
 use super::plan::LinkPlan;
@@ -45,7 +45,7 @@ pub(super) enum PairEvent {
     Turn(Application),
     /// An application hears the answer to a call, or gives up waiting for it.
     Hears(u64, Option<Box<Heard>>),
-    Operator(Deed),
+    Operator(Action),
 }
 
 /// A call of an application.
@@ -130,7 +130,7 @@ impl Pair {
         for application in producers.map(Application::Producer).chain(pipelines.map(Application::Pipeline)) {
             pair.after(1_200, PairEvent::Turn(application));
         }
-        pair.after(pair.plan.link_at_ms, PairEvent::Operator(Deed::Look));
+        pair.after(pair.plan.link_at_ms, PairEvent::Operator(Action::Look));
         pair
     }
 
@@ -245,7 +245,7 @@ impl Pair {
         match event {
             PairEvent::Turn(Application::Producer(number)) => self.produce(number),
             PairEvent::Turn(Application::Pipeline(number)) => self.pipe(number),
-            PairEvent::Operator(deed) => return self.operate(deed),
+            PairEvent::Operator(action) => return self.operate(action),
             PairEvent::Hears(number, heard) => {
                 let Some(Call { application, side, .. }) = self.calls.get(&number) else { return Ok(()) };
                 let (application, outside) = (*application, self.worlds[*side].outside.as_mut());

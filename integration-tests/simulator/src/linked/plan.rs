@@ -19,7 +19,7 @@ use std::path::Path;
 pub(super) const INPUT: &str = "input";
 /// The topic whose old records are removed, by retention and on request.
 pub(super) const EVENTS: &str = "events";
-/// The topic that does not sync, so that a power cut of its whole cluster ends in an unclean election.
+/// The topic that does not sync, so that a power failure of its whole cluster ends in an unclean election.
 pub(super) const LOOSE: &str = "loose";
 
 /// How long tombstones are kept in a plan in which the owner stops holding back: the least lag for which a link copies anew.
@@ -31,17 +31,17 @@ const FAULTS_FROM_MS: Millis = 5_000;
 /// Faults within a cluster. None of them destroys a synced record, so every loss is the link's.
 pub(crate) const FAULTS: [Fault; 14] = [
     Fault::Kill,
-    Fault::PowerCut,
+    Fault::PowerFailure,
     Fault::Blackout,
     Fault::Pause,
     Fault::Stop,
     Fault::Depose,
     Fault::DeposeInFlight,
     Fault::LagController,
-    Fault::PairCut,
-    Fault::OneWayCut,
+    Fault::PairSplit,
+    Fault::OneWaySplit,
     Fault::Isolated,
-    Fault::ControllersCut,
+    Fault::ControllersUnreachable,
     Fault::SlowDisk,
     Fault::WallClockJump,
 ];

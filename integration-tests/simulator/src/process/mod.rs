@@ -370,11 +370,11 @@ impl Process {
         for at in self.core.finish_turn(moment) {
             self.touched.insert(at);
             let Some(partition) = self.core.partition(at) else { continue };
-            let (segments, cuts) = (partition.log().segments().len(), partition.log().generation());
-            let before = self.shapes.insert(at, (segments, cuts)).unwrap_or((segments, 0));
+            let (segments, truncations) = (partition.log().segments().len(), partition.log().generation());
+            let before = self.shapes.insert(at, (segments, truncations)).unwrap_or((segments, 0));
             self.seen.extend((segments > before.0).then_some(Sometimes::SegmentRolled));
-            self.seen.extend((cuts > before.1).then_some(Sometimes::Truncation));
-            self.truncations += cuts.saturating_sub(before.1);
+            self.seen.extend((truncations > before.1).then_some(Sometimes::Truncation));
+            self.truncations += truncations.saturating_sub(before.1);
             if let RoleName::Leader(epoch) = partition.replica().role() {
                 laws.observe(now, &Told::Leads { who, at, epoch })?;
             }

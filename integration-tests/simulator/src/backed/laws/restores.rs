@@ -5,7 +5,7 @@ use super::contents::compare;
 use super::cuts::{is_exact_for, span};
 use super::exactness::offsets_in;
 use super::{BackupLaws, PIPELINE};
-use crate::backed::run::Run;
+use crate::backed::cluster::Backed;
 use crate::backed::scenes::Scene;
 use crate::laws::{Law, holds};
 use crate::linked::read;
@@ -90,7 +90,7 @@ impl BackupLaws {
     }
 }
 
-impl Run {
+impl Backed {
     /// A producer's batch was acknowledged.
     pub(in crate::backed) fn acknowledged(&mut self, at: TopicPartition, producer: i64, base: u64, values: &[u64]) {
         let Some(history) = self.laws.histories.get(&at).filter(|_| self.laws.restored.contains_key(&at)) else {

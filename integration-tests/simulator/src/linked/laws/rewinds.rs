@@ -62,14 +62,14 @@ impl Rewinds {
             RewindTo::End(end) => end.max(log.start_offset()),
             RewindTo::Empty(_) => log.start_offset(),
         };
-        // A power cut may take the rest before the rewind does.
+        // A power failure may take the rest before the rewind does.
         let upto = partition.replica().high_watermark().min(log.durable_end());
         let owed = read(log, from, upto)?.iter().flat_map(|(header, batch)| names(header, batch)).collect();
         self.owed.insert((side, id, at, rewind.number), owed);
         Ok(())
     }
 
-    /// Checks a machine's strays, as they would be after a power cut.
+    /// Checks a machine's strays, as they would be after a power failure.
     pub(super) fn judge(&self, side: Side, node: &Node, tally: &mut LinkTally) -> Result<(), String> {
         let here =
             self.owed.iter().filter(|((there, id, ..), owed)| (*there, *id) == (side, node.id) && !owed.is_empty());
@@ -90,7 +90,7 @@ impl Rewinds {
     }
 }
 
-/// Every record that can be read from a machine's strays after a power cut.
+/// Every record that can be read from a machine's strays after a power failure.
 fn strays(node: &Node) -> BTreeSet<Name> {
     let disk = node.disk.fork();
     disk.crash(&mut || false);

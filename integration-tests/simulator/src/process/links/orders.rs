@@ -86,12 +86,17 @@ impl Process {
             waiting.extract_if(.., |(_, asked, until)| asked.batch_no <= batch_no || *until <= local).collect();
         for (from, request, _) in ready {
             let mut order = Order { from, response: Ok(BrokerResponse::default()), step: None, open: BTreeMap::new() };
-            order.response = self.obey(&mut order, request, now);
+            order.response = self.handle_request(&mut order, request, now);
             self.links.orders.running.push(order);
         }
     }
 
-    fn obey(&mut self, order: &mut Order, request: BrokerRequest, now: Millis) -> Result<BrokerResponse, ApiError> {
+    fn handle_request(
+        &mut self,
+        order: &mut Order,
+        request: BrokerRequest,
+        now: Millis,
+    ) -> Result<BrokerResponse, ApiError> {
         let (link, image, me) = (link_id(&request.link_id)?, self.core.image().clone(), self.setup.id);
         if image.batch_no.0 < request.batch_no {
             return Err(ApiError::new(ErrorCode::Timeout, format!("broker {me} lacks batch {}", request.batch_no)));

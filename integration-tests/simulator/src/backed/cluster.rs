@@ -6,7 +6,7 @@ use super::laws::BackupLaws;
 use super::operator::Operator;
 use super::scenes::{BackupTally, Scene};
 use super::store::Bucket;
-use super::tasks::{Deed, Port, Tasks};
+use super::tasks::{Action, Port, Tasks};
 use crate::draw::stream;
 use crate::linked::Detail;
 use crate::linked::outside::Outbound;
@@ -24,7 +24,7 @@ use protocol::rpc::commands::AdminOutcome;
 use std::collections::BTreeMap;
 use tokio::sync::oneshot;
 
-pub(super) struct Run {
+pub(super) struct Backed {
     pub(super) plan: BackupPlan,
     pub(super) world: World,
     pub(super) rng: Random,
@@ -43,10 +43,10 @@ pub(super) struct Run {
     pub(super) commands: BTreeMap<u64, oneshot::Sender<Result<AdminOutcome, ApiError>>>,
     calls: BTreeMap<u64, oneshot::Sender<Heard>>,
     /// By time, and then in the order in which they were scheduled.
-    queue: BTreeMap<(Millis, u64), Deed>,
+    queue: BTreeMap<(Millis, u64), Action>,
     last_number: u64,
     last_value: u64,
-    /// The first law that a deed has found broken.
+    /// The first law that an action has found broken.
     broken: Option<String>,
 }
 
@@ -64,7 +64,7 @@ pub fn run(plan: BackupPlan) -> Result<BackupTally, String> {
 /// As [`run`].
 pub fn run_aloud(plan: BackupPlan, detail: Detail) -> Result<BackupTally, String> {
     let trace = Trace::named("", detail == Detail::Everything, detail == Detail::Story);
-    let mut run = Run {
+    let mut run = Backed {
         world: World::linked(plan.cluster.clone(), trace),
         rng: stream(plan.seed, "run"),
         tasks: Tasks::new(stream(plan.seed, "tasks")),
@@ -90,15 +90,15 @@ pub fn run_aloud(plan: BackupPlan, detail: Detail) -> Result<BackupTally, String
     run.run().map_err(|text| format!("seed {} at {} ms: {text}", run.plan.seed, run.world.now))
 }
 
-impl Run {
+impl Backed {
     pub(super) fn number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }
 
-    pub(super) fn after(&mut self, delay: Millis, deed: impl FnOnce(&mut Run) + Send + 'static) {
+    pub(super) fn after(&mut self, delay: Millis, action: impl FnOnce(&mut Backed) + Send + 'static) {
         let due = (self.world.now + delay, self.number());
-        self.queue.insert(due, Box::new(deed));
+        self.queue.insert(due, Box::new(action));
     }
 
     /// Lets everything happen that is due until then.
@@ -114,8 +114,8 @@ impl Run {
             }
             if next != own {
                 self.step()?;
-            } else if let Some((_, deed)) = self.queue.pop_first() {
-                deed(self);
+            } else if let Some((_, action)) = self.queue.pop_first() {
+                action(self);
             }
         }
     }
