@@ -88,7 +88,10 @@ pub(crate) fn take_ends(
 
 fn link_cuts(links: &DescribeLinksResponse) -> BTreeMap<(&str, u32), Position> {
     let mut cuts = BTreeMap::new();
-    for topic in links.links.iter().flat_map(|link| &link.topic_status) {
+    // A former owner that resyncs still shows what its mirror had confirmed. That is no cut of the present owner, and has no epochs.
+    let resyncing = LinkState::Resyncing.name();
+    let settled = links.links.iter().filter(|shown| shown.link.as_ref().is_none_or(|link| link.state != resyncing));
+    for topic in settled.flat_map(|link| &link.topic_status) {
         for status in &topic.partitions {
             let end = status.cut.map(|offset| Position { offset, epoch: status.cut_epoch });
             cuts.extend(end.map(|end| ((topic.name.as_str(), status.partition), end)));

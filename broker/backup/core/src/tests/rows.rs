@@ -191,6 +191,9 @@ fn a_mirror_ends_at_its_links_cut_and_is_inexact_without_one() {
     assert_eq!(take(None, &mirrors), (6, true));
     assert_eq!(take(Some(links(Some(7))), &BTreeSet::new()), (7, true));
     assert_eq!(take(Some(links(None)), &mirrors), (9, true));
+    let mut resyncing = links(Some(6));
+    resyncing.links[0].link.get_or_insert_default().state = "resyncing".to_owned();
+    assert_eq!(take(Some(resyncing), &mirrors), (9, true));
 }
 
 #[test]
