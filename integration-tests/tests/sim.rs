@@ -2,11 +2,9 @@
 //! those of `.ci/run core-sim`. `seawall-sim --seed N` repeats a seed and prints what happens.
 
 use integration_tests::service_sim::old_disk;
-use simulator::backed;
-use simulator::linked::{self, LinkPlan, Scene};
 use simulator::regressions::{Regression, built_in_folder};
 use simulator::runner::combine_features;
-use simulator::{Feature, Plan, Sometimes, run};
+use simulator::{Feature, Plan, Selection, Sometimes, run};
 
 /// `seawall-sim regressions` also checks that each of them fails with its bug planted.
 #[test]
@@ -45,51 +43,47 @@ fn a_seed_passes_and_its_plan_file_gives_the_same_run() {
     assert_eq!(run(stored), Ok(tally));
 }
 
-/// `seawall-sim links --seed N` repeats a seed and tells its story.
-#[test]
-fn two_linked_clusters_keep_the_laws_of_links_while_the_owner_changes() {
-    let mut missing = vec![Scene::Switchover, Scene::AcknowledgedRecordsLost, Scene::ResyncRewoundToDivergence];
-    let has_seen_all = (1..=12).map(LinkPlan::of).any(|plan| {
-        let tally = linked::run(plan).unwrap_or_else(|why| panic!("{why}"));
-        missing.retain(|scene| !tally.seen.contains_key(scene));
-        missing.is_empty()
-    });
-    assert!(has_seen_all, "no seed has {missing:?}");
-}
-
-#[test]
-fn the_plan_file_of_a_link_gives_the_same_run() {
-    let text = LinkPlan::of(3).to_toml().replace("faults_until_ms = 45000", "faults_until_ms = 20000");
-    let run = || linked::run(LinkPlan::from_toml(&text).expect("a valid plan")).unwrap_or_else(|why| panic!("{why}"));
-    let tally = run();
-    assert!(tally.acked > 0 && tally.commits > 0, "a run without writes proves nothing: {tally:?}");
-    assert_eq!(run(), tally);
-}
-
-#[test]
-fn a_quorum_that_lost_confirmed_changes_decides_nothing() {
-    assert_eq!(old_disk::run(1), Ok(None));
-}
-
-fn short_backup_plans() -> impl Iterator<Item = backed::BackupPlan> {
-    (1..).map(backed::BackupPlan::of).filter(|plan| plan.lasts_ms() <= 25_000)
-}
-
-/// `seawall-sim backup --seed N` repeats a seed and tells its story.
-#[test]
-fn a_cluster_with_a_backup_keeps_the_laws_of_backups() {
-    let mut missing = vec![backed::Scene::SealedCutRead, backed::Scene::CompactedCutRead, backed::Scene::TopicRestored];
-    let has_seen_all = short_backup_plans().take(12).any(|plan| {
-        let tally = backed::run(plan).unwrap_or_else(|why| panic!("{why}"));
-        missing.retain(|scene| !tally.seen.contains_key(scene));
+/// Runs plans with only these features until all these events were seen.
+fn expect_events(features: &[Feature], faults_ms_max: u64, events: &[Sometimes]) {
+    let (selection, mut missing) = (Selection::only(features), events.to_vec());
+    let plans = (1..).map(|seed| selection.plan(seed)).filter(|plan| plan.faults_last_ms() <= faults_ms_max);
+    let has_seen_all = plans.take(12).any(|plan| {
+        let tally = run(plan).unwrap_or_else(|why| panic!("{why}"));
+        missing.retain(|event| !tally.seen.contains_key(event));
         missing.is_empty()
     });
     assert!(has_seen_all, "no run had {missing:?}");
 }
 
 #[test]
-fn a_seed_with_a_backup_always_gives_the_same_run() {
-    let plan = short_backup_plans().next().expect("some plan is short");
-    let run = || backed::run(plan.clone()).unwrap_or_else(|why| panic!("{why}"));
-    assert_eq!(run(), run());
+fn two_linked_clusters_keep_the_laws_of_links_while_the_owner_changes() {
+    use Sometimes::{AcknowledgedRecordsLost, ResyncRewoundToDivergence, Switchover};
+    expect_events(&[Feature::Link], 45_000, &[Switchover, AcknowledgedRecordsLost, ResyncRewoundToDivergence]);
+}
+
+#[test]
+fn a_cluster_with_a_backup_keeps_the_laws_of_backups() {
+    use Sometimes::{CompactedCutRead, RestoredFromBackup, SealedCutRead};
+    expect_events(&[Feature::Backup], 25_000, &[SealedCutRead, CompactedCutRead, RestoredFromBackup]);
+}
+
+#[test]
+fn a_backup_outlives_a_clone_and_restores_the_whole_cluster() {
+    let features = [Feature::Backup, Feature::Clone, Feature::WholeRestore];
+    expect_events(&features, 25_000, &[Sometimes::CloneNoticed, Sometimes::ClusterRestored]);
+}
+
+#[test]
+fn the_plan_file_of_a_link_with_two_backups_gives_the_same_run() {
+    let plan = Selection::only(&[Feature::Link, Feature::Backup, Feature::MirrorBackup]).plan(3);
+    let text = plan.to_toml().replace("faults_until_ms = 45000", "faults_until_ms = 20000");
+    let run = || run(Plan::from_toml(&text).expect("a valid plan")).unwrap_or_else(|why| panic!("{why}"));
+    let tally = run();
+    assert!([Sometimes::BatchCopied, Sometimes::CutRead].iter().all(|it| tally.seen.contains_key(it)), "{tally:?}");
+    assert_eq!(run(), tally);
+}
+
+#[test]
+fn a_quorum_that_lost_confirmed_changes_decides_nothing() {
+    assert_eq!(old_disk::run(1), Ok(None));
 }

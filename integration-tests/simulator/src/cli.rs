@@ -4,7 +4,9 @@
 
 use super::regressions::{FOLDER, Regression, Verdict};
 use super::runner::{Job, Ledger, Report, Source, combine_features, commit, failure, twice};
-use super::{Feature, Plan, Selection, run_aloud};
+use super::simulation::run_aloud;
+use super::trace::Detail;
+use super::{Feature, Plan, Selection};
 use planted::{Bug, planted};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -17,20 +19,24 @@ const USAGE: &str = "usage:
   seawall-sim plan --seed N [PLANS]                print the plan of a seed, in the format of a plan file
   seawall-sim run --seeds A..B [PLANS] [--jobs J] [--minutes M] [--ledger FILE] [--planted BUG] [--first]
   seawall-sim twice --seeds A..B [PLANS]           check that the same seed gives the same run
-  seawall-sim pairs [--without FEATURE]            check that every pair of features works together in some run
+  seawall-sim pairs [--without FEATURE]            run until every pair of features has met, and count how often
   seawall-sim regressions [--dir DIR]              check that each regression plan still reproduces its bug
   seawall-sim regressions --renew [--seeds A..B]   the same, and find a new seed for each plan that does not
-  seawall-sim links ...                            two clusters with a link; without arguments it says more
-  seawall-sim backup ...                           a cluster with a backup; without arguments it says more
+  seawall-sim links ..., seawall-sim backup ...    short for --with link and --with backup: run with --seeds,
+                                                   plan with --print-plan, and otherwise one seed
+A single run with a link or a backup prints only its story, unless --verbose is given.
 PLANS says how a seed becomes a plan. By default the seed draws all of it.
   --with FEATURE, --without FEATURE                force a feature on or off; may be repeated
   --hopeless, --recovering                         short for --with hopeless and --with recoveries
   --plan FILE                                      use this plan, and replace only its seed";
 
+/// Commands that stand for a feature.
+const SHORT_FORMS: [(&str, Feature); 2] = [("links", Feature::Link), ("backup", Feature::Backup)];
+
 /// The number of seeds that one line of the ledger covers.
 const SEEDS_A_LINE: u64 = 1_000;
 
-/// A job of at least this many seeds must show every rare event.
+/// A job with at least this many runs of a kind must show all rare events of that kind.
 const SEEDS_FOR_SOMETIMES: usize = 1_000;
 
 /// The seeds that `regressions --renew` tries by default.
@@ -49,6 +55,7 @@ struct Options {
     plan: Option<PathBuf>,
     dir: Option<PathBuf>,
     renew: bool,
+    is_verbose: bool,
 }
 
 impl Options {
@@ -64,7 +71,7 @@ impl Options {
 }
 
 fn parse(mut words: impl Iterator<Item = String>) -> Result<(String, Options), String> {
-    let (mut verb, mut options) = (String::new(), Options::default());
+    let (mut verb, mut options, mut prints_plan) = (String::new(), Options::default(), false);
     while let Some(word) = words.next() {
         if !word.starts_with("--") && verb.is_empty() {
             verb = word;
@@ -74,6 +81,8 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<(String, Options), S
         let number = |text: String| text.parse::<u64>().map_err(|_| format!("{word} is {text:?}, wanted: a number"));
         match word.as_str() {
             "--first" => options.first = true,
+            "--verbose" => options.is_verbose = true,
+            "--print-plan" => prints_plan = true,
             "--renew" => options.renew = true,
             "--hopeless" => _ = options.selection.with.insert(Feature::Hopeless),
             "--recovering" => _ = options.selection.with.insert(Feature::Recoveries),
@@ -90,10 +99,18 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<(String, Options), S
             _ => return Err(format!("unknown argument {word}")),
         }
     }
-    let contradiction = options.selection.with.intersection(&options.selection.without).next().copied();
-    match contradiction {
-        Some(both) => Err(format!("{} is given with both --with and --without", both.name())),
-        None => Ok((verb, options)),
+    if let Some((_, feature)) = SHORT_FORMS.into_iter().find(|(name, _)| *name == verb) {
+        options.selection.with.extend(options.plan.is_none().then_some(feature));
+        verb = if options.seeds.is_some() { "run" } else { "" }.to_owned();
+    }
+    let Selection { with, without } = &options.selection;
+    let forced = Selection { with: with.clone(), without: Feature::ALL.into() }.features(0);
+    if let Some(both) = forced.intersection(without).next() {
+        return Err(format!("{} is both needed by --with and given with --without", both.name()));
+    }
+    match with.iter().find_map(|one| Some((one, with.iter().find(|other| !one.goes_with(**other))?))) {
+        Some((one, other)) => Err(format!("no run can have both {} and {}", one.name(), other.name())),
+        None => Ok((if prints_plan { "plan".to_owned() } else { verb }, options)),
     }
 }
 
@@ -102,11 +119,11 @@ fn feature(name: &str) -> Result<Feature, String> {
     Feature::ALL.into_iter().find(|feature| feature.name() == name).ok_or_else(unknown)
 }
 
-pub(super) fn bug(name: &str) -> Result<Bug, String> {
+fn bug(name: &str) -> Result<Bug, String> {
     Bug::named(name).ok_or_else(|| format!("no bug {name:?}; known: {}", Bug::ALL.map(Bug::name).join(", ")))
 }
 
-pub(super) fn range(text: &str) -> Result<Range<u64>, String> {
+fn range(text: &str) -> Result<Range<u64>, String> {
     let ends = text.split_once("..").and_then(|(a, b)| Some(a.parse().ok()?..b.parse().ok()?));
     ends.ok_or_else(|| format!("--seeds is {text:?}, wanted: A..B"))
 }
@@ -114,11 +131,6 @@ pub(super) fn range(text: &str) -> Result<Range<u64>, String> {
 /// The program.
 #[must_use]
 pub fn main(words: &[String]) -> ExitCode {
-    match words.split_first() {
-        Some((verb, rest)) if verb == "links" => return crate::linked::cli::main(rest),
-        Some((verb, rest)) if verb == "backup" => return crate::backed::cli::main(rest),
-        _ => {}
-    }
     match parse(words.iter().cloned()).and_then(|(verb, options)| go(&verb, &options)) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
@@ -139,7 +151,7 @@ fn go(verb: &str, options: &Options) -> Result<bool, String> {
         Source::Drawn(_) => options.seed,
     };
     match (verb, seed, options.seeds.clone()) {
-        ("", Some(seed), None) => Ok(replay(seed, options.bug, &source)),
+        ("", Some(seed), None) => Ok(replay(seed, options, &source)),
         ("plan", Some(seed), None) => {
             print!("{}", source.plan(seed).to_toml());
             Ok(true)
@@ -152,12 +164,13 @@ fn go(verb: &str, options: &Options) -> Result<bool, String> {
     }
 }
 
-fn replay(seed: u64, bug: Option<Bug>, source: &Source) -> bool {
-    let plan = source.plan(seed);
+fn replay(seed: u64, options: &Options, source: &Source) -> bool {
+    let (plan, bug) = (source.plan(seed), options.bug);
+    let detail = if options.is_verbose || plan.is_core() { Detail::Everything } else { Detail::Story };
     println!("commit {}\n{}", commit(), plan.to_toml());
     let outcome = match bug {
-        Some(bug) => planted(bug, || run_aloud(plan)),
-        None => run_aloud(plan),
+        Some(bug) => planted(bug, || run_aloud(plan, detail)),
+        None => run_aloud(plan, detail),
     };
     match &outcome {
         Ok(tally) => println!("clean: {tally:#?}"),
@@ -223,14 +236,16 @@ fn many(seeds: Range<u64>, source: Source, options: &Options) -> Result<bool, St
     if let Some(seed) = report.broken.keys().next() {
         println!("the plan of seed {seed}:\n{}", job.source.plan(*seed).to_toml());
     }
-    let never = report.never();
-    let (few, too_little) = (report.clean.len() < SEEDS_FOR_SOMETIMES, report.too_little());
-    let is_usual = job.source == Source::Drawn(Selection::default());
-    let proves = !is_usual || few || (never.is_empty() && too_little.is_empty());
-    println!("never seen: {never:?}");
-    println!("too little of: {too_little:?}");
+    let is_usual = |with: &[Feature]| {
+        job.source == Source::Drawn(Selection { with: with.iter().copied().collect(), without: [].into() })
+    };
+    let too_little = if is_usual(&[]) { report.too_little() } else { Vec::new() };
+    let is_enough = report.never(&job.source, SEEDS_FOR_SOMETIMES).is_empty()
+        && (too_little.is_empty() || report.clean.len() < SEEDS_FOR_SOMETIMES);
+    let proves = is_enough || !(is_usual(&[]) || is_usual(&[Feature::Link]) || is_usual(&[Feature::Backup]));
+    println!("never seen: {:?}\ntoo little of: {too_little:?}", report.never(&job.source, 1));
     if let Source::Drawn(selection) = &job.source {
-        println!("features that never worked in the same run: {:?}", report.missing_pairs(selection));
+        println!("{}", report.pairs(selection).lines().join("\n"));
     }
     let ran = (report.clean.len() + report.broken.len()) as u64;
     let asked = job.seeds.end - job.seeds.start;
@@ -282,12 +297,16 @@ mod tests {
         assert!(options.first && options.bug == Some(Bug::PartitionSync));
         let (_, options) = words("--seed 1 --recovering --with groups --without moves").expect("legal");
         assert_eq!(options.selection.arguments(), " --with groups --with recoveries --without moves");
+        let (verb, options) = words("links --seeds 1..3 --with backup").expect("legal");
+        assert_eq!(verb + &options.selection.arguments(), "run --with link --with backup");
         for (wrong, named) in [
             ("--seed x", "--seed"),
             ("run --seeds 3", "A..B"),
             ("--planted z", "known"),
             ("--q 1", "--q"),
-            ("--with z", "known: layout, groups"),
+            ("--with z", "known: link, backup"),
+            ("links --with groups", "both link and groups"),
+            ("--with clone --without backup", "backup is both"),
             ("--with moves --without moves", "both"),
         ] {
             let error = words(wrong).expect_err(wrong);

@@ -275,14 +275,24 @@ impl World {
         }
         let Some(node) = self.nodes.get(&id) else { return Ok(false) };
         let (Some(process), disk) = (node.process.as_ref(), node.disk.clone()) else { return Ok(false) };
-        let places: Vec<_> =
-            self.quorum.image.topics.replicas_on(id).filter(|at| process.log_of(*at).is_some()).collect();
+        let places: Vec<_> = self
+            .quorum
+            .image
+            .topics
+            .replicas_on(id)
+            .filter(|at| process.log_of(*at).is_some_and(|log| self.may_damage(*at, log)))
+            .collect();
         if places.is_empty() {
             return Ok(false);
         }
         let at = *self.rng.one_of(&places);
         let mut files = disk.files_below(&process.dir_of(at)).unwrap_or_default();
         files.retain(|path| disk.contents(path).is_ok_and(|bytes| !bytes.is_empty()));
+        if !self.plan.is_core() {
+            files.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+            files.sort();
+            files.pop();
+        }
         if files.is_empty() {
             return Ok(false);
         }
@@ -316,11 +326,19 @@ impl World {
         self.taint(id);
         if let Some(node) = self.nodes.get_mut(&id) {
             node.latent = true;
+            node.damaged.insert(at);
         }
         if self.rng.chance(60) {
             self.strike(id, false)?;
         }
         Ok(true)
+    }
+
+    /// The laws of links and backups read each batch from its leader's last segment, and expect every log to be copied in the end. So
+    /// in their runs, damage hits only earlier segments of topics that sync.
+    fn may_damage(&self, at: TopicPartition, log: &log::Log) -> bool {
+        let syncs = self.quorum.image.topic_config(at.topic).flush_policy == FlushPolicy::Sync;
+        self.plan.is_core() || (syncs && log.segments().len() > 1)
     }
 
     /// No flush of this disk ends until then.

@@ -55,6 +55,8 @@ pub(super) fn basic_plan(seed: u64) -> Plan {
         groups: Vec::new(),
         configs: BTreeMap::new(),
         drills: Vec::new(),
+        link: None,
+        backup: None,
     }
 }
 

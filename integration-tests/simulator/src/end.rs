@@ -3,7 +3,6 @@
 use super::laws::{Law, Rule, holds, setting};
 use super::process::Process;
 use super::sometimes::Sometimes;
-use super::tally::Tally;
 use super::wire::Event;
 use super::world::World;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
@@ -19,39 +18,25 @@ const WRITABLE_IN_MS: Millis = 30_000;
 const GROUPS_REST_IN_MS: Millis = 30_000;
 
 impl World {
-    /// The whole run.
-    pub(super) fn run(mut self) -> Result<Tally, String> {
-        let (seed, plan) = (self.plan.seed, self.plan.clone());
-        let at = |world: &World, e: String| format!("seed {seed} at {} ms: {e}", world.now);
-        self.begin();
-        self.go(plan.faults_until_ms).map_err(|e| at(&self, e))?;
-        self.faults = false;
+    /// Ends a run without a link or a backup, once its faults are over.
+    pub(super) fn finish(&mut self) -> Result<(), String> {
+        let plan = self.plan.clone();
         self.settling_writes = true;
-        self.trace.note(self.now, None, format_args!("faults end, everything heals"));
-        self.heal().map_err(|e| at(&self, e))?;
-        self.go(self.now + WRITES_AFTER_MS).map_err(|e| at(&self, e))?;
-        self.drills().map_err(|e| at(&self, e))?;
-        self.settle_workers().map_err(|e| at(&self, e))?;
+        self.go(self.now + WRITES_AFTER_MS)?;
+        self.drills()?;
+        self.settle_workers()?;
         self.settling_writes = false;
         let end = self.healed_at + plan.heal_ms;
         while self.now < plan.until_ms || (!plan.hopeless && self.now < end && !self.is_settled()) {
-            self.go(self.now + 200).map_err(|e| at(&self, e))?;
+            self.go(self.now + 200)?;
         }
         if !plan.hopeless && self.is_settled() {
-            self.write_everywhere().map_err(|e| at(&self, e))?;
-            self.settle_groups().map_err(|e| at(&self, e))?;
+            self.write_everywhere()?;
+            self.settle_groups()?;
         }
         self.count_balanced();
         self.measures.end(self.now, &mut self.laws.tally);
-        let judged = if plan.hopeless { self.judge_hopeless() } else { self.judge() };
-        judged.map_err(|e| format!("seed {seed} at the end: {e}"))?;
-        if self.trace.is_read() {
-            println!("events by kind: {:?}", self.trace.counted());
-        }
-        let mut tally = self.laws.tally;
-        tally.trace = self.trace.hash();
-        tally.simulated_ms = self.now;
-        Ok(tally)
+        if plan.hopeless { self.judge_hopeless() } else { self.judge() }
     }
 
     /// Checks that every partition accepts a write, and waits until all replicas have it.

@@ -1,26 +1,31 @@
 //! The features that a run may have on top of its basic plan: workloads, operators' commands, disasters, and circumstances
 //! that provoke a rare race.
 //!
-//! Each feature is drawn from a random stream of its own and excludes no other, so every combination occurs, and a new
-//! feature does not change which others a seed has. Features only change the plan; the laws are the same for all runs.
+//! Each feature is drawn from a random stream of its own. A link and a backup bring their own applications and laws, and displace the
+//! features that need those of a core run. All other combinations occur. Features only change the plan.
 
+use super::backed::add_backup;
 use super::buggify::Point;
 use super::draw::{basic_plan, durable_topic, stream, topic};
 use super::faults::Fault;
 use super::layouts;
+use super::linked::{Side, add_link};
 use super::plan::{GroupPlan, LEDGER, Plan, Protocol, TABLE, TopicPlan};
 use super::sometimes::Sometimes;
 use super::tally::Tally;
 use crate::random::Random;
 use protocol::ids::Millis;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// When faults begin in a run whose workload needs its topics to exist first.
 const TOPICS_EXIST_MS: Millis = 6_000;
 
 /// The pause between the requests of a client that has to fill segments or keep replication busy.
 const BUSY_PAUSE_MS: Millis = 60;
+
+/// With longer pauses between faults, most runs would end before any damage or recovery.
+const FAULT_PAUSE_MS_MAX: (Millis, Millis) = (2_000, 9_000);
 
 /// The most features that a run is given to cover missing pairs. With more, the cluster is down too often for all to work.
 const COMBINED_MAX: usize = 8;
@@ -29,6 +34,18 @@ planted::listed! {
     /// Something that a run may have or lack. On the command line its name is in kebab case.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
     pub enum Feature {
+        /// A second cluster mirrors the first, and the operator switches over and fails over.
+        Link,
+        /// The first cluster has a backup, from which the operator restores topics.
+        Backup,
+        /// The cluster that begins as the mirror has one.
+        MirrorBackup,
+        /// In the end, each cluster with a backup is lost and restored into an empty one.
+        WholeRestore,
+        /// A copy of a cluster with a backup starts beside it.
+        Clone,
+        /// Disks are damaged and replaced, and objects of a backup are damaged and lost.
+        Damage,
         /// One of the layouts with 3, 2.5 or 2 data centres, and a drill after the faults.
         Layout,
         /// Two consumer groups, one for each protocol.
@@ -92,11 +109,12 @@ impl Feature {
         match self {
             Self::SurvivalGoal => 60,
             Self::DeleteRecords | Self::Moves | Self::Administration | Self::Layout => 50,
-            Self::Balancer | Self::SiteFaults | Self::GreyFailures => 40,
+            Self::Balancer | Self::SiteFaults | Self::GreyFailures | Self::MirrorBackup | Self::WholeRestore => 40,
             Self::LossPolicy | Self::Observers | Self::LeaderLocality | Self::Demotions => 25,
             Self::Groups | Self::Retention => 30,
-            Self::Transactions | Self::Compaction => 25,
-            Self::Recoveries => 15,
+            Self::Transactions | Self::Compaction | Self::Clone => 25,
+            Self::Recoveries | Self::Backup | Self::Damage => 15,
+            Self::Link => 10,
             Self::Hopeless
             | Self::LateIsrChanges
             | Self::StaleAcks
@@ -106,10 +124,39 @@ impl Feature {
         }
     }
 
+    /// The features of which it needs one to have any effect.
+    fn needs(self) -> &'static [Self] {
+        match self {
+            Self::MirrorBackup => &[Self::Link],
+            Self::WholeRestore | Self::Clone => &[Self::Backup, Self::MirrorBackup],
+            _ => &[],
+        }
+    }
+
+    /// Whether it occurs only in core runs, or never in them. None: in both.
+    fn is_core(self) -> Option<bool> {
+        match self {
+            Self::Link | Self::Backup | Self::MirrorBackup | Self::WholeRestore | Self::Clone => Some(false),
+            Self::Damage | Self::Recoveries | Self::Moves | Self::Demotions | Self::LaggingControllers => None,
+            _ => Some(true),
+        }
+    }
+
+    /// Whether one run can have both.
+    pub(super) fn goes_with(self, other: Self) -> bool {
+        self.is_core().zip(other.is_core()).is_none_or(|(one, other)| one == other)
+    }
+
     /// Whether a run that had this feature got its work done, rather than only planning it.
     fn worked_in(self, tally: &Tally) -> bool {
         let saw = |what: Sometimes| tally.seen.contains_key(&what);
         match self {
+            Self::Link => saw(Sometimes::BatchCopied),
+            Self::Backup => saw(Sometimes::CutRead),
+            Self::MirrorBackup => saw(Sometimes::MirrorBackedUp),
+            Self::WholeRestore => saw(Sometimes::ClusterRestored),
+            Self::Clone => saw(Sometimes::CloneNoticed),
+            Self::Damage => tally.wiped > 0 || saw(Sometimes::DamageFound) || saw(Sometimes::DamagedObjectFound),
             Self::Groups => saw(Sometimes::GroupRebalanced) && saw(Sometimes::OffsetCommitted),
             Self::Transactions => saw(Sometimes::TransactionCommitted),
             Self::Compaction => saw(Sometimes::SegmentCompacted),
@@ -140,6 +187,12 @@ impl Feature {
     fn add_to(self, plan: &mut Plan, basic: usize) {
         let mut rng = stream(plan.seed, &format!("details of {self:?}"));
         match self {
+            Self::Link => add_link(plan),
+            Self::Backup => add_backup(plan, Side::East),
+            Self::MirrorBackup => add_backup(plan, Side::West),
+            Self::WholeRestore => plan.backups().for_each(|backup| backup.restores_cluster = true),
+            Self::Clone => plan.backups().for_each(|backup| backup.starts_clone = true),
+            Self::Damage => plan.backups().for_each(|backup| backup.damages_objects = true),
             Self::Groups => add_groups(plan, basic, &mut rng),
             Self::Transactions => {
                 (plan.load.transactions, plan.load.consumers, plan.faults_from_ms) = (3, 2, TOPICS_EXIST_MS);
@@ -191,16 +244,28 @@ impl Feature {
             Self::GreyFailures => plan.vitals = true,
             Self::LateIsrChanges | Self::LaggingControllers | Self::SiteFaults => {}
         }
-        let (points, faults) = self.points_and_faults();
-        plan.buggify |= Point::bits(points.iter().copied());
-        for (fault, weight) in faults {
-            *plan.faults.entry(*fault).or_default() += weight;
+    }
+
+    /// Adds its faults to every cluster of a plan.
+    fn add_faults_to(self, plan: &mut Plan) {
+        let (points, added) = self.points_and_faults();
+        let west = plan.link.as_mut().map(|link| &mut link.west);
+        let west = west.map(|west| (&mut west.buggify, &mut west.faults, &mut west.fault_pause_ms));
+        for (buggify, faults, pause_ms) in
+            west.into_iter().chain([(&mut plan.buggify, &mut plan.faults, &mut plan.fault_pause_ms)])
+        {
+            *buggify |= Point::bits(points.iter().copied());
+            added.iter().for_each(|(fault, weight)| *faults.entry(*fault).or_default() += weight);
+            if matches!(self, Self::Damage | Self::Recoveries) {
+                *pause_ms = FAULT_PAUSE_MS_MAX.min(*pause_ms);
+            }
         }
     }
 
     /// The buggify points that it switches on, and the weights that it adds to faults.
     fn points_and_faults(self) -> (&'static [Point], &'static [(Fault, u64)]) {
         match self {
+            Self::Damage => (&[], &[(Fault::Damage, 12), (Fault::MisdirectedWrite, 4), (Fault::DiskReplaced, 4)]),
             Self::Hopeless => {
                 (&[], &[(Fault::Damage, 20), (Fault::DiskReplaced, 2), (Fault::OldDisk, 4), (Fault::PowerFailure, 6)])
             }
@@ -271,11 +336,9 @@ fn add_groups(plan: &mut Plan, basic: usize, rng: &mut Random) {
 }
 
 fn add_compaction(plan: &mut Plan) {
-    let mut table = durable_topic(TABLE, 1);
     let configs =
         [("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0.01"), ("delete.retention.ms", "500")];
-    table.configs.extend(configs.map(|(key, value)| (key.to_owned(), value.to_owned())));
-    add_topic(plan, table);
+    add_topic(plan, durable_topic(TABLE, 1).with(&configs));
     (plan.load.pause_ms, plan.faults_from_ms) = (BUSY_PAUSE_MS, TOPICS_EXIST_MS);
     plan.buggify |= Point::LongOutages.bit();
 }
@@ -290,12 +353,28 @@ pub struct Selection {
 }
 
 impl Selection {
+    /// These features, what they need, and no others.
+    #[must_use]
+    pub fn only(features: &[Feature]) -> Self {
+        let (with, without) = Feature::ALL.into_iter().partition(|feature| features.contains(feature));
+        Self { with, without }
+    }
+
     /// The features of a seed.
     #[must_use]
     pub fn features(&self, seed: u64) -> BTreeSet<Feature> {
         let is_drawn = |feature: &Feature| stream(seed, &format!("feature {feature:?}")).chance(feature.percent());
-        let is_on = |f: &Feature| self.with.contains(f) || (!self.without.contains(f) && is_drawn(f));
-        Feature::ALL.into_iter().filter(is_on).collect()
+        let lacks_basis = |it: Feature, all: &BTreeSet<Feature>| {
+            it.needs().first().filter(|_| !it.needs().iter().any(|basis| all.contains(basis)))
+        };
+        let mut features = self.with.clone();
+        features.extend(self.with.iter().filter_map(|feature| lacks_basis(*feature, &self.with)));
+        for feature in Feature::ALL.into_iter().filter(|feature| !self.without.contains(feature) && is_drawn(feature)) {
+            if lacks_basis(feature, &features).is_none() && features.iter().all(|other| other.goes_with(feature)) {
+                features.insert(feature);
+            }
+        }
+        features
     }
 
     /// The plan of a seed.
@@ -303,7 +382,10 @@ impl Selection {
     pub fn plan(&self, seed: u64) -> Plan {
         let mut plan = basic_plan(seed);
         let basic = plan.topics.len();
-        self.features(seed).into_iter().for_each(|feature| feature.add_to(&mut plan, basic));
+        for feature in self.features(seed) {
+            feature.add_to(&mut plan, basic);
+            feature.add_faults_to(&mut plan);
+        }
         plan
     }
 
@@ -330,39 +412,51 @@ impl Plan {
     }
 }
 
-/// The pairs of features that have not yet both done their work in one run.
+/// For each pair of features that go together, the number of runs in which both did their work.
 #[derive(Debug, Clone)]
-pub(super) struct MissingPairs(BTreeSet<(Feature, Feature)>);
+pub(super) struct Pairs(BTreeMap<(Feature, Feature), u64>);
 
-impl MissingPairs {
+impl Pairs {
     pub(super) fn among(features: &[Feature]) -> Self {
         let pairs = features.iter().flat_map(|a| features.iter().map(move |b| (*a, *b)));
-        Self(pairs.filter(|(a, b)| a < b).collect())
+        Self(pairs.filter(|(a, b)| a < b && a.goes_with(*b)).map(|pair| (pair, 0)).collect())
+    }
+
+    pub(super) fn missing(&self) -> Vec<(Feature, Feature)> {
+        self.0.iter().filter(|(_, runs)| **runs == 0).map(|(pair, _)| *pair).collect()
     }
 
     /// Takes in a run that had these features. Returns those that did their work in it.
     pub(super) fn record(&mut self, features: &BTreeSet<Feature>, tally: &Tally) -> BTreeSet<Feature> {
         let worked: BTreeSet<Feature> = features.iter().copied().filter(|feature| feature.worked_in(tally)).collect();
-        self.0.retain(|(a, b)| !(worked.contains(a) && worked.contains(b)));
+        self.0.iter_mut().for_each(|((a, b), runs)| *runs += u64::from(worked.contains(a) && worked.contains(b)));
         worked
     }
 
     /// The features for a run that may cover many missing pairs: a random pair, and further features that lack a partner among
     /// those chosen. None: no pair is missing.
     pub(super) fn choose(&self, rng: &mut Random) -> Option<BTreeSet<Feature>> {
-        let (a, b) = *rng.shuffled(&Vec::from_iter(self.0.iter().copied())).first()?;
+        let missing = self.missing();
+        let (a, b) = *rng.shuffled(&missing).first()?;
         let mut chosen = BTreeSet::from([a, b]);
         for feature in rng.shuffled(&Feature::ALL) {
-            let lacks_partner = chosen.iter().any(|other| self.0.contains(&(feature.min(*other), feature.max(*other))));
-            if lacks_partner && chosen.len() < COMBINED_MAX {
+            let lacks_partner =
+                chosen.iter().any(|other| missing.contains(&(feature.min(*other), feature.max(*other))));
+            if lacks_partner && chosen.len() < COMBINED_MAX && chosen.iter().all(|other| other.goes_with(feature)) {
                 chosen.insert(feature);
             }
         }
         Some(chosen)
     }
 
-    pub(super) fn names(&self) -> Vec<String> {
-        self.0.iter().map(|(a, b)| format!("{} and {}", a.name(), b.name())).collect()
+    /// A line for each feature, with how often it has met each later one.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let line = |feature: Feature| {
+            let met = self.0.iter().filter(|((first, _), _)| *first == feature);
+            let counts: Vec<_> = met.clone().map(|((_, other), runs)| format!("{} {runs}", other.name())).collect();
+            met.clone().any(|(_, runs)| *runs > 0).then(|| format!("{} met: {}", feature.name(), counts.join(", ")))
+        };
+        Feature::ALL.into_iter().filter_map(line).collect()
     }
 }
 
@@ -370,13 +464,26 @@ impl MissingPairs {
 mod tests {
     use super::*;
 
+    const BASES: [Feature; 2] = [Feature::Link, Feature::Backup];
+
     #[test]
     fn every_pair_of_features_is_drawn_as_often_as_independent_draws_predict() {
         const SEEDS: u64 = 20_000;
-        let drawn: Vec<_> = (1..=SEEDS).map(|seed| Selection::default().features(seed)).collect();
-        for (a, b) in MissingPairs::among(&Feature::ALL).0 {
+        let drawn = |selection: Selection| (1..=SEEDS).map(|seed| selection.features(seed)).collect::<Vec<_>>();
+        let (all, core) = (drawn(Selection::default()), drawn(Selection { without: BASES.into(), with: [].into() }));
+        let based = drawn(Selection { with: BASES.into(), without: [].into() });
+        for (a, b) in Pairs::among(&Feature::ALL).missing() {
+            let is_based = !(a.needs().is_empty() && b.needs().is_empty());
+            let drawn = if is_based {
+                &based
+            } else if BASES.contains(&a) {
+                &all
+            } else {
+                &core
+            };
+            let percent = |it: Feature| if is_based && BASES.contains(&it) { 100 } else { it.percent() };
             let found = drawn.iter().filter(|features| features.contains(&a) && features.contains(&b)).count() as u64;
-            let expected = SEEDS * a.percent() * b.percent() / 10_000;
+            let expected = SEEDS * percent(a) * percent(b) / 10_000;
             let is_near = found.abs_diff(expected) <= 5 * expected.isqrt();
             assert!(is_near, "{a:?} and {b:?} are in {found} plans, expected: about {expected}");
         }
@@ -385,7 +492,10 @@ mod tests {
     #[test]
     fn a_feature_changes_neither_the_other_features_nor_what_they_draw() {
         for seed in 1..50 {
-            let plain = Selection { without: [Feature::Compaction].into(), ..Selection::default() };
+            let plain = Selection {
+                without: [Feature::Compaction, Feature::Link, Feature::Backup].into(),
+                ..Selection::default()
+            };
             let compacting = Selection { with: [Feature::Compaction].into(), ..Selection::default() };
             let (features, more) = (plain.features(seed), compacting.features(seed));
             assert_eq!(more.symmetric_difference(&features).collect::<Vec<_>>(), [&Feature::Compaction]);
@@ -398,14 +508,14 @@ mod tests {
 
     #[test]
     fn a_pair_counts_only_if_the_run_had_both_features_and_both_did_their_work() {
-        let (mut missing, mut tally) = (MissingPairs::among(&Feature::ALL), Tally::default());
+        let (mut pairs, mut tally) = (Pairs::among(&Feature::ALL), Tally::default());
         let pair = (Feature::Transactions, Feature::Compaction);
         tally.sometimes(Sometimes::TransactionCommitted);
-        missing.record(&[pair.0, pair.1].into(), &tally);
+        pairs.record(&[pair.0, pair.1].into(), &tally);
         tally.sometimes(Sometimes::SegmentCompacted);
-        missing.record(&[pair.0].into(), &tally);
-        assert!(missing.0.contains(&pair));
-        missing.record(&[pair.0, pair.1].into(), &tally);
-        assert!(!missing.0.contains(&pair));
+        pairs.record(&[pair.0].into(), &tally);
+        assert_eq!(pairs.0[&pair], 0);
+        pairs.record(&[pair.0, pair.1].into(), &tally);
+        assert_eq!(pairs.0[&pair], 1);
     }
 }

@@ -1,15 +1,16 @@
-//! The core simulation: the product's pure cores in one seeded event loop, without a runtime. The controllers' decisions run
+//! The cluster simulation: the product's pure cores in one seeded event loop, without a runtime. The controllers' decisions run
 //! over a model of the quorum; lifecycle, replicas and coordinators run over the real storage engine on simulated disks.
 //!
 //! A [`Plan`] decides a run completely. The simulation owns time, the event queue and the faults. The outcome is judged by
 //! `laws`, which knows nothing of how the cores work.
 
-pub mod backed;
+mod backed;
 mod balancing;
 mod buggify;
 pub mod cli;
 mod clients;
 mod clock;
+mod cluster;
 mod disks;
 mod draw;
 mod drills;
@@ -19,7 +20,7 @@ mod features;
 mod follow;
 mod laws;
 mod layouts;
-pub mod linked;
+mod linked;
 mod measures;
 mod members;
 mod moves;
@@ -36,6 +37,7 @@ pub mod random;
 mod recovery;
 pub mod regressions;
 pub mod runner;
+mod simulation;
 mod sites;
 mod sometimes;
 mod tally;
@@ -53,6 +55,6 @@ pub use faults::Fault;
 pub use features::{Feature, Selection};
 pub use laws::Law;
 pub use plan::Plan;
+pub use simulation::run;
 pub use sometimes::Sometimes;
 pub use tally::Tally;
-pub use world::{run, run_aloud};

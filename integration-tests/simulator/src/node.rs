@@ -12,7 +12,7 @@ use log::storage::memory::MemStorage;
 use parking_lot::Mutex;
 use protocol::ids::{BrokerEpoch, BrokerId, Millis, TopicPartition};
 use replica::Checkpoint;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -63,6 +63,10 @@ impl Checkpoints for Remembered {
 pub(super) struct Node {
     pub(super) id: BrokerId,
     pub(super) disk: MemStorage,
+    /// The id of the data directory on that disk.
+    pub(super) directory: Uuid,
+    /// The partitions whose files on it were ever damaged.
+    pub(super) damaged: BTreeSet<TopicPartition>,
     pub(super) clock: Clock,
     /// Counts processes; a message to an earlier one is dropped.
     pub(super) life: u64,
@@ -106,6 +110,8 @@ impl Node {
         let mut node = Self {
             id,
             disk: MemStorage::new(),
+            directory,
+            damaged: BTreeSet::new(),
             clock,
             life: 0,
             process: None,
@@ -139,7 +145,7 @@ impl Node {
 
     /// A new disk: what an operator does with a broken one.
     pub(super) fn format(&mut self, cluster: Uuid, directory: Uuid) {
-        self.disk = MemStorage::new();
+        (self.disk, self.directory, self.damaged) = (MemStorage::new(), directory, BTreeSet::new());
         self.remembered = Arc::default();
         self.armed = None;
         let storage: Arc<dyn Storage> = Arc::new(self.disk.clone());

@@ -4,8 +4,10 @@
 //! Plans are drawn from a seed (`draw`, `features`) or read from a TOML file. A run never looks at how its plan was made,
 //! so a stored plan is not affected by changes to the drawing.
 
+use super::backed::BackupPlan;
 use super::drills::DRILL_MS_MIN;
 use super::faults::Fault;
+use super::linked::LinkPlan;
 use protocol::ids::Millis;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use serde::{Deserialize, Serialize};
@@ -22,6 +24,13 @@ pub(super) const LEDGER: &str = "ledger";
 /// The compacted topic. Transactional producers write to it as well.
 pub(super) const TABLE: &str = "table";
 
+/// The topic that pipelines read. It has one partition.
+pub(super) const INPUT: &str = "input";
+/// The topic whose old records are removed, by retention and on request.
+pub(super) const EVENTS: &str = "events";
+/// The topic that does not sync, so that a power failure of its whole cluster ends in an unclean election.
+pub(super) const LOOSE: &str = "loose";
+
 /// The longest time that a plan may name: one simulated hour.
 pub(super) const DURATION_MAX_MS: Millis = 3_600_000;
 
@@ -37,6 +46,11 @@ pub(super) struct TopicPlan {
 }
 
 impl TopicPlan {
+    pub(super) fn with(mut self, configs: &[(&str, &str)]) -> Self {
+        self.configs.extend(configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+        self
+    }
+
     /// Whether the topic has `flush.policy=sync`, under which no record acknowledged with acks=all may ever be lost.
     pub(super) fn is_sync(&self) -> bool {
         self.configs.get("flush.policy").is_some_and(|policy| policy == "sync")
@@ -79,8 +93,8 @@ pub(super) struct NetPlan {
     pub(super) late: u64,
 }
 
-/// What applications and operators do.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// What applications and operators do. A link and a backup bring their own applications.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct LoadPlan {
     /// The longest time between two requests of one producer or consumer.
@@ -164,12 +178,15 @@ pub struct Plan {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) configs: BTreeMap<String, String>,
     pub(super) net: NetPlan,
+    #[serde(default)]
     pub(super) load: LoadPlan,
     pub(super) topics: Vec<TopicPlan>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) groups: Vec<GroupPlan>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) drills: Vec<Drill>,
+    pub(super) link: Option<LinkPlan>,
+    pub(super) backup: Option<BackupPlan>,
 }
 
 impl Plan {
@@ -204,6 +221,22 @@ impl Plan {
         Self { seed, ..self.clone() }
     }
 
+    /// Whether it has neither a link nor a backup.
+    pub(super) fn is_core(&self) -> bool {
+        self.link.is_none() && self.backup.is_none()
+    }
+
+    /// The simulated time that its faults last, including the outage of a store.
+    #[must_use]
+    pub fn faults_last_ms(&self) -> Millis {
+        self.faults_until_ms + self.backup.as_ref().map_or(0, |backup| backup.outage_ms)
+    }
+
+    /// The backups of both clusters.
+    pub(super) fn backups(&mut self) -> impl Iterator<Item = &mut BackupPlan> {
+        self.backup.iter_mut().chain(self.link.iter_mut().flat_map(|link| &mut link.west.backup))
+    }
+
     pub(super) fn has_topic(&self, name: &str) -> bool {
         self.topics.iter().any(|topic| topic.name == name)
     }
@@ -221,7 +254,34 @@ impl Plan {
     }
 
     /// Refuses values with which the simulator would panic or never end. The controllers check the topics' configs.
-    pub(super) fn validate(&self) -> Result<(), String> {
+    fn validate(&self) -> Result<(), String> {
+        self.validate_cluster()?;
+        self.link.iter().try_for_each(|link| link.validate(self)).map_err(|error| format!("link: {error}"))?;
+        if self.is_core() {
+            within("load.pause_ms", self.load.pause_ms, 5..=DURATION_MAX_MS)?;
+            within("load.producers", self.load.producers.into(), 1..=100)?;
+            within("load.consumers", self.load.consumers.into(), 0..=100)?;
+            within("load.transactions", self.load.transactions as u64, 0..=100)?;
+        } else {
+            let LoadPlan { producers, consumers, transactions, .. } = self.load;
+            let lengths = [transactions, self.groups.len(), self.drills.len()];
+            if (producers, consumers, lengths) != (0, 0, [0; 3]) {
+                return Err(
+                    "a plan with a link or a backup can have no clients in load, no groups and no drills".into()
+                );
+            }
+        }
+        let for_groups = self.groups.iter().map(|_| OFFSETS_TOPIC);
+        let for_transactions = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, LEDGER].into_iter();
+        let for_transactions = for_transactions.filter(|_| self.load.transactions > 0 || !self.is_core());
+        let mut needed = for_groups.chain(for_transactions).chain((!self.is_core()).then_some(INPUT));
+        match needed.find(|name| !self.has_topic(name)) {
+            Some(name) => Err(format!("topics lacks {name}, which the plan's groups or transactions need")),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn validate_cluster(&self) -> Result<(), String> {
         let (brokers, nodes) = (self.brokers.len() as u64, (self.brokers.len() + self.controllers.len()) as u64);
         within("the number of brokers", brokers, 3..=9)?;
         within("the number of controllers", self.controllers.len() as u64, 3..=6)?;
@@ -249,20 +309,10 @@ impl Plan {
         self.faults.values().try_for_each(|weight| within("a weight in faults", *weight, 1..=1_000))?;
         within("net.near_ms", self.net.near_ms, 1..=1_000)?;
         within("net.far_ms", self.net.far_ms, 0..=1_000)?;
-        within("load.pause_ms", self.load.pause_ms, 5..=DURATION_MAX_MS)?;
-        within("load.producers", self.load.producers.into(), 1..=100)?;
-        within("load.consumers", self.load.consumers.into(), 0..=100)?;
-        within("load.transactions", self.load.transactions as u64, 0..=100)?;
         within("the number of topics", self.topics.len() as u64, 1..=100)?;
         self.topics.iter().try_for_each(|topic| within("topics.replicas", topic.replicas.into(), 0..=brokers))?;
         self.groups.iter().try_for_each(|group| within("groups.members", group.members, 1..=100))?;
-        let for_groups = self.groups.iter().map(|_| OFFSETS_TOPIC);
-        let for_transactions = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, LEDGER].into_iter();
-        let mut needed = for_groups.chain(for_transactions.filter(|_| self.load.transactions > 0));
-        match needed.find(|name| !self.has_topic(name)) {
-            Some(name) => Err(format!("topics lacks {name}, which the plan's groups or transactions need")),
-            None => Ok(()),
-        }
+        self.backup.iter().try_for_each(BackupPlan::validate).map_err(|error| format!("backup: {error}"))
     }
 }
 
@@ -276,6 +326,7 @@ pub(super) fn within(field: &str, value: u64, allowed: RangeInclusive<u64>) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Feature, Selection};
 
     #[test]
     fn a_plan_is_read_back_as_it_was_written() {
@@ -286,12 +337,17 @@ mod tests {
 
     #[test]
     fn a_wrong_plan_is_refused_with_the_name_of_the_field() {
-        let text = Plan::of(1).to_toml();
+        let text = Selection::only(&[Feature::Link, Feature::MirrorBackup]).plan(1).to_toml();
         for (right, wrong, named) in [
             ("rtt_ms = 20", "rtt_ms = 0", "rtt_ms is 0, allowed: 1 to 1000"),
             ("rtt_ms = 20", "", "missing field `rtt_ms`"),
             ("rtt_ms = 20", "rtt = 20", "unknown field `rtt`"),
             ("clocks = [", "clocks = [1000, ", "the number of clocks"),
+            ("faults_until_ms = 45000", "faults_until_ms = 10", "faults_from_ms is"),
+            ("link_at_ms = ", "link_at_ms = 99", "link: link_at_ms is"),
+            ("store_delay_ms = ", "store_delay_ms = 999", "link: west: backup: store_delay_ms is"),
+            ("name = \"input\"", "name = \"other\"", "topics lacks input"),
+            ("producers = 0", "producers = 1", "no clients in load"),
             ("buggify = [", "buggify = [\"nothing\", ", "nothing"),
         ] {
             let error = Plan::from_toml(&text.replace(right, wrong)).expect_err(wrong);

@@ -41,7 +41,7 @@ impl World {
         Ok(true)
     }
 
-    /// Whether a recovery from this image could lose records that groups or transactions depend on. That would be an unclean
+    /// Whether a recovery from this image could lose records that groups, transactions, a link or a backup depend on. That would be an unclean
     /// election, after which Seawall promises nothing about them. The controllers are not lost at such a moment, so that the
     /// laws of groups and transactions hold across every recovery.
     fn endangers_coordinators(&self, survivor: &MetadataImage) -> bool {
@@ -49,7 +49,7 @@ impl World {
             |t: &Topic| self.plan.load.transactions > 0 && [LEDGER, TABLE].contains(&t.name.as_str());
         let at_risk = at_risk_in_recovery(&self.quorum.image, survivor);
         let mut topics = at_risk.iter().filter_map(|at| survivor.topics.get(at.topic));
-        topics.any(|topic| topic.is_internal() || has_transactions(topic))
+        topics.any(|topic| !self.plan.is_core() || topic.is_internal() || has_transactions(topic))
     }
 }
 
@@ -66,7 +66,7 @@ fn comparable(image: &MetadataImage, newest: &MetadataImage) -> bool {
             .collect()
     };
     image.cluster.is_formed()
-        && image.configs == newest.configs
+        && (&image.configs, &image.links, &image.backup) == (&newest.configs, &newest.links, &newest.backup)
         && brokers(image) == brokers(newest)
         && places(image) == places(newest)
 }

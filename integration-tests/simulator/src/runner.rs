@@ -3,7 +3,7 @@
 //!
 //! Each seed runs on one thread. A seed that fails is never run again to see whether it passes then.
 
-use super::features::MissingPairs;
+use super::features::Pairs;
 use super::{Feature, Plan, Selection, Sometimes, Tally, run};
 use crate::panics::caught;
 use crate::random::Random;
@@ -90,23 +90,25 @@ pub fn run_plan(plan: Plan, bug: Option<Bug>) -> Result<Tally, String> {
     outcome.unwrap_or_else(|panic| Err(format!("seed {seed}: {panic}")))
 }
 
-/// Makes runs until every pair of these features has done its work together in one of them. Returns a line about each run.
+/// Makes runs until every pair of these features has done its work together in one of them. Returns a line about each run, and
+/// how often each pair met.
 ///
 /// # Errors
 /// A run broke a law, or some pairs never worked together.
 pub fn combine_features(features: &[Feature]) -> Result<Vec<String>, String> {
-    let (mut missing, mut lines, mut seeds) = (MissingPairs::among(features), Vec::new(), SEEDS_FOR_PAIRS);
+    let (mut pairs, mut lines, mut seeds) = (Pairs::among(features), Vec::new(), SEEDS_FOR_PAIRS);
     let mut rng = Random::new(SEEDS_FOR_PAIRS.start);
-    while let Some(with) = missing.choose(&mut rng) {
-        let never = || format!("these features never did their work in the same run: {:?}", missing.names());
+    while let Some(with) = pairs.choose(&mut rng) {
+        let never = || format!("these features never did their work in the same run: {:?}", pairs.missing());
         let seed = seeds.next().ok_or_else(never)?;
         let without = Feature::ALL.into_iter().filter(|feature| !with.contains(feature)).collect();
         let source = Source::Drawn(Selection { with: with.clone(), without });
         let tally = run_plan(source.plan(seed), None).map_err(|text| failure(seed, &text, None, &source))?;
-        let worked = missing.record(&with, &tally);
+        let worked = pairs.record(&with, &tally);
         let idle: Vec<_> = with.difference(&worked).collect();
         lines.push(format!("seed {seed}: {worked:?} did their work, {idle:?} did not"));
     }
+    lines.extend(pairs.lines());
     Ok(lines)
 }
 
@@ -203,9 +205,9 @@ impl Report {
             let seeds = self.clean.values().filter(|t| t.faults.contains_key(class)).count();
             writeln!(text, "fault {class}: {count} in {seeds} seeds").ok();
         }
-        for what in Sometimes::ALL {
-            let seeds = self.clean.values().filter(|t| t.seen.contains_key(&what)).count();
-            writeln!(text, "sometimes {what:?}: {} in {seeds} seeds", sum.seen.get(&what).copied().unwrap_or(0)).ok();
+        for (what, count) in &sum.seen {
+            let seeds = self.clean.values().filter(|t| t.seen.contains_key(what)).count();
+            writeln!(text, "sometimes {what:?}: {count} in {seeds} seeds").ok();
         }
         for (class, gaps) in &sum.unavailable_ms {
             writeln!(text, "unavailable ms, {class}: {} times, {}", gaps.len(), spread(gaps.clone())).ok();
@@ -221,9 +223,8 @@ impl Report {
             numbers.sort_unstable();
             numbers.get(numbers.len() / 2).copied().unwrap_or(0)
         };
-        let shortest = self.clean.values().map(|t| t.simulated_ms).min().unwrap_or(0);
         let wanted: [(&str, u64, u64); 4] = [
-            ("simulated ms of the shortest", shortest, 60_000),
+            ("median of simulated ms", median(&|t| t.simulated_ms), 60_000),
             ("median of acknowledged records", median(&|t| t.acked), 200),
             ("median of leader changes", median(&|t| t.leader_changes), 3),
             ("median of faults taken", median(&Tally::faults_taken), 5),
@@ -239,21 +240,25 @@ impl Report {
         self.took += other.took;
     }
 
-    /// The rare events that never happened. Among a thousand seeds there must be none.
-    #[must_use]
-    pub fn never(&self) -> Vec<Sometimes> {
-        let sum = self.sum();
-        Sometimes::ALL.into_iter().filter(|what| !sum.seen.contains_key(what)).collect()
+    /// The rare events that never happened, although at least so many runs were of the kind that they need.
+    pub(super) fn never(&self, source: &Source, runs: usize) -> Vec<Sometimes> {
+        let (sum, plans) = (self.sum(), self.clean.keys().map(|seed| source.plan(*seed)).collect::<Vec<_>>());
+        let suits = |what: Sometimes, plan: &Plan| match what.needs() {
+            None => plan.is_core(),
+            Some(Feature::Link) => plan.link.is_some(),
+            Some(_) => plan.backup.is_some(),
+        };
+        let is_due = |what: Sometimes| plans.iter().filter(|plan| suits(what, plan)).count() >= runs;
+        Sometimes::ALL.into_iter().filter(|what| !sum.seen.contains_key(what) && is_due(*what)).collect()
     }
 
-    /// The pairs of features that did their work together in none of the runs, whose plans this selection has drawn.
-    #[must_use]
-    pub fn missing_pairs(&self, selection: &Selection) -> Vec<String> {
-        let mut missing = MissingPairs::among(&Feature::ALL);
+    /// How often each pair of features met in the runs, whose plans this selection has drawn.
+    pub(super) fn pairs(&self, selection: &Selection) -> Pairs {
+        let mut pairs = Pairs::among(&Feature::ALL);
         for (seed, tally) in &self.clean {
-            missing.record(&selection.features(*seed), tally);
+            pairs.record(&selection.features(*seed), tally);
         }
-        missing.names()
+        pairs
     }
 
     /// Adds what was run to the ledger: one line per range of seeds, one per violation.

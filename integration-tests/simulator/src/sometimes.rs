@@ -1,6 +1,8 @@
 //! Rare events that must happen in some run. If one never does, the simulation has stopped reaching the code that it is meant
 //! to test. Each event is counted where it is seen.
 
+use super::Feature;
+
 planted::listed! {
     /// A rare event.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -112,5 +114,158 @@ planted::listed! {
         OnlyCopyForetold,
         LeadersStayedOnSlowDisks,
         NothingCopiedInOutage,
+
+        // From here on, they need a link.
+        /// A batch was committed in the cluster that has not written it.
+        BatchCopied,
+        /// A partition that is being copied got another leader at the owner.
+        SourceLeaderChanged,
+        /// A partition that is being copied got another leader at the mirror.
+        MirrorLeaderChanged,
+        /// The mirror became the owner by a switchover.
+        Switchover,
+        /// An owner that was handing the link over took writes again.
+        SwitchoverCancelled,
+        /// The new owner acknowledged a retry of a batch that the old one had stored.
+        RetryStoredOnceAcrossSwitch,
+        /// The coordinator of links lost its place while its cluster was taking over.
+        CoordinatorLostWhileTakingOver,
+        /// The same while it was draining.
+        CoordinatorLostWhileDraining,
+        /// The same while it was closed.
+        CoordinatorLostWhileClosed,
+        /// The same while it was stopping for a failover.
+        CoordinatorLostWhileStopping,
+        /// The same while it was resyncing.
+        CoordinatorLostWhileResyncing,
+        /// The mirror became the owner by a failover.
+        Failover,
+        /// The operator failed over while a switchover was under way.
+        FailoverDuringSwitchover,
+        /// A failover went on without a partition that was offline.
+        PartitionWaited,
+        /// A failover lost records that had been acknowledged.
+        AcknowledgedRecordsLost,
+        /// A commit marker had reached the mirror in some partitions only, and the failover aborted the transaction in all.
+        TornCommitAborted,
+        /// A failover lost a commit of a pipeline, which then processed that input again.
+        PipelineRepeatedLostWork,
+        /// A coordinator of transactions moved during the hold of a cut.
+        CoordinatorMovedDuringHold,
+        /// Both clusters gave out a producer id with the same broker epoch and counter.
+        ProducerIdsDifferOnlyInPrefix,
+        /// The owner refused a write because of the bound.
+        BoundRefusedWrite,
+        /// A link with a bound failed over while the old owner was running behind a split.
+        BoundedFailoverBehindSplit,
+        /// The old owner acknowledged a write after a failover, which only a link without a bound allows.
+        BothClustersWrote,
+        /// An old owner that had started after a failover refused a write before it had heard of the failover.
+        RestartedSourceRefusedWrite,
+        /// A resync rewound a partition of the old owner to the divergence, and kept what was before it.
+        ResyncRewoundToDivergence,
+        /// Records that a rewind had removed were found among the strays.
+        RewoundRecordsFoundAside,
+        /// A replica was down during a rewind.
+        ReplicaMissedRewind,
+        /// A replica was down during two rewinds in a row.
+        ReplicaMissedTwoRewinds,
+        /// An unclean election at the owner stopped a partition of the mirror, and the operator resynced it.
+        DivergedMirrorResynced,
+        /// The mirror of a partition began above offset 0.
+        MirrorBeganAboveZero,
+        /// Retention or a deletion overtook the link, and the mirror's log was copied anew.
+        LinkOvertaken,
+        /// The mirror's log of the compacted topic was copied anew.
+        CompactedLogCopiedAnew,
+        /// The terms of the link were changed in a cluster.
+        TermsChanged,
+        /// The mirror reported that it had been overtaken.
+        OvertakingReported,
+
+        // From here on, they need a backup. A cut is *read* when the laws restore its records and compare them.
+        CutRead,
+        /// An exact cut ended inside a transaction.
+        CutWithinTransaction,
+        /// An exact cut had commits of both kinds of transactions.
+        CutWithBothTransactionVersions,
+        /// A pipeline's input and output were restored, and its group got the offset from which each input counts once.
+        PipelineRestored,
+        /// A coordinator was killed during a hold, and the next cut was inexact for everything.
+        BrokenHoldMadeCutInexact,
+        /// A cut was inexact for an offline topic, and exact for the pipelines' topics.
+        OnlyOfflineTopicInexact,
+        /// A cut had a time that was years off.
+        CutWithWrongTime,
+        /// Expiry deleted an object while the store's clock was years ahead.
+        ExpiredByWrongClock,
+        /// A cut was read that has a topic which was deleted since.
+        DeletedTopicRead,
+        /// A cut was read that has records which the cluster has deleted since.
+        DeletedRecordsRead,
+        /// The same for records that were deleted under `retention.ms=1`.
+        ShortRetentionSurvived,
+        /// A deletion of records was refused until the backup had them.
+        DeletionWaitedForBackup,
+        /// A cut was read from which compaction had removed records.
+        CompactedCutRead,
+        /// A cut was read that has neither a deleted key nor its tombstone.
+        ForgottenKeyStayedDeleted,
+        /// A cut was read that has sealed records.
+        SealedCutRead,
+        /// A compacted log was sealed from its start again.
+        SealedAnew,
+        /// A copy began again because compaction had removed tombstones that it lacked.
+        CopyMissedTombstones,
+        /// A copy began again because its log started after its end.
+        CopyOvertaken,
+        /// A copy began again because its log had lost records.
+        CopyDiverged,
+        /// A cut was read that has records which an unclean election has lost since.
+        LostRecordsRead,
+        /// A cut was completed only by the uploads of a later one.
+        CompletedByLaterCut,
+        /// The cut of an archivist reached the store after its term.
+        FormerArchivistOfferedCut,
+        /// A broker that had been frozen went on with an upload.
+        UploadMetFrozenLeader,
+        /// The controllers let retention go on without the backup.
+        Yielded,
+        /// Records were deleted then that the backup lacked.
+        UnstoredRecordsDeleted,
+        /// They made retention wait for the backup again.
+        HeldBackAgain,
+        /// Applications got on while the store was away for an hour.
+        StoreAwayForAnHour,
+        /// Expiry deleted an object while there were uploads that no cut named yet.
+        ExpiredDuringUpload,
+        /// Expiry deleted an object during a restore.
+        ExpiredDuringRestore,
+        /// A lock kept expiry from deleting an object.
+        LockKeptObject,
+        /// A pinned cut was read that had left the window.
+        PinnedCutOutlivedWindow,
+        /// A topic was restored under a new name.
+        RestoredFromBackup,
+        /// One of its partitions had got another leader meanwhile.
+        RestoreOutlivedLeader,
+        /// A producer wrote to a restored partition that has earlier batches of it.
+        RestoredProducerWroteAgain,
+        /// An exact cut of a mirror had committed transactions.
+        MirrorBackedUp,
+        /// An empty cluster got all topics and groups of a cut.
+        ClusterRestored,
+        /// An archivist halted because its cluster had a clone, or was one.
+        CloneNoticed,
+        /// A damaged or missing object made a cut unreadable, and `verify` reported it.
+        DamagedObjectFound,
+    }
+}
+
+impl Sometimes {
+    /// Whether it is expected of runs with a link, with a backup, or with neither.
+    pub(super) fn needs(self) -> Option<Feature> {
+        let sections = [(Self::CutRead, Feature::Backup), (Self::BatchCopied, Feature::Link)];
+        sections.into_iter().find(|(first, _)| self >= *first).map(|(_, feature)| feature)
     }
 }

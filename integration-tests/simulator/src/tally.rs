@@ -59,14 +59,21 @@ impl Tally {
         *self.seen.entry(what).or_default() += 1;
     }
 
+    pub(super) fn saw_if(&mut self, is_seen: bool, what: Sometimes) {
+        if is_seen {
+            self.sometimes(what);
+        }
+    }
+
     /// Faults that took effect, of all classes.
     #[must_use]
     pub fn faults_taken(&self) -> u64 {
         self.faults.values().sum()
     }
 
-    /// Adds another run's counts; the trace hash is of no use then.
+    /// Adds the counts of another run, or of another part of this one.
     pub fn add(&mut self, other: &Tally) {
+        self.trace = self.trace.rotate_left(1) ^ other.trace;
         self.acked += other.acked;
         self.kills += other.kills;
         self.power_failures += other.power_failures;

@@ -6,6 +6,17 @@ use protocol::ids::{BrokerId, Millis};
 use std::collections::BTreeMap;
 use std::fmt::Arguments;
 
+/// How much of a run is printed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    /// Nothing.
+    None,
+    /// Faults, the operator's commands with their answers, and every cut and change of a link.
+    Story,
+    /// Every message as well.
+    Everything,
+}
+
 /// The course of one run.
 #[derive(Debug, Default)]
 pub(super) struct Trace {
@@ -13,21 +24,20 @@ pub(super) struct Trace {
     echo: bool,
     /// Notes are printed even if nothing else is.
     echoes_notes: bool,
-    /// Of the cluster, in a run with two.
-    name: Option<&'static str>,
+    /// Of the cluster, in a run with several.
+    name: &'static str,
     /// How often each kind of event happened.
     kinds: BTreeMap<u64, u64>,
 }
 
 impl Trace {
-    /// One that also prints, if `echo`.
-    pub(super) fn new(echo: bool) -> Self {
-        Self { echo, ..Self::default() }
+    pub(super) fn new(name: &'static str, detail: Detail) -> Self {
+        Self { echo: detail == Detail::Everything, echoes_notes: detail == Detail::Story, name, ..Self::default() }
     }
 
-    /// One whose lines begin with a name.
-    pub(super) fn named(name: &'static str, echo: bool, echoes_notes: bool) -> Self {
-        Self { echo, echoes_notes, name: Some(name), ..Self::default() }
+    /// Adds the cluster's name to the text of a violation.
+    pub(super) fn locate(&self, text: String) -> String {
+        if self.name.is_empty() { text } else { format!("{text} ({})", self.name) }
     }
 
     /// Hash over everything so far.
@@ -80,8 +90,8 @@ impl Trace {
     }
 
     fn print(&self, now: Millis, who: Option<BrokerId>, what: &str) {
-        let name = self.name.map_or_else(String::new, |name| format!("{name} "));
+        let name = self.name;
         let who = who.map_or_else(|| "-".to_owned(), |id| format!("b{id}"));
-        println!("{:>6}.{:03} {name}{who:<4} {what}", now / 1_000, now % 1_000);
+        println!("{:>6}.{:03} {name:<5} {who:<4} {what}", now / 1_000, now % 1_000);
     }
 }

@@ -1,4 +1,4 @@
-//! The event loop: virtual time and delivery. Owns the queue, and the order of everything that happens.
+//! One cluster: virtual time and delivery. Owns the queue, and the order of everything that happens in it.
 
 use super::buggify::Point;
 use super::clients::{Client, Op};
@@ -15,11 +15,10 @@ use super::process::{Process, Setup};
 use super::quorum::Quorum;
 use super::sites::Outage;
 use super::sometimes::Sometimes;
-use super::tally::Tally;
-use super::told::Told;
+use super::told::{Told, Who};
 use super::trace::Trace;
 use super::vitals::Monitor;
-use super::wire::{Asks, CoordinatorsAnswers, Event, Heard, ToBroker};
+use super::wire::{Asks, CoordinatorsAnswers, Event, Heard, ToBroker, Wish};
 use super::workers::Workers;
 use crate::random::Random;
 use protocol::error::ApiError;
@@ -107,30 +106,16 @@ pub(super) struct World {
     pub(super) outage: Option<Outage>,
     /// When the last faults ended. `Millis::MAX` during a drill.
     pub(super) healed_at: Millis,
-    /// What it exchanges with the other cluster, applications and the operator, in a run with a link.
+    /// What it exchanges with the other cluster, applications and the operator, in a run with a link or a backup.
     pub(super) outside: Option<Outside>,
+    /// A process that has met damage. It stops once the laws of links and backups have seen what it wrote in its last turn.
+    pub(super) dying: Option<(Who, Wish)>,
     /// The controllers' answers to tasks outside of the processes, each with its delay and the number of its call.
     pub(super) commanded: Vec<(Millis, u64, Result<AdminOutcome, ApiError>)>,
 }
 
-/// Runs a plan to its end.
-///
-/// # Errors
-/// The law that broke, with what broke it.
-pub fn run(plan: Plan) -> Result<Tally, String> {
-    World::new(plan, false).run()
-}
-
-/// The same, with everything that happens printed.
-///
-/// # Errors
-/// As [`run`].
-pub fn run_aloud(plan: Plan) -> Result<Tally, String> {
-    World::new(plan, true).run()
-}
-
 impl World {
-    pub(super) fn new(plan: Plan, echo: bool) -> Self {
+    pub(super) fn new(plan: Plan, trace: Trace) -> Self {
         let mut rng = Random::new(plan.seed);
         let timers = Timers::from_rtt(plan.rtt_ms);
         let cluster = uuid(&mut rng);
@@ -140,6 +125,7 @@ impl World {
         // A lease runs longer on a clock that is slower, and no longer than that.
         let slowest = plan.clocks.iter().take(plan.brokers.len()).min().copied().unwrap_or(1_000).min(1_000);
         laws.lease_bound_ms = (timers.lease_ms * 1_000).div_ceil(slowest);
+        laws.is_linked = !plan.is_core();
         laws.lease_ms = timers.lease_ms;
         laws.transactions.are_on = plan.load.transactions > 0;
         let mut quorum = Quorum::new(timers, &controllers, plan.buggify);
@@ -153,6 +139,7 @@ impl World {
         let (writers, readers) = (plan.load.producers, plan.load.consumers);
         let clients = (0..writers + readers).map(|n| Client::new(n >= writers)).collect();
         Self {
+            outside: laws.is_linked.then(Outside::default),
             plan,
             timers,
             rng,
@@ -166,7 +153,7 @@ impl World {
             beats: Beats::default(),
             laws,
             measures: Measures::default(),
-            trace: Trace::new(echo),
+            trace,
             faults: true,
             splits: BTreeMap::new(),
             due: BTreeSet::new(),
@@ -188,18 +175,9 @@ impl World {
             balancer: Default::default(),
             outage: None,
             healed_at: 0,
-            outside: None,
             commanded: Vec::new(),
+            dying: None,
         }
-    }
-
-    /// One of two linked clusters, or one with a backup, about to start. Its applications are outside of it.
-    pub(super) fn linked(plan: Plan, trace: Trace) -> Self {
-        let mut world =
-            Self { trace, clients: Vec::new(), outside: Some(Outside::default()), ..Self::new(plan, false) };
-        world.laws.is_linked = true;
-        world.begin();
-        world
     }
 
     /// The process of a broker, if it runs.
@@ -257,14 +235,11 @@ impl World {
         self.after(delay, Event::Broker { id, life, message });
     }
 
+    /// Lets time pass in a cluster that has nothing around it.
     pub(super) fn go(&mut self, until: Millis) -> Result<(), String> {
-        while let Some(Reverse(next)) = self.queue.pop() {
-            if next.at > until {
-                self.queue.push(Reverse(next));
-                break;
-            }
-            self.now = self.now.max(next.at);
-            self.happen(next.event)?;
+        while self.next_at() <= until {
+            self.now = self.now.max(self.next_at());
+            self.step()?;
         }
         self.now = self.now.max(until);
         Ok(())
@@ -430,6 +405,10 @@ impl World {
         markers.1.into_iter().for_each(|answer| self.markers_answered(id, answer));
         for_links.into_iter().for_each(|out| self.carry_for_link(who, out));
         for wish in wishes {
+            if matches!(wish, Wish::Dead(_)) && self.outside.is_some() && self.nodes[&id].latent {
+                self.dying = Some((who, wish));
+                break;
+            }
             self.grant(id, life, wish)?;
         }
         self.wake_in_time(id);

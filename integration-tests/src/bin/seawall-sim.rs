@@ -1,6 +1,5 @@
-//! `seawall-sim`: the core simulation. `seawall-sim links` runs it with two linked clusters, `seawall-sim backup` with a backup,
-//! `seawall-sim services` runs the
-//! service simulation, `seawall-sim mutants` tests the tests with planted bugs.
+//! `seawall-sim`: the cluster simulation. `seawall-sim services` runs the service simulation, and
+//! `seawall-sim mutants` tests the tests with planted bugs.
 
 use integration_tests::{mutants, service_sim};
 use std::process::ExitCode;

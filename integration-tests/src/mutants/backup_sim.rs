@@ -5,8 +5,7 @@
 use super::link_sim::{bugs_of, judged};
 use super::{Detector, Seen};
 use planted::Bug;
-use simulator::Law;
-use simulator::backed::{BackupPlan, run};
+use simulator::{Feature, Law, Selection, run};
 
 /// The core simulation with a backup.
 pub(super) const DETECTOR: Detector =
@@ -33,5 +32,5 @@ const LAWS: [(Bug, Law); 15] = [
 const BUGS: [Bug; LAWS.len()] = bugs_of(&LAWS);
 
 fn attempt(bug: Bug, seed: u64) -> Seen {
-    judged(&LAWS, bug, &|| run(BackupPlan::of(seed)).map(drop))
+    judged(&LAWS, bug, &|| run(Selection::only(&[Feature::Backup]).plan(seed)).map(drop))
 }

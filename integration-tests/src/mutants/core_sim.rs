@@ -87,7 +87,10 @@ const BUGS: &[Bug] = &[
 ];
 
 /// Features that make a run slower or its checks weaker. A hunt has them only if its bug needs them.
-const ONLY_IF_NEEDED: [Feature; 13] = [
+const ONLY_IF_NEEDED: [Feature; 16] = [
+    Feature::Link,
+    Feature::Backup,
+    Feature::Damage,
     Feature::Groups,
     Feature::Transactions,
     Feature::Compaction,

@@ -4,8 +4,7 @@
 
 use super::{Detector, Seen};
 use planted::{Bug, planted};
-use simulator::Law;
-use simulator::linked::{LinkPlan, run};
+use simulator::{Feature, Law, Plan, Selection, run};
 
 /// The core simulation with two linked clusters.
 pub(super) const DETECTOR: Detector =
@@ -36,14 +35,14 @@ pub(super) const fn bugs_of<const N: usize>(laws: &[(Bug, Law); N]) -> [Bug; N] 
 }
 
 /// The plan of a hunt's run. A bug that drawn plans rarely reach has a plan that repeats the incident in which it shows.
-fn plan(bug: Bug, seed: u64) -> LinkPlan {
+fn plan(bug: Bug, seed: u64) -> Plan {
     let text = match bug {
         Bug::LastCutNotAwaited => include_str!("../../tests/plans/last-cut-not-awaited.toml"),
         Bug::FailoverIgnoresBound => include_str!("../../tests/plans/failover-ignores-bound.toml"),
         Bug::PermitWithoutPeer => include_str!("../../tests/plans/permit-without-peer.toml"),
-        _ => return LinkPlan::of(seed),
+        _ => return Selection::only(&[Feature::Link]).plan(seed),
     };
-    LinkPlan::from_toml(text).expect("the stored plans are valid").with_seed(seed)
+    Plan::from_toml(text).expect("the stored plans are valid").with_seed(seed)
 }
 
 fn attempt(bug: Bug, seed: u64) -> Seen {

@@ -3,11 +3,10 @@
 //! Each has one request in flight, with acks=all. `workers::worker` has the pipelines' side of the protocol.
 
 use super::cluster::Backed;
-use super::laws::{COPIER, PIPELINE, Transaction};
-use super::plan::INPUT;
+use super::laws::{COPIER, PIPELINE};
 use super::tasks::Port;
-use crate::linked::partitions_in;
-use crate::plan::{LEDGER, TABLE};
+use crate::linked::{is_linked, partitions_in};
+use crate::plan::{INPUT, LEDGER, TABLE};
 use crate::process::partition_of_name;
 use crate::told::TransactionName;
 use crate::wire::{Answer, Ask, Asks, Heard, InTransaction, Question, ToBroker};
@@ -29,11 +28,20 @@ const INPUTS_MAX: usize = 6;
 const PRODUCERS: usize = 2;
 
 impl Backed {
-    pub(super) fn start_applications(&mut self) {
+    pub(super) fn start_producers(&mut self) {
         let port = self.tasks.port(None);
         for number in 0..PRODUCERS {
             self.tasks.spawn(&port, produce(Application::new(&port, format!("producer-{number}"))));
         }
+    }
+
+    /// With a link, the linked topics are left to its applications, which follow the owner.
+    pub(super) fn start_applications(&mut self) {
+        self.start_producers();
+        if self.world.plan.link.is_some() {
+            return;
+        }
+        let port = self.tasks.port(None);
         for number in 0..self.plan.pipelines {
             self.tasks.spawn(&port, pipe(Application::new(&port, format!("{PIPELINE}{number}")), number));
         }
@@ -53,14 +61,13 @@ impl Backed {
     fn new_transaction(&mut self, group: String, next_position: Option<u64>) -> (u64, VecDeque<Piece>) {
         let outputs = partitions_in(self.image()).filter(|(_, topic)| [LEDGER, TABLE].contains(&topic.name.as_str()));
         let outputs: Vec<_> = outputs.map(|(at, topic)| (at, topic.name.clone())).collect();
-        let (count, mut pieces, mut parts) = (*self.rng.one_of(&[1, 2, 2, 3]), VecDeque::new(), Vec::new());
+        let (count, mut pieces) = (*self.rng.one_of(&[1, 2, 2, 3]), VecDeque::new());
         for (at, topic) in self.rng.shuffled(&outputs).into_iter().take(count) {
             let values = self.new_values();
-            parts.push((at, values[0]));
             pieces.push_back(Piece::Batch { at, topic, values });
         }
         pieces.extend(next_position.map(|_| Piece::Offset));
-        self.laws.transactions.push(Transaction { group, next_position, parts });
+        self.laws.transaction_begins(group, next_position, &pieces);
         (self.laws.transactions.len() as u64, pieces)
     }
 }
@@ -162,7 +169,9 @@ async fn produce(application: Application) {
     application.begin().await;
     while application.goes_on().await {
         let drawn = port.with(move |run| {
-            let all: Vec<_> = partitions_in(run.image()).map(|(at, _)| at).collect();
+            let own =
+                partitions_in(run.image()).filter(|(_, it)| run.world.plan.link.is_none() || !is_linked(&it.name));
+            let all = Some(own.map(|(at, _)| at).collect::<Vec<_>>()).filter(|all| !all.is_empty())?;
             Some((id.or_else(|| run.new_producer_id())?, *run.rng.one_of(&all), run.new_values()))
         });
         let Some((producer, at, new_values)) = drawn.await else { continue };

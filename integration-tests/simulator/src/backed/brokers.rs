@@ -3,10 +3,11 @@
 //! Never: decides anything about the backup. Invariant: every request has one outcome, within a bounded time.
 
 use super::cluster::Backed;
-use super::scenes::Scene;
 use super::store::Remote;
 use super::tasks::Port;
+use crate::linked::outside::{LinkMessage, LinkRequest, LinkResponse, Return};
 use crate::process::{BackupOrder, Process};
+use crate::sometimes::Sometimes;
 use crate::wire::{Answer, CoordinatorAnswer, Heard, Origin, ToBroker, TransactionsAnswer};
 use crate::world::uuid;
 use archive::{Archive, Host, Keys};
@@ -26,6 +27,10 @@ use protocol::rpc::commands::{AdminCommand, AdminOutcome};
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
 use protocol::rpc::pb::archivist::v1::{BrokerRequest, BrokerResponse, StoreChecked};
 use protocol::rpc::pb::cuts::v1::{CutRequest, CutResponse, Step};
+use protocol::rpc::pb::links::v1::{
+    CoordinatorRequest, CoordinatorResponse, DescribeLinksRequest, DescribeLinksResponse,
+};
+use protocol::rpc::pb::links::v1::{coordinator_request, coordinator_response::Response::Describe};
 use requests::backup_partitions::Which;
 use restore::{Append, Notes, Shape, Source};
 use std::sync::Arc;
@@ -36,6 +41,8 @@ const PATIENCE_MS: Millis = 30_000;
 const LOOK_MS: Millis = 250;
 /// How long it waits for an image, for its own coordinators and partitions, and for the controllers.
 const OWN_PATIENCE_MS: Millis = 12_000;
+/// The same for the coordinator of links.
+const LINKS_PATIENCE_MS: Millis = 2_000;
 /// After this long, a connection that has lost a message is found broken.
 const BROKEN_AFTER_MS: Millis = 2_000;
 /// The longest time that a slow request waits for its turn.
@@ -134,6 +141,22 @@ impl Broker {
         outcome.await.unwrap_or_else(|| Err(unanswered("the controller")))
     }
 
+    pub(super) async fn describe_links(&self) -> Result<DescribeLinksResponse, ApiError> {
+        let who = self.port.who.expect("a broker has a process");
+        let all =
+            coordinator_request::Request::Describe(DescribeLinksRequest { name: String::new(), with_partitions: true });
+        let outcome = self.port.ask(move |run, reply| {
+            let (call, request) = (run.number(), LinkRequest::Command(CoordinatorRequest { request: Some(all) }));
+            run.link_calls.insert(call, reply);
+            run.world.to_broker(who.id, who.life, 0, LinkMessage::request(Return::Operator(call), request));
+            run.after(LINKS_PATIENCE_MS, move |run| drop(run.link_calls.remove(&call)));
+        });
+        match outcome.await.ok_or_else(|| unanswered("the coordinator of links"))?? {
+            LinkResponse::Coordinator(CoordinatorResponse { response: Some(Describe(links)) }) => Ok(links),
+            other => unreachable!("{other:?} describes no links"),
+        }
+    }
+
     async fn handle_request(&self, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
         let (image, mut response) = (self.image_with(request.batch_no).await?, BrokerResponse::default());
         let (throttle, tuning) = (&*self.throttle, self.tuning);
@@ -148,7 +171,7 @@ impl Broker {
             Request::Seal(seal) => {
                 let (archive, is_anew) = (&self.archive(history_id(&request.history)?).await?, seal.is_anew);
                 response.sealed = Some(backup::seal(Leader { archive, logs: self, throttle, tuning }, seal).await?);
-                self.port.with(move |run| run.saw_if(is_anew, Scene::SealedAnew)).await;
+                self.port.with(move |run| run.saw_if(is_anew, Sometimes::SealedAnew)).await;
             }
             Request::Keep(keep) => {
                 let history = history_id(&request.history)?;
@@ -188,7 +211,7 @@ impl Broker {
             Work::Ends => {
                 step.ends_read(self.port.here(|process, now| process.committed_ends(Which::Backed, now)).await)
             }
-            Work::Survey(link) => unreachable!("there is no link {link}"),
+            Work::Survey(link) => unreachable!("the archivist takes no cut for link {link}"),
         }
         step.finish(&*self.image().await)
     }
@@ -292,7 +315,7 @@ impl Backed {
                 let outcome = broker.handle_request(request).await;
                 let sent = broker.port.with(move |run| {
                     let was_frozen = run.world.nodes.get(&to).is_some_and(|node| node.frozen_until > began);
-                    run.saw_if(is_upload && was_frozen, Scene::UploadMetFrozenLeader);
+                    run.saw_if(is_upload && was_frozen, Sometimes::UploadMetFrozenLeader);
                     run.send(to, from, move |_| drop(reply.send(outcome)));
                 });
                 sent.await;

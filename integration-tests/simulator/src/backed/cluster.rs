@@ -1,19 +1,17 @@
-//! The event loop of a run with a backup. The cluster and what is around it have a queue each, and the earlier event comes next.
+//! A cluster with a backup. The cluster and the tasks around it have a queue each, and the earlier event comes next.
 
 use super::BackupPlan;
 use super::duties::Duties;
 use super::laws::BackupLaws;
 use super::operator::Operator;
-use super::scenes::{BackupTally, Scene};
 use super::store::Bucket;
 use super::tasks::{Action, Port, Tasks};
 use crate::draw::stream;
-use crate::linked::Detail;
-use crate::linked::outside::Outbound;
+use crate::linked::outside::{LinkOutcome, Outbound};
 use crate::process::Process;
 use crate::random::Random;
+use crate::sometimes::Sometimes;
 use crate::told::Who;
-use crate::trace::Trace;
 use crate::wire::{Heard, ToBroker};
 use crate::world::World;
 use futures_util::future::BoxFuture;
@@ -24,15 +22,18 @@ use protocol::rpc::commands::AdminOutcome;
 use std::collections::BTreeMap;
 use tokio::sync::oneshot;
 
-pub(super) struct Backed {
+/// Calls and values are numbered from here on, above those of a link's applications and operator.
+const OWN_NUMBERS: u64 = 1 << 30;
+
+pub(crate) struct Backed {
     pub(super) plan: BackupPlan,
-    pub(super) world: World,
+    pub(crate) world: World,
     pub(super) rng: Random,
     pub(super) tasks: Tasks,
     pub(super) bucket: Bucket,
     pub(super) duties: BTreeMap<BrokerId, Duties>,
     pub(super) operator: Operator,
-    pub(super) laws: BackupLaws,
+    pub(crate) laws: BackupLaws,
     /// The run is ending, so no batch and no transaction begins.
     pub(super) is_quiet: bool,
     /// When each application last got something done, until it has stopped.
@@ -41,6 +42,8 @@ pub(super) struct Backed {
     pub(super) failures: BTreeMap<TopicPartition, Vec<Millis>>,
     /// Who waits for the controllers' answer to a command.
     pub(super) commands: BTreeMap<u64, oneshot::Sender<Result<AdminOutcome, ApiError>>>,
+    /// Who waits for the coordinator of links.
+    pub(super) link_calls: BTreeMap<u64, oneshot::Sender<LinkOutcome>>,
     calls: BTreeMap<u64, oneshot::Sender<Heard>>,
     /// By time, and then in the order in which they were scheduled.
     queue: BTreeMap<(Millis, u64), Action>,
@@ -50,47 +53,41 @@ pub(super) struct Backed {
     broken: Option<String>,
 }
 
-/// Runs a plan to its end.
-///
-/// # Errors
-/// The law that broke, with what broke it.
-pub fn run(plan: BackupPlan) -> Result<BackupTally, String> {
-    run_aloud(plan, Detail::None)
-}
-
-/// The same, and prints what happens.
-///
-/// # Errors
-/// As [`run`].
-pub fn run_aloud(plan: BackupPlan, detail: Detail) -> Result<BackupTally, String> {
-    let trace = Trace::named("", detail == Detail::Everything, detail == Detail::Story);
-    let mut run = Backed {
-        world: World::linked(plan.cluster.clone(), trace),
-        rng: stream(plan.seed, "run"),
-        tasks: Tasks::new(stream(plan.seed, "tasks")),
-        bucket: Bucket::new(),
-        duties: BTreeMap::new(),
-        operator: Operator::default(),
-        laws: BackupLaws::default(),
-        is_quiet: false,
-        progress: BTreeMap::new(),
-        failures: BTreeMap::new(),
-        commands: BTreeMap::new(),
-        calls: BTreeMap::new(),
-        queue: BTreeMap::new(),
-        last_number: 0,
-        last_value: 0,
-        broken: None,
-        plan,
-    };
-    run.world.laws.sample_power_cuts();
-    run.follow_images();
-    run.start_applications();
-    run.start_operator();
-    run.run().map_err(|text| format!("seed {} at {} ms: {text}", run.plan.seed, run.world.now))
-}
-
 impl Backed {
+    /// With applications, and an operator who starts the backup.
+    pub(crate) fn start(world: World, plan: BackupPlan) -> Self {
+        let mut run = Self::new(world, plan);
+        run.start_applications();
+        run.start_operator();
+        run
+    }
+
+    pub(super) fn new(world: World, plan: BackupPlan) -> Self {
+        let mut run = Self {
+            rng: stream(world.plan.seed, "run"),
+            tasks: Tasks::new(stream(world.plan.seed, "tasks")),
+            last_value: if world.plan.link.is_some() { OWN_NUMBERS } else { 0 },
+            world,
+            link_calls: BTreeMap::new(),
+            bucket: Bucket::new(),
+            duties: BTreeMap::new(),
+            operator: Operator::default(),
+            laws: BackupLaws::default(),
+            is_quiet: false,
+            progress: BTreeMap::new(),
+            failures: BTreeMap::new(),
+            commands: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            queue: BTreeMap::new(),
+            last_number: OWN_NUMBERS,
+            broken: None,
+            plan,
+        };
+        run.world.laws.sample_power_cuts();
+        run.follow_images();
+        run
+    }
+
     pub(super) fn number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
@@ -101,27 +98,19 @@ impl Backed {
         self.queue.insert(due, Box::new(action));
     }
 
-    /// Lets everything happen that is due until then.
-    pub(super) fn go(&mut self, until: Millis) -> Result<(), String> {
-        loop {
-            self.run_tasks();
-            self.broken.take().map_or(Ok(()), Err)?;
-            let own = self.queue.first_key_value().map_or(Millis::MAX, |((at, _), _)| *at);
-            let next = own.min(self.world.next_at());
-            self.world.now = self.world.now.max(next.min(until));
-            if next > until {
-                return Ok(());
-            }
-            if next != own {
-                self.step()?;
-            } else if let Some((_, action)) = self.queue.pop_first() {
-                action(self);
-            }
-        }
+    /// Lets tasks run until all of them wait, and returns when the next event is due.
+    pub(crate) fn poll(&mut self) -> Result<Millis, String> {
+        self.run_tasks();
+        let own = self.queue.first_key_value().map_or(Millis::MAX, |((at, _), _)| *at);
+        self.broken.take().map_or(Ok(own.min(self.world.next_at())), Err)
     }
 
-    /// Lets the cluster's next event happen, shows the laws what it has changed, and carries what leaves the cluster.
-    fn step(&mut self) -> Result<(), String> {
+    /// Lets the next event happen, shows the laws what it has changed, and hands answers to the tasks that wait for them.
+    pub(crate) fn step(&mut self) -> Result<Option<BrokerId>, String> {
+        if let Some(due) = self.queue.first_entry().filter(|first| first.key().0 <= self.world.next_at()) {
+            due.remove()(self);
+            return Ok(None);
+        }
         let broker = self.world.step()?;
         self.laws.look(&self.world, broker)?;
         for (delay, number, outcome) in std::mem::take(&mut self.world.commanded) {
@@ -129,13 +118,21 @@ impl Backed {
         }
         let outbound = self.world.outside.as_mut().map(|outside| std::mem::take(&mut outside.outbound));
         for outbound in outbound.into_iter().flatten() {
-            if let Outbound::Application(call, heard) = outbound
-                && let Some(reply) = self.end_call(call)
-            {
-                reply.send(heard).ok();
+            match outbound {
+                Outbound::Application(call @ OWN_NUMBERS.., heard) => {
+                    if let Some(reply) = self.end_call(call) {
+                        reply.send(heard).ok();
+                    }
+                }
+                Outbound::Operator(call @ OWN_NUMBERS.., outcome) => {
+                    if let Some(reply) = self.link_calls.remove(&call) {
+                        reply.send(outcome).ok();
+                    }
+                }
+                for_the_link => self.world.send_out(for_the_link),
             }
         }
-        Ok(())
+        Ok(broker)
     }
 
     fn end_call(&mut self, call: u64) -> Option<oneshot::Sender<Heard>> {
@@ -152,8 +149,8 @@ impl Backed {
         self.world.trace.note(self.world.now, None, what);
     }
 
-    pub(super) fn saw_if(&mut self, is_seen: bool, scene: Scene) {
-        self.laws.tally.saw_if(is_seen, scene);
+    pub(super) fn saw_if(&mut self, is_seen: bool, event: Sometimes) {
+        self.laws.tally.saw_if(is_seen, event);
     }
 
     /// The controllers' image.

@@ -5,21 +5,22 @@
 
 use super::brokers::Broker;
 use super::cluster::Backed;
-use super::plan::{DISK_LOW_BYTES, DISK_SHORT_BYTES, EVENTS};
-use super::scenes::Scene;
+use super::plan::{DISK_LOW_BYTES, DISK_SHORT_BYTES};
 use crate::clock::wall;
+use crate::plan::EVENTS;
+use crate::sometimes::Sometimes;
 use crate::vitals::Room;
 use archive::Host;
 use backup::{Archivist, Done, Job};
 use futures_util::future::{BoxFuture, Either, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, HistoryId, Millis, RestoreId, TopicPartition};
 use protocol::metadata::backup::Term;
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::commands::AdminRequest;
 use protocol::rpc::pb::admin::v1::ChangeBackupRequest;
+use protocol::rpc::pb::archivist::v1::RestartCause;
 use restore::{Overseer, Share};
 use std::sync::Arc;
 
@@ -164,11 +165,17 @@ async fn archivists_job(broker: Broker, history: HistoryId, job: Job) -> Done {
             let outcome = broker.ask(to, request).await;
             let uploads = outcome.iter().filter_map(|response| response.uploaded.as_ref());
             let restarts = uploads.flat_map(|uploaded| &uploaded.partitions).filter_map(|one| one.restart.as_ref());
-            let scenes: Vec<_> = restarts.filter_map(|restart| Scene::of_restart(restart.cause())).collect();
-            broker.port.with(move |run| scenes.into_iter().for_each(|scene| run.saw_if(true, scene))).await;
+            let events = restarts.filter_map(|restart| match restart.cause() {
+                RestartCause::Diverged => Some(Sometimes::CopyDiverged),
+                RestartCause::Overtaken => Some(Sometimes::CopyOvertaken),
+                RestartCause::Forgotten => Some(Sometimes::CopyMissedTombstones),
+                RestartCause::Unspecified => None,
+            });
+            let events: Vec<_> = events.collect();
+            broker.port.with(move |run| events.into_iter().for_each(|event| run.saw_if(true, event))).await;
             Done::Broker(id, outcome)
         }
-        Job::AskLinks { id } => Done::Links(id, Err(ApiError::new(ErrorCode::Internal, "this cluster has no link"))),
+        Job::AskLinks { id } => Done::Links(id, broker.describe_links().await),
         Job::Store { id, job } => match broker.archive(history).await {
             Ok(archive) => Done::Store(id, backup::run_store_job(&archive, job).await),
             Err(error) => Done::Store(id, Err(error)),

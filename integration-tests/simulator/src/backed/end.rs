@@ -3,74 +3,127 @@
 
 use super::cluster::Backed;
 use super::operator::PIN;
-use super::plan::{DISK_BYTES, HOUR_MS};
-use super::scenes::{BackupTally, Scene};
+use super::plan::{BackupPlan, DISK_BYTES, HOUR_MS};
+use super::store::flipped;
+use crate::cluster::Cluster;
 use crate::laws::{Law, holds};
 use crate::linked::partitions_in;
+use crate::simulation::Simulation;
+use crate::sometimes::Sometimes;
 use protocol::ids::Millis;
 
-/// How long each stage of the healing may take. It has room for an unclean election and the longest backoff.
-const HEALS_IN_MS: Millis = 90_000;
-/// The time between two looks at whether a stage is over.
-const LOOK_MS: Millis = 250;
 /// How long an application may get nothing done in a healed cluster, beside its pauses. Leaders may still move.
 const IDLE_MS: Millis = 15_000;
 /// The longest pauses of producers and of pipelines while the store is away for an hour.
 const SLOW_PAUSES_MS: (Millis, Millis) = (10_000, 20_000);
+/// How many objects a plan with damage spoils.
+const DAMAGED_OBJECTS: usize = 8;
 
-impl Backed {
-    /// The whole run.
-    pub(super) fn run(&mut self) -> Result<BackupTally, String> {
-        self.go(self.plan.cluster.faults_until_ms)?;
-        self.note(format_args!("faults end, everything heals"));
-        self.world.faults = false;
-        (self.bucket.away_until, self.operator.short_until, self.operator.paused_until) = (0, 0, 0);
-        self.world.heal()?;
-        let since = self.world.now;
-        self.wait_for(Law::EverythingHeals, |run| run.offline_partition().or_else(|| run.idle_application(since)))?;
-        self.wait_for(Law::RestoredTopicEqualsItsCut, Self::unfinished_restore)?;
-        if self.plan.outage_ms > 0 {
-            self.outage()?;
-        }
-        self.is_quiet = true;
-        self.wait_for(Law::EverythingHeals, |run| run.progress.keys().next().map(|name| format!("{name} goes on")))?;
-        self.wait_for(Law::RestoredTopicEqualsItsCut, |run| run.laws.hanging_transaction(&run.world))?;
-        self.wait_for(Law::CutsResume, |run| run.laws.missing_in_newest_cut(&run.world))?;
-        let yields = |run: &Self| {
+impl Simulation {
+    /// The places of the clusters whose backup has such a plan.
+    pub(super) fn backups(&mut self, wanted: fn(&BackupPlan) -> bool) -> Vec<usize> {
+        let backups = self.clusters().enumerate().filter(|(_, it)| it.plan.backup.as_ref().is_some_and(wanted));
+        backups.map(|(place, _)| place).collect()
+    }
+
+    pub(super) fn backed(&mut self, place: usize) -> &mut Backed {
+        self.cluster(place).backed().expect("the cluster at this place has a backup")
+    }
+
+    /// Applications have to get on, also without the store, and restores have to end.
+    pub(crate) fn heal_backups(&mut self) -> Result<(), String> {
+        let since = self.now;
+        self.wait_for_backups(Law::EverythingHeals, |run| {
+            run.offline_partition().or_else(|| run.idle_application(since))
+        })?;
+        self.wait_for_backups(Law::RestoredTopicEqualsItsCut, Backed::unfinished_restore)?;
+        self.backups(|plan| plan.outage_ms > 0).into_iter().try_for_each(|place| self.outage(place))
+    }
+
+    /// Applications stop, and a complete cut has to get everything.
+    pub(crate) fn finish_backups(&mut self) -> Result<(), String> {
+        self.clusters().filter_map(Cluster::backed).for_each(|run| run.is_quiet = true);
+        self.wait_for_backups(Law::EverythingHeals, |run| Some(format!("{} goes on", run.progress.keys().next()?)))?;
+        self.wait_for_backups(Law::RestoredTopicEqualsItsCut, |run| run.laws.hanging_transaction(&run.world))?;
+        self.wait_for_backups(Law::CutsResume, |run| run.laws.missing_in_newest_cut(&run.world))?;
+        self.wait_for_backups(Law::CutsResume, |run| {
             (!run.image().backup.holds_back()).then(|| "retention does not wait for the backup".to_owned())
-        };
-        self.wait_for(Law::CutsResume, yields)?;
-        self.remove_refused_pins();
-        self.laws.judge(&self.world)?;
-        let mut tally = std::mem::take(&mut self.laws.tally);
-        tally.faults.clone_from(&self.world.laws.tally.faults);
-        (tally.simulated_ms, tally.trace) = (self.world.now, self.world.trace.hash());
-        Ok(tally)
+        })?;
+        for run in self.clusters().filter_map(Cluster::backed) {
+            run.remove_refused_pins();
+            run.laws
+                .judge(&run.world)
+                .and_then(|()| run.damage_objects())
+                .map_err(|text| run.world.trace.locate(text))?;
+        }
+        Ok(())
     }
 
     /// The store is away. Applications have to get on, and no disk may fill up. Then the backup has to catch up with them.
-    fn outage(&mut self) -> Result<(), String> {
-        let (began, is_long) = (self.world.now, self.plan.outage_ms >= HOUR_MS);
-        let (pauses_ms, until) = ((self.plan.pause_ms, self.plan.pipeline_pause_ms), began + self.plan.outage_ms);
-        self.note(format_args!("the store is away until {until}"));
-        self.bucket.away_until = until;
-        self.failures.clear();
-        (self.plan.pause_ms, self.plan.pipeline_pause_ms) = if is_long { SLOW_PAUSES_MS } else { pauses_ms };
+    fn outage(&mut self, place: usize) -> Result<(), String> {
+        let (began, run) = (self.now, self.backed(place));
+        let (plan, until) = (run.plan.clone(), began + run.plan.outage_ms);
+        run.note(format_args!("the store is away until {until}"));
+        run.bucket.away_until = until;
+        run.failures.clear();
+        if plan.outage_ms >= HOUR_MS {
+            (run.plan.pause_ms, run.plan.pipeline_pause_ms) = SLOW_PAUSES_MS;
+            run.laws.tally.sometimes(Sometimes::StoreAwayForAnHour);
+        }
         // A disk that has filled up during the faults need only not grow much more.
-        let most = DISK_BYTES + self.world.nodes.keys().map(|id| self.disk_bytes(*id)).max().unwrap_or(0) / 2;
-        while self.world.now < until {
-            self.go(self.world.now + 4 * LOOK_MS)?;
-            let since = self.world.now.saturating_sub(IDLE_MS + 20 * self.plan.pipeline_pause_ms);
-            let idle = self.idle_application(since).filter(|_| since > began).or_else(|| self.stalled_partition());
+        let most = DISK_BYTES + run.world.nodes.keys().map(|id| run.disk_bytes(*id)).max().unwrap_or(0) / 2;
+        while self.now < until {
+            self.go(self.now + 1_000)?;
+            let run = self.backed(place);
+            let since = run.world.now.saturating_sub(IDLE_MS + 20 * run.plan.pipeline_pause_ms);
+            let idle = run.idle_application(since).filter(|_| since > began).or_else(|| run.stalled_partition());
             holds(Law::OutageStopsNoProducer, idle.is_none(), || idle.clone().unwrap_or_default())?;
-            let full = self.world.nodes.keys().find(|id| self.disk_bytes(**id) > most);
+            let full = run.world.nodes.keys().find(|id| run.disk_bytes(**id) > most);
             holds(Law::OutageStopsNoProducer, full.is_none(), || format!("the disk of {full:?} is full"))?;
         }
-        (self.plan.pause_ms, self.plan.pipeline_pause_ms) = pauses_ms;
-        let behind =
-            |run: &Self| (!run.laws.has_cut_since(until)).then(|| "no cut since the outage is complete".to_owned());
-        self.wait_for(Law::CutsResume, behind)?;
-        self.saw_if(is_long, Scene::StoreAwayForAnHour);
+        self.backed(place).plan = plan;
+        self.wait_for_backups(Law::CutsResume, |run| {
+            (!run.laws.has_cut_since(until)).then(|| "no cut since the outage is complete".to_owned())
+        })
+    }
+
+    pub(super) fn wait_for_backups(
+        &mut self,
+        law: Law,
+        amiss: impl Fn(&Backed) -> Option<String>,
+    ) -> Result<(), String> {
+        self.wait_for(law, |all| {
+            all.clusters().filter_map(Cluster::backed).find_map(|run| {
+                let what = run.world.trace.locate(amiss(run)?);
+                Some(format!("{what}\n  the archivist says {:?}", run.operator.report))
+            })
+        })
+    }
+}
+
+impl Backed {
+    pub(crate) fn end_incidents(&mut self) {
+        (self.bucket.away_until, self.operator.short_until, self.operator.paused_until) = (0, 0, 0);
+    }
+
+    /// Flips a bit in an object or removes it, in a copy of the store, and lets the laws read that. Then the same for others.
+    fn damage_objects(&mut self) -> Result<(), String> {
+        if !std::mem::take(&mut self.plan.damages_objects) {
+            return Ok(());
+        }
+        let (sound, damaged) = (self.bucket.objects.clone(), self.bucket.objects.duplicate());
+        for name in self.rng.shuffled(&sound.names()).into_iter().take(DAMAGED_OBJECTS) {
+            let bytes = sound.get(&name).expect("it was listed");
+            // Nothing shows that the newest cuts were removed.
+            if self.rng.chance(70) || name.contains("cuts/") {
+                damaged.put(&name, flipped(self, true, bytes.clone()));
+            } else {
+                damaged.remove(&name);
+            }
+            self.laws.tally.fault("damaged object");
+            self.laws.judge_damaged(damaged.clone(), self.plan.keys()).map_err(|text| format!("{text}: {name}"))?;
+            damaged.put(&name, bytes);
+        }
         Ok(())
     }
 
@@ -82,22 +135,6 @@ impl Backed {
                 self.bucket.objects.remove(&object);
             }
         }
-    }
-
-    /// Goes on until nothing is amiss any more. The law is broken if that takes too long.
-    fn wait_for(&mut self, law: Law, amiss: impl Fn(&Self) -> Option<String>) -> Result<(), String> {
-        let until = self.world.now + HEALS_IN_MS;
-        while self.world.now < until && amiss(self).is_some() {
-            self.go(self.world.now + LOOK_MS)?;
-        }
-        let amiss = amiss(self);
-        holds(law, amiss.is_none(), || {
-            format!(
-                "after {HEALS_IN_MS} ms, {}\n  the archivist says {:?}",
-                amiss.unwrap_or_default(),
-                self.operator.report
-            )
-        })
     }
 
     fn offline_partition(&self) -> Option<String> {

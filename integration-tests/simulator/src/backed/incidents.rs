@@ -2,10 +2,10 @@
 
 use super::applications::Application;
 use super::cluster::Backed;
-use super::plan::{EVENTS, LOOSE, SINGLE};
-use super::scenes::Scene;
+use super::plan::SINGLE;
 use super::tasks::Port;
-use crate::plan::TABLE;
+use crate::plan::{EVENTS, LOOSE, TABLE};
+use crate::sometimes::Sometimes;
 use crate::wire::{Answer, Ask, Heard};
 use crate::workers::worker::Says;
 use protocol::error::ErrorCode;
@@ -14,6 +14,7 @@ use protocol::metadata::names::TRANSACTIONS_TOPIC;
 use protocol::metadata::topics::Partition;
 use protocol::rpc::pb::admin::v1 as wire;
 use protocol::rpc::pb::admin::v1::change_backup_request::Change;
+use serde::{Deserialize, Serialize};
 
 /// After its start, the backup has this long to get some records.
 const FIRST_CUTS_MS: Millis = 3_000;
@@ -21,7 +22,8 @@ const YEARS_MS: u64 = 3 * 365 * 86_400_000;
 
 planted::listed! {
     /// Something that the operator does, or that happens to the backup.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
     pub enum Incident {
         /// The store answers nobody for a while.
         StoreAway,
@@ -202,7 +204,8 @@ async fn elect_uncleanly(port: &Port) -> Option<()> {
 /// Deletes all or most records of a partition, and asks again while the backup lacks them, as a broker does.
 async fn delete_records(port: &Port, topics: &'static [&'static str]) -> Option<()> {
     let drawn = port.with(move |run| {
-        let name = *run.rng.one_of(topics);
+        // The laws of links expect this topic to keep its start.
+        let name = Some(*run.rng.one_of(topics)).filter(|name| *name != LOOSE || run.world.plan.link.is_none())?;
         let at: TopicPartition = run.first_partition(name)?;
         let (_, committed) = run.world.process(run.image().topics.partition(at)?.leader?)?.ends(at)?;
         Some((at, committed.saturating_sub(run.rng.below(3) * 4)))
@@ -213,7 +216,7 @@ async fn delete_records(port: &Port, topics: &'static [&'static str]) -> Option<
         match application.say(Says::Leader(at, Ask::Delete { before: Some(before), patience: 1_000 })).await? {
             Heard::Leader(Answer::Refused(ErrorCode::NotBackedUp)) => has_waited = true,
             Heard::Leader(Answer::Offset(_)) => {
-                port.with(move |run| run.saw_if(has_waited, Scene::DeletionWaitedForBackup)).await;
+                port.with(move |run| run.saw_if(has_waited, Sometimes::DeletionWaitedForBackup)).await;
                 break;
             }
             _ => break,

@@ -3,16 +3,16 @@
 use super::brokers::{Broker, source};
 use super::cluster::Backed;
 use super::incidents::incidents;
-use super::plan::{EVENTS, INPUT, LOOSE, SINGLE};
+use super::plan::SINGLE;
 use super::tasks::Port;
 use crate::clock::wall;
 use crate::laws::{Law, holds};
-use crate::plan::{LEDGER, TABLE};
+use crate::plan::{EVENTS, INPUT, LEDGER, LOOSE, TABLE};
 use archive::{Archive, Expiry, Host};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use protocol::error::{ApiError, ErrorCode};
+use protocol::error::ApiError;
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::commands::{AdminCommand, AdminOutcome};
@@ -26,7 +26,7 @@ use restore::{Asker, Source};
 use std::sync::Arc;
 
 /// The name of the store in the brokers' configuration.
-const STORE: &str = "far";
+pub(super) const STORE: &str = "far";
 /// What the names of the operator's pins begin with.
 pub(super) const PIN: &str = "pin-";
 
@@ -74,12 +74,14 @@ impl Backed {
         }
     }
 
-    /// The archivist has made its report, which goes into its broker's heartbeats. No fault of a run gives it a reason to halt.
+    /// The archivist has made its report, which goes into its broker's heartbeats. Only a clone gives it a reason to halt.
     pub(super) fn reported(&mut self, by: BrokerId, report: BackupReport) {
         let is_present = self.image().backup.term().is_some_and(|term| term.number == report.term);
         if is_present {
             let halted = report.problems.iter().find(|problem| problem.kind == backup::HALTED);
-            self.check(holds(Law::CutsResume, halted.is_none(), || format!("the archivist has halted: {halted:?}")));
+            self.check(holds(Law::CutsResume, halted.is_none() || self.laws.cuts.is_shared, || {
+                format!("the archivist has halted: {halted:?}")
+            }));
             self.operator.report = Some(report.clone());
         }
         if let Some(node) = self.world.nodes.get_mut(&by) {
@@ -103,6 +105,11 @@ impl Backed {
             execute: true,
             ..Default::default()
         };
+        Some(self.send_restore(broker, request))
+    }
+
+    /// The result is ready when the broker has answered, or has died.
+    pub(super) fn send_restore(&mut self, broker: Broker, request: RestoreBackupRequest) -> BoxFuture<'static, ()> {
         let (asker, (reply, ended)) =
             (Asker::anonymous(wall(self.world.now).unsigned_abs()), tokio::sync::oneshot::channel());
         self.operator.restores_planned += 1;
@@ -111,11 +118,11 @@ impl Backed {
             broker.port.with(move |run| run.note(format_args!("{request:?} has led to {outcome:?}"))).await;
             reply.send(()).ok();
         });
-        Some(ended.map(drop).boxed())
+        ended.map(drop).boxed()
     }
 
     /// Kills a leader of the restore that is under way.
-    fn disturb_restore(&mut self) {
+    pub(super) fn disturb_restore(&mut self) {
         let topics = self.image().backup.restoring.keys().filter_map(|id| self.image().topics.get(*id));
         let leaders: Vec<_> = topics.flat_map(|topic| topic.partitions.iter()).filter_map(|it| it.leader).collect();
         if !leaders.is_empty() {
@@ -229,7 +236,7 @@ impl restore::Cluster for Asked {
         self.broker.ask(to, request).boxed()
     }
 
-    fn expect_super_user(&self, action: &str) -> Result<(), ApiError> {
-        Err(ApiError::new(ErrorCode::Internal, format!("a restore of topics does not have to {action}")))
+    fn expect_super_user(&self, _: &str) -> Result<(), ApiError> {
+        Ok(())
     }
 }

@@ -1,5 +1,4 @@
-//! A plan holds everything that decides a run with a backup: the cluster and its faults, the store, the sizes of the backup, the load,
-//! and what the operator does.
+//! What a backup adds to a plan: the store, the sizes of the backup, the load, and what the operator does.
 //!
 //! Each part is drawn from a random stream of its own, and most plans lack most faults, so that the ones they have occur often.
 
@@ -7,22 +6,17 @@ use super::incidents::Incident;
 use crate::buggify::Point;
 use crate::draw::{basic_plan, durable_topic, stream, topic};
 use crate::faults::Fault;
-use crate::linked::{FAULTS, POINTS};
-use crate::plan::{LEDGER, NetPlan, Plan, TABLE, TopicPlan};
+use crate::linked::{FAULTS, POINTS, Side};
+use crate::plan::{EVENTS, INPUT, LEDGER, LOOSE, LoadPlan, NetPlan, Plan, TABLE, TopicPlan, within};
 use crate::random::Random;
 use archive::Keys;
 use backup::Tuning;
 use protocol::ids::Millis;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The topic that pipelines and the copier read. It has one partition.
-pub(super) const INPUT: &str = "input";
-/// The topic whose old records are removed, by retention and on request.
-pub(super) const EVENTS: &str = "events";
-/// The topic that does not sync and has unclean elections. It is compacted in most plans.
-pub(super) const LOOSE: &str = "loose";
 /// The topic with one replica, which is offline whenever that is. The operator's mistakes hit it.
 pub(super) const SINGLE: &str = "single";
 
@@ -34,14 +28,23 @@ pub(super) const DISK_BYTES: u64 = 400_000;
 
 pub(super) const HOUR_MS: Millis = 3_600_000;
 
-/// Everything that decides a run with a backup.
-#[derive(Debug, Clone)]
-pub struct BackupPlan {
-    pub(super) seed: u64,
-    pub(super) cluster: Plan,
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Tuning", deny_unknown_fields)]
+struct TuningFields {
+    pack_bytes: usize,
+    own_bytes: usize,
+    read_bytes: usize,
+    full_after_ms: Millis,
+}
+
+/// The backup of one cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct BackupPlan {
     /// When the operator starts the backup.
     pub(super) start_at_ms: Millis,
     pub(super) is_encrypted: bool,
+    #[serde(with = "TuningFields")]
     pub(super) tuning: Tuning,
     /// The longest usual time that a call takes to the store, and back.
     pub(super) store_delay_ms: Millis,
@@ -50,7 +53,7 @@ pub struct BackupPlan {
     /// How many of a hundred requests between brokers are slow, so that applications get on between the steps of a cut.
     pub(super) slow_requests: u64,
     /// For how long the store is away once all other faults have ended.
-    pub(super) outage_ms: Millis,
+    pub(crate) outage_ms: Millis,
     /// The window of the operator's expiry. None: nothing expires.
     pub(super) keep_ms: Option<Millis>,
     pub(super) restores: u64,
@@ -65,12 +68,16 @@ pub struct BackupPlan {
     pub(super) pause_ms: Millis,
     /// The same for the transactions of a pipeline, each of which costs as much as seven batches.
     pub(super) pipeline_pause_ms: Millis,
+    /// Once the cluster has healed, objects in the store are damaged and removed.
+    pub(crate) damages_objects: bool,
+    /// Then a copy of all its machines starts, with the same store.
+    pub(crate) starts_clone: bool,
+    /// Then it is lost, and restored into an empty cluster.
+    pub(crate) restores_cluster: bool,
 }
 
 impl BackupPlan {
-    /// The plan of a seed.
-    #[must_use]
-    pub fn of(seed: u64) -> Self {
+    fn of(seed: u64) -> Self {
         let mut rng = stream(seed, "backup");
         let has = |incident: &Incident| stream(seed, &format!("incident {incident:?}")).chance(45);
         // Most of what can go wrong with a copy needs an unclean election, so some plans have nothing else.
@@ -92,8 +99,6 @@ impl BackupPlan {
             full_after_ms: *rng.one_of(&[5_000, 20_000]),
         };
         Self {
-            seed,
-            cluster: cluster(seed),
             start_at_ms: *rng.one_of(&[1_500, 1_500, 1_500, 6_000, 12_000]),
             is_encrypted: rng.chance(30),
             tuning,
@@ -115,13 +120,30 @@ impl BackupPlan {
             pipelines: *rng.one_of(&[1, 2, 2]),
             pause_ms: *rng.one_of(&[200, 350]),
             pipeline_pause_ms: *rng.one_of(&[800, 1_600]),
+            damages_objects: false,
+            starts_clone: false,
+            restores_cluster: false,
         }
     }
 
-    /// The simulated time that a run takes at least.
-    #[must_use]
-    pub fn lasts_ms(&self) -> Millis {
-        self.cluster.faults_until_ms + self.outage_ms
+    /// Refuses values with which the simulator would panic or never end.
+    pub(crate) fn validate(&self) -> Result<(), String> {
+        within("store_delay_ms", self.store_delay_ms, 1..=1_000)?;
+        within("pipelines", self.pipelines as u64, 0..=100)?;
+        let Tuning { pack_bytes, own_bytes, read_bytes, .. } = self.tuning;
+        for bytes in [pack_bytes, own_bytes, read_bytes] {
+            within("a size in tuning", bytes as u64, 1_024..=1 << 30)?;
+        }
+        let times = [
+            ("start_at_ms", self.start_at_ms, 0),
+            ("outage_ms", self.outage_ms, 0),
+            ("keep_ms", self.keep_ms.unwrap_or(0), 0),
+            ("fill_delay_ms", self.fill_delay_ms, 0),
+            ("incident_pause_ms", self.incident_pause_ms, 500),
+            ("pause_ms", self.pause_ms, 20),
+            ("pipeline_pause_ms", self.pipeline_pause_ms, 20),
+        ];
+        times.into_iter().try_for_each(|(field, ms, least)| within(field, ms, least..=HOUR_MS))
     }
 
     pub(super) fn keys(&self) -> Arc<Keys> {
@@ -129,7 +151,21 @@ impl BackupPlan {
     }
 }
 
-/// The cluster's own applications never start, so its load plays no part.
+/// Gives one of the linked clusters a backup. Without a link, it replaces the cluster, topics and load of a basic plan.
+pub(crate) fn add_backup(plan: &mut Plan, side: Side) {
+    let alone = cluster(plan.seed);
+    let Some(link) = &mut plan.link else { return *plan = alone };
+    let backup = BackupPlan::of(stream(plan.seed, side.name()).number());
+    // A long outage costs too much with two clusters.
+    let backup = BackupPlan { outage_ms: backup.outage_ms.min(10_000), pipelines: 0, ..backup };
+    *[&mut plan.backup, &mut link.west.backup][side] = Some(backup);
+    plan.configs.extend(alone.configs);
+    plan.vitals = true;
+    if !plan.has_topic(SINGLE) {
+        plan.topics.extend(alone.topics.into_iter().filter(|topic| topic.name == SINGLE));
+    }
+}
+
 fn cluster(seed: u64) -> Plan {
     let mut rng = stream(seed, "backed cluster");
     let brokers = vec![0; *rng.one_of(&[3, 3, 4])];
@@ -166,15 +202,13 @@ fn cluster(seed: u64) -> Plan {
             late: *rng.one_of(&[0, 0, 3]),
         },
         topics: topics(&mut rng),
+        load: LoadPlan::default(),
+        backup: Some(BackupPlan::of(seed)),
         ..basic_plan(seed)
     }
 }
 
 fn topics(rng: &mut Random) -> Vec<TopicPlan> {
-    let with = |mut topic: TopicPlan, configs: &[(&str, &str)]| {
-        topic.configs.extend(configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
-        topic
-    };
     let policy = *rng.one_of(&["compact", "compact,delete"]);
     // A copy that misses tombstones begins again, which hides what else compaction has done to it.
     let tombstones_ms = *rng.one_of(&["500", "500", "600000"]);
@@ -186,9 +220,9 @@ fn topics(rng: &mut Random) -> Vec<TopicPlan> {
         durable_topic(TRANSACTIONS_TOPIC, 2),
         durable_topic(INPUT, 1),
         durable_topic(LEDGER, 2),
-        with(durable_topic(EVENTS, 1), &[("retention.bytes", "40000")]),
-        with(durable_topic(TABLE, 1), &compacted),
-        if rng.chance(70) { with(loose, &compacted) } else { loose },
+        durable_topic(EVENTS, 1).with(&[("retention.bytes", "40000")]),
+        durable_topic(TABLE, 1).with(&compacted),
+        if rng.chance(70) { loose.with(&compacted) } else { loose },
         topic(SINGLE, 1, 1, "sync", 1),
     ]
 }

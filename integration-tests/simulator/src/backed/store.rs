@@ -3,10 +3,10 @@
 //! Never: damages what is stored. Invariant: every call ends within [`PATIENCE_MS`], although its write may come later.
 
 use super::cluster::Backed;
-use super::scenes::Scene;
 use super::tasks::Port;
 use crate::clock::wall;
 use crate::laws::Law;
+use crate::sometimes::Sometimes;
 use crate::told::Who;
 use archive::store::{Call, Entry, Listing, Store, StoreError};
 use archive::testing::{MemoryStore, block_on};
@@ -119,7 +119,7 @@ impl Remote {
     }
 }
 
-fn flipped(run: &mut Backed, flips: bool, bytes: Bytes) -> Bytes {
+pub(super) fn flipped(run: &mut Backed, flips: bool, bytes: Bytes) -> Bytes {
     if !flips || bytes.is_empty() {
         return bytes;
     }
@@ -169,11 +169,11 @@ impl Store for Remote {
         let name = name.to_owned();
         self.call(move |run, _| {
             let deleted = block_on(run.bucket.objects.delete(&name));
-            run.saw_if(deleted.is_err(), Scene::LockKeptObject);
+            run.saw_if(deleted.is_err(), Sometimes::LockKeptObject);
             if deleted.is_ok() {
-                run.saw_if(run.bucket.has_unnamed, Scene::ExpiredDuringUpload);
-                run.saw_if(run.image().backup.running_restore().is_some(), Scene::ExpiredDuringRestore);
-                run.saw_if(run.bucket.ahead_ms > 0, Scene::ExpiredByWrongClock);
+                run.saw_if(run.bucket.has_unnamed, Sometimes::ExpiredDuringUpload);
+                run.saw_if(run.image().backup.running_restore().is_some(), Sometimes::ExpiredDuringRestore);
+                run.saw_if(run.bucket.ahead_ms > 0, Sometimes::ExpiredByWrongClock);
                 run.laws.cuts.deleted.insert(name);
             }
             deleted
@@ -199,14 +199,14 @@ impl Backed {
         }
         let archivist = self.image().backup.term().map(|term| term.broker);
         let is_former = by.is_some_and(|who| Some(who.id) != archivist);
-        self.saw_if(is_former, Scene::FormerArchivistOfferedCut);
+        self.saw_if(is_former, Sometimes::FormerArchivistOfferedCut);
         if is_new {
             let verdict = self.laws.cut_written(&mut self.world);
             self.check(verdict);
             let inexact = self.laws.cuts.newest().and_then(|state| state.head().inexact.as_ref());
             let is_all_inexact = inexact.is_some_and(|inexact| inexact.everything);
             let is_hold_broken = std::mem::take(&mut self.operator.is_hold_broken);
-            self.saw_if(is_hold_broken && is_all_inexact, Scene::BrokenHoldMadeCutInexact);
+            self.saw_if(is_hold_broken && is_all_inexact, Sometimes::BrokenHoldMadeCutInexact);
         }
     }
 }

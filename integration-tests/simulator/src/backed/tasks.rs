@@ -72,6 +72,10 @@ impl Tasks {
         self.tasks.remove(&number);
     }
 
+    pub(super) fn reseed(&self, rng: Random) {
+        self.inbox.lock().rng = rng;
+    }
+
     /// Ends the tasks of a process.
     pub(super) fn end_all_of(&mut self, who: Who) {
         self.tasks.retain(|_, task| task.owner != Some(who));
@@ -89,14 +93,14 @@ impl Backed {
                 action(self);
             } else if let Some(number) = inbox.woken.pop_front() {
                 drop(inbox);
-                self.poll(number);
+                self.poll_task(number);
             } else {
                 return;
             }
         }
     }
 
-    fn poll(&mut self, number: u64) {
+    fn poll_task(&mut self, number: u64) {
         let Some(mut task) = self.tasks.tasks.remove(&number) else { return };
         if task.owner.is_some_and(|who| self.process(who).is_none()) {
             return;

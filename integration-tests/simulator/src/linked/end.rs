@@ -2,64 +2,44 @@
 //! what has survived.
 
 use super::Side;
-use super::laws::{link_in, partitions_in};
+use super::laws::{link_in, linked_partitions};
 use super::operator::OVERTAKEN;
 use super::pair::Pair;
-use super::scenes::{LinkTally, Scene};
-use crate::laws::{Law, holds};
+use crate::laws::Law;
+use crate::simulation::Simulation;
+use crate::sometimes::Sometimes;
 use protocol::ids::{Millis, TopicPartition};
 use protocol::metadata::links::LinkState;
 use protocol::rpc::pb::admin::v1::LinkProblem;
 
-/// How long each stage of the healing may take. It has room for an unclean election, a resync and the longest backoff.
-const HEALS_IN_MS: Millis = 90_000;
-
-/// The time between two looks at whether a stage is over.
-const LOOK_MS: Millis = 250;
-
-impl Pair {
-    /// The whole run.
-    pub(super) fn run(&mut self) -> Result<LinkTally, String> {
-        self.go(self.plan.faults_until_ms)?;
-        self.note(format_args!("faults end, everything heals"));
-        self.has_faults = false;
-        self.wan.heal();
-        for world in &mut self.worlds {
-            world.faults = false;
-            world.outside.iter_mut().for_each(|outside| outside.short_until = 0);
-            world.heal()?;
-        }
-        self.wait_for(Law::LinkComesToRest, Self::unsettled_roles)?;
+impl Simulation {
+    /// The roles have to settle, and applications have to get on. Then they stop, and both clusters have to end with the same logs.
+    pub(crate) fn finish_link(&mut self) -> Result<(), String> {
+        self.wait_for_link(Law::LinkComesToRest, Pair::unsettled_roles)?;
         let since = self.now;
-        self.wait_for(Law::LinkComesToRest, |pair| pair.idle_application(since))?;
-        self.is_quiet = true;
-        self.wait_for(Law::FailoverKeepsTransactionsWhole, Self::hanging_transaction)?;
+        self.wait_for_link(Law::LinkComesToRest, |pair| pair.idle_application(since))?;
+        self.link.iter_mut().for_each(|pair| pair.is_quiet = true);
+        self.wait_for_link(Law::FailoverKeepsTransactionsWhole, Pair::hanging_transaction)?;
         let since = self.now;
-        self.wait_for(Law::LinkComesToRest, |pair| {
+        self.wait_for_link(Law::LinkComesToRest, |pair| {
             pair.unsettled_roles().or_else(|| pair.unequal_logs()).or_else(|| pair.reported_problem(since))
         })?;
-        self.laws.judge(&self.worlds)?;
-        let mut tally = std::mem::take(&mut self.laws.tally);
-        for world in &self.worlds {
-            world.laws.tally.faults.iter().for_each(|(class, count)| tally.fault(class, *count));
-            tally.events += world.laws.tally.events;
-            self.trace.fold([world.trace.hash(), tally.acked, tally.commits]);
-        }
-        (tally.simulated_ms, tally.trace) = (self.now, self.trace.hash());
-        Ok(tally)
+        self.link.iter_mut().try_for_each(|pair| pair.laws.judge(&pair.worlds))
     }
 
-    /// Goes on until nothing is amiss any more. The law is broken if that takes too long.
-    fn wait_for(&mut self, law: Law, amiss: impl Fn(&Self) -> Option<String>) -> Result<(), String> {
-        let until = self.now + HEALS_IN_MS;
-        while self.now < until && amiss(self).is_some() {
-            self.go(self.now + LOOK_MS)?;
-        }
-        let amiss = amiss(self);
-        holds(law, amiss.is_none(), || {
-            let said = Side::BOTH.map(|side| format!("{side} says {:?}", self.operator.described[side]));
-            format!("after {HEALS_IN_MS} ms, {}\n  {}", amiss.unwrap_or_default(), said.join("\n  "))
+    fn wait_for_link(&mut self, law: Law, amiss: impl Fn(&Pair) -> Option<String>) -> Result<(), String> {
+        self.wait_for(law, |run| {
+            let pair = run.link.as_ref()?;
+            let [east, west] = &pair.operator.described;
+            Some(format!("{}\n  east says {east:?}\n  west says {west:?}", amiss(pair)?))
         })
+    }
+}
+
+impl Pair {
+    pub(crate) fn end_incidents(&mut self) {
+        self.has_faults = false;
+        self.wan.heal();
     }
 
     fn unsettled_roles(&self) -> Option<String> {
@@ -96,7 +76,7 @@ impl Pair {
             let Some(partition) = world.quorum.image.topics.partition(at) else { return vec![None] };
             partition.hosts().map(|id| world.process(id)?.ends(at)).collect()
         };
-        partitions_in(&self.worlds[Side::East].quorum.image).find_map(|(at, topic)| {
+        linked_partitions(&self.worlds[Side::East].quorum.image).find_map(|(at, topic)| {
             let all = Side::BOTH.map(|side| ends(side, at));
             let end = all[Side::East].first().copied().flatten().map_or(0, |(end, _)| end);
             let are_level = all.iter().flatten().all(|ends| *ends == Some((end, end)));
@@ -105,8 +85,9 @@ impl Pair {
     }
 
     fn reported_problem(&self, since: Millis) -> Option<String> {
-        let copied_anew = [Scene::LinkOvertaken, Scene::CompactedLogCopiedAnew, Scene::MirrorBeganAboveZero];
-        let was_overtaken = copied_anew.iter().any(|scene| self.laws.tally.seen.contains_key(scene));
+        let copied_anew =
+            [Sometimes::LinkOvertaken, Sometimes::CompactedLogCopiedAnew, Sometimes::MirrorBeganAboveZero];
+        let was_overtaken = copied_anew.iter().any(|event| self.laws.tally.seen.contains_key(event));
         let is_true = |problem: &LinkProblem| was_overtaken && problem.kind == OVERTAKEN;
         let is_well = |side: &Side| {
             let recent = self.operator.described[*side].as_ref().filter(|(at, _)| *at > since);

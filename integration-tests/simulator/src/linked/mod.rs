@@ -2,9 +2,8 @@
 //! clocks and faults. This module adds what lies outside of both: the WAN, applications that follow the owner, an operator, and
 //! the laws of links.
 //!
-//! A [`LinkPlan`] decides a run completely. Runs without a link never come here, so they draw no random number for it.
+//! Runs without a link never come here, so they draw no random number for it.
 
-pub mod cli;
 mod end;
 mod laws;
 mod operator;
@@ -13,15 +12,12 @@ mod pair;
 mod pipelines;
 mod plan;
 mod producers;
-mod scenes;
 mod wan;
 
 pub(super) use laws::logs::read;
 pub(super) use laws::partitions_in;
-pub use pair::{Detail, run, run_aloud};
-pub(super) use plan::{FAULTS, POINTS};
-pub use plan::{Incident, LinkPlan};
-pub use scenes::{LinkTally, Scene};
+pub(super) use pair::Pair;
+pub(super) use plan::{FAULTS, LinkPlan, POINTS, add_link, is_linked};
 
 /// One of the two clusters. The topics are created in the east, and the west begins as the mirror.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,7 +27,7 @@ pub(super) enum Side {
 }
 
 impl Side {
-    const BOTH: [Self; 2] = [Self::East, Self::West];
+    pub(super) const BOTH: [Self; 2] = [Self::East, Self::West];
 
     fn other(self) -> Self {
         match self {

@@ -4,12 +4,13 @@
 //! has promised whole transactions and the bound. Commands go to any broker, and may get no answer.
 
 use super::Side;
-use super::laws::{link_in, partitions_in};
+use super::laws::{link_in, linked_partitions};
 use super::outside::{LinkMessage, LinkOutcome, LinkRequest, LinkResponse, Return};
 use super::pair::{Pair, PairEvent};
 use super::pipelines::PREFIX;
-use super::plan::{EVENTS, Incident, TOMBSTONES_MS};
-use super::scenes::Scene;
+use super::plan::{Incident, TOMBSTONES_MS, is_linked};
+use crate::plan::EVENTS;
+use crate::sometimes::Sometimes;
 use crate::wire::{Ask, Event, ToBroker};
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::links::LinkState;
@@ -125,8 +126,9 @@ impl Pair {
 
     fn create(&mut self) {
         let own = vec![format!("{PREFIX}*")];
+        let names = self.worlds[Side::East].plan.topics.iter().map(|topic| topic.name.clone());
         let terms = LinkTerms {
-            topics: self.plan.topics.iter().map(|topic| topic.name.clone()).collect(),
+            topics: names.filter(|name| is_linked(name)).collect(),
             groups: own.clone(),
             transactional_ids: own,
             max_lag_ms: self.plan.max_lag_ms.unwrap_or_default(),
@@ -190,7 +192,9 @@ impl Pair {
             (Asked::DryRun, Response::Switch(SwitchLinkResponse { report: Some(report) })) => {
                 self.note(format_args!("{side} would fail over: atomic: {}, {:?}", report.is_atomic, report.warnings));
                 let may_overlap = report.warnings.iter().any(|warning| warning.contains(STILL_WRITES));
-                let is_safe = report.is_atomic && !(may_overlap && self.plan.max_lag_ms.is_some());
+                // A known defect, see docs/simulation-gaps.md: the report does not mention topics that the mirror has yet to create.
+                let [east, west] = self.worlds.each_ref().map(|world| linked_partitions(&world.quorum.image).count());
+                let is_safe = report.is_atomic && east == west && !(may_overlap && self.plan.max_lag_ms.is_some());
                 if is_safe && self.has_faults && self.operator.fails_over == Some(side) {
                     self.laws.failover_asked(side);
                     self.switch(side, SwitchKind::Failover, false);
@@ -215,7 +219,7 @@ impl Pair {
         }
         let is_overtaken = |said: &LinkDescription| said.problems.iter().any(|problem| problem.kind == OVERTAKEN);
         let was_overtaken = self.operator.described[side].as_ref().is_some_and(|(_, known)| is_overtaken(known));
-        self.laws.tally.saw_if(is_overtaken(&description) && !was_overtaken, Scene::OvertakingReported);
+        self.laws.tally.saw_if(is_overtaken(&description) && !was_overtaken, Sometimes::OvertakingReported);
         let mut partitions = description.topic_status.iter().flat_map(|topic| &topic.partitions);
         let has_diverged = partitions.any(|partition| partition.state() == CopyState::Diverged);
         self.operator.described[side] = Some((self.now, description));
@@ -228,11 +232,11 @@ impl Pair {
     pub(super) fn link_changed(&mut self, side: Side, was: Option<LinkState>, is: LinkState) {
         use LinkState::{Mirroring, Owning, Resyncing, Stopping};
         let (tally, other) = (&mut self.laws.tally, link_in(&self.worlds[side.other()].quorum.image));
-        tally.saw_if((was, is) == (Some(Mirroring), Resyncing), Scene::DivergedMirrorResynced);
+        tally.saw_if((was, is) == (Some(Mirroring), Resyncing), Sometimes::DivergedMirrorResynced);
         if (was, is) == (Some(Stopping), Owning) {
             let runs = self.worlds[side.other()].nodes.values().any(|node| node.process.is_some());
             let is_behind_split = runs && other.is_some_and(|link| link.state == Owning) && self.wan.is_split(self.now);
-            tally.saw_if(is_behind_split && self.plan.max_lag_ms.is_some(), Scene::BoundedFailoverBehindSplit);
+            tally.saw_if(is_behind_split && self.plan.max_lag_ms.is_some(), Sometimes::BoundedFailoverBehindSplit);
         }
         if matches!(is, Stopping | Owning) {
             self.operator.fails_over.take_if(|failing| *failing == side);
@@ -286,7 +290,7 @@ impl Pair {
                 // It has to sleep through other incidents.
                 self.operator.next_incident_at = self.now;
                 let Some(id) = self.any_broker(owner.other()) else { return Ok(()) };
-                self.laws.tally.fault("broker down for long", 1);
+                self.laws.tally.fault("broker down for long");
                 return self.keep_down(owner.other(), id, lasts * 6, false);
             }
             Incident::Overtake => {
@@ -308,7 +312,7 @@ impl Pair {
     fn split(&mut self, lasts: Millis) {
         let split = *self.rng.one_of(&[&Side::BOTH[..], &Side::BOTH[..], &[Side::East], &[Side::West]]);
         self.note(format_args!("nothing from {split:?} crosses the WAN for {lasts} ms"));
-        self.laws.tally.fault(if split.len() == 2 { "WAN split" } else { "WAN split one way" }, 1);
+        self.laws.tally.fault(if split.len() == 2 { "WAN split" } else { "WAN split one way" });
         split.iter().for_each(|side| self.wan.block(*side, self.now + lasts));
         self.pause_incidents(lasts);
     }
@@ -331,7 +335,7 @@ impl Pair {
     }
 
     fn take_down(&mut self, side: Side, lasts: Millis, power: bool) -> Result<(), String> {
-        self.laws.tally.fault("whole cluster down", 1);
+        self.laws.tally.fault("whole cluster down");
         self.pause_incidents(lasts);
         let ids: Vec<BrokerId> = self.worlds[side].nodes.keys().copied().collect();
         ids.into_iter().try_for_each(|id| self.keep_down(side, id, lasts, power))
@@ -347,7 +351,7 @@ impl Pair {
     /// Deletes all records of the topics that are trimmed anyway, and that have no transactions.
     fn delete_records(&mut self, side: Side) {
         let image = self.worlds[side].quorum.image.clone();
-        for (at, _) in partitions_in(&image).filter(|(_, topic)| topic.name == EVENTS) {
+        for (at, _) in linked_partitions(&image).filter(|(_, topic)| topic.name == EVENTS) {
             let leader = image.topics.partition(at).and_then(|partition| self.worlds[side].process(partition.leader?));
             if let Some(to) = leader.map(|process| process.who()) {
                 let ask = Ask::Delete { before: None, patience: 2_000 };

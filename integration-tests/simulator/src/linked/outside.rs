@@ -104,7 +104,7 @@ impl LinkMessage {
         ToBroker::Link(Box::new(Self::Response(number, outcome)))
     }
 
-    pub(super) fn request(from: Return, request: LinkRequest) -> ToBroker {
+    pub(crate) fn request(from: Return, request: LinkRequest) -> ToBroker {
         ToBroker::Link(Box::new(Self::Request(from, request)))
     }
 

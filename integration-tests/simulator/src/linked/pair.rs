@@ -1,5 +1,4 @@
-//! The event loop of a run with a link. Both clusters, and what is outside of them, have a queue each; the earliest event of the
-//! three comes next, so that all advance in one simulated time.
+//! Two clusters and what lies between them: it carries their messages and those of applications, and shows the laws what changes.
 
 use super::Side;
 use super::laws::{LinkLaws, link_in};
@@ -8,12 +7,13 @@ use super::outside::{LinkMessage, Outbound, Return};
 use super::pipelines::Pipeline;
 use super::plan::LinkPlan;
 use super::producers::Producer;
-use super::scenes::LinkTally;
 use super::wan::Wan;
+use crate::cluster::Cluster;
+use crate::plan::Plan;
 use crate::random::Random;
-use crate::trace::Trace;
+use crate::tally::Tally;
+use crate::trace::{Detail, Trace};
 use crate::wire::{Answer, Ask, Heard, ToBroker};
-use crate::world::World;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
@@ -21,17 +21,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How long an application waits for an answer.
 const PATIENCE_MS: Millis = 1_600;
-
-/// How much of a run is printed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Detail {
-    /// Nothing.
-    None,
-    /// Faults, the operator's commands with their answers, and every change of the link.
-    Story,
-    /// Every message as well.
-    Everything,
-}
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Application {
@@ -57,10 +46,10 @@ struct Call {
     batch: Option<(TopicPartition, Vec<u64>)>,
 }
 
-pub(super) struct Pair {
+pub(crate) struct Pair {
     pub(super) plan: LinkPlan,
-    pub(super) worlds: [World; 2],
-    pub(super) now: Millis,
+    pub(crate) worlds: [Cluster; 2],
+    pub(crate) now: Millis,
     pub(super) rng: Random,
     pub(super) wan: Wan,
     pub(super) laws: LinkLaws,
@@ -84,34 +73,16 @@ pub(super) struct Pair {
     images: [MetadataImage; 2],
 }
 
-/// Runs a plan to its end.
-///
-/// # Errors
-/// The law that broke, with what broke it.
-pub fn run(plan: LinkPlan) -> Result<LinkTally, String> {
-    run_aloud(plan, Detail::None)
-}
-
-/// The same, and prints what happens.
-///
-/// # Errors
-/// As [`run`].
-pub fn run_aloud(plan: LinkPlan, detail: Detail) -> Result<LinkTally, String> {
-    let mut pair = Pair::new(plan, detail);
-    pair.run().map_err(|text| format!("seed {} at {} ms: {text}", pair.plan.seed, pair.now))
-}
-
 impl Pair {
-    fn new(plan: LinkPlan, detail: Detail) -> Self {
-        let trace = |name| Trace::named(name, detail == Detail::Everything, detail == Detail::Story);
-        let worlds = Side::BOTH.map(|side| World::linked(plan.cluster(side), trace(side.name())));
+    pub(crate) fn new(whole: &Plan, plan: LinkPlan, detail: Detail) -> Self {
+        let worlds = Side::BOTH.map(|side| Cluster::start(plan.cluster(whole, side), Trace::new(side.name(), detail)));
         let mut pair = Self {
             worlds,
             now: 1,
-            rng: Random::new(plan.seed),
+            rng: Random::new(whole.seed),
             wan: Wan::new(plan.wan.clone()),
             laws: LinkLaws::new(plan.max_lag_ms),
-            trace: trace("    "),
+            trace: Trace::new("", detail),
             has_faults: true,
             is_quiet: false,
             producers: (0..plan.producers + 2).map(Producer::new).collect(),
@@ -139,29 +110,26 @@ impl Pair {
         self.queue.insert((self.now + delay, self.scheduled), event);
     }
 
-    /// Lets everything happen that is due until then.
-    pub(super) fn go(&mut self, until: Millis) -> Result<(), String> {
-        loop {
-            let own = self.queue.first_key_value().map_or(Millis::MAX, |((at, _), _)| *at);
-            let [east, west] = [&self.worlds[Side::East], &self.worlds[Side::West]].map(World::next_at);
-            let next = own.min(east).min(west);
-            self.now = self.now.max(next.min(until));
-            self.worlds.iter_mut().for_each(|world| world.now = self.now);
-            if next > until {
-                return Ok(());
-            }
-            if next != own {
-                let side = if next == east { Side::East } else { Side::West };
-                self.step(side).map_err(|text| format!("{text} ({side})"))?;
-            } else if let Some((_, event)) = self.queue.pop_first() {
-                self.happen(event)?;
-            }
-        }
+    pub(crate) fn next_at(&self) -> Millis {
+        self.queue.first_key_value().map_or(Millis::MAX, |((at, _), _)| *at)
     }
 
-    /// Lets the next event of a cluster happen, shows the laws what it has changed, and carries what leaves the cluster.
-    fn step(&mut self, side: Side) -> Result<(), String> {
-        let broker = self.worlds[side].step()?;
+    /// Lets the next event outside of the clusters happen.
+    pub(crate) fn step(&mut self) -> Result<(), String> {
+        self.queue.pop_first().map_or(Ok(()), |(_, event)| self.happen(event))
+    }
+
+    pub(crate) fn tally(&self) -> Tally {
+        Tally { trace: self.trace.hash(), ..self.laws.tally.clone() }
+    }
+
+    /// Shows the laws what an event in a cluster has changed.
+    pub(crate) fn observe(&mut self, side: Side, broker: Option<BrokerId>) -> Result<(), String> {
+        let [east, west] = &mut self.worlds;
+        let (here, there) = if side == Side::East { (east, west) } else { (west, east) };
+        if let Some((backed, process)) = there.backed().zip(broker.and_then(|id| here.process(id))) {
+            backed.laws.look_at_peer(process)?;
+        }
         let world = &self.worlds[side];
         if world.quorum.image.batch_no != self.images[side].batch_no {
             let before = std::mem::replace(&mut self.images[side], world.quorum.image.clone());
@@ -173,13 +141,12 @@ impl Pair {
         if world.nodes.values().all(|node| node.process.is_none()) {
             self.laws.is_down(side, &world.quorum.image);
         }
-        let outbound = world.outside.as_mut().map(|outside| std::mem::take(&mut outside.outbound));
-        outbound.into_iter().flatten().try_for_each(|outbound| self.carry(side, outbound))
+        Ok(())
     }
 
     fn tell_changes(&mut self, side: Side, before: &MetadataImage) {
         let after = self.images[side].clone();
-        for (at, topic) in super::laws::partitions_in(&after) {
+        for (at, topic) in super::laws::linked_partitions(&after) {
             let log = after.links.foreign_log(at);
             if log != before.links.foreign_log(at) {
                 self.note(format_args!("{side}: {}/{} ({at}) has {log:?}", topic.name, at.partition));
@@ -198,7 +165,7 @@ impl Pair {
         self.trace.note(self.now, None, what);
     }
 
-    fn carry(&mut self, from: Side, outbound: Outbound) -> Result<(), String> {
+    pub(crate) fn carry(&mut self, from: Side, outbound: Outbound) -> Result<(), String> {
         match outbound {
             Outbound::Application(call, heard) => return self.answered(call, heard),
             Outbound::Operator(number, outcome) => self.operator_hears(from, number, outcome),

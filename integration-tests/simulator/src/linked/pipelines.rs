@@ -4,10 +4,10 @@
 //! A pipeline keeps its position and its producer when it follows the owner. It starts over only when it is told to, or when it dies.
 
 use super::Side;
-use super::laws::{Transaction, partitions_in};
+use super::laws::{Transaction, linked_partitions};
 use super::pair::{Application, Pair, PairEvent};
-use super::plan::INPUT;
-use crate::plan::{LEDGER, TABLE};
+use crate::cluster::Cluster;
+use crate::plan::{INPUT, LEDGER, TABLE};
 use crate::process::partition_of_name;
 use crate::told::TransactionName;
 use crate::wire::{Answer, Ask, Asks, Heard, Question, ToBroker};
@@ -172,7 +172,7 @@ impl Pair {
 
     fn begin_transaction(&mut self, pipeline: &mut Pipeline, mut inputs: Vec<(u64, u64)>) {
         let east = &self.worlds[Side::East].quorum.image;
-        let outputs = partitions_in(east).filter(|(_, topic)| [LEDGER, TABLE].contains(&topic.name.as_str()));
+        let outputs = linked_partitions(east).filter(|(_, topic)| [LEDGER, TABLE].contains(&topic.name.as_str()));
         let outputs: Vec<_> = outputs.map(|(at, topic)| (at, topic.name.clone())).collect();
         if outputs.is_empty() {
             return;
@@ -187,6 +187,10 @@ impl Pair {
             pieces.push_back(Piece::Batch { at, topic, values });
         }
         pieces.extend((!inputs.is_empty()).then_some(Piece::Offset));
+        for backed in self.worlds.iter_mut().filter_map(Cluster::backed) {
+            let next_position = (!inputs.is_empty()).then_some(pipeline.next_position);
+            backed.laws.transaction_begins(pipeline.worker.id.clone(), next_position, &pieces);
+        }
         // Its first value is as good a number as any: it is unique, and rises.
         let number = all[0];
         pipeline.worker.begin(number, pieces, self.rng.chance(85));

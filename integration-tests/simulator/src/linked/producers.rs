@@ -4,12 +4,11 @@
 //! Each has one batch in flight, with acks=all, and never gives it up.
 
 use super::Side;
-use super::laws::{link_in, partitions_in};
+use super::laws::{link_in, linked_partitions};
 use super::pair::{Application, Pair, PairEvent};
-use super::plan::LOOSE;
-use super::scenes::Scene;
 use crate::laws::{Law, holds};
-use crate::plan::LEDGER;
+use crate::plan::{LEDGER, LOOSE};
+use crate::sometimes::Sometimes;
 use crate::wire::{Answer, Ask, InTransaction, ToBroker};
 use protocol::error::ErrorCode;
 use protocol::ids::{Millis, TopicPartition};
@@ -66,7 +65,7 @@ impl Pair {
     fn prepare_batch(&mut self, number: usize) {
         if self.producers[number].batch.is_none() {
             let east = &self.worlds[Side::East].quorum.image;
-            let all = partitions_in(east).filter(|(at, topic)| topic.name != LEDGER || at.partition == 0);
+            let all = linked_partitions(east).filter(|(at, topic)| topic.name != LEDGER || at.partition == 0);
             let all: Vec<TopicPartition> = all.map(|(at, _)| at).collect();
             if all.is_empty() {
                 return;
@@ -88,7 +87,7 @@ impl Pair {
         let (id, without_prefix) = process.prefixed_producer_id()?;
         self.producer_ids[side].insert(without_prefix);
         let is_twin = self.producer_ids[side.other()].contains(&without_prefix);
-        self.laws.tally.saw_if(is_twin, Scene::ProducerIdsDifferOnlyInPrefix);
+        self.laws.tally.saw_if(is_twin, Sometimes::ProducerIdsDifferOnlyInPrefix);
         Some(id)
     }
 
@@ -114,11 +113,13 @@ impl Pair {
                 let what = || format!("producer {id:?} is told by {side} that its batch for {at:?} is out of order");
                 holds(Law::LinkComesToRest, is_excused, what)?;
             }
-            Some(Answer::Refused(ErrorCode::LagBoundReached)) => self.laws.tally.saw(Scene::BoundRefusedWrite),
+            Some(Answer::Refused(ErrorCode::LagBoundReached)) => {
+                self.laws.tally.sometimes(Sometimes::BoundRefusedWrite)
+            }
             Some(Answer::Refused(ErrorCode::LinkClosed)) => {
                 let believes = link_in(&self.worlds[side].quorum.image).is_some_and(|link| link.state.takes_writes());
                 let is_old = believes && self.laws.has_started_after_failover(side);
-                self.laws.tally.saw_if(is_old, Scene::RestartedSourceRefusedWrite);
+                self.laws.tally.saw_if(is_old, Sometimes::RestartedSourceRefusedWrite);
             }
             _ => {}
         }

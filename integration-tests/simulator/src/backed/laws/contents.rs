@@ -2,7 +2,8 @@
 //! topic, each record has to be one that was written at its offset, and each key has to have the value that it had, or none.
 
 use super::history::{Batch, History, Record, committed};
-use crate::backed::scenes::{BackupTally, Scene};
+use crate::sometimes::Sometimes;
+use crate::tally::Tally;
 use bytes::Bytes;
 use protocol::batch::Header;
 use protocol::extract::Position;
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 
 /// The last committed record of each key, from an offset on.
 fn latest<'a>(batches: impl IntoIterator<Item = &'a Batch>, start: u64) -> BTreeMap<&'a Bytes, &'a Record> {
-    let mut records: Vec<_> = committed(batches).into_iter().map(|(record, _)| record).collect();
+    let mut records = committed(batches);
     records.sort_unstable_by_key(|record| record.offset);
     let keyed = records.into_iter().filter(|record| record.offset >= start);
     keyed.filter_map(|record| Some((record.key.as_ref()?, record))).collect()
@@ -21,7 +22,7 @@ pub(super) fn compare(
     history: &History,
     (start, end): (u64, Position),
     mut found: Vec<(Header, Bytes)>,
-    tally: &mut BackupTally,
+    tally: &mut Tally,
 ) -> Result<(), String> {
     if end.offset > start && !history.has_committed(end) {
         return Err(format!("no log was ever committed up to {end:?}"));
@@ -50,7 +51,7 @@ pub(super) fn compare(
     if let Some(key) = then.keys().chain(now.keys()).find(|key| value(then.get(**key)) != value(now.get(**key))) {
         return Err(format!("key {key:?} had {:?}, and has {:?}", then.get(*key), now.get(*key)));
     }
-    tally.saw_if(true, Scene::CompactedCutRead);
-    tally.saw_if(then.len() > now.len(), Scene::ForgottenKeyStayedDeleted);
+    tally.sometimes(Sometimes::CompactedCutRead);
+    tally.saw_if(then.len() > now.len(), Sometimes::ForgottenKeyStayedDeleted);
     Ok(())
 }

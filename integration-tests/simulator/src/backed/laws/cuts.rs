@@ -3,9 +3,9 @@
 
 use super::BackupLaws;
 use super::contents::compare;
-use crate::backed::scenes::Scene;
 use crate::clock::wall;
 use crate::laws::{Law, holds};
+use crate::sometimes::Sometimes;
 use crate::world::World;
 use archive::testing::{MemoryStore, TestHost, block_on};
 use archive::{Archive, ArchiveError, Chosen, Keys, Moment, Part, State, Topics, Wanted};
@@ -31,7 +31,13 @@ pub(in crate::backed) struct Cuts {
     /// The cuts that a later one has called exact and complete, or that were read as such.
     complete: BTreeSet<u64>,
     /// How far each partition was committed when the newest cut was written.
-    committed: BTreeMap<TopicPartition, u64>,
+    pub(super) committed: BTreeMap<TopicPartition, u64>,
+    /// A clone writes to the same history, or has done so.
+    pub(in crate::backed) is_shared: bool,
+    /// The cuts that it has written.
+    pub(super) of_clone: BTreeSet<u64>,
+    /// The cuts that may have been taken while the cluster was a mirror.
+    pub(super) of_mirror: BTreeSet<u64>,
     /// All cuts up to this one were read.
     read_to: u64,
     pub(in crate::backed) pins: BTreeMap<String, u64>,
@@ -49,6 +55,12 @@ pub(super) fn is_exact_for(state: &State, topic: TopicId) -> bool {
     let inexact = state.head().inexact.as_ref();
     state.topic(topic).is_some_and(|topic| topic.last_live_cut.is_none())
         && inexact.is_none_or(|inexact| !inexact.everything && !inexact.topic_ids.contains(&topic_id_bytes(topic)))
+}
+
+/// The partitions of the topics that existed at a cut.
+pub(super) fn live_rows(state: &State) -> BTreeSet<TopicPartition> {
+    let is_live = |at: &TopicPartition| state.topic(at.topic).is_some_and(|topic| topic.last_live_cut.is_none());
+    state.rows().keys().copied().filter(is_live).collect()
 }
 
 impl Cuts {
@@ -90,6 +102,13 @@ impl Cuts {
         Ok(Some(state))
     }
 
+    /// The complete cuts in the window that have a topic.
+    pub(in crate::backed) fn restorable(&self) -> Result<Vec<u64>, String> {
+        let floor = self.floor(self.archive.as_ref().expect("a run ends with a complete cut"))?;
+        let has_topic = |number: &u64| self.get(*number).is_some_and(|(state, _)| !live_rows(state).is_empty());
+        Ok(self.complete.range(floor..).copied().filter(|it| has_topic(it) && !self.of_clone.contains(it)).collect())
+    }
+
     fn floor(&self, archive: &Archive) -> Result<u64, String> {
         block_on(archive.floor()).map_err(|error| self.broken("the floor", &error))
     }
@@ -114,9 +133,18 @@ fn complete_partitions(
 impl BackupLaws {
     /// The store has taken a cut.
     pub(in crate::backed) fn cut_written(&mut self, world: &mut World) -> Result<(), String> {
-        let Some(archive) = &self.cuts.archive else { return Ok(()) };
-        let next = self.cuts.next(archive).map_err(|error| self.cuts.broken("the newest cut", &error))?;
-        let Some(state) = next else { return Ok(()) };
+        let Some(archive) = self.cuts.archive.clone().filter(|_| !self.is_copy) else { return Ok(()) };
+        let state = loop {
+            let next = self.cuts.next(&archive).map_err(|error| self.cuts.broken("the newest cut", &error))?;
+            let Some(state) = next else { return Ok(()) };
+            // The cut that has just been written is the last one.
+            if !self.cuts.is_shared || block_on(archive.read_cut(state.head().number + 1)).is_err() {
+                break state;
+            }
+            self.cuts.of_clone.insert(state.head().number);
+            self.cuts.written.push((state, 0));
+            self.note_mirror();
+        };
         self.judge_freshness(&state)?;
         let head = state.head();
         for (at, row) in state.rows() {
@@ -138,17 +166,17 @@ impl BackupLaws {
         if world.trace.is_read() {
             rows.iter().for_each(|row| world.trace.line(world.now, None, &format!("  row {row:?}")));
         }
-        self.tally.cuts += 1;
-        self.tally.saw_if(head.time_ms.abs_diff(wall(world.now).unsigned_abs()) > YEAR_MS, Scene::CutWithWrongTime);
+        self.tally.saw_if(head.time_ms.abs_diff(wall(world.now).unsigned_abs()) > YEAR_MS, Sometimes::CutWithWrongTime);
         self.cuts.complete.extend((complete > 0).then_some(complete));
+
         self.cuts.written.push((state, world.now));
+        self.note_mirror();
         Ok(())
     }
 
     /// A cut is taken after the one before it was written, so it has what was committed by then. A topic that does not sync may lose that.
     fn judge_freshness(&mut self, state: &State) -> Result<(), String> {
-        let now = self.histories.iter().map(|(at, history)| (*at, history.committed_to)).collect();
-        for (at, committed) in std::mem::replace(&mut self.cuts.committed, now) {
+        for (at, committed) in std::mem::replace(&mut self.cuts.committed, self.committed_to.clone()) {
             if is_exact_for(state, at.topic) && self.image.topic_config(at.topic).flush_policy == FlushPolicy::Sync {
                 let (number, end) = (state.head().number, span(state, at).map_or(0, |(_, end)| end.offset));
                 let what = || format!("cut {number} ends {at} at {end}, and {committed} was committed before it began");
@@ -161,6 +189,9 @@ impl BackupLaws {
     /// Restores every partition for which a cut is complete, and compares it with what was committed at its end.
     fn read(&mut self, world: &World, moment: Moment) -> Result<(), String> {
         let Some(archive) = self.cuts.archive.clone() else { return Ok(()) };
+        if matches!(moment, Moment::Cut(number) if self.cuts.of_clone.contains(&number)) {
+            return Ok(());
+        }
         let name = format!("{moment:?}");
         let wanted = Wanted { moment, topics: Topics::All, groups: true, inexact: true };
         let chosen = block_on(archive.choose(&wanted)).map_err(|error| self.cuts.broken(&name, &error))?;
@@ -169,7 +200,7 @@ impl BackupLaws {
         let law = if number <= self.cuts.read_to { Law::NothingNeededExpires } else { Law::CutsRestoreTheirEnds };
         let what = || format!("cut {number} was called complete, and lacks {:?}: {:?}", chosen.lacks, chosen.warnings);
         holds(law, chosen.is_exact || !self.cuts.complete.contains(&number), what)?;
-        self.tally.saw_if(chosen.is_exact && chosen.through > number, Scene::CompletedByLaterCut);
+        self.tally.saw_if(chosen.is_exact && chosen.through > number, Sometimes::CompletedByLaterCut);
         for (at, batches) in found {
             let row = self.cuts.get(number).and_then(|(state, _)| span(state, at));
             let Some(((start, end), history)) = row.zip(self.histories.get(&at)) else {
@@ -180,6 +211,10 @@ impl BackupLaws {
             let differs = |how| {
                 Law::CutsRestoreTheirEnds.broken(format!("cut {number}, {name} ({at}) from {start} to {end:?}: {how}"))
             };
+            // Until a mirror has caught up, it lacks the values that its source has removed for the sake of later ones.
+            if history.is_compacted && self.cuts.of_mirror.contains(&number) && !is_exact_for(&chosen.state, at.topic) {
+                continue;
+            }
             compare(history, (start, end), batches, &mut self.tally).map_err(differs)?;
             if end.offset <= start {
                 continue;
@@ -190,14 +225,33 @@ impl BackupLaws {
             let is_live = world.quorum.image.topics.get(at.topic).is_some_and(|topic| topic.is_live());
             let is_sealed =
                 chosen.state.row(at).and_then(|row| row.copy.as_ref()).is_some_and(|copy| copy.index.is_some());
-            self.tally.partitions_read += 1;
-            self.tally.saw_if(is_lost, Scene::LostRecordsRead);
-            self.tally.saw_if(!is_live, Scene::DeletedTopicRead);
-            self.tally.saw_if(is_sealed, Scene::SealedCutRead);
-            self.tally.saw_if(history.deleted_to > start, Scene::DeletedRecordsRead);
-            self.tally.saw_if(history.deleted_by_mistake_to > start, Scene::ShortRetentionSurvived);
+            self.tally.sometimes(Sometimes::CutRead);
+            self.tally.saw_if(is_lost, Sometimes::LostRecordsRead);
+            self.tally.saw_if(!is_live, Sometimes::DeletedTopicRead);
+            self.tally.saw_if(is_sealed, Sometimes::SealedCutRead);
+            self.tally.saw_if(history.deleted_to > start, Sometimes::DeletedRecordsRead);
+            self.tally.saw_if(history.deleted_by_mistake_to > start, Sometimes::ShortRetentionSurvived);
         }
         Ok(())
+    }
+
+    /// With one object damaged, the newest complete cut has to give the same records. Or it cannot be read, and `verify` reports damage.
+    pub(in crate::backed) fn judge_damaged(&mut self, store: Arc<MemoryStore>, keys: Arc<Keys>) -> Result<(), String> {
+        let (Some(sound), Some(&number)) = (&self.cuts.archive, self.cuts.complete.last()) else { return Ok(()) };
+        let wanted = Wanted { moment: Moment::Cut(number), topics: Topics::All, groups: true, inexact: false };
+        let read = |archive: &Archive| complete_partitions(archive, &block_on(archive.choose(&wanted))?);
+        let right = read(sound).map_err(|error| self.cuts.broken("the newest complete cut", &error))?;
+        // If the history cannot be opened, `verify` fails like every other command.
+        let Ok(damaged) = block_on(Archive::open(store, keys, TestHost::new(0), sound.id())) else { return Ok(()) };
+        let error = match read(&damaged) {
+            Ok(found) => {
+                return holds(Law::CutsRestoreTheirEnds, found == right, || format!("damage changes cut {number}"));
+            }
+            Err(error) => error,
+        };
+        let is_missed = block_on(damaged.verify(true, &|_| {})).is_ok_and(|verified| verified.damage.is_empty());
+        self.tally.sometimes(Sometimes::DamagedObjectFound);
+        holds(Law::CutsRestoreTheirEnds, !is_missed, || format!("verify finds nothing, and a reader says: {error}"))
     }
 
     /// Reads the cuts that the next expiry may remove. Those after the newest complete one stay, and may still be completed.
@@ -226,7 +280,7 @@ impl BackupLaws {
         self.read(world, Moment::Cut(floor))?;
         for (name, number) in self.cuts.pins.clone() {
             self.read(world, Moment::Pin(name))?;
-            self.tally.saw_if(number < floor, Scene::PinnedCutOutlivedWindow);
+            self.tally.saw_if(number < floor, Sometimes::PinnedCutOutlivedWindow);
         }
         let backup = &world.quorum.image.backup;
         let Some(restore) = backup.running_restore() else { return Ok(()) };

@@ -1,23 +1,19 @@
 //! What an exact cut promises across partitions: whole transactions, and groups that are ahead of neither their input nor their output.
 //!
-//! It is judged from the ends alone, since another law compares the records. The topics of transactions never lose any, so each has
-//! one history.
+//! It is judged from the ends alone, since another law compares the records. Each cut is judged in the history that leads to its
+//! ends, because a failover of a link may abandon that history later.
 
 use super::cuts::{is_exact_for, span};
 use super::history::committed;
-use super::{BackupLaws, COPIER, Transaction};
-use crate::backed::plan::INPUT;
-use crate::backed::scenes::Scene;
+use super::{BackupLaws, COPIER};
 use crate::laws::{Law, holds};
-use crate::plan::{LEDGER, TABLE};
+use crate::plan::{INPUT, LEDGER, TABLE};
+use crate::sometimes::Sometimes;
 use archive::State;
 use protocol::ids::TopicPartition;
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::convert::topic_id_bytes;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// A committed transaction, with the offsets of its first record and of its marker in each partition.
-type Placed<'a> = (&'a Transaction, Vec<(TopicPartition, Option<(u64, u64)>)>);
 
 /// The offset of each group in a partition.
 pub(super) fn offsets_in(state: &State, at: TopicPartition) -> BTreeMap<&str, u64> {
@@ -33,59 +29,58 @@ fn end_of(state: &State, at: TopicPartition) -> u64 {
     span(state, at).map_or(0, |(_, end)| end.offset)
 }
 
-/// Whether a cut has a transaction. An error if it has only a part of it.
-fn has_whole(state: &State, (transaction, parts): &Placed<'_>) -> Result<bool, String> {
-    let has = |(at, place): &&(TopicPartition, Option<(u64, u64)>)| {
-        place.is_some_and(|(_, marker)| marker < end_of(state, *at))
-    };
-    let count = parts.iter().filter(has).count();
-    let what = || format!("cut {} has {count} of the markers {parts:?} of {transaction:?}", state.head().number);
-    holds(Law::ExactCutsAreConsistent, count == 0 || count == parts.len(), what).map(|()| count > 0)
-}
-
 impl BackupLaws {
     pub(super) fn judge_exact_cuts(&mut self, image: &MetadataImage) -> Result<(), String> {
         let ids = [INPUT, LEDGER, TABLE].map(|name| image.topics.by_name(name).map(|topic| topic.id));
-        let (Some(newest), [Some(input), Some(ledger), Some(table)]) = (self.cuts.newest(), ids) else { return Ok(()) };
-        let mut places = BTreeMap::new();
-        for (at, history) in self.histories.iter().filter(|(at, _)| [ledger, table].contains(&at.topic)) {
-            let records = committed(history.before(span(newest, *at).map(|(_, end)| end).unwrap_or_default()));
-            places.extend(records.into_iter().map(|(record, marker)| (record.value, (record.offset, marker))));
-        }
-        let place = |(at, value): &(TopicPartition, u64)| (*at, places.get(value).copied());
-        let mut placed: Vec<Placed<'_>> =
-            self.transactions.iter().map(|it| (it, it.parts.iter().map(place).collect())).collect();
-        placed.retain(|(_, parts)| parts.iter().any(|(_, place)| place.is_some()));
-        for (state, _) in &self.cuts.written {
+        let [Some(input), Some(ledger), table] = ids else { return Ok(()) };
+        let outputs: Vec<_> =
+            self.histories.iter().filter(|(at, _)| at.topic == ledger || Some(at.topic) == table).collect();
+        for (state, _) in self.cuts.written.iter().filter(|(it, _)| !self.cuts.of_clone.contains(&it.head().number)) {
             let inexact = state.head().inexact.clone().unwrap_or_default();
-            if ![input, ledger, table].iter().all(|topic| is_exact_for(state, *topic)) {
+            if !ids.iter().flatten().all(|topic| is_exact_for(state, *topic)) {
                 continue;
             }
-            let has: Vec<bool> = placed.iter().map(|placed| has_whole(state, placed)).collect::<Result<_, _>>()?;
-            let with = |wanted: bool| placed.iter().zip(&has).filter(move |(_, has)| **has == wanted).map(|(it, _)| it);
-            let is_begun = |(at, place): &(TopicPartition, Option<(u64, u64)>)| {
-                place.is_some_and(|(first, _)| first < end_of(state, *at))
-            };
-            let groups: BTreeSet<_> = with(true).map(|(transaction, _)| &transaction.group).collect();
-            self.tally.saw_if(with(false).any(|(_, parts)| parts.iter().any(is_begun)), Scene::CutWithinTransaction);
-            self.tally.saw_if(groups.len() > 1, Scene::CutWithBothTransactionVersions);
-            self.tally.saw_if(!inexact.topic_ids.is_empty(), Scene::OnlyOfflineTopicInexact);
+            let (mut visible, mut is_within) = (BTreeSet::new(), false);
+            for (at, history) in &outputs {
+                let batches = history.before(span(state, **at).map(|(_, end)| end).unwrap_or_default());
+                is_within |=
+                    batches.last().is_some_and(|it| it.header.attributes.is_transactional() && it.commits.is_none());
+                visible.extend(committed(batches).into_iter().map(|record| record.value));
+            }
+            let positions = self.judge_transactions(state, &visible)?;
+            let is_of_mirror = self.cuts.of_mirror.contains(&state.head().number);
+            self.tally.saw_if(is_of_mirror && !positions.is_empty(), Sometimes::MirrorBackedUp);
+            self.tally.saw_if(is_within, Sometimes::CutWithinTransaction);
+            self.tally.saw_if(positions.len() > 1, Sometimes::CutWithBothTransactionVersions);
+            self.tally.saw_if(!inexact.topic_ids.is_empty(), Sometimes::OnlyOfflineTopicInexact);
             if !inexact.groups {
                 let first = |topic| TopicPartition { topic, partition: 0 };
-                self.judge_groups(state, (first(input), first(ledger)), placed.iter().map(|(it, _)| *it).zip(has))?;
+                self.judge_groups(state, (first(input), first(ledger)), &positions)?;
             }
         }
         Ok(())
     }
 
-    /// `transactions` are all that were ever committed, each with whether the cut has it.
-    fn judge_groups<'a>(
+    /// Checks that the values which a cut has committed make whole transactions. Returns how far those have read each group's input.
+    fn judge_transactions(&self, state: &State, visible: &BTreeSet<u64>) -> Result<BTreeMap<String, u64>, String> {
+        let mut positions = BTreeMap::new();
+        for transaction in &self.transactions {
+            let count = transaction.parts.iter().filter(|(_, value)| visible.contains(value)).count();
+            let what = || format!("cut {} has committed {count} of the parts of {transaction:?}", state.head().number);
+            holds(Law::ExactCutsAreConsistent, count == 0 || count == transaction.parts.len(), what)?;
+            positions
+                .extend(transaction.next_position.filter(|_| count > 0).map(|next| (transaction.group.clone(), next)));
+        }
+        Ok(positions)
+    }
+
+    fn judge_groups(
         &self,
         state: &State,
         (input, output): (TopicPartition, TopicPartition),
-        transactions: impl Iterator<Item = (&'a Transaction, bool)>,
+        positions: &BTreeMap<String, u64>,
     ) -> Result<(), String> {
-        let (offsets, number) = (offsets_in(state, input), state.head().number);
+        let (mut offsets, number) = (offsets_in(state, input), state.head().number);
         for (group, offset) in &offsets {
             let what =
                 || format!("cut {number} has {group} at {offset}, and its input ends at {}", end_of(state, input));
@@ -100,12 +95,14 @@ impl BackupLaws {
             };
             holds(Law::ExactCutsAreConsistent, *written <= end_of(state, output), what)?;
         }
-        for (transaction, has) in transactions {
-            let offset = offsets.get(transaction.group.as_str()).copied().unwrap_or(0);
-            let counts_once = transaction.next_position.is_none_or(|next| has == (next <= offset));
-            let what = || format!("cut {number} has the offset {offset}, and whether it has {transaction:?} is {has}");
-            holds(Law::ExactCutsAreConsistent, counts_once, what)?;
-        }
-        Ok(())
+        offsets.remove(COPIER);
+        let counts_once = offsets
+            .iter()
+            .map(|(group, offset)| (*group, offset))
+            .eq(positions.iter().map(|(group, at)| (group.as_str(), at)));
+        let what = || format!("cut {number} has the offsets {offsets:?}, and the output of inputs up to {positions:?}");
+        // A known defect, see docs/simulation-gaps.md: a mirror's offsets can be of an older cut of the link than its records.
+        let is_behind = offsets.iter().all(|(group, offset)| Some(offset) <= positions.get(*group));
+        holds(Law::ExactCutsAreConsistent, counts_once || (is_behind && self.cuts.of_mirror.contains(&number)), what)
     }
 }

@@ -63,8 +63,6 @@ pub(super) struct History {
     /// The highest log start of any replica, and of any under `retention.ms=1`.
     pub(super) deleted_to: u64,
     pub(super) deleted_by_mistake_to: u64,
-    /// The highest high watermark of any replica.
-    pub(super) committed_to: u64,
     epochs: BTreeMap<u32, Epoch>,
 }
 
@@ -75,8 +73,6 @@ impl History {
 
     /// Reads what no other replica has shown yet.
     pub(super) fn look(&mut self, log: &Log, high_watermark: u64) -> Result<(), String> {
-        self.committed_to = self.committed_to.max(high_watermark);
-        self.deleted_to = self.deleted_to.max(log.start_offset());
         let (entries, mut before) = (log.epochs().entries(), None);
         let ends = entries.iter().skip(1).map(|next| next.start).chain([log.end_offset()]);
         for (entry, end) in entries.iter().zip(ends) {
@@ -129,8 +125,8 @@ impl History {
     }
 }
 
-/// The records that a `read_committed` reader gets of these batches, each with the offset of the batch or marker that commits it.
-pub(super) fn committed<'a>(batches: impl IntoIterator<Item = &'a Batch>) -> Vec<(&'a Record, u64)> {
+/// The records that a `read_committed` reader gets of these batches.
+pub(super) fn committed<'a>(batches: impl IntoIterator<Item = &'a Batch>) -> Vec<&'a Record> {
     let (mut open, mut found) = (BTreeMap::<i64, Vec<&Record>>::new(), Vec::new());
     for Batch { header, records, commits, .. } in batches {
         let visible = match commits {
@@ -141,7 +137,7 @@ pub(super) fn committed<'a>(batches: impl IntoIterator<Item = &'a Batch>) -> Vec
             }
             None => records.iter().collect(),
         };
-        found.extend(visible.into_iter().map(|record| (record, header.base_offset)));
+        found.extend(visible);
     }
     found
 }

@@ -9,21 +9,24 @@ mod exactness;
 mod history;
 mod restores;
 
-use super::scenes::{BackupTally, Scene};
 use crate::laws::{Law, holds};
 use crate::linked::partitions_in;
 use crate::process::Process;
+use crate::sometimes::Sometimes;
+use crate::tally::Tally;
 use crate::told::Who;
+use crate::workers::worker::Piece;
 use crate::world::World;
 use cuts::{Cuts, span};
 use engine::partition::Partition;
 use history::History;
 use protocol::extract::Position;
-use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
 use protocol::metadata::backup::RestoreState;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::LinkState;
 use replica::RoleName;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// What the names of the pipelines' groups and transactional ids begin with.
 pub(super) const PIPELINE: &str = "pipeline-";
@@ -51,48 +54,102 @@ struct Removed {
 }
 
 #[derive(Default)]
-pub(super) struct BackupLaws {
+pub(crate) struct BackupLaws {
+    /// The cluster is a clone or the target of a whole restore, so the histories and cuts are not its own. Only restores are judged.
+    pub(super) is_copy: bool,
     pub(super) cuts: Cuts,
     pub(super) transactions: Vec<Transaction>,
     /// For each offset that the copier commits, up to where it had written its output.
     pub(super) copied: BTreeMap<u64, u64>,
-    pub(super) tally: BackupTally,
+    pub(crate) tally: Tally,
     /// When some disk last had little room.
     pub(super) pressed_at: Option<Millis>,
     histories: BTreeMap<TopicPartition, History>,
+    /// The highest high watermark of any replica, since the cluster last became the owner.
+    committed_to: BTreeMap<TopicPartition, u64>,
     removed: BTreeMap<(BrokerId, TopicPartition), Removed>,
     restored: BTreeMap<TopicPartition, restores::Origin>,
+    /// Topics that were being restored while a link took no writes here. Its groups get no offsets then.
+    restored_at_mirror: BTreeSet<TopicId>,
     /// The controllers' image, as last seen.
     image: MetadataImage,
 }
 
+/// Whether the records of a topic come from another cluster.
+fn is_mirror(image: &MetadataImage, topic: TopicId) -> bool {
+    let mut copying = image.links.iter().filter(|link| link.state.copies() || link.state == LinkState::Stopping);
+    copying.any(|link| image.links.topics_of(link.id).any(|id| id == topic))
+}
+
 impl BackupLaws {
+    pub(super) fn for_successor(self) -> Self {
+        Self { is_copy: true, cuts: self.cuts, histories: self.histories, ..Self::default() }
+    }
+
+    pub(crate) fn transaction_begins(&mut self, group: String, next_position: Option<u64>, pieces: &VecDeque<Piece>) {
+        let parts = pieces.iter().filter_map(|piece| match piece {
+            Piece::Batch { at, values, .. } => Some((*at, values[0])),
+            Piece::Offset => None,
+        });
+        self.transactions.push(Transaction { group, next_position, parts: parts.collect() });
+    }
+
+    /// A broker of the link's other cluster has had its turn. A mirror may get its batches only after compaction, or never.
+    pub(crate) fn look_at_peer(&mut self, process: &Process) -> Result<(), String> {
+        for partition in process.touched.iter().filter_map(|at| process.partition(*at)) {
+            self.history(process.image(), partition.at()).map_or(Ok(()), |history| history.look(partition.log(), 0))?;
+        }
+        Ok(())
+    }
+
+    /// None: applications do not use this partition.
+    fn history(&mut self, image: &MetadataImage, at: TopicPartition) -> Option<&mut History> {
+        image.topics.get(at.topic).filter(|topic| !topic.is_internal())?;
+        Some(
+            self.histories.entry(at).or_insert_with(|| History::new(image.topic_config(at.topic).compaction.is_some())),
+        )
+    }
+
     /// An event has happened in the cluster, perhaps at this broker.
     pub(super) fn look(&mut self, world: &World, broker: Option<BrokerId>) -> Result<(), String> {
         if world.quorum.image.batch_no != self.image.batch_no {
             let before = std::mem::replace(&mut self.image, world.quorum.image.clone());
             self.committed(world, &before)?;
         }
-        let Some(process) = broker.and_then(|id| world.process(id)) else { return Ok(()) };
+        let Some(process) = broker.and_then(|id| world.process(id)).filter(|_| !self.is_copy) else { return Ok(()) };
         for partition in process.touched.iter().filter_map(|at| process.partition(*at)) {
             let (at, image) = (partition.at(), process.image());
-            if image.topics.get(at.topic).is_some_and(|topic| !topic.is_internal()) {
-                let new = || History::new(image.topic_config(at.topic).compaction.is_some());
-                self.histories
-                    .entry(at)
-                    .or_insert_with(new)
-                    .look(partition.log(), partition.replica().high_watermark())?;
-                self.judge_removals(process, partition)?;
+            let Some(history) = self.history(image, at) else { continue };
+            let high_watermark = partition.replica().high_watermark();
+            history.look(partition.log(), high_watermark)?;
+            history.deleted_to = history.deleted_to.max(partition.log().start_offset());
+            if !is_mirror(&self.image, at.topic) && image.links.foreign_log(at) == self.image.links.foreign_log(at) {
+                let highest = self.committed_to.entry(at).or_default();
+                *highest = high_watermark.max(*highest);
             }
+            self.judge_removals(process, partition)?;
         }
         Ok(())
     }
 
+    fn note_mirror(&mut self) {
+        if partitions_in(&self.image).any(|(at, _)| is_mirror(&self.image, at.topic)) {
+            self.cuts.of_mirror.insert(self.cuts.written.len() as u64 + 1);
+        }
+    }
+
     fn committed(&mut self, world: &World, before: &MetadataImage) -> Result<(), String> {
         let after = &world.quorum.image.backup;
+        self.note_mirror();
+        // A mirror is backed up only as far as its link's cut, and may be rewound.
+        self.cuts.committed.retain(|at, _| !is_mirror(&self.image, at.topic));
+        self.committed_to.retain(|at, _| !is_mirror(&self.image, at.topic));
+        if self.image.links.iter().any(|link| !link.state.takes_writes()) {
+            self.restored_at_mirror.extend(after.restoring.keys());
+        }
         let holds_back = before.backup.running().zip(after.running()).map(|(was, is)| (was.holds_back, is.holds_back));
-        self.tally.saw_if(holds_back == Some((true, false)), Scene::Yielded);
-        self.tally.saw_if(holds_back == Some((false, true)), Scene::HeldBackAgain);
+        self.tally.saw_if(holds_back == Some((true, false)), Sometimes::Yielded);
+        self.tally.saw_if(holds_back == Some((false, true)), Sometimes::HeldBackAgain);
         let has_reason = self.pressed_at.is_some_and(|at| world.now <= at + YIELDS_WITHIN_MS);
         let what = || format!("the backup yields, and a disk last had little room at {:?}", self.pressed_at);
         holds(Law::NothingUnstoredIsDeleted, has_reason || holds_back != Some((true, false)), what)?;
@@ -129,7 +186,7 @@ impl BackupLaws {
         let mut positions =
             stored.into_iter().flatten().map(|(epoch, offset)| Position { offset: *offset, epoch: Some(*epoch) });
         let is_stored = offset <= before.start || positions.any(|stored| history.leads(removed, stored));
-        self.tally.saw_if(!is_stored, Scene::UnstoredRecordsDeleted);
+        self.tally.saw_if(!is_stored, Sometimes::UnstoredRecordsDeleted);
         let what =
             || format!("{at} has gone from {before:?} to {now:?} at {removed:?}, and the cuts have stored {stored:?}");
         holds(Law::NothingUnstoredIsDeleted, is_stored || !backup.holds_back, what)

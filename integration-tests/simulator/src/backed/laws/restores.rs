@@ -2,17 +2,19 @@
 //! offsets, and producers lose no write to it afterwards.
 
 use super::contents::compare;
-use super::cuts::{is_exact_for, span};
+use super::cuts::{is_exact_for, live_rows, span};
 use super::exactness::offsets_in;
 use super::{BackupLaws, PIPELINE};
 use crate::backed::cluster::Backed;
-use crate::backed::scenes::Scene;
 use crate::laws::{Law, holds};
 use crate::linked::read;
+use crate::plan::INPUT;
+use crate::sometimes::Sometimes;
 use crate::world::World;
 use protocol::ids::{BrokerId, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::image::MetadataImage;
+use std::collections::BTreeSet;
 
 const LAW: Law = Law::RestoredTopicEqualsItsCut;
 
@@ -27,7 +29,7 @@ impl BackupLaws {
     /// The controllers have opened the topics that were being restored `before`.
     pub(super) fn restore_has_ended(&mut self, world: &World, before: &MetadataImage, cut: u64) -> Result<(), String> {
         for (topic, source) in &before.backup.restoring {
-            self.tally.saw_if(true, Scene::TopicRestored);
+            self.tally.sometimes(Sometimes::RestoredFromBackup);
             let is_exact = self.cuts.get(cut).is_some_and(|(state, _)| is_exact_for(state, *source));
             holds(LAW, is_exact, || format!("topic {source} was restored from cut {cut}, which is inexact for it"))?;
             let partitions = before.topics.get(*topic).into_iter().flat_map(|topic| topic.partitions.iter());
@@ -36,7 +38,7 @@ impl BackupLaws {
                 let origin = Origin { at: TopicPartition { topic: *source, ..at }, cut };
                 self.restored.insert(at, origin);
                 let has_moved = partition.leader_epoch > before.links.foreign_log(at).restored_below;
-                self.tally.saw_if(has_moved, Scene::RestoreOutlivedLeader);
+                self.tally.saw_if(has_moved, Sometimes::RestoreOutlivedLeader);
                 // An unclean election may lose anything.
                 for id in partition.isr.iter().filter(|_| partition.unclean_epoch.is_none()) {
                     let judged = self.judge_replica(world, (*id, at), origin);
@@ -44,7 +46,20 @@ impl BackupLaws {
                 }
             }
         }
-        Ok(())
+        let is_whole = before.backup.running_restore().is_some_and(|restore| restore.is_whole);
+        let Some((state, _)) = self.cuts.get(cut).filter(|_| is_whole) else { return Ok(()) };
+        let then: BTreeSet<_> =
+            live_rows(state).iter().filter_map(|at| Some((&state.topic(at.topic)?.name, at.partition))).collect();
+        let now =
+            self.restored.keys().filter_map(|at| Some((&before.topics.get(at.topic)?.name, at.partition))).collect();
+        holds(LAW, then == now, || format!("cut {cut} has {then:?}, and its whole restore {now:?}"))
+    }
+
+    /// The offset of each group in the input, as a restore of this cut has to commit it.
+    pub(in crate::backed) fn input_offsets(&self, cut: u64) -> Vec<(String, u64)> {
+        let (state, _) = self.cuts.get(cut).expect("only a cut that was written is restored");
+        let input = live_rows(state).into_iter().filter(|at| state.topic(at.topic).is_some_and(|it| it.name == INPUT));
+        input.flat_map(|at| offsets_in(state, at)).map(|(group, offset)| (group.to_owned(), offset)).collect()
     }
 
     fn judge_replica(
@@ -56,6 +71,7 @@ impl BackupLaws {
         let registered =
             world.quorum.image.brokers.get(id).filter(|broker| !broker.is_fenced()).map(|broker| broker.epoch);
         let process = world.process(id).filter(|process| registered.is_some() && process.epoch() == registered);
+        let process = process.filter(|_| !world.nodes[&id].tainted);
         let Some(log) = process.and_then(|process| process.log_of(at)) else { return Ok(()) };
         let (start, end) =
             self.cuts.get(origin.cut).and_then(|(state, _)| span(state, origin.at)).ok_or("the cut has no row")?;
@@ -74,8 +90,9 @@ impl BackupLaws {
             let (mut then, now) = (offsets_in(cut, origin.at), offsets_in(newest, *at));
             let end = span(cut, origin.at).map_or(0, |(_, end)| end.offset);
             then.values_mut().for_each(|offset| *offset = end.min(*offset));
+            then.retain(|group, _| now.contains_key(group) || !self.restored_at_mirror.contains(&at.topic));
             holds(LAW, then == now, || format!("{at} has the offsets {now:?}, and {origin:?} has {then:?}"))?;
-            self.tally.saw_if(now.keys().any(|group| group.starts_with(PIPELINE)), Scene::PipelineRestored);
+            self.tally.saw_if(now.keys().any(|group| group.starts_with(PIPELINE)), Sometimes::PipelineRestored);
         }
         Ok(())
     }
@@ -93,7 +110,9 @@ impl BackupLaws {
 impl Backed {
     /// A producer's batch was acknowledged.
     pub(in crate::backed) fn acknowledged(&mut self, at: TopicPartition, producer: i64, base: u64, values: &[u64]) {
-        let Some(history) = self.laws.histories.get(&at).filter(|_| self.laws.restored.contains_key(&at)) else {
+        let Some(history) =
+            self.laws.histories.get(&at).filter(|_| !self.laws.is_copy && self.laws.restored.contains_key(&at))
+        else {
             return;
         };
         let restored_below = Some(self.image().links.foreign_log(at).restored_below.0);
@@ -103,7 +122,7 @@ impl Backed {
                 && batch.records.iter().map(|record| record.value).eq(values.iter().copied())
         });
         let is_old = own().any(|batch| batch.header.leader_epoch < restored_below);
-        self.saw_if(is_old, Scene::RestoredProducerWroteAgain);
+        self.saw_if(is_old, Sometimes::RestoredProducerWroteAgain);
         self.check(holds(LAW, is_stored, || {
             format!("{at} has acknowledged {values:?} at {base}, and never had them there")
         }));

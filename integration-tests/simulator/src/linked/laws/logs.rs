@@ -6,8 +6,9 @@
 
 use crate::laws::{Law, holds, is_commit};
 use crate::linked::Side;
-use crate::linked::scenes::{LinkTally, Scene};
 use crate::process::value_of;
+use crate::sometimes::Sometimes;
+use crate::tally::Tally;
 use crate::told::Who;
 use bytes::Bytes;
 use engine::partition::Partition;
@@ -96,14 +97,17 @@ impl Tree {
         &mut self,
         (side, who): (Side, Who),
         partition: &Partition,
-        tally: &mut LinkTally,
+        is_damaged: bool,
+        tally: &mut Tally,
     ) -> Result<(), String> {
         let log = partition.log();
         let (of, start, end) =
             ((who, partition.instance().slot, log.generation()), log.start_offset(), log.end_offset());
         let known = self.cursors.remove(&(side, who.id));
         let known = known.filter(|cursor| cursor.of == of && (start..=end).contains(&cursor.next));
-        let mut cursor = known.unwrap_or(Cursor { of, next: start, last: None, uncommitted: VecDeque::new() });
+        // Damage spares the last segment.
+        let next = if is_damaged { log.segments().last().map_or(start, |last| last.base.max(start)) } else { start };
+        let mut cursor = known.unwrap_or(Cursor { of, next, last: None, uncommitted: VecDeque::new() });
         for (header, batch) in read(log, cursor.next, end)? {
             let epoch = header.leader_epoch.unwrap_or_default();
             let is_own = matches!(partition.replica().role(), RoleName::Leader(led) if led.0 == epoch);
@@ -208,11 +212,11 @@ impl Tree {
         holds(Law::MirrorIsAPrefix, follows, what)
     }
 
-    fn commit(&mut self, side: Side, number: usize, tally: &mut LinkTally) {
+    fn commit(&mut self, side: Side, number: usize, tally: &mut Tally) {
         let mut next = Some(number);
         while let Some(batch) = next.map(|number| &mut self.batches[number]).filter(|batch| !batch.is_committed[side]) {
             batch.is_committed[side] = true;
-            tally.saw_if(batch.writer != side, Scene::BatchCopied);
+            tally.saw_if(batch.writer != side, Sometimes::BatchCopied);
             next = batch.parent;
         }
     }

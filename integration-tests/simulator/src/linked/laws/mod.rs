@@ -14,9 +14,12 @@ mod owners;
 mod rewinds;
 
 use super::Side;
-use super::plan::{INPUT, LOOSE};
-use super::scenes::{LinkTally, Scene};
+use super::plan::is_linked;
+use crate::cluster::Cluster;
 use crate::laws::{Law, holds, judge_table};
+use crate::plan::{INPUT, LOOSE};
+use crate::sometimes::Sometimes;
+use crate::tally::Tally;
 use crate::world::World;
 use logs::Tree;
 pub(super) use outcome::Transaction;
@@ -46,7 +49,7 @@ pub(super) struct LinkLaws {
     has_let_go: bool,
     /// Partitions that a failover has rewound since then.
     rewound_unheld: BTreeSet<TopicPartition>,
-    pub(super) tally: LinkTally,
+    pub(super) tally: Tally,
 }
 
 /// The run's only link.
@@ -61,6 +64,11 @@ pub(crate) fn partitions_in(image: &MetadataImage) -> impl Iterator<Item = (Topi
         let numbers = (0_u32..).take(topic.partitions.len());
         numbers.map(move |partition| (TopicPartition { topic: topic.id, partition }, topic))
     })
+}
+
+/// Those of them that the link copies.
+pub(super) fn linked_partitions(image: &MetadataImage) -> impl Iterator<Item = (TopicPartition, &Topic)> {
+    partitions_in(image).filter(|(_, topic)| is_linked(&topic.name))
 }
 
 /// Whether some partition of a topic has lost its leader between two images.
@@ -81,7 +89,7 @@ impl LinkLaws {
             is_failing_over: [false; 2],
             has_let_go: false,
             rewound_unheld: BTreeSet::new(),
-            tally: LinkTally::default(),
+            tally: Tally::default(),
         }
     }
 
@@ -109,44 +117,51 @@ impl LinkLaws {
     /// A broker has had its turn: looks at the logs that it has touched.
     pub(super) fn look(&mut self, side: Side, world: &World, id: BrokerId) -> Result<(), String> {
         let Some(process) = world.process(id) else { return Ok(()) };
+        let node = &world.nodes[&id];
         for at in &process.touched {
             let Some((tree, partition)) = self.trees.get_mut(at).zip(process.partition(*at)) else { continue };
-            let looked = tree.look((side, process.who()), partition, &mut self.tally);
+            let looked = tree.look((side, process.who()), partition, node.damaged.contains(at), &mut self.tally);
             looked.map_err(|text| format!("{text}: {at} on broker {id}"))?;
             if let Some(rewind) = world.quorum.image.links.foreign_log(*at).rewind {
-                self.rewinds.look(side, process, *at, rewind)?;
+                self.rewinds.look(side, node, *at, rewind)?;
             }
         }
         Ok(())
     }
 
     /// The controllers of a cluster have committed a batch.
-    pub(super) fn committed(&mut self, side: Side, worlds: &[World; 2], before: &MetadataImage) -> Result<(), String> {
+    pub(super) fn committed(
+        &mut self,
+        side: Side,
+        worlds: &[Cluster; 2],
+        before: &MetadataImage,
+    ) -> Result<(), String> {
         let (world, after) = (&worlds[side], &worlds[side].quorum.image);
         let [was, is] = [before, after].map(|image| link_in(image).map(|link| link.state));
         if is == Some(LinkState::Stopping) && was != is {
             let is_handed_over = link_in(&worlds[side.other()].quorum.image).is_some_and(|link| link.state.copies());
             self.is_failing_over[side] = std::mem::take(&mut self.is_failover_asked[side]) && !is_handed_over;
             let was_switching = was == Some(LinkState::TakingOver);
-            self.tally.saw_if(self.is_failing_over[side] && was_switching, Scene::FailoverDuringSwitchover);
+            self.tally.saw_if(self.is_failing_over[side] && was_switching, Sometimes::FailoverDuringSwitchover);
         }
         if is.is_some_and(LinkState::takes_writes) && side != self.owner() && !was.is_none_or(LinkState::owns) {
             let is_failover = std::mem::take(&mut self.is_failing_over[side]);
             self.owners.opened(side, world.now, is_failover);
-            self.tally.saw(if is_failover { Scene::Failover } else { Scene::Switchover });
+            self.tally.sometimes(if is_failover { Sometimes::Failover } else { Sometimes::Switchover });
         }
         self.has_let_go |= link_in(after).is_some_and(|link| !link.holds_back);
         let revision = |image| link_in(image).map(|link| link.terms.revision);
-        self.tally.saw_if(was.is_some() && revision(before) != revision(after), Scene::TermsChanged);
+        self.tally.saw_if(was.is_some() && revision(before) != revision(after), Sometimes::TermsChanged);
         self.count_steps(world, before, (was, is));
-        for (at, topic) in partitions_in(after) {
+        for (at, topic) in linked_partitions(after) {
             self.trees.entry(at).or_default().is_compacted |= after.topic_config(at.topic).compaction.is_some();
             let (old, new) = (before.links.foreign_log(at), after.links.foreign_log(at));
-            self.tally.saw_if(new.is_waiting && !old.is_waiting, Scene::PartitionWaited);
+            self.tally.saw_if(new.is_waiting && !old.is_waiting, Sometimes::PartitionWaited);
             let leader = |image: &MetadataImage| image.topics.partition(at).and_then(|partition| partition.leader);
             if is.is_some() && leader(after).is_some() && before.topics.partition(at).is_some() {
-                let scene = if side == self.owner() { Scene::SourceLeaderChanged } else { Scene::MirrorLeaderChanged };
-                self.tally.saw_if(leader(before) != leader(after), scene);
+                let event =
+                    if side == self.owner() { Sometimes::SourceLeaderChanged } else { Sometimes::MirrorLeaderChanged };
+                self.tally.saw_if(leader(before) != leader(after), event);
             }
             let Some(rewind) = new.rewind.filter(|_| new.rewind != old.rewind) else { continue };
             self.count_rewind(side, at, rewind.to, was);
@@ -156,7 +171,7 @@ impl LinkLaws {
             let hosts = topic.partition(at.partition).into_iter().flat_map(|partition| partition.hosts());
             for node in hosts.filter_map(|id| world.nodes.get(&id)) {
                 self.rewinds.ordered(side, node, at, &mut self.tally);
-                node.process.iter().try_for_each(|process| self.rewinds.look(side, process, at, rewind))?;
+                self.rewinds.look(side, node, at, rewind)?;
             }
         }
         Ok(())
@@ -170,31 +185,31 @@ impl LinkLaws {
     ) {
         use LinkState::{Closed, Draining, Owning, Resyncing, Stopping, TakingOver};
         let (after, tally) = (&world.quorum.image, &mut self.tally);
-        tally.saw_if(matches!((was, is), (Some(Draining | Closed), Some(Owning))), Scene::SwitchoverCancelled);
+        tally.saw_if(matches!((was, is), (Some(Draining | Closed), Some(Owning))), Sometimes::SwitchoverCancelled);
         let is_holding = world.outside.as_ref().is_some_and(|outside| outside.holds_until > world.now);
-        tally.saw_if(is_holding && has_moved(before, after, TRANSACTIONS_TOPIC), Scene::CoordinatorMovedDuringHold);
-        let scene = match was {
-            Some(TakingOver) => Scene::CoordinatorLostWhileTakingOver,
-            Some(Draining) => Scene::CoordinatorLostWhileDraining,
-            Some(Closed) => Scene::CoordinatorLostWhileClosed,
-            Some(Stopping) => Scene::CoordinatorLostWhileStopping,
-            Some(Resyncing) => Scene::CoordinatorLostWhileResyncing,
+        tally.saw_if(is_holding && has_moved(before, after, TRANSACTIONS_TOPIC), Sometimes::CoordinatorMovedDuringHold);
+        let event = match was {
+            Some(TakingOver) => Sometimes::CoordinatorLostWhileTakingOver,
+            Some(Draining) => Sometimes::CoordinatorLostWhileDraining,
+            Some(Closed) => Sometimes::CoordinatorLostWhileClosed,
+            Some(Stopping) => Sometimes::CoordinatorLostWhileStopping,
+            Some(Resyncing) => Sometimes::CoordinatorLostWhileResyncing,
             _ => return,
         };
-        tally.saw_if(has_moved(before, after, LINKS_TOPIC), scene);
+        tally.saw_if(has_moved(before, after, LINKS_TOPIC), event);
     }
 
     fn count_rewind(&mut self, side: Side, at: TopicPartition, to: RewindTo, state: Option<LinkState>) {
         let tree = &self.trees[&at];
         let had_records = tree.batches.iter().any(|batch| batch.is_committed[side]);
-        let scene = match to {
+        let event = match to {
             RewindTo::End(_) if state != Some(LinkState::Resyncing) => return,
-            RewindTo::End(_) => Scene::ResyncRewoundToDivergence,
-            RewindTo::Empty(_) if !had_records => Scene::MirrorBeganAboveZero,
-            RewindTo::Empty(_) if tree.is_compacted => Scene::CompactedLogCopiedAnew,
-            RewindTo::Empty(_) => Scene::LinkOvertaken,
+            RewindTo::End(_) => Sometimes::ResyncRewoundToDivergence,
+            RewindTo::Empty(_) if !had_records => Sometimes::MirrorBeganAboveZero,
+            RewindTo::Empty(_) if tree.is_compacted => Sometimes::CompactedLogCopiedAnew,
+            RewindTo::Empty(_) => Sometimes::LinkOvertaken,
         };
-        self.tally.saw(scene);
+        self.tally.sometimes(event);
     }
 
     /// The acknowledgement of a batch is leaving a broker.
@@ -211,9 +226,8 @@ impl LinkLaws {
             let what = format!("{at}: {values:?} were acknowledged at offset {base}, and are not stored there");
             return Err(Law::SwitchoverLosesNothing.broken(what));
         };
-        self.tally.acked += 1;
-        self.tally.saw_if(side != self.owners.owner(), Scene::BothClustersWrote);
-        self.tally.saw_if(tree.batches[number].writer != side, Scene::RetryStoredOnceAcrossSwitch);
+        self.tally.saw_if(side != self.owners.owner(), Sometimes::BothClustersWrote);
+        self.tally.saw_if(tree.batches[number].writer != side, Sometimes::RetryStoredOnceAcrossSwitch);
         self.acknowledged.insert((at, number), self.owners.promise(side, now, now));
         Ok(())
     }
@@ -228,7 +242,7 @@ impl LinkLaws {
 
     /// A pipeline has heard that its transaction is committed, in answer to a request that it sent at `asked_at`.
     pub(super) fn commit_acknowledged(&mut self, side: Side, number: u64, asked_at: Millis, now: Millis) {
-        self.tally.commits += 1;
+        self.tally.sometimes(Sometimes::TransactionCommitted);
         self.transactions.acknowledged.insert(number, self.owners.promise(side, asked_at, now));
     }
 
@@ -246,15 +260,17 @@ impl LinkLaws {
     }
 
     /// The last batch of the history that the owner's leader has.
-    fn tip(&self, worlds: &[World; 2], at: TopicPartition) -> Option<usize> {
+    fn tip(&self, worlds: &[Cluster; 2], at: TopicPartition) -> Option<usize> {
         let leader = worlds[self.owner()].quorum.image.topics.partition(at)?.leader?;
         self.trees.get(&at)?.tip(self.owner(), leader)
     }
 
     /// Describes a transaction that is open at one of the owner's replicas, if there is any.
-    pub(super) fn open_transaction(&self, worlds: &[World; 2]) -> Option<String> {
-        let processes = worlds[self.owner()].nodes.values().filter_map(|node| node.process.as_ref());
-        let mut replicas = processes.flat_map(|process| self.trees.keys().filter_map(move |at| process.partition(*at)));
+    pub(super) fn open_transaction(&self, worlds: &[Cluster; 2]) -> Option<String> {
+        let mut replicas = worlds[self.owner()].nodes.values().flat_map(|node| {
+            let sound = self.trees.keys().filter(|at| !node.damaged.contains(at));
+            sound.filter_map(|at| node.process.as_ref()?.partition(*at))
+        });
         replicas.find_map(|partition| {
             let (at, replica) = (partition.at(), partition.replica());
             match logs::open_in(partition.log()) {
@@ -267,9 +283,9 @@ impl LinkLaws {
     }
 
     /// Everything has healed, and all logs end at the same offsets.
-    pub(super) fn judge(&mut self, worlds: &[World; 2]) -> Result<(), String> {
+    pub(super) fn judge(&mut self, worlds: &[Cluster; 2]) -> Result<(), String> {
         let (mut surviving, mut lost, mut input) = (Surviving::default(), Vec::new(), Vec::new());
-        for (at, topic) in partitions_in(&worlds[self.owner()].quorum.image) {
+        for (at, topic) in linked_partitions(&worlds[self.owner()].quorum.image) {
             let tree = &self.trees[&at];
             let history: BTreeSet<usize> = tree.back_from(self.tip(worlds, at)).collect();
             let batches = || history.iter().map(|number| &tree.batches[*number]);
@@ -284,7 +300,7 @@ impl LinkLaws {
                 lost.push((*promise, format!("{:?} in {at}", tree.batches[*number].values)));
             }
         }
-        self.tally.saw_if(!lost.is_empty(), Scene::AcknowledgedRecordsLost);
+        self.tally.saw_if(!lost.is_empty(), Sometimes::AcknowledgedRecordsLost);
         let whole = self.transactions.judge_wholeness(&surviving)?;
         self.transactions.judge_pipelines(&whole, &input)?;
         lost.extend(self.transactions.lost(&whole, &mut self.tally));
@@ -298,7 +314,7 @@ impl LinkLaws {
     fn judge_replicas(
         &self,
         side: Side,
-        worlds: &[World; 2],
+        worlds: &[Cluster; 2],
         at: TopicPartition,
         history: &BTreeSet<usize>,
     ) -> Result<(), String> {
@@ -314,7 +330,8 @@ impl LinkLaws {
             let what = || format!("{at}: the log of broker {id} of {side} begins at {}", log.start_offset());
             holds(Law::MirrorIsAPrefix, is_trimmed || log.start_offset() == 0, what)?;
             // A rewind cannot bring back a value that compaction has removed for the sake of a rewound record.
-            if tree.is_compacted && !self.rewound_unheld.contains(&at) {
+            if tree.is_compacted && !self.rewound_unheld.contains(&at) && !worlds[side].nodes[&id].damaged.contains(&at)
+            {
                 let committed = history.iter().map(|number| &tree.batches[*number].bytes);
                 judge_table(at, id, committed, log, log.end_offset()).map_err(|text| format!("{text}, in {side}"))?;
             }

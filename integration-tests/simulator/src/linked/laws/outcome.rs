@@ -6,7 +6,8 @@
 use super::logs::{Tree, Written};
 use super::owners::Promise;
 use crate::laws::{Law, holds};
-use crate::linked::scenes::{LinkTally, Scene};
+use crate::sometimes::Sometimes;
+use crate::tally::Tally;
 use protocol::ids::TopicPartition;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -98,14 +99,14 @@ impl Transactions {
     }
 
     /// The acknowledged commits that have not survived.
-    pub(super) fn lost(&self, whole: &BTreeSet<u64>, tally: &mut LinkTally) -> Vec<(Promise, String)> {
+    pub(super) fn lost(&self, whole: &BTreeSet<u64>, tally: &mut Tally) -> Vec<(Promise, String)> {
         let mut lost = Vec::new();
         for (number, promise) in self.acknowledged.iter().filter(|(number, _)| !whole.contains(*number)) {
             let Transaction { pipeline, inputs, .. } = &self.all[number];
             let repeats = |other: &Transaction| {
                 other.pipeline == *pipeline && other.inputs.iter().any(|input| inputs.contains(input))
             };
-            tally.saw_if(whole.iter().any(|other| repeats(&self.all[other])), Scene::PipelineRepeatedLostWork);
+            tally.saw_if(whole.iter().any(|other| repeats(&self.all[other])), Sometimes::PipelineRepeatedLostWork);
             lost.push((*promise, format!("the commit of transaction {number}")));
         }
         lost
@@ -116,7 +117,7 @@ impl Transactions {
         &self,
         trees: impl Iterator<Item = &'a Tree>,
         whole: &BTreeSet<u64>,
-        tally: &mut LinkTally,
+        tally: &mut Tally,
     ) {
         let mut copied = BTreeMap::<u64, BTreeSet<bool>>::new();
         for tree in trees {
@@ -129,6 +130,6 @@ impl Transactions {
                 }
             }
         }
-        copied.values().for_each(|kinds| tally.saw_if(kinds.len() == 2, Scene::TornCommitAborted));
+        copied.values().for_each(|kinds| tally.saw_if(kinds.len() == 2, Sometimes::TornCommitAborted));
     }
 }

@@ -6,9 +6,9 @@
 use super::logs::{read, values_in};
 use crate::laws::{Law, holds};
 use crate::linked::Side;
-use crate::linked::scenes::{LinkTally, Scene};
 use crate::node::{Node, ROOT};
-use crate::process::Process;
+use crate::sometimes::Sometimes;
+use crate::tally::Tally;
 use bytes::Bytes;
 use log::{Log, LogConfig};
 use protocol::batch::{Header, batches};
@@ -17,14 +17,15 @@ use protocol::metadata::links::{Rewind, RewindTo};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
+use uuid::Uuid;
 
 /// A record: its leader epoch, offset and value.
 type Name = (Option<u32>, u64, u64);
 
 #[derive(Debug, Default)]
 pub(super) struct Rewinds {
-    /// The records that a replica has to keep aside, by the number of the rewind.
-    owed: BTreeMap<(Side, BrokerId, TopicPartition, u32), Vec<Name>>,
+    /// The records that a replica has to keep aside, by its data directory and the number of the rewind.
+    owed: BTreeMap<(Uuid, TopicPartition, u32), Vec<Name>>,
     /// How many rewinds were ordered since each replica last ran.
     missed: BTreeMap<(Side, BrokerId, TopicPartition), u32>,
 }
@@ -35,22 +36,21 @@ fn names(header: &Header, batch: &Bytes) -> Vec<Name> {
 
 impl Rewinds {
     /// The controllers have ordered a rewind of a replica on this machine.
-    pub(super) fn ordered(&mut self, side: Side, node: &Node, at: TopicPartition, tally: &mut LinkTally) {
+    pub(super) fn ordered(&mut self, side: Side, node: &Node, at: TopicPartition, tally: &mut Tally) {
         if node.process.is_none() {
             let missed = self.missed.entry((side, node.id, at)).or_default();
             *missed += 1;
-            tally.saw(if *missed == 1 { Scene::ReplicaMissedRewind } else { Scene::ReplicaMissedTwoRewinds });
+            tally.sometimes(if *missed == 1 {
+                Sometimes::ReplicaMissedRewind
+            } else {
+                Sometimes::ReplicaMissedTwoRewinds
+            });
         }
     }
 
     /// Notes what a running replica would lose by the latest rewind, unless its broker has heard of that already.
-    pub(super) fn look(
-        &mut self,
-        side: Side,
-        process: &Process,
-        at: TopicPartition,
-        rewind: Rewind,
-    ) -> Result<(), String> {
+    pub(super) fn look(&mut self, side: Side, node: &Node, at: TopicPartition, rewind: Rewind) -> Result<(), String> {
+        let Some(process) = node.process.as_ref().filter(|_| !node.damaged.contains(&at)) else { return Ok(()) };
         let (id, Some(partition)) = (process.who().id, process.partition(at)) else { return Ok(()) };
         self.missed.remove(&(side, id, at));
         let known = process.image().links.foreign_log(at).rewind.map_or(0, |known| known.number);
@@ -65,16 +65,17 @@ impl Rewinds {
         // A power failure may take the rest before the rewind does.
         let upto = partition.replica().high_watermark().min(log.durable_end());
         let owed = read(log, from, upto)?.iter().flat_map(|(header, batch)| names(header, batch)).collect();
-        self.owed.insert((side, id, at, rewind.number), owed);
+        self.owed.insert((node.directory, at, rewind.number), owed);
         Ok(())
     }
 
     /// Checks a machine's strays, as they would be after a power failure.
-    pub(super) fn judge(&self, side: Side, node: &Node, tally: &mut LinkTally) -> Result<(), String> {
-        let here =
-            self.owed.iter().filter(|((there, id, ..), owed)| (*there, *id) == (side, node.id) && !owed.is_empty());
-        let mut aside = None;
-        for ((_, id, at, number), owed) in here {
+    pub(super) fn judge(&self, side: Side, node: &Node, tally: &mut Tally) -> Result<(), String> {
+        let here = self.owed.iter().filter(|((directory, at, _), owed)| {
+            *directory == node.directory && !owed.is_empty() && !node.damaged.contains(at)
+        });
+        let (id, mut aside) = (node.id, None);
+        for ((_, at, number), owed) in here {
             let aside = aside.get_or_insert_with(|| strays(node));
             let missing: Vec<_> = owed.iter().filter(|name| !aside.contains(*name)).collect();
             let what = || {
@@ -84,7 +85,7 @@ impl Rewinds {
                 )
             };
             holds(Law::RewoundRecordsAreKept, missing.is_empty(), what)?;
-            tally.saw(Scene::RewoundRecordsFoundAside);
+            tally.sometimes(Sometimes::RewoundRecordsFoundAside);
         }
         Ok(())
     }

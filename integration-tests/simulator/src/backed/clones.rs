@@ -1,0 +1,61 @@
+//! A clone: a copy of all machines of a cluster starts beside it, takes other writes, and backs up into the same history.
+//!
+//! One of the two has to halt. The operator then shuts the clone down and takes the history over, and every cut of the original has to
+//! have its own records. The copy is made by running the plan once more, which gives the same disks and metadata.
+
+use super::cluster::Backed;
+use crate::draw::stream;
+use crate::laws::Law;
+use crate::simulation::Simulation;
+use crate::sometimes::Sometimes;
+use crate::trace::{Detail, Trace};
+
+impl Simulation {
+    /// Clones one of the clusters whose plan asks for it.
+    pub(crate) fn start_clone(&mut self) -> Result<(), String> {
+        let mut rng = stream(self.plan.seed, "clone");
+        let Some(original) = rng.shuffled(&self.backups(|plan| plan.starts_clone)).pop() else { return Ok(()) };
+        let mut again = Self::new(self.plan.clone(), Detail::None);
+        again.run_until_healed()?;
+        let (clone, trace) = (self.clusters().count(), Trace::new("clone", self.detail));
+        self.unlinked.push(again.shut_down().swap_remove(original));
+        let (objects, run) = (self.backed(original).bucket.objects.clone(), self.backed(clone));
+        (run.bucket.objects, run.world.trace, run.laws.is_copy) = (objects, trace, true);
+        (run.rng, run.world.rng) = (stream(rng.number(), "run"), stream(rng.number(), "world"));
+        run.tasks.reseed(stream(rng.number(), "tasks"));
+        for place in [clone, original] {
+            let run = self.backed(place);
+            (run.is_quiet, run.laws.cuts.is_shared) = (false, true);
+            run.start_producers();
+            // If the original was stopped for the copy, the clone may be the faster one.
+            if place == clone || rng.chance(50) {
+                run.world.healed_at = run.world.now;
+                let brokers: Vec<_> = run.world.nodes.keys().copied().collect();
+                brokers.into_iter().try_for_each(|id| run.world.kill(id, false))?;
+            }
+        }
+        self.wait_for(Law::CutsResume, |all| {
+            let is_noticed = all.backed(original).has_halted() || all.backed(clone).has_halted();
+            (!is_noticed).then(|| "neither the cluster nor its clone has halted".to_owned())
+        })?;
+        self.tally.sometimes(Sometimes::CloneNoticed);
+        self.unlinked.pop().iter_mut().for_each(|clone| clone.report_to(&mut self.tally));
+        let since = self.now;
+        self.wait_for(Law::CutsResume, |all| {
+            let run = all.backed(original);
+            if run.has_halted() {
+                run.start_backup(true);
+            }
+            (!run.laws.has_cut_since(since)).then(|| format!("no cut follows the clone: {:?}", run.operator.report))
+        })?;
+        self.finish_backups()
+    }
+}
+
+impl Backed {
+    fn has_halted(&self) -> bool {
+        let term = self.image().backup.term().map(|term| term.number);
+        let report = self.operator.report.iter().filter(|report| Some(report.term) == term);
+        report.flat_map(|report| &report.problems).any(|problem| problem.kind == backup::HALTED)
+    }
+}
