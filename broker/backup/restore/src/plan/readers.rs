@@ -1,12 +1,14 @@
 //! Compares who may read a restored topic with who may read its original.
 //!
 //! A plan that gives a topic more readers is refused, unless the operator accepts that. What an operator has allowed on the original's
-//! own name since the cut only gets a warning.
+//! own name since the cut only gets a warning, as long as the cluster can tell that it was not meant for another topic of that name.
 
 use access::{Acl, Acls, Authorizer, ResourceType};
 use protocol::cluster_id::kafka_form;
 use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::TopicId;
 use protocol::metadata::configs::{ALLOW_WITHOUT_ACL, AUTHORIZATION, SUPER_USERS};
+use protocol::metadata::image::MetadataImage;
 use protocol::rpc::access as convert;
 use protocol::rpc::pb::backup::v1::RestoreBackupRequest;
 
@@ -29,6 +31,13 @@ fn authorizer(settings: &Values, acls: Acls) -> Result<Authorizer, ApiError> {
     })
 }
 
+/// Whether today's ACLs on `name` are those of the topic `id`: it has that name, or is deleted and has no known namesake.
+fn keeps_name(image: &MetadataImage, id: TopicId, name: &str) -> bool {
+    let mut others = image.topics.iter().filter(|other| other.id != id && !image.backup.is_restoring(other.id));
+    let original = image.topics.get(id).filter(|original| original.name == name);
+    original.is_some_and(|original| original.is_live() || others.all(|other| other.name != name))
+}
+
 pub(super) fn check(draft: &mut Draft<'_>, found: &Found, request: &RestoreBackupRequest) -> Result<(), ApiError> {
     let (state, mut acls) = (&found.chosen.state, draft.image.access.authorizer.acls.clone());
     let stored: Vec<Acl> = state.catalog().acls.iter().map(convert::acl).collect::<Result<_, _>>().map_err(damaged)?;
@@ -39,7 +48,7 @@ pub(super) fn check(draft: &mut Draft<'_>, found: &Found, request: &RestoreBacku
         (authorizer(&of_cluster(state.catalog()), stored.iter().collect())?, authorizer(&draft.settings, acls)?);
     let is_same_cluster =
         found.is_own || found.archive.history().cluster_id == kafka_form(draft.image.cluster.cluster_id);
-    for (topic, name) in found.names.iter().filter_map(|(id, name)| Some((state.topic(*id)?, name))) {
+    for (id, topic, name) in found.names.iter().filter_map(|(id, name)| Some((*id, state.topic(*id)?, name))) {
         let former = &topic.name;
         let is_restricted = topic.has_suspended_rights || (is_same_cluster && draft.image.has_suspended_rights(former));
         if is_restricted && !request.allow_wider_access {
@@ -65,7 +74,8 @@ pub(super) fn check(draft: &mut Draft<'_>, found: &Found, request: &RestoreBacku
             continue;
         }
         let lacks_acls = after.allows_without_acl && !after.acls.covers(ResourceType::Topic, name);
-        let is_granted_since = is_same_cluster && !is_wider_by_name && !lacks_acls;
+        let is_granted_since =
+            is_same_cluster && !is_wider_by_name && !lacks_acls && keeps_name(draft.image, id, former);
         if !is_granted_since && !request.allow_wider_access {
             let or_restore = if lacks_acls && name == former { " restore them with --acls," } else { "" };
             let limit = format!(

@@ -1,13 +1,16 @@
 //! Restores of users, ACLs, quotas, configs and groups.
 
 use access::Principal;
-use archive::testing::partition;
+use archive::Archive;
+use archive::testing::{TestHost, block_on, keys, partition};
+use protocol::cluster_id::kafka_form;
 use protocol::error::ErrorCode;
 use protocol::metadata::names::OFFSETS_TOPIC;
-use protocol::metadata::record::{ConfigResource, Fact};
+use protocol::metadata::record::{ConfigResource, Fact, TopicDeleted};
 use protocol::rpc::access as rights;
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::admin::v1 as wire;
+use protocol::rpc::pb::archive::v1::History;
 use protocol::rpc::pb::archivist::v1::GroupNow;
 use protocol::rpc::pb::backup::v1::{ConfigChoice, RestoreBackupRequest, RestoreBackupResponse};
 use protocol::rpc::pb::cuts::v1::CommittedOffset;
@@ -95,6 +98,27 @@ fn a_topic_that_was_closed_is_not_restored_as_an_open_one() {
     world.site.0.lock().apply(Fact::AccessChanged(access::Change::AclAdded(rights::acl(&acl("eve")).unwrap())));
     assert_eq!(world.refusal(&topic("orders", "")).code, ErrorCode::RefusedBySafetyRule);
     assert!(warns(&world.restore(&accepting).unwrap(), "User:eve may read orders"));
+}
+
+#[test]
+fn a_restored_topic_does_not_get_the_readers_of_a_namesake() {
+    let mut world = World::new(3);
+    world.back_up_settings(&PERMISSIVE[..2]);
+    world.round();
+    let cluster_id = kafka_form(world.image().cluster.cluster_id);
+    let history = History { cluster_id, ..world.scribe.archive.history().clone() };
+    world.scribe.store.remove(&format!("{}/history", world.scribe.archive.id()));
+    block_on(Archive::create(world.scribe.store.clone(), keys(1), TestHost::new(3), history, true)).unwrap();
+    PERMISSIVE[..2].iter().for_each(|(key, value)| world.site.0.lock().set(CLUSTER, key, value));
+    world.site.0.lock().apply(Fact::AccessChanged(access::Change::AclAdded(rights::acl(&acl("eve")).unwrap())));
+    let create_and_delete = |topic| {
+        world.site.0.lock().create(topic, "orders", 2);
+        world.site.0.lock().apply(Fact::TopicDeleted(TopicDeleted { topic, at_ms: 0 }));
+    };
+    create_and_delete(id(1));
+    assert!(warns(&world.plan(&topic("orders", "")).unwrap().response(), "User:eve may read orders"));
+    create_and_delete(id(2));
+    assert!(world.refusal(&topic("orders", "")).message.contains("User:eve may read orders"));
 }
 
 #[test]
