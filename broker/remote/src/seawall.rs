@@ -1,6 +1,7 @@
 //! One exchange of `link.v1` with a Seawall peer. Any of its brokers answers, so a second one is asked while the first is silent, and
 //! the first answer counts. Both requests of `link.v1` may be repeated.
 
+use crate::config::PeerConfig;
 use crate::errors::{about, quoted, refused};
 use crate::limits::{ASK_ANOTHER, ASK_ATTEMPTS_MAX, ASK_SILENCE};
 use crate::payload;
@@ -10,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use kafka::messages::LinkRequest;
 use prost::Message;
 use protocol::error::{ApiError, ErrorCode, Next};
-use protocol::rpc::pb::link::v1::{PeerRequest, PeerResponse, peer_request, peer_response};
+use protocol::rpc::pb::link::v1::{Authorization, PeerRequest, PeerResponse, peer_request, peer_response};
 use tokio::time::{Instant, timeout};
 
 /// How asking one broker has failed.
@@ -27,7 +28,7 @@ pub(crate) async fn ask(pool: &Pool, request: &PeerRequest) -> Result<PeerRespon
     let (began, mut attempts) = (Instant::now(), 1);
     loop {
         match timeout(ASK_ANOTHER, asking.next()).await {
-            Ok(Some(Ok(response))) => return Ok(response),
+            Ok(Some(Ok(response))) => return Ok(with_authorization(&pool.peer.config, response)),
             Ok(Some(Err(Failure::Final(error)))) => return Err(error),
             Ok(Some(Err(Failure::OfBroker(error))))
                 if (asking.is_empty() && attempts == ASK_ATTEMPTS_MAX) || began.elapsed() >= ASK_SILENCE =>
@@ -41,6 +42,20 @@ pub(crate) async fn ask(pool: &Pool, request: &PeerRequest) -> Result<PeerRespon
             asking.push(ask_one(pool, request, &sent));
         }
     }
+}
+
+/// Release 0.3 does not say whether it enforces ACLs. It counts as open if it lists none and lets an anonymous caller link to it.
+fn with_authorization(config: &PeerConfig, mut response: PeerResponse) -> PeerResponse {
+    let is_anonymous = config.login.is_none() && config.tls.as_ref().is_none_or(|tls| tls.pair.is_none());
+    if is_anonymous
+        && let Some(peer_response::Response::Inspect(inspected)) = &mut response.response
+        && let Some(catalog) = &mut inspected.catalog
+        && catalog.authorization() == Authorization::Unspecified
+        && catalog.acls.is_empty()
+    {
+        catalog.set_authorization(Authorization::Off);
+    }
+    response
 }
 
 async fn ask_one(pool: &Pool, request: &PeerRequest, sent: &LinkRequest) -> Result<PeerResponse, Failure> {
