@@ -63,7 +63,8 @@ impl Topics for ImageTopics {
     fn is_visible(&self, name: &str, viewer: &Viewer) -> bool {
         const SUBSCRIBING: Permission = of("ConsumerGroupHeartbeat");
         let asker = Requester { principal: &viewer.principal, address: viewer.address };
-        self.0.access.authorizer.permits(asker, SUBSCRIBING, ResourceType::Topic, name).is_allowed()
+        let authorizer = self.0.authorizer_for(Some(asker.principal), ResourceType::Topic, name);
+        authorizer.permits(asker, SUBSCRIBING, ResourceType::Topic, name).is_allowed()
     }
 
     fn is_address_relevant(&self, address: IpAddr) -> bool {
@@ -71,7 +72,7 @@ impl Topics for ImageTopics {
     }
 
     fn visibility_version(&self) -> u64 {
-        self.0.access.authorizer.fingerprint()
+        self.0.rights_fingerprint()
     }
 
     fn version(&self) -> u64 {
@@ -96,7 +97,23 @@ impl Topics for ImageTopics {
 mod tests {
     use super::*;
     use engine::testing::led_by;
+    use protocol::metadata::draft::Fold;
+    use protocol::metadata::links::{Link, Patterns};
     use protocol::metadata::names::OFFSETS_TOPIC;
+    use protocol::metadata::record::Fact;
+
+    #[test]
+    fn patterns_find_no_topic_by_a_right_that_a_link_suspends() {
+        let mut image = led_by(BrokerId(1), 1);
+        image.access.authorizer.is_open = true;
+        let before = ImageTopics(Arc::new(image.clone()));
+        let mut link = Link { name: "dr".to_owned(), turn: 1, step: 1, ..Link::default() };
+        (link.terms.topics, link.access.suspended.is_open) = (Patterns(vec!["wages".to_owned()]), true);
+        image.fold(&Fact::LinkSet(link));
+        let after = ImageTopics(Arc::new(image));
+        assert_eq!([&before, &after].map(|topics| topics.is_visible("wages", &Viewer::default())), [true, false]);
+        assert_ne!(before.visibility_version(), after.visibility_version());
+    }
 
     #[test]
     fn patterns_find_internal_topics_once_every_coordinator_does() {

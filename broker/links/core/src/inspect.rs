@@ -1,7 +1,7 @@
 //! Checks a link before it is created: the source says what it would give, and the mirror judges what it could take. Neither changes
 //! anything.
 
-use crate::catalog::findings::{Findings, NAME_CLASH, shown};
+use crate::catalog::findings::{Findings, Kind, NAME_CLASH, shown};
 use crate::catalog::rights::{Comparison, Seen};
 use crate::catalog::{self, Reader, topics};
 use crate::limits::{FINDINGS_LISTED_MAX, MIRROR_PARTITIONS_MAX, PEER_GAPS_MAX};
@@ -10,7 +10,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::limits::{LINKS_MAX, PEER_CLUSTER_BYTES_MAX};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{PeerKind, Terms};
+use protocol::metadata::links::{Link, PeerKind, Terms};
 use protocol::metadata::record::ConfigResource;
 use protocol::rpc::links;
 use protocol::rpc::pb::admin::v1::{LinkTerms, MirrorAccess};
@@ -88,17 +88,26 @@ pub fn answer(
     if let Some(offer) = &request.offer {
         // Without its end of the link, this cluster copies nothing.
         let link = image.links.by_name(&request.name);
-        let gaps = link.map_or_else(Vec::new, |link| added_access(image, &link.terms, &terms, offer));
+        let gaps = link.map_or_else(Vec::new, |link| added_access(image, link, &terms, offer));
         return Ok(InspectResponse { gaps, has_judged_offer: true, ..response });
     }
     let gaps = beside_others(image, &request.name, &terms, "the source");
     Ok(InspectResponse { catalog: Some(catalog::of_image(image, &terms, None, reader)), gaps, ..response })
 }
 
-/// Where this mirror's ACLs would allow more than the owner's `catalog`, among the resources that `new` selects and `old` does not.
-pub(crate) fn added_access(image: &MetadataImage, old: &Terms, new: &Terms, catalog: &Catalog) -> Vec<Gap> {
+/// Where this mirror's ACLs would allow more than the owner's `catalog`, among the resources that `new` selects and `link` does not.
+pub(crate) fn added_access(image: &MetadataImage, link: &Link, new: &Terms, catalog: &Catalog) -> Vec<Gap> {
     let (terms, mut findings) = (catalog::without_own_topics(image, new), Findings::default());
-    Comparison::new(image, &terms, catalog, &mut findings).note_excess_beyond(old);
+    Comparison::new(image, &terms, catalog, &mut findings).note_excess_beyond(&link.terms);
+    let accepted = &link.access.accepted;
+    let is_accepted = if image.access.authorizer.is_open {
+        accepted.is_open
+    } else {
+        accepted.allows_without_acl && catalog.acls_missing.is_empty()
+    };
+    if is_accepted || !link.access.is_guarded {
+        findings.remove(Kind::Uncompared);
+    }
     findings.gaps(false).into_iter().filter(|gap| gap.is_blocking).collect()
 }
 

@@ -41,7 +41,7 @@ pub(crate) fn check(image: &MetadataImage, link: &Link, next: &Link, answer: &In
         (true, _) => {
             return Err(unchecked(ApiError::new(ErrorCode::UnsupportedVersion, "the mirror runs an older release")));
         }
-        (false, Some(catalog)) => inspect::added_access(image, &link.terms, &next.terms, catalog),
+        (false, Some(catalog)) => inspect::added_access(image, link, &next.terms, catalog),
         (false, None) => {
             return Err(unchecked(ApiError::new(ErrorCode::PeerRefused, "the owner has not listed its ACLs")));
         }

@@ -6,7 +6,7 @@
 use super::{Link, Terms};
 use crate::limits::LINK_WIDER_ACLS_MAX;
 use crate::metadata::image::MetadataImage;
-use access::{Acl, Acls, Authorizer, Principal, ResourceType};
+use access::{Acl, Acls, Authorizer, CLUSTER, Operation, Principal, Requester, ResourceType};
 use std::borrow::Cow;
 
 /// Settings and ACLs by which a cluster may allow more than the owner of a link.
@@ -40,11 +40,12 @@ impl WiderRights {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct LinkAccess {
-    /// False after `--allow-wider-access`, and in a link of release 0.3: what the next comparison finds is accepted.
+    /// False in a link of release 0.3, and after a mirror has created or widened one with `--allow-wider-access`: what the next
+    /// comparison finds is accepted.
     pub is_guarded: bool,
     pub accepted: WiderRights,
     pub suspended: WiderRights,
-    /// The cluster was fenced, and copies no records until it has the ACLs that the owner has changed meanwhile.
+    /// No records are copied, because the owner's ACLs are missing: the cluster was fenced, or keeps a topic that the owner has excluded.
     pub awaits_acls: bool,
 }
 
@@ -60,7 +61,22 @@ impl Terms {
     }
 }
 
+/// Whether an ACL singles the user out as an administrator or as a peer's login. A link restricts neither.
+fn is_exempt(here: &Authorizer, user: &Principal) -> bool {
+    let may = |principal: &Principal, operation| {
+        here.acls.decide(Requester { principal, address: None }, operation, ResourceType::Cluster, CLUSTER).is_allowed()
+    };
+    [Operation::Alter, Operation::ClusterAction].into_iter().any(|to| may(user, to) && !may(&Principal::everyone(), to))
+}
+
 impl MetadataImage {
+    /// Changes with the cluster's authorizer, and with what links suspend of it.
+    pub fn rights_fingerprint(&self) -> u64 {
+        let here = &self.access.authorizer;
+        let suspending = self.links.iter().filter(|link| link.access.suspended.occur_in(here));
+        suspending.fold(here.fingerprint(), |sum, link| sum.rotate_left(17) ^ link.id.0.as_u64_pair().1 ^ link.step)
+    }
+
     /// Whether a link suspends rights on the topic of this name.
     pub fn has_suspended_rights(&self, topic: &str) -> bool {
         self.links.selecting(topic).is_some_and(|link| link.access.suspended.occur_in(&self.access.authorizer))
@@ -77,7 +93,8 @@ impl MetadataImage {
             resource == ResourceType::Topic
                 && self.topics.by_name(name).is_some_and(|topic| self.links.of_topic(topic.id).is_none())
         };
-        let Some(link) = self.links.iter().find(restricts).filter(|_| !is_local_topic()) else {
+        let applies = || !is_local_topic() && !user.is_some_and(|user| is_exempt(here, user));
+        let Some(link) = self.links.iter().find(restricts).filter(|_| applies()) else {
             return Cow::Borrowed(here);
         };
         let (suspended, mut narrowed) = (&link.access.suspended, here.clone());

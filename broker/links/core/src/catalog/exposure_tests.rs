@@ -104,7 +104,7 @@ fn follow_checking(mirror: &mut Cluster, catalog: &pb::Catalog, check: impl Fn(&
 fn guard(mirror: &mut Cluster, catalog: &pb::Catalog) -> LinkAccess {
     let mut link = mirror.link();
     link.access.is_guarded = true;
-    let access = suspension::compared(&mirror.image, &link, catalog, &link.terms);
+    let access = suspension::decide(&mirror.image, &link, catalog, &link.terms, &mut None);
     mirror.apply(Fact::LinkSet(Link { access: access.clone(), step: link.step + 1, ..link }));
     access
 }
@@ -245,4 +245,68 @@ fn an_old_copy_does_not_get_the_readers_of_its_namesake() {
     assert!(has(&followed, "link-acl-skipped") && !reads(&mirror, "bob", "shop.a"));
     mirror.follow(&source.catalog(), 0);
     assert!(reads(&mirror, "bob", "shop.a"), "the copy has been replaced");
+}
+
+#[test]
+fn removing_a_suspended_acl_does_not_open_a_topic() {
+    let (mut source, mut mirror) = permissive_pair();
+    source.add_acls(&["allow root all topic shop.a"]);
+    mirror.add_acls(&["allow eve read topic *"]);
+    guard(&mut mirror, &source.catalog());
+    mirror.follow(&source.catalog(), 0);
+    revoke(&mut mirror, "allow eve read topic *");
+    assert!(!reads(&mirror, "guest", "shop.a"));
+}
+
+#[test]
+fn a_suspension_lasts_until_the_acls_have_followed() {
+    for acls in [&[][..], &["allow eve read topic shop.a"]] {
+        let (mut source, mut mirror) = permissive_pair();
+        source.add_acls(&["allow root all topic shop.a"]);
+        let old = pb::Catalog { hash: 0, authorization: 0, acls: Vec::new(), ..source.catalog() };
+        mirror.follow(&old, 0);
+        mirror.add_acls(acls);
+        guard(&mut mirror, &old);
+        if !acls.is_empty() {
+            source.add_acls(&["allow ann read topic shop.a"]);
+        }
+        guard(&mut mirror, &source.catalog());
+        assert!(!reads(&mirror, "eve", "shop.a"), "{acls:?}");
+        mirror.follow(&source.catalog(), 0);
+        guard(&mut mirror, &source.catalog());
+        assert!(!reads(&mirror, "eve", "shop.a") && reads(&mirror, "eve", "shop.b"));
+    }
+}
+
+#[test]
+fn a_wide_acl_does_not_open_a_copy_that_the_source_no_longer_lists() {
+    let (mut source, mut mirror) = permissive_pair();
+    let bare = source.catalog();
+    source.add_acls(&["allow ann read topic shop.a"]);
+    mirror.follow(&source.catalog(), 0);
+    let catalog = pb::Catalog { topics: bare.topics[1..].to_vec(), ..bare };
+    mirror.follow(&catalog, 0);
+    mirror.add_acls(&["allow eve read topic *"]);
+    guard(&mut mirror, &catalog);
+    assert!(!reads(&mirror, "eve", "shop.a"));
+}
+
+#[test]
+fn an_acl_that_is_added_while_kafka_lists_no_acls_or_topics_is_suspended() {
+    let (mut source, mut mirror) = permissive_pair();
+    mirror.take_peer_for_kafka();
+    source.add_acls(&["allow ann read topic shop.a"]);
+    mirror.follow(&source.catalog(), 0);
+    guard(&mut mirror, &source.catalog());
+    let (link, mut known) = (mirror.link(), None);
+    suspension::decide(&mirror.image, &link, &source.catalog(), &link.terms, &mut known);
+    let added = ["allow eve read topic *", "allow eve read topic shop.a"];
+    mirror.add_acls(&added);
+    let silent = pb::Catalog { acls: Vec::new(), acls_missing: "no answer".to_owned(), ..source.catalog() };
+    for catalog in [silent, pb::Catalog::default()] {
+        let suspended =
+            |mut known| suspension::decide(&mirror.image, &link, &catalog, &link.terms, &mut known).suspended.acls;
+        assert_eq!(suspended(known.clone()), added.map(acl));
+        assert_eq!(suspended(None), [acl(added[0])]);
+    }
 }

@@ -128,6 +128,10 @@ impl Findings {
         }
     }
 
+    pub(crate) fn remove(&mut self, kind: Kind) {
+        self.0.remove(&kind);
+    }
+
     /// One problem for each kind.
     pub(crate) fn problems(&self) -> Vec<LinkProblem> {
         let problem = |(kind, found): (&Kind, &OfKind)| {

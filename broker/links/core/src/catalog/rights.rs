@@ -236,10 +236,23 @@ impl<'a> Comparison<'a> {
         self.acl_difference(&mut BTreeSet::new());
     }
 
-    /// The ACLs that will still allow more than the source when all changes have been made, and whether those add denials.
+    /// The ACLs that will still allow more than the source when all changes have been made, and whether those take rights away.
     pub(super) fn wider_acls(mut self) -> (BTreeSet<Acl>, bool) {
-        let (add, _) = self.acl_difference(&mut BTreeSet::new());
-        (self.wider, add.iter().any(|acl| acl.effect == Effect::Deny))
+        let (add, remove) = self.acl_difference(&mut BTreeSet::new());
+        (self.wider, takes_rights_away(&add, &remove))
+    }
+
+    /// This cluster's permissions on the link's resources that the catalog does not give, except those of administrators.
+    pub(super) fn own_permissions(mut self) -> Vec<Acl> {
+        let listed = self.listed_acls();
+        let is_own = |acl: &Acl| {
+            let (fit, taken) = acls::narrow(self.terms, acl);
+            (fit == Fit::Inexact || taken.iter().any(|part| !listed.contains(part)))
+                && !self.catalog.acls.contains(&wire::Acl::from(acl))
+        };
+        let permits = |acl: &Acl| acl.effect == Effect::Allow && acl.pattern.resource != ResourceType::User;
+        let here = self.image.access.authorizer.acls.iter();
+        here.filter(|acl| permits(acl) && !self.is_protected(acl) && is_own(acl)).collect()
     }
 
     /// The ACLs to add, and those to remove.
@@ -268,7 +281,14 @@ impl<'a> Comparison<'a> {
         self.withhold_from_old_copies(&mut add);
         let mut remove = surplus(seen, listed.clone(), local.into_iter(), is_complete);
         remove.retain(|acl| !self.protects_unlisted(acl));
-        let others = changed(&here.acls, &add, remove.iter().chain(&closing_acls));
+        // The operator is told to remove a suspended ACL, so it must not be all that closes a resource.
+        let is_suspended = |acl: &Acl| self.image.links.iter().any(|link| link.access.suspended.has_acl(acl));
+        let suspended: Vec<Acl> = here
+            .acls
+            .iter()
+            .filter(|acl| acl.effect == Effect::Allow && is_suspended(acl) && !listed.contains(acl))
+            .collect();
+        let others = changed(&here.acls, &add, remove.iter().chain(&closing_acls).chain(&suspended));
         let wanted = source.closing_acls(here, &others, &self.unlisted);
         add.extend(wanted.difference(&closing_acls).cloned());
         remove.extend(closing_acls.difference(&wanted).cloned());
@@ -372,6 +392,10 @@ impl<'a> Comparison<'a> {
     }
 }
 
+fn takes_rights_away(add: &[Acl], remove: &[Acl]) -> bool {
+    add.iter().any(|acl| acl.effect == Effect::Deny) || remove.iter().any(|acl| acl.effect == Effect::Allow)
+}
+
 fn changed<'a>(acls: &Acls, add: &[Acl], remove: impl IntoIterator<Item = &'a Acl>) -> Acls {
     let mut acls = acls.clone();
     remove.into_iter().for_each(|acl| _ = acls.remove(acl));
@@ -390,7 +414,7 @@ fn next_acl_command(
         if allows_without_acl && !add.is_empty() {
             remove.clear();
         }
-        if add.iter().any(|acl| acl.effect == Effect::Deny) || remove.iter().any(|acl| acl.effect == Effect::Allow) {
+        if takes_rights_away(&add, &remove) {
             add.retain(|acl| acl.effect == Effect::Deny);
             remove.retain(|acl| acl.effect == Effect::Allow);
         }

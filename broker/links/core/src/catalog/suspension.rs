@@ -8,14 +8,16 @@ use super::follower::{is_source_lost, without_own_topics};
 use super::rights::Comparison;
 use super::{acls, selects_more, topics};
 use crate::limits::FINDINGS_NAMED_MAX;
-use access::{Acl, Authorizer, ResourceType};
+use access::{Acl, Acls, Authorizer, ResourceType};
 use protocol::limits::LINK_WIDER_ACLS_MAX;
 use protocol::metadata::configs::{ALLOW_WITHOUT_ACL, AUTHORIZATION};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkAccess, Terms, WiderRights};
+use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::admin::v1 as wire;
 use protocol::rpc::pb::link::v1::{Authorization, Catalog};
+use std::collections::BTreeSet;
 
 /// The access of a new end of a link.
 pub(crate) fn initial(image: &MetadataImage, allows_wider_access: bool) -> LinkAccess {
@@ -45,8 +47,63 @@ pub(crate) fn carried_on(image: &MetadataImage, link: &Link) -> LinkAccess {
     }
 }
 
-/// The access of a mirror whose owner has made `catalog` for the terms `theirs`.
-pub(crate) fn compared(image: &MetadataImage, link: &Link, catalog: &Catalog, theirs: &Terms) -> LinkAccess {
+fn add_acls(rights: &mut WiderRights, more: Vec<Acl>) {
+    let all: BTreeSet<Acl> = rights.acls.drain(..).chain(more).collect();
+    rights.acls = all.into_iter().take(LINK_WIDER_ACLS_MAX).collect();
+}
+
+/// The access of a link that gets `terms` with `--allow-wider-access`. What is wider on resources that a mirror adds is not known yet.
+pub(crate) fn accepted(image: &MetadataImage, link: &Link, terms: &Terms) -> LinkAccess {
+    let LinkAccess { is_guarded, mut accepted, mut suspended, .. } = link.access.clone();
+    let found = present(&suspended, &image.access.authorizer);
+    accepted.is_open |= found.is_open;
+    accepted.allows_without_acl |= found.allows_without_acl;
+    add_acls(&mut accepted, found.acls);
+    suspended.is_open &= !found.is_open;
+    suspended.allows_without_acl &= !found.allows_without_acl;
+    suspended.acls.clear();
+    let widens_mirror = link.state.copies() && selects_more(&link.terms, terms);
+    LinkAccess { is_guarded: is_guarded && !widens_mirror, accepted, suspended, awaits_acls: false }
+}
+
+/// The access of a mirror whose owner has made `catalog` for the terms `theirs`. Permissions that cannot be compared are suspended, too.
+/// `known` keeps this cluster's ACLs as of the last complete comparison.
+pub(crate) fn decide(
+    image: &MetadataImage,
+    link: &Link,
+    catalog: &Catalog,
+    theirs: &Terms,
+    known: &mut Option<Acls>,
+) -> LinkAccess {
+    let (mut next, mut unlisted) = (compared(image, link, catalog, theirs), topics::unlisted(image, link, catalog));
+    let is_complete = catalog.acls_missing.is_empty() && !is_source_lost(image, link, &unlisted);
+    if is_complete {
+        *known = Some(image.access.authorizer.acls.clone());
+    }
+    // A topic that the owner has excluded or deleted is about to leave the link.
+    let is_deleted = |name: &str| {
+        image.topics.by_name(name).is_some_and(|topic| catalog.deleted_topics.contains(&topic_id_bytes(topic.id)))
+    };
+    unlisted.retain(|name| theirs.selects_topic(name) && !is_deleted(name));
+    // That setting is suspended whenever the source may refuse somebody.
+    if !next.is_guarded || !next.suspended.is_open || (is_complete && unlisted.is_empty()) {
+        return next;
+    }
+    let terms = without_own_topics(image, &link.terms);
+    let is_doubtful = |acl: &Acl| match known.as_ref() {
+        _ if is_complete => unlisted.iter().any(|name| acls::is_about(acl, ResourceType::Topic, name)),
+        Some(known) => !known.contains(acl),
+        // A new coordinator can only tell which ACLs are too wide to be copies.
+        None => acls::narrow(&terms, acl).0 != acls::Fit::Inside,
+    };
+    let mut doubtful = Comparison::new(image, &terms, catalog, &mut Findings::default()).own_permissions();
+    doubtful.retain(|acl| is_doubtful(acl) && !next.accepted.has_acl(acl));
+    add_acls(if link.access.is_guarded { &mut next.suspended } else { &mut next.accepted }, doubtful);
+    next
+}
+
+/// The part of [`decide`] that follows from what the catalog says.
+fn compared(image: &MetadataImage, link: &Link, catalog: &Catalog, theirs: &Terms) -> LinkAccess {
     let (here, mut next) = (&image.access.authorizer, carried_on(image, link));
     let unlisted = topics::unlisted(image, link, catalog);
     if !image.cluster.allows(Feature::LinkAccess) || is_source_lost(image, link, &unlisted) {
@@ -57,14 +114,13 @@ pub(crate) fn compared(image: &MetadataImage, link: &Link, catalog: &Catalog, th
         (without_own_topics(image, if lacks_terms { theirs } else { &link.terms }), Findings::default());
     let mut comparison = Comparison::new(image, &terms, catalog, &mut findings);
     comparison.unlisted.clone_from(&unlisted);
-    let (mut wider, lacks_denials) = comparison.wider_acls();
+    let (mut wider, is_pending) = comparison.wider_acls();
     // The source no longer says who may read a topic that it does not list.
     let opens_unlisted = |acl: &Acl| {
         unlisted.iter().any(|name| acls::is_about(acl, ResourceType::Topic, name))
             && !catalog.acls.contains(&wire::Acl::from(acl))
     };
-    wider
-        .extend(next.suspended.acls.iter().filter(|acl| !is_complete || lacks_denials || opens_unlisted(acl)).cloned());
+    wider.extend(next.suspended.acls.iter().filter(|acl| !is_complete || is_pending || opens_unlisted(acl)).cloned());
 
     let source = catalog.authorization();
     let may_enforce = !matches!(source, Authorization::Off | Authorization::NoAuthorizer);
@@ -89,7 +145,8 @@ pub(crate) fn compared(image: &MetadataImage, link: &Link, catalog: &Catalog, th
         }
         _ => WiderRights {
             is_open: may_enforce,
-            allows_without_acl: hides_default && !next.accepted.allows_without_acl,
+            allows_without_acl: (hides_default || (is_pending && next.suspended.allows_without_acl))
+                && !next.accepted.allows_without_acl,
             acls: wider.into_iter().filter(|acl| !next.accepted.has_acl(acl)).take(LINK_WIDER_ACLS_MAX).collect(),
         },
     };
@@ -119,11 +176,24 @@ pub(crate) fn summary(image: &MetadataImage, rights: &WiderRights) -> Option<Str
 /// What the link suspends, if anything.
 pub(crate) fn finding(image: &MetadataImage, link: &Link) -> Option<String> {
     let rights = summary(image, &link.access.suspended)?;
-    Some(format!("the link suspends rights that its source is not known to give ({rights})"))
+    let suspended = &link.access.suspended;
+    let effect = if suspended.has_all_acls() {
+        ", so only administrators can use its topics"
+    } else if suspended.is_open && image.access.authorizer.is_open {
+        ", so its clients and the other cluster's login need ACLs here"
+    } else {
+        ""
+    };
+    Some(format!("the link suspends rights that its source is not known to give ({rights}){effect}"))
 }
 
 pub(crate) fn cure(link: &Link) -> String {
-    format!("remove these rights here, or accept them with `seawall link alter {} --allow-wider-access`", link.name)
+    let accept = format!("`seawall link alter {} --allow-wider-access`", link.name);
+    if link.access.suspended.has_all_acls() {
+        // The list does not name them all, so without an owner to compare with it never shrinks.
+        return format!("remove the ACLs here that allow too much, and then accept the rest with {accept}");
+    }
+    format!("remove these rights here, or accept them with {accept}")
 }
 
 /// The [`finding`] with its [`cure`].

@@ -2,7 +2,9 @@
 //!
 //! Invariant: a catalog is followed only once the link's record suspends the rights that go beyond it, so no topic appears before that.
 
-use protocol::ids::TopicId;
+use access::Acls;
+use protocol::ids::{BatchNo, TopicId};
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkAccess, LinkState, Terms};
 use protocol::rpc::convert::topic_id;
@@ -11,19 +13,34 @@ use protocol::rpc::pb::link::v1::Catalog;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::shared::Shared;
-use crate::catalog::{Follower, selects_more, suspension};
-use crate::context::Cx;
+use crate::catalog::{Follower, selects_more, suspension, without_own_topics};
+use crate::context::{Cx, topics_of};
 use crate::lane::Lane;
 use crate::limits::FOLLOWS_MAX;
 use crate::stored::StoredCut;
+
+/// What a comparison of rights depends on, apart from the catalog.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Inputs {
+    authorizer: u64,
+    step: u64,
+    can_suspend: bool,
+    /// The link's terms without this cluster's own topics.
+    terms: Terms,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Following {
     pub(super) catalog: Option<Catalog>,
     /// The terms for which the owner has made it.
     catalog_terms: Terms,
-    /// What the link's record should say, with the fingerprint of the authorizer and the step of the link for which that was decided.
-    access: Option<((u64, u64), LinkAccess)>,
+    /// What the link's record should say, given `inputs`.
+    access: Option<LinkAccess>,
+    inputs: Inputs,
+    /// The image from which `inputs` were read.
+    inputs_batch: Option<BatchNo>,
+    /// This cluster's ACLs when they could last be compared with the source's.
+    compared_acls: Option<Acls>,
     /// The ACLs here may differ from the catalog's.
     must_follow_acls: bool,
     follower: Follower,
@@ -55,26 +72,46 @@ impl Following {
     /// What the link's record should say about wider rights.
     pub(super) fn access(&self, image: &MetadataImage, link: &Link) -> LinkAccess {
         match self.access.as_ref().filter(|_| link.state.copies()) {
-            Some((_, access)) => {
-                LinkAccess { awaits_acls: access.awaits_acls && self.must_follow_acls, ..access.clone() }
+            Some(access) => {
+                let awaits_acls =
+                    (access.awaits_acls && self.must_follow_acls) || self.keeps_excluded_topic(image, link);
+                LinkAccess { awaits_acls, ..access.clone() }
             }
             None => suspension::carried_on(image, link),
         }
     }
 
+    /// Whether a suspension keeps a topic in the link that the owner has taken out, and whose ACLs it no longer sends.
+    fn keeps_excluded_topic(&self, image: &MetadataImage, link: &Link) -> bool {
+        let theirs = &self.catalog_terms;
+        link.access.suspended.occur_in(&image.access.authorizer)
+            && theirs.revision >= link.terms.revision
+            && *theirs != link.terms
+            && topics_of(image, link.id).any(|topic| !theirs.selects_topic(&topic.name))
+    }
+
     pub(super) fn advance(&mut self, cx: &mut Cx, shared: &mut Shared) {
         let link = cx.link;
         let Some(catalog) = self.catalog.as_ref().filter(|_| link.state.copies()) else { return };
-        let inputs = (cx.image.access.authorizer.fingerprint(), link.step);
-        self.access.take_if(|(known, _)| *known != inputs);
+        if self.inputs_batch.replace(cx.image.batch_no) != Some(cx.image.batch_no) {
+            let inputs = Inputs {
+                authorizer: cx.image.access.authorizer.fingerprint(),
+                step: link.step,
+                can_suspend: cx.image.cluster.allows(Feature::LinkAccess),
+                terms: without_own_topics(cx.image, &link.terms),
+            };
+            self.access.take_if(|_| inputs != self.inputs);
+            self.inputs = inputs;
+        }
         self.must_follow_acls |= self.access.is_none();
-        let compare = || (inputs, suspension::compared(cx.image, link, catalog, &self.catalog_terms));
-        if self.access.get_or_insert_with(compare).1 != link.access || !self.catalog_lane.is_ready(cx) {
+        let compare = || suspension::decide(cx.image, link, catalog, &self.catalog_terms, &mut self.compared_acls);
+        if *self.access.get_or_insert_with(compare) != link.access || !self.catalog_lane.is_ready(cx) {
             return;
         }
         // ACLs follow also while the link is paused or cut off, because the copies can be read then, too.
         let is_idle = self.follows_left == 0 || link.terms.is_paused;
         if self.must_follow_acls
+            && self.inputs.can_suspend
             && (is_idle || link.access.awaits_acls)
             && !selects_more(&self.catalog_terms, &link.terms)
         {
@@ -95,7 +132,7 @@ impl Following {
         self.catalog_lane.submit(cx, followed.changes);
         if self.is_catalog_applied && !was_applied {
             // A copy that has been deleted may have been the reason for a suspension.
-            self.access.take_if(|(_, access)| !access.suspended.acls.is_empty());
+            self.access.take_if(|access| !access.suspended.acls.is_empty());
             // New topics may be all that a cut waits for, and the catalog all that a switchover waits for.
             shared.surveys.begin_by(0);
             shared.peer.is_urgent |= link.state == LinkState::TakingOver && self.has_everything(shared);

@@ -4,7 +4,7 @@
 
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::Millis;
-use protocol::metadata::links::{Link, LinkAccess, LinkState, Terms};
+use protocol::metadata::links::{Link, LinkState, Terms};
 use protocol::rpc::links;
 use protocol::rpc::pb::admin::v1::{LinkRecord, LinkTerms};
 use protocol::rpc::pb::link::v1::{InspectRequest, PeerResponse, SyncRequest, peer_request};
@@ -262,6 +262,10 @@ fn altered(cx: &Cx, shared: &Shared, request: &AlterLinkRequest) -> Result<Link,
         let why = "the link would replace their passwords there";
         return Err(wrong_state(format!("add the users {users:?} to link {} at its mirror: {why}", link.name)));
     }
+    if shared.peer.suspends_acls(cx.now) && selects_more(&terms, &link.terms) {
+        let why = "the other cluster suspends ACLs for it; remove or accept them there first";
+        return Err(wrong_state(format!("nothing can leave link {} while {why}", link.name)));
+    }
     // Also to undo terms of the peer that this cluster has not been able to take.
     let only_accepts =
         *request == AlterLinkRequest { name: request.name.clone(), allow_wider_access: true, ..Default::default() };
@@ -269,7 +273,7 @@ fn altered(cx: &Cx, shared: &Shared, request: &AlterLinkRequest) -> Result<Link,
         terms.revision = shared.peer.end.as_ref().map_or(0, |theirs| theirs.terms.revision).max(terms.revision) + 1;
     }
     let access = if request.allow_wider_access {
-        LinkAccess { awaits_acls: link.access.awaits_acls, ..LinkAccess::default() }
+        suspension::accepted(cx.image, link, &terms)
     } else if let Some(why) = suspension::keeps_from(cx.image, link, &terms) {
         return Err(wrong_state(why));
     } else {

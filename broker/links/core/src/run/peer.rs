@@ -70,6 +70,12 @@ impl Peer {
         self.heard_at.is_some_and(|at| now.mono < at + SILENCE_MS)
     }
 
+    /// Whether it is known to refuse terms that select less. Its record does not tell whether it has the settings that it suspends.
+    pub(super) fn suspends_acls(&self, now: Now) -> bool {
+        let suspends = self.end.as_ref().is_some_and(|theirs| !theirs.access.suspended.acls.is_empty());
+        suspends && self.is_present(now) && !self.is_gone
+    }
+
     /// Whether it copies from this cluster in the present turn.
     pub(super) fn is_mirror(&self, link: &Link) -> bool {
         self.end.as_ref().is_some_and(|theirs| theirs.state.copies() && theirs.turn == link.turn)

@@ -137,9 +137,12 @@ pub(super) fn problems(
         let Concern { topic, what, cure } = &alike[0];
         list.add("link-state-topic", false, format!("topic {} {what}", first_of(topic, alike.len())), cure);
     }
-    of_access(&mut list, image);
+    of_access(shared, &mut list, image, now);
     if let Some(why) = shared.peer.refused_terms(image, link) {
-        let cure = "`seawall link alter {} --users ...` here gives both clusters this one's terms";
+        let cure = match shared.peer.newer_terms(link).and_then(|terms| suspension::keeps_from(image, link, terms)) {
+            Some(_) => "remove or accept the suspended rights here, or undo the change in the other cluster",
+            None => "`seawall link alter {} --users ...` here gives both clusters this one's terms",
+        };
         list.add("link-change-refused", false, why, cure);
     }
     let catalog_lane = role.mirror().map(|mirror| &mirror.following.catalog_lane);
@@ -154,16 +157,28 @@ pub(super) fn problems(
 }
 
 /// Of the wider rights that a guarded link has found, only the accepted ones are in force.
-fn of_access(list: &mut List, image: &MetadataImage) {
+fn of_access(shared: &Shared, list: &mut List, image: &MetadataImage, now: Now) {
     let link = list.link;
-    if let Some(at) = list.problems.iter().position(|problem| link.access.is_guarded && problem.kind == ACCESS_WIDER) {
-        match suspension::summary(image, &link.access.accepted) {
-            Some(rights) => list.problems[at].message = format!("rights beyond the source's are accepted: {rights}"),
-            None => _ = list.problems.remove(at),
-        }
+    let is_wider = |problem: &LinkProblem| problem.kind == ACCESS_WIDER;
+    let (accepted, suspended) = (suspension::summary(image, &link.access.accepted), suspension::finding(image, link));
+    if link.access.is_guarded
+        && (accepted.is_some() || suspended.is_some())
+        && let Some(first) = list.problems.iter().find(|problem| is_wider(problem)).cloned()
+    {
+        list.problems.retain(|problem| !is_wider(problem));
+        let message = accepted.map(|rights| format!("rights beyond the source's are accepted: {rights}"));
+        list.problems.extend(message.map(|message| LinkProblem { message, ..first }));
     }
-    if let Some(finding) = suspension::finding(image, link) {
-        list.add("link-access-suspended", false, finding, &suspension::cure(link));
+    if let Some(finding) = suspended {
+        let skipped = list.problems.iter().find(|problem| problem.kind == "link-acl-skipped");
+        let missing =
+            skipped.map(|problem| format!("; clients may also need these ACLs of the source ({})", problem.message));
+        list.add("link-access-suspended", false, finding, &(suspension::cure(link) + &missing.unwrap_or_default()));
+    }
+    if link.access.awaits_acls && link.state.copies() && now.mono >= shared.state_since + PROBLEM_AFTER_MS {
+        let cure =
+            "remove the link's other problems, or copy without them: `seawall link alter {} --allow-wider-access`";
+        list.add("link-access-incomplete", true, "no records are copied until the owner's ACLs have arrived", cure);
     }
 }
 

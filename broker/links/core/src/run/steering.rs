@@ -119,6 +119,14 @@ fn next_upkeep(cx: &Cx, shared: &Shared, role: &Role) -> Option<Link> {
     if access != link.access {
         return Some(Link { access, ..link.clone() });
     }
+    // The link stays only for its suspension, so writes and retention must not wait for a mirror.
+    if shared.peer.has_mirror_left && access.suspended.occur_in(&cx.image.access.authorizer) {
+        return (link.is_mirrored || link.holds_back).then(|| Link {
+            is_mirrored: false,
+            holds_back: false,
+            ..link.clone()
+        });
+    }
     // From now on brokers need permits, and with a bound a confirmed cut. They get both first, so that no write is refused.
     if link.state == LinkState::Owning && !link.is_mirrored && shared.peer.is_mirror(link) && !shared.peer.is_gone {
         let has_baseline =

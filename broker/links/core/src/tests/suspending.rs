@@ -2,6 +2,7 @@
 
 use access::{Change, Operation, Principal, Requester, ResourceType};
 use protocol::limits::LINK_WIDER_ACLS_MAX;
+use protocol::metadata::features::Feature;
 use protocol::metadata::links::{Link, LinkAccess, LinkState};
 use protocol::metadata::record::{ConfigResource, Fact};
 use protocol::rpc::pb::links::v1::coordinator_request::Request;
@@ -185,11 +186,20 @@ fn no_copy_leaves_a_link_that_keeps_it_closed() {
     assert!(world.alter(1, exclude.clone()).unwrap_err().message.contains("User:eve"));
     let delete = Request::Delete(DeleteLinkRequest { name: "dr".to_owned(), force: true });
     assert!(world.ask(1, delete).unwrap_err().message.contains("User:eve"));
+    assert!(world.alter(0, exclude.clone()).unwrap_err().message.contains("suspends ACLs"));
+    world.is_disconnected = true;
+    world.run(30_000);
     world.alter(0, exclude).unwrap();
+    world.is_disconnected = false;
+    world.run(30_000);
+    let stopped = world.sites[1].cluster.link();
+    assert!(stopped.access.awaits_acls && world.problems(1).contains(&"link-access-incomplete".to_owned()));
     world.run(5_000);
+    assert_eq!(world.sites[1].cluster.link(), stopped);
     assert!(!readers(&world).contains(&"eve") && world.problems(1).contains(&"link-change-refused".to_owned()));
     accept(&mut world);
     assert!(!world.sites[1].cluster.link().terms.selects_topic("shop.orders"));
+    assert!(!world.sites[1].cluster.link().access.awaits_acls);
 }
 
 #[test]
@@ -202,4 +212,79 @@ fn more_wide_acls_than_a_link_can_list_close_it_to_everybody() {
     assert!(readers(&world).is_empty());
     accept(&mut world);
     assert_eq!(readers(&world), ["ann", "eve"]);
+}
+
+#[test]
+fn an_older_link_keeps_its_acls_while_paused_and_is_guarded_from_the_upgrade_on() {
+    let mut world = secured();
+    world.alter(1, AlterLinkRequest { is_paused: Some(true), ..Default::default() }).unwrap();
+    let mirror = &mut world.sites[1].cluster;
+    let link = mirror.link();
+    mirror.image.cluster.metadata_version = Feature::LinkAccess.since() - 1;
+    mirror.apply(Fact::LinkSet(Link { access: LinkAccess::default(), step: link.step + 1, ..link }));
+    grant(&mut world, 1, "allow bob read topic shop.orders");
+    assert_eq!(readers(&world), ["ann", "bob"]);
+    let image = &mut world.sites[1].cluster.image;
+    (image.cluster.metadata_version, image.batch_no) = (Feature::LinkAccess.since(), image.batch_no.next());
+    world.run(3_000);
+    grant(&mut world, 1, EVE);
+    assert_eq!(readers(&world), ["ann"]);
+}
+
+#[test]
+fn a_copy_that_replaces_a_local_topic_does_not_get_its_readers() {
+    let mut world = secured();
+    world.sites[0].cluster.create(id(2), "wages");
+    world.sites[1].cluster.create(id(3), "wages");
+    grant(&mut world, 1, "allow eve read topic wa*");
+    let topics = Some(PatternList { patterns: vec!["shop.*".to_owned(), "wages".to_owned()] });
+    world.alter(0, AlterLinkRequest { topics, ..Default::default() }).unwrap();
+    world.run(5_000);
+    assert_eq!(readers_of(&world, 1, "wages"), ["eve"]);
+    world.sites[1].cluster.delete(id(3));
+    world.run_until(5_000, |world| world.sites[1].cluster.image.topics.get(id(2)).is_some());
+    assert!(readers_of(&world, 1, "wages").is_empty());
+}
+
+#[test]
+fn an_acceptance_without_the_owner_covers_no_later_acl_and_survives_another() {
+    let mut world = secured();
+    grant(&mut world, 1, EVE);
+    world.is_disconnected = true;
+    world.restart(1);
+    world.run(3_000);
+    accept(&mut world);
+    grant(&mut world, 1, "allow bob read topic *");
+    world.is_disconnected = false;
+    world.run(30_000);
+    assert_eq!(readers(&world), ["ann", "eve"]);
+    world.switch(1, SwitchKind::Failover).unwrap();
+    world.run(5_000);
+    accept(&mut world);
+    assert_eq!(world.describe(1).accepted_access.len(), 2);
+}
+
+#[test]
+fn a_suspension_spares_only_those_whom_an_acl_on_the_cluster_names() {
+    let mut world = secured();
+    enforce(&mut world, 1, "false");
+    grant(&mut world, 1, "allow bob cluster-action cluster kafka-cluster");
+    grant(&mut world, 1, "allow * alter cluster kafka-cluster");
+    assert_eq!(readers(&world), ["ann", "bob"]);
+}
+
+#[test]
+fn an_owner_that_keeps_a_link_for_its_suspension_waits_for_no_mirror() {
+    let mut world = secured();
+    grant(&mut world, 1, EVE);
+    for (site, kind) in [(1, SwitchKind::Failover), (0, SwitchKind::Resync)] {
+        world.switch(site, kind).unwrap();
+        world.run(5_000);
+    }
+    assert!(world.sites[1].cluster.link().is_mirrored);
+    world.ask(0, Request::Delete(DeleteLinkRequest { name: "dr".to_owned(), force: true })).unwrap();
+    world.run(5_000);
+    let link = world.sites[1].cluster.link();
+    assert!(!link.is_mirrored && !link.holds_back && world.takes_writes(1));
+    assert_eq!(readers(&world), ["ann"]);
 }
