@@ -16,9 +16,9 @@ use transport::https::Source;
 use transport::tls::{Files, KeyPair, MinVersion};
 
 use crate::limits;
-use remote::config::{Peers, take_peers};
-use requests::logins::Authentication;
-use requests::logins::keys::{KeySource, TokenConfig};
+use broker_remote::config::{Peers, take_peers};
+use broker_requests::logins::Authentication;
+use broker_requests::logins::keys::{KeySource, TokenConfig};
 use store::config::{StoreConfigs, take_stores};
 
 /// Every key that may be written, in the order of the documentation.

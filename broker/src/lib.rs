@@ -10,25 +10,24 @@ pub mod log_targets;
 mod metrics;
 pub mod node;
 
-pub use broker_grpc as rpc;
+pub use broker_engine::disk::{checkpoints, recovery, registry_writer, restart_state};
+pub use broker_engine::partition::strays;
+pub use broker_engine::{fatal, metadata, partition, replication, vitals};
+pub use broker_grpc as grpc;
 pub use broker_kafka::error_code as kafka_error;
-pub use coordinators as coordinator;
-pub use engine::disk::{checkpoints, recovery, registry_writer, restart_state};
-pub use engine::partition::strays;
-pub use engine::{fatal, metadata, partition, replication, vitals};
-pub use remote;
-pub use replica;
-pub use requests::{self, logins};
+pub use broker_remote as remote;
+pub use broker_replica as replica;
+pub use broker_requests::{self as requests, logins};
 
 /// The pure parts of registration, heartbeats and shutdown.
 pub mod lifecycle {
-    pub use engine::time::clocks;
-    pub use membership::lifecycle::state;
-    pub use membership::limits;
+    pub use broker_engine::time::clocks;
+    pub use broker_membership::lifecycle::state;
+    pub use broker_membership::limits;
 }
 
 /// The pure parts of a shard.
 pub mod shard {
-    pub use engine::mailbox::answer;
-    pub use engine::shard::core;
+    pub use broker_engine::mailbox::answer;
+    pub use broker_engine::shard::core;
 }

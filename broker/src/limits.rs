@@ -1,11 +1,11 @@
 //! Limits and timers of a broker's process, each with its reason. Those of the layers below are re-exported, except
 //! the replica's and the coordinators'.
 
+pub use broker_engine::limits::*;
 pub use broker_grpc::limits::*;
 pub use broker_kafka::limits::*;
-pub use engine::limits::*;
-pub use membership::limits::*;
-pub use requests::limits::*;
+pub use broker_membership::limits::*;
+pub use broker_requests::limits::*;
 
 /// Most shards by default: with more than four, connections need the cores more than partitions do.
 pub const SHARDS_DEFAULT_MAX: u64 = 4;

@@ -42,44 +42,44 @@ use crate::config::Config;
 use audit::AuditThreads;
 use background::Tasks;
 use broker_backup::Backups;
+use broker_coordinators::Coordinators;
+use broker_engine::disk::checkpoints::CheckpointWriter;
+use broker_engine::disk::compactor::Compactor;
+use broker_engine::disk::flush_pool::FlushPool;
+use broker_engine::disk::probe::DiskProbe;
+use broker_engine::disk::registry_writer::RegistryWriter;
+use broker_engine::disk::removal::Remover;
+use broker_engine::disk::room::DiskRoom;
+use broker_engine::fatal::Halt;
+use broker_engine::mailbox::message::Control;
+use broker_engine::mailbox::{ShardQueues, ShardSender, Shards};
+use broker_engine::partition::Opened;
+use broker_engine::shard::controller_queue::ControllerQueue;
+use broker_engine::shard::core::CoreParts;
+use broker_engine::shard::{Services, ShardParts};
+use broker_engine::time::lease_cell::LeaseCell;
+use broker_engine::time::wall_clock::WallClock;
 use broker_grpc::data::DataService;
 use broker_grpc::recovery::RecoveryService;
+use broker_membership::controllers::Controllers;
+use broker_membership::handles::Handles;
+use broker_membership::history::History;
+use broker_membership::lifecycle::state::Phase;
+use broker_membership::lifecycle::task::{LifecycleParts, Registrant};
+use broker_membership::succession::{Announced, Succession};
+use broker_requests::SchemaIds;
+use broker_requests::admin::Admin;
+use broker_requests::audit::Audit;
+use broker_requests::logins::Logins;
+use broker_requests::logins::keys::TokenConfig;
+use broker_requests::logins::known::LoginHistory;
+use broker_requests::peers::Peers;
+use broker_requests::producer_ids::ProducerIds;
+use broker_requests::quotas::QuotaUsage;
+use broker_requests::transaction_coordinators::Transactions;
+use broker_requests::{Context, Listener};
 use certificates::Certificates;
-use coordinators::Coordinators;
-use engine::disk::checkpoints::CheckpointWriter;
-use engine::disk::compactor::Compactor;
-use engine::disk::flush_pool::FlushPool;
-use engine::disk::probe::DiskProbe;
-use engine::disk::registry_writer::RegistryWriter;
-use engine::disk::removal::Remover;
-use engine::disk::room::DiskRoom;
-use engine::fatal::Halt;
-use engine::mailbox::message::Control;
-use engine::mailbox::{ShardQueues, ShardSender, Shards};
-use engine::partition::Opened;
-use engine::shard::controller_queue::ControllerQueue;
-use engine::shard::core::CoreParts;
-use engine::shard::{Services, ShardParts};
-use engine::time::lease_cell::LeaseCell;
-use engine::time::wall_clock::WallClock;
 use group_lag::{LagMeter, with_lag};
-use membership::handles::Handles;
-use membership::history::History;
-use membership::lifecycle::state::Phase;
-use membership::lifecycle::task::{LifecycleParts, Registrant};
-use membership::link::Controllers;
-use membership::succession::{Announced, Succession};
-use requests::SchemaIds;
-use requests::admin::Admin;
-use requests::audit::Audit;
-use requests::logins::Logins;
-use requests::logins::keys::TokenConfig;
-use requests::logins::known::LoginHistory;
-use requests::peers::Peers;
-use requests::producer_ids::ProducerIds;
-use requests::quotas::QuotaUsage;
-use requests::transaction_coordinators::Transactions;
-use requests::{Context, Listener};
 use storage::OpenedStorage;
 use threads::{listeners, start_shards};
 use transaction_cluster::TransactionCluster;
@@ -179,7 +179,7 @@ impl RunningBroker {
     pub async fn stop(self) -> bool {
         self.handles.stop_asked.cancel();
         let released = self.tasks.lifecycle.await.unwrap_or(false);
-        self.handles.lease.set(replica::lease::Lease::NONE);
+        self.handles.lease.set(broker_replica::lease::Lease::NONE);
         self.handles.stop.cancel();
         let mut closed = true;
         for shard in self.handles.shards.iter() {
@@ -423,17 +423,17 @@ fn recovery(config: &Config, handles: &Handles, data: &Arc<DataDir>, announced: 
 }
 
 fn data_service(config: &Config, handles: &Handles, cluster_id: Uuid, producer_ids: ProducerIds) -> DataService {
-    let budget = |bytes: usize| Arc::new(Semaphore::new(bytes / requests::limits::BUDGET_UNIT_BYTES));
+    let budget = |bytes: usize| Arc::new(Semaphore::new(bytes / broker_requests::limits::BUDGET_UNIT_BYTES));
     let context = Context {
         images: handles.images.clone(),
         shards: handles.shards.clone(),
         lease: handles.lease.clone(),
         wall: handles.wall.clone(),
-        produce_budget: budget(requests::limits::PRODUCE_BUDGET_BYTES),
+        produce_budget: budget(broker_requests::limits::PRODUCE_BUDGET_BYTES),
         compressed_checks: Arc::new(Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from))),
-        unconfirmed: budget(requests::limits::UNCONFIRMED_BYTES),
-        fetch_budget: requests::fetch::budget(),
-        bytes_out: requests::fetch::bytes_out(),
+        unconfirmed: budget(broker_requests::limits::UNCONFIRMED_BYTES),
+        fetch_budget: broker_requests::fetch::budget(),
+        bytes_out: broker_requests::fetch::bytes_out(),
         producer_ids,
         quota_usage: QuotaUsage::default(),
         schema_ids: SchemaIds::default(),
@@ -479,11 +479,11 @@ fn kafka_service(
     let transactions = Transactions::new(data.me, &groups, peers, data.context.lease.clone(), admin.clone());
     let cluster = TransactionCluster { context: data.context.clone(), transactions: transactions.clone() };
     let coordinators = (&groups, &transactions.coordinators);
-    let open_log = requests::coordinator_log::opener(data.me, &data.context);
-    let thread = coordinators::start(coordinators, open_log, cluster, timers, handles.stop.clone())?;
+    let open_log = broker_requests::coordinator_log::opener(data.me, &data.context);
+    let thread = broker_coordinators::start(coordinators, open_log, cluster, timers, handles.stop.clone())?;
     let (links, for_links) =
         links::start(config, handles, (&data.context, &admin, logins.audit()), (&groups, &transactions))?;
-    tokio::spawn(requests::produce::schema_ids::watch(data.me, data.context.clone(), handles.stop.clone()));
+    tokio::spawn(broker_requests::produce::schema_ids::watch(data.me, data.context.clone(), handles.stop.clone()));
     let reconnects = broker_kafka::Reconnects::new(handles.stop.clone());
     if config.reconnects_on_fence {
         tokio::spawn(reconnects.clone().after_fencing(data.me, handles.images.clone()));

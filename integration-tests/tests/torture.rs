@@ -8,14 +8,14 @@ use integration_tests::torture::{
 const JOBS: usize = 2;
 
 #[test]
-fn a_broker_keeps_its_promises_after_a_power_cut_at_any_disk_call() {
+fn a_broker_keeps_its_promises_after_a_power_failure_at_any_disk_call() {
     let found = crash_everywhere::<Broker>(0, 5, 40, JOBS);
     assert!(found.wrong.is_empty(), "{:#?}", found.wrong);
     assert!(found.states > 500 && found.within_recovery > 50, "{found:?}");
 }
 
 #[test]
-fn a_controller_keeps_its_promises_after_a_power_cut_at_any_disk_call() {
+fn a_controller_keeps_its_promises_after_a_power_failure_at_any_disk_call() {
     let found = crash_everywhere::<Controller>(0, 3, 40, JOBS);
     assert!(found.wrong.is_empty(), "{:#?}", found.wrong);
     assert!(found.states > 300 && found.within_recovery > 20, "{found:?}");
@@ -53,5 +53,5 @@ fn damage_is_detected_or_harmless_or_costs_the_last_flush() {
         assert!(damages.wrong.is_empty(), "{kind}: {:#?}", damages.wrong);
     }
     let sum = |of: fn(&Damages) -> u64| found.values().map(of).sum::<u64>();
-    assert!(sum(|d| d.detected) > 500 && sum(|d| d.harmless) > 500 && sum(|d| d.cut) > 0, "{found:?}");
+    assert!(sum(|d| d.detected) > 500 && sum(|d| d.harmless) > 500 && sum(|d| d.truncated) > 0, "{found:?}");
 }

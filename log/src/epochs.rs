@@ -163,9 +163,9 @@ mod tests {
         #[test]
         fn truncating_and_trimming_keep_what_is_left((log, _) in arb_logs(), to in 0u64..12, from in 0u64..12) {
             let to = to.min(log.len() as u64);
-            let mut cut = table(&log);
-            cut.truncate(to);
-            prop_assert_eq!(&cut, &table(&log[..to as usize]));
+            let mut shorter = table(&log);
+            shorter.truncate(to);
+            prop_assert_eq!(&shorter, &table(&log[..to as usize]));
             let mut trimmed = table(&log);
             trimmed.trim_head(from);
             for at in from..log.len() as u64 {

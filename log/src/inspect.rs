@@ -41,7 +41,7 @@ pub struct SegmentReport {
     /// Offset of its end mark.
     pub marked: u64,
     /// Whether it is complete and has a next one.
-    pub sealed: bool,
+    pub finalized: bool,
     /// What follows the last complete batch; `None` if nothing or only zeros.
     pub stopped: Option<String>,
 }
@@ -122,7 +122,7 @@ fn walk(segment: &SegmentFile, visit: &mut dyn FnMut(&StoredBatch<'_>)) -> Resul
         batches,
         bytes: index.end,
         marked: mark.next,
-        sealed: mark.sealed,
+        finalized: mark.finalized,
         stopped,
     })
 }

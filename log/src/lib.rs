@@ -34,7 +34,7 @@ pub use engine::flush::{FlushJob, Flushed};
 pub use engine::head::{Dropped, HeadDropped, HeadJob};
 pub use engine::prefetch::Prefetch;
 pub use engine::read::LimitedRead;
-pub use engine::recovery::{Cut, Recovery};
+pub use engine::recovery::{Recovery, Truncation};
 pub use engine::shared::Provenance;
 pub use engine::times::TimesChecked;
 pub use epochs::{EpochEnd, EpochStart, EpochTable};

@@ -134,9 +134,9 @@ impl Registry {
         let bytes = current.load()?.ok_or_else(|| damaged("the record that names the registry's log is missing"))?;
         let number = u64::from_le_bytes(bytes.try_into().map_err(|_| damaged("record is no log number"))?);
         let (log, recovery) = Log::open(storage.clone(), &log_dir(dir, number), config())?;
-        if let Some(cut) = &recovery.cut {
-            let (bytes, file) = (cut.bytes, cut.file.display());
-            tracing::warn!(bytes, %file, position = cut.position, reason = cut.reason, "a torn tail of the registry was cut");
+        if let Some(truncation) = &recovery.truncation {
+            let (bytes, file) = (truncation.bytes, truncation.file.display());
+            tracing::warn!(bytes, %file, position = truncation.position, reason = truncation.reason, "a torn tail of the registry was cut");
         }
         let entries = replay(&log)?;
         let mut registry = Registry { log, recovery, entries };

@@ -26,7 +26,7 @@ pub struct SegmentMeta {
     /// compacted.
     pub compacted: u64,
     /// Its end is durable and nothing will be appended.
-    pub sealed: bool,
+    pub finalized: bool,
 }
 
 /// How much a log may keep.
@@ -78,7 +78,7 @@ pub(crate) fn is_older(from_ms: i64, now_ms: i64, most_ms: u64) -> bool {
 pub fn new_start(segments: &[SegmentMeta], limits: &RetentionLimits, now_ms: i64, high_watermark: u64) -> Option<u64> {
     let mut size: u64 = segments.iter().map(|s| s.bytes).sum();
     let mut start = None;
-    for segment in segments.iter().take_while(|s| s.sealed && s.next <= high_watermark) {
+    for segment in segments.iter().take_while(|s| s.finalized && s.next <= high_watermark) {
         let old = |max| segment.newest.is_some_and(|newest| is_older(newest, now_ms, max));
         let old = limits.max_age_ms.is_some_and(old);
         // Deletes a segment only if the others still reach the limit.
@@ -134,8 +134,8 @@ mod tests {
         let week = RetentionLimits { max_age_ms: Some(7 * DAY_MS as u64), max_bytes: None };
         let segment = |day: i64| {
             let (base, max_timestamp) = (day as u64 * 10, begin - (10 - day) * DAY_MS);
-            let (began, newest, compacted, sealed) = (None, Some(max_timestamp), base, day < 9);
-            SegmentMeta { base, next: base + 10, bytes: 1, max_timestamp, began, newest, compacted, sealed }
+            let (began, newest, compacted, finalized) = (None, Some(max_timestamp), base, day < 9);
+            SegmentMeta { base, next: base + 10, bytes: 1, max_timestamp, began, newest, compacted, finalized }
         };
         let segments: Vec<_> = (0..10).map(segment).collect();
         let mut start = |passed: i64, leap: i64| {
@@ -225,8 +225,8 @@ mod tests {
             let last = parts.len() - 1;
             let meta = |(i, (records, bytes, max_timestamp)): (usize, (u64, u64, i64))| {
                 let next = base + records;
-                let (began, newest, compacted, sealed) = (None, Some(max_timestamp), base, i < last);
-                let meta = SegmentMeta { base, next, bytes, max_timestamp, began, newest, compacted, sealed };
+                let (began, newest, compacted, finalized) = (None, Some(max_timestamp), base, i < last);
+                let meta = SegmentMeta { base, next, bytes, max_timestamp, began, newest, compacted, finalized };
                 base = next;
                 meta
             };
@@ -247,13 +247,13 @@ mod tests {
             let start = new_start(&segments, &limits, now, high_watermark);
             let gone: Vec<_> = segments.iter().filter(|s| start.is_some_and(|start| s.next <= start)).collect();
             prop_assert!(start.is_none_or(|start| start <= high_watermark));
-            prop_assert!(gone.iter().all(|s| s.sealed), "the active segment stays");
+            prop_assert!(gone.iter().all(|s| s.finalized), "the active segment stays");
             let kept: u64 = segments.iter().map(|s| s.bytes).sum::<u64>() - gone.iter().map(|s| s.bytes).sum::<u64>();
             if let Some(last) = gone.last() {
                 let old = age.is_some_and(|age| now - last.max_timestamp > age as i64);
                 prop_assert!(old || bytes.is_some_and(|max| kept >= max), "size never falls below its limit");
             }
-            if let Some(next) = segments.get(gone.len()).filter(|s| s.sealed && s.next <= high_watermark) {
+            if let Some(next) = segments.get(gone.len()).filter(|s| s.finalized && s.next <= high_watermark) {
                 let old = age.is_some_and(|age| now - next.max_timestamp > age as i64);
                 prop_assert!(!old, "nothing old is kept");
                 prop_assert!(bytes.is_none_or(|max| kept - next.bytes < max), "no surplus is kept");

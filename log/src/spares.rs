@@ -2,7 +2,7 @@
 //! faster in a file whose blocks are already allocated and written.
 //!
 //! A spare can be taken only after two things are durable: the removal of its old name, and the erasure of its segment
-//! header. Only sealed segments become spares, because nothing writes to them any more. Spares left by an earlier
+//! header. Only finalized segments become spares, because nothing writes to them any more. Spares left by an earlier
 //! process are deleted.
 
 use std::collections::BTreeSet;
@@ -221,13 +221,13 @@ impl Spares {
     }
 
     /// Durably overwrites the file's segment header with a spare header, and returns the salt for its next segment.
-    /// Returns `None` if the file did not hold a sealed segment, or if space or file descriptors ran out.
+    /// Returns `None` if the file did not hold a finalized segment, or if space or file descriptors ran out.
     fn make_ready(&self, spare: &Spare) -> Result<Option<Salt>, LogError> {
         let Ok(file) = self.storage.open(&spare.path) else { return Ok(None) };
         let page = read_up_to(&*file, 0, SEGMENT_HEADER_BYTES as usize).unwrap_or_default();
         let identity = identity_of(&page).ok();
-        let sealed = identity.as_ref().and_then(|identity| marks_of(&page, identity).first().map(|(_, mark)| *mark));
-        let (Some(identity), Some(mark)) = (identity, sealed.filter(|mark| mark.sealed)) else { return Ok(None) };
+        let finalized = identity.as_ref().and_then(|identity| marks_of(&page, identity).first().map(|(_, mark)| *mark));
+        let (Some(identity), Some(mark)) = (identity, finalized.filter(|mark| mark.finalized)) else { return Ok(None) };
         let written = file.set_len(spare.len).and_then(|()| file.write_at(0, &spare_page()));
         match written {
             Err(e) if Shortage::of(&e).is_some() => return Ok(None),

@@ -79,7 +79,7 @@ impl StateFile {
         Ok(found)
     }
 
-    /// Like [`StateFile::load`], but does not sync the directory, so an older record may reappear after a power cut.
+    /// Like [`StateFile::load`], but does not sync the directory, so an older record may reappear after a power failure.
     /// For callers that sync the directory themselves before they act on the record.
     pub(crate) fn read(&self) -> Result<Option<Vec<u8>>, LogError> {
         let found = if_exists(self.storage.open(&self.path)).map_err(LogError::read(&self.path))?;

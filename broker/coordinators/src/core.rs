@@ -22,7 +22,7 @@ use protocol::ids::Millis;
 
 use crate::decider::Decider;
 use crate::limits;
-use engine::limits::{RETRY_PAUSE_MS_MAX, RETRY_PAUSE_MS_MIN};
+use broker_engine::limits::{RETRY_PAUSE_MS_MAX, RETRY_PAUSE_MS_MIN};
 use load::Load;
 use session::Session;
 

@@ -16,8 +16,8 @@ use crate::decider::Decider;
 use crate::leaderships::leads;
 use crate::limits;
 use crate::topics::partition_of;
-use engine::limits::RETRY_PAUSE_MS_MIN;
-use engine::metadata::images::Images;
+use broker_engine::limits::RETRY_PAUSE_MS_MIN;
+use broker_engine::metadata::images::Images;
 
 /// Whoever waits for an answer.
 pub(crate) type Waiting<D> = oneshot::Sender<Answer<D>>;

@@ -127,7 +127,7 @@ fn is_contested(image: &MetadataImage, me: BrokerId, epoch: LeaderEpoch, former:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::{deposed, led_by};
+    use broker_engine::testing::{deposed, led_by};
     use protocol::metadata::draft::Fold;
     use protocol::metadata::names::OFFSETS_TOPIC;
     use protocol::metadata::record::{BrokerRef, Fact};

@@ -19,7 +19,7 @@ pub const BATCH_BYTES_MAX: usize = 16 << 20;
 pub const BATCH_BYTES: usize = 512 << 10;
 /// Timeout of one append, ms. Giving up earlier would gain nothing, because reloading the log also starts with an
 /// append.
-pub const APPEND_TIMEOUT_MS: Millis = engine::limits::PRODUCE_TIMEOUT_MS_MAX;
+pub const APPEND_TIMEOUT_MS: Millis = broker_engine::limits::PRODUCE_TIMEOUT_MS_MAX;
 /// Longest time that clients wait for an append, ms. By then an unresponsive follower has left the ISR
 /// (`replica.lag.max.ms`), and most clients have not timed out yet. Their later requests on the same connection, such
 /// as heartbeats, are blocked meanwhile.
@@ -75,7 +75,7 @@ pub const MARKERS_PER_CALL_MAX: usize = 1_000;
 /// Pause before a marker is sent again, ms: the next leader is known by then in most cases, and the producer waits.
 pub const MARKER_RETRY_MS: Millis = 50;
 /// Longest wait for the answer to markers, ms: a little longer than the broker itself waits for its replicas.
-pub const MARKERS_PATIENCE_MS: Millis = engine::limits::MARKER_MS + 5_000;
+pub const MARKERS_PATIENCE_MS: Millis = broker_engine::limits::MARKER_MS + 5_000;
 /// Producer ids that a coordinator of transactions takes at a time. Those that are left when it ends are lost: a process
 /// has four billion.
 pub const PRODUCER_IDS_TAKEN: u32 = 1_000;

@@ -262,7 +262,7 @@ fn done(
 mod tests {
     use super::*;
     use crate::tests::fake_cluster::answer;
-    use engine::testing::image;
+    use broker_engine::testing::image;
     use protocol::error::ErrorCode;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{Fact, TopicDeleted, TopicPurged};

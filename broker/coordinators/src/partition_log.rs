@@ -6,7 +6,7 @@ use groups::Now;
 use protocol::error::ApiError;
 
 use crate::core::Appended;
-use engine::metadata::images::Images;
+use broker_engine::metadata::images::Images;
 
 /// A coordinator's log, metadata and clock.
 pub trait CoordinatorLog: Send + Sync + 'static {

@@ -10,7 +10,7 @@ use crate::core::Answer;
 use crate::handle::{Coordinators, Question};
 use crate::jobs::NoJobs;
 use crate::{limits, task};
-use engine::testing::{deposed, groups_topic, led_by};
+use broker_engine::testing::{deposed, groups_topic, led_by};
 use fake_log::FakeLog;
 use futures_util::future::join_all;
 use groups::{Client, Coordinator, Request, Response};

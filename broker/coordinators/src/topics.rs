@@ -96,7 +96,7 @@ impl Topics for ImageTopics {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::led_by;
+    use broker_engine::testing::led_by;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::links::{Link, Patterns};
     use protocol::metadata::names::OFFSETS_TOPIC;

@@ -19,7 +19,7 @@ use crate::decider::{TransactionJob, TransactionJobDone};
 use crate::jobs::Jobs;
 use crate::limits::{PRODUCER_IDS_RETRY_MS, SLEEP_MS_MAX};
 use crate::markers::{Call, Markers};
-use engine::metadata::images::Images;
+use broker_engine::metadata::images::Images;
 
 /// What jobs need of the cluster.
 pub trait Cluster: Send + Sync + 'static {

@@ -19,14 +19,14 @@ use transport::commands::{Answers, Calls, CommandRunner, Executor};
 use transport::machine;
 
 use crate::gate::caller;
-use engine::metadata::images::Images;
-use membership::link::Controllers;
-use requests::admin::{change, execute, lookup, question};
-use requests::caller::Method;
-use requests::commands::config_resource;
-use requests::logins::login_ends;
-use requests::quotas::QuotaUsage;
-use requests::{Caller, Listener, has_metadata};
+use broker_engine::metadata::images::Images;
+use broker_membership::controllers::Controllers;
+use broker_requests::admin::{change, execute, lookup, question};
+use broker_requests::caller::Method;
+use broker_requests::commands::config_resource;
+use broker_requests::logins::login_ends;
+use broker_requests::quotas::QuotaUsage;
+use broker_requests::{Caller, Listener, has_metadata};
 
 #[derive(Debug, Clone)]
 pub struct AdminForward {

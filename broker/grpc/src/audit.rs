@@ -5,7 +5,7 @@ use protocol::rpc::pb::audit::v1::audit_server::Audit;
 use protocol::rpc::pb::audit::v1::{AppendRequest, AppendResponse};
 use tonic::{Request, Response, Status};
 
-use requests::{Context, audit_topic as audit};
+use broker_requests::{Context, audit_topic as audit};
 
 #[derive(Debug)]
 pub(crate) struct AuditService(pub(crate) Context);

@@ -8,7 +8,7 @@ use protocol::rpc::pb::backup::v1::*;
 use tonic::{Request, Response, Status};
 
 use crate::gate::caller;
-use requests::Listener;
+use broker_requests::Listener;
 
 #[derive(Debug, Clone)]
 pub(crate) struct BackupsService(pub(crate) broker_backup::Backups);

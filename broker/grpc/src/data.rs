@@ -21,15 +21,15 @@ use uuid::Uuid;
 
 use crate::gate::caller;
 use crate::{limits, translate};
+use broker_engine::mailbox::answer::PartitionAnswer;
 use broker_links::steering::Use;
 use broker_links::{Links, Named};
-use engine::mailbox::answer::PartitionAnswer;
-use requests::logins::login_has_ended;
-use requests::produce::{self, Produce, ProduceReplies, ProduceReply, Produced};
-use requests::quotas::{fetch_bytes_max, hold};
-use requests::transaction_coordinators::Transactions;
-use requests::transactions::{self, Transaction};
-use requests::{Caller, Context, Listener, fetch, offsets, producers, read_parts, routing};
+use broker_requests::logins::login_has_ended;
+use broker_requests::produce::{self, Produce, ProduceReplies, ProduceReply, Produced};
+use broker_requests::quotas::{fetch_bytes_max, hold};
+use broker_requests::transaction_coordinators::Transactions;
+use broker_requests::transactions::{self, Transaction};
+use broker_requests::{Caller, Context, Listener, fetch, offsets, producers, read_parts, routing};
 
 /// The service of one listener. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -153,7 +153,7 @@ impl ProduceMethod {
         let Context { quota_usage, images, .. } = &self.data.context;
         if let Err(exceeded) = quota_usage.admit_records(&images.load(), caller) {
             // Delay the refusal, because the client resends the records as soon as it gets it.
-            hold(requests::limits::PRODUCE_HOLD_MS_MAX).await;
+            hold(broker_requests::limits::PRODUCE_HOLD_MS_MAX).await;
             return Err(exceeded);
         }
         let request = translate::produce(message, self.data.cluster_id)?;

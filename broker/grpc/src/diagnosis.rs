@@ -10,9 +10,9 @@ use transport::machine;
 
 use crate::data::DataService;
 use crate::gate::{Authenticated, caller};
-use coordinators::Coordinators;
-use requests::diagnosis::{deletion, inspection, measurement};
-use requests::scout::{Scout, lease_state};
+use broker_coordinators::Coordinators;
+use broker_requests::diagnosis::{deletion, inspection, measurement};
+use broker_requests::scout::{Scout, lease_state};
 
 /// The service of one listener. Cheap to clone.
 #[derive(Debug, Clone)]

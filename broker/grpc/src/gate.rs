@@ -22,12 +22,12 @@ use tonic::codegen::http::{Request, Response};
 use tonic::server::NamedService;
 use transport::peer::Peer;
 
-use engine::metadata::images::Images;
-use requests::Caller;
-use requests::audit::Audit;
-use requests::caller::{Listener, Method};
-use requests::logins::{LoginPolicy, Logins, REFUSAL};
-use requests::quotas::{QuotaUsage, hold};
+use broker_engine::metadata::images::Images;
+use broker_requests::Caller;
+use broker_requests::audit::Audit;
+use broker_requests::caller::{Listener, Method};
+use broker_requests::logins::{LoginPolicy, Logins, REFUSAL};
+use broker_requests::quotas::{QuotaUsage, hold};
 
 /// Who calls a method.
 #[derive(Debug, Clone)]

@@ -11,7 +11,7 @@ use protocol::rpc::pb::groups::v1 as pb;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-use requests::groups::refusal;
+use broker_requests::groups::refusal;
 
 /// What Kafka calls groups whose members read topics.
 const CONSUMER: &str = "consumer";
@@ -279,7 +279,7 @@ pub(crate) fn deleted_offsets(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::image;
+    use broker_engine::testing::image;
     use kafka::records::{write_assignment, write_subscription};
 
     /// A topic of the image.

@@ -12,12 +12,12 @@ use tonic::{Request, Response, Status};
 
 use crate::gate::caller;
 use crate::group_messages as messages;
+use broker_coordinators::Coordinators;
 use broker_links::steering::Use;
 use broker_links::{Links, Named};
-use coordinators::Coordinators;
-use requests::admin::Admin;
-use requests::groups::{ask, list, refusal};
-use requests::{Caller, Listener};
+use broker_requests::admin::Admin;
+use broker_requests::groups::{ask, list, refusal};
+use broker_requests::{Caller, Listener};
 
 /// The versions of Kafka's requests whose semantics `groups.v1` has: members choose their ids, and topics are named by
 /// id.

@@ -7,7 +7,7 @@ use protocol::rpc::pb::links::v1::*;
 use tonic::{Request, Response, Status};
 
 use crate::gate::caller;
-use requests::Listener;
+use broker_requests::Listener;
 
 #[derive(Debug, Clone)]
 pub(crate) struct LinksService(pub(crate) broker_links::Links);

@@ -18,13 +18,13 @@ use transport::recovery::{Consent, ImageStream, send_image};
 use uuid::Uuid;
 
 use crate::gate::{Authenticated, caller};
-use engine::metadata::images::Images;
-use engine::time::lease_cell::LeaseCell;
-use membership::link::Controllers;
-use membership::succession::{Announced, Succession};
-use replica::lease::Now;
-use requests::Listener;
-use requests::commands::escalation::expect_super_user;
+use broker_engine::metadata::images::Images;
+use broker_engine::time::lease_cell::LeaseCell;
+use broker_membership::controllers::Controllers;
+use broker_membership::succession::{Announced, Succession};
+use broker_replica::lease::Now;
+use broker_requests::Listener;
+use broker_requests::commands::escalation::expect_super_user;
 
 #[derive(Debug, Clone)]
 pub struct RecoveryService {
@@ -132,8 +132,8 @@ impl succession_server::Succession for RecoveryService {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use broker_replica::lease::Lease;
     use protocol::error::ErrorCode;
-    use replica::lease::Lease;
 
     #[test]
     fn a_broker_without_metadata_names_its_controllers_only_on_a_listener_without_logins() {

@@ -17,10 +17,10 @@ use transport::bulk::{Messages, Method, REPLICATE, SplitLeaderMessage};
 use transport::limits::{DATA_REQUEST_BYTES_MAX, PRODUCE_MESSAGE_BYTES_MAX};
 use transport::peer::Guard;
 
-use engine::mailbox::Shards;
-use engine::metadata::images::Images;
-use engine::replication::leader::{FollowerStream, check_hello};
-use engine::shard::follower_reader::FollowerReader;
+use broker_engine::mailbox::Shards;
+use broker_engine::metadata::images::Images;
+use broker_engine::replication::leader::{FollowerStream, check_hello};
+use broker_engine::shard::follower_reader::FollowerReader;
 
 #[derive(Debug, Clone)]
 pub struct ReplicationService {
@@ -38,7 +38,7 @@ impl ReplicationService {
     }
 
     async fn hello(&self, incoming: &mut Messages<wire::FollowerMessage>) -> Result<wire::Hello, ApiError> {
-        let patience = Duration::from_millis(engine::limits::REPLICATION_HELLO_MS);
+        let patience = Duration::from_millis(broker_engine::limits::REPLICATION_HELLO_MS);
         match tokio::time::timeout(patience, incoming.message()).await {
             Ok(Ok(Some(wire::FollowerMessage { message: Some(follower_message::Message::Hello(hello)) }))) => Ok(hello),
             _ => Err(ApiError::bad(ErrorCode::InvalidRequest, "hello", "missing", "the first message, in time")),

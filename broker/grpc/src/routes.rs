@@ -18,8 +18,8 @@ use crate::replication::ReplicationService;
 use crate::txn::TxnService;
 use broker_backup::Backups;
 use broker_links::Links;
-use requests::scout::Scout;
-use requests::transaction_coordinators::Transactions;
+use broker_requests::scout::Scout;
+use broker_requests::transaction_coordinators::Transactions;
 
 /// Services for applications.
 #[derive(Clone)]

@@ -14,19 +14,19 @@ use protocol::rpc::pb::common::v1 as common;
 use protocol::rpc::pb::data::v1 as data;
 use uuid::Uuid;
 
-use engine::mailbox::answer::{Batches, PartitionAnswer, ReplicaState};
-use engine::mailbox::message::DescribedReplica;
-use engine::mailbox::room::Exceeding;
-use engine::partition::{FoundOffset, OffsetQuestion};
-use replica::RoleName;
-use replica::aborted::AbortedTransaction;
-use replica::describe::FollowerDescription;
-use replica::read::FetchQuery;
-use requests::fetch::{Fetch, FetchPartition};
-use requests::offsets::{DeleteRecords, OffsetQuery};
-use requests::produce::{Acks, Produce, Produced};
-use requests::read_parts;
-use requests::routing::{Routing, Topics};
+use broker_engine::mailbox::answer::{Batches, PartitionAnswer, ReplicaState};
+use broker_engine::mailbox::message::DescribedReplica;
+use broker_engine::mailbox::room::Exceeding;
+use broker_engine::partition::{FoundOffset, OffsetQuestion};
+use broker_replica::RoleName;
+use broker_replica::aborted::AbortedTransaction;
+use broker_replica::describe::FollowerDescription;
+use broker_replica::read::FetchQuery;
+use broker_requests::fetch::{Fetch, FetchPartition};
+use broker_requests::offsets::{DeleteRecords, OffsetQuery};
+use broker_requests::produce::{Acks, Produce, Produced};
+use broker_requests::read_parts;
+use broker_requests::routing::{Routing, Topics};
 
 /// Refuses messages of another cluster. Empty = unchecked.
 fn check_cluster(given: &[u8], ours: Uuid) -> Result<(), ApiError> {
@@ -281,9 +281,9 @@ fn routing_topic(image: &MetadataImage, topic: &Topic) -> data::RoutingTopic {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use broker_replica::lease::{Lease, Now};
     use bytes::Bytes;
     use protocol::ids::LeaderEpoch;
-    use replica::lease::{Lease, Now};
 
     #[test]
     fn an_offset_is_not_sent_after_the_lease_and_its_grace() {

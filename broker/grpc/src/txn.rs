@@ -15,9 +15,9 @@ use crate::group_messages;
 use crate::groups::{GroupsService, mismatch};
 use broker_links::Named;
 use broker_links::steering::Use;
-use requests::groups::refused;
-use requests::transaction_coordinators::{self as coordinators, Transactions, refusal};
-use requests::{Caller, Listener, transaction_offsets};
+use broker_requests::groups::refused;
+use broker_requests::transaction_coordinators::{self as coordinators, Transactions, refusal};
+use broker_requests::{Caller, Listener, transaction_offsets};
 
 /// The versions of Kafka's requests whose semantics `txn.v1` has: the producer's epoch rises with each transaction, and
 /// brokers add its partitions.

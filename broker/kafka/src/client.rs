@@ -29,9 +29,9 @@ use crate::produce::{self, Producing, Received};
 use crate::redirect::{Redirect, is_turned_away, meets_draining};
 use crate::service::{Asked, Service};
 use crate::table::{self, Row, versions};
-use requests::Caller;
-use requests::caller::Listener;
-use requests::logins::LoginPolicy;
+use broker_requests::Caller;
+use broker_requests::caller::Listener;
+use broker_requests::logins::LoginPolicy;
 
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -167,7 +167,8 @@ impl Requests for Client {
         }
         // Another connection may have used up the quota. The wait is capped, because a longer one would make the client
         // resend the records.
-        let debt_ms = quotas.debt(&image, &caller, QuotaKind::BytesIn).min(requests::limits::PRODUCE_HOLD_MS_MAX);
+        let debt_ms =
+            quotas.debt(&image, &caller, QuotaKind::BytesIn).min(broker_requests::limits::PRODUCE_HOLD_MS_MAX);
         if debt_ms > 0 {
             sleep(Duration::from_millis(debt_ms)).await;
         }

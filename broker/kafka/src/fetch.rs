@@ -20,12 +20,12 @@ use transport::{clock, machine};
 use crate::service::{Asked, epoch, partition_of};
 use crate::sessions::{Begun, FetchSession, TopicKey, WITHOUT_SESSION, Wanted};
 use crate::{error, limits};
-use engine::mailbox::answer::{Batches, PartitionAnswer};
-use engine::mailbox::room::Exceeding;
-use replica::read::FetchQuery;
-use requests::fetch::{self, Fetch, FetchPartition, Fetched, QuietPartitions};
-use requests::quotas::fetch_bytes_max;
-use requests::{Context, check_count, read_parts, topic_id};
+use broker_engine::mailbox::answer::{Batches, PartitionAnswer};
+use broker_engine::mailbox::room::Exceeding;
+use broker_replica::read::FetchQuery;
+use broker_requests::fetch::{self, Fetch, FetchPartition, Fetched, QuietPartitions};
+use broker_requests::quotas::fetch_bytes_max;
+use broker_requests::{Context, check_count, read_parts, topic_id};
 
 /// The first version in which a follower may serve the request, and a leader name a nearer replica.
 const REPLICAS_SINCE: i16 = 11;
@@ -260,7 +260,7 @@ fn partition_response(
     partition
 }
 
-fn aborted_transaction(aborted: &replica::aborted::AbortedTransaction) -> AbortedTransaction {
+fn aborted_transaction(aborted: &broker_replica::aborted::AbortedTransaction) -> AbortedTransaction {
     AbortedTransaction { producer_id: aborted.producer, first_offset: known_or_minus_one(Some(aborted.first)) }
 }
 
@@ -311,10 +311,10 @@ fn add(topics: &mut Vec<FetchableTopicResponse>, topic: &TopicKey, partition: Fe
 mod tests {
     use super::*;
     use crate::tests::{asked, batch};
-    use engine::mailbox::ShardQueues;
-    use engine::mailbox::message::{PartitionRead, Request};
+    use broker_engine::mailbox::ShardQueues;
+    use broker_engine::mailbox::message::{PartitionRead, Request};
+    use broker_requests::testing::{STATE, context};
     use kafka::messages::{FetchPartition as Partition, FetchTopic};
-    use requests::testing::{STATE, context};
 
     type Outcome = Result<Batches, ApiError>;
 
@@ -388,7 +388,7 @@ mod tests {
 
     #[tokio::test]
     async fn readers_of_committed_records_learn_of_aborted_transactions_and_others_do_not() {
-        let aborted = replica::aborted::AbortedTransaction { first: 6, producer: 7, marker: 8 };
+        let aborted = broker_replica::aborted::AbortedTransaction { first: 6, producer: 7, marker: 8 };
         let outcome = |read: &PartitionRead| {
             let aborted = if read.query.stable_only { vec![aborted] } else { Vec::new() };
             Ok(Batches { bytes: batch(10), aborted, ..Batches::default() })

@@ -17,7 +17,7 @@ use transport::request_body::{for_huge_messages, from_applications};
 
 use crate::closed::Closed;
 use crate::limits;
-use requests::charged::charged;
+use broker_requests::charged::charged;
 
 pub(crate) const LENGTH_BYTES: usize = 4;
 

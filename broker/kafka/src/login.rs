@@ -20,7 +20,7 @@ use crate::closed::Closed;
 use crate::frames::Expected;
 use crate::limits;
 use crate::table::Row;
-use requests::logins::{LoginPolicy, Logins, REFUSAL};
+use broker_requests::logins::{LoginPolicy, Logins, REFUSAL};
 
 /// The first version of SaslHandshake after which tokens come in requests of their own.
 const REQUESTS_SINCE: i16 = 1;

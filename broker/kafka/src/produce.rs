@@ -23,10 +23,10 @@ use crate::closed::Closed;
 use crate::outgoing::{Answer, part_in_the_end};
 use crate::service::partition_of;
 use crate::{error, limits};
-use engine::metadata::images::Images;
-use requests::produce::{Acks, Produce, ProduceReplies, ProduceReply, Produced, RECORDS, produce};
-use requests::transactions::{self, Transaction, TransactionCoordinators};
-use requests::{Caller, Context, topic_id};
+use broker_engine::metadata::images::Images;
+use broker_requests::produce::{Acks, Produce, ProduceReplies, ProduceReply, Produced, RECORDS, produce};
+use broker_requests::transactions::{self, Transaction, TransactionCoordinators};
+use broker_requests::{Caller, Context, topic_id};
 
 /// The oldest version that is served. Older ones are still advertised, because old clients would otherwise turn off
 /// compression.
@@ -359,13 +359,13 @@ fn code(error: &ApiError, version: i16) -> KafkaError {
 mod tests {
     use super::*;
     use crate::tests::{asked, batch};
-    use engine::mailbox::ShardQueues;
-    use engine::mailbox::message::{Append, Request as Question};
+    use broker_engine::mailbox::ShardQueues;
+    use broker_engine::mailbox::message::{Append, Request as Question};
+    use broker_replica::transactions::Confirmation;
+    use broker_requests::testing::{FixedCoordinators, STATE, batch_in_transaction, context};
     use kafka::messages::{PartitionProduceData, TopicProduceData};
     use kafka::wire::Records;
     use protocol::error::Hint;
-    use replica::transactions::Confirmation;
-    use requests::testing::{FixedCoordinators, STATE, batch_in_transaction, context};
     use std::time::Duration;
     use tokio::time::Instant;
     use uuid::Uuid;

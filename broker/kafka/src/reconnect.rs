@@ -20,7 +20,7 @@ use transport::socket::is_closed_port;
 use crate::limits::{RECONNECT_DELAY_MS, RECONNECT_PAUSE_MS};
 use crate::probes::Probes;
 use crate::stranded::Stranded;
-use engine::metadata::images::Images;
+use broker_engine::metadata::images::Images;
 
 /// Tells the open connections to close. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -121,7 +121,7 @@ fn newly_fenced(before: &MetadataImage, after: &MetadataImage, me: BrokerId) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::{brokers, registered};
+    use broker_engine::testing::{brokers, registered};
     use protocol::ids::BrokerEpoch;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{BrokerRef, Fact};

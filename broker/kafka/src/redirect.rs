@@ -28,7 +28,7 @@ use crate::limits::REDIRECTED_CLOSE_MS;
 use crate::service::Service;
 use crate::table;
 use broker_links::steering::{Course, Use};
-use requests::Caller;
+use broker_requests::Caller;
 
 /// The redirects of one connection.
 #[derive(Debug)]

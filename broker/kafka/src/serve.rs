@@ -13,8 +13,8 @@ use crate::frames::LENGTH_BYTES;
 use crate::muted::Muted;
 use crate::service::Service;
 use crate::{connection, table};
-use requests::Caller;
-use requests::logins::LoginPolicy;
+use broker_requests::Caller;
+use broker_requests::logins::LoginPolicy;
 
 /// Requests that brokers send each other.
 const BETWEEN_BROKERS: [i16; 2] = [AddPartitionsToTxnRequest::KEY, WriteTxnMarkersRequest::KEY];

@@ -8,12 +8,12 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::reconnect::Reconnects;
+use broker_coordinators::Coordinators;
 use broker_links::Links;
-use coordinators::Coordinators;
-use requests::admin::Admin;
-use requests::logins::Logins;
-use requests::transaction_coordinators::Transactions;
-use requests::{Caller, Context, known_partition};
+use broker_requests::admin::Admin;
+use broker_requests::logins::Logins;
+use broker_requests::transaction_coordinators::Transactions;
+use broker_requests::{Caller, Context, known_partition};
 
 /// What handlers need. Cheap to clone.
 #[derive(Debug, Clone)]

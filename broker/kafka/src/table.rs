@@ -17,8 +17,8 @@ use crate::handlers::{
 };
 use crate::muted::Muted;
 use crate::service::{Asked, Service};
-use requests::Caller;
-use requests::caller::Method;
+use broker_requests::Caller;
+use broker_requests::caller::Method;
 
 /// An API that is served.
 #[derive(Debug)]

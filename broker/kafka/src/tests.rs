@@ -4,7 +4,7 @@ use bytes::Bytes;
 use protocol::batch::{BatchBuilder, Compression};
 
 use crate::service::Asked;
-use requests::Caller;
+use broker_requests::Caller;
 
 pub(crate) fn asked(version: i16) -> Asked {
     let caller = Caller::client();

@@ -14,13 +14,13 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use transport::channel::lifecycle_client;
 
+use crate::controllers::{CallOptions, Repeat};
 use crate::handles::Handles;
 use crate::limits;
-use crate::link::{CallOptions, Repeat};
-use engine::mailbox::message::Control;
-use engine::shard::controller_queue::{ControllerQueueEnd, Proposal, Report};
-use replica::effect::LogEndReport;
-use replica::input::IsrOutcome;
+use broker_engine::mailbox::message::Control;
+use broker_engine::shard::controller_queue::{ControllerQueueEnd, Proposal, Report};
+use broker_replica::effect::LogEndReport;
+use broker_replica::input::IsrOutcome;
 
 /// Sends everything in the queue until all shards have stopped. Nothing is sent before this broker is registered.
 pub async fn send_all(
@@ -184,7 +184,7 @@ fn outcomes(response: &wire::AlterPartitionsResponse) -> BTreeMap<TopicPartition
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::shard::controller_queue::ControllerQueue;
+    use broker_engine::shard::controller_queue::ControllerQueue;
     use protocol::ids::{LeaderEpoch, TopicId};
     use std::cell::RefCell;
 

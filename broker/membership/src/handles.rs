@@ -8,14 +8,14 @@ use tokio_util::sync::CancellationToken;
 use transport::tls::Credentials;
 
 pub use crate::backup_reports::BackupReports;
-use crate::link::Controllers;
+use crate::controllers::Controllers;
 pub use crate::link_reports::LinkReports;
-use engine::disk::room::DiskRoom;
-use engine::mailbox::Shards;
-use engine::metadata::images::Images;
-use engine::time::lease_cell::LeaseCell;
-use engine::time::wall_clock::WallClock;
-use engine::vitals::Monitor;
+use broker_engine::disk::room::DiskRoom;
+use broker_engine::mailbox::Shards;
+use broker_engine::metadata::images::Images;
+use broker_engine::time::lease_cell::LeaseCell;
+use broker_engine::time::wall_clock::WallClock;
+use broker_engine::vitals::Monitor;
 
 /// Cheap to clone.
 #[derive(Clone)]

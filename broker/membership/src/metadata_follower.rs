@@ -19,13 +19,13 @@ use transport::channel::{Traffic, metadata_client};
 use transport::tls::ExpectedPeer;
 use uuid::Uuid;
 
+use crate::controllers::Controllers;
 use crate::limits;
-use crate::link::Controllers;
-use engine::backoff::jittered;
-use engine::fatal::{Fatal, Halt};
-use engine::mailbox::Shards;
-use engine::metadata::feed::{FeedFault, FeedReader};
-use engine::metadata::images::Images;
+use broker_engine::backoff::jittered;
+use broker_engine::fatal::{Fatal, Halt};
+use broker_engine::mailbox::Shards;
+use broker_engine::metadata::feed::{FeedFault, FeedReader};
+use broker_engine::metadata::images::Images;
 
 #[derive(Debug)]
 pub struct Follower {
@@ -45,7 +45,7 @@ pub struct Follower {
 impl Follower {
     pub async fn run(self, stop: CancellationToken) {
         let mut turn = usize::try_from(self.node.0).unwrap_or(0);
-        let mut pause = Duration::from_millis(engine::limits::RETRY_PAUSE_MS_MIN);
+        let mut pause = Duration::from_millis(broker_engine::limits::RETRY_PAUSE_MS_MIN);
         let mut last = None;
         while !stop.is_cancelled() {
             let sources = self.controllers.all();
@@ -71,10 +71,10 @@ impl Follower {
                 }
             }
             if self.images.load().batch_no > before {
-                pause = Duration::from_millis(engine::limits::RETRY_PAUSE_MS_MIN);
+                pause = Duration::from_millis(broker_engine::limits::RETRY_PAUSE_MS_MIN);
             }
             tokio::time::sleep(jittered(pause)).await;
-            pause = (pause * 2).min(Duration::from_millis(engine::limits::RETRY_PAUSE_MS_MAX));
+            pause = (pause * 2).min(Duration::from_millis(broker_engine::limits::RETRY_PAUSE_MS_MAX));
         }
     }
 
@@ -218,7 +218,7 @@ impl Follower {
 mod tests {
     use super::*;
     use crate::history::History;
-    use engine::mailbox::ShardSender;
+    use broker_engine::mailbox::ShardSender;
     use protocol::ids::BatchNo;
     use protocol::metadata::batch::MetadataBatch;
     use protocol::metadata::record::{ClusterFormed, Fact};

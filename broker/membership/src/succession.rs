@@ -17,12 +17,12 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use transport::{clock, machine};
 
+use crate::controllers::Controllers;
 use crate::limits::{
     ANNOUNCEMENT_STORE_MS, CHECKS_PER_TAIL_COUNT, CONTROLLERS_MAX, SET_ASIDE_CHECK_MS, SET_ASIDE_EXAMPLES,
 };
-use crate::link::Controllers;
-use engine::metadata::images::Images;
-use engine::partition::{set_aside, strays};
+use broker_engine::metadata::images::Images;
+use broker_engine::partition::{set_aside, strays};
 
 /// The file in the data directory with the last announcement.
 const FILE: &str = "announced";
@@ -255,7 +255,7 @@ mod tests {
         data.storage().create_dir(&dir).expect("room");
         data.storage().create(&dir.join(name)).expect("room");
         let succession = start(&data);
-        succession.images.publish(Arc::new(engine::testing::image()));
+        succession.images.publish(Arc::new(broker_engine::testing::image()));
         let watching = Arc::clone(&succession).watch_set_aside(stop);
         tokio::time::timeout(Duration::from_millis(3 * SET_ASIDE_CHECK_MS), watching).await.expect_err("it goes on");
         assert_eq!(succession.controllers.history.set_aside().map(|report| report.records), Some(7));

@@ -2,6 +2,7 @@
 //!
 //! No connection is used before its cluster id has been checked, and no response is read before there is memory for it.
 
+use broker_remote::{Connection, Remotes};
 use bytes::Bytes;
 use kafka::error::KafkaError;
 use kafka::frame::Request;
@@ -9,7 +10,6 @@ use kafka::messages::FetchResponse;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{Millis, TopicId};
 use protocol::metadata::record::Endpoint;
-use remote::{Connection, Remotes};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

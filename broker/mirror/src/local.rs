@@ -1,8 +1,8 @@
 //! Carries the planner's requests to the shards, in order. Each shard has its own queue here, so a busy one delays no other.
 
-use engine::mailbox::message::{BackupOrder, ExtractOrder, LogShape, Mirror, Request};
-use engine::mailbox::{ShardSender, Shards};
-use engine::partition::extract::ExtractRoom;
+use broker_engine::mailbox::message::{BackupOrder, ExtractOrder, LogShape, Mirror, Request};
+use broker_engine::mailbox::{ShardSender, Shards};
+use broker_engine::partition::extract::ExtractRoom;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::extract::ExtractRequest;
 use protocol::ids::TopicPartition;

@@ -2,8 +2,9 @@
 //!
 //! While the image gives this broker nothing to copy, it has no timer and no connection.
 
-use engine::mailbox::Shards;
-use engine::metadata::images::Images;
+use broker_engine::mailbox::Shards;
+use broker_engine::metadata::images::Images;
+use broker_remote::Remotes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -12,7 +13,6 @@ use parking_lot::Mutex;
 use protocol::error::ApiError;
 use protocol::ids::{BrokerId, LinkId, Millis};
 use protocol::rpc::pb::links::v1::SurveyResponse;
-use remote::Remotes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

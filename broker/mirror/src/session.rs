@@ -49,7 +49,7 @@ impl Session {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::at;
+    use broker_engine::testing::at;
 
     /// Polls these partitions at these offsets. Returns the session's id and epoch, and the partitions named and forgotten.
     fn poll(session: &mut Session, offsets: &[(u32, u64)]) -> (i32, i32, Vec<i32>, Vec<i32>) {

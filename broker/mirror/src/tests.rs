@@ -1,10 +1,11 @@
 //! The thread and its connections, against a Kafka broker on loopback and a shard, both of which the tests play.
 
+use broker_engine::mailbox::message::{LogShape, Mirror, Request as ShardRequest};
+use broker_engine::mailbox::{ShardSender, Shards};
+use broker_engine::metadata::images::Images;
+use broker_engine::testing::{at, image};
+use broker_remote::Remotes;
 use bytes::Bytes;
-use engine::mailbox::message::{LogShape, Mirror, Request as ShardRequest};
-use engine::mailbox::{ShardSender, Shards};
-use engine::metadata::images::Images;
-use engine::testing::{at, image};
 use kafka::error::KafkaError;
 use kafka::frame::{self, Request, RequestHeader};
 use kafka::messages::*;
@@ -20,7 +21,6 @@ use protocol::metadata::links::{Link, LinkState, Patterns, PeerKind, Terms};
 use protocol::metadata::record::{EpochsRaised, Fact, RaisedEpoch, TopicLinked};
 use protocol::rpc::pb::cuts::v1::PartitionEnd;
 use protocol::rpc::pb::links::v1::{CopyState, PartitionSurvey, SurveyResponse, TopicSurvey};
-use remote::Remotes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,7 +85,11 @@ impl Source {
             }
         });
         let mut config = BTreeMap::from([("peer.east.bootstrap".to_owned(), format!("127.0.0.1:{port}"))]);
-        Self { remotes: Remotes::new(remote::config::take_peers(&mut config).unwrap(), None), fetches, connections }
+        Self {
+            remotes: Remotes::new(broker_remote::config::take_peers(&mut config).unwrap(), None),
+            fetches,
+            connections,
+        }
     }
 
     /// The next fetch, which must be as expected.

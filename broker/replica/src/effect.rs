@@ -99,7 +99,7 @@ pub enum Effect {
     /// Record in the registry that the log's directory exists. Under `sync` it is requested after the first flush, and
     /// otherwise before the first append. Answered by `DirectorySaved`.
     SaveDirectory,
-    /// Remove the end of the log. Answered by `Cut` or `CutFailed`.
+    /// Remove the end of the log. Answered by `Truncated` or `TruncationFailed`.
     Truncate {
         /// First offset to remove.
         to: u64,
@@ -107,7 +107,7 @@ pub enum Effect {
         /// recovery of the cluster has overruled them.
         keep_aside: bool,
     },
-    /// Remove the whole log and begin an empty one. Answered by `Cut` or `CutFailed`.
+    /// Remove the whole log and begin an empty one. Answered by `Truncated` or `TruncationFailed`.
     Reset {
         /// First offset of the new log.
         start: u64,
@@ -115,7 +115,7 @@ pub enum Effect {
         keep_aside: bool,
     },
     /// Remove the whole log and start an empty one, in order to copy a leader's log from which compaction has removed
-    /// tombstones. Answered by `Cut` or `CutFailed`.
+    /// tombstones. Answered by `Truncated` or `TruncationFailed`.
     ResetForCopy {
         /// First offset of the new log.
         start: u64,

@@ -256,20 +256,20 @@ pub enum Input {
         end: u64,
     },
     /// `Truncate` or `Reset` is done and durable.
-    Cut {
+    Truncated {
         /// First offset of the log.
         start: u64,
         /// Where the log ends: batches that reached over the requested offset are gone as a whole.
         end: u64,
     },
     /// There was no room for `Truncate` or `Reset`; the log is unchanged.
-    CutFailed,
+    TruncationFailed,
     /// `AdvanceStart` is durable, or had no room and changed nothing.
     StartAdvanced {
         /// First offset of the log.
         start: u64,
     },
-    /// The log is on disk up to an offset. Ignored if the log was cut since the flush began.
+    /// The log is on disk up to an offset. Ignored if the log was truncated since the flush began.
     Flushed {
         /// [`crate::Replica::generation`] when the flush began.
         generation: u64,

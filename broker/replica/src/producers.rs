@@ -152,11 +152,11 @@ impl Producer {
 
     /// Rolls the producer back after a truncation to `to`. A producer never has more uncommitted batches than are
     /// remembered, so the remembered batches determine its next sequence number.
-    fn cut(&mut self, to: u64) {
+    fn truncate(&mut self, to: u64) {
         self.heard_at = self.heard_at.min(to);
         let kept = self.batches.partition_point(|batch| batch.end <= to);
-        let cut = self.batches.split_off(kept);
-        if let Some(StoredBatch { sequence: first, .. }) = cut.front() {
+        let removed = self.batches.split_off(kept);
+        if let Some(StoredBatch { sequence: first, .. }) = removed.front() {
             let last = self.batches.back().map(|batch| (batch.sequence.epoch, later(batch.sequence.last, 1)));
             let (epoch, next) = last.unwrap_or((first.epoch, first.first));
             (self.epoch, self.next) = (epoch, Next::Exactly(next));
@@ -279,10 +279,10 @@ impl Producers {
         }
     }
 
-    /// The log was cut at `to`.
-    pub fn cut(&mut self, to: u64) {
-        self.known.values_mut().for_each(|producer| producer.cut(to));
-        self.transactions.cut(to);
+    /// The log was truncated at `to`.
+    pub fn truncate(&mut self, to: u64) {
+        self.known.values_mut().for_each(|producer| producer.truncate(to));
+        self.transactions.truncate(to);
     }
 
     /// Frees the memory of producers that have been idle for long. To be called from time to time. One with an open transaction stays,
@@ -363,14 +363,14 @@ mod tests {
     }
 
     #[test]
-    fn a_producer_whose_last_batches_were_cut_goes_on_where_they_began() {
+    fn a_producer_whose_last_batches_were_truncated_goes_on_where_they_began() {
         let mut producers = Producers::default();
         for first in 3..8 {
             producers.appended(stored(sequence(1, 0, first, 1), first as u64), 0);
         }
         let kept: Vec<_> = producers.known_batches(0).map(|batch| batch.base).collect();
         assert_eq!(kept, [3, 4, 5, 6, 7], "any may be the last one after a cut, so compaction keeps all");
-        producers.cut(3);
+        producers.truncate(3);
         let now = PRODUCER_REFUSED_MS;
         let refused = Verdict::Refuse(ErrorCode::OutOfOrderSequence);
         assert_eq!([0, 4].map(|first| producers.judge(&sequence(1, 0, first, 1), now)), [refused; 2]);
@@ -386,16 +386,16 @@ mod tests {
         acknowledged: usize,
     }
 
-    /// Logs are cut above what is committed and opened again, as leaders change and brokers restart. Clients send any
+    /// Logs are truncated above what is committed and opened again, as leaders change and brokers restart. Clients send any
     /// of their batches at any time.
     #[test]
-    fn whatever_was_cut_or_restarted_each_batch_is_stored_once_and_in_order() {
+    fn whatever_was_truncated_or_restarted_each_batch_is_stored_once_and_in_order() {
         let mut seed = 7_u64;
         let mut below = |n: u64| {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (seed >> 33) % n
         };
-        let (mut cuts, mut retries) = (0, 0);
+        let (mut truncations, mut retries) = (0, 0);
         for _ in 0..300 {
             let (mut log, mut committed, mut producers) = (Vec::<StoredBatch>::new(), 0, Producers::default());
             let mut clients: [Client; 3] = Default::default();
@@ -407,8 +407,8 @@ mod tests {
                     0 => {
                         let to = below(end - committed + 1) + committed;
                         log.retain(|batch| batch.end <= to);
-                        producers.cut(to);
-                        cuts += 1;
+                        producers.truncate(to);
+                        truncations += 1;
                     }
                     1 => {
                         producers = Producers::default();
@@ -461,6 +461,6 @@ mod tests {
                 }
             }
         }
-        assert!(cuts > 1_000 && retries > 1_000, "{cuts} cuts, {retries} retries");
+        assert!(truncations > 1_000 && retries > 1_000, "{truncations} cuts, {retries} retries");
     }
 }

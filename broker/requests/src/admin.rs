@@ -21,10 +21,10 @@ use transport::commands::Calls;
 use crate::limits::{ADMIN_DEADLINE_MS, ADMIN_ITEMS_AT_ONCE, APPLIED_EVERYWHERE_MS_MAX, NEEDED_TOPIC_MS_MAX};
 use crate::scout::Scout;
 use crate::{Caller, commands};
-use engine::disk::room::DiskRoom;
-use engine::metadata::images::Images;
-use membership::handles::Handles;
-use membership::link::{CallOptions, Controllers, Repeat};
+use broker_engine::disk::room::DiskRoom;
+use broker_engine::metadata::images::Images;
+use broker_membership::controllers::{CallOptions, Controllers, Repeat};
+use broker_membership::handles::Handles;
 
 /// What administration needs. Cheap to clone.
 #[derive(Debug, Clone)]

@@ -219,7 +219,7 @@ impl Drop for Change<'_> {
 mod tests {
     use super::*;
     use crate::caller::{Caller, Listener, Method};
-    use engine::testing::image;
+    use broker_engine::testing::image;
     use protocol::error::ErrorCode;
     use serde_json::Value;
     use std::path::Path;

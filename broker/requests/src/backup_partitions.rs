@@ -13,11 +13,11 @@ use tokio::sync::oneshot;
 
 use crate::Context;
 use crate::context::stopping;
-use engine::mailbox::ShardSender;
-use engine::mailbox::message::{BackupOrder, ExtractOrder, Extracted, LinkOrder, Request};
-use engine::partition::extract::ExtractRoom;
+use broker_engine::mailbox::ShardSender;
+use broker_engine::mailbox::message::{BackupOrder, ExtractOrder, Extracted, LinkOrder, Request};
+use broker_engine::partition::extract::ExtractRoom;
 
-pub use engine::mailbox::message::{LogShape, Which};
+pub use broker_engine::mailbox::message::{LogShape, Which};
 
 /// Answers the requests in order. All batches together stay within `room_bytes`, unless the first one is larger. Positions are checked
 /// also when the room is used up.

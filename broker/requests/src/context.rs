@@ -18,10 +18,10 @@ use crate::lookup::{exists, has_metadata};
 use crate::producer_ids::ProducerIds;
 use crate::quotas::QuotaUsage;
 use crate::schema_scan::Scan;
-use engine::mailbox::Shards;
-use engine::metadata::images::Images;
-use engine::time::lease_cell::LeaseCell;
-use engine::time::wall_clock::WallClock;
+use broker_engine::mailbox::Shards;
+use broker_engine::metadata::images::Images;
+use broker_engine::time::lease_cell::LeaseCell;
+use broker_engine::time::wall_clock::WallClock;
 
 /// What requests need. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -156,15 +156,15 @@ mod tests {
     use crate::Listener;
     use crate::fetch::{self, Fetch, FetchPartition};
     use crate::offsets::{self, EpochQuery, FoundOffset, OffsetQuery};
-    use engine::mailbox::answer::{Batches, PartitionAnswer, ReplicaState};
-    use engine::mailbox::message::Request;
-    use engine::mailbox::room::Exceeding;
-    use engine::mailbox::{ShardQueues, ShardSender};
-    use engine::partition::OffsetQuestion;
-    use engine::testing::{at, image};
+    use broker_engine::mailbox::answer::{Batches, PartitionAnswer, ReplicaState};
+    use broker_engine::mailbox::message::Request;
+    use broker_engine::mailbox::room::Exceeding;
+    use broker_engine::mailbox::{ShardQueues, ShardSender};
+    use broker_engine::partition::OffsetQuestion;
+    use broker_engine::testing::{at, image};
+    use broker_replica::lease::Lease;
+    use broker_replica::read::FetchQuery;
     use protocol::ids::{BrokerId, LeaderEpoch, TopicId};
-    use replica::lease::Lease;
-    use replica::read::FetchQuery;
     use std::sync::LazyLock;
     use tokio::sync::watch;
     use transport::clock;

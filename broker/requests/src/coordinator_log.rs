@@ -13,13 +13,13 @@ use crate::limits::BUDGET_UNIT_BYTES;
 use crate::offsets::{self, DeleteRecords};
 use crate::produce::{self, Acks, Produce};
 use crate::{Caller, Context};
-use coordinators::core::Appended;
-use coordinators::leaderships::leads;
-use coordinators::{CoordinatorLog, limits};
-use engine::mailbox::room::Exceeding;
-use engine::metadata::images::Images;
-use replica::lease::Guard;
-use replica::read::FetchQuery;
+use broker_coordinators::core::Appended;
+use broker_coordinators::leaderships::leads;
+use broker_coordinators::{CoordinatorLog, limits};
+use broker_engine::mailbox::room::Exceeding;
+use broker_engine::metadata::images::Images;
+use broker_replica::lease::Guard;
+use broker_replica::read::FetchQuery;
 
 /// Returns the function with which coordinators open the log of a partition that this broker leads.
 pub fn opener(

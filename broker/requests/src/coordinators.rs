@@ -17,11 +17,11 @@ use tokio::time::Instant;
 use crate::admin::{Admin, needed};
 use crate::context::unknown_topics_deadline;
 use crate::{Caller, has_metadata};
-use coordinators::decider::Decider;
-use coordinators::{Coordinators, CreationFailure, limits};
-use engine::metadata::images::Images;
+use broker_coordinators::decider::Decider;
+use broker_coordinators::{Coordinators, CreationFailure, limits};
+use broker_engine::metadata::images::Images;
 
-pub use coordinators::topics::partition_of;
+pub use broker_coordinators::topics::partition_of;
 
 /// Maps group ids or transactional ids to coordinators, using an image that contains their internal topic.
 #[derive(Debug)]
@@ -189,7 +189,7 @@ fn needs_own_minimum(topic: &str, replicas: u32, image: &MetadataImage) -> bool 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::{brokers, led_by};
+    use broker_engine::testing::{brokers, led_by};
     use protocol::ids::{BrokerId, TopicId};
     use protocol::metadata::configs;
     use protocol::metadata::draft::Fold;

@@ -1,4 +1,4 @@
-//! Carries out one step of a cut on this broker. `coordinators::cut_step` decides; this only asks coordinators and shards.
+//! Carries out one step of a cut on this broker. `broker_coordinators::cut_step` decides; this only asks coordinators and shards.
 
 use futures_util::future::join_all;
 use protocol::error::ApiError;
@@ -9,10 +9,10 @@ use crate::backup_partitions::{self, Which};
 use crate::groups::client;
 use crate::transaction_coordinators::Transactions;
 use crate::{Caller, Context, link_partitions};
-use coordinators::Coordinators;
-use coordinators::core::Answer;
-use coordinators::cut_step::{CutStep, Work};
-use coordinators::decider::Decider;
+use broker_coordinators::Coordinators;
+use broker_coordinators::core::Answer;
+use broker_coordinators::cut_step::{CutStep, Work};
+use broker_coordinators::decider::Decider;
 
 pub async fn answer(
     context: &Context,

@@ -19,11 +19,11 @@ use crate::context::{room_for_partitions, stopping, unknown_topics_deadline};
 use crate::lookup::exists;
 use crate::metrics::BYTES_OUT;
 use crate::{Caller, Context, limits};
-use engine::mailbox::answer::{Batches, PartitionAnswer};
-use engine::mailbox::message::{PartitionRead, Read, Request};
-use engine::mailbox::room::{Exceeding, Room};
-use engine::mailbox::watch::Watch;
-use replica::read::FetchQuery;
+use broker_engine::mailbox::answer::{Batches, PartitionAnswer};
+use broker_engine::mailbox::message::{PartitionRead, Read, Request};
+use broker_engine::mailbox::room::{Exceeding, Room};
+use broker_engine::mailbox::watch::Watch;
+use broker_replica::read::FetchQuery;
 
 pub use quiet::QuietPartitions;
 
@@ -341,14 +341,14 @@ fn shared_parts(broker: &Locality, client: &str) -> usize {
 mod tests {
     use super::*;
     use crate::testing::{STATE, context};
+    use broker_engine::mailbox::answer::ReplicaState;
+    use broker_engine::mailbox::{ShardQueues, ShardSender, Shards};
+    use broker_engine::testing::{at, image};
+    use broker_replica::lease::Lease;
     use bytes::Bytes;
-    use engine::mailbox::answer::ReplicaState;
-    use engine::mailbox::{ShardQueues, ShardSender, Shards};
-    use engine::testing::{at, image};
     use protocol::error::ErrorCode;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{BrokerRef, Fact, PartitionChange, PartitionsChanged};
-    use replica::lease::Lease;
     use std::sync::atomic::{AtomicU64, Ordering};
 
     #[test]

@@ -12,8 +12,8 @@ use protocol::metadata::names::OFFSETS_TOPIC;
 use crate::admin::Admin;
 use crate::coordinators::refer;
 use crate::{Caller, has_metadata};
-use coordinators::Coordinators;
-use coordinators::link_gates::expect_group_open;
+use broker_coordinators::Coordinators;
+use broker_coordinators::link_gates::expect_group_open;
 
 /// Describes a client to a coordinator. `version` is the Kafka API version of the request.
 pub fn client(caller: &Caller, version: i16) -> Client {

@@ -1,5 +1,5 @@
 //! Stores the group offsets and transactional ids that a link brings from its other cluster, or a restore from a backup.
-//! `coordinators::imports` decides; this only asks the coordinators.
+//! `broker_coordinators::imports` decides; this only asks the coordinators.
 //!
 //! A mirror may never have had a group or a transaction, so an import creates the internal topic first. One that names nothing does only
 //! that, on any broker.
@@ -14,7 +14,7 @@ use crate::admin::Admin;
 use crate::coordinators::coordinator_routing;
 use crate::cuts::ask_all;
 use crate::transaction_coordinators::Transactions;
-use coordinators::{Coordinators, imports};
+use broker_coordinators::{Coordinators, imports};
 
 /// Returns once the offsets are committed. `coordinator_epoch` is that of the link's coordinator.
 pub async fn offsets(

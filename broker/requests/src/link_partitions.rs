@@ -11,9 +11,9 @@ use tokio::sync::oneshot;
 
 use crate::context::stopping;
 use crate::{Context, check_count};
-use engine::mailbox::ShardSender;
-use engine::mailbox::message::{LinkOrder, Request};
-use engine::partition::end_search::EndSearch;
+use broker_engine::mailbox::ShardSender;
+use broker_engine::mailbox::message::{LinkOrder, Request};
+use broker_engine::partition::end_search::EndSearch;
 
 type Offsets = Vec<(TopicPartition, u64)>;
 

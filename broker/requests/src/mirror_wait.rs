@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use crate::limits::{MIRROR_POLL_MS, MIRROR_WAIT_MS_MAX};
-use engine::time::lease_cell::LeaseCell;
+use broker_engine::time::lease_cell::LeaseCell;
 
 /// The link whose mirror copies this topic, if it has confirmed a cut lately.
 pub(crate) fn copying(image: &MetadataImage, lease: &LeaseCell, topic: TopicId, now: Millis) -> Option<LinkId> {

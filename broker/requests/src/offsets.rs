@@ -12,12 +12,12 @@ use crate::admin::each;
 use crate::context::{room_for_partitions, stopping, unknown_topics_deadline};
 use crate::lookup::exists;
 use crate::{Caller, Context, limits, mirror_wait};
-use engine::mailbox::ShardSender;
-use engine::mailbox::answer::{PartitionAnswer, ReplicaState};
-use engine::mailbox::message::{self, DescribedReplica, ListOffset, Request, UNCHECKED_TIMES};
-use engine::partition::OffsetQuestion;
+use broker_engine::mailbox::ShardSender;
+use broker_engine::mailbox::answer::{PartitionAnswer, ReplicaState};
+use broker_engine::mailbox::message::{self, DescribedReplica, ListOffset, Request, UNCHECKED_TIMES};
+use broker_engine::partition::OffsetQuestion;
 
-pub use engine::partition::FoundOffset;
+pub use broker_engine::partition::FoundOffset;
 
 /// One partition of a request to list offsets.
 #[derive(Debug)]
@@ -138,7 +138,7 @@ pub async fn delete_records(
     let image = context.image_for(caller, at).await?;
     caller.expect_writable(&image, at.topic)?;
     check_policy(&image.topic_config(at.topic))?;
-    let mut patience = timeout_ms.clamp(1, engine::limits::PRODUCE_TIMEOUT_MS_MAX);
+    let mut patience = timeout_ms.clamp(1, broker_engine::limits::PRODUCE_TIMEOUT_MS_MAX);
     let link = mirror_wait::copying(&image, &context.lease, at.topic, clock::now());
     if link.is_some() || image.backup.running().is_some_and(|backup| backup.holds_back) {
         // Fix the end first, or records that arrive during the wait would be deleted before they are copied, or prolong it for ever.
@@ -208,7 +208,7 @@ pub async fn describe_replica(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::brokers;
+    use broker_engine::testing::brokers;
     use protocol::ids::TopicId;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{ConfigResource, ConfigSet, Fact};

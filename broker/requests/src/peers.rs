@@ -19,7 +19,7 @@ use transport::channel::{Channel, Dialer, Traffic, audit_client, transactions_cl
 use transport::tls::ExpectedPeer;
 
 use crate::limits::AUDIT_APPEND_MS;
-use engine::metadata::images::Images;
+use broker_engine::metadata::images::Images;
 
 /// Connections by address and, as for controllers, by runtime.
 type Channels = BTreeMap<Endpoint, HashMap<runtime::Id, Channel>>;

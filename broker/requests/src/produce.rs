@@ -18,11 +18,11 @@ use transport::{clock, machine};
 
 use crate::context::stopping;
 use crate::{Caller, Context, limits};
-use engine::mailbox::message::{Append, Refusal, Request};
-use replica::transactions::TransactionBatch;
+use broker_engine::mailbox::message::{Append, Refusal, Request};
+use broker_replica::transactions::TransactionBatch;
 
-pub use engine::mailbox::message::{ProduceReplies, ProduceReply, Produced};
-pub use replica::input::Acks;
+pub use broker_engine::mailbox::message::{ProduceReplies, ProduceReply, Produced};
+pub use broker_replica::input::Acks;
 
 /// The field that an error names if a batch's checksum is valid but its records are malformed.
 pub const RECORDS: &str = "records";
@@ -80,7 +80,7 @@ pub(crate) async fn append(
     let Ok(budget) = Arc::clone(&context.produce_budget).acquire_many_owned(units).await else {
         return reply.refuse(stopping());
     };
-    let deadline = clock::now() + timeout_ms.clamp(1, engine::limits::PRODUCE_TIMEOUT_MS_MAX);
+    let deadline = clock::now() + timeout_ms.clamp(1, broker_engine::limits::PRODUCE_TIMEOUT_MS_MAX);
     let append = Append { at, acks, deadline, leader_epoch, info, batch, transaction, budget, reply };
     context.shards.of(at).request(Request::Append(append)).await;
 }

@@ -7,8 +7,8 @@ use tokio::sync::oneshot;
 
 use crate::context::stopping;
 use crate::{Caller, Context, known_partition, topic_id};
-use engine::mailbox::message::Request;
-use replica::describe::ProducerDescription;
+use broker_engine::mailbox::message::Request;
+use broker_replica::describe::ProducerDescription;
 
 /// The epoch in which a producer begins. It raises the epoch itself.
 pub const FIRST_EPOCH: i16 = 0;

@@ -214,7 +214,7 @@ mod tests {
 
     /// Reads batches with these leader epochs, after a loss before epoch 5.
     fn read(log: &[(u32, Bytes)]) -> Scan {
-        let at = engine::testing::at(10, 0);
+        let at = broker_engine::testing::at(10, 0);
         let term = Term { at, leader: BrokerId(1), epoch: LeaderEpoch(9), whole_from: LeaderEpoch(5) };
         log.iter().fold(Scan::new(term), |scan, (epoch, batch)| {
             let mut stored = batch.to_vec();

@@ -23,8 +23,8 @@ use transport::channel::{Channel, Traffic, admin_client, diagnosis_client};
 use transport::tls::ExpectedPeer;
 
 use crate::limits::{SURVEY_ANSWER_MS, SURVEY_INTERVAL_MS};
-use membership::handles::Handles;
-use replica::lease::{Guard, Now};
+use broker_membership::handles::Handles;
+use broker_replica::lease::{Guard, Now};
 
 /// Who answered this broker at one time.
 #[derive(Debug, Clone, Default, PartialEq)]

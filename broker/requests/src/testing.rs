@@ -19,13 +19,13 @@ use crate::producer_ids::ProducerIds;
 use crate::quotas::QuotaUsage;
 use crate::transactions::TransactionCoordinators;
 use crate::{Context, fetch};
-use engine::mailbox::answer::ReplicaState;
-use engine::mailbox::{ShardQueues, ShardSender, Shards};
-use engine::testing::image;
-use engine::time::lease_cell::LeaseCell;
-use engine::time::wall_clock::WallClock;
-use replica::lease::Lease;
-use replica::transactions::Marker;
+use broker_engine::mailbox::answer::ReplicaState;
+use broker_engine::mailbox::{ShardQueues, ShardSender, Shards};
+use broker_engine::testing::image;
+use broker_engine::time::lease_cell::LeaseCell;
+use broker_engine::time::wall_clock::WallClock;
+use broker_replica::lease::Lease;
+use broker_replica::transactions::Marker;
 
 /// Longer than any test.
 const LONG_MS: u64 = 3_600_000;

@@ -21,11 +21,11 @@ use crate::limits::{CONFIRMATION_MS, TRANSACTIONS_LISTED_BYTES_MAX};
 use crate::peers::Peers;
 use crate::transactions::{TransactionCoordinators, expect_transactions};
 use crate::{Caller, has_metadata};
-use coordinators::link_gates::{expect_commit_allowed, expect_id_open, with_permits};
-use coordinators::{Coordinators, is_retriable};
-use engine::limits::{RETRY_PAUSE_MS_MAX, RETRY_PAUSE_MS_MIN};
-use engine::time::lease_cell::LeaseCell;
-use replica::transactions::Marker;
+use broker_coordinators::link_gates::{expect_commit_allowed, expect_id_open, with_permits};
+use broker_coordinators::{Coordinators, is_retriable};
+use broker_engine::limits::{RETRY_PAUSE_MS_MAX, RETRY_PAUSE_MS_MIN};
+use broker_engine::time::lease_cell::LeaseCell;
+use broker_replica::transactions::Marker;
 
 /// The version of AddPartitionsToTxn that brokers send to each other. It supports every error code.
 const VERSION: i16 = 5;

@@ -20,8 +20,8 @@ use crate::groups::group_access::{check_group, permits, take_refused};
 use crate::limits::CONFIRMATION_MS;
 use crate::transaction_coordinators::{check_id, offsets_partition};
 use crate::transactions::TransactionCoordinators;
-use coordinators::Coordinators;
-use coordinators::link_gates::{expect_group_open, expect_id_open};
+use broker_coordinators::Coordinators;
+use broker_coordinators::link_gates::{expect_group_open, expect_id_open};
 
 /// The first version whose clients leave it to the brokers to add the partition, as under `transaction.version` 2.
 const BROKERS_ADD_SINCE: i16 = 5;

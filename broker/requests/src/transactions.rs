@@ -21,9 +21,9 @@ use transactions::topic_ids;
 use crate::context::{stopping, unknown_topics_deadline};
 use crate::produce::{self, Acks, Produce, ProduceReply, budget_units};
 use crate::{Caller, Context, has_metadata, limits};
-use engine::mailbox::message::{Confirm, Request};
-use engine::partition::markers;
-use replica::transactions::{Confirmation, Marker, TransactionBatch};
+use broker_engine::mailbox::message::{Confirm, Request};
+use broker_engine::partition::markers;
+use broker_replica::transactions::{Confirmation, Marker, TransactionBatch};
 
 /// The first `metadata.version` at which every broker tracks the transactions in its logs.
 const TRANSACTIONS_SINCE: u16 = Feature::Transactions.since();
@@ -274,7 +274,7 @@ pub async fn end(
     if is_written_by_brokers(&topic) || context.images.load().cluster.is_links_topic(&topic) {
         return Err(ApiError::bad(ErrorCode::InvalidName, "topic", topic, "a topic that is not the cluster's own"));
     }
-    write_marker(context, at, marker, bumps_epoch, engine::limits::MARKER_MS).await
+    write_marker(context, at, marker, bumps_epoch, broker_engine::limits::MARKER_MS).await
 }
 
 /// Ends a producer's transaction in a partition that this broker leads, and returns once the marker is committed. A
@@ -305,9 +305,9 @@ pub(crate) async fn write_marker(
 mod tests {
     use super::*;
     use crate::testing::{FixedCoordinators, batch_in_transaction, context};
-    use engine::mailbox::ShardQueues;
-    use engine::mailbox::message::{Append, Produced};
-    use engine::testing::{at, image, led_by};
+    use broker_engine::mailbox::ShardQueues;
+    use broker_engine::mailbox::message::{Append, Produced};
+    use broker_engine::testing::{at, image, led_by};
     use protocol::ids::{BrokerId, TopicId};
     use protocol::metadata::draft::Fold;
     use protocol::metadata::names::TRANSACTIONS_TOPIC;

@@ -7,11 +7,11 @@ use transport::machine::{SpawnError, Worker};
 
 use crate::config::Config;
 use broker_grpc::data::DataService;
-use membership::handles::Handles;
-use requests::admin::Admin;
-use requests::audit::{Audit, File, Queue};
-use requests::audit_writer::Topic;
-use requests::peers::Peers;
+use broker_membership::handles::Handles;
+use broker_requests::admin::Admin;
+use broker_requests::audit::{Audit, File, Queue};
+use broker_requests::audit_writer::Topic;
+use broker_requests::peers::Peers;
 
 /// One thread for each destination.
 pub(super) struct AuditThreads {

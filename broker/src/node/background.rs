@@ -20,14 +20,14 @@ use transport::socket::Socket;
 use super::StartError;
 use crate::limits;
 use crate::node::http::{Pages, router};
-use engine::metadata::images::Images;
-use engine::shard::controller_queue::ControllerQueueEnd;
-use membership::controller_requests::send_all;
-use membership::lifecycle::state::Phase;
-use membership::lifecycle::task::{LifecycleParts, LifecycleTask};
-use membership::link::{CallOptions, Controllers};
-use membership::metadata_follower::Follower;
-use requests::scout::Scout;
+use broker_engine::metadata::images::Images;
+use broker_engine::shard::controller_queue::ControllerQueueEnd;
+use broker_membership::controller_requests::send_all;
+use broker_membership::controllers::{CallOptions, Controllers};
+use broker_membership::lifecycle::state::Phase;
+use broker_membership::lifecycle::task::{LifecycleParts, LifecycleTask};
+use broker_membership::metadata_follower::Follower;
+use broker_requests::scout::Scout;
 
 pub(super) struct Tasks {
     pub(super) lifecycle: JoinHandle<bool>,

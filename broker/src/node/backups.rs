@@ -6,7 +6,7 @@ use transport::machine::{SpawnError, Worker};
 
 use crate::config::Config;
 use broker_backup::{Backups, Parts};
-use membership::handles::Handles;
+use broker_membership::handles::Handles;
 use store::Stores;
 
 /// Both threads end with `handles.stop`, and so does the task that reads the stores again when they change.

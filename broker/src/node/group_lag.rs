@@ -27,12 +27,12 @@ use crate::limits::{
     GROUP_LAG_AGE_MS_MAX, GROUP_LAG_PARTITIONS_MAX, GROUP_LAG_PATIENCE_MS, GROUP_LAG_PAUSE_MS, GROUP_LAG_SERIES_MAX,
 };
 use crate::metrics::{GROUP_COMMITTED, GROUP_LAG, GROUPS_UNMEASURED};
-use coordinators::Coordinators;
-use engine::partition::OffsetQuestion;
-use requests::groups::{client, list};
-use requests::limits::REQUEST_PARTITIONS_FREE;
-use requests::offsets::{OffsetQuery, list_offsets};
-use requests::{Caller, Context};
+use broker_coordinators::Coordinators;
+use broker_engine::partition::OffsetQuestion;
+use broker_requests::groups::{client, list};
+use broker_requests::limits::REQUEST_PARTITIONS_FREE;
+use broker_requests::offsets::{OffsetQuery, list_offsets};
+use broker_requests::{Caller, Context};
 
 /// The version of Kafka's request that names topics by id.
 const BY_ID: i16 = 10;
@@ -222,7 +222,7 @@ fn escaped(value: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::at;
+    use broker_engine::testing::at;
 
     #[test]
     fn the_lag_of_a_group_is_the_sum_over_the_partitions_of_a_topic() {

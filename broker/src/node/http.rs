@@ -13,11 +13,11 @@ use tokio::sync::watch;
 use transport::http::{Render, verdict};
 
 use super::readiness::{cut_off, is_current, without_lease};
-use engine::metadata::images::Images;
-use engine::time::lease_cell::LeaseCell;
-use engine::vitals::Monitor;
-use membership::lifecycle::state::Phase;
-use requests::scout::Scout;
+use broker_engine::metadata::images::Images;
+use broker_engine::time::lease_cell::LeaseCell;
+use broker_engine::vitals::Monitor;
+use broker_membership::lifecycle::state::Phase;
+use broker_requests::scout::Scout;
 
 #[derive(Clone)]
 pub(crate) struct Pages {
@@ -102,7 +102,7 @@ fn behind(image: &MetadataImage, me: BrokerId) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::{at, image};
+    use broker_engine::testing::{at, image};
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{Fact, PartitionChange, PartitionsChanged};
 

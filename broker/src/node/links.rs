@@ -5,15 +5,15 @@ use transport::machine::Worker;
 
 use super::StartError;
 use crate::config::Config;
+use broker_coordinators::Coordinators;
 use broker_links::{Links, Parts};
-use coordinators::Coordinators;
-use membership::handles::Handles;
-use mirror::Mirrors;
-use remote::Remotes;
-use requests::Context;
-use requests::admin::Admin;
-use requests::audit::Audit;
-use requests::transaction_coordinators::Transactions;
+use broker_membership::handles::Handles;
+use broker_mirror::Mirrors;
+use broker_remote::Remotes;
+use broker_requests::Context;
+use broker_requests::admin::Admin;
+use broker_requests::audit::Audit;
+use broker_requests::transaction_coordinators::Transactions;
 
 /// Both threads end with `handles.stop`, and so does the task that reads the peers again when they change.
 pub(super) fn start(

@@ -12,7 +12,7 @@ use transport::server::{self, ServerOptions};
 use transport::socket::{Listener, Socket};
 use transport::tls::Acceptor;
 
-use requests::logins::LoginPolicy;
+use broker_requests::logins::LoginPolicy;
 
 /// A listener, on whose socket each shard's thread accepts connections.
 #[derive(Clone)]

@@ -7,9 +7,9 @@
 use protocol::ids::{BrokerId, Millis};
 use protocol::rpc::pb::diagnosis::v1::Contact;
 
-use membership::lifecycle::state::Phase;
-use replica::lease::{Guard, Now};
-use requests::scout::{Survey, lease_state};
+use broker_membership::lifecycle::state::Phase;
+use broker_replica::lease::{Guard, Now};
+use broker_requests::scout::{Survey, lease_state};
 
 /// Says for how long the broker has had no lease, once that is longer than a failover of the controllers takes.
 pub(super) fn without_lease(now: Now, patience_ms: Millis) -> Option<String> {
@@ -53,8 +53,8 @@ pub(super) fn is_current(finding: &str, me: BrokerId, phase: Phase) -> bool {
 mod tests {
     use super::*;
     use Contact::{Answers, Refused, Silent};
+    use broker_replica::lease::Lease;
     use protocol::rpc::pb::diagnosis::v1::{InspectedController, PingResponse};
-    use replica::lease::Lease;
 
     const LEASE: Lease = Lease { valid_until: 10_000, grace_until: 600_000 };
     const NOW: Now = Now { at: 15_000, lease: LEASE };

@@ -13,13 +13,13 @@ use std::sync::Arc;
 
 use super::StartError;
 use crate::config::Config;
-use engine::disk::checkpoints::{Checkpoints, NoCheckpoints, SledCheckpoints};
-use engine::disk::recovery::{read_restart_state, recover};
-use engine::disk::restart_state::RestartState;
-use engine::disk::room::DiskRoom;
-use engine::limits::{DISK_RESERVE_BYTES, RECOVERY_THREADS};
-use engine::partition::Opened;
-use membership::succession::Announced;
+use broker_engine::disk::checkpoints::{Checkpoints, NoCheckpoints, SledCheckpoints};
+use broker_engine::disk::recovery::{read_restart_state, recover};
+use broker_engine::disk::restart_state::RestartState;
+use broker_engine::disk::room::DiskRoom;
+use broker_engine::limits::{DISK_RESERVE_BYTES, RECOVERY_THREADS};
+use broker_engine::partition::Opened;
+use broker_membership::succession::Announced;
 
 pub(super) struct OpenedStorage {
     pub(super) data: Arc<DataDir>,

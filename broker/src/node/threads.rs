@@ -19,6 +19,8 @@ use crate::config::Config;
 use crate::node::listener::RpcListener;
 use crate::node::peer_transactions::TransactionsService;
 use broker_backup::Backups;
+use broker_engine::shard::{Shard, ShardParts};
+use broker_engine::watchdog::Watchdog;
 use broker_grpc::admin::AdminForward;
 use broker_grpc::data::DataService;
 use broker_grpc::gate::Gate;
@@ -27,11 +29,9 @@ use broker_grpc::recovery::RecoveryService;
 use broker_grpc::replication::ReplicationService;
 use broker_grpc::routes::{ClientServices, client_routes, internal_routes};
 use broker_grpc::txn::TxnService;
-use engine::shard::{Shard, ShardParts};
-use engine::watchdog::Watchdog;
-use membership::handles::Handles;
-use requests::Listener;
-use requests::logins::LoginPolicy;
+use broker_membership::handles::Handles;
+use broker_requests::Listener;
+use broker_requests::logins::LoginPolicy;
 
 /// Builds the listeners that every shard serves, from the client sockets (in configuration order) and the internal
 /// socket.

@@ -6,12 +6,12 @@ use protocol::error::ApiError;
 use protocol::ids::BrokerId;
 use std::ops::Range;
 
+use broker_coordinators::Cluster;
+use broker_coordinators::limits::{MARKERS_PATIENCE_MS, PRODUCER_IDS_TAKEN};
+use broker_engine::metadata::images::Images;
 use broker_kafka::write_markers;
-use coordinators::Cluster;
-use coordinators::limits::{MARKERS_PATIENCE_MS, PRODUCER_IDS_TAKEN};
-use engine::metadata::images::Images;
-use requests::transaction_coordinators::Transactions;
-use requests::{Caller, Context};
+use broker_requests::transaction_coordinators::Transactions;
+use broker_requests::{Caller, Context};
 
 /// The version in which markers are sent. It has all fields.
 const VERSION: i16 = 2;

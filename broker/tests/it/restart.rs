@@ -161,7 +161,7 @@ fn damage_the_third_batch(node: &Node) {
 }
 
 #[test]
-fn a_long_tail_that_one_start_has_cut_keeps_later_ones_from_proving_the_partition() {
+fn a_long_tail_that_one_start_has_truncated_keeps_later_ones_from_proving_the_partition() {
     let node = killed_with_unsynced_records();
     damage_the_third_batch(&node);
     for start in 0..3 {
@@ -320,7 +320,7 @@ fn a_log_whose_transactions_cannot_be_found_is_set_aside() {
 }
 
 #[test]
-fn a_log_that_is_opened_again_for_lack_of_descriptors_is_judged_by_what_the_first_attempt_cut() {
+fn a_log_that_is_opened_again_for_lack_of_descriptors_is_judged_by_what_the_first_attempt_truncated() {
     for has_long_tail in [false, true] {
         let node = killed_with_unsynced_records();
         if has_long_tail {
@@ -351,7 +351,7 @@ fn one_failed_read_does_not_give_a_log_up() {
     })));
     let (data, recovered) = node.start();
     assert_eq!(recovered.partitions[&at()].log.end_offset(), 20);
-    assert!(!recovered.found[&at()].cut_little, "it is unknown what the first attempt cut off");
+    assert!(!recovered.found[&at()].truncated_little, "it is unknown what the first attempt cut off");
     assert!(
         restart_state(recovered.found, true).proves(at(), EPOCH, FlushPolicy::Sync),
         "by `sync` nothing that counted can have been cut"
@@ -382,7 +382,7 @@ fn records_acknowledged_before_a_policy_was_saved_are_proved_after_a_power_loss(
     assert!(node.proves(false), "nothing that counted was unsynced");
 }
 
-/// Nothing is acknowledged before the registry has the directory. If such a log were not proved, a power cut during the
+/// Nothing is acknowledged before the registry has the directory. If such a log were not proved, a power failure during the
 /// first write would leave its partition without a leader.
 #[test]
 fn a_log_whose_first_write_was_interrupted_by_a_power_loss_is_proved() {

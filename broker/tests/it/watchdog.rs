@@ -1,11 +1,11 @@
 //! The watchdog of broker 1, with real sockets and the real replication service of broker 3.
 
+use broker_engine::mailbox::{ShardSender, Shards};
+use broker_engine::metadata::images::Images;
+use broker_engine::testing::shared_with_third;
+use broker_engine::vitals::Monitor;
+use broker_engine::watchdog::Watchdog;
 use broker_grpc::replication::ReplicationService;
-use engine::mailbox::{ShardSender, Shards};
-use engine::metadata::images::Images;
-use engine::testing::shared_with_third;
-use engine::vitals::Monitor;
-use engine::watchdog::Watchdog;
 use futures_util::StreamExt;
 use protocol::ids::{BatchNo, BrokerId};
 use protocol::metadata::record::Endpoint;

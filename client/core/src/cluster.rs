@@ -65,8 +65,8 @@ impl Cluster {
     }
 
     /// The same for a client that stays with the first cluster that answers.
-    pub(crate) fn pinned(config: ClientConfig) -> Self {
-        Self::with_routing(config, Routing::pinned())
+    pub(crate) fn stationary(config: ClientConfig) -> Self {
+        Self::with_routing(config, Routing::stationary())
     }
 
     fn with_routing(config: ClientConfig, routing: Routing) -> Self {
@@ -180,9 +180,9 @@ impl Cluster {
     }
 
     /// If a mirror's refusal names the owner of its link, sets out for that cluster and returns an error that is retried. Other errors
-    /// stay as they are, and so do all errors of a pinned client.
+    /// stay as they are, and so do all errors of a stationary client.
     pub(crate) fn redirected(&self, error: ApiError) -> ApiError {
-        let Some(owner) = Owner::named_by(&error).filter(|_| !self.routing().is_pinned()) else { return error };
+        let Some(owner) = Owner::named_by(&error).filter(|_| !self.routing().is_stationary()) else { return error };
         if self.routing().cluster_id() != Some(owner.cluster) {
             *self.0.redirect.lock() = Some(owner);
             self.refresh_soon();

@@ -4,7 +4,7 @@
 //!
 //! A client uses one cluster at a time. It moves to another only along a cluster link, and only with all of its topics: when its own
 //! cluster sends it there, or when the other one owns the same topic ids in a later turn. It then begins anew, because broker ids,
-//! epochs and batch numbers of one cluster mean nothing in the other. An admin is pinned: it never moves, and neither do the readers and
+//! epochs and batch numbers of one cluster mean nothing in the other. An admin is stationary: it never moves, and neither do the readers and
 //! writers that share its routing.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -115,17 +115,17 @@ pub struct Routing {
     /// The brokers of the cluster that the client has left. Their late answers must not lead it back.
     left: BTreeSet<Endpoint>,
     /// It stays with the first cluster that answers.
-    is_pinned: bool,
+    is_stationary: bool,
 }
 
 impl Routing {
     /// The routing of a client that never moves to another cluster.
-    pub(crate) fn pinned() -> Self {
-        Self { is_pinned: true, ..Self::default() }
+    pub(crate) fn stationary() -> Self {
+        Self { is_stationary: true, ..Self::default() }
     }
 
-    pub(crate) fn is_pinned(&self) -> bool {
-        self.is_pinned
+    pub(crate) fn is_stationary(&self) -> bool {
+        self.is_stationary
     }
 
     /// The cluster's id, once known.
@@ -216,7 +216,7 @@ impl Routing {
         let found =
             Uuid::from_slice(&answer.cluster_id).map_err(|_| RoutingError::Malformed("cluster id is not a uuid"))?;
         let Some(expected) = self.cluster.filter(|expected| *expected != found) else { return Ok(found) };
-        if !self.is_pinned && self.is_taken_over(answer) {
+        if !self.is_stationary && self.is_taken_over(answer) {
             return Ok(found);
         }
         Err(RoutingError::OtherCluster { expected, found })
@@ -227,7 +227,7 @@ impl Routing {
     pub(crate) fn leave_for_owner(&mut self, answer: &pb::RoutingResponse) {
         let is_other = self.cluster.is_some_and(|cluster| cluster.as_bytes()[..] != answer.cluster_id[..]);
         let are_linked = self.paired(answer).all(|(known, theirs)| theirs.is_some() || known.claim.turn > 0);
-        if is_other && are_linked && !self.is_pinned {
+        if is_other && are_linked && !self.is_stationary {
             self.leave();
         }
     }

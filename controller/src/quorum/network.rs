@@ -4,7 +4,7 @@
 
 use super::admission::{self, Inadmissible, SentAppend};
 use super::snapshot::{ImageBytes, Snapshot};
-use super::transport::{Call, Lane, LinkError, Peer, Replies, Transport};
+use super::transport::{Call, ConnectionError, Lane, Peer, Replies, Transport};
 use super::types::alias::{RPCError, Vote};
 use super::types::{SnapshotHead, TypeConfig, VoterId, VoterNode, VoterSpec, encode};
 use crate::limits::{
@@ -65,7 +65,7 @@ impl Factory {
     /// silent.
     pub(super) async fn is_unreachable(&self, voter: VoterId, node: &VoterNode, deadline: Duration) -> bool {
         let answer = self.transport.call(self.peer(voter, node, Lane::Control), Call::Describe, Bytes::new(), deadline);
-        matches!(answer.await, Err(LinkError::Unreachable(_)))
+        matches!(answer.await, Err(ConnectionError::Unreachable(_)))
     }
 
     /// Sends a member a request that is not part of Raft. Such requests and their answers are Protobuf.
@@ -124,7 +124,7 @@ impl Heartbeats {
     }
 
     /// Sends a heartbeat and waits for its answer. The caller may stop waiting at any time.
-    async fn send(&mut self, request: Bytes) -> Result<Bytes, LinkError> {
+    async fn send(&mut self, request: Bytes) -> Result<Bytes, ConnectionError> {
         if self.unanswered >= HEARTBEATS_UNANSWERED_MAX || self.requests.try_send(request).is_err() {
             return Err(ended());
         }
@@ -139,13 +139,13 @@ impl Heartbeats {
     }
 }
 
-fn ended() -> LinkError {
-    LinkError::Unreachable("the stream of appends ended".to_owned())
+fn ended() -> ConnectionError {
+    ConnectionError::Unreachable("the stream of appends ended".to_owned())
 }
 
 impl Client {
     /// Sends a heartbeat and waits for its answer; openraft sets the deadline. `setup` limits the opening of a stream.
-    async fn heartbeat(&mut self, request: Bytes, setup: Duration) -> Result<Bytes, LinkError> {
+    async fn heartbeat(&mut self, request: Bytes, setup: Duration) -> Result<Bytes, ConnectionError> {
         let (transport, peer, kept) = (&*self.transport, &self.peer, self.heartbeats.get_mut());
         // The stream may have ended, for example because its peer has restarted.
         if let Some(heartbeats) = kept {
@@ -161,7 +161,7 @@ impl Client {
         answer
     }
 
-    fn rpc_error(&self, action: RPCTypes, error: LinkError) -> RPCError {
+    fn rpc_error(&self, action: RPCTypes, error: ConnectionError) -> RPCError {
         rpc_error(self.me, self.peer.voter, action, error)
     }
 
@@ -189,11 +189,11 @@ impl Client {
     }
 }
 
-fn rpc_error(me: VoterId, target: VoterId, action: RPCTypes, error: LinkError) -> RPCError {
+fn rpc_error(me: VoterId, target: VoterId, action: RPCTypes, error: ConnectionError) -> RPCError {
     match error {
-        LinkError::Unreachable(_) => RPCError::Unreachable(Unreachable::new(&error)),
-        LinkError::Timeout(timeout) => RPCError::Timeout(Timeout { action, id: me, target, timeout }),
-        LinkError::Refused(_) => RPCError::Network(NetworkError::new(&error)),
+        ConnectionError::Unreachable(_) => RPCError::Unreachable(Unreachable::new(&error)),
+        ConnectionError::Timeout(timeout) => RPCError::Timeout(Timeout { action, id: me, target, timeout }),
+        ConnectionError::Refused(_) => RPCError::Network(NetworkError::new(&error)),
     }
 }
 
@@ -416,7 +416,7 @@ where
                 () = this.alarm.fires(next.unwrap_or_else(Instant::now)), if next.is_some() => {
                     let now = Instant::now();
                     if let Some((_, time, _)) = oldest.filter(|(at, ..)| *at <= now) {
-                        let error = rpc_error(this.me, this.target, RPCTypes::AppendEntries, LinkError::Timeout(time));
+                        let error = rpc_error(this.me, this.target, RPCTypes::AppendEntries, ConnectionError::Timeout(time));
                         return Some((Err(error), None));
                     }
                     if leaves.is_some_and(|at| at <= now) {
@@ -444,7 +444,7 @@ where
         }
     }
 
-    fn answered(&mut self, answer: Option<Result<Bytes, LinkError>>) -> Answer {
+    fn answered(&mut self, answer: Option<Result<Bytes, ConnectionError>>) -> Answer {
         let asked = self.deadlines.pop_front().map(|(_, _, asked)| asked);
         let answer = answer.unwrap_or_else(|| Err(ended()));
         let bytes = answer.map_err(|error| rpc_error(self.me, self.target, RPCTypes::AppendEntries, error))?;
@@ -465,11 +465,13 @@ mod tests {
     /// A follower that accepts only streams of appends, and turns requests into answers with this function.
     struct Follower<F>(F);
 
-    fn follower(answer: impl Fn(Requests) -> Result<Replies, LinkError> + Send + Sync + 'static) -> Arc<dyn Transport> {
+    fn follower(
+        answer: impl Fn(Requests) -> Result<Replies, ConnectionError> + Send + Sync + 'static,
+    ) -> Arc<dyn Transport> {
         Arc::new(Follower(answer))
     }
 
-    impl<F: Fn(Requests) -> Result<Replies, LinkError> + Send + Sync + 'static> Transport for Follower<F> {
+    impl<F: Fn(Requests) -> Result<Replies, ConnectionError> + Send + Sync + 'static> Transport for Follower<F> {
         fn call(&self, _: Peer, _: Call, _: Bytes, _: Duration) -> Reply {
             unreachable!("appends only")
         }
@@ -499,7 +501,7 @@ mod tests {
         let counted = Arc::clone(&dialled);
         let nobody = follower(move |_| {
             *counted.lock() += 1;
-            Err(LinkError::Unreachable("nobody".into()))
+            Err(ConnectionError::Unreachable("nobody".into()))
         });
         let mut client = client(Lane::Entries, nobody);
         let (request, requests) = mpsc::channel(1);
@@ -518,7 +520,7 @@ mod tests {
     /// entries.
     fn scripted(
         asked: mpsc::UnboundedSender<(u64, usize)>,
-        answers: mpsc::Receiver<Result<Bytes, LinkError>>,
+        answers: mpsc::Receiver<Result<Bytes, ConnectionError>>,
     ) -> Arc<dyn Transport> {
         let answers = Mutex::new(Some(answers));
         follower(move |requests| {
@@ -545,14 +547,14 @@ mod tests {
         }
     }
 
-    fn acknowledge(index: u64) -> Result<Bytes, LinkError> {
+    fn acknowledge(index: u64) -> Result<Bytes, ConnectionError> {
         Ok(encode(&StreamAppendResult::<TypeConfig>::Ok(Some(at(index)))))
     }
 
     /// A scripted follower: the requests it received, where to put its answers, where to put requests to it, and what openraft gets.
     async fn slow() -> (
         mpsc::UnboundedReceiver<(u64, usize)>,
-        mpsc::Sender<Result<Bytes, LinkError>>,
+        mpsc::Sender<Result<Bytes, ConnectionError>>,
         mpsc::Sender<AppendEntriesRequest<TypeConfig>>,
         BoxStream<'static, Answer>,
     ) {

@@ -1,5 +1,5 @@
 //! The network as the quorum needs it: sends bytes and returns bytes, within a deadline. `rpc::raft_client` implements it with gRPC, and
-//! tests in memory, with links that can be cut.
+//! tests in memory, with connections that can fail.
 
 use super::types::VoterId;
 use bytes::Bytes;
@@ -44,7 +44,7 @@ pub enum Call {
 
 /// Why no answer came.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum LinkError {
+pub enum ConnectionError {
     /// No connection. Wait before the next attempt.
     #[error("unreachable: {0}")]
     Unreachable(String),
@@ -57,10 +57,10 @@ pub enum LinkError {
 }
 
 /// An answer on its way.
-pub(crate) type Reply<T = Bytes> = BoxFuture<'static, Result<T, LinkError>>;
+pub(crate) type Reply<T = Bytes> = BoxFuture<'static, Result<T, ConnectionError>>;
 
 /// The answers to a stream of requests, in the same order.
-pub(crate) type Replies = BoxStream<'static, Result<Bytes, LinkError>>;
+pub(crate) type Replies = BoxStream<'static, Result<Bytes, ConnectionError>>;
 
 /// Sends bytes to other members. Implementations enforce the deadlines.
 pub trait Transport: Send + Sync + 'static {

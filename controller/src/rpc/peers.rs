@@ -3,7 +3,7 @@
 
 use crate::limits::PEER_LOST_MISSES;
 use crate::quorum::VoterId;
-use crate::quorum::transport::LinkError;
+use crate::quorum::transport::ConnectionError;
 use parking_lot::Mutex;
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ impl Peers {
     }
 
     /// Records the outcome of a heartbeat or vote request.
-    pub(crate) fn tried<T, E: Borrow<LinkError>>(&self, peer: VoterId, outcome: &Result<T, E>) {
+    pub(crate) fn tried<T, E: Borrow<ConnectionError>>(&self, peer: VoterId, outcome: &Result<T, E>) {
         match (self.count(peer, outcome.is_ok()), outcome) {
             (Some(Change::Lost), Err(error)) => {
                 tracing::warn!(controller = peer.id, error = %error.borrow(), "a controller does not answer");

@@ -6,7 +6,7 @@ use super::raft::RAFT_FORMAT;
 use crate::feed::Feed;
 use crate::limits::SNAPSHOT_CHUNK;
 use crate::quorum::VoterId;
-use crate::quorum::transport::{Call, Lane, LinkError, Peer, Replies, Reply, Transport};
+use crate::quorum::transport::{Call, ConnectionError, Lane, Peer, Replies, Reply, Transport};
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, Stream, StreamExt};
 use parking_lot::Mutex;
@@ -45,7 +45,7 @@ impl GrpcTransport {
         Self { cluster_id, me, dialer, feed, channels: Mutex::new(BTreeMap::new()), peers: Arc::default() }
     }
 
-    fn client(&self, to: &Peer) -> Result<RaftClient<Channel>, LinkError> {
+    fn client(&self, to: &Peer) -> Result<RaftClient<Channel>, ConnectionError> {
         let key = (to.host.clone(), to.port, to.voter.id, to.lane);
         let mut channels = self.channels.lock();
         if let Some(channel) = channels.get(&key) {
@@ -53,7 +53,7 @@ impl GrpcTransport {
         }
         let address = Endpoint { host: to.host.clone(), port: to.port };
         let dialled = self.dialer.lazy(&address, ExpectedPeer::Controller(ControllerId(to.voter.id)), Traffic::Control);
-        let channel = dialled.map_err(|e| LinkError::Unreachable(e.to_string()))?;
+        let channel = dialled.map_err(|e| ConnectionError::Unreachable(e.to_string()))?;
         channels.insert(key, channel.clone());
         Ok(raft_client(channel))
     }
@@ -71,12 +71,14 @@ impl GrpcTransport {
     }
 }
 
-fn link_error(status: &Status, deadline: Duration) -> LinkError {
+fn link_error(status: &Status, deadline: Duration) -> ConnectionError {
     let error = convert::from_status(status);
     match (error.code, status.code()) {
-        (ErrorCode::NotReachable, _) | (ErrorCode::Timeout, Code::Unavailable) => LinkError::Unreachable(error.message),
-        (ErrorCode::Timeout, _) => LinkError::Timeout(deadline),
-        _ => LinkError::Refused(error.to_string()),
+        (ErrorCode::NotReachable, _) | (ErrorCode::Timeout, Code::Unavailable) => {
+            ConnectionError::Unreachable(error.message)
+        }
+        (ErrorCode::Timeout, _) => ConnectionError::Timeout(deadline),
+        _ => ConnectionError::Refused(error.to_string()),
     }
 }
 
@@ -94,11 +96,11 @@ async fn described(
 async fn within<T>(
     deadline: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,
-) -> Result<T, LinkError> {
+) -> Result<T, ConnectionError> {
     match tokio::time::timeout(deadline, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(link_error(&status, deadline)),
-        Err(_) => Err(LinkError::Timeout(deadline)),
+        Err(_) => Err(ConnectionError::Timeout(deadline)),
     }
 }
 
@@ -176,7 +178,7 @@ struct Watch {
 }
 
 impl Watch {
-    fn tried(&self, outcome: Result<(), &LinkError>) {
+    fn tried(&self, outcome: Result<(), &ConnectionError>) {
         self.unanswered.store(0, Ordering::Relaxed);
         self.peers.tried(self.voter, &outcome);
     }
@@ -185,7 +187,7 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         if self.unanswered.load(Ordering::Relaxed) > 0 {
-            self.tried(Err(&LinkError::Timeout(self.patience)));
+            self.tried(Err(&ConnectionError::Timeout(self.patience)));
         }
     }
 }

@@ -153,14 +153,14 @@ impl Batch {
         batch.put_i32(self.producer.2);
         batch.put_i32(count + self.wrong_count);
         batch.extend(self.codec.compress(&records));
-        seal(&mut batch);
+        fix_checksums(&mut batch);
         batch[CRC_AT] ^= u8::from(self.wrong_crc);
         batch.into()
     }
 }
 
 /// Sets length and checksum.
-fn seal(batch: &mut [u8]) {
+fn fix_checksums(batch: &mut [u8]) {
     let length = u32::try_from(batch.len() - LENGTH_FROM).expect("tests write small batches");
     batch[LENGTH_AT..LENGTH_FROM].copy_from_slice(&length.to_be_bytes());
     let crc = crc32c::crc32c(&batch[ATTRIBUTES_AT..]);

@@ -8,10 +8,10 @@ use super::linked::outside::Outbound;
 use super::told::Told;
 use super::wire::{Answer, Ask, Event, Heard, ToBroker};
 use super::world::World;
+use broker_replica::input::Acks;
+use broker_replica::read::FetchQuery;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
-use replica::input::Acks;
-use replica::read::FetchQuery;
 use std::collections::BTreeMap;
 
 /// Attempts at one write.

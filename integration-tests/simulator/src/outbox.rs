@@ -1,21 +1,21 @@
 //! What a process's partitions want done around them, in order. The process carries it out when the turn ends.
 
-use engine::fatal::Fatal;
-use engine::partition::io::{
+use broker_engine::fatal::Fatal;
+use broker_engine::partition::io::{
     IsrProposal, Need, PartitionInstance, PartitionIo, PushedBatches, RegistryEntry, Subscription,
 };
-use engine::shard::core::CoreIo;
-use engine::time::clocks::WallTime;
+use broker_engine::shard::core::CoreIo;
+use broker_engine::time::clocks::WallTime;
+use broker_replica::Checkpoint;
+use broker_replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
+use broker_replica::foreign::LinkView;
+use broker_replica::input::{RequestId, ToFollower};
+use broker_replica::read::WireState;
 use log::retention::Arrival;
 use log::{Compaction, FlushJob};
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerId, LinkId, Millis, TopicPartition};
 use protocol::metadata::links::{Permit, Writing};
-use replica::Checkpoint;
-use replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
-use replica::foreign::LinkView;
-use replica::input::{RequestId, ToFollower};
-use replica::read::WireState;
 use std::collections::BTreeMap;
 
 #[derive(Debug)]

@@ -4,7 +4,7 @@
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
-use replica::input::SubscriptionId;
+use broker_replica::input::SubscriptionId;
 
 /// One direction pair: a follower's stream to a leader.
 #[derive(Debug, Default)]

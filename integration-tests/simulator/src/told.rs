@@ -2,13 +2,13 @@
 //! happened. Data only.
 
 use super::members::Partition;
+use broker_replica::input::Acks;
 use controller::decide::command::{Command, Reply};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BatchNo, BrokerId, ControllerId, LeaderEpoch, Millis, PartitionEpoch, TopicPartition};
 use protocol::metadata::batch::MetadataBatch;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::Fact;
-use replica::input::Acks;
 use std::collections::BTreeSet;
 use uuid::Uuid;
 

@@ -11,19 +11,19 @@ use super::sometimes::Sometimes;
 use super::told::Told;
 use super::wire::{Attempt, Event, MarkersAnswer, MarkersCall, Origin, ToBroker, ToController, Wish};
 use super::world::World;
+use broker_engine::partition::io::Subscription;
+use broker_engine::replication::wire;
+use broker_membership::lifecycle::state::HeartbeatAnswer as Answer;
+use broker_replica::effect::ToLeader;
+use broker_replica::input::{Input, IsrOutcome, SubscriptionId, ToFollower};
 use controller::decide::command::{
     AlterResult, Command, Heartbeat, ProveRestart, Register, Reply, ReportLogEnds, ReportedEnd,
 };
-use engine::partition::io::Subscription;
-use engine::replication::wire;
-use membership::lifecycle::state::HeartbeatAnswer as Answer;
 use protocol::batch::Parts;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, ControllerId, Millis, PartitionEpoch, TopicPartition};
 use protocol::metadata::record::{Endpoint, METADATA_VERSION_MAX};
 use protocol::rpc::commands::AdminOutcome;
-use replica::effect::ToLeader;
-use replica::input::{Input, IsrOutcome, SubscriptionId, ToFollower};
 use std::collections::{BTreeMap, VecDeque};
 
 /// How long a caller waits for the answer to a command, ms.
@@ -308,7 +308,7 @@ impl World {
         self.rng.between(200, 2_500)
     }
 
-    pub(super) fn beat(&mut self, id: BrokerId, life: u64, beat: membership::lifecycle::state::Heartbeat) {
+    pub(super) fn beat(&mut self, id: BrokerId, life: u64, beat: broker_membership::lifecycle::state::Heartbeat) {
         let report = self.report(id).map(Box::new);
         let process = self.nodes.get_mut(&id).and_then(|node| node.process.as_mut());
         let is_rejoining = process.is_none_or(|process| process.update_rejoining(beat.epoch));

@@ -3,22 +3,22 @@
 use super::linked::outside::LinkMessage;
 use super::process::BackupOrder;
 use super::told::Who;
+use broker_engine::partition::io::PartitionInstance;
+use broker_engine::partition::io::RegistryEntry;
+use broker_membership::lifecycle::state::HeartbeatAnswer;
+use broker_replica::Input;
+use broker_replica::effect::LogEndReport;
+use broker_replica::input::{Acks, IsrOutcome, SubscriptionId};
+use broker_replica::read::FetchQuery;
+use broker_replica::transactions::Confirmation;
 use controller::decide::command::{AlterPartitions, Command, Heartbeat, Registered};
-use engine::partition::io::PartitionInstance;
-use engine::partition::io::RegistryEntry;
 use kafka::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
-use membership::lifecycle::state::HeartbeatAnswer;
 use protocol::batch::Parts;
 use protocol::error::ErrorCode;
 use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::rpc::pb::admin::v1::BackupReport;
 use protocol::rpc::pb::metadata::v1::FeedItem;
 use protocol::vitals::{Load, Vitals};
-use replica::Input;
-use replica::effect::LogEndReport;
-use replica::input::{Acks, IsrOutcome, SubscriptionId};
-use replica::read::FetchQuery;
-use replica::transactions::Confirmation;
 use std::collections::VecDeque;
 
 /// One attempt to change one ISR, so that every attempt gets exactly one answer.
@@ -126,9 +126,9 @@ pub(super) struct Question<R = groups::Request> {
 }
 
 /// What a coordinator of groups answers.
-pub(super) type CoordinatorAnswer = coordinators::core::Answer;
+pub(super) type CoordinatorAnswer = broker_coordinators::core::Answer;
 /// What a coordinator of transactions answers.
-pub(super) type TransactionsAnswer = coordinators::core::Answer<transactions::Coordinator>;
+pub(super) type TransactionsAnswer = broker_coordinators::core::Answer<transactions::Coordinator>;
 
 /// A coordinator of transactions asks for markers.
 #[derive(Debug, Clone)]
@@ -340,7 +340,7 @@ pub(super) enum Event {
 pub(super) enum Wish {
     Register,
     Prove,
-    Heartbeat(membership::lifecycle::state::Heartbeat),
+    Heartbeat(broker_membership::lifecycle::state::Heartbeat),
     Alter(AlterPartitions, Vec<Attempt>),
     Report(BrokerEpoch, Vec<(TopicPartition, LogEndReport)>),
     Follow,

@@ -23,7 +23,7 @@ pub enum Round {
         /// How long, ms.
         for_ms: u64,
     },
-    /// Kill all nodes at once, as a power cut does.
+    /// Kill all nodes at once, as a power failure does.
     KillAll {
         /// The order in which they are started.
         order: Vec<NodeName>,

@@ -16,7 +16,7 @@ pub fn break_history(history: &History, class: Class, random: &mut Random) -> Op
         Class::Duplicate => changed.repeat_a_value(),
         Class::LostWrite => changed.lose_a_write(),
         Class::Unseen => changed.stop_reading(),
-        Class::LostRead => changed.cut_the_end(true),
+        Class::LostRead => changed.truncate_the_end(true),
         Class::FailedSendSeen => changed.fail_a_seen_send(),
         Class::Phantom => changed.forget_a_send(),
         Class::PollSkip => changed.skip(),
@@ -79,22 +79,22 @@ impl Broken<'_> {
         self.history.events.iter().find(|event| begins(&event.body)).map_or(u64::MAX, |event| event.seq)
     }
 
-    fn cut_keys(&self) -> BTreeSet<KeyId> {
-        let cut = |body: &Body| match body {
+    fn truncated_keys(&self) -> BTreeSet<KeyId> {
+        let truncated = |body: &Body| match body {
             Body::Truncated { key, .. } => Some(*key),
             _ => None,
         };
-        self.history.events.iter().filter_map(|event| cut(&event.body)).collect()
+        self.history.events.iter().filter_map(|event| truncated(&event.body)).collect()
     }
 
     /// Answered polls of partitions in which no election was allowed to lose records.
     fn polls(&self) -> Vec<PollAt> {
-        let (end, cut) = (self.final_seq(), self.cut_keys());
+        let (end, truncated) = (self.final_seq(), self.truncated_keys());
         let mut found = Vec::new();
         for (at, event) in self.history.events.iter().enumerate() {
             let Body::Ok { of, answer: Answer::Polled { .. } } = &event.body else { continue };
             if let Some(Op::Poll { key, from }) = self.invocation(*of)
-                && !cut.contains(key)
+                && !truncated.contains(key)
             {
                 let (process, last) = (event.process(), *of > end);
                 found.push(PollAt { at, invoked: *of, process, key: *key, from: *from, last });
@@ -122,12 +122,12 @@ impl Broken<'_> {
 
     /// Batches that were acknowledged with acks=all: index of the answer, client, partition, offset, values.
     fn acked(&self) -> Vec<(usize, Process, KeyId, u64, Vec<u64>)> {
-        let (end, cut) = (self.final_seq(), self.cut_keys());
+        let (end, truncated) = (self.final_seq(), self.truncated_keys());
         let mut found = Vec::new();
         for (at, event) in self.history.events.iter().enumerate().filter(|(_, event)| event.seq < end) {
             if let Body::Ok { of, answer: Answer::Sent { base: Some(base), .. } } = &event.body
                 && let Some(Op::Send { key, values, acks: -1 }) = self.invocation(*of)
-                && !cut.contains(key)
+                && !truncated.contains(key)
             {
                 found.push((at, event.process(), *key, *base, values.clone()));
             }
@@ -170,7 +170,7 @@ impl Broken<'_> {
     }
 
     /// Removes the last records from the final reads, and lowers the high watermark.
-    fn cut_the_end(&mut self, of_a_read: bool) -> Option<()> {
+    fn truncate_the_end(&mut self, of_a_read: bool) -> Option<()> {
         let polls = self.polls();
         let start = |poll: &PollAt| match &self.history.events[poll.at].body {
             Body::Ok { answer: Answer::Polled { log_start, .. }, .. } => log_start.unwrap_or(0),
@@ -196,7 +196,7 @@ impl Broken<'_> {
 
     fn lose_a_write(&mut self) -> Option<()> {
         if self.random.chance(50) {
-            return self.cut_the_end(false);
+            return self.truncate_the_end(false);
         }
         let acked: BTreeSet<(KeyId, u64)> = self.acked().into_iter().map(|(_, _, key, base, _)| (key, base)).collect();
         let lasts: Vec<PollAt> = self.polls().into_iter().filter(|poll| poll.last).collect();

@@ -60,7 +60,7 @@ impl Sent<'_> {
 
 /// Records that an election was allowed to lose.
 #[derive(Debug, Clone, Copy)]
-pub struct Cut {
+pub struct Truncation {
     /// The first offset.
     pub from: u64,
     /// The leader epoch that began with the election.
@@ -79,7 +79,7 @@ pub struct KeyView<'a> {
     /// Requests for offsets and deletions, in order.
     pub others: Vec<Done<'a>>,
     /// Records that elections were allowed to lose.
-    pub cuts: Vec<Cut>,
+    pub truncations: Vec<Truncation>,
     /// Leaders that were seen: epoch, node, event.
     pub led: Vec<(u32, u32, u64)>,
 }
@@ -173,7 +173,7 @@ impl<'a> View<'a> {
         match &event.body {
             Body::Key { key, retention, .. } => self.keys.entry(*key).or_default().retention = *retention,
             Body::Truncated { key, from, epoch } => {
-                self.keys.entry(*key).or_default().cuts.push(Cut { from: *from, epoch: *epoch });
+                self.keys.entry(*key).or_default().truncations.push(Truncation { from: *from, epoch: *epoch });
             }
             Body::Led { key, epoch, node } => {
                 self.keys.entry(*key).or_default().led.push((*epoch, *node, event.seq));

@@ -5,9 +5,9 @@ use super::records::batch_of;
 use super::replica::{Attacked, at};
 use super::services::tagged;
 use crate::random::Random;
+use broker::grpc::translate;
 use broker::replica::input::{Input, RequestId};
 use broker::requests::produce::check_batch;
-use broker::rpc::translate;
 use prost::Message;
 use protocol::batch::Compression;
 use protocol::batch::{RecordRules, check_records};
@@ -75,12 +75,12 @@ fn fetched(wanted: &data::FetchPartition, committed_only: bool) -> bool {
 }
 
 /// Corrects length and checksum of the batch in a produce request.
-pub(super) fn seal(_: &mut Random, bytes: &mut Vec<u8>) {
+pub(super) fn fix_checksums(_: &mut Random, bytes: &mut Vec<u8>) {
     let Some((kind, rest)) = bytes.split_first() else { return };
     let Ok(mut request) = data::ProduceRequest::decode(rest) else { return };
     if kind % 4 == 0 {
         let mut batch = request.batch.to_vec();
-        super::seal::batch(&mut batch);
+        super::checksums::batch(&mut batch);
         request.batch = batch.into();
         *bytes = tagged(*kind, &request);
     }

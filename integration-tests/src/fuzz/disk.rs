@@ -4,7 +4,7 @@
 use super::mutate::change;
 use super::records::batch_of;
 use super::replica::at;
-use super::{Depth, seal};
+use super::{Depth, checksums};
 use crate::random::Random;
 use log::data_dir::{BrokerState, DataDir, Expected, Identity, Role};
 use log::registry::{Event, PartitionKey, Registry};
@@ -122,7 +122,7 @@ pub(super) fn index_body(bytes: &[u8]) -> Depth {
         Some(read) if rebuilt => assert_eq!(&read, truth, "an index changed what a log holds"),
         // A well-formed state file may say that the head of the log was dropped.
         Some(read) => assert!(truth.ends_with(&read), "a state brought up what was not written"),
-        // A sealed segment's chain hash may be false. The records before it then cannot be verified.
+        // A finalized segment's chain hash may be false. The records before it then cannot be verified.
         None => return Depth::Decoded,
     }
     log.offset_for_time(1_000).ok();
@@ -256,10 +256,10 @@ pub(super) fn vary_raft_directory(rng: &mut Random, bytes: &[u8]) -> Vec<u8> {
     }
 }
 
-pub(super) fn seal_raft_directory(rng: &mut Random, bytes: &mut Vec<u8>) {
+pub(super) fn fix_raft_directory(rng: &mut Random, bytes: &mut Vec<u8>) {
     match bytes.first().map(|kind| kind % 6) {
-        Some(0) => seal::behind::<2>(rng, bytes),
-        Some(5) => seal::behind::<1>(rng, bytes),
+        Some(0) => checksums::behind::<2>(rng, bytes),
+        Some(5) => checksums::behind::<1>(rng, bytes),
         _ => {}
     }
 }
@@ -278,21 +278,21 @@ pub(super) fn epochs_body(bytes: &[u8]) -> Depth {
             })
             .collect::<Vec<_>>()
     });
-    let (us, mut cut) = (table(&ours), table(&theirs));
+    let (us, mut shorter) = (table(&ours), table(&theirs));
     let (our_end, their_end) = (ours.len() as u64, theirs.len() as u64);
     let common = ours.iter().zip(&theirs).take_while(|(a, b)| a == b).count() as u64;
     let (mut end, mut rounds) = (their_end, 0);
-    while let Some(answer) = us.divergence(cut.last().map(|e| e.epoch), end, our_end) {
-        let to = cut.truncation_point(answer, end);
+    while let Some(answer) = us.divergence(shorter.last().map(|e| e.epoch), end, our_end) {
+        let to = shorter.truncation_point(answer, end);
         assert!(to < end, "a follower that diverges cuts something");
-        cut.truncate(to);
+        shorter.truncate(to);
         end = to;
         rounds += 1;
         assert!(rounds <= 300, "the handshake does not end");
     }
     assert!(end >= common.min(their_end), "a record that both have was cut");
     for (at, epoch) in theirs.iter().enumerate().take(usize::try_from(end).unwrap_or(0)) {
-        assert_eq!(cut.epoch_at(at as u64), Some(*epoch));
+        assert_eq!(shorter.epoch_at(at as u64), Some(*epoch));
     }
     Depth::Accepted
 }

@@ -175,7 +175,7 @@ fn save(name: &str, seed: u64, failure: &Failure) -> std::io::Result<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fuzz::{mutate, seal};
+    use crate::fuzz::{checksums, mutate};
 
     fn planted(bytes: &[u8]) -> Depth {
         assert!(bytes.len() < 40, "too long for it");
@@ -191,7 +191,7 @@ mod tests {
     fn target(body: fn(&[u8]) -> Depth) -> Target {
         let floors = Floors { past: 50, accepted: 50, why: "" };
         let corpus = || vec![vec![7; 30]];
-        Target { name: "planted", body, corpus, vary: mutate::bytes, seal: seal::nothing, floors }
+        Target { name: "planted", body, corpus, vary: mutate::bytes, fix_checksums: checksums::nothing, floors }
     }
 
     const BOUNDS: Bounds = Bounds { cpu: Duration::from_secs(60) };

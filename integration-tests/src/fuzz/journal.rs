@@ -38,8 +38,8 @@ fn ends(disk: &MemStorage) -> [Option<u64>; 2] {
     LOGS.map(|dir| open(disk, dir).map(|log| log.end_offset()))
 }
 
-/// A disk after a power cut, on which only the journal has the last records; and the files of the journal.
-fn after_power_cut() -> &'static (MemStorage, Vec<PathBuf>) {
+/// A disk after a power failure, on which only the journal has the last records; and the files of the journal.
+fn after_power_failure() -> &'static (MemStorage, Vec<PathBuf>) {
     static STATE: OnceLock<(MemStorage, Vec<PathBuf>)> = OnceLock::new();
     STATE.get_or_init(|| {
         let disk = MemStorage::new();
@@ -71,7 +71,7 @@ fn after_power_cut() -> &'static (MemStorage, Vec<PathBuf>) {
 /// Whatever the journal contains, a restart succeeds and changes nothing outside of the data directory, and the next
 /// one finds the same.
 pub(super) fn body(bytes: &[u8]) -> Depth {
-    let (disk, files) = after_power_cut();
+    let (disk, files) = after_power_failure();
     let disk = disk.fork();
     let mut file = bytes.to_vec();
     file.resize(usize::try_from(SIZES.file_bytes).unwrap_or(0), 0);
@@ -102,7 +102,7 @@ pub(super) fn body(bytes: &[u8]) -> Depth {
 }
 
 pub(super) fn corpus() -> Vec<Vec<u8>> {
-    let (disk, files) = after_power_cut();
+    let (disk, files) = after_power_failure();
     let mut bytes = disk.contents(&files[0]).expect("it is there");
     bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| (last + 1).next_multiple_of(SECTOR)));
     // The first groups, and all of them.
@@ -111,8 +111,8 @@ pub(super) fn corpus() -> Vec<Vec<u8>> {
 }
 
 /// Corrects length and checksums of the first group. The groups after it become invalid, because they depend on it.
-#[expect(clippy::ptr_arg, reason = "every seal is of one type, and some make the input longer")]
-pub(super) fn seal(_: &mut Random, bytes: &mut Vec<u8>) {
+#[expect(clippy::ptr_arg, reason = "all fixes of checksums have one type, and some make the input longer")]
+pub(super) fn fix_checksums(_: &mut Random, bytes: &mut Vec<u8>) {
     if bytes.len() < SECTOR {
         return;
     }

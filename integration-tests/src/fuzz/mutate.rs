@@ -33,7 +33,7 @@ const TYPED_PERCENT: u64 = 60;
 /// Percentage of those whose bytes are changed as well.
 const BOTH_PERCENT: u64 = 10;
 /// Percentage of inputs that get correct checksums.
-const SEALED_PERCENT: u64 = 70;
+const CHECKSUMMED_PERCENT: u64 = 70;
 
 /// The next input: one of the corpus with a few changes, sometimes joined with another one, rarely random bytes.
 pub(super) fn next(rng: &mut Random, target: &Target, corpus: &[Vec<u8>]) -> Vec<u8> {
@@ -59,8 +59,8 @@ pub(super) fn next(rng: &mut Random, target: &Target, corpus: &[Vec<u8>]) -> Vec
         }
     }
     input.truncate(INPUT_BYTES_MAX);
-    if rng.chance(SEALED_PERCENT) {
-        (target.seal)(rng, &mut input);
+    if rng.chance(CHECKSUMMED_PERCENT) {
+        (target.fix_checksums)(rng, &mut input);
     }
     input.truncate(INPUT_BYTES_MAX);
     input

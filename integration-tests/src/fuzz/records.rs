@@ -1,7 +1,7 @@
 //! Record batches, and metadata batches and snapshots.
 
 use super::mutate::EDGES;
-use super::{Depth, seal, values};
+use super::{Depth, checksums, values};
 use crate::random::Random;
 use bytes::Bytes;
 use protocol::batch::{self, BatchBuilder, Compression, Limits, Origin, RecordHeader};
@@ -56,9 +56,9 @@ pub(super) fn batch_body(bytes: &[u8]) -> Depth {
 }
 
 /// Checks a batch as a hostile client would send it: with a correct length and checksum.
-pub(super) fn sealed_body(bytes: &[u8]) -> Depth {
+pub(super) fn checksummed_body(bytes: &[u8]) -> Depth {
     let mut bytes = bytes.to_vec();
-    seal::batch(&mut bytes);
+    checksums::batch(&mut bytes);
     accepted(&bytes)
 }
 
@@ -80,9 +80,9 @@ pub(super) fn vary_batch(rng: &mut Random, _: &[u8]) -> Vec<u8> {
     bytes
 }
 
-#[expect(clippy::ptr_arg, reason = "every seal is of one type, and some make the input longer")]
-pub(super) fn seal_batch(_: &mut Random, bytes: &mut Vec<u8>) {
-    seal::batch(bytes);
+#[expect(clippy::ptr_arg, reason = "all fixes of checksums have one type, and some make the input longer")]
+pub(super) fn fix_batch(_: &mut Random, bytes: &mut Vec<u8>) {
+    checksums::batch(bytes);
 }
 
 /// CRC-32C bit by bit, to compare with that of the product.
@@ -167,9 +167,9 @@ pub(super) fn vary_snapshot(rng: &mut Random, _: &[u8]) -> Vec<u8> {
     values::stream(rng)
 }
 
-#[expect(clippy::ptr_arg, reason = "every seal is of one type, and some make the input longer")]
-pub(super) fn seal_snapshot(_: &mut Random, bytes: &mut Vec<u8>) {
-    seal::chunks(bytes);
+#[expect(clippy::ptr_arg, reason = "all fixes of checksums have one type, and some make the input longer")]
+pub(super) fn fix_snapshot(_: &mut Random, bytes: &mut Vec<u8>) {
+    checksums::chunks(bytes);
 }
 
 /// Snapshots of a controller: whole files, and bodies that get a correct header.
@@ -182,10 +182,10 @@ pub(super) fn vary_snapshot_file(rng: &mut Random, _: &[u8]) -> Vec<u8> {
 }
 
 /// Corrects the checksums of the image in a snapshot's body. The product writes the file's header itself.
-#[expect(clippy::ptr_arg, reason = "every seal is of one type, and some make the input longer")]
-pub(super) fn seal_snapshot_file(_: &mut Random, bytes: &mut Vec<u8>) {
+#[expect(clippy::ptr_arg, reason = "all fixes of checksums have one type, and some make the input longer")]
+pub(super) fn fix_snapshot_file(_: &mut Random, bytes: &mut Vec<u8>) {
     let image = controller::fuzzing::snapshot_body(&[]).len();
     if let Some(image) = bytes.get_mut(1 + image..) {
-        seal::chunks(image);
+        checksums::chunks(image);
     }
 }

@@ -5,7 +5,7 @@
 use super::records::{batch_of, facts};
 use super::replica::{Attacked, EPOCH, LEADER_EPOCH, at};
 use super::values::list;
-use super::{Depth, seal, values, wire};
+use super::{Depth, checksums, values, wire};
 use crate::random::Random;
 use broker::metadata::feed::{FeedOutcome, FeedReader};
 use broker::replica::input::{Input, SubscriptionId};
@@ -272,7 +272,7 @@ pub(super) fn metadata() -> Vec<Vec<u8>> {
     }
     let mut rng = Random::new(0);
     let mut corpus: Vec<Vec<u8>> = lists.iter().map(|items| joined(items)).collect();
-    corpus.iter_mut().for_each(|input| seal_feed(&mut rng, input));
+    corpus.iter_mut().for_each(|input| fix_feed(&mut rng, input));
     corpus.retain(|input| input.len() <= super::mutate::INPUT_BYTES_MAX);
     assert!(corpus.len() > 15, "most of the corpus is too long");
     corpus
@@ -298,9 +298,9 @@ pub(super) fn vary_feed(rng: &mut Random, bytes: &[u8]) -> Vec<u8> {
     packed(&items)
 }
 
-pub(super) fn seal_feed(_: &mut Random, bytes: &mut Vec<u8>) {
+pub(super) fn fix_feed(_: &mut Random, bytes: &mut Vec<u8>) {
     let items = pieces(bytes).into_iter().map(<[u8]>::to_vec).collect();
-    *bytes = packed(&seal::feed(items));
+    *bytes = packed(&checksums::feed(items));
 }
 
 fn pieces(bytes: &[u8]) -> Vec<&[u8]> {
@@ -383,18 +383,18 @@ fn follower_hears(bytes: &[u8]) -> Depth {
 }
 
 /// Corrects lengths and checksums of pushed batches.
-pub(super) fn seal_replication(_: &mut Random, bytes: &mut Vec<u8>) {
+pub(super) fn fix_replication(_: &mut Random, bytes: &mut Vec<u8>) {
     let Some((kind @ 1, rest)) = bytes.split_first() else { return };
-    let sealed = |bytes: &[u8]| {
+    let with_checksums = |bytes: &[u8]| {
         let Ok(mut message) = replication::LeaderMessage::decode(bytes) else { return bytes.to_vec() };
         if let Some(leader_message::Message::Push(push)) = &mut message.message {
             let mut batches = push.batches.to_vec();
-            seal::batches(&mut batches);
+            checksums::batches(&mut batches);
             push.batches = batches.into();
         }
         message.encode_to_vec()
     };
-    let items: Vec<Vec<u8>> = pieces(rest).into_iter().map(sealed).collect();
+    let items: Vec<Vec<u8>> = pieces(rest).into_iter().map(with_checksums).collect();
     *bytes = [&[*kind], &packed(&items)[..]].concat();
 }
 

@@ -1,6 +1,6 @@
 //! The clients of a run.
 
-use super::nodes::{CHECKED, CUT, TOPICS};
+use super::nodes::{CHECKED, TOPICS, TRIMMED};
 use crate::chaos::admins::{self, Configs};
 use crate::chaos::applications::threads::input_target;
 use crate::chaos::metadata::{self, Watch};
@@ -56,7 +56,7 @@ fn targets() -> Vec<Target> {
         checked(),
         Target { acks: 1, in_flight: 8, pause: slow(2), ..checked() },
         Target { acks: 0, in_flight: 8, pause: slow(5), ..checked() },
-        Target { pause: slow(5), ..Target::new(CUT.topic, CUT.partitions, 8) },
+        Target { pause: slow(5), ..Target::new(TRIMMED.topic, TRIMMED.partitions, 8) },
         input_target(),
     ]
 }
@@ -81,7 +81,8 @@ impl Clients {
         for number in 0..ADMINS {
             tasks.push(runtime.spawn(admins::change_topics(shared.clone(), nodes.bootstrap(), number, seed)));
         }
-        let deleter = admins::delete_records(shared.clone(), nodes.bootstrap(), CUT.topic, CUT.partitions, seed);
+        let deleter =
+            admins::delete_records(shared.clone(), nodes.bootstrap(), TRIMMED.topic, TRIMMED.partitions, seed);
         tasks.push(runtime.spawn(deleter));
         let configs = Arc::new(Mutex::new(Configs::default()));
         tasks.push(runtime.spawn(admins::change_configs(

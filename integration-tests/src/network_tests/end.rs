@@ -3,7 +3,7 @@
 use super::Failure;
 use super::clients::Results;
 use super::net::DCS;
-use super::nodes::{CHECKED, CUT, TOPICS, check_logs};
+use super::nodes::{CHECKED, TOPICS, TRIMMED, check_logs};
 use crate::chaos::applications::threads::Running;
 use crate::chaos::history::Watched;
 use crate::chaos::history::verdict;
@@ -134,7 +134,7 @@ fn check_metadata(shared: &ClientState, results: &Results) -> Result<(), Failure
 /// Compares the replicas of every partition on disk.
 fn compare(nodes: &TestCluster, read: &Partitions) -> Result<(), Failure> {
     let dirs: Vec<_> = (1..=DCS).map(|id| nodes.data_dir(NodeName::broker(id))).collect();
-    eprintln!("{} batches compared on disk", replicas::compare(&dirs, read, &[CUT.topic])?.batches);
+    eprintln!("{} batches compared on disk", replicas::compare(&dirs, read, &[TRIMMED.topic])?.batches);
     Ok(())
 }
 

@@ -65,12 +65,12 @@ impl Nemesis<'_> {
         self.nodes.pids().map(drop)
     }
 
-    /// Followers do not talk to each other, so a cut between them has no effect. This replaces the first node of the
+    /// Followers do not talk to each other, so a network fault between them has no effect. This replaces the first node of the
     /// pair by the leader of the quorum or of the first partition.
     fn with_traffic(&self, fault: &Fault) -> Result<Fault, Failure> {
-        let Fault::CutPair(class, one, other) = fault else { return Ok(fault.clone()) };
+        let Fault::SeparatePair(class, one, other) = fault else { return Ok(fault.clone()) };
         let leader = leader(self.nodes, one.role)?;
-        Ok(Fault::CutPair(class, if leader == *other { *one } else { leader }, *other))
+        Ok(Fault::SeparatePair(class, if leader == *other { *one } else { leader }, *other))
     }
 
     fn begin(&mut self, fault: &Fault) -> Result<ActiveFault, Failure> {
@@ -85,9 +85,9 @@ impl Nemesis<'_> {
                 self.history.fault(id, class, &target, Step::Confirmed("gone".to_owned()));
             }
             Fault::Pause(_, node) => self.signal(*node, Signal::STOP)?,
-            Fault::CutDc(dc) => self.set_links(|from, to| from == *dc || to == *dc, cut())?,
-            Fault::CutDcOneWay(dc) => self.set_links(|from, _| from == *dc, cut())?,
-            Fault::CutPair(_, one, other) => self.net.separate(*one, *other)?,
+            Fault::IsolateDc(dc) => self.set_links(|from, to| from == *dc || to == *dc, blocked())?,
+            Fault::IsolateDcOneWay(dc) => self.set_links(|from, _| from == *dc, blocked())?,
+            Fault::SeparatePair(_, one, other) => self.net.separate(*one, *other)?,
             Fault::Delay(delay_ms) => self.wan.set_all(Link { delay_ms: *delay_ms, ..Link::default() })?,
             Fault::Loss(loss) => self.wan.set_all(Link { loss: *loss, ..Link::default() })?,
             Fault::Flap(_) => {}
@@ -105,7 +105,7 @@ impl Nemesis<'_> {
         match &active.fault {
             Fault::Kill(_, nodes) => self.start(nodes)?,
             Fault::Pause(_, node) => self.signal(*node, Signal::CONT)?,
-            Fault::CutPair(_, one, other) => {
+            Fault::SeparatePair(_, one, other) => {
                 self.net.drop_nothing(*one)?;
                 self.net.drop_nothing(*other)?;
             }
@@ -142,7 +142,7 @@ impl Nemesis<'_> {
 
     fn flap(&mut self, dc: u32, for_ms: u64) -> Result<(), Failure> {
         for _ in 0..for_ms / (2 * 100) {
-            self.set_links(|from, to| from == dc || to == dc, cut())?;
+            self.set_links(|from, to| from == dc || to == dc, blocked())?;
             hold_fault(FLAP);
             self.set_links(|from, to| from == dc || to == dc, Link::default())?;
             hold_fault(FLAP);
@@ -159,11 +159,11 @@ impl Nemesis<'_> {
         Ok(match fault {
             Fault::Kill(..) => 0,
             Fault::Pause(_, node) => u64::from(self.is_paused(*node)),
-            Fault::CutPair(_, one, other) => self.net.dropped(*one)? + self.net.dropped(*other)?,
-            Fault::CutDc(dc) | Fault::Flap(dc) => {
+            Fault::SeparatePair(_, one, other) => self.net.dropped(*one)? + self.net.dropped(*other)?,
+            Fault::IsolateDc(dc) | Fault::Flap(dc) => {
                 self.wan.counts()?.iter().filter(|(ends, _)| of(dc)(ends)).map(|(_, count)| count.dropped).sum()
             }
-            Fault::CutDcOneWay(dc) => {
+            Fault::IsolateDcOneWay(dc) => {
                 self.wan.counts()?.iter().filter(|(ends, _)| ends.0 == *dc).map(|(_, count)| count.dropped).sum()
             }
             Fault::Delay(_) => self.wan.counts()?.values().map(|count| count.delayed).sum(),
@@ -199,6 +199,6 @@ impl Nemesis<'_> {
     }
 }
 
-fn cut() -> Link {
-    Link { cut: true, ..Link::default() }
+fn blocked() -> Link {
+    Link { blocked: true, ..Link::default() }
 }

@@ -15,10 +15,10 @@ pub const SLOTS: [(&str, u32); 2] = [("c", 1), ("b", 2)];
 pub const CHECKED: Watched = Watched { topic: "checked", partitions: 6, retention: false };
 
 /// A topic whose oldest records a client deletes.
-pub const CUT: Watched = Watched { topic: "cut", partitions: 2, retention: false };
+pub const TRIMMED: Watched = Watched { topic: "cut", partitions: 2, retention: false };
 
 /// The topics that are judged.
-pub const TOPICS: [Watched; 3] = [CHECKED, CUT, INPUT];
+pub const TOPICS: [Watched; 3] = [CHECKED, TRIMMED, INPUT];
 
 /// The namespace of a node.
 pub fn namespace_of(node: NodeName) -> String {
@@ -87,7 +87,7 @@ fn leader_in(json: &str) -> Option<u32> {
 /// A line with one of these is an error.
 const ERRORS: [&str; 6] = ["panicked at", "fatal", "cannot start", "stopping at once", "halts:", " ERROR "];
 
-/// An allowed panic: after a power cut sled panics on a damaged checkpoint. The broker catches that and rebuilds the
+/// An allowed panic: after a power failure sled panics on a damaged checkpoint. The broker catches that and rebuilds the
 /// checkpoint from the log.
 fn is_in_sled(line: &str) -> bool {
     line.split_once("panicked at ").is_some_and(|(_, place)| {

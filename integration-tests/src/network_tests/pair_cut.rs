@@ -2,7 +2,7 @@
 //! remove the follower from the ISR after `replica.lag.max`.
 //!
 //! Measures the longest time without an acknowledgement of acks=all. It also checks that packets were dropped, that the
-//! follower left the ISR, and that records were acknowledged after that during the cut.
+//! follower left the ISR, and that records were acknowledged after that during the network fault.
 
 use super::Failure;
 use super::net::Net;
@@ -23,8 +23,8 @@ use tokio::runtime::Runtime;
 /// Longest time without an acknowledgement: `replica.lag.max` and a second.
 const GAP_MAX: Duration = Duration::from_secs(6);
 
-/// How long the cut lasts. In the first half the ISR shrinks, in the second the leader must carry on.
-const CUT: Duration = Duration::from_secs(12);
+/// How long the network fault lasts. In the first half the ISR shrinks, in the second the leader must carry on.
+const FAULT_TIME: Duration = Duration::from_secs(12);
 
 /// The number of acknowledgements, and the longest time between two.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ fn gaps(shared: &Mutex<Gaps>) -> std::sync::MutexGuard<'_, Gaps> {
 /// Cuts off a follower `times` times and prints the gaps.
 ///
 /// # Errors
-/// The test itself fails, a gap is too long, or a cut had no effect.
+/// The test itself fails, a gap is too long, or a network fault had no effect.
 pub fn inner(net: u32, folder: &Path, program: &Path, times: u32) -> Result<(), Failure> {
     let net = Net::of(net);
     let _router = WanHandle::start(&net, 1)?;
@@ -81,7 +81,7 @@ pub fn inner(net: u32, folder: &Path, program: &Path, times: u32) -> Result<(), 
     if worst > GAP_MAX { Err("the gap is longer than allowed".to_owned()) } else { Ok(()) }
 }
 
-/// Makes one cut and returns its longest gap.
+/// Makes one network fault and returns its longest gap.
 fn once(
     time: u32,
     net: &Net,
@@ -98,9 +98,9 @@ fn once(
     let before = dropped()?;
     net.separate(leader, follower)?;
     *gaps(shared) = Gaps::new(Instant::now());
-    hold_fault(CUT / 2);
+    hold_fault(FAULT_TIME / 2);
     let halfway = gaps(shared).acks;
-    hold_fault(CUT / 2);
+    hold_fault(FAULT_TIME / 2);
     let (gap, acks) = {
         let gaps = gaps(shared);
         (gaps.longest(Instant::now()), gaps.acks)
@@ -119,7 +119,7 @@ fn once(
         return Err("the cut took no effect: the run proves nothing".to_owned());
     }
     if acks == halfway {
-        return Err(format!("nothing was acknowledged in the last {} s of the cut", (CUT / 2).as_secs()));
+        return Err(format!("nothing was acknowledged in the last {} s of the cut", (FAULT_TIME / 2).as_secs()));
     }
     if isr?.contains(&follower.id) {
         return Err(format!("{follower} is in the ISR although its leader cannot reach it"));

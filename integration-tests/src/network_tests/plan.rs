@@ -14,11 +14,11 @@ pub enum Fault {
     /// Freezes a process.
     Pause(&'static str, NodeName),
     /// Cuts a data centre off from the others.
-    CutDc(u32),
+    IsolateDc(u32),
     /// Drops what a data centre sends to the others. It still receives.
-    CutDcOneWay(u32),
+    IsolateDcOneWay(u32),
     /// Cuts two nodes off from each other only.
-    CutPair(&'static str, NodeName, NodeName),
+    SeparatePair(&'static str, NodeName, NodeName),
     /// Delays everything between data centres, ms in each direction.
     Delay(u64),
     /// Loses so many of a thousand packets between data centres.
@@ -61,9 +61,9 @@ impl Fault {
     /// Its kind.
     pub fn class(&self) -> &'static str {
         match self {
-            Fault::Kill(class, _) | Fault::Pause(class, _) | Fault::CutPair(class, ..) => class,
-            Fault::CutDc(_) => "cut-dc",
-            Fault::CutDcOneWay(_) => "cut-dc-one-way",
+            Fault::Kill(class, _) | Fault::Pause(class, _) | Fault::SeparatePair(class, ..) => class,
+            Fault::IsolateDc(_) => "cut-dc",
+            Fault::IsolateDcOneWay(_) => "cut-dc-one-way",
             Fault::Delay(_) => "wan-delay",
             Fault::Loss(_) => "wan-loss",
             Fault::Flap(_) => "flapping-dc",
@@ -72,7 +72,10 @@ impl Fault {
 
     /// Whether it changes the links between data centres. Two such faults would undo each other.
     pub fn on_links(&self) -> bool {
-        matches!(self, Fault::CutDc(_) | Fault::CutDcOneWay(_) | Fault::Delay(_) | Fault::Loss(_) | Fault::Flap(_))
+        matches!(
+            self,
+            Fault::IsolateDc(_) | Fault::IsolateDcOneWay(_) | Fault::Delay(_) | Fault::Loss(_) | Fault::Flap(_)
+        )
     }
 
     /// The processes that it kills or freezes.
@@ -87,7 +90,7 @@ impl Fault {
     /// Whether both may overlap.
     fn goes_with(&self, other: &Fault) -> bool {
         let shared = self.processes().iter().any(|node| other.processes().contains(node));
-        let pairs = matches!((self, other), (Fault::CutPair(..), Fault::CutPair(..)));
+        let pairs = matches!((self, other), (Fault::SeparatePair(..), Fault::SeparatePair(..)));
         let links = self.on_links() && other.on_links();
         !(shared || pairs || links)
     }
@@ -102,12 +105,12 @@ fn fault(class: &str, random: &mut Random) -> Fault {
         "power-loss-dc" => Fault::Kill("power-loss-dc", vec![NodeName::controller(dc), NodeName::broker(dc)]),
         "pause-broker" => Fault::Pause("pause-broker", NodeName::broker(dc)),
         "pause-controller" => Fault::Pause("pause-controller", NodeName::controller(dc)),
-        "cut-broker-pair" => Fault::CutPair("cut-broker-pair", NodeName::broker(dc), NodeName::broker(next)),
+        "cut-broker-pair" => Fault::SeparatePair("cut-broker-pair", NodeName::broker(dc), NodeName::broker(next)),
         "cut-controller-pair" => {
-            Fault::CutPair("cut-controller-pair", NodeName::controller(dc), NodeName::controller(next))
+            Fault::SeparatePair("cut-controller-pair", NodeName::controller(dc), NodeName::controller(next))
         }
-        "cut-dc" => Fault::CutDc(dc),
-        "cut-dc-one-way" => Fault::CutDcOneWay(dc),
+        "cut-dc" => Fault::IsolateDc(dc),
+        "cut-dc-one-way" => Fault::IsolateDcOneWay(dc),
         "wan-delay" => Fault::Delay(random.between(25, 100)),
         "wan-loss" => Fault::Loss(random.between(10, 200)),
         _ => Fault::Flap(dc),
@@ -148,7 +151,7 @@ impl Plan {
         }
         // A pair is cut first, because the nemesis may choose another node of it to find traffic, and the other fault
         // might stop that traffic.
-        faults.sort_by_key(|fault| !matches!(fault, Fault::CutPair(..)));
+        faults.sort_by_key(|fault| !matches!(fault, Fault::SeparatePair(..)));
         Round { faults, hold_ms: self.random.between(2_000, 6_000), quiet_ms: self.random.between(1_000, 5_000) }
     }
 }
@@ -180,7 +183,7 @@ mod tests {
     #[test]
     fn a_cut_pair_is_the_first_fault_of_its_round() {
         let mut plan = Plan::new(1);
-        let pair = |fault: &Fault| matches!(fault, Fault::CutPair(..));
+        let pair = |fault: &Fault| matches!(fault, Fault::SeparatePair(..));
         let rounds: Vec<_> = (0..1_000).map(|_| plan.round()).collect();
         assert!(rounds.iter().any(|round| round.faults.len() == 2 && pair(&round.faults[0])));
         assert!(!rounds.iter().any(|round| round.faults.iter().skip(1).any(pair)));

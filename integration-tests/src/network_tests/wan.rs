@@ -28,7 +28,7 @@ const HEADER: u16 = 64;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Link {
     /// Every packet is lost.
-    pub cut: bool,
+    pub blocked: bool,
     /// Delay of each packet, ms.
     pub delay_ms: u64,
     /// How many of a thousand packets are lost.
@@ -89,7 +89,7 @@ impl Wan {
     pub fn fate(&mut self, from: u32, to: u32, len: u64, now_us: u64) -> Fate {
         let direction = self.directions.entry((from, to)).or_default();
         let link = direction.link;
-        if link.cut || self.random.below(1_000) < link.loss {
+        if link.blocked || self.random.below(1_000) < link.loss {
             direction.count.dropped += 1;
             return Fate::Lost;
         }
@@ -117,9 +117,9 @@ impl Wan {
         let numbers: Vec<u64> = line.split_whitespace().filter_map(|word| word.parse().ok()).collect();
         match (line.split_whitespace().next(), &numbers[..]) {
             (Some("counts"), _) => self.counts(),
-            (Some("set"), [from, to, cut, delay_ms, loss, rate]) => {
+            (Some("set"), [from, to, blocked, delay_ms, loss, rate]) => {
                 let (from, to) = (u32::try_from(*from).unwrap_or(0), u32::try_from(*to).unwrap_or(0));
-                self.set(from, to, Link { cut: *cut == 1, delay_ms: *delay_ms, loss: *loss, rate: *rate });
+                self.set(from, to, Link { blocked: *blocked == 1, delay_ms: *delay_ms, loss: *loss, rate: *rate });
                 "done".to_owned()
             }
             _ => format!("not understood: {line}"),
@@ -240,8 +240,8 @@ impl WanHandle {
     /// # Errors
     /// The program has ended.
     pub fn set(&mut self, from: u32, to: u32, link: Link) -> Result<(), Failure> {
-        let Link { cut, delay_ms, loss, rate } = link;
-        let command = format!("set {from} {to} {} {delay_ms} {loss} {rate}\n", u8::from(cut));
+        let Link { blocked, delay_ms, loss, rate } = link;
+        let command = format!("set {from} {to} {} {delay_ms} {loss} {rate}\n", u8::from(blocked));
         self.commands.write_all(command.as_bytes()).map_err(|error| format!("the router's program: {error}"))?;
         match self.answer()?.as_str() {
             "done" => Ok(()),

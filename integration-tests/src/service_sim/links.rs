@@ -15,7 +15,7 @@ pub type Direction = (IpAddr, IpAddr);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LinkFault {
     /// It is lost.
-    Cut,
+    Blocked,
     /// It waits until the fault ends.
     Held,
     /// It takes up to this long.
@@ -115,8 +115,8 @@ impl Links {
     }
 
     /// Whether any of these directions is cut.
-    pub fn is_cut(&self, ways: &[Direction]) -> bool {
-        ways.iter().any(|way| self.on(*way).contains(&LinkFault::Cut))
+    pub fn is_blocked(&self, ways: &[Direction]) -> bool {
+        ways.iter().any(|way| self.on(*way).contains(&LinkFault::Blocked))
     }
 
     /// Records traffic. A host has no link to itself.
@@ -179,19 +179,19 @@ mod tests {
     fn a_fault_takes_effect_when_traffic_meets_it() {
         let [a, b, c] = [1, 2, 3].map(|n| IpAddr::from([10, 0, 0, n]));
         let (links, second) = (Links::default(), Duration::from_secs(1));
-        links.begin_fault(&[(a, b)], 7, LinkFault::Cut);
+        links.begin_fault(&[(a, b)], 7, LinkFault::Blocked);
         links.begin_fault(&[(a, b), (b, a)], 8, LinkFault::Held);
         links.traffic((a, c), second);
         assert!(links.met_traffic().is_empty());
         links.traffic((b, a), second);
         assert_eq!(links.met_traffic(), BTreeSet::from([8]));
-        assert!(links.is_cut(&[(b, a), (a, b)]) && !links.is_cut(&[(b, a)]));
+        assert!(links.is_blocked(&[(b, a), (a, b)]) && !links.is_blocked(&[(b, a)]));
         links.traffic((a, b), second);
         assert_eq!(links.met_traffic(), BTreeSet::from([7, 8]));
         assert_eq!(links.end_fault(7), [(a, b)]);
         links.traffic((a, b), second);
         assert_eq!(links.met_traffic(), BTreeSet::from([8]));
-        assert!(!links.is_cut(&[(a, b)]));
+        assert!(!links.is_blocked(&[(a, b)]));
     }
 
     #[test]

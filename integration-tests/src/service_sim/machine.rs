@@ -1,7 +1,7 @@
 //! The simulated machine of a node: network and time of turmoil, random numbers from the seed.
 //!
-//! Turmoil refuses a connection across a network cut at once, and never frees its port. So [`Simulated`] holds such a
-//! connection attempt as a kernel does: it tries again after growing pauses, until the cut ends or the caller gives up.
+//! Turmoil refuses a connection across a network fault at once, and never frees its port. So [`Simulated`] holds such a
+//! connection attempt as a kernel does: it tries again after growing pauses, until the network fault ends or the caller gives up.
 
 use super::links::{Direction, Links};
 use crate::random::Random;
@@ -113,7 +113,7 @@ impl Machine for Simulated {
                 let mut again = DIAL_AGAIN;
                 loop {
                     links.traffic((from, to), now());
-                    if !links.is_cut(&[(from, to), (to, from)]) {
+                    if !links.is_blocked(&[(from, to), (to, from)]) {
                         break;
                     }
                     simulated_pause(again).await;

@@ -26,8 +26,8 @@ enum Class {
     Crash,
     CrashActive,
     Stop,
-    Cut,
-    CutActive,
+    SplitNetwork,
+    IsolateActive,
     OneWay,
     Hold,
     Slow,
@@ -36,18 +36,18 @@ enum Class {
     /// Happens only in [`Scenario::LostDisk`].
     LoseDisk,
     CrashBroker,
-    CutBroker,
+    IsolateBroker,
 }
 
 /// Runs with groups or transactions have these as well, because the other kinds seldom hit a coordinator.
-const COORDINATOR_CLASSES: [Class; 2] = [Class::CrashBroker, Class::CutBroker];
+const COORDINATOR_CLASSES: [Class; 2] = [Class::CrashBroker, Class::IsolateBroker];
 
 const CLASSES: [Class; 10] = [
     Class::Crash,
     Class::CrashActive,
     Class::Stop,
-    Class::Cut,
-    Class::CutActive,
+    Class::SplitNetwork,
+    Class::IsolateActive,
     Class::OneWay,
     Class::Hold,
     Class::Slow,
@@ -80,7 +80,7 @@ impl Scenario {
         match self {
             Scenario::ForgottenLease => Class::ForgetLease,
             Scenario::LostDisk => Class::LoseDisk,
-            Scenario::Deposed => Class::CutActive,
+            Scenario::Deposed => Class::IsolateActive,
         }
     }
 }
@@ -250,7 +250,7 @@ impl Nemesis {
                 let broker = self.any_broker();
                 self.crash(&broker, at, sim);
             }
-            Class::CutBroker => self.cut_broker(at, sim),
+            Class::IsolateBroker => self.isolate_broker(at, sim),
             Class::Stop => {
                 let nodes = self.cluster.nodes.clone();
                 let node = Rc::clone(self.random.one_of(&nodes));
@@ -261,8 +261,8 @@ impl Nemesis {
                     self.later(at, (1_500, 5_000), Undo::StartOnceStopped(node, fault));
                 }
             }
-            Class::Cut => self.cut(at, sim),
-            Class::CutActive => self.cut_active(at, sim),
+            Class::SplitNetwork => self.split_network(at, sim),
+            Class::IsolateActive => self.isolate_active(at, sim),
             Class::OneWay => self.one_way(at, sim),
             Class::ForgetLease => self.forget_a_lease(at, sim),
             Class::LoseDisk => self.leave_one_behind(at, sim),
@@ -323,7 +323,7 @@ impl Nemesis {
         let others: Vec<_> = self.cluster.of(Kind::Controller).filter(other).cloned().collect();
         let [rival, keeper, ..] = &self.random.shuffled(&others)[..] else { return };
         let unheard = [rival.name.clone(), "admin".to_owned(), "voters".to_owned()];
-        if self.cut_between(std::slice::from_ref(&active.name), &unheard, (3_000, 5_000), at, sim) {
+        if self.separate(std::slice::from_ref(&active.name), &unheard, (3_000, 5_000), at, sim) {
             self.later(at, (700, 1_500), Undo::Restart(Rc::clone(keeper), active));
         }
     }
@@ -341,7 +341,7 @@ impl Nemesis {
                 if sim.is_host_running(node.name.as_str()) && self.down.insert(node.name.clone()) {
                     if !self.ending {
                         let (node, from) = (std::slice::from_ref(&node.name), std::slice::from_ref(&from.name));
-                        self.cut_between(from, node, (1_500, 2_500), at, sim);
+                        self.separate(from, node, (1_500, 2_500), at, sim);
                     }
                     let fault = self.planned(at, "kill", &node.name);
                     node.disk.kill_process();

@@ -2,7 +2,7 @@
 //!
 //! This file has the steps of the script, what the storage has promised, and what a restart on the same directory
 //! finds. It never inspects the bytes of a file. Each step updates [`Promised`] before it begins and after it is done,
-//! so that a power cut at any disk call is judged against the promises that held at that call.
+//! so that a power failure at any disk call is judged against the promises that held at that call.
 
 mod damage;
 mod entries;
@@ -507,8 +507,8 @@ impl Subject for Broker {
         damage::classify(promised, before, after, file)
     }
 
-    fn reports_cut(disk: &MemStorage, file: &Path) -> bool {
-        damage::reports_cut(disk, file)
+    fn reports_truncation(disk: &MemStorage, file: &Path) -> bool {
+        damage::reports_truncation(disk, file)
     }
 
     fn named_in_errors(file: &Path) -> &Path {

@@ -377,8 +377,8 @@ impl Subject for Controller {
         Ok(Difference::Missing { batches: gone, acknowledged: gone })
     }
 
-    fn reports_cut(disk: &MemStorage, _file: &Path) -> bool {
-        open(disk).is_ok_and(|(_, _, recovery)| recovery.cut.is_some())
+    fn reports_truncation(disk: &MemStorage, _file: &Path) -> bool {
+        open(disk).is_ok_and(|(_, _, recovery)| recovery.truncation.is_some())
     }
 
     fn named_in_errors(file: &Path) -> &Path {

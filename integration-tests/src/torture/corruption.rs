@@ -19,7 +19,7 @@ pub(super) type Other = (PathBuf, Vec<u8>);
 pub(super) enum Corruption {
     /// A bit is flipped, at this byte.
     Flip(u32, u8),
-    /// The file is cut to this length.
+    /// The file is truncated to this length.
     Length(u32),
     /// A sector reads as zeros.
     Zeroed(u32),

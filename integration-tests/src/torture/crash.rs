@@ -1,6 +1,6 @@
-//! Power cuts before every disk call of a script, with every kind of outcome, and before every disk call of a restart.
+//! Power failures before every disk call of a script, with every kind of outcome, and before every disk call of a restart.
 //!
-//! After each cut a restart must find a promised state. After a second cut, which loses all unsynced data, another
+//! After each power failure a restart must find a promised state. After a second power failure, which loses all unsynced data, another
 //! restart must find the same.
 
 use std::path::PathBuf;
@@ -45,7 +45,7 @@ pub(super) const OUTCOMES: [Outcome; 8] = [
 
 impl Outcome {
     /// Crashes the disk.
-    pub(super) fn cut(self, disk: &MemStorage, seed: u64) {
+    pub(super) fn fail_power(self, disk: &MemStorage, seed: u64) {
         let mut random = Random::new(seed);
         match self {
             Outcome::Nothing => disk.crash(&mut || false),
@@ -78,7 +78,7 @@ pub struct Crashes {
     pub points: u64,
     /// Restarts that were judged.
     pub states: u64,
-    /// How many of these restarts followed a power cut during an earlier restart.
+    /// How many of these restarts followed a power failure during an earlier restart.
     pub within_recovery: u64,
     /// What was wrong.
     pub wrong: Vec<String>,
@@ -171,15 +171,15 @@ fn crash_at<S: Subject>((disk, promised, what): &Point<S>, at: u64, seed: u64, d
     let mut sum = Crashes { points: 1, ..Crashes::default() };
     for (n, outcome) in (0u64..).zip(OUTCOMES) {
         let outcome_seed = seed.wrapping_mul(1_000_003) ^ (at * 8 + n);
-        let cut = disk.fork();
-        outcome.cut(&cut, outcome_seed);
+        let crashed = disk.fork();
+        outcome.fail_power(&crashed, outcome_seed);
         let name = || format!("{} seed {seed}, power cut {at} before {what}, {outcome:?}", S::NAME);
         sum.states += 1;
-        if let Err(why) = judge::<S>(&cut.fork(), promised) {
+        if let Err(why) = judge::<S>(&crashed.fork(), promised) {
             sum.wrong.push(format!("{}: {why}", name()));
         }
         if (at * OUTCOMES.len() as u64 + n).is_multiple_of(deep) {
-            for (call, why) in crash_recovery::<S>(&cut, promised, outcome_seed, &mut sum) {
+            for (call, why) in crash_recovery::<S>(&crashed, promised, outcome_seed, &mut sum) {
                 sum.wrong.push(format!("{}, then before {call} of the recovery: {why}", name()));
             }
         }
@@ -189,12 +189,12 @@ fn crash_at<S: Subject>((disk, promised, what): &Point<S>, at: u64, seed: u64, d
 
 /// Cuts the power at each call of the restart that changes the disk, with a random outcome.
 fn crash_recovery<S: Subject>(
-    cut: &MemStorage,
+    crashed: &MemStorage,
     promised: &S::Promised,
     seed: u64,
     sum: &mut Crashes,
 ) -> Vec<(String, String)> {
-    let disk = cut.fork();
+    let disk = crashed.fork();
     let forks: Arc<Mutex<Vec<(MemStorage, String)>>> = Arc::default();
     let (seen, kept) = (disk.clone(), forks.clone());
     disk.set_hook(Some(Box::new(move |call| {
@@ -211,7 +211,7 @@ fn crash_recovery<S: Subject>(
     let mut random = Random::new(seed);
     for (disk, call) in std::mem::take(&mut *forks.lock()) {
         let outcome = OUTCOMES[random.below(OUTCOMES.len() as u64) as usize];
-        outcome.cut(&disk, random.number());
+        outcome.fail_power(&disk, random.number());
         sum.states += 1;
         sum.within_recovery += 1;
         if let Err(why) = judge::<S>(&disk, promised) {

@@ -2,7 +2,7 @@
 //!
 //! A restart must either report the damaged file or its log, or find the same contents as without the damage, even
 //! after more has been written. Above an end mark, the last flush may also be missing in two cases: the restart reports
-//! that it cut the log, or the damaged file looks exactly like that of a log which never had these batches.
+//! that it truncated the log, or the damaged file looks exactly like that of a log which never had these batches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -37,9 +37,9 @@ pub struct Damages {
     pub detected: u64,
     /// How often the restart found everything.
     pub harmless: u64,
-    /// How often the last flush was missing, and the restart reported that it cut the log.
-    pub cut: u64,
-    /// How often the file looked like that of a log with fewer batches, as after a power cut.
+    /// How often the last flush was missing, and the restart reported that it truncated the log.
+    pub truncated: u64,
+    /// How often the file looked like that of a log with fewer batches, as after a power failure.
     pub short: u64,
     /// How often only a leader epoch above the end mark was changed. No checksum covers it.
     pub epoch: u64,
@@ -54,7 +54,7 @@ pub struct Damages {
 enum Verdict {
     Detected,
     Harmless,
-    Cut(Difference),
+    Truncated(Difference),
     Short(Difference),
     Epoch(Difference),
 }
@@ -127,8 +127,8 @@ impl<S: Subject> StoppedNode<S> {
             Difference::Epochs { .. } => Ok(Verdict::Epoch(difference)),
             Difference::Missing { batches, .. } => {
                 let damaged = self.damaged(file, bad)?;
-                if caught(|| S::reports_cut(&damaged, file))? {
-                    return Ok(Verdict::Cut(difference));
+                if caught(|| S::reports_truncation(&damaged, file))? {
+                    return Ok(Verdict::Truncated(difference));
                 }
                 let short = self.ends_between(file, bad, good, batches);
                 let why = || "records above the end mark are missing, and nothing was reported".to_owned();
@@ -226,7 +226,7 @@ impl Damages {
         let (sum, difference) = match verdict {
             Verdict::Detected => (&mut self.detected, None),
             Verdict::Harmless => (&mut self.harmless, None),
-            Verdict::Cut(difference) => (&mut self.cut, Some(difference)),
+            Verdict::Truncated(difference) => (&mut self.truncated, Some(difference)),
             Verdict::Short(difference) => (&mut self.short, Some(difference)),
             Verdict::Epoch(difference) => (&mut self.epoch, Some(difference)),
         };
@@ -248,7 +248,7 @@ impl Damages {
         self.bytes += other.bytes;
         self.detected += other.detected;
         self.harmless += other.harmless;
-        self.cut += other.cut;
+        self.truncated += other.truncated;
         self.short += other.short;
         self.epoch += other.epoch;
         self.most = self.most.max(other.most);

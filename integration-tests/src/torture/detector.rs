@@ -11,7 +11,7 @@ use crate::mutants::{Detector, Seen};
 use crate::panics::caught;
 use crate::random::Random;
 
-/// Each run is a power cut at a random disk call, or one failed sync.
+/// Each run is a power failure at a random disk call, or one failed sync.
 pub(crate) const DETECTOR: Detector = Detector { name: "torture", bugs: BUGS, attempt, parallel: true, runs_max: 500 };
 
 const BUGS: &[Bug] = &[
@@ -55,7 +55,7 @@ where
     planted(bug, || {
         let points = points::<S>(0, move |n| n == target);
         let Some((disk, promised, _)) = points.first() else { return Ok(()) };
-        outcome.cut(disk, run);
+        outcome.fail_power(disk, run);
         judge::<S>(disk, promised)
     })
 }

@@ -99,7 +99,7 @@ fn fail_one<S: Subject>(seed: u64, number: u64, error: Error, sum: &Mutex<Errors
     let mut wrong: Vec<String> = lived.err().map(|panic| format!("{name}: {panic}")).into_iter().collect();
     for outcome in [Outcome::Nothing, Outcome::Everything, Outcome::Kill] {
         let after = disk.fork();
-        outcome.cut(&after, number);
+        outcome.fail_power(&after, number);
         if let Err(why) = judge::<S>(&after, &promised.lock()) {
             wrong.push(format!("{name}, then {outcome:?}: {why}"));
         }
@@ -148,6 +148,6 @@ pub(super) fn fail_a_sync<S: Subject>(seed: u64, number: u64) -> Result<(), Stri
         hit.then(|| Fault::Fail(io::Error::other("the disk fails")))
     })));
     drop(S::run_script(&disk, &promised, seed));
-    Outcome::Nothing.cut(&disk, number);
+    Outcome::Nothing.fail_power(&disk, number);
     judge::<S>(&disk, &promised.lock())
 }

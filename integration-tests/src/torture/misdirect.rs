@@ -1,7 +1,7 @@
 //! Writes that go to a wrong place while the disk reports success.
 //!
 //! A restart must find what was promised, or report the damage. One exception: an end mark may land on the very records
-//! that it covers. Then the last flush is missing, and the restart reports that it cut the log.
+//! that it covers. Then the last flush is missing, and the restart reports that it truncated the log.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ pub struct Misdirected {
     /// How many restarts found everything.
     pub harmless: u64,
     /// How many restarts reported that they cut the log, and lacked only the last flush.
-    pub cut: u64,
+    pub truncated: u64,
     /// What was wrong.
     pub wrong: Vec<String>,
 }
@@ -69,7 +69,7 @@ fn misdirected_writes<S: Subject>(seed: u64, step: usize) -> Vec<MisdirectedWrit
 enum Verdict {
     Detected,
     Harmless,
-    Cut,
+    Truncated,
 }
 
 fn misdirect_one<S: Subject>(seed: u64, write: &MisdirectedWrite) -> Result<Verdict, String> {
@@ -95,11 +95,11 @@ fn misdirect_one<S: Subject>(seed: u64, write: &MisdirectedWrite) -> Result<Verd
             None => Ok(Verdict::Detected),
             Some(why)
                 if S::unreported_violation(&promised, found, true).is_some()
-                    || !S::reports_cut(&stopped, &write.lands.0) =>
+                    || !S::reports_truncation(&stopped, &write.lands.0) =>
             {
                 Err(why)
             }
-            Some(_) => Ok(Verdict::Cut),
+            Some(_) => Ok(Verdict::Truncated),
         },
     }
 }
@@ -117,7 +117,7 @@ pub fn misdirect_everywhere<S: Subject>(seed: u64, step: usize, jobs: usize) -> 
         match outcome {
             Ok(Verdict::Detected) => sum.detected += 1,
             Ok(Verdict::Harmless) => sum.harmless += 1,
-            Ok(Verdict::Cut) => sum.cut += 1,
+            Ok(Verdict::Truncated) => sum.truncated += 1,
             Err(why) => {
                 let (call, meant) = (write.call, write.meant.display());
                 let (path, at) = (write.lands.0.display(), write.lands.1);

@@ -1,7 +1,7 @@
-//! Storage torture: runs the code that reads and writes data directories on a simulated disk, with power cuts at every
+//! Storage torture: runs the code that reads and writes data directories on a simulated disk, with power failures at every
 //! disk call, failing calls, misdirected writes, and every kind of damage to every file.
 //!
-//! After a power cut a restart must find everything that was promised. After damage it must find the same as before, or
+//! After a power failure a restart must find everything that was promised. After damage it must find the same as before, or
 //! name the damaged file. One exception: at most the last flush of a log may be missing, if the restart reports that it
 //! cut the log.
 
@@ -181,7 +181,7 @@ pub trait Subject: Sync + Debug {
     /// The directory cannot be opened.
     fn restart_partly(disk: &MemStorage, before: &Self::Found, file: &Path) -> Result<Self::Found, Refusal>;
 
-    /// Describes the promise that a restart after a power cut has broken, or None if all were kept.
+    /// Describes the promise that a restart after a power failure has broken, or None if all were kept.
     fn violation(promised: &Self::Promised, found: &Result<Self::Found, Refusal>) -> Option<String>;
 
     /// Like [`Subject::violation`], but data that the restart reports as damaged may be missing. With
@@ -208,8 +208,8 @@ pub trait Subject: Sync + Debug {
         file: &Path,
     ) -> Result<Difference, String>;
 
-    /// Whether a restart reports that it cut the log of `file`.
-    fn reports_cut(disk: &MemStorage, file: &Path) -> bool;
+    /// Whether a restart reports that it truncated the log of `file`.
+    fn reports_truncation(disk: &MemStorage, file: &Path) -> bool;
 
     /// What an error about damage in `file` must name: this path or a file below it.
     fn named_in_errors(file: &Path) -> &Path;

@@ -103,20 +103,20 @@ impl LogState {
 
     /// The state after a truncation to `to`. It removes whole batches.
     pub(super) fn truncated(&self, to: u64) -> LogState {
-        let mut cut = self.clone();
-        cut.batches.retain(|b| header(b).next_offset() <= to);
-        let end = cut.end();
-        cut.durable = cut.durable.min(end);
-        cut.durable_before = cut.durable_before.min(end);
-        cut.marked = cut.marked.min(end);
-        cut
+        let mut shorter = self.clone();
+        shorter.batches.retain(|b| header(b).next_offset() <= to);
+        let end = shorter.end();
+        shorter.durable = shorter.durable.min(end);
+        shorter.durable_before = shorter.durable_before.min(end);
+        shorter.marked = shorter.marked.min(end);
+        shorter
     }
 
     pub(super) fn without_head(&self, upto: u64) -> LogState {
-        let mut cut = self.clone();
-        cut.start = upto;
-        cut.batches.retain(|b| header(b).next_offset() > upto);
-        cut
+        let mut shorter = self.clone();
+        shorter.start = upto;
+        shorter.batches.retain(|b| header(b).next_offset() > upto);
+        shorter
     }
 
     /// How many of these batches may be compacted.
@@ -186,7 +186,7 @@ impl LogState {
 }
 
 impl OneOf<LogState> {
-    /// Why a log that was found after a power cut fits none of the states.
+    /// Why a log that was found after a power failure fits none of the states.
     pub(super) fn violation(&self, found: &FoundLog) -> Option<String> {
         let mut whys = Vec::new();
         for state in self.all() {

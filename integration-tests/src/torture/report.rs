@@ -107,7 +107,7 @@ fn misdirect<S: Subject>(options: &Options) -> Vec<String> {
         found.runs.values().sum::<u64>(),
         found.detected,
         found.harmless,
-        found.cut,
+        found.truncated,
         found.wrong.len(),
         begun.elapsed().as_secs_f64()
     );
@@ -132,7 +132,7 @@ fn damage<S: Subject>(options: &Options) -> Vec<String> {
         sum(|d| d.done.values().sum()),
         sum(|d| d.detected),
         sum(|d| d.harmless),
-        sum(|d| d.cut),
+        sum(|d| d.truncated),
         sum(|d| d.short),
         sum(|d| d.epoch),
         most(|d| d.most),
@@ -172,7 +172,7 @@ fn table(found: &BTreeMap<String, Damages>) {
             d.bytes,
             d.detected,
             d.harmless,
-            d.cut,
+            d.truncated,
             d.short,
             d.epoch,
             d.wrong.len()

@@ -1,8 +1,8 @@
-//! Random kills, freezes and power cuts. No acknowledged record may be lost, no epoch may have two leaders, and the
+//! Random kills, freezes and power failures. No acknowledged record may be lost, no epoch may have two leaders, and the
 //! replicas on disk must be equal below the high watermark. A consumer group, transactional producers and a pipeline
 //! run as well, and must keep their promises.
 //!
-//! Unsynced data dies with a process, so every kill is a power cut. `SEAWALL_TEST_SEED` repeats the faults of a seed,
+//! Unsynced data dies with a process, so every kill is a power failure. `SEAWALL_TEST_SEED` repeats the faults of a seed,
 //! which each run prints. `SEAWALL_TEST_CHAOS=full` makes the run large.
 
 use crate::{POWER_LOSS, size};
@@ -41,7 +41,7 @@ const CHECKED: [Watched; 3] = [
     INPUT,
 ];
 
-/// This topic may lose records in a power cut, so it is recorded but not judged.
+/// This topic may lose records in a power failure, so it is recorded but not judged.
 const UNCHECKED: [Watched; 1] = [Watched { topic: "unsynced", partitions: 2, retention: false }];
 
 pub(crate) struct Run {
@@ -110,7 +110,7 @@ fn create_topics(cluster: &TestCluster) {
     let trimmed =
         ["topic", "create", "trimmed", "--partitions", "2", "--replicas", "3", "--config", "retention.bytes=65536"];
     cluster.run(&[&trimmed[..], &small].concat());
-    // It may lose records in a power cut, so its replicas have no restart proof.
+    // It may lose records in a power failure, so its replicas have no restart proof.
     let unsynced =
         ["topic", "create", "unsynced", "--partitions", "2", "--replicas", "3", "--config", "flush.policy=os"];
     cluster.run(&[&unsynced[..], &small].concat());

@@ -222,7 +222,7 @@ fn a_broker_with_an_old_copy_of_its_disk_is_never_elected() {
 }
 
 #[test]
-fn a_broker_from_a_snapshot_that_starts_first_after_a_power_cut_waits_for_a_longer_log() {
+fn a_broker_from_a_snapshot_that_starts_first_after_a_power_failure_waits_for_a_longer_log() {
     let cluster = TestCluster::start(program(), &Options::default());
     cluster.run("topic create events --partitions 1 --config min.insync.replicas=3");
     cluster.produce("events", 0..100);

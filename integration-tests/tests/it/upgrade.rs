@@ -281,7 +281,7 @@ fn read_stored(release: &str, check_more: impl Fn(&TestCluster)) {
         }
         let cluster = TestCluster::stored(program(), |root| unpack_cluster(&packed, root));
         cluster.start_all();
-        // From this release on, a cluster recovers from a power cut by itself.
+        // From this release on, a cluster recovers from a power failure by itself.
         if release != "4c47c90" {
             elect_unclean(&cluster);
         }

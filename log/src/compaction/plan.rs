@@ -33,7 +33,7 @@ pub fn plan(segments: &[SegmentMeta], stable: u64, min_lag_ms: u64, now_ms: i64)
         let is_old = segment.newest.is_some_and(|newest| is_older(newest, now_ms, min_lag_ms));
         min_lag_ms == 0 || segment.next <= from || is_old
     };
-    let ready = segments.iter().take_while(|segment| segment.sealed && segment.next <= stable && rests(segment));
+    let ready = segments.iter().take_while(|segment| segment.finalized && segment.next <= stable && rests(segment));
     let (clean, dirty): (Vec<&SegmentMeta>, Vec<&SegmentMeta>) = ready.partition(|segment| segment.next <= from);
     let bytes = |segments: &[&SegmentMeta]| segments.iter().map(|segment| segment.bytes).sum::<u64>();
     let unseen = dirty.iter().find(|segment| segment.base >= from);
@@ -62,7 +62,7 @@ mod tests {
                 began: Some(time),
                 newest: Some(time + 99),
                 compacted: if number < compacted { 25 } else { base },
-                sealed: number < 5,
+                finalized: number < 5,
             }
         };
         (0..6).map(segment).collect()

@@ -1,4 +1,4 @@
-//! Reading sealed segments batch by batch, with pauses anywhere.
+//! Reading finalized segments batch by batch, with pauses anywhere.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::segment::walk::{Stop, Walker};
 use crate::segment::{EndMark, Identity, SegmentIndex, segment_path};
 use crate::storage::{Storage, StorageFile};
 
-/// A sealed segment of the log.
+/// A finalized segment of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Source {
     pub(crate) identity: Identity,

@@ -246,8 +246,8 @@ impl Log {
             return Ok(());
         };
         if active.allocated > active.index.end {
-            let cut = active.file.file.set_len(active.index.end);
-            cut.map_err(LogError::io("cut", &active.file.path))?;
+            let truncation = active.file.file.set_len(active.index.end);
+            truncation.map_err(LogError::io("cut", &active.file.path))?;
         }
         self.frozen.insert(active.index.base, active.freeze());
         Ok(())

@@ -32,7 +32,7 @@ impl Log {
     /// Truncates the stale bytes at the end of a reused file, since an idle log may never need that space. Call this
     /// before [`Log::idle_job`], whose sync then covers the new length: a file with unsynced changes cannot be closed.
     /// Does nothing if the disk has no space for the change.
-    pub fn cut_old_bytes(&mut self) -> Result<(), LogError> {
+    pub fn truncate_old_bytes(&mut self) -> Result<(), LogError> {
         self.shared.check()?;
         // Space that the log preallocated itself is kept. Otherwise every record after a pause would preallocate it
         // again.

@@ -49,15 +49,15 @@ impl Log {
         self.clean_part.map_or(0, |known| known.bytes)
     }
 
-    /// Starts a compaction of the sealed segments up to `upto`, see [`crate::compaction`]. Returns `None` if one is
+    /// Starts a compaction of the finalized segments up to `upto`, see [`crate::compaction`]. Returns `None` if one is
     /// already running. The caller must keep `upto` at or below the last stable offset and the high watermark.
     pub fn compaction(&self, upto: u64, rules: CompactionRules) -> Result<Option<Compaction>, LogError> {
         self.shared.check()?;
         if Arc::strong_count(&self.compactions) > 1 {
             return Ok(None);
         }
-        let sealed = self.frozen.values().take_while(|f| f.pending.is_none() && f.identity.base < upto);
-        let sources: VecDeque<Source> = sealed.map(|f| Source { identity: f.identity, mark: f.mark }).collect();
+        let finalized = self.frozen.values().take_while(|f| f.pending.is_none() && f.identity.base < upto);
+        let sources: VecDeque<Source> = finalized.map(|f| Source { identity: f.identity, mark: f.mark }).collect();
         let from = compacted_upto(&self.segments());
         let upto = sources.back().map_or(from, |last| last.mark.next.min(upto));
         let log = (self.shared.clone(), self.generation);

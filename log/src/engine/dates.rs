@@ -13,7 +13,7 @@ use crate::error::LogError;
 use crate::retention::{Arrival, counts_from};
 use crate::segment::{Dates, EndMark};
 
-/// The segments without dates that the previous process had not sealed. That process may have crashed while importing
+/// The segments without dates that the previous process had not finalized. That process may have crashed while importing
 /// records with old timestamps.
 pub(super) fn undated(frozen: &BTreeMap<u64, Frozen>, active: Option<&Active>) -> BTreeSet<u64> {
     let pending = frozen.iter().filter(|(_, frozen)| frozen.pending.is_some() && frozen.mark.dates.is_none());
@@ -22,7 +22,7 @@ pub(super) fn undated(frozen: &BTreeMap<u64, Frozen>, active: Option<&Active>) -
 }
 
 impl Log {
-    /// Assigns dates to segments that have none. If the previous process had not sealed a segment, its records are
+    /// Assigns dates to segments that have none. If the previous process had not finalized a segment, its records are
     /// treated as if they had just arrived. Other segments are dated by their record timestamps, as far as those are
     /// plausible. Each call persists the dates of only one segment, so call this regularly. Errors: I/O errors. If disk
     /// space or file descriptors have run out, a later call retries.
@@ -49,9 +49,9 @@ impl Log {
     /// Persists the dates of a single segment, because after an upgrade there may be many, and each file has to be
     /// opened.
     fn write_dates(&mut self) -> Result<(), LogError> {
-        // Sealing would overwrite the end mark with one that has no dates, so skip segments that still await sealing.
-        let is_sealed = |base: &&u64| self.frozen.get(*base).is_none_or(|frozen| frozen.pending.is_none());
-        let Some(base) = self.undated.iter().find(is_sealed).copied() else { return Ok(()) };
+        // Finalizing would overwrite the end mark with one that has no dates, so skip segments that still await finalizing.
+        let is_finalized = |base: &&u64| self.frozen.get(*base).is_none_or(|frozen| frozen.pending.is_none());
+        let Some(base) = self.undated.iter().find(is_finalized).copied() else { return Ok(()) };
         let frozen = self.frozen.get(&base).map(|frozen| frozen.mark.dates);
         let active = self.active.as_ref().filter(|active| active.index.base == base).map(|active| active.index.dates);
         if let Some(dates) = frozen.or(active) {

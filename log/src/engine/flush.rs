@@ -2,7 +2,7 @@
 //! outcome.
 //!
 //! A job syncs the records, syncs the directory entries of new files, records in the state file that the log is not
-//! empty, seals finished segments, and writes the end mark of the active segment. Because of this order, an end mark
+//! empty, finalizes finished segments, and writes the end mark of the active segment. Because of this order, an end mark
 //! proves that all earlier steps completed. If the records are already durable, in the log's files or in the flush
 //! journal, the mark is written first and a single sync covers both. A failed sync is never retried.
 
@@ -23,7 +23,7 @@ use crate::spares::Spares;
 pub struct FlushJob {
     pub(crate) shared: Arc<SharedLogState>,
     pub(crate) generation: u64,
-    /// Frozen segments that are not sealed, oldest first.
+    /// Frozen segments that are not finalized, oldest first.
     frozen: Vec<(Arc<SegmentFile>, Arc<SegmentIndex>)>,
     /// The active segment, and the end mark to write once the segment is synced.
     pub(crate) active: Option<(Arc<SegmentFile>, EndMark)>,
@@ -49,7 +49,7 @@ pub struct Flushed {
     upto: u64,
     /// The log was truncated or closed while the job ran, so no mark was written and the outcome must be ignored.
     void: bool,
-    sealed: Vec<u64>,
+    finalized: Vec<u64>,
     parent_synced: bool,
     names: u64,
     /// Offset of the end mark that is durable.
@@ -147,10 +147,10 @@ impl FlushJob {
             return Ok(outcome);
         }
         for (file, index) in &self.frozen {
-            if !self.shared.seal(self.generation, file, index)? {
+            if !self.shared.finalize(self.generation, file, index)? {
                 return Ok(outcome);
             }
-            outcome.sealed.push(index.base);
+            outcome.finalized.push(index.base);
         }
         outcome.void = !self.mark(true)?;
         Ok(outcome)
@@ -240,7 +240,7 @@ impl Log {
     }
 
     /// The journal stores only record bytes. It can be used only after a flush of the log's own files has made
-    /// everything else durable: the directory entries and the seals of earlier segments.
+    /// everything else durable: the directory entries and the final marks of earlier segments.
     fn journaled_from(&self) -> Option<u64> {
         let active = self.active.as_ref()?;
         let named = self.names == self.names_synced && !self.parent_unsynced;
@@ -256,7 +256,7 @@ impl Log {
         if flushed.void || flushed.generation != self.generation {
             return Ok(None);
         }
-        for base in flushed.sealed {
+        for base in flushed.finalized {
             if let Some(frozen) = self.frozen.get_mut(&base) {
                 frozen.pending = None;
             }

@@ -1,4 +1,4 @@
-//! The indexes of sealed segments that a log keeps in memory. Prefetches add to them from other threads, so an index is used only if it
+//! The indexes of finalized segments that a log keeps in memory. Prefetches add to them from other threads, so an index is used only if it
 //! matches its segment: compaction or a truncation may have replaced that in the meantime.
 
 use std::path::Path;
@@ -39,16 +39,16 @@ impl LoadedIndexes {
     }
 }
 
-/// Where to find a sealed segment, and what it must contain.
+/// Where to find a finalized segment, and what it must contain.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Sealed<'a> {
+pub(super) struct Finalized<'a> {
     pub(super) storage: &'a dyn Storage,
     pub(super) dir: &'a Path,
     pub(super) identity: &'a Identity,
     pub(super) mark: &'a EndMark,
 }
 
-impl Sealed<'_> {
+impl Finalized<'_> {
     pub(super) fn open(&self) -> Result<Arc<dyn StorageFile>, LogError> {
         let path = segment_path(self.dir, self.identity.base);
         let file = if_exists(self.storage.open(&path)).map_err(LogError::read(&path))?;

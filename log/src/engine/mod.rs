@@ -77,7 +77,7 @@ pub struct Log {
     /// The pool of spare files, which receives the files of deleted segments and supplies files for new ones.
     spares: Option<Arc<Spares>>,
     /// Segments whose dates are not yet stored in an end mark. Until the first [`Log::date_segments`], the undated
-    /// segments that the previous process had not sealed.
+    /// segments that the previous process had not finalized.
     undated: BTreeSet<u64>,
     /// A running compaction holds a clone, so the reference count shows whether there is one.
     compactions: Arc<()>,
@@ -87,7 +87,7 @@ pub struct Log {
     head_jobs: Arc<()>,
     /// The progress and results of [`Log::check_times`].
     times_checks: TimesChecks,
-    /// Indexes of sealed segments.
+    /// Indexes of finalized segments.
     loaded: LoadedIndexes,
 }
 
@@ -112,7 +112,7 @@ impl Log {
         self.end
     }
 
-    /// Offset up to which every record survives a power cut.
+    /// Offset up to which every record survives a power failure.
     pub fn durable_end(&self) -> u64 {
         self.durable_end
     }
@@ -148,7 +148,7 @@ impl Log {
 
     /// Segments in offset order. The last one is active.
     pub fn segments(&self) -> Vec<SegmentMeta> {
-        let meta = |identity: &Identity, mark: EndMark, sealed| SegmentMeta {
+        let meta = |identity: &Identity, mark: EndMark, finalized| SegmentMeta {
             base: identity.base,
             next: mark.next,
             bytes: mark.end - SEGMENT_HEADER_BYTES,
@@ -156,7 +156,7 @@ impl Log {
             began: mark.dates.map(|dates| dates.began),
             newest: mark.trusted_dates().map(|dates| dates.newest),
             compacted: identity.compacted_upto(&mark),
-            sealed,
+            finalized,
         };
         let frozen = self.frozen.values().map(|f| meta(&f.identity, f.mark, f.pending.is_none()));
         let active = self.active.iter().map(|a| meta(&a.file.identity, a.index.mark(false), false));

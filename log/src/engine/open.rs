@@ -89,8 +89,8 @@ impl Log {
     /// Makes durable what recovery keeps, and truncates the rest. `names_unsynced` means that the directory entries of
     /// segments may not be durable.
     fn sync_recovered(&mut self, recovery: &Recovery, names_unsynced: bool) -> Result<(), LogError> {
-        let old_bytes_cut = self.cut_tail(recovery)?;
-        if recovery.clean && !old_bytes_cut {
+        let old_bytes_truncated = self.truncate_tail(recovery)?;
+        if recovery.clean && !old_bytes_truncated {
             return Ok(());
         }
         let mut has_producers = false;
@@ -102,7 +102,7 @@ impl Log {
         if let Some(Active { file, index, allocated, .. }) = &self.active {
             has_producers |= rewrite(file, index, *allocated)?;
             // The file length after a truncation may not be durable, in which case the truncated bytes could reappear.
-            if file.maybe_truncated || old_bytes_cut {
+            if file.maybe_truncated || old_bytes_truncated {
                 file.sync()?;
             }
         }
@@ -110,7 +110,7 @@ impl Log {
         if has_producers && !self.has_producer_snapshot {
             self.store_producer_snapshot(&[])?;
         }
-        if names_unsynced || recovery.kept_bytes > 0 || recovery.cut.is_some() {
+        if names_unsynced || recovery.kept_bytes > 0 || recovery.truncation.is_some() {
             self.sync()?;
             // Sync the end mark as well, so that the next start does not have to repeat this work.
             self.idle_mark()?;
@@ -140,13 +140,13 @@ impl Log {
     }
 
     /// Truncates whatever follows the last batch. Returns whether the file is a reused one that had bytes there. Such
-    /// bytes may be stale data, or batches stranded by a power cut. Stranded batches have the same salt as new ones, so
+    /// bytes may be stale data, or batches stranded by a power failure. Stranded batches have the same salt as new ones, so
     /// their removal must be durable before anything is appended.
-    fn cut_tail(&mut self, recovery: &Recovery) -> Result<bool, LogError> {
+    fn truncate_tail(&mut self, recovery: &Recovery) -> Result<bool, LogError> {
         let Some(Active { file, index, allocated, .. }) = &mut self.active else { return Ok(false) };
         let len = file.len()?;
         let has_old_bytes = file.is_reused() && len > index.end;
-        if recovery.cut.is_some() || has_old_bytes {
+        if recovery.truncation.is_some() || has_old_bytes {
             file.file.set_len(index.end).map_err(LogError::io("cut", &file.path))?;
             *allocated = index.end;
         } else {

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::Log;
-use super::loaded::{LoadedIndexes, Sealed};
+use super::loaded::{Finalized, LoadedIndexes};
 use crate::limits::PREFETCH_CHUNK_BYTES;
 use crate::segment::{EndMark, Identity, SegmentIndex};
 use crate::storage::{Storage, StorageFile};
@@ -22,12 +22,12 @@ pub struct Prefetch(Work);
 #[derive(Debug)]
 enum Work {
     Bytes(Arc<dyn StorageFile>, Range<u64>),
-    /// A sealed segment, whose index may have to be loaded first. Its file is not open while the prefetch waits for its turn.
-    Segment(Box<SealedRead>),
+    /// A finalized segment, whose index may have to be loaded first. Its file is not open while the prefetch waits for its turn.
+    Segment(Box<FinalizedRead>),
 }
 
 #[derive(Debug)]
-struct SealedRead {
+struct FinalizedRead {
     storage: Arc<dyn Storage>,
     dir: PathBuf,
     identity: Identity,
@@ -79,11 +79,12 @@ impl Prefetch {
     }
 }
 
-impl SealedRead {
+impl FinalizedRead {
     fn load(&self) -> Option<(Arc<dyn StorageFile>, Range<u64>)> {
-        let sealed = Sealed { storage: &*self.storage, dir: &self.dir, identity: &self.identity, mark: &self.mark };
-        let file = sealed.open().ok()?;
-        let index = sealed.index(&self.loaded, &*file, self.wanted.interval).ok()?;
+        let finalized =
+            Finalized { storage: &*self.storage, dir: &self.dir, identity: &self.identity, mark: &self.mark };
+        let file = finalized.open().ok()?;
+        let index = finalized.index(&self.loaded, &*file, self.wanted.interval).ok()?;
         Some((file, self.wanted.range(&index)?))
     }
 }
@@ -103,12 +104,12 @@ impl Log {
             return wanted.unless_cached(file.file.clone(), index);
         }
         if let Some(index) = self.loaded.get(&frozen.identity, &frozen.mark) {
-            let file = self.sealed(frozen).open().ok()?;
+            let file = self.finalized(frozen).open().ok()?;
             if file.is_cached(wanted.range(&index)?) {
                 return None;
             }
         }
-        Some(Prefetch(Work::Segment(Box::new(SealedRead {
+        Some(Prefetch(Work::Segment(Box::new(FinalizedRead {
             storage: self.storage.clone(),
             dir: self.dir.clone(),
             identity: frozen.identity,

@@ -2,9 +2,9 @@
 //! and stores beside the segments so that a restart need not read them all. The log treats it as opaque bytes. Parts
 //! that are large and rarely change go into named pages, each in a file of its own.
 //!
-//! After a power cut the snapshot and its pages may be stale or torn, so the broker has to validate them. Their
+//! After a power failure the snapshot and its pages may be stale or torn, so the broker has to validate them. Their
 //! existence is guaranteed, though: once a record appended after a file was first stored is durable, so is the file's
-//! directory entry. A power cut may spare unsynced batches and still take the entry. If a producer wrote any of those,
+//! directory entry. A power failure may spare unsynced batches and still take the entry. If a producer wrote any of those,
 //! [`Log::open`] stores an empty snapshot, which looks like a torn one. So a log without a snapshot needs none.
 
 use std::path::{Path, PathBuf};
@@ -62,7 +62,7 @@ impl Log {
         Ok(())
     }
 
-    /// Removes a page of the snapshot, if there is one of that name. It may come back after a power cut.
+    /// Removes a page of the snapshot, if there is one of that name. It may come back after a power failure.
     pub fn remove_snapshot_page(&self, name: &str) -> Result<(), LogError> {
         self.shared.check()?;
         self.shared.guard(remove_file(&*self.storage, &self.page(name)))

@@ -15,7 +15,7 @@ use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
 use protocol::batch::{self, Header, Limits, Origin};
 
 use super::Log;
-use super::loaded::Sealed;
+use super::loaded::Finalized;
 use super::segments::Frozen;
 use super::times::newest_time;
 use crate::error::{Damage, LogError};
@@ -333,14 +333,14 @@ impl Log {
         if let Some((file, index)) = &frozen.pending {
             return Ok(Opened::new(file, index.clone()));
         }
-        let sealed = self.sealed(frozen);
-        let file = sealed.open()?;
-        let index = sealed.index(&self.loaded, &*file, self.config.index_interval_bytes)?;
+        let finalized = self.finalized(frozen);
+        let file = finalized.open()?;
+        let index = finalized.index(&self.loaded, &*file, self.config.index_interval_bytes)?;
         Ok(Opened { index, file, path: segment_path(&self.dir, frozen.identity.base), identity: frozen.identity })
     }
 
-    pub(super) fn sealed<'a>(&'a self, frozen: &'a Frozen) -> Sealed<'a> {
-        Sealed { storage: &*self.storage, dir: &self.dir, identity: &frozen.identity, mark: &frozen.mark }
+    pub(super) fn finalized<'a>(&'a self, frozen: &'a Frozen) -> Finalized<'a> {
+        Finalized { storage: &*self.storage, dir: &self.dir, identity: &frozen.identity, mark: &frozen.mark }
     }
 
     /// Calls `visit` with the header of every batch, starting with the batch that contains `from`. For large batches,

@@ -7,8 +7,8 @@
 //! link it to its neighbours.
 //!
 //! Recovery relies on the order in which a flush makes things durable. An end mark past the start of a segment proves
-//! that the previous segment is sealed, and that the log's state file says "not empty". A sealed segment proves that a
-//! next segment exists. So if a segment has a torn header and the previous segment is not sealed, none of its records
+//! that the previous segment is finalized, and that the log's state file says "not empty". A finalized segment proves that a
+//! next segment exists. So if a segment has a torn header and the previous segment is not finalized, none of its records
 //! was ever acknowledged.
 //!
 //! The leader epoch of a batch above the end mark is covered neither by the batch's checksum nor by a stored chain
@@ -43,7 +43,7 @@ pub struct Recovery {
     /// Bytes of good batches above the end mark, which were kept and synced.
     pub kept_bytes: u64,
     /// What was cut off above the end mark.
-    pub cut: Option<Cut>,
+    pub truncation: Option<Truncation>,
     /// The previous process was in the middle of a truncation, which recovery has completed.
     pub finished_truncation: bool,
     /// The log ended in a reused file, followed by bytes that may be stale. Lost records cannot be detected there, so a
@@ -53,8 +53,8 @@ pub struct Recovery {
 
 /// The tail of a log that recovery truncated.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Cut {
-    /// The file that was cut.
+pub struct Truncation {
+    /// The file that was truncated.
     pub file: PathBuf,
     /// Its new length in bytes.
     pub position: u64,
@@ -65,7 +65,7 @@ pub struct Cut {
     pub whole_batches: u64,
     /// Why the first of them was not kept.
     pub reason: String,
-    /// Only a single, partially written batch was truncated. A process crash can leave no more than that; a power cut
+    /// Only a single, partially written batch was truncated. A process crash can leave no more than that; a power failure
     /// can.
     pub one_unfinished: bool,
 }
@@ -73,8 +73,8 @@ pub struct Cut {
 impl Recovery {
     /// Whether nothing was cut off, or only one unfinished batch. If the machine has not rebooted either, nothing that
     /// was acknowledged is missing.
-    pub fn cut_at_most_one_unfinished_batch(&self) -> bool {
-        self.cut.as_ref().is_none_or(|cut| cut.one_unfinished) && !self.old_bytes
+    pub fn truncated_at_most_one_unfinished_batch(&self) -> bool {
+        self.truncation.as_ref().is_none_or(|truncation| truncation.one_unfinished) && !self.old_bytes
     }
 }
 
@@ -97,7 +97,7 @@ pub(super) struct Scan<'a> {
     pub(super) state: DirState,
     pub(super) recovery: Recovery,
     pub(super) frozen: BTreeMap<u64, Frozen>,
-    /// The last segment so far, if it is not sealed.
+    /// The last segment so far, if it is not finalized.
     pub(super) active: Option<Active>,
     pub(super) epochs: EpochTable,
     pub(super) durable_end: u64,
@@ -242,10 +242,10 @@ impl Scan<'_> {
             }
             segments.push((base, segment));
         }
-        // Discard segments below the log start whose removal was not durable. Only sealed segments are ever removed, so
+        // Discard segments below the log start whose removal was not durable. Only finalized segments are ever removed, so
         // each of them has a successor.
         while segments.len() > 1 && segments[1].0 <= self.state.start {
-            if segments[0].1.as_ref().is_ok_and(|s| !s.mark().sealed) {
+            if segments[0].1.as_ref().is_ok_and(|s| !s.mark().finalized) {
                 break;
             }
             let (base, _) = segments.remove(0);
@@ -254,13 +254,13 @@ impl Scan<'_> {
         Ok(segments)
     }
 
-    /// Checks that the segments continue each other, and reads those that are not sealed.
+    /// Checks that the segments continue each other, and reads those that are not finalized.
     fn join(&mut self, segments: Vec<Found>) -> Result<(), LogError> {
         let mut last: Option<EndMark> = None;
         let mut was_compacted = false;
         let bases: Vec<u64> = segments.iter().map(|(base, _)| *base).collect();
         for (i, (base, segment)) in segments.into_iter().enumerate() {
-            let acknowledged = last.map_or(!self.state.empty, |mark| mark.sealed);
+            let acknowledged = last.map_or(!self.state.empty, |mark| mark.finalized);
             let segment = match segment {
                 Ok(segment) => segment,
                 Err(damage) if acknowledged => return Err(damage.into()),
@@ -270,7 +270,7 @@ impl Scan<'_> {
                 }
             };
             let mark = segment.mark();
-            let advanced = mark.sealed || mark.next > base;
+            let advanced = mark.finalized || mark.next > base;
             if advanced && self.state.empty {
                 let what = "the log's state is missing or says that nothing was durable, but an end mark says it was";
                 return Err(Damage::new(&state_path(self.dir), 0, what).into());
@@ -293,7 +293,8 @@ impl Scan<'_> {
             if let Some(before) = self.active.take() {
                 self.frozen.insert(before.index.base, before.freeze());
             }
-            last = Some(if mark.sealed { self.take_sealed(segment, mark)? } else { self.take_tail(segment, mark)? });
+            last =
+                Some(if mark.finalized { self.take_finalized(segment, mark)? } else { self.take_tail(segment, mark)? });
         }
         self.check_last(last)
     }
@@ -331,7 +332,7 @@ impl Scan<'_> {
         index.epochs.iter().for_each(|(epoch, start)| self.epochs.assign(*epoch, *start));
     }
 
-    fn take_sealed(&mut self, file: SegmentFile, mark: EndMark) -> Result<EndMark, LogError> {
+    fn take_finalized(&mut self, file: SegmentFile, mark: EndMark) -> Result<EndMark, LogError> {
         check_len(&file, mark.end)?;
         let identity = file.identity;
         let everything = self.config.verify == Verify::Everything;
@@ -370,7 +371,7 @@ impl Scan<'_> {
         Err(Damage::new(&file.path, index.end, what).into())
     }
 
-    /// Adopts an unsealed segment, including the valid batches above its end mark. Returns the end of the last valid
+    /// Adopts an unfinalized segment, including the valid batches above its end mark. Returns the end of the last valid
     /// batch.
     fn take_tail(&mut self, file: SegmentFile, mark: EndMark) -> Result<EndMark, LogError> {
         let len = check_len(&file, mark.end)?;
@@ -396,7 +397,7 @@ impl Scan<'_> {
             let left = behind(&*file.file, file.identity.salt, &index);
             let left = left.map_err(|e| unreadable(&file, index.end, &e))?;
             if left.bytes > 0 {
-                self.recovery.cut = Some(Cut {
+                self.recovery.truncation = Some(Truncation {
                     file: file.path.clone(),
                     position: index.end,
                     bytes: left.bytes,
@@ -426,21 +427,21 @@ impl Scan<'_> {
             if left.bytes == 0 {
                 continue;
             }
-            let cut = self.recovery.cut.get_or_insert_with(|| {
+            let truncation = self.recovery.truncation.get_or_insert_with(|| {
                 let before = self.active.as_ref().map(|active| (active.file.path.clone(), active.index.end));
                 let (file, position) = before.unwrap_or((path, 0));
-                Cut { file, position, bytes: 0, whole_batches: 0, reason: why.to_owned(), one_unfinished: false }
+                Truncation { file, position, bytes: 0, whole_batches: 0, reason: why.to_owned(), one_unfinished: false }
             });
-            cut.bytes += left.bytes;
-            cut.whole_batches += left.whole_batches;
-            cut.one_unfinished = false;
+            truncation.bytes += left.bytes;
+            truncation.whole_batches += left.whole_batches;
+            truncation.one_unfinished = false;
         }
         Ok(())
     }
 
     fn check_last(&self, last: Option<EndMark>) -> Result<(), LogError> {
         match last {
-            Some(last) if last.sealed => {
+            Some(last) if last.finalized => {
                 let path = segment_path(self.dir, last.next);
                 Err(Damage::new(&path, 0, "segment is missing: the one before it is sealed, so it existed").into())
             }
@@ -470,8 +471,8 @@ impl Scan<'_> {
     fn finish(&mut self) {
         let recovery = &mut self.recovery;
         let pending = self.frozen.values().find_map(|f| f.pending.as_ref()).map(|(file, _)| file.mark());
-        let nothing_cut = recovery.cut.is_none() && !recovery.old_bytes;
-        let untouched = recovery.kept_bytes == 0 && nothing_cut && pending.is_none();
+        let nothing_truncated = recovery.truncation.is_none() && !recovery.old_bytes;
+        let untouched = recovery.kept_bytes == 0 && nothing_truncated && pending.is_none();
         let mark = self.active.as_ref().map(|a| a.file.mark());
         recovery.clean = untouched && !recovery.finished_truncation && mark.is_none_or(|m| m.closed);
         let proved = self.active.as_ref().is_some_and(|a| a.file.mark().next > a.index.base);

@@ -12,7 +12,7 @@ use crate::segment::{EndMark, Identity, SegmentFile, SegmentIndex};
 pub(super) struct Frozen {
     pub(super) identity: Identity,
     pub(super) mark: EndMark,
-    /// The open file, until the segment is durably sealed.
+    /// The open file, until the segment is durably finalized.
     pub(super) pending: Option<(Arc<SegmentFile>, Arc<SegmentIndex>)>,
 }
 
@@ -33,7 +33,7 @@ impl Active {
         self.index.end == SEGMENT_HEADER_BYTES
     }
 
-    /// Turns this segment into a frozen one. The next flush seals it.
+    /// Turns this segment into a frozen one. The next flush finalizes it.
     pub(super) fn freeze(self) -> Frozen {
         let (identity, mark) = (self.file.identity, self.index.mark(true));
         Frozen { identity, mark, pending: Some((self.file, self.index)) }

@@ -277,7 +277,7 @@ impl SharedLogState {
 
     /// Writes the final end mark of a frozen segment, syncs it, and writes the index file. Returns false if the
     /// generation is over.
-    pub(crate) fn seal(
+    pub(crate) fn finalize(
         &self,
         generation: u64,
         file: &Arc<SegmentFile>,
@@ -285,14 +285,14 @@ impl SharedLogState {
     ) -> Result<bool, LogError> {
         let Some(locked) = self.lock_current(generation)? else { return Ok(false) };
         let mut slots = file.slots();
-        if !slots.mark.sealed {
-            let sealed = file.write_mark(&mut slots, index.mark(true)).and_then(|()| file.sync());
-            self.guard(sealed)?;
+        if !slots.mark.finalized {
+            let finalized = file.write_mark(&mut slots, index.mark(true)).and_then(|()| file.sync());
+            self.guard(finalized)?;
             self.write_index(index)?;
         }
         drop((slots, locked));
         if let Some(journal) = self.journal.get() {
-            journal.segment_sealed(&self.dir, file);
+            journal.segment_finalized(&self.dir, file);
         }
         Ok(true)
     }

@@ -259,7 +259,7 @@ impl Log {
         let dates = frozen.mark.dates.map(corrected);
         (frozen.mark.times, frozen.mark.dates) = (times, dates);
         // A result that is not persisted here is recomputed after the next start. Leave the file alone while another
-        // thread may be sealing it or handing it to another log.
+        // thread may be finalizing it or handing it to another log.
         if frozen.pending.is_some() || Arc::strong_count(&self.head_jobs) > 1 {
             return Ok(());
         }

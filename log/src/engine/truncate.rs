@@ -1,7 +1,7 @@
-//! Truncating and resetting a log. Both operations sync on the calling thread, and both are atomic: a power cut at any
+//! Truncating and resetting a log. Both operations sync on the calling thread, and both are atomic: a power failure at any
 //! step leaves the log in either its old or its new state.
 //!
-//! A truncation lowers the end mark durably, cuts the file, and syncs that before it returns. It begins a new
+//! A truncation lowers the end mark durably, truncates the file, and syncs that before it returns. It begins a new
 //! generation first, so that no running flush writes an end mark for bytes that are being cut off.
 
 use std::path::{Path, PathBuf};
@@ -36,7 +36,7 @@ impl Log {
             return Ok(self.end);
         }
         self.reopen()?;
-        // The lowered end mark may only cover durable bytes, and must come after earlier segments are sealed.
+        // The lowered end mark may only cover durable bytes, and must come after earlier segments are finalized.
         self.sync()?;
         let index = retry_read(|| self.index_up_to(to))?;
         if index.next < self.start {

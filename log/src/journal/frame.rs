@@ -104,7 +104,7 @@ impl Group {
     }
 
     /// The bytes to be written, and the position of the group.
-    pub(super) fn seal(&self, file_number: u64, before: ChainPosition) -> (Vec<u8>, ChainPosition) {
+    pub(super) fn to_frame(&self, file_number: u64, before: ChainPosition) -> (Vec<u8>, ChainPosition) {
         let Group(body) = self;
         let seq = before.seq + 1;
         let (len, crc) = (body.len() as u64, u64::from(crc32c::crc32c(body)));

@@ -1,10 +1,10 @@
 //! The flush journal of a data directory. It makes many small writes to different logs durable with one sync.
 //!
 //! 1. A group of frames contains new bytes of several logs. They are durable when the group is synced. A group is
-//!    written only after the one before it was synced, so only the last one can be torn by a power cut. An empty group
+//!    written only after the one before it was synced, so only the last one can be torn by a power failure. An empty group
 //!    behind the last one shows that it was synced.
 //! 2. Only bytes go through the journal. Everything else that makes them part of a log (file names, the log's state,
-//!    earlier seals) was made durable before, by a flush of the log's own files.
+//!    earlier final marks) was made durable before, by a flush of the log's own files.
 //! 3. Each frame has the end mark that its bytes deserve. The segment gets that mark when its own file is synced. Until
 //!    then the bytes stay in the journal, and a start puts them back **before any log is opened**.
 //! 4. The journal releases a log before it is truncated, closed or moved: the log's files are synced, and then a frame
@@ -214,14 +214,14 @@ impl Journal {
     fn append(&self, state: &mut State, group: &Group) -> Result<(), LogError> {
         let before = state.position;
         let open = state.open.as_mut().expect("the caller has made room, so a journal file is open");
-        let (bytes, position) = group.seal(open.number, before);
+        let (bytes, position) = group.to_frame(open.number, before);
         let written = open.file.write_at(open.at, &bytes).map_err(LogError::io("write", &open.path));
         let synced = written.and_then(|()| open.file.sync().map_err(LogError::io("sync", &open.path)));
         open.at += bytes.len() as u64;
         state.position = position;
         // Append an empty group as proof that this group was synced. It becomes durable with the next sync, and the
         // next real group overwrites it.
-        let (proof, _) = Group::default().seal(open.number, position);
+        let (proof, _) = Group::default().to_frame(open.number, position);
         let proved =
             synced.and_then(|()| open.file.write_at(open.at, &proof).map_err(LogError::io("write", &open.path)));
         self.guard(state, proved)

@@ -81,9 +81,9 @@ impl Journal {
         Ok(())
     }
 
-    /// Records that a segment of the log in `dir` is sealed and needs no write-back. Drops the journal's handle to the
+    /// Records that a segment of the log in `dir` is finalized and needs no write-back. Drops the journal's handle to the
     /// file, because a deleted file occupies disk space as long as it is open.
-    pub(crate) fn segment_sealed(&self, dir: &Path, file: &Arc<SegmentFile>) {
+    pub(crate) fn segment_finalized(&self, dir: &Path, file: &Arc<SegmentFile>) {
         let Some(name) = self.name(dir) else { return };
         for write_back in self.state.lock().files().filter_map(|journal_file| journal_file.logs.get_mut(name)) {
             if write_back.as_ref().is_some_and(|write_back| Arc::ptr_eq(&write_back.file, file)) {

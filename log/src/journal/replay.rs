@@ -130,7 +130,7 @@ impl Journal {
             remove_if_exists(&*self.storage, &unfinished).map_err(LogError::io("remove", &unfinished))?;
         }
         if names.is_some() {
-            // The previous process may not have synced the journal's directory, even if that is empty now. A power cut must
+            // The previous process may not have synced the journal's directory, even if that is empty now. A power failure must
             // not change the set of files once anything has been replayed, or a log has been written.
             self.sync_names()?;
         }

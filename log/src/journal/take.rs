@@ -184,7 +184,7 @@ mod tests {
 
     /// The space of a deleted file is free only when nobody has it open.
     #[test]
-    fn the_journal_does_not_keep_a_sealed_segment_open() {
+    fn the_journal_does_not_keep_a_finalized_segment_open() {
         let disk = MemStorage::new();
         disk.create_dir(Path::new("/data")).expect("directory");
         let storage: Arc<dyn Storage> = Arc::new(disk);
@@ -200,10 +200,10 @@ mod tests {
         while log.segments().len() < 2 {
             flush(&mut log, &journal);
         }
-        assert!(file.upgrade().is_none(), "the sealed segment is open");
+        assert!(file.upgrade().is_none(), "the finalized segment is open");
         // The log must still be released before it is truncated.
         let before = journal.state.lock().position.seq;
-        log.truncate(1).expect("truncates the sealed segment");
+        log.truncate(1).expect("truncates the finalized segment");
         assert!(journal.state.lock().position.seq > before, "a frame says so");
     }
 }

@@ -152,7 +152,7 @@ impl SegmentFile {
         let Some((seq, mark)) = marks.first().copied() else {
             return Ok(Err(Damage::new(path, SLOT_A_AT, "no end mark is valid")));
         };
-        // A truncation writes the lower mark into one slot, cuts the file, and writes the mark into the other slot,
+        // A truncation writes the lower mark into one slot, truncates the file, and writes the mark into the other slot,
         // too. A process that dies within that last write leaves one valid mark.
         let maybe_truncated = marks.get(1).map_or(seq > FIRST_SEQ, |(_, older)| mark.next <= older.next);
         let slots = Mutex::new(Slots { seq, mark, truncations: 0 });

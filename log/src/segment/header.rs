@@ -21,7 +21,7 @@ const TIMES_MAGIC: u64 = u64::from_le_bytes(*b"SEAWTIM1");
 const SLOT_BYTES: usize = 8 * 9 + 4;
 /// Position of a mark's [`Times`] relative to the start of its slot. They follow the mark's dates.
 const TIMES_AT: usize = SLOT_BYTES + 8 * 5 + 4;
-const FLAG_SEALED: u64 = 1;
+const FLAG_FINALIZED: u64 = 1;
 const FLAG_CLOSED: u64 = 2;
 
 /// Sequence number of the mark that a new segment is created with. The other slot is empty then.
@@ -67,7 +67,7 @@ pub(crate) struct EndMark {
     /// Largest timestamp of the durable batches, or `i64::MIN` if there are none.
     pub(crate) max_timestamp: i64,
     /// The segment is complete, and the next one exists durably.
-    pub(crate) sealed: bool,
+    pub(crate) finalized: bool,
     /// Written by a clean stop, and synced.
     pub(crate) closed: bool,
     /// `None` if unknown.
@@ -122,7 +122,7 @@ impl SegmentEnd {
     pub(crate) fn mark(&self) -> EndMark {
         let SegmentEnd { end, next, chain, epoch, max_timestamp, .. } = *self;
         let (dates, times) = (None, Times::Unchecked);
-        EndMark { end, next, chain, epoch, max_timestamp, sealed: false, closed: false, dates, times }
+        EndMark { end, next, chain, epoch, max_timestamp, finalized: false, closed: false, dates, times }
     }
 }
 
@@ -190,7 +190,7 @@ impl Identity {
 
     /// Whether compaction wrote the segment, and nothing was cut off since. `mark` is its end mark.
     pub(crate) fn is_as_compacted(&self, mark: &EndMark) -> bool {
-        mark.sealed && self.compacted.is_some_and(|compacted| compacted.chain == mark.chain)
+        mark.finalized && self.compacted.is_some_and(|compacted| compacted.chain == mark.chain)
     }
 
     /// The offset below which all records have been deduplicated against this segment, or the base offset if the
@@ -206,7 +206,7 @@ impl Identity {
             chain: self.chain,
             epoch: self.epoch,
             max_timestamp: i64::MIN,
-            sealed: false,
+            finalized: false,
             closed: false,
             dates: None,
             times: Times::Unchecked,
@@ -262,7 +262,7 @@ pub(super) fn slot_at(seq: u64) -> u64 {
 }
 
 pub(super) fn encode_slot(identity: &Identity, seq: u64, mark: &EndMark) -> Vec<u8> {
-    let sealed = if mark.sealed { FLAG_SEALED } else { 0 };
+    let finalized = if mark.finalized { FLAG_FINALIZED } else { 0 };
     let closed = if mark.closed { FLAG_CLOSED } else { 0 };
     let words = [
         SLOT_MAGIC,
@@ -273,7 +273,7 @@ pub(super) fn encode_slot(identity: &Identity, seq: u64, mark: &EndMark) -> Vec<
         mark.chain,
         epoch_word(mark.epoch),
         mark.max_timestamp as u64,
-        sealed | closed,
+        finalized | closed,
     ];
     let mut slot = encode(&words);
     if let Some(Dates { began, newest }) = mark.dates {
@@ -317,9 +317,9 @@ pub(crate) fn marks_of(page: &[u8], identity: &Identity) -> Vec<(u64, EndMark)> 
             continue;
         };
         let max_timestamp = max_timestamp as i64;
-        let (sealed, closed) = (flags & FLAG_SEALED != 0, flags & FLAG_CLOSED != 0);
+        let (finalized, closed) = (flags & FLAG_FINALIZED != 0, flags & FLAG_CLOSED != 0);
         let (dates, times) = (dates_behind(slot, seq, identity), times_behind(slot, seq, identity));
-        found.push((seq, EndMark { end, next, chain, epoch, max_timestamp, sealed, closed, dates, times }));
+        found.push((seq, EndMark { end, next, chain, epoch, max_timestamp, finalized, closed, dates, times }));
     }
     found.sort_by_key(|(seq, _)| std::cmp::Reverse(*seq));
     found

@@ -254,14 +254,14 @@ impl SegmentIndex {
     }
 
     /// The end mark for a segment of which everything is durable.
-    pub(crate) fn mark(&self, sealed: bool) -> EndMark {
+    pub(crate) fn mark(&self, finalized: bool) -> EndMark {
         EndMark {
             end: self.end,
             next: self.next,
             chain: self.chain,
             epoch: self.epoch(),
             max_timestamp: self.max_timestamp,
-            sealed,
+            finalized,
             closed: false,
             dates: self.dates,
             times: self.times,
@@ -334,7 +334,7 @@ pub(crate) fn read_index(storage: &dyn Storage, dir: &Path, base: u64) -> Result
     Ok(bytes.ok().and_then(|bytes| SegmentIndex::decode(&bytes)))
 }
 
-/// Writes a segment's index file without syncing, since its checksum reveals damage from a power cut. On a full disk
+/// Writes a segment's index file without syncing, since its checksum reveals damage from a power failure. On a full disk
 /// the file is skipped. The caller must hold the segment's `slots` lock, or be the only user of the directory.
 pub(crate) fn write_index(storage: &dyn Storage, dir: &Path, index: &SegmentIndex) -> Result<(), LogError> {
     let path = index_path(dir, index.base);

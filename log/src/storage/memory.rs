@@ -165,7 +165,7 @@ impl MemStorage {
         self.inner.state.lock().sector = bytes.max(SECTOR_BYTES);
     }
 
-    /// A power cut. `keep` is asked once for each unsynced change of a name, and for each unsynced sector and change of
+    /// A power failure. `keep` is asked once for each unsynced change of a name, and for each unsynced sector and change of
     /// length of each file, in a fixed order. File handles and locks of the old process are invalid, the boot id is
     /// new, the hook is removed.
     pub fn crash(&self, keep: &mut dyn FnMut() -> bool) {

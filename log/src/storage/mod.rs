@@ -115,7 +115,7 @@ pub trait StorageFile: Send + Sync + Debug {
     /// Makes contents and length durable (fdatasync). Never repeat it after an error: Linux has marked the lost pages
     /// as clean, and the next call succeeds without writing them.
     fn sync(&self) -> io::Result<()>;
-    /// Cuts the file, or extends it with zeros.
+    /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Reserves space and extends the file with zeros to `len`. Never shrinks it.
     fn preallocate(&self, len: u64) -> io::Result<()>;

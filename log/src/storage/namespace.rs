@@ -253,7 +253,7 @@ impl<F: Clone> Namespace<F> {
         Ok(done)
     }
 
-    /// A power cut: asks `keep` about each change that is not durable, and then leaves only durable names.
+    /// A power failure: asks `keep` about each change that is not durable, and then leaves only durable names.
     pub(super) fn crash(&mut self, keep: &mut dyn FnMut() -> bool) {
         for op in std::mem::take(&mut self.pending) {
             if keep() {

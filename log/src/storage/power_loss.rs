@@ -1,5 +1,5 @@
 //! Real files whose unsynced bytes and names are kept in the memory of the process, so that SIGKILL acts like a power
-//! cut. For tests with real processes (feature `power-loss`).
+//! failure. For tests with real processes (feature `power-loss`).
 //!
 //! Real files contain only what was synced. New files and directories begin in a hidden directory beside the root;
 //! syncing their directory moves them to their place. A kill during a sync leaves some of the file's pages, like a torn

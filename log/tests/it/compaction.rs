@@ -81,7 +81,7 @@ impl Script {
 }
 
 #[test]
-fn a_power_cut_at_any_call_of_a_compaction_changes_no_value() {
+fn a_power_failure_at_any_call_of_a_compaction_changes_no_value() {
     let base = disk();
     // Small segments, so that a compaction writes several.
     let (config, begin) = (LogConfig { segment_bytes: 4096 + 700, ..tiny() }, base.calls());
@@ -106,7 +106,7 @@ fn a_power_cut_at_any_call_of_a_compaction_changes_no_value() {
             let context = format!("cut at call {stop}, only the process dies: {only_the_process_dies}");
             let (mut log, _) = try_open(&disk, config.clone()).unwrap_or_else(|e| panic!("{context}: {e}"));
             assert!(log.end_offset() >= script.durable, "{context}: durable records are gone");
-            script.history.cut(log.end_offset());
+            script.history.truncate(log.end_offset());
             script.history.check(&log, &context);
             let shown = read_all(&log);
             disk.crash(&mut || false);

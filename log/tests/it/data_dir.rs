@@ -36,7 +36,7 @@ fn open(disk: &MemStorage) -> Result<DataDir, DataDirError> {
 }
 
 #[test]
-fn a_directory_is_formatted_once_and_survives_power_cuts() {
+fn a_directory_is_formatted_once_and_survives_power_failures() {
     let disk = formatted();
     disk.crash(&mut || false);
     let dir = open(&disk).expect("open");
@@ -148,7 +148,7 @@ fn every_flipped_byte_of_the_identity_is_damage() {
 }
 
 #[test]
-fn formatting_can_be_repeated_after_a_power_cut_at_any_call() {
+fn formatting_can_be_repeated_after_a_power_failure_at_any_call() {
     let mut stop = 0;
     loop {
         let disk = disk();
@@ -231,7 +231,7 @@ fn delete_all(dir: &DataDir) -> Result<(), LogError> {
 }
 
 #[test]
-fn a_power_cut_during_a_removal_leaves_all_of_the_partition_or_nothing() {
+fn a_power_failure_during_a_removal_leaves_all_of_the_partition_or_nothing() {
     let topic = Uuid::from_u128(5);
     for stop in 0.. {
         let mut dice = Dice(stop);

@@ -48,7 +48,7 @@ fn work(disk: &MemStorage, config: &LogConfig) -> Result<(), LogError> {
 }
 
 #[test]
-fn what_a_start_shows_after_a_failed_sync_survives_a_power_cut() {
+fn what_a_start_shows_after_a_failed_sync_survives_a_power_failure() {
     let mut kept = 0;
     for config in [tiny(), LogConfig { preallocate: false, ..tiny() }] {
         for op in [Op::Sync, Op::SyncDir] {
@@ -87,7 +87,7 @@ fn what_a_start_shows_after_a_failed_sync_survives_a_power_cut() {
 
 /// Dropping the head writes no end mark, so a log that was closed cleanly before still counts as closed.
 #[test]
-fn a_log_start_shown_by_a_clean_start_survives_a_power_cut() {
+fn a_log_start_shown_by_a_clean_start_survives_a_power_failure() {
     let mut only_shown = 0;
     for nth in 0.. {
         let disk = disk();
@@ -114,7 +114,7 @@ fn a_log_start_shown_by_a_clean_start_survives_a_power_cut() {
 }
 
 /// A process that dies between the rename and the sync of the directory leaves a record that may not be durable. If
-/// another process acted on it, and a power cut then brought the older one back, there could be two votes in one term.
+/// another process acted on it, and a power failure then brought the older one back, there could be two votes in one term.
 #[test]
 fn a_state_file_keeps_a_record_that_was_read() {
     let disk = disk();
@@ -135,9 +135,9 @@ fn a_state_file_keeps_a_record_that_was_read() {
 }
 
 /// The process dies at each call of a truncation. What the next start shows as the log end stays the end after a power
-/// cut, although the new length of the file may not have been durable.
+/// failure, although the new length of the file may not have been durable.
 #[test]
-fn a_truncation_that_a_start_shows_survives_a_power_cut() {
+fn a_truncation_that_a_start_shows_survives_a_power_failure() {
     let mut shown = std::collections::BTreeSet::new();
     for nth in 0.. {
         let disk = disk();
@@ -166,7 +166,7 @@ fn a_truncation_that_a_start_shows_survives_a_power_cut() {
 /// As above, but each write writes its first bytes before the process dies. That destroys the second end mark, which
 /// was higher. The start must still notice that the log was being truncated.
 #[test]
-fn a_truncation_with_a_torn_end_mark_that_a_start_shows_survives_a_power_cut() {
+fn a_truncation_with_a_torn_end_mark_that_a_start_shows_survives_a_power_failure() {
     let mut shown = std::collections::BTreeSet::new();
     let mut short = 0;
     // An end mark has 76 bytes, the last four of which are its checksum.

@@ -1,4 +1,4 @@
-//! The flush journal: power cuts, failing calls and damage while many logs are dirty at once.
+//! The flush journal: power failures, failing calls and damage while many logs are dirty at once.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -182,7 +182,7 @@ fn check(disk: &MemStorage, promises: &BTreeMap<u64, Promise>, context: &str) {
 }
 
 #[test]
-fn a_power_cut_at_any_call_while_many_logs_are_dirty_loses_nothing_and_brings_nothing_back() {
+fn a_power_failure_at_any_call_while_many_logs_are_dirty_loses_nothing_and_brings_nothing_back() {
     let base = disk();
     let begin = base.calls();
     let whole = base.fork();
@@ -281,10 +281,14 @@ fn no_end_mark_relies_on_a_group_that_is_not_durable() {
         for call in 0..=whole.calls() - died.calls() {
             for seed in 0..64 {
                 let disk = died.fork();
-                let (cut, _) = until(&disk, disk.calls() + call, || journal(&disk).replay());
+                let (crashed, _) = until(&disk, disk.calls() + call, || journal(&disk).replay());
                 let mut dice = Dice(seed + call * 64);
-                cut.crash(&mut || dice.below(2) == 0);
-                check(&cut, &promised, &format!("power cut at call {call} of the start, seed {seed}, failed {fails}"));
+                crashed.crash(&mut || dice.below(2) == 0);
+                check(
+                    &crashed,
+                    &promised,
+                    &format!("power cut at call {call} of the start, seed {seed}, failed {fails}"),
+                );
             }
         }
     }
@@ -368,10 +372,10 @@ fn nothing_of_a_removed_log_is_put_back_into_the_next_one() {
     for call in 0..=whole.calls() - base.calls() {
         for seed in 0..8 {
             let (disk, done) = (base.fork(), Mutex::default());
-            let (cut, _) = until(&disk, base.calls() + call, || remove_and_begin_anew(&disk, &done));
-            crash(&cut, seed + call);
+            let (crashed, _) = until(&disk, base.calls() + call, || remove_and_begin_anew(&disk, &done));
+            crash(&crashed, seed + call);
             let context = format!("power cut at call {call}, seed {seed}");
-            let data = node(&cut).unwrap_or_else(|e| panic!("{context}: {e}"));
+            let data = node(&crashed).unwrap_or_else(|e| panic!("{context}: {e}"));
             let (log, _) = data.open_partition(TOPIC, 0, config()).unwrap_or_else(|e| panic!("{context}: {e}"));
             let found = read_all(&log);
             let (number, durable) = *done.lock().expect("nobody panics");
@@ -386,7 +390,7 @@ fn nothing_of_a_removed_log_is_put_back_into_the_next_one() {
     }
 }
 
-/// Clients may write records that look like groups of the journal. If a power cut tears such a group, that must not
+/// Clients may write records that look like groups of the journal. If a power failure tears such a group, that must not
 /// look like damage.
 #[test]
 fn records_that_look_like_groups_are_not_taken_for_groups() {
@@ -406,14 +410,14 @@ fn records_that_look_like_groups_are_not_taken_for_groups() {
         log.append(log.end_offset(), &bytes).expect("append");
         let (died, _) = dies_at_the_sync(script, false);
         for seed in 0..6 {
-            let (cut, mut dice) = (died.fork(), Dice(seed));
-            cut.crash(&mut || dice.below(2) == 0);
-            assert!(journal(&cut).replay().expect("starts").is_none(), "shift {shift}, seed {seed}");
+            let (crashed, mut dice) = (died.fork(), Dice(seed));
+            crashed.crash(&mut || dice.below(2) == 0);
+            assert!(journal(&crashed).replay().expect("starts").is_none(), "shift {shift}, seed {seed}");
         }
     }
 }
 
-/// Flips bits of the journal's files after a power cut. Either all records are there, or the start reports that some
+/// Flips bits of the journal's files after a power failure. Either all records are there, or the start reports that some
 /// may be missing, or the last group counts as torn and each log has lost its last flush only.
 #[test]
 fn a_flipped_bit_is_harmless_or_reported_or_costs_one_flush() {
@@ -458,7 +462,7 @@ fn journal_files(disk: &MemStorage) -> Vec<PathBuf> {
     disk.files_below(Path::new("/data/journal")).unwrap_or_default()
 }
 
-/// A journal with two files that are both in use, after a power cut. Returns the path of the older one, too.
+/// A journal with two files that are both in use, after a power failure. Returns the path of the older one, too.
 fn two_files() -> (Script, PathBuf) {
     let mut script = Script::new(&disk());
     script.open().expect("opens");
@@ -488,12 +492,12 @@ fn damage_is_reported_again_after_an_interrupted_start() {
     assert!(!journal(&whole).replay().expect("starts").is_none());
     for call in 0..=whole.calls() - hurt.calls() {
         let disk = hurt.fork();
-        let (cut, _) = until(&disk, disk.calls() + call, || journal(&disk).replay());
-        cut.crash(&mut || false);
-        let loss = journal(&cut).replay().expect("starts");
+        let (crashed, _) = until(&disk, disk.calls() + call, || journal(&disk).replay());
+        crashed.crash(&mut || false);
+        let loss = journal(&crashed).replay().expect("starts");
         assert!((0..LOGS).all(|log| loss.concerns(&dir(log))), "call {call}: {loss:?}");
         for number in 0..LOGS {
-            let found = read_all(&open_log(&cut, number).unwrap_or_else(|e| panic!("call {call}: {e}")));
+            let found = read_all(&open_log(&crashed, number).unwrap_or_else(|e| panic!("call {call}: {e}")));
             assert_eq!(found, script.promises[&number].appended[..found.len()], "call {call}");
         }
     }

@@ -98,7 +98,7 @@ fn check(disk: &MemStorage, seed: u64, durable: u64) {
 }
 
 #[test]
-fn a_power_cut_while_a_file_grows_loses_nothing() {
+fn a_power_failure_while_a_file_grows_loses_nothing() {
     let disk = disk();
     let (journal, mut logs) = rounds(&disk, JOURNAL_MANY_LOGS, SMALL / 2);
     let states = Arc::new(Mutex::new(Vec::new()));
@@ -129,7 +129,7 @@ fn a_power_cut_while_a_file_grows_loses_nothing() {
 
 /// The old frames of such a file would overwrite whatever a log has stored in their place since the start.
 #[test]
-fn a_file_that_was_gone_at_a_start_does_not_return_after_a_power_cut() {
+fn a_file_that_was_gone_at_a_start_does_not_return_after_a_power_failure() {
     for was_growing in [true, false] {
         let disk = disk();
         let _killed = rounds(&disk, 8, SMALL / 2);

@@ -21,7 +21,7 @@ fn the_largest_batch_is_recovered_and_read_only_by_whoever_has_room_for_it() {
     log.append(2, &batch(2, 1, 1, 10, 0)).expect("a small batch");
     drop(log);
     let (log, recovery) = open(&disk, config);
-    assert_eq!((log.end_offset(), log.segments().len(), recovery.cut), (3, 3, None));
+    assert_eq!((log.end_offset(), log.segments().len(), recovery.truncation), (3, 3, None));
     let read = |first_max| log.read_limited(1, 1_000, u64::MAX, first_max).expect("a healthy log reads");
     let (refused, allowed) = (read(large.len() - 1), read(large.len()));
     assert_eq!((refused.batches.len(), refused.withheld), (0, large.len()));

@@ -1,4 +1,4 @@
-//! A script that uses every operation of a log, with a power cut or a failing call at each call to the disk.
+//! A script that uses every operation of a log, with a power failure or a failing call at each call to the disk.
 
 use std::io;
 use std::sync::Arc;
@@ -159,7 +159,7 @@ fn power_fails_at(number: u64) -> log::storage::memory::Hook {
 }
 
 #[test]
-fn a_power_cut_at_any_call_loses_nothing_durable() {
+fn a_power_failure_at_any_call_loses_nothing_durable() {
     let mut states = 0;
     for config in [tiny(), LogConfig { preallocate: false, ..tiny() }] {
         let base = disk();

@@ -70,7 +70,7 @@ enum Outcome {
     AtOpen,
     AtRead,
     Harmless,
-    Cut,
+    Truncated,
     EpochAboveMark,
 }
 
@@ -128,11 +128,11 @@ impl Healthy {
         if same(self.batches.len()) {
             return Outcome::EpochAboveMark;
         }
-        // A file that ends exactly between two batches above the mark may be what a power cut leaves.
-        assert!(recovery.cut.is_some() || contents_end, "{what}: records are gone without a word");
+        // A file that ends exactly between two batches above the mark may be what a power failure leaves.
+        assert!(recovery.truncation.is_some() || contents_end, "{what}: records are gone without a word");
         assert!(log.end_offset() >= self.marked, "{what}: shortened below the end mark");
         assert!(same(found.len()), "{what}: other records");
-        Outcome::Cut
+        Outcome::Truncated
     }
 }
 
@@ -147,7 +147,7 @@ fn is_padding(bytes: &[u8], at: usize) -> bool {
 }
 
 #[test]
-fn every_flipped_bit_is_detected_or_harmless_or_cut_above_the_mark() {
+fn every_flipped_bit_is_detected_or_harmless_or_truncated_above_the_mark() {
     let healthy = healthy();
     let mut outcomes = std::collections::BTreeMap::new();
     for file in healthy.disk.files_below(&log_dir()).expect("files") {
@@ -169,7 +169,7 @@ fn every_flipped_bit_is_detected_or_harmless_or_cut_above_the_mark() {
 }
 
 #[test]
-fn every_truncated_file_and_zeroed_sector_is_detected_or_harmless_or_cut_above_the_mark() {
+fn every_truncated_file_and_zeroed_sector_is_detected_or_harmless_or_truncated_above_the_mark() {
     let healthy = healthy();
     for file in healthy.disk.files_below(&log_dir()).expect("files") {
         let good = healthy.disk.contents(&file).expect("contents");

@@ -67,7 +67,7 @@ impl Model {
         Header::parse(bytes).expect("the model holds good batches")
     }
 
-    fn cut(&mut self, to: u64) {
+    fn truncate(&mut self, to: u64) {
         self.batches.retain(|b| Self::header(b).next_offset() <= to);
         self.end = self.batches.last().map_or(self.start.min(to), |b| Self::header(b).next_offset());
         self.durable = self.durable.min(self.end);
@@ -133,7 +133,7 @@ impl World {
                 let to = spread(raw, self.model.start, self.model.end);
                 let now = self.log().truncate(to).expect("truncate");
                 if to < self.model.end {
-                    self.model.cut(to);
+                    self.model.truncate(to);
                     self.model.durable = self.model.end;
                 }
                 if self.model.end < self.model.start {
@@ -201,9 +201,9 @@ impl World {
         assert!(log.end_offset() >= self.model.durable, "durable {} lost: {recovery:?}", self.model.durable);
         assert_eq!(log.end_offset(), log.durable_end(), "everything shown is durable");
         if nothing_lost {
-            assert_eq!((log.end_offset(), &recovery.cut), (self.model.end, &None));
+            assert_eq!((log.end_offset(), &recovery.truncation), (self.model.end, &None));
         }
-        self.model.cut(log.end_offset());
+        self.model.truncate(log.end_offset());
         assert_eq!(self.model.end, log.end_offset(), "the end is a batch boundary");
         self.model.durable = self.model.end;
         self.log = Some(log);

@@ -41,7 +41,7 @@ fn records_can_be_read_at_once_and_are_durable_after_a_flush() {
     disk.crash(&mut || false);
     let (log, recovery) = open(&disk, tiny());
     assert_eq!((log.end_offset(), log.durable_end()), (3, 3));
-    assert_eq!(recovery.cut, None, "reserved zeros are no cut");
+    assert_eq!(recovery.truncation, None, "reserved zeros are no cut");
     assert_eq!(read_all(&log), [first]);
 }
 
@@ -60,8 +60,8 @@ fn an_append_must_continue_the_log() {
     let mut unstamped = batch(3, 5, 1, 1, 1);
     unstamped[12..16].copy_from_slice(&(-1i32).to_be_bytes());
     refused(3, &unstamped, "batch has no leader epoch");
-    let cut = batch(3, 5, 1, 1, 1);
-    assert!(matches!(log.append(3, &cut[..cut.len() - 1]), Err(LogError::Batch(_))));
+    let shorter = batch(3, 5, 1, 1, 1);
+    assert!(matches!(log.append(3, &shorter[..shorter.len() - 1]), Err(LogError::Batch(_))));
     assert!(matches!(log.append(3, &batch(3, 5, 1, 3000, 1)), Err(LogError::Batch(_))));
     log.append(3, &batch(3, 6, 1, 1, 1)).expect("a refused append changes nothing");
     assert_eq!(log.epochs().entries(), [EpochStart { epoch: 5, start: 0 }, EpochStart { epoch: 6, start: 3 }]);
@@ -256,7 +256,7 @@ fn dropping_the_head_keeps_the_epoch_at_the_log_start() {
     let all = read_all(&log);
     disk.crash(&mut || false);
     let (mut log, recovery) = open(&disk, tiny());
-    assert_eq!(recovery.cut, None);
+    assert_eq!(recovery.truncation, None);
     assert_eq!((log.start_offset(), log.end_offset()), (70, 160));
     assert_eq!(log.epochs(), &epochs);
     assert_eq!(read_all(&log), all);
@@ -313,7 +313,7 @@ fn what_recovery_keeps_is_synced_before_it_is_seen() {
     assert!(log.segments().len() > 1);
     disk.kill_process();
     let (log, recovery) = open(&disk, tiny());
-    assert!(recovery.kept_bytes > 0 && recovery.cut_at_most_one_unfinished_batch());
+    assert!(recovery.kept_bytes > 0 && recovery.truncated_at_most_one_unfinished_batch());
     assert_eq!((log.end_offset(), log.durable_end()), (60, 60));
     disk.crash(&mut || false);
     let (log, recovery) = open(&disk, tiny());
@@ -453,7 +453,7 @@ fn a_first_flush_without_room_marks_nothing_and_is_done_later() {
 }
 
 #[test]
-fn without_space_a_sealed_segment_has_no_index_file() {
+fn without_space_a_finalized_segment_has_no_index_file() {
     let disk = disk();
     let (mut log, _) = open(&disk, tiny());
     let mut next = 0;
@@ -467,7 +467,7 @@ fn without_space_a_sealed_segment_has_no_index_file() {
         (index && call.op == Op::Create).then(|| Fault::Fail(std::io::ErrorKind::StorageFull.into()))
     })));
     log.sync().expect("an index only saves time");
-    assert!(log.segments()[0].sealed);
+    assert!(log.segments()[0].finalized);
     disk.crash(&mut || false);
     assert_eq!(open(&disk, tiny()).0.end_offset(), next + 1);
 }
@@ -490,7 +490,7 @@ fn a_segment_rolls_by_the_arrival_of_its_first_record() {
     assert!(log.roll_if_old(NOW + 1_001, 1_000).expect("old"));
     assert!(!log.roll_if_old(i64::MAX, 1_000).expect("the new one is empty"));
     log.sync().expect("sync");
-    assert!(log.segments()[0].sealed);
+    assert!(log.segments()[0].finalized);
     log.drop_head(1).expect("drop");
     assert_eq!(log.segments().len(), 1);
     disk.crash(&mut || false);
@@ -510,7 +510,7 @@ fn the_active_segment_rolls_when_all_its_records_have_expired() {
 }
 
 #[test]
-fn segment_dates_survive_a_power_cut_and_a_clean_stop() {
+fn segment_dates_survive_a_power_failure_and_a_clean_stop() {
     for reuse in [false, true] {
         let (disk, config) = (disk(), LogConfig { reuse, retention_ms: Some(WEEK), ..tiny() });
         let (mut log, _) = open(&disk, config.clone());
@@ -612,7 +612,7 @@ fn restarts_do_not_keep_old_segments_without_dates() {
     for day in 0..3 {
         let (mut log, _) = open(&disk, config.clone());
         date_all(&mut log, NOW + day * DAY);
-        // By its timestamp; it has none, so by the first run; it was not sealed, so it stays for a day.
+        // By its timestamp; it has none, so by the first run; it was not finalized, so it stays for a day.
         let expected = [Some(NOW - 30 * DAY), Some(NOW), Some(NOW - 6 * DAY)];
         assert_eq!(newest(&log), expected, "after {day} days");
         drop(log);
@@ -639,7 +639,7 @@ fn a_damaged_segment_that_cannot_be_dated_keeps_its_records() {
 
 /// Dates are written together with the end mark, and not synced.
 #[test]
-fn a_power_cut_after_dates_were_written_loses_no_record() {
+fn a_power_failure_after_dates_were_written_loses_no_record() {
     for keep in [false, true] {
         let disk = disk();
         let (mut log, _) = open(&disk, tiny());
@@ -656,7 +656,7 @@ fn a_power_cut_after_dates_were_written_loses_no_record() {
             kept
         });
         let (log, recovery) = open(&disk, tiny());
-        assert_eq!((read_all(&log).len(), recovery.cut), (2, None));
+        assert_eq!((read_all(&log).len(), recovery.truncation), (2, None));
     }
 }
 
@@ -706,7 +706,7 @@ fn after_a_crash_only_batches_behind_the_index_are_read() {
         None
     })));
     let (log, recovery) = open(&disk, LogConfig::default());
-    assert_eq!((log.end_offset(), recovery.cut), (200, None));
+    assert_eq!((log.end_offset(), recovery.truncation), (200, None));
     let read = read.load(Ordering::Relaxed);
     assert!(read < written / 2, "{read} of {written} bytes read again");
     disk.set_hook(None);

@@ -9,7 +9,7 @@ use log::{FlushJob, Flushed, Journal, JournalConfig, LogConfig, LogError, Verify
 
 use crate::common::*;
 
-/// What was reported durable must survive a power cut, whatever the threads do at the same time.
+/// What was reported durable must survive a power failure, whatever the threads do at the same time.
 #[test]
 fn flushes_that_race_with_truncations_lose_nothing() {
     race(&tiny(), 120, |_, jobs, out| jobs.iter().try_for_each(|job| out.send(job.run())));

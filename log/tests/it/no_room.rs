@@ -124,8 +124,8 @@ fn an_idle_log_without_a_descriptor_is_neither_damaged_nor_poisoned() {
     })));
     let read = log.read(0, 1_000, 3, true).expect_err("it cannot be opened");
     let append = log.append(3, &batch(3, 1, 1, 60, 1)).expect_err("it cannot be opened");
-    let cut = log.truncate(1).expect_err("it cannot be opened");
-    for error in [read, append, cut] {
+    let truncation = log.truncate(1).expect_err("it cannot be opened");
+    for error in [read, append, truncation] {
         assert_eq!(error.shortage(), Some(Shortage::Descriptors), "{error}");
     }
     assert!(!log.is_poisoned());

@@ -1,4 +1,4 @@
-//! The storage on which SIGKILL acts like a power cut.
+//! The storage on which SIGKILL acts like a power failure.
 
 use std::path::Path;
 

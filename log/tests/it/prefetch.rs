@@ -5,7 +5,7 @@ use log::{Log, LogConfig};
 
 use crate::common::*;
 
-/// A log of several sealed segments and an active one, with batches both far smaller and far larger than the index interval.
+/// A log of several finalized segments and an active one, with batches both far smaller and far larger than the index interval.
 fn written(disk: &MemStorage, dice: &mut Dice) -> Log {
     let config = LogConfig { segment_bytes: 64 * 1024, index_interval_bytes: 2_000, ..LogConfig::default() };
     let (mut log, _) = open(disk, config);
@@ -43,7 +43,7 @@ fn an_index_that_a_late_prefetch_loads_is_not_used_for_another_segment() {
     let mut log = written(&disk, &mut dice);
     let late = log.prefetch(0, 1_000, u64::MAX).expect("the index is not loaded");
     let index_file = log_dir().join(format!("{:020}.index", 0));
-    let old_index = disk.contents(&index_file).expect("a sealed segment has one");
+    let old_index = disk.contents(&index_file).expect("a finalized segment has one");
     log.truncate(1).expect("truncate");
     while log.size_bytes() < 2 * config.segment_bytes {
         log.append(log.end_offset(), &batch(log.end_offset(), 2, 2, 500, 7)).expect("append");

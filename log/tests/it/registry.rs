@@ -1,4 +1,4 @@
-//! The partition registry after power cuts and damage.
+//! The partition registry after power failures and damage.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -70,7 +70,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_was_recorded_is_there_after_a_power_cut(
+    fn what_was_recorded_is_there_after_a_power_failure(
         groups in proptest::collection::vec(proptest::collection::vec((0u32..12, arb_event()), 1..8), 1..12),
     ) {
         let disk = formatted();
@@ -89,7 +89,7 @@ proptest! {
 }
 
 #[test]
-fn a_power_cut_during_compaction_loses_no_entry() {
+fn a_power_failure_during_compaction_loses_no_entry() {
     let base = formatted();
     let mut registry = open(&base);
     let mut model = BTreeMap::new();
@@ -140,7 +140,7 @@ fn a_missing_or_emptied_registry_is_damage() {
     assert!(Registry::open(&shared(&forked), &registry).is_err());
 }
 
-/// Events above the end mark that a power cut tore were not acknowledged, but their loss is reported.
+/// Events above the end mark that a power failure tore were not acknowledged, but their loss is reported.
 #[test]
 fn a_torn_end_of_the_registry_is_reported() {
     let disk = formatted();
@@ -149,7 +149,7 @@ fn a_torn_end_of_the_registry_is_reported() {
     let known = entries(&registry);
     drop(registry);
     disk.kill_process();
-    assert_eq!(open(&disk).recovery().cut, None);
+    assert_eq!(open(&disk).recovery().truncation, None);
     disk.kill_process();
     let files = disk.files_below(&root().join("registry")).expect("listed");
     let segment = files.iter().find(|file| file.extension().is_some_and(|e| e == "log")).expect("there is one");
@@ -157,7 +157,7 @@ fn a_torn_end_of_the_registry_is_reported() {
     bytes.extend([0x5a; 100]);
     disk.damage(segment, bytes).expect("damage");
     let registry = open(&disk);
-    let cut = registry.recovery().cut.as_ref().expect("reported");
-    assert_eq!((&cut.file, cut.bytes), (segment, 100));
+    let truncation = registry.recovery().truncation.as_ref().expect("reported");
+    assert_eq!((&truncation.file, truncation.bytes), (segment, 100));
     assert_eq!(entries(&registry), known);
 }

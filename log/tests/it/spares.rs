@@ -96,7 +96,7 @@ fn behind(disk: &MemStorage, data: &DataDir, log: &Log) -> Vec<u8> {
 }
 
 #[test]
-fn a_power_cut_brings_back_no_batch_of_an_earlier_segment() {
+fn a_power_failure_brings_back_no_batch_of_an_earlier_segment() {
     let mut tempted = 0;
     for seed in 0..400 {
         let disk = formatted();
@@ -140,14 +140,14 @@ fn the_death_of_a_process_costs_no_record() {
     for idle in [false, true] {
         append(&mut log, NEW);
         if idle {
-            log.cut_old_bytes().expect("a sound disk");
+            log.truncate_old_bytes().expect("a sound disk");
         }
         let old = behind(&disk, &data, &log).iter().any(|b| *b != 0);
         let dead = disk.fork();
         dead.kill_process();
         let (found, recovery) = node(&dead).open_partition(TOPIC, 1, config()).expect("nothing is bad");
-        assert_eq!((found.end_offset(), recovery.cut.clone()), (log.end_offset(), None));
-        assert_eq!((old, recovery.old_bytes, recovery.cut_at_most_one_unfinished_batch()), (!idle, !idle, idle));
+        assert_eq!((found.end_offset(), recovery.truncation.clone()), (log.end_offset(), None));
+        assert_eq!((old, recovery.old_bytes, recovery.truncated_at_most_one_unfinished_batch()), (!idle, !idle, idle));
     }
 }
 
@@ -171,8 +171,8 @@ fn an_unfinished_batch_is_told_from_old_bytes() {
     let data = node(&disk);
     let (log, recovery) = data.open_partition(TOPIC, 1, config()).expect("nothing durable is bad");
     assert_eq!(log.end_offset(), end);
-    let cut = recovery.cut.expect("half of a batch");
-    assert_eq!((cut.file, cut.bytes), (path, bytes.len() as u64));
+    let truncation = recovery.truncation.expect("half of a batch");
+    assert_eq!((truncation.file, truncation.bytes), (path, bytes.len() as u64));
 }
 
 /// The new name of a file that moves to another directory is durable when both are synced.
@@ -204,37 +204,37 @@ fn an_idle_log_keeps_the_reserved_space_of_a_new_file() {
     let path = segment(&data, 1, &log);
     let before = disk.contents(&path).expect("it is there").len();
     let calls = disk.calls();
-    log.cut_old_bytes().expect("a sound disk");
+    log.truncate_old_bytes().expect("a sound disk");
     assert_eq!((disk.contents(&path).expect("it is there").len(), disk.calls()), (before, calls));
 }
 
 /// The old bytes are cut off once.
 #[test]
-fn an_idle_log_keeps_space_reserved_after_its_old_bytes_were_cut() {
+fn an_idle_log_keeps_space_reserved_after_its_old_bytes_were_truncated() {
     let disk = formatted();
     let (data, mut log) = written_over(&disk);
     let path = segment(&data, 1, &log);
     let len = || disk.contents(&path).expect("it is there").len();
     let whole = len();
-    log.cut_old_bytes().expect("a sound disk");
+    log.truncate_old_bytes().expect("a sound disk");
     assert!(len() < whole);
     append(&mut log, NEW);
     let (reserved, calls) = (len(), disk.calls());
-    log.cut_old_bytes().expect("a sound disk");
+    log.truncate_old_bytes().expect("a sound disk");
     assert_eq!((len(), disk.calls()), (reserved, calls));
 }
 
 /// A file with unsynced changes cannot be closed, and nobody else syncs the file of an idle log.
 #[test]
-fn after_old_bytes_are_cut_an_idle_log_needs_a_sync() {
+fn after_old_bytes_are_truncated_an_idle_log_needs_a_sync() {
     let disk = formatted();
     let (_data, mut log) = written_over(&disk);
     log.idle_mark().expect("a sound disk");
     assert!(!log.needs_idle_mark());
-    log.cut_old_bytes().expect("a sound disk");
+    log.truncate_old_bytes().expect("a sound disk");
     assert!(log.needs_idle_mark(), "the length is not durable");
     log.idle_mark().expect("a sound disk");
-    log.cut_old_bytes().expect("a sound disk");
+    log.truncate_old_bytes().expect("a sound disk");
     assert!(!log.needs_idle_mark());
 }
 
@@ -270,7 +270,7 @@ fn a_log_that_is_no_longer_synced_leaves_the_reused_file() {
     disk.kill_process();
     let (found, recovery) = node(&disk).open_partition(TOPIC, 1, config()).expect("nothing is bad");
     assert_eq!(found.end_offset(), log.end_offset());
-    assert!(recovery.cut_at_most_one_unfinished_batch(), "{recovery:?}");
+    assert!(recovery.truncated_at_most_one_unfinished_batch(), "{recovery:?}");
 }
 
 /// Linux may drop a page that could not be written, and show the old one from the disk. Good batches may follow it.
@@ -297,16 +297,16 @@ fn after_a_lost_page_a_reused_file_proves_nothing() {
         dead.kill_process();
         let (log, recovery) = node(&dead).open_partition(TOPIC, 1, config()).expect("nothing durable is bad");
         assert!((synced..written).contains(&log.end_offset()), "page at {page}: ends at {}", log.end_offset());
-        assert!(!recovery.cut_at_most_one_unfinished_batch(), "page at {page}: {recovery:?}");
+        assert!(!recovery.truncated_at_most_one_unfinished_batch(), "page at {page}: {recovery:?}");
         lost += 1;
     }
     assert!(lost >= 2, "{lost} pages");
 }
 
-/// What a power cut has left behind the end of the log has the same salt as new batches, so it must not follow one
-/// after the next power cut.
+/// What a power failure has left behind the end of the log has the same salt as new batches, so it must not follow one
+/// after the next power failure.
 #[test]
-fn what_a_start_has_cut_stays_cut() {
+fn what_a_start_has_truncated_stays_truncated() {
     let mut left = 0;
     for seed in 0..300 {
         let disk = formatted();
@@ -322,7 +322,7 @@ fn what_a_start_has_cut_stays_cut() {
         if log.end_offset() != synced {
             continue;
         }
-        left += u32::from(recovery.cut.is_some());
+        left += u32::from(recovery.truncation.is_some());
         append(&mut log, 0xc3);
         drop((log, data));
         disk.crash(&mut || dice.below(3) > 0);
@@ -338,9 +338,9 @@ fn a_log_in_a_reused_file_behaves_like_any_other() {
     let disk = formatted();
     let (data, mut log) = written_over(&disk);
     fill(&mut log, 3, NEW);
-    let cut = log.truncate(log.end_offset() - 5).expect("a sound disk");
+    let truncation = log.truncate(log.end_offset() - 5).expect("a sound disk");
     append(&mut log, NEW);
-    assert_eq!(log.end_offset(), cut + 1);
+    assert_eq!(log.end_offset(), truncation + 1);
     log.close_clean().expect("a sound disk");
     drop(data);
     let data = node(&disk);
@@ -386,10 +386,10 @@ fn spare_files_take_a_limited_part_of_the_free_space() {
 
 /// Somebody may still write to the last segment, so its file is deleted.
 #[test]
-fn sealed_segments_of_a_removed_partition_become_spare_files() {
+fn finalized_segments_of_a_removed_partition_become_spare_files() {
     let disk = formatted();
     let (data, log) = filled(&disk, 3);
-    let sealed: u64 = log.segments()[..2].iter().map(|s| (4096 + s.bytes).next_multiple_of(4096)).sum();
+    let finalized: u64 = log.segments()[..2].iter().map(|s| (4096 + s.bytes).next_multiple_of(4096)).sum();
     log.discard();
     data.remove_partition(TOPIC, 0).expect("a sound disk");
     data.sync_partition_names().expect("a sound disk");
@@ -397,7 +397,7 @@ fn sealed_segments_of_a_removed_partition_become_spare_files() {
         data.delete_removed(&dir, &|| true).expect("a sound disk");
     }
     data.spares().prepare().expect("a sound disk");
-    assert_eq!(data.spares().bytes(), sealed);
+    assert_eq!(data.spares().bytes(), finalized);
     // The next process deletes them, even on a full disk.
     drop(data);
     disk.set_free_space(0);
@@ -435,7 +435,7 @@ fn without_a_usable_spare_file_a_segment_begins_in_a_new_one() {
 }
 
 #[test]
-fn batches_that_share_a_write_are_each_salted_and_survive_a_power_cut() {
+fn batches_that_share_a_write_are_each_salted_and_survive_a_power_failure() {
     let disk = formatted();
     let (data, mut log) = written_over(&disk);
     let from = log.end_offset();

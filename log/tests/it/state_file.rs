@@ -1,4 +1,4 @@
-//! Small durable records after damage and power cuts.
+//! Small durable records after damage and power failures.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -34,7 +34,7 @@ fn a_record_is_what_was_stored_last() {
 }
 
 #[test]
-fn any_flipped_bit_or_cut_is_damage_with_file_and_position() {
+fn any_flipped_bit_or_truncation_is_damage_with_file_and_position() {
     let disk = disk();
     vote(&disk).store(b"term 7, candidate 3").expect("store");
     let good = disk.contents(&path()).expect("file");
@@ -61,7 +61,7 @@ fn any_flipped_bit_or_cut_is_damage_with_file_and_position() {
 
 /// The power fails at every call, and everything, nothing, or every other change is kept.
 #[test]
-fn after_a_power_cut_anywhere_in_a_store_the_record_is_the_old_or_the_new_one() {
+fn after_a_power_failure_anywhere_in_a_store_the_record_is_the_old_or_the_new_one() {
     let base = disk();
     vote(&base).store(b"old").expect("store");
     let begin = base.calls();

@@ -618,7 +618,7 @@ pub enum Placement {
 /// What happens when no replica is known to hold every committed record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UncleanRecoveryPolicy {
-    /// Like `Longest` for a topic without syncs whose replicas are all back after a power cut, and otherwise like `Manual`.
+    /// Like `Longest` for a topic without syncs whose replicas are all back after a power failure, and otherwise like `Manual`.
     Auto,
     /// The partition waits for an operator.
     Manual,

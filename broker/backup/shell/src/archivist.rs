@@ -18,8 +18,8 @@ use crate::parts::{Backups, Question};
 use crate::reports::Reporter;
 use backup::{Archivist, Done, Job, Now, StoreDone, StoreJob, Tuning, run_store_job};
 use broker_links::within;
-use membership::handles::BackupReports;
-use requests::Caller;
+use broker_membership::handles::BackupReports;
+use broker_requests::Caller;
 
 /// The running backup, without what changes within a term.
 fn backup_of(image: &MetadataImage) -> Option<Backup> {

@@ -23,7 +23,7 @@ use crate::limits::{APPLIED_MS, ARCHIVIST_POLL_MS, ARCHIVIST_SEARCH_MS, COMMAND_
 use crate::parts::{Backups, expect_backups, expect_encryption};
 use archive::{Archive, ArchiveError, check_conditional_writes, check_pin_name};
 use broker_links::within;
-use requests::Caller;
+use broker_requests::Caller;
 use store::Opened;
 
 fn wrong_state(text: impl Into<String>) -> ApiError {
@@ -36,7 +36,7 @@ fn record(image: &MetadataImage) -> Option<BackupRecord> {
 
 /// Records a change in the audit log.
 async fn audited<T>(
-    change: requests::audit::Change<'_>,
+    change: broker_requests::audit::Change<'_>,
     changing: impl Future<Output = Result<T, ApiError>>,
 ) -> Result<T, ApiError> {
     let outcome = changing.await;

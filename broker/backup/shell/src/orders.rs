@@ -21,9 +21,9 @@ use crate::limits::{BROKER_PATIENCE_MS, CUT_PATIENCE_MS, UPLOAD_PATIENCE_MS};
 use crate::parts::{Backups, Parts};
 use archive::{Archive, check_conditional_writes};
 use backup::{Leader, Logs, Tuning};
+use broker_engine::limits::DISK_FLOOR_BYTES;
 use broker_links::within;
-use engine::limits::DISK_FLOOR_BYTES;
-use requests::{backup_partitions, cuts};
+use broker_requests::{backup_partitions, cuts};
 
 impl Logs for Parts {
     fn extract(

@@ -18,12 +18,12 @@ use crate::seals::Seals;
 use archive::{Archive, Host};
 use backup::Throttle;
 use backup::limits::SEALS_RUNNING_MAX;
+use broker_coordinators::Coordinators;
+use broker_engine::disk::room::DiskRoom;
 use broker_links::Links;
-use coordinators::Coordinators;
-use engine::disk::room::DiskRoom;
-use requests::Context;
-use requests::admin::Admin;
-use requests::transaction_coordinators::Transactions;
+use broker_requests::Context;
+use broker_requests::admin::Admin;
+use broker_requests::transaction_coordinators::Transactions;
 use store::{Opened, RealHost, Stores};
 
 /// The layers below.

@@ -7,7 +7,7 @@ use protocol::rpc::pb::backup::v1::{DescribeBackupResponse, RestoreProgress};
 use std::collections::BTreeSet;
 
 use crate::parts::Backups;
-use membership::handles::BackupReports;
+use broker_membership::handles::BackupReports;
 
 const RUNNING: &str = "seawall_backup_running";
 const INTERVAL_SECONDS: &str = "seawall_backup_interval_seconds";

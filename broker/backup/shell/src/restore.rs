@@ -17,7 +17,7 @@ use protocol::rpc::pb::archivist::v1::broker_request::Request;
 use protocol::rpc::pb::backup::v1::RestoreProgress;
 
 use crate::parts::Backups;
-use requests::backup_partitions::{self, Which};
+use broker_requests::backup_partitions::{self, Which};
 use restore::Source;
 
 impl Backups {
@@ -36,7 +36,7 @@ impl Backups {
                 response.restore_survey = Some(self.restores.notes.survey(restore, ends));
             }
             Request::RestoreOffsets(offsets) => {
-                requests::restored_offsets(&parts.groups, &parts.admin, offsets).await?
+                broker_requests::restored_offsets(&parts.groups, &parts.admin, offsets).await?
             }
             Request::ReadGroups(read) => {
                 for group in read.groups {

@@ -8,7 +8,7 @@ use transport::machine::{SpawnError, Worker};
 
 use crate::limits::QUEUE_MAX;
 use crate::parts::{Backups, Parts, Work};
-use membership::handles::BackupReports;
+use broker_membership::handles::BackupReports;
 
 /// The threads end with `stop`.
 pub fn start(

@@ -1,6 +1,6 @@
 //! The backup's cuts, and offsets that a restore brings.
 
-use engine::testing::led_by;
+use broker_engine::testing::led_by;
 use groups::{Coordinator, Request, Response};
 use kafka::error::KafkaError;
 use kafka::messages::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};

@@ -12,8 +12,8 @@ use tokio::sync::watch;
 
 use super::fake_log::simulated_pause;
 use crate::Cluster;
-use engine::metadata::images::Images;
-use engine::testing::image;
+use broker_engine::metadata::images::Images;
+use broker_engine::testing::image;
 
 #[derive(Debug)]
 pub(super) struct FakeCluster {

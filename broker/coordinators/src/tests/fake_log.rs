@@ -16,8 +16,8 @@ use super::ME;
 use crate::core::Appended;
 use crate::limits;
 use crate::partition_log::CoordinatorLog;
-use engine::metadata::images::Images;
-use engine::testing::led_by;
+use broker_engine::metadata::images::Images;
+use broker_engine::testing::led_by;
 
 #[derive(Debug, Default)]
 struct State {

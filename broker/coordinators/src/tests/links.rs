@@ -1,7 +1,7 @@
 //! Cuts, imports, gates and markers of a link that has topic `t10`, and the groups and transactional ids that begin with `shop`.
 
+use broker_engine::testing::{at, groups_topic, led_by};
 use bytes::Bytes;
-use engine::testing::{at, groups_topic, led_by};
 use groups::{Coordinator, Now, RequestId};
 use kafka::error::KafkaError;
 use protocol::error::ErrorCode;

@@ -9,7 +9,7 @@ use tokio::sync::mpsc::{Sender, channel};
 use transport::machine::{SpawnError, Worker};
 
 use crate::limits;
-use replica::Checkpoint;
+use broker_replica::Checkpoint;
 
 /// Where high watermarks are remembered between runs.
 pub trait Checkpoints: Send + Sync {

@@ -62,11 +62,11 @@ mod tests {
     use super::*;
     use crate::partition::io::Subscription;
     use crate::testing::at;
+    use broker_replica::input::SubscriptionId;
     use log::storage::memory::MemStorage;
     use log::{Log, LogConfig};
     use protocol::batch::{BatchBuilder, Compression, stamp};
     use protocol::ids::BrokerId;
-    use replica::input::SubscriptionId;
     use std::path::Path;
 
     fn prefetch() -> Prefetch {

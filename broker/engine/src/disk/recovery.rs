@@ -23,7 +23,7 @@ use crate::disk::registry_writer::key;
 use crate::disk::restart_state::{Found, RestartState};
 use crate::limits::RECOVERY_DESCRIPTOR_SHARE;
 use crate::partition::{Opened, producers};
-use replica::producers::Producers;
+use broker_replica::producers::Producers;
 
 #[derive(Debug)]
 struct One {
@@ -107,8 +107,8 @@ fn recover_all(
         loop {
             let Some(at) = queue.lock().pop_front() else { return };
             let entry = known.get(&at).copied().unwrap_or_default();
-            let cut_little = Cell::new(true);
-            let open = || open_one(page_cache, (at, entry), on_disk.contains(&at), &doubt, &cut_little);
+            let truncated_little = Cell::new(true);
+            let open = || open_one(page_cache, (at, entry), on_disk.contains(&at), &doubt, &truncated_little);
             let mut one = match open() {
                 Err(error) if error.shortage() == Some(Shortage::Descriptors) => {
                     tracing::warn!(%error, "more partitions than descriptors: files opened so far are closed");
@@ -174,23 +174,23 @@ pub fn store_epoch(data: &DataDir, epoch: BrokerEpoch, claimed: BrokerEpoch) -> 
     data.clear_clean_shutdown()
 }
 
-/// `cut_little`: as [`Found::cut_little`], over all attempts to open this partition.
+/// `truncated_little`: as [`Found::truncated_little`], over all attempts to open this partition.
 fn open_one(
     page_cache: &PageCache<'_>,
     (at, entry): (TopicPartition, Entry),
     on_disk: bool,
     doubt: &JournalLoss,
-    cut_little: &Cell<bool>,
+    truncated_little: &Cell<bool>,
 ) -> Result<One, LogError> {
     let data = page_cache.data;
     let dir = data.partition_dir(at.topic.0, at.partition);
     // The next start cannot see what this one truncates. A log under `sync` is proved without the page cache.
     let may_lack_records = || {
-        cut_little.set(false);
+        truncated_little.set(false);
         if policy_of(entry) == FlushPolicy::Sync { Ok(()) } else { page_cache.doubt() }
     };
     let announce =
-        |found: &Recovery| if found.cut_at_most_one_unfinished_batch() { Ok(()) } else { may_lack_records() };
+        |found: &Recovery| if found.truncated_at_most_one_unfinished_batch() { Ok(()) } else { may_lack_records() };
     let open = || {
         let (mut log, recovery) =
             data.open_partition_announcing(at.topic.0, at.partition, LogConfig::default(), &announce)?;
@@ -216,7 +216,7 @@ fn open_one(
                 tracing::error!(partition = %at, "this partition's directory is in the registry and not on disk: its data here are lost");
             }
             report(at, &recovery);
-            let found = Found { cut_little: cut_little.get(), ..found(&log, &recovery, entry, lost) };
+            let found = Found { truncated_little: truncated_little.get(), ..found(&log, &recovery, entry, lost) };
             // A set-aside partition stays marked in the registry until it has a new log, so no later start proves it.
             let unknown = log.end_offset() > 0 && !entry.dir_created && !entry.set_aside;
             let mut entry = Entry { dir_created: entry.dir_created || unknown, ..entry };
@@ -244,9 +244,9 @@ fn open_one(
 }
 
 fn report(at: TopicPartition, recovery: &Recovery) {
-    if let Some(cut) = &recovery.cut {
-        let (bytes, file) = (cut.bytes, cut.file.display());
-        tracing::warn!(partition = %at, bytes, %file, position = cut.position, reason = cut.reason, "a torn tail was cut");
+    if let Some(truncation) = &recovery.truncation {
+        let (bytes, file) = (truncation.bytes, truncation.file.display());
+        tracing::warn!(partition = %at, bytes, %file, position = truncation.position, reason = truncation.reason, "a torn tail was cut");
     }
 }
 
@@ -261,9 +261,9 @@ fn found(log: &Log, recovery: &Recovery, entry: Entry, lost: bool) -> Found {
     Found {
         policy: policy_of(entry),
         // An empty log with a directory in the registry may have lost unsynced records.
-        empty: log.end_offset() == 0 && recovery.cut.is_none() && !entry.dir_created,
+        empty: log.end_offset() == 0 && recovery.truncation.is_none() && !entry.dir_created,
         whole: !lost,
-        cut_little: recovery.cut_at_most_one_unfinished_batch(),
+        truncated_little: recovery.truncated_at_most_one_unfinished_batch(),
     }
 }
 

@@ -18,8 +18,8 @@ pub struct Found {
     pub empty: bool,
     /// No damage, nothing missing, nothing set aside.
     pub whole: bool,
-    /// Recovery cut at most one unfinished batch at the end, as after a crash of the process alone.
-    pub cut_little: bool,
+    /// Recovery truncated at most one unfinished batch at the end, as after a crash of the process alone.
+    pub truncated_little: bool,
 }
 
 /// What the last process left behind, and what recovery has found since.
@@ -67,7 +67,7 @@ impl RestartState {
         if !found.whole {
             return false;
         }
-        let page_cache = self.same_boot && claimed.0 == self.epoch && found.cut_little;
+        let page_cache = self.same_boot && claimed.0 == self.epoch && found.truncated_little;
         // A disk that knows nothing of the topic's looser policy may be a snapshot from before the change.
         let is_synced = found.policy == FlushPolicy::Sync && policy == FlushPolicy::Sync;
         found.empty || is_synced || self.is_clean(claimed) || page_cache
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
     use crate::tests::at;
 
-    const WHOLE: Found = Found { policy: FlushPolicy::Sync, empty: false, whole: true, cut_little: false };
+    const WHOLE: Found = Found { policy: FlushPolicy::Sync, empty: false, whole: true, truncated_little: false };
     const CLAIMED: BrokerEpoch = BrokerEpoch(5);
 
     fn state(found: Found) -> RestartState {
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_synced_log_proves_nothing_after_a_power_cut_if_its_topic_no_longer_syncs() {
+    fn a_synced_log_proves_nothing_after_a_power_failure_if_its_topic_no_longer_syncs() {
         assert!(!state(WHOLE).proves(at(0), CLAIMED, FlushPolicy::Os));
         assert!(RestartState { clean: Some(CLAIMED.0), ..state(WHOLE) }.proves(at(0), CLAIMED, FlushPolicy::Os));
     }
@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn an_unsynced_log_is_proved_by_a_clean_stop_or_by_the_page_cache() {
         for policy in [FlushPolicy::Os, FlushPolicy::Interval] {
-            let mut state = state(Found { policy, cut_little: true, ..WHOLE });
+            let mut state = state(Found { policy, truncated_little: true, ..WHOLE });
             assert!(!state.proves(at(0), CLAIMED, FlushPolicy::Sync));
             state.same_boot = true;
             assert!(state.proves(at(0), CLAIMED, FlushPolicy::Sync));

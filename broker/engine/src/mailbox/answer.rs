@@ -6,9 +6,9 @@ use bytes::Bytes;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch};
 
-use replica::aborted::AbortedTransaction;
-use replica::effect::ProduceOutcome;
-use replica::lease::{Guard, Lease, Now};
+use broker_replica::aborted::AbortedTransaction;
+use broker_replica::effect::ProduceOutcome;
+use broker_replica::lease::{Guard, Lease, Now};
 
 /// The state of the replica that gave an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -30,12 +30,12 @@ use crate::partition::{FoundOffset, OffsetQuestion};
 use crate::replication::follower::LeaderStream;
 use crate::replication::leader::FollowerStream;
 use crate::replication::wire::Said;
-use replica::describe::{Description, ProducerDescription};
-use replica::input::{Acks, FollowerLog, IsrOutcome, SubscriptionId};
-use replica::read::FetchQuery;
-use replica::transactions::{Confirmation, TransactionBatch};
+use broker_replica::describe::{Description, ProducerDescription};
+use broker_replica::input::{Acks, FollowerLog, IsrOutcome, SubscriptionId};
+use broker_replica::read::FetchQuery;
+use broker_replica::transactions::{Confirmation, TransactionBatch};
 
-pub use replica::LogShape;
+pub use broker_replica::LogShape;
 
 /// Completions and orders. `done` is answered once an image is applied, or with whether all logs were closed cleanly.
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::answer::{Batches, PartitionAnswer, ReplicaState};
-use replica::read::FetchQuery;
+use broker_replica::read::FetchQuery;
 
 /// Which batches may exceed the remaining room. If none could, a reader would be stuck at a large batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,9 +66,9 @@ impl Room {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use broker_replica::lease::Lease;
     use bytes::Bytes;
     use protocol::ids::{BrokerId, LeaderEpoch};
-    use replica::lease::Lease;
 
     const QUERY: FetchQuery =
         FetchQuery { offset: 0, leader_epoch: None, last_fetched_epoch: None, from_replica: false, stable_only: false };

@@ -7,12 +7,12 @@
 //! directories here.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+use broker_replica::view::PartitionView;
 use protocol::ids::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
 use protocol::metadata::delta::Delta;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::ConfigResource;
 use protocol::metadata::topics::Partition;
-use replica::view::PartitionView;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of a partition on this broker.

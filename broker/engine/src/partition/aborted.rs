@@ -11,13 +11,13 @@ use protocol::ids::TopicPartition;
 use std::ops::Range;
 
 use super::io::PartitionIo;
-use super::producers::{sealed, unsealed};
+use super::producers::{verified_body, with_checksum};
 use super::{Partition, markers};
-use replica::aborted::{AbortedPage, AbortedTransaction};
-use replica::lease::Now;
-use replica::limits::ABORTED_PER_PAGE;
-use replica::read::ReadRefusal;
-use replica::transactions::{TransactionStep, Transactions};
+use broker_replica::aborted::{AbortedPage, AbortedTransaction};
+use broker_replica::lease::Now;
+use broker_replica::limits::ABORTED_PER_PAGE;
+use broker_replica::read::ReadRefusal;
+use broker_replica::transactions::{TransactionStep, Transactions};
 
 /// The format version of pages. Pages of any other version are rebuilt.
 const VERSION: u32 = 1;
@@ -88,7 +88,7 @@ pub(super) fn remove_pages_beyond(log: &Log, before: &Transactions, after: &Tran
 fn store(log: &mut Log, at: TopicPartition, page: &AbortedPage, all: Vec<AbortedTransaction>) -> Result<(), LogError> {
     let (_, last) = page.markers;
     let content: Content = (VERSION, last, log.epochs().epoch_at(last), all);
-    log.store_snapshot_page(&name_of(page), &sealed(at, &content))
+    log.store_snapshot_page(&name_of(page), &with_checksum(at, &content))
 }
 
 /// The aborted transactions of a page. If that is damaged or missing, it is derived from the log and stored again.
@@ -96,7 +96,7 @@ pub(super) fn load(log: &mut Log, at: TopicPartition, page: &AbortedPage) -> Res
     let (_, last) = page.markers;
     let expected = (VERSION, last, log.epochs().epoch_at(last));
     let stored = log.load_snapshot_page(&name_of(page))?.unwrap_or_default();
-    let content = unsealed(at, &stored).and_then(|body| postcard::from_bytes::<Content>(body).ok());
+    let content = verified_body(at, &stored).and_then(|body| postcard::from_bytes::<Content>(body).ok());
     if let Some((version, last, epoch, all)) = content
         && (version, last, epoch) == expected
     {
@@ -182,10 +182,10 @@ mod tests {
     use super::super::producers::recover;
     use super::*;
     use crate::tests::at;
+    use broker_replica::transactions::Marker;
     use log::LogConfig;
     use log::storage::memory::MemStorage;
     use protocol::batch::{BatchBuilder, Compression, set_transactional, stamp};
-    use replica::transactions::Marker;
     use std::path::Path;
     use std::sync::Arc;
 

@@ -10,8 +10,8 @@ use protocol::metadata::configs::{CompactionConfig, TopicConfig};
 use super::io::PartitionIo;
 use super::{Partition, aborted};
 use crate::partition::compaction_choice::{Need, need};
-use replica::input::Input;
-use replica::lease::Now;
+use broker_replica::input::Input;
+use broker_replica::lease::Now;
 
 /// What a partition knows of its compactions.
 #[derive(Debug, Default)]

@@ -8,9 +8,9 @@ use protocol::ids::LeaderEpoch;
 use super::Partition;
 use super::io::{IsrProposal, Need, PartitionIo, RegistryEntry, Subscription};
 use crate::fatal::Fatal;
-use replica::effect::{Effect, FatalReason};
-use replica::input::Input;
-use replica::lease::Now;
+use broker_replica::effect::{Effect, FatalReason};
+use broker_replica::input::Input;
+use broker_replica::lease::Now;
 
 impl Partition {
     /// Carries out one effect. An effect on the log returns its result as the replica's next input.
@@ -19,10 +19,14 @@ impl Partition {
             Effect::Append { produced, base, end, leader_epoch } => {
                 return self.append(produced, base, end, leader_epoch, out).map(Some);
             }
-            Effect::Truncate { to, keep_aside } => return self.cut(to, Cut::Tail, keep_aside, out).map(Some),
-            Effect::Reset { start, keep_aside } => return self.cut(start, Cut::All, keep_aside, out).map(Some),
+            Effect::Truncate { to, keep_aside } => {
+                return self.truncate(to, Truncation::Tail, keep_aside, out).map(Some);
+            }
+            Effect::Reset { start, keep_aside } => {
+                return self.truncate(start, Truncation::All, keep_aside, out).map(Some);
+            }
             Effect::ResetForCopy { start, forgotten, keep_aside, overruled } => {
-                return self.cut(start, Cut::ForCopy { forgotten, overruled }, keep_aside, out).map(Some);
+                return self.truncate(start, Truncation::ForCopy { forgotten, overruled }, keep_aside, out).map(Some);
             }
             Effect::AdvanceStart { to } => return self.advance_start(to).map(Some),
             Effect::Forward { base, end } => self.forward(base, end, now, out),
@@ -217,31 +221,31 @@ impl Partition {
     /// Truncates the log, or replaces it with an empty one that starts at `to`. With `keep_aside`, the records that an
     /// unclean election has overruled are first copied to a file, since an operator may still want them. A log that is
     /// to be copied again is moved aside as a whole; see [`log::Log::former`].
-    fn cut(&mut self, to: u64, what: Cut, keep_aside: bool, out: &dyn PartitionIo) -> Result<Input, Fatal> {
+    fn truncate(&mut self, to: u64, what: Truncation, keep_aside: bool, out: &dyn PartitionIo) -> Result<Input, Fatal> {
         let (start, before) = (self.log.start_offset(), self.log.end_offset());
-        let is_tail = matches!(what, Cut::Tail);
+        let is_tail = matches!(what, Truncation::Tail);
         let overruled = match what {
-            Cut::Tail => keep_aside.then_some(to),
-            Cut::All => keep_aside.then_some(start),
-            Cut::ForCopy { overruled, .. } => overruled,
+            Truncation::Tail => keep_aside.then_some(to),
+            Truncation::All => keep_aside.then_some(start),
+            Truncation::ForCopy { overruled, .. } => overruled,
         };
         let unsure = match what {
-            Cut::Tail => Some(to),
-            Cut::All => Some(self.replica.high_watermark()),
-            Cut::ForCopy { .. } => None,
+            Truncation::Tail => Some(to),
+            Truncation::All => Some(self.replica.high_watermark()),
+            Truncation::ForCopy { .. } => None,
         };
-        let kept = self.keep_cut(to, overruled, unsure, out.wall_ms());
-        let cut = kept.and_then(|()| match what {
-            Cut::Tail => self.log.truncate(to).map(drop),
-            Cut::All => self.log.reset(to),
-            Cut::ForCopy { forgotten, .. } if keep_aside => self.log.set_aside_for_copy(to, forgotten),
-            Cut::ForCopy { forgotten, .. } => self.log.reset_for_copy(to, forgotten),
+        let kept = self.keep_truncated(to, overruled, unsure, out.wall_ms());
+        let truncation = kept.and_then(|()| match what {
+            Truncation::Tail => self.log.truncate(to).map(drop),
+            Truncation::All => self.log.reset(to),
+            Truncation::ForCopy { forgotten, .. } if keep_aside => self.log.set_aside_for_copy(to, forgotten),
+            Truncation::ForCopy { forgotten, .. } => self.log.reset_for_copy(to, forgotten),
         });
-        match cut {
+        match truncation {
             // A poisoned log was truncated halfway and cannot be used any more, so its error is fatal.
             Err(error) if error.shortage().is_some() && !self.log.is_poisoned() => {
                 tracing::warn!(partition = %self.at, to, "no room to truncate the log: it is tried again");
-                return Ok(Input::CutFailed);
+                return Ok(Input::TruncationFailed);
             }
             other => other.map_err(|e| self.failed("truncation", &e))?,
         }
@@ -252,16 +256,16 @@ impl Partition {
         }
         self.flush.forget();
         self.pumps.forget_kept();
-        let known = if is_tail { self.follow_cut() } else { self.forget_pages() };
+        let known = if is_tail { self.follow_truncation() } else { self.forget_pages() };
         known.map_err(|e| self.failed("reading of a log that was cut", &e))?;
         self.snapshot.outdate();
-        Ok(Input::Cut { start: self.log.start_offset(), end })
+        Ok(Input::Truncated { start: self.log.start_offset(), end })
     }
 }
 
 /// What a replica wants removed of its log.
 #[derive(Debug, Clone, Copy)]
-enum Cut {
+enum Truncation {
     Tail,
     All,
     /// The whole log, in order to copy a leader's log that has dropped tombstones below `forgotten`. The records from

@@ -14,8 +14,8 @@ use std::collections::BTreeSet;
 use super::io::PartitionIo;
 use super::{Partition, markers};
 use crate::limits::END_SEARCH_STEP_BATCHES;
-use replica::lease::Now;
-use replica::transactions::TransactionStep;
+use broker_replica::lease::Now;
+use broker_replica::transactions::TransactionStep;
 
 /// The search in one partition.
 #[derive(Debug)]

@@ -29,7 +29,8 @@ impl Expiring {
     /// Measures a log that begins at offset `start`.
     fn of(segments: &[SegmentMeta], start: u64, limits: &RetentionLimits, wall_ms: i64) -> Self {
         // A segment that retention has not dated yet will be, about as its timestamps say.
-        let closed = |s: &SegmentMeta| SegmentMeta { sealed: true, newest: s.newest.or(Some(s.max_timestamp)), ..*s };
+        let closed =
+            |s: &SegmentMeta| SegmentMeta { finalized: true, newest: s.newest.or(Some(s.max_timestamp)), ..*s };
         let closed: Vec<_> = segments.iter().map(closed).collect();
         let new_start = retention::new_start(&closed, limits, wall_ms, u64::MAX).unwrap_or(0);
         let mut found = Self::default();
@@ -39,7 +40,7 @@ impl Expiring {
             if segment.next <= new_start {
                 found.records += records;
                 found.bytes += segment.bytes;
-                found.open_records += if segment.sealed { 0 } else { records };
+                found.open_records += if segment.finalized { 0 } else { records };
             }
         }
         found
@@ -52,15 +53,15 @@ mod tests {
 
     #[test]
     fn whole_segments_expire_by_age_or_size_and_the_open_one_is_counted_apart() {
-        let segment = |base: u64, time: i64, sealed: bool| SegmentMeta {
+        let segment = |base: u64, time: i64, finalized: bool| SegmentMeta {
             base,
             next: base + 100,
             bytes: 1_000,
             max_timestamp: time,
-            began: sealed.then_some(time),
-            newest: sealed.then_some(time),
+            began: finalized.then_some(time),
+            newest: finalized.then_some(time),
             compacted: base,
-            sealed,
+            finalized,
         };
         let log = [segment(0, 1_000, true), segment(100, 5_000, true), segment(200, 9_000, false)];
         let under = |max_age_ms, max_bytes| {

@@ -13,8 +13,8 @@ use protocol::extract::{Extract, ExtractRequest, Position};
 
 use super::Partition;
 use super::io::PartitionIo;
-use replica::CommittedEnd;
-use replica::lease::Now;
+use broker_replica::CommittedEnd;
+use broker_replica::lease::Now;
 
 /// How many bytes of batches the answers to some requests may still have together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,8 +9,8 @@ use log::{Flushed, LogError};
 use super::Partition;
 use super::io::{PartitionInstance, PartitionIo};
 use crate::fatal::Fatal;
-use replica::input::Input;
-use replica::lease::Now;
+use broker_replica::input::Input;
+use broker_replica::lease::Now;
 
 #[derive(Debug, Default)]
 pub(super) struct FlushState {

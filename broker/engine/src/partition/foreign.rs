@@ -15,10 +15,10 @@ use std::collections::VecDeque;
 use super::io::PartitionIo;
 use super::{Partition, markers};
 use crate::limits::PUSH_BYTES;
-use replica::effect::ProduceOutcome;
-use replica::input::{BatchSpan, ForeignBatches, Input, RequestId};
-use replica::lease::Now;
-use replica::producers::Sequence;
+use broker_replica::effect::ProduceOutcome;
+use broker_replica::input::{BatchSpan, ForeignBatches, Input, RequestId};
+use broker_replica::lease::Now;
+use broker_replica::producers::Sequence;
 
 /// A request to append foreign batches.
 #[derive(Debug)]

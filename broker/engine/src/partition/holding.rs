@@ -10,7 +10,7 @@ use protocol::ids::{HistoryId, LinkId};
 
 use super::Partition;
 use super::io::PartitionIo;
-use replica::lease::{Guard, Now};
+use broker_replica::lease::{Guard, Now};
 
 /// How far retention and compaction may go, and who has said so.
 #[derive(Debug, Default)]

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use super::Partition;
 use super::io::PartitionIo;
 use crate::metrics::Gauges;
-use replica::RoleName;
+use broker_replica::RoleName;
 
 #[derive(Debug, Default)]
 pub(super) struct IdleState {
@@ -39,7 +39,7 @@ impl Partition {
         // Trim before writing the end mark, so that one sync covers both.
         if !self.dead
             && !self.flush.is_busy()
-            && let Err(error) = self.log.cut_old_bytes()
+            && let Err(error) = self.log.truncate_old_bytes()
         {
             self.fail("trim of an idle log", &error, out);
         }

@@ -10,12 +10,12 @@ use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::links::Writing;
 
 use crate::fatal::Fatal;
-use replica::Checkpoint;
-use replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
-use replica::foreign::LinkView;
-use replica::input::{Produce, RequestId, SubscriptionId, ToFollower};
-use replica::read::WireState;
-use replica::transactions::TransactionBatch;
+use broker_replica::Checkpoint;
+use broker_replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
+use broker_replica::foreign::LinkView;
+use broker_replica::input::{Produce, RequestId, SubscriptionId, ToFollower};
+use broker_replica::read::WireState;
+use broker_replica::transactions::TransactionBatch;
 
 /// Batches for a follower, with the leader's positions that accompany them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub struct PushedBatches {
 pub struct PartitionInstance {
     /// Which partition.
     pub at: TopicPartition,
-    /// As [`replica::Identity::slot`].
+    /// As [`broker_replica::Identity::slot`].
     pub slot: u32,
 }
 
@@ -169,9 +169,9 @@ pub trait PartitionIo {
 mod tests {
     use super::*;
     use crate::partition::markers::batch_of;
+    use broker_replica::transactions::Marker;
     use bytes::Bytes;
     use protocol::batch::{BatchBuilder, Compression};
-    use replica::transactions::Marker;
 
     #[test]
     fn only_a_push_of_nothing_but_markers_may_use_the_room_of_coordinators() {

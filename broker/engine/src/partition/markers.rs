@@ -4,7 +4,7 @@ use bytes::Bytes;
 use kafka::records::EndTransactionMarker;
 use protocol::batch::{self, BatchBuilder, Compression, Header, Limits};
 
-use replica::transactions::{Marker, TransactionStep};
+use broker_replica::transactions::{Marker, TransactionStep};
 
 /// The batch that writes a marker.
 pub fn batch_of(marker: &Marker, time_ms: i64) -> Bytes {

@@ -6,7 +6,7 @@
 //! history of the log, sequence numbers are rebuilt from the headers of the last batches, and a producer that does not
 //! appear there may continue with any sequence number. That is not enough for transactions, which matter however old
 //! they are. So a log that may have transactions also keeps older copies of the snapshot. They are written in rotation,
-//! a minute apart, so that no power cut tears two of them. If no copy is usable, the whole log is read.
+//! a minute apart, so that no power failure tears two of them. If no copy is usable, the whole log is read.
 
 use log::{Log, LogError};
 use protocol::batch::Parts;
@@ -16,9 +16,9 @@ use std::collections::{BTreeSet, VecDeque};
 
 use super::{Partition, aborted, markers};
 use crate::limits;
-use replica::input::{ForeignBatches, Input, Pushed};
-use replica::producers::{Producers, Sequence, StoredBatch};
-use replica::transactions::Transactions;
+use broker_replica::input::{ForeignBatches, Input, Pushed};
+use broker_replica::producers::{Producers, Sequence, StoredBatch};
+use broker_replica::transactions::Transactions;
 
 /// Version of the snapshot. A start ignores later ones.
 const VERSION: u32 = 2;
@@ -64,13 +64,13 @@ fn checksum(at: TopicPartition, body: &[u8]) -> u32 {
 }
 
 /// Serializes a value, with its checksum in front.
-pub(super) fn sealed(at: TopicPartition, value: &impl Serialize) -> Vec<u8> {
+pub(super) fn with_checksum(at: TopicPartition, value: &impl Serialize) -> Vec<u8> {
     let body = postcard::to_stdvec(value).expect("plain numbers always serialise");
     [&checksum(at, &body).to_be_bytes()[..], &body[..]].concat()
 }
 
 /// The bytes after the checksum, or None if they are damaged.
-pub(super) fn unsealed(at: TopicPartition, stored: &[u8]) -> Option<&[u8]> {
+pub(super) fn verified_body(at: TopicPartition, stored: &[u8]) -> Option<&[u8]> {
     let (expected, body) = stored.split_first_chunk::<4>()?;
     (u32::from_be_bytes(*expected) == checksum(at, body)).then_some(body)
 }
@@ -84,15 +84,15 @@ fn encode(at: TopicPartition, end: u64, epoch: Option<u32>, producers: &Producer
     let (rows, transactions) = (producers.batches().iter().map(row).collect::<Vec<_>>(), producers.transactions());
     if *transactions == Transactions::default() {
         // Use the old version, which older releases can read too.
-        return sealed(at, &(VERSION_WITHOUT_TRANSACTIONS, end, epoch, rows));
+        return with_checksum(at, &(VERSION_WITHOUT_TRANSACTIONS, end, epoch, rows));
     }
-    sealed(at, &(VERSION, end, epoch, rows, transactions))
+    with_checksum(at, &(VERSION, end, epoch, rows, transactions))
 }
 
 impl ProducerSnapshot {
     /// None: it is damaged, or of a later version.
     fn decode(at: TopicPartition, snapshot: &[u8]) -> Option<Self> {
-        let (version, body) = postcard::take_from_bytes::<u32>(unsealed(at, snapshot)?).ok()?;
+        let (version, body) = postcard::take_from_bytes::<u32>(verified_body(at, snapshot)?).ok()?;
         let (end, epoch, rows, transactions) = match version {
             VERSION => postcard::from_bytes::<(u64, Option<u32>, Vec<Row>, Transactions)>(body).ok()?,
             VERSION_WITHOUT_TRANSACTIONS => {
@@ -260,7 +260,7 @@ pub(super) struct SnapshotState {
     copy_behind: u64,
     /// Copies that this process has stored.
     copies: usize,
-    /// A rewind has cut the log, and the replica's producers are still those from before. They must not be stored.
+    /// A rewind has truncated the log, and the replica's producers are still those from before. They must not be stored.
     pub(super) is_void: bool,
 }
 
@@ -351,14 +351,14 @@ impl Partition {
     }
 
     /// After a truncation that the in-memory transaction state cannot undo, rebuilds the producer state from the log.
-    pub(super) fn follow_cut(&mut self) -> Result<(), LogError> {
-        if !self.replica.producers().transactions().can_cut(self.log.end_offset()) {
+    pub(super) fn follow_truncation(&mut self) -> Result<(), LogError> {
+        if !self.replica.producers().transactions().can_truncate(self.log.end_offset()) {
             *self.replica.producers_mut() = recover(&mut self.log, self.at)?;
         }
         Ok(())
     }
 
-    /// The producers of a log that a rewind may have cut. The replica remembers too few batches to undo such a cut.
+    /// The producers of a log that a rewind may have truncated. The replica remembers too few batches to undo such a truncation.
     pub(super) fn producers_after_rewind(&mut self) -> Result<Producers, LogError> {
         if !self.snapshot.is_void {
             return Ok(self.replica.producers().clone());
@@ -390,11 +390,11 @@ impl Partition {
 mod tests {
     use super::*;
     use crate::tests::at;
+    use broker_replica::transactions::{Marker, TransactionStep};
     use log::LogConfig;
     use log::storage::Storage;
     use log::storage::memory::MemStorage;
     use protocol::batch::{BatchBuilder, Compression, set_producer, set_transactional, stamp};
-    use replica::transactions::{Marker, TransactionStep};
     use std::ops::Range;
     use std::path::Path;
     use std::sync::Arc;
@@ -431,18 +431,18 @@ mod tests {
         let snapshot = encode(at(0), saved.end, saved.epoch, &saved.producers);
         assert_eq!(ProducerSnapshot::decode(at(0), &snapshot), Some(saved));
         assert_eq!(ProducerSnapshot::decode(at(1), &snapshot), None, "of another partition");
-        for cut in 0..snapshot.len() {
-            assert_eq!(ProducerSnapshot::decode(at(0), &snapshot[..cut]), None, "cut after {cut} bytes");
+        for distance in 0..snapshot.len() {
+            assert_eq!(ProducerSnapshot::decode(at(0), &snapshot[..distance]), None, "cut after {distance} bytes");
             let mut flipped = snapshot.clone();
-            flipped[cut] ^= 4;
-            assert_eq!(ProducerSnapshot::decode(at(0), &flipped), None, "byte {cut}");
+            flipped[distance] ^= 4;
+            assert_eq!(ProducerSnapshot::decode(at(0), &flipped), None, "byte {distance}");
         }
     }
 
     #[test]
     fn programs_that_know_no_transactions_can_read_a_snapshot_without_any_and_write_such() {
         let rows: Vec<Row> = vec![(7 << 32, 3, i32::MAX, 1, -1, true, 5, 8)];
-        let snapshot = sealed(at(0), &(1_u32, 8_u64, Some(9_u32), rows));
+        let snapshot = with_checksum(at(0), &(1_u32, 8_u64, Some(9_u32), rows));
         let mut producers = Producers::default();
         producers.found(row());
         assert_eq!(encode(at(0), 8, Some(9), &producers), snapshot);
@@ -450,7 +450,11 @@ mod tests {
             ProducerSnapshot::decode(at(0), &snapshot),
             Some(ProducerSnapshot { end: 8, epoch: Some(9), producers })
         );
-        assert_eq!(ProducerSnapshot::decode(at(0), &sealed(at(0), &(VERSION + 1, 8_u64))), None, "of a later program");
+        assert_eq!(
+            ProducerSnapshot::decode(at(0), &with_checksum(at(0), &(VERSION + 1, 8_u64))),
+            None,
+            "of a later program"
+        );
     }
 
     /// Appends batches of producer 7, in a transaction or not.
@@ -490,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_stays_open_if_a_power_cut_spares_its_unsynced_batches_but_not_the_first_snapshot() {
+    fn a_transaction_stays_open_if_a_power_failure_spares_its_unsynced_batches_but_not_the_first_snapshot() {
         let disk = MemStorage::new();
         let open = || Log::open(Arc::new(disk.clone()), Path::new("/log"), LogConfig::default()).expect("sound").0;
         let mut log = open();
@@ -541,15 +545,18 @@ mod tests {
     }
 
     #[test]
-    fn some_copy_is_a_few_times_as_old_as_any_cut_is_deep_and_two_in_a_row_have_different_places() {
+    fn some_copy_is_a_few_times_as_old_as_any_truncation_is_deep_and_two_in_a_row_have_different_places() {
         let (mut stored, mut last) = ([0; COPIES], None);
         for number in 1..=20_000_usize {
             let place = copy_place(number - 1);
             assert_ne!(last.replace(place), Some(place));
             stored[place] = number;
-            for cut in [1, 5, 60, 1_000, 5_000].into_iter().filter(|cut| cut * 8 < number) {
-                let nearest = stored.iter().filter(|copy| **copy <= number - cut).max();
-                assert!(nearest.is_some_and(|copy| number - copy <= 8 * cut + 2), "{cut} of {number}: {stored:?}");
+            for distance in [1, 5, 60, 1_000, 5_000].into_iter().filter(|distance| distance * 8 < number) {
+                let nearest = stored.iter().filter(|copy| **copy <= number - distance).max();
+                assert!(
+                    nearest.is_some_and(|copy| number - copy <= 8 * distance + 2),
+                    "{distance} of {number}: {stored:?}"
+                );
             }
         }
     }

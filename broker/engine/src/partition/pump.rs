@@ -13,9 +13,9 @@ use std::collections::VecDeque;
 use super::Partition;
 use super::io::{PartitionIo, PushedBatches, Subscription};
 use crate::limits;
-use replica::input::{Input, SubscriptionId};
-use replica::lease::Now;
-use replica::small_map::SmallMap;
+use broker_replica::input::{Input, SubscriptionId};
+use broker_replica::lease::Now;
+use broker_replica::small_map::SmallMap;
 
 type Key = (BrokerId, SubscriptionId);
 

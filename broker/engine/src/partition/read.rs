@@ -8,9 +8,9 @@ use protocol::ids::LeaderEpoch;
 
 use super::Partition;
 use super::io::PartitionIo;
-use replica::input::Input;
-use replica::lease::Now;
-use replica::read::{FetchQuery, ReadRefusal};
+use broker_replica::input::Input;
+use broker_replica::lease::Now;
+use broker_replica::read::{FetchQuery, ReadRefusal};
 
 /// Which offset is wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

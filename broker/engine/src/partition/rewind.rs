@@ -5,7 +5,7 @@
 //! 2. The log is cut, and stores the rewind's number.
 //! 3. Producers and transactions are derived from what is left, and the replica takes its role.
 //!
-//! Every step can be repeated. So after a power cut, or when the disk had no room, the rewind simply begins again. The directory stays
+//! Every step can be repeated. So after a power failure, or when the disk had no room, the rewind simply begins again. The directory stays
 //! in its place, and is synced before it changes, so the restart proof means the same before, during and after a rewind.
 
 use log::{Log, LogConfig, LogError};
@@ -18,10 +18,10 @@ use super::io::PartitionIo;
 use super::strays::{TailCopy, tails_dir};
 use super::{Partition, set_aside};
 use crate::limits::REWIND_STEP_BYTES;
-use replica::foreign::RewindOrder;
-use replica::input::{Input, RewoundLog};
-use replica::lease::Now;
-use replica::producers::Producers;
+use broker_replica::foreign::RewindOrder;
+use broker_replica::input::{Input, RewoundLog};
+use broker_replica::lease::Now;
+use broker_replica::producers::Producers;
 
 /// What a step of a rewind has led to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub(super) struct Rewinding {
 }
 
 impl Partition {
-    /// Takes the next step of the rewind that [`replica::Replica::rewind_due`] asks for.
+    /// Takes the next step of the rewind that [`broker_replica::Replica::rewind_due`] asks for.
     pub fn rewind(&mut self, now: Now, out: &mut dyn PartitionIo) -> RewindProgress {
         let begun = self.rewinding.take();
         let Some(order) = self.replica.rewind_due().filter(|_| !self.dead) else { return RewindProgress::Done };

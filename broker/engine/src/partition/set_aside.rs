@@ -2,7 +2,7 @@
 //! away, or cannot compare with its own. Those that may have been committed go to `strays/acknowledged/`, and are reported for as long as
 //! they are there. Dismissing them moves them to `strays/tails/`. So it is with the diverged records that a link's resync
 //! rewinds. Any other tail of this cluster's own records goes to `strays/tails/` at once, with the day in its name, and is reported
-//! as a recent tail for a while. So none is cut without a copy and a report.
+//! as a recent tail for a while. So none is truncated without a copy and a report.
 
 use log::LogError;
 use log::data_dir::{DataDir, parse_partition};
@@ -21,9 +21,9 @@ const DAY_MS: i64 = 86_400_000;
 const DAY_PREFIX: &str = "day-";
 
 impl Partition {
-    /// Keeps what is about to be cut. `overruled`: the records from this offset on may include committed ones. `unsure`: the leader may
+    /// Keeps what is about to be truncated. `overruled`: the records from this offset on may include committed ones. `unsure`: the leader may
     /// never have had the records from this offset on. The log goes on at `to`.
-    pub(super) fn keep_cut(
+    pub(super) fn keep_truncated(
         &self,
         to: u64,
         overruled: Option<u64>,

@@ -5,7 +5,7 @@ use protocol::ids::Millis;
 
 use super::Partition;
 use crate::limits::TRANSACTION_OVERDUE_MS;
-use replica::lease::Now;
+use broker_replica::lease::Now;
 
 /// The oldest open transaction of a partition that is led here.
 #[derive(Debug, Default)]

@@ -12,6 +12,14 @@ mod transactions;
 use super::io::{IsrProposal, Need, PushedBatches, Subscription};
 use super::*;
 use crate::replication::wire::pushed;
+use broker_replica::effect::{LogEndReport, ToLeader};
+use broker_replica::foreign::LinkView;
+use broker_replica::input::{Acks, FollowerLog, IsrOutcome, RequestId, ToFollower};
+use broker_replica::lease::Lease;
+use broker_replica::producers::Sequence;
+use broker_replica::read::{FetchQuery, ReadRefusal, WireState};
+use broker_replica::transactions::TransactionBatch;
+use broker_replica::view::PartitionView;
 use log::data_dir::{Expected, Identity as DirIdentity, Role};
 use log::storage::Storage;
 use log::storage::memory::{Call, Fault, MemStorage, Op};
@@ -20,14 +28,6 @@ use protocol::batch::{BatchBuilder, BatchError, Compression, Header, Limits, Ori
 use protocol::ids::{LeaderEpoch, Millis, TopicId};
 use protocol::limits::BULK_BYTES_MIN;
 use protocol::metadata::links::{Permit, Writing};
-use replica::effect::{LogEndReport, ToLeader};
-use replica::foreign::LinkView;
-use replica::input::{Acks, FollowerLog, IsrOutcome, RequestId, ToFollower};
-use replica::lease::Lease;
-use replica::producers::Sequence;
-use replica::read::{FetchQuery, ReadRefusal, WireState};
-use replica::transactions::TransactionBatch;
-use replica::view::PartitionView;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -155,7 +155,7 @@ fn open(storage: &MemStorage, id: BrokerId) -> (Log, Arc<DataDir>) {
 
 impl Trio {
     fn new() -> Self {
-        let mut view = replica::testing::view(|id| BrokerEpoch(u64::from(id.0)));
+        let mut view = broker_replica::testing::view(|id| BrokerEpoch(u64::from(id.0)));
         view.config.lag_max_ms = 500;
         let lease = Lease { valid_until: 1 << 40, grace_until: 1 << 41 };
         let now = Now { at: 1_000, lease };
@@ -518,7 +518,7 @@ fn a_damaged_log_is_set_aside_before_the_process_stops() {
     let node = &trio.nodes[&BrokerId(1)];
     let dir = node.partition.log.dir().to_owned();
     let segments = node.partition.log.segments();
-    assert!(segments.len() > 2, "a sealed segment to damage");
+    assert!(segments.len() > 2, "a finalized segment to damage");
     let file = node
         .storage
         .files_below(&dir)
@@ -682,7 +682,7 @@ fn a_follower_without_room_leaves_the_isr_and_comes_back_when_there_is_some() {
     assert!(!trio.view.isr.contains(&BrokerId(3)), "its lag takes it out");
     assert_eq!(trio.written(1), 4, "and the others go on");
     trio.nodes.get_mut(&BrokerId(3)).expect("one of three").out.disk_full = false;
-    trio.wait(replica::limits::NO_ROOM_PAUSE_MS);
+    trio.wait(broker_replica::limits::NO_ROOM_PAUSE_MS);
     trio.wait(400);
     assert!(trio.view.isr.contains(&BrokerId(3)));
     trio.assert_equal(4);
@@ -712,7 +712,7 @@ fn on_a_full_disk_deletes_are_refused_and_can_be_repeated_later() {
     assert_eq!((trio.log(1).0, trio.log(2).0), (3, 0), "a follower without room keeps its head");
     assert_eq!(trio.nodes[&BrokerId(1)].out.deletes.len(), 1, "and the delete waits for it");
     trio.nodes.values().for_each(|node| node.storage.set_hook(None));
-    trio.wait(replica::limits::NO_ROOM_PAUSE_MS);
+    trio.wait(broker_replica::limits::NO_ROOM_PAUSE_MS);
     assert!(ids().iter().all(|id| trio.log(id.0).0 == 3), "it tries again by itself");
     assert_eq!(trio.nodes[&BrokerId(1)].out.deletes.last(), Some(&Ok(3)));
     assert!(trio.nodes.values().all(|node| node.out.fatal.is_none()));

@@ -12,13 +12,13 @@ use std::collections::{BTreeSet, VecDeque};
 use super::io::{Need, PartitionIo};
 use super::{Partition, markers};
 use crate::limits::{FOREIGN_ABORT_RETRY_MS, MARKER_MS};
-use replica::effect::ProduceOutcome;
-use replica::foreign::write_refusal;
-use replica::input::{Acks, Produce, RequestId};
-use replica::lease::{Guard, Now};
-use replica::limits::PENDING_ANSWERS_MAX;
-use replica::transactions::{Marker, TransactionBatch};
-use replica::{Admission, RoleName};
+use broker_replica::effect::ProduceOutcome;
+use broker_replica::foreign::write_refusal;
+use broker_replica::input::{Acks, Produce, RequestId};
+use broker_replica::lease::{Guard, Now};
+use broker_replica::limits::PENDING_ANSWERS_MAX;
+use broker_replica::transactions::{Marker, TransactionBatch};
+use broker_replica::{Admission, RoleName};
 
 /// The request of a marker that the leader writes by itself. Nobody waits for its answer.
 const OWN_REQUEST: RequestId = RequestId(u64::MAX);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::outbox::{MergedAcks, Outbox};
 use super::wire as convert;
-use replica::input::{FollowerLog, SubscriptionId};
+use broker_replica::input::{FollowerLog, SubscriptionId};
 
 /// The sending half of an open stream to a leader.
 #[derive(Debug, Default)]

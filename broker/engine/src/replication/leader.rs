@@ -15,7 +15,7 @@ use super::outbox::{MergedAdvances, Outbox};
 use super::wire as convert;
 use crate::limits;
 use crate::partition::io::PushedBatches;
-use replica::input::{SubscriptionId, ToFollower};
+use broker_replica::input::{SubscriptionId, ToFollower};
 
 #[derive(Debug)]
 pub struct FollowerStream {

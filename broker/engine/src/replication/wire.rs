@@ -13,8 +13,8 @@ use transport::bulk::SplitLeaderMessage;
 
 use crate::partition::io::PushedBatches;
 use crate::partition::markers;
-use replica::input::{BatchSpan, FollowerLog, Input, Pushed, SubscriptionId, ToFollower};
-use replica::producers::Sequence;
+use broker_replica::input::{BatchSpan, FollowerLog, Input, Pushed, SubscriptionId, ToFollower};
+use broker_replica::producers::Sequence;
 
 /// A follower's half of the handshake, from the broker and registration that its stream named.
 pub fn subscribe(message: &wire::Subscribe, follower: BrokerId, broker_epoch: BrokerEpoch) -> FollowerLog {

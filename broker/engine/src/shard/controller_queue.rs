@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 
 use crate::mailbox::ShardSender;
 use crate::partition::io::IsrProposal;
-use replica::effect::LogEndReport;
+use broker_replica::effect::LogEndReport;
 
 pub type Proposal = (IsrProposal, ShardSender);
 pub type Report = (TopicPartition, LogEndReport);

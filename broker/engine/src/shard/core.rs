@@ -33,13 +33,13 @@ use crate::metadata::reconcile::Local;
 use crate::metrics::{Gauges, RETENTION_UNBELIEVED_MS};
 use crate::partition::io::{Need, PartitionInstance, PartitionIo, RegistryEntry, Subscription};
 use crate::partition::{FoundOffset, OffsetQuestion, Opened, Partition, flushed_too_late};
+use broker_replica::RoleName;
+use broker_replica::effect::ProduceOutcome;
+use broker_replica::input::{FollowerLog, Input, IsrOutcome, Produce, RequestId, ToFollower};
+use broker_replica::lease::Now;
+use broker_replica::read::{FetchQuery, ReadRefusal, WireState};
 use compactions::Compactions;
 use loads::LoadRound;
-use replica::RoleName;
-use replica::effect::ProduceOutcome;
-use replica::input::{FollowerLog, Input, IsrOutcome, Produce, RequestId, ToFollower};
-use replica::lease::Now;
-use replica::read::{FetchQuery, ReadRefusal, WireState};
 use rewinds::Rewinds;
 
 /// What a shard needs done around it, besides what its partitions do.
@@ -69,7 +69,7 @@ pub trait CoreIo: PartitionIo {
     fn progressed(&self) {}
     /// A replica's load has changed noticeably. None: the replica is gone.
     fn report_load(&mut self, _at: TopicPartition, _load: Option<Load>) {}
-    /// The observers of a partition to which consumers may be sent; see [`replica::Replica::current_observers`].
+    /// The observers of a partition to which consumers may be sent; see [`broker_replica::Replica::current_observers`].
     fn report_observers(&mut self, _at: TopicPartition, _observers: Vec<(BrokerId, Millis)>) {}
 }
 

@@ -14,7 +14,7 @@ use crate::mailbox::Shards;
 use crate::mailbox::message::{FollowerEvent, Request};
 use crate::replication::leader::FollowerStream;
 use crate::replication::wire as convert;
-use replica::input::{FollowerLog, SubscriptionId};
+use broker_replica::input::{FollowerLog, SubscriptionId};
 
 /// Reads a follower's stream to its end and hands its messages to the shards.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::partition::io::Subscription;
 use crate::replication::leader::FollowerStream;
-use replica::input::{SubscriptionId, ToFollower};
+use broker_replica::input::{SubscriptionId, ToFollower};
 
 #[derive(Debug, Default)]
 pub(super) struct Followers {

@@ -46,12 +46,12 @@ use crate::time::lease_cell::LeaseCell;
 use crate::time::wall_clock::WallClock;
 use crate::vitals::Monitor;
 use crate::vitals::progress::Progress;
-use replica::Checkpoint;
-use replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
-use replica::foreign::LinkView;
-use replica::input::{RequestId, ToFollower};
-use replica::lease::{Guard, Lease, Now};
-use replica::read::{ReadRefusal, WireState};
+use broker_replica::Checkpoint;
+use broker_replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
+use broker_replica::foreign::LinkView;
+use broker_replica::input::{RequestId, ToFollower};
+use broker_replica::lease::{Guard, Lease, Now};
+use broker_replica::read::{ReadRefusal, WireState};
 
 #[derive(Debug)]
 pub(super) enum Open {

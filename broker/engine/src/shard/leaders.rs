@@ -9,8 +9,8 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use crate::replication::follower::LeaderStream;
-use replica::effect::ToLeader;
-use replica::input::{FollowerLog, SubscriptionId};
+use broker_replica::effect::ToLeader;
+use broker_replica::input::{FollowerLog, SubscriptionId};
 
 #[derive(Debug, Default)]
 struct Leader {
@@ -133,7 +133,7 @@ impl Leaders {
 mod tests {
     use super::*;
     use crate::tests::at;
-    use replica::testing::follower_log;
+    use broker_replica::testing::follower_log;
 
     #[test]
     fn a_lost_stream_loses_only_the_subscriptions_sent_on_it() {

@@ -19,9 +19,9 @@ use crate::mailbox::message::{
 };
 use crate::mailbox::{ShardQueues, ShardSender};
 use crate::partition::foreign::ForeignAppend;
-use replica::input::Produce;
-use replica::lease::Now;
-use replica::producers::Sequence;
+use broker_replica::input::Produce;
+use broker_replica::lease::Now;
+use broker_replica::producers::Sequence;
 
 /// A timer that fires at or before the earliest deadline. It is not reset for a later deadline, because setting a timer
 /// costs a system call, and under load deadlines move with every batch.

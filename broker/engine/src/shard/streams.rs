@@ -15,7 +15,7 @@ use crate::partition::io::{PushedBatches, Subscription};
 use crate::replication::leader::FollowerStream;
 use crate::replication::wire::{self, Said};
 use crate::shard::leader_dialer::LeaderDialer;
-use replica::input::{Input, SubscriptionId, ToFollower};
+use broker_replica::input::{Input, SubscriptionId, ToFollower};
 
 impl Shard {
     pub(super) fn from_follower(&mut self, stream: &Arc<FollowerStream>, event: FollowerEvent) {

@@ -33,9 +33,9 @@ use crate::tests::data_dir;
 use crate::time::lease_cell::LeaseCell;
 use crate::time::wall_clock::WallClock;
 use crate::vitals::Monitor;
-use replica::input::Acks;
-use replica::lease::Lease;
-use replica::read::FetchQuery;
+use broker_replica::input::Acks;
+use broker_replica::lease::Lease;
+use broker_replica::read::FetchQuery;
 
 pub(super) fn services(data: &Arc<DataDir>) -> Services {
     let halt = Halt::with(|fatal| panic!("{fatal}"));

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use transport::clock;
 
-use replica::lease::{Lease, Now};
+use broker_replica::lease::{Lease, Now};
 
 #[derive(Debug, Clone, Default)]
 pub struct LeaseCell {

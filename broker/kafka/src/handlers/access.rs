@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use super::topics::{outcome, repeated};
 use crate::service::{Asked, Service};
-use requests::limits::APPLIED_EVERYWHERE_MS_MAX;
+use broker_requests::limits::APPLIED_EVERYWHERE_MS_MAX;
 
 /// The code for ANY in ACL filters.
 const ANY: i8 = 1;

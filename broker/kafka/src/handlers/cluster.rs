@@ -19,10 +19,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::metadata::{cluster_id, cluster_operations, controller, node_id};
 use super::topics::outcome;
 use crate::service::{Asked, Service};
-use engine::mailbox::message::DescribedReplica;
-use requests::Caller;
-use requests::admin::each;
-use requests::offsets::describe_replica;
+use broker_engine::mailbox::message::DescribedReplica;
+use broker_requests::Caller;
+use broker_requests::admin::each;
+use broker_requests::offsets::describe_replica;
 
 /// Which nodes a client asks for, as messages number them.
 const BROKERS: i8 = 1;
@@ -222,7 +222,7 @@ pub(crate) async fn describe_quorum(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::{at, image};
+    use broker_engine::testing::{at, image};
 
     #[test]
     fn only_replicas_on_this_broker_are_measured() {

@@ -30,11 +30,11 @@ use std::time::Duration;
 
 use super::topics::{distinct, find_for, outcome, repeated};
 use crate::service::{Asked, Service};
+use broker_requests::Caller;
+use broker_requests::admin::each;
+use broker_requests::limits::APPLIED_EVERYWHERE_MS_MAX;
 use changes::{Change, replace, translate};
 use names::{Entry, Type, of_broker, of_brokers, of_topic, of_topics};
-use requests::Caller;
-use requests::admin::each;
-use requests::limits::APPLIED_EVERYWHERE_MS_MAX;
 use values::{NEW_TOPIC, Settings, Source};
 
 /// Resource types, as Kafka's protocol numbers them.
@@ -392,7 +392,7 @@ pub(crate) async fn list_config_resources(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::image;
+    use broker_engine::testing::image;
 
     /// The code for a request about one resource, or what it changes.
     fn altered(kind: i8, name: &str, configs: &[(&str, i8, Option<&str>)]) -> Result<String, ErrorCode> {

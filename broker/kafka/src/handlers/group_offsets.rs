@@ -10,10 +10,10 @@ use uuid::Uuid;
 
 use super::groups::{answer, ask};
 use crate::service::{Asked, Service};
-use coordinators::is_retriable;
-use requests::Caller;
-use requests::admin::each;
-use requests::groups::group_access;
+use broker_coordinators::is_retriable;
+use broker_requests::Caller;
+use broker_requests::admin::each;
+use broker_requests::groups::group_access;
 
 /// The first version of OffsetCommit and OffsetFetch that has ids of topics and no names.
 const TOPIC_IDS_SINCE: i16 = 10;
@@ -254,7 +254,7 @@ pub(crate) async fn delete_committed(
 mod tests {
     use super::*;
     use crate::tests::asked;
-    use engine::testing::image;
+    use broker_engine::testing::image;
 
     const UNKNOWN: i16 = 3;
 

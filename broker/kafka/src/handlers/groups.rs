@@ -11,11 +11,11 @@ use protocol::metadata::image::MetadataImage;
 use super::transactions::image_once;
 use crate::error::code;
 use crate::service::{Asked, Service};
-use coordinators::limits;
-use requests::Caller;
-use requests::coordinators::{CoordinatorRouting, coordinator_routing};
-use requests::groups::group_access;
-use requests::transactions::needs_upgrade;
+use broker_coordinators::limits;
+use broker_requests::Caller;
+use broker_requests::coordinators::{CoordinatorRouting, coordinator_routing};
+use broker_requests::groups::group_access;
+use broker_requests::transactions::needs_upgrade;
 
 /// The first version of FindCoordinator that asks for several keys.
 pub(crate) const KEYS_SINCE: i16 = 4;
@@ -251,7 +251,8 @@ async fn describe_consumer_group(
 /// Lists the groups that this broker coordinates; clients ask every broker. If the list is not complete, it has an
 /// error as well.
 pub(crate) async fn list_groups(service: &Service, asked: &Asked, request: ListGroupsRequest) -> ListGroupsResponse {
-    let (groups, incomplete) = requests::groups::list(&service.groups, &asked.caller, asked.version, &request).await;
+    let (groups, incomplete) =
+        broker_requests::groups::list(&service.groups, &asked.caller, asked.version, &request).await;
     let error_code = incomplete.unwrap_or(KafkaError::None).code();
     ListGroupsResponse { groups, error_code, ..Default::default() }
 }

@@ -14,9 +14,9 @@ use protocol::metadata::image::MetadataImage;
 
 use crate::error;
 use crate::service::{Asked, Service, partition_of};
-use replica::transactions::Marker;
-use requests::transactions::{self, TransactionCoordinators};
-use requests::{Caller, Context, check_count, topic_id};
+use broker_replica::transactions::Marker;
+use broker_requests::transactions::{self, TransactionCoordinators};
+use broker_requests::{Caller, Context, check_count, topic_id};
 
 /// The first `transaction.version` whose markers have a higher epoch than the records of their transaction.
 const EPOCH_BUMP_SINCE: i8 = 2;
@@ -105,9 +105,9 @@ async fn write(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::mailbox::message::{Produced, Request};
-    use replica::transactions::TransactionBatch;
-    use requests::testing::{FixedCoordinators, context};
+    use broker_engine::mailbox::message::{Produced, Request};
+    use broker_replica::transactions::TransactionBatch;
+    use broker_requests::testing::{FixedCoordinators, context};
 
     #[tokio::test]
     async fn each_partition_has_its_own_answer_in_the_order_of_the_request() {

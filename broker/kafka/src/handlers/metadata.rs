@@ -28,10 +28,10 @@ use uuid::Uuid;
 use super::topics::{create, find_for, outcome};
 use crate::limits::PARTITIONS_PER_PAGE_MAX;
 use crate::service::{Asked, Service};
-use requests::Caller;
-use requests::admin::{each, needed};
-use requests::coordinators::coordinator_routing;
-use requests::limits::APPLIED_EVERYWHERE_MS_MAX;
+use broker_requests::Caller;
+use broker_requests::admin::{each, needed};
+use broker_requests::coordinators::coordinator_routing;
+use broker_requests::limits::APPLIED_EVERYWHERE_MS_MAX;
 
 /// What a client may do with the cluster, a bit for each operation, if it wants to know.
 pub(crate) fn cluster_operations(caller: &Caller, image: &MetadataImage, is_wanted: bool) -> i32 {
@@ -57,7 +57,7 @@ pub(crate) fn serving(image: &MetadataImage) -> impl Iterator<Item = &Broker> {
     image.brokers.iter().filter(|broker| !broker.is_fenced())
 }
 
-/// The brokers that a response lists. While all are fenced, as after a failover or a power cut, it lists them all, because
+/// The brokers that a response lists. While all are fenced, as after a failover or a power failure, it lists them all, because
 /// clients forget the brokers that are missing.
 fn listed(image: &MetadataImage) -> impl Iterator<Item = &Broker> {
     let is_none_serving = serving(image).next().is_none();
@@ -428,7 +428,7 @@ mod tests {
     use super::*;
     use crate::tests::asked;
     use ::kafka::messages::{DescribeTopicPartitionsRequestCursor, DescribeTopicPartitionsRequestTopicRequest};
-    use engine::testing::{at, image};
+    use broker_engine::testing::{at, image};
     use protocol::ids::BrokerEpoch;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::names::OFFSETS_TOPIC;

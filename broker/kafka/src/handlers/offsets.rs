@@ -12,10 +12,10 @@ use crate::error;
 use crate::fetch::READ_COMMITTED;
 use crate::limits::DELETE_RECORDS_MS_MIN;
 use crate::service::{Asked, Service, epoch};
-use engine::mailbox::answer::PartitionAnswer;
-use engine::partition::OffsetQuestion;
-use requests::offsets::{self, DeleteRecords, EpochQuery, FoundOffset, OffsetQuery};
-use requests::{Caller, known_partition, read_parts, topic_id};
+use broker_engine::mailbox::answer::PartitionAnswer;
+use broker_engine::partition::OffsetQuestion;
+use broker_requests::offsets::{self, DeleteRecords, EpochQuery, FoundOffset, OffsetQuery};
+use broker_requests::{Caller, known_partition, read_parts, topic_id};
 
 /// Timestamps that stand for an offset.
 const LATEST: i64 = -1;
@@ -211,7 +211,7 @@ fn deleted(partition_index: i32, outcome: Result<u64, ApiError>) -> DeleteRecord
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::{at, image};
+    use broker_engine::testing::{at, image};
 
     fn wanted(timestamp: i64) -> ListOffsetsPartition {
         ListOffsetsPartition { partition_index: 2, timestamp, ..Default::default() }

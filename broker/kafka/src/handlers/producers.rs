@@ -10,8 +10,8 @@ use protocol::rpc::convert::known_or_minus_one;
 use super::transactions;
 use crate::error::code;
 use crate::service::{Asked, Service};
-use replica::describe::ProducerDescription;
-use requests::producers;
+use broker_replica::describe::ProducerDescription;
+use broker_requests::producers;
 
 /// Gives a producer its id. A transactional producer gets it from its transaction coordinator.
 pub(crate) async fn init_producer_id(

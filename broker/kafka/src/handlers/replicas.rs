@@ -20,8 +20,8 @@ use super::metadata::node_ids;
 use super::topics::{broker_ids, find, outcome};
 use crate::limits::MOVES_PER_COMMAND;
 use crate::service::{Asked, Service};
-use requests::admin::each;
-use requests::limits::APPLIED_EVERYWHERE_MS_MAX;
+use broker_requests::admin::each;
+use broker_requests::limits::APPLIED_EVERYWHERE_MS_MAX;
 
 /// Kinds of elections, as messages number them.
 const PREFERRED: i8 = 0;
@@ -304,7 +304,7 @@ pub(crate) async fn list_reassignments(
 mod tests {
     use super::*;
     use ::kafka::messages::ListPartitionReassignmentsTopics;
-    use engine::testing::{at, image, led_by};
+    use broker_engine::testing::{at, image, led_by};
     use protocol::ids::BrokerId;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::names::OFFSETS_TOPIC;

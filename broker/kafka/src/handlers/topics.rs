@@ -28,9 +28,9 @@ use uuid::Uuid;
 use super::configs;
 use crate::error::code;
 use crate::service::{Asked, Service};
-use requests::Caller;
-use requests::admin::each;
-use requests::caller::Method;
+use broker_requests::Caller;
+use broker_requests::admin::each;
+use broker_requests::caller::Method;
 
 /// The first `metadata.version` at which every controller places partitions as a request says.
 const ASSIGNED_SINCE: u16 = Feature::ManualAssignment.since();
@@ -333,7 +333,7 @@ pub(crate) async fn create_partitions(
 mod tests {
     use super::*;
     use ::kafka::messages::{CreatableReplicaAssignment, CreatableTopicConfig};
-    use engine::testing::{at, image};
+    use broker_engine::testing::{at, image};
 
     fn topic(partitions: i32, replicas: i16, assigned: &[(i32, &[i32])]) -> CreatableTopic {
         let assignment = |(partition_index, ids): &(i32, &[i32])| CreatableReplicaAssignment {

@@ -4,7 +4,7 @@ use kafka::error::KafkaError;
 use kafka::messages::*;
 
 use crate::service::{Asked, Service};
-use requests::transaction_offsets;
+use broker_requests::transaction_offsets;
 
 pub(crate) async fn commit(
     service: &Service,

@@ -13,12 +13,12 @@ use transactions::{Coordinator, Request, Response};
 use uuid::Uuid;
 
 use crate::service::{Asked, Service};
-use coordinators::core::Answer;
-use requests::admin::each;
-use requests::coordinators::coordinator_routing;
-use requests::groups::group_access;
-use requests::limits::UNKNOWN_TOPIC_PATIENCE_MS;
-use requests::transaction_coordinators::{self, offsets_partition};
+use broker_coordinators::core::Answer;
+use broker_requests::admin::each;
+use broker_requests::coordinators::coordinator_routing;
+use broker_requests::groups::group_access;
+use broker_requests::limits::UNKNOWN_TOPIC_PATIENCE_MS;
+use broker_requests::transaction_coordinators::{self, offsets_partition};
 
 /// The first version of AddPartitionsToTxn that has several transactions. Brokers send it.
 const SEVERAL_TRANSACTIONS_SINCE: i16 = 4;
@@ -215,7 +215,7 @@ pub(crate) async fn list(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::{image, led_by};
+    use broker_engine::testing::{image, led_by};
     use protocol::ids::BrokerId;
     use protocol::metadata::names::TRANSACTIONS_TOPIC;
 

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use broker_links::steering::Course;
 use broker_links::{endpoint_for, read_only};
-use requests::Caller;
+use broker_requests::Caller;
 
 /// Added to a broker's id when it is named as a coordinator. Both clusters often use the same ids, and a client that knows
 /// the id would keep its connection to this cluster.

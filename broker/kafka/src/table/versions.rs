@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 
 use crate::service::{Asked, Service};
 use crate::table::{ROWS, Row};
-use requests::transactions::expect_transactions;
+use broker_requests::transactions::expect_transactions;
 
 /// A feature flag that clients use, besides API versions, to choose their requests.
 #[derive(Debug)]
@@ -78,7 +78,7 @@ pub(crate) fn unsupported(correlation_id: i32) -> Vec<Bytes> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::image;
+    use broker_engine::testing::image;
 
     #[test]
     fn producers_learn_of_the_newest_transactions_once_every_broker_has_them() {

@@ -12,8 +12,8 @@ use protocol::rpc::pb::links::v1::*;
 
 use crate::forward::mismatch;
 use crate::parts::Links;
+use broker_requests::Caller;
 use links::inspect;
-use requests::Caller;
 
 impl Links {
     pub async fn describe(

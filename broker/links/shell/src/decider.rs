@@ -9,7 +9,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::LINKS_TOPIC;
 use protocol::rpc::pb::links::v1::{CoordinatorRequest, CoordinatorResponse};
 
-use coordinators::decider::{Decider, Decision};
+use broker_coordinators::decider::{Decider, Decision};
 use links::{Coordinator, Done, Effect, Job};
 
 /// The coordinator of links. Its settings are the whole image.

@@ -11,8 +11,8 @@ use transport::channel::link_nodes_client;
 use crate::jobs::within;
 use crate::limits::{COORDINATOR_PATIENCE_MS, COORDINATOR_RETRY_MS, COORDINATOR_SEARCH_MS};
 use crate::parts::Links;
-use requests::Caller;
-use requests::coordinators::coordinator_routing;
+use broker_requests::Caller;
+use broker_requests::coordinators::coordinator_routing;
 
 /// `__links` has one partition, so any name leads to the coordinator.
 const ANY: &str = "";
@@ -20,7 +20,7 @@ const ANY: &str = "";
 impl Links {
     /// Asks the coordinator, if it is on this broker.
     pub async fn coordinate(&self, request: CoordinatorRequest) -> Result<CoordinatorResponse, ApiError> {
-        let client = requests::groups::client(&Caller::own(), 0);
+        let client = broker_requests::groups::client(&Caller::own(), 0);
         let absent = |_| {
             let text = format!("broker {} does not coordinate links at the moment", self.parts.me);
             Err(ApiError::new(ErrorCode::NotCoordinator, text))

@@ -16,10 +16,10 @@ use transport::channel::link_nodes_client;
 use crate::decider::LinkDecider;
 use crate::limits::{BROKER_PATIENCE_MS, COMMAND_PATIENCE_MS, LOG_WORK_PATIENCE_MS};
 use crate::parts::Links;
-use coordinators::Jobs;
+use broker_coordinators::Jobs;
+use broker_requests::Caller;
+use broker_requests::caller::Method;
 use links::{Done, Job};
-use requests::Caller;
-use requests::caller::Method;
 
 const CHANGE_LINK: Method = Method::of("admin.ChangeLink");
 

@@ -19,8 +19,8 @@ mod reports;
 mod start;
 pub mod steering;
 
+pub use broker_remote::payload;
 pub use jobs::within;
 pub use parts::{Links, Parts};
 pub use redirects::{Named, endpoint_for, read_only};
-pub use remote::payload;
 pub use start::start;

@@ -15,7 +15,7 @@ use transport::clock;
 
 use crate::limits::IMAGE_PATIENCE_MS;
 use crate::parts::{Links, Parts};
-use requests::{cuts, link_imports, link_partitions};
+use broker_requests::{cuts, link_imports, link_partitions};
 
 impl Links {
     pub async fn handle_broker_request(&self, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {

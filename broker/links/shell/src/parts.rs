@@ -7,15 +7,15 @@ use tokio::sync::watch;
 
 use crate::decider::LinkDecider;
 use crate::steering::Steering;
-use coordinators::Coordinators;
-use engine::disk::room::DiskRoom;
+use broker_coordinators::Coordinators;
+use broker_engine::disk::room::DiskRoom;
+use broker_mirror::Mirrors;
+use broker_remote::Remotes;
+use broker_requests::Context;
+use broker_requests::admin::Admin;
+use broker_requests::audit::Audit;
+use broker_requests::transaction_coordinators::Transactions;
 use links::Gate;
-use mirror::Mirrors;
-use remote::Remotes;
-use requests::Context;
-use requests::admin::Admin;
-use requests::audit::Audit;
-use requests::transaction_coordinators::Transactions;
 
 /// The layers below.
 #[derive(Debug)]

@@ -7,9 +7,9 @@ use protocol::rpc::pb::links::v1::{PeerSync, coordinator_request, coordinator_re
 use crate::commands::expect_links;
 use crate::forward::mismatch;
 use crate::parts::Links;
+use broker_requests::Caller;
 use links::catalog::Reader;
 use links::inspect;
-use requests::Caller;
 
 impl Links {
     pub async fn answer_peer(&self, caller: &Caller, request: PeerRequest) -> PeerResponse {

@@ -16,7 +16,7 @@ use transport::{clock, machine};
 use crate::limits::HOLD_MS;
 use crate::parts::Links;
 use crate::steering::{Course, Use, Visitor};
-use requests::{Caller, Listener};
+use broker_requests::{Caller, Listener};
 
 /// Something that a request of Seawall's own protocol names.
 #[derive(Debug, Clone, Copy)]

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use crate::limits::REPORT_INTERVAL_MS;
 use crate::parts::Links;
-use membership::handles::LinkReports;
+use broker_membership::handles::LinkReports;
 
 const LAG_RECORDS: &str = "seawall_link_lag_records";
 const RPO_SECONDS: &str = "seawall_link_rpo_seconds";

@@ -8,7 +8,7 @@ use transport::machine::{SpawnError, Worker};
 
 use crate::jobs::LinkJobs;
 use crate::parts::{Links, Parts};
-use membership::handles::LinkReports;
+use broker_membership::handles::LinkReports;
 
 /// The thread ends with `stop`. It only waits for images unless this broker leads `__links`.
 pub fn start(
@@ -17,7 +17,7 @@ pub fn start(
     timers: Timers,
     stop: CancellationToken,
 ) -> Result<(Links, Worker), SpawnError> {
-    let open_log = requests::coordinator_log::opener(parts.me, &parts.context);
+    let open_log = broker_requests::coordinator_log::opener(parts.me, &parts.context);
     let links = Links::new(parts);
     let (for_jobs, reporter) = (links.clone(), links.clone());
     let jobs = move |epoch| LinkJobs::new(for_jobs.clone(), epoch);
@@ -30,7 +30,7 @@ pub fn start(
                 return;
             }
         }
-        coordinators::supervise(coordinators, open_log, timers, jobs).await;
+        broker_coordinators::supervise(coordinators, open_log, timers, jobs).await;
     };
     let work = async move {
         tokio::select! {

@@ -20,7 +20,7 @@ use transport::tls::ExpectedPeer;
 
 use super::parts::{Event, LifecycleParts};
 use super::state::{HeartbeatAnswer, Input};
-use engine::backoff::jittered;
+use broker_engine::backoff::jittered;
 
 pub(super) struct HeartbeatStreams {
     parts: Arc<LifecycleParts>,
@@ -76,7 +76,7 @@ struct Stream {
 
 impl Stream {
     async fn run(self, mut queue: mpsc::Receiver<wire::HeartbeatRequest>) {
-        let first = Duration::from_millis(engine::limits::RETRY_PAUSE_MS_MIN);
+        let first = Duration::from_millis(broker_engine::limits::RETRY_PAUSE_MS_MIN);
         let longest = Duration::from_millis(self.parts.timers.broker_heartbeat_ms).max(first);
         let mut pause = first;
         loop {

@@ -5,10 +5,10 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use crate::limits::{HEARTBEATS_REMEMBERED_MAX, RESTING_HEARTBEATS, SETTING_KEPT_MS, STANDBY_HEARTBEATS};
+use broker_replica::lease::Lease;
 use protocol::error::ErrorCode;
 use protocol::ids::{BatchNo, BrokerEpoch, ControllerId, Millis};
 use protocol::timers::Timers;
-use replica::lease::Lease;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A heartbeat to send.

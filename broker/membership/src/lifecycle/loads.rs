@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::state::{Heartbeat, HeartbeatAnswer};
 use crate::limits::{LOADS_PER_HEARTBEAT, LOADS_REPEATED_MS};
-use engine::vitals::Monitor;
+use broker_engine::vitals::Monitor;
 
 pub(super) struct LoadReports {
     monitor: Arc<Monitor>,
@@ -64,7 +64,7 @@ fn topic_loads(loads: &[(TopicPartition, Load)]) -> wire::TopicLoads {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::at;
+    use broker_engine::testing::at;
     use protocol::ids::{BatchNo, BrokerEpoch};
 
     fn reports(replicas: usize) -> LoadReports {

@@ -13,8 +13,8 @@ use uuid::Uuid;
 
 use super::state::{HeartbeatAnswer, Input, Phase};
 use crate::handles::Handles;
-use engine::disk::restart_state::RestartState;
-use engine::fatal::Halt;
+use broker_engine::disk::restart_state::RestartState;
+use broker_engine::fatal::Halt;
 
 #[derive(Debug)]
 pub(super) enum Event {

@@ -17,11 +17,11 @@ use transport::channel::{admin_client, lifecycle_client};
 
 use super::parts::{Event, LifecycleParts, Registrant};
 use super::state::Input;
+use crate::controllers::{CallOptions, Repeat};
 use crate::limits;
-use crate::link::{CallOptions, Repeat};
-use engine::disk::recovery;
-use engine::disk::restart_state::RestartState;
-use engine::fatal::Fatal;
+use broker_engine::disk::recovery;
+use broker_engine::disk::restart_state::RestartState;
+use broker_engine::fatal::Fatal;
 
 fn command() -> CallOptions {
     CallOptions::command(Repeat::Harmless, Duration::from_millis(limits::REGISTER_DEADLINE_MS))
@@ -150,7 +150,7 @@ pub(super) async fn store_epoch(
         }
         recovery::store_epoch(&parts.data, epoch, claimed)
     };
-    let mut tick = tokio::time::interval(Duration::from_millis(engine::limits::STORE_RETRY_MS));
+    let mut tick = tokio::time::interval(Duration::from_millis(broker_engine::limits::STORE_RETRY_MS));
     loop {
         tick.tick().await;
         let shared = parts.clone();
@@ -204,10 +204,10 @@ mod tests {
         };
         assert_eq!(made(&MetadataImage::default()), (3, 0, 0, true), "a broker that the image does not know");
 
-        let mut image = engine::testing::brokers();
+        let mut image = broker_engine::testing::brokers();
         let known = image.brokers.get(me).expect("broker 2 is in it").clone();
         image.fold(&Fact::BrokerFenced(BrokerRef { broker: me, epoch: known.epoch }));
-        engine::testing::registered(&mut image, me.0, 3);
+        broker_engine::testing::registered(&mut image, me.0, 3);
         assert_eq!(made(&image), (2, 3, 2, false));
         image.fold(&Fact::BrokerProved(BrokerRef { broker: me, epoch: BrokerEpoch(3) }));
         image.fold(&Fact::BrokerUnfenced(BrokerRef { broker: me, epoch: BrokerEpoch(3) }));

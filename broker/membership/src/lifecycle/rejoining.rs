@@ -42,7 +42,7 @@ impl Rejoining {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::{at, image};
+    use broker_engine::testing::{at, image};
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{Fact, PartitionChange, PartitionsChanged};
 

@@ -7,13 +7,13 @@
 pub use super::heartbeats::{Heartbeat, HeartbeatAnswer};
 use super::heartbeats::{HeartbeatSchedule, LeaseRenewal, RttSettings};
 use crate::limits::{PROOF_RETRY_MS, REGISTER_RETRY_MS, STOP_PATIENCE_MS};
+use broker_replica::lease::Lease;
 use protocol::error::ErrorCode;
 use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, ControllerId, Millis};
 use protocol::metadata::brokers::BrokerState;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::ConfigResource;
 use protocol::timers::Timers;
-use replica::lease::Lease;
 use std::collections::BTreeSet;
 
 /// What an image says about this broker.

@@ -21,9 +21,9 @@ use super::registration::{register, send_proof, store_epoch};
 use super::rejoining::Rejoining;
 use super::state::{Effect, FatalReason, Heartbeat, HeartbeatAnswer, ImageSummary, Input, Lifecycle};
 use crate::{limits, metrics};
-use engine::fatal::Fatal;
-use engine::mailbox::message::Control;
-use replica::lease::Lease;
+use broker_engine::fatal::Fatal;
+use broker_engine::mailbox::message::Control;
+use broker_replica::lease::Lease;
 
 /// The most characters of an error that are reported: every heartbeat repeats it.
 const REPORTED_ERROR_CHARS_MAX: usize = 500;

@@ -53,11 +53,11 @@ impl AbortedIndex {
     }
 
     /// Handles a truncation to `to`, which must not reach a marker that is already in a page.
-    pub fn cut(&mut self, to: u64) {
+    pub fn truncate(&mut self, to: u64) {
         while self.recent.pop_back_if(|aborted| aborted.marker >= to).is_some() {}
     }
 
-    /// The oldest transactions in memory, if they fill a page and none of their markers can be cut any more: all are
+    /// The oldest transactions in memory, if they fill a page and none of their markers can be truncated any more: all are
     /// below `settled`.
     pub fn full_page(&self, settled: u64) -> Option<(AbortedPage, Vec<AbortedTransaction>)> {
         let last = self.recent.get(ABORTED_PER_PAGE - 1).filter(|last| last.marker < settled)?;
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_still_be_cut_is_in_no_page_and_what_was_deleted_needs_none() {
+    fn what_can_still_be_truncated_is_in_no_page_and_what_was_deleted_needs_none() {
         let mut index = AbortedIndex::default();
         let count = 2 * ABORTED_PER_PAGE as u64;
         (0..count).for_each(|number| index.add(aborted(number)));
@@ -170,7 +170,7 @@ mod tests {
         let (page, _) = index.full_page(last + 1).expect("it is full");
         assert_eq!((page.number, page.first, page.markers), (0, aborted(0).first, (aborted(0).marker, last)));
         index.page_stored(page);
-        index.cut(last + 35);
+        index.truncate(last + 35);
         assert_eq!(index.recent.iter().copied().collect::<Vec<_>>(), [4_096, 4_097, 4_098].map(aborted));
         assert_eq!(index.trim(last), []);
         assert_eq!(index.trim(last + 11), [page]);

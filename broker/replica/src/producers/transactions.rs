@@ -223,7 +223,7 @@ impl Transactions {
         }
     }
 
-    /// Everything below the high watermark is committed, and is not cut any more.
+    /// Everything below the high watermark is committed, and is not truncated any more.
     pub fn committed(&mut self, high_watermark: u64) {
         while let Some(change) = self.changes.pop_front_if(|change| change.end <= high_watermark) {
             self.settled = change.end;
@@ -235,12 +235,12 @@ impl Transactions {
 
     /// Whether a truncation to `to` can be undone in memory. After a deeper one, the state must be rebuilt from the
     /// log.
-    pub fn can_cut(&self, to: u64) -> bool {
+    pub fn can_truncate(&self, to: u64) -> bool {
         to >= self.settled
     }
 
-    /// The log was cut at `to`.
-    pub fn cut(&mut self, to: u64) {
+    /// The log was truncated at `to`.
+    pub fn truncate(&mut self, to: u64) {
         while let Some(change) = self.changes.pop_back_if(|change| change.end > to) {
             match change.before {
                 Some(known) => self.known.insert(change.producer, known),
@@ -248,7 +248,7 @@ impl Transactions {
             };
         }
         self.unstable.retain(|first| *first < to);
-        self.aborted.cut(to);
+        self.aborted.truncate(to);
     }
 
     /// The last stable offset: the first that `read_committed` readers must not see. All transactions with records

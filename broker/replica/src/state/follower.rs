@@ -16,13 +16,13 @@ use protocol::ids::{BrokerId, LeaderEpoch, Millis};
 use protocol::metadata::configs::FlushPolicy;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Link {
+enum Phase {
     /// The leader has not answered this subscription yet.
     Subscribing(SubscriptionId),
     /// The leader sends batches.
     Copying(SubscriptionId),
-    /// The log is being cut. Then the follower subscribes again.
-    Cutting,
+    /// The log is being truncated. Then the follower subscribes again.
+    Truncating,
     /// The follower subscribes again at this time.
     Pausing(Millis),
 }
@@ -31,7 +31,7 @@ enum Link {
 pub(super) struct Following {
     pub(super) view: PartitionView,
     pub(super) leader: BrokerId,
-    link: Link,
+    phase: Phase,
     /// Subscriptions in a row that brought no batches.
     failures: u32,
     /// The log start could not be advanced for want of room: when to try again, and to which offset.
@@ -43,7 +43,8 @@ pub(super) struct Following {
 impl Following {
     /// Begins to follow and subscribes at once.
     pub(super) fn new(view: PartitionView, leader: BrokerId, own: &mut Own, effects: &mut Vec<Effect>) -> Self {
-        let mut following = Self { view, leader, link: Link::Cutting, failures: 0, retry_start: None, lags_from: 0 };
+        let mut following =
+            Self { view, leader, phase: Phase::Truncating, failures: 0, retry_start: None, lags_from: 0 };
         following.subscribe(own, effects);
         following
     }
@@ -54,7 +55,7 @@ impl Following {
 
     /// Whether the leader sends this replica its batches, and it keeps up with them.
     pub(super) fn is_keeping_up(&self, now: Millis) -> bool {
-        matches!(self.link, Link::Copying(_)) && now < self.lags_from
+        matches!(self.phase, Phase::Copying(_)) && now < self.lags_from
     }
 
     /// Compares this log with the high watermark that the leader has sent, if it knows one.
@@ -67,9 +68,9 @@ impl Following {
     }
 
     fn subscription(&self) -> Option<SubscriptionId> {
-        match self.link {
-            Link::Subscribing(subscription) | Link::Copying(subscription) => Some(subscription),
-            Link::Cutting | Link::Pausing(_) => None,
+        match self.phase {
+            Phase::Subscribing(subscription) | Phase::Copying(subscription) => Some(subscription),
+            Phase::Truncating | Phase::Pausing(_) => None,
         }
     }
 
@@ -84,7 +85,7 @@ impl Following {
 
     fn subscribe(&mut self, own: &mut Own, effects: &mut Vec<Effect>) {
         let subscription = own.next_subscription();
-        self.link = Link::Subscribing(subscription);
+        self.phase = Phase::Subscribing(subscription);
         self.send(ToLeader::Subscribe(self.describe(subscription, own)), effects);
     }
 
@@ -119,7 +120,7 @@ impl Following {
         if let Some(subscription) = self.subscription() {
             self.send(ToLeader::Unsubscribe(subscription), effects);
         }
-        self.link = Link::Pausing(now.at.saturating_add(ms));
+        self.phase = Phase::Pausing(now.at.saturating_add(ms));
     }
 
     pub(super) fn end(self, effects: &mut Vec<Effect>) {
@@ -130,13 +131,13 @@ impl Following {
 
     /// Reports the position to the leader, if there is a subscription.
     pub(super) fn acknowledge(&self, own: &Own, effects: &mut Vec<Effect>) {
-        if let Link::Copying(subscription) = self.link {
+        if let Phase::Copying(subscription) = self.phase {
             self.send(ToLeader::Ack(self.describe(subscription, own)), effects);
         }
     }
 
     pub(super) fn tick(&mut self, own: &mut Own, now: Now, effects: &mut Vec<Effect>) -> Option<LogOp> {
-        if let Link::Pausing(until) = self.link
+        if let Phase::Pausing(until) = self.phase
             && now.at >= until
         {
             self.subscribe(own, effects);
@@ -152,8 +153,8 @@ impl Following {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Millis> {
-        let pause = match self.link {
-            Link::Pausing(until) => Some(until),
+        let pause = match self.phase {
+            Phase::Pausing(until) => Some(until),
             _ => None,
         };
         pause.into_iter().chain(self.retry_start.map(|(at, _)| at)).min()
@@ -175,7 +176,7 @@ impl Following {
                 return self.pushed(push, own, now, effects);
             }
             Input::Advance { subscription, leader_epoch, high_watermark, log_start }
-                if self.link == Link::Copying(subscription) && leader_epoch == self.epoch() =>
+                if self.phase == Phase::Copying(subscription) && leader_epoch == self.epoch() =>
             {
                 self.track_lag(high_watermark, own, now);
                 return learn(high_watermark, log_start, own, effects);
@@ -200,11 +201,11 @@ impl Following {
     ) -> Option<LogOp> {
         match answer {
             ToFollower::Started { leader_epoch, from, high_watermark, log_start }
-                if self.link == Link::Subscribing(subscription) && leader_epoch == self.epoch() =>
+                if self.phase == Phase::Subscribing(subscription) && leader_epoch == self.epoch() =>
             {
                 if from == own.log.end {
                     own.agreed_in = Some(leader_epoch);
-                    self.link = Link::Copying(subscription);
+                    self.phase = Phase::Copying(subscription);
                     self.lags_from = 0;
                     self.track_lag(high_watermark, own, now);
                     self.acknowledge(own, effects);
@@ -219,14 +220,14 @@ impl Following {
                 if to < own.log.end {
                     // If the logs have nothing in common, the leader's may start earlier than this one.
                     if !self.stays_comparable(to, own) && self.may_be_overruled(own) {
-                        return self.cut(0, true, own, now, effects);
+                        return self.truncate(0, true, own, now, effects);
                     }
-                    return self.cut(to, to < own.log.start, own, now, effects);
+                    return self.truncate(to, to < own.log.start, own, now, effects);
                 }
                 self.give_up(now, effects);
             }
             ToFollower::BeginAt { leader_epoch, log_start } if leader_epoch == self.epoch() => {
-                return self.cut(log_start, true, own, now, effects);
+                return self.truncate(log_start, true, own, now, effects);
             }
             ToFollower::CopyAnew { leader_epoch, log_start, forgotten } if leader_epoch == self.epoch() => {
                 // An active member of the ELR lacks committed records if its disk is an old copy. For other members, the
@@ -239,7 +240,7 @@ impl Following {
                     return self.copy_anew(log_start, forgotten, None, own, effects);
                 }
             }
-            ToFollower::Refused(_) => self.link = Link::Pausing(now.at.saturating_add(self.next_pause())),
+            ToFollower::Refused(_) => self.phase = Phase::Pausing(now.at.saturating_add(self.next_pause())),
             _ => {}
         }
         None
@@ -255,7 +256,7 @@ impl Following {
         own.agreed_epoch().is_some_and(|epoch| self.view.may_lack(epoch))
     }
 
-    /// Whether the log still has an epoch to compare with the leader's after a cut to `to`. A log that is truncated to
+    /// Whether the log still has an epoch to compare with the leader's after a truncation to `to`. A log that is truncated to
     /// its start keeps the epoch of the last deleted record, if it knows that. It need not start over at offset 0
     /// then, and keeps its place in the ISR or ELR.
     fn stays_comparable(&self, to: u64, own: &Own) -> bool {
@@ -275,10 +276,10 @@ impl Following {
         effects: &mut Vec<Effect>,
     ) -> Option<LogOp> {
         own.log.request_saves(true, effects);
-        self.link = Link::Cutting;
+        self.phase = Phase::Truncating;
         let keep_aside = self.view.isr.len() < 2;
         effects.push(Effect::ResetForCopy { start, forgotten, keep_aside, overruled });
-        Some(LogOp::Cut { reset: true, forgotten })
+        Some(LogOp::Truncate { reset: true, forgotten })
     }
 
     /// Asks the controller to take this replica out of the ISR and ELR. The leader's next answer repeats that if necessary.
@@ -287,7 +288,7 @@ impl Following {
         self.give_up(now, effects);
     }
 
-    fn cut(&mut self, to: u64, reset: bool, own: &mut Own, now: Now, effects: &mut Vec<Effect>) -> Option<LogOp> {
+    fn truncate(&mut self, to: u64, reset: bool, own: &mut Own, now: Now, effects: &mut Vec<Effect>) -> Option<LogOp> {
         let overruled = to < own.high_watermark.get();
         let predates_unclean = if to < own.log.end {
             own.agreed_epoch() < self.view.unclean.epoch
@@ -310,25 +311,25 @@ impl Following {
         if reset {
             own.log.request_saves(true, effects);
         }
-        self.link = Link::Cutting;
+        self.phase = Phase::Truncating;
         effects.push(if reset { Effect::Reset { start: to, keep_aside } } else { Effect::Truncate { to, keep_aside } });
-        Some(LogOp::Cut { reset, forgotten: 0 })
+        Some(LogOp::Truncate { reset, forgotten: 0 })
     }
 
-    pub(super) fn cut_done(&mut self, own: &mut Own, effects: &mut Vec<Effect>) {
-        if self.link == Link::Cutting {
+    pub(super) fn truncation_done(&mut self, own: &mut Own, effects: &mut Vec<Effect>) {
+        if self.phase == Phase::Truncating {
             self.subscribe(own, effects);
         }
     }
 
-    /// There was no room to cut the log. It is unchanged, and the leader will ask for the same again.
-    pub(super) fn cut_failed(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    /// There was no room to truncate the log. It is unchanged, and the leader will ask for the same again.
+    pub(super) fn truncation_failed(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.pause(NO_ROOM_PAUSE_MS, now, effects);
     }
 
     /// Appends batches from the leader if they continue the log.
     fn pushed(&mut self, push: Pushed, own: &mut Own, now: Now, effects: &mut Vec<Effect>) -> Option<LogOp> {
-        if self.link == Link::Copying(push.subscription)
+        if self.phase == Phase::Copying(push.subscription)
             && let Some(start) = earlier_start(&push, own)
         {
             own.log.request_saves(true, effects);
@@ -336,7 +337,7 @@ impl Following {
             effects.push(Effect::ResetForCopy { start, forgotten, keep_aside: false, overruled: None });
             return Some(LogOp::ResetForPush(Box::new(push)));
         }
-        if self.link != Link::Copying(push.subscription) || !self.continues(&push, own) {
+        if self.phase != Phase::Copying(push.subscription) || !self.continues(&push, own) {
             self.give_up(now, effects);
             return None;
         }

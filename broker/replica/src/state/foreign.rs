@@ -178,11 +178,13 @@ impl Leadership {
         effects: &mut Vec<Effect>,
     ) -> Option<LogOp> {
         match (op, result) {
-            (LogOp::ResetForForeign(foreign), &Input::Cut { start, end }) => {
-                own.cut(true, start, end);
+            (LogOp::ResetForForeign(foreign), &Input::Truncated { start, end }) => {
+                own.truncate(true, start, end);
                 return Some(self.append_foreign(foreign, own, effects));
             }
-            (LogOp::ResetForForeign(foreign), Input::CutFailed) => refuse(&foreign, ErrorCode::DiskFull, effects),
+            (LogOp::ResetForForeign(foreign), Input::TruncationFailed) => {
+                refuse(&foreign, ErrorCode::DiskFull, effects)
+            }
             (LogOp::AppendForeign(foreign), Input::Appended) => {
                 let was_reset = own.log.end < foreign.from;
                 own.appended(&foreign.batches, now.at);
@@ -212,7 +214,7 @@ impl Leadership {
 
     /// The answer to a follower whose last epoch is foreign, and begins later in this log than the follower's log ends. The other
     /// cluster has compacted the first batches of that epoch between the two copies. They were never committed here.
-    pub(super) fn cut_before_gap(&self, s: &FollowerLog, own: &Own) -> Option<ToFollower> {
+    pub(super) fn truncate_before_gap(&self, s: &FollowerLog, own: &Own) -> Option<ToFollower> {
         let theirs = s.last_epoch.filter(|last| *last < own.foreign.log.own_from)?;
         let ours = own.log.epochs.epoch_at(s.log_end.checked_sub(1)?).filter(|ours| *ours < theirs.0)?;
         let end = own.log.epochs.end_offset_for(ours, own.log.end).end;

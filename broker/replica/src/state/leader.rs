@@ -465,15 +465,15 @@ impl Leadership {
     }
 
     /// Compares the follower's log with this one. A follower keeps nothing when it is told to copy anew, so one that may
-    /// have overruled records is first told to cut those.
+    /// have overruled records is first told to truncate those.
     fn compare(&self, s: &FollowerLog, own: &Own) -> ToFollower {
         let answer = self.compare_epochs(s, own);
-        let cuts_first = s.last_epoch.is_some_and(|last| match answer {
+        let truncates_first = s.last_epoch.is_some_and(|last| match answer {
             ToFollower::Diverged { .. } => true,
             ToFollower::BeginAt { .. } => is_across_recovery(last, self.epoch()) || self.view.predates_unclean(last),
             _ => false,
         });
-        if !cuts_first && self.must_copy_anew(s, own) { self.copy_anew(own) } else { answer }
+        if !truncates_first && self.must_copy_anew(s, own) { self.copy_anew(own) } else { answer }
     }
 
     /// Where this log continues the follower's, if it does.
@@ -489,7 +489,7 @@ impl Leadership {
                 let high_watermark = self.known_high_watermark(own);
                 let started =
                     ToFollower::Started { leader_epoch, from: s.log_end, high_watermark, log_start: log.start };
-                self.cut_before_gap(s, own).unwrap_or(started)
+                self.truncate_before_gap(s, own).unwrap_or(started)
             }
             None => ToFollower::Diverged { leader_epoch, epoch: None, end: log.end },
             Some(EpochEnd { epoch: Some(epoch), end }) if end >= log.start => {

@@ -118,8 +118,8 @@ impl Replica {
             input,
             Input::Appended
                 | Input::AppendFailed { .. }
-                | Input::Cut { .. }
-                | Input::CutFailed
+                | Input::Truncated { .. }
+                | Input::TruncationFailed
                 | Input::StartAdvanced { .. }
         );
         if let Role::Leader(leadership) = &mut self.role {
@@ -310,22 +310,22 @@ impl Replica {
             (LogOp::AppendPushed(push), Input::AppendFailed { end }, Role::Follower(following)) => {
                 following.append_failed(&push, end, own, now, effects);
             }
-            (LogOp::Cut { reset, forgotten }, Input::Cut { start, end }, Role::Follower(following)) => {
-                own.cut(reset, start, end);
+            (LogOp::Truncate { reset, forgotten }, Input::Truncated { start, end }, Role::Follower(following)) => {
+                own.truncate(reset, start, end);
                 if reset {
                     own.log.forgotten = forgotten;
                 }
                 own.high_watermark.overrule(end);
                 own.high_watermark.advance(start);
                 effects.push(own.moved());
-                following.cut_done(own, effects);
+                following.truncation_done(own, effects);
             }
-            (LogOp::ResetForPush(push), Input::Cut { start, end }, Role::Follower(following)) => {
-                own.cut(true, start, end);
+            (LogOp::ResetForPush(push), Input::Truncated { start, end }, Role::Follower(following)) => {
+                own.truncate(true, start, end);
                 self.outstanding = following.reset_for_push(*push, own, now, effects);
             }
-            (LogOp::Cut { .. } | LogOp::ResetForPush(_), Input::CutFailed, Role::Follower(following)) => {
-                following.cut_failed(now, effects);
+            (LogOp::Truncate { .. } | LogOp::ResetForPush(_), Input::TruncationFailed, Role::Follower(following)) => {
+                following.truncation_failed(now, effects);
             }
             (LogOp::AdvanceStart { to, delete }, Input::StartAdvanced { start }, role) => {
                 own.log.start_advanced(start);
@@ -380,7 +380,7 @@ impl Replica {
         self.own.agreed_epoch()
     }
 
-    /// How often the log was cut. [`Input::Flushed`] names the generation in which the flush began.
+    /// How often the log was truncated. [`Input::Flushed`] names the generation in which the flush began.
     pub fn generation(&self) -> u64 {
         self.own.log.generation()
     }

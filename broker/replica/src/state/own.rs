@@ -146,12 +146,12 @@ impl Own {
     }
 
     /// The log was truncated or reset durably.
-    pub(super) fn cut(&mut self, reset: bool, start: u64, end: u64) {
-        self.log.cut(reset, start, end);
+    pub(super) fn truncate(&mut self, reset: bool, start: u64, end: u64) {
+        self.log.truncate(reset, start, end);
         if reset {
             self.producers = Producers::default();
         } else {
-            self.producers.cut(end);
+            self.producers.truncate(end);
         }
     }
 
@@ -215,7 +215,7 @@ pub(super) enum LogOp {
     AppendForeign(Box<ForeignBatches>),
     /// A reset of an empty log to the first offset of these batches, which are appended next.
     ResetForForeign(Box<ForeignBatches>),
-    Cut {
+    Truncate {
         reset: bool,
         /// The log's `forgotten` offset after a reset.
         forgotten: u64,

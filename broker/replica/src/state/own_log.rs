@@ -25,7 +25,7 @@ pub(super) struct OwnLog {
     pub(super) end: u64,
     durable_end: u64,
     pub(super) epochs: EpochTable,
-    /// How often the log was cut by this process.
+    /// How often the log was truncated by this process.
     generation: u64,
     pub(super) policy: SavedPolicy,
     directory: Directory,
@@ -108,7 +108,7 @@ impl OwnLog {
     }
 
     /// The log was truncated or reset durably.
-    pub(super) fn cut(&mut self, reset: bool, start: u64, end: u64) {
+    pub(super) fn truncate(&mut self, reset: bool, start: u64, end: u64) {
         if reset {
             self.epochs = EpochTable::new();
         } else {
@@ -123,7 +123,7 @@ impl OwnLog {
 
     /// The log was rewound, and is on disk as a whole.
     pub(super) fn rewound(&mut self, start: u64, end: u64, epochs: EpochTable) {
-        self.cut(true, start, end);
+        self.truncate(true, start, end);
         (self.epochs, self.durable_end) = (epochs, end);
     }
 
@@ -197,10 +197,10 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_from_before_a_cut_counts_for_nothing() {
+    fn a_flush_from_before_a_truncation_counts_for_nothing() {
         let mut log = log(10);
         let before = log.generation();
-        log.cut(false, 0, 4);
+        log.truncate(false, 0, 4);
         log.appended(&[BatchSpan { base: 4, end: 12, epoch: LeaderEpoch(2), sequence: None, transaction: None }]);
         assert!(!log.flushed(before, 10));
         assert_eq!(log.durable_end(), 0);
@@ -215,7 +215,7 @@ mod tests {
         log.request_flush(1_000, 0, &mut effects);
         log.request_flush(1_000, 0, &mut effects);
         assert_eq!(effects, vec![Effect::Flush { generation: 0, upto: 10 }]);
-        log.cut(false, 0, 5);
+        log.truncate(false, 0, 5);
         log.appended(&[BatchSpan { base: 5, end: 6, epoch: LeaderEpoch(2), sequence: None, transaction: None }]);
         log.request_flush(1_000, 0, &mut effects);
         assert_eq!(effects.last(), Some(&Effect::Flush { generation: 1, upto: 6 }));
@@ -242,7 +242,7 @@ mod tests {
         log.appended(&[BatchSpan { base: 10, end: 20, epoch: LeaderEpoch(3), sequence: None, transaction: None }]);
         log.start_advanced(20);
         assert_eq!(log.last_epoch(), Some(LeaderEpoch(3)));
-        log.cut(true, 40, 40);
+        log.truncate(true, 40, 40);
         assert_eq!((log.last_epoch(), log.start, log.end, log.durable_end()), (None, 40, 40, 40));
     }
 }

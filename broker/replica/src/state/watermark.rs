@@ -27,7 +27,7 @@ impl HighWatermark {
         moved
     }
 
-    /// Lowers it to `to`, the end of a log that was cut.
+    /// Lowers it to `to`, the end of a log that was truncated.
     pub(super) fn overrule(&mut self, to: u64) {
         self.0 = self.0.min(to);
     }

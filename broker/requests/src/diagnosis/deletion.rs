@@ -24,8 +24,8 @@ use crate::commands::config_resource;
 use crate::context::stopping;
 use crate::limits::DELETION_PREVIEW_MS;
 use crate::{Caller, Context};
-use engine::mailbox::message::Request;
-use engine::partition::expiring::Retention;
+use broker_engine::mailbox::message::Request;
+use broker_engine::partition::expiring::Retention;
 
 /// How a change makes a topic lose records that it would have kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -166,7 +166,7 @@ pub async fn preview(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::{at, image};
+    use broker_engine::testing::{at, image};
     use protocol::metadata::record::TopicDeleted;
     use protocol::rpc::pb::admin::v1::ConfigEntry;
 

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use crate::limits::INSPECTION_NAMED_MAX;
 use crate::scout::{Survey, lease_state};
-use replica::lease::Now;
+use broker_replica::lease::Now;
 
 /// Scans all partitions. `listener` is the name of the one that the caller uses.
 pub fn inspect(
@@ -124,9 +124,9 @@ fn count(number: usize) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::image;
+    use broker_engine::testing::image;
+    use broker_replica::lease::Lease;
     use protocol::rpc::pb::diagnosis::v1::PingResponse;
-    use replica::lease::Lease;
 
     /// Broker 1 leads t10/0, which broker 2 follows, and t10/2. Broker 2 leads t10/1.
     fn as_broker_1(at: u64, other: (Contact, Option<PingResponse>)) -> InspectResponse {

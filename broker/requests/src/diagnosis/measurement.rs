@@ -21,8 +21,8 @@ use crate::context::stopping;
 use crate::groups::client;
 use crate::limits::{MEASURE_GROUPS_WAIT_MS, MEASURED_ENTRIES_MAX};
 use crate::{Caller, Context};
-use coordinators::Coordinators;
-use engine::mailbox::message::Request;
+use broker_coordinators::Coordinators;
+use broker_engine::mailbox::message::Request;
 
 /// Measures the partitions that this broker leads, and the groups that it coordinates.
 pub async fn measure(context: &Context, groups: &Coordinators, caller: &Caller) -> Result<MeasureResponse, ApiError> {

@@ -11,10 +11,10 @@ use std::sync::{Arc, Weak};
 
 use super::FetchPartition;
 use crate::limits::QUIET_PARTITIONS_MS;
-use engine::mailbox::answer::{Batches, PartitionAnswer, ReplicaState};
-use engine::mailbox::watch::Watch;
-use replica::lease::{Guard, Lease, Now};
-use replica::read::FetchQuery;
+use broker_engine::mailbox::answer::{Batches, PartitionAnswer, ReplicaState};
+use broker_engine::mailbox::watch::Watch;
+use broker_replica::lease::{Guard, Lease, Now};
+use broker_replica::read::FetchQuery;
 
 /// What a reader remembers from one read to the next.
 #[derive(Debug)]
@@ -76,7 +76,7 @@ impl QuietPartitions {
 mod tests {
     use super::*;
     use crate::testing::STATE;
-    use engine::testing::{at, image};
+    use broker_engine::testing::{at, image};
 
     const NOW: Now = Now { at: 1, lease: Lease { valid_until: 1 << 20, grace_until: 1 << 21 } };
 

@@ -13,8 +13,8 @@ use uuid::Uuid;
 use crate::Caller;
 use crate::audit::Change;
 use crate::groups::{client, refusal};
-use coordinators::Coordinators;
-use coordinators::link_gates::expect_group_open;
+use broker_coordinators::Coordinators;
+use broker_coordinators::link_gates::expect_group_open;
 
 const REFUSED: KafkaError = KafkaError::TopicAuthorizationFailed;
 
@@ -221,7 +221,7 @@ fn described(
 mod tests {
     use super::*;
     use crate::transaction_coordinators::check_id;
-    use engine::testing::led_by;
+    use broker_engine::testing::led_by;
     use protocol::ids::BrokerId;
     use std::sync::Arc;
 

@@ -28,7 +28,7 @@ use transport::{clock, machine};
 use crate::audit::Audit;
 use crate::caller::ANONYMOUS;
 use crate::limits::{LOGIN_CHECK_MS, LOGIN_REFUSALS_LOGGED_MAX, LOGIN_REFUSALS_PERIOD_MS, LOGINS_REMEMBERED_MAX};
-use engine::metadata::images::Images;
+use broker_engine::metadata::images::Images;
 use keys::Issuer;
 use known::LoginHistory;
 

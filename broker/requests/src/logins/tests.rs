@@ -8,7 +8,7 @@ use access::{Credentials, Secret};
 use arc_swap::ArcSwapOption;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use engine::testing::brokers;
+use broker_engine::testing::brokers;
 use futures_util::future::join_all;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::json;

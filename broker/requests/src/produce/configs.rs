@@ -42,7 +42,7 @@ fn recall<T>(image: &Arc<MetadataImage>, read: impl FnOnce(&mut Remembered) -> T
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::testing::{at, image};
+    use broker_engine::testing::{at, image};
     use protocol::metadata::record::ConfigResource;
 
     #[test]

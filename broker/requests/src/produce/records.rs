@@ -14,8 +14,8 @@ use transport::machine;
 use crate::context::stopping;
 use crate::limits;
 use crate::produce::{RECORDS, refusal, repacking_limits};
-use engine::mailbox::message::Refusal;
-use engine::time::clocks::WallTime;
+use broker_engine::mailbox::message::Refusal;
+use broker_engine::time::clocks::WallTime;
 
 /// Validates the records of a batch whose header and checksum are already checked, and corrects the batch if needed.
 /// Slow work runs on another thread, limited by the permits of `elsewhere`. No other reference to `batch` remains.
@@ -137,7 +137,7 @@ mod tests {
     }
 
     /// The same bytes under a checksum that covers them.
-    fn sealed(mut batch: Vec<u8>) -> Vec<u8> {
+    fn with_checksum(mut batch: Vec<u8>) -> Vec<u8> {
         let crc = crc32c::crc32c(&batch[Header::CRC_FROM..]);
         batch[17..21].copy_from_slice(&crc.to_be_bytes());
         batch
@@ -171,7 +171,7 @@ mod tests {
     async fn a_producer_cannot_say_that_its_records_have_the_time_of_their_append() {
         let mut batch = claiming(Compression::None, &[NOW], NOW);
         batch[Header::CRC_FROM + 1] |= 0x08;
-        let header = checked(sealed(batch), &config()).await.expect("its record is in time");
+        let header = checked(with_checksum(batch), &config()).await.expect("its record is in time");
         assert!(!header.attributes.is_log_append_time());
     }
 
@@ -206,7 +206,8 @@ mod tests {
         let mut broken = claiming(Compression::None, &[NOW], NOW);
         // The first record's length.
         broken[Header::LEN] ^= 2;
-        let Refusal { error, .. } = checked(sealed(broken), &config()).await.expect_err("no consumer could read it");
+        let Refusal { error, .. } =
+            checked(with_checksum(broken), &config()).await.expect_err("no consumer could read it");
         assert_eq!((error.code, &*error.field, &*error.value), (ErrorCode::CorruptMessage, RECORDS, "record 0"));
     }
 
@@ -215,7 +216,7 @@ mod tests {
         let mut plain = claiming(Compression::None, &[NOW], NOW);
         // The record's offset delta.
         plain[Header::LEN + 3] = 10;
-        let plain = sealed(plain);
+        let plain = with_checksum(plain);
         assert!(checked(plain.clone(), &config()).await.is_err());
         let compressed = batch::recompress(&plain.into(), Compression::Snappy, &Limits::default());
         let (mut batch, mut info) = compressed.expect("it fits");
@@ -256,7 +257,7 @@ mod tests {
             checked(batch.clone(), &config()).await.expect("it is sound");
             let end = batch.len() - 1;
             batch[Header::LEN + 8..end].fill(0xff);
-            let refused = checked(sealed(batch), &config()).await.expect_err("it does not decompress");
+            let refused = checked(with_checksum(batch), &config()).await.expect_err("it does not decompress");
             assert_eq!(refused.error.value, "zstd data", "{} bytes", value.len());
         }
     }

@@ -20,12 +20,12 @@ use crate::limits::{SCHEMA_SKIP_MS, SCHEMA_SKIP_RETRY_MS};
 use crate::produce::{self, Acks, Produce, ProduceReply};
 use crate::schema_scan::{self, Scan, Term};
 use crate::{Caller, Context};
-use coordinators::limits::READ_BYTES;
-use engine::mailbox::message::{ListOffset, Request};
-use engine::mailbox::room::Exceeding;
-use engine::partition::OffsetQuestion;
-use replica::foreign::write_refusal;
-use replica::read::FetchQuery;
+use broker_coordinators::limits::READ_BYTES;
+use broker_engine::mailbox::message::{ListOffset, Request};
+use broker_engine::mailbox::room::Exceeding;
+use broker_engine::partition::OffsetQuestion;
+use broker_replica::foreign::write_refusal;
+use broker_replica::read::FetchQuery;
 
 /// Skips ids as soon as this broker can, because a registry chooses an id before it writes.
 pub async fn watch(me: BrokerId, context: Context, stop: CancellationToken) {

@@ -70,7 +70,7 @@ impl Admin {
     /// A handle; must be made inside a tokio runtime. `request.timeout.ms` bounds each call as a whole.
     pub fn new(config: ClientConfig) -> Self {
         let timeout_ms = config.request_timeout_ms;
-        Self { cluster: Cluster::pinned(config), timeout_ms }
+        Self { cluster: Cluster::stationary(config), timeout_ms }
     }
 
     /// The same handle with another deadline for each call.

@@ -8,9 +8,9 @@
 //! With a `transactional.id`, records are sent in transactions: see [`Producer::transaction`].
 
 pub mod accumulator;
+mod connection;
 mod delivery;
 mod identity;
-mod link;
 pub mod partitioner;
 pub mod schedule;
 mod sender;

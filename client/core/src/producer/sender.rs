@@ -1,11 +1,11 @@
-//! The producer's background task: it takes ready batches from the accumulator, hands each to the link to its leader, and handles
+//! The producer's background task: it takes ready batches from the accumulator, hands each to the connection to its leader, and handles
 //! the outcome of each attempt. It never waits for a broker, so a slow broker delays only its own partitions. This file also has
 //! the state that the task shares with the producer.
 
 use super::accumulator::{Accumulator, Batch, Key};
+use super::connection::{Connection, Ended, Outgoing};
 use super::delivery::Ticket;
 use super::identity::identify;
-use super::link::{Ended, Link, Outgoing};
 use super::partitioner::{Failing, Sticky};
 use super::verdict::{AttemptEnd, Verdict, judge, size_limit};
 use crate::cluster::Cluster;
@@ -126,7 +126,7 @@ impl Topics {
     }
 }
 
-/// What the sender keeps of a batch while a link has it: enough to report its outcome if the producer is closed.
+/// What the sender keeps of a batch while a connection has it: enough to report its outcome if the producer is closed.
 struct Unanswered {
     ticket: Ticket,
     key: Key,
@@ -136,7 +136,7 @@ struct Unanswered {
 
 pub(super) struct Sender {
     shared: Arc<ProducerInner>,
-    links: BTreeMap<(u32, Endpoint), mpsc::UnboundedSender<Outgoing>>,
+    connections: BTreeMap<(u32, Endpoint), mpsc::UnboundedSender<Outgoing>>,
     ended: mpsc::UnboundedSender<Ended>,
     /// By id of the batch.
     unanswered: BTreeMap<u64, Unanswered>,
@@ -152,8 +152,8 @@ impl Sender {
         let mut changes = shared.cluster.changes();
         let dice = Dice::new(random());
         let routing = shared.cluster.routing();
-        let (links, unanswered) = (BTreeMap::new(), BTreeMap::new());
-        let mut sender = Self { shared, links, ended, unanswered, routing, dice };
+        let (connections, unanswered) = (BTreeMap::new(), BTreeMap::new());
+        let mut sender = Self { shared, connections, ended, unanswered, routing, dice };
         let clock = sender.shared.cluster.clock();
         loop {
             let now = clock.now();
@@ -262,9 +262,9 @@ impl Sender {
     }
 
     fn hand_over(&mut self, to: (u32, Endpoint), out: Outgoing) {
-        let link = self.links.entry(to).or_insert_with_key(|(broker, address)| {
+        let connection = self.connections.entry(to).or_insert_with_key(|(broker, address)| {
             let (sender, inbox) = mpsc::unbounded_channel();
-            let link = Link {
+            let connection = Connection {
                 broker: *broker,
                 address: address.clone(),
                 cluster: self.shared.cluster.clone(),
@@ -272,11 +272,11 @@ impl Sender {
                 transactional_id: self.shared.config.transactional_id.clone(),
                 ended: self.ended.clone(),
             };
-            tokio::spawn(link.run(inbox));
+            tokio::spawn(connection.run(inbox));
             sender
         });
-        if let Err(mpsc::error::SendError(out)) = link.send(out) {
-            // A link outlives this sender unless it panicked. The batch was not sent.
+        if let Err(mpsc::error::SendError(out)) = connection.send(out) {
+            // A connection outlives this sender unless it panicked. The batch was not sent.
             let end = AttemptEnd::Lost { sent: false, cause: "the link has stopped".to_owned() };
             self.conclude(Ended { batch: out.batch, topic: out.topic, broker: 0, end });
         }

@@ -90,7 +90,7 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
 
 /// Whether the last member of a partition has no records, although other replicas have had unsynced ones.
 ///
-/// An empty log is the only kind that passes the proof after a power cut, and it does so on a snapshot from before the first write, too.
+/// An empty log is the only kind that passes the proof after a power failure, and it does so on a snapshot from before the first write, too.
 /// The others may have lost records, so the election is an unclean one. It needs no operator: any log has all that this member has.
 pub(crate) fn is_contradicted(image: &MetadataImage, sessions: &Sessions, at: TopicPartition) -> bool {
     let Some((topic, old)) = live(image, at) else { return false };
@@ -104,7 +104,7 @@ pub(crate) fn is_contradicted(image: &MetadataImage, sessions: &Sessions, at: To
     let others = || old.electable().filter(|b| *b != member);
     let is_back = |b: BrokerId| log_end(b).is_some() && image.brokers.get(b).is_some_and(|b| has_own_disk(image, b));
     if image.topic_config(at.topic).flush_policy == FlushPolicy::Sync {
-        // The policy may have been changed just before the power cut, or after it.
+        // The policy may have been changed just before the power failure, or after it.
         let is_intact = |b: BrokerId| reported(sessions, at, old, b).is_some_and(|end| !end.damaged);
         return others().all(is_back) && others().any(|b| is_intact(b) && sessions.unconfirmed.has_failed_proof(b, at));
     }

@@ -24,7 +24,7 @@ pub(crate) fn has_own_disk(image: &MetadataImage, broker: &Broker) -> bool {
     broker.proof_admissible && !is_marked(image, broker.id)
 }
 
-/// Whether the broker may lack records of a partition that is offline, or that a power cut would take offline.
+/// Whether the broker may lack records of a partition that is offline, or that a power failure would take offline.
 fn has_to_catch_up(image: &MetadataImage, broker: BrokerId) -> bool {
     let is_synced =
         |at: TopicPartition| image.shown_config(ConfigResource::Topic(at.topic), "flush.policy") == Some("sync");

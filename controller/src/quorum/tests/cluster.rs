@@ -1,7 +1,7 @@
 //! A cluster of quorum members on simulated disks, over a network in memory. Each link can be cut in one direction. A message into a cut
 //! link is lost, and the sender only notices at its deadline.
 
-use super::super::transport::{Call, Lane, LinkError, Peer, Replies, Reply, Transport};
+use super::super::transport::{Call, ConnectionError, Lane, Peer, Replies, Reply, Transport};
 use super::super::types::{VoterNode, VoterSpec};
 use super::super::{Halt, Lead, Quorum, QuorumConfig, Verdict, VoterId};
 use crate::feed::Feed;
@@ -80,9 +80,9 @@ struct Links {
 }
 
 /// Loses a message: nothing happens until the sender's deadline.
-async fn hold_fault<T>(deadline: Duration) -> Result<T, LinkError> {
+async fn hold_fault<T>(deadline: Duration) -> Result<T, ConnectionError> {
     tokio::time::sleep(deadline).await;
-    Err(LinkError::Timeout(deadline))
+    Err(ConnectionError::Timeout(deadline))
 }
 
 impl Transport for Links {
@@ -100,7 +100,7 @@ impl Transport for Links {
             }
             let Some(target) = net.reach(me, to.voter) else { return hold_fault(deadline).await };
             if !matches!(call, Call::Describe | Call::Join) {
-                target.check_sender(me).map_err(|e| LinkError::Refused(e.to_string()))?;
+                target.check_sender(me).map_err(|e| ConnectionError::Refused(e.to_string()))?;
             }
             let answering = async {
                 if call == Call::Join {
@@ -111,7 +111,7 @@ impl Transport for Links {
             };
             let answer = tokio::time::timeout(deadline, answering).await;
             match answer {
-                Ok(answer) if net.open(to.voter, me) => answer.map_err(|e| LinkError::Refused(e.to_string())),
+                Ok(answer) if net.open(to.voter, me) => answer.map_err(|e| ConnectionError::Refused(e.to_string())),
                 _ => hold_fault(deadline).await,
             }
         })
@@ -126,7 +126,7 @@ impl Transport for Links {
             let there = Arc::clone(&net);
             let requests = requests.take_while(move |_| std::future::ready(there.carries(me, to.voter, to.lane)));
             let answers = target.serve_appends(requests.chain(futures_util::stream::pending()).boxed());
-            let answers = answers.map(|a| a.map_err(|e| LinkError::Refused(e.to_string())));
+            let answers = answers.map(|a| a.map_err(|e| ConnectionError::Refused(e.to_string())));
             let late = Arc::clone(&net);
             let answers = answers.then(move |answer| {
                 let net = Arc::clone(&late);
@@ -144,7 +144,7 @@ impl Transport for Links {
         let (net, me) = (Arc::clone(&self.net), self.me);
         Box::pin(async move {
             let Some(target) = net.reach(me, to.voter) else { return hold_fault(deadline).await };
-            target.serve_snapshot(&head, data).await.map_err(|e| LinkError::Refused(e.to_string()))
+            target.serve_snapshot(&head, data).await.map_err(|e| ConnectionError::Refused(e.to_string()))
         })
     }
 }
@@ -201,7 +201,7 @@ impl Cluster {
 
     /// Starts a member again on an empty disk, formatted as the first one was.
     pub(super) async fn wipe(&mut self, id: u32) {
-        self.cut_power(id).await;
+        self.fail_power(id).await;
         self.disks.remove(&id);
         self.boot(id).await;
     }
@@ -251,7 +251,7 @@ impl Cluster {
     }
 
     /// Cuts the power: the process ends, and unsynced bytes are lost.
-    pub(super) async fn cut_power(&mut self, id: u32) {
+    pub(super) async fn fail_power(&mut self, id: u32) {
         let quorum = self.node(id);
         self.net.nodes.lock().retain(|voter, _| voter.id != id);
         self.disks[&id].crash(&mut || false);

@@ -64,7 +64,7 @@ async fn no_message_of_a_peer_stops_a_member_or_stays_in_its_log() {
     assert!(cluster.halts.lock().is_empty(), "{:?}", cluster.halts.lock());
     cluster.set(&ALL, 2000).await;
     cluster.converged(&ALL).await;
-    cluster.cut_power(follower).await;
+    cluster.fail_power(follower).await;
     cluster.boot(follower).await;
     cluster.converged(&ALL).await;
 }

@@ -1,4 +1,4 @@
-//! Tests of the quorum: its storage under power cuts and damage, and clusters over a network in memory.
+//! Tests of the quorum: its storage under power failures and damage, and clusters over a network in memory.
 
 mod cluster;
 mod deciding;

@@ -1,4 +1,4 @@
-//! Vote, log and snapshots: openraft's own test suite, power cuts at every storage call, and damage to every byte.
+//! Vote, log and snapshots: openraft's own test suite, power failures at every storage call, and damage to every byte.
 
 use super::super::disk::Disk;
 use super::super::halt::Halt;
@@ -76,7 +76,7 @@ async fn passes_the_suite_of_the_consensus_library() {
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_is_there_after_a_power_cut() {
+async fn what_was_acknowledged_is_there_after_a_power_failure() {
     let disk = MemStorage::new();
     let mut store = start(&disk);
     store.save_vote(&vote(3)).await.expect("saved");
@@ -164,35 +164,35 @@ async fn a_log_that_was_truncated_to_nothing_is_not_damaged() {
 /// Repeats the same steps and cuts the power at each storage call in turn. What was acknowledged before is there after a restart, which
 /// never fails.
 #[tokio::test]
-async fn a_power_cut_at_any_call_loses_nothing_acknowledged() {
-    let mut cut_at = 0;
+async fn a_power_failure_at_any_call_loses_nothing_acknowledged() {
+    let mut fails_at = 0;
     loop {
         let disk = MemStorage::new();
         disk.set_hook(Some(Box::new(move |call| {
-            (call.number >= cut_at).then(|| Fault::Fail(std::io::Error::other("power is gone")))
+            (call.number >= fails_at).then(|| Fault::Fail(std::io::Error::other("power is gone")))
         })));
         let acknowledged = run(&disk).await;
         let finished = acknowledged.last_step == STEPS;
-        let mut odd = cut_at;
+        let mut odd = fails_at;
         disk.crash(&mut || {
             odd = odd.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             odd >> 63 == 1
         });
         let mut store = start(&disk);
         let voted = store.read_vote().await.expect("a vote or none").map_or(0, |v| v.leader_id.term);
-        assert!(voted >= acknowledged.vote, "cut at call {cut_at}: vote {voted} after {}", acknowledged.vote);
+        assert!(voted >= acknowledged.vote, "cut at call {fails_at}: vote {voted} after {}", acknowledged.vote);
         let entries = store.try_get_log_entries(..).await.expect("readable");
         for expected in &acknowledged.entries {
             let purged = store.get_log_state().await.expect("readable").last_purged_log_id;
             if purged.is_some_and(|p| p.index >= expected.index()) {
                 continue;
             }
-            assert!(entries.contains(expected), "cut at call {cut_at}: {expected} is gone");
+            assert!(entries.contains(expected), "cut at call {fails_at}: {expected} is gone");
         }
         if finished {
             return;
         }
-        cut_at += 1;
+        fails_at += 1;
     }
 }
 
@@ -345,35 +345,35 @@ fn every_flipped_byte_of_a_snapshot_is_detected() {
 }
 
 #[test]
-fn a_power_cut_while_a_snapshot_is_written_leaves_the_old_or_the_new_one() {
-    let mut cut_at = 0;
+fn a_power_failure_while_a_snapshot_is_written_leaves_the_old_or_the_new_one() {
+    let mut fails_at = 0;
     loop {
         let disk = MemStorage::new();
         let store = open_snapshots(&disk).expect("empty");
         store.store(snapshot(5)).expect("stored");
-        let from = disk.calls() + cut_at;
+        let from = disk.calls() + fails_at;
         disk.set_hook(Some(Box::new(move |call| {
             (call.number >= from).then(|| Fault::Fail(std::io::Error::other("power is gone")))
         })));
         let stored = store.store(snapshot(9)).is_ok();
-        let mut odd = cut_at;
+        let mut odd = fails_at;
         disk.crash(&mut || {
             odd = odd.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             odd >> 63 == 1
         });
         let found = open_snapshots(&disk).expect("one of the two").last_log_id().expect("a snapshot");
-        assert!(found == id(1, 9) || (found == id(1, 5) && !stored), "cut at call {cut_at}: {found}");
+        assert!(found == id(1, 9) || (found == id(1, 5) && !stored), "cut at call {fails_at}: {found}");
         if stored {
             return;
         }
-        cut_at += 1;
+        fails_at += 1;
     }
 }
 
 /// If the writer dies between the rename and the sync of the directory, the next start finds the snapshot and may purge entries
-/// for it. So the snapshot must survive a power cut.
+/// for it. So the snapshot must survive a power failure.
 #[test]
-fn a_snapshot_that_a_start_has_found_survives_a_power_cut() {
+fn a_snapshot_that_a_start_has_found_survives_a_power_failure() {
     let disk = MemStorage::new();
     let store = open_snapshots(&disk).expect("empty");
     store.store(snapshot(5)).expect("stored");

@@ -110,14 +110,14 @@ async fn a_member_that_was_cut_off_does_not_disturb_the_leader_when_it_returns()
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_survives_a_power_cut_of_everybody() {
+async fn what_was_acknowledged_survives_a_power_failure_of_everybody() {
     let mut cluster = Cluster::start(3).await;
     for value in 1000..1010 {
         cluster.set(&ALL, value).await;
     }
     let (_, term) = cluster.leader().await;
     for id in ALL {
-        cluster.cut_power(id).await;
+        cluster.fail_power(id).await;
     }
     for id in ALL {
         cluster.boot(id).await;
@@ -134,7 +134,7 @@ async fn what_was_acknowledged_survives_a_power_cut_of_everybody() {
 async fn a_member_that_lags_behind_the_log_gets_a_snapshot() {
     let mut cluster = Cluster::start(3).await;
     for id in ALL {
-        cluster.cut_power(id).await;
+        cluster.fail_power(id).await;
     }
     cluster.snapshot_every = 10;
     for id in ALL {
@@ -159,7 +159,7 @@ async fn a_member_that_lags_behind_the_log_gets_a_snapshot() {
     assert_eq!(retention(&image), Some(2059));
     assert!(cluster.node(lagging).status().snapshot.is_some_and(|s| s > missing), "came without a snapshot");
     // It can also start from that snapshot.
-    cluster.cut_power(lagging).await;
+    cluster.fail_power(lagging).await;
     cluster.boot(lagging).await;
     assert_eq!(cluster.converged(&ALL).await, image);
 }
@@ -170,7 +170,7 @@ async fn a_member_that_has_just_started_grants_no_votes() {
     cluster.set(&ALL, 1000).await;
     let (leader, _) = cluster.leader().await;
     let follower = others(leader)[0];
-    cluster.cut_power(follower).await;
+    cluster.fail_power(follower).await;
     cluster.boot(follower).await;
     for call in [Call::Vote, Call::PreVote, Call::TransferLeader] {
         let refused = cluster.node(follower).serve(call, Bytes::new()).await;
@@ -260,7 +260,7 @@ async fn a_wiped_disk_is_another_voter() {
     cluster.set(&ALL, 1000).await;
     let (leader, _) = cluster.leader().await;
     let wiped = others(leader)[0];
-    cluster.cut_power(wiped).await;
+    cluster.fail_power(wiped).await;
     cluster.disks.remove(&wiped);
     let new = VoterId { id: wiped, directory: uuid::Uuid::from_u128(0xabc) };
     cluster.boot_as(wiped, new).await;

@@ -29,7 +29,7 @@ async fn a_voter_that_lost_its_disk_does_not_help_an_outdated_one_to_lead() {
     cluster.set(&[leader, wiped], 2000).await;
     cluster.wipe(wiped).await;
     // The only member with the last value is down for a while.
-    cluster.cut_power(leader).await;
+    cluster.fail_power(leader).await;
     cluster.heal();
     cluster.node(wiped).wiped().await;
     cluster.until("it would grant votes", wiped, |quorum| !quorum.just_started()).await;
@@ -57,7 +57,7 @@ async fn a_new_disk_replaces_the_old_one_by_itself() {
     for number in [0xabc, 0xdef] {
         // The second time, the first voters name the disk before the last one.
         let new = with_new_disk(wiped, number);
-        cluster.cut_power(wiped).await;
+        cluster.fail_power(wiped).await;
         cluster.disks.remove(&wiped);
         cluster.boot_as(wiped, new).await;
         cluster.until("it votes", wiped, |quorum| quorum.state.stage() == Stage::Voting).await;
@@ -85,7 +85,7 @@ async fn two_new_disks_of_three_are_not_let_in() {
     }
     cluster.rejoin = true;
     for wiped in others(last) {
-        cluster.cut_power(wiped).await;
+        cluster.fail_power(wiped).await;
         cluster.boot_as(wiped, with_new_disk(wiped, u128::from(wiped) + 0xabc)).await;
     }
     several_election_timeouts(&cluster, others(last)[1]).await;
@@ -125,7 +125,7 @@ async fn a_cluster_begins_once_all_of_its_voters_run() {
     let mut cluster = Cluster::start(3).await;
     // Begin again with empty disks, without the third member.
     for id in ALL {
-        cluster.cut_power(id).await;
+        cluster.fail_power(id).await;
         cluster.disks.remove(&id);
     }
     cluster.boot(1).await;
@@ -138,7 +138,7 @@ async fn a_cluster_begins_once_all_of_its_voters_run() {
     let (leader, _) = cluster.leader().await;
     cluster.set(&ALL, 1000).await;
     // The stage survives a restart.
-    cluster.cut_power(leader).await;
+    cluster.fail_power(leader).await;
     cluster.boot(leader).await;
     assert_eq!(cluster.node(leader).state.stage(), Stage::Voting);
     eventually("a leader again", async || Some(cluster.leader().await)).await;

@@ -1,4 +1,4 @@
-//! The files of a change of incarnation: their format, and power cuts while they are written.
+//! The files of a change of incarnation: their format, and power failures while they are written.
 
 use super::*;
 use crate::format::{format_controller, read_first_voters};
@@ -51,7 +51,7 @@ fn older_programs_refuse_the_directory_for_as_long_as_its_controller_must_not_vo
 }
 
 #[test]
-fn a_power_cut_during_a_switch_leaves_the_sealed_old_incarnation_or_the_whole_new_one() {
+fn a_power_failure_during_a_switch_leaves_the_sealed_old_incarnation_or_the_whole_new_one() {
     let sealed = Standing { seal: Some(SealRequest::default()), ..Standing::default() };
     let lineage = Lineage { incarnation: 7, ..Lineage::default() };
     for (calls, keeps) in (0..).flat_map(|calls| [(calls, false), (calls, true)]) {
@@ -62,9 +62,9 @@ fn a_power_cut_during_a_switch_leaves_the_sealed_old_incarnation_or_the_whole_ne
         files.store_standing(&start(&files).expect("it starts"), &sealed).expect("a sound disk");
         files.file(RAFT_BEGAN).store(b"began").expect("a sound disk");
 
-        let cut_at = disk.calls() + calls;
+        let fails_at = disk.calls() + calls;
         disk.set_hook(Some(Box::new(move |call| {
-            (call.number >= cut_at).then(|| Fault::Fail(std::io::Error::other("power is gone")))
+            (call.number >= fails_at).then(|| Fault::Fail(std::io::Error::other("power is gone")))
         })));
         let is_confirmed = files.prepare_founder(&voters(NEW)[0], &MetadataImage::default(), &lineage).is_ok();
         let is_finished = is_confirmed && start(&files).is_some();

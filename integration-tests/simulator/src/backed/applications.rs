@@ -12,12 +12,12 @@ use crate::told::TransactionName;
 use crate::wire::{Answer, Ask, Asks, Heard, InTransaction, Question, ToBroker};
 use crate::workers::worker::{News, Piece, Says, Worker};
 use archive::Host;
+use broker_replica::input::Acks;
+use broker_replica::read::FetchQuery;
 use kafka::messages::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::error::ErrorCode;
 use protocol::ids::{Millis, TopicPartition};
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-use replica::input::Acks;
-use replica::read::FetchQuery;
 use std::collections::{BTreeMap, VecDeque};
 
 /// How long an application waits for an answer, and how much of that a leader may take.

@@ -12,8 +12,9 @@ use crate::wire::{Answer, CoordinatorAnswer, Heard, Origin, ToBroker, Transactio
 use crate::world::uuid;
 use archive::{Archive, Host, Keys};
 use backup::{Leader, Throttle, Tuning};
-use coordinators::cut_step::{CutStep, Work};
-use coordinators::imports;
+use broker_coordinators::cut_step::{CutStep, Work};
+use broker_coordinators::imports;
+use broker_requests::backup_partitions::Which;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either, join_all, select};
 use kafka::error::KafkaError;
@@ -31,7 +32,6 @@ use protocol::rpc::pb::links::v1::{
     CoordinatorRequest, CoordinatorResponse, DescribeLinksRequest, DescribeLinksResponse,
 };
 use protocol::rpc::pb::links::v1::{coordinator_request, coordinator_response::Response::Describe};
-use requests::backup_partitions::Which;
 use restore::{Append, Notes, Shape, Source};
 use std::sync::Arc;
 use tokio::sync::oneshot;

@@ -7,9 +7,9 @@ use super::law::{Law, holds};
 use crate::node::Node;
 use crate::process::Process;
 use crate::told::Who;
+use broker_replica::RoleName;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
-use replica::RoleName;
 use std::collections::BTreeMap;
 
 type Nodes = BTreeMap<BrokerId, Node>;

@@ -15,11 +15,11 @@ use super::values::Values;
 use crate::node::Node;
 use crate::process::Process;
 use crate::told::Who;
-use engine::partition::Partition;
+use broker_engine::partition::Partition;
+use broker_replica::RoleName;
 use protocol::ids::{BrokerId, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::image::MetadataImage;
-use replica::RoleName;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 

@@ -12,10 +12,10 @@ use crate::process::partition_of_name;
 use crate::told::TransactionName;
 use crate::wire::{Answer, Ask, Asks, Heard, Question, ToBroker};
 use crate::workers::worker::{News, Piece, Says, Step, Worker};
+use broker_replica::read::FetchQuery;
 use protocol::error::ErrorCode;
 use protocol::ids::{Millis, TopicPartition};
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-use replica::read::FetchQuery;
 use std::collections::VecDeque;
 use transactions::Partition;
 

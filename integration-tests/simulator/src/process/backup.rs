@@ -5,16 +5,16 @@ use super::links::own_client;
 use super::serve::Asker;
 use crate::outbox::Outbox;
 use crate::wire::{Answer, Asks, Caller};
-use engine::limits::FOREIGN_APPEND_MS;
-use engine::partition::extract::ExtractRoom;
-use engine::partition::foreign::ForeignAppend;
-use engine::shard::core::ShardCore;
+use broker_engine::limits::FOREIGN_APPEND_MS;
+use broker_engine::partition::extract::ExtractRoom;
+use broker_engine::partition::foreign::ForeignAppend;
+use broker_engine::shard::core::ShardCore;
+use broker_requests::backup_partitions::{Which, positions};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::extract::{Extract, ExtractRequest};
 use protocol::ids::{HistoryId, Millis, TopicPartition};
 use protocol::rpc::pb::archivist::v1::Keep;
 use protocol::rpc::pb::cuts::v1::TopicEnds;
-use requests::backup_partitions::{Which, positions};
 
 /// What takes a turn of the process. It is answered like an application's call.
 #[derive(Debug)]

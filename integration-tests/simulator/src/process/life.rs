@@ -6,15 +6,15 @@ use crate::laws::{Law, Laws};
 use crate::sometimes::Sometimes;
 use crate::told::Told;
 use crate::wire::Wish;
-use engine::limits::HOUSEKEEPING_MS;
-use engine::metadata::feed::{Change, FeedFault, FeedReader};
+use broker_engine::limits::HOUSEKEEPING_MS;
+use broker_engine::metadata::feed::{Change, FeedFault, FeedReader};
+use broker_membership::lifecycle::state::{Effect, ImageSummary, Input as LifeInput};
+use broker_replica::{Lease, Now};
 use log::registry::Event;
-use membership::lifecycle::state::{Effect, ImageSummary, Input as LifeInput};
 use protocol::ids::{BrokerEpoch, Millis, TopicPartition};
 use protocol::metadata::brokers::BrokerView;
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::pb::metadata::v1::{FeedItem, feed_item::Item};
-use replica::{Lease, Now};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -56,7 +56,7 @@ impl Process {
     }
 
     fn store_epoch(&mut self, epoch: BrokerEpoch, now: Millis) {
-        match engine::disk::recovery::store_epoch(&self.data, epoch, self.claimed) {
+        match broker_engine::disk::recovery::store_epoch(&self.data, epoch, self.claimed) {
             Ok(()) => {
                 self.live(LifeInput::EpochStored, now);
                 self.core.register(epoch, self.now(now));

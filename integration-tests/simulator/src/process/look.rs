@@ -3,10 +3,10 @@
 use super::Process;
 use super::serve::value_of;
 use crate::laws::Contents;
-use engine::partition::{Partition, log_config};
+use broker_engine::partition::{Partition, log_config};
+use broker_membership::lifecycle::state::Phase;
 use log::storage::memory::MemStorage;
 use log::{Journal, JournalConfig, Log};
-use membership::lifecycle::state::Phase;
 use protocol::batch::{Header, Limits, batches, records};
 use protocol::ids::{Millis, TopicPartition};
 use std::path::PathBuf;
@@ -42,7 +42,7 @@ impl Process {
 
     /// Whether the registry had the partition as set aside before this start.
     pub(crate) fn was_set_aside(&self, at: TopicPartition) -> bool {
-        self.set_aside.contains(&engine::disk::registry_writer::key(at))
+        self.set_aside.contains(&broker_engine::disk::registry_writer::key(at))
     }
 
     /// It has asked to leave.
@@ -58,7 +58,7 @@ impl Process {
 
     /// Whether its lease still runs, on its own clock.
     pub(crate) fn lease_runs(&self, now: Millis) -> bool {
-        self.now(now).permits(replica::lease::Guard::Lease)
+        self.now(now).permits(broker_replica::lease::Guard::Lease)
     }
 
     /// The log of a partition, if it runs or was recovered.

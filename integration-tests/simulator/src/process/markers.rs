@@ -9,9 +9,11 @@ use super::serve::{Asker, Batch};
 use crate::laws::Laws;
 use crate::told::Told;
 use crate::wire::{Asks, Caller, CoordinatorAnswer, MarkersAnswer, MarkersCall};
+use broker_coordinators::markers::{Call, Markers};
+use broker_engine::partition::markers::batch_of;
+use broker_replica::input::Acks;
+use broker_replica::transactions::{Marker, TransactionBatch};
 use bytes::Bytes;
-use coordinators::markers::{Call, Markers};
-use engine::partition::markers::batch_of;
 use kafka::error::KafkaError;
 use kafka::messages::*;
 use kafka::records::{write_key, write_value};
@@ -19,8 +21,6 @@ use protocol::batch::{BatchBuilder, Compression};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::names::OFFSETS_TOPIC;
-use replica::input::Acks;
-use replica::transactions::{Marker, TransactionBatch};
 use std::collections::BTreeMap;
 
 /// How long the leader of a partition tries to write a marker, and how long the coordinator waits for its answer, ms.

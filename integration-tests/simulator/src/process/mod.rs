@@ -25,30 +25,30 @@ use super::outbox::{Out, Outbox};
 use super::sometimes::Sometimes;
 use super::told::{Told, Who};
 use super::wire::{Answer, Attempt, Question, ToBroker, Wish};
+use broker_engine::disk::checkpoints::Checkpoints;
+use broker_engine::disk::recovery::recover;
+use broker_engine::disk::registry_writer::key;
+use broker_engine::disk::restart_state::RestartState;
+use broker_engine::metadata::feed::FeedReader;
+use broker_engine::partition::io::{IsrProposal, PartitionInstance, RegistryEntry};
+use broker_engine::shard::core::{CoreParts, ShardCore};
+use broker_engine::time::clocks::{Clocks, WallTime};
+use broker_membership::lifecycle::rejoining::Rejoining;
+use broker_membership::lifecycle::state::{Input as LifeInput, Lifecycle};
+use broker_replica::effect::LogEndReport;
+use broker_replica::input::RequestId;
+use broker_replica::{Lease, Now, RoleName};
 use controller::decide::command::{AlterPartition, AlterPartitions};
-use engine::disk::checkpoints::Checkpoints;
-use engine::disk::recovery::recover;
-use engine::disk::registry_writer::key;
-use engine::disk::restart_state::RestartState;
-use engine::metadata::feed::FeedReader;
-use engine::partition::io::{IsrProposal, PartitionInstance, RegistryEntry};
-use engine::shard::core::{CoreParts, ShardCore};
-use engine::time::clocks::{Clocks, WallTime};
 use log::data_dir::{DataDir, Expected, Role};
 use log::registry::{Event, Registry};
 use log::storage::Storage;
 use log::storage::memory::MemStorage;
 use log::{Compaction, FlushJob, Flushed, JournalConfig, Progress, SparesConfig, make_durable};
-use membership::lifecycle::rejoining::Rejoining;
-use membership::lifecycle::state::{Input as LifeInput, Lifecycle};
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::pb::metadata::v1::FeedItem;
 use protocol::timers::Timers;
-use replica::effect::LogEndReport;
-use replica::input::RequestId;
-use replica::{Lease, Now, RoleName};
 pub(super) use serve::value_of;
 use serve::{Leaving, Request};
 use std::collections::{BTreeMap, BTreeSet};
@@ -152,7 +152,7 @@ impl Process {
         let expected = Expected { cluster_id: None, node_id: id.0, role: Role::Broker };
         let data = DataDir::open(storage, Path::new(ROOT), &expected).map_err(|e| text(&e))?.with_journal(JOURNAL);
         let data = Arc::new(data.with_spares(SPARES));
-        let mut restart_state = engine::disk::recovery::read_restart_state(&data).map_err(|e| text(&e))?;
+        let mut restart_state = broker_engine::disk::recovery::read_restart_state(&data).map_err(|e| text(&e))?;
         let mut registry = Registry::open(data.storage(), &data.registry_dir()).map_err(|e| text(&e))?;
         let set_aside = registry.iter().filter(|(_, entry)| entry.set_aside).map(|(key, _)| *key).collect();
         let found = recover(&data, &mut registry, &*remembered, 1).map_err(|e| text(&e))?;
@@ -267,7 +267,7 @@ impl Process {
             ToBroker::Partition { at, input, payload, .. } => self.core.receive(at, *input, payload, self.now(now)),
             ToBroker::IsrResult { attempt: Attempt { instance, number }, outcome } => {
                 laws.observe(now, &Told::AlterAnswered { who: self.who(), at: instance.at, attempt: number })?;
-                let leads = |p: &engine::partition::Partition| matches!(p.replica().role(), RoleName::Leader(_));
+                let leads = |p: &broker_engine::partition::Partition| matches!(p.replica().role(), RoleName::Leader(_));
                 if !self.core.partition(instance.at).is_some_and(leads) {
                     self.seen.push(Sometimes::StaleIsrAnswer);
                 }

@@ -9,19 +9,19 @@ use crate::laws::Laws;
 use crate::sometimes::Sometimes;
 use crate::told::Told;
 use crate::wire::{Answer, Ask, InTransaction};
+use broker_engine::mailbox::answer::{self, Batches, PartitionAnswer, ReplicaState};
+use broker_engine::partition::{FoundOffset, OffsetQuestion};
+use broker_replica::effect::ProduceOutcome;
+use broker_replica::input::{Acks, Produce, RequestId};
+use broker_replica::producers::Sequence;
+use broker_replica::read::{FetchQuery, ReadRefusal, WireState};
+use broker_replica::transactions::TransactionBatch;
+use broker_replica::{Now, RoleName};
 use bytes::Bytes;
-use engine::mailbox::answer::{self, Batches, PartitionAnswer, ReplicaState};
-use engine::partition::{FoundOffset, OffsetQuestion};
 use protocol::batch::{BatchBuilder, Compression, Header, Limits, Record, RecordHeader, batches, set_transactional};
 use protocol::error::ErrorCode;
 use protocol::ids::{LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::batch::chain;
-use replica::effect::ProduceOutcome;
-use replica::input::{Acks, Produce, RequestId};
-use replica::producers::Sequence;
-use replica::read::{FetchQuery, ReadRefusal, WireState};
-use replica::transactions::TransactionBatch;
-use replica::{Now, RoleName};
 use std::collections::BTreeSet;
 
 /// Who waits for the answer of a replica.
@@ -34,7 +34,7 @@ pub(super) enum Asker {
     /// Whoever has asked for the marker of this number.
     Marker(u64),
     /// The mirror's planner, for this job.
-    Copy(mirror::planner::JobId),
+    Copy(broker_mirror::planner::JobId),
     Nobody,
 }
 

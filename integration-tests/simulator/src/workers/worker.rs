@@ -40,8 +40,8 @@ pub(crate) enum Step {
     /// Asks the leader what the next batch needs.
     Confirm,
     /// Asks the coordinator of the transaction.
-    Verify(replica::transactions::Confirmation),
-    Write(Option<replica::transactions::Confirmation>),
+    Verify(broker_replica::transactions::Confirmation),
+    Write(Option<broker_replica::transactions::Confirmation>),
     /// Commits its offset.
     Offset(Option<groups::Confirmation>),
     VerifyOffset(groups::Confirmation),

@@ -105,7 +105,7 @@ fn written(key: KeyId, view: &KeyView, sent: &Sent, end: &End, findings: &mut Fi
     let Some((base, source)) = sent.ok else {
         let count = if sent.failed { &mut findings.counts.failed } else { &mut findings.counts.unknown };
         *count += number;
-        if view.cuts.is_empty() {
+        if view.truncations.is_empty() {
             torn(key, sent, end, findings);
         }
         return;
@@ -120,8 +120,8 @@ fn written(key: KeyId, view: &KeyView, sent: &Sent, end: &End, findings: &mut Fi
         };
         // It may have been at an offset that an election was allowed to lose.
         let place = acknowledged.unwrap_or(u64::MAX);
-        let before = era(&view.cuts, place, source.epoch);
-        let covered = before.is_none() || before != era(&view.cuts, place, Some(u32::MAX));
+        let before = era(&view.truncations, place, source.epoch);
+        let covered = before.is_none() || before != era(&view.truncations, place, Some(u32::MAX));
         if acknowledged.is_some_and(|offset| offset < end.log_start) {
             findings.counts.removed += 1;
         } else if there {
@@ -175,7 +175,7 @@ fn torn(key: KeyId, sent: &Sent, end: &End, findings: &mut Findings) {
 fn reads(key: KeyId, view: &KeyView, seen: &[Seen], end: &End, begin: u64, findings: &mut Findings) {
     let mut last = None;
     for one in seen.iter().filter(|one| one.read && one.seq < begin && one.offset >= end.log_start) {
-        let newest = era(&view.cuts, one.offset, Some(u32::MAX));
+        let newest = era(&view.truncations, one.offset, Some(u32::MAX));
         if last == Some(one.offset) || one.era.is_none() || one.era != newest || end.at.contains_key(&one.offset) {
             continue; // If the offset holds another value at the end, `offsets::consistent` reports that.
         }

@@ -4,7 +4,7 @@
 
 use crate::checker::anomaly::{Class, Findings};
 use crate::checker::event::{Answer, Event, KeyId, Op, Phase, Process, Rules};
-use crate::checker::view::{Cut, Done, KeyView, Polled, View};
+use crate::checker::view::{Done, KeyView, Polled, Truncation, View};
 use std::collections::BTreeMap;
 
 /// Walks through requests in real time. It calls `before` for each request, and `after` for its end with the result of
@@ -47,8 +47,12 @@ fn raise(mark: &mut Mark, now: Mark) {
 }
 
 /// How low the value may be, because elections were allowed to lose records.
-fn allowed(cuts: &[Cut], epoch: Option<u32>, floor: u64) -> u64 {
-    let taken = cuts.iter().filter(|cut| epoch.is_none_or(|epoch| cut.epoch <= epoch)).map(|cut| cut.from).min();
+fn allowed(truncations: &[Truncation], epoch: Option<u32>, floor: u64) -> u64 {
+    let taken = truncations
+        .iter()
+        .filter(|truncation| epoch.is_none_or(|epoch| truncation.epoch <= epoch))
+        .map(|truncation| truncation.from)
+        .min();
     taken.map_or(floor, |from| floor.min(from))
 }
 
@@ -69,7 +73,7 @@ pub fn high_watermark(key: KeyId, view: &KeyView, findings: &mut Findings) {
             let fell = [(same_epoch, "before in this epoch"), (read, "what this reader has read")]
                 .into_iter()
                 .filter_map(|(floor, what)| Some((floor?, what)))
-                .find(|((floor, _), _)| mark < allowed(&view.cuts, poll.source.epoch, *floor));
+                .find(|((floor, _), _)| mark < allowed(&view.truncations, poll.source.epoch, *floor));
             if let Some(((floor, event), whose)) = fell {
                 let what = format!("the high watermark is {mark}; {whose}: {floor}");
                 findings.add_anomaly(Class::HighWatermarkFell, Some(key), mark, &[event, poll.end.seq], what);
@@ -116,7 +120,7 @@ fn starts(view: &KeyView) -> Vec<Start> {
 }
 
 /// The first offset after the deletions of each epoch.
-type Cuts = BTreeMap<u32, Mark>;
+type Deletions = BTreeMap<u32, Mark>;
 
 /// Within an epoch the first offset never falls for a reader. For nobody it falls below that of a deletion in the same
 /// or an earlier epoch; a leader that was replaced may not know of later ones. And it never passes records that nobody
@@ -124,12 +128,12 @@ type Cuts = BTreeMap<u32, Mark>;
 pub fn log_start(key: KeyId, view: &KeyView, findings: &mut Findings) {
     let starts = starts(view);
     let spans: Vec<(u64, u64)> = starts.iter().map(|start| start.span).collect();
-    let floors = |known: &(Known, Cuts), at: usize| {
+    let floors = |known: &(Known, Deletions), at: usize| {
         let seen = starts[at].epoch.and_then(|epoch| known.0.by_epoch.get(&(starts[at].who, epoch)).copied());
-        let cut = known.1.range(..=starts[at].epoch.unwrap_or(u32::MAX)).map(|(_, mark)| *mark).max();
-        seen.max(cut).unwrap_or_default()
+        let truncation = known.1.range(..=starts[at].epoch.unwrap_or(u32::MAX)).map(|(_, mark)| *mark).max();
+        seen.max(truncation).unwrap_or_default()
     };
-    sweep(&spans, &mut (Known::default(), Cuts::new()), floors, |known, at, (floor, event)| {
+    sweep(&spans, &mut (Known::default(), Deletions::new()), floors, |known, at, (floor, event)| {
         let start = &starts[at];
         if start.at < floor {
             let what = format!("the log begins at {}, and began at {floor} before", start.at);
@@ -216,7 +220,7 @@ pub fn recency(key: KeyId, view: &KeyView, rules: &Rules, windows: &[(u64, u64)]
         let known = acked.partition_point(|(time, _, _)| time + bound < invoke.mono_ns);
         let Some((_, upto, event)) = known.checked_sub(1).map(|at| acked[at]) else { continue };
         findings.counts.recent += 1;
-        if mark < allowed(&view.cuts, None, upto) {
+        if mark < allowed(&view.truncations, None, upto) {
             let late = (invoke.mono_ns - acked[known - 1].0) / 1_000_000;
             let what = format!("acknowledged up to {upto}, and {late} ms later the high watermark is {mark}");
             findings.add_anomaly(Class::StaleRead, Some(key), mark, &[event, invoke.seq, end.seq], what);

@@ -5,7 +5,7 @@
 
 use crate::checker::anomaly::{Class, Findings};
 use crate::checker::event::{Body, KeyId, Process};
-use crate::checker::view::{Cut, KeyView, Sent};
+use crate::checker::view::{KeyView, Sent, Truncation};
 use std::collections::BTreeMap;
 
 /// A value that was seen at an offset.
@@ -24,13 +24,13 @@ pub struct Seen {
 }
 
 /// The era of an offset in an answer of this leader epoch.
-pub fn era(cuts: &[Cut], offset: u64, epoch: Option<u32>) -> Option<usize> {
-    let mut covering = cuts.iter().filter(|cut| cut.from <= offset).peekable();
+pub fn era(truncations: &[Truncation], offset: u64, epoch: Option<u32>) -> Option<usize> {
+    let mut covering = truncations.iter().filter(|truncation| truncation.from <= offset).peekable();
     if covering.peek().is_none() {
         return Some(0);
     }
     let epoch = epoch?;
-    Some(covering.filter(|cut| cut.epoch <= epoch).count())
+    Some(covering.filter(|truncation| truncation.epoch <= epoch).count())
 }
 
 /// Everything that was seen in a partition, sorted by offset.
@@ -40,14 +40,14 @@ pub fn observations(view: &KeyView) -> Vec<Seen> {
     for sent in view.sends.iter().filter(|sent| sent.acks == -1) {
         if let (Some((Some(base), source)), Some(end)) = (sent.ok, sent.end) {
             for (offset, value) in (base..).zip(sent.values) {
-                let era = era(&view.cuts, offset, source.epoch);
+                let era = era(&view.truncations, offset, source.epoch);
                 seen.push(Seen { offset, era, value: *value, seq: end.seq, read: false });
             }
         }
     }
     for poll in &view.polls {
         for (offset, value) in poll.records {
-            let era = era(&view.cuts, *offset, poll.source.epoch);
+            let era = era(&view.truncations, *offset, poll.source.epoch);
             seen.push(Seen { offset: *offset, era, value: *value, seq: poll.end.seq, read: true });
         }
     }
@@ -156,13 +156,13 @@ fn first_places(seen: &[Seen], final_reads: Option<u64>) -> BTreeMap<u64, (u64, 
 /// Checks that the acknowledged records of a producer are in the order in which it sent them, by the acknowledged
 /// offsets and by the first offsets at the end.
 pub fn producer_order(key: KeyId, view: &KeyView, seen: &[Seen], final_reads: Option<u64>, findings: &mut Findings) {
-    let first = if view.cuts.is_empty() { first_places(seen, final_reads) } else { BTreeMap::new() };
+    let first = if view.truncations.is_empty() { first_places(seen, final_reads) } else { BTreeMap::new() };
     // By producer and era: the highest offset so far with its value and event.
     let mut acknowledged: BTreeMap<(Process, usize), (u64, u64, u64)> = BTreeMap::new();
     let mut at_end: BTreeMap<(Process, usize), (u64, u64, u64)> = BTreeMap::new();
     for sent in view.sends.iter().filter(|sent| sent.acks == -1) {
         let (Some((Some(base), source)), Some(end)) = (sent.ok, sent.end) else { continue };
-        let Some(era) = era(&view.cuts, u64::MAX, source.epoch) else { continue };
+        let Some(era) = era(&view.truncations, u64::MAX, source.epoch) else { continue };
         let line = (sent.invoke.process(), era);
         for (offset, value) in (base..).zip(sent.values) {
             let place = first.get(value).map(|(offset, seq)| (*offset, *value, *seq));

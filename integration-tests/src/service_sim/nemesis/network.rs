@@ -67,7 +67,7 @@ impl Nemesis {
             _ => None,
         });
         sim.set_link_max_message_latency(a, b, slowest.max().unwrap_or(self.latency));
-        match (there.contains(&LinkFault::Cut), back.contains(&LinkFault::Cut)) {
+        match (there.contains(&LinkFault::Blocked), back.contains(&LinkFault::Blocked)) {
             (true, true) => sim.partition(a, b),
             (true, false) => {
                 sim.release(a, b);
@@ -87,7 +87,7 @@ impl Nemesis {
         let way = (self.address(&from, sim), self.address(&to, sim));
         self.begin_link_fault(
             ("one-way cut", &format!("from {from} to {to}")),
-            (&[way], LinkFault::Cut),
+            (&[way], LinkFault::Blocked),
             (300, 4_000),
             at,
             sim,
@@ -119,7 +119,7 @@ impl Nemesis {
         [(a, b), (b, a)]
     }
 
-    pub(super) fn cut(&mut self, at: Duration, sim: &Sim<'_>) {
+    pub(super) fn split_network(&mut self, at: Duration, sim: &Sim<'_>) {
         let mut side: Vec<String> = self.hosts.clone();
         let chance = self.random.between(10, 50);
         let random = &mut self.random;
@@ -128,7 +128,7 @@ impl Nemesis {
     }
 
     /// Cuts off the active controller with some clients, which it must not answer.
-    pub(super) fn cut_active(&mut self, at: Duration, sim: &Sim<'_>) {
+    pub(super) fn isolate_active(&mut self, at: Duration, sim: &Sim<'_>) {
         let Some(node) = self.cluster.active() else { return };
         if self.scenario.is_some() {
             let mut side = vec![node.name.clone(), "asker1".to_owned()];
@@ -144,20 +144,20 @@ impl Nemesis {
     }
 
     /// Cuts a broker off from all other nodes. Clients still reach it, and it must not confirm what they commit.
-    pub(super) fn cut_broker(&mut self, at: Duration, sim: &Sim<'_>) {
+    pub(super) fn isolate_broker(&mut self, at: Duration, sim: &Sim<'_>) {
         let broker = self.any_broker().name.clone();
         let nodes = self.cluster.nodes.iter().map(|node| node.name.clone());
         let others: Vec<String> = nodes.filter(|name| *name != broker).collect();
-        self.cut_between(&[broker], &others, (1_000, 6_000), at, sim);
+        self.separate(&[broker], &others, (1_000, 6_000), at, sim);
     }
 
     fn isolate(&mut self, side: &[String], lasts: (u64, u64), at: Duration, sim: &Sim<'_>) {
         let other: Vec<String> = self.hosts.iter().filter(|host| !side.contains(host)).cloned().collect();
-        self.cut_between(side, &other, lasts, at, sim);
+        self.separate(side, &other, lasts, at, sim);
     }
 
     /// Cuts the links between two groups of hosts. False if they had no recent traffic; then nothing is cut.
-    pub(super) fn cut_between(
+    pub(super) fn separate(
         &mut self,
         side: &[String],
         other: &[String],
@@ -175,7 +175,7 @@ impl Nemesis {
         }
         let ways: Vec<Direction> = ways.into_iter().collect();
         let target = format!("{side:?} off from {other:?}");
-        self.begin_link_fault(("cut", &target), (&ways, LinkFault::Cut), lasts, at, sim);
+        self.begin_link_fault(("cut", &target), (&ways, LinkFault::Blocked), lasts, at, sim);
         true
     }
 }

@@ -22,7 +22,7 @@ use super::{Broker, Found, Promised, ROOT, config, expected, key, topic};
 pub(super) struct Stray {
     batches: Vec<Bytes>,
     damaged: bool,
-    cut: bool,
+    truncation: bool,
 }
 
 /// All partitions that were set aside. The saved tails of truncated logs are left out, because only operators read
@@ -36,7 +36,8 @@ pub(super) fn strays(disk: &MemStorage, data: &DataDir) -> Result<BTreeMap<PathB
         }
         let mut batches = Vec::new();
         let report = inspect(&storage, &dir, &mut |place| batches.push(Bytes::copy_from_slice(place.bytes)))?;
-        let stray = Stray { batches, damaged: report.damage.is_some(), cut: report.recovery.cut.is_some() };
+        let stray =
+            Stray { batches, damaged: report.damage.is_some(), truncation: report.recovery.truncation.is_some() };
         found.insert(dir, stray);
     }
     Ok(found)
@@ -177,21 +178,23 @@ fn record_more(disk: &MemStorage) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether a restart reports that it cut something above an end mark.
-pub(super) fn reports_cut(disk: &MemStorage, file: &Path) -> bool {
+/// Whether a restart reports that it truncated something above an end mark.
+pub(super) fn reports_truncation(disk: &MemStorage, file: &Path) -> bool {
     let storage: Arc<dyn Storage> = Arc::new(disk.clone());
     let dir = file.parent().unwrap_or(file);
     match place(file) {
         Place::Partition(_) => {
             put_back(disk).is_ok()
                 && Log::open(storage, dir, LogConfig::default())
-                    .is_ok_and(|(_, found)| found.cut.is_some() || found.old_bytes)
+                    .is_ok_and(|(_, found)| found.truncation.is_some() || found.old_bytes)
         }
         Place::Registry => {
             let registry = Registry::open(&storage, &Path::new(ROOT).join("registry"));
-            registry.is_ok_and(|registry| registry.recovery().cut.is_some())
+            registry.is_ok_and(|registry| registry.recovery().truncation.is_some())
         }
-        Place::Stray(dir) => inspect(&storage, dir, &mut |_| {}).is_ok_and(|report| report.recovery.cut.is_some()),
+        Place::Stray(dir) => {
+            inspect(&storage, dir, &mut |_| {}).is_ok_and(|report| report.recovery.truncation.is_some())
+        }
         Place::Tail | Place::Journal | Place::Spare | Place::Node => false,
     }
 }
@@ -295,7 +298,7 @@ fn classify_stray(old: &Stray, new: Option<&Stray>) -> Result<Difference, String
     match new {
         None => Err("the partition that was set aside is missing".to_owned()),
         Some(new) if new.damaged => Ok(Difference::Reported),
-        Some(new) if new.cut && old.batches.starts_with(&new.batches) => {
+        Some(new) if new.truncation && old.batches.starts_with(&new.batches) => {
             let batches = (old.batches.len() - new.batches.len()) as u64;
             Ok(Difference::Missing { batches, acknowledged: batches })
         }

@@ -81,7 +81,7 @@ impl Inode {
         self.pending.clear();
     }
 
-    /// A power cut. `keep` is asked about each change as described above; `unit` is the size of a sector.
+    /// A power failure. `keep` is asked about each change as described above; `unit` is the size of a sector.
     pub(super) fn crash(&mut self, unit: u64, keep: &mut dyn FnMut() -> bool) {
         self.pending.drain(..).for_each(|op| crash_op(Arc::make_mut(&mut self.durable), &op, unit, keep));
         self.seen = self.durable.clone();

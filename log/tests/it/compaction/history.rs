@@ -126,7 +126,7 @@ impl History {
     }
 
     /// The log ends here.
-    pub(super) fn cut(&mut self, end: u64) {
+    pub(super) fn truncate(&mut self, end: u64) {
         self.batches.retain(|batch| header(batch).next_offset() <= end);
         self.records.truncate(self.batches.len());
     }

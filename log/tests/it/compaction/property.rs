@@ -102,7 +102,7 @@ impl World {
                 let ends = self.history.batches().iter().map(|batch| header(batch).next_offset());
                 let least = ends.filter(|next| *next > start).min().unwrap_or(end).max(self.compacted);
                 let end = log.truncate(least + u64::from(raw) % (end - least + 1)).expect("truncate");
-                self.history.cut(end);
+                self.history.truncate(end);
             }
             Do::Crash(seed) => {
                 let (mut dice, durable) = (Dice(seed), log.durable_end());
@@ -154,7 +154,7 @@ impl World {
     fn reopen(&mut self) {
         self.log = None;
         let log = open(&self.disk, tiny()).0;
-        self.history.cut(log.end_offset());
+        self.history.truncate(log.end_offset());
         self.log = Some(log);
     }
 

@@ -16,18 +16,18 @@ use super::{begin, compact, eager, finish};
 use crate::common::*;
 
 /// Ends the segment, so that it can be compacted.
-fn seal(log: &mut Log) {
+fn finalize_segment(log: &mut Log) {
     log.roll().expect("roll");
     log.sync().expect("sync");
 }
 
-/// A log with these batches, all of them sealed.
+/// A log with these batches, all of them finalized.
 fn written(writes: &[Write]) -> (log::storage::memory::MemStorage, Log, History) {
     let disk = disk();
     let (mut log, _) = open(&disk, tiny());
     let mut history = History::default();
     writes.iter().for_each(|write| history.append(&mut log, write).expect("append"));
-    seal(&mut log);
+    finalize_segment(&mut log);
     (disk, log, history)
 }
 
@@ -50,7 +50,7 @@ fn a_tombstone_stays_until_its_time_has_passed_and_every_replica_has_it() {
     let mut again = |now_ms: i64, replicated: u64| {
         // Without new records there is nothing to compact.
         history.append(&mut log, &one(9, true)).expect("append");
-        seal(&mut log);
+        finalize_segment(&mut log);
         let rules = log::CompactionRules { delete_retention_ms: 100, replicated, ..eager(now_ms) };
         compact(&mut log, rules).expect("a sound disk");
         history.check(&log, "after a compaction");
@@ -71,7 +71,7 @@ fn a_log_knows_for_ever_up_to_where_tombstones_are_gone() {
     let mut again = |log: &mut Log, now_ms: i64| {
         compact(log, eager(now_ms)).expect("a sound disk");
         history.append(log, &one(9, true)).expect("append");
-        seal(log);
+        finalize_segment(log);
         log.forgotten()
     };
     assert_eq!(again(&mut log, 1), 0, "the tombstone is still there");
@@ -163,7 +163,7 @@ fn a_crash_at_any_call_loses_nothing_of_a_log_that_becomes_the_former_one() {
 
 /// A log that copies another one may get a tombstone whose time has passed together with an older value.
 #[test]
-fn a_power_cut_between_two_switches_does_not_bring_back_what_a_tombstone_deleted() {
+fn a_power_failure_between_two_switches_does_not_bring_back_what_a_tombstone_deleted() {
     let writes: Vec<Write> = (0..18).map(|number| one(if number == 3 { 99 } else { number }, true)).collect();
     let disk = disk();
     let (mut log, _) = open(&disk, tiny());
@@ -176,7 +176,7 @@ fn a_power_cut_between_two_switches_does_not_bring_back_what_a_tombstone_deleted
     let Compacted::Part(expired) = expired else { panic!("{expired:?}") };
     history.append_batch(&mut log, expired, 1).expect("append");
     (20..40).for_each(|key| history.append(&mut log, &one(key, true)).expect("append"));
-    seal(&mut log);
+    finalize_segment(&mut log);
     let mut compaction = begin(&log, eager(1)).expect("healthy").expect("there is work");
     for _ in 0..2 {
         while compaction.step(400).expect("a sound disk") != Progress::Ready {}
@@ -203,7 +203,7 @@ fn an_aborted_transaction_goes_at_once_and_its_marker_when_nothing_else_is_left_
     history.append_marker(&mut log, 5, false, 1).expect("append");
     let mut again = |now_ms: i64| {
         history.append(&mut log, &one(3, true)).expect("append");
-        seal(&mut log);
+        finalize_segment(&mut log);
         let switched = compact(&mut log, eager(now_ms)).expect("a sound disk");
         history.check(&log, "after a compaction");
         let markers: Vec<u64> = switched.into_iter().flat_map(|switched| switched.markers).collect();
@@ -223,7 +223,7 @@ fn readers_get_to_the_end_of_a_log_whose_last_transaction_is_gone() {
     history.append(&mut log, &in_transaction).expect("append");
     history.append_marker(&mut log, 5, false, 1).expect("append");
     for now_ms in 0..4 {
-        seal(&mut log);
+        finalize_segment(&mut log);
         compact(&mut log, eager(now_ms)).expect("a sound disk");
         history.check(&log, "after a compaction");
         let last = read_all(&log).last().map(|batch| header(batch).next_offset());
@@ -347,7 +347,7 @@ fn a_truncation_ends_a_compaction() {
     let mut compaction = begin(&log, eager(0)).expect("healthy").expect("there is work");
     while compaction.step(400).expect("a sound disk") != Progress::Ready {}
     log.truncate(40).expect("truncate");
-    history.cut(40);
+    history.truncate(40);
     assert_eq!(log.switch(&mut compaction).expect("healthy"), None);
     assert_eq!(compaction.step(400).expect("a sound disk"), Progress::Done);
     drop(compaction);
@@ -376,10 +376,10 @@ fn a_compacted_log_can_be_truncated_anywhere_and_goes_on() {
         for key in 0..7 {
             history.append(&mut log, &one(key, true)).expect("append");
         }
-        seal(&mut log);
+        finalize_segment(&mut log);
         for now_ms in 1..4 {
             log.append(log.end_offset(), &batch(log.end_offset(), 1, 1, 10, 0)).expect("append");
-            seal(&mut log);
+            finalize_segment(&mut log);
             compact(&mut log, eager(now_ms)).expect("a sound disk");
         }
         let stale = offsets(&log).into_iter().filter(|offset| *offset < end).count();
@@ -391,7 +391,7 @@ fn a_compacted_log_can_be_truncated_anywhere_and_goes_on() {
     }
 }
 
-/// The journal of a process that died may have the last bytes of a segment that was then sealed and compacted.
+/// The journal of a process that died may have the last bytes of a segment that was then finalized and compacted.
 #[test]
 fn nothing_of_a_replaced_segment_is_put_back_into_the_new_one() {
     let disk = disk();
@@ -440,7 +440,7 @@ fn lasting_damage_behind_the_first_segment_ends_a_compaction() {
     let (disk, mut log, mut history) = written(&[transactional]);
     history.append_marker(&mut log, 5, true, 1).expect("append");
     (1..60).for_each(|key| history.append(&mut log, &one(key, true)).expect("append"));
-    seal(&mut log);
+    finalize_segment(&mut log);
     let second = log.segments()[1].base;
     let damage = |disk: &log::storage::memory::MemStorage| {
         let path = log_dir().join(format!("{second:020}.log"));
@@ -472,7 +472,7 @@ fn lasting_damage_behind_the_first_segment_ends_a_compaction() {
     compact(&mut log, eager(0)).expect("a sound disk");
     assert_eq!(log.segments()[1].base, second, "all keys are different");
     history.append(&mut log, &one(1, true)).expect("append");
-    seal(&mut log);
+    finalize_segment(&mut log);
     damage(&whole);
     log.reconfigure(LogConfig { segment_bytes: 1 << 20, ..tiny() });
     found(&mut log, "while segments are merged");
@@ -484,7 +484,7 @@ fn what_was_compacted_before_is_read_only_once() {
     let (_, mut log, mut history) = written(&writes);
     compact(&mut log, eager(0)).expect("a sound disk");
     history.append(&mut log, &one(1, true)).expect("append");
-    seal(&mut log);
+    finalize_segment(&mut log);
     let plan = plan(&log.segments(), u64::MAX, 0, 0).expect("there is work");
     let (mut read, mut compaction) = (0, begin(&log, eager(0)).expect("healthy").expect("there is work"));
     loop {
@@ -506,7 +506,7 @@ fn only_what_is_behind_the_last_compaction_counts_as_new() {
     writes.iter().for_each(|write| history.append(&mut log, write).expect("append"));
     let transactional = Write { producer: Some((5, 0)), is_transactional: true, ..one(0, true) };
     history.append(&mut log, &transactional).expect("append");
-    seal(&mut log);
+    finalize_segment(&mut log);
     history.append_marker(&mut log, 5, true, 1).expect("append");
     log.sync().expect("sync");
     compact(&mut log, eager(0)).expect("a sound disk");
@@ -552,7 +552,7 @@ fn a_compaction_merges_no_more_segments_than_there_is_room_for() {
     for number in 0..64 {
         log.append(number, &batch(number, 1, 1, 128 << 10, number % 32)).expect("append");
         if number % 8 == 7 {
-            seal(&mut log);
+            finalize_segment(&mut log);
         }
     }
     let used = disk.used();
@@ -576,7 +576,7 @@ fn a_batch_that_cannot_be_read_stays_and_so_do_tombstones_behind_it() {
     log.append(1, &unreadable).expect("its checksum is right");
     for (now_ms, write) in (0..).zip([one(1, false), one(2, true), one(3, true)]) {
         history.append(&mut log, &write).expect("append");
-        seal(&mut log);
+        finalize_segment(&mut log);
         let switched = compact(&mut log, eager(now_ms)).expect("a sound disk");
         assert_eq!(switched.last().expect("there is work").unreadable, Some(1));
     }
@@ -635,9 +635,9 @@ fn damage_to_a_compacted_segment_is_found_or_harmless() {
         bad[at] ^= 1 << (at % 8);
         bad
     });
-    let cut = (0..good.len()).step_by(41).map(|len| good[..len].to_vec());
+    let shorter = (0..good.len()).step_by(41).map(|len| good[..len].to_vec());
     let (mut detected, mut harmless) = (0, 0);
-    for bad in flipped.chain(cut) {
+    for bad in flipped.chain(shorter) {
         let disk = disk.fork();
         disk.damage(&path, bad).expect("it is there");
         let read = |log: &Log| -> Result<Vec<Bytes>, LogError> {

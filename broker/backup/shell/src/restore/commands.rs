@@ -20,9 +20,9 @@ use transport::clock;
 
 use crate::limits::APPLIED_MS;
 use crate::parts::{Backups, expect_backups};
-use requests::Caller;
-use requests::caller::Method;
-use requests::commands::escalation;
+use broker_requests::Caller;
+use broker_requests::caller::Method;
+use broker_requests::commands::escalation;
 use restore::{Asker, Cluster};
 
 /// Restored topics get their configs without a command of the caller's.

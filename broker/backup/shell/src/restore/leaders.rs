@@ -6,9 +6,9 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::TopicPartition;
 use tokio::sync::{mpsc, oneshot};
 
-use engine::mailbox::ShardSender;
-use engine::mailbox::message::{Mirror, Request};
-use requests::{Context, backup_partitions};
+use broker_engine::mailbox::ShardSender;
+use broker_engine::mailbox::message::{Mirror, Request};
+use broker_requests::{Context, backup_partitions};
 use restore::{Append, Shape, Target};
 
 #[derive(Debug)]

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::limits::RESTORE_STORE_RETRY_MS;
 use crate::parts::Backups;
-use requests::Caller;
+use broker_requests::Caller;
 use restore::{Done, Goal, Job, Overseer};
 
 impl Backups {

@@ -10,8 +10,8 @@ use protocol::rpc::pb::cuts::v1::{CommittedOffset, GroupOffsets};
 use std::collections::BTreeMap;
 
 use crate::parts::Backups;
-use requests::Caller;
-use requests::groups::{ask, refusal};
+use broker_requests::Caller;
+use broker_requests::groups::{ask, refusal};
 
 /// The version of Kafka's requests that names topics by id. In descriptions, it says whether a group exists.
 const VERSION: i16 = 10;

@@ -4,12 +4,12 @@ use super::super::extract::ExtractRoom;
 use super::compaction::compacted_topic;
 use super::foreign::{SOURCE_EPOCH, in_transaction, marker, numbered, plain, stamped};
 use super::*;
+use broker_replica::foreign::BackupView;
 use protocol::batch::batches;
 use protocol::extract::{Extract, ExtractRequest, Position};
 use protocol::ids::HistoryId;
 use protocol::limits::LINK_EPOCH_GAP;
 use protocol::metadata::image::MetadataImage;
-use replica::foreign::BackupView;
 use std::sync::atomic::AtomicUsize;
 
 const HISTORY: HistoryId = HistoryId(Uuid::from_u128(3));
@@ -112,7 +112,7 @@ fn a_position_is_found_only_in_the_history_that_has_led_to_it() {
 fn missing_offsets_raise_the_horizon_also_in_a_replica_that_never_compacted() {
     let mut trio = Trio::compacted();
     (0..4).for_each(|_| trio.put("key", Some("value")));
-    trio.seal();
+    trio.finalize_segment();
     trio.compact(1, 1_000);
     let end = position(5, trio.view.leader_epoch);
     trio.replace_disk(3);
@@ -133,7 +133,7 @@ fn nothing_is_deleted_or_compacted_beyond_what_this_history_of_the_backup_has() 
     trio.back_up(HISTORY, true);
     for _ in 0..3 {
         trio.put("key", Some("value"));
-        trio.seal();
+        trio.finalize_segment();
     }
     let epoch = trio.view.leader_epoch;
     let mut with_keep = |history, stored| {

@@ -1,11 +1,11 @@
 //! Compacted logs with replicas that copy them, were away, or had other records.
 
 use super::*;
+use broker_replica::limits::ABORTED_PER_PAGE;
 use log::Progress;
 use protocol::batch::{batches, records};
 use protocol::metadata::configs::{CompactionConfig, TopicConfig};
 use protocol::metadata::image::MetadataImage;
-use replica::limits::ABORTED_PER_PAGE;
 
 /// Compacts whatever can be, and keeps no tombstones.
 pub(super) fn compacted_topic() -> TopicConfig {
@@ -34,7 +34,7 @@ impl Trio {
     }
 
     /// Ends the newest segment everywhere, so that it can be compacted.
-    pub(super) fn seal(&mut self) {
+    pub(super) fn finalize_segment(&mut self) {
         for id in ids() {
             self.with(id.0, |p, _, _| p.log.roll()).expect("room");
         }
@@ -135,7 +135,7 @@ impl Trio {
         trio.put("kept", Some("old"));
         trio.lose_3();
         trio.put("deleted", None);
-        trio.seal();
+        trio.finalize_segment();
         trio
     }
 }
@@ -146,7 +146,7 @@ fn a_new_replica_copies_a_compacted_log_once_every_node_takes_gaps() {
     for n in 0..100 {
         trio.put(&format!("key {}", n % 7), Some(&format!("{n:0>1000}")));
     }
-    trio.seal();
+    trio.finalize_segment();
     let before = trio.log(1).2.len();
     trio.compact(1, 0);
     assert!(trio.log(1).2.len() < before / 5);
@@ -172,7 +172,7 @@ fn a_new_replica_copies_a_compacted_log_once_every_node_takes_gaps() {
 fn a_deleted_key_does_not_come_back_with_a_replica_that_was_away_for_too_long() {
     let mut trio = Trio::deleted_without_3();
     trio.compact(1, 1);
-    trio.seal();
+    trio.finalize_segment();
     trio.compact(1, 2);
     assert_eq!(trio.forgotten(1), 3, "the tombstone had offset 2");
     assert_eq!(trio.values(3).get("deleted").map(String::as_str), Some("old"));
@@ -204,7 +204,7 @@ fn overruled_records_are_reported_though_the_leader_has_forgotten_later_tombston
     trio.put("kept", Some("new"));
     trio.put("deleted", None);
     for wall_ms in [1, 2] {
-        trio.seal();
+        trio.finalize_segment();
         trio.compact(3, wall_ms);
     }
     assert_eq!((trio.forgotten(3), trio.log(1).1), (3, 2));
@@ -225,7 +225,7 @@ fn a_replica_that_comes_back_in_time_goes_on_where_it_was() {
     trio.wait(1_000);
     assert!(trio.is_in_sync(3));
     assert_eq!(generation(&trio), before, "nothing was cut");
-    trio.seal();
+    trio.finalize_segment();
     trio.assert_same_values();
 }
 
@@ -237,7 +237,7 @@ fn a_replica_whose_log_ends_within_a_gap_of_its_leader_goes_on_there() {
     trio.cut_off = [BrokerId(3)].into();
     (0..5).for_each(|_| trio.put("key", Some("new")));
     trio.wait(600);
-    trio.seal();
+    trio.finalize_segment();
     trio.compact(1, 1);
     trio.replace_disk(2);
     assert!(trio.is_in_sync(2) && !trio.is_in_sync(3));
@@ -254,14 +254,14 @@ fn a_replica_whose_log_ends_within_a_gap_of_its_leader_goes_on_there() {
 fn a_compaction_ends_when_a_follower_comes_that_still_needs_the_tombstones() {
     let mut trio = Trio::deleted_without_3();
     trio.compact(1, 1);
-    trio.seal();
+    trio.finalize_segment();
     let compaction = trio.begin(1, 2).expect("there is something to compact");
     trio.reconnect();
     assert!(!trio.finish(1, compaction), "it would remove a tombstone that is on its way");
     assert_eq!(trio.forgotten(1), 0);
     trio.wait(1_000);
     trio.assert_same_values();
-    trio.seal();
+    trio.finalize_segment();
     trio.compact(1, 3);
     assert_eq!(trio.forgotten(1), 3, "the next one can");
     trio.assert_same_values();
@@ -274,7 +274,7 @@ fn after_an_unclean_election_a_compacted_log_has_the_older_values_again() {
     trio.put("key", Some("old"));
     trio.lose_3();
     trio.put("key", Some("lost"));
-    trio.seal();
+    trio.finalize_segment();
     trio.compact(2, 0);
     trio.elect_uncleanly(3);
     trio.assert_same_values();
@@ -287,7 +287,7 @@ fn a_log_that_copies_a_shorter_one_has_forgotten_no_more_than_that() {
     let mut trio = Trio::deleted_without_3();
     for now_ms in [1, 2] {
         trio.compact(1, now_ms);
-        trio.seal();
+        trio.finalize_segment();
     }
     assert_eq!(trio.forgotten(1), 3);
     trio.elect_uncleanly(3);
@@ -307,7 +307,7 @@ fn a_log_that_copies_a_shorter_one_has_forgotten_no_more_than_that() {
 fn a_deleted_key_does_not_come_back_with_a_member_that_lost_the_tombstone() {
     let mut trio = Trio::deleted_without_3();
     trio.compact(1, 1);
-    trio.seal();
+    trio.finalize_segment();
     trio.compact(1, 2);
     let fence =
         |view: &mut PartitionView, fenced| view.members.get_mut(&BrokerId(3)).expect("a member").fenced = fenced;
@@ -332,7 +332,7 @@ fn a_deleted_key_does_not_come_back_with_a_member_that_lost_the_tombstone() {
 fn what_a_copy_replaces_stays_until_the_copy_is_in_sync_if_only_the_leader_has_it_as_well() {
     let mut trio = Trio::deleted_without_3();
     trio.compact(1, 1);
-    trio.seal();
+    trio.finalize_segment();
     trio.compact(1, 2);
     trio.cut_off.insert(BrokerId(2));
     trio.lead(1);
@@ -367,7 +367,7 @@ fn a_log_is_not_compacted_again_before_that_can_bring_anything() {
     // The marker is in the active segment, so nobody can tell yet whether the transaction counts.
     trio.compact(1, 2);
     assert!(need(&mut trio).is_none() && trio.begin(1, 3).is_none());
-    trio.seal();
+    trio.finalize_segment();
     assert!(need(&mut trio).is_some());
 }
 
@@ -383,7 +383,7 @@ fn a_compaction_goes_on_if_there_is_no_descriptor_for_a_page_of_aborted_transact
     // The first one removes the records, and the second one notes until when their markers stay.
     for now_ms in [1, 2] {
         trio.compact(1, now_ms);
-        trio.seal();
+        trio.finalize_segment();
     }
     let used_up = |call: &Call<'_>| {
         let is_page = call.op == Op::Open && call.path.to_string_lossy().contains("aborted");
@@ -413,7 +413,7 @@ fn a_compaction_ends_when_its_topic_keeps_more_from_now_on() {
         let mut trio = Trio::compacted();
         trio.put("key", Some("old"));
         trio.put("key", Some("new"));
-        trio.seal();
+        trio.finalize_segment();
         let compaction = trio.begin(1, 1).expect("there is something to compact");
         trio.with(1, |p, _, _| p.configure(&changed));
         assert_eq!(trio.finish(1, compaction), goes_on, "{what}");

@@ -6,12 +6,12 @@ use super::super::markers::batch_of;
 use super::compaction::compacted_topic;
 use super::*;
 use crate::limits::{END_SEARCH_STEP_BATCHES, TRANSACTION_OVERDUE_MS};
+use broker_replica::limits::FOREIGN_GAP_MAX;
+use broker_replica::transactions::Marker;
 use protocol::batch::{batches, set_transactional, stamp};
 use protocol::limits::LINK_EPOCH_GAP;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::LinkState;
-use replica::limits::FOREIGN_GAP_MAX;
-use replica::transactions::Marker;
 
 /// The source's leader epoch when the mirror was made.
 pub(super) const SOURCE_EPOCH: u32 = 5;
@@ -485,7 +485,7 @@ fn retention_and_compaction_stay_below_what_the_link_has_confirmed() {
     trio.link(|link| (link.state, link.holds_back) = (LinkState::Owning, true));
     for _ in 0..3 {
         trio.put("key", Some("value"));
-        trio.seal();
+        trio.finalize_segment();
     }
     let link = trio.view.foreign.link.expect("it is linked").id;
     let config = TopicConfig { retention_bytes: Some(0), ..MetadataImage::default().topic_config(AT.topic) };
@@ -510,7 +510,7 @@ fn a_broker_that_may_not_have_heard_of_a_link_compacts_only_if_its_disk_is_short
     let mut trio = Trio::compacted();
     for _ in 0..3 {
         trio.put("key", Some("value"));
-        trio.seal();
+        trio.finalize_segment();
     }
     trio.now.lease.valid_until = trio.now.at;
     assert!(trio.begin(2, 1_000).is_none());

@@ -2,7 +2,7 @@
 
 use super::super::producers::recover;
 use super::*;
-use replica::producers::StoredBatch;
+use broker_replica::producers::StoredBatch;
 
 /// A batch of producer 7 with one record, which has this sequence number.
 fn batch(sequence: i32, value: &str) -> Bytes {
@@ -45,7 +45,7 @@ impl Trio {
 }
 
 #[test]
-fn a_retry_is_recognised_after_a_power_cut_of_all_replicas() {
+fn a_retry_is_recognised_after_a_power_failure_of_all_replicas() {
     let mut trio = Trio::new();
     (0..3).for_each(|sequence| trio.produce_batch(1, batch(sequence, "a"), Acks::All));
     trio.settle();
@@ -164,7 +164,7 @@ fn a_log_without_room_for_its_first_snapshot_takes_no_batch_that_needs_one() {
     trio.settle();
     assert_eq!([1, 2, 3].map(|id| trio.log(id).1), [2, 1, 2], "nor would a start of this follower");
     trio.nodes[&BrokerId(2)].storage.set_hook(None);
-    trio.wait(replica::limits::NO_ROOM_PAUSE_MS);
+    trio.wait(broker_replica::limits::NO_ROOM_PAUSE_MS);
     trio.assert_equal(2);
 }
 

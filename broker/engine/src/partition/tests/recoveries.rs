@@ -116,7 +116,7 @@ fn a_whole_log_is_not_copied_aside_until_the_copy_fits() {
     trio.reconnect();
     assert_eq!((trio.log(1).1, trio.kept(1)), (5, (0, 0)));
     trio.nodes[&BrokerId(1)].storage.set_free_space(1 << 30);
-    trio.wait(replica::limits::NO_ROOM_PAUSE_MS);
+    trio.wait(broker_replica::limits::NO_ROOM_PAUSE_MS);
     assert_eq!((trio.log(1).1, trio.kept(1)), (8, (5, 0)));
 }
 
@@ -129,7 +129,7 @@ fn a_short_tail_waits_for_room_but_may_be_copied_to_a_disk_that_refuses_records(
         trio.reconnect();
         assert_eq!((trio.log(1).1, trio.kept(1)), (5, (0, 0)), "nothing is copied, so nothing is cut");
         trio.nodes[&BrokerId(1)].storage.set_free_space(DISK_FLOOR_BYTES / 2);
-        trio.wait(replica::limits::NO_ROOM_PAUSE_MS);
+        trio.wait(broker_replica::limits::NO_ROOM_PAUSE_MS);
         assert_eq!((trio.log(1).1, trio.kept(1)), (3, kept));
     }
 }
@@ -174,7 +174,7 @@ fn records_that_a_leader_with_an_old_disk_lacks_are_reported_with_or_without_a_h
         trio.commit(|view| {
             (view.leader, view.leader_epoch) = (Some(BrokerId(3)), view.leader_epoch.next());
             (view.isr, view.elr) = ([BrokerId(3)].into(), [BrokerId(1), BrokerId(2)].into());
-            view.unclean = replica::view::Unclean {
+            view.unclean = broker_replica::view::Unclean {
                 epoch: is_marked.then_some(view.leader_epoch),
                 given_up_from,
                 given_up_in: None,
@@ -192,7 +192,8 @@ fn an_earlier_unclean_election_does_not_explain_the_loss_of_later_records() {
         trio.commit(|view| {
             let (elected_in, next) = (view.leader_epoch, view.leader_epoch.next());
             let epoch = Some(if is_marked { next } else { elected_in });
-            view.unclean = replica::view::Unclean { epoch, given_up_from: Some(3), given_up_in: Some(elected_in) };
+            view.unclean =
+                broker_replica::view::Unclean { epoch, given_up_from: Some(3), given_up_in: Some(elected_in) };
             (view.leader, view.leader_epoch) = (Some(BrokerId(3)), next);
             (view.isr, view.elr) = ([BrokerId(3)].into(), [BrokerId(1), BrokerId(2)].into());
         });

@@ -1,4 +1,4 @@
-//! Rewinds over real logs, with power cuts, full disks and replicas that were away.
+//! Rewinds over real logs, with power failures, full disks and replicas that were away.
 
 use super::super::set_aside::{acknowledged_dir, dismissed_dir};
 use super::foreign::{in_transaction, marker, plain};
@@ -77,7 +77,7 @@ fn ten() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn a_power_cut_at_any_call_of_a_rewind_loses_no_record() {
+fn a_power_failure_at_any_call_of_a_rewind_loses_no_record() {
     for (to, start, end, kept) in [(RewindTo::End(6), 0, 6, 3), (RewindTo::Empty(40), 40, 40, 0)] {
         let mut changes = 0;
         loop {
@@ -195,12 +195,12 @@ fn a_rewind_below_the_log_start_sets_the_whole_log_aside_and_a_resync_reports_it
 }
 
 #[test]
-fn replicas_that_have_compacted_differently_end_at_the_same_offset_even_after_a_power_cut() {
+fn replicas_that_have_compacted_differently_end_at_the_same_offset_even_after_a_power_failure() {
     let mut changes = 0;
     loop {
         let mut trio = Trio::compacted();
         (0..6).for_each(|n| trio.put("key", Some(&n.to_string())));
-        trio.seal();
+        trio.finalize_segment();
         trio.compact(2, 1_000);
         trio.order(RewindTo::End(4));
         let failed = trio.rewind_until_power_fails(changes, &mut || false);

@@ -1,14 +1,14 @@
-//! Transactions over real logs, with random power cuts, elections and truncations: each replica, and each start of it,
+//! Transactions over real logs, with random power failures, elections and truncations: each replica, and each start of it,
 //! knows what the batches in its log say.
 
 use super::super::markers::{batch_of, step_of};
 use super::super::producers::recover;
 use super::*;
 use crate::limits::TRANSACTION_OVERDUE_MS;
+use broker_replica::aborted::AbortedTransaction;
+use broker_replica::transactions::{Marker, TransactionStep};
 use protocol::batch::{batches, set_transactional};
 use protocol::metadata::image::MetadataImage;
-use replica::aborted::AbortedTransaction;
-use replica::transactions::{Marker, TransactionStep};
 
 /// A batch of a transaction.
 fn records((producer, epoch): (i64, i16), value: &str) -> Bytes {

@@ -13,8 +13,8 @@ use crate::limits::{EXTRACT_STEP_BYTES, EXTRACT_STEP_PARTITIONS};
 use crate::mailbox::message::Which;
 use crate::partition::Partition;
 use crate::partition::extract::ExtractRoom;
-use replica::RoleName;
-use replica::lease::Now;
+use broker_replica::RoleName;
+use broker_replica::lease::Now;
 
 impl<Io: CoreIo> ShardCore<Io> {
     /// Answers the first of these requests, at least one. The others have to be sent again, so that producers get their turn.

@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, VecDeque};
 use super::{CoreIo, ShardCore};
 use crate::partition::compaction_choice::Need;
 use crate::partition::io::PartitionInstance;
-use replica::lease::Now;
+use broker_replica::lease::Now;
 
 #[derive(Debug, Default)]
 pub(super) struct Compactions {

@@ -12,10 +12,10 @@ use crate::partition::Partition;
 use crate::partition::end_search::EndSearch;
 use crate::partition::foreign::ForeignAppend;
 use crate::partition::io::Need;
-use replica::effect::ProduceOutcome;
-use replica::input::Input;
-use replica::lease::Now;
-use replica::{CommittedEnd, LogShape};
+use broker_replica::effect::ProduceOutcome;
+use broker_replica::input::Input;
+use broker_replica::lease::Now;
+use broker_replica::{CommittedEnd, LogShape};
 
 /// A partition that cannot do what it was asked, and why.
 type Refused = (TopicPartition, ErrorCode);

@@ -19,10 +19,10 @@ use crate::mailbox::owner;
 use crate::metadata::feed::Change;
 use crate::metadata::reconcile::{Local, Me, Op, Scope, plan};
 use crate::partition::{Opened, Partition, log_config, set_aside};
-use replica::input::Input;
-use replica::lease::Now;
-use replica::producers::Producers;
-use replica::view::PartitionView;
+use broker_replica::input::Input;
+use broker_replica::lease::Now;
+use broker_replica::producers::Producers;
+use broker_replica::view::PartitionView;
 
 impl<Io: CoreIo> ShardCore<Io> {
     /// This process is registered under this epoch.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use super::{CoreIo, ShardCore};
 use crate::limits::{REWIND_STEPS_PER_TURN, STORE_RETRY_MS};
 use crate::partition::RewindProgress;
-use replica::lease::Now;
+use broker_replica::lease::Now;
 
 #[derive(Debug, Default)]
 pub(super) struct Rewinds {

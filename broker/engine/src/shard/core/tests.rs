@@ -10,6 +10,9 @@ use crate::metadata::feed::Change;
 use crate::metadata::reconcile::Op;
 use crate::partition::io::{IsrProposal, Need, PushedBatches};
 use crate::testing::{at, image};
+use broker_replica::Checkpoint;
+use broker_replica::effect::{LogEndReport, ToLeader};
+use broker_replica::lease::Lease;
 use log::data_dir::{Expected, Identity, Role};
 use log::storage::Storage;
 use log::storage::memory::{Call, Fault, MemStorage, Op as DiskOp};
@@ -20,9 +23,6 @@ use protocol::metadata::record::{
     Assignment, ConfigSet, Fact, LeaderChange, PartitionChange, PartitionsChanged, PartitionsCreated, TopicCreated,
     TopicDeleted, TopicUndeleted,
 };
-use replica::Checkpoint;
-use replica::effect::{LogEndReport, ToLeader};
-use replica::lease::Lease;
 use std::path::Path;
 use transport::clock;
 use uuid::Uuid;
@@ -367,7 +367,7 @@ fn produce_one(core: &mut Core, at: TopicPartition) -> u64 {
     let bytes = batch.len() as u32;
     let request = Produce {
         id: RequestId(1),
-        acks: replica::input::Acks::None,
+        acks: broker_replica::input::Acks::None,
         deadline: Millis::MAX,
         leader_epoch: None,
         offsets: 1,

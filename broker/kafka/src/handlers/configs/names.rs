@@ -230,8 +230,8 @@ mod tests {
 
     #[test]
     fn limits_are_shown_as_they_are() {
-        use coordinators::limits::{PARTITIONS, REPLICAS_MAX};
-        use requests::limits::DECOMPRESSED_BYTES_MAX;
+        use broker_coordinators::limits::{PARTITIONS, REPLICAS_MAX};
+        use broker_requests::limits::DECOMPRESSED_BYTES_MAX;
         let decompressed = definition("max.decompressed.message.bytes").expect("known").default;
         assert_eq!(decompressed.parse(), Ok(DECOMPRESSED_BYTES_MAX));
         let shown = |name: String| of_broker(&name).expect("known").fixed(false).expect("fixed").parse::<usize>();

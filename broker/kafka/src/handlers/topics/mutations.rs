@@ -10,7 +10,7 @@ use protocol::ids::Millis;
 use protocol::rpc::commands::AdminRequest;
 
 use crate::service::{Asked, Service};
-use requests::Caller;
+use broker_requests::Caller;
 
 /// The first version of each request that can be refused for the quota.
 const REFUSED_SINCE: [(&str, i16); 3] = [("CreateTopics", 6), ("CreatePartitions", 3), ("DeleteTopics", 5)];

@@ -370,7 +370,7 @@ fn a_shorter_grace_holds_at_once() {
     assert_eq!(lease(&effects).map(|l| l.grace_until - l.valid_until), Some(0));
 }
 
-/// After a power cut, a topic may be created while the dead process still counts as active. A proof from an older image
+/// After a power failure, a topic may be created while the dead process still counts as active. A proof from an older image
 /// would omit its partitions, and the broker would leave their ISRs and ELRs. If all replicas did so, none could lead.
 #[test]
 fn the_proof_waits_for_an_image_with_the_registration() {

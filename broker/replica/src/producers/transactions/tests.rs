@@ -43,10 +43,10 @@ impl Log {
         base + offsets
     }
 
-    fn cut(&mut self, transactions: &mut Transactions, to: u64) {
-        assert!(transactions.can_cut(to), "nothing that is committed is cut");
+    fn truncate(&mut self, transactions: &mut Transactions, to: u64) {
+        assert!(transactions.can_truncate(to), "nothing that is committed is cut");
         self.batches.retain(|(_, _, end)| *end <= to);
-        transactions.cut(to);
+        transactions.truncate(to);
     }
 
     /// What a start derives from it.
@@ -79,8 +79,8 @@ impl Log {
 }
 
 #[test]
-fn whatever_was_cut_or_restarted_a_replica_knows_what_its_log_says() {
-    let (mut dice, mut cuts, mut with_open) = (Dice(7), 0, 0);
+fn whatever_was_truncated_or_restarted_a_replica_knows_what_its_log_says() {
+    let (mut dice, mut truncations, mut with_open) = (Dice(7), 0, 0);
     for _ in 0..100 {
         let (mut log, mut transactions, mut epochs) = (Log::default(), Transactions::default(), [0_i16; 4]);
         for _ in 0..150 {
@@ -90,8 +90,8 @@ fn whatever_was_cut_or_restarted_a_replica_knows_what_its_log_says() {
             match dice.below(10) {
                 0 => {
                     let to = log.uncommitted_end(&mut dice);
-                    log.cut(&mut transactions, to);
-                    cuts += 1;
+                    log.truncate(&mut transactions, to);
+                    truncations += 1;
                     with_open += u32::from(transactions.known.values().any(|known| known.open.is_some()));
                 }
                 1 => {
@@ -117,7 +117,10 @@ fn whatever_was_cut_or_restarted_a_replica_knows_what_its_log_says() {
             assert_eq!((transactions.last_stable(log.committed), aborted), log.model(), "{log:?}");
         }
     }
-    assert!(cuts > 1_000 && with_open > 100, "{cuts} cuts, {with_open} with open transactions behind them");
+    assert!(
+        truncations > 1_000 && with_open > 100,
+        "{truncations} cuts, {with_open} with open transactions behind them"
+    );
 }
 
 /// A request for a batch that has this to do with a transaction.
@@ -290,7 +293,7 @@ impl World {
     /// Another replica leads, which lacks some batches that are not committed.
     fn fail_over(&mut self) {
         let to = self.log.uncommitted_end(&mut self.dice);
-        self.log.cut(&mut self.transactions, to);
+        self.log.truncate(&mut self.transactions, to);
         self.transactions = self.log.derived();
         self.marked.retain(|_, end| *end <= to);
         self.clients.iter_mut().for_each(|client| client.written = None);

@@ -149,9 +149,9 @@ fn a_follower_copies_anew_and_remembers_what_the_copy_lacks() {
 fn a_compacted_log_whose_committed_records_were_overruled_is_copied_anew() {
     let (mut rig, subscription) = follower(false, true);
     let effects = diverge(&mut rig, subscription, 1, 5);
-    let cuts = effects.iter().filter(|e| matches!(e, Effect::Truncate { .. } | Effect::ResetForCopy { .. }));
+    let truncations = effects.iter().filter(|e| matches!(e, Effect::Truncate { .. } | Effect::ResetForCopy { .. }));
     let expected = Effect::ResetForCopy { start: 0, forgotten: 0, keep_aside: true, overruled: Some(5) };
-    assert!(cuts.eq([&expected]), "{effects:?}");
+    assert!(truncations.eq([&expected]), "{effects:?}");
     assert_eq!(subscribed(&effects).map(|log| log.log_end), Some(0));
 
     let (mut rig, subscription) = follower(false, true);

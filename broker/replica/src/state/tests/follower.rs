@@ -123,7 +123,7 @@ fn it_truncates_to_the_divergence_point_and_never_to_its_high_watermark() {
 }
 
 #[test]
-fn a_member_asked_to_cut_below_its_high_watermark_keeps_the_records_and_goes_on() {
+fn a_member_asked_to_truncate_below_its_high_watermark_keeps_the_records_and_goes_on() {
     let (mut rig, asked) = follow(Rig::log(&[(0, 5, 1), (5, 10, 2)]), 7, true);
     let effects = diverge(&mut rig, asked.subscription, 1, 5);
     assert!(effects.contains(&Effect::Truncate { to: 5, keep_aside: true }), "{effects:?}");
@@ -131,7 +131,7 @@ fn a_member_asked_to_cut_below_its_high_watermark_keeps_the_records_and_goes_on(
 }
 
 #[test]
-fn a_replica_outside_isr_and_elr_may_cut_below_its_high_watermark_and_keeps_what_it_cuts() {
+fn a_replica_outside_isr_and_elr_may_truncate_below_its_high_watermark_and_keeps_what_it_truncates() {
     let (mut rig, asked) = follow(Rig::log(&[(0, 5, 1), (5, 10, 2)]), 7, false);
     let effects = diverge(&mut rig, asked.subscription, 1, 5);
     assert!(effects.contains(&Effect::Truncate { to: 5, keep_aside: true }), "{effects:?}");
@@ -152,7 +152,7 @@ fn a_checkpoint_from_before_an_unclean_election_is_not_believed_after_a_restart(
 }
 
 #[test]
-fn a_flush_from_before_the_cut_is_not_acknowledged() {
+fn a_flush_from_before_the_truncation_is_not_acknowledged() {
     let (mut rig, subscription) = copying();
     rig.push(subscription, &[(0, 10, 3)], 0);
     let generation = rig.replica.generation();
@@ -268,7 +268,7 @@ fn without_room_copying_pauses_and_continues_where_it_ended() {
 }
 
 #[test]
-fn no_room_for_a_cut_changes_nothing_and_it_is_asked_for_again() {
+fn no_room_for_a_truncation_changes_nothing_and_it_is_asked_for_again() {
     let (mut rig, asked) = follow(Rig::log(&[(0, 5, 1), (5, 10, 2)]), 2, true);
     rig.no_room = true;
     let effects = diverge(&mut rig, asked.subscription, 2, 8);

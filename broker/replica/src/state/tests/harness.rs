@@ -95,11 +95,11 @@ impl Rig {
                     Effect::Truncate { .. } | Effect::Reset { .. } | Effect::ResetForCopy { .. }
                         if std::mem::take(&mut self.no_room) =>
                     {
-                        Some(Input::CutFailed)
+                        Some(Input::TruncationFailed)
                     }
-                    Effect::Truncate { to, .. } => Some(Input::Cut { start, end: *to }),
+                    Effect::Truncate { to, .. } => Some(Input::Truncated { start, end: *to }),
                     Effect::Reset { start, .. } | Effect::ResetForCopy { start, .. } => {
-                        Some(Input::Cut { start: *start, end: *start })
+                        Some(Input::Truncated { start: *start, end: *start })
                     }
                     Effect::AdvanceStart { to } => Some(Input::StartAdvanced { start: *to }),
                     _ => None,

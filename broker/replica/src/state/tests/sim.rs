@@ -304,12 +304,12 @@ impl Sim {
                 self.tally.truncations += 1;
                 let disk = &mut self.broker(id).disk;
                 disk.truncate(to);
-                return Some(Input::Cut { start: disk.start, end: disk.end() });
+                return Some(Input::Truncated { start: disk.start, end: disk.end() });
             }
             Effect::Reset { start, .. } | Effect::ResetForCopy { start, .. } => {
                 self.tally.resets += 1;
                 self.broker(id).disk.reset(start);
-                return Some(Input::Cut { start, end: start });
+                return Some(Input::Truncated { start, end: start });
             }
             Effect::AdvanceStart { to } => {
                 let verdict = self.laws.start_advanced(id, to);

@@ -117,7 +117,7 @@ fn a_follower_serves_the_same_stable_records_as_its_leader() {
 }
 
 #[test]
-fn a_transaction_whose_marker_was_cut_is_open_again() {
+fn a_transaction_whose_marker_was_truncated_is_open_again() {
     let (mut rig, subscription) = following_with(&[RECORDS, Some(TransactionStep::End(MARKER)), None], 0);
     let again = subscribed(&rig.step(Input::StreamLost { subscription })).expect("it subscribes again");
     let effects = diverge(&mut rig, again.subscription, 3, 1);

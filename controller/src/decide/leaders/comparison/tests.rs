@@ -11,7 +11,7 @@ use protocol::metadata::recovery::{begin_again, next_incarnation};
 use protocol::rpc::pb::admin::v1 as wire;
 
 /// All three brokers have died while the partition had this ISR.
-fn after_power_cut(min_isr: &str, isr: &[u32]) -> (World, TopicPartition) {
+fn after_power_failure(min_isr: &str, isr: &[u32]) -> (World, TopicPartition) {
     let (mut world, at) = led_by_1(min_isr);
     world.set_isr(at, isr);
     world.kill(&[1, 2, 3]);
@@ -46,7 +46,7 @@ fn elected(world: &World, at: TopicPartition) -> Option<(u32, bool)> {
 #[test]
 fn an_old_disk_that_is_back_first_loses_to_a_longer_log_even_under_a_new_controller() {
     for changes_controller in [false, true] {
-        let (mut world, at) = after_power_cut("2", &[1, 2, 3]);
+        let (mut world, at) = after_power_failure("2", &[1, 2, 3]);
         come_back(&mut world, at, 1, 100);
         if changes_controller {
             world.sessions = Sessions::new(timers());
@@ -94,7 +94,7 @@ fn an_old_disk_does_not_lead_a_topic_that_was_deleted_during_the_restart() {
 #[test]
 fn a_member_without_a_witness_leads_after_a_wait_in_an_epoch_that_is_marked() {
     for (back, wait) in [(&[1][..], COMPARISON_WAIT_MS_MAX), (&[1, 3][..], COMPARISON_WAIT_MS)] {
-        let (mut world, at) = after_power_cut("2", &[1, 2]);
+        let (mut world, at) = after_power_failure("2", &[1, 2]);
         back.iter().for_each(|id| come_back(&mut world, at, *id, 100));
         world.pass(wait - 1_000, back);
         assert_eq!(elected(&world, at), None);
@@ -105,7 +105,7 @@ fn a_member_without_a_witness_leads_after_a_wait_in_an_epoch_that_is_marked() {
 
 #[test]
 fn an_operator_can_end_the_wait() {
-    let (mut world, at) = after_power_cut("2", &[1, 2, 3]);
+    let (mut world, at) = after_power_failure("2", &[1, 2, 3]);
     come_back(&mut world, at, 1, 100);
     for (now, expected) in [(false, None), (true, Some((1, true)))] {
         world.elect(wire::ElectLeadersRequest { unclean: true, now, ..election("t") });
@@ -116,7 +116,7 @@ fn an_operator_can_end_the_wait() {
 #[test]
 fn the_only_member_gives_way_to_a_replica_that_has_its_log_and_more() {
     for (log_end, expected) in [(100, (1, false)), (200, (3, true))] {
-        let (mut world, at) = after_power_cut("1", &[1]);
+        let (mut world, at) = after_power_failure("1", &[1]);
         for (id, log_end) in [(1, 100), (2, 50), (3, log_end)] {
             come_back(&mut world, at, id, log_end);
         }
@@ -177,7 +177,7 @@ fn a_member_that_restarted_under_an_earlier_controller_does_not_relieve_a_stuck_
 }
 
 #[test]
-fn a_snapshot_from_before_the_first_write_does_not_hide_what_a_power_cut_took_from_an_unsynced_topic() {
+fn a_snapshot_from_before_the_first_write_does_not_hide_what_a_power_failure_took_from_an_unsynced_topic() {
     // The topic may have gone back to `sync` before the records were synced.
     for (policy, log_end) in [("os", 0), ("os", 50), ("sync", 0), ("sync", 50)] {
         let (mut world, at) = led_by_1("2");
@@ -230,7 +230,7 @@ fn an_old_disk_is_not_confirmed_by_the_longer_log_of_a_leader_that_is_stopping()
 
 #[test]
 fn an_old_disk_waits_for_the_others_after_a_recovery_of_the_controllers_too() {
-    let (mut world, at) = after_power_cut("2", &[1, 2, 3]);
+    let (mut world, at) = after_power_failure("2", &[1, 2, 3]);
     world.image = begin_again(&world.image, next_incarnation(1, 7), 3);
     world.sessions = Sessions::new(timers());
     world.sessions.takeover(&world.image, world.mono);
@@ -243,7 +243,7 @@ fn an_old_disk_waits_for_the_others_after_a_recovery_of_the_controllers_too() {
 
 #[test]
 fn a_log_that_wins_only_by_a_later_epoch_leads_in_an_epoch_that_is_marked() {
-    let (mut world, at) = after_power_cut("2", &[1, 2, 3]);
+    let (mut world, at) = after_power_failure("2", &[1, 2, 3]);
     restart(&mut world, at, 1);
     let leader_epoch = world.partition(at).leader_epoch;
     let ends = vec![ReportedEnd { at, leader_epoch, last_epoch: Some(1), log_end: 100, log_start: 0, damaged: false }];
@@ -254,7 +254,7 @@ fn a_log_that_wins_only_by_a_later_epoch_leads_in_an_epoch_that_is_marked() {
 
 #[test]
 fn health_tells_of_a_synced_log_that_leads_after_the_others_have_lost_unsynced_records() {
-    let (mut world, at) = after_power_cut("2", &[1, 2, 3]);
+    let (mut world, at) = after_power_failure("2", &[1, 2, 3]);
     come_back(&mut world, at, 1, 100);
     for id in [2, 3] {
         world.restart(id, 2);

@@ -337,7 +337,7 @@ fn a_replica_with_every_committed_record_is_elected_if_there_is_one() {
 const UNSYNCED: (&str, &str) = ("flush.policy", "os");
 
 /// All three brokers lose power and come back without a proof, those in `replaced` with a new disk.
-fn after_power_cut(mut world: World, configs: &[(&str, &str)], replaced: &[u32]) -> (World, TopicPartition) {
+fn after_power_failure(mut world: World, configs: &[(&str, &str)], replaced: &[u32]) -> (World, TopicPartition) {
     let at = world.topic("t", 1, 3, configs);
     world.kill(&[1, 2, 3]);
     for id in 1..=3 {
@@ -365,8 +365,8 @@ fn leader_after((mut world, at): (World, TopicPartition), ends: [u64; 3], damage
 }
 
 #[test]
-fn a_topic_without_syncs_recovers_from_a_power_cut_once_all_replicas_have_reported() {
-    let (mut world, at) = after_power_cut(World::of(3), &[UNSYNCED], &[]);
+fn a_topic_without_syncs_recovers_from_a_power_failure_once_all_replicas_have_reported() {
+    let (mut world, at) = after_power_failure(World::of(3), &[UNSYNCED], &[]);
     report_end(&mut world, 1, at, Some(0), 5, false);
     report_end(&mut world, 3, at, Some(0), 7, false);
     world.mono += slow(600_000);
@@ -391,11 +391,11 @@ fn synced_and_manual_topics_and_clusters_before_the_upgrade_wait_for_an_operator
     let manual = [UNSYNCED, ("unclean.recovery.policy", "manual")];
     let as_in_kafka = [UNSYNCED, ("unclean.leader.election.enable", "false")];
     for configs in [&[][..], &manual, &as_in_kafka] {
-        assert_eq!(leader_after(after_power_cut(World::of(3), configs, &[]), [5, 9, 7], &[]), None, "{configs:?}");
+        assert_eq!(leader_after(after_power_failure(World::of(3), configs, &[]), [5, 9, 7], &[]), None, "{configs:?}");
     }
     let mut older = World::formed(5);
     (1..=3).for_each(|id| older.start(id, &format!("eu/dc{id}/r1"), 1));
-    let (older, at) = after_power_cut(older, &[UNSYNCED], &[]);
+    let (older, at) = after_power_failure(older, &[UNSYNCED], &[]);
     assert_eq!(older.image.shown_config(ConfigResource::Topic(at.topic), "unclean.recovery.policy"), Some("manual"));
     assert_eq!(leader_after((older, at), [5, 9, 7], &[]), None);
 }
@@ -404,7 +404,7 @@ fn synced_and_manual_topics_and_clusters_before_the_upgrade_wait_for_an_operator
 fn recovery_waits_for_an_operator_if_every_copy_of_a_record_may_be_on_a_replaced_or_damaged_disk() {
     let leader = |min_isr, replaced: &[u32], ends, damaged: &[u32]| {
         let configs = [UNSYNCED, ("min.insync.replicas", min_isr)];
-        leader_after(after_power_cut(World::of(3), &configs, replaced), ends, damaged)
+        leader_after(after_power_failure(World::of(3), &configs, replaced), ends, damaged)
     };
     assert_eq!(leader("2", &[1, 2, 3], [0, 0, 0], &[]), None);
     assert_eq!(leader("2", &[1, 2], [0, 0, 7], &[]), None, "broker 3 may have been out of the ISR for days");
@@ -435,7 +435,7 @@ fn restart_again(world: &mut World) {
 #[test]
 fn a_replaced_disk_is_not_forgotten_when_its_broker_restarts_again() {
     let leader = |replaced: &[u32], ends| {
-        let (mut world, at) = after_power_cut(World::of(3), &[UNSYNCED], replaced);
+        let (mut world, at) = after_power_failure(World::of(3), &[UNSYNCED], replaced);
         restart_again(&mut world);
         leader_after((world, at), ends, &[])
     };
@@ -446,7 +446,7 @@ fn a_replaced_disk_is_not_forgotten_when_its_broker_restarts_again() {
 
 #[test]
 fn a_replaced_disk_is_trusted_once_it_has_caught_up_and_not_on_request() {
-    let (mut world, at) = after_power_cut(World::of(3), &[UNSYNCED], &[1, 2]);
+    let (mut world, at) = after_power_failure(World::of(3), &[UNSYNCED], &[1, 2]);
     let marked = |world: &World| {
         [1, 2, 3].map(|id| world.image.configs.get(ConfigResource::Broker(b(id)), "disk.replaced").is_some())
     };
@@ -506,7 +506,7 @@ fn an_observer_with_the_only_copy_is_elected_and_promoted() {
 }
 
 #[test]
-fn recovery_from_a_power_cut_takes_the_log_of_an_observer_that_kept_running() {
+fn recovery_from_a_power_failure_takes_the_log_of_an_observer_that_kept_running() {
     let mut world = World::of(3);
     let at = world.topic("t", 1, 2, &[UNSYNCED, ("observers", "eu:1")]);
     world.pass(5_000, &[1, 2, 3]);

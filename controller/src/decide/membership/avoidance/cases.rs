@@ -3,7 +3,7 @@
 //! They are taken back after they have been well for a hold time that doubles with each relapse. A fault that comes and goes therefore
 //! moves leaders only a few times.
 
-use super::links::{Links, SiteCut, site_to_give_up};
+use super::links::{Links, SiteSplit, site_to_give_up};
 use super::slow_links::SlowLinks;
 use super::{Cause, Report, Reports, Symptom, delay, disk_symptoms, domains, to_avoid};
 use crate::decide::limits::{
@@ -121,7 +121,7 @@ impl Cases {
         let is_cut_off = |id: &&BrokerId| matches!(self.symptoms[*id].cause, Cause::CutOff { .. });
         let blamed: BTreeSet<_> =
             self.avoided.iter().chain(self.triage.stopped.keys()).filter(is_cut_off).copied().collect();
-        self.follow_sites(image, &reports, &links.site_cuts(self.cut_off.as_ref(), &blamed), now);
+        self.follow_sites(image, &reports, &links.site_splits(self.cut_off.as_ref(), &blamed), now);
 
         let mut culprits = links.culprits(self.cut_off.as_ref(), &blamed);
         // Before the loss of a data centre can be recorded, its brokers are avoided one by one.
@@ -174,8 +174,8 @@ impl Cases {
         }
     }
 
-    fn follow_sites(&mut self, image: &MetadataImage, reports: &Reports<'_>, cuts: &[SiteCut], now: Millis) {
-        if let Some(site) = site_to_give_up(image, cuts, self.cut_off.as_ref()) {
+    fn follow_sites(&mut self, image: &MetadataImage, reports: &Reports<'_>, splits: &[SiteSplit], now: Millis) {
+        if let Some(site) = site_to_give_up(image, splits, self.cut_off.as_ref()) {
             self.sites.entry(site.clone()).or_default().begin(now);
             self.cut_off = Some(site);
         }
@@ -184,7 +184,7 @@ impl Cases {
             image.brokers.iter().filter(|b| b.is_active()).partition(|b| site.contains(&b.locality));
         let is_known = [&inside, &outside].iter().all(|side| side.iter().any(|b| reports.contains_key(&b.id)));
         let hold = self.sites.entry(site.clone()).or_default();
-        hold.observe(is_known && !cuts.iter().any(|cut| cut.sites.contains(&site)), self.patience_ms, now);
+        hold.observe(is_known && !splits.iter().any(|split| split.sites.contains(&site)), self.patience_ms, now);
         // When either side is down, there is no link left to judge.
         if inside.is_empty() || outside.is_empty() {
             hold.ended_at = Some(now);

@@ -28,7 +28,7 @@ struct Tally {
 }
 
 /// Two data centres that cannot replicate with each other.
-pub(super) struct SiteCut {
+pub(super) struct SiteSplit {
     pub(super) sites: [DataCentre; 2],
     /// It has lasted long enough to act on.
     pub(super) is_due: bool,
@@ -82,19 +82,19 @@ impl<'a> Links<'a> {
 
     /// The pairs of data centres between which most links are broken, unless one broker explains that. `given_up` and `blamed` are the
     /// data centre and the brokers that were found at fault last time.
-    pub(super) fn site_cuts(&self, given_up: Option<&DataCentre>, blamed: &BTreeSet<BrokerId>) -> Vec<SiteCut> {
+    pub(super) fn site_splits(&self, given_up: Option<&DataCentre>, blamed: &BTreeSet<BrokerId>) -> Vec<SiteSplit> {
         let mut between: BTreeMap<_, (Vec<Link>, usize)> = BTreeMap::new();
         self.broken.keys().for_each(|link| between.entry(self.sites(link)).or_default().0.push(*link));
         self.working.iter().for_each(|link| between.entry(self.sites(link)).or_default().1 += 1);
         let mostly_broken = between.into_iter().filter(|([a, b], (broken, working))| a != b && broken.len() > *working);
-        let cuts = mostly_broken.filter_map(|(sites, (broken, _))| {
+        let splits = mostly_broken.filter_map(|(sites, (broken, _))| {
             let sites = sites.map(|(region, dc)| DataCentre { region: region.to_owned(), dc: dc.to_owned() });
             let is_known = given_up.is_some_and(|site| sites.contains(site));
             let is_one_broker = broken.first()?.iter().any(|end| self.explains(*end, &broken, blamed));
             let is_due = broken.iter().any(|link| self.broken[link]);
-            (is_known || !is_one_broker).then_some(SiteCut { sites, is_due })
+            (is_known || !is_one_broker).then_some(SiteSplit { sites, is_due })
         });
-        cuts.collect()
+        splits.collect()
     }
 
     /// Whether these links between two data centres are broken because this broker reaches nobody.
@@ -154,14 +154,14 @@ fn in_use(image: &MetadataImage, reports: &Reports<'_>) -> BTreeSet<Link> {
 /// The one data centre to give up because of these cuts. That is the one given up `before`, unless another explains more of them.
 pub(super) fn site_to_give_up(
     image: &MetadataImage,
-    cuts: &[SiteCut],
+    splits: &[SiteSplit],
     before: Option<&DataCentre>,
 ) -> Option<DataCentre> {
-    if !cuts.iter().any(|cut| cut.is_due) {
+    if !splits.iter().any(|split| split.is_due) {
         return None;
     }
-    let count = |site: &DataCentre| cuts.iter().filter(|cut| cut.sites.contains(site)).count();
-    let involved: BTreeSet<&DataCentre> = cuts.iter().flat_map(|cut| &cut.sites).collect();
+    let count = |site: &DataCentre| splits.iter().filter(|split| split.sites.contains(site)).count();
+    let involved: BTreeSet<&DataCentre> = splits.iter().flat_map(|split| &split.sites).collect();
     let most = involved.iter().map(|site| count(site)).max()?;
     if before.is_some_and(|site| count(site) == most) {
         return before.cloned();

@@ -1,6 +1,6 @@
 //! Refuses to leave `flush.policy=sync` while that would void restart proofs.
 //!
-//! After a power cut, a synced log counts as complete only if its topic still syncs: otherwise the disk could be a snapshot from before
+//! After a power failure, a synced log counts as complete only if its topic still syncs: otherwise the disk could be a snapshot from before
 //! the change. So a change made while the replicas are down would force an unclean election on logs that have lost nothing.
 
 use crate::decide::membership::fencing::is_alive;

@@ -125,8 +125,9 @@ fn read(dir: &Path) -> Result<(Summary, Option<LogError>), LogError> {
     summary.end = log.end_offset();
     summary.last_epoch = log.last_epoch();
     summary.segments = log.segments().len();
-    summary.torn_tail =
-        recovery.cut.map(|cut| format!("{} at byte {}: {}", cut.file.display(), cut.position, cut.reason));
+    summary.torn_tail = recovery.truncation.map(|truncation| {
+        format!("{} at byte {}: {}", truncation.file.display(), truncation.position, truncation.reason)
+    });
     let outcome = walk(&log, 0, |header, batch| {
         summary.batches += 1;
         summary.records += u64::from(header.record_count);

@@ -17,15 +17,15 @@ use crate::tally::Tally;
 use crate::told::Who;
 use crate::workers::worker::Piece;
 use crate::world::World;
+use broker_engine::partition::Partition;
+use broker_replica::RoleName;
 use cuts::{Cuts, span};
-use engine::partition::Partition;
 use history::History;
 use protocol::extract::Position;
 use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
 use protocol::metadata::backup::RestoreState;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::LinkState;
-use replica::RoleName;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// What the names of the pipelines' groups and transactional ids begin with.

@@ -10,12 +10,12 @@ use crate::process::value_of;
 use crate::sometimes::Sometimes;
 use crate::tally::Tally;
 use crate::told::Who;
+use broker_engine::partition::Partition;
+use broker_replica::RoleName;
 use bytes::Bytes;
-use engine::partition::Partition;
 use log::Log;
 use protocol::batch::{Header, Limits, batches, records};
 use protocol::ids::BrokerId;
-use replica::RoleName;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A batch, as its writer stored it.

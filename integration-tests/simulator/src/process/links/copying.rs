@@ -7,19 +7,19 @@ use super::super::Process;
 use super::super::serve::Asker;
 use super::{PATIENCE_MS, Purpose};
 use crate::linked::outside::{LinkOut, LinkOutcome, LinkRequest, LinkResponse, Return};
-use engine::partition::OffsetQuestion;
-use engine::partition::foreign::ForeignAppend;
-use log::epochs::EpochEnd;
-use mirror::planner::{
+use broker_engine::partition::OffsetQuestion;
+use broker_engine::partition::foreign::ForeignAppend;
+use broker_mirror::planner::{
     Answer, Append, Ask, Done, Effect, Fetch, Fetched, JobId, Leader, Outcome, Planner, Shape, Wanted,
 };
+use broker_replica::LogShape;
+use broker_replica::read::{FetchQuery, ReadRefusal};
+use log::epochs::EpochEnd;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicId, TopicPartition};
-use replica::LogShape;
-use replica::read::{FetchQuery, ReadRefusal};
 use std::collections::BTreeMap;
 
-pub(crate) use mirror::planner::{Done as CopyResponse, Question as CopyRequest};
+pub(crate) use broker_mirror::planner::{Done as CopyResponse, Question as CopyRequest};
 
 /// The most that a response has of one partition. It is little, so that the partitions of a transaction arrive at different times.
 const PARTITION_BYTES: usize = 8_192;

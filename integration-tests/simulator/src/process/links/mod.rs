@@ -12,8 +12,8 @@ use super::Process;
 use super::coordinators::{Coordinator, Coordinators, Whose, partition_of_name};
 use crate::linked::outside::{LinkMessage, LinkOut, LinkOutcome, LinkRequest, LinkResponse, Return};
 use crate::wire::{Asks, Caller};
+use broker_coordinators::link_gates::with_permits;
 use broker_links::decider::LinkDecider;
-use coordinators::link_gates::with_permits;
 use copying::Copying;
 use links::catalog::Reader;
 use links::{Done, Gate, Job, JobId, inspect};
@@ -47,7 +47,7 @@ enum Purpose {
     Forward(Forward),
     /// It waits before it does so again.
     Retry(Forward),
-    Copy(mirror::planner::JobId),
+    Copy(broker_mirror::planner::JobId),
 }
 
 #[derive(Debug)]

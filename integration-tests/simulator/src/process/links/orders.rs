@@ -7,10 +7,11 @@ use super::super::coordinators::Coordinator;
 use super::own_client;
 use crate::linked::outside::{LinkResponse, Return};
 use crate::wire::{Asks, Caller, CoordinatorAnswer, TransactionsAnswer};
+use broker_coordinators::cut_step::{CutStep, Work};
+use broker_coordinators::imports::{self, Questions};
+use broker_engine::partition::end_search::EndSearch;
 use broker_links::limits::IMAGE_PATIENCE_MS;
-use coordinators::cut_step::{CutStep, Work};
-use coordinators::imports::{self, Questions};
-use engine::partition::end_search::EndSearch;
+use broker_requests::backup_partitions::Which;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{LinkId, Millis, TopicPartition};
 use protocol::metadata::names::LINKS_TOPIC;
@@ -19,7 +20,6 @@ use protocol::rpc::links::link_id;
 use protocol::rpc::pb::cuts::v1::{CutRequest, Step};
 use protocol::rpc::pb::links::v1::broker_request::Request;
 use protocol::rpc::pb::links::v1::{BrokerRequest, BrokerResponse, Grant, Survey, SurveyResponse, TopicOffsets};
-use requests::backup_partitions::Which;
 use std::collections::BTreeMap;
 
 /// An order that has been accepted.

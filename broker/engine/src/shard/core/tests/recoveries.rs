@@ -2,12 +2,12 @@
 
 use super::*;
 use crate::partition::set_aside::{acknowledged, dismiss};
+use broker_replica::producers::Producers;
 use protocol::metadata::draft::Fold;
 use protocol::metadata::record::{
     Fact, LeaderChange, METADATA_VERSION_MAX, PartitionChange, PartitionsChanged, RecoveryState,
 };
 use protocol::metadata::recovery::{begin_again, next_incarnation};
-use replica::producers::Producers;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// What the image says after a failover that was provably safe.

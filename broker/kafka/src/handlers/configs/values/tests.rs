@@ -2,7 +2,7 @@
 
 use super::super::names::{of_broker, of_brokers, of_topic, of_topics};
 use super::*;
-use engine::testing::{at, image};
+use broker_engine::testing::{at, image};
 use protocol::metadata::draft::Fold;
 use protocol::metadata::features::Feature;
 use protocol::metadata::names::OFFSETS_TOPIC;

@@ -42,7 +42,7 @@ pub(super) struct Ended {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Link {
+pub(super) struct Connection {
     pub(super) broker: u32,
     pub(super) address: Endpoint,
     pub(super) cluster: Cluster,
@@ -52,7 +52,7 @@ pub(super) struct Link {
     pub(super) ended: mpsc::UnboundedSender<Ended>,
 }
 
-impl Link {
+impl Connection {
     /// Runs until the inbox is closed and the attempts of all its batches have ended.
     pub(super) async fn run(self, mut inbox: mpsc::UnboundedReceiver<Outgoing>) {
         while let Some(first) = inbox.recv().await {
@@ -91,7 +91,7 @@ struct Pending {
 
 /// One stream, from its opening to its end.
 struct Session<'a> {
-    link: &'a Link,
+    connection: &'a Connection,
     waiting: VecDeque<Outgoing>,
     /// By correlation id.
     pending: BTreeMap<u64, Pending>,
@@ -104,9 +104,9 @@ struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    fn new(link: &'a Link, first: Outgoing) -> Self {
+    fn new(connection: &'a Connection, first: Outgoing) -> Self {
         let (waiting, pending) = (VecDeque::from([first]), BTreeMap::new());
-        Self { link, waiting, pending, pending_bytes: 0, next_correlation: 0, refreshed: 0, answered: false }
+        Self { connection, waiting, pending, pending_bytes: 0, next_correlation: 0, refreshed: 0, answered: false }
     }
 
     fn take_pending(&mut self, correlation: u64) -> Option<Pending> {
@@ -149,12 +149,12 @@ impl<'a> Session<'a> {
     /// Makes a request of the next waiting batch, which counts as sent from here on.
     fn request(&mut self) -> Option<ProduceRequest> {
         let mut out = self.waiting.pop_front()?;
-        let cluster = &self.link.cluster;
+        let cluster = &self.connection.cluster;
         let now = cluster.clock().now();
         let batch = match out.batch.bytes() {
             Ok(bytes) => bytes,
             Err(error) => {
-                self.link.end(out, AttemptEnd::Unbuildable(error));
+                self.connection.end(out, AttemptEnd::Unbuildable(error));
                 return None;
             }
         };
@@ -172,17 +172,17 @@ impl<'a> Session<'a> {
             topic_id: uuid_bytes(out.topic_id),
             partition: out.batch.key.partition,
             leader_epoch: i64::from(out.epoch),
-            acks: match self.link.acks {
+            acks: match self.connection.acks {
                 Acks::None => 0,
                 Acks::Leader => 1,
                 Acks::All => -1,
             },
             timeout_ms: u32::try_from(timeout).unwrap_or(u32::MAX),
-            transactional_id: self.link.transactional_id.clone(),
+            transactional_id: self.connection.transactional_id.clone(),
             batch,
         };
-        if self.link.acks == Acks::None {
-            self.link.end(out, AttemptEnd::Written(Receipt::default()));
+        if self.connection.acks == Acks::None {
+            self.connection.end(out, AttemptEnd::Written(Receipt::default()));
         } else {
             // The broker's timeout begins when the batch has arrived, on a slow link after all that was sent before it.
             let bytes = request.batch.len();
@@ -199,8 +199,8 @@ impl<'a> Session<'a> {
         let Some(pending) = self.take_pending(answer.correlation) else {
             // The attempt was given up, or acks=0. An error means that the routing may be old.
             if let Some(error) = answer.error {
-                self.link.cluster.redirected(error.into());
-                self.link.cluster.refresh_soon();
+                self.connection.cluster.redirected(error.into());
+                self.connection.cluster.refresh_soon();
             }
             return;
         };
@@ -210,20 +210,20 @@ impl<'a> Session<'a> {
                 let (leader_epoch, broker) = answer.state.map(|state| (state.leader_epoch, state.node_id)).unzip();
                 AttemptEnd::Written(Receipt { base_offset, leader_epoch, broker })
             }
-            Some(error) => AttemptEnd::Refused(self.link.cluster.redirected(error)),
+            Some(error) => AttemptEnd::Refused(self.connection.cluster.redirected(error)),
         };
-        self.link.end(pending.out, end);
+        self.connection.end(pending.out, end);
     }
 
     /// Ends attempts that waited too long, or whose partition has a newer leader. Returns a reason to give up the stream, if any.
     fn check(&mut self) -> Option<String> {
-        let now = self.link.cluster.clock().now();
-        let routing = self.link.cluster.routing();
+        let now = self.connection.cluster.clock().now();
+        let routing = self.connection.cluster.routing();
         let moved = |out: &Outgoing| routing.moved_on(&out.topic, out.topic_id, out.batch.key.partition, out.epoch);
         let (leaving, waiting): (VecDeque<_>, _) =
             self.waiting.drain(..).partition(|out| out.batch.progress.deadline <= now || moved(out));
         self.waiting = waiting;
-        leaving.into_iter().for_each(|out| self.link.unsent(out, "the connection accepts no more data"));
+        leaving.into_iter().for_each(|out| self.connection.unsent(out, "the connection accepts no more data"));
         if let Some(overdue) = self.pending.values().find(|p| p.deadline <= now) {
             return Some(format!("no answer within {} ms", now - overdue.sent));
         }
@@ -233,7 +233,7 @@ impl<'a> Session<'a> {
         }
         if now.saturating_sub(self.refreshed) >= limits::STALL_TICK_MS {
             self.refreshed = now;
-            self.link.cluster.refresh_soon();
+            self.connection.cluster.refresh_soon();
         }
         let stuck = self.pending.values().filter(|p| stalled(p) && moved(&p.out));
         let stuck: BTreeSet<Key> = stuck.map(|p| p.out.batch.key).collect();
@@ -243,7 +243,7 @@ impl<'a> Session<'a> {
         for correlation in left {
             if let Some(pending) = self.take_pending(correlation) {
                 let cause = format!("no answer within {} ms, and there is a newer leader", now - pending.sent);
-                self.link.end(pending.out, AttemptEnd::Lost { sent: true, cause });
+                self.connection.end(pending.out, AttemptEnd::Lost { sent: true, cause });
             }
         }
         None
@@ -252,7 +252,7 @@ impl<'a> Session<'a> {
     /// Ends all attempts, because the stream is lost. Pending batches may have been written, unless the broker refused the whole
     /// stream before it answered anything.
     fn lose(self, error: &ApiError) {
-        self.link.cluster.record_outcome(&self.link.address, Some(error));
+        self.connection.cluster.record_outcome(&self.connection.address, Some(error));
         let refused = !self.answered && error.code.next() == Next::GiveUp && error.code.effect() == Effect::None;
         for pending in self.pending.into_values() {
             let end = if refused {
@@ -260,10 +260,10 @@ impl<'a> Session<'a> {
             } else {
                 AttemptEnd::Lost { sent: true, cause: error.message.clone() }
             };
-            self.link.end(pending.out, end);
+            self.connection.end(pending.out, end);
         }
         for out in self.waiting {
-            self.link.unsent(out, &error.message);
+            self.connection.unsent(out, &error.message);
         }
     }
 }

@@ -125,7 +125,7 @@ pub(super) fn chunks(mut bytes: &mut [u8]) {
 /// Corrects the items of a metadata feed: batches get the right number and hash, snapshots the right number and checksum.
 pub(super) fn feed(items: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     let (mut image, mut held) = (MetadataImage::default(), Vec::new());
-    let sealed = |bytes: Vec<u8>| {
+    let with_checksums = |bytes: Vec<u8>| {
         let Ok(mut item) = FeedItem::decode(&bytes[..]) else { return bytes };
         match &mut item.item {
             Some(Item::Batch(batch)) => {
@@ -157,5 +157,5 @@ pub(super) fn feed(items: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
         }
         item.encode_to_vec()
     };
-    items.into_iter().map(sealed).collect()
+    items.into_iter().map(with_checksums).collect()
 }

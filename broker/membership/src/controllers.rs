@@ -21,7 +21,7 @@ use transport::tls::ExpectedPeer;
 
 use crate::history::History;
 use crate::limits;
-use engine::backoff::jittered;
+use broker_engine::backoff::jittered;
 
 /// Whether a call whose outcome is unknown may be sent again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -179,7 +179,7 @@ impl Controllers {
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let end = Instant::now() + options.deadline;
-        let mut pace = Pace { pause: Duration::from_millis(engine::limits::RETRY_PAUSE_MS_MIN), redirects: 0 };
+        let mut pace = Pace { pause: Duration::from_millis(broker_engine::limits::RETRY_PAUSE_MS_MIN), redirects: 0 };
         loop {
             let Some(endpoint) = self.candidate() else {
                 return Err(ApiError::new(ErrorCode::NotReachable, "no controller is configured"));
@@ -213,7 +213,7 @@ impl Controllers {
             // While hints go round in a circle they say nothing about the active controller.
             _ => tokio::time::sleep(jittered(pace.pause)).await,
         }
-        pace.pause = (pace.pause * 2).min(Duration::from_millis(engine::limits::RETRY_PAUSE_MS_MAX));
+        pace.pause = (pace.pause * 2).min(Duration::from_millis(broker_engine::limits::RETRY_PAUSE_MS_MAX));
     }
 
     /// Waits for `pause`, or until a controller becomes known as active, which a heartbeat answer may reveal first.
@@ -359,7 +359,7 @@ mod tests {
             std::future::ready(Err::<Response<()>, _>(Status::from(error)))
         });
         assert_eq!(answer.await.map_err(|e| e.code), Err(ErrorCode::NotController));
-        let pauses_at_least = 300 / (engine::limits::RETRY_PAUSE_MS_MIN as usize / 2);
+        let pauses_at_least = 300 / (broker_engine::limits::RETRY_PAUSE_MS_MIN as usize / 2);
         assert!(asked.into_inner() <= 2 + pauses_at_least);
     }
 
