@@ -105,10 +105,12 @@ impl Process {
         self.core.partitions().map(text).collect()
     }
 
-    /// Every value in the log below its high watermark.
+    /// Every value in the log below its high watermark. A new leader that does not know that yet serves no read beyond what it
+    /// knows, and will commit all that it has.
     pub(crate) fn contents(&self, at: TopicPartition) -> Result<Contents, String> {
         let Some(partition) = self.core.partition(at) else { return Ok(Contents::new()) };
-        let (mut next, upto) = (partition.log().start_offset(), partition.replica().high_watermark());
+        let upto = partition.replica().wire_state().high_watermark.unwrap_or(partition.log().end_offset());
+        let mut next = partition.log().start_offset();
         let mut contents = Contents::new();
         while next < upto {
             let bytes = partition.log().read(next, 1 << 20, upto, true).map_err(|e| format!("{at}: {e}"))?;
