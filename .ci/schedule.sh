@@ -31,9 +31,10 @@ set_deadline() {
   DEADLINE=$LIMIT
 }
 
-# `is_late WHAT`: whether the remaining steps would miss the deadline at their full size. If so, notes that the caller tests only WHAT.
+# `is_late WHAT [EXTRA]`: whether the remaining steps at their full size, and EXTRA more seconds, would miss the deadline.
+# If so, notes that the caller tests only WHAT.
 is_late() {
-  local end=$SECONDS step
+  local end=$((SECONDS + ${2:-0})) step
   for step in "${ALWAYS[@]}"; do
     [[ -v TOOK[$step] ]] || end=$((end + BUDGET[$step]))
   done

@@ -7,13 +7,17 @@ step_build-tools() {
   cargo test --locked --workspace --no-run
 }
 
-# A few seeds of each simulation, with the unoptimised program.
+# Hundreds of seeds need an optimised simulator. If there is no time to build that, the unoptimised one runs a few.
 step_few-seeds() {
-  local core=1..21 others=1..3 failed=0
-  if is_late "8 seeds of the core simulation"; then core=1..9; fi
-  "$TOOLS/seawall-sim" run --seeds "$core" --jobs "$(nproc)" || failed=1
-  "$TOOLS/seawall-sim" links --seeds "$others" --jobs "$(nproc)" || failed=1
-  "$TOOLS/seawall-sim" backup --seeds "$others" --jobs "$(nproc)" || failed=1
+  local simulator="$SIMS/seawall-simulator" drawn=1..301 others=1..21 failed=0
+  if is_late "12 seeds of the simulator" "${BUDGET[build-sims]}"; then
+    simulator="$TOOLS/seawall-sim" drawn=1..9 others=1..3
+  else
+    patched_cargo build --profile sims -p seawall-simulator
+  fi
+  "$simulator" run --seeds "$drawn" --jobs "$(nproc)" || failed=1
+  "$simulator" run --with link --seeds "$others" --jobs "$(nproc)" || failed=1
+  "$simulator" run --with backup --seeds "$others" --jobs "$(nproc)" || failed=1
   return "$failed"
 }
 
