@@ -341,6 +341,7 @@ impl Sessions {
     }
 
     fn forget_reports(&mut self, broker: BrokerId) {
+        self.short_of_room.remove(&broker);
         self.proofs.remove(&broker);
         for ends in self.log_ends.values_mut() {
             ends.remove(&broker);

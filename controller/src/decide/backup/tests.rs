@@ -147,6 +147,16 @@ fn it_yields_only_if_it_is_behind_and_a_disk_is_low_and_resumes_with_a_margin() 
 }
 
 #[test]
+fn it_does_not_yield_for_what_a_broker_reported_before_its_restart() {
+    let mut world = backed_up();
+    world.kill(&[3]);
+    world.sessions.on_disk_room(b(3), true);
+    world.restart(3, 2);
+    world.work();
+    assert!(world.image.backup.holds_back());
+}
+
+#[test]
 fn only_the_archivist_is_believed_and_only_for_a_while() {
     let mut world = backed_up();
     let problems =
