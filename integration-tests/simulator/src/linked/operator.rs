@@ -192,7 +192,7 @@ impl Pair {
             (Asked::DryRun, Response::Switch(SwitchLinkResponse { report: Some(report) })) => {
                 self.note(format_args!("{side} would fail over: atomic: {}, {:?}", report.is_atomic, report.warnings));
                 let may_overlap = report.warnings.iter().any(|warning| warning.contains(STILL_WRITES));
-                // A known defect, see docs/simulation-gaps.md: the report does not mention topics that the mirror has yet to create.
+                // A known defect, see docs/simulation-gaps.md: topics that the mirror has yet to create would take no writes.
                 let [east, west] = self.worlds.each_ref().map(|world| linked_partitions(&world.quorum.image).count());
                 let is_safe = report.is_atomic && east == west && !(may_overlap && self.plan.max_lag_ms.is_some());
                 if is_safe && self.has_faults && self.operator.fails_over == Some(side) {

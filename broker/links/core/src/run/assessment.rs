@@ -3,6 +3,7 @@
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::Millis;
 use protocol::metadata::configs::cut_order::CutOrder;
+use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::link::v1::Catalog;
 use protocol::rpc::pb::links::v1::coordinator_response::Response;
 use protocol::rpc::pb::links::v1::{SwitchLinkResponse, SwitchReport};
@@ -15,6 +16,7 @@ use super::problems::first_of;
 use super::role::Role;
 use super::shared::Shared;
 use super::switches::add_outcomes;
+use crate::catalog::findings::shown;
 use crate::context::{Cx, Out, name_of, seconds, topics_of};
 use crate::effects::{JobId, RequestId};
 use crate::limits::{DRY_RUNS_MAX, OFFLINE_PATIENCE_MS};
@@ -98,6 +100,20 @@ fn offsets_may_be_ahead(cx: &Cx) -> Option<String> {
     ))
 }
 
+/// The warning for topics of the source that have no copy here. They may be younger than the cut, which then does not name them.
+fn uncreated_topics(cx: &Cx, catalog: Option<&Catalog>) -> Option<String> {
+    let mut missing = catalog.into_iter().flat_map(|catalog| &catalog.topics).filter(|topic| {
+        cx.link.terms.selects_topic(&topic.name)
+            && topic_id(&topic.topic_id).is_ok_and(|id| cx.image.topics.get(id).is_none())
+    });
+    let what = match missing.next() {
+        Some(first) => format!("topic {}", first_of(&shown(&first.name), 1 + missing.count())),
+        None if topics_of(cx.image, cx.link.id).next().is_none() => "any topic".to_owned(),
+        None => return None,
+    };
+    Some(format!("this cluster has no copy of {what} of the source; those records stay behind, and are not counted"))
+}
+
 /// Fills in what a failover's report says about the link as a whole.
 pub(super) fn assess(
     cx: &Cx,
@@ -119,6 +135,9 @@ pub(super) fn assess(
     if let Some(cut) = cut {
         let left_out = plan.outcomes.iter().find(|outcome| outcome.is_incomplete).map(|outcome| outcome.topic.clone());
         let left_out = left_out.or_else(|| topics_left_out(catalog, cx.image, cut).into_iter().next());
+        // Without a catalog, nothing says that a topic which is unknown here has been deleted.
+        let unknown = cut.incomplete.iter().find(|id| catalog.is_none() && cx.image.topics.get(**id).is_none());
+        let left_out = left_out.or_else(|| unknown.map(ToString::to_string));
         torn.extend(left_out.map(|topic| format!("the cut leaves out topic {topic}, which has not caught up")));
         report.rpo_ms = shared.confirmed.filter(|_| !cut.omits_all_topics()).map(|asked| asked.age(cx.now));
         report.groups = cut.groups.len() as u64;
@@ -135,6 +154,7 @@ pub(super) fn assess(
         .warnings
         .extend(torn.into_iter().map(|why| format!("this failover is not atomic, and may tear transactions: {why}")));
     report.warnings.extend(offsets_go_back(cx, plan));
+    report.warnings.extend(uncreated_topics(cx, catalog));
     if is_kafka(link) {
         report
             .warnings

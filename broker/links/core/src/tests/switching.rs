@@ -8,7 +8,7 @@ use protocol::metadata::names::coordinator_index;
 use protocol::metadata::record::{ConfigResource, Fact, TopicLinked, TopicUndeleted};
 use protocol::rpc::pb::links::v1::SwitchKind::{Cancel, Failover, Reopen, Resync, Switchover};
 use protocol::rpc::pb::links::v1::coordinator_request::Request;
-use protocol::rpc::pb::links::v1::{AlterLinkRequest, DeleteLinkRequest, SwitchKind, SwitchLinkRequest};
+use protocol::rpc::pb::links::v1::{AlterLinkRequest, DeleteLinkRequest, PatternList, SwitchKind, SwitchLinkRequest};
 
 use super::site::Entry;
 use super::world::{World, orders, terms};
@@ -304,6 +304,26 @@ fn a_restored_topic_is_not_taken_for_one_that_is_younger_than_the_cut() {
         assert_eq!(world.sites[1].log(at).committed(), [0]);
         let report = world.last_switch(1);
         assert!(!report.is_atomic && report.warnings.iter().any(|warning| warning.contains("shop.old")), "{report:?}");
+    }
+}
+
+#[test]
+fn a_failover_tells_of_a_topic_that_the_mirror_has_not_created() {
+    for (restarts, text) in [(false, "no copy of topic wages"), (true, "the cut leaves out topic")] {
+        let mut world = World::linked(&terms());
+        world.sites[0].cluster.create(id(2), "wages");
+        world.sites[1].cluster.create(id(3), "wages");
+        let topics = Some(PatternList { patterns: vec!["shop.*".to_owned(), "wages".to_owned()] });
+        world.alter(0, AlterLinkRequest { topics, ..Default::default() }).unwrap();
+        world.run(6_000);
+        (world.is_disconnected, world.is_producing) = (true, false);
+        if restarts {
+            world.restart(1);
+        }
+        world.switch(1, Failover).unwrap();
+        world.run(5_000);
+        let report = world.last_switch(1);
+        assert!(!report.is_atomic && report.warnings.iter().any(|warning| warning.contains(text)), "{report:?}");
     }
 }
 
