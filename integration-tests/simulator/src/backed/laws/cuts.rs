@@ -24,7 +24,7 @@ const YEAR_MS: u64 = 365 * 86_400_000;
 #[derive(Default)]
 pub(in crate::backed) struct Cuts {
     archive: Option<Archive>,
-    /// The state at each cut, and when it was written.
+    /// The state at each cut, and when it was written. That is 0 for those of a clone.
     pub(super) written: Vec<(State, Millis)>,
     /// For each partition and epoch, the highest offset that a cut has called stored.
     pub(super) stored: BTreeMap<TopicPartition, BTreeMap<u32, u64>>,
@@ -79,6 +79,12 @@ impl Cuts {
 
     pub(super) fn newest_complete(&self) -> Option<&(State, Millis)> {
         self.get(*self.complete.last()?)
+    }
+
+    /// The latest time at which a cut may have been written. One of a clone came before the cluster's next own.
+    fn written_by(&self, number: u64) -> Option<Millis> {
+        let own = (number..=self.written.len() as u64).find(|later| !self.of_clone.contains(later))?;
+        self.get(own).map(|(_, at)| *at)
     }
 
     /// The law that an error of a reader breaks.
@@ -271,9 +277,9 @@ impl BackupLaws {
         if floor > 1 {
             // A restore to the first moment of the window needs a cut from before it. A cut is taken after the one before it was
             // written, and a clock may be a little fast.
-            let (taken_after, newest) =
-                (self.cuts.get(floor - 1).map_or(0, |(_, at)| *at), self.cuts.newest_complete());
-            let age = newest.map_or(0, |(_, at)| at.saturating_sub(taken_after));
+            let taken_after = self.cuts.get(floor - 1).map_or(0, |(_, at)| *at);
+            let newest = self.cuts.complete.last().and_then(|number| self.cuts.written_by(*number));
+            let age = newest.map_or(0, |at| at.saturating_sub(taken_after));
             let what = || format!("a window of {keep_ms} ms begins with cut {floor}, which is at most {age} ms old");
             holds(Law::NothingNeededExpires, age >= keep_ms * 9 / 10, what)?;
         }
