@@ -52,6 +52,7 @@ fn with_authorization(config: &PeerConfig, mut response: PeerResponse) -> PeerRe
         && let Some(catalog) = &mut inspected.catalog
         && catalog.authorization() == Authorization::Unspecified
         && catalog.acls.is_empty()
+        && catalog.acls_missing.is_empty()
     {
         catalog.set_authorization(Authorization::Off);
     }
