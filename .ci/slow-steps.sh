@@ -25,14 +25,15 @@ step_build-sims() {
 }
 
 step_core-sim() {
-  "$SIMS/seawall-sim" run --seeds 1..701 --jobs "$(nproc)"
+  "$SIMS/seawall-sim" run --without link --without backup --seeds 1..701 --jobs "$(nproc)"
   "$SIMS/seawall-sim" twice --seeds 1..11
   "$SIMS/seawall-sim" links --seeds 1..101 --jobs "$(nproc)"
 }
 
-# In seed 100 the store is away for an hour.
+# In seed 100 the store is away for an hour, unless there is a link.
 step_backup-sim() {
   "$SIMS/seawall-sim" backup --seeds 1..141 --jobs "$(nproc)"
+  "$SIMS/seawall-sim" backup --without link --seeds 100..101
 }
 
 # Unoptimised, a single seed takes over a minute.

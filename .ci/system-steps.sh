@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # The simulations and the tests with Kafka's clients that are part of every run. `.ci/run` reads this file.
-# They need no build of their own. A run that is late makes them smaller, and never leaves one out.
+# A run that is late makes them smaller, and never leaves one out.
 
 # The unoptimised tests and their programs, as `cargo test --workspace` leaves them.
 step_build-tools() {
@@ -9,9 +9,9 @@ step_build-tools() {
 
 # Hundreds of seeds need an optimised simulator. If there is no time to build that, the unoptimised one runs a few.
 step_few-seeds() {
-  local simulator="$SIMS/seawall-simulator" drawn=1..301 others=1..21 failed=0
-  if is_late "12 seeds of the simulator" "${BUDGET[build-sims]}"; then
-    simulator="$TOOLS/seawall-sim" drawn=1..9 others=1..3
+  local simulator="$SIMS/seawall-simulator" drawn=1..301 others=1..21 build_seconds=700 failed=0
+  if is_late "24 seeds of the simulator" "$build_seconds"; then
+    simulator="$TOOLS/seawall-sim" drawn=1..21 others=1..3
   else
     patched_cargo build --profile sims -p seawall-simulator
   fi

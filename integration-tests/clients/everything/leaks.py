@@ -10,6 +10,7 @@ from testkit.usage import descriptors, memory_mib
 # How much each may grow from the first third of a process's life to the last. A node that takes over all leaders and jobs needs some.
 GROWTH_MAX = {"MiB": 48, "descriptors": 64}
 SAMPLES_MIN = 6
+MEASURED_FROM_MINUTES = 10
 
 
 class Leaks:
@@ -22,10 +23,11 @@ class Leaks:
             self.samples["MiB"][process].append(memory_mib(node["pid"], "RssAnon"))
             self.samples["descriptors"][process].append(descriptors(node["pid"]))
 
-    def check(self) -> None:
+    def check(self, minutes: float) -> None:
         for unit, processes in self.samples.items():
             thirds = {name: (it[: len(it) // 3], it[-(len(it) // 3) :]) for name, it in processes.items() if len(it) >= SAMPLES_MIN}
             if not thirds:
+                expect(f"whether the run was too short to measure growth in {unit}", minutes < MEASURED_FROM_MINUTES, True)
                 print(f"NOT TESTED: growth in {unit}: that takes {SAMPLES_MIN} faults")
                 continue
             growth, name = max((median(last) - median(first), name) for name, (first, last) in thirds.items())

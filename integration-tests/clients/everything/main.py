@@ -47,7 +47,7 @@ def soak(world: World, kinds: list[str], minutes: float) -> None:
         for cluster in world.clusters:
             leaks.sample(cluster)
     world.finish()
-    leaks.check()
+    leaks.check(minutes)
 
 
 def main() -> None:

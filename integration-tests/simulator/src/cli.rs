@@ -239,7 +239,7 @@ fn many(seeds: Range<u64>, source: Source, options: &Options) -> Result<bool, St
     let is_usual = |with: &[Feature]| {
         job.source == Source::Drawn(Selection { with: with.iter().copied().collect(), without: [].into() })
     };
-    let too_little = if is_usual(&[]) { report.too_little() } else { Vec::new() };
+    let too_little = if is_usual(&[]) { report.too_little(&job.source) } else { Vec::new() };
     let is_enough = report.never(&job.source, SEEDS_FOR_SOMETIMES).is_empty()
         && (too_little.is_empty() || report.clean.len() < SEEDS_FOR_SOMETIMES);
     let proves = is_enough || !(is_usual(&[]) || is_usual(&[Feature::Link]) || is_usual(&[Feature::Backup]));

@@ -217,14 +217,16 @@ impl Report {
 
     /// The measures of activity that are too low for the runs to prove much.
     #[must_use]
-    pub fn too_little(&self) -> Vec<String> {
+    pub(super) fn too_little(&self, source: &Source) -> Vec<String> {
         let median = |what: &dyn Fn(&Tally) -> u64| {
             let mut numbers: Vec<u64> = self.clean.values().map(what).collect();
             numbers.sort_unstable();
             numbers.get(numbers.len() / 2).copied().unwrap_or(0)
         };
+        let core = self.clean.iter().filter(|(seed, _)| source.plan(**seed).is_core());
+        let shortest = core.map(|(_, t)| t.simulated_ms).min().unwrap_or(0);
         let wanted: [(&str, u64, u64); 4] = [
-            ("median of simulated ms", median(&|t| t.simulated_ms), 60_000),
+            ("simulated ms of the shortest core run", shortest, 60_000),
             ("median of acknowledged records", median(&|t| t.acked), 200),
             ("median of leader changes", median(&|t| t.leader_changes), 3),
             ("median of faults taken", median(&Tally::faults_taken), 5),
