@@ -68,6 +68,8 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     // A broker's return makes the partition writable, but must not end the wait just before its report.
     let is_arriving = |b: BrokerId| is_starting(b) || (!has_witness && image.brokers.is_active(b));
     let patience = |b: &BrokerId| match logs.is_left_behind(*b) {
+        // It failed together with the lost data centre, and may have the only complete log that is left.
+        true if logs.is_member(*b) && !logs.is_given_up(*b) => COMPARISON_WAIT_MS,
         true => sessions.timers().session_timeout_ms,
         false if is_unwritable || is_arriving(*b) => COMPARISON_WAIT_MS_MAX,
         false if logs.is_member(*b) => COMPARISON_WAIT_MS,
@@ -82,7 +84,7 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     let may_hide_loss = !has_witness
         && image.topic_config(at.topic).flush_policy == FlushPolicy::Sync
         && logs.ends.iter().any(|(b, end)| !end.damaged && sessions.unconfirmed.has_failed_proof(*b, at));
-    if leader != member || may_diverge || may_hide_loss || rivals.iter().any(|b| !logs.is_given_up(*b)) {
+    if leader != member || may_diverge || may_hide_loss || !rivals.is_empty() {
         change.recovery = Some(RecoveryState::Recovering);
     }
     Some(Outcome { leader, change, missing, wait_ms })

@@ -7,6 +7,7 @@ use crate::decide::limits::UNCLEAN_SHOWN_MS;
 use crate::decide::tests::scene::Scene;
 use crate::decide::tests::world::*;
 use protocol::error::ErrorCode;
+use protocol::metadata::failover::{Sites, fail_over};
 use protocol::metadata::recovery::{begin_again, next_incarnation};
 use protocol::rpc::pb::admin::v1 as wire;
 
@@ -19,7 +20,11 @@ fn after_power_failure(min_isr: &str, isr: &[u32]) -> (World, TopicPartition) {
 }
 
 fn led_by_1(min_isr: &str) -> (World, TopicPartition) {
-    let mut world = World::at(&["eu/dc1/r1"; 3]);
+    led_by_1_at(&["eu/dc1/r1"; 3], min_isr)
+}
+
+fn led_by_1_at(localities: &[&str], min_isr: &str) -> (World, TopicPartition) {
+    let mut world = World::at(localities);
     let assignments = vec![wire::Assignment { replicas: vec![1, 2, 3] }];
     let request = wire::CreateTopicRequest { assignments, ..create("t", 0, 0, &[("min.insync.replicas", min_isr)]) };
     world.run(create_as(9, request)).expect("created");
@@ -272,4 +277,21 @@ fn health_tells_of_a_synced_log_that_leads_after_the_others_have_lost_unsynced_r
     };
     assert!(notes(world.now().wall).ends_with("t/0 (broker 1)"));
     assert_eq!(notes(world.now().wall + UNCLEAN_SHOWN_MS), "");
+}
+
+#[test]
+fn after_a_failover_a_lone_member_waits_for_one_in_its_own_site_and_leads_in_an_epoch_that_is_marked() {
+    for (second, early) in [("eu/dc1/r1", None), ("eu/dc2/r1", Some((1, true)))] {
+        let (mut world, at) = led_by_1_at(&["eu/dc1/r1", second, "eu/dc2/r1"], "2");
+        world.kill(&[1, 2, 3]);
+        let [kept, lost] = ["eu/dc1", "eu/dc2"].map(|dc| dc.parse().expect("a data centre"));
+        world.image = fail_over(&world.image, 7, 4, &Sites { lost, kept }, WALL_0);
+        world.sessions = Sessions::new(timers());
+        world.sessions.takeover(&world.image, world.mono);
+        come_back(&mut world, at, 1, 100);
+        world.pass(COMPARISON_WAIT_MS / 2, &[1]);
+        assert_eq!(elected(&world, at), early);
+        world.pass(COMPARISON_WAIT_MS, &[1]);
+        assert_eq!(elected(&world, at), Some((1, true)));
+    }
 }
