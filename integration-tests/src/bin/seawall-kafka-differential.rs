@@ -1,10 +1,12 @@
-//! `seawall-kafka-differential`: starts Apache Kafka and Seawall, and sends both the same requests. See the crate.
+//! `seawall-kafka-differential`: starts Apache Kafka and Seawall, and sends both the same requests. See the crate `kafka_differential`.
 //!
 //! Exit codes: 0 no difference that nobody has explained, 1 there are some, 2 wrong usage, 4 this machine cannot run Apache Kafka and nothing
 //! was tested.
 
-use kafka_differential::servers::{NotStarted, Servers};
+use integration_tests::kit::{self, TestCluster, eventually};
+use kafka_differential::servers::{ALIGNED, Kafka, NotStarted, is_ready};
 use kafka_differential::{Report, stories};
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -13,7 +15,7 @@ const USAGE: &str =
     "usage: seawall-kafka-differential [--seeds A..B] [--jars FOLDER] [--program FILE] [--trace]
   --seeds    the stories to tell [default: 1..101]
   --jars     those of Apache Kafka; Maven fetches them if there are none [default: kafka-differential beside the folder of this program]
-  --program  Seawall [default: seawall-power-loss, which `.ci/run build-sims` builds]
+  --program  Seawall [default: seawall-power-loss beside this program]
   --trace    print every request with its answers";
 
 /// Exit code: this machine cannot run Apache Kafka.
@@ -29,8 +31,10 @@ struct Options {
 }
 
 fn options(mut words: impl Iterator<Item = String>) -> Option<Options> {
-    let jars = std::env::current_exe().ok()?.parent()?.with_file_name("kafka-differential");
-    let mut options = Options { seeds: 1..101, jars, program: "seawall-power-loss".into(), traces: false };
+    let here = std::env::current_exe().ok()?;
+    let jars = here.parent()?.with_file_name("kafka-differential");
+    let mut options =
+        Options { seeds: 1..101, jars, program: here.with_file_name("seawall-power-loss"), traces: false };
     while let Some(word) = words.next() {
         match word.as_str() {
             "--seeds" => {
@@ -68,9 +72,16 @@ fn main() -> ExitCode {
 
 /// The number of differences that nobody has explained.
 fn run(options: Options) -> Result<usize, NotStarted> {
-    let servers = Servers::start(&options.jars, &options.program)?;
+    let kafka = Kafka::start(&options.jars)?;
+    // Longer leases, since a busy machine may pause a broker.
+    let single =
+        kit::Options { controllers: 1, brokers: 1, dcs: 1, ..Default::default() }.with(&["max.inter.dc.rtt.ms=100"]);
+    let seawall = TestCluster::start(&std::path::absolute(&options.program)?.to_string_lossy(), &single);
+    let port = seawall.bootstrap().parse::<SocketAddr>().expect("the cluster has one broker").port();
+    eventually("Seawall answers", || is_ready(port).then_some(()).ok_or_else(|| "it is not ready".to_owned()));
+    seawall.run(&[&["config", "set"][..], &ALIGNED].concat());
     let report = Report::new(options.traces);
-    let told = stories::run(servers.ports, options.seeds, &report);
+    let told = stories::run([kafka.port, port], options.seeds, &report);
     report.print();
     told.map(|()| report.unexplained()).map_err(NotStarted::Failed)
 }
