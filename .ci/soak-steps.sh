@@ -1,9 +1,11 @@
 # shellcheck shell=bash
 # The long tests. `.ci/soak` reads this file.
+# Keep each step short, since an interrupted one starts over. More repetitions come from more passes.
 
 declare -a STEPS=(
-  core-sim link-sim backup-sim hard-seeds regressions service-sim torture fuzz network datacentres links backup failover exactly-once
-  everything access hostile drills assertions differential systems suites backlog traffic balancer console-scale compose install ci planted remove-checks
+  core-sim link-sim backup-sim hard-seeds regressions service-sim torture fuzz
+  everything network datacentres links backup failover exactly-once access hostile drills silent-drills assertions client-assertions
+  differential systems suites backlog bench traffic balancer console console-scale observe manifests compose install docs planted remove-checks
 )
 # A hunt can take minutes, so each planted bug is a step of its own.
 for patch in integration-tests/mistakes/[a-z]*.patch; do
@@ -31,12 +33,15 @@ install_from_git() {
   integration-tests/manual/run --program "$TARGET/installed/bin/seawall" README.md
 }
 
-# Every drill in every layout, also with sites that fall silent, and then those that have to fail. Each pause must be as predicted.
-all_drills() {
+# `drills NAME OPTION...`: runs every drill. Each pause must be as predicted.
+drills() {
+  "$SEAWALL" drill run all "${@:2}" --report "$TARGET/$1.html" --keep-logs "$TARGET/drill-logs" | tee "$TARGET/$1.txt" || return 1
+  ! grep "not as predicted" "$TARGET/$1.txt"
+}
+
+# Drills of clusters that cannot keep their promise.
+failing_drills() {
   local setting code
-  "$SEAWALL" drill run all --layout 1dc,3dc,2.5dc,2dc,2regions --report "$TARGET/drills.html" --keep-logs "$TARGET/drill-logs" | tee "$TARGET/drills.txt" || return 1
-  "$SEAWALL" drill run all --fault freeze,cut --report "$TARGET/drills-silent.html" --keep-logs "$TARGET/drill-logs" | tee -a "$TARGET/drills.txt" || return 1
-  if grep "not as predicted" "$TARGET/drills.txt"; then return 1; fi
   for setting in acks=1 survive=broker; do
     code=0
     "$SEAWALL" drill run dc --layout 2.5dc -X "$setting" || code=$?
@@ -51,13 +56,17 @@ all_drills() {
 step() (
   set -e
   seed="$2"
+  # Otherwise a step of .ci/run would pass without testing anything on a machine that lacks its tools.
+  export CI_MAY_SKIP=
   case "$1" in
     # These slow steps of .ci/run have only one size.
-    ci) .ci/run docs bench console manifests observe ;;
+    docs | bench | console | manifests | observe | compose) .ci/run "$1" ;;
     # The other steps test the release build. These nodes have debug assertions and overflow checks.
     assertions)
       SEAWALL_TEST_CHAOS=full cargo test --locked --workspace --test it
       "$SIMS/seawall-hostile" all --program "$CHECKED"
+      ;;
+    client-assertions)
       "$SIMS/seawall-kafka-differential" --seeds "$seed..$((seed + 300))" --program "$CHECKED"
       "$CLIENTS/failover/run" --outcomes-only --program "$CHECKED"
       "$CLIENTS/exactly-once/run" --quick --program "$CHECKED"
@@ -88,21 +97,20 @@ step() (
       "$SIMS/seawall-network" run --seed "$seed" --minutes 5
       "$SIMS/seawall-network" pair-cut --times 10
       ;;
-    datacentres) "$CLIENTS/datacentres/run" --program "$SEAWALL" --wan "$SIMS/seawall-network" --outcomes-only ;;
+    datacentres) "$CLIENTS/datacentres/run" --program "$SEAWALL" --wan "$SIMS/seawall-network" --runs 1 --quiet-seconds 60 --outcomes-only ;;
     everything) "$CLIENTS/everything/run" --seed "$seed" --minutes 15 --program "$SEAWALL" --checker "$SIMS/seawall-check" ;;
-    drills) all_drills ;;
-    links) "$CLIENTS/links/run" --program "$SEAWALL" --outcomes-only ;;
+    drills)
+      drills "$1" --layout 1dc,3dc,2.5dc,2dc,2regions
+      failing_drills
+      ;;
+    silent-drills) drills "$1" --fault freeze,cut ;;
+    links) "$CLIENTS/links/run" --program "$SEAWALL" --runs 4 --outcomes-only ;;
     backup) .ci/run backup backup-faults ;;
     # Shows that the benchmark works. Figures of so short a run mean nothing.
     traffic) "$CLIENTS/bench/run" traffic --seawall "$SEAWALL" --turns 1 --seconds 1 --warm-up 3 --json "$TARGET/traffic.json" ;;
     # Planning for 100,000 partitions on 100 brokers. An election can wait only for the times that it prints as "under the lock".
     balancer) BALANCE_PARTITIONS=100000 .ci/cargo test --locked --release -p seawall-controller --lib balance::tests::scale -- --nocapture ;;
     console-scale) integration-tests/console/run --program "$SEAWALL" scale ;;
-    compose)
-      deploy/docker/build-local.sh "$SEAWALL"
-      "$SIMS/seawall-dc-loss" --losses 20
-      integration-tests/src/compose/smoke
-      ;;
     link-sim) "$SIMS/seawall-sim" links --seeds "$seed..$((seed + 500))" --jobs "$(nproc)" ;;
     backup-sim) "$SIMS/seawall-sim" backup --seeds "$seed..$((seed + 500))" --jobs "$(nproc)" ;;
     core-sim) "$SIMS/seawall-sim" run --seeds "$seed..$((seed + 2000))" --jobs "$(nproc)" ;;

@@ -76,7 +76,7 @@ step_exactly-once() {
     "$CLIENTS/exactly-once/run" "${size[@]}" --program "$SEAWALL" --copier "$TOOLS/seawall-copier"
 }
 
-# Sites, links and disks fail under applications. The other events, and their times, are left to `.ci/soak`.
+# Sites, links and disks fail under applications. The other events are left to `.ci/soak`.
 step_datacentres() {
   install_tool ip iproute2
   install_tool iptables-legacy iptables
