@@ -150,7 +150,7 @@ step_manifests() {
   if_possible manifests "the systemd units: there is no systemd-analyze here" deploy/systemd/check
 }
 
-# Kills two data centres of the shipped compose project, one after the other, and cuts two off. How long that takes is not checked.
+# Kills two data centres of the shipped compose project, one after the other, and cuts two off. Only the soak checks how long that takes.
 # Then tries each layout's file, with its load balancer and its router.
 step_compose() {
   install_tool dockerd docker.io
@@ -169,7 +169,9 @@ step_compose() {
     return
   fi
   [ "$code" -eq 0 ] || return "$code"
-  "$TOOLS/seawall-dc-loss" --losses 4 --outcomes-only || code=$?
+  local -a losses=(--losses 4 --outcomes-only)
+  [ "${SEAWALL_TEST_CHAOS:-}" != full ] || losses=(--losses 20)
+  "$TOOLS/seawall-dc-loss" "${losses[@]}" || code=$?
   integration-tests/src/compose/smoke || code=$?
   docker rmi "$IMAGE" "$WAN_IMAGE" >/dev/null
   docker rmi "$S3_IMAGE" >/dev/null 2>&1 || true

@@ -26,6 +26,12 @@ with_cluster() (
   "$@" -b 127.0.0.1:27210
 )
 
+# `ci_steps STEP...`: runs these steps of .ci/run. Returns 4 if they had to skip something on this machine.
+ci_steps() {
+  .ci/run "$@"
+  if grep -q '^NOT TESTED' "$CACHE/remarks"; then return 4; fi
+}
+
 # Installs the last commit as a user of cargo would, and runs the README's tour with it.
 install_from_git() {
   RUSTFLAGS='' cargo install --locked --force --git "file://$CLONE" --rev "$(git rev-parse HEAD)" --root "$TARGET/installed" seawall
@@ -56,11 +62,10 @@ failing_drills() {
 step() (
   set -e
   seed="$2"
-  # Otherwise a step of .ci/run would pass without testing anything on a machine that lacks its tools.
-  export CI_MAY_SKIP=
   case "$1" in
     # These slow steps of .ci/run have only one size.
-    docs | bench | console | manifests | observe | compose) .ci/run "$1" ;;
+    docs | bench | console | manifests | observe) ci_steps "$1" ;;
+    compose) SEAWALL_TEST_CHAOS=full ci_steps compose ;;
     # The other steps test the release build. These nodes have debug assertions and overflow checks.
     assertions)
       SEAWALL_TEST_CHAOS=full cargo test --locked --workspace --test it
@@ -97,7 +102,7 @@ step() (
       "$SIMS/seawall-network" run --seed "$seed" --minutes 5
       "$SIMS/seawall-network" pair-cut --times 10
       ;;
-    datacentres) "$CLIENTS/datacentres/run" --program "$SEAWALL" --wan "$SIMS/seawall-network" --runs 1 --quiet-seconds 60 --outcomes-only ;;
+    datacentres) "$CLIENTS/datacentres/run" --program "$SEAWALL" --wan "$SIMS/seawall-network" --runs 1 --outcomes-only ;;
     everything) "$CLIENTS/everything/run" --seed "$seed" --minutes 15 --program "$SEAWALL" --checker "$SIMS/seawall-check" ;;
     drills)
       drills "$1" --layout 1dc,3dc,2.5dc,2dc,2regions
@@ -105,7 +110,7 @@ step() (
       ;;
     silent-drills) drills "$1" --fault freeze,cut ;;
     links) "$CLIENTS/links/run" --program "$SEAWALL" --runs 4 --outcomes-only ;;
-    backup) .ci/run backup backup-faults ;;
+    backup) ci_steps backup backup-faults ;;
     # Shows that the benchmark works. Figures of so short a run mean nothing.
     traffic) "$CLIENTS/bench/run" traffic --seawall "$SEAWALL" --turns 1 --seconds 1 --warm-up 3 --json "$TARGET/traffic.json" ;;
     # Planning for 100,000 partitions on 100 brokers. An election can wait only for the times that it prints as "under the lock".
