@@ -1,7 +1,7 @@
 //! `seawall-kafka-differential`: starts Apache Kafka and Seawall, and sends both the same requests. See the crate `kafka_differential`.
 //!
 //! Exit codes: 0 no difference that nobody has explained, 1 there are some, 2 wrong usage, 4 this machine cannot run Apache Kafka and nothing
-//! was tested.
+//! was tested, 101 Seawall did not start.
 
 use integration_tests::kit::{self, TestCluster, eventually};
 use kafka_differential::servers::{ALIGNED, Kafka, NotStarted, is_ready};

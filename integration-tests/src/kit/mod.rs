@@ -15,6 +15,7 @@ mod slots;
 mod small_disk;
 mod standalone;
 mod wait;
+mod watchdog;
 
 pub use cli::{Cli, Words};
 pub use cluster::{Options, TestCluster};

@@ -1,5 +1,6 @@
 //! The temporary folder and the ports of a cluster, or of two regions. What `seawall dev` has there is purged when this is dropped.
 
+use super::watchdog::Watchdog;
 use super::{Cli, Slot};
 use deploy::dev::cluster::{Cluster, DevError};
 use deploy::dev::regions::Regions;
@@ -18,6 +19,7 @@ pub(super) struct Sandbox {
     pub(super) keep: bool,
     folder: tempfile::TempDir,
     slot: Slot,
+    _watchdog: Watchdog,
 }
 
 impl Sandbox {
@@ -32,7 +34,7 @@ impl Sandbox {
             folder.path().display()
         );
         let place = Cluster::new(&folder.path().join("cluster"), Path::new(program)).expect("the path is absolute");
-        Self { place, keep: false, folder, slot }
+        Self { _watchdog: Watchdog::start(program, place.root()), place, keep: false, folder, slot }
     }
 
     pub(super) fn folder(&self) -> &Path {
