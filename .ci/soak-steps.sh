@@ -94,7 +94,7 @@ step() (
       ;;
     service-sim) "$SIMS/seawall-sim" services --seeds "$seed..$((seed + 100))" ;;
     planted) SEAWALL_TEST_CHAOS=full .ci/run planted ;;
-    remove-checks) integration-tests/mistakes/remove-checks ;;
+    remove-checks) integration-tests/mistakes/remove-checks --folder "$TARGET/remove-checks" ;;
     bug:*) "$SIMS/seawall-sim" mutants --only "${1#bug:}" ;;
     torture) "$SIMS/seawall-torture" all ;;
     fuzz) "$SIMS/seawall-fuzz" --inputs 200000 --seed "$seed" ;;
@@ -112,7 +112,7 @@ step() (
     links) "$CLIENTS/links/run" --program "$SEAWALL" --runs 4 --outcomes-only ;;
     backup) ci_steps backup backup-faults ;;
     # Shows that the benchmark works. Figures of so short a run mean nothing.
-    traffic) "$CLIENTS/bench/run" traffic --seawall "$SEAWALL" --turns 1 --seconds 1 --warm-up 3 --json "$TARGET/traffic.json" ;;
+    traffic) "$CLIENTS/bench/run" traffic --seawall "$SEAWALL" --kafka "$TARGET/kafka-jars" --turns 1 --seconds 1 --warm-up 3 --json "$TARGET/traffic.json" ;;
     # Planning for 100,000 partitions on 100 brokers. An election can wait only for the times that it prints as "under the lock".
     balancer) BALANCE_PARTITIONS=100000 .ci/cargo test --locked --release -p seawall-controller --lib balance::tests::scale -- --nocapture ;;
     console-scale) integration-tests/console/run --program "$SEAWALL" scale ;;
