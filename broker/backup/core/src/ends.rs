@@ -88,7 +88,7 @@ pub(crate) fn take_ends(
 
 fn link_cuts(links: &DescribeLinksResponse) -> BTreeMap<(&str, u32), Position> {
     let mut cuts = BTreeMap::new();
-    // A former owner that resyncs still shows what its mirror had confirmed. That is no cut of the present owner, and has no epochs.
+    // In release 0.3, a former owner that resyncs still shows what its mirror had confirmed. That is no cut of the present owner, and has no epochs.
     let resyncing = LinkState::Resyncing.name();
     let settled = links.links.iter().filter(|shown| shown.link.as_ref().is_none_or(|link| link.state != resyncing));
     for topic in settled.flat_map(|link| &link.topic_status) {

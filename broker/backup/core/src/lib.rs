@@ -17,6 +17,7 @@ mod entry;
 mod jobs;
 mod leader;
 pub mod limits;
+mod mirrored_offsets;
 mod offsets;
 mod seal;
 #[cfg(test)]

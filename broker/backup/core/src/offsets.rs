@@ -1,6 +1,7 @@
 //! Finds the groups whose offsets have changed since the cut before.
 //!
 //! Invariant: a group is dropped only if its coordinator has reported without it. One whose coordinator is silent keeps its offsets.
+//! `mirrored_offsets` then corrects the groups that a link copies.
 
 use protocol::metadata::names::coordinator_index;
 use protocol::rpc::pb::cuts::v1::{Coordinated, Cut, GroupOffsets};
@@ -32,6 +33,13 @@ pub(crate) fn changes(
     }
     changes.sort_by(|one, other| one.group.cmp(&other.group));
     changes
+}
+
+/// Makes the coordinators of these groups report all offsets in the next cut, and not only those that have changed.
+pub(crate) fn ask_again(known: &mut Known, groups: &[String], partitions: u32) {
+    for group in groups {
+        known.remove(&coordinator_index(group, partitions.max(1) as usize));
+    }
 }
 
 /// All groups, after these changes.

@@ -2,5 +2,6 @@
 
 mod history;
 mod leaders;
+mod mirrors;
 mod rows;
 mod world;

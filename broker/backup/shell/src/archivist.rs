@@ -6,7 +6,6 @@ use protocol::error::ApiError;
 use protocol::metadata::backup::{Backup, Term};
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::pb::backup::v1::DescribeBackupResponse;
-use protocol::rpc::pb::links::v1::DescribeLinksRequest;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -19,7 +18,6 @@ use crate::reports::Reporter;
 use backup::{Archivist, Done, Job, Now, StoreDone, StoreJob, Tuning, run_store_job};
 use broker_links::within;
 use broker_membership::handles::BackupReports;
-use broker_requests::Caller;
 
 /// The running backup, without what changes within a term.
 fn backup_of(image: &MetadataImage) -> Option<Backup> {
@@ -105,8 +103,7 @@ impl Backups {
         match job {
             Job::AskBroker { id, to, request } => Done::Broker(id, self.ask_broker(to, request).await),
             Job::AskLinks { id } => {
-                let (own, all) = (Caller::own(), DescribeLinksRequest { name: String::new(), with_partitions: true });
-                let describing = self.parts.links.describe(&own, all);
+                let describing = self.parts.links.describe_cuts();
                 Done::Links(id, within(LINKS_PATIENCE_MS, "the coordinator of links", describing).await)
             }
             Job::Store { id, job } => Done::Store(id, self.call_store(&backup, job).await),

@@ -26,6 +26,21 @@ impl Links {
             return Ok(DescribeLinksResponse::default());
         }
         expect_link(&image, &request.name)?;
+        // Reading offsets takes a permission on each group.
+        self.ask_for_description(DescribeLinksRequest { with_cut_offsets: false, ..request }).await
+    }
+
+    /// All links with the ends and offsets of their cuts, for this cluster's backup.
+    pub async fn describe_cuts(&self) -> Result<DescribeLinksResponse, ApiError> {
+        self.ask_for_description(DescribeLinksRequest {
+            name: String::new(),
+            with_partitions: true,
+            with_cut_offsets: true,
+        })
+        .await
+    }
+
+    async fn ask_for_description(&self, request: DescribeLinksRequest) -> Result<DescribeLinksResponse, ApiError> {
         match self.forward(Request::Describe(request)).await? {
             Response::Describe(response) => Ok(response),
             _ => Err(mismatch()),

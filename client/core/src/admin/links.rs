@@ -19,7 +19,7 @@ impl Admin {
 
     /// The state, lag and problems of a link. Errors: `UnknownLink`.
     pub async fn describe_link(&self, name: &str, with_partitions: bool) -> Result<LinkDescription, Error> {
-        let request = DescribeLinksRequest { name: name.to_owned(), with_partitions };
+        let request = DescribeLinksRequest { name: name.to_owned(), with_partitions, with_cut_offsets: false };
         let links = self.query("describe link", request, Node::describe_links).await?.links;
         // An empty name would ask for all links.
         let is_asked = |described: &LinkDescription| described.link.as_ref().is_some_and(|link| link.name == name);

@@ -143,8 +143,11 @@ impl Broker {
 
     pub(super) async fn describe_links(&self) -> Result<DescribeLinksResponse, ApiError> {
         let who = self.port.who.expect("a broker has a process");
-        let all =
-            coordinator_request::Request::Describe(DescribeLinksRequest { name: String::new(), with_partitions: true });
+        let all = coordinator_request::Request::Describe(DescribeLinksRequest {
+            name: String::new(),
+            with_partitions: true,
+            with_cut_offsets: true,
+        });
         let outcome = self.port.ask(move |run, reply| {
             let (call, request) = (run.number(), LinkRequest::Command(CoordinatorRequest { request: Some(all) }));
             run.link_calls.insert(call, reply);

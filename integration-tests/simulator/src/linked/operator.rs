@@ -108,7 +108,8 @@ impl Pair {
             } else if self.state(side) == Some(LinkState::Fenced) && self.rng.chance(60) {
                 self.switch(side, SwitchKind::Resync, false);
             } else if !self.has_faults || self.rng.chance(30) {
-                let request = DescribeLinksRequest { name: NAME.to_owned(), with_partitions: true };
+                let request =
+                    DescribeLinksRequest { name: NAME.to_owned(), with_partitions: true, with_cut_offsets: false };
                 self.command(side, Request::Describe(request), Asked::Describe);
             }
         }

@@ -1,10 +1,16 @@
-//! Copying while brokers die on both sides.
+//! Copying while brokers die on both sides, and what a client may see of it.
 
-use super::{lines, numbers};
+use super::{lines, linked, numbers};
 use crate::program;
 use deploy::dev::layout::NodeName;
-use integration_tests::kit::{CREATE, Pair, TestCluster};
+use integration_tests::kit::{CREATE, Pair, TestCluster, eventually, runtime};
+use integration_tests::wire::ask;
+use protocol::metadata::record::Endpoint;
+use protocol::rpc::pb::links::v1::DescribeLinksRequest;
 use serde_json::Value;
+use std::net::SocketAddr;
+use transport::channel::{Dialer, Traffic, links_client};
+use transport::tls::ExpectedPeer;
 
 fn broker(id: &Value) -> NodeName {
     NodeName::broker(id.as_u64().and_then(|id| u32::try_from(id).ok()).expect("the id of a broker"))
@@ -72,4 +78,18 @@ fn a_mirror_stays_exact_when_leaders_die_and_keeps_what_an_unclean_election_remo
     assert_eq!(west.json("link resync dr --yes")["rewound_records"], 5);
     assert_eq!(pair.await_equal("shop.frail"), 20);
     west.await_sound("mirroring");
+}
+
+#[test]
+fn a_client_does_not_get_the_offsets_of_a_cut() {
+    let pair = linked("");
+    let at: SocketAddr = pair.west.bootstrap().parse().expect("the region has one broker");
+    let at = Endpoint { host: at.ip().to_string(), port: at.port() };
+    let describe = async || {
+        let channel = Dialer::plain().lazy(&at, ExpectedPeer::Host, Traffic::Control)?;
+        let request = DescribeLinksRequest { with_cut_offsets: true, ..Default::default() };
+        ask(links_client(channel).describe_links(request)).await
+    };
+    let shown = eventually("the mirror answers", || runtime().block_on(describe()).map_err(|error| error.to_string()));
+    assert!(shown.links[0].topic_status[0].is_complete && shown.links[0].cut_offsets.is_none(), "{shown:?}");
 }

@@ -23,7 +23,7 @@ use super::{Archivist, Asked, Now, Step};
 use crate::catalog::catalog;
 use crate::jobs::{Job, StoreJob};
 use crate::limits::{CUT_WAIT_MS, FULL_AFTER_SIZES, RETRY_MS};
-use crate::{ends, offsets};
+use crate::{ends, mirrored_offsets, offsets};
 
 /// A cut that is not drafted yet.
 #[derive(Debug)]
@@ -117,7 +117,7 @@ impl Archivist {
             round.image = self.image.clone();
         }
         match outcome {
-            // Links are asked last, so that their cuts are at least as new as the mirrored offsets in this one.
+            // Links are asked last, so that the records of mirrors are as new as possible.
             Ok(cut) if !round.mirrors.is_empty() => {
                 self.step = Step::AskingLinks(Box::new((round, cut)));
                 let id = self.begin_job(Asked::Links);
@@ -140,6 +140,14 @@ impl Archivist {
         work.needs_full |= ends::forget_absent(&mut work.entries, &round.image);
         round.inexact = ends::take_ends(&mut work.entries, &round.image, &cut, mirrors, links);
         round.groups = offsets::changes(work.state.groups(), &mut cut, &mut work.known);
+        if let Some(links) = links {
+            let corrected = mirrored_offsets::correct(work.state.groups(), round.groups, &round.image, links);
+            round.groups = corrected.changes;
+            offsets::ask_again(&mut work.known, &corrected.overridden, cut.offset_partitions);
+            if let Some(reason) = corrected.doubt {
+                round.inexact.get_or_insert_with(|| Inexact { reason, ..Inexact::default() }).groups = true;
+            }
+        }
         (round.time_ms, self.round_began_at) = (now.wall, Some(round.began_at));
         (self.step, self.wake_at) = (Step::Uploading(Box::new(round)), Some(now.mono + CUT_WAIT_MS));
         self.order_uploads();

@@ -5,7 +5,10 @@ use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::metadata::topics::Topic;
-use protocol::rpc::pb::links::v1::{DescribeLinksRequest, LinkDescription, PartitionStatus, SwitchReport, TopicStatus};
+use protocol::rpc::pb::cuts::v1::{CommittedOffset, GroupOffsets};
+use protocol::rpc::pb::links::v1::{
+    CutOffsets, DescribeLinksRequest, LinkDescription, PartitionStatus, SwitchReport, TopicStatus,
+};
 
 use super::mirror::Mirror;
 use super::problems::{Faults, problems};
@@ -16,6 +19,7 @@ use crate::catalog::suspension;
 use crate::context::{numbered, since_wall, topics_of};
 use crate::effects::Now;
 use crate::pending::Pending;
+use crate::stored::StoredCut;
 
 pub(super) struct Status<'a> {
     pub(super) shared: &'a Shared,
@@ -61,10 +65,18 @@ impl Status<'_> {
             delayed,
             accepted_access: accepted_access(image, link),
             last_switch: self.last_switch(image, link, has_outcomes, now),
+            cut_offsets: self
+                .shared
+                .cut
+                .as_ref()
+                .filter(|_| request.with_cut_offsets && link.state.copies())
+                .map(cut_offsets),
         }
     }
 
     fn topic_status(&self, link: &Link, topic: &Topic, with_partitions: bool, now: Now) -> TopicStatus {
+        // Until a former owner has stored a cut, it keeps the ends that its mirror had confirmed. They are no cut of the present owner.
+        let has_cut = if link.state.copies() { self.shared.cut.is_some() } else { link.is_mirrored };
         let status = |at: TopicPartition| {
             let log = self.shared.surveys.seen.get(at);
             PartitionStatus {
@@ -72,7 +84,7 @@ impl Status<'_> {
                 state: log.map_or(0, |log| log.copy.state),
                 high_watermark: log.map(|log| log.end.high_watermark),
                 peer_high_watermark: log.and_then(|log| log.copy.peer_high_watermark),
-                cut: self.shared.grants.kept(at).filter(|_| link.state.copies() || link.is_mirrored),
+                cut: self.shared.grants.kept(at).filter(|_| has_cut),
                 detail: log.map_or("its leader has not answered".to_owned(), |log| log.copy.detail.clone()),
                 cut_epoch: self.shared.cut.as_ref().filter(|_| link.state.copies()).and_then(|cut| cut.last_epoch(at)),
             }
@@ -84,7 +96,7 @@ impl Status<'_> {
             name: topic.name.clone(),
             partition_count: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
             lag_records: self.faults.lags.get(&topic.id).copied().filter(|_| is_known),
-            is_complete: (link.state.copies() || link.is_mirrored) && self.shared.grants.keep().contains_key(&topic.id),
+            is_complete: has_cut && self.shared.grants.keep().contains_key(&topic.id),
             partitions: numbered(topic).take_while(|_| with_partitions).map(|(at, _)| status(at)).collect(),
         }
     }
@@ -100,6 +112,15 @@ impl Status<'_> {
         }
         Some(report)
     }
+}
+
+fn cut_offsets(cut: &StoredCut) -> CutOffsets {
+    let of_group = |(group, offsets): (&String, &Vec<CommittedOffset>)| GroupOffsets {
+        group: group.clone(),
+        offsets: offsets.clone(),
+        ..GroupOffsets::default()
+    };
+    CutOffsets { groups: cut.groups.iter().map(of_group).collect() }
 }
 
 fn accepted_access(image: &MetadataImage, link: &Link) -> Vec<String> {

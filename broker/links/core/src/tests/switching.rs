@@ -586,6 +586,22 @@ fn the_old_owner_is_fenced_and_a_resync_sets_only_the_difference_aside() {
 }
 
 #[test]
+fn a_former_owner_shows_no_cut_until_it_has_stored_one() {
+    let mut world = fenced();
+    world.switch(0, Resync).unwrap();
+    let mut seen = Vec::new();
+    for _ in 0..600 {
+        let shown = world.describe(0);
+        let (topic, is_stored) = (&shown.topic_status[0], shown.cut_offsets.is_some());
+        assert!(is_stored || (!topic.is_complete && topic.partitions[0].cut.is_none()), "{shown:?}");
+        seen.push(topic.is_complete);
+        world.run(10);
+    }
+    seen.dedup();
+    assert_eq!(seen, [false, true]);
+}
+
+#[test]
 fn a_resync_empties_a_partition_that_only_the_former_owner_has_and_the_link_can_go_back() {
     let mut world = fenced_after(|world| {
         world.sites[0].cluster.grow(id(1), 3);

@@ -421,7 +421,14 @@ impl World {
     }
 
     fn try_describe(&mut self, site: usize) -> Option<LinkDescription> {
-        match self.ask(site, Request::Describe(DescribeLinksRequest { name: String::new(), with_partitions: true })) {
+        match self.ask(
+            site,
+            Request::Describe(DescribeLinksRequest {
+                name: String::new(),
+                with_partitions: true,
+                with_cut_offsets: true,
+            }),
+        ) {
             Ok(Response::Describe(response)) => response.links.into_iter().next(),
             _ => None,
         }

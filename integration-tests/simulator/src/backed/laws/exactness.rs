@@ -101,8 +101,6 @@ impl BackupLaws {
             .map(|(group, offset)| (*group, offset))
             .eq(positions.iter().map(|(group, at)| (group.as_str(), at)));
         let what = || format!("cut {number} has the offsets {offsets:?}, and the output of inputs up to {positions:?}");
-        // A known defect, see docs/simulation-gaps.md: a mirror's offsets can be of an older cut of the link than its records.
-        let is_behind = offsets.iter().all(|(group, offset)| Some(offset) <= positions.get(*group));
-        holds(Law::ExactCutsAreConsistent, counts_once || (is_behind && self.cuts.of_mirror.contains(&number)), what)
+        holds(Law::ExactCutsAreConsistent, counts_once, what)
     }
 }
