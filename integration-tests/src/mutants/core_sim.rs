@@ -146,7 +146,8 @@ fn needed_for_sites(bug: Bug) -> &'static [Feature] {
         Bug::DegradedAgainstPolicy | Bug::ForecastIgnoresRule => {
             &[Feature::Layout, Feature::SurvivalGoal, Feature::LossPolicy]
         }
-        Bug::VitalsIgnored | Bug::SlowDisksNotCompared => &[Feature::Layout],
+        Bug::VitalsIgnored => &[Feature::Layout, Feature::GreyFailures],
+        Bug::SlowDisksNotCompared => &[Feature::Layout],
         _ => &[],
     }
 }
