@@ -217,7 +217,7 @@ pub const BALANCE_MOVING_LISTED_MAX: usize = 100;
 /// How long a restarted replica waits for another member of the ELR to compare logs with, if the partition could take writes without
 /// that one. Brokers that start together are back within this time of each other.
 pub const COMPARISON_WAIT_MS: Millis = 30_000;
-/// The same for a replica outside the ELR, which may have been gone for long.
+/// The same for a replica outside the ELR, which may have been gone for long, and for any replica once two members are back.
 pub const COMPARISON_WAIT_MS_MIN: Millis = 10_000;
 /// The same if `acks=all` would be refused anyway, or that replica's broker has begun to come back: enough for a machine to boot.
 pub const COMPARISON_WAIT_MS_MAX: Millis = 120_000;

@@ -1,8 +1,8 @@
 //! Elects a leader by comparing logs, when all candidates have restarted (docs/design.md, "Restarts").
 //!
-//! Any one of them may run on an old copy of its disk, so the longest log of two or more members wins. A member that has nobody to be
-//! compared with waits, but never for ever. If a better log may still exist then, its leader epoch is marked as unclean, so that the
-//! other replicas keep and report whatever they have to cut.
+//! Any of them may run on an old copy of its disk, so the longest log of two or more members wins. Replicas that are away are waited
+//! for, but never for ever. If a better log may still exist then, the leader epoch is marked as unclean, so that the other replicas keep
+//! and report whatever they have to cut.
 
 use super::electorate::Electorate;
 use super::unclean::reported;
@@ -61,7 +61,7 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     };
     let rivals: Vec<_> = old.electable().filter(may_be_better).collect();
     let is_missing = |b: &BrokerId| logs.end(*b).is_none() || !image.brokers.is_active(*b);
-    let missing: Vec<_> = rivals.iter().copied().filter(is_missing).collect();
+    let mut missing: Vec<_> = rivals.iter().copied().filter(is_missing).collect();
     // Waiting costs little while `acks=all` would be refused anyway.
     let is_alone = old.hosts().all(|b| b == member || !image.brokers.is_active(b));
     let is_unwritable = is_alone && electorate.rule(old).min_replicas > 1;
@@ -76,7 +76,23 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
         false => COMPARISON_WAIT_MS_MIN,
     };
     let since = sessions.unconfirmed.waits_since(member, at).unwrap_or(now.mono);
-    let wait_ms = missing.iter().map(patience).max().map_or(0, |ms| (since + ms).saturating_sub(now.mono));
+    let mut deadline = missing.iter().map(|b| since + patience(b)).max();
+
+    // The witnesses may run on old copies, too. That is rare, so the remaining replicas get only a short wait.
+    let agreeing = || witnesses().map(|(b, _)| *b);
+    let may_be_old = |b: BrokerId| sessions.unconfirmed.contains(b, at) && !sessions.unconfirmed.has_rejoined(b);
+    let may_all_be_old = has_witness && agreeing().chain([member]).all(may_be_old);
+    let may_refute = |b: &BrokerId| {
+        may_all_be_old && !logs.is_given_up(*b) && logs.end(*b).is_none_or(|end| logs.rank(&end) > logs.rank(&best))
+    };
+    let agreed_at =
+        agreeing().filter_map(|b| sessions.unconfirmed.waits_since(b, at)).min().unwrap_or(since).max(since);
+    for silent in old.electable().filter(|b| may_refute(b) && logs.end(*b).is_none() && !rivals.contains(b)) {
+        missing.push(silent);
+        let limit = if is_starting(silent) { COMPARISON_WAIT_MS } else { COMPARISON_WAIT_MS_MIN };
+        deadline = deadline.max(Some(agreed_at + patience(&silent).min(limit)));
+    }
+    let wait_ms = deadline.map_or(0, |deadline| deadline.saturating_sub(now.mono));
 
     let mut change = electorate.install(at.partition, old, leader)?;
     let may_diverge = has_witness && !witnesses().any(|(_, end)| continues(&own, end));
@@ -84,7 +100,8 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     let may_hide_loss = !has_witness
         && image.topic_config(at.topic).flush_policy == FlushPolicy::Sync
         && logs.ends.iter().any(|(b, end)| !end.damaged && sessions.unconfirmed.has_failed_proof(*b, at));
-    if leader != member || may_diverge || may_hide_loss || !rivals.is_empty() {
+    let may_be_outdone = !rivals.is_empty() || old.electable().any(|b| may_refute(&b));
+    if leader != member || may_diverge || may_hide_loss || may_be_outdone {
         change.recovery = Some(RecoveryState::Recovering);
     }
     Some(Outcome { leader, change, missing, wait_ms })

@@ -326,7 +326,7 @@ pub(crate) fn history(image: &MetadataImage, topic: &Topic, partition: u32) -> V
     });
     let marked = topic.partition(partition).and_then(|p| p.unclean_epoch);
     let last = last.or(marked.map(|epoch| {
-        format!("leader epoch {epoch} began with a log that no second member of the ELR had confirmed after a restart")
+        format!("leader epoch {epoch} began with a log that the other replicas had not confirmed after a restart")
     }));
     let config = image.topic_config(topic.id);
     let is_auto =

@@ -61,7 +61,7 @@ fn interrupted(image: &MetadataImage, unconfirmed: &Unconfirmed, at: BrokerRef) 
     let after = after.state();
     let interrupted = |at: TopicPartition| {
         let (topic, old) = live(after, at)?;
-        // Two members that have restarted are compared at once. A single one would wait for this broker.
+        // Two members that have restarted need only this broker's report. A single one would wait for its return.
         let electorate = match old.isr.iter().chain(&old.elr).filter(|b| after.brokers.is_active(**b)).count() {
             1 => Electorate::new(after, topic).doubting(unconfirmed),
             _ => Electorate::new(after, topic),

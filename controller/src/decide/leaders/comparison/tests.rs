@@ -61,7 +61,31 @@ fn an_old_disk_that_is_back_first_loses_to_a_longer_log_even_under_a_new_control
         world.pass(2 * COMPARISON_WAIT_MS, &[1]);
         assert_eq!(elected(&world, at), None);
         come_back(&mut world, at, 2, 200);
-        assert_eq!(elected(&world, at), Some((2, false)), "broker 3 is not needed");
+        come_back(&mut world, at, 3, 150);
+        assert_eq!(elected(&world, at), Some((2, false)));
+    }
+}
+
+#[test]
+fn two_old_disks_never_win_a_clean_election_over_the_third_replica() {
+    for (isr, is_back, expected) in [
+        (&[1, 2, 3][..], true, (3, false)),
+        (&[1, 2, 3], false, (2, true)),
+        (&[1, 2], true, (2, true)),
+        (&[1, 2], false, (2, true)),
+    ] {
+        let (mut world, at) = after_power_failure("2", isr);
+        come_back(&mut world, at, 1, 100);
+        world.pass(COMPARISON_WAIT_MS, &[1]);
+        come_back(&mut world, at, 2, 110);
+        world.pass(COMPARISON_WAIT_MS_MIN - 1_000, &[1, 2]);
+        assert_eq!(elected(&world, at), None);
+        if is_back {
+            come_back(&mut world, at, 3, 200);
+        } else {
+            world.pass(2_000, &[1, 2]);
+        }
+        assert_eq!(elected(&world, at), Some(expected), "{isr:?}, {is_back}");
     }
 }
 
@@ -74,6 +98,7 @@ fn an_old_disk_that_came_back_beside_a_running_leader_does_not_succeed_it() {
     world.report_end(at, 2, 100);
     assert_eq!(elected(&world, at), None);
     come_back(&mut world, at, 1, 200);
+    come_back(&mut world, at, 3, 50);
     assert_eq!(elected(&world, at), Some((1, false)));
 }
 
@@ -209,7 +234,7 @@ fn two_members_do_not_wait_for_a_leader_that_is_stopping() {
     for (id, log_end) in [(1, 200), (2, 100), (3, 150)] {
         world.report_end(at, id, log_end);
     }
-    assert_eq!(elected(&world, at), Some((3, false)));
+    assert_eq!(elected(&world, at), Some((3, true)));
 }
 
 #[test]
@@ -243,6 +268,7 @@ fn an_old_disk_waits_for_the_others_after_a_recovery_of_the_controllers_too() {
     world.pass(2 * COMPARISON_WAIT_MS, &[1]);
     assert_eq!(elected(&world, at), None);
     come_back(&mut world, at, 2, 200);
+    come_back(&mut world, at, 3, 150);
     assert_eq!(elected(&world, at), Some((2, false)));
 }
 
@@ -254,6 +280,7 @@ fn a_log_that_wins_only_by_a_later_epoch_leads_in_an_epoch_that_is_marked() {
     let ends = vec![ReportedEnd { at, leader_epoch, last_epoch: Some(1), log_end: 100, log_start: 0, damaged: false }];
     world.run(Command::ReportLogEnds(ReportLogEnds { broker: b(1), epoch: world.epoch(1), ends })).expect("taken");
     come_back(&mut world, at, 2, 200);
+    come_back(&mut world, at, 3, 150);
     assert_eq!(elected(&world, at), Some((1, true)));
 }
 

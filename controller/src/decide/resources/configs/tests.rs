@@ -186,12 +186,12 @@ fn a_topic_keeps_syncing_while_its_replicas_are_down() {
             assert!(refusal.message.contains("t/0 waits for broker"), "{refusal:?}");
             world.run(change(kind, name, &[("retention.ms", "5000")], &[])).expect("other settings may change");
             world.pass(30_000, &[]);
-            for id in [1, 2] {
+            for id in [1, 2, 3] {
                 world.restart(id, 2);
                 world.prove(id, &[at]);
                 world.unfence(id);
             }
-            [1, 2].into_iter().for_each(|id| world.report_end(at, id, 5));
+            [1, 2, 3].into_iter().for_each(|id| world.report_end(at, id, 5));
             world.run(change(kind, name, &[setting], &[])).expect("the partition has a leader again");
         }
     }
