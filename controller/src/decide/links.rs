@@ -7,6 +7,7 @@ pub(super) mod guards;
 mod mirror_access;
 mod mirror_topics;
 mod rewinds;
+pub(super) mod uncompared;
 
 use super::resources::upgrade;
 use super::{Decide, Deciding, position};

@@ -53,7 +53,14 @@ pub fn decide(
         Command::AlterPartitions(c) => isr::alter(draft, sessions, now, c),
         Command::ReportLogEnds(c) => unclean::report(draft, sessions, now, c),
         Command::Balance(steps) => Ok(balance::begin::begin(draft, sessions, now.mono, steps)),
-        Command::Execute(request) => execute(&mut Deciding { draft, sessions, now, request }).map(Reply::Executed),
+        Command::Execute(request) => {
+            let before = links::uncompared::Before::of(draft);
+            let outcome = execute(&mut Deciding { draft, sessions, now, request })?;
+            if !matches!(request.command, AdminCommand::ChangeLink(_)) {
+                before.suspend_new_rights(draft)?;
+            }
+            Ok(Reply::Executed(outcome))
+        }
     }
 }
 

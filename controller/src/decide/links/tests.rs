@@ -286,6 +286,106 @@ fn a_link_copies_no_rights_on_the_cluster_and_nothing_of_a_super_user() {
     assert_eq!(world.image.access.authorizer.acls.len(), 1);
 }
 
+/// `text`: the effect, user and topic of an ACL for reading. A topic that ends in `-` is a prefix.
+fn reading(text: &str) -> wire::Acl {
+    let [effect, user, name] = text.split(' ').collect::<Vec<_>>()[..] else { panic!("{text}") };
+    let (pattern, name) = name.strip_suffix('-').map_or(("literal", name), |stem| ("prefixed", stem));
+    let [resource, name, pattern, host, operation, effect] =
+        ["topic", name, pattern, "*", "read", effect].map(str::to_owned);
+    wire::Acl { resource, pattern, name, principal: format!("User:{user}"), host, operation, effect }
+}
+
+fn adding(acls: &[&str]) -> wire::AlterAclsRequest {
+    wire::AlterAclsRequest { add: acls.iter().copied().map(reading).collect(), ..Default::default() }
+}
+
+fn removing(user: &str) -> wire::AlterAclsRequest {
+    let filter = access::AclFilter { principal: Some(access::Principal::user(user)), ..Default::default() };
+    wire::AlterAclsRequest { remove: vec![(&filter).into()], ..Default::default() }
+}
+
+/// What the coordinator stores when it has found no wider rights.
+fn compared() -> Change {
+    let mut link = link(LinkState::Mirroring, 1);
+    (link.access.is_guarded, link.access.suspended.is_open) = (true, true);
+    Change::Set((&link).into())
+}
+
+fn set_default(world: &mut World, allows_without_acl: &str) {
+    let settings = [
+        ("super.users", "User:root"),
+        ("authorization.enable", "true"),
+        ("allow.everyone.if.no.acl.found", allows_without_acl),
+    ];
+    world.execute(configs(wire::ResourceKind::ResourceCluster, "", &settings, &[])).expect("set");
+}
+
+/// A mirror that has copied these ACLs from an owner with authorization.
+fn guarded_mirror(allows_without_acl: &str, acls: &[&str]) -> World {
+    let mut world = mirror();
+    set_default(&mut world, allows_without_acl);
+    change(&mut world, compared());
+    change(&mut world, Change::MirrorAccess(wire::MirrorAccess { acls: Some(adding(acls)), ..Default::default() }));
+    world
+}
+
+fn reads(world: &World, user: &str, topic: &str) -> bool {
+    let (principal, resource) = (&access::Principal::user(user), access::ResourceType::Topic);
+    let authorizer = world.image.authorizer_for(Some(principal), resource, topic);
+    authorizer
+        .decide(access::Requester { principal, address: None }, access::Operation::Read, resource, topic)
+        .is_allowed()
+}
+
+#[test]
+fn a_permission_that_is_added_at_a_mirror_counts_only_after_a_comparison_that_has_seen_it() {
+    for added in ["allow eve shop.orders", "allow eve s-", "allow eve shop.o-", "allow * *"] {
+        let mut world = guarded_mirror("false", &["allow ann shop.orders"]);
+        let earlier = request(&world, compared());
+        world.execute(adding(&[added, "allow eve stock"])).expect("added");
+        assert!(!reads(&world, "eve", "shop.orders"), "{added}");
+        assert!(reads(&world, "eve", "stock") && reads(&world, "ann", "shop.orders"), "{added}");
+        assert_eq!(world.refused(execute(earlier)).code, ErrorCode::WrongLinkState);
+        change(&mut world, compared());
+        assert!(reads(&world, "eve", "shop.orders"), "{added}");
+    }
+}
+
+#[test]
+fn neither_removing_an_acl_nor_allowing_by_default_opens_a_mirror() {
+    let mut world = guarded_mirror("false", &["allow * shop.-", "deny eve shop.orders", "allow ann shop.orders"]);
+    world.execute(removing("eve")).expect("removed");
+    assert!(!reads(&world, "eve", "shop.orders") && reads(&world, "ann", "shop.orders"));
+
+    let mut world = guarded_mirror("true", &["allow ann shop.orders"]);
+    world.execute(removing("ann")).expect("removed");
+    assert!(!reads(&world, "eve", "shop.orders") && reads(&world, "eve", "stock"));
+
+    let mut world = guarded_mirror("false", &[]);
+    set_default(&mut world, "true");
+    assert!(!reads(&world, "eve", "shop.orders") && reads(&world, "eve", "stock"));
+}
+
+#[test]
+fn so_many_permissions_that_a_mirror_would_lock_everybody_out_are_refused() {
+    let mut world = guarded_mirror("false", &["allow ann shop.orders"]);
+    let add = (0..120).map(|user| reading(&format!("allow u{user} *"))).collect();
+    let refusal = world.refused(execute(wire::AlterAclsRequest { add, ..Default::default() }));
+    assert_names(&refusal, ErrorCode::RefusedBySafetyRule, "acls", "120");
+    assert!(reads(&world, "ann", "shop.orders"));
+}
+
+#[test]
+fn denials_dry_runs_and_acls_outside_a_link_leave_it_as_it_is() {
+    let mut world = guarded_mirror("true", &[]);
+    let before = world.image.links.get(LINK).cloned();
+    let dry_run = wire::AlterAclsRequest { validate_only: true, ..adding(&["allow eve *"]) };
+    for request in [adding(&["deny bob *", "allow eve st-", "allow root *"]), removing("eve"), dry_run] {
+        world.execute(request).expect("it is legal");
+        assert_eq!(world.image.links.get(LINK), before.as_ref());
+    }
+}
+
 #[test]
 fn the_prefix_of_producer_ids_rises_once_if_the_peer_has_the_same() {
     let mut world = mirror();

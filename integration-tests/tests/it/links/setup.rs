@@ -107,6 +107,7 @@ fn neither_a_mirror_nor_another_name_opens_a_closed_topic() {
     let login = format!("--user guest --password-file {}", password_file(west, PASSWORDS[2]));
     let as_guest = format!("{login} consume shop.orders --from earliest --until-end");
     west.run("acl allow guest read --topic sh --prefixed");
+    assert!(west.try_run(&as_guest).is_err(), "it never counts");
     west.await_finding("link-access-suspended");
     east.produce("shop.orders", 10..20);
     assert_eq!(pair.await_equal("shop.orders"), 20, "copying goes on");

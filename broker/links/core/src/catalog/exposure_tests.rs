@@ -104,7 +104,7 @@ fn follow_checking(mirror: &mut Cluster, catalog: &pb::Catalog, check: impl Fn(&
 fn guard(mirror: &mut Cluster, catalog: &pb::Catalog) -> LinkAccess {
     let mut link = mirror.link();
     link.access.is_guarded = true;
-    let access = suspension::decide(&mirror.image, &link, catalog, &link.terms, &mut None);
+    let access = suspension::decide(&mirror.image, &link, catalog, &link.terms);
     mirror.apply(Fact::LinkSet(Link { access: access.clone(), step: link.step + 1, ..link }));
     access
 }
@@ -292,21 +292,41 @@ fn a_wide_acl_does_not_open_a_copy_that_the_source_no_longer_lists() {
 }
 
 #[test]
-fn an_acl_that_is_added_while_kafka_lists_no_acls_or_topics_is_suspended() {
+fn what_the_controller_has_suspended_stays_so_while_kafka_lists_no_acls_or_topics() {
     let (mut source, mut mirror) = permissive_pair();
     mirror.take_peer_for_kafka();
     source.add_acls(&["allow ann read topic shop.a"]);
     mirror.follow(&source.catalog(), 0);
     guard(&mut mirror, &source.catalog());
-    let (link, mut known) = (mirror.link(), None);
-    suspension::decide(&mirror.image, &link, &source.catalog(), &link.terms, &mut known);
-    let added = ["allow eve read topic *", "allow eve read topic shop.a"];
+    let (mut link, added) = (mirror.link(), ["allow eve read topic *", "allow eve read topic shop.a"]);
     mirror.add_acls(&added);
+    link.access.suspended.acls = added.map(acl).to_vec();
     let silent = pb::Catalog { acls: Vec::new(), acls_missing: "no answer".to_owned(), ..source.catalog() };
-    for catalog in [silent, pb::Catalog::default()] {
-        let suspended =
-            |mut known| suspension::decide(&mirror.image, &link, &catalog, &link.terms, &mut known).suspended.acls;
-        assert_eq!(suspended(known.clone()), added.map(acl));
-        assert_eq!(suspended(None), [acl(added[0])]);
+    for catalog in [&silent, &pb::Catalog::default()] {
+        assert_eq!(suspension::decide(&mirror.image, &link, catalog, &link.terms).suspended.acls, added.map(acl));
+    }
+    link.access = suspension::initial(&mirror.image, false);
+    assert_eq!(suspension::decide(&mirror.image, &link, &silent, &link.terms).suspended.acls, [acl(added[0])]);
+}
+
+#[test]
+fn what_the_controller_has_suspended_for_a_removed_acl_counts_again_once_that_is_back() {
+    let cases =
+        [("allow ann read topic shop.a", &[][..]), ("deny eve read topic shop.a", &["allow * read topic shop.a"])];
+    for (removed, limited) in cases {
+        let (mut source, mut mirror) = permissive_pair();
+        source.add_acls(&[&[removed], limited].concat());
+        mirror.follow(&source.catalog(), 0);
+        let settled = guard(&mut mirror, &source.catalog());
+        revoke(&mut mirror, removed);
+        let mut link = mirror.link();
+        link.access.suspended.allows_without_acl = true;
+        link.access.suspended.acls = limited.iter().copied().map(acl).collect();
+        mirror.apply(Fact::LinkSet(Link { step: link.step + 1, ..link }));
+        guard(&mut mirror, &source.catalog());
+        assert!(!reads(&mirror, "eve", "shop.a"), "{removed}");
+        mirror.follow(&source.catalog(), 0);
+        assert_eq!(guard(&mut mirror, &source.catalog()), settled);
+        assert!(!reads(&mirror, "eve", "shop.a") && reads(&mirror, "ann", "shop.a"), "{removed}");
     }
 }

@@ -239,7 +239,9 @@ impl<'a> Comparison<'a> {
     /// The ACLs that will still allow more than the source when all changes have been made, and whether those take rights away.
     pub(super) fn wider_acls(mut self) -> (BTreeSet<Acl>, bool) {
         let (add, remove) = self.acl_difference(&mut BTreeSet::new());
-        (self.wider, takes_rights_away(&add, &remove))
+        // Under that setting, a permission also closes its resources to everybody else.
+        let may_close = self.image.access.authorizer.allows_without_acl && !add.is_empty();
+        (self.wider, may_close || takes_rights_away(&add, &remove))
     }
 
     /// This cluster's permissions on the link's resources that the catalog does not give, except those of administrators.

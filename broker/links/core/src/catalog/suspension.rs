@@ -1,14 +1,15 @@
 //! Decides which of this cluster's ACLs and settings a link suspends, and which an operator has accepted. Brokers enforce the result.
 //!
 //! It judges the ACLs as they will be once the catalog has been followed, so a change that is merely on its way suspends nothing. What
-//! the source does not reveal counts as refused, and a source that fails to list its ACLs lifts no suspension.
+//! the source does not reveal counts as refused, and a source that fails to list its ACLs lifts no suspension. The controller
+//! suspends every right that an operator adds at a mirror, so such a right counts only once it has been compared here.
 
 use super::findings::{Findings, shown};
 use super::follower::{is_source_lost, without_own_topics};
 use super::rights::Comparison;
 use super::{acls, selects_more, topics};
 use crate::limits::FINDINGS_NAMED_MAX;
-use access::{Acl, Acls, Authorizer, ResourceType};
+use access::{Acl, Authorizer, ResourceType};
 use protocol::limits::LINK_WIDER_ACLS_MAX;
 use protocol::metadata::configs::{ALLOW_WITHOUT_ACL, AUTHORIZATION};
 use protocol::metadata::features::Feature;
@@ -67,19 +68,9 @@ pub(crate) fn accepted(image: &MetadataImage, link: &Link, terms: &Terms) -> Lin
 }
 
 /// The access of a mirror whose owner has made `catalog` for the terms `theirs`. Permissions that cannot be compared are suspended, too.
-/// `known` keeps this cluster's ACLs as of the last complete comparison.
-pub(crate) fn decide(
-    image: &MetadataImage,
-    link: &Link,
-    catalog: &Catalog,
-    theirs: &Terms,
-    known: &mut Option<Acls>,
-) -> LinkAccess {
+pub(crate) fn decide(image: &MetadataImage, link: &Link, catalog: &Catalog, theirs: &Terms) -> LinkAccess {
     let (mut next, mut unlisted) = (compared(image, link, catalog, theirs), topics::unlisted(image, link, catalog));
     let is_complete = catalog.acls_missing.is_empty() && !is_source_lost(image, link, &unlisted);
-    if is_complete {
-        *known = Some(image.access.authorizer.acls.clone());
-    }
     // A topic that the owner has excluded or deleted is about to leave the link.
     let is_deleted = |name: &str| {
         image.topics.by_name(name).is_some_and(|topic| catalog.deleted_topics.contains(&topic_id_bytes(topic.id)))
@@ -90,11 +81,12 @@ pub(crate) fn decide(
         return next;
     }
     let terms = without_own_topics(image, &link.terms);
-    let is_doubtful = |acl: &Acl| match known.as_ref() {
-        _ if is_complete => unlisted.iter().any(|name| acls::is_about(acl, ResourceType::Topic, name)),
-        Some(known) => !known.contains(acl),
-        // A new coordinator can only tell which ACLs are too wide to be copies.
-        None => acls::narrow(&terms, acl).0 != acls::Fit::Inside,
+    let is_doubtful = |acl: &Acl| {
+        if is_complete {
+            return unlisted.iter().any(|name| acls::is_about(acl, ResourceType::Topic, name));
+        }
+        // Without an earlier comparison, it can only tell which ACLs are too wide to be copies.
+        !link.access.suspended.is_open && acls::narrow(&terms, acl).0 != acls::Fit::Inside
     };
     let mut doubtful = Comparison::new(image, &terms, catalog, &mut Findings::default()).own_permissions();
     doubtful.retain(|acl| is_doubtful(acl) && !next.accepted.has_acl(acl));
@@ -138,6 +130,7 @@ fn compared(image: &MetadataImage, link: &Link, catalog: &Catalog, theirs: &Term
     next.accepted.allows_without_acl &= hides_default;
     // Two clusters without authorization must not close their link because one is old, or has missed an answer.
     let shows_nothing = source == Authorization::Unspecified && catalog.acls.is_empty();
+    let may_lack_acl = is_pending || unlisted.iter().any(|name| !here.acls.covers(ResourceType::Topic, name));
     let suspended = match source {
         Authorization::Unspecified if !is_complete => next.suspended,
         _ if next.accepted.is_open || (shows_nothing && here.is_open && !next.suspended.is_open) => {
@@ -145,7 +138,7 @@ fn compared(image: &MetadataImage, link: &Link, catalog: &Catalog, theirs: &Term
         }
         _ => WiderRights {
             is_open: may_enforce,
-            allows_without_acl: (hides_default || (is_pending && next.suspended.allows_without_acl))
+            allows_without_acl: (hides_default || (may_lack_acl && next.suspended.allows_without_acl))
                 && !next.accepted.allows_without_acl,
             acls: wider.into_iter().filter(|acl| !next.accepted.has_acl(acl)).take(LINK_WIDER_ACLS_MAX).collect(),
         },

@@ -2,7 +2,6 @@
 //!
 //! Invariant: a catalog is followed only once the link's record suspends the rights that go beyond it, so no topic appears before that.
 
-use access::Acls;
 use protocol::ids::{BatchNo, TopicId};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
@@ -39,8 +38,6 @@ pub(super) struct Following {
     inputs: Inputs,
     /// The image from which `inputs` were read.
     inputs_batch: Option<BatchNo>,
-    /// This cluster's ACLs when they could last be compared with the source's.
-    compared_acls: Option<Acls>,
     /// The ACLs here may differ from the catalog's.
     must_follow_acls: bool,
     follower: Follower,
@@ -104,7 +101,7 @@ impl Following {
             self.inputs = inputs;
         }
         self.must_follow_acls |= self.access.is_none();
-        let compare = || suspension::decide(cx.image, link, catalog, &self.catalog_terms, &mut self.compared_acls);
+        let compare = || suspension::decide(cx.image, link, catalog, &self.catalog_terms);
         if *self.access.get_or_insert_with(compare) != link.access || !self.catalog_lane.is_ready(cx) {
             return;
         }
@@ -132,7 +129,7 @@ impl Following {
         self.catalog_lane.submit(cx, followed.changes);
         if self.is_catalog_applied && !was_applied {
             // A copy that has been deleted may have been the reason for a suspension.
-            self.access.take_if(|access| !access.suspended.acls.is_empty());
+            self.access.take_if(|access| access.suspended.occur_in(&cx.image.access.authorizer));
             // New topics may be all that a cut waits for, and the catalog all that a switchover waits for.
             shared.surveys.begin_by(0);
             shared.peer.is_urgent |= link.state == LinkState::TakingOver && self.has_everything(shared);

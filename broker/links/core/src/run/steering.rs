@@ -54,6 +54,9 @@ fn next_state(cx: &Cx, shared: &Shared, role: &Role) -> Option<Link> {
     if link.state == LinkState::Fenced && state.copies() {
         next.access.awaits_acls = next.access.is_guarded && !shared.peer.refuses_nobody;
     }
+    // Until the first comparison, the new owner is taken to refuse what this cluster does.
+    next.access.suspended.is_open |=
+        !link.state.copies() && state.copies() && next.access.is_guarded && !cx.image.access.authorizer.is_open;
     next.is_mirrored &= state.owns() && turn == link.turn;
     if link.state == LinkState::Stopping && state == LinkState::Owning {
         // The old owner needs the tombstones when it comes back. Kafka never does.

@@ -147,6 +147,15 @@ fn acls_follow_without_a_change_of_the_link_also_while_it_is_paused() {
 }
 
 #[test]
+fn a_former_owner_is_guarded_before_it_has_the_new_owners_catalog() {
+    let mut world = secured();
+    world.switch(1, SwitchKind::Switchover).unwrap();
+    world.run_until(5_000, |world| world.sites[0].cluster.link().state.copies());
+    enforce(&mut world, 0, "false");
+    assert_eq!(readers_of(&world, 0, "shop.orders"), ["ann"]);
+}
+
+#[test]
 fn a_suspension_refuses_a_switchover_and_outlasts_a_failover() {
     let mut world = secured();
     grant(&mut world, 1, EVE);
