@@ -310,6 +310,9 @@ impl Scan<'_> {
             None if identity.base > start || (self.state.empty && identity.base != start) => {
                 Some(format!("first segment begins at {}, the log at {start}", identity.base))
             }
+            None if self.state.empty && self.state.epochs.is_empty() => identity
+                .epoch
+                .map(|epoch| format!("first segment continues epoch {epoch}, but the log has had no records")),
             _ => None,
         }
     }

@@ -86,7 +86,8 @@ impl ClassicGroup {
             }
             self.leader = next;
         }
-        self.generation += 1;
+        // A negative generation would mean that a client is no member.
+        self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.protocol = self.select_protocol();
         self.topics = self.subscribed_topics();
         if self.members.is_empty() {

@@ -177,7 +177,7 @@ impl ConsumerGroup {
         if differs(&request.protocol_type, CONSUMER) || differs(&request.protocol_name, protocol.0) {
             return Err(KafkaError::InconsistentGroupProtocol);
         }
-        if member.current.epoch < self.target_epoch && member.current.state != MemberState::UnrevokedPartitions {
+        if member.current.epoch != self.target_epoch && member.current.state != MemberState::UnrevokedPartitions {
             self.await_join(step, &request.member_id);
             return Err(KafkaError::RebalanceInProgress);
         }
@@ -201,7 +201,7 @@ impl ConsumerGroup {
             !member.current.assigned.contains_key(partition) && !self.is_held_by_other(partition, id)
         };
         let has_news = match member.current.state {
-            _ if member.current.epoch < self.target_epoch => true,
+            _ if member.current.epoch != self.target_epoch => true,
             MemberState::UnrevokedPartitions => true,
             MemberState::UnreleasedPartitions => member.target.iter().any(|partition| is_free(&partition)),
             MemberState::Stable => false,

@@ -18,6 +18,12 @@ impl ConsumerGroup {
     /// Begins the next epoch, and assigns for it.
     pub(crate) fn advance(&mut self, step: &mut Step<'_>) {
         let metadata_hash = self.fingerprint(step.topics);
+        // A negative epoch would mean that a member leaves, so both epochs start over.
+        if self.epoch == i32::MAX {
+            (self.epoch, self.target_epoch) = (1, 1);
+            let change = self.target_epoch_change();
+            self.write(step, change);
+        }
         let epoch = ConsumerGroupMetadataValue { epoch: self.epoch + 1, metadata_hash };
         self.write(step, Change::Epoch(Some(epoch)));
         self.assign(step);

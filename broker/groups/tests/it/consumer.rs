@@ -341,3 +341,21 @@ fn heartbeats_that_no_member_would_send_are_refused() {
     // Version 0 leaves the id to the coordinator.
     assert_eq!(error(&mut world, 0, ConsumerGroupHeartbeatRequest { member_id: String::new(), ..good }), 0);
 }
+
+#[test]
+fn a_group_goes_on_after_its_highest_epoch() {
+    let mut world = World::new();
+    let mut first = Member::join(&mut world, "a");
+    let key = kafka::records::write_key(&ConsumerGroupMetadataKey { group_id: "g".to_owned() });
+    let value = ConsumerGroupMetadataValue { epoch: i32::MAX - 1, metadata_hash: 0 };
+    world.log.push(groups::Record { key, value: Some(kafka::records::write_value(&value, 0)) });
+    world.fail_over();
+    first.beat(&mut world);
+    assert_eq!(first.epoch, i32::MAX);
+    let mut members = [first, Member::join(&mut world, "b")];
+    world.fail_over();
+    for _ in 0..3 {
+        members.iter_mut().for_each(|member| member.beat(&mut world));
+    }
+    assert_eq!(members.map(|member| (member.error, member.epoch, member.reads.len())), [(0, 2, 2); 2]);
+}
