@@ -6,8 +6,10 @@ use access::quotas::QuotaKind;
 use bytes::Bytes;
 use kafka::frame::{self, Request, RequestHeader};
 use kafka::messages::{
-    ApiVersionsRequest, FetchRequest, FetchResponse, ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+    ApiVersionsRequest, FetchRequest, FetchResponse, FindCoordinatorRequest, ProduceRequest, SaslAuthenticateRequest,
+    SaslHandshakeRequest,
 };
+use parking_lot::Mutex;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +30,10 @@ use crate::outgoing::Answer;
 use crate::produce::{self, Producing, Received};
 use crate::redirect::{Redirect, is_turned_away, meets_draining};
 use crate::service::{Asked, Service};
+use crate::stale_coordinator::{Cure, Lookups};
+use crate::stranded::Stranded;
 use crate::table::{self, Row, versions};
+use broker_links::steering::Use;
 use broker_requests::Caller;
 use broker_requests::caller::Listener;
 use broker_requests::logins::LoginPolicy;
@@ -40,6 +45,8 @@ pub(crate) struct Client {
     login: LoginState,
     muted: Muted,
     redirect: Redirect,
+    stranded: Arc<Stranded>,
+    lookups: Mutex<Lookups>,
     /// The template for each request's caller: it has no client id, method or login yet.
     caller: Caller,
     /// A permit for each batch that may be in flight.
@@ -48,7 +55,13 @@ pub(crate) struct Client {
 
 impl Client {
     /// Cancelling `reconnect` ends the connection between two requests.
-    pub(crate) fn new(service: Service, policy: &LoginPolicy, peer: Peer, reconnect: CancellationToken) -> Self {
+    pub(crate) fn new(
+        service: Service,
+        policy: &LoginPolicy,
+        peer: Peer,
+        reconnect: CancellationToken,
+        stranded: Arc<Stranded>,
+    ) -> Self {
         let caller = Caller {
             node: peer.node,
             address: peer.address,
@@ -60,7 +73,8 @@ impl Client {
         };
         let login = LoginState::new(service.logins.clone(), policy, &peer);
         let slots = Arc::new(Semaphore::new(limits::KAFKA_PRODUCE_IN_FLIGHT));
-        Self { service, peer, login, muted: Muted::default(), redirect: Redirect::new(reconnect), caller, slots }
+        let (redirect, lookups) = (Redirect::new(reconnect), Mutex::default());
+        Self { service, peer, login, muted: Muted::default(), redirect, stranded, lookups, caller, slots }
     }
 
     /// Builds the caller for a request. Fails if the request needs a login that the client lacks or that has ended.
@@ -90,12 +104,21 @@ impl Client {
 
     /// The response that sends the client to the owner of a link, if it is to go there.
     async fn redirected(&self, row: &Row, frame: &Bytes) -> Result<Option<Vec<Bytes>>, Closed> {
+        let mut group_lookup = Use::Lookup;
+        if row.key == FindCoordinatorRequest::KEY && self.stranded.is_librdkafka() {
+            let (image, caller) = (self.service.context.images.load(), self.enter(row)?);
+            match self.lookups.lock().judge(&image, &caller, frame, transport::clock::now())? {
+                Some(Cure::Refusal(response)) => return Ok(Some(response)),
+                Some(Cure::SendToOwner) => group_lookup = Use::Write,
+                None => {}
+            }
+        }
         let is_in_doubt =
             self.service.context.images.load().links.iter().any(|link| self.service.links.is_in_doubt(link));
         if !is_in_doubt || row.method.permission == Permission::Open {
             return Ok(None);
         }
-        Box::pin(self.redirect.answer(&self.service, self.enter(row)?, frame)).await
+        Box::pin(self.redirect.answer(&self.service, self.enter(row)?, frame, group_lookup)).await
     }
 
     /// Answers a login.

@@ -24,6 +24,7 @@ mod redirect;
 mod serve;
 mod service;
 mod sessions;
+mod stale_coordinator;
 mod stranded;
 mod table;
 #[cfg(test)]

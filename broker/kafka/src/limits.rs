@@ -52,6 +52,12 @@ pub const RECONNECT_LINGER_MS: u64 = 5_000;
 /// Time from the first redirect on a connection until it is told to close, ms; the spread above comes on top. librdkafka
 /// goes back to its bootstrap servers if it loses its connections before it has read where the owner is.
 pub const REDIRECTED_CLOSE_MS: u64 = 300;
+/// For how long librdkafka may keep looking up the coordinator of a linked group or transactional id before it counts as stuck, ms.
+pub const LOOKUPS_STUCK_MS: u64 = 3_000;
+/// The fewest lookups in that time, on one connection.
+pub const LOOKUPS_STUCK: u64 = 3;
+/// The pause that ends such a run of lookups, ms. A client that is stuck spreads its lookups over all its connections.
+pub const LOOKUPS_PAUSE_MS: u64 = 60_000;
 /// How long a produce request that would begin a transaction is tried again while its link drains, ms. With the time for
 /// which it is held afterwards, that stays below the 10 s that clients wait at least.
 pub const DRAINING_HOLD_MS: u64 = 3_000;

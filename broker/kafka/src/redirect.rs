@@ -72,19 +72,21 @@ impl Redirect {
         is_refused.then(|| responses::produce(caller, link, &course, request))
     }
 
-    /// Holds any other request if need be, and returns its response if that is not the usual one.
+    /// Holds any other request if need be, and returns its response if that is not the usual one. `group_lookup`: what
+    /// asking for a group's coordinator counts as.
     pub(crate) async fn answer(
         &self,
         service: &Service,
         caller: Caller,
         frame: &Bytes,
+        group_lookup: Use,
     ) -> Result<Option<Vec<Bytes>>, Closed> {
         let (key, ..) = RequestHeader::read_fixed(frame)?;
         if key == MetadataRequest::KEY {
             return self.metadata(service, caller, frame).await;
         }
         if key == FindCoordinatorRequest::KEY {
-            return self.find_coordinator(service, caller, frame).await;
+            return self.find_coordinator(service, caller, frame, group_lookup).await;
         }
         if let Some((header, using, subject)) = subject(key, frame)? {
             let caller = Caller { client_id: header.client_id, ..caller };
@@ -124,12 +126,13 @@ impl Redirect {
         service: &Service,
         caller: Caller,
         frame: &Bytes,
+        group_lookup: Use,
     ) -> Result<Option<Vec<Bytes>>, Closed> {
         let (header, request) = table::read::<FindCoordinatorRequest>(frame.clone())?;
         let caller = Caller { client_id: header.client_id, ..caller };
         // Tools look up groups, too, and should see the offsets that this cluster has.
         let (topic, using, subject): (_, _, fn(String) -> Subject) = match request.key_type {
-            GROUP_KEY => (OFFSETS_TOPIC, Use::Lookup, Subject::Group),
+            GROUP_KEY => (OFFSETS_TOPIC, group_lookup, Subject::Group),
             TRANSACTION_KEY => (TRANSACTIONS_TOPIC, Use::Write, Subject::TransactionalId),
             _ => return Ok(None),
         };

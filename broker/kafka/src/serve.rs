@@ -4,6 +4,7 @@ use bytes::Bytes;
 use kafka::frame::{Request, RequestHeader};
 use kafka::messages::{AddPartitionsToTxnRequest, WriteTxnMarkersRequest};
 use protocol::error::{ApiError, ErrorCode};
+use std::sync::Arc;
 use transport::closures;
 use transport::connections::Connection;
 
@@ -41,10 +42,10 @@ impl Service {
         connection.responses_hold(&self.context.fetch_budget);
         // Use a child token: every poll takes a token's lock, and all connections share the parent.
         let (stop, reconnect) = (self.stop.child_token(), self.reconnects.signal());
-        let stranded = self.reconnects.stranded();
+        let stranded = Arc::new(self.reconnects.stranded());
         let peer = connection.peer().clone();
         let address = peer.address;
-        let client = Client::new(self, &policy, peer, reconnect.clone());
+        let client = Client::new(self, &policy, peer, reconnect.clone(), stranded.clone());
         if let Err(closed) = connection::serve(connection, &client, &stop, &reconnect, &stranded).await {
             tracing::debug!(client = ?address, %closed, "the connection of a Kafka client is closed");
             if let Some(reason) = closed.reason() {

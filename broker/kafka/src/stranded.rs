@@ -80,6 +80,10 @@ impl Stranded {
         }
     }
 
+    pub(crate) fn is_librdkafka(&self) -> bool {
+        self.is_librdkafka.load(Relaxed)
+    }
+
     fn has_signs(&self) -> bool {
         self.unused_since.load(Relaxed) > 0 || self.added_offsets_at.load(Relaxed) > 0
     }

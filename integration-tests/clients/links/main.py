@@ -8,6 +8,7 @@ import sys
 import benchmark
 import failover
 import from_kafka
+import many_groups
 import scale
 import switchover
 import wan
@@ -17,6 +18,7 @@ EVENTS: dict[str, Event] = {
     "switchover": switchover.run,
     "failover": failover.run,
     "follow": failover.follow,
+    "many-groups": many_groups.run,
     "scale": scale.run,
     "rewinds": scale.rewinds,
     "from-kafka": from_kafka.run,
