@@ -4,7 +4,7 @@
 //! It does so like an unknown producer: its batch is refused once and accepted on its retry. Otherwise a later batch could overtake
 //! one that was refused, and that one could then never be stored.
 
-use super::{Next, Producer, Producers, Sequence, Verdict, is_after};
+use super::{Producer, Producers, Sequence, Verdict, is_after};
 use crate::limits::PRODUCER_REFUSED_MS;
 use protocol::error::ErrorCode;
 use protocol::ids::Millis;
@@ -73,6 +73,12 @@ impl Producers {
         });
     }
 
+    /// Forgets the producers of which a truncation has left no batch. The other cluster may have acknowledged those batches, and
+    /// then they never come again.
+    pub(crate) fn forget_without_batches(&mut self) {
+        self.known.retain(|_, producer| !producer.batches.is_empty());
+    }
+
     /// Forgets the open transactions whose records all lie below the log start. A replica that has copied or read the log from there
     /// does not know of them. If it leads, it aborts no foreign one among them, and the other replicas would wait for ever.
     pub(crate) fn forget_deleted_transactions(&mut self, start: u64) {
@@ -83,9 +89,7 @@ impl Producers {
     /// Forgets which batches were refused. Their producers may have sent them to the other cluster instead, and then never
     /// send them here again. Order is kept, because a batch after a gap is still refused once.
     pub(crate) fn forget_refusals(&mut self) {
-        self.known.retain(|_, producer| {
-            producer.resending = None;
-            matches!(producer.next, Next::Exactly(_))
-        });
+        self.forget_without_batches();
+        self.known.values_mut().for_each(|producer| producer.resending = None);
     }
 }

@@ -152,6 +152,9 @@ impl Own {
             self.producers = Producers::default();
         } else {
             self.producers.truncate(end);
+            if self.foreign.has_foreign_epochs() && end <= self.foreign_end() {
+                self.producers.forget_without_batches();
+            }
         }
     }
 

@@ -440,6 +440,22 @@ fn a_producer_may_jump_ahead_once_after_a_foreign_batch_and_its_retries_are_reco
 }
 
 #[test]
+fn a_producer_may_jump_ahead_if_an_election_at_the_mirror_has_dropped_all_its_batches() {
+    let mut trio = Trio::mirror();
+    trio.copy(&[plain(0, 1, 10)]);
+    trio.cut_off = [BrokerId(2), BrokerId(3)].into();
+    assert_eq!(trio.copy(&[stamped(numbered(7, 0), 1, SOURCE_EPOCH)]), None);
+    trio.cut_off.clear();
+    for leader in [2, 1] {
+        trio.lead(leader);
+        trio.settle();
+    }
+    trio.link(|link| link.state = LinkState::Owning);
+    assert_eq!(trio.send(numbered(7, 1)), Some(Err(ErrorCode::UnknownProducer)));
+    assert_eq!(trio.send(numbered(7, 1)), Some(Ok(1)));
+}
+
+#[test]
 fn a_leader_is_settled_only_when_the_logs_of_the_whole_isr_end_at_the_high_watermark() {
     let mut trio = Trio::mirror();
     let end = |trio: &mut Trio, id| {
