@@ -23,7 +23,15 @@ type LinkCuts<'a> = Option<BTreeMap<(&'a str, u32), Position>>;
 /// The topics whose records come from another cluster. A fenced owner still has only its own.
 pub(crate) fn mirrors(image: &MetadataImage) -> BTreeSet<TopicId> {
     let copying = image.links.iter().filter(|link| link.state.copies() || link.state == LinkState::Stopping);
-    copying.flat_map(|link| image.links.topics_of(link.id)).collect()
+    let linked = image.links.iter().flat_map(|link| image.links.topics_of(link.id));
+    let unrewound = linked.filter(|id| image.topics.get(*id).is_some_and(|topic| awaits_rewind(image, topic)));
+    copying.flat_map(|link| image.links.topics_of(link.id)).chain(unrewound).collect()
+}
+
+/// Whether a failover has left a partition for later. It may still have records beyond the link's cut.
+fn awaits_rewind(image: &MetadataImage, topic: &Topic) -> bool {
+    let mut partitions = (0..).take(topic.partitions.len());
+    partitions.any(|partition| image.links.foreign_log(TopicPartition { topic: topic.id, partition }).is_waiting)
 }
 
 fn covered(image: &MetadataImage) -> impl Iterator<Item = &Topic> {
@@ -88,9 +96,10 @@ pub(crate) fn take_ends(
 
 fn link_cuts(links: &DescribeLinksResponse) -> BTreeMap<(&str, u32), Position> {
     let mut cuts = BTreeMap::new();
-    // In release 0.3, a former owner that resyncs still shows what its mirror had confirmed. That is no cut of the present owner, and has no epochs.
-    let resyncing = LinkState::Resyncing.name();
-    let settled = links.links.iter().filter(|shown| shown.link.as_ref().is_none_or(|link| link.state != resyncing));
+    // An owner shows what its mirror has confirmed, which has no epochs. In release 0.3, a former owner that resyncs still does.
+    let states = [LinkState::Mirroring, LinkState::TakingOver, LinkState::Stopping].map(LinkState::name);
+    let settled =
+        links.links.iter().filter(|shown| shown.link.as_ref().is_none_or(|link| states.contains(&link.state.as_str())));
     for topic in settled.flat_map(|link| &link.topic_status) {
         for status in &topic.partitions {
             let end = status.cut.map(|offset| Position { offset, epoch: status.cut_epoch });
@@ -108,7 +117,9 @@ fn take_topic(
     ends: &BTreeMap<TopicPartition, PartitionEnd>,
     link_cuts: &LinkCuts<'_>,
 ) -> Option<String> {
-    let mut doubt = None;
+    let mut doubt = (is_mirror && awaits_rewind(image, topic))
+        .then(|| format!("a failover has yet to rewind topic {}", topic.name));
+    let is_owned = doubt.is_some() && image.links.of_topic(topic.id).is_some_and(|link| link.state.owns());
     for (partition, state) in (0..).zip(topic.partitions.iter()) {
         let at = TopicPartition { topic: topic.id, partition };
         let reported = ends.get(&at);
@@ -124,7 +135,7 @@ fn take_topic(
             continue;
         };
         let mut end = Position { offset: reported.high_watermark, epoch: reported.last_epoch };
-        if is_mirror {
+        if is_mirror && !is_owned {
             let Some(link_cuts) = link_cuts else {
                 // It keeps its end. A copy that had passed the link's cut could not show that cut.
                 lacks("is a mirror, and the coordinator of links has not answered");
@@ -139,4 +150,23 @@ fn take_topic(
             (reported.log_start.min(end.offset), end, Some(reported.leader_epoch));
     }
     doubt
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::metadata::links::Link;
+    use protocol::rpc::pb::links::v1::{LinkDescription, TopicStatus};
+
+    #[test]
+    fn a_cluster_that_has_just_become_the_owner_takes_no_ends_from_its_mirror() {
+        let mut topic = TopicStatus { partitions: vec![Default::default()], ..Default::default() };
+        topic.partitions[0].cut = Some(7);
+        let ends = |state| {
+            let link = Some((&Link { state, ..Link::default() }).into());
+            let shown = LinkDescription { link, topic_status: vec![topic.clone()], ..Default::default() };
+            link_cuts(&DescribeLinksResponse { links: vec![shown] }).len()
+        };
+        assert_eq!([LinkState::Stopping, LinkState::Owning, LinkState::Fenced].map(ends), [1, 0, 0]);
+    }
 }

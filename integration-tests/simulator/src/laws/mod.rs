@@ -83,6 +83,11 @@ pub(super) struct Laws {
 }
 
 impl Laws {
+    /// The offset below which clients have asked this cluster to delete records.
+    pub(super) fn deletion_asked(&self, at: TopicPartition) -> u64 {
+        self.replicas.deletion_asked(at)
+    }
+
     /// Records one event, and checks the laws that it concerns.
     pub(super) fn observe(&mut self, now: Millis, told: &Told<'_>) -> Result<(), String> {
         match *told {

@@ -107,6 +107,10 @@ impl Replicas {
         allowed.asked = allowed.asked.max(before);
     }
 
+    pub(super) fn deletion_asked(&self, at: TopicPartition) -> u64 {
+        self.allowed.get(&at).map_or(0, |allowed| allowed.asked)
+    }
+
     /// Where the log of a partition may begin at most, if deletes alone say so.
     pub(super) fn allowed_start(&self, at: TopicPartition) -> Option<u64> {
         let allowed = self.allowed.get(&at).copied().unwrap_or_default();

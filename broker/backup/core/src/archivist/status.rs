@@ -24,6 +24,8 @@ const TAKE_OVER: &str = "`seawall backup start --store NAME --take-over` uploads
 pub(super) struct Trouble {
     since: Millis,
     latest: ApiError,
+    /// The attempts that have found a damaged object.
+    damaged: u64,
 }
 
 impl Trouble {
@@ -33,7 +35,9 @@ impl Trouble {
 }
 
 pub(super) fn note(trouble: &mut Option<Trouble>, latest: ApiError, now: Millis) {
-    *trouble = Some(Trouble { since: trouble.as_ref().map_or(now, |trouble| trouble.since), latest });
+    let damaged =
+        trouble.as_ref().map_or(0, |trouble| trouble.damaged) + u64::from(latest.code == ErrorCode::BackupDamaged);
+    *trouble = Some(Trouble { since: trouble.as_ref().map_or(now, |trouble| trouble.since), latest, damaged });
 }
 
 pub(super) fn is_about_store(code: ErrorCode) -> bool {
@@ -196,19 +200,20 @@ impl Archivist {
     }
 
     fn halted(&self) -> Option<BackupProblem> {
-        let (reason, cure) = match (&self.step, self.status.store_trouble.as_ref().map(|trouble| &trouble.latest)) {
+        let (reason, cure) = match (&self.step, &self.status.store_trouble) {
             (Step::Halted(reason), _) => (
                 reason,
                 format!(
                     "run `seawall backup stop` in the cluster that should not write this backup; if this one should, {TAKE_OVER}"
                 ),
             ),
-            (_, Some(error)) if error.code == ErrorCode::NotInBackup => (
+            (_, Some(Trouble { latest: error, .. })) if error.code == ErrorCode::NotInBackup => (
                 &error.message,
                 "bring the store's contents back, or begin a new history with `seawall backup stop` and `seawall backup start`"
                     .to_owned(),
             ),
-            (_, Some(error)) if error.code == ErrorCode::BackupDamaged => {
+            // The damage may have happened on the way, and the cure is expensive.
+            (_, Some(Trouble { latest: error, damaged: 2.., .. })) if error.code == ErrorCode::BackupDamaged => {
                 (&error.message, format!("`seawall backup verify` shows what is lost; {TAKE_OVER}"))
             }
             _ => return None,
@@ -225,7 +230,7 @@ impl Archivist {
         };
         let failing: BTreeMap<_, _> =
             others.chain(own).filter(|(broker, trouble)| is_running(*broker) && lasts(trouble)).collect();
-        let (broker, Trouble { since, latest }) =
+        let (broker, Trouble { since, latest, .. }) =
             failing.first_key_value().map(|(broker, trouble)| (*broker, *trouble))?;
         let who = match failing.len() - 1 {
             0 => format!("broker {broker} has"),

@@ -202,6 +202,8 @@ fn a_damaged_history_is_loaded_ever_less_often_and_goes_on_after_its_repair() {
     let (catalog, lists) = (world.store.get(&name).unwrap(), world.store.calls(Op::List));
     world.store.remove(&name);
     let mut running = world.appoint();
+    world.run(&mut running, 1);
+    assert_eq!(world.problems(&running), ["backup-store"], "one bad answer is no reason to upload everything anew");
     world.run(&mut running, 600_000);
     assert!(world.halted(&running).contains(&name));
     assert!(world.store.calls(Op::List) - lists < 200);

@@ -1,14 +1,15 @@
-//! The offsets of groups in the backup of a mirror.
+//! The backup of a mirror.
 
 use archive::testing::partition;
 use protocol::ids::LinkId;
-use protocol::metadata::links::{Link, Patterns, Terms};
-use protocol::metadata::record::{Fact, TopicLinked};
+use protocol::metadata::links::{Link, LinkState, Patterns, Terms};
+use protocol::metadata::record::{Fact, PartitionsWaiting, TopicLinked};
 use protocol::rpc::convert::topic_id_bytes;
-use protocol::rpc::pb::cuts::v1::{CommittedOffset, GroupOffsets};
+use protocol::rpc::pb::cuts::v1::{CommittedOffset, Cut, GroupOffsets, PartitionEnd, TopicEnds};
 use protocol::rpc::pb::links::v1::{CutOffsets, DescribeLinksResponse, LinkDescription, TopicStatus};
 
 use super::world::{SMALL, World, at};
+use crate::ends::{Entries, mirrors, take_ends};
 use crate::mirrored_offsets::{Corrected, correct};
 
 /// A group with an offset in the link's topic, and one in a topic of the mirror's own.
@@ -60,4 +61,25 @@ fn groups_are_inexact_if_the_links_coordinator_is_of_an_older_release() {
     let found = corrected(&[], &reported, None);
     assert_eq!(found.changes, reported);
     assert_eq!(found.doubt.as_deref(), Some("the coordinator of link dr has not sent its cut's offsets"));
+}
+
+#[test]
+fn a_topic_is_inexact_until_a_failover_has_rewound_all_its_partitions() {
+    let (mut world, id, topic) = (World::new(1, SMALL), LinkId(uuid::Uuid::from_u128(3)), at(0).topic);
+    let terms = Terms { topics: Patterns(vec!["orders".to_owned()]), ..Terms::default() };
+    let link =
+        Link { id, name: "dr".to_owned(), terms, turn: 2, step: 1, state: LinkState::Stopping, ..Link::default() };
+    world.fold(Fact::LinkSet(link.clone()));
+    world.fold(Fact::TopicLinked(TopicLinked { topic, link: Some(id) }));
+    let ends = TopicEnds { topic_id: topic_id_bytes(topic), partitions: vec![PartitionEnd::default()] };
+    let cut = Cut { topics: vec![ends], ..Cut::default() };
+    for (is_waiting, reason) in [(true, Some("a failover has yet to rewind topic orders")), (false, None)] {
+        world.fold(Fact::PartitionsWaiting(PartitionsWaiting { topic, partitions: vec![0], is_waiting }));
+        if is_waiting {
+            world.fold(Fact::LinkSet(Link { state: LinkState::Owning, step: 2, ..link.clone() }));
+        }
+        let mirrors = mirrors(&world.image);
+        let inexact = take_ends(&mut Entries::new(), &world.image, &cut, (&mirrors, &mirrors), None);
+        assert_eq!(inexact.map(|inexact| inexact.reason).as_deref(), reason);
+    }
 }

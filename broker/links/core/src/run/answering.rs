@@ -19,7 +19,7 @@ use super::owner::{Taken, judge};
 use super::peer::note_peer_record;
 use super::role::Role;
 use super::shared::Shared;
-use crate::context::{Cx, Out, is_running};
+use crate::context::{Cx, Out, is_running, name_of, partitions_of};
 use crate::effects::{JobId, Now, RequestId};
 use crate::exchange::{Incoming, check_identity};
 use crate::limits::{CUT_PATIENCE_MS, SYNC_HOLD_MS};
@@ -160,6 +160,12 @@ impl Responder {
         }
         // The mirror may come to store this cut instead, so the one before can no longer hand the link over.
         owner.last = None;
+        // It may still have parts of transactions that the failover has removed from the other partitions.
+        let image = cx.image;
+        if let Some((at, _)) = partitions_of(image, link.id).find(|(at, _)| image.links.foreign_log(*at).is_waiting) {
+            let reason = format!("the failover has yet to rewind {}", name_of(image, at));
+            return self.cut_ended(cx, shared, role, for_request, Err(reason));
+        }
         let transactional_ids =
             if link.state == LinkState::Closed { link.terms.transactional_ids.0.clone() } else { Vec::new() };
         let scope = Scope {

@@ -76,6 +76,7 @@ pub(super) struct Site {
     pub(super) is_short_of_room: bool,
     pub(super) is_owner_open: bool,
     pub(super) refuses_links: bool,
+    pub(super) refuses_rewinds: bool,
     /// A partition of `__consumer_offsets` that cannot be written.
     pub(super) unwritable: Option<u32>,
     pub(super) is_transaction_log_down: bool,
@@ -113,6 +114,7 @@ impl Site {
             is_short_of_room: false,
             is_owner_open: false,
             refuses_links: false,
+            refuses_rewinds: false,
             unwritable: None,
             is_transaction_log_down: false,
             unmarked_topics: Vec::new(),
@@ -191,6 +193,9 @@ impl Site {
             Some(Change::MirrorTopic(request)) => self.cluster.mirror_topic(request),
             Some(Change::MirrorAccess(request)) => self.cluster.mirror_access(request),
             Some(Change::DeleteMirror(request)) => self.cluster.delete(topic_id(&request.topic_id)?),
+            Some(Change::Rewind(_)) if self.refuses_rewinds => {
+                return Err(ApiError::new(ErrorCode::Timeout, "no answer"));
+            }
             Some(Change::Rewind(rewinds)) => {
                 for order in rewinds.partitions {
                     let at = TopicPartition { topic: topic_id(&order.topic_id)?, partition: order.partition };

@@ -406,6 +406,25 @@ fn an_offline_partition_takes_no_writes_until_it_has_followed_the_failover() {
 }
 
 #[test]
+fn a_new_owner_takes_no_cut_until_all_partitions_have_followed_the_failover() {
+    let mut world = torn(&terms());
+    world.sites[1].offline.insert(orders(0));
+    world.switch(1, Failover).unwrap();
+    world.run_until(3_500, |world| world.sites[1].takes_writes(orders(1), world.now));
+    world.sites[1].offline.clear();
+    world.stalled.clear();
+    (world.sites[1].refuses_rewinds, world.is_disconnected) = (true, false);
+    world.run(8_000);
+    world.switch(0, Resync).unwrap();
+    world.run(8_000);
+    assert!(!world.takes_writes(1));
+    assert_eq!(world.describe(0).rpo_ms, None);
+    world.sites[1].refuses_rewinds = false;
+    world.run(8_000);
+    assert!(world.takes_writes(1) && world.describe(0).rpo_ms.is_some());
+}
+
+#[test]
 fn a_failover_goes_on_without_a_coordinator_that_has_the_offsets_of_the_cut() {
     let mut world = torn(&terms());
     world.run(1_500);

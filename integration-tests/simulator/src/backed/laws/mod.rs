@@ -123,7 +123,8 @@ impl BackupLaws {
             let high_watermark = partition.replica().high_watermark();
             history.look(partition.log(), high_watermark)?;
             history.deleted_to = history.deleted_to.max(partition.log().start_offset());
-            if !is_mirror(&self.image, at.topic) && image.links.foreign_log(at) == self.image.links.foreign_log(at) {
+            let foreign = self.image.links.foreign_log(at);
+            if !is_mirror(&self.image, at.topic) && !foreign.is_waiting && image.links.foreign_log(at) == foreign {
                 let highest = self.committed_to.entry(at).or_default();
                 *highest = high_watermark.max(*highest);
             }

@@ -328,7 +328,8 @@ impl LinkLaws {
             let what = || format!("{at}: broker {id} of {side} ends with another history than the owner's leader");
             holds(Law::MirrorIsAPrefix, is_empty || tip.as_ref() == history.last(), what)?;
             let what = || format!("{at}: the log of broker {id} of {side} begins at {}", log.start_offset());
-            holds(Law::MirrorIsAPrefix, is_trimmed || log.start_offset() == 0, what)?;
+            let was_asked = worlds.iter().any(|world| log.start_offset() <= world.laws.deletion_asked(at));
+            holds(Law::MirrorIsAPrefix, is_trimmed || was_asked, what)?;
             // A rewind cannot bring back a value that compaction has removed for the sake of a rewound record.
             if tree.is_compacted && !self.rewound_unheld.contains(&at) && !worlds[side].nodes[&id].damaged.contains(&at)
             {
