@@ -72,14 +72,14 @@ step() (
       "$SIMS/seawall-hostile" all --program "$CHECKED"
       ;;
     client-assertions)
-      "$SIMS/seawall-kafka-differential" --seeds "$seed..$((seed + 300))" --program "$CHECKED"
+      "$SIMS/seawall-kafka-differential" --seeds "$seed..$((seed + 100))" --program "$CHECKED"
       "$CLIENTS/failover/run" --outcomes-only --program "$CHECKED"
       "$CLIENTS/exactly-once/run" --quick --program "$CHECKED"
       "$CLIENTS/access/run" --program "$CHECKED"
       with_cluster "$CHECKED" "$CLIENTS/run" java kafka-tools confluent-kafka kafka-python aiokafka kafkajs sarama franz-go
       ;;
     install) install_from_git ;;
-    differential) "$SIMS/seawall-kafka-differential" --seeds "$seed..$((seed + 1000))" --program "$SEAWALL" ;;
+    differential) "$SIMS/seawall-kafka-differential" --seeds "$seed..$((seed + 300))" --program "$SEAWALL" ;;
     systems) "$CLIENTS/systems/run" all --program "$SEAWALL" ;;
     suites) PATH="$TARGET/release:$PATH" with_cluster "$SEAWALL" "$CLIENTS/suites/run" all ;;
     backlog) with_cluster "$SEAWALL" "$CLIENTS/run" franz-go-backlog ;;

@@ -8,7 +8,7 @@ from confluent_kafka import Consumer, TopicPartition
 from testkit.checks import expect, expect_once
 from testkit.cluster import Cluster
 from testkit.history import NO_EFFECT, Audit, Event
-from testkit.records import number_in, read_committed
+from testkit.records import number_in, read_committed, watermarks
 from workload import COPIES, GROUPS, KEYS, ORDERS, PARTITIONS, PIPELINE, TABLE, TOPICS, cell, delivery, key_of
 
 
@@ -16,7 +16,7 @@ def ends(cluster: Cluster) -> dict[int, int]:
     """The high watermark of each partition."""
     consumer = Consumer(cluster.client | {"group.id": "app-reader", "isolation.level": "read_uncommitted"})
     try:
-        return {key: consumer.get_watermark_offsets(TopicPartition(*place), cluster.patience)[1] for place, key in KEYS.items()}
+        return {key: watermarks(consumer, TopicPartition(*place), cluster.patience)[1] for place, key in KEYS.items()}
     finally:
         consumer.close()
 

@@ -15,6 +15,7 @@ import time
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from testkit.cluster import PARTITIONS, coordinating_partition
+from testkit.records import watermarks
 from testkit.report import scratch
 from testkit.seawall import Dev
 
@@ -93,7 +94,7 @@ class Reader:
     def is_at_end(self):
         """Whether committed records were read up to the last offset there is. Otherwise a transaction has not ended."""
         partitions = [TopicPartition(self.topic, partition) for partition in self.ends]
-        return all(self.anything.get_watermark_offsets(each, timeout=PATIENCE)[1] <= self.ends[each.partition] for each in partitions)
+        return all(watermarks(self.anything, each, PATIENCE)[1] <= self.ends[each.partition] for each in partitions)
 
     def read_all(self):
         """Returns whether it came to the end."""

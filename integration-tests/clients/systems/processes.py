@@ -14,7 +14,7 @@ import time
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, TopicPartition
 from confluent_kafka.admin import AdminClient
 from testkit.apache import Kafka
-from testkit.records import Writer, read_committed
+from testkit.records import Writer, read_committed, watermarks
 from testkit.seawall import Dev
 
 # The programs live briefly, so the optimising compiler would only take the processor from others.
@@ -154,7 +154,7 @@ def ends(brokers, topic):
     consumer = Consumer({"bootstrap.servers": brokers, "group.id": "unused", "log_level": 2, "isolation.level": "read_committed"})
     try:
         partitions = consumer.list_topics(topic, timeout=PATIENCE).topics[topic].partitions
-        return {number: consumer.get_watermark_offsets(TopicPartition(topic, number), timeout=PATIENCE) for number in partitions}
+        return {number: watermarks(consumer, TopicPartition(topic, number), PATIENCE) for number in partitions}
     finally:
         consumer.close()
 

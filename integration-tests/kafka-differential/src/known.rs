@@ -65,6 +65,7 @@ const HIDDEN: &str = "Kafka takes it, but does not list it";
 const NO_STREAMS: &str = "there are no streams groups, so it is only stored";
 const LATE_REQUEST: &str = "a request that arrives after its producer's abort is refused without fencing the producer";
 const REJOIN: &str = "a member whose group is gone has to join again, as after a failover";
+const LEVEL: &str = "Seawall shows the metadata.version of Kafka 4.0, whose requests it serves";
 const SESSION: &str = "a fetch session ends with its connection";
 
 #[rustfmt::skip]
@@ -116,10 +117,13 @@ static TABLE: &[Row] = &[
     row("ApiVersions", "api_keys/max_version", Something, FEWER),
     row("ApiVersions", "error_code", Numbers(42, 0), "Seawall takes any name for the client's program"),
     row("ApiVersions", "finalized_features", Less, FEWER),
+    row("ApiVersions", "finalized_features[metadata.version]/max_version_level", Numbers(33, 25), LEVEL),
+    row("ApiVersions", "finalized_features[metadata.version]/min_version_level", Numbers(33, 25), LEVEL),
     row("ApiVersions", "finalized_features_epoch", Something, OWN),
     row("ApiVersions", "supported_features", Less, FEWER),
     row("ApiVersions", "supported_features", More, "in version 3, Kafka leaves out those that can be switched off"),
     row("ApiVersions", "supported_features/min_version", Numbers(0, 1), "it cannot be switched off"),
+    row("ApiVersions", "supported_features[metadata.version]/max_version", Numbers(33, 25), LEVEL),
     row("ConsumerGroupHeartbeat", "assignment", More, LATE),
     row("ConsumerGroupHeartbeat", "assignment/topic_partitions", More, LATE),
     row("ConsumerGroupHeartbeat", "assignment/topic_partitions/partitions", Something, LATE),
@@ -145,6 +149,8 @@ static TABLE: &[Row] = &[
     row("DescribeGroups", "group_state", Texts("Empty", "Dead"), GONE),
     row("DescribeLogDirs", "log_dir", Something, MACHINE),
     row("DescribeLogDirs", "partition_size", Something, "each server compresses in its own way"),
+    row("DescribeLogDirs", "total_bytes", Something, "Seawall leaves out what the file system reserves"),
+    row("DescribeLogDirs", "usable_bytes", Something, MACHINE),
     row("DescribeQuorum", "high_watermark", Something, OWN),
     row("DescribeQuorum", "last_caught_up_timestamp", Less, "controllers do not note it"),
     row("DescribeQuorum", "last_fetch_timestamp", Less, "controllers do not note it"),

@@ -112,6 +112,20 @@ def persistently(call: Callable[..., T], *arguments: object) -> T:
                 raise
 
 
+def watermarks(consumer: Consumer, partition: TopicPartition, seconds: float) -> tuple[int, int]:
+    """The start and the end of a log. librdkafka does not ask again by itself if the leader has just moved."""
+
+    def ask() -> tuple[int, int] | None:
+        try:
+            return consumer.get_watermark_offsets(partition, timeout=seconds)
+        except KafkaException as error:
+            if error.args[0].code() not in (KafkaError.NOT_LEADER_FOR_PARTITION, KafkaError.OFFSET_NOT_AVAILABLE):
+                raise
+            return None
+
+    return wait_for(f"the offsets of {partition.topic}/{partition.partition}", seconds, ask)
+
+
 def send_offsets(producer: Producer, consumer: Consumer, seconds: float) -> None:
     offsets = consumer.position(consumer.assignment())
     persistently(producer.send_offsets_to_transaction, offsets, consumer.consumer_group_metadata(), seconds)

@@ -56,6 +56,8 @@ fn values_of(config: &DescribeConfigsResourceResult) -> &'static [&'static str] 
         (STRING, "compression.type") => &["producer", "uncompressed", "zstd", " lz4", "none", "GZIP"],
         (STRING, "message.timestamp.type") => &["CreateTime", "LogAppendTime", "createtime"],
         (STRING, _) => &["earliest", "latest", "read_committed", "x", ""],
+        // Seawall also takes sizes from 16 KiB up to Kafka's minimum of 1 MiB.
+        (_, "segment.bytes") => &["-1", "0", "16383", "1048576", "2147483647", "2147483648", "1.5", ""],
         _ => WHOLE_NUMBERS,
     }
 }
