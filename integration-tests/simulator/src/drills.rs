@@ -9,6 +9,7 @@ use super::plan::Drill;
 use super::sites::area;
 use super::sometimes::Sometimes;
 use super::world::World;
+use controller::decide::limits::COMPARISON_WAIT_MS;
 use controller::decide::survival::foresight::{Forecast, Writes, foresee};
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::configs::BALANCE_PAUSED;
@@ -102,7 +103,7 @@ impl World {
         Ok(())
     }
 
-    fn drill(&mut self, drill: Drill) -> Result<(), String> {
+    fn drill(&mut self, mut drill: Drill) -> Result<(), String> {
         let ids: Vec<_> = self.nodes.keys().copied().collect();
         let victim = *self.rng.one_of(&ids);
         let dc = self.net.dc(self.net.broker(victim));
@@ -117,18 +118,29 @@ impl World {
         let sessions = self.quorum.active_sessions(self.now).filter(|_| drill.fault.is_loss_of_site());
         let forecast = sessions.map(|(sessions, now)| foresee(&self.quorum.image, sessions, now, &area(dc)));
         let promised = self.promised(drill.fault, victim, down);
+        let waiting =
+            forecast.as_ref().zip(down).map(|(forecast, id)| self.may_wait_for(forecast, id)).unwrap_or_default();
+        if let Some(node) = down.filter(|_| !waiting.is_empty()).and_then(|id| self.nodes.get_mut(&id)) {
+            drill.lasts_ms += COMPARISON_WAIT_MS;
+            node.down_until = node.down_until.max(self.now + drill.lasts_ms);
+        }
         let (began, first_image) = (self.now, self.quorum.images.len());
         if self.inflict_for(drill.fault, victim, drill.lasts_ms)? {
             self.struck(drill.fault);
         }
         self.go(began + RESUMES_IN_MS)?;
-        let writes = self.try_writes()?;
+        let mut writes = self.try_writes()?;
         let stopped: Vec<_> =
             promised.iter().filter(|at| writes.get(*at).is_some_and(|writes| !writes.go_on())).collect();
         let what = || format!("{drill:?} on broker {victim}: {stopped:?} take no writes; {}", self.unsettled());
         holds(Law::WritesResume, stopped.is_empty(), what)?;
         if !promised.is_empty() {
             self.laws.tally.sometimes(Sometimes::WritesResumedInDrill);
+        }
+        let is_offline = |at: &TopicPartition| writes.get(at) == Some(&Writes::Offline);
+        if self.quorum.image.cluster.began_with_failover() && waiting.iter().any(is_offline) {
+            self.go(began + RESUMES_IN_MS + COMPARISON_WAIT_MS)?;
+            writes.extend(self.try_writes()?.into_iter().filter(|(at, _)| waiting.contains(at)));
         }
         if let Some(forecast) = forecast {
             // The balancer replaces a broker that is down, which no forecast counts on.
@@ -137,6 +149,15 @@ impl World {
         self.settling_writes = false;
         self.go(began + drill.lasts_ms)?;
         if drill.fault.is_loss_of_site() && down.is_none() { self.judge_copies(&site, first_image) } else { Ok(()) }
+    }
+
+    /// The partitions that will only serve reads, and have this broker in their ELR. After a failover, their elections wait for it.
+    fn may_wait_for(&self, forecast: &Forecast, down: BrokerId) -> Vec<TopicPartition> {
+        let refused =
+            forecast.partitions.iter().filter(|foretold| foretold.after == Writes::Refused).map(|foretold| foretold.at);
+        refused
+            .filter(|at| self.quorum.image.topics.partition(*at).is_some_and(|partition| partition.elr.contains(&down)))
+            .collect()
     }
 
     /// The partitions that have enough replicas left, whichever side of a split the controllers give up.
