@@ -67,14 +67,7 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     let is_unwritable = is_alone && electorate.rule(old).min_replicas > 1;
     // A broker's return makes the partition writable, but must not end the wait just before its report.
     let is_arriving = |b: BrokerId| is_starting(b) || (!has_witness && image.brokers.is_active(b));
-    let patience = |b: &BrokerId| match logs.is_left_behind(*b) {
-        // It failed together with the lost data centre, and may have the only complete log that is left.
-        true if logs.is_member(*b) && !logs.is_given_up(*b) => COMPARISON_WAIT_MS,
-        true => sessions.timers().session_timeout_ms,
-        false if is_unwritable || is_arriving(*b) => COMPARISON_WAIT_MS_MAX,
-        false if logs.is_member(*b) => COMPARISON_WAIT_MS,
-        false => COMPARISON_WAIT_MS_MIN,
-    };
+    let patience = |b: &BrokerId| logs.patience(sessions, *b, is_unwritable || is_arriving(*b));
     let since = sessions.unconfirmed.waits_since(member, at).unwrap_or(now.mono);
     let mut deadline = missing.iter().map(|b| since + patience(b)).max();
 
@@ -191,6 +184,18 @@ impl Logs<'_> {
         let continues = member.log_end == 0 || (end.last_epoch == member.last_epoch && end.log_start < end.log_end);
         let is_current = end.last_epoch >= self.old.unclean_epoch.map(|epoch| epoch.0);
         continues && is_current && !end.damaged && end.log_end > member.log_end && end.log_start >= member.log_start
+    }
+
+    /// For how long a replica that may have a better log is waited for.
+    fn patience(&self, sessions: &Sessions, broker: BrokerId, may_wait_long: bool) -> Millis {
+        match self.is_left_behind(broker) {
+            // It failed together with the lost data centre, and may have the only complete log that is left.
+            true if self.is_member(broker) && !self.is_given_up(broker) => COMPARISON_WAIT_MS,
+            true => sessions.timers().session_timeout_ms,
+            false if may_wait_long => COMPARISON_WAIT_MS_MAX,
+            false if self.is_member(broker) => COMPARISON_WAIT_MS,
+            false => COMPARISON_WAIT_MS_MIN,
+        }
     }
 
     /// Whether the broker has been away since a failover, which has to end in the time that `dc status` has predicted.
