@@ -126,6 +126,16 @@ pub struct Pattern {
     pub name: String,
 }
 
+impl Pattern {
+    /// The prefix of the names that it stands for. None: it stands for one name.
+    pub fn prefix(&self) -> Option<&str> {
+        match self.kind {
+            PatternType::Prefixed => Some(&self.name),
+            PatternType::Literal => (self.name == WILDCARD).then_some(""),
+        }
+    }
+}
+
 /// From where a client may connect for an ACL to count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Host {

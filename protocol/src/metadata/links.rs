@@ -10,7 +10,7 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 
-pub use rights::{LinkAccess, WiderRights};
+pub use rights::{LinkAccess, WiderRights, is_exempt};
 pub use snapshot::ForeignLogRestored;
 
 use super::image::MetadataImage;

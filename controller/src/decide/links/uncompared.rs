@@ -2,15 +2,12 @@
 //!
 //! Only the coordinator of links knows the owner's rights. It lifts the suspension once it has found that the owner gives them, too.
 
-use access::{
-    Acl, Authorizer, CLUSTER, Change, Effect, Operation, Pattern, PatternType, Principal, Requester, ResourceType,
-    WILDCARD,
-};
+use access::{Acl, Authorizer, Change, Effect, Operation, Pattern, Principal, ResourceType};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::limits::LINK_WIDER_ACLS_MAX;
 use protocol::metadata::draft::Draft;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{Link, Terms};
+use protocol::metadata::links::{Link, Terms, is_exempt};
 use protocol::metadata::record::Fact;
 use std::collections::BTreeSet;
 
@@ -74,7 +71,7 @@ impl Before {
             added.extend(here.acls.iter().filter(|acl| is_many || removed.iter().any(|denial| may_limit(denial, acl))));
         }
         added.retain(|acl| acl.effect == Effect::Allow && reaches(&link.terms, &acl.pattern) && !accepted.has_acl(acl));
-        added.retain(|acl| !is_administrator(here, &acl.principal));
+        added.retain(|acl| !here.super_users.contains(&acl.principal) && !is_exempt(here, &acl.principal));
         if added.is_empty() && !opens_by_default {
             return None;
         }
@@ -87,26 +84,9 @@ impl Before {
     }
 }
 
-/// A link restricts neither administrators nor its peer's login.
-fn is_administrator(here: &Authorizer, user: &Principal) -> bool {
-    let may = |principal: &Principal, to| {
-        here.acls.decide(Requester { principal, address: None }, to, ResourceType::Cluster, CLUSTER).is_allowed()
-    };
-    let is_singled_out = |to| may(user, to) && !may(&Principal::everyone(), to);
-    here.super_users.contains(user) || is_singled_out(Operation::Alter) || is_singled_out(Operation::ClusterAction)
-}
-
-/// The prefix of the names that a pattern stands for. None: it stands for one name.
-fn prefix(pattern: &Pattern) -> Option<&str> {
-    match pattern.kind {
-        PatternType::Prefixed => Some(&pattern.name),
-        PatternType::Literal => (pattern.name == WILDCARD).then_some(""),
-    }
-}
-
 /// Whether a pattern may stand for a topic, group or transactional id of the link.
 fn reaches(terms: &Terms, pattern: &Pattern) -> bool {
-    let Some(prefix) = prefix(pattern) else { return terms.selects(pattern.resource, &pattern.name) };
+    let Some(prefix) = pattern.prefix() else { return terms.selects(pattern.resource, &pattern.name) };
     match pattern.resource {
         ResourceType::Topic => terms.topics.match_some_with(prefix) && !terms.excluded_topics.match_all_with(prefix),
         ResourceType::Group => terms.groups.match_some_with(prefix),
@@ -118,7 +98,7 @@ fn reaches(terms: &Terms, pattern: &Pattern) -> bool {
 /// Whether two ACLs have a user, a resource and an operation in common. Most permissions include describing.
 fn may_limit(denial: &Acl, acl: &Acl) -> bool {
     let covers = |wide: &Pattern, narrow: &Pattern| {
-        prefix(wide).map_or(wide.name == narrow.name, |prefix| narrow.name.starts_with(prefix))
+        wide.prefix().map_or(wide.name == narrow.name, |prefix| narrow.name.starts_with(prefix))
     };
     let is_general = matches!(denial.operation, Operation::All | Operation::Describe | Operation::DescribeConfigs);
     denial.pattern.resource == acl.pattern.resource

@@ -62,7 +62,7 @@ impl Terms {
 }
 
 /// Whether an ACL singles the user out as an administrator or as a peer's login. A link restricts neither.
-fn is_exempt(here: &Authorizer, user: &Principal) -> bool {
+pub fn is_exempt(here: &Authorizer, user: &Principal) -> bool {
     let may = |principal: &Principal, operation| {
         here.acls.decide(Requester { principal, address: None }, operation, ResourceType::Cluster, CLUSTER).is_allowed()
     };

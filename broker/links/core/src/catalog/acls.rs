@@ -44,24 +44,16 @@ fn patterns(terms: &Terms, resource: ResourceType) -> Option<&Patterns> {
     }
 }
 
-/// The prefix of the names that a pattern stands for. None: it stands for one name.
-pub(super) fn prefix(pattern: &Pattern) -> Option<&str> {
-    match pattern.kind {
-        PatternType::Prefixed => Some(&pattern.name),
-        PatternType::Literal => (pattern.name == WILDCARD).then_some(""),
-    }
-}
-
 /// Whether the pattern of an ACL matches this resource.
 pub(super) fn is_about(acl: &Acl, resource: ResourceType, name: &str) -> bool {
     acl.pattern.resource == resource
-        && prefix(&acl.pattern).map_or(acl.pattern.name == name, |prefix| name.starts_with(prefix))
+        && acl.pattern.prefix().map_or(acl.pattern.name == name, |prefix| name.starts_with(prefix))
 }
 
 /// How a pattern that is within the link's patterns lies to the topics that the link leaves out.
 fn fit_to_exclusions(terms: &Terms, pattern: &Pattern) -> Fit {
     let mut own = INTERNAL_TOPICS.into_iter().chain([AUDIT_TOPIC, LINKS_TOPIC]);
-    match prefix(pattern) {
+    match pattern.prefix() {
         _ if pattern.resource != ResourceType::Topic => Fit::Inside,
         None if terms.selects_topic(&pattern.name) => Fit::Inside,
         None => Fit::Outside,
@@ -76,12 +68,12 @@ fn fit_to_exclusions(terms: &Terms, pattern: &Pattern) -> Fit {
 /// Whether a pattern for many topics also stands for an excluded one.
 pub(super) fn reaches_excluded(terms: &Terms, pattern: &Pattern) -> bool {
     pattern.resource == ResourceType::Topic
-        && prefix(pattern).is_some_and(|prefix| terms.excluded_topics.match_some_with(prefix))
+        && pattern.prefix().is_some_and(|prefix| terms.excluded_topics.match_some_with(prefix))
 }
 
 /// The parts of `pattern` that `of_link` matches.
 pub(super) fn intersect(pattern: &Pattern, of_link: &Patterns) -> Vec<Pattern> {
-    let Some(prefix) = prefix(pattern) else {
+    let Some(prefix) = pattern.prefix() else {
         return of_link.matches(&pattern.name).then(|| pattern.clone()).into_iter().collect();
     };
     if of_link.match_all_with(prefix) {

@@ -35,7 +35,7 @@ fn literal(resource: ResourceType, name: &str) -> Pattern {
 
 /// A name of the pattern that no narrower pattern matches.
 fn sample(pattern: &Pattern) -> String {
-    acls::prefix(pattern).map_or_else(|| pattern.name.clone(), |prefix| format!("{prefix}\0"))
+    pattern.prefix().map_or_else(|| pattern.name.clone(), |prefix| format!("{prefix}\0"))
 }
 
 /// An ACL whose user, host or operation Seawall cannot express still closes its resources.
@@ -73,7 +73,7 @@ impl<'a> Source<'a> {
             acls.iter().any(|acl| acl.pattern.resource == pattern.resource && acl.pattern.name.starts_with(prefix))
         };
         let is_covered = || acls.covers(pattern.resource, &sample(pattern));
-        !is_open && (!allows_without_acl || is_covered() || acls::prefix(pattern).is_some_and(has_narrower))
+        !is_open && (!allows_without_acl || is_covered() || pattern.prefix().is_some_and(has_narrower))
     }
 
     fn topics(&self) -> impl Iterator<Item = &str> {
