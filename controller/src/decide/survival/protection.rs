@@ -95,7 +95,12 @@ impl Electorate<'_> {
         let min_replicas = as_limit(full.min_replicas.min(most));
         let degraded = Some(Degraded { min_replicas, min_dcs: as_limit(sites.len()), since_ms });
         let rule = self.rule_with(partition, Protection { degraded, ..partition.protection });
-        degraded.filter(|_| rule.holds(self.image, &survivors))
+        // There may be enough copies only with observers, which are promoted next.
+        let is_spare =
+            |b: &&BrokerId| !survivors.contains(b) && self.image.brokers.is_active(**b) && !self.is_out(**b, isr);
+        let copies: Vec<_> = survivors.iter().chain(partition.observers.iter().filter(is_spare)).copied().collect();
+        let needs_both = rule.holds(self.image, &copies) && !full.holds(self.image, &copies);
+        degraded.filter(|_| rule.holds(self.image, &survivors) || needs_both)
     }
 
     /// [`Self::elect`], and also makes the spread follow the topic's goal. The spread is raised only once the ISR satisfies the stricter

@@ -152,6 +152,20 @@ fn an_observer_that_does_not_join_quickly_is_not_waited_for() {
 }
 
 #[test]
+fn a_lone_replica_goes_on_if_it_needs_both_an_observer_and_a_degraded_rule() {
+    for (observer, area, min_replicas) in [(2, "eu/dc1:1", "2"), (5, "eu/dc3:1", "3")] {
+        let mut scene = Scene::at(&[&TWO_BY_TWO[..], &["eu/dc3/r1"]].concat());
+        let configs = [("min.insync.replicas", min_replicas), ("min.insync.dcs", "2"), ("dc.loss.policy", "degrade")];
+        let at = scene.topic("t", &[1, 3, 4], &[&configs[..], &[("observers", area)]].concat());
+        let change = PartitionChange { observers: Some(bs(&[observer])), ..PartitionChange::default() };
+        scene.world.apply(vec![Fact::PartitionsChanged(PartitionsChanged { topic: at.topic, changes: vec![change] })]);
+        scene.kill(&[3, 4]);
+        scene.pass(1_100);
+        assert_eq!((scene.roles(at).1, scene.is_degraded(at), scene.takes_writes(at)), (vec![1, observer], true, true));
+    }
+}
+
+#[test]
 fn a_move_to_an_observer_makes_it_a_replica() {
     let (mut scene, at) = observed();
     let moves = vec![wire::Move { topic: "t".to_owned(), to: vec![1, 3, 2, 5], ..Default::default() }];
