@@ -4,11 +4,11 @@
 use access::login::Mechanism;
 use access::names::MappingRules;
 use protocol::identity::NodeRole;
-use protocol::ids::BrokerId;
+use protocol::ids::{BrokerId, TopicId};
 use protocol::limits::{RTT_MS_DEFAULT, RTT_MS_MAX, RTT_MS_MIN};
 use protocol::locality::Locality;
 use protocol::metadata::record::Endpoint;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use tokio::sync::watch;
 use transport::config::{ConfigError, ConfigSource, Values, endpoint};
@@ -125,6 +125,8 @@ pub struct Config {
     pub stores: StoreConfigs,
     /// Where to read peers and stores again while the broker runs. No key sets it: only the program knows where the values came from.
     pub source: Option<ConfigSource>,
+    /// For a broker that has restarted itself: the only topics whose logs may be from an old copy of its disk. No key sets it.
+    pub topics_to_rejoin: Option<BTreeSet<TopicId>>,
 }
 
 impl Config {
@@ -160,6 +162,7 @@ impl Config {
             peers,
             stores,
             source: None,
+            topics_to_rejoin: None,
         })
     }
 }

@@ -22,10 +22,10 @@ use log::LogError;
 use log::data_dir::{DataDir, DataDirError};
 use log::resource_usage::ResourceUsage;
 use log::storage::Storage;
-use protocol::ids::{BrokerId, TopicPartition};
+use protocol::ids::{BrokerId, TopicId, TopicPartition};
 use protocol::metadata::record::{Endpoint, NamedListener};
 use protocol::timers::Timers;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
@@ -64,6 +64,7 @@ use broker_grpc::recovery::RecoveryService;
 use broker_membership::controllers::Controllers;
 use broker_membership::handles::Handles;
 use broker_membership::history::History;
+use broker_membership::lifecycle::rejoining::Rejoining;
 use broker_membership::lifecycle::state::Phase;
 use broker_membership::lifecycle::task::{LifecycleParts, Registrant};
 use broker_membership::succession::{Announced, Succession};
@@ -174,6 +175,11 @@ impl RunningBroker {
         self.handles.controllers.history.ended().await;
     }
 
+    /// The value of [`Config::topics_to_rejoin`] for that start.
+    pub fn topics_to_rejoin(&self) -> Option<BTreeSet<TopicId>> {
+        self.tasks.rejoining.borrow().topics_left()
+    }
+
     /// Moves leaders away, closes every log and writes the clean-shutdown marker. False: the marker could not be
     /// written, and the next start may not be able to prove all partitions.
     pub async fn stop(self) -> bool {
@@ -271,11 +277,10 @@ impl Broker {
         let handles = new_handles(&config, certificates.dialer(), certificates.sets(), senders, disk, &announced);
         let (flush_pool, mut workers) = FlushPool::start(data.journal().clone(), &handles.vitals.disk)?;
         let (registry, registrar) = RegistryWriter::start(data.clone(), registry, &handles.vitals.disk, halt.clone())?;
-        let (remover, removals) = Remover::start(data.clone(), halt.clone())?;
-        let (compactor, compactions) = Compactor::start(handles.disk.clone())?;
+        let (remover, compactor) = start_cleaners(&data, &handles, &halt, &mut workers)?;
         let (checkpoints, checkpoint_writer) = CheckpointWriter::start(checkpoints)?;
         let (resource_usage, disk_checks) = watch_disk(&handles, &data, storage)?;
-        workers.extend([registrar, removals, compactions, checkpoint_writer, disk_checks]);
+        workers.extend([registrar, checkpoint_writer, disk_checks]);
         let (controller, controller_end) = ControllerQueue::new();
         let services = Services {
             me: config.node_id,
@@ -317,6 +322,7 @@ impl Broker {
             registered,
             phase: watch::Sender::new(Phase::Recovering),
             findings: watch::Sender::new(Vec::new()),
+            rejoining: watch::Sender::new(Rejoining::new(config.topics_to_rejoin)),
             resource_usage,
             halt,
         };
@@ -353,6 +359,19 @@ fn new_handles(
         stop: CancellationToken::new(),
         stop_asked: CancellationToken::new(),
     }
+}
+
+/// Starts the threads that remove and compact logs.
+fn start_cleaners(
+    data: &Arc<DataDir>,
+    handles: &Handles,
+    halt: &Halt,
+    workers: &mut Vec<Worker>,
+) -> Result<(Remover, Compactor), StartError> {
+    let (remover, removals) = Remover::start(data.clone(), halt.clone())?;
+    let (compactor, compactions) = Compactor::start(handles.disk.clone())?;
+    workers.extend([removals, compactions]);
+    Ok((remover, compactor))
 }
 
 /// Starts the thread that checks the free space and probes the disk. `storage` is the one without the reserve.

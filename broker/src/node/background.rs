@@ -24,6 +24,7 @@ use broker_engine::metadata::images::Images;
 use broker_engine::shard::controller_queue::ControllerQueueEnd;
 use broker_membership::controller_requests::send_all;
 use broker_membership::controllers::{CallOptions, Controllers};
+use broker_membership::lifecycle::rejoining::Rejoining;
 use broker_membership::lifecycle::state::Phase;
 use broker_membership::lifecycle::task::{LifecycleParts, LifecycleTask};
 use broker_membership::metadata_follower::Follower;
@@ -33,6 +34,7 @@ pub(super) struct Tasks {
     pub(super) lifecycle: JoinHandle<bool>,
     pub(super) registered: watch::Receiver<Option<BrokerEpoch>>,
     pub(super) phase: watch::Receiver<Phase>,
+    pub(super) rejoining: watch::Receiver<Rejoining>,
 }
 
 pub(super) fn start(
@@ -77,7 +79,8 @@ pub(super) fn start(
         scout,
     };
     tokio::spawn(serve(http, router(pages), Box::pin(handles.stop.cancelled_owned())));
-    Ok(Tasks { lifecycle: tokio::spawn(LifecycleTask::new(parts).run()), registered, phase })
+    let rejoining = parts.rejoining.subscribe();
+    Ok(Tasks { lifecycle: tokio::spawn(LifecycleTask::new(parts).run()), registered, phase, rejoining })
 }
 
 /// Keeps the addresses of all nodes at hand. After a failure this broker dials some for the first time, and DNS may be gone too.

@@ -11,7 +11,7 @@ use log::data_dir::{DataDir, Identity, Role};
 use log::storage::Storage;
 use log::storage::memory::MemStorage;
 use parking_lot::Mutex;
-use protocol::ids::{BrokerEpoch, BrokerId, Millis, TopicPartition};
+use protocol::ids::{BrokerEpoch, BrokerId, Millis, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -71,6 +71,8 @@ pub(super) struct Node {
     /// Counts processes; a message to an earlier one is dropped.
     pub(super) life: u64,
     pub(super) process: Option<Process>,
+    /// What a process that restarts itself passes on to the next.
+    pub(super) topics_to_rejoin: Option<BTreeSet<TopicId>>,
     pub(super) following: Following,
     pub(super) monitor: Monitor,
     /// It does not run until then: what comes waits.
@@ -124,6 +126,7 @@ impl Node {
             hangs_until: 0,
             down_until: 0,
             full_until: 0,
+            topics_to_rejoin: None,
             remembered: Arc::default(),
             armed: None,
             failing: false,

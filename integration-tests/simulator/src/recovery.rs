@@ -35,10 +35,20 @@ impl World {
         self.quorum.begin_again(first, self.timers, back_at);
         // A broker restarts when it meets the new incarnation. Messages that are still under way were meant for the old one.
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
-            self.stopped(id, false)?;
+            self.restart_itself(id)?;
         }
         self.forget_controllers();
         Ok(true)
+    }
+
+    /// A broker has met a new incarnation of the cluster.
+    pub(super) fn restart_itself(&mut self, id: BrokerId) -> Result<(), String> {
+        if let Some(node) = self.nodes.get_mut(&id)
+            && let Some(process) = &node.process
+        {
+            node.topics_to_rejoin = process.rejoining.topics_left();
+        }
+        self.stopped(id, false)
     }
 
     /// Whether a recovery from this image could lose records that groups, transactions, a link or a backup depend on. That would be an unclean

@@ -175,7 +175,7 @@ impl World {
         self.quorum.begin_again(first, self.timers, back_at);
         let lost_brokers = self.brokers_in(dc);
         for id in self.nodes.keys().copied().filter(|id| !lost_brokers.contains(id)).collect::<Vec<_>>() {
-            self.stopped(id, false)?;
+            self.restart_itself(id)?;
         }
         self.forget_controllers();
         Ok(())
@@ -188,6 +188,6 @@ impl World {
             return Ok(());
         }
         self.quorum.rejoin(self.timers);
-        self.brokers_in(dc).into_iter().try_for_each(|id| self.stopped(id, false))
+        self.brokers_in(dc).into_iter().try_for_each(|id| self.restart_itself(id))
     }
 }

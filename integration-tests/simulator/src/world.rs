@@ -21,6 +21,7 @@ use super::vitals::Monitor;
 use super::wire::{Asks, CoordinatorsAnswers, Event, Heard, ToBroker, Wish};
 use super::workers::Workers;
 use crate::random::Random;
+use broker_membership::lifecycle::rejoining::Rejoining;
 use broker_replica::input::Input;
 use protocol::error::ApiError;
 use protocol::ids::{BatchNo, BrokerId, Millis, TopicPartition};
@@ -319,6 +320,7 @@ impl World {
         };
         let sound = !node.tainted;
         let mut process = Process::start(setup, &node.disk, node.remembered.clone())?;
+        process.rejoining = Rejoining::new(node.topics_to_rejoin.take());
         let (who, wishes) = (process.who(), std::mem::take(&mut process.wishes));
         node.process = Some(process);
         node.wakes_at = Millis::MAX;

@@ -59,6 +59,8 @@ fn a_secured_cluster_fails_over_in_both_directions_and_loses_no_record() {
     cluster.produce("events", 1_000..1_100);
     assert_eq!(cluster.consume("events"), (0..1_100).collect());
     await_finding(&cluster, 2, "controllers-missing");
+    let health = cluster.cli("cluster health -o json");
+    assert!(!String::from_utf8_lossy(&health.stdout).contains("unconfirmed-election"), "{health:?}");
     let events = cluster.run("events");
     assert!(
         events.contains("data centre local/dc1: `seawall dc failover`") && events.contains("rule-degraded"),

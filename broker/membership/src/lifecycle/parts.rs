@@ -11,6 +11,7 @@ use std::sync::Arc;
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
+use super::rejoining::Rejoining;
 use super::state::{HeartbeatAnswer, Input, Phase};
 use crate::handles::Handles;
 use broker_engine::disk::restart_state::RestartState;
@@ -55,6 +56,8 @@ pub struct LifecycleParts {
     pub phase: watch::Sender<Phase>,
     /// What the active controller finds wrong with this broker, for `/readyz`.
     pub findings: watch::Sender<Vec<String>>,
+    /// Updated for each heartbeat. A broker that restarts itself passes it on.
+    pub rejoining: watch::Sender<Rejoining>,
     pub resource_usage: Arc<ResourceUsage>,
     pub halt: Halt,
 }

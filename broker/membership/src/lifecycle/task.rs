@@ -18,7 +18,6 @@ use super::loads::LoadReports;
 use super::parts::Event;
 pub use super::parts::{LifecycleParts, Registrant};
 use super::registration::{register, send_proof, store_epoch};
-use super::rejoining::Rejoining;
 use super::state::{Effect, FatalReason, Heartbeat, HeartbeatAnswer, ImageSummary, Input, Lifecycle};
 use crate::{limits, metrics};
 use broker_engine::fatal::Fatal;
@@ -33,7 +32,6 @@ pub struct LifecycleTask {
     state: Lifecycle,
     streams: HeartbeatStreams,
     loads: LoadReports,
-    rejoining: Rejoining,
     events: mpsc::Sender<Event>,
     queue: mpsc::Receiver<Event>,
     /// The previous epoch that this registration claimed.
@@ -50,7 +48,6 @@ impl LifecycleTask {
         Self {
             state: Lifecycle::new(parts.timers),
             streams: HeartbeatStreams::new(parts.clone(), events.clone()),
-            rejoining: Rejoining::default(),
             loads: LoadReports::new(parts.handles.vitals.clone()),
             parts,
             events,
@@ -217,6 +214,8 @@ impl LifecycleTask {
     fn heartbeat(&mut self, heartbeat: Heartbeat) -> wire::HeartbeatRequest {
         let image = self.parts.handles.images.load();
         let is_applied = image.batch_no == heartbeat.applied;
+        let (me, mut is_rejoining) = (self.parts.registrant.me, true);
+        self.parts.rejoining.send_modify(|rejoining| is_rejoining = rejoining.update(&image, me, heartbeat.epoch));
         wire::HeartbeatRequest {
             cluster: Some(self.parts.handles.images.cluster()),
             broker_id: self.parts.registrant.me.0,
@@ -225,7 +224,7 @@ impl LifecycleTask {
             applied_batch_no: heartbeat.applied.0,
             wants_unfence: heartbeat.wants_unfence,
             wants_shutdown: heartbeat.wants_shutdown,
-            is_rejoining: self.rejoining.update(&image, self.parts.registrant.me, heartbeat.epoch),
+            is_rejoining,
             applied_chain_hash: if is_applied { image.chain_hash } else { 0 },
             report: Some(self.report()),
             short_of_room: self.parts.handles.disk.is_short(),

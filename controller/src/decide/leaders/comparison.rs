@@ -12,11 +12,11 @@ use crate::decide::lookup::live;
 use crate::decide::membership::fencing::is_alive;
 use crate::decide::membership::replaced_disks::has_own_disk;
 use crate::decide::sessions::Sessions;
-use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{LossCause, PartitionChange, RecoveryState};
-use protocol::metadata::recovery::epoch_floor;
+use protocol::metadata::recovery::{epoch_floor, is_across_recovery};
 use protocol::metadata::topics::Partition;
 
 /// The best election that the reports so far allow.
@@ -50,10 +50,7 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     let leader = electorate.fittest(old, &logs.longest(extends)).unwrap_or(member);
     let best = logs.end(leader)?;
 
-    // A broker that is stopping reports its logs too, but is not about to become active.
-    let is_starting = |b: BrokerId| {
-        image.brokers.get(b).is_some_and(|b| b.last_unfenced_epoch != Some(b.epoch) && is_alive(sessions, b, now.mono))
-    };
+    let is_starting = |b: BrokerId| is_starting(image, sessions, now, b);
     let may_be_better = |b: &BrokerId| match logs.end(*b) {
         Some(_) if !has_witness && logs.is_member(*b) && !is_witness(*b) => true,
         Some(end) => logs.rank(&end) > logs.rank(&best) && (!has_witness || (logs.is_member(*b) && is_starting(*b))),
@@ -75,12 +72,11 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     let agreeing = || witnesses().map(|(b, _)| *b);
     let may_be_old = |b: BrokerId| sessions.unconfirmed.contains(b, at) && !sessions.unconfirmed.has_rejoined(b);
     let may_all_be_old = has_witness && agreeing().chain([member]).all(may_be_old);
-    let may_refute = |b: &BrokerId| {
-        may_all_be_old && !logs.is_given_up(*b) && logs.end(*b).is_none_or(|end| logs.rank(&end) > logs.rank(&best))
-    };
+    let may_refute = |b: &BrokerId| may_all_be_old && logs.end(*b).is_none_or(|end| logs.rank(&end) > logs.rank(&best));
+    let is_awaited = |b: &BrokerId| may_refute(b) && logs.end(*b).is_none() && !logs.is_given_up(*b);
     let agreed_at =
         agreeing().filter_map(|b| sessions.unconfirmed.waits_since(b, at)).min().unwrap_or(since).max(since);
-    for silent in old.electable().filter(|b| may_refute(b) && logs.end(*b).is_none() && !rivals.contains(b)) {
+    for silent in old.electable().filter(|b| is_awaited(b) && !rivals.contains(b)) {
         missing.push(silent);
         let limit = if is_starting(silent) { COMPARISON_WAIT_MS } else { COMPARISON_WAIT_MS_MIN };
         deadline = deadline.max(Some(agreed_at + patience(&silent).min(limit)));
@@ -93,11 +89,19 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     let may_hide_loss = !has_witness
         && image.topic_config(at.topic).flush_policy == FlushPolicy::Sync
         && logs.ends.iter().any(|(b, end)| !end.damaged && sessions.unconfirmed.has_failed_proof(*b, at));
-    let may_be_outdone = !rivals.is_empty() || old.electable().any(|b| may_refute(&b));
-    if leader != member || may_diverge || may_hide_loss || may_be_outdone {
+    // A site that was given up has nothing to add if a survivor has only restarted itself, or has records from after the failover.
+    let is_current = agreeing().chain([member]).any(|b| sessions.unconfirmed.vouches_for_disk(image, b))
+        || best.last_epoch.is_some_and(|last| !is_across_recovery(LeaderEpoch(last), old.leader_epoch));
+    let may_be_refuted = old.electable().any(|b| may_refute(&b) && !(is_current && logs.is_given_up(b)));
+    if leader != member || may_diverge || may_hide_loss || may_be_refuted || !rivals.is_empty() {
         change.recovery = Some(RecoveryState::Recovering);
     }
     Some(Outcome { leader, change, missing, wait_ms })
+}
+
+/// Whether a broker is about to become active. One that is stopping reports its logs, too.
+fn is_starting(image: &MetadataImage, sessions: &Sessions, now: Now, broker: BrokerId) -> bool {
+    image.brokers.get(broker).is_some_and(|b| b.last_unfenced_epoch != Some(b.epoch) && is_alive(sessions, b, now.mono))
 }
 
 /// Whether the last member of a partition has no records, although other replicas have had unsynced ones.

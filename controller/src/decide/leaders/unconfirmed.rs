@@ -10,6 +10,9 @@ use protocol::metadata::record::Fact;
 use protocol::metadata::topics::Partition;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Brokers that support no such `metadata.version` never set `is_rejoining`.
+const REPORTS_REJOINING_SINCE: u16 = 9;
+
 /// The leader epoch of a member's latest report of its log end, and when it first reported in that epoch.
 type FirstReport = Option<(LeaderEpoch, Millis)>;
 
@@ -54,10 +57,17 @@ impl Unconfirmed {
         self.rejoined.contains(&broker) && !self.restarted.contains(&broker)
     }
 
+    /// Whether the broker says that it has rejoined, as one does that has only restarted itself.
+    pub(crate) fn vouches_for_disk(&self, image: &MetadataImage, broker: BrokerId) -> bool {
+        self.rejoined.contains(&broker)
+            && image.brokers.get(broker).is_some_and(|b| b.max_metadata_version >= REPORTS_REJOINING_SINCE)
+    }
+
     /// Returns true if the heartbeat has news that may allow an election.
     pub(crate) fn on_heartbeat(&mut self, heartbeat: &Heartbeat) -> bool {
         let broker = heartbeat.broker;
         if heartbeat.is_rejoining || heartbeat.applied < self.heartbeats_from {
+            self.rejoined.remove(&broker);
             return false;
         }
         self.rejoined.insert(broker) && self.has_rejoined(broker) && self.members.contains_key(&broker)
@@ -82,6 +92,7 @@ impl Unconfirmed {
                 let hosted = &self.members[&new.broker];
                 self.failed_proofs.entry(new.broker).or_default().retain(|at| hosted.contains_key(at));
                 self.restarted.insert(new.broker);
+                self.rejoined.remove(&new.broker);
                 self.joining.retain(|(broker, _)| *broker != new.broker);
             }
             Fact::TopicUndeleted(_) => {

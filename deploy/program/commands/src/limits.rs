@@ -89,6 +89,8 @@ pub const CONNECTIONS_SHARE: u64 = 2;
 
 /// Names and addresses that a node keeps when it restarts itself. Linux allows 128 KiB in one environment variable.
 pub const KNOWN_ADDRESSES_BYTES_MAX: usize = 120 * 1024;
+/// Topics that such a broker can name, in another variable, as not yet rejoined. With more, all its logs count as possibly old.
+pub const TOPICS_TO_REJOIN_MAX: usize = 3_000;
 
 /// How long tasks that are left after a clean stop may delay the end of the process.
 pub const RUNTIME_STOP: Duration = Duration::from_secs(1);

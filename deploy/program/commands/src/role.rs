@@ -10,7 +10,9 @@ use clap::Args;
 use client::cli::{Exit, Failure};
 use log::storage::Storage;
 use log::storage::file::FileStorage;
+use protocol::ids::TopicId;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -38,6 +40,8 @@ pub(crate) fn failed(error: impl Display) -> Failure {
 /// The variable in which a node passes its peers' addresses on when it restarts itself, because DNS may be lost with the data centre that
 /// caused the restart. Without the underscore it would be taken for a setting.
 const KNOWN_ADDRESSES: &str = "_SEAWALL_KNOWN_ADDRESSES";
+/// The variable in which a broker passes on the ids of the topics that it has yet to rejoin. Without it, that is all of them.
+const TOPICS_TO_REJOIN: &str = "_SEAWALL_TOPICS_TO_REJOIN";
 
 /// Makes the storage that a node uses out of its data directory and the storage of that directory.
 pub(crate) type Disk = fn(&Path, Arc<dyn Storage>) -> Arc<dyn Storage>;
@@ -163,6 +167,8 @@ async fn controller(disk: Disk, settings: &Settings, render: Render) -> Result<(
 async fn broker(disk: Disk, args: &RoleArgs, settings: &Settings, render: Render) -> Result<(), Failure> {
     let mut config = config::broker(settings).map_err(wrong)?;
     config.source = config::source(args.config.as_deref(), &args.overrides);
+    let parse = |ids: String| ids.lines().map(|id| id.parse().ok().map(TopicId)).collect();
+    config.topics_to_rejoin = std::env::var(TOPICS_TO_REJOIN).ok().and_then(parse);
     let (dir, storage) = storage(&config.data_dir, config.power_loss)?;
     let storage = disk(&dir, storage);
     config.data_dir = dir;
@@ -177,13 +183,14 @@ async fn broker(disk: Disk, args: &RoleArgs, settings: &Settings, render: Render
         () = running.asked_to_stop() => tracing::info!("stopping: an operator has shut this broker down"),
         () = running.incarnation_ended() => again = true,
     }
+    let topics_to_rejoin = running.topics_to_rejoin();
     let stopping = async {
         if !running.stop().await {
             tracing::warn!("not everything was closed cleanly: the next start will check more");
         }
     };
     let stop = wait_for_stop(&mut signals, Role::Broker, stopping).await;
-    if restarts(again, stop)? { Err(replace_process()) } else { Ok(()) }
+    if restarts(again, stop)? { Err(replace_process(topics_to_rejoin)) } else { Ok(()) }
 }
 
 /// How a clean stop ended.
@@ -210,7 +217,7 @@ fn restarts(again: bool, stop: Stop) -> Result<bool, Failure> {
 
 /// Runs the program again in this process, with the same arguments and environment: it starts with empty memory, and supervisors see no
 /// exit. Returns only if that fails.
-fn replace_process() -> Failure {
+fn replace_process(topics_to_rejoin: Option<BTreeSet<TopicId>>) -> Failure {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();
     let mut addresses = String::new();
@@ -220,8 +227,12 @@ fn replace_process() -> Failure {
         }
     }
     // The file that this process was started from, even if it was replaced in the meantime.
-    let error =
-        std::process::Command::new("/proc/self/exe").arg0(name).args(arguments).env(KNOWN_ADDRESSES, addresses).exec();
+    let mut command = std::process::Command::new("/proc/self/exe");
+    command.arg0(name).args(arguments).env(KNOWN_ADDRESSES, addresses).env_remove(TOPICS_TO_REJOIN);
+    if let Some(topics) = topics_to_rejoin.filter(|topics| topics.len() <= limits::TOPICS_TO_REJOIN_MAX) {
+        command.env(TOPICS_TO_REJOIN, topics.iter().map(|id| id.0.to_string()).collect::<Vec<_>>().join("\n"));
+    }
+    let error = command.exec();
     failed(format!("cannot restart to join the new incarnation of the cluster: {error}"))
 }
 

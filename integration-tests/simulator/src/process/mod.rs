@@ -101,7 +101,7 @@ pub(super) struct Process {
     pub(super) claimed: BrokerEpoch,
     pub(super) admissible: bool,
     lifecycle: Lifecycle,
-    rejoining: Rejoining,
+    pub(super) rejoining: Rejoining,
     /// The image holds a formed cluster: registration may begin.
     may_register: bool,
     lease: Lease,

@@ -306,15 +306,52 @@ fn health_tells_of_a_synced_log_that_leads_after_the_others_have_lost_unsynced_r
     assert_eq!(notes(world.now().wall + UNCLEAN_SHOWN_MS), "");
 }
 
+/// Broker 1 is in the remaining data centre, broker 2 at `second`, and broker 3 in the lost one.
+fn after_failover(second: &str) -> (World, TopicPartition) {
+    let (mut world, at) = led_by_1_at(&["eu/dc1/r1", second, "eu/dc2/r1"], "2");
+    world.kill(&[1, 2, 3]);
+    let [kept, lost] = ["eu/dc1", "eu/dc2"].map(|dc| dc.parse().expect("a data centre"));
+    world.image = fail_over(&world.image, 7, 4, &Sites { lost, kept }, WALL_0);
+    world.sessions = Sessions::new(timers());
+    world.sessions.takeover(&world.image, world.mono);
+    (world, at)
+}
+
+#[test]
+fn after_a_failover_two_members_elect_at_once_and_the_epoch_is_marked_if_both_may_run_on_old_disks() {
+    for (started_anew, is_marked) in [(vec![], false), (vec![1], false), (vec![1, 2], true)] {
+        let (mut world, at) = after_failover("eu/dc1/r1");
+        // The processes from before the restart say nothing about the disks of the next ones.
+        world.pass(100, &[1, 2]);
+        world.rejoining = started_anew;
+        come_back(&mut world, at, 1, 100);
+        come_back(&mut world, at, 2, 100);
+        world.pass(200, &[1, 2]);
+        assert_eq!(elected(&world, at), Some((1, is_marked)), "{:?}", world.rejoining);
+    }
+}
+
+#[test]
+fn a_site_that_was_given_up_cannot_refute_records_from_after_the_failover() {
+    let (mut world, at) = after_failover("eu/dc1/r1");
+    world.rejoining = vec![1, 2];
+    for id in [1, 2] {
+        restart(&mut world, at, id);
+        let leader_epoch = world.partition(at).leader_epoch;
+        let last_epoch = Some(leader_epoch.0);
+        let ends = vec![ReportedEnd { at, leader_epoch, last_epoch, log_end: 100, log_start: 0, damaged: false }];
+        world
+            .run(Command::ReportLogEnds(ReportLogEnds { broker: b(id), epoch: world.epoch(id), ends }))
+            .expect("taken");
+    }
+    world.pass(200, &[1, 2]);
+    assert_eq!(elected(&world, at), Some((1, false)));
+}
+
 #[test]
 fn after_a_failover_a_lone_member_waits_for_one_in_its_own_site_and_leads_in_an_epoch_that_is_marked() {
     for (second, early) in [("eu/dc1/r1", None), ("eu/dc2/r1", Some((1, true)))] {
-        let (mut world, at) = led_by_1_at(&["eu/dc1/r1", second, "eu/dc2/r1"], "2");
-        world.kill(&[1, 2, 3]);
-        let [kept, lost] = ["eu/dc1", "eu/dc2"].map(|dc| dc.parse().expect("a data centre"));
-        world.image = fail_over(&world.image, 7, 4, &Sites { lost, kept }, WALL_0);
-        world.sessions = Sessions::new(timers());
-        world.sessions.takeover(&world.image, world.mono);
+        let (mut world, at) = after_failover(second);
         come_back(&mut world, at, 1, 100);
         world.pass(COMPARISON_WAIT_MS / 2, &[1]);
         assert_eq!(elected(&world, at), early);
