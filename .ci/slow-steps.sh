@@ -4,7 +4,7 @@
 
 step_docs() {
   # With --document-private-items, links to private items work.
-  RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" cargo doc --locked --workspace --all-features --no-deps --document-private-items
+  RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" cargo doc --locked --workspace --all-features --no-deps --keep-going --document-private-items
 }
 
 # Simulations

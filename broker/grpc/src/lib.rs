@@ -1,4 +1,4 @@
-//! The broker's gRPC services. They turn messages into calls of [`requests`] and back, and decide nothing.
+//! The broker's gRPC services. They turn messages into calls of [`broker_requests`] and back, and decide nothing.
 // What is public here is used only by the layers above, and most of it is clear from its name.
 #![allow(missing_docs)]
 

@@ -1,4 +1,4 @@
-//! Converts between the messages of `data.v1` and the types of [`requests`]. Owns every such mapping and makes no
+//! Converts between the messages of `data.v1` and the types of [`broker_requests`]. Owns every such mapping and makes no
 //! decisions.
 
 use protocol::error::{ApiError, ErrorCode};

@@ -1,5 +1,5 @@
 //! Kafka's protocol for applications, on the same listener as gRPC. It translates between Kafka's messages and
-//! [`requests`], and decides nothing.
+//! [`broker_requests`], and decides nothing.
 //!
 //! `frames` receives requests, `connection` keeps them in order, `outgoing` sends answers. `table` has every API with
 //! its versions and its handler; produce and fetch requests take a shorter way through `client`.
