@@ -8,6 +8,7 @@ mod grpc;
 mod kafka;
 mod left_out;
 mod quotas;
+mod redirects;
 
 use crate::program;
 use access::permissions::methods;
