@@ -39,6 +39,7 @@ USUAL = [
     Case(api.listings, THREE_DCS),
     Case(api.actions, THREE_DCS),
     Case(pages.drain, THREE_DCS),
+    Case(pages.events, THREE_DCS),
     # The last one on this cluster, because it stops all nodes.
     Case(pages.data_centre, THREE_DCS),
     Case(pages.denied, SECURE),

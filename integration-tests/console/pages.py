@@ -186,6 +186,19 @@ def backup(cluster: Cluster, console: Console, tab: Tab) -> None:
     equal(console.get("backup/window")["oldest_cut"], listed["histories"][0]["oldest_cut"])
 
 
+def events(cluster: Cluster, console: Console, tab: Tab) -> None:
+    """The timeline shows a fencing without a reload, with the reason that the command line gives."""
+    tab.open("events")
+    expect(tab.rows("Events").first).to_be_visible()
+    cluster.dev("kill", "--dc", "dc2")
+    fenced = tab.rows("Events").filter(has_text="broker-fenced").first
+    expect(fenced).to_be_visible()
+    listed = [event for event in cluster.view("events")["events"] if event["kind"] == "broker-fenced"]
+    expect(fenced).to_contain_text(listed[-1]["reason"])
+    cluster.dev("start", "--dc", "dc2")
+    cluster.wait("a healthy cluster", lambda: console.get("status")["state"] == "healthy")
+
+
 def data_centre(cluster: Cluster, console: Console, tab: Tab) -> None:
     """Watch a data centre die and return, and then the whole cluster stop, without reloading the page."""
     tab.open()
