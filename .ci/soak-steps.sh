@@ -3,7 +3,7 @@
 # Keep each step short, since an interrupted one starts over. More repetitions come from more passes.
 
 declare -a STEPS=(
-  core-sim link-sim backup-sim hard-seeds regressions service-sim torture fuzz
+  core-sim link-sim backup-sim hard-seeds regressions service-sim torture
   everything network datacentres links backup failover exactly-once access hostile drills silent-drills assertions client-assertions
   differential systems suites backlog bench traffic balancer console console-scale observe manifests compose install docs planted remove-checks
 )
@@ -11,6 +11,11 @@ declare -a STEPS=(
 for patch in integration-tests/mistakes/[a-z]*.patch; do
   STEPS+=("bug:$(basename "$patch" .patch)")
 done
+# So is each fuzz target, and each kind of hostile client. If a table has changed its form, `grep` fails and ends the soak.
+fuzz_targets="$(grep -oP '^ +target\("\K[a-z-]+' integration-tests/src/fuzz/mod.rs)"
+attacks="$(grep -oP '^ +\("\K[a-z-]+(?=", Attack::)' integration-tests/src/hostile/attacks.rs)"
+for name in $fuzz_targets; do STEPS+=("fuzz:$name"); done
+for name in $attacks; do STEPS+=("hostile:$name"); done
 readonly CLIENTS=integration-tests/clients
 readonly CLONE="$PWD"
 readonly SEAWALL="$TARGET/release/seawall" SIMS="$TARGET/sims-build/sims"
@@ -85,9 +90,10 @@ step() (
     backlog) with_cluster "$SEAWALL" "$CLIENTS/run" franz-go-backlog ;;
     failover | access) "$CLIENTS/$1/run" --program "$SEAWALL" ;;
     exactly-once) "$CLIENTS/exactly-once/run" --program "$SEAWALL" --copier "$SIMS/seawall-copier" ;;
+    hostile:handshakes) "$SIMS/seawall-hostile" handshakes --tls --program "$SEAWALL" ;;
+    hostile:*) "$SIMS/seawall-hostile" "${1#hostile:}" --turns 3 --strict --program "$SEAWALL" ;;
     hostile)
-      "$SIMS/seawall-hostile" all --turns 3 --strict --program "$SEAWALL"
-      "$SIMS/seawall-hostile" garbage handshakes --tls --program "$SEAWALL"
+      "$SIMS/seawall-hostile" garbage --tls --program "$SEAWALL"
       "$SIMS/seawall-hostile" large-requests --program "$SEAWALL"
       "$SIMS/seawall-hostile" overload --seconds 60 --program "$SEAWALL"
       "$SIMS/seawall-hostile" full-disk --program "$SEAWALL"
@@ -97,7 +103,7 @@ step() (
     remove-checks) integration-tests/mistakes/remove-checks --folder "$TARGET/remove-checks" ;;
     bug:*) "$SIMS/seawall-sim" mutants --only "${1#bug:}" ;;
     torture) "$SIMS/seawall-torture" all ;;
-    fuzz) "$SIMS/seawall-fuzz" --inputs 200000 --seed "$seed" ;;
+    fuzz:*) "$SIMS/seawall-fuzz" --target "${1#fuzz:}" --inputs 200000 --seed "$seed" ;;
     network)
       "$SIMS/seawall-network" run --seed "$seed" --minutes 5
       "$SIMS/seawall-network" pair-cut --times 10
