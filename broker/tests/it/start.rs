@@ -148,8 +148,11 @@ async fn a_data_directory_in_use_is_refused_until_its_broker_has_stopped() {
     let marked = first.stop().await;
     assert!(!marked, "it was never registered, so there is no incarnation to mark as cleanly stopped");
     tokio::time::timeout(Duration::from_secs(20), async {
-        while let Err(error) = start(config(dir.path(), &[])).await.map(|_| ()) {
-            assert!(matches!(error, StartError::DataDir(DataDirError::Locked { .. })), "{error}");
+        loop {
+            match start(config(dir.path(), &[])).await {
+                Ok(second) => break second.stop().await,
+                Err(error) => assert!(matches!(error, StartError::DataDir(DataDirError::Locked { .. })), "{error}"),
+            }
             tokio::task::yield_now().await;
         }
     })

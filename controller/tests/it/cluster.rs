@@ -4,7 +4,7 @@ use crate::panics::NoPanics;
 use controller::config::Config;
 use controller::format::format_controller;
 use controller::node::{Controller, RunningController, StartError};
-use controller::quorum::{VoterId, VoterNode, VoterSpec};
+use controller::quorum::{Halt, VoterId, VoterNode, VoterSpec};
 use log::storage::Storage;
 use log::storage::file::FileStorage;
 use protocol::ids::ControllerId;
@@ -40,6 +40,8 @@ pub(crate) struct Cluster {
     pub(crate) voters: Vec<VoterSpec>,
     pub(crate) nodes: BTreeMap<u32, Node>,
     pub(crate) extra: Vec<(String, String)>,
+    /// Why controllers have halted. An abort would end all tests of this process.
+    halts: Arc<Mutex<Vec<String>>>,
 }
 
 /// A port on which a controller can listen. A socket that does not listen stays bound to it, so that the kernel does not give it to
@@ -99,6 +101,7 @@ impl Cluster {
             voters,
             nodes: BTreeMap::new(),
             extra: Vec::new(),
+            halts: Arc::default(),
         };
         for spec in &cluster.voters {
             cluster.format(spec, &cluster.voters);
@@ -149,7 +152,13 @@ impl Cluster {
     pub(crate) fn try_start(&self, config: Config) -> Result<Node, StartError> {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).enable_all().build().expect("a runtime");
-        let starting = Controller::start(config, self.storage(), Arc::new(|| "seawall_up 1\n".to_owned()));
+        let halts = Arc::clone(&self.halts);
+        let halt = Halt::recording(move |reason| {
+            eprintln!("a controller halts: {reason}");
+            halts.lock().expect("nobody panics").push(reason.to_owned());
+        });
+        let render = Arc::new(|| "seawall_up 1\n".to_owned());
+        let starting = Box::pin(Controller::start_with(config, self.storage(), render, halt));
         let running = runtime.block_on(starting);
         match running {
             Ok(running) => Ok(Node { runtime, running: Some(running) }),
@@ -200,9 +209,11 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for (_, mut node) in std::mem::take(&mut self.nodes) {
-            drop(node.running.take());
-            node.runtime.shutdown_background();
+        while let Some(&id) = self.nodes.keys().next() {
+            self.kill(id);
         }
+        // Later halts do not count: the thread that writes a log may outlive the directory.
+        let halts = self.halts.lock().expect("nobody panics").clone();
+        assert!(halts.is_empty() || std::thread::panicking(), "controllers have halted: {halts:?}");
     }
 }
