@@ -53,14 +53,14 @@ fn a_secured_cluster_fails_over_in_both_directions_and_loses_no_record() {
         if said.contains("no failover is needed") { Ok(()) } else { Err(said) }
     });
 
+    await_healthy(&cluster);
     let first = lose(&cluster, "dc1");
     assert_eq!((&first["provably_safe"], first["stranded"].as_array().map(Vec::len)), (&Value::Bool(true), Some(0)));
     assert_eq!(fail_over(&cluster, "dc1", &[])["incarnation"], first["incarnation"], "it can be repeated");
     cluster.produce("events", 1_000..1_100);
     assert_eq!(cluster.consume("events"), (0..1_100).collect());
-    await_finding(&cluster, 2, "controllers-missing");
-    let health = cluster.cli("cluster health -o json");
-    assert!(!String::from_utf8_lossy(&health.stdout).contains("unconfirmed-election"), "{health:?}");
+    let health = await_finding(&cluster, 2, "controllers-missing");
+    assert!(!health.contains("unconfirmed-election"), "{health}");
     let events = cluster.run("events");
     assert!(
         events.contains("data centre local/dc1: `seawall dc failover`") && events.contains("rule-degraded"),
