@@ -27,6 +27,8 @@ pub const ELECTIONS_MAX: usize = 5_000;
 /// How long a broker must have been active before leadership returns to it. Without this wait, a broker in a restart
 /// loop would interrupt its partitions each time.
 pub const PREFERRED_HOLD_MS: Millis = 30_000;
+/// A leader that misses a batch of metadata for this many session timeouts gives way even to a broker that lagged recently.
+pub const FAR_BEHIND_SESSIONS: u64 = 5;
 /// How long a stall, a broken link, or a full disk must last before the broker is avoided. The session timeout applies instead if
 /// it is longer. Healthy disks pause for up to a second, and leaders must move before `replica.lag.max.ms` makes them shrink their ISRs.
 pub const UNWELL_AFTER_MS_MIN: Millis = 2_000;

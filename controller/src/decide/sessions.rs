@@ -17,7 +17,7 @@ pub use reports::Loads;
 
 use super::command::{Heartbeat, HeartbeatAnswer, ReportedEnd};
 use super::leaders::unconfirmed::Unconfirmed;
-use super::limits::{BROKERS_MAX, PREFERRED_HOLD_MS};
+use super::limits::{BROKERS_MAX, FAR_BEHIND_SESSIONS, PREFERRED_HOLD_MS};
 use super::lookup;
 use super::membership::standing::Watch;
 use super::progress::ScanProgress;
@@ -414,6 +414,13 @@ impl Sessions {
         image.brokers.iter().filter(|b| b.is_active() && self.is_lagging(b, now)).map(|b| b.id).collect()
     }
 
+    /// Active brokers that have lagged for so long that any other broker is a better leader.
+    pub(super) fn far_behind(&self, image: &MetadataImage, now: Millis) -> BTreeSet<BrokerId> {
+        let limit_ms = FAR_BEHIND_SESSIONS * self.timers.session_timeout_ms;
+        let is_far_behind = |b: &Broker| self.contact(b.id, b.epoch).is_some_and(|c| c.is_behind_for(limit_ms, now));
+        image.brokers.iter().filter(|b| b.is_active() && is_far_behind(b)).map(|b| b.id).collect()
+    }
+
     /// Whether the broker has been active and up to date for so long that leadership may return to it.
     pub(super) fn is_steady(&self, broker: &Broker, now: Millis) -> bool {
         let since = match self.contact(broker.id, broker.epoch) {
@@ -423,6 +430,7 @@ impl Sessions {
         };
         broker.is_active()
             && !self.is_lagging(broker, now)
+            && !self.standing().lagged_recently.contains(&broker.id)
             && since.is_some_and(|at| now.saturating_sub(at) >= PREFERRED_HOLD_MS)
     }
 }

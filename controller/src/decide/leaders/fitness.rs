@@ -18,9 +18,11 @@ impl Electorate<'_> {
     }
 
     fn is_reluctant(&self, broker: BrokerId) -> bool {
-        self.standing.lagging.contains(&broker)
-            || self.standing.slow_senders.contains(&broker)
-            || self.image.is_demoted(broker)
+        self.standing.lagging.contains(&broker) || self.is_demoted_or_sends_slowly(broker)
+    }
+
+    fn is_demoted_or_sends_slowly(&self, broker: BrokerId) -> bool {
+        self.image.is_demoted(broker) || self.standing.slow_senders.contains(&broker)
     }
 
     /// How fit the broker is to lead.
@@ -49,18 +51,29 @@ impl Electorate<'_> {
     /// The member that should take over from this leader, if any should. A leader that takes no writes gives way to any broker that does.
     /// Others give way only to one that is well, so that leadership never goes back and forth between two avoided brokers.
     pub(crate) fn successor(&self, old: &Partition, leader: BrokerId, members: &[BrokerId]) -> Option<BrokerId> {
-        let worst = match self.health(leader) {
-            Fitness::Blocked | Fitness::Full => Fitness::Reluctant,
-            Fitness::Ailing if self.standing.triage.stopped.contains_key(&leader) => {
-                match self.successor_of_ailing(old, members) {
-                    None if self.is_reluctant(leader) => Fitness::Well,
-                    successor => return successor,
-                }
-            }
-            health if health == Fitness::Slow || self.is_reluctant(leader) => Fitness::Well,
-            _ => return None,
-        };
-        self.fittest(old, members).filter(|b| self.fitness(*b) <= worst)
+        let health = self.health(leader);
+        let best = |members: &[BrokerId], worst| self.fittest(old, members).filter(|b| self.fitness(*b) <= worst);
+        if health >= Fitness::Full {
+            return best(members, Fitness::Reluctant);
+        }
+        if health == Fitness::Ailing
+            && self.standing.triage.stopped.contains_key(&leader)
+            && let Some(successor) = self.successor_of_ailing(old, members)
+        {
+            return Some(successor);
+        }
+        if health == Fitness::Slow
+            || self.is_demoted_or_sends_slowly(leader)
+            || self.standing.far_behind.contains(&leader)
+        {
+            return best(members, Fitness::Well);
+        }
+        if !self.standing.lagging.contains(&leader) {
+            return None;
+        }
+        // Elections are more metadata to apply. Overloaded brokers that took over from each other would never catch up.
+        let keeps_up = |b: &BrokerId| !self.standing.lagged_recently.contains(b);
+        best(&members.iter().copied().filter(keeps_up).collect::<Vec<_>>(), Fitness::Well)
     }
 
     /// The member that takes over from an ailing leader. None unless the partition can then take writes again.

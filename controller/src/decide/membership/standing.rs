@@ -4,6 +4,7 @@
 
 use super::avoidance::Cases;
 use crate::decide::changes::Work;
+use crate::decide::limits::PREFERRED_HOLD_MS;
 use crate::decide::sessions::Sessions;
 use crate::decide::survival::sites::{self, Presence};
 use protocol::ids::{BrokerId, Millis, PartitionEpoch, TopicPartition};
@@ -47,6 +48,10 @@ pub(crate) struct Standing {
     pub(crate) unwell: BTreeMap<BrokerId, Fitness>,
     pub(crate) triage: Triage,
     pub(crate) lagging: BTreeSet<BrokerId>,
+    /// Brokers that were behind the metadata within the last [`PREFERRED_HOLD_MS`].
+    pub(crate) lagged_recently: BTreeSet<BrokerId>,
+    /// Lagging brokers that give way even to those that lagged recently.
+    pub(crate) far_behind: BTreeSet<BrokerId>,
     /// Brokers that send too slowly to lead.
     pub(crate) slow_senders: BTreeSet<BrokerId>,
     /// Partitions whose slow or demoted leader gives way to the ELR, as long as they have this epoch.
@@ -63,6 +68,8 @@ impl Standing {
             unwell: BTreeMap::new(),
             triage: Triage { stopped: BTreeMap::new(), sound: BTreeSet::new() },
             lagging: BTreeSet::new(),
+            lagged_recently: BTreeSet::new(),
+            far_behind: BTreeSet::new(),
             slow_senders: BTreeSet::new(),
             to_relieve: BTreeMap::new(),
             expects_observers: false,
@@ -78,6 +85,8 @@ pub(crate) struct Watch {
     pub(crate) standing: Standing,
     /// The brokers that could not be counted on in the last batch.
     failed: BTreeSet<BrokerId>,
+    /// When each broker was last found behind the metadata.
+    lagged_at: BTreeMap<BrokerId, Millis>,
     observers_due_at: Millis,
 }
 
@@ -97,16 +106,20 @@ pub(in crate::decide) fn update(work: &mut Work<'_>) {
     if !failed.is_subset(&watch.failed) {
         watch.observers_due_at = now + work.sessions.timers().session_timeout_ms / 2;
     }
+    let (triage, lagging) = (watch.cases.triage().clone(), work.sessions.lagging(image, now));
     for broker in failed.iter().chain(unwell.keys()) {
         work.sessions.restart_hold(*broker, now);
     }
-    let (triage, lagging) = (watch.cases.triage().clone(), work.sessions.lagging(image, now));
+    watch.lagged_at.extend(lagging.iter().map(|broker| (*broker, now)));
+    watch.lagged_at.retain(|_, at| now.saturating_sub(*at) < PREFERRED_HOLD_MS);
     let (slow_senders, to_relieve) = (watch.cases.slow_links.brokers(), watch.cases.slow_links.to_relieve.clone());
     watch.standing = Standing {
         absent,
         unwell,
         triage,
         lagging,
+        lagged_recently: watch.lagged_at.keys().copied().collect(),
+        far_behind: work.sessions.far_behind(image, now),
         slow_senders,
         to_relieve,
         expects_observers: now < watch.observers_due_at,

@@ -277,24 +277,45 @@ fn the_reply_to_a_heartbeat_shows_a_fencing_later_in_the_batch() {
     assert!(world.broker(2).is_fenced());
 }
 
+/// Changes the metadata. One of three brokers does not apply that for this long.
+fn lag(world: &mut World, broker: u32, ms: Millis) {
+    let others: Vec<u32> = (1..=3).filter(|id| *id != broker).collect();
+    world.beat(world.heartbeat(broker));
+    let stuck = world.image.batch_no;
+    world.topic(&format!("after-{}", stuck.0), 1, 3, &[]);
+    for _ in 0..ms / 100 {
+        world.beat(Heartbeat { applied: stuck, ..world.heartbeat(broker) });
+        world.pass(100, &others);
+    }
+}
+
 #[test]
 fn a_lagging_broker_loses_its_leaderships_but_stays_in_the_isr() {
     let mut world = World::of(3);
     let at = world.topic("lag", 1, 3, &[]);
     let leader = world.partition(at).leader.expect("led").0;
-    let stuck = world.image.batch_no;
-    let others: Vec<u32> = (1..=3).filter(|id| *id != leader).collect();
-    world.topic("more", 1, 3, &[]);
-    for _ in 0..25 {
-        let mut slow = world.heartbeat(leader);
-        slow.applied = stuck;
-        world.beat(slow);
-        world.pass(100, &others);
-    }
+    lag(&mut world, leader, 2_500);
     let (now, isr, _) = world.roles(at);
     assert_ne!(now, Some(leader));
     assert_eq!(isr, vec![1, 2, 3]);
     assert!(world.broker(leader).is_active());
+}
+
+#[test]
+fn brokers_that_lag_in_turn_do_not_pass_a_partition_back_and_forth() {
+    let mut world = World::of(3);
+    let at = world.topic("lag", 1, 3, &[]);
+    world.pass(PREFERRED_HOLD_MS, &[1, 2, 3]);
+    let leader = |world: &World| world.partition(at).leader.expect("led").0;
+    let first_epoch = world.partition(at).leader_epoch.0;
+    for _ in 0..6 {
+        let overloaded = leader(&world);
+        lag(&mut world, overloaded, 2_500);
+    }
+    assert_eq!(world.partition(at).leader_epoch.0 - first_epoch, 2, "each of the others is tried once");
+    let last = leader(&world);
+    lag(&mut world, last, 10_500);
+    assert_ne!(leader(&world), last, "a leader that is far behind gives way all the same");
 }
 
 #[test]
