@@ -5,6 +5,7 @@
 
 use futures_util::future::join_all;
 use protocol::error::{ApiError, ErrorCode};
+use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::rpc::commands::{AdminCommand, AdminOutcome, AdminRequest};
 use protocol::rpc::pb::admin::v1::{
@@ -18,7 +19,9 @@ use tonic::Response;
 use transport::channel::admin_client;
 use transport::commands::Calls;
 
-use crate::limits::{ADMIN_DEADLINE_MS, ADMIN_ITEMS_AT_ONCE, APPLIED_EVERYWHERE_MS_MAX, NEEDED_TOPIC_MS_MAX};
+use crate::limits::{
+    ADMIN_DEADLINE_MS, ADMIN_ITEMS_AT_ONCE, APPLIED_EVERYWHERE_MS_MAX, NEEDED_TOPIC_MS_MAX, NEWEST_IMAGE_MS_MAX,
+};
 use crate::scout::Scout;
 use crate::{Caller, commands};
 use broker_engine::disk::room::DiskRoom;
@@ -148,8 +151,8 @@ impl Admin {
         }
     }
 
-    /// Waits until this broker has every change that was confirmed before the call, or until `within` has passed.
-    pub async fn catch_up(&self, within: Duration) {
+    /// An image with every change that was confirmed before the call. None if this broker cannot get one in time.
+    pub async fn newest_image(&self) -> Option<Arc<MetadataImage>> {
         let newest = self.controllers.call(lookup(), |calls| {
             let mut client = admin_client(calls.channel());
             // Only the batch number matters. Without a name, all topics would be described.
@@ -157,14 +160,11 @@ impl Admin {
             async move { client.describe_topics(request).await }
         });
         let applied = async {
-            match newest.await {
-                Ok(answer) => self.applied_here(answer.batch_no).await,
-                Err(error) => tracing::info!(%error, "whether this broker has the newest metadata is not known"),
-            }
+            let batch_no = newest.await.ok()?.batch_no;
+            self.images.subscribe().wait_for(|applied| applied.0 >= batch_no).await.ok()?;
+            Some(self.images.load())
         };
-        if tokio::time::timeout(within, applied).await.is_err() {
-            tracing::info!("this broker has not got the newest metadata in time");
-        }
+        tokio::time::timeout(Duration::from_millis(NEWEST_IMAGE_MS_MAX), applied).await.ok()?
     }
 
     /// Waits until this broker has applied a metadata batch, so that its next responses reflect the change.

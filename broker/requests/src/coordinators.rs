@@ -83,6 +83,16 @@ pub(crate) async fn refer<D: Decider>(
     }
 }
 
+/// Whether the cluster has an internal topic that this broker's image lacks. The image may be out of date, so only the active
+/// controller can tell. If none answers, the client is told to ask again.
+pub(crate) async fn exists_after_all(topic: &str, admin: &Admin) -> Result<bool, ApiError> {
+    let image = admin.newest_image().await.ok_or_else(|| {
+        let text = format!("this broker does not know {topic}, and cannot get the newest metadata from a controller");
+        ApiError::new(ErrorCode::LeaderNotAvailable, text)
+    })?;
+    Ok(image.topics.by_name(topic).is_some())
+}
+
 /// Finds out where names are coordinated. Creates the topic if there is none.
 pub async fn coordinator_routing<D: Decider>(
     coordinators: &Coordinators<D>,

@@ -1,6 +1,7 @@
 //! Requests to group coordinators, shared by both protocols.
 
 pub mod group_access;
+pub mod missing_offsets;
 
 use access::ResourceType;
 use groups::{Client, Request, Response, Viewer};
@@ -10,7 +11,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::names::OFFSETS_TOPIC;
 
 use crate::admin::Admin;
-use crate::coordinators::refer;
+use crate::coordinators::{exists_after_all, refer};
 use crate::{Caller, has_metadata};
 use broker_coordinators::Coordinators;
 use broker_coordinators::link_gates::expect_group_open;
@@ -42,10 +43,17 @@ pub async fn ask(
     }
     let begins = matches!(request, Request::ConsumerHeartbeat(_) | Request::Commit(_));
     if !begins && image.topics.by_name(OFFSETS_TOPIC).is_none() {
-        let denied = group_access::check_group(caller, &image, group).err();
-        return Err(refusal(denied.unwrap_or(KafkaError::GroupIdNotFound), group));
+        group_access::check_group(caller, &image, group).map_err(|denied| refusal(denied, group))?;
+        if !exists_after_all(OFFSETS_TOPIC, admin).await? {
+            return Err(refusal(KafkaError::GroupIdNotFound, group));
+        }
     }
-    match group_access::ask(groups, caller, version, group, request, false).await {
+    let answer = group_access::ask(groups, caller, version, group, request, false).await;
+    if let Ok(Response::FetchOffsets(answer)) = &answer {
+        let confirmed = missing_offsets::confirm(&answer.topics, &image, admin.newest_image()).await;
+        confirmed.map_err(|error| refusal(error, group))?;
+    }
+    match answer {
         Ok(response) => Ok(response),
         Err(error) => Err(refused(groups, admin, caller, group, error).await),
     }

@@ -8,6 +8,8 @@ pub const APPLIED_EVERYWHERE_MS_MAX: u64 = 5_000;
 /// Longest time that a request waits for a topic to be created on demand, ms. The wait blocks the client's next
 /// requests, and after it the client is told to retry.
 pub const NEEDED_TOPIC_MS_MAX: u64 = 5_000;
+/// Longest wait for the newest metadata, if an answer must not rest on older metadata, ms. After it the client is told to retry.
+pub const NEWEST_IMAGE_MS_MAX: u64 = 2_000;
 /// Items of one Kafka admin request that are processed concurrently. Enough for commands to share a few metadata
 /// batches, and few enough that queries leave room for records in a shard's queue.
 pub const ADMIN_ITEMS_AT_ONCE: usize = 64;

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use transactions::{Coordinator, Partition, Request, Response};
 
 use crate::admin::Admin;
-use crate::coordinators::{coordinator_routing, refer};
+use crate::coordinators::{coordinator_routing, exists_after_all, refer};
 use crate::groups::client;
 use crate::groups::group_access::{check_group, denied_as};
 use crate::limits::{CONFIRMATION_MS, TRANSACTIONS_LISTED_BYTES_MAX};
@@ -72,7 +72,10 @@ pub async fn ask(
     if begins {
         expect_transactions(&image)?;
     } else if image.topics.by_name(TRANSACTIONS_TOPIC).is_none() {
-        return Err(refusal(check_id(caller, &image, id).err().unwrap_or(KafkaError::TransactionalIdNotFound), id));
+        check_id(caller, &image, id).map_err(|denied| refusal(denied, id))?;
+        if !exists_after_all(TRANSACTIONS_TOPIC, admin).await? {
+            return Err(refusal(KafkaError::TransactionalIdNotFound, id));
+        }
     }
     match ask_own(transactions, caller, version, id, request).await {
         Ok(Response::End(ended)) if ended.error_code == KafkaError::NotCoordinator.code() => {

@@ -1,7 +1,7 @@
 //! A backup to a directory, and restores from it. `integration-tests/clients/backup` has the tests with an S3 server and with faults.
 
 use crate::program;
-use deploy::dev::layout::Role;
+use deploy::dev::layout::{NodeName, Role};
 use integration_tests::kit::{Cli, Options, Standalone, TestCluster};
 use std::path::{Path, PathBuf};
 
@@ -111,4 +111,10 @@ fn a_trimmed_topic_is_restored_beside_itself() {
     cluster.run(&format!("{restore} --as orders-old --execute --yes"));
     assert_eq!((records("orders-old"), offsets(&cluster, "orders-old")), before);
     assert_eq!(records("orders").len(), 1_900);
+
+    // From outdated metadata, a restore could reset only some of a group's offsets.
+    cluster.kill(NodeName::controller(1));
+    let restore = "backup restore --store far --pin before --group billing";
+    assert!(cluster.json(restore).to_string().contains("this plan may be out of date"));
+    assert!(!cluster.cli(&format!("{restore} --execute --yes --timeout 6s")).status.success());
 }

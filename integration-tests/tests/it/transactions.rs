@@ -7,6 +7,7 @@ use client::{
 };
 use deploy::dev::layout::NodeName;
 use integration_tests::kit::{Options, TestCluster, eventually, runtime, stderr};
+use protocol::error::ErrorCode;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
@@ -251,4 +252,27 @@ fn a_transaction_that_ends_while_its_topic_is_deleted_has_its_outcome_after_the_
     expect("refunds", &[2]);
     expect("old-orders", &[1]);
     expect("orders", &[]);
+}
+
+/// A broker without controllers cannot tell whether the others have begun to use groups and transactions.
+#[test]
+fn a_broker_that_may_be_out_of_date_does_not_deny_that_a_group_or_a_transaction_exists() {
+    let cluster = TestCluster::start(program(), &Options { controllers: 1, brokers: 1, dcs: 1, ..Options::default() });
+    runtime().block_on(async {
+        let admin = Admin::new(ClientConfig::new(&cluster.bootstrap()).expect("addresses of brokers"));
+        assert_eq!(admin.committed_offsets("billing").await.expect("the controller answers"), []);
+        let unknown = admin.describe_transaction("billing-1").await.expect_err("nobody has used it");
+        assert_eq!(unknown.code(), Some(ErrorCode::UnknownTransactionalId));
+
+        cluster.kill(NodeName::controller(1));
+        let admin = admin.with_timeout(Duration::from_secs(3));
+        let (offsets, group, transaction) = tokio::join!(
+            admin.committed_offsets("billing"),
+            admin.describe_group("billing"),
+            admin.describe_transaction("billing-1")
+        );
+        for answer in [offsets.map(drop), group.map(drop), transaction.map(drop)] {
+            assert!(answer.as_ref().is_err_and(client::Error::is_retriable), "{answer:?}");
+        }
+    });
 }

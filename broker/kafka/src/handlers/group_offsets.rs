@@ -13,7 +13,7 @@ use crate::service::{Asked, Service};
 use broker_coordinators::is_retriable;
 use broker_requests::Caller;
 use broker_requests::admin::each;
-use broker_requests::groups::group_access;
+use broker_requests::groups::{group_access, missing_offsets};
 
 /// The first version of OffsetCommit and OffsetFetch that has ids of topics and no names.
 const TOPIC_IDS_SINCE: i16 = 10;
@@ -207,6 +207,9 @@ async fn fetch_group(
     let asks = group_access::ask(groups, caller, asked.version, &group_id, question, !require_stable);
     match answer!(asks, FetchOffsets) {
         Ok(mut answer) => {
+            if let Err(error) = missing_offsets::confirm(&answer.topics, &image, service.admin.newest_image()).await {
+                return unanswered(group_id, wanted, error, require_stable);
+            }
             if asked.version >= TOPIC_IDS_SINCE {
                 answer.topics.iter_mut().for_each(|topic| topic.topic_id = id_of(&image, &topic.name, topic.topic_id));
                 // Without an id, a client could not tell which topic that was.

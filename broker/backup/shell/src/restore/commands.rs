@@ -25,6 +25,8 @@ use broker_requests::caller::Method;
 use broker_requests::commands::escalation;
 use restore::{Asker, Cluster};
 
+const NO_METADATA: &str = "the broker cannot get the newest metadata from a controller";
+
 /// Restored topics get their configs without a command of the caller's.
 const CONFIGURING: Method = Method { name: "backup.RestoreBackup (configs)", permission: of("admin.AlterQuotas") };
 
@@ -79,13 +81,18 @@ impl Restoring {
     async fn run(self, request: RestoreBackupRequest) -> Result<RestoreBackupResponse, ApiError> {
         let _turn = self.backups.restores.planning.lock().await;
         // The operator may have deleted a topic a moment ago, to make room for the restored one.
-        self.backups.parts.admin.catch_up(Duration::from_millis(APPLIED_MS)).await;
+        let is_current = self.backups.parts.admin.newest_image().await.is_some();
+        if !is_current && request.execute {
+            return Err(ApiError::new(ErrorCode::NotController, format!("{NO_METADATA}, so nothing was restored")));
+        }
         let source = self.backups.source(&request.store, true).await?;
         let wall_ms = u64::try_from(clock::wall_ms()).unwrap_or(0);
         let asker = Asker { principal: self.caller.session.principal.clone(), wall_ms };
         let plan = restore::plan(&source, &self, &asker, &request).await?;
         if !request.execute {
-            return Ok(plan.response());
+            let mut response = plan.response();
+            response.warnings.extend((!is_current).then(|| format!("{NO_METADATA}, so this plan may be out of date")));
+            return Ok(response);
         }
         let change = self.caller.begin_change(&request);
         let outcome = plan.execute(&self).await;
