@@ -29,6 +29,9 @@ pub enum SnapshotError {
     LeftOver,
 }
 
+/// No cluster gets this far, and counting on from here cannot overflow.
+const BATCH_NO_MAX: u64 = u64::MAX / 2;
+
 /// Packs envelopes into chunks of at most `limit` bytes. A larger envelope gets a chunk of its own.
 pub(super) struct ChunkWriter {
     limit: usize,
@@ -145,6 +148,10 @@ impl SnapshotDecoder {
         let fact = Restored::from_envelope(envelope)?;
         let (name, number) = (fact.name(), self.records);
         match fact {
+            Restored::SnapshotBegan(f) if f.batch_no.0 > BATCH_NO_MAX => {
+                let reason = format!("its batch number is {}, allowed: at most {BATCH_NO_MAX}", f.batch_no);
+                return Err(SnapshotError::Illegal { number, name, reason });
+            }
             Restored::SnapshotBegan(f) if !self.began => {
                 self.image.batch_no = f.batch_no;
                 self.image.chain_hash = f.chain_hash;

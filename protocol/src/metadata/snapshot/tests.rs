@@ -169,6 +169,13 @@ fn refusal(change: impl FnOnce(&mut Vec<Restored>)) -> String {
     }
 }
 
+#[test]
+fn a_snapshot_after_which_no_batch_could_be_numbered_is_refused() {
+    let image = MetadataImage { batch_no: BatchNo(u64::MAX), ..small() };
+    let refused = decode(encode(&image)).expect_err("the next number would overflow").to_string();
+    assert!(refused.contains("its batch number is 18446744073709551615"), "{refused}");
+}
+
 fn place(facts: &[Restored], name: &str) -> usize {
     facts.iter().position(|f| f.name() == name).unwrap_or_else(|| panic!("no {name}"))
 }
