@@ -9,6 +9,7 @@
 mod client;
 mod closed;
 mod connection;
+mod deposed;
 mod error;
 mod fetch;
 mod frames;

@@ -3,6 +3,9 @@
 /// Minimum timeout for DeleteRecords, ms. A Kafka client's timeout is meant for the followers alone and may be zero,
 /// but here the leader also has disk work to do.
 pub const DELETE_RECORDS_MS_MIN: u64 = 1_000;
+/// Time without a lease after which a coordinator that cannot answer tells clients to look it up again, ms. It outlasts a change of
+/// controller, during which waiting is the better choice.
+pub const COORDINATOR_UNLEASED_MS: u64 = 5_000;
 /// Moves of replicas in one command: the controller decides on them within one batch.
 pub const MOVES_PER_COMMAND: usize = 1_000;
 /// Partitions in one page of a description of topics, as in Kafka.

@@ -31,7 +31,8 @@ pub(crate) async fn ask(
     group: &str,
     question: ::groups::Request,
 ) -> Result<::groups::Response, KafkaError> {
-    group_access::ask(&service.groups, &asked.caller, asked.version, group, question, false).await
+    let answer = group_access::ask(&service.groups, &asked.caller, asked.version, group, question, false).await;
+    answer.map_err(|error| service.coordinator_error(error))
 }
 
 /// Waits for the answer of a coordinator, which is of the same kind as the request.

@@ -16,7 +16,7 @@ pub(crate) async fn commit(
     }
     let (groups, transactions) = (&service.groups, &service.transactions);
     let committed = transaction_offsets::commit(groups, transactions, &asked.caller, asked.version, &request).await;
-    committed.unwrap_or_else(|error| refused(&request, error))
+    committed.unwrap_or_else(|error| refused(&request, service.coordinator_error(error)))
 }
 
 /// The answer that has this code for every partition.

@@ -25,7 +25,9 @@ const SEVERAL_TRANSACTIONS_SINCE: i16 = 4;
 
 /// Asks the coordinator of a transactional id.
 async fn ask(service: &Service, asked: &Asked, id: &str, question: Request) -> Answer<Coordinator> {
-    transaction_coordinators::ask_own(&service.transactions, &asked.caller, asked.version, id, question).await
+    let answer =
+        transaction_coordinators::ask_own(&service.transactions, &asked.caller, asked.version, id, question).await;
+    answer.map_err(|error| service.coordinator_error(error))
 }
 
 /// Waits for the answer of a coordinator, which is of the same kind as the request.
