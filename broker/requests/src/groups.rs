@@ -51,7 +51,8 @@ pub async fn ask(
     let answer = group_access::ask(groups, caller, version, group, request, false).await;
     if let Ok(Response::FetchOffsets(answer)) = &answer {
         let confirmed = missing_offsets::confirm(&answer.topics, &image, admin.newest_image()).await;
-        confirmed.map_err(|error| refusal(error, group))?;
+        let why = "a topic is being restored, or no controller can confirm that it is gone";
+        confirmed.map_err(|_| ApiError::new(ErrorCode::CoordinatorLoading, format!("group {group}: {why}")))?;
     }
     match answer {
         Ok(response) => Ok(response),

@@ -113,8 +113,9 @@ fn a_trimmed_topic_is_restored_beside_itself() {
     assert_eq!(records("orders").len(), 1_900);
 
     // From outdated metadata, a restore could reset only some of a group's offsets.
+    let plan = "backup restore --store far --pin before --group billing";
+    cluster.run(&format!("{plan} --execute --yes"));
     cluster.kill(NodeName::controller(1));
-    let restore = "backup restore --store far --pin before --group billing";
-    assert!(cluster.json(restore).to_string().contains("this plan may be out of date"));
-    assert!(!cluster.cli(&format!("{restore} --execute --yes --timeout 6s")).status.success());
+    assert!(cluster.json(plan).to_string().contains("this plan may be out of date"));
+    cluster.try_run(&format!("{plan} --execute --yes --timeout 6s")).expect_err("it needs a controller");
 }

@@ -208,7 +208,7 @@ async fn fetch_group(
     match answer!(asks, FetchOffsets) {
         Ok(mut answer) => {
             if let Err(error) = missing_offsets::confirm(&answer.topics, &image, service.admin.newest_image()).await {
-                return unanswered(group_id, wanted, service.coordinator_error(error), require_stable);
+                return unanswered(group_id, wanted, error, require_stable);
             }
             if asked.version >= TOPIC_IDS_SINCE {
                 answer.topics.iter_mut().for_each(|topic| topic.topic_id = id_of(&image, &topic.name, topic.topic_id));

@@ -89,7 +89,7 @@ pub async fn ask(
             let Response::FetchOffsets(mut answer) = ask(Request::FetchOffsets(request, stable)).await? else {
                 return Err(KafkaError::UnknownServerError);
             };
-            answer.topics.retain(|topic| caller.may_see(&image, ResourceType::Topic, &topic.name));
+            answer.topics.retain(|topic| may_see_offsets(caller, &image, topic));
             answer.topics.extend(refused.into_iter().map(refused_offsets));
             Ok(Response::FetchOffsets(answer))
         }
@@ -141,6 +141,11 @@ async fn ask_coordinator(
         true => groups.ask_patiently(group, client, request).await,
         false => groups.ask(group, client, request).await,
     }
+}
+
+/// An entry without a name says only that the coordinator does not know an id that the client has sent.
+fn may_see_offsets(caller: &Caller, image: &MetadataImage, topic: &OffsetFetchResponseTopics) -> bool {
+    topic.name.is_empty() || caller.may_see(image, ResourceType::Topic, &topic.name)
 }
 
 /// Refuses to return an assignment that contains topics the client may not see. The member may have subscribed to them
@@ -239,6 +244,17 @@ mod tests {
         };
         assert_eq!(heartbeat("").await, KafkaError::InvalidGroupId.code());
         assert_eq!(heartbeat("billing").await, KafkaError::NotCoordinator.code());
+    }
+
+    #[test]
+    fn no_acl_is_needed_to_learn_that_a_topic_id_is_unknown() {
+        let client = Caller::client().calling(crate::caller::Method::of("groups.FetchCommitted"));
+        let mut image = led_by(BrokerId(1), 1);
+        image.access.authorizer =
+            access::Authorizer { is_open: false, allows_without_acl: false, ..image.access.authorizer };
+        let topic = |name: &str| OffsetFetchResponseTopics { name: name.to_owned(), ..Default::default() };
+        assert!(may_see_offsets(&client, &image, &topic("")));
+        assert!(!may_see_offsets(&client, &image, &topic("t10")));
     }
 
     #[test]
