@@ -114,7 +114,9 @@ fn a_trimmed_topic_is_restored_beside_itself() {
 
     // From outdated metadata, a restore could reset only some of a group's offsets.
     let plan = "backup restore --store far --pin before --group billing";
+    cluster.run_soon("group delete billing --yes");
     cluster.run(&format!("{plan} --execute --yes"));
+    cluster.run("group delete billing --yes");
     cluster.kill(NodeName::controller(1));
     assert!(cluster.json(plan).to_string().contains("this plan may be out of date"));
     cluster.try_run(&format!("{plan} --execute --yes --timeout 6s")).expect_err("it needs a controller");
