@@ -102,8 +102,13 @@ impl Client {
         Ok((response, held))
     }
 
-    /// The response that sends the client to the owner of a link, if it is to go there.
+    /// The response that sends the client to the owner of a link, if it is to go there. Closes the connection if it is to ask
+    /// another broker of this cluster.
     async fn redirected(&self, row: &Row, frame: &Bytes) -> Result<Option<Vec<Bytes>>, Closed> {
+        // After an error in a response, librdkafka would ask this broker again.
+        if row.key == FindCoordinatorRequest::KEY && self.service.is_left_behind() {
+            return Err(Closed::LeftBehind);
+        }
         let mut group_lookup = Use::Lookup;
         if row.key == FindCoordinatorRequest::KEY && self.stranded.is_librdkafka() {
             let (image, caller) = (self.service.context.images.load(), self.enter(row)?);

@@ -25,6 +25,8 @@ pub(crate) enum Closed {
     NotLoggedIn { method: &'static str },
     #[error("the login has failed, or has not been made in time")]
     LoginFailed,
+    #[error("this broker has no current metadata, so another one has to name the coordinator")]
+    LeftBehind,
     #[error("this broker is stopping")]
     Stopping,
 }

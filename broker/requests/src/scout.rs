@@ -1,7 +1,8 @@
 //! Finds out which controllers and brokers answer this broker, and which brokers still have a lease.
 //!
 //! One task asks all of them at once: on request, and regularly while this broker has no lease. Requests that arrive
-//! together share one survey, so callers cannot multiply the load. Only diagnosis and `/readyz` use the result.
+//! together share one survey, so callers cannot multiply the load. The result serves diagnosis, and tells when clients are better
+//! off elsewhere. Nothing that keeps records safe depends on it.
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -40,6 +41,14 @@ pub struct Survey {
     pub brokers: BTreeMap<BrokerId, (Contact, Option<PingResponse>)>,
     /// How long the controllers may take to replace their leader.
     pub election_ms: Millis,
+}
+
+impl Survey {
+    /// Another broker that was found to have a lease after this one's had expired. The cluster then goes on without this one.
+    pub fn leased_peer(&self, now: Now) -> Option<BrokerId> {
+        let leased = self.brokers.iter().find(|(_, (_, lease))| lease.is_some_and(|lease| lease.has_lease));
+        leased.map(|(id, _)| *id).filter(|_| self.at >= now.lease.valid_until)
+    }
 }
 
 /// Gives access to surveys. Cheap to clone.

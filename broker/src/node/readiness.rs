@@ -31,8 +31,7 @@ pub(super) fn cut_off(now: Now, survey: &Survey) -> Option<String> {
     if survey.at < now.lease.valid_until {
         return None;
     }
-    let leased = survey.brokers.iter().find(|(_, (_, lease))| lease.is_some_and(|lease| lease.has_lease));
-    if let Some((other, _)) = leased {
+    if let Some(other) = survey.leased_peer(now) {
         return Some(format!("broker is cut off: broker {other} has a lease, so the cluster goes on without this one"));
     }
     // A node whose machine refuses connections does not run. One that is silent may be going on elsewhere.
