@@ -21,6 +21,8 @@ impl Simulation {
         self.unlinked.push(again.shut_down().swap_remove(original));
         let (objects, run) = (self.backed(original).bucket.objects.clone(), self.backed(clone));
         (run.bucket.objects, run.world.trace, run.laws.is_copy) = (objects, trace, true);
+        let history = run.image().backup.backup.as_ref().expect("the backup has been judged").history;
+        run.laws.cuts.open(run.bucket.objects.clone(), run.plan.keys(), history);
         (run.rng, run.world.rng) = (stream(rng.number(), "run"), stream(rng.number(), "world"));
         run.tasks.reseed(stream(rng.number(), "tasks"));
         for place in [clone, original] {

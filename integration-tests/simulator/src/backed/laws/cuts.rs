@@ -203,6 +203,9 @@ impl BackupLaws {
         let chosen = block_on(archive.choose(&wanted)).map_err(|error| self.cuts.broken(&name, &error))?;
         let found = complete_partitions(&archive, &chosen).map_err(|error| self.cuts.broken(&name, &error))?;
         let number = chosen.state.head().number;
+        if self.is_copy && self.cuts.get(number).is_none() {
+            return Ok(());
+        }
         let law = if number <= self.cuts.read_to { Law::NothingNeededExpires } else { Law::CutsRestoreTheirEnds };
         let what = || format!("cut {number} was called complete, and lacks {:?}: {:?}", chosen.lacks, chosen.warnings);
         holds(law, chosen.is_exact || !self.cuts.complete.contains(&number), what)?;
@@ -274,7 +277,8 @@ impl BackupLaws {
     pub(in crate::backed) fn judge_window(&mut self, world: &World, keep_ms: Millis) -> Result<(), String> {
         let (Some(archive), Some(_)) = (self.cuts.archive.clone(), self.cuts.newest()) else { return Ok(()) };
         let floor = self.cuts.floor(&archive)?;
-        if floor > 1 {
+        // A clone does not know when the newer cuts were written. The original judges the length of their common window.
+        if floor > 1 && !self.is_copy {
             // A restore to the first moment of the window needs a cut from before it. A cut is taken after the one before it was
             // written, and a clock may be a little fast.
             let taken_after = self.cuts.get(floor - 1).map_or(0, |(_, at)| *at);
