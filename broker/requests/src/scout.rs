@@ -25,7 +25,7 @@ use transport::tls::ExpectedPeer;
 
 use crate::limits::{SURVEY_ANSWER_MS, SURVEY_INTERVAL_MS};
 use broker_membership::handles::Handles;
-use broker_replica::lease::{Guard, Now};
+use broker_replica::lease::{Guard, Lease, Now};
 
 /// Who answered this broker at one time.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -98,10 +98,7 @@ impl Scout {
             loop {
                 let pause = Duration::from_millis(SURVEY_INTERVAL_MS);
                 let is_wanted = timeout(pause, self.0.wanted.notified()).await.is_ok();
-                let now = asker.handles.lease.now();
-                // A lease lapses during every election of the controllers, which is no reason to ask anybody.
-                let is_lost = now.at.saturating_sub(now.lease.valid_until) > timers.election_max_ms;
-                if is_wanted || (is_lost && now.permits(Guard::Grace)) {
+                if is_wanted || has_lost_lease(asker.handles.lease.now(), timers) {
                     let survey = self.ask_all(&mut asker, me, timers).await;
                     self.0.latest.send_replace(Arc::new(survey));
                 } else {
@@ -131,6 +128,12 @@ impl Scout {
         let (controllers, brokers) = (controllers(quorum.as_ref(), &answers), brokers.into_iter().collect());
         Survey { at, quorum, has_active_controller, controllers, brokers, election_ms: timers.session_timeout_ms }
     }
+}
+
+/// A lease lapses during every election of the controllers, which does not count. Nor does a broker that has just started, or
+/// has heard from a controller that it is fenced.
+fn has_lost_lease(now: Now, timers: Timers) -> bool {
+    now.lease != Lease::NONE && now.at.saturating_sub(now.lease.valid_until) > timers.election_max_ms
 }
 
 type QuorumAnswers = BTreeMap<Endpoint, Result<DescribeQuorumResponse, ApiError>>;
@@ -238,6 +241,15 @@ mod tests {
         assert_eq!(contact().await, Contact::Silent);
         drop(listener);
         assert_eq!(contact().await, Contact::Refused);
+    }
+
+    #[test]
+    fn surveys_go_on_after_the_grace_time() {
+        let is_due = |at, lease| has_lost_lease(Now { at, lease }, Timers::default());
+        let without_grace = Lease { valid_until: 1_000, grace_until: 1_000 };
+        assert!(is_due(60_000, without_grace));
+        assert!(!is_due(1_001, without_grace));
+        assert!(!is_due(60_000, Lease::NONE));
     }
 
     #[test]
