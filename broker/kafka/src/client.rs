@@ -102,13 +102,8 @@ impl Client {
         Ok((response, held))
     }
 
-    /// The response that sends the client to the owner of a link, if it is to go there. Closes the connection if it is to ask
-    /// another broker of this cluster.
+    /// The response that sends the client to the owner of a link, if it is to go there.
     async fn redirected(&self, row: &Row, frame: &Bytes) -> Result<Option<Vec<Bytes>>, Closed> {
-        // After an error in a response, librdkafka would ask this broker again.
-        if row.key == FindCoordinatorRequest::KEY && self.service.is_left_behind() {
-            return Err(Closed::LeftBehind);
-        }
         let mut group_lookup = Use::Lookup;
         if row.key == FindCoordinatorRequest::KEY && self.stranded.is_librdkafka() {
             let (image, caller) = (self.service.context.images.load(), self.enter(row)?);
@@ -177,6 +172,11 @@ impl Requests for Client {
 
     fn expects(&self) -> Expected {
         self.login.expects()
+    }
+
+    /// An error in a response would not do, because librdkafka would ask this broker again.
+    fn is_for_another_broker(&self, frame: &Frame) -> bool {
+        frame.has_key(FindCoordinatorRequest::KEY) && self.service.is_left_behind()
     }
 
     async fn produce(&self, frame: Frame) -> Result<Producing, Closed> {

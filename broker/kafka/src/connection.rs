@@ -38,6 +38,9 @@ pub(crate) trait Requests: Sync {
     /// What the next frame may be. Until the client has logged in, only small frames are accepted.
     fn expects(&self) -> Expected;
 
+    /// Whether only another broker can answer this request. The connection then ends before it.
+    fn is_for_another_broker(&self, frame: &Frame) -> bool;
+
     /// Hands the batches of a produce request to their shards.
     fn produce(&self, frame: Frame) -> impl Future<Output = Result<Producing, Closed>> + Send;
 
@@ -131,7 +134,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite>(
         return Err(error.into());
     }
     answering.await?;
-    if received.is_ok() && is_ending.load(Ordering::Relaxed) {
+    if matches!(received, Err(Closed::LeftBehind)) || (received.is_ok() && is_ending.load(Ordering::Relaxed)) {
         let mut discarded = tokio::io::sink();
         let until_closed =
             timeout(Duration::from_millis(RECONNECT_LINGER_MS), tokio::io::copy(&mut reader, &mut discarded));
@@ -180,6 +183,9 @@ async fn receive<S: AsyncRead>(
             // A small request may name many partitions.
             frames.turn.spend(answers);
             continue;
+        }
+        if retries && requests.is_for_another_broker(&frame) {
+            return Err(Closed::LeftBehind);
         }
         let frame = frame.alone();
         // Queue only one such request at a time. More would take memory, and be served no sooner.
@@ -271,6 +277,8 @@ mod tests {
         is_unanswered: bool,
         /// The way to the shards takes one of these permits.
         room: Option<Semaphore>,
+        /// Heartbeats have to go to another broker.
+        is_left_behind: bool,
     }
 
     impl Fake {
@@ -296,6 +304,10 @@ mod tests {
 
         fn expects(&self) -> Expected {
             Expected::any()
+        }
+
+        fn is_for_another_broker(&self, _: &Frame) -> bool {
+            self.is_left_behind
         }
 
         async fn produce(&self, frame: Frame) -> Result<Producing, Closed> {
@@ -417,6 +429,31 @@ mod tests {
             assert_eq!((answered(&mut client).await, answered(&mut client).await), (Some(1), None));
         };
         serve_client(&fake, &stop, story).await.expect("nothing was wrong");
+    }
+
+    #[tokio::test]
+    async fn no_records_are_written_after_a_request_for_another_broker() {
+        let (fake, stop) = (Fake { is_left_behind: true, ..Fake::default() }, CancellationToken::new());
+        let story = async |mut client: DuplexStream| {
+            client.write_all(&[produce(1), heartbeat(2), produce(3)].concat()).await.expect("it is open");
+            fake.has(1).await;
+            fake.written(1);
+            assert_eq!((answered(&mut client).await, answered(&mut client).await), (Some(1), None));
+            client.write_all(&produce(4)).await.expect("a late request does not reset the connection");
+        };
+        assert!(matches!(serve_client(&fake, &stop, story).await, Err(Closed::LeftBehind)));
+        assert!(fake.producing.lock().is_empty(), "the client will send these records again");
+    }
+
+    #[tokio::test]
+    async fn a_producer_that_gets_no_responses_is_not_sent_to_another_broker() {
+        let quick = Some(Arc::new(Semaphore::new(1)));
+        let fake = Fake { is_left_behind: true, is_unanswered: true, quick, ..Fake::default() };
+        let story = async |mut client: DuplexStream| {
+            client.write_all(&[produce(1), heartbeat(2)].concat()).await.expect("it is open");
+            assert_eq!(answered(&mut client).await, Some(2));
+        };
+        serve_client(&fake, &CancellationToken::new(), story).await.expect("the client ends it");
     }
 
     /// Like `serve_client`, for a client that is told to reconnect from the start.

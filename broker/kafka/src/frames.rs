@@ -53,7 +53,11 @@ pub(crate) struct Frame {
 
 impl Frame {
     pub(crate) fn is_produce(&self) -> bool {
-        !self.is_bare && self.bytes.starts_with(&ProduceRequest::KEY.to_be_bytes())
+        self.has_key(ProduceRequest::KEY)
+    }
+
+    pub(crate) fn has_key(&self, key: i16) -> bool {
+        !self.is_bare && self.bytes.starts_with(&key.to_be_bytes())
     }
 
     /// Takes the share of the budget to hold until the request is answered. A JoinGroup holds none that long: it may
