@@ -137,6 +137,10 @@ fn complete_partitions(
 }
 
 impl BackupLaws {
+    fn is_clone(&self) -> bool {
+        self.is_copy && self.cuts.is_shared
+    }
+
     /// The store has taken a cut.
     pub(in crate::backed) fn cut_written(&mut self, world: &mut World) -> Result<(), String> {
         let Some(archive) = self.cuts.archive.clone().filter(|_| !self.is_copy) else { return Ok(()) };
@@ -203,7 +207,7 @@ impl BackupLaws {
         let chosen = block_on(archive.choose(&wanted)).map_err(|error| self.cuts.broken(&name, &error))?;
         let found = complete_partitions(&archive, &chosen).map_err(|error| self.cuts.broken(&name, &error))?;
         let number = chosen.state.head().number;
-        if self.is_copy && self.cuts.get(number).is_none() {
+        if self.is_clone() && self.cuts.get(number).is_none() {
             return Ok(());
         }
         let law = if number <= self.cuts.read_to { Law::NothingNeededExpires } else { Law::CutsRestoreTheirEnds };
@@ -278,7 +282,7 @@ impl BackupLaws {
         let (Some(archive), Some(_)) = (self.cuts.archive.clone(), self.cuts.newest()) else { return Ok(()) };
         let floor = self.cuts.floor(&archive)?;
         // A clone does not know when the newer cuts were written. The original judges the length of their common window.
-        if floor > 1 && !self.is_copy {
+        if floor > 1 && !self.is_clone() {
             // A restore to the first moment of the window needs a cut from before it. A cut is taken after the one before it was
             // written, and a clock may be a little fast.
             let taken_after = self.cuts.get(floor - 1).map_or(0, |(_, at)| *at);

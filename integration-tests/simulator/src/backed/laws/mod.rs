@@ -82,7 +82,8 @@ fn is_mirror(image: &MetadataImage, topic: TopicId) -> bool {
 }
 
 impl BackupLaws {
-    pub(super) fn for_successor(self) -> Self {
+    pub(super) fn for_successor(mut self) -> Self {
+        self.cuts.is_shared = false;
         Self { is_copy: true, cuts: self.cuts, histories: self.histories, ..Self::default() }
     }
 
