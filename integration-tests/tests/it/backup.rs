@@ -119,5 +119,6 @@ fn a_trimmed_topic_is_restored_beside_itself() {
     cluster.run("group delete billing --yes");
     cluster.kill(NodeName::controller(1));
     assert!(cluster.json(plan).to_string().contains("this plan may be out of date"));
-    cluster.try_run(&format!("{plan} --execute --yes --timeout 6s")).expect_err("it needs a controller");
+    let error = cluster.try_run(&format!("{plan} --execute --yes --timeout 6s")).expect_err("it needs a controller");
+    assert!(error.contains("so nothing was restored"), "{error}");
 }
