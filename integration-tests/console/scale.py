@@ -76,7 +76,8 @@ def many(cluster: Cluster, console: Console, tab: Tab) -> None:
         tab.page.goto("about:blank")
         began = time.monotonic()
         tab.open(*path)
-        content.wait_for()
+        # Playwright's own wait looks only every 500 ms after its first tries, which would be half of the time allowed.
+        wait_for("the page's figures", 30, content.is_visible, 0.05)
         took = time.monotonic() - began
         print(f"  /{'/'.join(path)}: {took:.2f} s")
         slow += [path] if took > PAGE_S_MAX else []
