@@ -42,8 +42,17 @@ pub(crate) struct Fetched {
 /// The histories in a store.
 pub async fn histories(store: &dyn Store) -> Result<Vec<HistoryId>> {
     let folders = store.list("").await?.folders;
-    let id_of = |name: &String| Uuid::try_parse(name).ok().map(HistoryId).filter(|id| id.to_string() == *name);
-    Ok(folders.iter().filter_map(id_of).collect())
+    Ok(folders.iter().filter_map(|folder| history_in(folder)).collect())
+}
+
+fn history_in(folder: &str) -> Option<HistoryId> {
+    Uuid::try_parse(folder).ok().map(HistoryId).filter(|id| id.to_string() == folder)
+}
+
+/// The first object of the history to which an object is added. None if it begins a history, or belongs to none.
+pub fn first_object_for(name: &str) -> Option<String> {
+    let (folder, _) = name.split_once('/')?;
+    Some(Names(history_in(folder)?).history()).filter(|first| first != name)
 }
 
 impl Archive {

@@ -44,7 +44,7 @@ pub use completion::{Completion, Lack, Verdict};
 pub use copy::{Copied, Copier};
 pub use error::ArchiveError;
 pub use expire::{Expired, Expiry};
-pub use history::{Archive, histories};
+pub use history::{Archive, first_object_for, histories};
 pub use keys::Keys;
 pub use pack::PackWriter;
 pub use pins::{Pinned, check_pin_name};

@@ -2,6 +2,7 @@
 //!
 //! An object is written under another name, synced, and then hard-linked to its own. So it appears all at once, and of two writers only one
 //! succeeds. The directory itself is never created: if it is missing, it is probably not mounted, and a backup would fill the local disk.
+//! An unmounted share can also leave an empty directory, so an object is written only beside the first object of its history.
 
 use crate::failure::Action;
 use crate::limits::{DIRECTORY_THREADS, LIST, PARTIAL_FILE_AGE, time_for};
@@ -99,9 +100,18 @@ fn make_folder(path: &Path) -> io::Result<()> {
     fs::create_dir(path).or_else(|error| if error.kind() == ErrorKind::AlreadyExists { Ok(()) } else { Err(error) })
 }
 
-fn create(root: &Path, path: &Path, partial: &Path, parts: &[Bytes]) -> io::Result<()> {
+fn expect_history(root: &Path, first_object: &str) -> io::Result<()> {
+    if root.join(first_object).try_exists()? {
+        return Ok(());
+    }
+    Err(io::Error::other(format!("the store has no object {first_object}; check that its directory is mounted")))
+}
+
+fn create(root: &Path, path: &Path, partial: &Path, parts: &[Bytes], first_object: Option<&str>) -> io::Result<()> {
     make_folder(&root.join(PARTIAL))?;
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o660).open(partial)?;
+    // Only now: if the share is unmounted after this check, the partial file goes with it, and cannot be linked.
+    first_object.map_or(Ok(()), |name| expect_history(root, name))?;
     parts.iter().try_for_each(|part| file.write_all(part))?;
     file.sync_all()?;
     let folders = folders(root, path);
@@ -169,12 +179,13 @@ impl Store for Directory {
     fn create<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> Call<'a, ()> {
         let time = time_for(parts.iter().map(|part| part.len() as u64).sum());
         let partial: PathBuf = self.root.join(PARTIAL).join(machine::uuid_v4().to_string());
+        let first_object = archive::first_object_for(name);
         let is_swept = self.is_swept.swap(true, Ordering::Relaxed);
         Box::pin(self.run(Action::Create, name, time, move |root, path| {
             if !is_swept {
                 sweep(root);
             }
-            let created = create(root, path, &partial, &parts);
+            let created = create(root, path, &partial, &parts, first_object.as_deref());
             fs::remove_file(&partial).ok();
             created
         }))

@@ -55,3 +55,25 @@ async fn a_missing_directory_is_neither_empty_nor_created() {
     }
     assert!(!missing.exists());
 }
+
+#[tokio::test]
+async fn nothing_is_added_to_a_history_while_its_share_is_unmounted() {
+    let dir = tempfile::tempdir().unwrap();
+    let [mount, away] = ["mount", "away"].map(|name| dir.path().join(name));
+    let [first, packs, pack] =
+        ["history", "packs", "packs/1"].map(|name| format!("285fa5c1-a31d-4001-9420-f09cc68329eb/{name}"));
+    std::fs::create_dir(&mount).unwrap();
+    let store = store(&format!("url=file://{}", mount.display()));
+    store.create(&first, vec![]).await.unwrap();
+
+    std::fs::rename(&mount, &away).unwrap();
+    // Release 0.3 may have left folders in the mount point.
+    std::fs::create_dir_all(mount.join(&packs)).unwrap();
+    let error = store.create(&pack, vec![]).await.unwrap_err();
+    assert!(matches!(&error, StoreError::Unreachable(text) if text.contains("mounted")), "{error}");
+    assert_eq!(store.list(&packs).await, Ok(Listing::default()));
+
+    std::fs::remove_dir_all(&mount).unwrap();
+    std::fs::rename(&away, &mount).unwrap();
+    store.create(&pack, vec![]).await.unwrap();
+}
