@@ -249,3 +249,16 @@ fn restores_of_one_cut_share_no_epochs_with_each_other_the_original_or_its_mirro
     });
     assert_ne!(one, other);
 }
+
+#[test]
+fn health_mentions_a_backup_that_was_stopped_or_not_started_after_a_restore() {
+    let mut world = World::of(3);
+    assert_eq!(findings(&world), []);
+    world.execute(restoring(1, true, 1, "t")).expect("it begins");
+    world.execute(ending(1, false)).expect("it ends");
+    assert_eq!(findings(&world), [Kind::BackupNotStarted]);
+    world.execute(starting("far", false)).expect("it starts");
+    assert_eq!(findings(&world), []);
+    world.execute(request(Change::Stop(wire::EndBackup {}))).expect("it stops");
+    assert_eq!(findings(&world), [Kind::BackupStopped]);
+}

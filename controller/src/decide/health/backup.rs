@@ -1,16 +1,18 @@
 //! Findings about the backup and a restore. The archivist finds most problems and reports them in its heartbeats. The controller adds
-//! that it has fallen silent, and that deletions no longer wait for the backup. A report that has grown old counts as none.
+//! that it has fallen silent, that deletions no longer wait for the backup, and that no backup runs any more. A report that has grown
+//! old counts as none.
 
 use super::finding::{Finding, Kind};
 use crate::decide::limits::{BACKUP_SILENT_MS, BACKUP_YIELD_FREE_PERCENT};
 use crate::decide::sessions::BackupHeard;
 use crate::decide::text::counted;
 use protocol::ids::Millis;
-use protocol::metadata::backup::Term;
+use protocol::metadata::backup::{BackupImage, RestoreState, Term};
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::pb::admin::v1::BackupProblem;
 
 pub(super) fn findings(image: &MetadataImage, heard: &BackupHeard, now: Millis, found: &mut Vec<Finding>) {
+    found.extend(not_running(&image.backup));
     let Some(term) = image.backup.term() else { return };
     match heard.silent_ms(now) {
         ..BACKUP_SILENT_MS => found.extend(heard.report().problems.iter().map(reported)),
@@ -31,6 +33,22 @@ pub(super) fn findings(image: &MetadataImage, heard: &BackupHeard, now: Millis, 
             ..Finding::new(Kind::RestoreRunning, what)
         });
     }
+}
+
+/// For a cluster whose topics once had a backup. It is only a note, because an operator may want none.
+fn not_running(image: &BackupImage) -> Option<Finding> {
+    let (kind, what, store) = match (&image.backup, &image.restore) {
+        (Some(backup), _) if !backup.is_running => (Kind::BackupStopped, "the backup is stopped", &backup.store),
+        (None, Some(restore)) if restore.state == RestoreState::Done => {
+            (Kind::BackupNotStarted, "no backup was started after the restore", &restore.store)
+        }
+        _ => return None,
+    };
+    Some(Finding {
+        cost: "what is written now cannot be restored".to_owned(),
+        next: format!("run `seawall backup start --store {store}`, unless this cluster needs no backup"),
+        ..Finding::new(kind, what)
+    })
 }
 
 fn reported(problem: &BackupProblem) -> Finding {

@@ -113,6 +113,8 @@ kinds! {
     FailoverNeedsOperator = "failover-needs-operator", Note;
     VotersInOneCentre = "voters-in-one-data-centre", Note;
     CertificateShortLived = "certificate-short-lived", Note;
+    BackupStopped = "backup-stopped", Note;
+    BackupNotStarted = "backup-not-started", Note;
     RestoreRunning = "restore-running", Note;
 }
 
