@@ -71,8 +71,8 @@ pub(super) struct ReplicationProgress {
     pub(super) check_at: Millis,
     /// None until the first check has searched the image for such topics.
     pub(super) topics: Option<BTreeSet<TopicId>>,
-    /// The image has been searched for topics that their goal makes grow, and nothing has changed that could add any.
-    pub(super) has_searched: bool,
+    /// The image has been searched for topics that their goal makes grow to this factor, and nothing has changed that could add any.
+    pub(super) searched_factor: usize,
 }
 
 /// The wait after `lease.grace.ms` was lowered.

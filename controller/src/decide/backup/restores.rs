@@ -9,6 +9,7 @@ use crate::decide::command::Execute;
 use crate::decide::limits::CLUSTER_PARTITIONS_MAX;
 use crate::decide::links::{avoid_prefix, guards};
 use crate::decide::resources::topics;
+use crate::decide::survival::goals;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{LeaderEpoch, TopicId};
 use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX, RESTORE_EPOCH_CHOICES};
@@ -101,6 +102,11 @@ fn add_topic(on: &mut Deciding<'_>, restore: &Restore, request: &wire::RestoredT
     };
     let of_topic = |error: ApiError| ApiError { message: format!("topic {name}: {}", error.message), ..error };
     topics::create(on.draft, &asked, &creation).map_err(of_topic)?;
+    if request.follows_goal {
+        goals::set_following(on.draft, topic, true);
+        // Brokers may have joined since the restore was planned.
+        on.sessions.progress.check_replication(topic);
+    }
     let created = on.draft.state().topics.get(topic).into_iter().flat_map(|topic| topic.partitions.iter());
     let logs =
         created.zip(&request.partitions).map(|(partition, asked)| restored_log(partition, asked, on.request.seed));

@@ -3,7 +3,7 @@
 use super::*;
 use crate::decide::command::{Command, Execute};
 use crate::decide::health::{self, Kind};
-use crate::decide::limits::{BACKUP_BEHIND_MS, BACKUP_RESUME_MS, BACKUP_SILENT_MS};
+use crate::decide::limits::{BACKUP_BEHIND_MS, BACKUP_RESUME_MS, BACKUP_SILENT_MS, REPLICATION_CHECK_MS};
 use crate::decide::tests::world::*;
 use protocol::ids::{HistoryId, LeaderEpoch, RestoreId, TopicId, TopicPartition};
 use protocol::limits::LINK_EPOCH_GAP;
@@ -261,4 +261,21 @@ fn health_mentions_a_backup_that_was_stopped_or_not_started_after_a_restore() {
     assert_eq!(findings(&world), []);
     world.execute(request(Change::Stop(wire::EndBackup {}))).expect("it stops");
     assert_eq!(findings(&world), [Kind::BackupStopped]);
+}
+
+#[test]
+fn a_topic_that_followed_its_goal_grows_when_brokers_join_after_its_restore() {
+    for (follows_goal, expected) in [(true, 3), (false, 1)] {
+        let (mut world, mut request) = (World::of(1), restoring(1, true, 1, "t"));
+        world.apply(crate::decide::survival::goals::settings_of_new_cluster().into());
+        let Some(Change::BeginRestore(begin)) = &mut request.change else { unreachable!() };
+        (begin.topics[0].replicas, begin.topics[0].follows_goal) = (1, follows_goal);
+        world.execute(request).expect("it begins");
+        world.execute(ending(1, false)).expect("it ends");
+        world.pass(2 * REPLICATION_CHECK_MS, &[1]);
+        world.start(2, "eu/dc2/r1", 1);
+        world.start(3, "eu/dc3/r1", 1);
+        world.pass(2 * REPLICATION_CHECK_MS, ALL);
+        assert_eq!(world.partition(TopicPartition { topic: SOURCE, partition: 0 }).replicas.len(), expected);
+    }
 }

@@ -224,11 +224,12 @@ pub(crate) fn continue_changes(work: &mut Work<'_>) {
     progress.check_at = now + REPLICATION_CHECK_MS;
     let (image, growth) = (work.draft.state(), Growth::of(work.draft.state()));
     let mut topics = progress.topics.take().unwrap_or_else(|| unfinished(image, &growth));
-    // The cluster's own topics are few. Those of applications are searched only when they can grow, and could not before.
-    let own = lookup::own_topics(image);
-    let is_due = growth.concerns_applications() && !progress.has_searched;
-    progress.has_searched = growth.concerns_applications();
-    let candidates = own.chain(is_due.then(|| image.topics.iter()).into_iter().flatten());
+    // The cluster's own topics are few. Those of applications are searched only when they can grow further than before.
+    let (own, reachable) = (lookup::own_topics(image), growth.within_reach());
+    let is_due = reachable > progress.searched_factor;
+    progress.searched_factor = reachable;
+    let below = || image.topics.iter().filter(move |topic| usize::from(topic.replication_factor) < reachable);
+    let candidates = own.chain(is_due.then(below).into_iter().flatten());
     let grows = |topic: &&Topic| usize::from(topic.replication_factor) < goal_with(image, &growth, topic);
     topics.extend(candidates.filter(grows).map(|topic| topic.id));
     if !topics.is_empty() {

@@ -124,7 +124,7 @@ pub(crate) fn adopt_internal_topics(before: &MetadataImage, draft: &mut Draft<Me
 /// Starts the background work that a change of this key may call for.
 pub(crate) fn schedule_work(sessions: &mut Sessions, key: &str) {
     match key {
-        SURVIVE => sessions.progress.replication.has_searched = false,
+        SURVIVE => sessions.progress.replication.searched_factor = 0,
         OBSERVERS => sessions.progress.observers.wake(),
         _ => {}
     }

@@ -123,9 +123,10 @@ impl Growth {
         }
     }
 
-    /// Whether topics of applications may need more replicas than they were created with, and could get them now.
-    pub(crate) fn concerns_applications(&self) -> bool {
-        self.is_repairing && self.is_ready && self.for_dc > self.for_others
+    /// The highest factor to which topics of applications could grow now.
+    pub(crate) fn within_reach(&self) -> usize {
+        let wanted = if self.is_ready { self.for_dc } else { self.for_others };
+        if self.is_repairing { usize::from(wanted).min(self.open_brokers) } else { 0 }
     }
 
     /// The factor that the topic should reach. 1 if it does not follow its goal.

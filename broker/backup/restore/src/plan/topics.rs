@@ -141,6 +141,7 @@ fn describe(
             source_id: topic_id_bytes(*id),
             name: name.clone(),
             replicas: if factor.is_open { 0 } else { factor.replicas },
+            follows_goal: topic.follows_goal,
             configs: entries(&configs),
             partitions: extents
                 .iter()
