@@ -49,6 +49,8 @@ pub struct Copier {
     position: Option<Position>,
     /// The names of the pins that need no more attention.
     pins: BTreeSet<String>,
+    /// Whether the copy has had the history's first object. If that is gone, the copy may be on a share that is unmounted.
+    has_begun: bool,
 }
 
 impl fmt::Debug for Copier {
@@ -65,7 +67,8 @@ struct Position {
 
 impl Archive {
     pub fn copier(&self, to: Arc<dyn Store>) -> Copier {
-        Copier { stores: Stores { from: self.clone(), to: self.in_store(to) }, position: None, pins: BTreeSet::new() }
+        let stores = Stores { from: self.clone(), to: self.in_store(to) };
+        Copier { stores, position: None, pins: BTreeSet::new(), has_begun: false }
     }
 }
 
@@ -73,6 +76,9 @@ impl Copier {
     /// Copies everything up to the newest cut. To follow a backup, call it again, also after an error: it reads only what is new.
     pub async fn catch_up(&mut self, progress: OnProgress<'_>) -> Result<Copied> {
         let (mut copied, position) = (Copied::default(), self.position.take());
+        if self.has_begun && !self.stores.to.is_present(0).await? {
+            return Err(ArchiveError::Refused(format!("the copy no longer has history {}", self.stores.to.id())));
+        }
         let pins = self.new_pins(&mut copied).await?;
         let stores = &self.stores;
         let newest = stores.from.newest_cut().await?.unwrap_or(0);
@@ -83,6 +89,7 @@ impl Copier {
                 None => return Ok(copied),
             },
         };
+        self.has_begun = true;
         for pin in &pins {
             let floor = stores.to.floor().await?;
             if pin.cut < floor {

@@ -77,6 +77,17 @@ pub struct Loaded {
 }
 
 pub async fn run_store_job(archive: &Archive, job: StoreJob) -> Result<StoreDone, ApiError> {
+    let outcome = attempt(archive, job).await;
+    // A directory refuses the objects of a history that it no longer has.
+    let is_refused = outcome.as_ref().is_err_and(|error| error.code == ErrorCode::StoreRefused);
+    if is_refused && archive.is_present(0).await == Ok(false) { Err(history_gone(archive)) } else { outcome }
+}
+
+fn history_gone(archive: &Archive) -> ApiError {
+    ApiError::new(ErrorCode::NotInBackup, format!("the store no longer has history {}", archive.id()))
+}
+
+async fn attempt(archive: &Archive, job: StoreJob) -> Result<StoreDone, ApiError> {
     Ok(match job {
         StoreJob::Load { taking_over } => StoreDone::Loaded(Box::new(load(archive, taking_over).await?)),
         StoreJob::WriteCatalog { round, catalog } => StoreDone::Catalog(archive.write_catalog(round, &catalog).await?),
@@ -98,7 +109,7 @@ async fn write(archive: &Archive, cut: &EncodedCut) -> Result<StoreDone, ApiErro
 
 async fn load(archive: &Archive, taking_over: Option<u64>) -> Result<Loaded, ApiError> {
     if !archive.is_present(0).await? {
-        return Err(ApiError::new(ErrorCode::NotInBackup, format!("the store no longer has history {}", archive.id())));
+        return Err(history_gone(archive));
     }
     let Some(number) = archive.newest_cut().await? else {
         return Ok(Loaded { state: Some(State::default()), ..Loaded::default() });

@@ -104,7 +104,8 @@ fn expect_history(root: &Path, first_object: &str) -> io::Result<()> {
     if root.join(first_object).try_exists()? {
         return Ok(());
     }
-    Err(io::Error::other(format!("the store has no object {first_object}; check that its directory is mounted")))
+    let why = format!("the store has no object {first_object}; check that its directory is mounted");
+    Err(io::Error::new(ErrorKind::PermissionDenied, why))
 }
 
 fn create(root: &Path, path: &Path, partial: &Path, parts: &[Bytes], first_object: Option<&str>) -> io::Result<()> {

@@ -106,3 +106,18 @@ fn a_copy_that_does_not_fit_its_source_is_refused() {
     assert!(refusal(&story.scribe.archive).contains("has expired the cuts before"));
     assert_eq!(to.names(), names);
 }
+
+#[test]
+fn a_copy_that_has_vanished_is_not_begun_again_in_its_place() {
+    let (story, to) = (expired_story(), MemoryStore::new());
+    let mut copier = story.scribe.archive.copier(to.clone());
+    block_on(copier.catch_up(&|_| {})).unwrap();
+    let unmounted = objects(&to);
+    unmounted.iter().for_each(|(name, _)| to.remove(name));
+    for _ in 0..2 {
+        assert!(matches!(block_on(copier.catch_up(&|_| {})), Err(ArchiveError::Refused(_))));
+    }
+    assert!(to.names().is_empty());
+    unmounted.into_iter().for_each(|(name, bytes)| to.put(&name, bytes));
+    assert_eq!(block_on(copier.catch_up(&|_| {})).unwrap().newest, Some(24));
+}

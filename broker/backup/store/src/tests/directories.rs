@@ -69,8 +69,7 @@ async fn nothing_is_added_to_a_history_while_its_share_is_unmounted() {
     std::fs::rename(&mount, &away).unwrap();
     // Release 0.3 may have left folders in the mount point.
     std::fs::create_dir_all(mount.join(&packs)).unwrap();
-    let error = store.create(&pack, vec![]).await.unwrap_err();
-    assert!(matches!(&error, StoreError::Unreachable(text) if text.contains("mounted")), "{error}");
+    assert!(refusal(store.create(&pack, vec![]).await).ends_with("is mounted"));
     assert_eq!(store.list(&packs).await, Ok(Listing::default()));
 
     std::fs::remove_dir_all(&mount).unwrap();
