@@ -54,6 +54,8 @@ pub(super) struct Factor {
     pub(super) replicas: u32,
     /// The controller chooses the number, and raises it if the survival goal needs that.
     pub(super) is_open: bool,
+    /// It takes all brokers, and is to follow the survival goal when more join.
+    pub(super) may_grow: bool,
 }
 
 /// The brokers that take new replicas.
@@ -115,9 +117,10 @@ impl<'a> Brokers<'a> {
         // With a default factor, the controller would take that instead of the goal's.
         let open = needed(goal.as_ref());
         if topic.follows_goal && !settings.contains_key(DEFAULT_FACTOR) && open <= brokers {
-            return Factor { replicas: open, is_open: true };
+            return Factor { replicas: open, is_open: true, may_grow: false };
         }
         let least = own.get(SURVIVE).and_then(|name| named_goal(name)).map_or(1, |goal| needed(Some(&goal)));
-        Factor { replicas: topic.replicas.max(least).min(brokers), is_open: false }
+        let replicas = topic.replicas.max(least).min(brokers);
+        Factor { replicas, is_open: false, may_grow: topic.follows_goal && replicas == brokers }
     }
 }

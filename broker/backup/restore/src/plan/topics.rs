@@ -121,7 +121,9 @@ fn describe(
         }
         let factor = draft.brokers.factor(topic, &configs, &draft.settings);
         if factor.replicas != topic.replicas {
-            let text = format!("on these brokers, topics that had {} replicas get {}", topic.replicas, factor.replicas);
+            let (had, gets) = (topic.replicas, factor.replicas);
+            let later = if factor.may_grow && gets < had { ", until more brokers join" } else { "" };
+            let text = format!("on these brokers, topics that had {had} replicas get {gets}{later}");
             draft.report.warn_of(name, &text);
         }
         if draft.image.topics.get(*id).is_some_and(|here| here.is_restorable()) {
@@ -141,7 +143,7 @@ fn describe(
             source_id: topic_id_bytes(*id),
             name: name.clone(),
             replicas: if factor.is_open { 0 } else { factor.replicas },
-            follows_goal: topic.follows_goal,
+            follows_goal: factor.may_grow,
             configs: entries(&configs),
             partitions: extents
                 .iter()

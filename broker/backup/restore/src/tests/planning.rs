@@ -62,6 +62,16 @@ fn only_a_super_user_reads_the_backup_of_another_cluster() {
 }
 
 #[test]
+fn the_plan_says_which_topics_get_their_replicas_back() {
+    for follows_goal in [true, false] {
+        let mut world = World::new(1);
+        world.scribe.catalog.topics[0].follows_goal = follows_goal;
+        world.round();
+        assert_eq!(warns(&world.restore(&whole()).unwrap(), "until more brokers join"), follows_goal);
+    }
+}
+
+#[test]
 fn topics_fit_fewer_brokers_in_other_places_and_the_plan_says_what_they_lose() {
     let mut world = World::new(2);
     let own = [("survive", "dc"), ("min.insync.dcs", "2"), ("observers", "us:1"), ("from.the.future", "1")];
