@@ -59,14 +59,14 @@ class Cluster(Dev):
 
         self.wait(lambda: f"health reports {kind} as {level} with {words}: {self.findings()}", lambda: any(map(is_it, self.findings())))
 
-    def await_sound(self, rpo_seconds: float | None = 3) -> None:
-        """Waits until health has no finding about backup or restore, and shows at most this RPO. None: it shows none."""
+    def await_sound(self, rpo_seconds: float | None = 3, *notes: str) -> None:
+        """Waits until health has only these findings about backup or restore, and shows at most this RPO. None: it shows none."""
 
         def is_sound() -> bool:
             health = self.health()
             rpo = health.get("backup", {}).get("rpo_seconds")
             is_recent = rpo is None if rpo_seconds is None else rpo is not None and rpo <= rpo_seconds
-            return is_recent and "healthy" in health and not self.findings()
+            return is_recent and "healthy" in health and tuple(finding["kind"] for finding in self.findings()) == notes
 
         self.wait(lambda: f"health has no complaint: {self.health()}", is_sound)
 

@@ -72,7 +72,7 @@ def restore_around(place: Site, cluster: Cluster, store: Store, records: Records
         cluster.refuses(f"{restore} --as repaired", 3, pack.name)
     cluster.wait("the restore goes on once the object is back", lambda: cluster.status()["restore"]["state"] == "done")
     same("the restored topic", read(cluster, "repaired"), records)
-    cluster.await_sound(None)
+    cluster.await_sound(None, "backup-stopped")
     return len(named)
 
 

@@ -125,7 +125,7 @@ def run(options: argparse.Namespace) -> list[Figure]:
         more.finish()
         count = last - last // ABORTS_ONE_IN + len(more.committed)
         new.wait(f"{count} transfers can be read", lambda: len(read(new, "accounts")) == 2 * count)
-        new.await_sound(None)
+        new.await_sound(None, "backup-not-started")
         new.back_up(store)
         new.await_sound()
         place.verify(store)

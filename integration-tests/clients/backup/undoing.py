@@ -152,5 +152,5 @@ def oddities(options: argparse.Namespace) -> list[Figure]:
         new.dev("start broker-1")
         for topic, expected in records.items():
             same(topic, read(new, topic), expected)
-        new.await_sound(None)
+        new.await_sound(None, "backup-not-started")
         return []

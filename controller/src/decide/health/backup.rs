@@ -38,9 +38,11 @@ pub(super) fn findings(image: &MetadataImage, heard: &BackupHeard, now: Millis, 
 /// For a cluster whose topics once had a backup. It is only a note, because an operator may want none.
 fn not_running(image: &BackupImage) -> Option<Finding> {
     let (kind, what, store) = match (&image.backup, &image.restore) {
-        (Some(backup), _) if !backup.is_running => (Kind::BackupStopped, "the backup is stopped", &backup.store),
+        (Some(backup), _) if !backup.is_running => {
+            (Kind::BackupStopped, "the backup is stopped", backup.store.as_str())
+        }
         (None, Some(restore)) if restore.state == RestoreState::Done => {
-            (Kind::BackupNotStarted, "no backup was started after the restore", &restore.store)
+            (Kind::BackupNotStarted, "no backup was started after the restore", "NAME")
         }
         _ => return None,
     };
