@@ -240,6 +240,8 @@ pub(super) struct Attempts {
     once: bool,
     asked: Vec<String>,
     last: String,
+    /// The last failure that a node gave a reason for. The deadline often cuts the last attempt short, which explains nothing.
+    refusal: Option<String>,
 }
 
 impl Attempts {
@@ -265,6 +267,11 @@ impl Attempts {
         self.reached |= error.code != ErrorCode::NotReachable;
         self.maybe_done |= Effect::of(error.code) == Effect::Unknown;
         self.last = format!("{}: {error}", node.address());
+        if !matches!(error.code, ErrorCode::Timeout | ErrorCode::NotReachable) {
+            self.refusal = Some(self.last.clone());
+        } else if let Some(refusal) = &self.refusal {
+            self.last = format!("{}; an earlier attempt: {refusal}", self.last);
+        }
         if !self.asked.contains(&node.address()) {
             self.asked.push(node.address());
         }
