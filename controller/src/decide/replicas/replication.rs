@@ -230,7 +230,11 @@ pub(crate) fn continue_changes(work: &mut Work<'_>) {
     progress.searched_factor = reachable;
     let below = || image.topics.iter().filter(move |topic| usize::from(topic.replication_factor) < reachable);
     let candidates = own.chain(is_due.then(below).into_iter().flatten());
-    let grows = |topic: &&Topic| usize::from(topic.replication_factor) < goal_with(image, &growth, topic);
+    let grows = |topic: &&Topic| {
+        let mut own_factors = topic.partitions.iter().filter_map(|partition| partition.own_factor);
+        usize::from(topic.replication_factor) < goal_with(image, &growth, topic)
+            || (topic.is_internal() && own_factors.any(|own| usize::from(own) < least(image, topic)))
+    };
     topics.extend(candidates.filter(grows).map(|topic| topic.id));
     if !topics.is_empty() {
         let mut moves_left = DRAIN_MOVES_MAX.saturating_sub(under_way(image));

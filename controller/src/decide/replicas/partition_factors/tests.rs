@@ -182,3 +182,16 @@ fn another_number_is_refused_where_it_is_not_allowed_or_not_safe() {
     old.topic("t", 2, 1, &[]);
     says(reassign(&mut old, 0, &[1, 2]), "metadata.version");
 }
+
+#[test]
+fn an_internal_partition_that_shrank_during_a_drain_grows_when_the_broker_is_open_again() {
+    let mut world = World::of(3);
+    let at = TopicPartition { partition: 1, ..world.topic(OFFSETS_TOPIC, 2, 3, &[]) };
+    world.place(3, "drain");
+    assert_eq!(refusal(&mut world, request(OFFSETS_TOPIC, 1, &[1, 2])), None);
+    world.pass(4 * REPLICATION_CHECK_MS, &[1, 2, 3]);
+    assert_eq!(world.partition(at).own_factor, Some(2));
+    world.place(3, "open");
+    world.pass(2 * REPLICATION_CHECK_MS, &[1, 2, 3]);
+    assert_eq!(world.partition(at).adding, [b(3)]);
+}
