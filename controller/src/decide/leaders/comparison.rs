@@ -192,7 +192,7 @@ impl Logs<'_> {
 
     /// For how long a replica that may have a better log is waited for.
     fn patience(&self, sessions: &Sessions, broker: BrokerId, may_wait_long: bool) -> Millis {
-        match self.is_left_behind(broker) {
+        match is_left_behind(self.image, broker) {
             // It failed together with the lost data centre, and may have the only complete log that is left.
             true if self.is_member(broker) && !self.is_given_up(broker) => COMPARISON_WAIT_MS,
             true => sessions.timers().session_timeout_ms,
@@ -202,19 +202,18 @@ impl Logs<'_> {
         }
     }
 
-    /// Whether the broker has been away since a failover, which has to end in the time that `dc status` has predicted.
-    fn is_left_behind(&self, broker: BrokerId) -> bool {
-        let cluster = &self.image.cluster;
-        let floor = u64::from(epoch_floor(cluster.incarnation).0);
-        self.image.brokers.get(broker).is_none_or(|b| cluster.began_with_failover() && b.epoch.0 < floor)
-    }
-
-    /// Whether it is also in the data centre that the operator has given up.
+    /// Whether the broker has been away since a failover, and is in the data centre that the operator has given up.
     fn is_given_up(&self, broker: BrokerId) -> bool {
         let mut given_up = self.image.cluster.lost_dcs.iter().filter(|loss| loss.cause == LossCause::Failover);
-        self.is_left_behind(broker)
+        is_left_behind(self.image, broker)
             && self.image.brokers.get(broker).is_none_or(|b| given_up.any(|loss| loss.dc.contains(&b.locality)))
     }
+}
+
+/// Whether the broker has been away since a failover, which has to end in the time that `dc status` has predicted.
+pub(crate) fn is_left_behind(image: &MetadataImage, broker: BrokerId) -> bool {
+    let floor = u64::from(epoch_floor(image.cluster.incarnation).0);
+    image.brokers.get(broker).is_none_or(|b| image.cluster.began_with_failover() && b.epoch.0 < floor)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! A promoted observer is trusted with nothing: it joins the ISR when its leader has seen it catch up, like any follower. It keeps its log
 //! when it is demoted, so neither step needs a new leader epoch.
 
+use crate::decide::leaders::comparison::is_left_behind;
 use crate::decide::leaders::electorate::Electorate;
 use crate::decide::membership::standing::Fitness;
 use protocol::ids::BrokerId;
@@ -18,7 +19,9 @@ impl Electorate<'_> {
         if chosen.is_empty() {
             return;
         }
-        let counts = |b: &BrokerId| !self.is_out(*b, isr) && (isr.contains(b) || !partition.is_copying(*b));
+        // A failover restarts all brokers, so it takes as long as after a start of the cluster until the missing ones count as out.
+        let joins_soon = |b: BrokerId| !partition.is_copying(b) && !is_left_behind(self.image, b);
+        let counts = |b: &BrokerId| !self.is_out(*b, isr) && (isr.contains(b) || joins_soon(*b));
         let members: Vec<_> = partition.electable().filter(counts).collect();
         let suffice = |observers: &[BrokerId]| rule.holds(self.image, &[members.as_slice(), observers].concat());
         if !suffice(&chosen) {

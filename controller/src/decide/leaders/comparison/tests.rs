@@ -310,11 +310,15 @@ fn health_tells_of_a_synced_log_that_leads_after_the_others_have_lost_unsynced_r
 fn after_failover(second: &str) -> (World, TopicPartition) {
     let (mut world, at) = led_by_1_at(&["eu/dc1/r1", second, "eu/dc2/r1"], "2");
     world.kill(&[1, 2, 3]);
+    give_up_dc2(&mut world);
+    (world, at)
+}
+
+fn give_up_dc2(world: &mut World) {
     let [kept, lost] = ["eu/dc1", "eu/dc2"].map(|dc| dc.parse().expect("a data centre"));
     world.image = fail_over(&world.image, 7, 4, &Sites { lost, kept }, WALL_0);
     world.sessions = Sessions::new(timers());
     world.sessions.takeover(&world.image, world.mono);
-    (world, at)
 }
 
 #[test]
@@ -329,6 +333,21 @@ fn after_a_failover_two_members_elect_at_once_and_the_epoch_is_marked_if_both_ma
         world.pass(200, &[1, 2]);
         assert_eq!(elected(&world, at), Some((1, is_marked)), "{:?}", world.rejoining);
     }
+}
+
+#[test]
+fn after_a_failover_an_observer_stands_in_at_once_for_a_replica_that_has_not_returned() {
+    let (mut world, at) = led_by_1_at(&["eu/dc1/r1", "eu/dc1/r2", "eu/dc2/r1", "eu/dc1/r3"], "2");
+    world.execute(configs(wire::ResourceKind::ResourceTopic, "t", &[("observers", "eu/dc1:1")], &[])).expect("set");
+    world.pass(3_000, &[1, 2, 3, 4]);
+    assert_eq!(world.partition(at).observers, [b(4)]);
+    world.kill(&[2]);
+    world.kill(&[1, 3, 4]);
+    give_up_dc2(&mut world);
+    come_back(&mut world, at, 1, 100);
+    restart(&mut world, at, 4);
+    world.pass(4_000, &[1, 4]);
+    assert_eq!(world.partition(at).promoted, [b(4)]);
 }
 
 #[test]
