@@ -5,7 +5,6 @@ use super::buggify::Point;
 use super::faults::Fault;
 use super::laws::{Law, holds};
 use super::sometimes::Sometimes;
-use super::told::Told;
 use super::wire::{Event, Origin, ToController};
 use super::world::{World, uuid};
 use crate::plan::{LEDGER, MAIN, TABLE, TopicPlan};
@@ -280,7 +279,7 @@ impl World {
             }
         }
         for (at, request) in elections {
-            self.laws.observe(self.now, &Told::UncleanAsked { at })?;
+            self.laws.allow_unclean_election(at);
             self.operate(request);
         }
         Ok(())

@@ -92,8 +92,6 @@ pub(super) enum Told<'a> {
     Deleted { who: Who, at: TopicPartition, epoch: LeaderEpoch, before: u64 },
     /// A client asks for that.
     DeleteAsked { at: TopicPartition, before: u64 },
-    /// An operator asks for a leader whatever is lost.
-    UncleanAsked { at: TopicPartition },
     /// The controllers began anew. Everything was lost that only they had; `newest` is what a broker had of it.
     Recovered { lost: &'a MetadataImage, newest: &'a MetadataImage, first: &'a MetadataImage },
     /// A member heard that it is one, from a coordinator that took its request at that time.

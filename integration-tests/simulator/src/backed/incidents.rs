@@ -184,7 +184,8 @@ async fn elect_uncleanly(port: &Port) -> Option<()> {
         port.timer(500).await;
         let is_over = port.with(move |run| {
             let leads = run.loose().and_then(|loose| loose.leader);
-            if leads.is_none() {
+            if let Some(at) = run.first_partition(LOOSE).filter(|_| leads.is_none()) {
+                run.world.laws.allow_unclean_election(at);
                 let (topic, now) = (LOOSE.to_owned(), run.world.process(leader).is_none());
                 run.world.operate(wire::ElectLeadersRequest { topic, unclean: true, now, ..Default::default() });
             }

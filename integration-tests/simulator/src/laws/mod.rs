@@ -109,10 +109,6 @@ impl Laws {
                 Ok(())
             }
             Told::Image { who, before, image } => self.commits.image_of(who, before, image),
-            Told::UncleanAsked { at } => {
-                self.unclean_asked.insert(at);
-                Ok(())
-            }
             Told::DeleteAsked { at, before } => {
                 self.replicas.delete_asked(at, before);
                 Ok(())
@@ -204,6 +200,11 @@ impl Laws {
         self.commits.committed(batch, before, after)
     }
 
+    /// An operator asks for a leader, whatever is lost by that.
+    pub(super) fn allow_unclean_election(&mut self, at: TopicPartition) {
+        self.unclean_asked.insert(at);
+    }
+
     /// Tries a power cut on a sample of all flushes only. Each try copies the whole disk.
     pub(super) fn sample_power_cuts(&mut self) {
         self.replicas.samples_all = true;
@@ -288,7 +289,7 @@ impl Laws {
         for at in &process.touched {
             if let Some((partition, history)) = process.partition(*at).zip(self.replicas.history(*at)) {
                 self.transactions.follow(now, *at, history, &mut self.tally)?;
-                self.transactions.look(process.who(), partition)?;
+                self.transactions.look(process.who(), partition, self.replicas.committed_end(*at))?;
             }
         }
         Ok(())
@@ -411,7 +412,10 @@ impl Laws {
     pub(super) fn compacted(&self, id: BrokerId, partition: &Partition) -> Result<(), String> {
         let (at, high_watermark) = (partition.at(), partition.replica().high_watermark());
         match self.replicas.history(at) {
-            Some(history) => tables::judge(at, id, history.batches_from(0), partition.log(), high_watermark),
+            // A new leader without followers may not know yet how much of its log is committed.
+            Some(history) => {
+                tables::judge(at, id, history.batches_from(0), partition.log(), high_watermark.max(history.end()))
+            }
             None => Ok(()),
         }
     }

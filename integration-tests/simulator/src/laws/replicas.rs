@@ -122,6 +122,11 @@ impl Replicas {
         self.histories.get(&at).filter(|_| !self.is_given_up(at))
     }
 
+    /// Where the committed records end. The history ends earlier while only tainted disks have the rest.
+    pub(super) fn committed_end(&self, at: TopicPartition) -> u64 {
+        self.committed.get(&at).copied().unwrap_or(0)
+    }
+
     /// Whether the partition is compacted. It stays so when it is given up.
     pub(super) fn is_compacted(&self, at: TopicPartition) -> bool {
         self.histories.get(&at).is_some_and(|history| history.is_compacted)

@@ -259,7 +259,7 @@ impl Transactions {
     }
 
     /// Looks at the last stable offset of a replica.
-    pub(super) fn look(&mut self, who: Who, partition: &Partition) -> Result<(), String> {
+    pub(super) fn look(&mut self, who: Who, partition: &Partition, committed_end: u64) -> Result<(), String> {
         let (at, slot, replica) = (partition.at(), partition.instance().slot, partition.replica());
         let (high_watermark, found) = (replica.high_watermark(), replica.last_stable_offset());
         let before = self.stable.insert((who.id, at), (who, slot, high_watermark, found));
@@ -271,6 +271,9 @@ impl Transactions {
         let is_known = |known: &&Committed| known.next >= high_watermark && !known.has_gaps;
         let Some(known) = self.partitions.get(&at).filter(is_known) else { return Ok(()) };
         let (least, most) = known.stable(partition.log().start_offset(), high_watermark);
+        // A restarted replica remembers committed markers above its high watermark, which the history may still lack.
+        let may_know_more = known.next < committed_end.min(replica.log_end());
+        let most = if may_know_more { high_watermark.max(most) } else { most };
         let what =
             || format!("{at}: the last stable offset of broker {} is {found}, right is {least} to {most}", who.id);
         holds(Law::StableOffsetIsRight, (least..=most).contains(&found), what)
