@@ -709,7 +709,7 @@ impl MetadataImage {
 
     /// Whether a topic's old segments are deleted, and whether its logs are compacted. Coordinators delete what is
     /// outdated in internal topics.
-    fn cleanup_policy(&self, topic: TopicId) -> (bool, bool) {
+    pub fn cleanup_policy(&self, topic: TopicId) -> (bool, bool) {
         if self.topics.get(topic).is_some_and(Topic::is_internal) {
             return (true, false);
         }

@@ -40,6 +40,10 @@ pub(crate) struct Entry {
     /// Those among them that are in packs of the partition's own.
     reusable: Vec<pb::Place>,
     pub(crate) log_bytes: u64,
+    /// The leader's compaction has removed tombstones or markers below this offset.
+    pub(crate) log_forgotten: u64,
+    /// The `elapsed_ms` at which a leader last reported on its log.
+    pub(crate) reported_ms: u64,
     /// No seal is ordered from an earlier cut.
     pub(crate) seal_from: u64,
     /// The `elapsed_ms` at which a seal last failed.
@@ -119,6 +123,12 @@ impl Entry {
         stored.offset == self.end.offset && stored.epoch.zip(self.end.epoch).is_none_or(|(ours, theirs)| ours == theirs)
     }
 
+    /// Whether the copy may have values that have left the log together with their tombstones.
+    pub(crate) fn may_have_erased_values(&self) -> bool {
+        let copy = &self.copy;
+        self.log_forgotten > copy.rewritten.map_or(copy.forgotten, |rewritten| rewritten.forgotten).max(copy.first)
+    }
+
     /// Takes what a leader has reported about the copy that had this mark.
     pub(crate) fn take(&mut self, mark: Mark, report: PartitionUploaded, partition: &Partition) -> Taken {
         let has_compared = report.error.is_none() || report.restart.is_some() || !report.places.is_empty();
@@ -141,7 +151,7 @@ impl Entry {
         }
         let was_current = self.is_checked && (self.leader_epoch, self.rewinds) == (report.leader_epoch, report.rewinds);
         (self.is_checked, self.leader_epoch, self.rewinds) = (true, report.leader_epoch, report.rewinds);
-        (self.log_bytes, self.is_created_again) = (report.log_bytes, false);
+        (self.log_bytes, self.log_forgotten, self.is_created_again) = (report.log_bytes, report.forgotten, false);
         let Some(last) = report.places.last() else {
             return if was_current { Taken::Nothing } else { Taken::Progress };
         };

@@ -50,6 +50,8 @@ pub const SEAL_PATIENCE_MS: Millis = 30_000;
 pub const STABLE_PATIENCE_MS: Millis = 1_000;
 /// Pause between two looks at the last stable offset, ms: most transactions are shorter.
 pub const STABLE_POLL_MS: Millis = 200;
+/// A compacted partition is uploaded again to drop erased values at most once in this many `backup.seal.ms`: a week by default.
+pub const REWRITE_SEAL_PERIODS: u64 = 7;
 /// Rounds after which a seal that has failed is ordered again: half a minute by default.
 pub const SEAL_RETRY_ROUNDS: u64 = 6;
 

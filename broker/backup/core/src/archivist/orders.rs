@@ -50,10 +50,17 @@ impl Archivist {
         }
         // A copy that is ahead of the cut's end, or has another epoch there, is compared with the log once in a round.
         let is_first = mem::take(&mut peer.has_new_ends);
+        let seal_ms = image.backup_settings().seal_ms;
         let (mut partitions, mut marks) = (Vec::new(), BTreeMap::new());
         for at in image.topics.led_by(to) {
             let Some((entry, state)) = work.entries.get(&at).zip(image.topics.partition(at)) else { continue };
-            let has_work = if is_first { !entry.is_at_end() } else { entry.is_behind() };
+            // Compaction also changes a log that nobody writes to.
+            let is_report_due = || {
+                work.head.elapsed_ms.saturating_sub(entry.reported_ms) >= seal_ms
+                    && entry.copy.index.is_some()
+                    && image.cleanup_policy(at.topic).1
+            };
+            let has_work = if is_first { !entry.is_at_end() || is_report_due() } else { entry.is_behind() };
             let is_current = entry.is_current(state, image.links.foreign_log(at).rewinds());
             if has_work || !is_current {
                 let (copy, upto) = (Some(entry.copy.clone()), entry.end.offset);
@@ -134,6 +141,9 @@ impl Archivist {
             self.status.obstacle = Some(format!("{} cannot be read: {error}", named(&self.image, at)));
         }
         entry.follow_topic(self.image.topics.get(topic).map_or(0, |topic| topic.created_ms));
+        if report.error.is_none() {
+            entry.reported_ms = self.work.head.elapsed_ms;
+        }
         let places = report.places.len();
         match entry.take(*mark, report, state) {
             Taken::Progress => {

@@ -6,6 +6,8 @@
 //!
 //! A seal that has run out of time is ordered again with the same end. Long transactions that overlap would keep any newer end from ever
 //! being stable.
+//!
+//! A compacted partition is sealed anew as a whole when its copy has twice its size, or may have values that the log has erased.
 
 use archive::{stored_offset, tail_base};
 use protocol::error::{ApiError, ErrorCode};
@@ -16,9 +18,12 @@ use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
 use protocol::rpc::pb::archivist::v1::{Seal, Sealed};
+use std::collections::BTreeSet;
 
 use super::{Archivist, Asked, Now, status};
-use crate::limits::{PLACES_MAX, SEAL_PATIENCE_MS, SEAL_RETRY_ROUNDS, SEALS_RUNNING_MAX, SEALS_WAITING_MAX};
+use crate::limits::{
+    PLACES_MAX, REWRITE_SEAL_PERIODS, SEAL_PATIENCE_MS, SEAL_RETRY_ROUNDS, SEALS_RUNNING_MAX, SEALS_WAITING_MAX,
+};
 
 /// A seal that was ordered, and that no cut has adopted yet.
 #[derive(Debug)]
@@ -30,6 +35,8 @@ pub(super) struct Sealing {
     under: (u32, u32, u32),
     /// Keeps compaction out of the stretch meanwhile.
     pub(super) keep: Option<pb::Position>,
+    /// Set if it replaces all earlier stretches.
+    rewritten: Option<pb::Rewritten>,
     /// With the count of rounds and the time at its arrival.
     answer: Option<(Sealed, u64, Millis)>,
 }
@@ -45,19 +52,24 @@ impl Archivist {
     /// After a cut was written. The oldest tails go first, but those whose seals keep failing take turns with the others.
     pub(super) fn order_seals(&mut self) {
         let (settings, work) = (self.image.backup_settings(), &self.work);
-        let mut due = Vec::new();
+        let (mut due, mut rewrites) = (Vec::new(), BTreeSet::new());
         for (at, row) in work.state.rows() {
-            let Some(copy) = row.copy.as_ref().filter(|_| has_live_tail(row)) else { continue };
-            if is_due(*at, copy, work.head.elapsed_ms, &settings) && !work.seals.contains_key(at) {
+            let Some(copy) = row.copy.as_ref() else { continue };
+            if self.is_rewrite_due(*at, row, &settings) {
+                rewrites.insert(*at);
+            }
+            let is_tail_due = has_live_tail(row) && is_due(*at, copy, work.head.elapsed_ms, &settings);
+            if (is_tail_due || rewrites.contains(at)) && !work.seals.contains_key(at) {
                 let failed_ms = work.entries.get(at).map_or(0, |entry| entry.seal_failed_ms);
                 due.push((copy.tail_began_ms.max(failed_ms), *at));
             }
         }
         due.sort_unstable();
         let is_live = |at: &TopicPartition| self.image.topics.get(at.topic).is_some_and(|topic| topic.is_live());
-        self.status.seal_troubles.retain(|at, _| is_live(at) && work.state.row(*at).is_some_and(has_live_tail));
+        let needs_seal = |at: &TopicPartition| rewrites.contains(at) || work.state.row(*at).is_some_and(has_live_tail);
+        self.status.seal_troubles.retain(|at, _| is_live(at) && needs_seal(at));
         for (_, at) in due {
-            if let Some((to, sealing)) = self.sealing(at) {
+            if let Some((to, sealing)) = self.sealing(at, rewrites.contains(&at)) {
                 let earlier = self.work.seals.insert(at, sealing);
                 assert!(earlier.is_none(), "a partition has one seal at a time");
                 self.work.peers.entry(to).or_default().seals_waiting.push_back(at);
@@ -66,8 +78,17 @@ impl Archivist {
         }
     }
 
-    /// The order for a tail that is due, and the broker to give it to. None: not now.
-    fn sealing(&self, at: TopicPartition) -> Option<(BrokerId, Sealing)> {
+    /// Whether it is time to rid the copy of erased values.
+    fn is_rewrite_due(&self, at: TopicPartition, row: &pb::Row, settings: &BackupSettings) -> bool {
+        let Some((entry, copy)) = self.work.entries.get(&at).zip(row.copy.as_ref()) else { return false };
+        let age_ms = self.work.head.elapsed_ms.saturating_sub(copy.rewritten.unwrap_or_default().elapsed_ms);
+        entry.may_have_erased_values()
+            && age_ms >= REWRITE_SEAL_PERIODS * settings.seal_ms
+            && row.start.max(copy.first) < stored_offset(copy)
+    }
+
+    /// The order for a seal that is due, and the broker to give it to. None: not now.
+    fn sealing(&self, at: TopicPartition, is_rewrite_due: bool) -> Option<(BrokerId, Sealing)> {
         let (image, work) = (&self.image, &self.work);
         let state = image.topics.get(at.topic).filter(|topic| topic.is_live())?.partition(at.partition)?;
         let (to, entry, row) = (state.leader?, work.entries.get(&at)?, work.state.row(at)?);
@@ -78,7 +99,10 @@ impl Archivist {
         }
         let mut copy = row.copy.clone()?;
         let is_compacted = image.topic_config(at.topic).compaction.is_some();
-        let is_anew = is_compacted && copy.sealed_bytes.saturating_add(copy.tail_bytes) / 2 >= entry.log_bytes;
+        let is_oversized = is_compacted && copy.sealed_bytes.saturating_add(copy.tail_bytes) / 2 >= entry.log_bytes;
+        let is_anew = is_oversized || is_rewrite_due;
+        let rewritten =
+            is_anew.then_some(pb::Rewritten { elapsed_ms: work.head.elapsed_ms, forgotten: entry.log_forgotten });
         let keep = is_compacted.then(|| copy.sealed.filter(|_| !is_anew).unwrap_or_default());
         let mut from = (work.head.number, work.head.elapsed_ms);
         if let Some((earlier, cut)) = entry.unsealed.as_deref()
@@ -98,7 +122,7 @@ impl Archivist {
             is_anew,
         };
         let under = (entry.restarts, entry.leader_epoch, entry.rewinds);
-        Some((to, Sealing { order, from, under, keep, answer: None }))
+        Some((to, Sealing { order, from, under, keep, rewritten, answer: None }))
     }
 
     /// Begins the next seal that waits for this broker, if it has room for one.
@@ -170,6 +194,7 @@ impl Archivist {
                 return now.mono < answered_at + SEAL_PATIENCE_MS;
             }
             entry.adopt(ordered, sealed.clone(), sealing.from);
+            entry.copy.rewritten = sealing.rewritten.or(entry.copy.rewritten);
             false
         });
     }
