@@ -65,6 +65,8 @@ pub(crate) struct Transactions {
     partitions: BTreeMap<TopicPartition, Committed>,
     /// High watermarks and last stable offsets of replicas, by process and slot.
     stable: BTreeMap<(BrokerId, TopicPartition), (Who, u32, u64, u64)>,
+    /// Where the log of each replica ended when its process opened it.
+    opened_at: BTreeMap<(BrokerId, TopicPartition), u64>,
 }
 
 impl Committed {
@@ -263,6 +265,11 @@ impl Transactions {
         let (at, slot, replica) = (partition.at(), partition.instance().slot, partition.replica());
         let (high_watermark, found) = (replica.high_watermark(), replica.last_stable_offset());
         let before = self.stable.insert((who.id, at), (who, slot, high_watermark, found));
+        let opened_at = self.opened_at.entry((who.id, at)).or_default();
+        if before.is_none_or(|before| (before.0, before.1) != (who, slot)) {
+            *opened_at = replica.log_end();
+        }
+        let remembered_end = replica.log_end().min(*opened_at);
         // An empty log may begin anew a little lower.
         let before = before.filter(|before| (before.0, before.1) == (who, slot) && before.2 <= high_watermark);
         let before = before.map_or(0, |before| before.3);
@@ -272,7 +279,7 @@ impl Transactions {
         let Some(known) = self.partitions.get(&at).filter(is_known) else { return Ok(()) };
         let (least, most) = known.stable(partition.log().start_offset(), high_watermark);
         // A restarted replica remembers committed markers above its high watermark, which the history may still lack.
-        let may_know_more = known.next < committed_end.min(replica.log_end());
+        let may_know_more = known.next < committed_end.min(remembered_end);
         let most = if may_know_more { high_watermark.max(most) } else { most };
         let what =
             || format!("{at}: the last stable offset of broker {} is {found}, right is {least} to {most}", who.id);
