@@ -46,6 +46,8 @@ pub struct Extract {
     pub log_bytes: u64,
     /// Tombstones and markers below this offset may be gone.
     pub forgotten: u64,
+    /// Compaction has left at most one record of each key below this offset. Zero if it has not run.
+    pub deduplicated: u64,
     /// No record at or after this position has caused one to be missing among `batches`, here or in a log that this one was copied from.
     pub compacted: Position,
     /// For each of the checks, whether the committed log has that position. One at or below the log start counts as found, unless its epoch is known to differ.

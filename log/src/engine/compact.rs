@@ -34,6 +34,12 @@ impl Log {
         Some(CompactionPlan { clean_bytes, dirty_bytes, ..plan })
     }
 
+    /// Compaction has left at most one record of each key below this offset. Zero if it has not run.
+    pub fn deduplicated(&self) -> u64 {
+        let has_run = self.frozen.values().next().is_some_and(|first| first.identity.is_as_compacted(&first.mark));
+        if has_run { compacted_upto(&self.segments()) } else { 0 }
+    }
+
     /// Size of the batches below `from` in the segment that straddles `from`.
     fn clean_within(&mut self, from: u64) -> u64 {
         let Some((base, frozen)) = self.frozen.range(..from).next_back().filter(|(_, f)| f.mark.next > from) else {
@@ -155,6 +161,16 @@ mod tests {
         }
         log.sync().expect("a sound disk");
         log
+    }
+
+    #[test]
+    fn a_log_counts_as_deduplicated_only_once_readers_no_longer_get_the_old_values() {
+        let mut log = log(&MemStorage::new());
+        let mut compaction = log.compaction(4, CompactionRules::default()).expect("healthy").expect("the only one");
+        while compaction.step(u64::MAX).expect("a sound disk") != Progress::Ready {}
+        assert_eq!(log.deduplicated(), 0);
+        log.switch(&mut compaction).expect("healthy").expect("it is ready");
+        assert_eq!(log.deduplicated(), 4);
     }
 
     /// Flushes wait for the lock, and with them everybody whose records they make durable.

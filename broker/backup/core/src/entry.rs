@@ -40,14 +40,18 @@ pub(crate) struct Entry {
     /// Those among them that are in packs of the partition's own.
     reusable: Vec<pb::Place>,
     pub(crate) log_bytes: u64,
-    /// The leader's compaction has removed tombstones or markers below this offset.
-    pub(crate) log_forgotten: u64,
+    /// The leader's compaction has left at most one record of each key below this offset.
+    pub(crate) log_deduplicated: u64,
     /// The `elapsed_ms` at which a leader last reported on its log.
     pub(crate) reported_ms: u64,
     /// No seal is ordered from an earlier cut.
     pub(crate) seal_from: u64,
     /// The `elapsed_ms` at which a seal last failed.
     pub(crate) seal_failed_ms: u64,
+    /// How many seals of the whole copy have failed in a row.
+    pub(crate) failed_rewrites: u32,
+    /// From an earlier cut, only the tail is sealed.
+    pub(crate) rewrite_from: u64,
     /// The copy of a seal that has run out of time, with the number and the `elapsed_ms` of its cut.
     pub(crate) unsealed: Option<Box<(pb::Copy, (u64, u64))>>,
     /// The keep that its replicas were last sent, and the partition's epoch at that time.
@@ -123,12 +127,6 @@ impl Entry {
         stored.offset == self.end.offset && stored.epoch.zip(self.end.epoch).is_none_or(|(ours, theirs)| ours == theirs)
     }
 
-    /// Whether the copy may have values that have left the log together with their tombstones.
-    pub(crate) fn may_have_erased_values(&self) -> bool {
-        let copy = &self.copy;
-        self.log_forgotten > copy.rewritten.map_or(copy.forgotten, |rewritten| rewritten.forgotten).max(copy.first)
-    }
-
     /// Takes what a leader has reported about the copy that had this mark.
     pub(crate) fn take(&mut self, mark: Mark, report: PartitionUploaded, partition: &Partition) -> Taken {
         let has_compared = report.error.is_none() || report.restart.is_some() || !report.places.is_empty();
@@ -151,7 +149,7 @@ impl Entry {
         }
         let was_current = self.is_checked && (self.leader_epoch, self.rewinds) == (report.leader_epoch, report.rewinds);
         (self.is_checked, self.leader_epoch, self.rewinds) = (true, report.leader_epoch, report.rewinds);
-        (self.log_bytes, self.log_forgotten, self.is_created_again) = (report.log_bytes, report.forgotten, false);
+        (self.log_bytes, self.log_deduplicated, self.is_created_again) = (report.log_bytes, report.deduplicated, false);
         let Some(last) = report.places.last() else {
             return if was_current { Taken::Nothing } else { Taken::Progress };
         };
@@ -227,6 +225,9 @@ impl Entry {
         let is_new = mem::take(&mut self.is_new);
         if is_new {
             self.copy.generation = number;
+        }
+        if self.log_deduplicated > 0 {
+            self.copy.rewritten.get_or_insert(pb::Rewritten { elapsed_ms, deduplicated: 0 });
         }
         let base = tail_base(&self.copy);
         if self.places.first().is_some_and(|place| place.base == base) {

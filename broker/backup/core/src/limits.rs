@@ -50,8 +50,12 @@ pub const SEAL_PATIENCE_MS: Millis = 30_000;
 pub const STABLE_PATIENCE_MS: Millis = 1_000;
 /// Pause between two looks at the last stable offset, ms: most transactions are shorter.
 pub const STABLE_POLL_MS: Millis = 200;
-/// A compacted partition is uploaded again to drop erased values at most once in this many `backup.seal.ms`: a week by default.
+/// A compacted partition is uploaded again to drop removed values once in this many `backup.seal.ms`: a week by default.
 pub const REWRITE_SEAL_PERIODS: u64 = 7;
+/// Such uploads that run or wait on a broker at once. The other half of its places stay free for tails.
+pub const REWRITES_MAX: usize = SEALS_RUNNING_MAX / 2;
+/// The wait after a failed upload of a whole partition doubles at most this often: up to an hour by default.
+pub const REWRITE_BACKOFF_STEPS: u32 = 7;
 /// Rounds after which a seal that has failed is ordered again: half a minute by default.
 pub const SEAL_RETRY_ROUNDS: u64 = 6;
 

@@ -3,5 +3,6 @@
 mod history;
 mod leaders;
 mod mirrors;
+mod rewrites;
 mod rows;
 mod world;

@@ -7,7 +7,8 @@
 //! A seal that has run out of time is ordered again with the same end. Long transactions that overlap would keep any newer end from ever
 //! being stable.
 //!
-//! A compacted partition is sealed anew as a whole when its copy has twice its size, or may have values that the log has erased.
+//! A compacted partition is *rewritten*, or sealed anew as a whole, when its copy has twice its size, and regularly to drop the values
+//! that compaction has removed. While rewrites fail, its tail is still sealed between the attempts.
 
 use archive::{stored_offset, tail_base};
 use protocol::error::{ApiError, ErrorCode};
@@ -18,17 +19,19 @@ use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
 use protocol::rpc::pb::archivist::v1::{Seal, Sealed};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Archivist, Asked, Now, status};
 use crate::limits::{
-    PLACES_MAX, REWRITE_SEAL_PERIODS, SEAL_PATIENCE_MS, SEAL_RETRY_ROUNDS, SEALS_RUNNING_MAX, SEALS_WAITING_MAX,
+    PLACES_MAX, REWRITE_BACKOFF_STEPS, REWRITE_SEAL_PERIODS, REWRITES_MAX, SEAL_PATIENCE_MS, SEAL_RETRY_ROUNDS,
+    SEALS_RUNNING_MAX, SEALS_WAITING_MAX,
 };
 
 /// A seal that was ordered, and that no cut has adopted yet.
 #[derive(Debug)]
 pub(super) struct Sealing {
     pub(super) order: Seal,
+    leader: BrokerId,
     /// The number and the `elapsed_ms` of the cut that it was ordered from.
     from: (u64, u64),
     /// The entry's restarts, leader epoch and rewinds at that time.
@@ -41,9 +44,14 @@ pub(super) struct Sealing {
     answer: Option<(Sealed, u64, Millis)>,
 }
 
+/// A number below `limit` that differs between partitions, and never changes.
+fn jitter(at: TopicPartition, limit: u64) -> u64 {
+    chain(at.partition.into(), at.topic.0.as_bytes()) % limit
+}
+
 /// Tails that began together are sealed at different times, in the last quarter of `seal_ms`.
 fn is_due(at: TopicPartition, copy: &pb::Copy, elapsed_ms: u64, settings: &BackupSettings) -> bool {
-    let early_ms = chain(at.partition.into(), at.topic.0.as_bytes()) % (settings.seal_ms / 4 + 1);
+    let early_ms = jitter(at, settings.seal_ms / 4 + 1);
     copy.tail_bytes >= settings.seal_bytes
         || elapsed_ms.saturating_sub(copy.tail_began_ms) >= settings.seal_ms - early_ms
 }
@@ -61,15 +69,26 @@ impl Archivist {
             let is_tail_due = has_live_tail(row) && is_due(*at, copy, work.head.elapsed_ms, &settings);
             if (is_tail_due || rewrites.contains(at)) && !work.seals.contains_key(at) {
                 let failed_ms = work.entries.get(at).map_or(0, |entry| entry.seal_failed_ms);
-                due.push((copy.tail_began_ms.max(failed_ms), *at));
+                due.push((copy.tail_began_ms.max(failed_ms), *at, is_tail_due));
             }
         }
         due.sort_unstable();
         let is_live = |at: &TopicPartition| self.image.topics.get(at.topic).is_some_and(|topic| topic.is_live());
         let needs_seal = |at: &TopicPartition| rewrites.contains(at) || work.state.row(*at).is_some_and(has_live_tail);
         self.status.seal_troubles.retain(|at, _| is_live(at) && needs_seal(at));
-        for (_, at) in due {
-            if let Some((to, sealing)) = self.sealing(at, rewrites.contains(&at)) {
+        let mut rewriting = BTreeMap::<BrokerId, usize>::new();
+        for sealing in work.seals.values().filter(|sealing| sealing.order.is_anew && sealing.answer.is_none()) {
+            *rewriting.entry(sealing.leader).or_default() += 1;
+        }
+        for (_, at, is_tail_due) in due {
+            let Some(to) = self.image.topics.partition(at).and_then(|state| state.leader) else { continue };
+            let rewriting = rewriting.entry(to).or_default();
+            let wants_rewrite = rewrites.contains(&at) && *rewriting < REWRITES_MAX;
+            if (is_tail_due || wants_rewrite)
+                && let Some(sealing) = self.sealing(at, wants_rewrite)
+                && (is_tail_due || sealing.order.is_anew)
+            {
+                *rewriting += usize::from(sealing.order.is_anew);
                 let earlier = self.work.seals.insert(at, sealing);
                 assert!(earlier.is_none(), "a partition has one seal at a time");
                 self.work.peers.entry(to).or_default().seals_waiting.push_back(at);
@@ -78,17 +97,18 @@ impl Archivist {
         }
     }
 
-    /// Whether it is time to rid the copy of erased values.
+    /// Whether it is time to rid the copy of the values that compaction has removed. Each partition's periods begin at another time.
     fn is_rewrite_due(&self, at: TopicPartition, row: &pb::Row, settings: &BackupSettings) -> bool {
-        let Some((entry, copy)) = self.work.entries.get(&at).zip(row.copy.as_ref()) else { return false };
-        let age_ms = self.work.head.elapsed_ms.saturating_sub(copy.rewritten.unwrap_or_default().elapsed_ms);
-        entry.may_have_erased_values()
-            && age_ms >= REWRITE_SEAL_PERIODS * settings.seal_ms
+        let Some((copy, last)) = row.copy.as_ref().and_then(|copy| Some((copy, copy.rewritten?))) else { return false };
+        let period_ms = REWRITE_SEAL_PERIODS * settings.seal_ms;
+        let period = |elapsed_ms: u64| elapsed_ms.saturating_add(jitter(at, period_ms)) / period_ms;
+        self.work.entries.get(&at).is_some_and(|entry| entry.log_deduplicated > last.deduplicated.max(copy.first))
+            && period(self.work.head.elapsed_ms) > period(last.elapsed_ms)
             && row.start.max(copy.first) < stored_offset(copy)
     }
 
-    /// The order for a seal that is due, and the broker to give it to. None: not now.
-    fn sealing(&self, at: TopicPartition, is_rewrite_due: bool) -> Option<(BrokerId, Sealing)> {
+    /// The order for a seal that is due. None: not now.
+    fn sealing(&self, at: TopicPartition, wants_rewrite: bool) -> Option<Sealing> {
         let (image, work) = (&self.image, &self.work);
         let state = image.topics.get(at.topic).filter(|topic| topic.is_live())?.partition(at.partition)?;
         let (to, entry, row) = (state.leader?, work.entries.get(&at)?, work.state.row(at)?);
@@ -100,9 +120,9 @@ impl Archivist {
         let mut copy = row.copy.clone()?;
         let is_compacted = image.topic_config(at.topic).compaction.is_some();
         let is_oversized = is_compacted && copy.sealed_bytes.saturating_add(copy.tail_bytes) / 2 >= entry.log_bytes;
-        let is_anew = is_oversized || is_rewrite_due;
+        let is_anew = (is_oversized || wants_rewrite) && work.head.number >= entry.rewrite_from;
         let rewritten =
-            is_anew.then_some(pb::Rewritten { elapsed_ms: work.head.elapsed_ms, forgotten: entry.log_forgotten });
+            is_anew.then_some(pb::Rewritten { elapsed_ms: work.head.elapsed_ms, deduplicated: entry.log_deduplicated });
         let keep = is_compacted.then(|| copy.sealed.filter(|_| !is_anew).unwrap_or_default());
         let mut from = (work.head.number, work.head.elapsed_ms);
         if let Some((earlier, cut)) = entry.unsealed.as_deref()
@@ -122,7 +142,7 @@ impl Archivist {
             is_anew,
         };
         let under = (entry.restarts, entry.leader_epoch, entry.rewinds);
-        Some((to, Sealing { order, from, under, keep, rewritten, answer: None }))
+        Some(Sealing { order, leader: to, from, under, keep, rewritten, answer: None })
     }
 
     /// Begins the next seal that waits for this broker, if it has room for one.
@@ -148,11 +168,17 @@ impl Archivist {
         answer: Result<Sealed, ApiError>,
         now: Now,
     ) {
+        let is_rewrite = self.work.seals.get(&at).is_some_and(|sealing| sealing.order.is_anew);
         match answer {
             // The seal is still running. The broker has waited before it answered, so asking again is no busy loop.
             Ok(sealed) if sealed.index.is_none() => return self.ask_about_seal(to, at),
             Ok(sealed) => {
-                self.status.seal_troubles.remove(&at);
+                if let Some(entry) = self.work.entries.get_mut(&at).filter(|_| is_rewrite) {
+                    entry.failed_rewrites = 0;
+                }
+                if !self.is_rewrite_failing(at) {
+                    self.status.seal_troubles.remove(&at);
+                }
                 if let Some(sealing) = self.work.seals.get_mut(&at) {
                     sealing.answer = Some((sealed, self.rounds, now.mono));
                 }
@@ -162,6 +188,11 @@ impl Archivist {
                 if let Some(entry) = self.work.entries.get_mut(&at) {
                     entry.seal_from = self.work.head.number + SEAL_RETRY_ROUNDS;
                     entry.seal_failed_ms = self.work.head.elapsed_ms;
+                    // What makes a seal run out of time, such as an open transaction, would stop that of the tail too.
+                    if is_rewrite && timed_out.is_none() {
+                        entry.failed_rewrites = (entry.failed_rewrites + 1).min(REWRITE_BACKOFF_STEPS);
+                        entry.rewrite_from = self.work.head.number + (SEAL_RETRY_ROUNDS << entry.failed_rewrites);
+                    }
                     entry.unsealed = timed_out.and_then(|sealing| Some(Box::new((sealing.order.copy?, sealing.from))));
                     // An upload finds out whether the copy has to begin again, even if the partition is idle.
                     entry.is_checked &= error.code != ErrorCode::WrongBackupState;
@@ -174,6 +205,12 @@ impl Archivist {
         let running = &mut self.work.peers.entry(to).or_default().seals_running;
         *running = running.checked_sub(1).expect("only a running seal is answered");
         self.begin_seal(to);
+    }
+
+    /// Then the trouble stays on record, even if the tail can be sealed.
+    fn is_rewrite_failing(&self, at: TopicPartition) -> bool {
+        self.work.entries.get(&at).is_some_and(|entry| entry.failed_rewrites > 0)
+            && self.work.state.row(at).is_some_and(|row| self.is_rewrite_due(at, row, &self.image.backup_settings()))
     }
 
     /// While a cut is drafted.

@@ -156,34 +156,6 @@ fn compaction_is_kept_out_of_a_stretch_while_it_is_sealed() {
 }
 
 #[test]
-fn an_idle_partition_is_uploaded_again_once_after_an_erasure_and_not_more_often_than_allowed() {
-    const SEAL_MS: u64 = 2 * INTERVAL_MS;
-    const PERIOD_MS: u64 = crate::limits::REWRITE_SEAL_PERIODS * SEAL_MS;
-    let mut world = World::new(1, SMALL);
-    world.configure(ConfigResource::Cluster, "backup.seal.ms", &SEAL_MS.to_string());
-    world.configure(ConfigResource::Topic(at(0).topic), "cleanup.policy", "compact");
-    world.produce(0, 40);
-    let mut running = world.appoint();
-    world.run(&mut running, PERIOD_MS);
-    let erase_below = |world: &mut World, offset| (world.log(0).others, world.log(0).forgotten) = (0..offset, offset);
-
-    erase_below(&mut world, 10);
-    world.run(&mut running, 3 * SEAL_MS);
-    world.assert_backed_up();
-
-    erase_below(&mut world, 20);
-    let (index, mut running) = (world.copy(0).index, world.appoint());
-    world.run(&mut running, 2 * SEAL_MS);
-    assert_eq!(world.copy(0).index, index, "a new archivist knows when it was last done");
-    world.run(&mut running, PERIOD_MS);
-    world.assert_backed_up();
-
-    let index = world.copy(0).index;
-    world.run(&mut running, 2 * PERIOD_MS);
-    assert_eq!(world.copy(0).index, index, "nothing was erased since");
-}
-
-#[test]
 fn a_deleted_topic_keeps_its_rows_and_names_its_last_cut() {
     let mut world = World::new(1, SMALL);
     world.configure(ConfigResource::Cluster, "retention.ms", "60000");

@@ -5,7 +5,7 @@ use archive::{Archive, Moment, Part, Topics, Wanted};
 use cuts::Extent;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
-use protocol::error::ApiError;
+use protocol::error::{ApiError, ErrorCode};
 use protocol::extract::{Extract, ExtractRequest, Position};
 use protocol::ids::{BrokerEpoch, BrokerId, HistoryId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::backup::{Backup, Term};
@@ -40,6 +40,9 @@ pub(super) struct Log {
     pub(super) start: u64,
     pub(super) leader_epoch: u32,
     pub(super) forgotten: u64,
+    pub(super) deduplicated: u64,
+    /// The batches below this offset cannot be read.
+    pub(super) damaged_below: u64,
     /// Where a transaction that is still open has begun.
     pub(super) open_from: Option<u64>,
     /// The offsets whose batches another producer has written.
@@ -75,6 +78,10 @@ impl Logs for AllLogs {
         for request in requests {
             let (log, mut batches) = (&self.0[&request.at], Vec::new());
             let upto = if request.from < log.start || request.max_bytes == 0 { 0 } else { request.upto.min(log.end()) };
+            if request.from < upto.min(log.damaged_below) {
+                answers.push(Err(ApiError::new(ErrorCode::Internal, "a bad sector")));
+                continue;
+            }
             for batch in (request.from..upto).map(|offset| log.batch(offset)) {
                 let is_wanted = batches.is_empty() || batches.len() + batch.len() <= request.max_bytes;
                 if !is_wanted || (used > 0 && used + batch.len() > room) {
@@ -91,6 +98,7 @@ impl Logs for AllLogs {
                 last_stable: log.open_from.unwrap_or(log.end()),
                 log_bytes: 80 * (log.end() - log.start),
                 forgotten: log.forgotten,
+                deduplicated: log.deduplicated,
                 agrees: request.checks.iter().map(|position| log.has(*position)).collect(),
                 batches: batches.into(),
                 ..Extract::default()
