@@ -173,6 +173,15 @@ mod tests {
         assert_eq!(log.deduplicated(), 4);
     }
 
+    #[test]
+    fn a_log_that_begins_above_zero_does_not_count_as_deduplicated() {
+        let mut log = log(&MemStorage::new());
+        log.reset(9).expect("a sound disk");
+        log.append_gap(12, 1).expect("there is room");
+        log.roll().expect("there is room");
+        assert_eq!(log.deduplicated(), 0);
+    }
+
     /// Flushes wait for the lock, and with them everybody whose records they make durable.
     #[test]
     fn the_log_is_not_locked_while_replaced_segments_are_removed() {

@@ -154,7 +154,8 @@ impl Part {
             }
             let report = &mut self.report;
             (report.leader_epoch, report.rewinds, report.log_bytes) = (log.leader_epoch.0, log.rewinds, log.log_bytes);
-            (report.deduplicated, report.restart) = (log.deduplicated, restart(&self.copy, &log));
+            // A replica that has copied a compacted log knows only what that one had forgotten.
+            (report.deduplicated, report.restart) = (log.deduplicated.max(log.forgotten), restart(&self.copy, &log));
             self.checked = Some(log);
             if let Some(restart) = self.report.restart {
                 self.copy = restarted(&self.copy, &restart);

@@ -32,6 +32,8 @@ use crate::limits::{
 pub(super) struct Sealing {
     pub(super) order: Seal,
     leader: BrokerId,
+    /// Whether it is a rewrite that counts towards [`REWRITES_MAX`].
+    is_periodic: bool,
     /// The number and the `elapsed_ms` of the cut that it was ordered from.
     from: (u64, u64),
     /// The entry's restarts, leader epoch and rewinds at that time.
@@ -60,41 +62,61 @@ impl Archivist {
     /// After a cut was written. The oldest tails go first, but those whose seals keep failing take turns with the others.
     pub(super) fn order_seals(&mut self) {
         let (settings, work) = (self.image.backup_settings(), &self.work);
-        let (mut due, mut rewrites) = (Vec::new(), BTreeSet::new());
+        let (mut tails, mut rewrites) = (Vec::new(), BTreeMap::new());
         for (at, row) in work.state.rows() {
             let Some(copy) = row.copy.as_ref() else { continue };
+            let failed_ms = || work.entries.get(at).map_or(0, |entry| entry.seal_failed_ms);
             if self.is_rewrite_due(*at, row, &settings) {
-                rewrites.insert(*at);
+                rewrites.insert(*at, copy.rewritten.unwrap_or_default().elapsed_ms.max(failed_ms()));
             }
-            let is_tail_due = has_live_tail(row) && is_due(*at, copy, work.head.elapsed_ms, &settings);
-            if (is_tail_due || rewrites.contains(at)) && !work.seals.contains_key(at) {
-                let failed_ms = work.entries.get(at).map_or(0, |entry| entry.seal_failed_ms);
-                due.push((copy.tail_began_ms.max(failed_ms), *at, is_tail_due));
+            if has_live_tail(row) && is_due(*at, copy, work.head.elapsed_ms, &settings) {
+                tails.push((copy.tail_began_ms.max(failed_ms()), *at));
             }
         }
-        due.sort_unstable();
         let is_live = |at: &TopicPartition| self.image.topics.get(at.topic).is_some_and(|topic| topic.is_live());
-        let needs_seal = |at: &TopicPartition| rewrites.contains(at) || work.state.row(*at).is_some_and(has_live_tail);
+        let needs_seal =
+            |at: &TopicPartition| rewrites.contains_key(at) || work.state.row(*at).is_some_and(has_live_tail);
         self.status.seal_troubles.retain(|at, _| is_live(at) && needs_seal(at));
-        let mut rewriting = BTreeMap::<BrokerId, usize>::new();
-        for sealing in work.seals.values().filter(|sealing| sealing.order.is_anew && sealing.answer.is_none()) {
-            *rewriting.entry(sealing.leader).or_default() += 1;
-        }
-        for (_, at, is_tail_due) in due {
-            let Some(to) = self.image.topics.partition(at).and_then(|state| state.leader) else { continue };
-            let rewriting = rewriting.entry(to).or_default();
-            let wants_rewrite = rewrites.contains(&at) && *rewriting < REWRITES_MAX;
-            if (is_tail_due || wants_rewrite)
-                && let Some(sealing) = self.sealing(at, wants_rewrite)
-                && (is_tail_due || sealing.order.is_anew)
-            {
-                *rewriting += usize::from(sealing.order.is_anew);
-                let earlier = self.work.seals.insert(at, sealing);
-                assert!(earlier.is_none(), "a partition has one seal at a time");
-                self.work.peers.entry(to).or_default().seals_waiting.push_back(at);
-                self.begin_seal(to);
+        self.order_rewrites(rewrites.into_iter().map(|(at, since_ms)| (since_ms, at)).collect());
+        tails.sort_unstable();
+        for (_, at) in tails {
+            if let Some(sealing) = self.sealing(at, false) {
+                self.enqueue_seal(at, sealing);
             }
         }
+    }
+
+    /// Orders the periodic rewrites that have waited longest, up to each broker's limit.
+    fn order_rewrites(&mut self, due: BTreeSet<(u64, TopicPartition)>) {
+        let mut under_way = BTreeMap::<BrokerId, usize>::new();
+        for sealing in self.work.seals.values().filter(|sealing| sealing.is_periodic && sealing.answer.is_none()) {
+            *under_way.entry(sealing.leader).or_default() += 1;
+        }
+        for (_, at) in due {
+            let Some(leader) = self.image.topics.partition(at).and_then(|state| state.leader) else { continue };
+            let count = under_way.entry(leader).or_default();
+            if *count < REWRITES_MAX
+                && let Some(sealing) = self.sealing(at, true).filter(|sealing| sealing.order.is_anew)
+            {
+                *count += 1;
+                self.enqueue_seal(at, sealing);
+            }
+        }
+    }
+
+    fn enqueue_seal(&mut self, at: TopicPartition, sealing: Sealing) {
+        let to = sealing.leader;
+        let earlier = self.work.seals.insert(at, sealing);
+        assert!(earlier.is_none(), "a partition has one seal at a time");
+        self.work.peers.entry(to).or_default().seals_waiting.push_back(at);
+        self.begin_seal(to);
+    }
+
+    /// Whether a compacted partition's copy has twice the size of its log.
+    fn is_oversized(&self, at: TopicPartition, copy: &pb::Copy) -> bool {
+        let bytes = copy.sealed_bytes.saturating_add(copy.tail_bytes);
+        self.image.topic_config(at.topic).compaction.is_some()
+            && self.work.entries.get(&at).is_some_and(|entry| bytes / 2 >= entry.log_bytes)
     }
 
     /// Whether it is time to rid the copy of the values that compaction has removed. Each partition's periods begin at another time.
@@ -108,21 +130,18 @@ impl Archivist {
     }
 
     /// The order for a seal that is due. None: not now.
-    fn sealing(&self, at: TopicPartition, wants_rewrite: bool) -> Option<Sealing> {
+    fn sealing(&self, at: TopicPartition, is_periodic: bool) -> Option<Sealing> {
         let (image, work) = (&self.image, &self.work);
         let state = image.topics.get(at.topic).filter(|topic| topic.is_live())?.partition(at.partition)?;
         let (to, entry, row) = (state.leader?, work.entries.get(&at)?, work.state.row(at)?);
         let has_room = work.peers.get(&to).is_none_or(|peer| peer.seals_waiting.len() < SEALS_WAITING_MAX);
         let is_current = !entry.is_new && entry.is_current(state, image.links.foreign_log(at).rewinds());
-        if !has_room || !is_current || work.head.number < entry.seal_from {
+        if !has_room || !is_current || work.head.number < entry.seal_from || work.seals.contains_key(&at) {
             return None;
         }
         let mut copy = row.copy.clone()?;
         let is_compacted = image.topic_config(at.topic).compaction.is_some();
-        let is_oversized = is_compacted && copy.sealed_bytes.saturating_add(copy.tail_bytes) / 2 >= entry.log_bytes;
-        let is_anew = (is_oversized || wants_rewrite) && work.head.number >= entry.rewrite_from;
-        let rewritten =
-            is_anew.then_some(pb::Rewritten { elapsed_ms: work.head.elapsed_ms, deduplicated: entry.log_deduplicated });
+        let is_anew = (is_periodic || self.is_oversized(at, &copy)) && work.head.number >= entry.rewrite_from;
         let keep = is_compacted.then(|| copy.sealed.filter(|_| !is_anew).unwrap_or_default());
         let mut from = (work.head.number, work.head.elapsed_ms);
         if let Some((earlier, cut)) = entry.unsealed.as_deref()
@@ -132,6 +151,9 @@ impl Archivist {
             (copy.stored, copy.tail_bytes, from) = (earlier.stored, earlier.tail_bytes, *cut);
         }
         let end = stored_offset(&copy);
+        // The places beyond the end stay as they are.
+        let deduplicated = entry.log_deduplicated.min(end);
+        let rewritten = is_anew.then_some(pb::Rewritten { elapsed_ms: work.head.elapsed_ms, deduplicated });
         let reusable = row.reusable.iter().take_while(|place| !is_anew && place.end <= end).take(PLACES_MAX);
         let order = Seal {
             round: work.head.number + 1,
@@ -142,7 +164,7 @@ impl Archivist {
             is_anew,
         };
         let under = (entry.restarts, entry.leader_epoch, entry.rewinds);
-        Some(Sealing { order, leader: to, from, under, keep, rewritten, answer: None })
+        Some(Sealing { order, leader: to, is_periodic, from, under, keep, rewritten, answer: None })
     }
 
     /// Begins the next seal that waits for this broker, if it has room for one.
@@ -207,10 +229,12 @@ impl Archivist {
         self.begin_seal(to);
     }
 
-    /// Then the trouble stays on record, even if the tail can be sealed.
+    /// Whether a partition's trouble stays on record although its tail could be sealed.
     fn is_rewrite_failing(&self, at: TopicPartition) -> bool {
-        self.work.entries.get(&at).is_some_and(|entry| entry.failed_rewrites > 0)
-            && self.work.state.row(at).is_some_and(|row| self.is_rewrite_due(at, row, &self.image.backup_settings()))
+        let Some((entry, row)) = self.work.entries.get(&at).zip(self.work.state.row(at)) else { return false };
+        // An oversized copy is only tried again with its next tail, so a single failure says too little.
+        (entry.failed_rewrites > 1 && self.is_oversized(at, &entry.copy))
+            || (entry.failed_rewrites > 0 && self.is_rewrite_due(at, row, &self.image.backup_settings()))
     }
 
     /// While a cut is drafted.

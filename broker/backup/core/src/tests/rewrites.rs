@@ -1,9 +1,11 @@
 //! How the values that compaction has removed leave the backup.
 
 use protocol::metadata::record::ConfigResource;
+use protocol::rpc::pb::archivist::v1::broker_request::Request;
 use std::collections::BTreeSet;
 
 use super::world::{INTERVAL_MS, Running, SMALL, World, at};
+use crate::Job;
 use crate::limits::{REWRITE_BACKOFF_STEPS, REWRITE_SEAL_PERIODS, REWRITES_MAX, SEAL_RETRY_ROUNDS, SEAL_TROUBLE_MS};
 
 const SEAL_MS: u64 = 4 * INTERVAL_MS;
@@ -44,13 +46,16 @@ fn an_idle_partition_is_rewritten_once_after_a_compaction() {
 }
 
 #[test]
-fn a_busy_partition_is_rewritten_once_in_each_period() {
+fn a_busy_partition_is_rewritten_once_in_each_period_under_changing_archivists() {
     let (mut world, mut running) = tables(1);
     let mut times = BTreeSet::new();
     for offset in 1..4 * PERIOD_MS / INTERVAL_MS {
         world.produce(0, 1);
         compact_below(&mut world, offset);
         world.round(&mut running);
+        if offset % 20 == 0 {
+            running = world.appoint();
+        }
         times.extend(world.copy(0).rewritten.filter(|last| last.deduplicated > 0).map(|last| last.elapsed_ms));
     }
     assert!((3..=4).contains(&times.len()), "{times:?}");
@@ -92,4 +97,41 @@ fn a_failing_rewrite_is_reported_and_lets_the_tail_be_sealed() {
     world.run(&mut running, (SEAL_RETRY_ROUNDS << REWRITE_BACKOFF_STEPS) * INTERVAL_MS + SEAL_MS);
     world.assert_backed_up();
     assert_eq!(world.problems(&running), [""; 0]);
+}
+
+#[test]
+fn slow_rewrites_leave_room_for_the_tails_of_other_partitions() {
+    let (mut world, mut running) = tables(16);
+    compact_below(&mut world, 10);
+    world.log(0).deduplicated = 0;
+    let is_rewrite = |job: &Job| {
+        let Job::AskBroker { request, .. } = job else { return false };
+        matches!(&request.request, Some(Request::Seal(order)) if order.is_anew)
+    };
+    let mut unanswered = Vec::new();
+    for round in 0..3 * PERIOD_MS / INTERVAL_MS {
+        if round == 2 * PERIOD_MS / INTERVAL_MS {
+            world.produce(0, 5);
+        }
+        world.run_until(&mut running, INTERVAL_MS, is_rewrite);
+        unanswered.extend(running.jobs.pop_front());
+    }
+    assert_eq!((unanswered.len(), world.copy(0).sealed.unwrap().offset), (2 * REWRITES_MAX, 45));
+}
+
+#[test]
+fn a_rewrite_that_had_to_wait_for_a_transaction_is_repeated_for_what_came_meanwhile() {
+    let (mut world, mut running) = tables(1);
+    world.produce(0, 5);
+    world.log(0).open_from = Some(42);
+    compact_below(&mut world, 10);
+    world.run(&mut running, WITHIN_MS);
+    world.produce(0, 40);
+    world.round(&mut running);
+    world.produce(0, 1);
+    compact_below(&mut world, 80);
+    world.round(&mut running);
+    world.log(0).open_from = None;
+    world.run(&mut running, 2 * WITHIN_MS);
+    world.assert_backed_up();
 }
