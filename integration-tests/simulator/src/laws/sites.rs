@@ -108,7 +108,11 @@ impl BalancerMoves {
             }
             tally.sometimes(Sometimes::BalancerMoved);
             let from = old.before_move();
-            let (was, is) = (survived(after, &from), survived(after, &to));
+            let (mut was, is) = (survived(after, &from), survived(after, &to));
+            // What an operator's unfinished move gives up is not the balancer's doing.
+            if old.is_pinned {
+                was.iter_mut().zip(survived(after, &old.target())).for_each(|(was, chosen)| *was &= chosen);
+            }
             let what = || format!("{at}: {from:?} survive [broker, rack, dc] {was:?}, and {to:?} only {is:?}");
             holds(Law::BalancerKeepsSurvival, was.iter().zip(is).all(|(was, is)| is || !was), what)?;
         }

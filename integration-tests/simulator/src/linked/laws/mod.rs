@@ -122,7 +122,10 @@ impl LinkLaws {
             let Some((tree, partition)) = self.trees.get_mut(at).zip(process.partition(*at)) else { continue };
             let looked = tree.look((side, process.who()), partition, node.damaged.contains(at), &mut self.tally);
             looked.map_err(|text| format!("{text}: {at} on broker {id}"))?;
-            if let Some(rewind) = world.quorum.image.links.foreign_log(*at).rewind {
+            // A replica that was moved away before the order deletes its log. Its successor keeps the records.
+            let image = &world.quorum.image;
+            let is_host = image.topics.partition(*at).is_some_and(|state| state.hosts().any(|host| host == id));
+            if let Some(rewind) = image.links.foreign_log(*at).rewind.filter(|_| is_host) {
                 self.rewinds.look(side, node, *at, rewind)?;
             }
         }
