@@ -132,7 +132,7 @@ fn store(log: &mut Log, at: TopicPartition, producers: &mut Producers) -> Result
 }
 
 /// Rebuilds the producer and transaction state of a log that is being opened or was truncated. Fails on disk errors,
-/// and on damage if the log may have transactions.
+/// and on damage: a replica that went on without that state would store retries twice, and show aborted records.
 pub(crate) fn recover(log: &mut Log, at: TopicPartition) -> Result<Producers, LogError> {
     let Some(snapshot) = log.load_producer_snapshot()? else { return Ok(Producers::default()) };
     let saved = ProducerSnapshot::decode(at, &snapshot).filter(|saved| saved.is_of(log));
@@ -142,12 +142,6 @@ pub(crate) fn recover(log: &mut Log, at: TopicPartition) -> Result<Producers, Lo
         other => other,
     };
     match found {
-        // Without transactions, leave the damage to whoever reads those records. With transactions that is unsafe,
-        // because readers would be shown aborted records.
-        Err(LogError::Damaged(damage)) if !may_have_transactions(log, saved.as_ref())? => {
-            tracing::warn!(partition = %at, %damage, "producers are forgotten: a retry may be stored twice");
-            Ok(Producers::default())
-        }
         Ok(producers) if saved.as_ref().is_some_and(|saved| saved.end == log.end_offset()) => Ok(producers),
         // Store a new snapshot now. Otherwise it would fall too far behind after several crashes in a row.
         Ok(mut producers) => match store(log, at, &mut producers) {
@@ -156,11 +150,6 @@ pub(crate) fn recover(log: &mut Log, at: TopicPartition) -> Result<Producers, Lo
         },
         other => other,
     }
-}
-
-fn may_have_transactions(log: &Log, saved: Option<&ProducerSnapshot>) -> Result<bool, LogError> {
-    let is_known = saved.is_some_and(|saved| *saved.producers.transactions() != Transactions::default());
-    Ok(is_known || !load_copies(log)?.is_empty())
 }
 
 /// All copies, damaged ones included.
@@ -491,6 +480,27 @@ mod tests {
             ProducerSnapshot::decode(at(0), &snapshot),
             Some(ProducerSnapshot { end: 3, epoch: Some(1), producers })
         );
+    }
+
+    #[test]
+    fn damage_that_hides_the_producers_is_reported_even_without_transactions() {
+        let disk = MemStorage::new();
+        let open = || Log::open(Arc::new(disk.clone()), Path::new("/log"), LogConfig::default()).expect("sound").0;
+        let mut log = open();
+        store(&mut log, at(0), &mut Producers::default()).expect("there is room");
+        for first in [0, 3, 6] {
+            append(&mut log, false, first..first + 3);
+            log.roll().expect("there is room");
+        }
+        log.sync().expect("a sound disk");
+        drop(log);
+        let mut log = open();
+        let files = disk.files_below(Path::new("/log")).expect("it exists");
+        let oldest =
+            files.iter().filter(|path| path.extension().is_some_and(|it| it == "log")).min().expect("one of three");
+        let length = disk.contents(oldest).expect("it exists").len();
+        disk.damage(oldest, vec![0xff; length]).expect("it exists");
+        assert!(matches!(recover(&mut log, at(0)), Err(LogError::Damaged(_))));
     }
 
     #[test]
