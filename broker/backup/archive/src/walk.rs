@@ -103,6 +103,8 @@ pub(crate) struct Walk {
     start: u64,
     /// Cuts up to this one, and what they need, are left out.
     done: u64,
+    /// The cuts that could not be read when `start` was chosen.
+    passed_over: Vec<RangeInclusive<u64>>,
     tails: Tails,
     catalog: Option<pb::ObjectRef>,
     /// The newest index of each partition, and whether it could be read.
@@ -128,9 +130,12 @@ impl Walk {
     /// Over these cuts, and those since the full one before them. Cuts up to `done` are taken to have been visited.
     pub(crate) async fn begin(archive: &Archive, cuts: RangeInclusive<u64>, done: u64) -> Result<Walk> {
         let (first, last) = cuts.into_inner();
-        let first = tolerate(archive.read_cut(first).await)?.map_or(first, |stored| stored.cut.full);
+        let full = tolerate(archive.read_cut(first).await)?.ok().map(|stored| stored.cut.full);
+        let mut passed_over = Vec::from_iter(full.is_none().then_some(first..=first));
+        let first = full.unwrap_or(first);
         let (mut tails, mut start, mut search) = (Tails::new(archive), u64::MAX, archive.chain(first..=last));
         while let Some(link) = search.next_link().await? {
+            passed_over.extend(link.cut.is_err().then_some(link.numbers));
             let Some(stored) = link.cut.ok().filter(|stored| stored.cut.full == stored.cut.number) else { continue };
             start = stored.cut.number;
             for (at, row) in rows_of(&stored.cut) {
@@ -141,7 +146,18 @@ impl Walk {
         }
         let cuts = archive.chain(tails.since().unwrap_or(first).min(first)..=last);
         let (newest, unread) = (BTreeMap::new(), VecDeque::new());
-        Ok(Walk { archive: archive.clone(), cuts, start, done, tails, catalog: None, newest, unread, held: None })
+        Ok(Walk {
+            archive: archive.clone(),
+            cuts,
+            start,
+            done,
+            passed_over,
+            tails,
+            catalog: None,
+            newest,
+            unread,
+            held: None,
+        })
     }
 
     /// Goes on to a cut that was written since. False if it cannot, because it has found no full cut to begin at.
@@ -173,6 +189,12 @@ impl Walk {
         let (is_past, is_done) = (*link.numbers.start() < self.start, *link.numbers.end() <= self.done);
         let (mut needs, mut catalog) = (Vec::new(), None);
         match &link.cut {
+            // The walk has begun too late, and no step would tell of any damage.
+            Ok(stored) if self.passed_over.iter().any(|numbers| numbers.contains(&stored.cut.number)) => {
+                let name = self.archive.names().cut(stored.cut.number);
+                let text = format!("the store returned object {name} intact only on a later read; try again");
+                return Err(ArchiveError::Unreachable(text));
+            }
             Ok(stored) => {
                 needs = self.tails.advance(&stored.cut);
                 if !is_past {

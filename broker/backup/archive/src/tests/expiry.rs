@@ -249,6 +249,21 @@ fn no_single_answer_that_something_is_absent_makes_an_expiry_delete_more() {
 }
 
 #[test]
+fn no_object_that_seems_damaged_for_a_moment_makes_an_expiry_delete_more() {
+    let (story, kept, calls) = pinned_story();
+    for wrong in 1..=calls {
+        let ((store, archive), mut call) = (story.fork(), 0);
+        // A damaged object is read a second time at once.
+        store.set_faults(move |op, _| {
+            call += 1;
+            (op == Op::Read && (call == wrong || call == wrong + 1)).then_some(Fault::Flip)
+        });
+        let outcome = expire(&archive, 1000);
+        assert_eq!(kept.iter().find(|name| store.get(name).is_none()), None, "call {wrong}: {outcome:?}");
+    }
+}
+
+#[test]
 fn a_pinned_cut_is_whole_again_when_an_object_returns_that_an_expiry_did_not_find() {
     let (story, kept, _) = pinned_story();
     for name in kept.iter().filter(|name| !name.contains("/packs/") && !name.ends_with("/history")) {
