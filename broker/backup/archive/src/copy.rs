@@ -93,9 +93,10 @@ impl Copier {
         for pin in &pins {
             let floor = stores.to.floor().await?;
             if pin.cut < floor {
-                let (needed, _) = stores.from.cuts_of_pin(pin.cut, floor - 1).await?;
-                let mut walk = Walk::begin(&stores.from, needed, 0).await?;
+                let (needed, damage) = stores.from.cuts_of_pin(pin.cut, floor - 1).await?;
+                let mut walk = Walk::begin(&stores.from, needed.clone(), 0).await?;
                 while stores.copy_steps(&mut walk, None, &mut copied).await?.is_some() {}
+                stores.from.confirm_damage(needed, floor - 1, damage).await?;
             }
         }
         let first = position.next;

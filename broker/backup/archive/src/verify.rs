@@ -75,8 +75,9 @@ impl Archive {
         let mut verifier =
             Verifier { archive: self, read_data, progress, floor, cuts, checked: Amount::default(), findings };
         for cut in pinned.into_iter().take_while(|cut| *cut < floor) {
-            let (needed, _) = self.cuts_of_pin(cut, newest).await?;
-            verifier.check(needed).await?;
+            let (needed, damage) = self.cuts_of_pin(cut, newest).await?;
+            verifier.check(needed.clone()).await?;
+            self.confirm_damage(needed, newest, damage).await?;
         }
         let (oldest, newest) = if cuts > 0 { verifier.check(floor..=newest).await? } else { (None, None) };
         let Verifier { checked, findings, .. } = verifier;

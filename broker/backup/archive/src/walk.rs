@@ -124,6 +124,20 @@ impl Archive {
         let damage = self.complete(&mut completion, last).await?;
         Ok((cut..=completion.last() + u64::from(damage.is_some()), damage))
     }
+
+    /// Fails if the damage that has limited the `walked` cuts of a pin has passed since. The walk may then have reported nothing.
+    pub(crate) async fn confirm_damage(
+        &self,
+        walked: RangeInclusive<u64>,
+        last: u64,
+        damage: Option<ArchiveError>,
+    ) -> Result<()> {
+        let Some(damage) = damage else { return Ok(()) };
+        if self.cuts_of_pin(*walked.start(), last).await?.0.end() <= walked.end() {
+            return Ok(());
+        }
+        Err(ArchiveError::Unreachable(format!("{damage}. It was intact on a later read; try again")))
+    }
 }
 
 impl Walk {

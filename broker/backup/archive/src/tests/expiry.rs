@@ -264,6 +264,24 @@ fn no_object_that_seems_damaged_for_a_moment_makes_an_expiry_delete_more() {
 }
 
 #[test]
+fn verify_never_passes_over_a_part_of_a_pinned_cut_because_of_passing_damage() {
+    let (story, ..) = pinned_story();
+    let (store, archive) = story.fork();
+    expire(&archive, 1000).unwrap();
+    let before = store.calls(Op::Read);
+    let objects = block_on(archive.verify(false, &|_| {})).unwrap().objects;
+    for wrong in 1..=store.calls(Op::Read) - before {
+        let mut read = 0;
+        store.set_faults(move |op, _| {
+            read += u64::from(op == Op::Read);
+            (op == Op::Read && (read == wrong || read == wrong + 1)).then_some(Fault::Flip)
+        });
+        let passed = block_on(archive.verify(false, &|_| {})).ok().filter(|verified| verified.damage.is_empty());
+        assert!(passed.is_none_or(|verified| verified.objects >= objects), "read {wrong}");
+    }
+}
+
+#[test]
 fn a_pinned_cut_is_whole_again_when_an_object_returns_that_an_expiry_did_not_find() {
     let (story, kept, _) = pinned_story();
     for name in kept.iter().filter(|name| !name.contains("/packs/") && !name.ends_with("/history")) {
