@@ -136,8 +136,10 @@ impl Markers {
                 continue;
             }
             // The owner's markers end transactions in a mirror, and a failover aborts the rest.
-            let is_owned = |topic: &&Topic| image.links.of_topic(topic.id).is_none_or(|link| link.state.owns());
-            let topic = topic.filter(|topic| topic.is_live()).filter(is_owned);
+            let needs_marker = |topic: &&Topic| {
+                image.links.of_topic(topic.id).is_none_or(|link| link.state.needs_marker(missing.marks.commit))
+            };
+            let topic = topic.filter(|topic| topic.is_live()).filter(needs_marker);
             let partition = topic.zip(u32::try_from(index).ok()).and_then(|(topic, index)| topic.partition(index));
             match partition.map(|partition| partition.leader) {
                 None => gone.push(missing),

@@ -144,7 +144,7 @@ fn refusals_name_the_link() {
 #[test]
 fn markers_count_as_delivered_where_another_cluster_owns_the_partition() {
     use LinkState::{Closed, Draining, Fenced, Mirroring, Stopping};
-    for (state, sent) in [(Draining, 1), (Closed, 1), (Fenced, 0), (Mirroring, 0), (Stopping, 0)] {
+    for (state, sent) in [(Draining, 1), (Closed, 1), (Fenced, 1), (Mirroring, 0), (Stopping, 0)] {
         let mut markers = Markers::new(LeaderEpoch(3));
         let id = MarkerId { transactional_id: "local".into(), number: 1 };
         let partitions = vec![Partition { topic: "t10".into(), topic_id: None, index: 0 }];

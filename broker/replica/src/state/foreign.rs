@@ -66,7 +66,9 @@ impl Replica {
     pub fn admission(&self, request: &Produce, now: Now) -> Admission {
         let foreign = &self.own.foreign;
         let is_marker = matches!(request.transaction, Some(TransactionBatch::Marker { .. }));
-        let is_filled_from_outside = foreign.is_mirror() || foreign.is_restoring;
+        let is_commit = matches!(request.transaction, Some(TransactionBatch::Marker { marker, .. }) if marker.commit);
+        let is_filled_from_outside =
+            foreign.is_restoring || foreign.link.is_some_and(|link| !link.state.needs_marker(is_commit));
         match self.role {
             Role::Leader(_) if foreign.log.is_waiting => Admission::Refused(ErrorCode::LinkClosed),
             Role::Leader(_) if foreign.is_restoring && !is_marker => Admission::Refused(ErrorCode::TopicRestoring),
@@ -76,7 +78,9 @@ impl Replica {
                 Admission::Refused(ErrorCode::LeaseExpired)
             }
             Role::Leader(_) if is_filled_from_outside => Admission::Delivered,
-            Role::Leader(_) if !foreign.takes_writes() => Admission::Refused(ErrorCode::LinkClosed),
+            Role::Leader(_) if !foreign.takes_writes() && !foreign.is_mirror() => {
+                Admission::Refused(ErrorCode::LinkClosed)
+            }
             _ => Admission::Ordinary,
         }
     }

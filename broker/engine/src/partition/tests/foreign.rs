@@ -277,7 +277,8 @@ fn each_state_of_a_link_lets_through_only_its_own_kind_of_batches() {
     let cases = [
         (LinkState::Mirroring, read_only, Ok(0), 0),
         (LinkState::Resyncing, read_only, Ok(0), 0),
-        (LinkState::Fenced, read_only, Ok(0), 0),
+        // A decided commit is finished.
+        (LinkState::Fenced, read_only, Ok(0), 1),
         (LinkState::TakingOver, closed, Ok(0), 0),
         (LinkState::Stopping, closed, Ok(0), 0),
         (LinkState::Closed, closed, closed, 0),
