@@ -303,19 +303,19 @@ fn damage_a_closed_segment(node: &Node, has_transactions: bool) {
     }
 }
 
-/// Readers of committed records would be shown all others, too.
+/// Retries would be stored twice, and readers of committed records would be shown all others, too.
 #[test]
-fn a_log_whose_transactions_cannot_be_found_is_set_aside() {
-    for (has_transactions, left) in [(false, 4), (true, 0)] {
+fn a_log_whose_producers_or_transactions_cannot_be_found_is_set_aside() {
+    for has_transactions in [false, true] {
         let node = Node::new();
         node.write(0, FlushPolicy::Sync, true);
         damage_a_closed_segment(&node, has_transactions);
         node.disk.kill_process();
         let (data, recovered) = node.start();
         let found = &recovered.partitions[&at()];
-        assert_eq!((found.log.end_offset(), found.damaged), (left, has_transactions));
-        assert_eq!(data.strays().expect("lists").len(), usize::from(has_transactions));
-        assert_eq!(restart_state(recovered.found, true).proves(at(), EPOCH, FlushPolicy::Sync), !has_transactions);
+        assert_eq!((found.log.end_offset(), found.damaged), (0, true));
+        assert_eq!(data.strays().expect("lists").len(), 1);
+        assert!(!restart_state(recovered.found, true).proves(at(), EPOCH, FlushPolicy::Sync));
     }
 }
 
