@@ -233,6 +233,14 @@ impl Cli {
         sorted_numbers(&self.run(&format!("consume {topic} --from earliest --until-end --committed")))
     }
 
+    /// Waits until exactly these records are committed. A commit is answered once it is decided, before its markers are written.
+    pub fn await_committed(&self, topic: &str, expected: &[u64]) {
+        eventually("the committed records can be read", || match self.committed(topic) {
+            found if found == expected => Ok(()),
+            found => Err(format!("{topic} has {found:?}")),
+        });
+    }
+
     /// Every record of a topic with its partition, offset, timestamp, key and value, sorted.
     ///
     /// # Errors

@@ -78,7 +78,7 @@ fn each_record_is_copied_once_although_brokers_die_and_transactions_are_given_up
         assert!(given_up > 0, "nothing had to be read again");
         eprintln!("{given_up} records were read again after transactions that were dropped, {aborted} were aborted");
     });
-    assert_eq!(cluster.committed("invoices"), (0..RECORDS).collect::<Vec<_>>());
+    cluster.await_committed("invoices", &Vec::from_iter(0..RECORDS));
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn a_newer_producer_with_the_same_id_fences_the_older_one() {
         let refused = older.transaction().await.map(drop);
         assert!(matches!(refused, Err(TransactionError::Fenced(_))), "{refused:?}");
     });
-    assert_eq!(cluster.committed("events"), [2]);
+    cluster.await_committed("events", &[2]);
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn the_first_transaction_of_a_cluster_waits_for_brokers_that_are_down() {
     });
     cluster.start_nodes(&down);
     runtime.block_on(written).expect("it does not panic").expect("it has waited");
-    assert_eq!(cluster.committed("events"), [1]);
+    cluster.await_committed("events", &[1]);
 }
 
 #[test]
@@ -153,10 +153,7 @@ fn a_hanging_transaction_is_found_and_aborted() {
         assert_eq!(described["transactions"][0]["topics"], topics);
 
         cluster.run("txn abort slow --yes");
-        eventually("readers go on", || match cluster.committed("events") {
-            found if found == [0, 2] => Ok(()),
-            found => Err(format!("{found:?}")),
-        });
+        cluster.await_committed("events", &[0, 2]);
         cluster.run_or("txn abort nobody --yes", &[4]);
         let refused = hanging.commit().await;
         assert!(matches!(refused, Err(TransactionError::Aborted(_))), "{refused:?}");
@@ -164,7 +161,7 @@ fn a_hanging_transaction_is_found_and_aborted() {
         next.send(ProducerRecord::new("events", "3")).await.expect("a small record");
         next.commit().await.expect("nobody disturbs it");
     });
-    assert_eq!(cluster.committed("events"), [0, 2, 3]);
+    cluster.await_committed("events", &[0, 2, 3]);
 }
 
 #[test]
@@ -205,22 +202,13 @@ fn each_record_is_copied_once_although_the_input_is_deleted_and_restored() {
             cluster.produce("orders", RECORDS..RECORDS + 1);
         }
     });
-    eventually("each record is there once", || match cluster.committed("invoices") {
-        found if found == Vec::from_iter(0..=RECORDS) => Ok(()),
-        found => Err(format!("{found:?}")),
-    });
+    cluster.await_committed("invoices", &Vec::from_iter(0..=RECORDS));
 }
 
 #[test]
 fn a_transaction_that_ends_while_its_topic_is_deleted_has_its_outcome_after_the_restore() {
     let cluster = TestCluster::start(program(), &Options::default());
     let create = |topic| cluster.run(&["topic", "create", topic, "--partitions", "1", "--replicas", "3"]);
-    let expect = |topic, expected: &[u64]| {
-        eventually("the committed records can be read", || match cluster.committed(topic) {
-            found if found == expected => Ok(()),
-            found => Err(format!("{topic}: {found:?}")),
-        });
-    };
     runtime().block_on(async {
         let mut producer = producer(&cluster, "till");
         for (topic, commits) in [("refunds", false), ("orders", true)] {
@@ -249,9 +237,9 @@ fn a_transaction_that_ends_while_its_topic_is_deleted_has_its_outcome_after_the_
         transaction.send(ProducerRecord::new("refunds", "2")).await.expect("a small record");
         transaction.commit().await.expect("the topic is back");
     });
-    expect("refunds", &[2]);
-    expect("old-orders", &[1]);
-    expect("orders", &[]);
+    cluster.await_committed("refunds", &[2]);
+    cluster.await_committed("old-orders", &[1]);
+    cluster.await_committed("orders", &[]);
 }
 
 /// A broker without controllers cannot tell whether the others have begun to use groups and transactions.

@@ -77,7 +77,7 @@ fn each_input_of_a_pipeline_counts_once_although_its_region_is_lost() {
     eventually("the pipeline has finished", || finishing.is_finished().then_some(()).ok_or_else(String::new));
     runtime.block_on(finishing).expect("the pipeline goes on in the other region");
     for output in OUTPUTS {
-        assert_eq!(west.committed(output), numbers(0..INPUTS), "{output}");
+        west.await_committed(output, &numbers(0..INPUTS));
     }
     west.await_finding("link-not-mirrored");
 }
