@@ -30,6 +30,18 @@ async fn active_among(deciders: &BTreeMap<u32, DeciderHandle>, ids: &[u32]) -> u
     eventually("an active controller", async || ids.iter().copied().find(|id| deciders[id].is_active())).await
 }
 
+/// Registers a broker, and tries again as a broker would if leadership moves meanwhile. Returns who has answered, and what.
+async fn register_among(deciders: &BTreeMap<u32, DeciderHandle>, ids: &[u32], broker: u32) -> (u32, Reply) {
+    eventually("a registration", async || {
+        let active = active_among(deciders, ids).await;
+        match deciders[&active].ask(register(broker)).await {
+            Err(error) if matches!(error.code, ErrorCode::NotController | ErrorCode::OutcomeUnknown) => None,
+            answer => Some((active, answer.expect("the registration is valid"))),
+        }
+    })
+    .await
+}
+
 fn register(broker: u32) -> Command {
     let endpoint = |port| Endpoint { host: "h".to_owned(), port };
     Command::Register(Box::new(Register {
@@ -51,8 +63,7 @@ fn register(broker: u32) -> Command {
 async fn standbys_refuse_with_a_hint_and_the_active_controller_answers_from_the_verdict() {
     let cluster = Cluster::start(3).await;
     let deciders = deciders(&cluster);
-    let active = active_among(&deciders, &ALL).await;
-    let answered = deciders[&active].ask(register(1)).await.expect("registered");
+    let (active, answered) = register_among(&deciders, &ALL, 1).await;
     assert!(matches!(answered, Reply::Registered(r) if r.epoch.0 == 1), "{answered:?}");
     assert!(cluster.node(active).committed().brokers.get(BrokerId(1)).is_some(), "applied before it was answered");
     for (id, standby) in deciders.iter().filter(|(id, _)| **id != active) {
@@ -67,14 +78,12 @@ async fn standbys_refuse_with_a_hint_and_the_active_controller_answers_from_the_
 async fn a_cut_off_controller_never_claims_an_outcome_it_cannot_know() {
     let cluster = Cluster::start(3).await;
     let deciders = deciders(&cluster);
-    let old = active_among(&deciders, &ALL).await;
-    deciders[&old].ask(register(1)).await.expect("registered");
+    let (old, _) = register_among(&deciders, &ALL, 1).await;
     let others: Vec<u32> = ALL.into_iter().filter(|id| *id != old).collect();
     cluster.isolate(old);
     let refused = deciders[&old].ask(register(2)).await.expect_err("cut off");
     eventually("no reads without a quorum", async || (!deciders[&old].may_read()).then_some(())).await;
-    let new = active_among(&deciders, &others).await;
-    deciders[&new].ask(register(3)).await.expect("the others go on");
+    let (new, _) = register_among(&deciders, &others, 3).await;
     cluster.heal();
     let image = cluster.converged(&ALL).await;
     assert!(image.brokers.get(BrokerId(3)).is_some());
@@ -111,8 +120,7 @@ async fn many_commands_share_an_entry_and_each_gets_its_own_answer() {
 async fn after_a_write_of_unknown_outcome_nobody_decides_until_that_is_resolved() {
     let cluster = Cluster::start(3).await;
     let deciders = deciders(&cluster);
-    let active = active_among(&deciders, &ALL).await;
-    deciders[&active].ask(register(1)).await.expect("registered");
+    let (active, _) = register_among(&deciders, &ALL, 1).await;
     let (quorum, lead) = (cluster.node(active), cluster.node(active).lead().borrow().clone());
     let Lead::Me { term } = lead else { panic!("active and does not lead: {lead:?}") };
     cluster.stall_entries(active);
@@ -184,8 +192,7 @@ async fn a_leader_uses_the_smallest_round_trip_setting_of_the_members() {
 async fn a_controller_that_lacks_what_a_broker_has_applied_decides_nothing_more_in_its_term() {
     let cluster = Cluster::start(3).await;
     let deciders = deciders(&cluster);
-    let active = active_among(&deciders, &ALL).await;
-    deciders[&active].ask(register(1)).await.expect("registered");
+    let (active, _) = register_among(&deciders, &ALL, 1).await;
     let image = cluster.node(active).committed();
     let broker = BrokerId(1);
     // A batch that it has, or a broker that reports no hash, proves no loss.
@@ -216,8 +223,8 @@ async fn a_controller_that_lacks_what_a_broker_has_applied_decides_nothing_more_
 async fn a_broker_that_is_ahead_for_a_moment_does_not_stop_the_controller() {
     let cluster = Cluster::start(3).await;
     let deciders = deciders(&cluster);
-    let active = active_among(&deciders, &ALL).await;
-    for broker in 1..=30 {
+    let (active, _) = register_among(&deciders, &ALL, 1).await;
+    for broker in 2..=30 {
         let registering = deciders[&active].ask(register(broker));
         let standby = ALL.into_iter().find(|id| *id != active).expect("there are three");
         let reporting = async {
