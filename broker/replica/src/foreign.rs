@@ -124,6 +124,18 @@ impl ForeignView {
         self.link.is_some_and(|link| !link.state.owns())
     }
 
+    /// Whether this cluster has lost the partition to a failover, and has not begun to resync.
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.link.is_some_and(|link| link.state == LinkState::Fenced)
+    }
+
+    /// The markers from this leader epoch on are from this cluster's coordinators. Fencing raises `own_from` above those too, but
+    /// only foreign epochs keep a [margin](Self::has_margin_over) to it.
+    pub(crate) fn own_markers_from(&self) -> LeaderEpoch {
+        let own_from = self.log.own_from;
+        if self.is_fenced() { LeaderEpoch(own_from.0.saturating_sub(LINK_EPOCH_GAP / 2 - 1)) } else { own_from }
+    }
+
     /// Whether another cluster may have taken writes since the `earlier` view, and no longer owns the partition.
     pub(crate) fn has_taken_over_since(&self, earlier: &Self) -> bool {
         // A broker that was cut off may never have seen the turn in which it was a mirror.

@@ -66,9 +66,8 @@ impl Replica {
     pub fn admission(&self, request: &Produce, now: Now) -> Admission {
         let foreign = &self.own.foreign;
         let is_marker = matches!(request.transaction, Some(TransactionBatch::Marker { .. }));
-        let is_commit = matches!(request.transaction, Some(TransactionBatch::Marker { marker, .. }) if marker.commit);
         let is_filled_from_outside =
-            foreign.is_restoring || foreign.link.is_some_and(|link| !link.state.needs_marker(is_commit));
+            foreign.is_restoring || (foreign.is_mirror() && !self.is_marker_for_fenced_owner(request));
         match self.role {
             Role::Leader(_) if foreign.log.is_waiting => Admission::Refused(ErrorCode::LinkClosed),
             Role::Leader(_) if foreign.is_restoring && !is_marker => Admission::Refused(ErrorCode::TopicRestoring),
@@ -78,11 +77,21 @@ impl Replica {
                 Admission::Refused(ErrorCode::LeaseExpired)
             }
             Role::Leader(_) if is_filled_from_outside => Admission::Delivered,
-            Role::Leader(_) if !foreign.takes_writes() && !foreign.is_mirror() => {
+            Role::Leader(_) if !foreign.takes_writes() && !foreign.is_fenced() => {
                 Admission::Refused(ErrorCode::LinkClosed)
             }
             _ => Admission::Ordinary,
         }
+    }
+
+    /// A fenced cluster still ends its own transactions. That includes aborts, since a coordinator that has not heard of the fencing
+    /// may commit the next transaction. One that was fenced before it opened may also have foreign ones, which it leaves alone.
+    fn is_marker_for_fenced_owner(&self, request: &Produce) -> bool {
+        let Some(TransactionBatch::Marker { marker, .. }) = &request.transaction else { return false };
+        let own = &self.own;
+        let open = own.producers.transactions().open_of(marker.producer);
+        let is_foreign = open.is_some_and(|(first, _)| own.is_from_before(first, own.foreign.own_markers_from()));
+        own.foreign.is_fenced() && !is_foreign
     }
 
     /// The markers that this leader has to append before any other batch. No coordinator here knows of their transactions, so nobody

@@ -123,7 +123,7 @@ impl Own {
             // What earlier leaders have appended may be committed, although this one does not know that yet.
             let own = self.log.epochs.last().filter(|last| last.epoch == leader_epoch.0);
             let uncommitted = self.high_watermark.get().max(own.map_or(self.log.end, |own| own.start));
-            let marker = transactions.outranking_foreign(*marker, self.foreign_end());
+            let marker = transactions.outranking_foreign(*marker, self.end_below(self.foreign.own_markers_from()));
             return transactions.judge_marker(&marker, *bumps_epoch, uncommitted);
         }
         let verdict = request.sequence.map_or(Verdict::Append, |batch| {

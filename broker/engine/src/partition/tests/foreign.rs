@@ -7,7 +7,7 @@ use super::compaction::compacted_topic;
 use super::*;
 use crate::limits::{END_SEARCH_STEP_BATCHES, TRANSACTION_OVERDUE_MS};
 use broker_replica::limits::FOREIGN_GAP_MAX;
-use broker_replica::transactions::Marker;
+use broker_replica::transactions::{Marker, TransactionBatch};
 use protocol::batch::{batches, set_transactional, stamp};
 use protocol::limits::LINK_EPOCH_GAP;
 use protocol::metadata::image::MetadataImage;
@@ -292,6 +292,71 @@ fn each_state_of_a_link_lets_through_only_its_own_kind_of_batches() {
         assert_eq!(trio.end_transaction(7), Some(marked), "{state:?}");
         assert_eq!(trio.view.foreign.delete_refusal(), produced.err(), "{state:?}");
         trio.assert_equal(end);
+    }
+}
+
+impl Trio {
+    /// An owner that has taken over a log in which producer 7 has committed.
+    fn new_owner() -> Self {
+        let mut trio = Self::mirror();
+        trio.copy(&[in_transaction(0, 7, 0), marker(1, 7, true)]);
+        trio.link(|link| link.state = LinkState::Owning);
+        trio
+    }
+
+    fn lose_to_a_failover(&mut self) {
+        self.settle();
+        self.commit(|view| {
+            view.leader_epoch = view.leader_epoch.next();
+            view.foreign.log.own_from = view.leader_epoch;
+            view.foreign.link.get_or_insert_default().state = LinkState::Fenced;
+        });
+        self.settle();
+    }
+
+    /// Sends a marker of producer 7.
+    fn mark_as(&mut self, coordinator_epoch: i32, commit: bool) -> Option<Result<u64, ErrorCode>> {
+        let marker = Marker { producer: 7, epoch: 0, coordinator_epoch, commit };
+        let transaction = TransactionBatch::Marker { marker, bumps_epoch: false };
+        self.produce_in(1, batch_of(&marker, 1_000), Acks::All, Some(transaction));
+        self.settle();
+        self.last_outcome()
+    }
+}
+
+#[test]
+fn a_delayed_marker_does_not_end_the_next_transaction_at_a_fenced_owner() {
+    let mut trio = Trio::new_owner();
+    trio.write(1, 7, "committed");
+    assert_eq!(trio.mark_as(2, true), Some(Ok(4)));
+    trio.write(1, 7, "open");
+    trio.lose_to_a_failover();
+    for commit in [true, false] {
+        assert_eq!(trio.mark_as(1, commit), Some(Err(ErrorCode::StaleCoordinator)));
+    }
+    trio.assert_equal(7);
+}
+
+#[test]
+fn a_mirror_that_is_fenced_before_it_opens_ends_no_foreign_transaction() {
+    let mut trio = Trio::mirror();
+    let highest_foreign_epoch = SOURCE_EPOCH + LINK_EPOCH_GAP / 2;
+    trio.copy(&[stamped(in_transaction(0, 7, 0), 0, highest_foreign_epoch)]);
+    trio.link(|link| link.state = LinkState::Fenced);
+    for commit in [true, false] {
+        assert!(matches!(trio.mark_as(1, commit), Some(Ok(_))));
+    }
+    trio.assert_equal(1);
+}
+
+#[test]
+fn a_fenced_owner_writes_either_marker_although_a_foreign_coordinator_had_a_higher_epoch() {
+    for commit in [true, false] {
+        let mut trio = Trio::new_owner();
+        trio.write(1, 7, "decided");
+        trio.lose_to_a_failover();
+        assert_eq!(trio.mark_as(1, commit), Some(Ok(4)), "commit: {commit}");
+        trio.assert_equal(5);
     }
 }
 
