@@ -1,12 +1,16 @@
 //! Many Kafka clients send the largest allowed requests at the same time, and then all read the largest batch. These
 //! clients do nothing wrong, so all must be served without losing a connection, while the nodes stay within their
 //! memory limits and the victim keeps working.
+//!
+//! All nodes share one disk, which this load can saturate. Followers then fall out of sync and leaders change, so the
+//! clients retry as Kafka's do.
 
 use super::kafka_attacks::{BY_NAME, message};
 use super::run::{Run, budget_kib};
 use super::watch::{Watch, resident_kib};
 use broker::limits::KAFKA_REQUEST_BYTES_MAX;
 use bytes::Bytes;
+use kafka::error::KafkaError;
 use kafka::frame::read_response;
 use kafka::messages::{
     FetchPartition, FetchRequest, FetchTopic, PartitionProduceData, ProduceRequest, TopicProduceData,
@@ -14,9 +18,11 @@ use kafka::messages::{
 use kafka::wire::Records;
 use protocol::batch::{BatchBuilder, Compression, Limits};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -34,6 +40,17 @@ const PATIENCE_PER_CLIENT: Duration = Duration::from_secs(20);
 /// Time within which the broker has to close a connection that announces an impossible request size.
 const AT_ONCE: Duration = Duration::from_secs(5);
 
+/// The refusals that a saturated disk explains.
+const RETRIABLE: [KafkaError; 4] = [
+    KafkaError::NotEnoughReplicas,
+    KafkaError::NotEnoughReplicasAfterAppend,
+    KafkaError::NotLeaderOrFollower,
+    KafkaError::RequestTimedOut,
+];
+
+/// The address of the partition's leader, which is looked up about once a second.
+type Leader = watch::Receiver<SocketAddr>;
+
 fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
@@ -49,32 +66,53 @@ fn largest_request(batches: usize) -> Result<Bytes, String> {
     Ok(message(BY_NAME, &request).into())
 }
 
-/// Sends a produce request once. Returns the offset of its last batch.
-async fn write(to: String, request: Bytes) -> Result<i64, String> {
+/// Sends a produce request until all of it is acknowledged. Returns the offset of its last batch.
+async fn write(mut leader: Leader, request: Bytes) -> Result<i64, String> {
+    loop {
+        let to = *leader.borrow_and_update();
+        if let Some(offset) = write_once(to, &request).await? {
+            return Ok(offset);
+        }
+        leader.changed().await.map_err(text)?;
+    }
+}
+
+/// Returns none if the request has to be sent again.
+async fn write_once(to: SocketAddr, request: &[u8]) -> Result<Option<i64>, String> {
     let mut stream = TcpStream::connect(to).await.map_err(text)?;
-    stream.write_all(&request).await.map_err(|error| format!("a request was not read: {error}"))?;
+    stream.write_all(request).await.map_err(|error| format!("a request was not read: {error}"))?;
     let length = stream.read_u32().await.map_err(|error| format!("a request got no answer: {error}"))?;
     let mut answer = vec![0; length as usize];
     stream.read_exact(&mut answer).await.map_err(text)?;
     let (_, answer) = read_response::<ProduceRequest>(BY_NAME, answer.into()).map_err(text)?;
     let mut last = Err("an answer without batches".to_owned());
+    let mut refusal = None;
     for batch in answer.responses.iter().flat_map(|topic| &topic.partition_responses) {
-        if batch.error_code != 0 {
+        if let Some(error) = RETRIABLE.iter().find(|error| error.code() == batch.error_code) {
+            refusal = Some(error);
+        } else if batch.error_code != 0 {
             return Err(format!("a batch got error {}: {:?}", batch.error_code, batch.error_message));
         }
-        last = Ok(batch.base_offset);
+        last = Ok(Some(batch.base_offset));
     }
-    last
+    let Some(error) = refusal else { return last };
+    println!("large-requests: a request is sent again after {error:?}");
+    Ok(None)
 }
 
 /// Fetches until a response contains the largest batch, which is at this offset. While the broker lacks the memory for
 /// it, responses are empty.
-async fn read(from: String, fetch_offset: i64) -> Result<(), String> {
+async fn read(leader: Leader, fetch_offset: i64) -> Result<(), String> {
     let partition = FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };
     let topics = vec![FetchTopic { topic: TOPIC.to_owned(), partitions: vec![partition], ..Default::default() }];
     let request = message(BY_NAME, &FetchRequest { min_bytes: 1, topics, ..Default::default() });
+    let mut from = *leader.borrow();
     let (mut stream, mut piece) = (TcpStream::connect(from).await.map_err(text)?, vec![0; 256 * 1024]);
     loop {
+        let current = *leader.borrow();
+        if current != from {
+            (from, stream) = (current, TcpStream::connect(current).await.map_err(text)?);
+        }
         stream.write_all(&request).await.map_err(text)?;
         let length = stream.read_u32().await.map_err(|error| format!("a fetch got no answer: {error}"))? as usize;
         for done in (0..length).step_by(piece.len()) {
@@ -88,7 +126,7 @@ async fn read(from: String, fetch_offset: i64) -> Result<(), String> {
 }
 
 /// Sends only a request size, and checks that the broker closes the connection without sending a byte.
-async fn expect_closed(to: &str, length: i32) -> Result<(), String> {
+async fn expect_closed(to: SocketAddr, length: i32) -> Result<(), String> {
     let mut stream = TcpStream::connect(to).await.map_err(text)?;
     stream.write_i32(length).await.map_err(text)?;
     match timeout(AT_ONCE, stream.read(&mut [0])).await {
@@ -99,9 +137,10 @@ async fn expect_closed(to: &str, length: i32) -> Result<(), String> {
 }
 
 /// Lets all clients write, and then read.
-async fn write_and_read(leader: String, clients: u32) -> Result<(), String> {
+async fn write_and_read(leader: Leader, clients: u32) -> Result<(), String> {
+    let first = *leader.borrow();
     for length in [i32::MAX, -1] {
-        expect_closed(&leader, length).await?;
+        expect_closed(first, length).await?;
     }
     let (begun, requests) = (Instant::now(), [largest_request(1)?, largest_request(100)?]);
     let writers = requests.iter().cycle().take(clients as usize).map(|request| write(leader.clone(), request.clone()));
@@ -130,16 +169,18 @@ impl Run {
         let mut create = vec!["topic", "create", TOPIC, "--partitions", "1", "--replicas", "3"];
         create.extend(CONFIGS.into_iter().flat_map(|config| ["--config", config]));
         self.cluster.run(&create);
-        let (leader, _) = self.leader_of(TOPIC)?;
+        let (lookups, leader) = watch::channel(self.leader_of(TOPIC)?.0);
         let nodes = self.cluster.pids()?;
         let budgets: BTreeMap<_, _> =
             nodes.iter().map(|(node, pid)| (*node, budget_kib(node.role, resident_kib(*pid)))).collect();
         let (watch, patience) = (Watch::start(nodes.clone()), PATIENCE_PER_CLIENT * clients);
-        let load =
-            self.runtime.spawn(async move { timeout(patience, write_and_read(leader.to_string(), clients)).await });
+        let load = self.runtime.spawn(async move { timeout(patience, write_and_read(leader, clients)).await });
         let mut failed = 0;
         while !load.is_finished() {
             failed += self.work_for(1)?.failed;
+            if let Ok((address, _)) = self.leader_of(TOPIC) {
+                lookups.send_replace(address);
+            }
         }
         let highest = watch.end();
         for (node, kib) in &highest {

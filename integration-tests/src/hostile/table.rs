@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// Under attack, the victim's p99 latency must stay below this multiple of its p99 on a busy machine.
+/// Under attack, the victim's p99 latency must stay below this multiple of its p99 on a busy machine, or on an idle one if
+/// that is higher. Some attacks leave the cores idle, and a virtual machine can be slower then.
 const SLOWER: u32 = 2;
 
 /// The result of one attack.
@@ -54,11 +55,11 @@ impl Row {
     /// An error if the victim became too slow.
     #[must_use]
     pub fn slower(&self) -> Option<String> {
-        let most = self.busy * SLOWER;
-        (self.attacked >= most).then(|| {
+        let usual = self.busy.max(self.calm);
+        (self.attacked >= usual * SLOWER).then(|| {
             format!(
                 "{}: a victim's p99 went from {:?} to {:?}, {SLOWER} times that or more",
-                self.name, self.busy, self.attacked
+                self.name, usual, self.attacked
             )
         })
     }
@@ -104,6 +105,8 @@ mod tests {
         let turns = Row::of_turns([5_000, 90_000, 5_999].map(row).to_vec()).expect("there are some");
         assert_eq!((turns.attacked, turns.acknowledged), (Duration::from_micros(5_999), 30));
         assert!(row(6_000).slower().is_some_and(|why| why.contains("garbage")));
+        let slow_when_idle = |attacked| Row { calm: Duration::from_millis(4), ..row(attacked) }.slower().is_some();
+        assert_eq!([7_999, 8_000].map(slow_when_idle), [false, true]);
         assert!(table(&[row(5_900)]).ends_with("| garbage | 10 | 1.0 | 3.0 | 5.9 | 2 | 1 | noise |\n"));
     }
 }
