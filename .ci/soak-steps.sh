@@ -115,7 +115,8 @@ step() (
       failing_drills
       ;;
     silent-drills) drills "$1" --fault freeze,cut ;;
-    links) "$CLIENTS/links/run" --program "$SEAWALL" --runs 4 --outcomes-only ;;
+    # The full rate saturates two slow cores, on which both regions run.
+    links) "$CLIENTS/links/run" --program "$SEAWALL" --runs 4 --rate 400 --outcomes-only ;;
     backup) ci_steps backup backup-faults ;;
     # Shows that the benchmark works. Figures of so short a run mean nothing.
     traffic) "$CLIENTS/bench/run" traffic --seawall "$SEAWALL" --kafka "$TARGET/kafka-jars" --turns 1 --seconds 1 --warm-up 3 --json "$TARGET/traffic.json" ;;

@@ -31,6 +31,7 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--clients", required=True, help="the folder in which `run` has installed the clients")
     parser.add_argument("--runs", type=int, default=20, help="how often `failover` loses a region")
+    parser.add_argument("--rate", type=int, default=1_000, help="records of 10 KB that `scale` writes each second")
     parser.add_argument("--patience", type=float, default=90, help="seconds that the applications may pause")
     parser.add_argument("--logs", metavar="FOLDER", help="keep the logs of nodes and applications there")
     parser.add_argument("--debug", action="store_true", help="clients log what they do")

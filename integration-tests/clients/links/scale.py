@@ -20,7 +20,6 @@ from testkit.seawall import LINK, crash
 TOPIC = "wide"
 PARTITIONS = 1_000
 RECORD = random.randbytes(10_000)
-RECORDS_PER_SECOND = 1_000
 WATCHED_SECONDS = 10
 RPO_GOAL = 2
 
@@ -30,10 +29,11 @@ def longest_gap(times: list[float], since: float) -> float:
 
 
 class Load(threading.Thread):
-    """Writes to one partition after another, so that each gets a batch every second."""
+    """Writes to one partition after another, so that each record is a batch of its own."""
 
-    def __init__(self, brokers: str) -> None:
+    def __init__(self, brokers: str, rate: int) -> None:
         super().__init__(daemon=True)
+        self.rate = rate
         # Not idempotent: librdkafka sends a request for each partition, and would then have only five under way to each broker.
         self.producer = Producer({"bootstrap.servers": brokers, "log_level": 0})
         self.times: list[float] = []
@@ -56,7 +56,7 @@ class Load(threading.Thread):
     def run(self) -> None:
         began, sent = time.monotonic(), 0
         while not self.is_over:
-            while sent < (time.monotonic() - began) * RECORDS_PER_SECOND:
+            while sent < (time.monotonic() - began) * self.rate:
                 self.producer.produce(TOPIC, RECORD, partition=sent % PARTITIONS, on_delivery=self.delivered)
                 sent += 1
             time.sleep(0.02)
@@ -89,7 +89,7 @@ def watch(regions: Regions, load: Load) -> list[Figure]:
         time.sleep(random.uniform(0, 0.4))
     megabytes = (len(load.times) - acknowledged) * len(RECORD) / 1e6
     return [
-        Figure("acknowledged, MB/s", megabytes / (time.monotonic() - began), 9.5, more_is_better=True),
+        Figure("acknowledged, MB/s", megabytes / (time.monotonic() - began), 0.95 * load.rate * len(RECORD) / 1e6, more_is_better=True),
         Figure("longest gap in one partition before the switchover, s", load.longest_gap(began)),
         Figure("median RPO, s", sorted(ages)[len(ages) // 2]),
         Figure("highest RPO, s", max(ages), RPO_GOAL),
@@ -139,11 +139,11 @@ def run(options: argparse.Namespace) -> list[Figure]:
     with started(options) as regions:
         regions["east"].command(f"topic create {TOPIC} --partitions {PARTITIONS}")
         regions["west"].await_mirror(1)
-        load = Load(regions["east"].bootstrap)
+        load = Load(regions["east"].bootstrap, options.rate)
         try:
             # The first write to a partition takes longest, and leaves a backlog.
             wait_for("every partition has records", options.patience, lambda: len(load.by_partition) == PARTITIONS)
-            wait_for("the producer has caught up", options.patience, lambda: len(load.producer) < RECORDS_PER_SECOND / 2)
+            wait_for("the producer has caught up", options.patience, lambda: len(load.producer) < load.rate / 2)
             figures = [Figure("highest RPO while the mirror begins to copy, s", catch_up(options, regions, "west"))]
             figures += watch(regions, load)
             figures += switch(options, regions, load)
