@@ -124,6 +124,7 @@ static TABLE: &[Row] = &[
     row("ApiVersions", "supported_features", More, "in version 3, Kafka leaves out those that can be switched off"),
     row("ApiVersions", "supported_features/min_version", Numbers(0, 1), "it cannot be switched off"),
     row("ApiVersions", "supported_features[metadata.version]/max_version", Numbers(33, 25), LEVEL),
+    row("ApiVersions", "supported_features[metadata.version]/min_version", Numbers(7, 25), LEVEL),
     row("ConsumerGroupHeartbeat", "assignment", More, LATE),
     row("ConsumerGroupHeartbeat", "assignment/topic_partitions", More, LATE),
     row("ConsumerGroupHeartbeat", "assignment/topic_partitions/partitions", Something, LATE),
