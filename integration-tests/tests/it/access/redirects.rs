@@ -8,6 +8,7 @@ use deploy::dev::secure;
 use integration_tests::kit::{CREATE, PATIENCE, Pair, runtime};
 use kafka::messages::{ApiVersionsRequest, FindCoordinatorRequest, MetadataRequest, MetadataRequestTopic};
 use protocol::rpc::pb::groups::v1::CommitRequest;
+use protocol::rpc::pb::txn::v1::BeginProducerRequest;
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
@@ -92,6 +93,9 @@ async fn at_the_mirror(mirror: &Door, owner: &Door) {
     assert_eq!(look_up(&mut kafka, GUEST).await, GROUP_AUTHORIZATION_FAILED);
     let commit = CommitRequest { group: GROUP.to_owned(), member_epoch: -1, ..Default::default() };
     let (is_refused, said) = grpc::Clients::new(mirror).ask(GUEST, "groups.Commit", &commit).await;
+    assert!(is_refused, "{said}");
+    let begin = BeginProducerRequest { transactional_id: "shop.till".to_owned(), timeout_ms: 10_000, producer: None };
+    let (is_refused, said) = grpc::Clients::new(mirror).ask(GUEST, "txn.BeginProducer", &begin).await;
     assert!(is_refused, "{said}");
 }
 
