@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What the steps need from the machine: tools, Docker, and a list of what cannot be tested here. `.ci/run` reads this file.
+# What the steps need from the machine: tools, Docker, and a list of what cannot be tested here. `.ci/run` and `.ci/soak` read it.
 
 # A machine may lack what a step needs, such as network namespaces, strace, Docker, Prometheus or PyPI. The last lines of the output
 # list what was skipped. With CI_MAY_SKIP= (empty) that is a failure. Kafka's clients are not in the list: a run without them proves too little.
