@@ -106,7 +106,8 @@ step() (
     fuzz:*) "$SIMS/seawall-fuzz" --target "${1#fuzz:}" --inputs 200000 --seed "$seed" ;;
     network)
       "$SIMS/seawall-network" run --seed "$seed" --minutes 5
-      "$SIMS/seawall-network" pair-cut --times 10
+      # Each cut doubles the time until the follower is taken back, so the ten cuts are spread over two clusters.
+      for _ in 1 2; do "$SIMS/seawall-network" pair-cut --times 5; done
       ;;
     datacentres) "$CLIENTS/datacentres/run" --program "$SEAWALL" --wan "$SIMS/seawall-network" --runs 1 --outcomes-only ;;
     everything) "$CLIENTS/everything/run" --seed "$seed" --minutes 15 --program "$SEAWALL" --checker "$SIMS/seawall-check" ;;
