@@ -165,8 +165,8 @@ impl LinkState {
         self.takes_writes() || self == Self::Closed
     }
 
-    /// Whether a marker of this cluster's coordinators belongs in the log. A fenced owner finishes the commits that it has decided:
-    /// its logs stay its own until it resyncs, and its backup or a failover back to it would otherwise have half of them.
+    /// Whether this cluster's coordinators send a marker to the link's topics. A fenced owner finishes the commits that it has decided:
+    /// its logs stay its own until it resyncs, and its backup would otherwise have half of them.
     pub fn needs_marker(self, is_commit: bool) -> bool {
         self.owns() || (self == Self::Fenced && is_commit)
     }
