@@ -19,7 +19,6 @@ mod reports;
 mod start;
 pub mod steering;
 
-pub use broker_remote::payload;
 pub use jobs::within;
 pub use parts::{Links, Parts};
 pub use redirects::{Named, endpoint_for, read_only};

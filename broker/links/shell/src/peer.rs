@@ -1,5 +1,6 @@
 //! Answers the other cluster of a link. Any broker says what a link would copy; everything else goes to the coordinator.
 
+use kafka::messages::LinkRequest;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::rpc::pb::link::v1::{Catalog, PeerRequest, PeerResponse, peer_request, peer_response};
 use protocol::rpc::pb::links::v1::{PeerSync, coordinator_request, coordinator_response};
@@ -7,12 +8,13 @@ use protocol::rpc::pb::links::v1::{PeerSync, coordinator_request, coordinator_re
 use crate::commands::expect_links;
 use crate::forward::mismatch;
 use crate::parts::Links;
+use broker_remote::payload;
 use broker_requests::Caller;
 use links::catalog::Reader;
 use links::inspect;
 
 impl Links {
-    pub async fn answer_peer(&self, caller: &Caller, request: PeerRequest) -> PeerResponse {
+    pub async fn answer_peer(&self, caller: &Caller, request: LinkRequest) -> PeerResponse {
         let response = self.try_answer_peer(caller, request).await;
         PeerResponse { response: Some(response.unwrap_or_else(|error| peer_response::Response::Refused(error.into()))) }
     }
@@ -20,9 +22,13 @@ impl Links {
     async fn try_answer_peer(
         &self,
         caller: &Caller,
-        request: PeerRequest,
+        request: LinkRequest,
     ) -> Result<peer_response::Response, ApiError> {
+        // Check the permission first: decoded, a message can take many times its size.
         let image = self.parts.context.cluster_image(caller)?;
+        let request: PeerRequest = payload::decode(request.payload).map_err(|error| {
+            ApiError::new(ErrorCode::InvalidRequest, format!("a link's request that cannot be read: {error}"))
+        })?;
         expect_links(&image)?;
         let (login, is_encrypted) = (caller.session.principal.name().to_owned(), caller.is_encrypted);
         match request.request {
