@@ -70,6 +70,29 @@ fn a_new_password_closes_connections_and_ends_fetches_that_wait() {
     });
 }
 
+/// A gRPC client logs in with the headers of a call, and can send the request much later.
+#[test]
+fn a_call_that_began_before_a_new_password_gets_no_measurements() {
+    const MEASURE: &str = "diagnosis.Measure";
+    with_topics(async |cluster, admin, _| {
+        let is_logged_in =
+            async |grpc: &mut grpc::Clients| !grpc.ask(USER, MEASURE, &()).await.1.contains("Unauthenticated");
+        let mut grpc = grpc::Clients::new(&Door::of(cluster));
+        while !is_logged_in(&mut grpc).await {}
+        let change = async |grpc: &mut grpc::Clients| {
+            // This call follows the headers of the other one on their connection.
+            assert!(is_logged_in(grpc).await);
+            admin
+                .set_password(USER, &format!("not {PASSWORD}"), &[ScramMechanism::Sha256])
+                .await
+                .expect("a legal user");
+            while is_logged_in(grpc).await {}
+        };
+        let said = grpc.ask_after(USER, MEASURE, change).await;
+        assert!(said.contains("Unauthenticated"), "{said}");
+    });
+}
+
 #[test]
 fn a_member_is_told_of_a_topic_only_while_its_user_may_see_it() {
     with_topics(async |cluster, admin, [orders, secret]| {
@@ -130,9 +153,14 @@ fn nobody_learns_the_partitions_of_a_foreign_topic_or_restores_it_as_their_own()
             refusals.push(kafka.ask(USER, 0, &request).await.responses.remove(0).partitions);
         }
         assert_eq!(refusals[0], refusals[1]);
+        // Below `metadata.version` 5, the command that the request leads to depends on the topic, so it must not be named.
+        let message = refusals[0][0].error_message.as_deref().unwrap_or_default();
+        assert!(message.contains("may not call AlterPartitionReassignments"), "{message}");
 
         admin.delete_topic("secret").await.expect("it exists");
-        grant(admin, vec![allow(Operation::All, ResourceType::Topic, "mine")]).await;
+        // Only the permission to create a topic with the former name is missing.
+        let acls = [(Operation::All, "mine"), (Operation::Read, "secret")];
+        grant(admin, acls.map(|(operation, topic)| allow(operation, ResourceType::Topic, topic)).into()).await;
         for topic in ["secret".to_owned(), secret.to_string()] {
             let restore = RestoreTopicRequest { topic, new_name: "mine".to_owned() };
             let command = CommandRequest { command: Some(restore.into()), ..Default::default() };

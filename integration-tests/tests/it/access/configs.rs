@@ -261,6 +261,9 @@ fn no_permission_leads_to_a_higher_one() {
         assert!(!is_refused(&mut grpc, USER, of_cluster("num.partitions", Some("2"))).await);
         let closing = setting(ResourceKind::ResourceBroker, "1", "placement", Some("open"));
         assert!(is_refused(&mut grpc, USER, closing.clone()).await);
+        let copy = protocol::rpc::pb::recovery::v1::CopyImageRequest::default();
+        let (_, said) = grpc.ask(USER, "recovery.CopyImage", &copy).await;
+        assert!(said.contains("may not call recovery.CopyImage"), "the login and the ACLs are checked first: {said}");
 
         grant(admin, Operation::All, ResourceType::Cluster, CLUSTER).await;
         assert!(!is_refused(&mut grpc, USER, closing).await);
@@ -269,7 +272,6 @@ fn no_permission_leads_to_a_higher_one() {
             assert!(is_refused(&mut grpc, USER, of_cluster(key, None)).await, "{key}");
         }
         assert_eq!(alter(&mut kafka, USER, (BROKER, ""), EVERYONE, Some("true")).await, 31);
-        let copy = protocol::rpc::pb::recovery::v1::CopyImageRequest::default();
         assert!(grpc.ask(USER, "recovery.CopyImage", &copy).await.0, "it has the credentials of super users");
         assert!(!grpc.ask(ROOT, "recovery.CopyImage", &copy).await.0);
         let credential = Credential::of_password(ScramMechanism::Sha512, 4_096, b"salt".to_vec(), "a new password");

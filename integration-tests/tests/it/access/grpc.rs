@@ -16,6 +16,7 @@ use protocol::metadata::record::Endpoint;
 use protocol::rpc::convert::from_status;
 use protocol::rpc::{DESCRIPTORS, METHODS};
 use std::collections::BTreeMap;
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
@@ -129,11 +130,37 @@ impl Clients {
         outcomes
     }
 
+    /// Begins a call, and sends its empty request only once `meanwhile` has ended. Returns what was said.
+    pub(super) async fn ask_after(
+        &mut self,
+        user: &str,
+        method: &str,
+        meanwhile: impl AsyncFnOnce(&mut Self),
+    ) -> String {
+        let (sender, message) = oneshot::channel();
+        let path = path(method).expect("there is such a method");
+        let call = Self::exchange(self.channel(user), path, async { message.await.unwrap_or_default() });
+        let delay = async {
+            meanwhile(self).await;
+            sender.send(Bytes::new()).ok();
+        };
+        let ((_, said), ()) = tokio::join!(call, delay);
+        said
+    }
+
     async fn send(&mut self, user: &str, path: &'static str, message: Bytes) -> (bool, String) {
-        let mut client = tonic::client::Grpc::new(self.channel(user));
+        Self::exchange(self.channel(user), path, std::future::ready(message)).await
+    }
+
+    async fn exchange(
+        channel: Channel,
+        path: &'static str,
+        message: impl Future<Output = Bytes> + Send + 'static,
+    ) -> (bool, String) {
+        let mut client = tonic::client::Grpc::new(channel);
         let outcome = async {
             client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-            let request = Request::new(stream::iter([message]));
+            let request = Request::new(stream::once(message));
             let answers = client.streaming(request, PathAndQuery::from_static(path), Raw).await?;
             answers.into_inner().message().await
         };
