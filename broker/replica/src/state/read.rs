@@ -1,6 +1,7 @@
 //! What clients may read from this replica. They never see records at or above the high watermark, and never see it
 //! fall: until a new leader's high watermark reaches the start of its epoch, offsets from the high watermark on are
-//! "not available" rather than out of range. Without a lease, a leader keeps serving reads for the grace time.
+//! "not available" rather than out of range. Without a lease, a leader keeps serving reads for the grace time. It
+//! may have a successor by then, so its "latest" offset may be old, and it does not judge a reader that is ahead of it.
 //!
 //! A follower in the ISR, or an observer that keeps up, serves reads too, if the client allows it (KIP-392).
 //! Records below its own high watermark are committed: only an unclean election could undo them, and that waits for the leases of all replicas. Only the leader
@@ -83,6 +84,11 @@ impl Replica {
         if self.own.foreign.is_mirror() && self.is_ahead_of_copy(query) {
             return Err(ReadRefusal::Code(ErrorCode::OffsetNotAvailable));
         }
+        // "Out of range" would make the client reset its position, and then skip or repeat records.
+        let is_ahead = query.offset > self.own.log.end || query.last_fetched_epoch > Some(leadership.epoch());
+        if is_ahead && !now.permits(Guard::Lease) {
+            return Err(ReadRefusal::Code(ErrorCode::LeaseExpired));
+        }
         if let Some(ours) = self.divergence(query) {
             return Err(ReadRefusal::Diverged { epoch: ours.epoch.map(LeaderEpoch), end: ours.end });
         }
@@ -156,7 +162,7 @@ impl Replica {
             }
         }
         if epoch > leadership.epoch() {
-            return Ok(None);
+            return if now.permits(Guard::Lease) { Ok(None) } else { Err(ReadRefusal::Code(ErrorCode::LeaseExpired)) };
         }
         let ours = self.own.log.epochs.end_offset_for(epoch.0, self.own.log.end);
         Ok(Some((ours.epoch.map_or(epoch, LeaderEpoch), ours.end)))

@@ -74,6 +74,27 @@ fn without_the_lease_reads_end_with_the_grace() {
     assert_eq!(rig.replica.earliest(None, rig.moment()), code(ErrorCode::LeaseExpired));
 }
 
+/// The reader has followed this leader's successor to offset 30 in epoch 6, and comes back because of stale metadata.
+#[test]
+fn without_the_lease_a_reader_that_is_ahead_is_sent_to_look_for_the_leader() {
+    let mut rig = new_leader();
+    let ask = |offset, epoch| FetchQuery { last_fetched_epoch: Some(LeaderEpoch(epoch)), ..query(offset) };
+    let end_of = |rig: &Rig, epoch| rig.replica.epoch_end(LeaderEpoch(epoch), None, rig.moment());
+    assert_eq!(end_of(&rig, 6), Ok(None));
+
+    rig.lease = Lease { valid_until: 0, grace_until: rig.now + 1 };
+    for ahead in [query(30), ask(30, 6), ask(15, 6)] {
+        assert_eq!(rig.replica.fetch(&ahead, rig.moment()), code(ErrorCode::LeaseExpired), "{ahead:?}");
+    }
+    assert_eq!(end_of(&rig, 6), Err(ReadRefusal::Code(ErrorCode::LeaseExpired)));
+
+    // A successor would say the same about the past.
+    assert_eq!(rig.replica.fetch(&query(1), rig.moment()), code(ErrorCode::OffsetOutOfRange));
+    let diverged = Err(ReadRefusal::Diverged { epoch: Some(LeaderEpoch(1)), end: 12 });
+    assert_eq!(rig.replica.fetch(&ask(15, 1), rig.moment()), diverged);
+    assert_eq!(end_of(&rig, 1), Ok(Some((LeaderEpoch(1), 12))));
+}
+
 #[test]
 fn requests_with_an_older_or_newer_leader_epoch_are_refused() {
     let rig = new_leader();

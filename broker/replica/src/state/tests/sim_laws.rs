@@ -202,7 +202,7 @@ impl Laws {
                 }
             }
             Err(ReadRefusal::Code(ErrorCode::OffsetOutOfRange))
-                if current && offset < self.end && offset >= self.deleted =>
+                if (current || !now.permits(Guard::Lease)) && offset < self.end && offset >= self.deleted =>
             {
                 return Err(format!("{}: committed offset {offset} is out of range", broker.id));
             }
