@@ -18,6 +18,8 @@ step_few-seeds() {
   "$simulator" run --seeds "$drawn" --jobs "$(nproc)" || failed=1
   "$simulator" run --with link --seeds "$others" --jobs "$(nproc)" || failed=1
   "$simulator" run --with backup --seeds "$others" --jobs "$(nproc)" || failed=1
+  # An operator's unclean election gives up synced records that the backup already has.
+  "$simulator" run --seeds 3100000041..3100000042 || failed=1
   return "$failed"
 }
 

@@ -65,7 +65,7 @@ pub(crate) struct BackupLaws {
     /// When some disk last had little room.
     pub(super) pressed_at: Option<Millis>,
     histories: BTreeMap<TopicPartition, History>,
-    /// The highest high watermark of any replica, since the cluster last became the owner.
+    /// The highest high watermark since the cluster last became the owner. An unclean election lowers it.
     committed_to: BTreeMap<TopicPartition, u64>,
     removed: BTreeMap<(BrokerId, TopicPartition), Removed>,
     restored: BTreeMap<TopicPartition, restores::Origin>,
@@ -124,14 +124,26 @@ impl BackupLaws {
             let high_watermark = partition.replica().high_watermark();
             history.look(partition.log(), high_watermark)?;
             history.deleted_to = history.deleted_to.max(partition.log().start_offset());
-            let foreign = self.image.links.foreign_log(at);
-            if !is_mirror(&self.image, at.topic) && !foreign.is_waiting && image.links.foreign_log(at) == foreign {
+            if self.has_current_log(image, partition) {
                 let highest = self.committed_to.entry(at).or_default();
                 *highest = high_watermark.max(*highest);
             }
             self.judge_removals(process, partition)?;
         }
         Ok(())
+    }
+
+    /// False if the replica may have records that a link or an unclean election has given up. `image` is its broker's.
+    /// After such an election only leaders count, because a follower may not have truncated yet.
+    fn has_current_log(&self, image: &MetadataImage, partition: &Partition) -> bool {
+        let at = partition.at();
+        let foreign = self.image.links.foreign_log(at);
+        let leads = matches!(partition.replica().role(), RoleName::Leader(_));
+        let election = self.image.topics.last_unclean(at);
+        !is_mirror(&self.image, at.topic)
+            && !foreign.is_waiting
+            && image.links.foreign_log(at) == foreign
+            && (election.is_none() || (leads && image.topics.last_unclean(at) == election))
     }
 
     fn note_mirror(&mut self) {
@@ -146,6 +158,13 @@ impl BackupLaws {
         // A mirror is backed up only as far as its link's cut, and may be rewound.
         self.cuts.committed.retain(|at, _| !is_mirror(&self.image, at.topic));
         self.committed_to.retain(|at, _| !is_mirror(&self.image, at.topic));
+        // An unclean election gives up only what lies beyond the new leader's log.
+        for (at, committed) in self.cuts.committed.iter_mut().chain(&mut self.committed_to) {
+            let election = self.image.topics.last_unclean(*at);
+            if let Some(new) = election.filter(|_| election != before.topics.last_unclean(*at)) {
+                *committed = new.log_end.min(*committed);
+            }
+        }
         if self.image.links.iter().any(|link| !link.state.takes_writes()) {
             self.restored_at_mirror.extend(after.restoring.keys());
         }
