@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 const USAGE: &str = "usage: seawall-network run [--seed N] [--minutes M] [--program FILE] [--planted BUG] \
-                     | pair-cut [--times N] [--program FILE]";
+                     | pair-cut [--times 1-5] [--program FILE]";
 
 /// Exit code: this machine permits no namespaces.
 const NOT_PERMITTED: u8 = 4;
@@ -41,6 +41,10 @@ fn go(words: &[String]) -> Result<u8, Failure> {
     };
     let seed = option("--seed").unwrap_or_else(|| "1".to_owned());
     let seed: u64 = seed.parse().map_err(|_| format!("--seed {seed}: not a number; {USAGE}"))?;
+    let times = option("--times").unwrap_or_else(|| "1".to_owned());
+    let Ok(times @ 1..=pair_cut::TIMES_MAX) = times.parse() else {
+        return Err(format!("--times is {times:?}, allowed: 1 to {}", pair_cut::TIMES_MAX));
+    };
     let planted = option("--planted").map(|name| {
         planted::compiled_in()?;
         Bug::named(&name).ok_or_else(|| format!("--planted {name}: no such bug"))
@@ -54,7 +58,6 @@ fn go(words: &[String]) -> Result<u8, Failure> {
             run::inner(net.parse().map_err(|_| USAGE)?, Path::new(folder), &options).map(|()| 0)
         }
         ["inner", net, folder, "pair-cut", ..] => {
-            let times = option("--times").unwrap_or_else(|| "1".to_owned()).parse().map_err(|_| USAGE)?;
             pair_cut::inner(net.parse().map_err(|_| USAGE)?, Path::new(folder), &program, times).map(|()| 0)
         }
         ["run" | "pair-cut", ..] => match run::permitted() {

@@ -26,6 +26,9 @@ const GAP_MAX: Duration = Duration::from_secs(6);
 /// How long the network fault lasts. In the first half the ISR shrinks, in the second the leader must carry on.
 const FAULT_TIME: Duration = Duration::from_secs(12);
 
+/// Each fault doubles the time until the follower is taken back. After more faults than this, the test would stop waiting for it.
+pub const TIMES_MAX: u32 = 5;
+
 /// The number of acknowledgements, and the longest time between two.
 #[derive(Debug)]
 struct Gaps {
