@@ -20,6 +20,7 @@ readonly CLIENTS=integration-tests/clients
 readonly CLONE="$PWD"
 readonly SEAWALL="$TARGET/release/seawall" SIMS="$TARGET/sims-build/sims"
 readonly CHECKED="$SIMS/seawall-power-loss"
+readonly POWER_LOSS_TEST=chaos::acknowledged_records_survive_power_loss_anywhere
 
 # `with_cluster PROGRAM COMMAND...`: runs COMMAND with the arguments `-b` and the address of a new dev cluster of PROGRAM.
 with_cluster() (
@@ -73,7 +74,12 @@ step() (
     compose) SEAWALL_TEST_CHAOS=full ci_steps compose ;;
     # The other steps test the release build. These nodes have debug assertions and overflow checks.
     assertions)
-      SEAWALL_TEST_CHAOS=full cargo test --locked --workspace --test it
+      export SEAWALL_TEST_CHAOS=full
+      cargo test --locked --workspace --no-fail-fast --test it -- --skip "$POWER_LOSS_TEST"
+      # At full size this test needs 2,500 changes of metadata within one outage, which is too much for unoptimised nodes.
+      # The soak has brought these sources up to date with `build-sims`.
+      env -C "$TARGET/sims-build/src" CARGO_TARGET_DIR="$TARGET/sims-build" \
+        cargo test --profile sims -p seawall-integration-tests --test it -- "$POWER_LOSS_TEST"
       "$SIMS/seawall-hostile" all --program "$CHECKED"
       ;;
     client-assertions)

@@ -31,12 +31,14 @@ impl Done {
     }
 }
 
-/// Causes one round of faults and waits until every node is ready. `fell_behind`: whether a controller that is down would
-/// need a snapshot.
+/// A controller that has missed more changes of metadata than this needs a snapshot.
+const CHANGES_FOR_SNAPSHOT: u64 = 2_500;
+
+/// Causes one round of faults and waits until every node is ready. `changes` counts the changes of metadata since the round began.
 ///
 /// # Panics
 /// When a node does not die or does not come back.
-pub fn run(cluster: &TestCluster, round: &Round, done: &mut Done, fell_behind: &dyn Fn() -> bool) {
+pub fn run(cluster: &TestCluster, round: &Round, done: &mut Done, changes: &dyn Fn() -> u64) {
     eprintln!("fault: {round:?}");
     match round {
         Round::Kill { nodes, down_ms } => {
@@ -72,7 +74,8 @@ pub fn run(cluster: &TestCluster, round: &Round, done: &mut Done, fell_behind: &
             cluster.kill(*node);
             done.killed(*node);
             eventually("the others have compacted what the controller misses", || {
-                if fell_behind() { Ok(()) } else { Err("not yet".to_owned()) }
+                let missed = changes();
+                if missed > CHANGES_FOR_SNAPSHOT { Ok(()) } else { Err(format!("it has missed {missed} changes")) }
             });
             cluster.start_nodes(&[*node]);
         }

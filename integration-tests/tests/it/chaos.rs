@@ -198,7 +198,7 @@ impl Background {
             let fault = history.planned(class, &target);
             history.fault(fault, class, &target, Step::Begins);
             let before = done.clone();
-            nemesis::run(cluster, &round, &mut done, &|| behind() > changes + 2_500);
+            nemesis::run(cluster, &round, &mut done, &|| behind() - changes);
             if done != before {
                 history.fault(fault, class, &target, Step::Confirmed(format!("{done:?}")));
             }
