@@ -40,6 +40,9 @@ ci_steps() {
 
 # Installs the last commit as a user of cargo would, and runs the README's tour with it.
 install_from_git() {
+  # Cargo moves the program out of the target folder, where later steps need it.
+  cp "$SEAWALL" "$SEAWALL.kept"
+  trap 'mv "$SEAWALL.kept" "$SEAWALL"' EXIT
   RUSTFLAGS='' cargo install --locked --force --git "file://$CLONE" --rev "$(git rev-parse HEAD)" --root "$TARGET/installed" seawall
   "$TARGET/installed/bin/seawall" --version | grep -F "$(git rev-parse HEAD | cut -c 1-7)"
   integration-tests/manual/run --program "$TARGET/installed/bin/seawall" README.md
