@@ -161,7 +161,8 @@ impl Group {
         if !matches!(state, Some(LinkState::Closed | LinkState::TakingOver | LinkState::Stopping)) {
             self.dismiss(step);
         }
-        if state != Some(LinkState::Closed) {
+        // A fenced owner finishes the commits that it has decided, and their offsets have to stay with their records.
+        if !matches!(state, Some(LinkState::Closed | LinkState::Fenced)) {
             self.drop_pending(step);
         }
     }

@@ -56,9 +56,13 @@ impl Links {
         Self { all: image.links.clone(), topics: image.topics.clone() }
     }
 
+    pub(crate) fn of_topic(&self, name: &str) -> Option<&Link> {
+        self.all.of_topic(self.topics.by_name(name)?.id)
+    }
+
     /// The links of a transaction with this id and these topics. A link may come more than once.
     pub fn of_transaction<'a>(&self, id: &str, topics: impl Iterator<Item = &'a str>) -> impl Iterator<Item = &Link> {
-        let of_topics = topics.filter_map(move |name| self.all.of_topic(self.topics.by_name(name)?.id));
+        let of_topics = topics.filter_map(move |name| self.of_topic(name));
         self.all.of_transactional_id(id).into_iter().chain(of_topics)
     }
 

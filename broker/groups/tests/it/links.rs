@@ -125,8 +125,14 @@ fn a_cut_has_the_committed_offsets_of_its_groups_and_no_pending_ones() {
 }
 
 #[test]
-fn pending_offsets_are_dropped_once_the_link_has_another_owner() {
-    for (state, expected) in [(LinkState::Closed, 10), (LinkState::Fenced, -1), (LinkState::Mirroring, -1)] {
+fn pending_offsets_are_dropped_unless_the_cluster_still_finishes_its_commits() {
+    for (state, expected) in [
+        (LinkState::Closed, 10),
+        (LinkState::Fenced, 10),
+        (LinkState::Resyncing, -1),
+        (LinkState::Stopping, -1),
+        (LinkState::Mirroring, -1),
+    ] {
         let mut world = World::new();
         world.transact(0, 10);
         world.link(state);

@@ -49,8 +49,8 @@ pub const CUT_PATIENCE_MS: u64 = 4_000;
 pub const ORDER_PATIENCE_MS: u64 = 25_000;
 /// Silence after which a peer no longer counts as present, ms: two lost rounds.
 pub const SILENCE_MS: u64 = 3 * ROUND_MS;
-/// Time for which a switchover or resync waits for an owner that is silent or still opening, ms. Then it is refused. It is less than
-/// a broker looks for the coordinator.
+/// Time for which a switchover or resync waits for an owner that is silent or still opening, and a failover for the transactions of a
+/// fenced owner, ms. Then it is refused. It is less than a broker looks for the coordinator.
 pub const OWNER_PATIENCE_MS: u64 = 8_000;
 /// Time for which a failure has to last before it is reported, ms: elections and restarts of coordinators take less.
 pub const PROBLEM_AFTER_MS: u64 = 5_000;

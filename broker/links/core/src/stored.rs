@@ -24,7 +24,7 @@ pub(crate) struct Memo {
     /// The owner is known to enforce a bound, and did so at the stored cut.
     #[prost(bool, tag = "3")]
     pub(crate) is_fence_sure: bool,
-    /// The latest turn in which this cluster has forgotten the link's transactional ids.
+    /// The latest turn in which this cluster has forgotten the link's transactional ids. Its commits had all their markers by then.
     #[prost(uint64, tag = "4")]
     pub(crate) forgotten_turn: u64,
     /// The turn of `confirmed_wall`.

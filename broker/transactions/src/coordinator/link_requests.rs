@@ -8,6 +8,8 @@ use crate::links::{Import, importable};
 use crate::partitions::Partitions;
 use crate::requests::{Effect, LinkRefusal, LinkRequest, LinkResponse, Now, RequestId, Response};
 use crate::transaction::{Outcome, Transaction, TransactionMetadata, TransactionState};
+use protocol::ids::LinkId;
+use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::metadata::topics::Topic;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -137,10 +139,32 @@ impl Coordinator {
         ids.iter().flat_map(follow).collect()
     }
 
+    /// A transactional id whose commit still lacks a marker in a topic of the link, or for the offsets that go with its records there.
+    /// The id itself need not belong to the link.
+    fn committing_in(&self, link: LinkId) -> Option<&String> {
+        let is_linked = |topic: &str| self.settings.links.of_topic(topic).is_some_and(|of_topic| of_topic.id == link);
+        let has_linked = |partitions: &Partitions| partitions.names(&self.settings.topics).any(is_linked);
+        let lacks_marker = |transaction: &Transaction| {
+            let Some(((left, _), all)) = unfinished_commit(transaction).zip(transaction.metadata.as_ref()) else {
+                return false;
+            };
+            let lacks_offsets = left.names(&self.settings.topics).any(|topic| topic == OFFSETS_TOPIC);
+            has_linked(left) || (lacks_offsets && has_linked(&all.partitions))
+        };
+        let unfinished =
+            self.open_transactions().filter(|(_, transaction)| lacks_marker(transaction)).map(|(id, _)| id);
+        let deferred = self.lacking_commit(Topic::is_live).filter(|(_, topic)| is_linked(topic)).map(|(id, _)| id);
+        unfinished.chain(deferred).next()
+    }
+
     /// Stores the ids that differ, after all of them were checked.
     fn import(&mut self, request: RequestId, import: &Import, now: Now) -> Result<Vec<Effect>, LinkRefusal> {
         let link = self.settings.links.all.get(import.link).filter(|link| !link.state.takes_writes());
         let patterns = &link.ok_or(LinkRefusal::NotAMirror)?.terms.transactional_ids;
+        // A failover back to a fenced owner takes a successful import as the proof that all commits are complete.
+        if let Some(id) = self.committing_in(import.link) {
+            return Err(LinkRefusal::Stuck(id.clone()));
+        }
         // Its partitions outside the link would never get their markers.
         if let Some(id) = self.open.iter().find(|id| patterns.matches(id)) {
             return Err(LinkRefusal::StillOpen(id.clone()));

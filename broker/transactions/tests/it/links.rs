@@ -122,6 +122,19 @@ fn the_ids_of_a_link_that_takes_no_writes_do_not_change() {
 }
 
 #[test]
+fn a_fenced_owner_imports_nothing_while_a_commit_lacks_a_marker_in_the_link() {
+    for ids in ["t", "others"] {
+        let (mut world, producer) = World::in_transaction(3);
+        assert_eq!(world.end(3, producer, true), Ok(producer));
+        world.link(link(LinkState::Fenced, ids));
+        world.fail_over();
+        assert_eq!(world.import(&[]), Err(LinkRefusal::Stuck("t".to_owned())), "{ids}");
+        world.write_markers();
+        assert_eq!(world.import(&[]), Ok(LinkResponse::Imported), "{ids}");
+    }
+}
+
+#[test]
 fn a_commit_needs_a_permit_within_the_bound() {
     for ids in ["t", "others"] {
         let (mut world, producer) = World::in_transaction(5);

@@ -1,6 +1,6 @@
 //! Gives the coordinators of groups and transactions their share of a cut. An owner imports nothing.
 
-use protocol::metadata::links::LinkState;
+use protocol::metadata::links::{Link, LinkState};
 use protocol::rpc::pb::cuts::v1::{GroupOffsets, TransactionalId};
 
 use super::shared::Shared;
@@ -16,6 +16,11 @@ pub(super) struct Importer {
     is_forgetting: bool,
 }
 
+/// Whether this is a fenced owner whose logs may still lack the marker of a commit. A failover would abort those records.
+pub(super) fn may_be_committing(shared: &Shared, link: &Link) -> bool {
+    link.state == LinkState::Fenced && shared.memo.forgotten_turn < link.turn
+}
+
 impl Importer {
     pub(super) fn state_changed(&mut self) {
         self.is_forgetting = false;
@@ -27,10 +32,11 @@ impl Importer {
     }
 
     /// Runs the imports. A former owner forgets the link's transactional ids, or it would later hand out old producer epochs.
+    /// A fenced one asks even if the link has no ids, because the answers show that its commits have all their markers.
     pub(super) fn advance(&mut self, cx: &mut Cx, shared: &mut Shared) {
         let link = cx.link;
-        let is_former = link.state == LinkState::Fenced || (link.state.copies() && link.turn > 1);
-        if is_former && shared.memo.forgotten_turn < link.turn && !link.terms.transactional_ids.0.is_empty() {
+        let may_have_ids = link.state.copies() && link.turn > 1 && !link.terms.transactional_ids.0.is_empty();
+        if may_be_committing(shared, link) || (may_have_ids && shared.memo.forgotten_turn < link.turn) {
             if !std::mem::replace(&mut self.is_forgetting, true) {
                 self.transactional_ids.want_anew(Vec::new());
             } else if self.transactional_ids.is_done() {

@@ -9,6 +9,7 @@ use protocol::rpc::pb::links::v1::{CopyState, SwitchKind, SwitchLinkRequest, Swi
 
 use super::assessment::DryRuns;
 use super::following::topics_left_out;
+use super::importer::may_be_committing;
 use super::mirror::Mirror;
 use super::problems::Faults;
 use super::repairs::{absent_topics, namesakes, resync_of};
@@ -72,7 +73,7 @@ pub(super) fn switch(
     }
     let mut switch = match kind {
         SwitchKind::Switchover => plan_switchover(cx, shared, role, faults, request.dry_run)?,
-        SwitchKind::Failover => plan_failover(cx, shared, request)?,
+        SwitchKind::Failover => plan_failover(cx, shared, role, request)?,
         SwitchKind::Resync => plan_resync(cx, shared, role.newest_cut(), request.dry_run)?,
         SwitchKind::Cancel => plan_cancel(cx, shared, role)?,
         SwitchKind::Reopen => plan_reopen(cx, shared)?,
@@ -232,7 +233,29 @@ fn plan_switchover(
     Ok(switch)
 }
 
-fn plan_failover(cx: &mut Cx, shared: &Shared, request: &SwitchLinkRequest) -> Result<Switch, ApiError> {
+/// Refuses a failover back to a fenced owner that may not have finished its commits, or returns the warning for `--keep-all`.
+/// It does not wait for them, because it would then take the link by surprise from an owner that has come back.
+fn check_own_commits(cx: &Cx, shared: &Shared, role: &Role, keeps_all: bool) -> Result<Option<String>, ApiError> {
+    let risk = "a transaction that this cluster was committing may be aborted in some of its partitions";
+    if !may_be_committing(shared, cx.link) {
+        return Ok(None);
+    }
+    if keeps_all {
+        return Ok(Some(risk.to_owned()));
+    }
+    let why = role.importer().and_then(|importer| importer.transactional_ids.trouble.latest());
+    let text = format!(
+        "link {} cannot fail over before this cluster's own transactions have ended ({}); bring its partitions back, or use \
+         --keep-all, with which {risk}",
+        cx.link.name,
+        why.unwrap_or("a transaction coordinator does not answer")
+    );
+    // Brokers ask again after `NotCoordinator`, which gives the coordinators time to answer.
+    let is_early = cx.now.mono < shared.state_since + OWNER_PATIENCE_MS;
+    Err(if is_early { ApiError::new(ErrorCode::NotCoordinator, text) } else { wrong_state(text) })
+}
+
+fn plan_failover(cx: &mut Cx, shared: &Shared, role: &Role, request: &SwitchLinkRequest) -> Result<Switch, ApiError> {
     let link = cx.link;
     if claims(link.state)
         || shared.switches.running(SwitchKind::Failover).is_some_and(|switch| !has_options_of(switch, request))
@@ -252,6 +275,7 @@ fn plan_failover(cx: &mut Cx, shared: &Shared, request: &SwitchLinkRequest) -> R
     if request.at_cut && (!switch.uses_cut || shared.cut.is_none()) {
         return Err(wrong_state(format!("link {} has no cut to go back to; leave out --at-cut", link.name)));
     }
+    switch.report.warnings.extend(check_own_commits(cx, shared, role, request.keep_all)?);
     switch.report.warnings.extend(shared.cut.iter().flat_map(|cut| &cut.head.unmarked_topics).map(|topic| {
             format!("a transaction was committed after topic {topic} had been deleted; if you restore that here, it is aborted in it")
         }));

@@ -605,6 +605,32 @@ fn the_old_owner_is_fenced_and_a_resync_sets_only_the_difference_aside() {
 }
 
 #[test]
+fn a_failover_straight_back_is_refused_until_the_fenced_owner_has_finished_its_commits() {
+    let without_ids = Terms { transactional_ids: Default::default(), ..terms() };
+    for (terms, gives_up) in [(terms(), false), (without_ids, false), (terms(), true)] {
+        let mut world = World::linked(&terms);
+        world.sites[0].is_transaction_log_down = true;
+        world.switch(1, Failover).unwrap();
+        world.run_until(12_000, |world| world.sites[0].state() == Some(Fenced));
+        world.is_disconnected = true;
+        world.run(100);
+        assert_eq!(world.switch(0, Failover).unwrap_err().code, ErrorCode::NotCoordinator, "brokers ask again");
+        world.restart(0);
+        world.run(20_000);
+        let names_the_risk = |text: &String| text.contains("may be aborted in some of its partitions");
+        let refusal = world.switch(0, Failover).unwrap_err();
+        assert!(refusal.code == ErrorCode::WrongLinkState && names_the_risk(&refusal.message), "{refusal}");
+        world.sites[0].is_transaction_log_down = gives_up;
+        world.run(1_000);
+        assert_eq!(world.sites[0].state(), Some(Fenced), "a refused failover does not happen later");
+        let request = SwitchLinkRequest { kind: Failover.into(), keep_all: gives_up, ..Default::default() };
+        world.switch_with(0, request).unwrap();
+        world.run_until(10_000, |world| world.takes_writes(0));
+        assert_eq!(world.last_switch(0).warnings.iter().any(names_the_risk), gives_up);
+    }
+}
+
+#[test]
 fn a_former_owner_shows_no_cut_until_it_has_stored_one() {
     let mut world = fenced();
     world.switch(0, Resync).unwrap();
