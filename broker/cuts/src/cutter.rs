@@ -6,7 +6,7 @@
 //! * Invariants: a step begins only after all answers to the one before. A cut has every partition of its [`Extent`], on which all brokers
 //!   agree, and each transaction coordinator has confirmed its hold in the leader epoch in which it began it. Whoever was asked to hold
 //!   is asked to release, whatever fails. The outcome comes when no ask is open. An end is read only after those of all topics with an
-//!   earlier [`CutOrder`].
+//!   earlier [`CutOrder`], and counts only if its leader cannot have had a successor.
 //!
 //! A cut for the backup goes through all steps whatever fails, and `inexact` then works out what it lacks.
 
@@ -63,6 +63,8 @@ pub struct Cutter {
     coordinated: Epochs,
     held: Epochs,
     ends: BTreeMap<TopicPartition, PartitionEnd>,
+    /// The numbers of the images from which brokers have answered the step under way.
+    answered_from: BTreeMap<BrokerId, u64>,
     /// Without its ends.
     cut: Cut,
     failure: Option<CutError>,
@@ -109,6 +111,7 @@ impl Cutter {
             coordinated: Epochs::new(),
             held: Epochs::new(),
             ends: BTreeMap::new(),
+            answered_from: BTreeMap::new(),
             cut: Cut { id, is_atomic: true, is_ordered: true, batch_no: u64::MAX, ..Cut::default() },
             failure: None,
             exactness: is_for_backup.then(Exactness::default),
@@ -143,14 +146,37 @@ impl Cutter {
         if !self.waiting_for.is_empty() {
             return Progress::default();
         }
+        let doubts = self.doubtful_ends(image);
         if let Some(exactness) = &mut self.exactness {
             exactness.end_step(self.step);
+            doubts.iter().for_each(|(topic, why)| exactness.doubt(*topic, why));
         } else if self.failure.is_none() {
-            self.failure = self.end_step(image, now_ms).err();
+            self.failure = self.end_step(image, now_ms).err().or(doubts.into_values().next());
         }
         let asks = self.ask_next();
         let outcome = asks.is_empty().then(|| self.outcome(image));
         Progress { asks, outcome }
+    }
+
+    /// The topics for which this step has read an end that a successor of its leader may have passed. A handover does not wait
+    /// for the old leader's lease, and the successor reports nothing if it is silent or has no lease itself.
+    fn doubtful_ends(&self, image: &MetadataImage) -> BTreeMap<TopicId, CutError> {
+        if self.step != Step::Ends {
+            return BTreeMap::new();
+        }
+        let is_doubtful = |end: &PartitionEnd, partition: &Partition| {
+            let of_leader = partition.leader.and_then(|leader| self.answered_from.get(&leader));
+            let known_to = image.batch_no.0.max(of_leader.copied().unwrap_or(0));
+            let may_lead = |id: &BrokerId| self.answered_from.get(id).is_none_or(|batch_no| *batch_no > known_to);
+            let mut members =
+                partition.isr.iter().filter(|id| image.brokers.get(**id).is_some_and(|it| !it.is_fenced()));
+            end.leader_epoch < partition.leader_epoch.0 || members.any(may_lead)
+        };
+        let doubt = |(at, end): (&TopicPartition, &PartitionEnd)| {
+            let topic = image.topics.get(at.topic).filter(|_| self.is_reading(at.topic))?;
+            is_doubtful(end, topic.partition(at.partition)?).then(|| (at.topic, not_covered(&topic.name, at.partition)))
+        };
+        self.ends.iter().filter_map(doubt).collect()
     }
 
     /// Begins the next step for which there is anybody to ask. After a failure that can only be the release.
@@ -182,6 +208,7 @@ impl Cutter {
         assert!(self.waiting_for.is_empty(), "a step begins only after all answers to the one before");
         assert!(!brokers.is_empty(), "a step that asks nobody would never end");
         (self.step, self.waiting_for) = (step, brokers);
+        self.answered_from.clear();
         let scope = Some(self.scope.clone());
         let request = CutRequest { id: self.cut.id, scope, step: step.into(), hold_ms: HOLD_MS };
         self.waiting_for.iter().map(|broker| (*broker, request.clone())).collect()
@@ -193,6 +220,7 @@ impl Cutter {
             None => self.expect_agreement(broker, &response)?,
         }
         self.cut.batch_no = self.cut.batch_no.min(response.batch_no);
+        self.answered_from.insert(broker, response.batch_no);
         self.cut.groups.extend(response.groups);
         self.cut.transactional_ids.extend(response.transactional_ids);
         self.cut.open_transactions += response.open_transactions;
@@ -203,7 +231,7 @@ impl Cutter {
                 continue;
             }
             for end in partitions {
-                // If the leader has changed during this step, both answers are right.
+                // The older leader may have answered before a handover, or have missed it.
                 let known = self.ends.entry(TopicPartition { topic, partition: end.partition }).or_insert(end);
                 if end.leader_epoch > known.leader_epoch {
                     *known = end;

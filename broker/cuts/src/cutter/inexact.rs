@@ -4,7 +4,7 @@
 //!
 //! * Nothing does unless every transaction coordinator has held throughout, and the cut covers every partition that a broker knew of
 //!   when it reported its ends.
-//! * A topic does if all its partitions have ends, and no commit that lacks a marker touches it.
+//! * A topic does if all its partitions have ends from leaders without a successor, and no commit that lacks a marker touches it.
 //! * The groups do if all their coordinators have reported, and no such commit has offsets.
 
 use protocol::ids::{BrokerId, TopicId, TopicPartition};
@@ -39,6 +39,11 @@ pub(super) struct Exactness {
 impl Exactness {
     pub(super) fn note(&mut self, reason: Option<String>) {
         self.reason = self.reason.take().or(reason);
+    }
+
+    pub(super) fn doubt(&mut self, topic: TopicId, why: &CutError) {
+        self.topics.insert(topic);
+        self.note(Some(why.to_string()));
     }
 
     pub(super) fn take(&mut self, step: Step, broker: BrokerId, response: &CutResponse) {

@@ -8,8 +8,8 @@ use protocol::ids::{BrokerEpoch, TopicId};
 use protocol::metadata::draft::Fold;
 use protocol::metadata::links::{Link, LinkState, Patterns, Terms};
 use protocol::metadata::record::{
-    Assignment, BrokerRef, BrokerRegistered, ClusterFormed, ConfigResource, Endpoint, Fact, METADATA_VERSION_MAX,
-    PartitionsCreated, TopicCreated,
+    Assignment, BrokerRef, BrokerRegistered, ClusterFormed, ConfigResource, Endpoint, Fact, LeaderChange,
+    METADATA_VERSION_MAX, PartitionChange, PartitionsChanged, PartitionsCreated, TopicCreated,
 };
 use protocol::rpc::convert::uuid_bytes;
 use protocol::rpc::pb::cuts::v1::GroupOffsets;
@@ -251,4 +251,27 @@ fn offsets_are_read_before_the_records_and_schemas_after_them() {
     let ends: Vec<_> = cut.unwrap().topics.iter().flat_map(|of| &of.partitions).map(|end| end.high_watermark).collect();
     let [first, second, offsets, schemas] = ends[..] else { panic!("{ends:?}") };
     assert!(offsets < first.min(second) && first.max(second) < schemas, "{ends:?}");
+}
+
+#[test]
+fn no_exact_cut_has_the_end_of_a_leader_that_may_have_missed_a_handover() {
+    let (mut before, replicas) = (cluster(), vec![BrokerId(1), BrokerId(3)]);
+    let assignment = Assignment { isr: replicas.clone(), replicas, leader: Some(BrokerId(1)), ..Assignment::default() };
+    before.fold(&Fact::PartitionsCreated(PartitionsCreated { topic: ORDERS, first: 2, assignments: vec![assignment] }));
+    let handover = PartitionChange { partition: 2, leader: LeaderChange::Broker(BrokerId(3)), ..Default::default() };
+    let mut after = before.clone();
+    after.fold(&Fact::PartitionsChanged(PartitionsChanged { topic: ORDERS, changes: vec![handover] }));
+    // Broker 1 always answers as the leader. Broker 3 reports no end, and answers from this image or not at all.
+    for (image, of_three, is_exact) in
+        [(&before, Some(99), true), (&after, Some(99), false), (&before, Some(100), false), (&before, None, false)]
+    {
+        for scope in [scope(), Scope::default()] {
+            let (_, cut) = take_with(scope, (&before, image), 1, |step, to, _| {
+                let batch_no = if to == 3 { of_three } else { Some(99) };
+                let batch_no = batch_no.ok_or_else(|| ApiError::new(ErrorCode::Timeout, "no answer"))?;
+                Ok(CutResponse { batch_no, ..response(&before, BrokerId(to), step) })
+            });
+            assert_eq!(cut.is_ok_and(|cut| cut.inexact.is_none()), is_exact, "{of_three:?}");
+        }
+    }
 }
