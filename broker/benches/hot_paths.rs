@@ -132,7 +132,7 @@ impl Leader {
         let id = Identity { at, me: BrokerId(1), broker_epoch: broker_epoch(1), slot: 1 };
         let facts =
             RecoveredLog { directory_saved: true, saved_policy: Some(FlushPolicy::Sync), ..RecoveredLog::empty() };
-        let lease = Lease { valid_until: 1 << 40, grace_until: 1 << 41 };
+        let lease = Lease { valid_from: 0, valid_until: 1 << 40, grace_until: 1 << 41 };
         let replica = Replica::new(id, facts, None);
         let mut leader = Self { replica, now: Now { at: 1_000, lease }, effects: Vec::new(), end: 0 };
         leader.step(Input::Assign(Box::new(view())));
@@ -184,6 +184,7 @@ fn log_of(follower: u32, end: u64) -> FollowerLog {
         last_epoch: None,
         saved_policy: FlushPolicy::Sync,
         forgotten: 0,
+        ping: 0,
     }
 }
 

@@ -291,10 +291,15 @@ impl Data for DataService {
         request: Request<ListOffsetsRequest>,
     ) -> Result<Response<ListOffsetsResponse>, Status> {
         let caller = self.caller(request.extensions());
-        let ListOffsetsRequest { partitions: asked, committed_only } = request.into_inner();
+        let ListOffsetsRequest { partitions: asked, committed_only, current_only } = request.into_inner();
         let query = |wanted: &_| translate::offset_query(wanted, committed_only);
         let wanted = read_parts(&asked, query).map_err(status)?;
-        let answers = offsets::list_offsets(&self.context, &caller, wanted).await.map_err(status)?;
+        let stale = match caller.listener {
+            _ if current_only => offsets::StaleEnds::Never,
+            Listener::Client => offsets::StaleEnds::IfFlagged,
+            Listener::Internal | Listener::Own => offsets::StaleEnds::Accepted,
+        };
+        let answers = offsets::list_offsets(&self.context, &caller, wanted, stale).await.map_err(status)?;
         Ok(Response::new(translate::listed(asked, answers)))
     }
 

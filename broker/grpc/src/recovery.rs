@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn an_image_was_complete_when_the_heartbeat_that_renewed_the_lease_was_sent() {
-        let lease = Lease { valid_until: 10_000, grace_until: 600_000 };
+        let lease = Lease { valid_from: 0, valid_until: 10_000, grace_until: 600_000 };
         assert_eq!(complete_ms_ago(Now { at: 9_000, lease }, 1_600), Some(600));
         assert_eq!(complete_ms_ago(Now { at: 9_000, lease: Lease::NONE }, 1_600), None);
     }

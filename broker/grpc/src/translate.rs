@@ -287,7 +287,7 @@ mod tests {
 
     #[test]
     fn an_offset_is_not_sent_after_the_lease_and_its_grace() {
-        let lease = Lease { valid_until: 400, grace_until: 1_000 };
+        let lease = Lease { valid_from: 0, valid_until: 400, grace_until: 1_000 };
         let (broker, leader_epoch) = (BrokerId(1), LeaderEpoch(1));
         let made = ReplicaState {
             broker,

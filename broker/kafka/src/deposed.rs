@@ -46,7 +46,7 @@ mod tests {
     use protocol::rpc::pb::diagnosis::v1::{Contact, PingResponse};
 
     fn at(at: u64) -> Now {
-        Now { at, lease: Lease { valid_until: 1_000, grace_until: 601_000 } }
+        Now { at, lease: Lease { valid_from: 0, valid_until: 1_000, grace_until: 601_000 } }
     }
 
     #[test]

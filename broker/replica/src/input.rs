@@ -101,9 +101,11 @@ pub struct FollowerLog {
     pub saved_policy: FlushPolicy,
     /// Tombstones below this offset may have been removed from its log. Used only when it subscribes.
     pub forgotten: u64,
+    /// The number of the last [`ToFollower::Ping`] that it has received on this subscription, or 0.
+    pub ping: u64,
 }
 
-/// A leader's answer to a follower's subscription. Batches are sent by the pump.
+/// A leader's message about a follower's subscription. Batches are sent by the pump.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ToFollower {
     /// The logs agree, and batches will follow.
@@ -144,6 +146,20 @@ pub enum ToFollower {
     },
     /// The subscription is refused, or ends.
     Refused(ErrorCode),
+    /// Acknowledge, to show that you still follow this leader.
+    Ping {
+        /// The leader's epoch.
+        leader_epoch: LeaderEpoch,
+        /// To be repeated in acknowledgements. It grows from 1 in each epoch.
+        number: u64,
+    },
+}
+
+impl ToFollower {
+    /// Whether this is the last message of its subscription.
+    pub fn ends_subscription(&self) -> bool {
+        !matches!(self, Self::Started { .. } | Self::Ping { .. })
+    }
 }
 
 /// Offsets and epoch of a batch.
@@ -241,6 +257,14 @@ pub enum Input {
         before: Option<u64>,
         /// When to give up waiting and answer that the outcome is unknown.
         deadline: Millis,
+    },
+    /// An answer for a client is right only if no other broker has taken the partition over. If none has, this is answered like
+    /// an empty write at the high watermark.
+    CheckLeader {
+        /// The request to answer.
+        id: RequestId,
+        /// The leader epoch that the client's answer shows, if any.
+        shown_epoch: Option<LeaderEpoch>,
     },
     /// Retention allows deleting all records below an offset. Only a leader does, and none above its high watermark.
     Retain {

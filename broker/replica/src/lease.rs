@@ -8,7 +8,9 @@ use protocol::ids::Millis;
 /// Until when this broker may answer as a leader, in ms of the boot-time clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Lease {
-    /// The lease is valid until this time: one lease duration after the last answered heartbeat was sent.
+    /// When the last answered heartbeat was sent. The broker has heard of every leadership that it had lost by then.
+    pub valid_from: Millis,
+    /// The lease is valid until this time: one lease duration later.
     pub valid_until: Millis,
     /// The grace time ends here: `lease.grace.ms` after `valid_until`.
     pub grace_until: Millis,
@@ -17,7 +19,7 @@ pub struct Lease {
 /// The lease condition that an answer must meet at the moment it leaves the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Guard {
-    /// Nothing: the answer is a refusal.
+    /// Nothing: the answer is a refusal, or the result of a leader check.
     Nothing,
     /// The lease or its grace time: acks=all, and reads that are marked as served without a lease.
     Grace,
@@ -27,12 +29,13 @@ pub enum Guard {
 
 impl Lease {
     /// No lease.
-    pub const NONE: Self = Self { valid_until: 0, grace_until: 0 };
+    pub const NONE: Self = Self { valid_from: 0, valid_until: 0, grace_until: 0 };
 
     /// Permits what both leases permit.
     #[must_use]
     pub fn and(&self, other: &Self) -> Self {
         Self {
+            valid_from: self.valid_from.min(other.valid_from),
             valid_until: self.valid_until.min(other.valid_until),
             grace_until: self.grace_until.min(other.grace_until),
         }
@@ -73,7 +76,7 @@ mod tests {
 
     #[test]
     fn the_lease_ends_at_its_time_and_the_grace_time_later() {
-        let lease = Lease { valid_until: 400, grace_until: 1_000 };
+        let lease = Lease { valid_from: 0, valid_until: 400, grace_until: 1_000 };
         for (now, leased, grace) in [(399, true, true), (400, false, true), (999, false, true), (1_000, false, false)] {
             assert_eq!(lease.permits(Guard::Lease, now), leased, "lease at {now}");
             assert_eq!(lease.permits(Guard::Grace, now), grace, "grace at {now}");
@@ -85,7 +88,7 @@ mod tests {
     #[test]
     fn two_leases_permit_together_what_each_permits() {
         let leases = [(0, 0), (0, 900), (400, 1_000), (500, 900), (400, 400)];
-        let leases = leases.map(|(valid_until, grace_until)| Lease { valid_until, grace_until });
+        let leases = leases.map(|(valid_until, grace_until)| Lease { valid_from: 0, valid_until, grace_until });
         for (a, b) in leases.iter().flat_map(|a| leases.iter().map(move |b| (a, b))) {
             assert_eq!(a.and(b), b.and(a));
             for now in [0, 399, 400, 499, 500, 899, 900, 999, 1_000] {

@@ -37,6 +37,13 @@ pub const OBSERVER_CHOSEN_LAG_MS_MAX: Millis = 2_000;
 /// longer than [`OBSERVER_CHOSEN_LAG_MS_MAX`], so that the leader does not send them straight back.
 pub const OBSERVER_SERVING_LAG_MS_MAX: Millis = 5_000;
 
+/// How long a leader without a lease waits for its ISR to answer a ping, ms. That is well above any round trip, and lets
+/// clients of a leader that is cut off look for another one long before their requests time out.
+pub const LEADER_CHECK_MS: Millis = 2_000;
+
+/// How often a leader that holds an answer back looks for a renewal of its lease, ms: the shortest time between heartbeats.
+pub const LEASE_POLL_MS: Millis = protocol::limits::HEARTBEAT_MS_MIN;
+
 /// Most unanswered produce requests of one partition: what it can take in a few seconds with the smallest batches.
 /// Beyond that, producers are asked to pause.
 pub const PENDING_ANSWERS_MAX: usize = 65_536;

@@ -155,7 +155,7 @@ mod tests {
     use super::*;
     use crate::Listener;
     use crate::fetch::{self, Fetch, FetchPartition};
-    use crate::offsets::{self, EpochQuery, FoundOffset, OffsetQuery};
+    use crate::offsets::{self, EpochQuery, FoundOffset, OffsetQuery, StaleEnds};
     use broker_engine::mailbox::answer::{Batches, PartitionAnswer, ReplicaState};
     use broker_engine::mailbox::message::Request;
     use broker_engine::mailbox::room::Exceeding;
@@ -223,14 +223,20 @@ mod tests {
         /// The first ended there and then, its grace `grace` later; the broker renewed it before the second answer.
         fn renewed(grace: u64) -> Self {
             let now = clock::now();
-            let renewed = Lease { valid_until: now + LONG_MS, grace_until: now + LONG_MS };
-            Self { made_under: [Lease { valid_until: now, grace_until: now + grace }, renewed], at_last: renewed }
+            let renewed = Lease { valid_from: 0, valid_until: now + LONG_MS, grace_until: now + LONG_MS };
+            Self {
+                made_under: [Lease { valid_from: 0, valid_until: now, grace_until: now + grace }, renewed],
+                at_last: renewed,
+            }
         }
 
         /// Both hold for long, but the broker has learned that it is fenced.
         fn revoked() -> Self {
             let until = clock::now() + LONG_MS;
-            Self { made_under: [Lease { valid_until: until, grace_until: until }; 2], at_last: Lease::NONE }
+            Self {
+                made_under: [Lease { valid_from: 0, valid_until: until, grace_until: until }; 2],
+                at_last: Lease::NONE,
+            }
         }
     }
 
@@ -298,7 +304,12 @@ mod tests {
 
     async fn two_listed(leases: Leases) -> Vec<Left<Option<FoundOffset>>> {
         let request = list_request([0, 1].map(|partition| at(10, partition)).into_iter());
-        left(two_answers(leases, async move |context| offsets::list_offsets(&context, &CLIENT, request).await).await)
+        left(
+            two_answers(leases, async move |context| {
+                offsets::list_offsets(&context, &CLIENT, request, StaleEnds::Accepted).await
+            })
+            .await,
+        )
     }
 
     const REFUSED: ErrorCode = ErrorCode::LeaseExpired;
@@ -341,7 +352,7 @@ mod tests {
         let context = Context { shards: Shards::new(vec![even, odd]), ..context(ShardSender::new().0) };
         context.images.publish(Arc::new(image()));
         let until = clock::now() + LONG_MS;
-        let lease = Lease { valid_until: until, grace_until: until };
+        let lease = Lease { valid_from: 0, valid_until: until, grace_until: until };
         context.lease.set(lease);
         let shard = async |mut queues: ShardQueues| {
             let Some(Request::Read(read)) = queues.requests.recv().await else { panic!("nothing was to be read") };
@@ -368,7 +379,8 @@ mod tests {
             }
         };
         let request = list_request([0, 1].map(|partition| at(10, partition)).into_iter());
-        let both = async { tokio::join!(offsets::list_offsets(&context, &CLIENT, request), shard).0 };
+        let both =
+            async { tokio::join!(offsets::list_offsets(&context, &CLIENT, request, StaleEnds::Accepted), shard).0 };
         let listed = tokio::time::timeout(Duration::from_millis(LONG_MS), both).await.expect("none waits for another");
         assert_eq!(listed.expect("an answer").len(), 2);
     }
@@ -397,7 +409,7 @@ mod tests {
         });
         assert!(fetched.await >= patience);
         let listed = asked_after(async |context, partitions: [TopicPartition; 2]| {
-            offsets::list_offsets(&context, &CLIENT, list_request(partitions.into_iter())).await
+            offsets::list_offsets(&context, &CLIENT, list_request(partitions.into_iter()), StaleEnds::Accepted).await
         });
         assert!(listed.await >= patience);
     }
@@ -409,7 +421,7 @@ mod tests {
         let partitions = || (0..20).map(|partition| TopicPartition { topic: TopicId(Uuid::from_u128(1)), partition });
         let both = async {
             tokio::join!(
-                offsets::list_offsets(&context, &CLIENT, list_request(partitions())),
+                offsets::list_offsets(&context, &CLIENT, list_request(partitions()), StaleEnds::Accepted),
                 fetch::fetch(&context, &CLIENT, fetch_request(partitions()))
             )
         };

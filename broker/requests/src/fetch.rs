@@ -3,7 +3,7 @@
 
 mod quiet;
 
-use protocol::error::ApiError;
+use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::locality::Locality;
 use protocol::metadata::image::MetadataImage;
@@ -18,7 +18,7 @@ use crate::charged::charged;
 use crate::context::{room_for_partitions, stopping, unknown_topics_deadline};
 use crate::lookup::exists;
 use crate::metrics::BYTES_OUT;
-use crate::{Caller, Context, limits};
+use crate::{Caller, Context, leader_check, limits};
 use broker_engine::mailbox::answer::{Batches, PartitionAnswer};
 use broker_engine::mailbox::message::{PartitionRead, Read, Request};
 use broker_engine::mailbox::room::{Exceeding, Room};
@@ -160,6 +160,9 @@ pub async fn fetch_again(
         // A response that has reached its size limit gains nothing by waiting.
         let is_enough = bytes >= min_bytes.min(room) || left.is_too_small;
         if is_enough || is_refused || wanted.is_empty() || Instant::now() >= deadline {
+            if is_refused {
+                leader_check::check_all(context, refused_as_ahead(&wanted, &mut partitions)).await;
+            }
             let now = context.lease.now();
             partitions.iter_mut().for_each(|answer| answer.check_lease(&now));
             partitions.iter_mut().filter_map(|answer| answer.outcome.as_mut().err()).for_each(|e| caller.keep_hint(e));
@@ -177,6 +180,20 @@ pub async fn fetch_again(
         }
         tokio::time::timeout_at(deadline, quiet.watch.woken()).await.ok();
     }
+}
+
+/// The answers that call a position out of range or truncated, although the reader may have reached it at a successor.
+fn refused_as_ahead<'a>(
+    wanted: &[Result<FetchPartition, Box<ApiError>>],
+    answers: &'a mut [PartitionAnswer<Batches>],
+) -> Vec<(TopicPartition, &'a mut PartitionAnswer<Batches>)> {
+    let refused = wanted.iter().zip(answers).filter_map(|(wanted, answer)| {
+        let (FetchPartition { at, query, .. }, state) = (wanted.as_ref().ok()?, answer.state?);
+        let is_ahead = query.offset > state.high_watermark.unwrap_or(state.log_start)
+            || query.last_fetched_epoch > Some(state.leader_epoch);
+        (is_ahead && answer.outcome.as_ref().err()?.code == ErrorCode::OffsetOutOfRange).then_some((*at, answer))
+    });
+    refused.collect()
 }
 
 /// The least time until a fetch that has found only `bytes` reads again. A waiting fetch holds no memory, so each read starts over.
@@ -346,7 +363,6 @@ mod tests {
     use broker_engine::testing::{at, image};
     use broker_replica::lease::Lease;
     use bytes::Bytes;
-    use protocol::error::ErrorCode;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{BrokerRef, Fact, PartitionChange, PartitionsChanged};
     use std::sync::atomic::{AtomicU64, Ordering};

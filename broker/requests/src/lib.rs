@@ -22,6 +22,7 @@ pub mod cuts;
 pub mod diagnosis;
 pub mod fetch;
 pub mod groups;
+mod leader_check;
 pub mod limits;
 pub mod link_imports;
 pub mod link_partitions;

@@ -11,7 +11,7 @@ use transport::clock;
 use crate::admin::each;
 use crate::context::{room_for_partitions, stopping, unknown_topics_deadline};
 use crate::lookup::exists;
-use crate::{Caller, Context, limits, mirror_wait};
+use crate::{Caller, Context, leader_check, limits, mirror_wait};
 use broker_engine::mailbox::ShardSender;
 use broker_engine::mailbox::answer::{PartitionAnswer, ReplicaState};
 use broker_engine::mailbox::message::{self, DescribedReplica, ListOffset, Request, UNCHECKED_TIMES};
@@ -29,12 +29,30 @@ pub struct OffsetQuery {
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
+/// Whether an offset may be returned although a successor of this leader could have newer records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StaleEnds {
+    /// For clients that ask for this, and for Kafka's, whose protocol has no flag for it.
+    Never,
+    /// Only in an answer that is flagged as unleased.
+    IfFlagged,
+    /// For the cluster's own metrics, which would otherwise keep all idle partitions pinging.
+    Accepted,
+}
+
+impl StaleEnds {
+    fn allows(self, state: ReplicaState) -> bool {
+        self == Self::Accepted || (self == Self::IfFlagged && state.unleased)
+    }
+}
+
 /// Finds one offset in each partition, for clients and for nodes of the cluster. None means that there is no such
 /// record. `wanted` has an error for each part of the request that could not be parsed.
 pub async fn list_offsets(
     context: &Context,
     caller: &Caller,
     wanted: Vec<Result<OffsetQuery, ApiError>>,
+    stale: StaleEnds,
 ) -> Result<Vec<PartitionAnswer<Option<FoundOffset>>>, ApiError> {
     let _room = room_for_partitions(wanted.len()).await?;
     let deadline = unknown_topics_deadline();
@@ -49,6 +67,8 @@ pub async fn list_offsets(
         exists(&image, wanted.at).map(|()| wanted)
     };
     let wanted: Vec<_> = wanted.into_iter().map(|wanted| wanted.and_then(known)).collect();
+    let asked: Vec<_> =
+        wanted.iter().map(|query| query.as_ref().ok().map(|query| (query.at, query.question))).collect();
     let mut answers = Vec::new();
     let checks_until = Instant::now() + Duration::from_millis(limits::TIMES_CHECK_MS);
     // Searches read the log, so run them one at a time and let other requests in between.
@@ -59,6 +79,11 @@ pub async fn list_offsets(
     } else {
         answers = each(wanted, |wanted| find_offset(context, wanted, checks_until)).await;
     }
+    let in_doubt = asked.into_iter().zip(&mut answers).filter_map(|(asked, answer)| {
+        let ((at, question), found) = (asked?, *answer.outcome.as_ref().ok()?);
+        (question.depends_on_end(found) && !stale.allows(answer.state?)).then_some((at, answer))
+    });
+    leader_check::check_all(context, in_doubt.collect()).await;
     let now = context.lease.now();
     answers.iter_mut().for_each(|answer| answer.check_lease(&now));
     answers.iter_mut().filter_map(|answer| answer.outcome.as_mut().err()).for_each(|e| caller.keep_hint(e));
@@ -112,7 +137,7 @@ pub async fn epoch_ends(
     };
     let wanted = wanted.into_iter().map(|wanted| wanted.map(question)).collect();
     let end = |found: Option<FoundOffset>| found.map_or((None, 0), |found| (found.leader_epoch, found.offset));
-    let answers = list_offsets(context, caller, wanted).await?;
+    let answers = list_offsets(context, caller, wanted, StaleEnds::Never).await?;
     Ok(answers.into_iter().map(|answer| answer.map(end)).collect())
 }
 
@@ -138,6 +163,9 @@ pub async fn delete_records(
     let image = context.image_for(caller, at).await?;
     caller.expect_writable(&image, at.topic)?;
     check_policy(&image.topic_config(at.topic))?;
+    if before.is_none() {
+        leader_check::check(context, at).await?;
+    }
     let mut patience = timeout_ms.clamp(1, broker_engine::limits::PRODUCE_TIMEOUT_MS_MAX);
     let link = mirror_wait::copying(&image, &context.lease, at.topic, clock::now());
     if link.is_some() || image.backup.running().is_some_and(|backup| backup.holds_back) {
@@ -154,7 +182,10 @@ pub async fn delete_records(
     let topic = image.topics.get(at.topic).map_or("", |topic| &topic.name);
     let limit = before.map_or("the end".to_owned(), |offset| offset.to_string());
     let change = caller.begin_change(&format_args!("records of {topic}/{} before {limit}", at.partition));
-    let outcome = delete_once_backed_up(context.shards.of(at), at, before, patience).await;
+    let mut outcome = delete_once_backed_up(context.shards.of(at), at, before, patience).await;
+    if outcome.as_ref().is_err_and(|error| error.code == ErrorCode::OffsetOutOfRange) {
+        outcome = leader_check::check(context, at).await.and(outcome);
+    }
     change.end(outcome.as_ref().err());
     outcome
 }

@@ -246,7 +246,7 @@ mod tests {
     #[test]
     fn surveys_go_on_after_the_grace_time() {
         let is_due = |at, lease| has_lost_lease(Now { at, lease }, Timers::default());
-        let without_grace = Lease { valid_until: 1_000, grace_until: 1_000 };
+        let without_grace = Lease { valid_from: 0, valid_until: 1_000, grace_until: 1_000 };
         assert!(is_due(60_000, without_grace));
         assert!(!is_due(1_001, without_grace));
         assert!(!is_due(60_000, Lease::NONE));

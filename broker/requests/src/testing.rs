@@ -59,7 +59,7 @@ pub fn context() -> (Context, ShardQueues) {
     };
     context.images.publish(Arc::new(image()));
     let until = clock::now() + LONG_MS;
-    context.lease.set(Lease { valid_until: until, grace_until: until });
+    context.lease.set(Lease { valid_from: 0, valid_until: until, grace_until: until });
     (context, queues)
 }
 

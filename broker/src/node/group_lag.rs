@@ -31,7 +31,7 @@ use broker_coordinators::Coordinators;
 use broker_engine::partition::OffsetQuestion;
 use broker_requests::groups::{client, list};
 use broker_requests::limits::REQUEST_PARTITIONS_FREE;
-use broker_requests::offsets::{OffsetQuery, list_offsets};
+use broker_requests::offsets::{OffsetQuery, StaleEnds, list_offsets};
 use broker_requests::{Caller, Context};
 
 /// The version of Kafka's request that names topics by id.
@@ -157,7 +157,8 @@ impl LagMeter {
         let query =
             |at: &TopicPartition| Ok(OffsetQuery { at: *at, question: OffsetQuestion::Latest, leader_epoch: None });
         let queries = partitions.iter().map(query).collect();
-        let answers = list_offsets(&self.context, &Caller::own(), queries).await.unwrap_or_default();
+        let answers =
+            list_offsets(&self.context, &Caller::own(), queries, StaleEnds::Accepted).await.unwrap_or_default();
         let ends = partitions.into_iter().zip(answers);
         ends.filter_map(|(at, answer)| Some((at, answer.outcome.ok().flatten()?.offset))).collect()
     }
@@ -182,7 +183,7 @@ impl LagMeter {
                     leader_epoch: -1,
                 };
                 let partitions = some.iter().map(partition).collect();
-                let request = ListOffsetsRequest { partitions, committed_only: false };
+                let request = ListOffsetsRequest { partitions, ..Default::default() };
                 listed.extend(client.list_offsets(request).await.ok()?.into_inner().partitions);
             }
             Some(listed)

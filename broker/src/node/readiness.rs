@@ -55,7 +55,7 @@ mod tests {
     use broker_replica::lease::Lease;
     use protocol::rpc::pb::diagnosis::v1::{InspectedController, PingResponse};
 
-    const LEASE: Lease = Lease { valid_until: 10_000, grace_until: 600_000 };
+    const LEASE: Lease = Lease { valid_from: 0, valid_until: 10_000, grace_until: 600_000 };
     const NOW: Now = Now { at: 15_000, lease: LEASE };
 
     fn survey(controllers: &[Contact], brokers: &[Contact]) -> Survey {

@@ -159,7 +159,7 @@ impl Fixture {
         format(&disk);
         let data = Arc::new(open(&disk));
         let partition = open_empty(&data, 1);
-        let now = Now { at: 1_000, lease: Lease { valid_until: 1 << 40, grace_until: 1 << 40 } };
+        let now = Now { at: 1_000, lease: Lease { valid_from: 0, valid_until: 1 << 40, grace_until: 1 << 40 } };
         Self { disk, data, io: RecordingIo::default(), partition, now, slot: 1, next: 0 }
     }
 

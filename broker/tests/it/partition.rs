@@ -39,6 +39,7 @@ fn follow(fixture: &mut Fixture, from: u64) {
         last_epoch: None,
         saved_policy: FlushPolicy::Sync,
         forgotten: 0,
+        ping: 0,
     }));
 }
 
@@ -133,6 +134,7 @@ fn a_follower_that_has_everything_is_sent_a_new_high_watermark_once() {
         last_epoch: None,
         saved_policy: FlushPolicy::Sync,
         forgotten: 0,
+        ping: 0,
     }));
     let sent: Vec<_> = fixture.io.pushes.iter().filter(|p| p.high_watermark == Some(1)).collect();
     assert_eq!(sent.len(), 1, "{sent:?}");

@@ -117,7 +117,7 @@ pub(super) fn corpus() -> Vec<Vec<u8>> {
             },
         ),
         tagged(1, &data::FetchRequest { partitions: vec![fetch.clone(), fetch], max_bytes: 7, ..Default::default() }),
-        tagged(2, &data::ListOffsetsRequest { partitions: vec![list], committed_only: true }),
+        tagged(2, &data::ListOffsetsRequest { partitions: vec![list], committed_only: true, current_only: false }),
         tagged(3, &data::DeleteRecordsRequest { topic_id: topic, partition: 0, before_offset: 2, timeout_ms: 9 }),
     ]
 }

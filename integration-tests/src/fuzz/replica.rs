@@ -31,7 +31,7 @@ use uuid::Uuid;
 pub(super) const EPOCH: BrokerEpoch = BrokerEpoch(5);
 /// The leader epoch in force.
 pub(super) const LEADER_EPOCH: LeaderEpoch = LeaderEpoch(3);
-const LEASE: Lease = Lease { valid_until: u64::MAX, grace_until: u64::MAX };
+const LEASE: Lease = Lease { valid_from: 0, valid_until: u64::MAX, grace_until: u64::MAX };
 
 /// The partition under attack.
 pub(super) fn at() -> TopicPartition {

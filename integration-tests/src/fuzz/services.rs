@@ -438,7 +438,7 @@ pub(super) fn replication() -> Vec<Vec<u8>> {
     let push = replication::Push { subscription: 1, leader_epoch, batches: batch.into(), ..Default::default() };
     let started = replication::Started { subscription: 1, leader_epoch, ..Default::default() };
     let diverged = replication::Diverged { subscription: 1, leader_epoch, epoch: 1, end_offset: 1 };
-    let advance = replication::Advance { subscription: 1, leader_epoch, high_watermark: 2, log_start: 1 };
+    let advance = replication::Advance { subscription: 1, leader_epoch, high_watermark: 2, log_start: 1, ping: 0 };
     let begin = replication::BeginAt { subscription: 1, leader_epoch, log_start: 40 };
     let says = |message| replication::LeaderMessage { message: Some(message) };
     let follower = |messages: Vec<leader_message::Message>| {

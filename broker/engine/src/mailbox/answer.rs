@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn an_answer_that_was_read_under_the_lease_is_checked_again_when_it_is_sent() {
-        let lease = Lease { valid_until: 400, grace_until: 1_000 };
+        let lease = Lease { valid_from: 0, valid_until: 400, grace_until: 1_000 };
         for (at, unleased, refused) in
             [(399, false, false), (400, true, false), (999, true, false), (1_000, true, true)]
         {

@@ -79,6 +79,8 @@ pub enum Request {
     Read(Read),
     Prefetched(Box<Prefetched>),
     ListOffset(ListOffset),
+    // Succeeds, with the high watermark, once it is certain that no other broker had taken the partition over.
+    CheckLeader { at: TopicPartition, shown_epoch: Option<LeaderEpoch>, reply: oneshot::Sender<Result<u64, ApiError>> },
     DeleteRecords(DeleteRecords),
     Describe { at: TopicPartition, reply: oneshot::Sender<Result<DescribedReplica, ApiError>> },
     Producers { at: TopicPartition, reply: oneshot::Sender<Result<Vec<ProducerDescription>, ApiError>> },

@@ -8,7 +8,7 @@ use protocol::ids::LeaderEpoch;
 
 use super::Partition;
 use super::io::PartitionIo;
-use broker_replica::input::Input;
+use broker_replica::input::{Input, RequestId};
 use broker_replica::lease::Now;
 use broker_replica::read::{FetchQuery, ReadRefusal};
 
@@ -37,6 +37,15 @@ impl OffsetQuestion {
     /// Whether the log has to be searched by time for it.
     pub fn is_search(self) -> bool {
         matches!(self, Self::Time(_) | Self::StableTime(_) | Self::MaxTimestamp | Self::StableMaxTimestamp)
+    }
+
+    /// Whether records beyond the end of this replica's log could change the answer.
+    pub fn depends_on_end(self, answer: Option<FoundOffset>) -> bool {
+        match self {
+            Self::Latest | Self::LastStable | Self::MaxTimestamp | Self::StableMaxTimestamp => true,
+            Self::Time(_) | Self::StableTime(_) | Self::EpochEnd(_) => answer.is_none(),
+            Self::Earliest => false,
+        }
     }
 }
 
@@ -139,6 +148,18 @@ impl Partition {
             }
         };
         Ok(found.map(|(offset, time_ms)| FoundOffset { offset, time_ms, leader_epoch: self.epoch_at(offset) }))
+    }
+
+    /// Finds out whether another broker has taken the partition over. A link's bound does not delay the answer.
+    pub(crate) fn check_leader(
+        &mut self,
+        id: RequestId,
+        shown_epoch: Option<LeaderEpoch>,
+        now: Now,
+        out: &mut dyn PartitionIo,
+    ) {
+        self.writing.exempt(id);
+        self.step(Input::CheckLeader { id, shown_epoch }, now, out);
     }
 
     /// Searches the log for a record below `upto`, which `find` gets, too.

@@ -157,7 +157,7 @@ impl Trio {
     fn new() -> Self {
         let mut view = broker_replica::testing::view(|id| BrokerEpoch(u64::from(id.0)));
         view.config.lag_max_ms = 500;
-        let lease = Lease { valid_until: 1 << 40, grace_until: 1 << 41 };
+        let lease = Lease { valid_from: 0, valid_until: 1 << 40, grace_until: 1 << 41 };
         let now = Now { at: 1_000, lease };
         let (nodes, cut_off) = (BTreeMap::new(), BTreeSet::new());
         let mut trio = Self { nodes, view, now, requests: 0, slots: 0, cut_off };

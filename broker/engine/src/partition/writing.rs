@@ -25,7 +25,7 @@ const OWN_REQUEST: RequestId = RequestId(u64::MAX);
 
 #[derive(Debug, Default)]
 pub(super) struct WritingState {
-    /// Unanswered requests of a linked partition that are not a producer's: markers and foreign batches.
+    /// Unanswered requests of a linked partition that are not a producer's: markers, foreign batches and leader checks.
     exempt: BTreeSet<RequestId>,
     /// Answers that the throttle holds back, with the times at which they leave, in order.
     delayed: VecDeque<(Millis, RequestId, ProduceOutcome)>,

@@ -29,6 +29,7 @@ pub fn subscribe(message: &wire::Subscribe, follower: BrokerId, broker_epoch: Br
         last_epoch: u32::try_from(message.last_epoch).ok().map(LeaderEpoch),
         saved_policy: FlushPolicy::from_wire(message.noted_policy),
         forgotten: message.forgotten,
+        ping: 0,
     }
 }
 
@@ -61,6 +62,7 @@ pub fn ack(ack: &wire::Ack, follower: BrokerId, broker_epoch: BrokerEpoch) -> Fo
         last_epoch: None,
         saved_policy: FlushPolicy::from_wire(ack.noted_policy),
         forgotten: 0,
+        ping: ack.ping,
     }
 }
 
@@ -71,6 +73,7 @@ pub(super) fn ack_message(ack: &FollowerLog) -> wire::Ack {
         log_end: ack.log_end,
         durable_end: ack.durable_end,
         noted_policy: ack.saved_policy.to_wire(),
+        ping: ack.ping,
         log_start: ack.log_start,
     }
 }
@@ -79,7 +82,7 @@ fn epoch_or_minus_one(epoch: Option<LeaderEpoch>) -> i64 {
     epoch.map_or(-1, |epoch| i64::from(epoch.0))
 }
 
-/// A leader's answer to a handshake.
+/// A leader's answer to a handshake, or its ping.
 pub(super) fn handshake_message(subscription: SubscriptionId, answer: ToFollower) -> Message {
     let subscription = subscription.0;
     match answer {
@@ -102,6 +105,13 @@ pub(super) fn handshake_message(subscription: SubscriptionId, answer: ToFollower
         ToFollower::CopyAnew { leader_epoch, log_start, forgotten } => {
             Message::CopyAnew(wire::CopyAnew { subscription, leader_epoch: leader_epoch.0, log_start, forgotten })
         }
+        ToFollower::Ping { leader_epoch, number } => Message::Advance(wire::Advance {
+            subscription,
+            leader_epoch: leader_epoch.0,
+            high_watermark: -1,
+            log_start: 0,
+            ping: number,
+        }),
         ToFollower::Refused(code) => {
             let error = ApiError::new(code, "subscription");
             Message::Refused(wire::Refused { subscription, error: Some(error.into()) })
@@ -116,6 +126,7 @@ pub(super) fn advance_message(subscription: SubscriptionId, push: &PushedBatches
         leader_epoch: push.leader_epoch.0,
         high_watermark: known_or_minus_one(push.high_watermark),
         log_start: push.log_start,
+        ping: 0,
     }
 }
 
@@ -148,6 +159,9 @@ pub fn from_leader(says: SplitLeaderMessage) -> Option<(SubscriptionId, Said)> {
     let (subscription, answer) = match message {
         Message::Welcome(_) => return None,
         Message::Push(m) => return Some((SubscriptionId(m.subscription), Said::Push(push(m, rest)))),
+        Message::Advance(m) if m.ping > 0 => {
+            (m.subscription, ToFollower::Ping { leader_epoch: LeaderEpoch(m.leader_epoch), number: m.ping })
+        }
         Message::Advance(m) => {
             let (subscription, leader_epoch) = (SubscriptionId(m.subscription), LeaderEpoch(m.leader_epoch));
             let (high_watermark, log_start) = (u64::try_from(m.high_watermark).ok(), m.log_start);

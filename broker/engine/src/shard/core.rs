@@ -318,6 +318,16 @@ impl<Io: CoreIo> ShardCore<Io> {
         self.touched.insert(at);
     }
 
+    /// Finds out whether another broker has taken the partition over. [`PartitionIo::reply`] gets the answer.
+    pub fn check_leader(&mut self, at: TopicPartition, id: RequestId, shown_epoch: Option<LeaderEpoch>, now: Now) {
+        let Some(partition) = self.partitions.get_mut(&at) else {
+            let refusal = ProduceOutcome::Refused(self.why_absent(at));
+            return self.io.reply(at, id, refusal, NOTHING_HERE);
+        };
+        partition.check_leader(id, shown_epoch, now, &mut self.io);
+        self.touched.insert(at);
+    }
+
     /// Deletes records below an offset, None = the high watermark. [`PartitionIo::delete_reply`] gets the answer.
     pub fn delete_records(
         &mut self,

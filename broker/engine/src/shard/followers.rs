@@ -34,12 +34,12 @@ impl Followers {
         }
     }
 
-    /// Answers a handshake. Any answer but "started" ends the subscription.
+    /// Sends a ping or the answer to a handshake, and forgets the subscription if that ends it.
     pub(super) fn answer(&mut self, to: Subscription, message: ToFollower) {
         if let Some(stream) = self.streams.get(&to) {
             stream.answer(to.number, message);
         }
-        if !matches!(message, ToFollower::Started { .. }) {
+        if message.ends_subscription() {
             self.unfollow(to);
         }
     }

@@ -58,6 +58,7 @@ pub(super) enum Open {
     Produce { reply: ProduceReply, budget: OwnedSemaphorePermit, began: Millis, bytes: u64 },
     Delete(oneshot::Sender<Result<(u64, ReplicaState), ApiError>>),
     Mirror(oneshot::Sender<Result<u64, ApiError>>),
+    LeaderCheck(oneshot::Sender<Result<u64, ApiError>>),
 }
 
 #[derive(Debug)]
@@ -248,6 +249,10 @@ impl ShardIo {
         };
         let Some(partition) = self.image.topics.partition(at) else { return error };
         let Some(leader) = partition.leader.and_then(|id| self.image.brokers.get(id)) else { return error };
+        // A hint would send the client straight back here, instead of making it ask for metadata.
+        if code == ErrorCode::LeaseExpired && leader.id == self.services.me {
+            return error;
+        }
         error.with_hint(Hint {
             node_id: leader.id.0,
             host: leader.client.host.clone(),
@@ -298,7 +303,7 @@ impl PartitionIo for ShardIo {
         let now = self.services.lease.now();
         let (reply, budget, began, bytes) = match self.open.remove(&id) {
             Some(Open::Produce { reply, budget, began, bytes }) => (reply, budget, began, bytes),
-            Some(Open::Mirror(reply)) => {
+            Some(Open::Mirror(reply) | Open::LeaderCheck(reply)) => {
                 reply.send(answer::produced(outcome, &now).map_err(|code| self.refusal(at, code))).ok();
                 return;
             }

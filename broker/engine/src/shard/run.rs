@@ -171,6 +171,10 @@ impl Shard {
             Request::Read(read) => self.read(read),
             Request::Prefetched(work) => self.prefetched(*work),
             Request::ListOffset(list) => self.list_offset(list),
+            Request::CheckLeader { at, shown_epoch, reply } => {
+                let id = self.core.io.enter(Open::LeaderCheck(reply));
+                self.core.check_leader(at, id, shown_epoch, self.now());
+            }
             Request::DeleteRecords(delete) => self.delete_records(delete),
             Request::Describe { at, reply } => {
                 let described = self.core.partition(at).map(|partition| DescribedReplica {

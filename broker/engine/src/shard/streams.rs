@@ -79,7 +79,7 @@ impl Shard {
         let leaders = &mut self.core.io.leaders;
         let Some(at) = leaders.subscriber(leader, subscription) else { return };
         if let Input::Answered { answer, .. } = &input
-            && !matches!(answer, ToFollower::Started { .. })
+            && answer.ends_subscription()
         {
             leaders.ended(leader, subscription);
         }

@@ -67,7 +67,7 @@ async fn start(disk: &MemStorage) -> ShardSender {
     let (data, (sender, queues), mut image) = (data_dir(disk), ShardSender::new(), brokers());
     let services = services(&data);
     services.disk.measure(&data, &ResourceUsage::default());
-    services.lease.set(Lease { valid_until: u64::MAX / 2, grace_until: u64::MAX / 2 });
+    services.lease.set(Lease { valid_from: 0, valid_until: u64::MAX / 2, grace_until: u64::MAX / 2 });
     let core = CoreParts { shard: (0, 1), me: BrokerId(1), data, recovered: BTreeMap::new(), slots: Arc::default() };
     tokio::spawn(Shard::new(ShardParts { services, core, sender: sender.clone(), queues }).run());
     create(&mut image, 10, &[&[1], &[1], &[1]]);

@@ -1,7 +1,7 @@
 //! The broker's lease, shared between threads: the lifecycle task sets it, shards read it at every step and every
 //! answer. With it go the permits to write for links.
 //!
-//! The two times are not written together. For a moment a reader may see a shorter grace time, never a longer lease.
+//! The times are not written together. For a moment a reader may see a shorter grace time, never a longer lease.
 
 use parking_lot::RwLock;
 use protocol::ids::LinkId;
@@ -15,6 +15,7 @@ use broker_replica::lease::{Lease, Now};
 
 #[derive(Debug, Clone, Default)]
 pub struct LeaseCell {
+    valid_from: Arc<AtomicU64>,
     valid_until: Arc<AtomicU64>,
     grace_until: Arc<AtomicU64>,
     permits: Arc<RwLock<BTreeMap<LinkId, Permit>>>,
@@ -22,13 +23,15 @@ pub struct LeaseCell {
 
 impl LeaseCell {
     pub fn set(&self, lease: Lease) {
+        self.valid_from.store(lease.valid_from, Ordering::Release);
         self.valid_until.store(lease.valid_until, Ordering::Release);
         self.grace_until.store(lease.grace_until, Ordering::Release);
     }
 
     pub fn get(&self) -> Lease {
         let grace_until = self.grace_until.load(Ordering::Acquire);
-        Lease { valid_until: self.valid_until.load(Ordering::Acquire), grace_until }
+        let valid_until = self.valid_until.load(Ordering::Acquire);
+        Lease { valid_from: self.valid_from.load(Ordering::Acquire), valid_until, grace_until }
     }
 
     pub fn set_permit(&self, link: LinkId, permit: Option<Permit>) {

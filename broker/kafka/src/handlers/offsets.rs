@@ -48,7 +48,7 @@ pub(crate) async fn list_offsets(service: &Service, asked: &Asked, request: List
         offset_query((&asked.caller, &image), topic, partition, is_committed_only)
     };
     let answers = match read_parts(&wanted, query) {
-        Ok(queries) => offsets::list_offsets(&service.context, &asked.caller, queries).await,
+        Ok(queries) => offsets::list_offsets(&service.context, &asked.caller, queries, offsets::StaleEnds::Never).await,
         Err(error) => Err(error),
     };
     let mut answers = answers.unwrap_or_else(|error| refuse_all(&error, wanted.len())).into_iter();

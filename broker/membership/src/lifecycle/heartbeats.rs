@@ -197,6 +197,8 @@ impl LeaseRenewal {
         let until = counted.map(|(_, until)| *until).max();
         self.waiting.retain(|(no, _)| *no > applied);
         self.lease.valid_until = self.lease.valid_until.max(until.unwrap_or(0));
+        // If leases have become longer since that heartbeat, this is too early, which is safe.
+        self.lease.valid_from = self.lease.valid_from.max(until.unwrap_or(0).saturating_sub(self.lease_ms));
         if self.lease.valid_until > 0 {
             self.lease.grace_until = self.lease.valid_until.saturating_add(grace_ms);
         }

@@ -38,13 +38,15 @@ pub(super) struct Following {
     retry_start: Option<(Millis, u64)>,
     /// From this time on, it has lacked committed records for too long to serve consumers as an observer.
     lags_from: Millis,
+    /// The last ping of the current subscription.
+    ping: u64,
 }
 
 impl Following {
     /// Begins to follow and subscribes at once.
     pub(super) fn new(view: PartitionView, leader: BrokerId, own: &mut Own, effects: &mut Vec<Effect>) -> Self {
         let mut following =
-            Self { view, leader, phase: Phase::Truncating, failures: 0, retry_start: None, lags_from: 0 };
+            Self { view, leader, phase: Phase::Truncating, failures: 0, retry_start: None, lags_from: 0, ping: 0 };
         following.subscribe(own, effects);
         following
     }
@@ -85,7 +87,7 @@ impl Following {
 
     fn subscribe(&mut self, own: &mut Own, effects: &mut Vec<Effect>) {
         let subscription = own.next_subscription();
-        self.phase = Phase::Subscribing(subscription);
+        (self.phase, self.ping) = (Phase::Subscribing(subscription), 0);
         self.send(ToLeader::Subscribe(self.describe(subscription, own)), effects);
     }
 
@@ -101,6 +103,7 @@ impl Following {
             last_epoch: own.log.last_epoch(),
             saved_policy: own.log.flush_policy(),
             forgotten: own.log.forgotten,
+            ping: self.ping,
         }
     }
 
@@ -239,6 +242,10 @@ impl Following {
                 } else {
                     return self.copy_anew(log_start, forgotten, None, own, effects);
                 }
+            }
+            ToFollower::Ping { leader_epoch, number } if leader_epoch == self.epoch() => {
+                self.ping = number;
+                self.acknowledge(own, effects);
             }
             ToFollower::Refused(_) => self.phase = Phase::Pausing(now.at.saturating_add(self.next_pause())),
             _ => {}

@@ -4,6 +4,7 @@
 //! replicas").
 
 use super::isr::{Isr, Members};
+use super::leader_check::{LeaderChecks, Subject};
 use super::own::{LogOp, Own, ProducedBatch};
 use super::positions::{Follower, Positions};
 use super::waiting::{WaitingDelete, WaitingDeletes, WaitingProduce, WaitingProduces};
@@ -35,6 +36,8 @@ pub(super) struct Leadership {
     by_own_position: WaitingProduces,
     /// Requests to delete records: answered when every ISR member's log start has reached the requested offset.
     pub(super) deletes: WaitingDeletes,
+    /// Answers that wait for a proof that there is no successor.
+    pub(super) checks: LeaderChecks,
 }
 
 impl Leadership {
@@ -47,6 +50,7 @@ impl Leadership {
             by_high_watermark: WaitingProduces::default(),
             by_own_position: WaitingProduces::default(),
             deletes: WaitingDeletes::default(),
+            checks: LeaderChecks::default(),
             view,
         }
     }
@@ -102,12 +106,14 @@ impl Leadership {
             self.deletes.answer(confirmed, now, effects);
         }
         self.review_isr(own, now, effects);
+        self.review_checks(own, now, effects);
     }
 
     /// When `after_step` must run next, even if no input arrives.
     pub(super) fn next_deadline(&self, own: &Own, now: Millis) -> Option<Millis> {
         let answers = self.by_high_watermark.next_deadline().into_iter().chain(self.by_own_position.next_deadline());
-        answers.chain(self.deletes.next_deadline()).chain(self.next_isr_review(own, now)).min()
+        let answers = answers.chain(self.deletes.next_deadline()).chain(self.checks.next_deadline());
+        answers.chain(self.next_isr_review(own, now)).min()
     }
 
     /// The leadership ends. Whoever waits for an answer learns that the outcome is unknown.
@@ -116,6 +122,7 @@ impl Leadership {
         let waiting = self.by_high_watermark.drain().chain(self.by_own_position.drain());
         effects.extend(waiting.map(|produce| Effect::Reply { id: produce.id, outcome }));
         self.deletes.end(effects);
+        self.checks.end(effects);
         for (follower, subscription) in self.positions.subscriptions() {
             stop_pump(follower, subscription, None, effects);
         }
@@ -136,7 +143,12 @@ impl Leadership {
         let verdict = own.judge(&request, self.epoch(), now.at);
         if let Some(code) = self.produce_refusal(&request, verdict, now) {
             own.refused(&request, now.at);
-            effects.push(Effect::Reply { id: request.id, outcome: ProduceOutcome::Refused(code) });
+            // These blame the producer for a batch or a marker that is missing here. A successor may have it.
+            if matches!(code, ErrorCode::OutOfOrderSequence | ErrorCode::NotInTransaction) {
+                self.checks.hold(request.id, Subject::Batch(Box::new(request), code), now, effects);
+            } else {
+                effects.push(Effect::Reply { id: request.id, outcome: ProduceOutcome::Refused(code) });
+            }
             return None;
         }
         let stored = match verdict {

@@ -8,6 +8,7 @@ mod follower;
 mod foreign;
 mod isr;
 mod leader;
+mod leader_check;
 mod observers;
 mod own;
 mod own_log;
@@ -24,6 +25,7 @@ mod tests;
 
 use follower::Following;
 use leader::Leadership;
+use leader_check::Subject;
 use own::{LogOp, Own};
 
 pub use foreign::{Admission, CommittedEnd, LogShape};
@@ -31,7 +33,7 @@ pub use own::Identity;
 pub use transactions::Orphan;
 
 use crate::effect::{Effect, FatalReason, LogEndReport, ProduceOutcome};
-use crate::input::{Checkpoint, Input, Produce, RecoveredLog};
+use crate::input::{Checkpoint, Input, Produce, RecoveredLog, RequestId};
 use crate::lease::Now;
 use crate::producers::{Producers, Verdict};
 use crate::view::PartitionView;
@@ -180,6 +182,7 @@ impl Replica {
             Input::Compacted { forgotten } => self.compacted(forgotten),
             Input::Produce(request) => self.on_produce(request, now, effects),
             Input::Foreign(foreign) => self.on_foreign(foreign, now, effects),
+            Input::CheckLeader { id, shown_epoch } => self.on_check_leader(id, shown_epoch, now, effects),
             Input::Rewound(log) => self.rewound(*log, now, effects),
             Input::DeleteRecords { id, before, deadline } => {
                 if let Role::Leader(leadership) = &mut self.role {
@@ -230,6 +233,14 @@ impl Replica {
             self.own.refused(&request, now.at);
             let outcome = ProduceOutcome::Refused(self.not_leading());
             effects.push(Effect::Reply { id: request.id, outcome });
+        }
+    }
+
+    fn on_check_leader(&mut self, id: RequestId, shown: Option<LeaderEpoch>, now: Now, effects: &mut Vec<Effect>) {
+        let is_same_epoch = shown.is_none_or(|epoch| epoch == self.shown_state().leader_epoch);
+        match &mut self.role {
+            Role::Leader(leadership) if is_same_epoch => leadership.checks.hold(id, Subject::Read, now, effects),
+            _ => effects.push(Effect::Reply { id, outcome: ProduceOutcome::Refused(self.not_leading()) }),
         }
     }
 

@@ -1,7 +1,8 @@
 //! What clients may read from this replica. They never see records at or above the high watermark, and never see it
 //! fall: until a new leader's high watermark reaches the start of its epoch, offsets from the high watermark on are
 //! "not available" rather than out of range. Without a lease, a leader keeps serving reads for the grace time. It
-//! may have a successor by then, so its "latest" offset may be old, and it does not judge a reader that is ahead of it.
+//! may have a successor by then, so it sends away readers that are ahead of it. Even under a lease, the caller has to pass
+//! [`Input::CheckLeader`](crate::input::Input::CheckLeader) before it tells a client where the log ends.
 //!
 //! A follower in the ISR, or an observer that keeps up, serves reads too, if the client allows it (KIP-392).
 //! Records below its own high watermark are committed: only an unclean election could undo them, and that waits for the leases of all replicas. Only the leader

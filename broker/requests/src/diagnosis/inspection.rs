@@ -130,7 +130,7 @@ mod tests {
 
     /// Broker 1 leads t10/0, which broker 2 follows, and t10/2. Broker 2 leads t10/1.
     fn as_broker_1(at: u64, other: (Contact, Option<PingResponse>)) -> InspectResponse {
-        let now = Now { at, lease: Lease { valid_until: 1_000, grace_until: 61_000 } };
+        let now = Now { at, lease: Lease { valid_from: 0, valid_until: 1_000, grace_until: 61_000 } };
         let survey = Survey { brokers: [(BrokerId(2), other)].into(), ..Survey::default() };
         inspect(&image(), BrokerId(1), now, &survey, None)
     }

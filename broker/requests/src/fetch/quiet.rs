@@ -78,7 +78,7 @@ mod tests {
     use crate::testing::STATE;
     use broker_engine::testing::{at, image};
 
-    const NOW: Now = Now { at: 1, lease: Lease { valid_until: 1 << 20, grace_until: 1 << 21 } };
+    const NOW: Now = Now { at: 1, lease: Lease { valid_from: 0, valid_until: 1 << 20, grace_until: 1 << 21 } };
 
     fn wanted(partition: u32, offset: u64) -> FetchPartition {
         let query =
@@ -113,7 +113,7 @@ mod tests {
             quiet.refresh(now, next);
             quiet.answer(&wanted).map(|answer| answer.lease)
         };
-        let renewed = Lease { valid_until: 1 << 22, grace_until: 1 << 23 };
+        let renewed = Lease { valid_from: 0, valid_until: 1 << 22, grace_until: 1 << 23 };
         assert_eq!(lease_after(Now { lease: renewed, ..NOW }, &image, 2), Some(renewed));
         assert_eq!(lease_after(NOW, &image, 0), None);
         assert_eq!(lease_after(NOW, &newer, 2), None);

@@ -161,7 +161,10 @@ impl Fetcher {
         drop(state);
         waker.into_iter().for_each(Waker::wake);
         for (broker, work) in offsets {
-            self.call(broker, list_offsets(cluster.clone(), work, self.shared.config.committed_only));
+            // The end of a leader that has been replaced would make the consumer start too early.
+            let committed_only = self.shared.config.committed_only;
+            let options = pb::ListOffsetsRequest { committed_only, current_only: true, ..Default::default() };
+            self.call(broker, list_offsets(cluster.clone(), work, options));
         }
         for (broker, work) in fetches {
             let request = self.fetch_request(&routing, &work);
@@ -310,8 +313,12 @@ async fn fetch(cluster: Cluster, work: Vec<Routed>, request: pb::FetchRequest) -
     ask(&cluster, work, wait_ms, call, read).await
 }
 
-/// With `committed_only`, the end of a partition is before its first open transaction.
-pub(super) async fn list_offsets(cluster: Cluster, work: Vec<Routed>, committed_only: bool) -> Vec<(Work, Answer)> {
+/// `options` is the request without its partitions.
+pub(super) async fn list_offsets(
+    cluster: Cluster,
+    work: Vec<Routed>,
+    options: pb::ListOffsetsRequest,
+) -> Vec<(Work, Answer)> {
     let partition = |(work, leader): &Routed| pb::ListOffsetsPartition {
         topic_id: uuid_bytes(leader.topic_id),
         partition: work.key.partition,
@@ -322,7 +329,7 @@ pub(super) async fn list_offsets(cluster: Cluster, work: Vec<Routed>, committed_
         },
         leader_epoch: i64::from(leader.epoch),
     };
-    let request = pb::ListOffsetsRequest { partitions: work.iter().map(partition).collect(), committed_only };
+    let request = pb::ListOffsetsRequest { partitions: work.iter().map(partition).collect(), ..options };
     let within = Duration::from_millis(cluster.config().request_timeout_ms);
     let call = |node: Node| async move { node.list_offsets(request, within).await.map(|answer| answer.partitions) };
     let read = |listed: pb::ListedOffset| {

@@ -27,6 +27,7 @@ use group::GroupState;
 use parking_lot::Mutex;
 use positions::{Key, Positions, Settings};
 use protocol::error::{ApiError, Next};
+use protocol::rpc::pb::data::v1::ListOffsetsRequest;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -225,7 +226,8 @@ impl Consumer {
         while !open.is_empty() {
             let (groups, without) = fetcher::by_leader(cluster, &name, &open, start);
             let committed_only = self.shared.config.committed_only;
-            let calls = groups.into_values().map(|work| fetcher::list_offsets(cluster.clone(), work, committed_only));
+            let options = ListOffsetsRequest { committed_only, ..Default::default() };
+            let calls = groups.into_values().map(|work| fetcher::list_offsets(cluster.clone(), work, options.clone()));
             let answers = futures_util::future::join_all(calls).await;
             open = without;
             for (work, answer) in answers.into_iter().flatten() {

@@ -357,7 +357,7 @@ fn one_log_is_compacted_after_the_other() {
     assert!(core.io.compactions.is_empty());
 }
 
-const LEASED: Now = Now { at: NOW.at, lease: Lease { valid_until: 1 << 40, grace_until: 1 << 40 } };
+const LEASED: Now = Now { at: NOW.at, lease: Lease { valid_from: 0, valid_until: 1 << 40, grace_until: 1 << 40 } };
 
 /// Produces one record with acks=0. Returns the size of its batch.
 fn produce_one(core: &mut Core, at: TopicPartition) -> u64 {

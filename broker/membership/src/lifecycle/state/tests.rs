@@ -222,7 +222,10 @@ fn the_lease_runs_from_the_send_time_not_from_the_answer() {
     let sent = broker.now;
     broker.now += 300;
     let until = sent + broker.state.timers.lease_ms;
-    assert_eq!(lease(&broker.answer(seq, 20)), Some(Lease { valid_until: until, grace_until: until + GRACE }));
+    assert_eq!(
+        lease(&broker.answer(seq, 20)),
+        Some(Lease { valid_from: sent, valid_until: until, grace_until: until + GRACE })
+    );
 }
 
 #[test]

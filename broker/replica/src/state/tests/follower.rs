@@ -62,6 +62,7 @@ fn a_subscription_describes_the_followers_log() {
         last_epoch: Some(LeaderEpoch(4)),
         saved_policy: FlushPolicy::Sync,
         forgotten: 0,
+        ping: 0,
     };
     assert_eq!(asked, expected);
 }

@@ -55,7 +55,7 @@ impl Rig {
     pub(super) fn recovered(facts: RecoveredLog, checkpoint: Option<Checkpoint>) -> Self {
         let at = TopicPartition { topic: TopicId::default(), partition: 0 };
         let id = Identity { at, me: ME, broker_epoch: epoch_of(ME), slot: 1 };
-        let lease = Lease { valid_until: 1 << 40, grace_until: 1 << 41 };
+        let lease = Lease { valid_from: 0, valid_until: 1 << 40, grace_until: 1 << 41 };
         Self { replica: Replica::new(id, facts, checkpoint), now: 1_000, lease, no_room: false, requests: 0 }
     }
 
@@ -119,6 +119,16 @@ impl Rig {
         self.step(Input::Tick)
     }
 
+    /// A heartbeat that left after all inputs so far has been answered.
+    pub(super) fn renew_lease(&mut self) -> Vec<Effect> {
+        let lease = Lease { valid_from: self.now + 1, ..self.lease };
+        // The clock stands still, so later inputs must not count as earlier than that heartbeat.
+        let before = std::mem::replace(&mut self.lease, lease);
+        let effects = self.step(Input::Tick);
+        self.lease = before;
+        effects
+    }
+
     /// Produces a batch with this many offsets. Requests are numbered from 1.
     pub(super) fn produce(&mut self, acks: Acks, offsets: u32) -> Vec<Effect> {
         let request = self.request(acks, offsets);
@@ -175,6 +185,7 @@ impl Rig {
             last_epoch: None,
             saved_policy: FlushPolicy::Sync,
             forgotten: 0,
+            ping: 0,
         }
     }
 

@@ -400,7 +400,7 @@ fn a_delete_that_followers_do_not_confirm_times_out() {
 fn a_delete_needs_the_lease_and_not_only_its_grace() {
     let mut rig = ten_records();
     rig.delete(1, Some(5));
-    rig.lease = Lease { valid_until: rig.now, grace_until: rig.now + 1_000 };
+    rig.lease = Lease { valid_from: 0, valid_until: rig.now, grace_until: rig.now + 1_000 };
     assert_eq!(deleted(&rig.delete(2, Some(6))), [(2, Err(ErrorCode::LeaseExpired))]);
     assert_eq!(rig.replica.own.log.start, 5);
     rig.acked(TWO, 1, 10);

@@ -1,4 +1,4 @@
-//! Tests of the replica. `leader`, `follower`, `compacted`, `isr`, `observers`, `read`, `producers` and `transactions` drive one
+//! Tests of the replica. `leader`, `leader_check`, `follower`, `compacted`, `isr`, `observers`, `read`, `producers` and `transactions` drive one
 //! replica by hand, with `harness`.
 //! `sim` runs three replicas, `writers`, a `model_controller`, `model_disk`s and a faulty network from a seed, and
 //! `sim_laws` checks every step.
@@ -8,6 +8,7 @@ mod follower;
 mod harness;
 mod isr;
 mod leader;
+mod leader_check;
 mod model_controller;
 mod model_disk;
 mod observers;

@@ -21,7 +21,7 @@ fn batch(epoch: i16, first: i32, records: i32) -> Sequence {
 fn send(rig: &mut Rig, batch: Sequence) -> Vec<Effect> {
     let offsets = u32::try_from(batch.last - batch.first + 1).expect("a batch has records");
     let request = rig.request(Acks::All, offsets);
-    rig.step(Input::Produce(Produce { sequence: Some(batch), ..request }))
+    [rig.step(Input::Produce(Produce { sequence: Some(batch), ..request })), rig.renew_lease()].concat()
 }
 
 /// All replicas have everything up to here on disk.

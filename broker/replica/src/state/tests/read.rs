@@ -67,7 +67,7 @@ fn nothing_at_or_above_the_high_watermark_is_read() {
 #[test]
 fn without_the_lease_reads_end_with_the_grace() {
     let mut rig = new_leader();
-    rig.lease = Lease { valid_until: 0, grace_until: rig.now + 1 };
+    rig.lease = Lease { valid_from: 0, valid_until: 0, grace_until: rig.now + 1 };
     assert_eq!(rig.replica.fetch(&query(2), rig.moment()), Ok(10));
     rig.now += 1;
     assert_eq!(rig.replica.fetch(&query(2), rig.moment()), code(ErrorCode::LeaseExpired));
@@ -82,7 +82,7 @@ fn without_the_lease_a_reader_that_is_ahead_is_sent_to_look_for_the_leader() {
     let end_of = |rig: &Rig, epoch| rig.replica.epoch_end(LeaderEpoch(epoch), None, rig.moment());
     assert_eq!(end_of(&rig, 6), Ok(None));
 
-    rig.lease = Lease { valid_until: 0, grace_until: rig.now + 1 };
+    rig.lease = Lease { valid_from: 0, valid_until: 0, grace_until: rig.now + 1 };
     for ahead in [query(30), ask(30, 6), ask(15, 6)] {
         assert_eq!(rig.replica.fetch(&ahead, rig.moment()), code(ErrorCode::LeaseExpired), "{ahead:?}");
     }

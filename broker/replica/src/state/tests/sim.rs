@@ -120,6 +120,9 @@ pub(super) struct Tally {
     pub(super) reads: u64,
     /// Batches that a leader was sent although it had them.
     pub(super) retries: u64,
+    pub(super) passed_checks: u64,
+    /// Leader checks at a leader that had a successor.
+    pub(super) stale_checks: u64,
 }
 
 /// Which faults a seed has, and how often.
@@ -151,6 +154,8 @@ pub(super) struct Sim {
     unnoticed: Vec<(BrokerId, BrokerId, SubscriptionId)>,
     requests: u64,
     waiting: BTreeMap<RequestId, (BrokerId, Acks, u64)>,
+    /// Unanswered leader checks, and whether a later epoch had a leader when they began.
+    checks: BTreeMap<RequestId, bool>,
     writers: [Writer; 2],
     pub(super) laws: Laws,
     pub(super) tally: Tally,
@@ -192,6 +197,7 @@ impl Sim {
             unnoticed: Vec::new(),
             requests: 0,
             waiting: BTreeMap::new(),
+            checks: BTreeMap::new(),
             writers: [0, 1].map(Writer::new),
             laws: Laws::default(),
             tally: Tally::default(),
@@ -202,7 +208,8 @@ impl Sim {
         };
         for id in BROKERS {
             let epoch = sim.controller.brokers[&id].epoch;
-            let lease = Lease { valid_until: sim.now + LEASE_MS, grace_until: sim.now + LEASE_MS + 100_000 };
+            let lease =
+                Lease { valid_from: 0, valid_until: sim.now + LEASE_MS, grace_until: sim.now + LEASE_MS + 100_000 };
             let broker = Broker {
                 id,
                 epoch,
@@ -489,11 +496,21 @@ impl Sim {
     }
 
     fn replied(&mut self, id: BrokerId, request: RequestId, outcome: ProduceOutcome) {
+        if let Some(had_successor) = self.checks.remove(&request) {
+            let has_passed = matches!(outcome, ProduceOutcome::Written { .. });
+            self.tally.passed_checks += u64::from(has_passed);
+            let is_wrong = has_passed && had_successor;
+            return self.demand(if is_wrong {
+                Err(format!("{id} was replaced, and passed {request:?}"))
+            } else {
+                Ok(())
+            });
+        }
         let Some((broker, acks, value)) = self.waiting.remove(&request) else {
             return self.demand(Err(format!("request {request:?} answered twice")));
         };
         assert_eq!(broker, id);
-        self.tell_writer(id, request, value, outcome);
+        self.tell_writer(request, value, outcome);
         match outcome {
             ProduceOutcome::Written { base, guard, .. } => {
                 self.tally.acked += 1;
@@ -512,13 +529,10 @@ impl Sim {
         }
     }
 
-    fn tell_writer(&mut self, id: BrokerId, request: RequestId, value: u64, outcome: ProduceOutcome) {
-        let current = RoleName::Leader(self.controller.current().leader_epoch);
-        let leads = self.brokers[&id].replica.as_ref().is_some_and(|replica| replica.role() == current);
+    fn tell_writer(&mut self, request: RequestId, value: u64, outcome: ProduceOutcome) {
         let Some(writer) = writer_of(value).and_then(|number| self.writers.get_mut(number as usize)) else { return };
         let heard = writer.heard(request, outcome);
-        if heard.is_ok() || !leads {
-            // A former leader may lack batches that another one has committed.
+        if heard.is_ok() {
             return;
         }
         if self.laws.deleted > 0 {
@@ -718,7 +732,8 @@ impl Sim {
             return;
         }
         if broker.applied == latest && !fenced {
-            broker.lease = Lease { valid_until: now + LEASE_MS, grace_until: now + LEASE_MS + 100_000 };
+            broker.lease =
+                Lease { valid_from: now, valid_until: now + LEASE_MS, grace_until: now + LEASE_MS + 100_000 };
         }
         let (applied, epoch) = (broker.applied, broker.epoch);
         let registered = self.controller.brokers.get_mut(&id).expect("registered");
@@ -803,6 +818,16 @@ impl Sim {
         let verdict = self.laws.read(&self.brokers[&id], offset, current, deposed, now);
         self.tally.reads += u64::from(verdict.is_ok());
         self.demand(verdict);
+        self.check_leader(id);
+    }
+
+    fn check_leader(&mut self, id: BrokerId) {
+        let Some(RoleName::Leader(epoch)) = self.brokers[&id].replica.as_ref().map(Replica::role) else { return };
+        self.requests += 1;
+        let (request, has_successor) = (RequestId(self.requests), self.laws.has_successor(epoch));
+        self.tally.stale_checks += u64::from(has_successor);
+        self.checks.insert(request, has_successor);
+        self.step(id, Input::CheckLeader { id: request, shown_epoch: None }, None);
     }
 
     fn delete(&mut self, id: BrokerId) {

@@ -45,6 +45,11 @@ impl Laws {
         self.end
     }
 
+    /// Whether some replica has led in a later epoch.
+    pub(super) fn has_successor(&self, epoch: LeaderEpoch) -> bool {
+        self.leaders.range(epoch.next()..).next().is_some()
+    }
+
     pub(super) fn died(&mut self, id: BrokerId, lost: bool) {
         self.watermarks.remove(&id);
         self.faulty.insert(id, lost);
@@ -284,6 +289,8 @@ fn sum(tallies: impl Iterator<Item = Tally>) -> Tally {
         lost: a.lost + b.lost,
         reads: a.reads + b.reads,
         retries: a.retries + b.retries,
+        passed_checks: a.passed_checks + b.passed_checks,
+        stale_checks: a.stale_checks + b.stale_checks,
     })
 }
 
@@ -319,6 +326,8 @@ fn seeds(from: u64, n: u64) {
         total.stale_deliveries,
         total.reads,
         total.retries,
+        total.passed_checks,
+        total.stale_checks,
     ];
     assert!(happened.iter().all(|n| *n > 0), "a planned fault did not happen: {total:?}");
     assert!(total.lost * 10 < n, "too many runs end without anybody who may lead: {total:?}");

@@ -8,7 +8,7 @@ use crate::testing::{brokers, create};
 use protocol::extract::ExtractRequest;
 use protocol::metadata::backup::Backup;
 
-const LEASED: Now = Now { at: NOW.at, lease: Lease { valid_until: 1 << 40, grace_until: 1 << 41 } };
+const LEASED: Now = Now { at: NOW.at, lease: Lease { valid_from: 0, valid_until: 1 << 40, grace_until: 1 << 41 } };
 
 #[test]
 fn a_shard_reports_the_ends_of_what_is_backed_up_and_answers_a_long_request_in_steps() {

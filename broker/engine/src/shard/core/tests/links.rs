@@ -10,7 +10,7 @@ use protocol::metadata::links::{Link, Patterns, Rewind, RewindTo, Terms};
 use protocol::metadata::record::{EpochsRaised, PartitionsRewound, RaisedEpoch, RewoundPartition, TopicLinked};
 
 const LINK: LinkId = LinkId(Uuid::from_u128(4));
-const LEASED: Now = Now { at: NOW.at, lease: Lease { valid_until: 1 << 40, grace_until: 1 << 41 } };
+const LEASED: Now = Now { at: NOW.at, lease: Lease { valid_from: 0, valid_until: 1 << 40, grace_until: 1 << 41 } };
 const PARTITIONS: u32 = 10;
 
 /// Topic 10 is a mirror that this broker has alone. Its logs are to begin at offset 7.
