@@ -164,17 +164,17 @@ impl Cutter {
         if self.step != Step::Ends {
             return BTreeMap::new();
         }
-        let is_doubtful = |end: &PartitionEnd, partition: &Partition| {
-            let of_leader = partition.leader.and_then(|leader| self.answered_from.get(&leader));
-            let known_to = image.batch_no.0.max(of_leader.copied().unwrap_or(0));
-            let may_lead = |id: &BrokerId| self.answered_from.get(id).is_none_or(|batch_no| *batch_no > known_to);
-            let mut members =
-                partition.isr.iter().filter(|id| image.brokers.get(**id).is_some_and(|it| !it.is_fenced()));
-            end.leader_epoch < partition.leader_epoch.0 || members.any(may_lead)
-        };
+        let ahead = self.answered_from.iter().find(|(_, batch_no)| **batch_no > image.batch_no.0);
+        let running = image.brokers.iter().filter(|broker| !broker.is_fenced()).map(|broker| broker.id);
+        let silent: Vec<_> = running.filter(|id| !self.answered_from.contains_key(id)).collect();
         let doubt = |(at, end): (&TopicPartition, &PartitionEnd)| {
             let topic = image.topics.get(at.topic).filter(|_| self.is_reading(at.topic))?;
-            is_doubtful(end, topic.partition(at.partition)?).then(|| (at.topic, not_covered(&topic.name, at.partition)))
+            let partition = topic.partition(at.partition)?;
+            let has_silent_replica = partition.replicas.iter().chain(&partition.promoted).any(|id| silent.contains(id));
+            if end.leader_epoch < partition.leader_epoch.0 || has_silent_replica {
+                return Some((at.topic, not_covered(&topic.name, at.partition)));
+            }
+            ahead.map(|(broker, _)| (at.topic, CutError::NewerMetadata { broker: *broker }))
         };
         self.ends.iter().filter_map(doubt).collect()
     }

@@ -23,6 +23,8 @@ pub enum CutError {
     ExtentChanged { broker: BrokerId },
     #[error("the leader of partition {partition} of {topic} has changed during the cut, or cannot answer yet")]
     NotCovered { topic: String, partition: u32 },
+    #[error("broker {broker} has newer metadata than the broker that takes the cut, so leaders may have changed")]
+    NewerMetadata { broker: BrokerId },
     #[error("the cut took longer than the {} ms for which commits are held", HOLD_MS)]
     TooSlow,
 }

@@ -4,7 +4,7 @@ mod backup;
 
 use super::*;
 use protocol::error::ErrorCode;
-use protocol::ids::{BrokerEpoch, TopicId};
+use protocol::ids::{BatchNo, BrokerEpoch, TopicId};
 use protocol::metadata::draft::Fold;
 use protocol::metadata::links::{Link, LinkState, Patterns, Terms};
 use protocol::metadata::record::{
@@ -69,6 +69,7 @@ fn new_cluster() -> MetadataImage {
     let terms = Terms { topics: Patterns(vec!["orders".into()]), ..Terms::default() };
     let (name, state) = ("dr".to_owned(), LinkState::Owning);
     image.fold(&Fact::LinkSet(Link { id: LINK, name, terms, state, turn: 1, step: 1, ..Link::default() }));
+    image.batch_no = BatchNo(99);
     image
 }
 

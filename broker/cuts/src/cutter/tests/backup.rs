@@ -71,10 +71,12 @@ fn groups_that_two_coordinators_have_reported_are_left_out() {
 fn a_topic_that_a_broker_knows_of_is_never_left_out_of_an_exact_cut() {
     let (old, mut new) = (cluster(), cluster());
     create(&mut new, 11, "stock", &[3]);
+    new.batch_no = BatchNo(100);
     let fingerprint = Extent::of_backup(&new).fingerprint();
     let cut = |present: &MetadataImage, has_end: bool| {
         let change = |step: Step, to: u32, mut response: CutResponse| {
             if (step, to) == (Step::Ends, 3) {
+                response.batch_no = new.batch_no.0;
                 let partitions = vec![PartitionEnd::default(); usize::from(has_end)];
                 (response.extent, response.topics) =
                     (fingerprint, vec![TopicEnds { topic_id: topic_id_bytes(STOCK), partitions }]);
