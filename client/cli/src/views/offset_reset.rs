@@ -1,8 +1,7 @@
 //! The view of a reset of a group's offsets: the committed and the new offset of each partition. It is a preview until somebody commits
 //! the new offsets.
 
-use client_core::{Admin, Consumer, Error, Offsets, Start};
-use protocol::error::{ApiError, ErrorCode};
+use client_core::{Admin, Consumer, Error, Start};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -149,14 +148,6 @@ fn select(
     selected
 }
 
-/// Refuses offsets from a leader that may have been replaced. A group that was reset to its old end would read records again.
-fn current(topic: &str, offsets: Offsets) -> Result<BTreeMap<u32, Option<u64>>, Error> {
-    let Some(partition) = offsets.unleased.first() else { return Ok(offsets.found) };
-    let why = "it does not reach a controller, so there may be newer records elsewhere; see `seawall cluster health`";
-    let error = Box::new(ApiError::new(ErrorCode::LeaseExpired, why));
-    Err(Error::Refused { request: "list offsets", node: format!("the leader of {topic}/{partition}"), error })
-}
-
 async fn bounds(
     consumer: &Consumer,
     topic: &str,
@@ -165,11 +156,14 @@ async fn bounds(
 ) -> Result<BTreeMap<u32, LogBounds>, Error> {
     let starts = consumer.offsets(topic, partitions, Start::Earliest).await?.found;
     let at_time = match target {
-        Target::Start(time @ Start::Time(_)) => current(topic, consumer.offsets(topic, partitions, *time).await?)?,
+        Target::Start(time @ Start::Time(_)) => consumer.current_offsets(topic, partitions, *time).await?.found,
         _ => BTreeMap::new(),
     };
-    let ends = consumer.offsets(topic, partitions, Start::Latest).await?;
-    let ends = if *target == Target::Start(Start::Earliest) { ends.found } else { current(topic, ends)? };
+    let ends = match target {
+        Target::Start(Start::Earliest) => consumer.offsets(topic, partitions, Start::Latest).await?.found,
+        // A group that was reset to the end of a replaced leader would read records again.
+        _ => consumer.current_offsets(topic, partitions, Start::Latest).await?.found,
+    };
     let bounds = |(partition, end): (u32, Option<u64>)| {
         let (start, end) = (starts.get(&partition).copied().flatten().unwrap_or_default(), end.unwrap_or_default());
         (partition, LogBounds { start, end, at_time: at_time.get(&partition).copied().flatten() })
@@ -180,14 +174,6 @@ async fn bounds(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn no_reset_rests_on_the_end_of_a_leader_without_a_lease() {
-        let found = BTreeMap::from([(0, Some(7)), (1, Some(9))]);
-        let offsets = |unleased| current("orders", Offsets { found: found.clone(), unleased });
-        assert_eq!(offsets([].into()).ok(), Some(found.clone()));
-        assert!(offsets([1].into()).is_err_and(|error| error.to_string().contains("orders/1")));
-    }
 
     fn at(topic: &str, partition: u32) -> (String, u32) {
         (topic.to_owned(), partition)

@@ -215,6 +215,27 @@ impl Consumer {
     /// the partition in [`Offsets::unleased`]. Errors: the topic or partition does not exist; [`Error::Timeout`] if a leader does not
     /// answer within `request.timeout.ms`.
     pub async fn offsets(&self, topic: &str, partitions: Option<&[u32]>, start: Start) -> Result<Offsets, Error> {
+        self.list_offsets(topic, partitions, start, false).await
+    }
+
+    /// Like [`Self::offsets`], but a leader without a lease answers only if its ISR confirms that it has not been replaced. Brokers up
+    /// to release 0.3 answer without that check.
+    pub async fn current_offsets(
+        &self,
+        topic: &str,
+        partitions: Option<&[u32]>,
+        start: Start,
+    ) -> Result<Offsets, Error> {
+        self.list_offsets(topic, partitions, start, true).await
+    }
+
+    async fn list_offsets(
+        &self,
+        topic: &str,
+        partitions: Option<&[u32]>,
+        start: Start,
+        current_only: bool,
+    ) -> Result<Offsets, Error> {
         let cluster = &self.shared.cluster;
         let mut open = self.partitions(topic, partitions).await?;
         let name: Arc<str> = topic.into();
@@ -226,7 +247,7 @@ impl Consumer {
         while !open.is_empty() {
             let (groups, without) = fetcher::by_leader(cluster, &name, &open, start);
             let committed_only = self.shared.config.committed_only;
-            let options = ListOffsetsRequest { committed_only, ..Default::default() };
+            let options = ListOffsetsRequest { committed_only, current_only, ..Default::default() };
             let calls = groups.into_values().map(|work| fetcher::list_offsets(cluster.clone(), work, options.clone()));
             let answers = futures_util::future::join_all(calls).await;
             open = without;
