@@ -245,7 +245,7 @@ fn check_own_commits(cx: &Cx, shared: &Shared, role: &Role, keeps_all: bool) -> 
     }
     let why = role.importer().and_then(|importer| importer.transactional_ids.trouble.latest());
     let text = format!(
-        "link {} cannot fail over before this cluster's own transactions have ended ({}); bring its partitions back, or use \
+        "link {} cannot fail over until this cluster's own commits are known to be complete ({}); bring its partitions back, or use \
          --keep-all, with which {risk}",
         cx.link.name,
         why.unwrap_or("a transaction coordinator does not answer")
