@@ -20,6 +20,8 @@ step_few-seeds() {
   "$simulator" run --with backup --seeds "$others" --jobs "$(nproc)" || failed=1
   # An operator's unclean election gives up synced records that the backup already has.
   "$simulator" run --seeds 3100000041..3100000042 || failed=1
+  # A producer returns to a leader that has missed a handover.
+  "$simulator" run --seeds 1840929817..1840929818 || failed=1
   return "$failed"
 }
 
@@ -82,8 +84,8 @@ step_exactly-once() {
 step_datacentres() {
   install_tool ip iproute2
   install_tool iptables-legacy iptables
-  local -a events=(2.5dc-kill-dc 2.5dc-cut-link cut-leader 2dc-kill-dc)
-  if is_late "two of four failures of sites"; then events=(2.5dc-kill-dc 2dc-kill-dc); fi
+  local -a events=(2.5dc-kill-dc 2.5dc-cut-link cut-leader replaced-leader 2dc-kill-dc)
+  if is_late "two of five failures of sites"; then events=(2.5dc-kill-dc 2dc-kill-dc); fi
   if_possible datacentres "failures of sites: this machine permits no network namespaces, or lacks confluent-kafka" \
     "$CLIENTS/datacentres/run" --runs 1 --outcomes-only --program "$SEAWALL" --wan "$TOOLS/seawall-network" "${events[@]}"
 }

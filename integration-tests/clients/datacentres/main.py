@@ -21,7 +21,7 @@ Figures = dict[str, tuple[float, float]]  # Each figure with its goal.
 
 
 def arguments() -> argparse.Namespace:
-    names = [*EVENTS, "grow"]
+    names = [*EVENTS, "grow", "replaced-leader"]
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--wan", required=True, help="the program seawall-network, with seawall-check beside it")
     parser.add_argument("--copier", help="the program seawall-copier; by default the one beside seawall-network")

@@ -14,6 +14,7 @@ from pathlib import Path
 from applications import COORDINATED, PARTITIONS, TOPICS, Applications
 from events import ALL_CLIENTS, EVENTS, Event, cut_link, cut_link_one_way
 from growth import grow
+from replaced import replaced_leader
 from silence import silence
 from testkit.checks import Failure, wait_for
 from testkit.cluster import coordinating_partition
@@ -101,6 +102,9 @@ def try_event(cluster: Sites, applications: Applications, event: Event, number: 
 def runs(cluster: Sites, name: str, first: int, options: argparse.Namespace) -> Iterator[dict[str, tuple[float, float]]]:
     if name == "grow":
         yield grow(cluster, options.quiet_seconds)
+        return
+    if name == "replaced-leader":
+        yield replaced_leader(cluster)
         return
     for topic in TOPICS:
         cluster.command(f"topic create {topic} --partitions {PARTITIONS}")
