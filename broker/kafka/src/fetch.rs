@@ -322,7 +322,14 @@ mod tests {
     async fn serve(context: Context, mut queues: ShardQueues, outcome: impl Fn(&PartitionRead) -> Outcome) {
         let lease = context.lease.get();
         while let Some(request) = queues.requests.recv().await {
-            let Request::Read(read) = request else { panic!("not asked: {request:?}") };
+            let read = match request {
+                Request::Read(read) => read,
+                Request::CheckLeader { reply, .. } => {
+                    reply.send(Ok(0)).expect("it is waited for");
+                    continue;
+                }
+                other => panic!("not asked: {other:?}"),
+            };
             let answers = read.answers(|wanted, room| PartitionAnswer {
                 outcome: if room.bytes == 0 { Ok(Batches::default()) } else { outcome(wanted) },
                 state: Some(STATE),
