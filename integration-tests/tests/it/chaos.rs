@@ -185,6 +185,10 @@ impl Background {
     fn run(&self, cluster: &TestCluster, runtime: &tokio::runtime::Runtime, run: &Run) -> Done {
         let mut done = Done::default();
         let behind = || self.shared.changes.load(Ordering::Relaxed);
+        // A log that was never written has nothing to lose, so its restart would be proved.
+        eventually("the topic without syncs has records", || {
+            if self.unchecked.acks() > 0 { Ok(()) } else { Err("no acknowledgement".to_owned()) }
+        });
         for round in plan(&mut Random::new(run.seed), &cluster.names(), run.size) {
             // Each fault must hit a cluster at work.
             let begin = self.shared.acks();
