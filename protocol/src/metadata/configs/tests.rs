@@ -1,7 +1,7 @@
 //! The keys, their allowed values, and which value is in force.
 
 use super::*;
-use crate::ids::BrokerId;
+use crate::ids::{BrokerId, TopicId};
 use crate::metadata::record::{COMPACTION_VERSION, KAFKA_CONFIGS_VERSION};
 use uuid::Uuid;
 
