@@ -141,3 +141,7 @@ pub const ERROR_TEXT_BYTES_MAX: usize = 1_024;
 pub const AREAS_MAX: usize = 16;
 /// Observers of one partition in one area. Each costs its leader as much traffic as a replica.
 pub const AREA_OBSERVERS_MAX: usize = 8;
+
+/// Silence after which a broker leaves the source of its metadata feed, ms. An idle controller sends its position once a second. With
+/// the default timers, a broker has turned to another by the time that the brokers of a silent site are fenced.
+pub const FEED_SILENCE_MS: u64 = 1_400;

@@ -16,9 +16,6 @@ pub const SET_ASIDE_EXAMPLES: usize = 3;
 /// Items of the metadata feed folded into one image: a busy broker plans once for what came meanwhile, and a thread is
 /// not held for long.
 pub const FEED_GROUP_MAX: usize = 64;
-/// Silence after which a broker leaves the source of its metadata feed, ms. An idle controller sends its position once a second. With
-/// the default timers, a broker has turned to another by the time that the brokers of a silent site are fenced.
-pub const FEED_SILENCE_MS: Millis = 1_400;
 /// A controller that has not opened the feed within a session timeout divided by this is left for the active one: ten round trips.
 pub const FEED_OPEN_DIVISOR: u32 = 10;
 /// ISR changes in one request: 100 bytes each, so a request stays far below the message limit.

@@ -162,7 +162,7 @@ impl Follower {
                 () = &mut nothing_came, if !self.images.load().cluster.is_formed() => {
                     return FeedFault::Switch("it knows of no cluster".into());
                 }
-                () = tokio::time::sleep(Duration::from_millis(limits::FEED_SILENCE_MS)), if is_current => {
+                () = tokio::time::sleep(Duration::from_millis(protocol::limits::FEED_SILENCE_MS)), if is_current => {
                     return FeedFault::Switch("it has fallen silent".into());
                 }
                 () = self.change_source.notified() => {

@@ -20,8 +20,6 @@ pub struct Timers {
     pub election: u64,
     /// For which a new active controller fences nobody.
     pub takeover_quiet: u64,
-    /// After which a broker leaves a controller that sends it no metadata.
-    pub feed_silence: u64,
     /// After which it leaves one that has not answered yet for the active controller.
     pub feed_hedge: u64,
     /// For which a broker must be unwell before it is avoided.
@@ -113,19 +111,12 @@ pub fn stops(why: &str) -> Pause {
     Pause::UntilRepaired { why: why.to_owned() }
 }
 
-/// A rack or a data centre with so many controllers fails, for which `seawall dc status` has forecast this pause.
-pub fn site(timers: &Timers, forecast_ms: u64, failure: Failure, controllers: u64) -> Pause {
+/// A rack or a data centre fails, for which `seawall dc status` has forecast this pause.
+pub fn site(timers: &Timers, forecast_ms: u64, failure: Failure) -> Pause {
     if forecast_ms == 0 {
         return none(timers);
     }
-    let mut terms = vec![term("the pause in `seawall dc status`", forecast_ms, Source::Forecast)];
-    // The forecast assumes that a broker has left a silent controller by the time of the fencing. With short timers it has not.
-    let late = timers.feed_silence.saturating_sub(timers.session_timeout);
-    if failure == Failure::Silent && controllers > 0 && late > 0 {
-        terms.push(timed("a broker that follows a silent controller turns to another", late));
-    }
-    terms.push(timers.client(failure));
-    at_most(terms)
+    at_most([term("the pause in `seawall dc status`", forecast_ms, Source::Forecast), timers.client(failure)])
 }
 
 /// One broker fails, for which the active controller has forecast this pause.

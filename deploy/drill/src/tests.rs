@@ -10,7 +10,6 @@ const TIMERS: Timers = Timers {
     session_timeout: 2_000,
     election: 500,
     takeover_quiet: 400,
-    feed_silence: 1_400,
     feed_hedge: 200,
     unwell_after: 2_000,
     vitals_sample: 250,

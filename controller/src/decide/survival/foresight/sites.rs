@@ -322,6 +322,9 @@ impl Site<'_> {
         };
         // The controller's next check, the commit, and the brokers' applying it.
         let deciding = timers.broker_heartbeat_ms + 3 * timers.rtt_ms + forecast.waited_ms;
-        [timers.fence_after_reset_ms, timers.session_timeout_ms].map(|noticed| noticed.max(takeover) + deciding)
+        // A broker that gets its metadata from a silent controller has to turn to another. With short timers that takes longest.
+        let turning = if self.own_voters().next().is_some() { protocol::limits::FEED_SILENCE_MS } else { 0 };
+        [timers.fence_after_reset_ms, timers.session_timeout_ms.max(turning)]
+            .map(|noticed| noticed.max(takeover) + deciding)
     }
 }

@@ -97,14 +97,12 @@ async fn of_site(run: &Run, cluster: &Testbed<'_>, scenario: Scenario, harm: Har
     let worst = sites.max_by_key(|site| {
         (site.if_lost.as_ref().map(gravity), site.leaders > 0, site.has_active_controller, site.leaders)
     });
-    let Some(Site { name, controllers, if_lost: Some(cost), .. }) = worst else {
+    let Some(Site { name, if_lost: Some(cost), .. }) = worst else {
         return Err(failed(format!("the cluster has no forecast for the loss of a {noun}")));
     };
     let pause_ms = if harm == Harm::Kill { cost.pause_after_kill_ms } else { cost.pause_after_silence_ms };
     let course = match (pause_ms, stops(&name, &[&cost.offline, &cost.refused])) {
-        (Some(pause_ms), None) => {
-            Course::GoesOn(predict::site(&run.timers(), pause_ms, failure(harm), controllers.into()))
-        }
+        (Some(pause_ms), None) => Course::GoesOn(predict::site(&run.timers(), pause_ms, failure(harm))),
         (Some(_), Some(why)) => Course::Stops { why, has_controllers: true },
         (None, _) if cost.by_hand.as_deref() == Some("dc-failover") => {
             Course::NeedsFailover { lost: name.clone(), stops: stops(&name, &[&cost.stopped_afterwards]) }

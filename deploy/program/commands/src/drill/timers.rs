@@ -16,7 +16,6 @@ pub(super) fn timers(rtt_ms: u64, write_interval: Duration) -> ::drill::Timers {
         session_timeout: cluster.session_timeout_ms,
         election: cluster.election_max_ms,
         takeover_quiet: cluster.takeover_quiet_ms,
-        feed_silence: broker::limits::FEED_SILENCE_MS,
         feed_hedge: cluster.session_timeout_ms / u64::from(broker::limits::FEED_OPEN_DIVISOR),
         unwell_after: cluster.session_timeout_ms.max(controller::decide::limits::UNWELL_AFTER_MS_MIN),
         vitals_sample: broker::limits::VITALS_SAMPLE_MS,
