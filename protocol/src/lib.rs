@@ -17,5 +17,6 @@ pub mod redirect;
 pub mod rpc;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod ties;
 pub mod timers;
 pub mod vitals;

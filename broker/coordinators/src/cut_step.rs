@@ -15,9 +15,11 @@ use protocol::ids::{BatchNo, BrokerId, LeaderEpoch, LinkId, TopicId, TopicPartit
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{LinkState, Patterns};
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id_bytes, uuid};
 use protocol::rpc::pb::cuts::v1 as wire;
 use protocol::rpc::pb::links::v1::TopicSurvey;
+use protocol::ties::Ties;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use transactions::{Hold, LinkRefusal, LinkRequest, LinkResponse};
@@ -48,6 +50,8 @@ pub struct CutStep {
     response: wire::CutResponse,
     /// The names of the topics of commits that lack a marker.
     torn_topics: BTreeSet<String>,
+    /// With their span, if the cut may be partial.
+    ties: Option<(Ties, u64)>,
     /// Why the first coordinator has failed.
     failure: Option<ApiError>,
 }
@@ -93,7 +97,8 @@ impl CutStep {
         };
         let extent = link.as_ref().map_or(0, |(_, extent)| extent.fingerprint());
         let response = wire::CutResponse { batch_no: image.batch_no.0, extent, ..Default::default() };
-        Ok(Self { link, work, led, response, torn_topics: BTreeSet::new(), failure: None })
+        let ties = (scope.may_be_partial && step == wire::Step::Hold).then(|| (Ties::default(), u64::MAX));
+        Ok(Self { link, work, led, response, torn_topics: BTreeSet::new(), ties, failure: None })
     }
 
     pub fn work(&self) -> Work {
@@ -109,6 +114,10 @@ impl CutStep {
             let ids = held.ids.into_iter().map(|(id, record_value)| wire::TransactionalId { id, record_value });
             self.response.transactional_ids.extend(ids);
             self.torn_topics.extend(held.torn_topics);
+            if let Some((ties, span_ms)) = &mut self.ties {
+                held.ties.sets().for_each(|set| ties.add(set.iter().copied()));
+                *span_ms = held.ties_ms.min(*span_ms);
+            }
         });
         self.coordinated(at, outcome.map(|()| 0));
     }
@@ -176,27 +185,34 @@ impl CutStep {
         if image.batch_no.0 != self.response.batch_no && Extent::of(image, *holder) != *extent {
             return Err(ApiError::new(ErrorCode::LeaderNotAvailable, "topics or partitions came or went meanwhile"));
         }
-        Ok(self.response)
+        let set = |set: &[TopicId]| wire::TiedTopics { topic_ids: set.iter().copied().map(topic_id_bytes).collect() };
+        let ties = self.ties.as_ref().map(|(ties, span_ms)| wire::Ties {
+            sets: ties.sets().map(set).collect(),
+            span_ms: *span_ms,
+            ..wire::Ties::default()
+        });
+        let inexact = self.inexact(image, |topic| extent.contains(TopicPartition { topic: topic.id, partition: 0 }));
+        Ok(wire::CutResponse { ties, inexact, ..self.response })
     }
 
     fn finish_for_backup(self, image: &MetadataImage) -> wire::CutResponse {
-        let torn = self.torn_topics.iter().filter_map(|name| image.topics.by_name(name));
-        let mut inexact = wire::Inexact {
-            everything: false,
-            topic_ids: torn.filter(|topic| image.is_backed_up(topic)).map(|topic| topic_id_bytes(topic.id)).collect(),
-            groups: self.torn_topics.contains(OFFSETS_TOPIC),
-            reason: self.failure.map(|failure| failure.message).unwrap_or_default(),
-        };
-        if inexact.reason.is_empty() && !self.torn_topics.is_empty() {
-            "a transaction is committed, and one of its partitions does not take the marker"
-                .clone_into(&mut inexact.reason);
-        }
         wire::CutResponse {
             batch_no: image.batch_no.0,
             extent: if self.work == Work::Ends { Extent::of_backup(image).fingerprint() } else { 0 },
-            inexact: (!inexact.reason.is_empty()).then_some(inexact),
+            inexact: self.inexact(image, |topic| image.is_backed_up(topic)),
             ..self.response
         }
+    }
+
+    fn inexact(&self, image: &MetadataImage, is_in_cut: impl Fn(&Topic) -> bool) -> Option<wire::Inexact> {
+        let reason = match &self.failure {
+            Some(failure) => failure.message.clone(),
+            None if self.torn_topics.is_empty() => return None,
+            None => "a transaction is committed, and one of its partitions does not take the marker".to_owned(),
+        };
+        let torn = self.torn_topics.iter().filter_map(|name| image.topics.by_name(name));
+        let topic_ids = torn.filter(|topic| is_in_cut(topic)).map(|topic| topic_id_bytes(topic.id)).collect();
+        Some(wire::Inexact { everything: false, topic_ids, groups: self.torn_topics.contains(OFFSETS_TOPIC), reason })
     }
 }
 
@@ -219,6 +235,7 @@ fn hold(
         ms: request.hold_ms.into(),
         topics: topics.map(|topic| topic.name.clone()).collect(),
         is_for_backup: false,
+        may_be_partial: scope.may_be_partial,
         has_groups: !scope.groups.is_empty(),
         counted_ids: link.map(|link| link.terms.transactional_ids.clone()).unwrap_or_default(),
         carried_ids: Patterns(scope.transactional_ids.clone()),

@@ -8,18 +8,23 @@
 //!   is asked to release, whatever fails. The outcome comes when no ask is open. An end is read only after those of all topics with an
 //!   earlier [`CutOrder`], and counts only if its leader cannot have had a successor.
 //!
-//! A cut for the backup goes through all steps whatever fails, and `inexact` then works out what it lacks.
+//! A cut for the backup, or one that may be partial, goes through all steps whatever fails, and `inexact` then works out what it lacks.
 
 mod inexact;
 
 use protocol::error::ApiError;
 use protocol::ids::{BrokerId, LinkId, Millis, TopicId, TopicPartition};
+use protocol::metadata::batch::chain;
 use protocol::metadata::configs::cut_order::CutOrder;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use protocol::metadata::record::ConfigResource;
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::convert::{topic_id, topic_id_bytes, uuid};
-use protocol::rpc::pb::cuts::v1::{Coordinated, Cut, CutRequest, CutResponse, PartitionEnd, Scope, Step, TopicEnds};
+use protocol::rpc::pb::cuts::v1::{
+    Coordinated, Cut, CutRequest, CutResponse, PartitionEnd, Scope, Step, Ties, TopicEnds,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::error::CutError;
@@ -68,7 +73,7 @@ pub struct Cutter {
     /// Without its ends.
     cut: Cut,
     failure: Option<CutError>,
-    /// Only for the backup, which has no `failure`.
+    /// Only for the backup and for a cut that may be partial, which have no `failure`.
     exactness: Option<Exactness>,
 }
 
@@ -86,7 +91,8 @@ impl Cutter {
             image.links.get(holder).ok_or(CutError::UnknownHolder(holder))?;
             let extent = Extent::of(image, holder);
             let topics = extent.topics().filter_map(|(id, _)| image.topics.get(id));
-            expect_leaders(image, topics.chain(transactions).chain(offsets))?;
+            let is_needed = |_: &&Topic| !scope.may_be_partial;
+            expect_leaders(image, topics.filter(is_needed).chain(transactions).chain(offsets.filter(is_needed)))?;
             extent
         };
         let running = image.brokers.iter().filter(|broker| !broker.is_fenced());
@@ -97,6 +103,8 @@ impl Cutter {
         let orders = extent.topics().filter_map(|(id, _)| Some((id, image.cut_order(image.topics.get(id)?))));
         let orders: BTreeMap<_, _> = orders.filter(|(_, order)| *order != CutOrder::Normal).collect();
         let mut cutter = Self {
+            cut: empty_cut(id, &scope, image),
+            exactness: (is_for_backup || scope.may_be_partial).then(Exactness::default),
             scope,
             fingerprint: extent.fingerprint(),
             extent,
@@ -112,9 +120,7 @@ impl Cutter {
             held: Epochs::new(),
             ends: BTreeMap::new(),
             answered_from: BTreeMap::new(),
-            cut: Cut { id, is_atomic: true, is_ordered: true, batch_no: u64::MAX, ..Cut::default() },
             failure: None,
-            exactness: is_for_backup.then(Exactness::default),
         };
         let asks = cutter.ask_next();
         Ok((cutter, asks))
@@ -216,6 +222,9 @@ impl Cutter {
 
     fn take(&mut self, broker: BrokerId, response: CutResponse) -> Result<(), CutError> {
         match &mut self.exactness {
+            Some(exactness) if self.scope.may_be_partial && response.extent != self.fingerprint => {
+                exactness.doubt_everything(&CutError::ExtentChanged { broker });
+            }
             Some(exactness) => exactness.take(self.step, broker, &response),
             None => self.expect_agreement(broker, &response)?,
         }
@@ -225,6 +234,11 @@ impl Cutter {
         self.cut.transactional_ids.extend(response.transactional_ids);
         self.cut.open_transactions += response.open_transactions;
         self.cut.unmarked_topics.extend(response.unmarked_topics);
+        if let Some(ties) = self.cut.ties.as_mut().filter(|_| self.step == Step::Hold) {
+            let more = response.ties.unwrap_or_default();
+            ties.span_ms = ties.span_ms.min(more.span_ms);
+            ties.sets.extend(more.sets);
+        }
         for TopicEnds { topic_id: id, partitions } in response.topics {
             let topic = topic_id(&id).map_err(|error| CutError::Failed { broker, step: self.step, error })?;
             if !self.is_reading(topic) {
@@ -288,12 +302,13 @@ impl Cutter {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
-        let mut cut = std::mem::take(&mut self.cut);
+        let mut cut = Cut { ties_history: ties_history(image), ..std::mem::take(&mut self.cut) };
         if let Some(mut exactness) = self.exactness.take() {
             if let Some(newer) = exactness.newer_extent(self.fingerprint, image) {
                 self.extent = newer;
             }
-            exactness.judge(&mut cut, &self.extent, image, |at| self.ends.contains_key(&at));
+            let has_groups = self.scope.holder.is_empty() || !self.scope.groups.is_empty();
+            exactness.judge(&mut cut, (&self.extent, has_groups), image, |at| self.ends.contains_key(&at));
         }
         for (topic, count) in self.extent.topics() {
             let ends = (0..count).filter_map(|partition| self.ends.remove(&TopicPartition { topic, partition }));
@@ -305,6 +320,24 @@ impl Cutter {
         cut.transactional_ids.sort_by(|one, other| one.id.cmp(&other.id));
         Ok(cut)
     }
+}
+
+fn empty_cut(id: u64, scope: &Scope, image: &MetadataImage) -> Cut {
+    let offsets_topic = image.topics.by_name(OFFSETS_TOPIC).map(|topic| topic_id_bytes(topic.id)).unwrap_or_default();
+    let ties = scope.may_be_partial.then_some(Ties { sets: Vec::new(), span_ms: u64::MAX, offsets_topic });
+    Cut { id, is_atomic: true, is_ordered: true, batch_no: u64::MAX, ties, ..Cut::default() }
+}
+
+/// A hash of all that can make coordinators forget a recent commit. 0 while some broker may not record ties.
+fn ties_history(image: &MetadataImage) -> u64 {
+    if !image.cluster.allows(Feature::PartialCuts) {
+        return 0;
+    }
+    let expiration = image.config_value(ConfigResource::Cluster, "transactional.id.expiration.ms").unwrap_or_default();
+    let cluster = chain(chain(image.cluster.incarnation, image.cluster.cluster_id.as_bytes()), expiration.as_bytes());
+    let partitions = image.topics.by_name(TRANSACTIONS_TOPIC).into_iter().flat_map(|topic| topic.partitions.iter());
+    let unclean = partitions.filter_map(|partition| partition.unclean_epoch);
+    unclean.fold(cluster, |hash, epoch| chain(hash, &epoch.0.to_be_bytes())).max(1)
 }
 
 fn leaders(topic: Option<&Topic>) -> BTreeSet<BrokerId> {

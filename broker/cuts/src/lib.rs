@@ -9,7 +9,8 @@
 //! 3. **Ends.** Leaders report their high watermarks, under their lease. This step is taken once for each `cut.order` that a topic has.
 //! 4. **Release.** Transaction coordinators resume, and confirm that they held throughout.
 //!
-//! A link discards a cut in which anything has failed. The backup discards none, and is told where its cut is inexact.
+//! A link discards a cut in which anything has failed, unless it has asked for a partial one. The backup discards none. Both are then told
+//! where their cut is inexact.
 //!
 //! No clocks are compared. Nothing here opens a connection or reads a clock.
 #![allow(missing_docs, reason = "the crate is internal, and the lint would force comments that only repeat names")]

@@ -69,6 +69,7 @@ mod tests {
             name: "orders".to_owned(),
             leader_epochs: vec![1, 300, u32::MAX],
             configs: vec![Default::default(); 3],
+            own_configs: Vec::new(),
         };
         let catalog = Catalog { hash: 9, topics: vec![topic; 10], ..Catalog::default() };
         let decoded = |steps| decode_within::<Catalog>(catalog.encode_to_vec().into(), steps);

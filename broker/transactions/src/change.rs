@@ -7,6 +7,7 @@ mod extension;
 use crate::deferred::DeferredMarkers;
 use crate::partitions::Partitions;
 use crate::requests::Record;
+use crate::tied_topics::TiedTopics;
 use crate::transaction::{Producer, STATES, Transaction, TransactionMetadata, TransactionState};
 use bytes::Bytes;
 use extension::Extension;
@@ -42,18 +43,18 @@ pub(crate) fn id(key: &Bytes) -> Result<Option<String>, ReplayError> {
 }
 
 /// All that is stored of a transactional id.
-pub(crate) type Stored = (TransactionMetadata, Vec<DeferredMarkers>);
+pub(crate) type Stored = (TransactionMetadata, Vec<DeferredMarkers>, TiedTopics);
 
 /// Decodes a record into its transactional id and that id's new state (`None` for a tombstone). Returns `None` for an
 /// unknown record type.
 pub(crate) fn read(record: &Record) -> Result<Option<(String, Option<Stored>)>, ReplayError> {
     let Some(id) = id(&record.key)? else { return Ok(None) };
     let Some(value) = &record.value else { return Ok(Some((id, None))) };
-    let (value, Extension { topic_ids, deferred }) =
+    let (value, Extension { topic_ids, deferred, tied }) =
         read_value(value).map_err(|error| ReplayError::Damaged { kind: TransactionLogKey::KIND, error })?;
     let state = value.transaction_status;
     match usize::try_from(state).ok().and_then(|state| STATES.get(state)) {
-        Some((state, _)) => Ok(Some((id, Some((from_log_value(*state, value, &topic_ids), deferred))))),
+        Some((state, _)) => Ok(Some((id, Some((from_log_value(*state, value, &topic_ids), deferred, tied))))),
         None => Err(ReplayError::State { id, state }),
     }
 }
@@ -107,14 +108,23 @@ fn from_log_value(state: TransactionState, value: TransactionLogValue, ids: &[Op
 }
 
 pub(crate) fn record_of(id: &str, transaction: &Transaction) -> Record {
-    record(id, transaction.metadata.as_ref(), &transaction.deferred)
+    record(id, transaction.metadata.as_ref(), &transaction.deferred, &transaction.tied)
 }
 
 /// The record for a transactional id. Without metadata it is a tombstone.
-pub(crate) fn record(id: &str, metadata: Option<&TransactionMetadata>, deferred: &[DeferredMarkers]) -> Record {
+pub(crate) fn record(
+    id: &str,
+    metadata: Option<&TransactionMetadata>,
+    deferred: &[DeferredMarkers],
+    tied: &TiedTopics,
+) -> Record {
     let key = records::write_key(&TransactionLogKey { transactional_id: id.to_owned() });
     let value = metadata.map(|metadata| {
-        let extension = Extension { topic_ids: metadata.partitions.ids().collect(), deferred: deferred.to_vec() };
+        let extension = Extension {
+            topic_ids: metadata.partitions.ids().collect(),
+            deferred: deferred.to_vec(),
+            tied: tied.clone(),
+        };
         extension.appended_to(records::write_value(&to_log_value(metadata), VERSION))
     });
     Record { key, value }
@@ -169,13 +179,26 @@ mod tests {
         let ending = Ending { producer: plain.producer, outcome: Outcome::Commit, bumps_epoch: false };
         let deferred = vec![DeferredMarkers { number: 0, ending, partitions: events(10) }];
         let metadata = TransactionMetadata { partitions: events(11), ..plain.clone() };
-        let extended = record("t", Some(&metadata), &deferred);
-        assert_eq!(read(&extended), Ok(Some(("t".to_owned(), Some((metadata, deferred))))));
+        let extended = record("t", Some(&metadata), &deferred, &TiedTopics::default());
+        assert_eq!(read(&extended), Ok(Some(("t".to_owned(), Some((metadata, deferred, TiedTopics::default()))))));
         let value = extended.value.expect("it is no tombstone");
         assert_eq!(records::read_value(&value), Ok(to_log_value(&plain)));
         let extension = &value[records::write_value(&to_log_value(&plain), VERSION).len()..];
         let golden = "0001020000000000000000000000000000000b020000000000000fa00007010002076576656e7473020000000300\
                       020000000000000000000000000000000a";
+        assert_eq!(extension.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), golden);
+    }
+
+    #[test]
+    fn tied_topics_outlast_the_transaction() {
+        let ended = metadata(TransactionState::Complete(Outcome::Commit), 4_000, 7);
+        let tied = TiedTopics([10, 11].map(|id| TopicId(uuid::Uuid::from_u128(id))).to_vec());
+        let extended = record("t", Some(&ended), &[], &tied);
+        assert_eq!(read(&extended), Ok(Some(("t".to_owned(), Some((ended.clone(), Vec::new(), tied))))));
+        let value = extended.value.expect("it is no tombstone");
+        assert_eq!(records::read_value(&value), Ok(to_log_value(&ended)));
+        let extension = &value[records::write_value(&to_log_value(&ended), VERSION).len()..];
+        let golden = "00020101030000000000000000000000000000000a0000000000000000000000000000000b";
         assert_eq!(extension.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), golden);
     }
 
@@ -204,11 +227,11 @@ mod tests {
         ];
         let hex = |bytes: &Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         for (metadata, expected) in cases {
-            let record = record("t", Some(&metadata), &[]);
+            let record = record("t", Some(&metadata), &[], &TiedTopics::default());
             let value = record.value.as_ref().map(hex).unwrap_or_default();
             assert_eq!((hex(&record.key).as_str(), value.as_str()), ("0000000174", expected), "{metadata:?}");
-            assert_eq!(read(&record), Ok(Some(("t".to_owned(), Some((metadata, Vec::new()))))));
+            assert_eq!(read(&record), Ok(Some(("t".to_owned(), Some((metadata, Vec::new(), TiedTopics::default()))))));
         }
-        assert_eq!(read(&record("t", None, &[])), Ok(Some(("t".to_owned(), None))));
+        assert_eq!(read(&record("t", None, &[], &TiedTopics::default())), Ok(Some(("t".to_owned(), None))));
     }
 }

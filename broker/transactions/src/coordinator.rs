@@ -74,9 +74,9 @@ impl Coordinator {
     pub fn replay(&mut self, record: &Record) -> Result<(), ReplayError> {
         self.unknown_records.remove(&record.key);
         match change::read(record) {
-            Ok(Some((id, Some((metadata, deferred))))) => {
+            Ok(Some((id, Some((metadata, deferred, tied))))) => {
                 let transaction = self.transactions.entry(id).or_default();
-                (transaction.metadata, transaction.deferred) = (Some(metadata), deferred);
+                (transaction.metadata, transaction.deferred, transaction.tied) = (Some(metadata), deferred, tied);
             }
             Ok(Some((id, None))) => drop(self.transactions.remove(&id)),
             unreadable => {

@@ -114,6 +114,9 @@ impl Transaction {
             metadata.producer.epoch = former.epoch.saturating_add(1);
         }
         (metadata.state, metadata.updated) = (TransactionState::Prepare(outcome), step.changed());
+        if outcome == Outcome::Commit {
+            self.tied.add_commit(&metadata.partitions, step.topics);
+        }
         let current = metadata.current();
         (self.timeout_at, self.abort_at, self.is_ended_by_client) = (None, None, false);
         self.send_markers(step);

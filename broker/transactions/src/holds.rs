@@ -4,7 +4,8 @@
 //! * Invariant: a release is confirmed only by the coordinator that began the hold, and only if that has lasted without a break. A new
 //!   coordinator knows of no hold, so the cut is discarded. It finds the commits of the former one in the log, and sends their markers
 //!   again before it answers a hold of its own.
-//! * A hold for the backup is not refused because a commit is stuck. It names that commit's topics instead, for which the cut is inexact.
+//! * A hold for the backup or for a partial cut is not refused because a commit is stuck. It names that commit's topics instead, for
+//!   which the cut is inexact.
 //!
 //! The decision is postponed, and not just the markers. Otherwise a client could learn that its transaction has committed, and then
 //! commit its input offsets outside of it, as Flink does. The cut would have those offsets without the output.
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use protocol::metadata::links::Patterns;
 use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::metadata::topics::TopicsImage;
+use protocol::ties::Ties;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -30,6 +32,8 @@ pub struct Hold {
     pub topics: BTreeSet<String>,
     /// Whether it is the backup's cut, which has all topics.
     pub is_for_backup: bool,
+    /// Whether it is a link's cut that may lack some topics.
+    pub may_be_partial: bool,
     /// Whether the cut has offsets of groups.
     pub has_groups: bool,
     /// The ids whose open transactions count, whatever they have written to.
@@ -41,6 +45,10 @@ pub struct Hold {
 }
 
 impl Hold {
+    pub(crate) fn tolerates_stuck_commits(&self) -> bool {
+        self.is_for_backup || self.may_be_partial
+    }
+
     pub(crate) fn has_topic_of(&self, partitions: &Partitions, topics: &TopicsImage) -> bool {
         self.is_for_backup || partitions.names(topics).any(|topic| self.topics.contains(topic))
     }
@@ -59,10 +67,13 @@ pub struct Held {
     pub open_transactions: u64,
     /// The carried ids that have no open transaction, each with the value of its record.
     pub ids: Vec<(String, Bytes)>,
-    /// For the backup: all topics of the commits that still lack a marker somewhere.
+    /// All topics of the commits that still lack a marker in the cut, if the hold tolerates those.
     pub torn_topics: BTreeSet<String>,
     /// For a link: the deleted topics that get a commit marker if they are restored. Only this cluster can write it.
     pub unmarked_topics: BTreeSet<String>,
+    /// For a partial cut: what the commits of the last `ties_ms` have tied together.
+    pub ties: Ties,
+    pub ties_ms: u64,
 }
 
 #[derive(Debug)]
@@ -140,9 +151,10 @@ impl Holds {
         ready
     }
 
-    /// Returns the backup's holds that have waited long enough for markers. They stay in force.
+    /// Returns the holds that have waited long enough for markers, and can do without them. They stay in force.
     pub(crate) fn stop_waiting(&mut self, now: u64) -> Vec<Ready> {
-        let due = self.all.values_mut().filter(|holding| holding.hold.is_for_backup && holding.deadline() <= now);
+        let due =
+            self.all.values_mut().filter(|holding| holding.hold.tolerates_stuck_commits() && holding.deadline() <= now);
         due.filter_map(|holding| Some((holding.finishing.take()?.request, Arc::clone(&holding.hold)))).collect()
     }
 

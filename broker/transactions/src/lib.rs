@@ -25,6 +25,7 @@ mod partitions;
 mod requests;
 mod settings;
 mod step;
+mod tied_topics;
 pub mod topic_ids;
 mod transaction;
 

@@ -70,3 +70,6 @@ pub const ENDED_HOLDS_MAX: usize = 256;
 /// How long open transactions may go on after a switchover has begun, ms. No new ones begin meanwhile, so all other transactional
 /// producers of the link wait for this long at most.
 pub const DRAIN_MS: u64 = 10_000;
+/// Topics that one transactional id is remembered to have tied together. Each adds 16 bytes to all of its records. An id with more counts
+/// as tying everything together.
+pub const TIED_TOPICS_MAX: usize = 256;

@@ -8,6 +8,7 @@ use crate::deferred::DeferredMarkers;
 use crate::limits::{ID_BYTES, PRODUCER_ID_WAIT_MS, WAITING_MAX};
 use crate::partitions::Partitions;
 use crate::step::Step;
+use crate::tied_topics::TiedTopics;
 use kafka::error::KafkaError;
 
 /// The highest epoch that a producer can have. The one above is reserved for markers, after which the producer gets a new id.
@@ -136,6 +137,8 @@ pub(crate) struct Transaction {
     pub(crate) pending_markers: Option<PendingMarkers>,
     /// They outlast the producer, and are stored together with `metadata`.
     pub(crate) deferred: Vec<DeferredMarkers>,
+    /// Stored together with `metadata`, too.
+    pub(crate) tied: TiedTopics,
     /// When the open transaction times out.
     pub(crate) timeout_at: Option<u64>,
     /// When the open transaction is aborted because its link is changing owners.
@@ -216,7 +219,7 @@ impl Transaction {
     /// index.
     pub(crate) fn bytes(&self, id: &str) -> usize {
         let left = self.pending_markers.as_ref().map_or(0, |pending_markers| pending_markers.left.bytes());
-        let left = left + self.deferred_bytes();
+        let left = left + self.deferred_bytes() + self.tied.bytes();
         self.metadata.as_ref().map_or(0, |metadata| ID_BYTES + 2 * id.len() + metadata.partitions.bytes() + left)
     }
 }

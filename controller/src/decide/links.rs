@@ -53,6 +53,7 @@ impl Decide for wire::ChangeLinkRequest {
             Some(Change::MirrorTopic(request)) => mirror_topics::mirror(on, copying(link()?)?, request)?,
             Some(Change::DeleteMirror(request)) => mirror_topics::delete(on, copying(link()?)?, request)?,
             Some(Change::MirrorAccess(request)) => mirror_access::mirror(on, copying(link()?)?, request)?,
+            Some(Change::InheritConfigs(request)) => mirror_topics::inherit(on.draft, link()?, request)?,
             Some(Change::Rewind(request)) => rewinds::rewind(on.draft, link()?, request)?,
             Some(Change::AwaitPartitions(request)) => rewinds::set_waiting(on.draft, link()?, request)?,
         }

@@ -65,6 +65,8 @@ features! {
     9 CutOrder "Choosing the order in which cuts read topics, and `link failover --at-cut`";
     9 Events "Keeping events, for `seawall events`";
     9 LinkAccess "Suspending or accepting the rights by which a mirror allows more than its owner";
+    9 PartialCuts "Cuts of a link that go on without a topic that fails";
+    9 LinkInventory "A link's stored inventory of what it has copied";
 }
 
 /// Lowest `metadata.version` that this build supports.

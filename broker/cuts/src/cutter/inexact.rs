@@ -1,4 +1,4 @@
-//! Where a cut for the backup is inexact. One offline partition must not stop the backup of all others, so nothing discards such a cut.
+//! Where a cut is inexact. One offline partition must not stop the protection of all others, so nothing discards such a cut.
 //!
 //! Only what brokers have confirmed counts as exact:
 //!
@@ -46,6 +46,11 @@ impl Exactness {
         self.note(Some(why.to_string()));
     }
 
+    pub(super) fn doubt_everything(&mut self, why: &CutError) {
+        self.is_everything = true;
+        self.note(Some(why.to_string()));
+    }
+
     pub(super) fn take(&mut self, step: Step, broker: BrokerId, response: &CutResponse) {
         for coordinated in &response.coordinators {
             self.coordinators
@@ -88,17 +93,16 @@ impl Exactness {
             .iter()
             .find(|(_, fingerprint, batch_no)| *fingerprint != present && *batch_no > image.batch_no.0);
         if let Some(&(broker, ..)) = ahead {
-            self.is_everything = true;
-            self.note(Some(CutError::ExtentChanged { broker }.to_string()));
+            self.doubt_everything(&CutError::ExtentChanged { broker });
         }
         Some(extent)
     }
 
-    /// Fills in the fields that only the backup's cuts have.
+    /// Fills in where the cut is inexact, and which group coordinators have reported.
     pub(super) fn judge(
         mut self,
         cut: &mut Cut,
-        extent: &Extent,
+        (extent, covers_groups): (&Extent, bool),
         image: &MetadataImage,
         has_end: impl Fn(TopicPartition) -> bool,
     ) {
@@ -108,7 +112,10 @@ impl Exactness {
             self.is_everything = true;
             self.note_missing(image, TRANSACTIONS_TOPIC, partition);
         }
-        if let Some(partition) = (0..extent.offset_partitions).find(|at| epoch(&self.reported, *at).is_none()) {
+        self.has_groups &= covers_groups;
+        if covers_groups
+            && let Some(partition) = (0..extent.offset_partitions).find(|at| epoch(&self.reported, *at).is_none())
+        {
             self.has_groups = true;
             self.note_missing(image, OFFSETS_TOPIC, partition);
             let count = extent.offset_partitions as usize;

@@ -276,3 +276,18 @@ fn no_exact_cut_has_the_end_of_a_leader_that_may_have_missed_a_handover() {
         }
     }
 }
+
+#[test]
+fn a_partial_cut_names_what_it_lacks_and_claims_no_ties_that_a_broker_has_not_reported() {
+    let mut image = cluster();
+    image.fold(&Fact::BrokerFenced(BrokerRef { broker: BrokerId(2), epoch: BrokerEpoch(2) }));
+    let partial = Scope { may_be_partial: true, ..scope() };
+    let cut = take_with(partial.clone(), (&image, &image), 1, |_, _, response| Ok(response)).1.unwrap();
+    let inexact = cut.inexact.unwrap();
+    assert_eq!((inexact.everything, inexact.groups, inexact.topic_ids), (false, true, vec![topic_id_bytes(ORDERS)]));
+    assert_eq!(cut.ties.unwrap().span_ms, 0);
+    let (_, cut) = take_with(partial, (&image, &image), 1, |_, to, response| {
+        Ok(CutResponse { extent: response.extent + u64::from(to == 3), ..response })
+    });
+    assert!(cut.unwrap().inexact.unwrap().everything, "broker 3 knows of other partitions");
+}

@@ -11,6 +11,7 @@ mod exposure_tests;
 pub(crate) mod findings;
 mod follower;
 pub(crate) mod rights;
+pub(crate) mod seen;
 pub(crate) mod suspension;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -18,6 +19,7 @@ pub(crate) mod testing;
 mod tests;
 pub(crate) mod topics;
 
+pub(crate) use configs::own_configs;
 pub(crate) use follower::without_own_topics;
 pub use follower::{Followed, Follower};
 
@@ -81,6 +83,7 @@ pub fn of_image(image: &MetadataImage, terms: &Terms, link: Option<LinkId>, read
         name: topic.name.clone(),
         leader_epochs: topic.partitions.iter().map(|partition| partition.leader_epoch.0).collect(),
         configs: configs::listed(image, topic.id),
+        own_configs: own_configs(image, topic.id).map(|(key, _)| key.to_owned()).collect(),
     });
     let groups = image.group_configs.groups().filter(|group| terms.groups.matches(group)).map(|group| {
         let own =
@@ -93,13 +96,19 @@ pub fn of_image(image: &MetadataImage, terms: &Terms, link: Option<LinkId>, read
         group_configs: groups.collect(),
         state_topics_left_out: crate::state_topics::left_out(image, terms),
         schema_topic: image.schema_topic().to_owned(),
+        lists_own_configs: true,
         ..pb::Catalog::default()
     };
     let suspended = link.and_then(|link| image.links.get(link)).map(|link| link.access.suspended.clone());
     add_access(&mut catalog, image, terms, &suspended.unwrap_or_default(), reader);
+    set_hash(&mut catalog);
+    catalog
+}
+
+pub(crate) fn set_hash(catalog: &mut pb::Catalog) {
+    catalog.hash = 0;
     // 0 stands for no catalog.
     catalog.hash = chain(0, &catalog.encode_to_vec()).max(1);
-    catalog
 }
 
 /// What is still `suspended` after a failover must not reach the former owner either.

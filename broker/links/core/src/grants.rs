@@ -45,6 +45,8 @@ struct Recipient {
 pub(crate) struct Grants {
     content: Content,
     keep: BTreeMap<TopicId, Vec<u64>>,
+    /// Where brokers have to keep more than that.
+    floors: BTreeMap<TopicPartition, u64>,
     directory: Option<Directory>,
     brokers: BTreeMap<BrokerId, Recipient>,
 }
@@ -59,9 +61,9 @@ impl Grants {
         self.keep.get(&at.topic)?.get(at.partition as usize).copied()
     }
 
-    pub(crate) fn set_keep(&mut self, keep: BTreeMap<TopicId, Vec<u64>>) {
-        self.content.keep += u64::from(self.keep != keep);
-        self.keep = keep;
+    pub(crate) fn set_keep(&mut self, keep: BTreeMap<TopicId, Vec<u64>>, floors: BTreeMap<TopicPartition, u64>) {
+        self.content.keep += u64::from(self.keep != keep || self.floors != floors);
+        (self.keep, self.floors) = (keep, floors);
     }
 
     pub(crate) fn set_directory(&mut self, directory: Directory) {
@@ -90,7 +92,10 @@ impl Grants {
             if recipient.job.is_some() || !(is_news || cx.is_due(recipient.next_at)) {
                 continue;
             }
-            let kept = |at: TopicPartition| Some((at, *self.keep.get(&at.topic)?.get(at.partition as usize)?));
+            let kept = |at: TopicPartition| {
+                let end = self.keep.get(&at.topic)?.get(at.partition as usize)?;
+                Some((at, *self.floors.get(&at).unwrap_or(end).min(end)))
+            };
             let keep = topic_offsets(image.topics.replicas_on(broker.id).filter_map(kept));
             let has_directory = recipient.has.is_some_and(|has| has.directory == self.content.directory);
             let directory = self.directory.as_ref().filter(|_| !has_directory).cloned();

@@ -2,7 +2,8 @@
 //! anything.
 
 use crate::catalog::findings::{Findings, Kind, NAME_CLASH, shown};
-use crate::catalog::rights::{Comparison, Seen};
+use crate::catalog::rights::Comparison;
+use crate::catalog::seen::Seen;
 use crate::catalog::{self, Reader, topics};
 use crate::limits::{FINDINGS_LISTED_MAX, MIRROR_PARTITIONS_MAX, PEER_GAPS_MAX};
 use crate::state_topics::{self, Concern};

@@ -123,3 +123,10 @@ pub const OFFSETS_PER_RECORD: usize = 200;
 pub const OFFSET_METADATA_BYTES_MAX: usize = 32_767;
 /// Longest transactional id with its state, bytes. Without an open transaction, the state takes about 50.
 pub const TRANSACTIONAL_ID_BYTES_MAX: usize = 64 << 10;
+/// A mirror asks for partial cuts when its cut is this old, and stores them once a topic has failed for as long again, ms. An ordinary
+/// election takes less.
+pub const PARTIAL_CUTS_AFTER_MS: u64 = 3 * ROUND_MS;
+/// Inherited configs that one command removes from their topics. Each is a fact in one metadata batch.
+pub const CONFIGS_PER_COMMAND: usize = 500;
+/// Topics that are named as held back in a partial cut, so that the message fits a few lines.
+pub const HELD_TOPICS_NAMED_MAX: usize = 8;

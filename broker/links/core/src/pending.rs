@@ -9,13 +9,15 @@ use protocol::ids::{TopicId, TopicPartition};
 use protocol::limits::GROUP_ID_BYTES_MAX;
 use protocol::metadata::links::Terms;
 use protocol::rpc::convert::topic_id;
-use protocol::rpc::pb::cuts::v1::{CommittedOffset, Cut, MemberRecord, PartitionEnd, TopicEnds};
+use protocol::rpc::pb::cuts::v1::{self as wire, CommittedOffset, Cut, MemberRecord, PartitionEnd, TopicEnds};
 use protocol::rpc::pb::links::v1::CopyState;
+use protocol::ties::Ties;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::sync::Arc;
 
 use crate::catalog::findings::shown;
+use crate::context::shortened;
 use crate::effects::Now;
 use crate::limits::{FINDINGS_LISTED_MAX, OFFSET_METADATA_BYTES_MAX, PENDING_CUTS_MAX, TRANSACTIONAL_ID_BYTES_MAX};
 use crate::stored::Head;
@@ -38,6 +40,34 @@ pub(crate) struct Pending {
     pub(crate) deleted: BTreeSet<TopicId>,
     /// The turn and the revision of the terms that the owner enforced, if they were the mirror's.
     pub(crate) enforced: Option<(u64, u64)>,
+    /// Why it lacks some topics or its groups. None: it is whole.
+    pub(crate) why_partial: Option<String>,
+    /// Topics of the source that are missing from `topics`, because they have no exact ends.
+    pub(crate) lacking: BTreeSet<TopicId>,
+    /// Only if the mirror has offered to take a partial cut.
+    pub(crate) ties: Option<SourceTies>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct SourceTies {
+    pub(crate) topics: Ties,
+    /// Stands for all groups.
+    pub(crate) offsets_topic: Option<TopicId>,
+    /// Older commits may be missing.
+    pub(crate) span_ms: u64,
+}
+
+fn topic_ids(ids: &[Bytes]) -> Result<BTreeSet<TopicId>, ApiError> {
+    ids.iter().map(|id| topic_id(id)).collect()
+}
+
+fn read_ties(ties: &wire::Ties) -> Result<SourceTies, ApiError> {
+    let mut topics = Ties::default();
+    for set in &ties.sets {
+        topics.add(topic_ids(&set.topic_ids)?);
+    }
+    let offsets_topic = (!ties.offsets_topic.is_empty()).then(|| topic_id(&ties.offsets_topic)).transpose()?;
+    Ok(SourceTies { topics, offsets_topic, span_ms: ties.span_ms })
 }
 
 fn invalid(field: &str, value: impl Display, limit: impl Display) -> ApiError {
@@ -70,10 +100,18 @@ pub(crate) fn ends(list: Vec<TopicEnds>) -> Result<BTreeMap<TopicId, Vec<Partiti
 
 impl Pending {
     /// Reads a cut that was taken under the terms `theirs`. Groups and transactional ids that `ours` do not select are left out.
-    pub(crate) fn new(cut: Cut, asked: Now, ours: &Terms, theirs: &Terms) -> Result<Self, ApiError> {
+    pub(crate) fn new(mut cut: Cut, asked: Now, ours: &Terms, theirs: &Terms) -> Result<Self, ApiError> {
         if cut.id == 0 {
             return Err(invalid("id", 0, "any other number"));
         }
+        let lacking = match &cut.inexact {
+            Some(inexact) if inexact.everything => {
+                return Err(ApiError::new(ErrorCode::LeaderNotAvailable, shortened(&inexact.reason)));
+            }
+            Some(inexact) => topic_ids(&inexact.topic_ids)?,
+            None => BTreeSet::new(),
+        };
+        cut.topics.retain(|topic| !topic_id(&topic.topic_id).is_ok_and(|id| lacking.contains(&id)));
         let mut groups: BTreeMap<String, Vec<CommittedOffset>> = BTreeMap::new();
         let mut members = BTreeMap::new();
         for group in cut.groups.into_iter().filter(|group| ours.groups.matches(&group.group)) {
@@ -99,6 +137,7 @@ impl Pending {
             id: cut.id,
             is_atomic: cut.is_atomic,
             is_ordered: cut.is_ordered,
+            ties_history: cut.ties_history,
             unmarked_topics: unmarked.into_iter().take(FINDINGS_LISTED_MAX).map(|name| shown(name)).collect(),
             asked_wall: asked.wall,
             topics: theirs.topics.0.clone(),
@@ -116,7 +155,15 @@ impl Pending {
             open_transactions,
             deleted: BTreeSet::new(),
             enforced: None,
+            why_partial: cut.inexact.map(|inexact| shortened(&inexact.reason)),
+            lacking,
+            ties: cut.ties.as_ref().map(read_ties).transpose()?,
         })
+    }
+
+    /// Whether the source has this topic in the link.
+    pub(crate) fn names(&self, topic: &TopicId) -> bool {
+        self.topics.contains_key(topic) || self.lacking.contains(topic)
     }
 
     pub(crate) fn end(&self, at: TopicPartition) -> Option<&PartitionEnd> {

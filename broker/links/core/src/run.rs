@@ -16,10 +16,12 @@ mod describe;
 mod fence;
 mod following;
 mod importer;
+mod inventory;
 mod mirror;
 mod opening;
 mod orders;
 mod owner;
+mod partial_cuts;
 mod peer;
 mod probe;
 mod problems;
@@ -158,7 +160,11 @@ impl Run {
 
     fn lanes(&mut self) -> impl Iterator<Item = &mut Lane> {
         let Shared { record_lane, partition_lane, peer, .. } = &mut self.shared;
-        let catalog_lane = self.role.mirror_mut().map(|mirror| &mut mirror.following.catalog_lane);
+        let catalog_lane = match &mut self.role {
+            Role::Mirror(mirror) => Some(&mut mirror.following.catalog_lane),
+            Role::Owner(owner) => Some(&mut owner.inheriting.lane),
+            Role::Fenced(_) => None,
+        };
         [record_lane, partition_lane].into_iter().chain(catalog_lane).chain([&mut peer.prefix_lane])
     }
 

@@ -16,7 +16,7 @@ use std::ops::Bound;
 use crate::context::Out;
 use crate::effects::Record;
 use crate::limits::DELETED_LINKS_MAX;
-use crate::stored::{Deleted, Head, Memo, Part, Starts, StoredCut, Switch};
+use crate::stored::{Deleted, Head, InventoryRow, Memo, Part, Starts, StoredCut, Switch};
 
 /// The version of all values.
 const FORMAT: u8 = 1;
@@ -34,10 +34,11 @@ pub(crate) enum Kind {
     Part = 4,
     Starts = 5,
     Deleted = 6,
+    Inventory = 7,
 }
 
 /// In the order in which they are removed: a head goes before its parts.
-const OF_A_LINK: [Kind; 5] = [Kind::Memo, Kind::Switch, Kind::Head, Kind::Part, Kind::Starts];
+const OF_A_LINK: [Kind; 6] = [Kind::Memo, Kind::Switch, Kind::Head, Kind::Part, Kind::Starts, Kind::Inventory];
 
 pub(crate) fn key(kind: Kind, link: LinkId, name: &[u8]) -> Bytes {
     [&[kind as u8][..], &link.0.as_bytes()[..], name].concat().into()
@@ -91,6 +92,7 @@ impl Store {
             () if is(Kind::Part) => decode::<Part>(value).map(drop),
             () if is(Kind::Starts) => decode::<Starts>(value).map(drop),
             () if is(Kind::Deleted) => decode::<Deleted>(value).map(drop),
+            () if is(Kind::Inventory) => decode::<InventoryRow>(value).map(drop),
             () => Err(format!("no key of {} bytes begins with {:?}", record.key.len(), record.key.first())),
         }
     }
@@ -138,6 +140,21 @@ impl Store {
         if self.records.get(&key) != Some(&value) {
             self.write(out, vec![Record { key, value: Some(value) }]);
         }
+    }
+
+    /// Makes these the only values of their kind, by appending the difference.
+    pub(crate) fn replace_all<M: Message>(
+        &mut self,
+        out: &mut Out,
+        (kind, link): (Kind, LinkId),
+        named: &BTreeMap<Bytes, M>,
+    ) {
+        let new =
+            named.iter().map(|(name, message)| Record { key: key(kind, link, name), value: Some(encode(message)) });
+        let changed = new.filter(|record| self.records.get(&record.key) != record.value.as_ref());
+        let gone = self.all(kind, link).filter(|(key, _)| !named.contains_key(&key[PREFIX..]));
+        let records = changed.chain(gone.map(|(key, _)| tombstone(key))).collect();
+        self.write(out, records);
     }
 
     pub(crate) fn remove(&mut self, out: &mut Out, key: &Bytes) {

@@ -6,6 +6,7 @@ use protocol::ids::{TopicId, TopicPartition};
 use protocol::metadata::links::{Patterns, Terms};
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
+use protocol::rpc::pb::admin::v1::ConfigEntry;
 use protocol::rpc::pb::cuts::v1::{CommittedOffset, GroupOffsets, TransactionalId};
 use protocol::rpc::pb::links::v1::SwitchReport;
 use std::collections::{BTreeMap, BTreeSet};
@@ -146,6 +147,45 @@ pub(crate) struct Head {
     /// Deleted topics of the link that lack a commit marker. If the mirror restored one, the transaction would be aborted in it.
     #[prost(string, repeated, tag = "9")]
     pub(crate) unmarked_topics: Vec<String>,
+    /// A later cut with the same number knows which topics the commits in between have tied together. 0: none does.
+    #[prost(fixed64, tag = "10")]
+    pub(crate) ties_history: u64,
+    /// Present if some topics have gone on since `asked_wall`, which is always the time of the oldest part.
+    #[prost(message, optional, tag = "11")]
+    pub(crate) advance: Option<Advance>,
+}
+
+/// How far the topics have come that no failure holds back.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Advance {
+    #[prost(int64, tag = "1")]
+    pub(crate) asked_wall: i64,
+    /// The names of the first topics that are held back.
+    #[prost(string, repeated, tag = "2")]
+    pub(crate) held_topics: Vec<String>,
+    #[prost(uint64, tag = "3")]
+    pub(crate) held_count: u64,
+}
+
+/// A row of the inventory about the configs of a topic. The rows about rights are empty.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct InventoryRow {
+    /// Values that the link has set on the topic, although it inherits them at the source.
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) inherited: Vec<ConfigEntry>,
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) waits: Vec<ConfigWait>,
+}
+
+/// A change of the source that waits for `delete.grace.ms`.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct ConfigWait {
+    #[prost(string, tag = "1")]
+    pub(crate) key: String,
+    #[prost(string, tag = "2")]
+    pub(crate) value: String,
+    #[prost(int64, tag = "3")]
+    pub(crate) since_wall: i64,
 }
 
 /// A piece of a cut: some partitions of a topic, some offsets of a group, a transactional id, or a topic that it lacks.
@@ -170,6 +210,8 @@ pub(crate) struct Part {
     pub(crate) incomplete_topic: Bytes,
     #[prost(sint64, repeated, tag = "9")]
     pub(crate) epochs: Vec<i64>,
+    #[prost(int64, optional, tag = "10")]
+    pub(crate) held_since: Option<i64>,
 }
 
 /// A topic in a stored cut.
@@ -181,6 +223,8 @@ pub(crate) struct CutTopic {
     pub(crate) epochs: Vec<i64>,
     /// How many rewinds these partitions had had. After another one, the ends may name other records.
     pub(crate) rewinds: u64,
+    /// If a partial cut holds it back: the time of these ends, in ms since 1970.
+    pub(crate) held_since: Option<i64>,
 }
 
 /// The cut that a failover would use.
@@ -217,6 +261,23 @@ impl StoredCut {
         self.topics.get(&at.topic)?.ends.get(at.partition as usize).copied()
     }
 
+    /// The time of a topic's ends, in ms since 1970.
+    pub(crate) fn wall_of(&self, topic: TopicId) -> i64 {
+        let newest = self.head.advance.as_ref().map_or(self.head.asked_wall, |advance| advance.asked_wall);
+        self.topics.get(&topic).and_then(|topic| topic.held_since).unwrap_or(newest)
+    }
+
+    /// In a partial cut: the lowest offset of any group in each partition. They read on from there after a failover.
+    pub(crate) fn held_offsets(&self) -> BTreeMap<TopicPartition, u64> {
+        let mut lowest = BTreeMap::new();
+        for offset in self.groups.values().take_while(|_| self.head.advance.is_some()).flatten() {
+            let (Ok(topic), Ok(from)) = (topic_id(&offset.topic_id), u64::try_from(offset.offset)) else { continue };
+            let known = lowest.entry(TopicPartition { topic, partition: offset.partition }).or_insert(from);
+            *known = from.min(*known);
+        }
+        lowest
+    }
+
     pub(crate) fn last_epoch(&self, at: TopicPartition) -> Option<u32> {
         u32::try_from(*self.topics.get(&at.topic)?.epochs.get(at.partition as usize)?).ok()
     }
@@ -239,7 +300,14 @@ impl StoredCut {
             for (piece, ends) in (0..).zip(topic.ends.chunks(ENDS_PER_RECORD)) {
                 let (topic_id, ends) = (topic_id_bytes(*id), ends.to_vec());
                 let epochs = epochs.next().unwrap_or_default().to_vec();
-                let part = Part { topic_id, ends, epochs, rewinds: topic.rewinds, ..Part::default() };
+                let part = Part {
+                    topic_id,
+                    ends,
+                    epochs,
+                    rewinds: topic.rewinds,
+                    held_since: topic.held_since,
+                    ..Part::default()
+                };
                 parts.insert(name(b't', id.0.as_bytes(), piece), part);
             }
         }
@@ -276,7 +344,7 @@ impl StoredCut {
                 let topic = cut.topics.entry(id).or_default();
                 topic.ends.extend(part.ends);
                 topic.epochs.extend(part.epochs);
-                topic.rewinds = part.rewinds;
+                (topic.rewinds, topic.held_since) = (part.rewinds, part.held_since);
             }
             if let Some(group) = part.group {
                 cut.groups.entry(group.group).or_default().extend(group.offsets);

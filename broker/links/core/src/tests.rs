@@ -3,6 +3,8 @@
 mod altering;
 mod copying;
 mod golden;
+mod inventory;
+mod partial_cuts;
 mod site;
 mod storing;
 mod suspending;

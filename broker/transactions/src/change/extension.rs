@@ -1,22 +1,26 @@
-//! What a record holds beyond Kafka's fields: the ids of the transaction's topics, and deferred markers.
+//! What a record holds beyond Kafka's fields: the ids of the transaction's topics, deferred markers, and tied topics.
 //!
 //! It follows Kafka's value, where tools and older releases stop reading, and is left out if it would be empty. It begins with a
 //! version of its own. A later version may only append fields.
 
 use super::{listed, partitions_of};
 use crate::deferred::DeferredMarkers;
+use crate::tied_topics::TiedTopics;
 use crate::transaction::{Ending, Outcome, Producer};
 use bytes::Bytes;
 use kafka::wire::{Field, Reader, WireError, Writer};
 use protocol::ids::TopicId;
 
-const VERSION: i16 = 1;
+const FIRST_VERSION: i16 = 1;
+/// Written only if there are tied topics.
+const TIES_VERSION: i16 = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Extension {
     /// For each topic in Kafka's value, in order.
     pub(super) topic_ids: Vec<Option<TopicId>>,
     pub(super) deferred: Vec<DeferredMarkers>,
+    pub(super) tied: TiedTopics,
 }
 
 impl Extension {
@@ -26,18 +30,24 @@ impl Extension {
             return Ok(Self::default());
         }
         reader.at("extension");
-        i16::read(reader)?;
-        Ok(Self { topic_ids: read_ids(reader)?, deferred: Vec::read(reader)? })
+        let version = i16::read(reader)?;
+        let (topic_ids, deferred) = (read_ids(reader)?, Vec::read(reader)?);
+        let tied = if version >= TIES_VERSION { Vec::read(reader)? } else { Vec::new() };
+        Ok(Self { topic_ids, deferred, tied: TiedTopics(tied.into_iter().map(TopicId).collect()) })
     }
 
     pub(super) fn appended_to(&self, value: Bytes) -> Bytes {
-        if self.deferred.is_empty() && self.topic_ids.iter().all(Option::is_none) {
+        let version = if self.tied.0.is_empty() { FIRST_VERSION } else { TIES_VERSION };
+        if version == FIRST_VERSION && self.deferred.is_empty() && self.topic_ids.iter().all(Option::is_none) {
             return value;
         }
         let mut writer = Writer::new(super::VERSION, true);
-        VERSION.write(&mut writer);
+        version.write(&mut writer);
         write_ids(self.topic_ids.iter().copied(), &mut writer);
         self.deferred.write(&mut writer);
+        if version == TIES_VERSION {
+            write_ids(self.tied.0.iter().copied().map(Some), &mut writer);
+        }
         [vec![value], writer.finish()].concat().concat().into()
     }
 }

@@ -3,14 +3,16 @@
 use super::{Coordinator, merge_appends};
 use crate::change;
 use crate::holds::{Held, Hold};
-use crate::limits::HOLD_PATIENCE_MS;
+use crate::limits::{HOLD_PATIENCE_MS, IDS_MAX, STATE_BYTES_MAX};
 use crate::links::{Import, importable};
 use crate::partitions::Partitions;
 use crate::requests::{Effect, LinkRefusal, LinkRequest, LinkResponse, Now, RequestId, Response};
+use crate::tied_topics::TiedTopics;
 use crate::transaction::{Outcome, Transaction, TransactionMetadata, TransactionState};
 use protocol::ids::LinkId;
 use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::metadata::topics::Topic;
+use protocol::ties::Ties;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -45,7 +47,7 @@ impl Coordinator {
     }
 
     fn hold(&mut self, request: RequestId, hold: &Arc<Hold>, now: Now) -> Result<Vec<Effect>, LinkRefusal> {
-        if !hold.is_for_backup
+        if !hold.tolerates_stuck_commits()
             && let Some((id, _)) = self.lacking_commit(Topic::is_live).find(|(_, topic)| hold.topics.contains(*topic))
         {
             return Err(LinkRefusal::Stuck(id.clone()));
@@ -57,7 +59,7 @@ impl Coordinator {
             let Some((_, decided_at)) = commit else { continue };
             if !u64::try_from(now.wall.saturating_sub(decided_at)).is_ok_and(|ms| ms >= HOLD_PATIENCE_MS) {
                 finishing.insert(id.clone());
-            } else if !hold.is_for_backup {
+            } else if !hold.tolerates_stuck_commits() {
                 return Err(LinkRefusal::Stuck(id.clone()));
             }
         }
@@ -81,25 +83,48 @@ impl Coordinator {
         };
         let mut held =
             Held { open_transactions: self.open_transactions().filter(counts).count() as u64, ..Held::default() };
-        if hold.is_for_backup {
-            let torn = self.open_transactions().filter(|(_, transaction)| unfinished_commit(transaction).is_some());
+        if hold.tolerates_stuck_commits() {
+            let is_in_cut = |(left, _)| hold.is_touched_by(left, &self.settings.topics);
+            let torn = self
+                .open_transactions()
+                .filter(|(_, transaction)| unfinished_commit(transaction).is_some_and(is_in_cut));
             let torn = torn.filter_map(|(_, transaction)| transaction.metadata.as_ref());
             held.torn_topics =
                 torn.flat_map(|metadata| metadata.partitions.names(&self.settings.topics)).map(str::to_owned).collect();
             held.torn_topics.extend(self.lacking_commit(Topic::is_live).map(|(_, topic)| topic.clone()));
-        } else {
+        }
+        if hold.may_be_partial {
+            (held.ties, held.ties_ms) = self.ties();
+        }
+        if !hold.is_for_backup {
             held.unmarked_topics = self.lacking_commit(Topic::is_restorable).map(|(_, topic)| topic.clone()).collect();
         }
         if !hold.carried_ids.0.is_empty() {
             let idle = self.transactions.iter().filter(|(_, transaction)| !transaction.is_open());
             for (id, transaction) in idle.filter(|(id, _)| hold.carried_ids.matches(id)) {
-                let value = change::record(id, transaction.metadata.as_ref(), &[]).value;
+                let value = change::record(id, transaction.metadata.as_ref(), &[], &TiedTopics::default()).value;
                 held.ids.extend(value.map(|value| (id.clone(), value)));
             }
         }
         let response = Response::Link(Ok(LinkResponse::Held(held)));
         // The markers are committed in their partitions, whatever becomes of the records here.
         if hold.is_exact { Effect::Reply(request, response) } else { Effect::ReplyNow(request, response) }
+    }
+
+    /// The ties of all ids, and for how long none has been forgotten, ms.
+    fn ties(&self) -> (Ties, u64) {
+        let mut ties = Ties::default();
+        for Transaction { tied, .. } in self.transactions.values() {
+            if tied.is_everything() {
+                return (Ties::default(), 0);
+            }
+            ties.add(tied.0.iter().copied());
+        }
+        // A coordinator that is this full may have evicted ids, but only older ones than those that are left.
+        let is_crowded = self.transactions.len() >= IDS_MAX / 2 || self.bytes >= STATE_BYTES_MAX / 2;
+        let kept_ms = self.idle.last().zip(self.idle.first()).map_or(0, |(new, old)| new.0.saturating_sub(old.0));
+        let span_ms = self.settings.id_expiration_ms.min(if is_crowded { kept_ms } else { i64::MAX });
+        (ties, span_ms.try_into().unwrap_or(0))
     }
 
     fn release(&mut self, request: RequestId, cut: u64, now: Now) -> Vec<Effect> {

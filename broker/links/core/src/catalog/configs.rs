@@ -1,11 +1,11 @@
 //! The configs of mirror topics.
 //!
 //! A mirror's topic has the values that are in force at the source. A change that lets brokers remove records sooner waits for
-//! `delete.grace.ms`, so that a mistake at the source does not destroy the copy. The wait is kept in memory: a new coordinator begins it
-//! again, which only keeps records longer.
+//! `delete.grace.ms`, so that a mistake at the source does not destroy the copy.
 
 use super::entry;
 use super::findings::{Findings, Kind};
+use crate::context::Moment;
 use crate::limits::FINDINGS_LISTED_MAX;
 use protocol::ids::{Millis, TopicId};
 use protocol::metadata::configs::{self, CLEANUP_POLICY, copied};
@@ -32,6 +32,12 @@ pub(super) fn listed(image: &MetadataImage, topic: TopicId) -> Vec<ConfigEntry> 
     let values = copied::definitions().map(|known| (known, in_force(image, topic, known)));
     let values = values.filter(|(known, value)| *value != known.default || known.key == CLEANUP_POLICY);
     values.map(|(known, value)| entry(known.key, value)).collect()
+}
+
+/// The configs that a link copies, as far as they are set on the topic.
+pub(crate) fn own_configs(image: &MetadataImage, topic: TopicId) -> impl Iterator<Item = (&'static str, &str)> {
+    copied::definitions()
+        .filter_map(move |known| Some((known.key, image.configs.get(ConfigResource::Topic(topic), known.key)?)))
 }
 
 /// Like `MetadataImage::config_value`, without searching the schema for each key of each topic.
@@ -87,7 +93,7 @@ fn meanwhile(key: &str, present: &str, wanted: &str) -> Option<String> {
 }
 
 /// The changes that are waiting: the wanted value, and since when it has been wanted.
-pub(super) type Waits = BTreeMap<(TopicId, &'static str), (String, Millis)>;
+pub(crate) type Waits = BTreeMap<(TopicId, &'static str), (String, Moment)>;
 
 /// One comparison of the configs of all topics.
 #[derive(Debug)]
@@ -119,10 +125,13 @@ impl Round {
 
     /// Whether `wanted` has been wanted for long enough.
     fn has_waited(&mut self, topic: TopicId, key: &'static str, wanted: &str) -> bool {
-        let since =
-            self.earlier.get(&(topic, key)).filter(|(value, _)| value == wanted).map_or(self.now, |(_, since)| *since);
+        let since = self
+            .earlier
+            .get(&(topic, key))
+            .filter(|(value, _)| value == wanted)
+            .map_or(Moment::at(self.now), |(_, since)| *since);
         self.waits.insert((topic, key), (wanted.to_owned(), since));
-        let due_at = since.saturating_add(self.grace_ms);
+        let due_at = self.now.saturating_add(self.grace_ms.saturating_sub(since.until(Moment::at(self.now))));
         if due_at > self.now {
             self.due_at = Some(self.due_at.map_or(due_at, |other| other.min(due_at)));
         }
@@ -159,7 +168,10 @@ impl Round {
                 });
             }
             let value = held.as_deref().unwrap_or(wanted);
-            if value != present || (keeping.is_some() && image.configs.get(ConfigResource::Topic(id), key).is_none()) {
+            let is_own_there = image.cluster.allows(known.feature) && topic.own_configs.iter().any(|own| own == key);
+            if value != present
+                || ((keeping.is_some() || is_own_there) && image.configs.get(ConfigResource::Topic(id), key).is_none())
+            {
                 changes.push(entry(key, value));
             }
         }

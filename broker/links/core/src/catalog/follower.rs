@@ -1,13 +1,14 @@
 //! Turns the difference between a catalog and the mirror's image into commands.
 //!
 //! It keeps no record of the commands that it has given. One that was lost or refused is found again in the next round, and one that
-//! arrives twice changes nothing. So its memory can be lost at any time.
+//! arrives twice changes nothing. What it cannot find again, `run/inventory.rs` stores.
 //!
 //! Invariant: where ACLs are enforced, a topic appears only after the ACLs of the same catalog.
 
 use super::configs::{Round, Waits};
 use super::findings::{Findings, Kind};
-use super::rights::{Comparison, Seen};
+use super::rights::Comparison;
+use super::seen::Seen;
 use super::topics;
 use crate::limits::TOPIC_CHANGES_MAX;
 use access::ResourceType;
@@ -43,8 +44,10 @@ struct Idle {
 /// Follows the catalogs of one link.
 #[derive(Debug, Default)]
 pub struct Follower {
-    waits: Waits,
-    seen: Seen,
+    pub(crate) waits: Waits,
+    pub(crate) seen: Seen,
+    /// Counts the comparisons, each of which may change the two above.
+    pub(crate) comparisons: u64,
     /// How many rounds had too many changes. Each begins elsewhere, so that topics which keep failing do not starve the others.
     full_rounds: usize,
     idle: Option<Idle>,
@@ -96,6 +99,7 @@ impl Follower {
     /// The next change of the ACLs alone.
     pub(crate) fn follow_acls(&mut self, image: &MetadataImage, link: &Link, catalog: &Catalog) -> Option<Change> {
         let (terms, mut findings) = (without_own_topics(image, &link.terms), Findings::default());
+        self.comparisons += 1;
         let mut comparison = Comparison::new(image, &terms, catalog, &mut findings);
         let absent = topics::unlisted(image, link, catalog);
         if is_source_lost(image, link, &absent) {
@@ -128,6 +132,7 @@ impl Follower {
         let delayed_configs = round.delayed.len() + usize::from(round.unlisted > 0);
         topics::note_restorable(image, link, &mut round);
         let terms = without_own_topics(image, &link.terms);
+        self.comparisons += 1;
         let mut comparison = Comparison::new(image, &terms, catalog, &mut findings);
         comparison.unlisted = absent;
         comparison.note_incomplete(link.peer_kind);

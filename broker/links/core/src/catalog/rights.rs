@@ -9,10 +9,10 @@ use super::acls::{self, Fit};
 use super::entry;
 use super::exposure::{Source, is_closing_acl};
 use super::findings::{Findings, Kind};
+use super::seen::{Fingerprints, Right, Seen, surplus};
 use crate::limits::ACCESS_CHANGES_MAX;
 use access::limits::PRINCIPAL_BYTES_MAX;
-use access::quotas::{Entity, Name, QuotaKind};
-use access::scram::ScramMechanism;
+use access::quotas::{Entity, Name};
 use access::{Acl, AclFilter, Acls, Authorizer, Effect, NameMatch, Operation, Principal, ResourceType};
 use protocol::metadata::configs::groups::{
     GROUP_SCHEMA, check_group_bounds, check_group_id, check_group_value, group_definition,
@@ -23,39 +23,6 @@ use protocol::rpc::access as convert;
 use protocol::rpc::pb::admin::v1 as wire;
 use protocol::rpc::pb::link::v1::{Authorization, Catalog};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// What the source has listed, as long as it or this cluster has it. It holds no secrets.
-#[derive(Debug, Default)]
-pub(crate) struct Seen {
-    acls: BTreeSet<Acl>,
-    /// The ACLs that the last comparison has found missing or surplus here.
-    pub(super) unsettled: Acls,
-    passwords: BTreeSet<(String, ScramMechanism)>,
-    quotas: BTreeSet<(Entity, QuotaKind)>,
-    group_configs: BTreeSet<(String, &'static str)>,
-}
-
-impl Seen {
-    pub(super) fn has_acls(&self) -> bool {
-        !self.acls.is_empty()
-    }
-}
-
-/// Returns what has to be removed of `local`, and remembers `listed`. `local` also says of each item whether its absence is enough.
-fn surplus<K: Ord + Clone>(
-    seen: &mut BTreeSet<K>,
-    listed: BTreeSet<K>,
-    local: impl Iterator<Item = (K, bool)>,
-    is_complete: bool,
-) -> Vec<K> {
-    let trusts_absence = is_complete && !listed.is_empty();
-    let gone = local
-        .filter(|(key, is_enough)| !listed.contains(key) && (seen.contains(key) || (trusts_absence && *is_enough)));
-    let gone: Vec<K> = gone.map(|(key, _)| key).collect();
-    *seen = listed;
-    seen.extend(gone.iter().cloned());
-    if is_complete { gone } else { Vec::new() }
-}
 
 fn bounded<T>(items: impl IntoIterator<Item = T>) -> Vec<T> {
     items.into_iter().take(ACCESS_CHANGES_MAX).collect()
@@ -140,7 +107,7 @@ impl<'a> Comparison<'a> {
         acl.principal != Principal::everyone() && self.protected.contains(&acl.principal)
     }
 
-    fn users(&mut self, seen: &mut BTreeSet<(String, ScramMechanism)>) -> Option<wire::AlterUsersRequest> {
+    fn users(&mut self, seen: &mut Fingerprints) -> Option<wire::AlterUsersRequest> {
         let (access, catalog) = (&self.image.access, self.catalog);
         let (mut listed, mut set) = (BTreeSet::new(), Vec::new());
         for given in catalog.credentials.iter().filter(|given| self.terms.users.matches(&given.user)) {
@@ -171,7 +138,7 @@ impl<'a> Comparison<'a> {
         let local = access.credentials.iter().filter(|(user, _)| self.is_copied(user));
         let local =
             local.flat_map(|(user, all)| all.iter().map(move |one| ((user.to_owned(), one.mechanism()), knows_logins)));
-        let remove = surplus(seen, listed, local, catalog.credentials_missing.is_empty()).into_iter().map(
+        let remove = surplus(seen, &listed, local, catalog.credentials_missing.is_empty()).into_iter().map(
             |(user, mechanism)| wire::Credential { user, mechanism: mechanism.name().to_owned(), ..Default::default() },
         );
         let request = wire::AlterUsersRequest { set: bounded(set), remove: bounded(remove) };
@@ -258,7 +225,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// The ACLs to add, and those to remove.
-    fn acl_difference(&mut self, seen: &mut BTreeSet<Acl>) -> (Vec<Acl>, Vec<Acl>) {
+    fn acl_difference(&mut self, seen: &mut Fingerprints) -> (Vec<Acl>, Vec<Acl>) {
         let listed = self.listed_acls();
         let (here, source) = (&self.image.access.authorizer, Source::new(self.terms, self.catalog));
         let is_complete =
@@ -272,7 +239,7 @@ impl<'a> Comparison<'a> {
                 continue;
             }
             if taken.contains(&acl) && !is_closing_acl(&acl) {
-                seen.extend((acl.effect == Effect::Allow && source.closes(&acl.pattern)).then(|| acl.clone()));
+                seen.extend((acl.effect == Effect::Allow && source.closes(&acl.pattern)).then(|| acl.fingerprint()));
                 local.push((acl, fit == Fit::Inside));
             } else if taken.contains(&acl) && is_complete && !acls::reaches_excluded(self.terms, &acl.pattern) {
                 closing_acls.insert(acl);
@@ -281,7 +248,7 @@ impl<'a> Comparison<'a> {
         }
         let mut add: Vec<Acl> = listed.difference(&in_effect).cloned().collect();
         self.withhold_from_old_copies(&mut add);
-        let mut remove = surplus(seen, listed.clone(), local.into_iter(), is_complete);
+        let mut remove = surplus(seen, &listed, local.into_iter(), is_complete);
         remove.retain(|acl| !self.protects_unlisted(acl));
         // The operator is told to remove a suspended ACL, so it must not be all that closes a resource.
         let is_suspended = |acl: &Acl| self.image.links.iter().any(|link| link.access.suspended.has_acl(acl));
@@ -323,7 +290,7 @@ impl<'a> Comparison<'a> {
         matches!(&entity.user, Some(Name::Only(user)) if self.is_copied(user))
     }
 
-    fn quotas(&mut self, seen: &mut BTreeSet<(Entity, QuotaKind)>) -> Option<wire::AlterQuotasRequest> {
+    fn quotas(&mut self, seen: &mut Fingerprints) -> Option<wire::AlterQuotasRequest> {
         let (quotas, catalog) = (&self.image.access.quotas, self.catalog);
         let (mut listed, mut set) = (BTreeSet::new(), Vec::new());
         for given in &catalog.quotas {
@@ -355,7 +322,7 @@ impl<'a> Comparison<'a> {
             .iter()
             .filter(|(_, entity, _)| self.is_of_link(entity))
             .map(|(kind, entity, _)| ((entity.clone(), kind), true));
-        let remove = surplus(seen, listed, local, catalog.quotas_missing.is_empty());
+        let remove = surplus(seen, &listed, local, catalog.quotas_missing.is_empty());
         let (set, remove) =
             (bounded(set), bounded(remove.iter().map(|(entity, kind)| convert::quota_wire(entity, *kind, 0.0))));
         (!set.is_empty() || !remove.is_empty()).then_some(wire::AlterQuotasRequest {
@@ -365,7 +332,7 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    fn group_configs(&mut self, seen: &mut BTreeSet<(String, &'static str)>) -> Vec<wire::AlterConfigsRequest> {
+    fn group_configs(&mut self, seen: &mut Fingerprints) -> Vec<wire::AlterConfigsRequest> {
         let (image, terms, catalog) = (self.image, self.terms, self.catalog);
         let mut listed = BTreeSet::new();
         let mut requests: BTreeMap<String, wire::AlterConfigsRequest> = BTreeMap::new();
@@ -386,7 +353,7 @@ impl<'a> Comparison<'a> {
             let own = GROUP_SCHEMA.iter().filter(move |known| image.group_configs.get(group, known.key).is_some());
             own.map(move |known| ((group.to_owned(), known.key), true))
         });
-        for (group, key) in surplus(seen, listed, local, true) {
+        for (group, key) in surplus(seen, &listed, local, true) {
             requests.entry(group).or_default().unset.push(key.to_owned());
         }
         let kind = i32::from(wire::ResourceKind::ResourceGroup);

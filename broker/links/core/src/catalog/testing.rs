@@ -51,6 +51,7 @@ pub(crate) fn listed(number: u8, name: &str, configs: &[(&str, &str)]) -> Catalo
         name: name.to_owned(),
         leader_epochs: vec![0],
         configs,
+        own_configs: Vec::new(),
     }
 }
 

@@ -6,6 +6,7 @@
 use cuts::{Asks, Cutter};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, Millis};
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::rpc::links::link_id_bytes;
@@ -173,6 +174,10 @@ impl Responder {
             groups: link.terms.groups.0.clone(),
             transactional_ids,
             known: Vec::new(),
+            may_be_partial: link.state == LinkState::Owning
+                && link.terms.max_lag_ms.is_none()
+                && image.cluster.allows(Feature::PartialCuts)
+                && self.held.as_ref().is_some_and(|held| held.incoming.request.takes_partial_cut),
         };
         match Cutter::begin(cx.out.unique(), scope, cx.image, cx.now.mono) {
             Ok((cutter, asks)) => {

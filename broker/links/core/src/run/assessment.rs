@@ -10,12 +10,12 @@ use protocol::rpc::pb::links::v1::{SwitchLinkResponse, SwitchReport};
 use std::collections::BTreeSet;
 
 use super::following::topics_left_out;
-use super::is_kafka;
 use super::probe::{Options, Plan, Probe};
 use super::problems::first_of;
 use super::role::Role;
 use super::shared::Shared;
 use super::switches::add_outcomes;
+use super::{is_kafka, partial_cuts};
 use crate::catalog::findings::shown;
 use crate::context::{Cx, Out, name_of, seconds, topics_of};
 use crate::effects::{JobId, RequestId};
@@ -140,6 +140,7 @@ pub(super) fn assess(
         let left_out = left_out.or_else(|| unknown.map(ToString::to_string));
         torn.extend(left_out.map(|topic| format!("the cut leaves out topic {topic}, which has not caught up")));
         report.rpo_ms = shared.confirmed.filter(|_| !cut.omits_all_topics()).map(|asked| asked.age(cx.now));
+        report.warnings.extend(partial_cuts::summary(shared, link, cx.now));
         report.groups = cut.groups.len() as u64;
     }
     torn.extend(plan.short.map(|at| format!("{} has lost records of the cut", name_of(cx.image, at))));

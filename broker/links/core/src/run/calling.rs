@@ -14,7 +14,7 @@ use protocol::rpc::pb::links::v1::SwitchKind;
 use super::peer::note_peer_record;
 use super::role::Role;
 use super::shared::Shared;
-use super::{claims, is_kafka};
+use super::{claims, is_kafka, partial_cuts};
 use crate::context::{Cx, is_refusal, shortened};
 use crate::effects::{JobId, Now};
 use crate::exchange::{Synced, synced};
@@ -57,6 +57,7 @@ impl Caller {
             let awaits_last =
                 is_taking_over && !is_kafka(link) && mirror.copying.queue.cuts().any(|cut| cut.head.is_last);
             request.wants_cut = is_round && !link.terms.is_paused && !awaits_last;
+            request.takes_partial_cut = partial_cuts::are_wanted(cx, shared);
             request.is_new = is_new(cx, shared);
             request.catalog_hash = mirror.following.catalog.as_ref().map_or(0, |catalog| catalog.hash);
             request.confirmed = confirmation(shared);

@@ -14,12 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::fence::{Fence, enforces, trust_bound};
 use super::following::Following;
-use super::is_kafka;
 use super::shared::Shared;
 use super::tombstones::note_catch_ups;
+use super::{is_kafka, partial_cuts};
 use crate::context::{Cx, Moment, Trouble, name_of, shortened, topics_of};
 use crate::effects::Now;
-use crate::limits::{JOIN_LAG_MS, JOIN_SHARE, ROUND_MS, STANDSTILL_MS};
+use crate::limits::{JOIN_LAG_MS, JOIN_SHARE, PARTIAL_CUTS_AFTER_MS, ROUND_MS, STANDSTILL_MS};
 use crate::pending;
 use crate::pending::{Pending, Queue, has_reached};
 use crate::stored::{CutTopic, StoredCut};
@@ -30,6 +30,8 @@ pub(super) struct Copying {
     pub(super) no_cut: Trouble,
     /// What keeps the oldest cut from being stored.
     pub(super) behind: Option<String>,
+    /// Since when some topic has kept the cuts from being whole.
+    failing_since: Option<Millis>,
     /// For each topic, the time up to which the mirror has all of the source's records.
     pub(super) current_at: BTreeMap<TopicId, Moment>,
     /// For each topic that is behind, the ends that it is to reach next.
@@ -41,6 +43,15 @@ pub(super) struct Copying {
     /// In a switchover from Kafka: since when nothing has moved there, and what moved last.
     pub(super) standstill: Option<Millis>,
     pub(super) moved: Option<String>,
+}
+
+/// How the mirror stands with a cut that waits for no partition which is being copied.
+#[derive(Debug, Default)]
+struct Reached {
+    topics: BTreeSet<TopicId>,
+    /// Topics that the cut needs, with a partition that is stuck before it.
+    failing: BTreeSet<TopicId>,
+    why_failing: Option<String>,
 }
 
 /// What differs between two cuts of Kafka, or keeps the second from being final.
@@ -70,7 +81,7 @@ pub(super) fn to_store(image: &MetadataImage, cut: &Pending, has: impl Fn(&Topic
     let topic = |(id, ends): (&TopicId, &Vec<PartitionEnd>)| {
         let rewinds = rewinds(image, *id, ends.len());
         let epochs = ends.iter().map(|end| end.last_epoch.map_or(-1, i64::from)).collect();
-        (*id, CutTopic { ends: ends.iter().map(|end| end.high_watermark).collect(), epochs, rewinds })
+        (*id, CutTopic { ends: ends.iter().map(|end| end.high_watermark).collect(), epochs, rewinds, held_since: None })
     };
     StoredCut {
         head: cut.head.clone(),
@@ -88,8 +99,8 @@ impl Copying {
         let Some(cut) = &shared.cut else { return Self::default() };
         let asked = Moment::of_wall(cut.head.asked_wall, now);
         shared.confirmed = Some(asked);
-        shared.grants.set_keep(cut.ends());
-        let current_at = cut.topics.keys().map(|topic| (*topic, asked)).collect();
+        shared.grants.set_keep(cut.ends(), cut.held_offsets());
+        let current_at = cut.topics.keys().map(|topic| (*topic, Moment::of_wall(cut.wall_of(*topic), now))).collect();
         Self { current_at, must_import: true, ..Self::default() }
     }
 
@@ -114,7 +125,10 @@ impl Copying {
             Ok(cut) => cut,
             Err(why) => return self.no_cut.note(cx.now, shortened(&why)),
         };
-        self.no_cut.clear();
+        match &cut.why_partial {
+            Some(why) => self.no_cut.note(cx.now, why.clone()),
+            None => self.no_cut.clear(),
+        }
         cut.deleted = deleted;
         cut.enforced = theirs.filter(|theirs| enforces(theirs, link)).map(|_| (link.turn, link.terms.revision));
         cut.head.is_last = response.is_last_cut && !is_kafka(link);
@@ -151,15 +165,15 @@ impl Copying {
         }
         note_catch_ups(cx, shared, &cut);
         cx.store.write_cut(cx.out, link.id, &mut cut);
-        shared.grants.set_keep(cut.ends());
+        shared.grants.set_keep(cut.ends(), cut.held_offsets());
         shared.cut = Some(cut);
     }
 
     /// Finds out how far each topic is behind, whatever the others do.
     pub(super) fn update_topic_lags(&mut self, shared: &Shared, newest: &Pending) {
         let seen = &shared.surveys.seen;
-        self.current_at.retain(|topic, _| newest.topics.contains_key(topic));
-        self.targets.retain(|topic, _| newest.topics.contains_key(topic));
+        self.current_at.retain(|topic, _| newest.names(topic));
+        self.targets.retain(|topic, _| newest.names(topic));
         for (topic, ends) in &newest.topics {
             let has = |partition: u32, end: u64| {
                 let log = seen.get(TopicPartition { topic: *topic, partition });
@@ -185,23 +199,40 @@ impl Copying {
         newest: &Pending,
     ) {
         assert!(cx.link.state.copies(), "no newer cut is stored once the mirror has stopped copying");
-        let mut behind = None;
-        let reached = self.queue.cuts().find_map(|cut| match self.reached_topics(cx, shared, following, cut, newest) {
-            Ok(topics) => Some((cut.clone(), topics)),
-            Err(why) => {
-                behind = Some(why);
-                None
+        let (mut whole, mut partial, mut behind) = (None, None, None);
+        let is_blocked = |(at, _)| is_stuck(shared, at);
+        let is_failing = newest.why_partial.is_some() || (newest.ties.is_some() && newest.iter().any(is_blocked));
+        for cut in self.queue.cuts() {
+            match self.reached_topics(cx, shared, following, cut, newest) {
+                Ok(Reached { topics, failing, .. }) if failing.is_empty() && cut.why_partial.is_none() => {
+                    whole = Some((cut.clone(), topics, None));
+                    break;
+                }
+                Ok(Reached { topics, failing, why_failing }) => {
+                    behind = why_failing.or(behind);
+                    let held = || partial_cuts::held_back(cx, shared, cut, failing);
+                    partial = partial.or_else(|| Some((cut.clone(), topics, Some(held()?))));
+                }
+                Err(why) => behind = Some(why),
             }
-        });
+        }
         self.behind = behind;
-        let Some((reached, topics)) = reached else { return };
+        self.failing_since = is_failing.then(|| self.failing_since.unwrap_or(cx.now.mono));
+        // A partial cut drops the older ones, which a topic that lags may be about to reach. So a mere election must not cause one.
+        let partial =
+            partial.filter(|_| self.failing_since.is_some_and(|since| cx.now.mono >= since + PARTIAL_CUTS_AFTER_MS));
+        // A whole cut goes first even if it is older, since it may be the last one with the topics that fail.
+        let Some((reached, topics, held)) = whole.or(partial) else { return };
         let link = cx.link;
         let mut cut = to_store(cx.image, &reached, |topic| topics.contains(topic));
         carry_over_absent_topics(cx, shared, following, &reached, &mut cut);
+        if let Some((held, stored)) = held.as_ref().zip(shared.cut.as_ref()) {
+            partial_cuts::hold_back(cx, stored, &reached, held, &mut cut);
+        }
         assert!(cut.incomplete.iter().all(|id| !cut.topics.contains_key(id)), "a topic is in a cut or left out");
         note_catch_ups(cx, shared, &cut);
         cx.store.write_cut(cx.out, link.id, &mut cut);
-        shared.grants.set_keep(cut.ends());
+        shared.grants.set_keep(cut.ends(), cut.held_offsets());
         if !is_kafka(link) {
             // During a switchover the owner holds each call for a while. Without a bound, a confirmation must not delay a round.
             let is_bound = link.terms.max_lag_ms.is_some();
@@ -209,10 +240,12 @@ impl Copying {
             shared.peer.must_confirm = is_bound || cx.now.mono < reached.asked.mono + ROUND_MS / 2;
         }
         (shared.cut, fence.from, self.must_import) = (Some(cut), cx.now.mono, true);
-        trust_bound(cx, shared, &reached);
         self.members.clone_from(&reached.members);
         self.queue.drop_through(&reached);
-        shared.note_confirmed(cx, Moment::at(reached.asked.mono));
+        if held.is_none() {
+            trust_bound(cx, shared, &reached);
+            shared.note_confirmed(cx, Moment::at(reached.asked.mono));
+        }
     }
 
     /// The topics that have reached a cut, or what the cut has to wait for.
@@ -223,8 +256,8 @@ impl Copying {
         following: &Following,
         cut: &Pending,
         newest: &Pending,
-    ) -> Result<BTreeSet<TopicId>, String> {
-        let mut reached = BTreeSet::new();
+    ) -> Result<Reached, String> {
+        let mut reached = Reached::default();
         for (topic, ends) in &cut.topics {
             let place = |end: &PartitionEnd| TopicPartition { topic: *topic, partition: end.partition };
             // Equal epochs do not prove equal records. So those are compared before a topic joins the cuts, and before a switchover.
@@ -242,9 +275,14 @@ impl Copying {
             };
             let is_linked = cx.image.links.of_topic(*topic).is_some_and(|of| of.id == cx.link.id);
             match ends.iter().find(|end| !is_linked || is_behind(end)) {
-                None => _ = reached.insert(*topic),
+                None => _ = reached.topics.insert(*topic),
                 Some(end) if self.is_required(cx, shared, following, cut, *topic) => {
-                    return Err(why_behind(shared, cx.image, place(end), end));
+                    let stuck = ends.iter().find(|end| is_behind(end) && is_stuck(shared, place(end)));
+                    let Some(stuck) = stuck.filter(|_| is_linked && cut.ties.is_some()) else {
+                        return Err(why_behind(shared, cx.image, place(end), end));
+                    };
+                    reached.why_failing.get_or_insert_with(|| why_behind(shared, cx.image, place(stuck), stuck));
+                    reached.failing.insert(*topic);
                 }
                 Some(_) => {}
             }
@@ -294,6 +332,12 @@ impl Copying {
         };
         groups.map(of_group).filter(|group| !group.offsets.is_empty()).collect()
     }
+}
+
+/// Whether a partition is not being copied at all.
+fn is_stuck(shared: &Shared, at: TopicPartition) -> bool {
+    let state = shared.surveys.seen.get(at).map(|log| log.state);
+    matches!(state, None | Some(CopyState::Diverged | CopyState::Failed | CopyState::Missing))
 }
 
 fn why_behind(shared: &Shared, image: &MetadataImage, at: TopicPartition, end: &PartitionEnd) -> String {

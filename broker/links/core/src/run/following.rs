@@ -11,6 +11,7 @@ use protocol::rpc::pb::admin::v1::LinkProblem;
 use protocol::rpc::pb::link::v1::Catalog;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::inventory;
 use super::shared::Shared;
 use crate::catalog::{Follower, selects_more, suspension, without_own_topics};
 use crate::context::{Cx, topics_of};
@@ -51,6 +52,10 @@ pub(super) struct Following {
 }
 
 impl Following {
+    pub(super) fn load(cx: &Cx) -> Self {
+        Self { follower: inventory::load(cx), ..Self::default() }
+    }
+
     /// Takes an answer of the owner, which has a catalog only if that has changed. Returns the topics that are deleted in either cluster.
     pub(super) fn received(&mut self, cx: &Cx, catalog: Option<Catalog>, theirs: &Terms) -> BTreeSet<TopicId> {
         // The new catalog is younger than the answer's cut, so it may list a topic that was restored in between.
@@ -112,7 +117,9 @@ impl Following {
             && (is_idle || link.access.awaits_acls)
             && !selects_more(&self.catalog_terms, &link.terms)
         {
-            match self.follower.follow_acls(cx.image, link, catalog) {
+            let change = self.follower.follow_acls(cx.image, link, catalog);
+            inventory::save(cx, &mut self.follower, catalog);
+            match change {
                 Some(change) => return self.catalog_lane.submit(cx, vec![change]),
                 None => self.must_follow_acls = false,
             }
@@ -120,7 +127,11 @@ impl Following {
         if is_idle {
             return;
         }
+        let comparisons = self.follower.comparisons;
         let followed = self.follower.follow(cx.image, link, catalog, cx.now.mono);
+        if self.follower.comparisons != comparisons {
+            inventory::save(cx, &mut self.follower, catalog);
+        }
         (self.problems, self.delayed, self.delayed_configs) =
             (followed.problems, followed.delayed, followed.delayed_configs);
         let was_applied = std::mem::replace(&mut self.is_catalog_applied, followed.changes.is_empty());

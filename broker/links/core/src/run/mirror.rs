@@ -28,7 +28,7 @@ pub(super) struct Mirror {
 impl Mirror {
     pub(super) fn begin(cx: &Cx, shared: &mut Shared) -> Self {
         Self {
-            following: Following::default(),
+            following: Following::load(cx),
             copying: Copying::resume(shared, cx.now),
             repairs: Repairs::load(cx),
             importer: Importer::default(),

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use super::copying::to_store;
 use super::following::deleted_topics;
+use super::inventory::{Inheriting, mark_inherited};
 use super::opening::OfflinePartitions;
 use super::shared::Shared;
 use super::switches::{add_ends, new_switch};
@@ -36,6 +37,7 @@ pub(super) struct Taken {
 #[derive(Debug, Default)]
 pub(super) struct Owner {
     pub(super) offline: OfflinePartitions,
+    pub(super) inheriting: Inheriting,
     /// No cut begins before this time.
     pub(super) cut_at: Millis,
     pub(super) no_cut: Trouble,
@@ -66,7 +68,9 @@ impl Owner {
         self.catalog.take_if(|(key, _)| *key != made_for);
         let make = || {
             let reader = Reader { is_encrypted: incoming.is_encrypted, login: &incoming.login };
-            (made_for, catalog::of_image(cx.image, &cx.link.terms, Some(cx.link.id), &reader))
+            let mut catalog = catalog::of_image(cx.image, &cx.link.terms, Some(cx.link.id), &reader);
+            mark_inherited(cx, &mut catalog);
+            (made_for, catalog)
         };
         &self.catalog.get_or_insert_with(make).1
     }
@@ -83,7 +87,9 @@ impl Owner {
         if cx.link.is_mirrored && id != self.confirmed_cut {
             self.confirmed_cut = id;
             let offsets = |ends: Vec<PartitionEnd>| ends.iter().map(|end| end.high_watermark).collect();
-            shared.grants.set_keep(ends.into_iter().map(|(topic, ends)| (topic, offsets(ends))).collect());
+            shared
+                .grants
+                .set_keep(ends.into_iter().map(|(topic, ends)| (topic, offsets(ends))).collect(), BTreeMap::new());
             shared.note_confirmed(cx, Moment::ago(age_ms, cx.now));
         }
     }
@@ -92,7 +98,10 @@ impl Owner {
         let is_switching = cx.link.state != LinkState::Owning;
         match taken {
             Ok(taken) => {
-                self.no_cut.clear();
+                match &taken.checked.why_partial {
+                    Some(why) => self.no_cut.note(cx.now, why.clone()),
+                    None => self.no_cut.clear(),
+                }
                 self.open_transactions = Some(taken.cut.open_transactions);
                 self.not_last.clone_from(&taken.not_last);
                 self.cut_at = cx.now.mono + if is_switching { POLL_MS } else { 0 };

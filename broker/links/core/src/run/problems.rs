@@ -13,7 +13,7 @@ use super::mirror::Mirror;
 use super::role::Role;
 use super::shared::Shared;
 use super::switch_progress::awaited;
-use super::{claims, is_kafka};
+use super::{claims, is_kafka, partial_cuts};
 use crate::catalog::findings::ACCESS_WIDER;
 use crate::catalog::suspension;
 use crate::context::{Cx, Trouble, is_refusal, name_of, numbered, seconds, since_wall, topics_of};
@@ -146,6 +146,7 @@ pub(super) fn problems(
         list.add("link-change-refused", false, why, cure);
     }
     let catalog_lane = role.mirror().map(|mirror| &mirror.following.catalog_lane);
+    let catalog_lane = catalog_lane.or(role.owner().map(|owner| &owner.inheriting.lane));
     let lanes =
         [&shared.record_lane, &shared.partition_lane].into_iter().chain(catalog_lane).chain([&shared.peer.prefix_lane]);
     let imports = role.importer().into_iter().flat_map(|of| [&of.offsets.trouble, &of.transactional_ids.trouble]);
@@ -229,16 +230,17 @@ fn of_lag(shared: &Shared, role: &Role, faults: &Faults, list: &mut List, image:
         Role::Mirror(mirror) => (mirror.copying.no_cut.lasting(now), mirror.copying.behind.as_ref()),
         Role::Fenced(_) => (None, None),
     };
+    let partly = partial_cuts::summary(shared, link, now).map_or(String::new(), |summary| format!("; {summary}"));
     if let Some(why) = no_cut.filter(|_| shared.peer.is_present(now) && !link.terms.is_paused) {
         let cure = "see `seawall cluster health` at the source; a topic that stays offline can be excluded with `seawall link alter {}`";
-        list.add("link-no-cut", true, format!("the source gives no cut: {why}"), cure);
+        list.add("link-no-cut", true, format!("the source gives no cut of all topics: {why}{partly}"), cure);
     }
     // An owner's new coordinator knows the RPO only once the mirror has had the time to call.
     let is_known = shared.confirmed.is_some() || now.mono >= shared.began + PROBLEM_AFTER_MS;
     let why = behind.map_or(String::new(), |why| format!(": {why}"));
     if let Some(rpo_ms) = rpo_ms(shared, image, link, now).filter(|rpo_ms| is_known && *rpo_ms > RPO_PROBLEM_MS) {
         let cure = "remove the link's other problems; if there are none, raise its throttle or the network's bandwidth";
-        list.add("link-rpo", false, format!("a failover would lose the last {}{why}", seconds(rpo_ms)), cure);
+        list.add("link-rpo", false, format!("a failover would lose the last {}{why}{partly}", seconds(rpo_ms)), cure);
     }
     let is_bound = link.is_mirrored || (link.state.copies() && shared.memo.is_fence_sure);
     if let Some(bound) = link.terms.max_lag_ms.filter(|_| is_bound && is_known) {

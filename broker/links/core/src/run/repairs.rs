@@ -152,7 +152,8 @@ impl Repairs {
     /// Follows the source's log starts once `delete.grace.ms` has passed. One set of them waits at a time for each topic.
     fn trim(&mut self, cx: &mut Cx, shared: &Shared, newest: &Pending) {
         let (image, link) = (cx.image, cx.link);
-        if cx.now.mono < self.trim_at {
+        // Groups that a partial cut holds back may need what the source has deleted.
+        if cx.now.mono < self.trim_at || shared.cut.as_ref().is_some_and(|cut| cut.head.advance.is_some()) {
             return;
         }
         self.trim_at = cx.now.mono + ROUND_MS;

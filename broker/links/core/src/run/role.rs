@@ -125,7 +125,10 @@ impl Role {
     pub(super) fn advance(&mut self, cx: &mut Cx, shared: &mut Shared) {
         match self {
             Self::Owner(_) if cx.link.state == LinkState::Closed => {}
-            Self::Owner(owner) => owner.offline.advance(cx, shared),
+            Self::Owner(owner) => {
+                owner.offline.advance(cx, shared);
+                owner.inheriting.advance(cx);
+            }
             Self::Mirror(mirror) => mirror.advance(cx, shared),
             Self::Fenced(fenced) => {
                 fenced.offline.advance(cx, shared);

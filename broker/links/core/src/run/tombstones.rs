@@ -90,7 +90,7 @@ pub(super) fn note_catch_ups(cx: &mut Cx, shared: &mut Shared, next: &StoredCut)
     let (image, memo) = (cx.image, &mut shared.memo);
     let ordered: BTreeSet<_> = memo.recopies.iter().map(|recopy| &recopy.topic_id).collect();
     let is_open = |noted: &CatchUp, id: TopicId| {
-        let has_caught_up = next.topics.contains_key(&id) && next.head.asked_wall >= noted.wall;
+        let has_caught_up = next.topics.contains_key(&id) && next.wall_of(id) >= noted.wall;
         image.topics.get(id).is_some() && (!has_caught_up || ordered.contains(&noted.topic_id))
     };
     let open = memo.catch_ups.iter().filter(|noted| topic_id(&noted.topic_id).is_ok_and(|id| is_open(noted, id)));
@@ -99,8 +99,12 @@ pub(super) fn note_catch_ups(cx: &mut Cx, shared: &mut Shared, next: &StoredCut)
         let known: BTreeSet<_> = catch_ups.iter().map(|noted| noted.topic_id.clone()).collect();
         let leaving = cut.topics.keys().filter(|id| !next.topics.contains_key(*id));
         let compacted = leaving.filter(|id| image.topics.get(**id).is_some() && tombstone_ms(image, **id).is_some());
-        let new = compacted.map(|id| topic_id_bytes(*id)).filter(|topic_id| !known.contains(topic_id));
-        catch_ups.extend(new.map(|topic_id| CatchUp { topic_id, wall: cut.head.asked_wall, is_recopy: false }));
+        let new = compacted.filter(|id| !known.contains(&topic_id_bytes(**id)));
+        catch_ups.extend(new.map(|id| CatchUp {
+            topic_id: topic_id_bytes(*id),
+            wall: cut.wall_of(*id),
+            is_recopy: false,
+        }));
     }
     if catch_ups != memo.catch_ups {
         memo.catch_ups = catch_ups;

@@ -133,12 +133,11 @@ fn a_cut_with_every_kind_of_part_and_the_removal_of_one() {
         asked_wall: 4,
         topics: vec!["*".to_owned()],
         excluded_topics: vec!["e".to_owned()],
-        is_ordered: false,
-        unmarked_topics: Vec::new(),
+        ..Head::default()
     };
     let mut cut = StoredCut {
         head,
-        topics: [(id(1), CutTopic { ends: vec![5, 300], epochs: Vec::new(), rewinds: 6 })].into(),
+        topics: [(id(1), CutTopic { ends: vec![5, 300], epochs: Vec::new(), rewinds: 6, held_since: None })].into(),
         groups: [("a".to_owned(), vec![offset])].into(),
         transactional_ids: [("b".to_owned(), bytes("07"))].into(),
         incomplete: [id(1)].into(),

@@ -11,7 +11,7 @@ use protocol::metadata::record::*;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::links;
 use protocol::rpc::pb::admin::v1::{ChangeLinkRequest, ChangeLinkResponse, change_link_request::Change};
-use protocol::rpc::pb::cuts::v1::{CommittedOffset, Coordinated, CutRequest, CutResponse, GroupOffsets};
+use protocol::rpc::pb::cuts::v1::{CommittedOffset, Coordinated, CutRequest, CutResponse, GroupOffsets, Ties};
 use protocol::rpc::pb::cuts::v1::{PartitionEnd, Step, TopicEnds, TransactionalId};
 use protocol::rpc::pb::links::v1::{BrokerRequest, BrokerResponse, FoundEnd, PartitionSurvey, SurveyResponse};
 use protocol::rpc::pb::links::v1::{TopicOffsets, TopicSurvey, broker_request::Request};
@@ -81,6 +81,7 @@ pub(super) struct Site {
     pub(super) unwritable: Option<u32>,
     pub(super) is_transaction_log_down: bool,
     pub(super) unmarked_topics: Vec<String>,
+    pub(super) ties: Ties,
 }
 
 fn offsets_in(topics: &[TopicOffsets]) -> Vec<(TopicPartition, u64)> {
@@ -118,6 +119,7 @@ impl Site {
             unwritable: None,
             is_transaction_log_down: false,
             unmarked_topics: Vec::new(),
+            ties: Ties { span_ms: u64::MAX, ..Ties::default() },
         }
     }
 
@@ -193,6 +195,12 @@ impl Site {
             Some(Change::MirrorTopic(request)) => self.cluster.mirror_topic(request),
             Some(Change::MirrorAccess(request)) => self.cluster.mirror_access(request),
             Some(Change::DeleteMirror(request)) => self.cluster.delete(topic_id(&request.topic_id)?),
+            Some(Change::InheritConfigs(request)) => {
+                for config in request.configs {
+                    let resource = ConfigResource::Topic(topic_id(&config.topic_id)?);
+                    self.cluster.apply(Fact::ConfigUnset(ConfigUnset { resource, key: config.key }));
+                }
+            }
             Some(Change::Rewind(_)) if self.refuses_rewinds => {
                 return Err(ApiError::new(ErrorCode::Timeout, "no answer"));
             }
@@ -288,6 +296,7 @@ impl Site {
                     transactional_ids,
                     open_transactions,
                     unmarked_topics,
+                    ties: Some(self.ties.clone()),
                     ..CutResponse::default()
                 }
             }

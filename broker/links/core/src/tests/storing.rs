@@ -22,7 +22,12 @@ pub(super) fn link() -> LinkId {
 }
 
 fn cut(number: u64, topics: &[(u8, Vec<u64>)]) -> StoredCut {
-    let of = |ends: &[u64]| CutTopic { ends: ends.to_vec(), epochs: (-1..).take(ends.len()).collect(), rewinds: 0 };
+    let of = |ends: &[u64]| CutTopic {
+        ends: ends.to_vec(),
+        epochs: (-1..).take(ends.len()).collect(),
+        rewinds: 0,
+        held_since: None,
+    };
     let topics = topics.iter().map(|(topic, ends)| (id(*topic), of(ends))).collect();
     StoredCut { head: Head { id: number, ..Head::default() }, topics, ..StoredCut::default() }
 }

@@ -1,0 +1,82 @@
+//! Remembers which users, ACLs, quotas and group configs have come from the source, so that a mirror can tell them from its own.
+//!
+//! Each is known by a fingerprint. These are stored in the link's inventory, so they must be the same in every release.
+
+use access::quotas::{Entity, QuotaKind};
+use access::scram::ScramMechanism;
+use access::{Acl, Acls};
+use prost::Message;
+use protocol::metadata::batch::chain;
+use protocol::rpc::access::quota_wire;
+use protocol::rpc::pb::admin::v1 as wire;
+use std::collections::BTreeSet;
+
+pub(crate) type Fingerprints = BTreeSet<u64>;
+
+/// What the source has listed, as long as it or this cluster has it. It holds no secrets.
+#[derive(Debug, Default)]
+pub(crate) struct Seen {
+    pub(super) acls: Fingerprints,
+    /// The ACLs that the last comparison has found missing or surplus here.
+    pub(super) unsettled: Acls,
+    pub(super) passwords: Fingerprints,
+    pub(super) quotas: Fingerprints,
+    pub(super) group_configs: Fingerprints,
+}
+
+impl Seen {
+    pub(super) fn has_acls(&self) -> bool {
+        !self.acls.is_empty()
+    }
+
+    /// Each kind with the letter under which it is stored.
+    pub(crate) fn kinds(&mut self) -> [(u8, &mut Fingerprints); 4] {
+        [(b'a', &mut self.acls), (b'u', &mut self.passwords), (b'q', &mut self.quotas), (b'g', &mut self.group_configs)]
+    }
+}
+
+pub(super) trait Right: Ord {
+    fn fingerprint(&self) -> u64;
+}
+
+impl Right for Acl {
+    fn fingerprint(&self) -> u64 {
+        chain(0, &wire::Acl::from(self).encode_to_vec())
+    }
+}
+
+/// A user's password.
+impl Right for (String, ScramMechanism) {
+    fn fingerprint(&self) -> u64 {
+        chain(chain(0, self.0.as_bytes()), self.1.name().as_bytes())
+    }
+}
+
+impl Right for (Entity, QuotaKind) {
+    fn fingerprint(&self) -> u64 {
+        chain(0, &quota_wire(&self.0, self.1, 0.0).encode_to_vec())
+    }
+}
+
+/// A group's config.
+impl Right for (String, &'static str) {
+    fn fingerprint(&self) -> u64 {
+        chain(chain(0, self.0.as_bytes()), self.1.as_bytes())
+    }
+}
+
+/// Returns what has to be removed of `local`, and remembers `listed`. `local` also says of each item whether its absence is enough.
+pub(super) fn surplus<K: Right>(
+    seen: &mut Fingerprints,
+    listed: &BTreeSet<K>,
+    local: impl Iterator<Item = (K, bool)>,
+    is_complete: bool,
+) -> Vec<K> {
+    let trusts_absence = is_complete && !listed.is_empty();
+    let gone = local.filter(|(key, is_enough)| {
+        !listed.contains(key) && (seen.contains(&key.fingerprint()) || (trusts_absence && *is_enough))
+    });
+    let gone: Vec<K> = gone.map(|(key, _)| key).collect();
+    *seen = listed.iter().chain(&gone).map(Right::fingerprint).collect();
+    if is_complete { gone } else { Vec::new() }
+}

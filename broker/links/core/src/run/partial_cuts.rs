@@ -1,0 +1,99 @@
+//! Lets a mirror's cut go on while some topics fail, in either cluster.
+//!
+//! Those topics are *held back*: they keep their ends in the stored cut, and so does every topic that a transaction ties to them. The
+//! groups and the topics with `cut.order=before` are always held back, since nothing tells where their applications have written. So
+//! after a failover these process some input again, and skip none.
+//!
+//! Invariants: the stored cut tears no transaction, and its time is that of its oldest part. A link with a bound takes only whole cuts,
+//! because confirming a cut lets the owner write to all topics.
+
+use protocol::ids::TopicId;
+use protocol::metadata::configs::cut_order::CutOrder;
+use protocol::metadata::features::Feature;
+use protocol::metadata::links::{Link, LinkState};
+use std::collections::BTreeSet;
+
+use super::shared::Shared;
+use crate::context::{Cx, seconds, since_wall, topics_of};
+use crate::effects::Now;
+use crate::limits::{HELD_TOPICS_NAMED_MAX, PARTIAL_CUTS_AFTER_MS};
+use crate::pending::Pending;
+use crate::stored::{Advance, CutTopic, StoredCut};
+
+pub(super) fn are_wanted(cx: &Cx, shared: &Shared) -> bool {
+    cx.link.state == LinkState::Mirroring
+        && cx.link.terms.max_lag_ms.is_none()
+        && shared.memo.fence_ms == 0
+        && shared.cut.as_ref().is_some_and(|cut| cut.head.ties_history != 0)
+        && cx.image.cluster.allows(Feature::PartialCuts)
+        && shared.confirmed.is_some_and(|asked| asked.age(cx.now) >= PARTIAL_CUTS_AFTER_MS)
+}
+
+/// The topics that keep their stored ends, given those that fail here. None: no topic can go on.
+pub(super) fn held_back(
+    cx: &Cx,
+    shared: &Shared,
+    cut: &Pending,
+    failing: BTreeSet<TopicId>,
+) -> Option<BTreeSet<TopicId>> {
+    let (image, stored, ties) = (cx.image, shared.cut.as_ref()?, cut.ties.as_ref()?);
+    let has_same_terms =
+        (&stored.head.topics, &stored.head.excluded_topics) == (&cut.head.topics, &cut.head.excluded_topics);
+    // Half of the span leaves room for the clocks by which the source forgets.
+    let knows_all_ties =
+        stored.head.ties_history == cut.head.ties_history && shared.confirmed?.age(cx.now) < ties.span_ms / 2;
+    if !are_wanted(cx, shared) || !has_same_terms || !knows_all_ties {
+        return None;
+    }
+    let with_order = |order: CutOrder| {
+        topics_of(image, cx.link.id).filter(move |topic| image.cut_order(topic) == order).map(|topic| topic.id)
+    };
+    let groups = ties.offsets_topic.filter(|_| !cx.link.terms.groups.0.is_empty());
+    let failing = failing.into_iter().chain(cut.lacking.iter().copied());
+    let held = ties.topics.closure(failing.chain(groups).chain(with_order(CutOrder::Before)));
+    // Records of any topic may need the newer schemas.
+    let holds_schemas = with_order(CutOrder::After).any(|topic| held.contains(&topic));
+    (!holds_schemas && cut.topics.keys().any(|topic| !held.contains(topic))).then_some(held)
+}
+
+/// Sets the groups and the `held` topics of the next cut back to the stored one.
+pub(super) fn hold_back(
+    cx: &Cx,
+    stored: &StoredCut,
+    reached: &Pending,
+    held: &BTreeSet<TopicId>,
+    next: &mut StoredCut,
+) {
+    for id in held {
+        // A topic that the stored cut does not know is younger than it, and so ends at offset 0.
+        next.topics.remove(id);
+        match stored.topics.get(id) {
+            Some(topic) => {
+                next.incomplete.remove(id);
+                next.deleted.remove(id);
+                next.topics.insert(*id, CutTopic { held_since: Some(stored.wall_of(*id)), ..topic.clone() });
+            }
+            None if reached.names(id) && stored.knows(*id) => _ = next.incomplete.insert(*id),
+            None => {}
+        }
+    }
+    next.groups.clone_from(&stored.groups);
+    let topics = topics_of(cx.image, cx.link.id).filter(|topic| held.contains(&topic.id));
+    let names: BTreeSet<&String> = topics.map(|topic| &topic.name).collect();
+    next.head.advance = Some(Advance {
+        asked_wall: std::mem::replace(&mut next.head.asked_wall, stored.head.asked_wall),
+        held_count: names.len() as u64,
+        held_topics: names.into_iter().take(HELD_TOPICS_NAMED_MAX).cloned().collect(),
+    });
+}
+
+/// Says to which topics the RPO applies. None if the stored cut is whole.
+pub(super) fn summary(shared: &Shared, link: &Link, now: Now) -> Option<String> {
+    let advance = shared.cut.as_ref().filter(|_| !link.state.owns())?.head.advance.as_ref()?;
+    let mut held = advance.held_topics.clone();
+    let unlisted = advance.held_count.saturating_sub(held.len() as u64);
+    held.extend((unlisted > 0).then(|| format!("{unlisted} more topics")));
+    held.extend((!link.terms.groups.0.is_empty()).then(|| "the offsets of groups".to_owned()));
+    let age = seconds(since_wall(advance.asked_wall, now));
+    (!held.is_empty()).then(|| format!("the RPO applies only to {}; for the other topics it is {age}", held.join(", ")))
+}
