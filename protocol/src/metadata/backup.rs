@@ -10,7 +10,9 @@ mod tests;
 
 pub use snapshot::RestoringRestored;
 
-use super::configs::{BACKUP_INTERVAL, BACKUP_SEAL_AGE, BACKUP_SEAL_BYTES, BACKUP_UPLOAD_RATE};
+use super::configs::{
+    BACKUP_CHECK_RATE, BACKUP_ENABLE, BACKUP_INTERVAL, BACKUP_SEAL_AGE, BACKUP_SEAL_BYTES, BACKUP_UPLOAD_RATE,
+};
 use super::image::MetadataImage;
 use super::links::Patterns;
 use super::record::ConfigResource;
@@ -138,12 +140,18 @@ pub struct BackupSettings {
     pub seal_ms: u64,
     /// For each broker. None: no limit.
     pub upload_bytes_per_second: Option<u64>,
+    /// 0: records are not read back.
+    pub check_bytes_per_second: u64,
 }
 
 impl MetadataImage {
     /// Whether a backup covers this topic, if one runs. The topic may be deleted.
     pub fn is_backed_up(&self, topic: &Topic) -> bool {
-        !topic.is_internal() && !self.backup.is_restoring(topic.id)
+        !topic.is_internal() && !self.backup.is_restoring(topic.id) && !self.is_left_out_of_backup(topic)
+    }
+
+    pub fn is_left_out_of_backup(&self, topic: &Topic) -> bool {
+        self.configs.get(ConfigResource::Topic(topic.id), BACKUP_ENABLE) == Some("false")
     }
 
     pub fn backup_settings(&self) -> BackupSettings {
@@ -153,6 +161,7 @@ impl MetadataImage {
         BackupSettings {
             interval_ms: number(BACKUP_INTERVAL),
             seal_bytes: number(BACKUP_SEAL_BYTES),
+            check_bytes_per_second: number(BACKUP_CHECK_RATE),
             seal_ms: number(BACKUP_SEAL_AGE),
             upload_bytes_per_second: Some(number(BACKUP_UPLOAD_RATE)).filter(|rate| *rate < i64::MAX.unsigned_abs()),
         }

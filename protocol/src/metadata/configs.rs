@@ -141,6 +141,8 @@ const COMPACTION_LAG_MAX: &str = "max.compaction.lag.ms";
 pub const COMPACTION_LAG_KEYS: [&str; 2] = [COMPACTION_LAG, COMPACTION_LAG_MAX];
 const COMPACTION_RATE: &str = "compaction.bytes.per.second";
 
+const SCRUB_RATE: &str = "scrub.bytes.per.second";
+
 /// Whether a broker gets replicas, and whether it keeps those that it has.
 pub const PLACEMENT: &str = "placement";
 
@@ -173,6 +175,8 @@ pub const BACKUP_SEAL_BYTES: &str = "backup.seal.bytes";
 pub const BACKUP_SEAL_AGE: &str = "backup.seal.ms";
 /// Bytes a second that a broker uploads for the backup.
 pub const BACKUP_UPLOAD_RATE: &str = "backup.upload.bytes.per.second";
+pub const BACKUP_CHECK_RATE: &str = "backup.check.bytes.per.second";
+pub const BACKUP_ENABLE: &str = "backup.enable";
 
 pub const SCHEMA: &[Definition] = &[
     topic("min.insync.replicas", range(1, INT_MAX), "2")
@@ -268,6 +272,10 @@ pub const SCHEMA: &[Definition] = &[
     broker(COMPACTION_RATE, range(1 << 20, 1_000_000_000_000), "104857600")
         .doc("Limit on the bytes per second that a broker reads for compaction; it writes no more than it reads")
         .needs(Feature::Compaction),
+    broker(SCRUB_RATE, range(0, 1_000_000_000_000), "4194304")
+        .doc("Limit on the bytes per second that a broker reads to find damage in its logs. With 0 it mends only what other \
+         reads find")
+        .needs(Feature::CheckRates),
     broker_only(PLACEMENT, Kind::Word(&["open", "closed", "drain"]), "open")
         .doc("Whether the broker gets new replicas (open), only keeps those that it has (closed), or has them moved to \
          other brokers (drain)"),
@@ -300,6 +308,15 @@ pub const SCHEMA: &[Definition] = &[
     cluster(BACKUP_UPLOAD_RATE, range(65_536, i64::MAX), NEVER)
         .doc("Limit on the bytes per second that each broker uploads for the backup")
         .needs(Feature::Backup),
+    cluster(BACKUP_CHECK_RATE, range(0, 1_000_000_000_000), "1048576")
+        .doc("Limit on the bytes per second that each of the two checks of the backup downloads. With 0 the cluster checks \
+         that the records are there, but does not read them")
+        .needs(Feature::CheckRates),
+    topic(BACKUP_ENABLE, BOOLEAN, "true")
+        .without_cluster_default()
+        .doc("Whether the backup has this topic. What it has stored already stays until those cuts expire. Links do not copy \
+         this setting")
+        .needs(Feature::BackupExclusion),
     cluster("default.replication.factor", range(1, 32), "3").doc("Number of replicas of a new topic, if its creator gives none"),
     cluster("num.partitions", range(1, 10_000), "1")
         .doc("Number of partitions of a new topic, if the Kafka client that creates it gives none")

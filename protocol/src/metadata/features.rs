@@ -67,6 +67,8 @@ features! {
     9 LinkAccess "Suspending or accepting the rights by which a mirror allows more than its owner";
     9 PartialCuts "Cuts of a link that go on without a topic that fails";
     9 LinkInventory "A link's stored inventory of what it has copied";
+    9 CheckRates "Setting how fast brokers check their logs and the backup";
+    9 BackupExclusion "Leaving a topic out of the backup";
 }
 
 /// Lowest `metadata.version` that this build supports.

@@ -90,6 +90,7 @@ impl Archive {
         drop(search);
         let state = self.load(number).await?;
         let topics = live_ids(state.catalog(), &wanted.topics).map_err(|name| no_topic(&state, name))?;
+        warnings.extend(self.left_out(&state, &wanted.topics, newest).await);
         let doubt = doubt(state.head(), &topics, wanted.groups).map(str::to_owned);
         if let Some(reason) = doubt.as_ref().filter(|_| !wanted.inexact) {
             return Err(unusable(&state, &format!("is inexact: {reason}")));
@@ -102,8 +103,26 @@ impl Archive {
             warnings.push(format!("later uploads cannot be used, because {damage}"));
         }
         warnings.extend(doubt.iter().map(|reason| format!("cut {number} is inexact: {reason}")));
+        let torn = kafka_warning(&state, &topics);
+        let is_exact = doubt.is_none() && torn.is_none();
+        warnings.extend(torn);
         let chosen = assemble(state, topics, &completion, wanted.inexact)?;
-        Ok(Chosen { is_exact: chosen.is_exact && doubt.is_none(), warnings, ..chosen })
+        Ok(Chosen { is_exact: chosen.is_exact && is_exact, warnings, ..chosen })
+    }
+
+    /// Warns of the topics that a whole restore lacks, or of a named one that makes the cut an old one.
+    async fn left_out(&self, state: &State, topics: &Topics, newest: u64) -> Option<String> {
+        let Topics::Named(names) = topics else {
+            let (first, others) = state.catalog().left_out_topics.split_first()?;
+            let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+            return Some(format!(
+                "backup.enable=false has left out topic {first}{more}, so a restore does not create it"
+            ));
+        };
+        let later = self.read_cut(Some(newest).filter(|newest| *newest > state.head().number)?).await.ok()?.cut.catalog;
+        let catalog = self.read_catalog(later.as_ref().filter(|_| later != state.head().catalog)?).await.ok()?;
+        let name = names.iter().find(|name| catalog.left_out_topics.contains(name))?;
+        Some(format!("topic {name} has backup.enable=false, so no newer cut has it; restore other topics without it"))
     }
 
     /// The spans that `choose` has found, whatever has been written since.
@@ -116,9 +135,10 @@ impl Archive {
         if let Some(damage) = self.complete(&mut completion, through.min(i64::MAX as u64)).await? {
             return Err(damage);
         }
-        let is_exact = doubt(state.head(), topics, false).is_none();
+        let warnings = Vec::from_iter(kafka_warning(&state, topics));
+        let is_exact = doubt(state.head(), topics, false).is_none() && warnings.is_empty();
         let chosen = assemble(state, topics.clone(), &completion, inexact)?;
-        Ok(Chosen { is_exact: chosen.is_exact && is_exact, ..chosen })
+        Ok(Chosen { is_exact: chosen.is_exact && is_exact, warnings, ..chosen })
     }
 
     /// Applies later cuts while they can add anything. Returns the damage that has ended this early.
@@ -133,6 +153,14 @@ impl Archive {
         }
         Ok(None)
     }
+}
+
+fn kafka_warning(state: &State, topics: &BTreeSet<TopicId>) -> Option<String> {
+    let name = &topics.iter().filter_map(|id| state.topic(*id)).find(|topic| topic.is_kafka_mirror)?.name;
+    Some(format!(
+        "cut {} may tear transactions in the mirrors of Apache Kafka, such as topic {name}",
+        state.head().number
+    ))
 }
 
 fn assemble(state: State, topics: BTreeSet<TopicId>, completion: &Completion, inexact: bool) -> Result<Chosen> {

@@ -167,6 +167,7 @@ impl Stored for pb::Catalog {
         (5, item::<admin::Acl>(&[])),
         (6, item::<admin::Credential>(&[])),
         (7, item::<admin::Quota>(&[])),
+        (8, item::<String>(&[])),
     ];
 
     fn check(&self) -> Result<(), String> {

@@ -89,6 +89,23 @@ impl Archive {
     }
 }
 
+impl Archive {
+    /// Checks some places of one pack. Returns its size, and the damaged places by their position in the list.
+    pub async fn check_places(
+        &self,
+        pack: &pb::ObjectRef,
+        places: &[(TopicPartition, pb::Place)],
+        read_data: bool,
+    ) -> Result<(u64, Vec<(usize, ArchiveError)>)> {
+        let need =
+            |(at, place): &(_, pb::Place)| Need { at: *at, offsets: place.base..place.end, place: Ok(place.clone()) };
+        let needs: Vec<Need> = places.iter().map(need).collect();
+        let numbered = needs.iter().enumerate().map(|(position, need)| ((0, position), need)).collect();
+        let (size, flaws) = check_pack(self, pack, numbered, read_data).await?;
+        Ok((size, flaws.of_needs.into_iter().map(|((_, position), flaw)| (position, flaw)).collect()))
+    }
+}
+
 struct Verifier<'a> {
     archive: &'a Archive,
     read_data: bool,

@@ -3,7 +3,7 @@
 //! * State: the fold of the cuts that are written, an [`Entry`] for each partition with what has come since, and the step of the round.
 //! * Inputs: images, the results of its jobs, and the time.
 //! * Effects: jobs. A round takes a cut, orders uploads and writes the cut (`rounds`). Seals (`seals`) and keeps (`orders`) follow from
-//!   the written cut.
+//!   the written cut. Beside the rounds it reads back what is stored (`checks`).
 //! * Invariants:
 //!   * It continues only a cut of its own cluster, and only with the next number, which one writer can create. If another has been
 //!     faster, it forgets all that is in no cut, and loads the history again. So there is one chain.
@@ -11,6 +11,7 @@
 //!   * A round begins after the cut before is written, and a cut is encoded once, however often it has to be sent.
 //!   * It writes nothing without its broker's lease, so a disconnected archivist leaves the history to its successor.
 
+mod checks;
 mod orders;
 mod rounds;
 mod seals;
@@ -30,12 +31,14 @@ use protocol::rpc::pb::cuts::v1::Cut;
 use std::collections::BTreeMap;
 use std::mem;
 
+use crate::check::Object;
 use crate::ends::Entries;
 use crate::entry::{Entry, Mark};
 use crate::jobs::{Done, Job, JobId, Loaded, StoreDone, StoreJob};
 use crate::leader::Tuning;
 use crate::limits::{RELOAD_MS_MAX, RETRY_MS};
 use crate::offsets::Known;
+use checks::{Checks, Depth};
 use orders::Peer;
 use rounds::{Draft, Round};
 use seals::Sealing;
@@ -74,6 +77,7 @@ enum Asked {
     Upload { to: BrokerId, round: u64, marks: BTreeMap<TopicPartition, Mark> },
     Seal { to: BrokerId, at: TopicPartition },
     Keep(BrokerId),
+    Check { depth: Depth, object: Box<Object>, is_suspect: bool },
 }
 
 /// The state that builds on the loaded cut. It is discarded if the store turns out to have another newest cut.
@@ -92,6 +96,9 @@ struct Work {
     /// The `elapsed_ms` of the newest full cut.
     full_at_ms: u64,
     needs_full: bool,
+    /// The next cut is full and has a new catalog, so that it needs no earlier cut or catalog.
+    needs_catalog: bool,
+    checks: Checks,
     /// Places that are stored, and in no cut yet.
     waiting_places: usize,
     seals: BTreeMap<TopicPartition, Sealing>,
@@ -140,6 +147,9 @@ impl Archivist {
 
     pub fn set_image(&mut self, image: MetadataImage) {
         let interval_ms = self.image.backup_settings().interval_ms;
+        if image.backup_settings().check_bytes_per_second > self.image.backup_settings().check_bytes_per_second {
+            self.work.checks.hurry();
+        }
         self.image = image;
         if matches!(self.step, Step::Idle) && self.image.backup_settings().interval_ms != interval_ms {
             self.wake_at = Some(self.next_round_at());
@@ -147,13 +157,14 @@ impl Archivist {
     }
 
     pub fn next_deadline(&self) -> Option<Millis> {
-        self.wake_at
+        self.wake_at.into_iter().chain(self.work.checks.next_deadline()).min()
     }
 
     pub fn tick(&mut self, now: Now) -> Vec<Job> {
         if self.wake_at.is_some_and(|at| at <= now.mono) {
             self.advance(now);
         }
+        self.begin_checks(now);
         mem::take(&mut self.jobs)
     }
 
@@ -172,6 +183,12 @@ impl Archivist {
                 self.seal_answered(to, at, part(answer, |all| all.sealed), now);
             }
             (Some(Asked::Keep(to)), Done::Broker(_, answer)) => self.keeps_answered(to, answer.is_ok()),
+            (Some(Asked::Check { depth, object, is_suspect }), Done::Store(_, Ok(StoreDone::Checked(checked)))) => {
+                self.checked(depth, (&object, is_suspect), *checked, now);
+            }
+            (Some(Asked::Check { depth, object, .. }), Done::Store(_, Err(error))) => {
+                self.check_failed(depth, *object, error, now)
+            }
             (Some(Asked::Links), Done::Links(_, answer)) => self.links_answered(answer.ok(), now),
             (Some(Asked::Store), Done::Store(_, Ok(done))) => self.stored(done, now),
             (Some(Asked::Store), Done::Store(_, Err(error))) => self.store_failed(error, now),
@@ -217,7 +234,9 @@ impl Archivist {
                 self.status.forget_cuts();
                 self.load_again();
             }
-            (StoreDone::Taken | StoreDone::Catalog(_) | StoreDone::Encoded(_), _) => self.load_again(),
+            (StoreDone::Taken | StoreDone::Catalog(_) | StoreDone::Encoded(_) | StoreDone::Checked(_), _) => {
+                self.load_again()
+            }
         }
         self.advance(now);
     }
@@ -260,6 +279,7 @@ impl Archivist {
             head,
             hash,
             state,
+            checks: Checks::new(now.mono),
             ..Work::default()
         };
         self.step = Step::Idle;
@@ -284,6 +304,7 @@ impl Archivist {
     fn halt(&mut self, reason: String) {
         (self.step, self.wake_at) = (Step::Halted(reason), None);
         self.work.asked.clear();
+        self.work.checks = Checks::default();
         self.status.forget_cuts();
     }
 

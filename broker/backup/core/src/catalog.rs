@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use protocol::metadata::configs::{self, groups::GROUP_SCHEMA};
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::PeerKind;
 use protocol::metadata::record::ConfigResource;
 use protocol::rpc::access::{credential_wire, quota_wire};
 use protocol::rpc::convert::topic_id_bytes;
@@ -17,7 +18,9 @@ pub fn catalog(image: &MetadataImage, previous: &Catalog, last_cut: u64) -> Cata
     let access = &image.access;
     let credentials =
         access.credentials.iter().flat_map(|(user, all)| all.iter().map(move |one| credential_wire(user, one)));
+    let left_out = image.topics.iter().filter(|topic| topic.is_live() && image.is_left_out_of_backup(topic));
     Catalog {
+        left_out_topics: left_out.map(|topic| topic.name.clone()).collect(),
         metadata_version: image.cluster.metadata_version.into(),
         producer_prefix: image.cluster.producer_prefix().into(),
         topics: topics(image, previous, last_cut),
@@ -44,6 +47,10 @@ fn topics(image: &MetadataImage, previous: &Catalog, last_cut: u64) -> Vec<Catal
         let inherited = defaults.iter().copied().filter(|(key, _)| image.configs.get(resource, key).is_none());
         CatalogTopic {
             has_suspended_rights: image.has_suspended_rights(&topic.name),
+            is_kafka_mirror: image
+                .links
+                .of_topic(topic.id)
+                .is_some_and(|link| link.peer_kind == PeerKind::Kafka && !link.state.owns()),
             last_live_cut: (!topic.is_live()).then(|| last_live.get(&id).copied().unwrap_or(0)),
             id,
             name: topic.name.clone(),

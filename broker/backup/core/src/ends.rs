@@ -94,6 +94,16 @@ pub(crate) fn take_ends(
     inexact
 }
 
+/// The age of the oldest cut of a link at which backed-up topics end.
+pub(crate) fn link_lag_ms(image: &MetadataImage, links: &DescribeLinksResponse) -> u64 {
+    let is_mirrored = |name: &str| {
+        let topic = image.topics.by_name(name).filter(|topic| image.is_backed_up(topic));
+        topic.and_then(|topic| image.links.of_topic(topic.id)).is_some_and(|link| link.state.copies())
+    };
+    let copying = links.links.iter().filter(|link| link.topic_status.iter().any(|topic| is_mirrored(&topic.name)));
+    copying.filter_map(|link| link.rpo_ms).max().unwrap_or(0)
+}
+
 fn link_cuts(links: &DescribeLinksResponse) -> BTreeMap<(&str, u32), Position> {
     let mut cuts = BTreeMap::new();
     // An owner shows what its mirror has confirmed, which has no epochs. In release 0.3, a former owner that resyncs still does.

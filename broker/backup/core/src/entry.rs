@@ -10,7 +10,7 @@ use protocol::metadata::links::{Rewind, RewindTo};
 use protocol::metadata::recovery::is_across_recovery;
 use protocol::metadata::topics::Partition;
 use protocol::rpc::pb::archive::v1 as pb;
-use protocol::rpc::pb::archivist::v1::{PartitionUploaded, RestartCause, Rewound, Sealed};
+use protocol::rpc::pb::archivist::v1::{PartitionUploaded, Restart, RestartCause, Rewound, Sealed};
 use std::mem;
 
 use crate::continuation::{empty, later, restarted};
@@ -143,9 +143,7 @@ impl Entry {
             }
         }
         if let Some(restart) = &report.restart {
-            self.copy = restarted(&self.copy, restart);
-            (self.places, self.reusable) = (Vec::new(), Vec::new());
-            (self.is_new, self.restarts) = (true, self.restarts.wrapping_add(1));
+            self.restart(restart);
         }
         let was_current = self.is_checked && (self.leader_epoch, self.rewinds) == (report.leader_epoch, report.rewinds);
         (self.is_checked, self.leader_epoch, self.rewinds) = (true, report.leader_epoch, report.rewinds);
@@ -162,6 +160,24 @@ impl Entry {
         }
         self.places.extend(report.places);
         Taken::Progress
+    }
+
+    fn restart(&mut self, restart: &Restart) {
+        self.copy = restarted(&self.copy, restart);
+        (self.places, self.reusable) = (Vec::new(), Vec::new());
+        (self.is_new, self.restarts) = (true, self.restarts.wrapping_add(1));
+    }
+
+    /// Has the records from the first damaged one on uploaded again. The leader checks that they still fit those before.
+    pub(crate) fn discard_damaged(&mut self) {
+        let Some(offset) = self.copy.damaged_from.take() else { return };
+        let keeps_index = self.copy.index.is_some() && tail_base(&self.copy) <= offset;
+        self.restart(&Restart {
+            keeps_index,
+            log_start: self.start,
+            forgotten: self.copy.forgotten,
+            ..Restart::default()
+        });
     }
 
     /// Another leader's report may have come first, or a cut may have adopted a seal whose horizon this leader has not looked for.

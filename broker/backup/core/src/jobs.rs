@@ -10,6 +10,8 @@ use protocol::rpc::pb::archivist::v1::{BrokerRequest, BrokerResponse};
 use protocol::rpc::pb::links::v1::DescribeLinksResponse;
 use std::sync::Arc;
 
+use crate::check::{self, Check, Checked};
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct JobId(pub u64);
 
@@ -52,6 +54,7 @@ pub enum StoreJob {
     },
     Encode(Arc<Cut>),
     Write(EncodedCut),
+    Check(Box<Check>),
 }
 
 #[derive(Debug)]
@@ -64,6 +67,7 @@ pub enum StoreDone {
     Taken,
     /// The cut was not written, because the store no longer has the one before.
     GoneBack,
+    Checked(Box<Checked>),
 }
 
 /// Where the history stands.
@@ -92,6 +96,7 @@ async fn attempt(archive: &Archive, job: StoreJob) -> Result<StoreDone, ApiError
         StoreJob::Load { taking_over } => StoreDone::Loaded(Box::new(load(archive, taking_over).await?)),
         StoreJob::WriteCatalog { round, catalog } => StoreDone::Catalog(archive.write_catalog(round, &catalog).await?),
         StoreJob::Encode(cut) => StoreDone::Encoded(archive.encode_cut(&cut)?),
+        StoreJob::Check(order) => StoreDone::Checked(Box::new(check::run(archive, *order).await?)),
         StoreJob::Write(cut) => write(archive, &cut).await?,
     })
 }

@@ -11,6 +11,7 @@
 
 mod archivist;
 mod catalog;
+mod check;
 mod continuation;
 mod ends;
 mod entry;

@@ -69,3 +69,12 @@ pub const FAR_BEHIND_MS: Millis = 15 * 60 * 1_000;
 pub const FIRST_CUT_MS: Millis = 20_000;
 /// Seals of a partition that fail for this long are reported, ms: longer than a transaction may stay open by default.
 pub const SEAL_TROUBLE_MS: Millis = 60 * 60 * 1_000;
+
+/// Least time between two checks of objects, ms. Stores charge for each request, and this allows ten a second.
+pub const CHECK_GAP_MS: Millis = 100;
+/// Pause before each pass over the backup's objects, and after a check has failed, ms. It keeps a small backup from being read all the time.
+pub const CHECK_PAUSE_MS: Millis = 20_000;
+/// Objects that seem damaged, and wait for their second check. The pass stops meanwhile if there are more.
+pub const SUSPECTS_MAX: usize = 256;
+/// Checks that fail for this long are reported, ms. An outage of the store is reported sooner, by the cuts.
+pub const CHECK_TROUBLE_MS: Millis = 10 * 60 * 1_000;

@@ -112,6 +112,10 @@ impl Backups {
 
     async fn call_store(&self, backup: &Backup, job: StoreJob) -> Result<StoreDone, ApiError> {
         let archive = self.archive(backup).await?;
-        run_store_job(&archive, job).await
+        match job {
+            // It decrypts whole packs, and the steps of a cut must not wait for that.
+            StoreJob::Check(_) => self.off_shard(async move { run_store_job(&archive, job).await }).await,
+            _ => run_store_job(&archive, job).await,
+        }
     }
 }

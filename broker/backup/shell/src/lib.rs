@@ -11,6 +11,7 @@ mod counted;
 pub mod limits;
 mod orders;
 mod parts;
+mod patches;
 mod reports;
 mod restore;
 mod restores;

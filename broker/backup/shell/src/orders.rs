@@ -103,7 +103,8 @@ impl Backups {
     fn leader<'a>(&'a self, archive: &'a Archive) -> Leader<'a> {
         let throttle = &self.writing.throttle;
         throttle.set_rate(self.parts.context.images.load().backup_settings().upload_bytes_per_second);
-        Leader { archive, logs: &*self.parts, throttle, tuning: Tuning::default() }
+        let tuning = Tuning { pack_bytes: transport::memory::share(backup::limits::PACK_BYTES), ..Tuning::default() };
+        Leader { archive, logs: &*self.parts, throttle, tuning }
     }
 
     async fn upload(self, backup: Backup, order: Upload) -> Result<Uploaded, ApiError> {

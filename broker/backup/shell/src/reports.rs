@@ -50,7 +50,12 @@ impl<'a> Reporter<'a> {
             tracing::warn!(kind = problem.kind.as_str(), cure = problem.cure.as_str(), "{}", problem.message);
         }
         self.logged = problems.iter().map(|problem| problem.kind.clone()).collect();
-        self.reports.set(Some(BackupReport { term: self.term, rpo_ms: described.rpo_ms, problems }));
+        self.reports.set(Some(BackupReport {
+            term: self.term,
+            rpo_ms: described.rpo_ms,
+            link_lag_ms: described.link_lag_ms,
+            problems,
+        }));
         *self.metrics.lock() = gauges(described);
     }
 }

@@ -65,7 +65,7 @@ fn id_of(world: &World, name: &str) -> TopicId {
 }
 
 fn report(world: &mut World, from: BrokerRef, rpo_ms: u64, problems: Vec<wire::BackupProblem>) {
-    let report = wire::BackupReport { term: term(world).number, rpo_ms: Some(rpo_ms), problems };
+    let report = wire::BackupReport { term: term(world).number, rpo_ms: Some(rpo_ms), problems, link_lag_ms: 0 };
     world.sessions.on_backup_report(&world.image, from, report, world.mono);
 }
 

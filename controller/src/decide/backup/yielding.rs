@@ -37,7 +37,8 @@ pub(in crate::decide) fn resume(work: &mut Work<'_>) {
 fn is_pressed(work: &Work<'_>, free_percent: u64, strictness: u64) -> bool {
     let (image, sessions, now) = (work.draft.state(), &*work.sessions, work.now.mono);
     let behind_ms = BACKUP_BEHIND_MS.max(3 * image.backup_settings().interval_ms) / strictness;
-    let is_behind = sessions.backup.behind_ms(now) > behind_ms;
+    // A link that lags is no reason to give up records of all topics. It yields by itself.
+    let is_behind = sessions.backup.behind_ms(now).saturating_sub(sessions.backup.report().link_lag_ms) > behind_ms;
     let is_low = |broker: &Broker| {
         sessions
             .vitals(broker)

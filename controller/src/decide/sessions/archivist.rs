@@ -44,7 +44,7 @@ impl BackupHeard {
     pub(crate) fn figures(&self, image: &MetadataImage, now: Millis) -> Option<BackupReport> {
         let term = image.backup.running().map(|_| image.backup.term().map_or(0, |term| term.number))?;
         let is_known = self.report.rpo_ms.is_some() && self.silent_ms(now) < BACKUP_SILENT_MS;
-        Some(BackupReport { term, rpo_ms: is_known.then(|| self.behind_ms(now)), problems: Vec::new() })
+        Some(BackupReport { term, rpo_ms: is_known.then(|| self.behind_ms(now)), ..BackupReport::default() })
     }
 
     pub(in crate::decide) fn report(&self) -> &BackupReport {

@@ -38,7 +38,7 @@ impl MetadataImage {
         ensure(self.backup.restoring.size() < count as usize, || format!("the restore has its {count} topics"))?;
         ensure(restore.is_whole || topic != source, || format!("topic {topic} from {source}"))?;
         let found = self.live_topic(topic)?;
-        let is_plain = self.is_backed_up(found) && self.links.of_topic(topic).is_none();
+        let is_plain = !found.is_internal() && !self.backup.is_restoring(topic) && self.links.of_topic(topic).is_none();
         ensure(is_plain, || format!("topic {} is internal, linked, or being restored", found.name))?;
         Ok(found)
     }

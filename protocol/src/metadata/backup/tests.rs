@@ -116,6 +116,7 @@ fn uploads_have_no_limit_by_default() {
         seal_bytes: 256 << 20,
         seal_ms: 86_400_000,
         upload_bytes_per_second: None,
+        check_bytes_per_second: 1 << 20,
     };
     assert_eq!(cluster().backup_settings(), defaults);
 }

@@ -2,9 +2,12 @@
 
 use super::synonyms::{FLUSH_INTERVAL, FLUSH_MESSAGES, FLUSH_MS, FLUSH_POLICY, UNCLEAN_ELECTION, UNCLEAN_POLICY};
 use super::throttles::{FOLLOWER_REPLICAS, LEADER_REPLICAS};
-use super::{DC_LOSS_POLICY, Definition, INTERNAL_SEGMENT_BYTES, LEADER_LOCALITY, OBSERVERS, SCHEMA, SURVIVE};
+use super::{
+    BACKUP_ENABLE, DC_LOSS_POLICY, Definition, INTERNAL_SEGMENT_BYTES, LEADER_LOCALITY, OBSERVERS, SCHEMA, SURVIVE,
+};
 
-const LOCAL: [&str; 15] = [
+const LOCAL: [&str; 16] = [
+    BACKUP_ENABLE,
     "min.insync.replicas",
     "min.insync.dcs",
     SURVIVE,

@@ -2,7 +2,7 @@
 
 use super::{
     ALLOW_WITHOUT_ACL, AUTHORIZATION, CLEANUP_POLICY, COMPACTION_LAG, COMPACTION_LAG_MAX, COMPACTION_RATE,
-    CompactionConfig, DIRTY_RATIO, FlushPolicy, PLACEMENT, Placement, SUPER_USERS, TRANSACTION_TIMEOUT_MAX,
+    CompactionConfig, DIRTY_RATIO, FlushPolicy, PLACEMENT, Placement, SCRUB_RATE, SUPER_USERS, TRANSACTION_TIMEOUT_MAX,
     TopicConfig, UncleanRecoveryPolicy, definition, synonyms,
 };
 use crate::batch::Compression;
@@ -87,6 +87,12 @@ impl MetadataImage {
     /// Bytes a second that a broker reads to compact logs.
     pub fn compaction_rate(&self, broker: BrokerId) -> u64 {
         self.config_number(ConfigResource::Broker(broker), COMPACTION_RATE)
+            .expect("values were checked against the schema before they entered the log")
+    }
+
+    /// Bytes a second that a broker reads to find damage. 0: none.
+    pub fn scrub_rate(&self, broker: BrokerId) -> u64 {
+        self.config_number(ConfigResource::Broker(broker), SCRUB_RATE)
             .expect("values were checked against the schema before they entered the log")
     }
 

@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Arc;
 
+use super::status::Age;
 use super::{Archivist, Asked, Now, Step};
 use crate::catalog::catalog;
 use crate::jobs::{Job, StoreJob};
@@ -33,6 +34,8 @@ pub(super) struct Round {
     /// The topics that were mirrors when it began.
     mirrors: BTreeSet<TopicId>,
     began_at: Millis,
+    /// How much older than that the records of mirrors are.
+    link_lag_ms: u64,
     time_ms: u64,
     inexact: Option<Inexact>,
     /// The groups whose offsets have changed.
@@ -43,7 +46,7 @@ pub(super) struct Round {
 #[derive(Debug)]
 pub(super) struct Draft {
     cut: Arc<pb::Cut>,
-    began_at: Millis,
+    age: Age,
     /// If it differs from that of the cut before.
     catalog: Option<Arc<pb::Catalog>>,
     pub(super) encoded: Option<EncodedCut>,
@@ -87,7 +90,15 @@ impl Archivist {
         match Cutter::begin(id, scope, &self.image, now.mono) {
             Ok((cutter, asks)) => {
                 let (image, mirrors, began_at) = (self.image.clone(), ends::mirrors(&self.image), now.mono);
-                let round = Round { image, mirrors, began_at, time_ms: now.wall, inexact: None, groups: Vec::new() };
+                let round = Round {
+                    image,
+                    mirrors,
+                    began_at,
+                    link_lag_ms: 0,
+                    time_ms: now.wall,
+                    inexact: None,
+                    groups: Vec::new(),
+                };
                 self.step = Step::Cutting(Box::new((round, cutter)));
                 self.ask_step(asks);
             }
@@ -141,6 +152,7 @@ impl Archivist {
         round.inexact = ends::take_ends(&mut work.entries, &round.image, &cut, mirrors, links);
         round.groups = offsets::changes(work.state.groups(), &mut cut, &mut work.known);
         if let Some(links) = links {
+            round.link_lag_ms = ends::link_lag_ms(&round.image, links);
             let corrected = mirrored_offsets::correct(work.state.groups(), round.groups, &round.image, links);
             round.groups = corrected.changes;
             offsets::ask_again(&mut work.known, &corrected.overridden, cut.offset_partitions);
@@ -150,6 +162,7 @@ impl Archivist {
         }
         (round.time_ms, self.round_began_at) = (now.wall, Some(round.began_at));
         (self.step, self.wake_at) = (Step::Uploading(Box::new(round)), Some(now.mono + CUT_WAIT_MS));
+        self.begin_repairs();
         self.order_uploads();
         self.draft_once_uploaded(now);
     }
@@ -162,7 +175,7 @@ impl Archivist {
 
     pub(super) fn draft_cut(&mut self, now: Now) {
         let Step::Uploading(round) = mem::take(&mut self.step) else { return };
-        let Round { image, began_at, time_ms, inexact, groups, .. } = *round;
+        let Round { image, began_at, link_lag_ms, time_ms, inexact, groups, .. } = *round;
         let (number, elapsed_ms) = (self.work.head.number + 1, self.elapsed_ms(now));
         let is_full = self.is_full_due(elapsed_ms);
         let knows_previous = self.work.state.head().number == self.work.head.number;
@@ -191,17 +204,25 @@ impl Archivist {
             complete: complete.number,
             complete_time_ms: complete.time_ms,
             oldest_round: oldest_round.max(work.head.oldest_round),
+            link_lag_ms: link_lag_ms.max(self.status.link_lag_ms()),
+            damaged_before: self.status.damaged_before.min(number + 1),
             inexact,
             topics,
             groups: if is_full { offsets::all(work.state.groups(), groups) } else { groups },
         };
-        self.step = Step::Writing(Box::new(Draft { cut: Arc::new(cut), began_at, catalog, encoded: None }));
+        self.step = Step::Writing(Box::new(Draft {
+            cut: Arc::new(cut),
+            age: Age { ms: 0, at: began_at, link_lag_ms },
+            catalog,
+            encoded: None,
+        }));
         self.advance(now);
     }
 
     fn is_full_due(&self, elapsed_ms: u64) -> bool {
         let state = &self.work.state;
         self.work.needs_full
+            || self.work.needs_catalog
             || state.head().number == 0
             || state.size_since_full() >= FULL_AFTER_SIZES.saturating_mul(state.full_size())
             || elapsed_ms.saturating_sub(self.work.full_at_ms) >= self.tuning.full_after_ms
@@ -229,18 +250,19 @@ impl Archivist {
     }
 
     fn changed_catalog(&mut self, image: &MetadataImage) -> Option<Arc<pb::Catalog>> {
-        if self.work.catalogued.replace(image.batch_no) == Some(image.batch_no) {
+        let is_needed = mem::take(&mut self.work.needs_catalog);
+        if self.work.catalogued.replace(image.batch_no) == Some(image.batch_no) && !is_needed {
             return None;
         }
         let state = &self.work.state;
         let new = catalog(image, state.catalog(), state.head().number);
-        (state.head().number == 0 || new != **state.catalog()).then(|| Arc::new(new))
+        (is_needed || state.head().number == 0 || new != **state.catalog()).then(|| Arc::new(new))
     }
 
     /// Goes on from the cut that is now in the store.
     pub(super) fn written(&mut self, now: Now) -> Result<(), ApiError> {
         let Step::Writing(draft) = mem::take(&mut self.step) else { return Ok(()) };
-        let Draft { cut, began_at, catalog, encoded } = *draft;
+        let Draft { cut, age, catalog, encoded } = *draft;
         let encoded = encoded.expect("a cut is encoded before it is written");
         assert_eq!(cut.number, self.work.head.number + 1, "cuts are written in order, without a gap");
         self.has_written = true;
@@ -249,7 +271,10 @@ impl Archivist {
             return Err(error.into());
         }
         let work = &mut self.work;
-        self.status.written(&cut, &work.state, began_at, cut.elapsed_ms.saturating_sub(work.head.elapsed_ms), now.mono);
+        if self.status.store_trouble.is_some() {
+            work.checks.store_is_back();
+        }
+        self.status.written(&cut, &work.state, age, cut.elapsed_ms.saturating_sub(work.head.elapsed_ms), now.mono);
         (work.head, work.hash) = (work.state.head().clone(), encoded.hash);
         if cut.full == cut.number {
             (work.full_at_ms, work.needs_full) = (cut.elapsed_ms, false);

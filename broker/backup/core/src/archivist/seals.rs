@@ -262,6 +262,6 @@ impl Archivist {
 }
 
 /// Whether the row has unsealed records that are not deleted.
-fn has_live_tail(row: &pb::Row) -> bool {
+pub(super) fn has_live_tail(row: &pb::Row) -> bool {
     row.copy.as_ref().is_some_and(|copy| tail_base(copy).max(row.start) < stored_offset(copy))
 }

@@ -12,18 +12,23 @@ use protocol::rpc::pb::backup::v1::{CutLabel, DescribeBackupResponse, TopicBacku
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Archivist, Now, Step, named};
-use crate::limits::{BEHIND_MS, FAR_BEHIND_MS, FIRST_CUT_MS, SEAL_TROUBLE_MS, STORE_TROUBLE_MS, WATCHED_CUTS_MAX};
+use crate::limits::{
+    BEHIND_MS, CHECK_TROUBLE_MS, FAR_BEHIND_MS, FIRST_CUT_MS, SEAL_TROUBLE_MS, STORE_TROUBLE_MS, WATCHED_CUTS_MAX,
+};
 
 /// The kind of the problem after which no cut comes until an operator has acted.
 pub const HALTED: &str = "backup-halted";
 
 const TAKE_OVER: &str = "`seawall backup start --store NAME --take-over` uploads everything anew";
 
+/// The value of `damaged_before` until the repair has begun.
+pub(super) const AWAITS_REPAIR: u64 = u64::MAX;
+
 /// Something that keeps failing.
 #[derive(Debug)]
 pub(super) struct Trouble {
     since: Millis,
-    latest: ApiError,
+    pub(super) latest: ApiError,
     /// The attempts that have found a damaged object.
     damaged: u64,
 }
@@ -50,14 +55,16 @@ pub(super) fn is_about_store(code: ErrorCode) -> bool {
 
 /// How old something was at a time of this broker's clock, which may have begun later.
 #[derive(Debug, Clone, Copy)]
-struct Age {
-    ms: u64,
-    at: Millis,
+pub(super) struct Age {
+    pub(super) ms: u64,
+    pub(super) at: Millis,
+    /// The records of mirrors were so much older still.
+    pub(super) link_lag_ms: u64,
 }
 
 impl Age {
     fn now(self, now: Millis) -> u64 {
-        self.ms.saturating_add(now.saturating_sub(self.at))
+        self.ms.saturating_add(self.link_lag_ms).saturating_add(now.saturating_sub(self.at))
     }
 }
 
@@ -78,6 +85,10 @@ pub(super) struct Status {
     progress_at: Option<Millis>,
     /// The latest thing that has kept a cut from being complete.
     pub(super) obstacle: Option<String>,
+    /// Earlier cuts do not count.
+    pub(super) damaged_before: u64,
+    /// The latest damage that this archivist has found.
+    damage: Option<String>,
     /// Of the archivist's own calls.
     pub(super) store_trouble: Option<Trouble>,
     pub(super) seal_troubles: BTreeMap<TopicPartition, Trouble>,
@@ -92,25 +103,40 @@ impl Status {
         (self.age, self.watched, self.figures) = (None, Vec::new(), DescribeBackupResponse::default());
     }
 
+    /// Of the newest complete cut.
+    pub(super) fn link_lag_ms(&self) -> u64 {
+        self.age.map_or(0, |age| age.link_lag_ms)
+    }
+
+    pub(super) fn found_damage(&mut self, why: String) {
+        (self.age, self.watched) = (None, Vec::new());
+        (self.damaged_before, self.damage) = (AWAITS_REPAIR, Some(why));
+    }
+
     /// `state` is None after a take-over.
     pub(super) fn loaded(&mut self, head: &pb::Cut, state: Option<&State>, now: Now) {
         self.forget_cuts();
         self.newest_complete = CutLabel { number: head.complete, time_ms: head.complete_time_ms };
+        self.damaged_before = if head.damaged_before > head.number { AWAITS_REPAIR } else { head.damaged_before };
         // An invalid cut stays a problem until another one is written.
         self.store_trouble.take_if(|trouble| trouble.latest.code != ErrorCode::InvalidRequest);
         let Some(state) = state.filter(|_| head.number > 0) else { return };
         // This broker's clock may be behind that of the last archivist.
-        let age_of = |time_ms: u64| Age { ms: now.wall.max(head.time_ms).saturating_sub(time_ms), at: now.mono };
-        self.age = (head.complete > 0).then(|| age_of(head.complete_time_ms));
-        self.due = Some(Age { ms: head.elapsed_ms, at: now.mono });
+        let age_of = |time_ms: u64| Age {
+            ms: now.wall.max(head.time_ms).saturating_sub(time_ms),
+            at: now.mono,
+            link_lag_ms: head.link_lag_ms,
+        };
+        self.age = (head.complete >= head.damaged_before.max(1)).then(|| age_of(head.complete_time_ms));
+        self.due = Some(Age { ms: head.elapsed_ms, at: now.mono, link_lag_ms: 0 });
         self.watch(state, age_of(head.time_ms));
     }
 
     /// `span_ms` has passed since the cut before.
-    pub(super) fn written(&mut self, cut: &pb::Cut, state: &State, began_at: Millis, span_ms: u64, now: Millis) {
+    pub(super) fn written(&mut self, cut: &pb::Cut, state: &State, age: Age, span_ms: u64, now: Millis) {
         self.store_trouble = None;
         self.watched.iter_mut().for_each(|(completion, _)| completion.apply(cut));
-        self.watch(state, Age { ms: 0, at: began_at });
+        self.watch(state, age);
         let places = cut.topics.iter().flat_map(|topic| &topic.rows).flat_map(|row| &row.places);
         let bytes: u64 = places.map(|place| u64::from(place.length)).sum();
         self.figures.bytes_per_second = bytes.saturating_mul(1_000) / span_ms.max(1);
@@ -126,7 +152,7 @@ impl Status {
             let is_live = |id: TopicId| state.topic(id).is_some_and(|topic| topic.last_live_cut.is_none());
             self.watched.retain(|(cut, _)| cut.lacks().iter().all(|lack| is_live(lack.at.topic)));
         }
-        if state.head().inexact.is_none() {
+        if state.head().inexact.is_none() && state.head().number >= self.damaged_before {
             // The oldest ones stay, because they will be complete first.
             self.watched.truncate(WATCHED_CUTS_MAX - 1);
             self.watched.push((Completion::new(state), age));
@@ -166,16 +192,21 @@ fn problem(kind: &str, is_critical: bool, message: String, cure: &str) -> Backup
 
 impl Archivist {
     pub fn report(&self, now: Now) -> BackupReport {
-        let rpo_ms = self.status.age.map(|age| age.now(now.mono));
-        BackupReport { term: self.term.number, rpo_ms, problems: self.problems(now.mono) }
+        let rpo_ms = self.status.age.filter(|_| !self.lacks_key()).map(|age| age.now(now.mono));
+        BackupReport {
+            term: self.term.number,
+            rpo_ms,
+            link_lag_ms: self.status.link_lag_ms(),
+            problems: self.problems(now.mono),
+        }
     }
 
     /// All but what any broker knows: the record, the stores and the archivist's number. A restore is not its concern.
     pub fn describe(&self, with_topics: bool, now: Now) -> DescribeBackupResponse {
-        let BackupReport { rpo_ms, problems, .. } = self.report(now);
+        let BackupReport { rpo_ms, link_lag_ms, problems, .. } = self.report(now);
         let complete = rpo_ms.map(|_| self.status.newest_complete);
         let topic_status = if with_topics { self.topic_status() } else { Vec::new() };
-        DescribeBackupResponse { complete, rpo_ms, problems, topic_status, ..self.status.figures.clone() }
+        DescribeBackupResponse { complete, rpo_ms, link_lag_ms, problems, topic_status, ..self.status.figures.clone() }
     }
 
     fn topic_status(&self) -> Vec<TopicBackup> {
@@ -184,7 +215,7 @@ impl Archivist {
         let doubtful: BTreeSet<_> = inexact.topic_ids.iter().collect();
         let topics = state.live_topics().map(|(id, topic)| {
             let (lag_records, stored_bytes) = totals(state, id);
-            let is_exact = !inexact.everything && !doubtful.contains(&topic.id);
+            let is_exact = !inexact.everything && !doubtful.contains(&topic.id) && !topic.is_kafka_mirror;
             TopicBackup { name: topic.name.clone(), partitions: topic.partitions, lag_records, stored_bytes, is_exact }
         });
         let mut topics: Vec<_> = topics.collect();
@@ -196,7 +227,31 @@ impl Archivist {
         if let Some(halted) = self.halted() {
             return vec![halted];
         }
-        [self.store_problem(now), self.behind(now), self.seal_problem(now)].into_iter().flatten().collect()
+        let no_recent_cut = self.damage_problem().or_else(|| self.behind(now));
+        let unusable = self.store_problem(now).or_else(|| self.check_problem(now));
+        [unusable, no_recent_cut, self.seal_problem(now)].into_iter().flatten().collect()
+    }
+
+    fn damage_problem(&self) -> Option<BackupProblem> {
+        let status = &self.status;
+        (status.newest_complete.number < status.damaged_before).then(|| {
+            let why = status.damage.as_deref().unwrap_or("an object is damaged or missing");
+            let cure = "wait while the records are uploaded again, for which their partitions need leaders; \
+                        `seawall backup verify` shows which older cuts stay damaged";
+            problem("backup-damaged", true, format!("the backup's newest cuts cannot be restored in full: {why}"), cure)
+        })
+    }
+
+    fn check_problem(&self, now: Millis) -> Option<BackupProblem> {
+        let is_about_key = |trouble: &Trouble| trouble.latest.code == ErrorCode::WrongBackupKey;
+        let mut troubles = self.work.checks.troubles();
+        let trouble = troubles.find(|trouble| is_about_key(trouble) || trouble.age_ms(now) >= CHECK_TROUBLE_MS)?;
+        let cure = match is_about_key(trouble) {
+            true => format!("add that key to the key file of every broker; if it is gone, {TAKE_OVER}"),
+            false => "check that brokers may read all objects of the store".to_owned(),
+        };
+        let message = format!("the backup cannot be read back: {}", trouble.latest.message);
+        Some(problem("backup-unreadable", is_about_key(trouble), message, &cure))
     }
 
     fn halted(&self) -> Option<BackupProblem> {
@@ -262,6 +317,9 @@ impl Archivist {
                 ("the store takes no cuts".to_owned(), "check the store")
             }
             (Some(inexact), _) => (format!("its cuts are inexact: {}", inexact.reason), "see the other findings"),
+            _ if status.link_lag_ms() >= BEHIND_MS / 2 => {
+                ("it has a mirror only up to the last cut of its link".to_owned(), "see the findings about the link")
+            }
             (None, Some(obstacle)) if !is_moving => (obstacle.clone(), "see the other findings"),
             _ if lag > 0 => (
                 format!("{lag} records are still to be uploaded"),
@@ -315,7 +373,7 @@ mod tests {
             scribe.produce(partition(1, 0), 1);
             scribe.cut(false);
             let cut = block_on(scribe.archive.read_cut(number)).unwrap().cut;
-            status.written(&cut, &scribe.state, 0, 1_000, 0);
+            status.written(&cut, &scribe.state, Age { ms: 0, at: 0, link_lag_ms: 0 }, 1_000, 0);
         }
         assert_eq!(status.newest_complete.number, last_live + 2);
     }

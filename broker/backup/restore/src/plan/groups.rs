@@ -93,7 +93,17 @@ fn chosen(draft: &mut Draft<'_>, found: &Found, patterns: &Patterns) -> Result<V
             return Err(ApiError::bad(ErrorCode::ReadOnlyMirror, "group", &group.group, limit));
         }
         for id in group.offsets.iter().filter_map(|offset| topic_id(&offset.topic_id).ok()) {
-            let Some(name) = state.topic(id).map(|topic| &topic.name) else { continue };
+            let Some(name) = state.topic(id).map(|topic| &topic.name) else {
+                if let Some(topic) =
+                    image.topics.get(id).filter(|it| state.catalog().left_out_topics.contains(&it.name))
+                {
+                    draft.report.warn(&format!(
+                        "topic {} had backup.enable=false, so offsets in it stay as they are",
+                        topic.name
+                    ));
+                }
+                continue;
+            };
             match ids.get(&id) {
                 None => draft
                     .report

@@ -8,7 +8,9 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::configs::cut_order::CUT_ORDER;
 use protocol::metadata::configs::synonyms::stands_for;
 use protocol::metadata::configs::throttles::{FOLLOWER_RATE, LEADER_RATE, LOG_DIRS_RATE};
-use protocol::metadata::configs::{CLEANUP_POLICY, Definition, INTERNAL_SEGMENT_BYTES, Kind, SCHEMA, definition};
+use protocol::metadata::configs::{
+    BACKUP_ENABLE, CLEANUP_POLICY, Definition, INTERNAL_SEGMENT_BYTES, Kind, SCHEMA, definition,
+};
 use protocol::metadata::configs::{DC_LOSS_POLICY, LEADER_LOCALITY, OBSERVERS, SURVIVE};
 use protocol::metadata::features::Feature;
 use protocol::metadata::names::INTERNAL_CLEANUP_POLICY;
@@ -139,7 +141,8 @@ impl Entry {
     /// Whether DescribeConfigs lists the config only while it is set, as Kafka does. After removing a throttle, Cruise
     /// Control waits until the throttle disappears from the description.
     pub(super) fn is_listed_only_if_set(&self) -> bool {
-        [LEADER_RATE, FOLLOWER_RATE, LOG_DIRS_RATE, INTERNAL_SEGMENT_BYTES, CUT_ORDER].contains(&self.name)
+        [LEADER_RATE, FOLLOWER_RATE, LOG_DIRS_RATE, INTERNAL_SEGMENT_BYTES, CUT_ORDER, BACKUP_ENABLE]
+            .contains(&self.name)
             || self.is_about_sites()
     }
 
@@ -213,7 +216,7 @@ mod tests {
         let names: Vec<_> = of_topics().map(|entry| entry.name).collect();
         assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
         assert!(TOPIC.is_sorted_by_key(|entry| entry.name) && BROKER.is_sorted_by_key(|entry| entry.name));
-        let own = ["min.insync.dcs", SURVIVE, DC_LOSS_POLICY, LEADER_LOCALITY, OBSERVERS, CUT_ORDER];
+        let own = ["min.insync.dcs", SURVIVE, DC_LOSS_POLICY, LEADER_LOCALITY, OBSERVERS, CUT_ORDER, BACKUP_ENABLE];
         assert_eq!(names[TOPIC.len()..], own, "all others have a name in Kafka");
         let on_brokers: Vec<_> = of_brokers().map(|entry| entry.name).collect();
         assert_eq!(on_brokers.iter().collect::<BTreeSet<_>>().len(), on_brokers.len());

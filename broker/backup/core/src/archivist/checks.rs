@@ -1,0 +1,277 @@
+//! Keeps checking the objects that the newest cut needs, and has whatever is missing or damaged uploaded again.
+//!
+//! Two passes go round all of them. The quick one reads cuts, catalogs and indexes, and asks only for the size of packs. The other also
+//! reads the records. Objects never change, so a repair begins the partition's copy again, or only its tail, and older cuts stay damaged.
+//!
+//! Invariants: an object counts as damaged only if it was found so twice, and the store has taken a cut in between. From then on, no cut
+//! counts for the RPO until one is complete that does not need it.
+
+use archive::{State, tail_base};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{Millis, TopicPartition};
+use protocol::rpc::pb::archive::v1 as pb;
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use super::seals::has_live_tail;
+use super::status::{self, AWAITS_REPAIR, Trouble};
+use super::{Archivist, Asked, Now, Step};
+use crate::check::{Check, Checked, Namer, Object, Stretch};
+use crate::jobs::{Job, StoreJob};
+use crate::limits::{CHECK_GAP_MS, CHECK_PAUSE_MS, SUSPECTS_MAX};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Depth {
+    Quick = 0,
+    Records = 1,
+}
+
+#[derive(Debug, Default)]
+struct Pass {
+    /// When its next check begins. None: one is under way.
+    next_at: Option<Millis>,
+    /// What is left of the pass, in this order: objects that others have named, cuts, and the stretches of partitions.
+    named: Vec<Object>,
+    cuts: Range<u64>,
+    partitions: Vec<TopicPartition>,
+    /// The catalog that was named last. Most cuts name the same one.
+    catalog: Option<pb::ObjectRef>,
+    /// Each with the cut that has to be written before its second check.
+    suspects: VecDeque<(Object, u64)>,
+    /// An object that could not be judged, and when it is tried again. Further ones have to wait for the next pass.
+    failed: Option<(Object, Millis)>,
+    trouble: Option<Trouble>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Checks {
+    passes: [Pass; 2],
+}
+
+impl Checks {
+    pub(super) fn new(now: Millis) -> Self {
+        let pass = || Pass { next_at: Some(now), ..Pass::default() };
+        Self { passes: [pass(), pass()] }
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Millis> {
+        self.passes.iter().filter_map(|pass| pass.next_at).min()
+    }
+
+    /// Ends the waits that a lower rate has caused.
+    pub(super) fn hurry(&mut self) {
+        self.passes.iter_mut().for_each(|pass| pass.next_at = pass.next_at.map(|_| 0));
+    }
+
+    /// What has failed while the whole store was away says nothing about single objects.
+    pub(super) fn store_is_back(&mut self) {
+        for pass in &mut self.passes {
+            pass.trouble.take_if(|trouble| trouble.latest.code != ErrorCode::WrongBackupKey);
+        }
+    }
+
+    pub(super) fn troubles(&self) -> impl Iterator<Item = &Trouble> {
+        self.passes.iter().filter_map(|pass| pass.trouble.as_ref())
+    }
+}
+
+fn live_copy(state: &State, at: TopicPartition) -> Option<(&pb::Row, &pb::Copy)> {
+    state.topic(at.topic).filter(|topic| topic.last_live_cut.is_none())?;
+    let row = state.row(at)?;
+    Some((row, row.copy.as_ref()?))
+}
+
+/// The copies that have records in their tails.
+fn tails(state: &State) -> impl Iterator<Item = (TopicPartition, &pb::Copy)> {
+    let rows = state.rows().iter().filter(|(_, row)| has_live_tail(row));
+    rows.filter_map(|(at, _)| Some((*at, live_copy(state, *at)?.1)))
+}
+
+/// As much of an object as the newest cut may need.
+fn needed(state: &State, mut object: Object) -> Option<Object> {
+    let is_sealed = |at, end: u64| {
+        live_copy(state, at).is_some_and(|(row, copy)| copy.index.is_some() && end > row.start.max(copy.first))
+    };
+    let is_in_tail = |at, end: u64, cut: u64| {
+        live_copy(state, at).is_some_and(|(row, copy)| copy.generation <= cut && end > row.start.max(tail_base(copy)))
+    };
+    let is_needed = match &mut object {
+        Object::Cut(cut) => *cut >= state.head().full || tails(state).any(|(_, copy)| copy.tail_since <= *cut),
+        Object::Catalog(catalog, cut) => *cut >= state.head().full || state.head().catalog.as_ref() == Some(catalog),
+        Object::Index { stretch, .. } => is_sealed(stretch.at, stretch.end),
+        Object::Pack { named_by, places, .. } => {
+            places.retain(|(at, place)| match named_by {
+                Namer::Cut(cut) => is_in_tail(*at, place.end, *cut),
+                Namer::Index(_) => is_sealed(*at, place.end),
+            });
+            !places.is_empty()
+        }
+    };
+    is_needed.then_some(object)
+}
+
+fn newest_index(state: &State, at: TopicPartition) -> Option<Object> {
+    let (_, copy) = live_copy(state, at)?;
+    Some(Object::Index { stretch: Stretch { at, index: copy.index.clone()?, end: tail_base(copy) }, is_newest: true })
+}
+
+impl Pass {
+    /// `seed` chooses the first partition, so that archivists with short terms do not all check the same ones.
+    fn begin(&mut self, state: &State, seed: u64) {
+        let oldest = tails(state).map(|(_, copy)| copy.tail_since).fold(state.head().full, u64::min);
+        (self.cuts, self.catalog) = (oldest.max(1)..state.head().number + 1, None);
+        self.partitions = state.rows().keys().copied().collect();
+        let first = seed % self.partitions.len().max(1) as u64;
+        self.partitions.rotate_left(first as usize);
+    }
+
+    /// The next object, and whether it is a suspect.
+    fn next(&mut self, state: &State, now: Millis) -> Option<(Object, bool)> {
+        if let Some((object, _)) = self.failed.take_if(|(_, at)| *at <= now) {
+            self.failed = needed(state, object).map(|object| (object, now + 2 * CHECK_PAUSE_MS));
+            match &self.failed {
+                Some((object, _)) => return Some((object.clone(), false)),
+                None => self.trouble = None,
+            }
+        }
+        while self.suspects.front().is_some_and(|(_, cut)| *cut <= state.head().number) {
+            let suspect = self.suspects.pop_front()?.0;
+            if let Some(object) = self.follow(state, suspect) {
+                return Some((object, true));
+            }
+        }
+        while self.suspects.len() < SUSPECTS_MAX {
+            let object = match self.named.pop().or_else(|| self.cuts.next_back().map(Object::Cut)) {
+                Some(object) => Some(object),
+                None => newest_index(state, self.partitions.pop()?),
+            };
+            let is_cut = matches!(object, Some(Object::Cut(_)));
+            match object.and_then(|object| needed(state, object)) {
+                Some(object) => return Some((object, false)),
+                None if is_cut => self.cuts = 0..0,
+                None => {}
+            }
+        }
+        None
+    }
+
+    /// As much of a damaged object as is still needed. A seal takes a partition's own packs over unread, so its index is next.
+    fn follow(&mut self, state: &State, damaged: Object) -> Option<Object> {
+        let in_tail = match &damaged {
+            Object::Pack { named_by: Namer::Cut(_), places, .. } => places.first().map(|(at, _)| *at),
+            _ => None,
+        };
+        let needed = needed(state, damaged);
+        self.named.extend(in_tail.filter(|_| needed.is_none()).and_then(|at| newest_index(state, at)));
+        needed
+    }
+
+    fn add_named(&mut self, named: Vec<Object>) {
+        for object in named.into_iter().rev() {
+            let is_known =
+                matches!(&object, Object::Catalog(new, _) if self.catalog.replace(new.clone()).as_ref() == Some(new));
+            self.named.extend((!is_known).then_some(object));
+        }
+    }
+}
+
+impl Archivist {
+    pub(super) fn begin_checks(&mut self, now: Now) {
+        for depth in [Depth::Quick, Depth::Records] {
+            if self.work.checks.passes[depth as usize].next_at.is_some_and(|at| at <= now.mono) {
+                self.begin_check(depth, now);
+            }
+        }
+    }
+
+    fn begin_check(&mut self, depth: Depth, now: Now) {
+        let (state, pass) = (&self.work.state, &mut self.work.checks.passes[depth as usize]);
+        if depth == Depth::Records && self.image.backup_settings().check_bytes_per_second == 0 {
+            *pass = Pass { next_at: Some(now.mono + CHECK_PAUSE_MS), ..Pass::default() };
+            return;
+        }
+        let Some((object, is_suspect)) = pass.next(state, now.mono) else {
+            let is_over = pass.suspects.is_empty();
+            if is_over {
+                pass.begin(state, self.seed);
+            }
+            pass.next_at = Some(now.mono + if is_over { CHECK_PAUSE_MS } else { CHECK_GAP_MS });
+            return;
+        };
+        pass.next_at = None;
+        let newest_index = object.stretch().and_then(|stretch| live_copy(state, stretch.at)?.1.index.clone());
+        let check = Check { object: object.clone(), reads_records: depth == Depth::Records, newest_index };
+        let id = self.begin_job(Asked::Check { depth, object: Box::new(object), is_suspect });
+        self.jobs.push(Job::Store { id, job: StoreJob::Check(Box::new(check)) });
+    }
+
+    pub(super) fn check_failed(&mut self, depth: Depth, object: Object, error: ApiError, now: Now) {
+        let pass = &mut self.work.checks.passes[depth as usize];
+        if pass.failed.as_ref().is_none_or(|(failed, _)| *failed == object) {
+            pass.failed = Some((object, now.mono + 2 * CHECK_PAUSE_MS));
+            status::note(&mut pass.trouble, error, now.mono);
+        }
+        pass.next_at = Some(now.mono + CHECK_PAUSE_MS);
+    }
+
+    pub(super) fn checked(&mut self, depth: Depth, (object, is_suspect): (&Object, bool), checked: Checked, now: Now) {
+        let rate = self.image.backup_settings().check_bytes_per_second;
+        let (state, pass) = (&self.work.state, &mut self.work.checks.passes[depth as usize]);
+        let paid_ms = checked.bytes.saturating_mul(1_000).checked_div(rate).unwrap_or(0);
+        pass.next_at = Some(now.mono + paid_ms.max(CHECK_GAP_MS));
+        if pass.failed.take_if(|(failed, _)| failed == object).is_some() {
+            pass.trouble = None;
+        }
+        pass.add_named(checked.named);
+        match checked.damaged.and_then(|(object, why)| Some((pass.follow(state, object)?, why))) {
+            Some((object, why)) if is_suspect => self.note_damage(&object, why),
+            // The next cut may be on its way already.
+            Some((object, _)) => pass.suspects.push_back((object, state.head().number + 2)),
+            None => {}
+        }
+    }
+
+    fn note_damage(&mut self, object: &Object, why: String) {
+        let state = &self.work.state;
+        let hurt: Vec<(TopicPartition, u64)> = match object {
+            Object::Cut(cut) => tails(state)
+                .filter(|(_, copy)| copy.tail_since <= *cut)
+                .map(|(at, copy)| (at, tail_base(copy)))
+                .collect(),
+            Object::Catalog(..) => Vec::new(),
+            Object::Index { stretch, .. } => vec![(stretch.at, 0)],
+            Object::Pack { places, .. } => places.iter().map(|(at, place)| (*at, place.base)).collect(),
+        };
+        for (at, offset) in hurt {
+            let Some(entry) = self.work.entries.get_mut(&at) else { continue };
+            entry.copy.damaged_from = Some(entry.copy.damaged_from.map_or(offset, |first| first.min(offset)));
+        }
+        self.work.needs_catalog |= matches!(object, Object::Cut(_) | Object::Catalog(..));
+        self.status.found_damage(why);
+    }
+
+    /// After a cut was taken, and before its uploads. A copy stays as it is until its leader has shown that it has the same records.
+    pub(super) fn begin_repairs(&mut self) {
+        assert!(matches!(self.step, Step::Uploading(_)), "the next cut is drafted after the repairs have begun");
+        let (image, mut is_waiting) = (&self.image, false);
+        for (at, entry) in self.work.entries.iter_mut().filter(|(_, entry)| entry.copy.damaged_from.is_some()) {
+            let topic = image.topics.get(at.topic).filter(|topic| topic.is_live());
+            let Some(state) = topic.and_then(|topic| topic.partition(at.partition)) else { continue };
+            // Its topic may have been deleted when the others were repaired.
+            self.status.damaged_before = AWAITS_REPAIR;
+            if entry.end_epoch.is_some() && entry.is_current(state, image.links.foreign_log(*at).rewinds()) {
+                entry.discard_damaged();
+            } else {
+                is_waiting = true;
+            }
+        }
+        if self.status.damaged_before == AWAITS_REPAIR && !is_waiting {
+            self.status.damaged_before = self.work.head.number + 1;
+        }
+    }
+
+    /// Whether the newest cut needs an object for which this broker has no key.
+    pub(super) fn lacks_key(&self) -> bool {
+        self.work.checks.troubles().any(|trouble| trouble.latest.code == ErrorCode::WrongBackupKey)
+    }
+}

@@ -1,0 +1,148 @@
+//! Checks one object of the backup, and lists the objects that it names. `archivist/checks.rs` decides what follows from that.
+
+use archive::{Archive, ArchiveError};
+use bytes::Bytes;
+use prost::Message;
+use protocol::ids::TopicPartition;
+use protocol::rpc::convert::topic_id;
+use protocol::rpc::pb::archive::v1 as pb;
+use std::collections::BTreeMap;
+
+/// A sealed stretch of a partition.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Stretch {
+    pub(crate) at: TopicPartition,
+    pub(crate) index: pb::ObjectRef,
+    pub(crate) end: u64,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Object {
+    Cut(u64),
+    /// With the first cut that was seen to name it.
+    Catalog(pb::ObjectRef, u64),
+    /// Only the newest index of a partition leads on to the earlier ones.
+    Index {
+        stretch: Stretch,
+        is_newest: bool,
+    },
+    Pack {
+        pack: pb::ObjectRef,
+        named_by: Namer,
+        places: Vec<(TopicPartition, pb::Place)>,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Namer {
+    Cut(u64),
+    Index(Stretch),
+}
+
+impl Object {
+    pub(crate) fn stretch(&self) -> Option<&Stretch> {
+        match self {
+            Self::Index { stretch, .. } | Self::Pack { named_by: Namer::Index(stretch), .. } => Some(stretch),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Debug, Clone)]
+pub struct Check {
+    pub(crate) object: Object,
+    pub(crate) reads_records: bool,
+    /// For a stretch: the newest index of its partition, which says whether it is still needed.
+    pub(crate) newest_index: Option<pb::ObjectRef>,
+}
+
+#[derive(Debug, Default)]
+pub struct Checked {
+    /// How much was downloaded.
+    pub(crate) bytes: u64,
+    pub(crate) named: Vec<Object>,
+    /// With what is wrong. A pack has only its damaged places.
+    pub(crate) damaged: Option<(Object, String)>,
+}
+
+pub(crate) async fn run(archive: &Archive, check: Check) -> Result<Checked, ArchiveError> {
+    let mut checked = match read(archive, &check).await {
+        Err(error) if error.is_damage() => {
+            Checked { damaged: Some((check.object.clone(), error.to_string())), ..Checked::default() }
+        }
+        outcome => outcome?,
+    };
+    if checked.damaged.is_some() {
+        // A share that is not mounted lacks everything.
+        if !archive.is_present(0).await? {
+            return Err(ArchiveError::NotInBackup(format!("the store no longer has history {}", archive.id())));
+        }
+        if is_replaced(archive, &check).await? {
+            checked.damaged = None;
+        }
+    }
+    Ok(checked)
+}
+
+/// Whether the partition was sealed anew since the object was listed. It may then have expired.
+async fn is_replaced(archive: &Archive, check: &Check) -> Result<bool, ArchiveError> {
+    let both = check.object.stretch().zip(check.newest_index.as_ref());
+    let Some((stretch, newest)) = both.filter(|(stretch, newest)| stretch.index != **newest) else { return Ok(false) };
+    match archive.read_index(newest).await {
+        Ok(index) => Ok(index.earlier.iter().all(|earlier| earlier.index.as_ref() != Some(&stretch.index))),
+        Err(error) if error.is_damage() => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+async fn read(archive: &Archive, check: &Check) -> Result<Checked, ArchiveError> {
+    let (bytes, named) = match &check.object {
+        Object::Cut(number) => {
+            let stored = archive.read_cut(*number).await?;
+            let mut named = packs(places_of(stored.cut.topics), &Namer::Cut(*number));
+            named.extend(stored.cut.catalog.map(|catalog| Object::Catalog(catalog, *number)));
+            (stored.size, named)
+        }
+        Object::Catalog(catalog, _) => (archive.read_catalog(catalog).await?.encoded_len() as u64, Vec::new()),
+        Object::Index { stretch, is_newest } => {
+            let (index, at) = (archive.read_index(&stretch.index).await?, stretch.at);
+            let bytes = index.encoded_len() as u64;
+            let mut named = packs(index.places.into_iter().map(|place| (at, place)), &Namer::Index(stretch.clone()));
+            named.extend(index.earlier.into_iter().filter(|_| *is_newest).filter_map(|earlier| {
+                Some(Object::Index {
+                    stretch: Stretch { at, index: earlier.index?, end: earlier.end },
+                    is_newest: false,
+                })
+            }));
+            (bytes, named)
+        }
+        Object::Pack { pack, named_by, places } => {
+            let (size, flaws) = archive.check_places(pack, places, check.reads_records).await?;
+            let places = flaws.iter().map(|(position, _)| places[*position].clone()).collect();
+            let object = Object::Pack { pack: pack.clone(), named_by: named_by.clone(), places };
+            let damaged = flaws.first().map(|(_, flaw)| (object, flaw.to_string()));
+            return Ok(Checked { bytes: if check.reads_records { size } else { 0 }, named: Vec::new(), damaged });
+        }
+    };
+    Ok(Checked { bytes, named, damaged: None })
+}
+
+fn places_of(topics: Vec<pb::TopicRows>) -> Vec<(TopicPartition, pb::Place)> {
+    let mut places = Vec::new();
+    for (topic, rows) in topics.into_iter().filter_map(|of| Some((topic_id(&of.topic_id).ok()?, of.rows))) {
+        for row in rows {
+            let at = TopicPartition { topic, partition: row.partition };
+            places.extend(row.places.into_iter().map(|place| (at, place)));
+        }
+    }
+    places
+}
+
+fn packs(places: impl IntoIterator<Item = (TopicPartition, pb::Place)>, named_by: &Namer) -> Vec<Object> {
+    let mut by_id = BTreeMap::<Bytes, (pb::ObjectRef, Vec<_>)>::new();
+    for (at, place) in places {
+        let Some(pack) = place.pack.clone() else { continue };
+        by_id.entry(pack.id.clone()).or_insert((pack, Vec::new())).1.push((at, place));
+    }
+    by_id.into_values().map(|(pack, places)| Object::Pack { pack, named_by: named_by.clone(), places }).collect()
+}

@@ -1,0 +1,106 @@
+//! The archivist finds what the store has lost or damaged, and uploads it again.
+
+use archive::Moment;
+use protocol::metadata::record::ConfigResource;
+
+use super::world::{Running, World, at};
+use crate::Tuning;
+use crate::limits::CHECK_PAUSE_MS;
+
+/// Long enough for both passes to come round, and for the repair.
+const PATIENCE_MS: u64 = 4 * CHECK_PAUSE_MS;
+
+/// Partition 0 has sealed stretches and a tail, and partition 1 only a tail.
+fn backed_up() -> (World, Running) {
+    let mut world = World::new(2, Tuning::default());
+    world.configure(ConfigResource::Cluster, "backup.seal.bytes", "1024");
+    let mut running = world.appoint();
+    for records in [40, 0, 0, 40, 0, 0, 1] {
+        world.produce(0, records);
+        world.produce(1, records.min(1));
+        world.round(&mut running);
+    }
+    assert!(world.copy(0).index.is_some() && world.copy(1).index.is_none());
+    (world, running)
+}
+
+fn assert_restorable(world: &World, running: &Running, context: &str) {
+    assert!(world.restored(Moment::Cut(world.newest_cut())) == world.records(), "{context}");
+    let report = running.archivist.report(world.now);
+    assert!(report.problems.is_empty() && report.rpo_ms.is_some(), "{context}: {report:?}");
+}
+
+fn names(world: &World, kind: &str) -> Vec<String> {
+    world.store.names().into_iter().filter(|name| name.contains(kind)).collect()
+}
+
+#[test]
+fn the_newest_cut_can_be_restored_again_after_any_object_was_removed_or_damaged() {
+    let kinds = ["/pack", "/index", "/catalog", "/cut"].map(|kind| names(&backed_up().0, kind));
+    assert!(kinds.iter().all(|names| !names.is_empty()));
+    for (name, is_removed) in kinds.iter().flatten().flat_map(|name| [(name, true), (name, false)]) {
+        let (mut world, mut running) = backed_up();
+        world.round(&mut running);
+        let mut bytes = world.store.get(name).unwrap().to_vec();
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        if is_removed {
+            world.store.remove(name)
+        } else {
+            world.store.put(name, bytes.into())
+        }
+        world.run(&mut running, PATIENCE_MS);
+        assert_restorable(&world, &running, name);
+    }
+}
+
+#[test]
+fn there_is_no_rpo_from_the_discovery_until_the_repair_and_only_that_partition_begins_again() {
+    let (mut world, mut running) = backed_up();
+    let other = world.copy(1);
+    world.store.remove(&names(&world, "/index")[0]);
+    let reports: Vec<_> = (0..PATIENCE_MS / 100)
+        .map(|_| {
+            world.run(&mut running, 100);
+            (world.problems(&running), running.archivist.report(world.now).rpo_ms)
+        })
+        .collect();
+    assert!(reports.contains(&(vec!["backup-damaged".to_owned()], None)));
+    assert_restorable(&world, &running, "an index");
+    assert_eq!(world.copy(1), other);
+}
+
+#[test]
+fn an_object_that_is_missing_for_a_moment_costs_no_upload() {
+    let (mut world, mut running) = backed_up();
+    let (before, name) = (world.copy(0), names(&world, "/index").remove(0));
+    let (bytes, reads) = (world.store.get(&name).unwrap(), world.store.clone());
+    world.store.remove(&name);
+    let (asked, was_asked) = std::sync::mpsc::channel();
+    let wanted = name.clone();
+    reads.set_faults(move |_, name| {
+        asked.send(name == wanted).ok();
+        None
+    });
+    let is_noticed = (0..PATIENCE_MS / 100).any(|_| {
+        world.run(&mut running, 100);
+        was_asked.try_iter().any(|is_it| is_it)
+    });
+    world.store.put(&name, bytes);
+    world.run(&mut running, PATIENCE_MS);
+    assert!(is_noticed);
+    assert_eq!(world.copy(0), before);
+}
+
+#[test]
+fn a_topic_that_is_left_out_gets_no_uploads_until_it_is_taken_in_again() {
+    let (mut world, mut running) = backed_up();
+    let packs = names(&world, "/pack");
+    world.configure(ConfigResource::Topic(at(0).topic), "backup.enable", "false");
+    world.produce(0, 5);
+    world.run(&mut running, PATIENCE_MS);
+    assert_eq!((names(&world, "/pack"), running.archivist.describe(false, world.now).topics), (packs, 0));
+    world.configure(ConfigResource::Topic(at(0).topic), "backup.enable", "true");
+    world.run(&mut running, PATIENCE_MS);
+    world.assert_backed_up();
+}

@@ -1,0 +1,40 @@
+//! Reads batches from the backup for a replica that is damaged. The replica's log checks that they are the ones it had.
+
+use archive::{Moment, Part, Topics, Wanted};
+use futures_util::StreamExt;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::TopicPartition;
+use std::ops::Range;
+
+use crate::parts::Backups;
+
+impl Backups {
+    /// The batches with these offsets in the newest complete cut, up to about `bytes`.
+    pub async fn stored_batches(
+        &self,
+        at: TopicPartition,
+        (offsets, bytes): (Range<u64>, usize),
+    ) -> Result<Vec<u8>, ApiError> {
+        let image = self.parts.context.images.load();
+        let absent = || ApiError::new(ErrorCode::NotInBackup, "no backup has the partition");
+        let backup = image.backup.backup.clone().ok_or_else(absent)?;
+        let topic = image.topics.get(at.topic).filter(|topic| image.is_backed_up(topic)).ok_or_else(absent)?;
+        let topics = Topics::Named(vec![topic.name.clone()]);
+        let (wanted, backups) =
+            (Wanted { moment: Moment::Latest, topics, groups: false, inexact: false }, self.clone());
+        self.off_shard(async move {
+            let archive = backups.archive(&backup).await?;
+            let mut chosen = archive.choose(&wanted).await?;
+            let span = chosen.spans.get_mut(&at).ok_or_else(absent)?;
+            *span = offsets.start..offsets.end.min(span.end);
+            let (mut parts, mut batches) = (archive.records(&chosen, &[(at, 0)].into(), false), Vec::new());
+            while batches.len() < bytes
+                && let Some(Part::Piece(piece)) = parts.next().await.transpose()?
+            {
+                batches.extend_from_slice(&piece.batches);
+            }
+            Ok(batches)
+        })
+        .await
+    }
+}
