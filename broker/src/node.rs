@@ -11,8 +11,11 @@ mod group_lag;
 mod http;
 mod links;
 mod listener;
+mod metadata_copy;
+mod peer_repairs;
 mod peer_transactions;
 mod readiness;
+mod scrubber;
 mod storage;
 mod threads;
 mod transaction_cluster;
@@ -20,6 +23,7 @@ mod transaction_cluster;
 use futures_util::future::BoxFuture;
 use log::LogError;
 use log::data_dir::{DataDir, DataDirError};
+use log::registry::Registry;
 use log::resource_usage::ResourceUsage;
 use log::storage::Storage;
 use protocol::ids::{BrokerId, TopicId, TopicPartition};
@@ -43,7 +47,7 @@ use audit::AuditThreads;
 use background::Tasks;
 use broker_backup::Backups;
 use broker_coordinators::Coordinators;
-use broker_engine::disk::checkpoints::CheckpointWriter;
+use broker_engine::disk::checkpoints::{CheckpointWriter, Checkpoints};
 use broker_engine::disk::compactor::Compactor;
 use broker_engine::disk::flush_pool::FlushPool;
 use broker_engine::disk::probe::DiskProbe;
@@ -54,7 +58,7 @@ use broker_engine::fatal::Halt;
 use broker_engine::mailbox::message::Control;
 use broker_engine::mailbox::{ShardQueues, ShardSender, Shards};
 use broker_engine::partition::Opened;
-use broker_engine::shard::controller_queue::ControllerQueue;
+use broker_engine::shard::controller_queue::{ControllerQueue, ControllerQueueEnd};
 use broker_engine::shard::core::CoreParts;
 use broker_engine::shard::{Services, ShardParts};
 use broker_engine::time::lease_cell::LeaseCell;
@@ -257,6 +261,7 @@ impl Broker {
         storage: Arc<dyn Storage>,
         render: Render,
     ) -> BoxFuture<'static, Result<RunningBroker, StartError>> {
+        tracing::info!(bytes = transport::memory::adopt_limit(), "memory for this process");
         // Boxed, so that the gRPC services are compiled in this crate and not in the program's.
         Box::pin(Self::start_with(config, storage, render, Halt::process()))
     }
@@ -275,39 +280,20 @@ impl Broker {
         let Bound { sockets, metrics, clients_at, addresses } = Bound::open(&config)?;
         let (senders, queues): (Vec<_>, Vec<_>) = (0..config.shards).map(|_| ShardSender::new()).unzip();
         let handles = new_handles(&config, certificates.dialer(), certificates.sets(), senders, disk, &announced);
-        let (flush_pool, mut workers) = FlushPool::start(data.journal().clone(), &handles.vitals.disk)?;
-        let (registry, registrar) = RegistryWriter::start(data.clone(), registry, &handles.vitals.disk, halt.clone())?;
-        let (remover, compactor) = start_cleaners(&data, &handles, &halt, &mut workers)?;
-        let (checkpoints, checkpoint_writer) = CheckpointWriter::start(checkpoints)?;
+        let (services, controller_end, mut workers) =
+            start_services((config.node_id, certificates.dialer()), &handles, &data, (registry, checkpoints), &halt)?;
         let (resource_usage, disk_checks) = watch_disk(&handles, &data, storage)?;
-        workers.extend([registrar, checkpoint_writer, disk_checks]);
-        let (controller, controller_end) = ControllerQueue::new();
-        let services = Services {
-            me: config.node_id,
-            images: handles.images.clone(),
-            dialer: certificates.dialer(),
-            lease: handles.lease.clone(),
-            wall: handles.wall.clone(),
-            checkpoints,
-            flush_pool,
-            registry,
-            remover,
-            compactor,
-            controller,
-            disk: handles.disk.clone(),
-            stalled: handles.stalled.clone(),
-            copy_throttle: Arc::default(),
-            vitals: handles.vitals.clone(),
-            halt: halt.clone(),
-        };
+        workers.push(disk_checks);
         let (reporter, health) = tonic_health::server::health_reporter();
         let data_service = data_service(&config, &handles, cluster_id, ProducerIds::new(registered.subscribe()));
         let recovery = recovery(&config, &handles, &data, announced);
+        workers.push(metadata_copy::start(&handles, data.clone(), recovery.lease_ms)?);
         let (audit, audit_threads) = audit::start(&config, &handles, &data_service, certificates.dialer())?;
         let logins = logins(&config, &handles, &data, audit);
         let (kafka, coordinators) = kafka_service(&config, &handles, &data_service, certificates.dialer(), logins)?;
         let (backups, for_backups) = backups::start(&config, &handles, &kafka, registered.subscribe())?;
         workers.extend(coordinators.into_iter().chain(for_backups));
+        workers.push(scrubber::start(config.node_id, &handles, certificates.dialer(), backups.clone(), halt.clone())?);
         let render = with_lags(render, &kafka, backups.clone(), certificates.dialer(), &handles);
         let (shards, layers) = (shard_parts(services, &handles.shards, queues, &data, recovered), (&kafka, backups));
         let listeners = listeners((&config, &certificates), sockets, &handles, data_service, recovery, health, layers);
@@ -352,6 +338,7 @@ fn new_handles(
         vitals: Arc::default(),
         stalled: Arc::default(),
         certificates: certificates.into(),
+        damage: Arc::default(),
         token_keys_error: Arc::default(),
         links: Default::default(),
         backup: Default::default(),
@@ -359,6 +346,42 @@ fn new_handles(
         stop: CancellationToken::new(),
         stop_asked: CancellationToken::new(),
     }
+}
+
+/// Starts the threads that work for the shards.
+fn start_services(
+    (me, dialer): (BrokerId, Dialer),
+    handles: &Handles,
+    data: &Arc<DataDir>,
+    (registry, checkpoints): (Registry, Box<dyn Checkpoints>),
+    halt: &Halt,
+) -> Result<(Services, ControllerQueueEnd, Vec<Worker>), StartError> {
+    let (flush_pool, mut workers) = FlushPool::start(data.journal().clone(), &handles.vitals.disk)?;
+    let (registry, registrar) = RegistryWriter::start(data.clone(), registry, &handles.vitals.disk, halt.clone())?;
+    let (remover, compactor) = start_cleaners(data, handles, halt, &mut workers)?;
+    let (checkpoints, checkpoint_writer) = CheckpointWriter::start(checkpoints)?;
+    workers.extend([registrar, checkpoint_writer]);
+    let (controller, controller_end) = ControllerQueue::new();
+    let services = Services {
+        me,
+        images: handles.images.clone(),
+        dialer,
+        lease: handles.lease.clone(),
+        wall: handles.wall.clone(),
+        checkpoints,
+        flush_pool,
+        registry,
+        remover,
+        compactor,
+        controller,
+        disk: handles.disk.clone(),
+        stalled: handles.stalled.clone(),
+        damage: handles.damage.clone(),
+        copy_throttle: Arc::default(),
+        vitals: handles.vitals.clone(),
+        halt: halt.clone(),
+    };
+    Ok((services, controller_end, workers))
 }
 
 /// Starts the threads that remove and compact logs.
@@ -448,7 +471,7 @@ fn data_service(config: &Config, handles: &Handles, cluster_id: Uuid, producer_i
         shards: handles.shards.clone(),
         lease: handles.lease.clone(),
         wall: handles.wall.clone(),
-        produce_budget: budget(broker_requests::limits::PRODUCE_BUDGET_BYTES),
+        produce_budget: budget(transport::memory::share(broker_requests::limits::PRODUCE_BUDGET_BYTES)),
         compressed_checks: Arc::new(Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from))),
         unconfirmed: budget(broker_requests::limits::UNCONFIRMED_BYTES),
         fetch_budget: broker_requests::fetch::budget(),

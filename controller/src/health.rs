@@ -69,6 +69,7 @@ fn condition(report: &NodeReport, arrived: Millis) -> Condition {
         set_aside: report.set_aside.clone().map(kept),
         recent_tails: report.recent_tails.clone().map(kept),
         certificates: report.certificates.iter().map(certificate).collect(),
+        unmended_damage: Some(report.unmended_damage.clone()).filter(|damage| !damage.is_empty()),
         token_keys_error: Some(report.token_keys_error.clone()).filter(|error| !error.is_empty()),
     }
 }

@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use crate::storage::Shortage;
 
-/// Bytes that were durable are corrupt or missing. The log never repairs or truncates them.
+/// Bytes that were durable are corrupt or missing. The log never truncates them, and replaces them only with the same bytes from elsewhere.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("damage in {} at byte {position}: {what}", file.display())]
 pub struct Damage {

@@ -174,6 +174,18 @@ pub const BROKERS: &[Metric] = &[
         "Bytes that compaction has removed from this broker's logs.",
     ),
     metric(
+        "seawall_broker_scrubbed_bytes_total",
+        Kind::Counter,
+        &[],
+        "Bytes of this broker's logs that it has read to find damage.",
+    ),
+    metric(
+        "seawall_broker_repairs_total",
+        Kind::Counter,
+        &[],
+        "Damaged places that this broker has mended in its logs. If it rises, replace the disk.",
+    ),
+    metric(
         "seawall_broker_group_lag_records",
         Kind::Gauge,
         &["group", "topic"],

@@ -212,3 +212,12 @@ pub const EXTRACT_STEP_BYTES: usize = 1024 * 1024;
 pub const EXTRACT_STEP_PARTITIONS: usize = 256;
 /// Days for which health mentions a truncated tail, after the day (UTC) on which it was truncated.
 pub const RECENT_TAIL_DAYS: u64 = 1;
+
+/// How long reads may keep finding damage before the replica gives way to another, ms: enough to ask all replicas a few times.
+pub const REPAIR_PATIENCE_MS: u64 = 30_000;
+/// Damage that no read has found for this long is forgotten, ms: longer than the pause between two attempts to compact a log.
+pub const DAMAGE_FORGOTTEN_MS: u64 = 10 * 60_000;
+/// Damaged places that a broker remembers as unmended. A disk with more is failing as a whole.
+pub const UNMENDED_MAX: usize = 1_000;
+/// Most that one read for a damaged replica returns, bytes, unless a single batch is larger. It may keep the shard waiting for the disk.
+pub const REPAIR_READ_BYTES: usize = 256 * 1024;

@@ -40,6 +40,8 @@ pub(crate) const DISK_TOTAL_BYTES: &str = "seawall_broker_disk_total_bytes";
 pub(crate) const RETENTION_UNBELIEVED_MS: &str = "seawall_broker_retention_clock_unbelieved_ms";
 /// Bytes of outdated records that compaction has removed from logs here.
 pub(crate) const COMPACTED_BYTES: &str = "seawall_broker_compacted_bytes_total";
+pub(crate) const SCRUBBED_BYTES: &str = "seawall_broker_scrubbed_bytes_total";
+pub(crate) const REPAIRS: &str = "seawall_broker_repairs_total";
 /// Tails cut from logs here because another leader's history differs.
 pub(crate) const TRUNCATIONS: &str = "seawall_broker_log_truncations_total";
 

@@ -43,7 +43,7 @@ pub struct RecoveryService {
 
 /// Time since the last heartbeat that renewed the lease was sent, ms. The lease is renewed only if the active
 /// controller has answered and the image here has everything that was committed then.
-fn complete_ms_ago(now: Now, lease_ms: Millis) -> Option<Millis> {
+pub fn complete_ms_ago(now: Now, lease_ms: Millis) -> Option<Millis> {
     let sent = now.lease.valid_until.checked_sub(lease_ms).filter(|_| now.lease.valid_until > 0)?;
     Some(now.at.saturating_sub(sent))
 }

@@ -48,7 +48,8 @@ impl Answer {
     /// does not cover yet. Many clients could request such a response and never read it.
     pub(crate) async fn within(budget: &Budget, pieces: Vec<Bytes>, held: Option<Held>) -> Result<Self, ApiError> {
         let bytes: usize = pieces.iter().map(Bytes::len).sum();
-        let missing = bytes.saturating_sub(held.as_ref().map_or(0, Held::bytes));
+        // A response that is larger than the budget takes all of it, and must not wait for itself.
+        let missing = bytes.min(budget.bytes()).saturating_sub(held.as_ref().map_or(0, Held::bytes));
         let held = match (held, part(budget, missing).await?) {
             (Some(mut held), Some(part)) => {
                 held.merge(part);

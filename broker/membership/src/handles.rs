@@ -10,6 +10,7 @@ use transport::tls::Credentials;
 pub use crate::backup_reports::BackupReports;
 use crate::controllers::Controllers;
 pub use crate::link_reports::LinkReports;
+use broker_engine::disk::damage::KnownDamage;
 use broker_engine::disk::room::DiskRoom;
 use broker_engine::mailbox::Shards;
 use broker_engine::metadata::images::Images;
@@ -33,6 +34,7 @@ pub struct Handles {
     pub certificates: Arc<[Arc<Credentials>]>,
     /// Why this broker has no keys for tokens. None: it has some, or needs none. Heartbeats report it.
     pub token_keys_error: Arc<ArcSwapOption<String>>,
+    pub damage: Arc<KnownDamage>,
     /// How the cluster links are doing, if this broker coordinates them. Heartbeats report it.
     pub links: LinkReports,
     /// How the backup and a restore are doing, if this broker is the archivist. Heartbeats report it.

@@ -4,6 +4,8 @@ use protocol::ids::Millis;
 
 /// Memory for the responses of all links, from the request until the last of their batches is committed, bytes.
 pub const COPY_BUDGET_BYTES: usize = 256 << 20;
+/// The least that it shrinks to where memory is scarce, bytes. A quarter of it has to fit a range with the largest batch.
+pub const COPY_BUDGET_BYTES_MIN: usize = 84 << 20;
 /// The part of it that lagging partitions may use, bytes. The rest keeps caught-up partitions current.
 pub const LAGGING_BUDGET_BYTES: usize = 192 << 20;
 /// The part of that which ranges beyond a log's end may use, bytes. They wait for the records before them, so those must

@@ -45,7 +45,8 @@ impl Mirrors {
         remotes: Remotes,
         stop: CancellationToken,
     ) -> Result<(Self, Worker), SpawnError> {
-        let mirrors = Self { planner: Arc::default() };
+        let planner = Planner::with_budget(transport::memory::share(crate::limits::COPY_BUDGET_BYTES));
+        let mirrors = Self { planner: Arc::new(Mutex::new(planner)) };
         let planner = mirrors.planner.clone();
         let worker = Worker::start_with_sockets("mirror", move || {
             let shell = Shell {

@@ -77,7 +77,12 @@ pub struct Fetched {
 
 pub fn budget() -> Budget {
     let patience = Duration::from_millis(BUDGET_PATIENCE_MS);
-    Budget::new("fetched_bytes", limits::FETCH_BUDGET_BYTES, limits::FETCH_WAITERS_MAX, patience)
+    Budget::new(
+        "fetched_bytes",
+        transport::memory::share(limits::FETCH_BUDGET_BYTES),
+        limits::FETCH_WAITERS_MAX,
+        patience,
+    )
 }
 
 /// The metric for [`Context::bytes_out`].
@@ -142,12 +147,13 @@ pub async fn fetch_again(
         let turn = turn_for(least).await?;
         let mut held = share(&context.fetch_budget, max_bytes, least).await?;
         let room = most.min(held.bytes());
-        let batch_max = held.bytes().max(limits::FETCH_UNBUDGETED_BATCH_BYTES);
+        // A batch that is larger than the budget takes all of it.
+        let batch_max = held.bytes().max(least).max(limits::FETCH_UNBUDGETED_BATCH_BYTES);
         let whole = Room::new(room, exceeding).with_batch_max(batch_max);
         let (mut partitions, left) = read_all(context, caller, &wanted, whole, min_bytes, quiet).await;
         let bytes: usize = partitions.iter().map(PartitionAnswer::needed_bytes).sum();
         let is_withheld = partitions.iter().any(|answer| answer.needed_bytes() > answer.record_bytes());
-        if is_withheld || !held.resize(bytes) {
+        if is_withheld || !held.resize(bytes.min(context.fetch_budget.bytes())) {
             // The batches are larger than the reserved share. Reserve their real size, then repeat the read.
             (least, most, reads) = (bytes, room, reads + 1);
             if reads == limits::FETCH_READS_MAX {

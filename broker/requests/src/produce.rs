@@ -76,7 +76,10 @@ pub(crate) async fn append(
     reply: ProduceReply,
 ) {
     let Produce { at, acks, timeout_ms, leader_epoch, batch } = request;
-    let units = budget_units(batch.len());
+    // A batch that is larger than the budget takes all of it.
+    let units = budget_units(
+        batch.len().min(transport::memory::share(limits::PRODUCE_BUDGET_BYTES) - limits::BUDGET_UNIT_BYTES),
+    );
     let Ok(budget) = Arc::clone(&context.produce_budget).acquire_many_owned(units).await else {
         return reply.refuse(stopping());
     };

@@ -15,6 +15,7 @@ use transport::socket::Socket;
 
 use super::StartError;
 use super::certificates::Certificates;
+use super::peer_repairs::RepairService;
 use crate::config::Config;
 use crate::node::listener::RpcListener;
 use crate::node::peer_transactions::TransactionsService;
@@ -95,6 +96,7 @@ pub(super) fn listeners<H: Health>(
         acceptor: certificates.internal(),
         routes: internal_routes(replication, kafka.transactions.clone(), for_nodes, scout, links, backups, guard)
             .add_service(succession)
+            .add_service(guard.only(Some(NodeRole::Broker), server::repair(RepairService(handles.shards.clone()))))
             .add_service(guard.only(Some(NodeRole::Broker), transactions)),
         kafka: None,
         opens: None,

@@ -112,8 +112,8 @@ fn removed(text: &str) -> Result<Removed, String> {
 }
 
 pub(super) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> {
-    if let Verb::Recover(_) = verb {
-        return recover::run(context).await;
+    if let Verb::Recover(arguments) = &verb {
+        return recover::run(context, arguments).await;
     }
     let admin = context.admin()?;
     let (add, remove, how) = match verb {

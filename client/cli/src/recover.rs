@@ -1,6 +1,7 @@
 //! `seawall quorum recover`: asks all reachable nodes for their metadata, shows what can be saved, and prepares the metadata of a new
 //! incarnation of the cluster. Every node that answers has to consent to the recovery, so that there cannot be two at a time.
 
+mod copies;
 mod verdict;
 
 use super::context::{Context, Globals};
@@ -12,6 +13,7 @@ use clap::Args;
 use client_core::config::{ClientConfig, show_address};
 use client_core::limits::{RECOVERY_NODES_MAX, RECOVERY_QUIET_MS, RECOVERY_TIMEOUT_MS};
 use client_core::nodes::{Node, Nodes, referrals};
+use copies::DiskCopy;
 use protocol::error::ErrorCode;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::Endpoint;
@@ -27,7 +29,7 @@ use verdict::{Log, Plan, Refusal, Survivor, decide, voters};
 pub(super) const HELP: &str = "\
 Use this if so many controllers lost their disks that the others cannot elect a leader. Brokers have a copy of the metadata.
   1. Without --execute nothing is changed: the command shows what each node has, and what can be saved. Give the address of any
-     broker or controller that is running, and do not restart brokers.
+     broker or controller that is running, and do not restart brokers. For those that have stopped, use --broker-data.
   2. Run it with --execute on the machine of a new controller, with that controller's configuration file and an empty data.dir.
   3. Start that controller. Brokers join it by themselves and keep their records. Then add the other controllers.";
 
@@ -46,6 +48,12 @@ pub struct Arguments {
     /// Override a key of that file; can be repeated
     #[arg(short = 'X', value_name = "KEY=VALUE", requires = "execute")]
     pub overrides: Vec<String>,
+    /// Data directory of a broker that has stopped or restarted, or a copy of its file `metadata`; can be repeated
+    #[arg(long, value_name = "PATH")]
+    broker_data: Vec<PathBuf>,
+    /// Use that data although some brokers are missing, or something listens at their addresses
+    #[arg(long, requires = "broker_data")]
+    force: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
@@ -55,17 +63,52 @@ pub struct Arguments {
 const TOO_OLD: &str = "its release is too old to be asked";
 
 /// The nodes that answered, and for the others their address and the error.
+#[derive(Default)]
 struct Survivors {
     answers: Vec<(Node, SurveyResponse)>,
     silent: Vec<SilentNode>,
+    copies: Vec<DiskCopy>,
+    /// The addresses of the silent nodes that take connections. Only looked for if there are copies.
+    refusing: Vec<String>,
+    is_forced: bool,
+}
+
+impl Survivors {
+    /// Those that answered, and then the copies.
+    fn all(&self) -> Vec<Survivor> {
+        self.answers.iter().map(survivor).chain(self.copies.iter().map(DiskCopy::survivor)).collect()
+    }
+
+    /// The metadata of the one at this position in [`Self::all`].
+    async fn image(&self, position: usize) -> Result<MetadataImage, Failure> {
+        let Some((source, answer)) = self.answers.get(position) else {
+            return Ok(self.copies[position - self.answers.len()].image().clone());
+        };
+        let image = source.copy_image().await.map_err(|e| Failure::new(Exit::Unreachable, e.message))?;
+        if image.batch_no.0 < answer.batch_no {
+            return Err(refused(format!("{} sent older metadata than it has reported: try again", name(answer))));
+        }
+        Ok(image)
+    }
+}
+
+/// The copies of `--broker-data`, and `--force`.
+type Disks<'a> = (&'a [DiskCopy], bool);
+
+async fn takes_connections(address: &str) -> bool {
+    let connecting = tokio::net::TcpStream::connect(address);
+    matches!(tokio::time::timeout(Duration::from_millis(RECOVERY_TIMEOUT_MS), connecting).await, Ok(Ok(_)))
 }
 
 /// Asks the bootstrap nodes and all nodes that they know. If `recovery` is not empty, it also asks for consent to that recovery.
-async fn ask_survivors(config: &ClientConfig, recovery: &str) -> Survivors {
+async fn ask_survivors(config: &ClientConfig, (copies, is_forced): Disks<'_>, recovery: &str) -> Survivors {
     let nodes = Nodes::new(config.connects(), config.connect_timeout_ms().min(RECOVERY_TIMEOUT_MS));
-    let mut survivors = Survivors { answers: Vec::new(), silent: Vec::new() };
+    let mut survivors = Survivors { copies: copies.to_vec(), is_forced, ..Survivors::default() };
     let mut known: BTreeSet<Endpoint> = config.bootstrap().iter().cloned().collect();
+    // A copy must not begin a rival of a cluster that still runs.
+    known.extend(copies.iter().flat_map(|copy| copy.image().brokers.iter()).map(|broker| broker.client.clone()));
     let mut next: Vec<Endpoint> = known.iter().cloned().collect();
+    let mut unexplained = Vec::new();
     while !next.is_empty() {
         let requests = next.drain(..).map(|address| {
             let node = nodes.node(&address);
@@ -100,6 +143,10 @@ async fn ask_survivors(config: &ClientConfig, recovery: &str) -> Survivors {
                     }
                 }
                 Err((address, error)) => {
+                    // A broker that says that it has no metadata is no sign of a running cluster.
+                    unexplained.extend(
+                        (!copies.is_empty() && error.code != ErrorCode::LeaderNotAvailable).then(|| address.clone()),
+                    );
                     let too_old = error.code == ErrorCode::InvalidRequest;
                     let why = if too_old { TOO_OLD.to_owned() } else { error.message };
                     survivors.silent.push(SilentNode { address, why });
@@ -107,6 +154,8 @@ async fn ask_survivors(config: &ClientConfig, recovery: &str) -> Survivors {
             }
         }
     }
+    let probes = unexplained.into_iter().map(|address| async { takes_connections(&address).await.then_some(address) });
+    survivors.refusing = futures_util::future::join_all(probes).await.into_iter().flatten().collect();
     survivors.answers.sort_by_key(|(_, a)| (a.controller_id == 0, a.controller_id, a.broker_id));
     survivors
 }
@@ -149,18 +198,24 @@ struct Assessment {
 
 /// Assesses the nodes. Fails if they belong to different clusters.
 fn assess(survivors: &Survivors) -> Result<Assessment, Failure> {
-    let clusters: BTreeSet<String> =
+    let mut clusters: BTreeSet<String> =
         survivors.answers.iter().filter_map(|(_, a)| a.cluster.as_ref()).map(|c| uuid(&c.cluster_id)).collect();
+    clusters.extend(survivors.copies.iter().map(|copy| uuid(copy.image().cluster.cluster_id.as_bytes())));
     if clusters.len() > 1 {
         let list = clusters.into_iter().collect::<Vec<_>>().join(", ");
         return Err(Failure::new(Exit::Usage, format!("these nodes belong to different clusters: {list}")));
     }
-    let nodes: Vec<_> = survivors.answers.iter().map(survivor).collect();
+    let nodes = survivors.all();
     let mut decided = decide(&nodes, RECOVERY_QUIET_MS);
     let old = survivors.silent.iter().find(|node| node.why == TOO_OLD);
     if let (Ok(_), Some(SilentNode { address, .. })) = (&decided, old) {
         decided =
             Err(Refusal::Alive(format!("the node at {address} is of an older release: upgrade or stop it first")));
+    }
+    let copy =
+        decided.as_ref().ok().and_then(|plan| survivors.copies.get(plan.source.checked_sub(survivors.answers.len())?));
+    if let Some(why) = copy.filter(|_| !survivors.is_forced).and_then(|copy| copies::doubt(copy, survivors)) {
+        decided = Err(Refusal::Doubtful(why));
     }
     let verdict = match &decided {
         Ok(plan) => {
@@ -172,9 +227,10 @@ fn assess(survivors: &Survivors) -> Result<Assessment, Failure> {
             }
         }
         Err(Refusal::Alive(why)) => format!("nothing to recover: {why}"),
-        Err(Refusal::NoSurvivor) => "no node that answers has metadata: start the remaining brokers and controllers, \
-            or give the address of one that is running"
+        Err(Refusal::NoSurvivor) => "no node that answers has metadata: give the address of one that is running, \
+            or the data directories of the brokers with --broker-data"
             .to_owned(),
+        Err(Refusal::Doubtful(why)) => why.clone(),
         Err(Refusal::Rivals(why)) => format!("there were two recoveries: {why}; stop the nodes of one and empty them"),
     };
     Ok(Assessment { nodes, decided, verdict })
@@ -209,7 +265,11 @@ fn report(assessment: &Assessment, survivors: &Survivors) -> RecoveryReport {
 
 /// Asks all reachable nodes what can be saved, and changes nothing. Fails if they belong to different clusters.
 pub async fn gather(config: &ClientConfig) -> Result<RecoveryReport, Failure> {
-    let survivors = ask_survivors(config, "").await;
+    gather_with(config, (&[], false)).await
+}
+
+async fn gather_with(config: &ClientConfig, disks: Disks<'_>) -> Result<RecoveryReport, Failure> {
+    let survivors = ask_survivors(config, disks, "").await;
     Ok(report(&assess(&survivors)?, &survivors))
 }
 
@@ -231,8 +291,9 @@ fn show(out: Output, view: &RecoveryReport) -> Result<(), Failure> {
 }
 
 /// Shows what can be saved, and changes nothing.
-pub(super) async fn run(context: &Context) -> Result<Exit, Failure> {
-    let view = gather(&context.client_config()?).await?;
+pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<Exit, Failure> {
+    let view =
+        gather_with(&context.client_config()?, (&copies::read(&arguments.broker_data)?, arguments.force)).await?;
     show(context.out, &view)?;
     if !view.recoverable {
         return Ok(Exit::ConditionFalse);
@@ -284,7 +345,8 @@ pub async fn prepare_succession(
 ) -> Result<(MetadataImage, Vec<Endpoint>), Failure> {
     let context = Context { out: Output::new(globals.output), globals };
     let config = context.client_config()?;
-    let view = gather(&config).await?;
+    let copies = copies::read(&arguments.broker_data)?;
+    let view = gather_with(&config, (&copies, arguments.force)).await?;
     show(context.out, &view)?;
     if !view.recoverable {
         return Err(refused(view.verdict));
@@ -293,13 +355,10 @@ pub async fn prepare_succession(
         "this begins a new incarnation of the cluster: controllers of the old one can only return with empty directories",
         arguments.yes,
     )?;
-    let (survivors, plan) = agree(async |name: &str| ask_survivors(&config, name).await, recovery).await?;
-    let (source, answer) = &survivors.answers[plan.source];
-    let image = source.copy_image().await.map_err(|e| Failure::new(Exit::Unreachable, e.message))?;
-    if image.batch_no.0 < answer.batch_no {
-        return Err(refused(format!("{} sent older metadata than it has reported: try again", name(answer))));
-    }
-    let nodes: Vec<_> = survivors.answers.iter().map(survivor).collect();
+    let (survivors, plan) =
+        agree(async |name: &str| ask_survivors(&config, (&copies, arguments.force), name).await, recovery).await?;
+    let image = survivors.image(plan.source).await?;
+    let nodes = survivors.all();
     let incarnation = next_incarnation(image.cluster.incarnation, Uuid::new_v4().as_u64_pair().0);
     let others = survivors.answers.iter().flat_map(|(_, answer)| &answer.others);
     let mut former: BTreeSet<Endpoint> = others.filter_map(|other| Endpoint::try_from(other.clone()).ok()).collect();
@@ -317,7 +376,7 @@ mod tests {
         let asked = RefCell::new(Vec::new());
         let ask = async |name: &str| {
             asked.borrow_mut().push(name.to_owned());
-            Survivors { answers: Vec::new(), silent: Vec::new() }
+            Survivors::default()
         };
         assert!(agree(ask, "controller 1").await.is_err(), "no node answers");
         assert_eq!(*asked.borrow(), [""]);

@@ -24,6 +24,7 @@ mod operator;
 mod planted_bugs;
 mod recovery;
 mod regions;
+mod repair;
 mod rotation;
 mod sizes;
 mod smoke;

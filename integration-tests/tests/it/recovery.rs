@@ -106,3 +106,31 @@ fn a_cluster_recovers_from_the_loss_of_all_controller_disks() {
     cluster.await_in_sync(3);
     assert_eq!(cluster.consume("events"), (0..100).collect());
 }
+
+#[test]
+fn a_cluster_whose_controllers_have_all_lost_their_disks_is_rebuilt_from_its_stopped_brokers() {
+    let cluster = TestCluster::start(program(), &Options::default());
+    let (controllers, brokers) = ([1, 2, 3].map(NodeName::controller), [1, 2, 3].map(NodeName::broker));
+    cluster.run("topic create events --partitions 3 --replicas 3");
+    cluster.produce("events", 0..1_000);
+    // Its log and its copy of the metadata fall behind.
+    cluster.kill(brokers[0]);
+    cluster.produce("events", 1_000..2_000);
+    let disks = brokers.map(|broker| format!("--broker-data {}", cluster.data_dir(broker).display())).join(" ");
+    let alive = cluster.cli(format!("quorum recover {disks}").as_str());
+    assert!(stdout(&alive).contains("nothing to recover"), "{alive:?}");
+
+    cluster.kill_together(&[&controllers[..], &brokers[1..]].concat());
+    controllers.iter().for_each(|lost| cluster.delete_data(*lost));
+    let only_oldest = format!("quorum recover --broker-data {}", cluster.data_dir(brokers[0]).display());
+    eventually("one disk is refused", || {
+        let said = stdout(&cluster.cli(only_oldest.as_str()));
+        if said.contains("broker 2 may have newer metadata") { Ok(()) } else { Err(said) }
+    });
+    let config = cluster.config_file(controllers[0]);
+    cluster.run_soon(format!("quorum recover {disks} --execute --config {config} --yes").as_str());
+    cluster.spawn(&[&controllers[..1], &brokers[..]].concat());
+    cluster.await_in_sync(3);
+    cluster.produce("events", 2_000..2_100);
+    assert_eq!(cluster.consume("events"), (0..2_100).collect());
+}

@@ -172,6 +172,18 @@ impl Log {
         retry_read(|| self.read_segment(&self.segment_at(from)?, &Bounds { from, upto, max_bytes, first_max }))
     }
 
+    /// Reads at least one batch for a replica that is damaged. That may need deleted batches too, which this returns as long as their
+    /// segment is there. Empty if the log has nothing at `from`.
+    pub fn read_stored(&self, from: u64, max_bytes: usize, upto: u64) -> Result<Bytes, LogError> {
+        self.shared.check()?;
+        let first = self.frozen.keys().next().copied().or(self.active.as_ref().map(|active| active.index.base));
+        let bounds = Bounds { from, upto: upto.min(self.end), max_bytes, first_max: usize::MAX };
+        if first.is_none_or(|first| from < first) || from >= bounds.upto {
+            return Ok(Bytes::new());
+        }
+        Ok(self.read_segment(&self.segment_at(from)?, &bounds)?.batches)
+    }
+
     fn read_segment(&self, segment: &Opened, bounds: &Bounds) -> Result<LimitedRead, LogError> {
         let entry = segment.index.floor(bounds.from);
         let entry = entry.expect("an offset below the log end lies in a segment with batches");

@@ -126,6 +126,16 @@ impl SegmentEnd {
     }
 }
 
+/// The whole first page of a segment that has this end mark.
+pub(crate) fn finalized_page(identity: &Identity, mark: &EndMark) -> Vec<u8> {
+    let mut page = identity.first_page();
+    for seq in [FIRST_SEQ + 1, FIRST_SEQ + 2] {
+        let (at, slot) = (slot_at(seq) as usize, encode_slot(identity, seq, mark));
+        page[at..at + slot.len()].copy_from_slice(&slot);
+    }
+    page
+}
+
 fn epoch_word(epoch: Option<u32>) -> u64 {
     epoch.map_or(u64::MAX, u64::from)
 }

@@ -24,7 +24,7 @@ pub(crate) mod walk;
 pub(crate) use chain::{chain_next, chain_seed, mix};
 pub(crate) use file::{SegmentFile, index_path, segment_base, segment_path};
 pub(crate) use header::{
-    Compacted, Dates, EndMark, Identity, SegmentEnd, decode, encode, identity_of, marks_of, spare_page,
+    Compacted, Dates, EndMark, Identity, SegmentEnd, decode, encode, finalized_page, identity_of, marks_of, spare_page,
 };
 pub(crate) use index::{ChainPoint, Entry, SegmentIndex, read_index, write_index};
 pub(crate) use salt::Salt;

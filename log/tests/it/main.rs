@@ -18,6 +18,7 @@ mod no_room;
 mod power_loss;
 mod prefetch;
 mod registry;
+mod scrub;
 mod spares;
 mod state_file;
 mod storage_model;

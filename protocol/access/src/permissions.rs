@@ -154,7 +154,7 @@ const TABLE: &[Row] = &[
     // Between nodes.
     node(&["archivist.AskArchivist", "archivist.AskBroker", "admin.ChangeBackup"]),
     node(&["links.AskCoordinator", "links.AskBroker", "admin.ChangeLink"]),
-    node(&["replication.Replicate", "metadata.Follow", "transactions.Ask", "audit.Append"]),
+    node(&["replication.Replicate", "replication.ReadStored", "metadata.Follow", "transactions.Ask", "audit.Append"]),
     node(&["recovery.Seal", "recovery.Unseal", "recovery.Begin", "recovery.Announce"]),
     node(&["lifecycle.Register", "lifecycle.ProveRestart", "lifecycle.Heartbeat"]),
     node(&["lifecycle.AlterPartitions", "lifecycle.ReportLogEnds"]),

@@ -11,6 +11,7 @@
 
 pub mod backup;
 pub mod batch;
+pub mod broker_copy;
 pub mod brokers;
 pub mod cluster;
 mod config_values;

@@ -51,6 +51,11 @@ impl Budget {
         Self(Arc::new(Inner { name, bytes, free, waiters, queue, max_wait, excess, reserving }))
     }
 
+    /// Its size.
+    pub fn bytes(&self) -> usize {
+        self.0.bytes
+    }
+
     /// Bytes that nobody holds.
     pub fn free(&self) -> usize {
         self.0.free.available_permits()

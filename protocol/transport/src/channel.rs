@@ -209,6 +209,8 @@ clients! {
     replication_client: pb::replication::v1::replication_client::ReplicationClient<Channel>, l::PRODUCE_MESSAGE_BYTES_MAX, l::PRODUCE_MESSAGE_BYTES_MAX;
     /// Broker to broker.
     transactions_client: pb::transactions::v1::transactions_client::TransactionsClient<Channel>, l::BROKER_MESSAGE_BYTES_MAX, l::BROKER_MESSAGE_BYTES_MAX;
+    /// Batches for a broker whose replica is damaged.
+    repair_client: pb::replication::v1::repair_client::RepairClient<Channel>, l::BROKER_MESSAGE_BYTES_MAX, l::PRODUCE_MESSAGE_BYTES_MAX;
     /// Lines of the audit log, to the leader of its topic.
     audit_client: pb::audit::v1::audit_client::AuditClient<Channel>, l::BROKER_MESSAGE_BYTES_MAX, l::BROKER_MESSAGE_BYTES_MAX;
     /// Application to broker.

@@ -42,6 +42,7 @@ pub mod limits;
 mod liveness;
 pub mod login;
 pub mod machine;
+pub mod memory;
 mod message_progress;
 mod metered;
 mod pages;

@@ -304,3 +304,8 @@ pub const BACKUP_MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// How long a node that has consented to one recovery of the quorum refuses others, ms: longer than a recovery takes.
 pub const RECOVERY_CONSENT_MS: u64 = 600_000;
+
+/// A broker with this much memory has its budgets in full, bytes. They then take about half of it, and the page cache gets the rest.
+pub const MEMORY_FULL_BYTES: u64 = 4 * 1024 * 1024 * 1024;
+/// Budgets shrink with the memory down to this amount, bytes. Smaller ones would not hold two ordinary requests.
+pub const MEMORY_LEAST_BYTES: u64 = 512 * 1024 * 1024;

@@ -22,7 +22,7 @@ use tonic::body::Body;
 
 /// For large messages of applications, over all listeners of this process.
 pub(super) static FROM_APPLICATIONS: LazyLock<Budget> =
-    LazyLock::new(|| budget("received_bytes", l::RECEIVE_BUDGET_BYTES));
+    LazyLock::new(|| budget("received_bytes", crate::memory::share(l::RECEIVE_BUDGET_BYTES)));
 
 /// For large messages of nodes. Apart from the other one, so that applications cannot hold up votes and appends.
 pub(super) static FROM_NODES: LazyLock<Budget> =

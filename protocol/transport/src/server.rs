@@ -159,6 +159,7 @@ use pb::raft::v1::raft_server::RaftServer;
 use pb::recovery::v1::failover_server::FailoverServer;
 use pb::recovery::v1::recovery_server::RecoveryServer;
 use pb::recovery::v1::succession_server::SuccessionServer;
+use pb::replication::v1::repair_server::RepairServer;
 use pb::transactions::v1::transactions_server::TransactionsServer;
 use pb::txn::v1::txn_server::TxnServer;
 
@@ -171,6 +172,8 @@ services! {
     lifecycle: pb::lifecycle::v1::lifecycle_server::Lifecycle => LifecycleServer, FROM_NODES, l::LIFECYCLE_MESSAGE_BYTES_MAX, l::LIFECYCLE_MESSAGE_BYTES_MAX;
     /// Broker to broker.
     transactions: pb::transactions::v1::transactions_server::Transactions => TransactionsServer, FROM_NODES, l::BROKER_MESSAGE_BYTES_MAX, l::BROKER_MESSAGE_BYTES_MAX;
+    /// Batches for a broker whose replica is damaged.
+    repair: pb::replication::v1::repair_server::Repair => RepairServer, FROM_NODES, l::BROKER_MESSAGE_BYTES_MAX, l::PRODUCE_MESSAGE_BYTES_MAX;
     /// Lines of the audit log, to the leader of its topic.
     audit: pb::audit::v1::audit_server::Audit => AuditServer, FROM_NODES, l::BROKER_MESSAGE_BYTES_MAX, l::BROKER_MESSAGE_BYTES_MAX;
     /// Application to broker.

@@ -94,6 +94,7 @@ pub enum Request {
     LogShape { at: TopicPartition, reply: oneshot::Sender<Result<LogShape, ApiError>> },
     Link(LinkOrder),
     Backup(BackupOrder),
+    Repair(Box<super::repair::RepairOrder>),
     FromFollower { stream: Arc<FollowerStream>, event: FollowerEvent },
     FromLeader { leader: BrokerId, event: LeaderEvent },
 }

@@ -2,6 +2,7 @@
 
 pub mod answer;
 pub mod message;
+pub mod repair;
 pub mod room;
 pub mod watch;
 

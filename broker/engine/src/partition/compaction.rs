@@ -101,7 +101,7 @@ impl Partition {
             delete_retention_ms: config.delete_retention_ms,
             replicated,
             producers: self.replica.producers_last_offsets(now).collect(),
-            ..CompactionRules::default()
+            keys_bytes: transport::memory::share(log::limits::COMPACTION_KEYS_BYTES),
         };
         match self.data.allow_compaction().and_then(|()| self.log.compaction(plan.upto, rules)) {
             Ok(compaction) => {
@@ -187,7 +187,9 @@ impl Partition {
         match error {
             LogError::Damaged(damage) => {
                 tracing::error!(partition = %self.at, %damage, "compaction found damage");
-                self.step(Input::DamageFound, now, out);
+                if !self.awaits_repair(&damage, now, out) {
+                    self.step(Input::DamageFound, now, out);
+                }
             }
             error if error.shortage().is_some() => tracing::warn!(partition = %self.at, %error, "compaction waits"),
             error => self.fail("compaction", &error, out),

@@ -130,6 +130,10 @@ pub trait PartitionIo {
     /// Runs the prefetch for a follower on another thread, then calls [`super::Partition::prefetched`]. Unless its records are
     /// committed, producers may be waiting for it.
     fn prefetch(&mut self, _to: Subscription, _prefetch: Prefetch, _is_committed: bool) {}
+    /// Has this damage mended in the background. False if nothing does that.
+    fn repair(&mut self, _at: TopicPartition, _damage: &log::Damage) -> bool {
+        false
+    }
     /// Whether the disk has room for records that a leader pushes. Room for produced records is reserved earlier.
     fn has_room(&self, at: TopicPartition, need: Need) -> bool;
     /// Whether the disk is about to refuse records, or does.

@@ -5,6 +5,7 @@
 mod aborted;
 mod compaction;
 pub(crate) mod compaction_choice;
+mod damage;
 mod effects;
 pub mod end_search;
 pub mod expiring;
@@ -110,6 +111,8 @@ pub struct Partition {
     keeps: Keeps,
     /// A rewind that has begun.
     rewinding: Option<Box<Rewinding>>,
+    /// When reads found damage first and last, since the log was last mended.
+    damage_found: Option<(Millis, Millis)>,
     dead: bool,
     idle: IdleState,
     load: LoadMeter,
@@ -152,6 +155,7 @@ impl Partition {
             writing: WritingState::default(),
             keeps: Keeps::default(),
             rewinding: None,
+            damage_found: None,
             dead: false,
             idle: IdleState::default(),
             load: LoadMeter::default(),

@@ -31,7 +31,7 @@ struct Pump {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Flow {
     Free,
-    /// No file descriptor was available for the read. The next attempt waits for [`Partition::retry_flush`].
+    /// No file descriptor was available for the read, or the log is being mended. The next attempt waits for [`Partition::retry_flush`].
     Short,
     Retried,
     /// Another thread is bringing the next batches from the disk.
@@ -192,6 +192,10 @@ impl Partition {
                 }
                 Err(LogError::Damaged(damage)) => {
                     tracing::error!(partition = %self.at, %damage, "a follower cannot be fed");
+                    if self.awaits_repair(&damage, now, out) {
+                        self.pumps.pumps.insert(key, Pump { flow: Flow::Short, ..pump });
+                        return;
+                    }
                     return self.step(Input::PumpFailed { follower, subscription, damaged: true }, now, out);
                 }
                 Err(error) if error.shortage().is_some() => {

@@ -189,7 +189,9 @@ impl Partition {
             LogError::BelowStart { .. } | LogError::AboveEnd { .. } => ErrorCode::OffsetOutOfRange,
             LogError::Damaged(damage) => {
                 tracing::error!(partition = %self.at, %damage, "a read found damage");
-                self.step(Input::DamageFound, now, out);
+                if !self.awaits_repair(&damage, now, out) {
+                    self.step(Input::DamageFound, now, out);
+                }
                 ErrorCode::LogDamaged
             }
             error if error.shortage().is_some() => {

@@ -8,6 +8,7 @@ mod compactions;
 mod foreign;
 mod images;
 mod loads;
+mod repair;
 mod rewinds;
 #[cfg(test)]
 mod tests;

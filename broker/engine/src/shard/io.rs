@@ -23,6 +23,7 @@ use super::leaders::Leaders;
 use super::waiters::Waiters;
 use crate::disk::checkpoints::CheckpointWriter;
 use crate::disk::compactor::Compactor;
+use crate::disk::damage::KnownDamage;
 use crate::disk::flush_pool::FlushPool;
 use crate::disk::prefetch::Prefetches;
 use crate::disk::registry_writer::RegistryWriter;
@@ -110,6 +111,7 @@ pub struct Services {
     pub disk: Arc<DiskRoom>,
     /// The number of partitions led here that have a stalled transaction.
     pub stalled: Arc<AtomicU64>,
+    pub damage: Arc<KnownDamage>,
     pub copy_throttle: Arc<CopyThrottle>,
     pub vitals: Arc<Monitor>,
     pub halt: Halt,
@@ -361,6 +363,11 @@ impl PartitionIo for ShardIo {
         }
         self.metrics.replicated_out.increment(push.batches.len() as u64);
         stream.push(to.number, &push);
+    }
+
+    fn repair(&mut self, at: TopicPartition, damage: &log::Damage) -> bool {
+        self.services.damage.report(at, damage);
+        true
     }
 
     fn can_prefetch(&self) -> bool {

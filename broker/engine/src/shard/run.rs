@@ -204,6 +204,7 @@ impl Shard {
                 reply.send(self.core.log_shape(at).map_err(|code| self.core.io.refusal(at, code))).ok();
             }
             Request::Link(order) => self.on_link_order(order),
+            Request::Repair(order) => _ = self.core.on_repair_order(*order),
             Request::Backup(order) => self.on_backup_order(order),
             Request::FromFollower { stream, event } => self.from_follower(&stream, event),
             Request::FromLeader { leader, event } => self.from_leader(leader, event),

@@ -56,6 +56,7 @@ pub(super) fn services(data: &Arc<DataDir>) -> Services {
         controller: ControllerQueue::new().0,
         disk,
         stalled: Arc::default(),
+        damage: Arc::default(),
         copy_throttle: Arc::default(),
         vitals,
         halt,

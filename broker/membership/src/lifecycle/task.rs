@@ -254,6 +254,7 @@ impl LifecycleTask {
             stalled_transactions: self.parts.handles.stalled.load(Ordering::Relaxed),
             certificates: self.parts.handles.certificates.iter().flat_map(|set| set.expiry_report()).collect(),
             token_keys_error: token_keys_error.chars().take(REPORTED_ERROR_CHARS_MAX).collect(),
+            unmended_damage: self.parts.handles.damage.summary(&self.parts.handles.images.load()),
             disk_stall_ms: vitals.disk_stall_ms,
             sync_ms: vitals.sync_ms,
             shard_stall_ms: vitals.shard_stall_ms,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::messages::JobId;
-use crate::limits::{AHEAD_BUDGET_BYTES, COPY_BUDGET_BYTES, LAGGING_BUDGET_BYTES};
+use crate::limits::{AHEAD_BUDGET_BYTES, COPY_BUDGET_BYTES, COPY_BUDGET_BYTES_MIN, LAGGING_BUDGET_BYTES};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
@@ -17,8 +17,9 @@ pub(super) enum Purpose {
     Ahead,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Budget {
+    size: usize,
     holds: BTreeMap<JobId, Hold>,
     total: usize,
     lagging: usize,
@@ -31,7 +32,22 @@ struct Hold {
     users: usize,
 }
 
+impl Default for Budget {
+    fn default() -> Self {
+        Self::new(COPY_BUDGET_BYTES)
+    }
+}
+
 impl Budget {
+    pub(super) fn new(size: usize) -> Self {
+        Self { size: size.max(COPY_BUDGET_BYTES_MIN), holds: BTreeMap::new(), total: 0, lagging: 0 }
+    }
+
+    /// What a part of the full budget comes to in this one.
+    fn part(&self, full: usize) -> usize {
+        (full as u64 * self.size as u64 / COPY_BUDGET_BYTES as u64) as usize
+    }
+
     pub(super) fn held(&self) -> usize {
         self.total
     }
@@ -39,17 +55,17 @@ impl Budget {
     pub(super) fn has_room(&self, purpose: Purpose, bytes: usize) -> bool {
         let fits_part = match purpose {
             Purpose::CaughtUp => true,
-            Purpose::Lagging => self.lagging + bytes <= LAGGING_BUDGET_BYTES,
-            Purpose::Ahead => self.lagging + bytes <= AHEAD_BUDGET_BYTES,
+            Purpose::Lagging => self.lagging + bytes <= self.part(LAGGING_BUDGET_BYTES),
+            Purpose::Ahead => self.lagging + bytes <= self.part(AHEAD_BUDGET_BYTES),
         };
-        fits_part && self.total + bytes <= COPY_BUDGET_BYTES
+        fits_part && self.total + bytes <= self.size
     }
 
     /// Reserves room for the response to a request, which is its first user.
     pub(super) fn reserve(&mut self, response: JobId, bytes: usize, is_lagging: bool) {
         self.total += bytes;
         self.lagging += if is_lagging { bytes } else { 0 };
-        assert!(self.total <= COPY_BUDGET_BYTES, "a request is sent only if the budget has room for its response");
+        assert!(self.total <= self.size, "a request is sent only if the budget has room for its response");
         let earlier = self.holds.insert(response, Hold { bytes, is_lagging, users: 1 });
         assert!(earlier.is_none(), "a response has one reservation");
     }

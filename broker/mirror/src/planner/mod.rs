@@ -56,6 +56,13 @@ pub struct Planner {
 }
 
 impl Planner {
+    /// With less memory for responses than the default.
+    pub fn with_budget(bytes: usize) -> Self {
+        let mut planner = Self::default();
+        planner.jobs.budget = budget::Budget::new(bytes);
+        planner
+    }
+
     /// Takes on what broker `me` has to do according to an image that its shards have taken.
     pub fn set_image(&mut self, image: &MetadataImage, me: BrokerId, now: Millis) {
         self.assign(&assignments(image, me), now);

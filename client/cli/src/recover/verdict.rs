@@ -57,6 +57,8 @@ pub(super) enum Refusal {
     Alive(String),
     /// No node that answered has any metadata.
     NoSurvivor,
+    /// The newest metadata is from a broker's disk, and there may be newer.
+    Doubtful(String),
     /// There were two recoveries of the same incarnation.
     Rivals(String),
 }

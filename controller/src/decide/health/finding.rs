@@ -97,6 +97,7 @@ kinds! {
     BackupUnreported = "backup-unreported", Weak;
     BackupYielded = "backup-yielded", Weak;
     BackupWeak = "backup-weak", Weak;
+    LogDamaged = "log-damaged", Weak;
     NotHeardYet = "not-heard-yet", Unknown;
     EmptyBrokerDown = "empty-broker-down", Note;
     UncleanElection = "unclean-election", Note;

@@ -27,6 +27,7 @@ pub(super) fn findings(image: &MetadataImage, reports: &Reports, found: &mut Vec
     found.extend(nodes.iter().filter_map(|(name, _, condition)| descriptors(name, condition)));
     found.extend(nodes.iter().filter_map(|(name, _, condition)| transactions(name, condition)));
     found.extend(nodes.iter().filter_map(|(name, _, condition)| token_keys(name, condition)));
+    found.extend(nodes.iter().filter_map(|(name, _, condition)| damage(name, condition)));
     let conditions = || nodes.iter().map(|(name, _, condition)| (name, *condition));
     clocks(conditions(), found);
     found.extend(round_trips(conditions()));
@@ -93,6 +94,16 @@ fn transactions(name: &str, condition: &Condition) -> Option<Finding> {
         cost: "consumers of committed records wait there".to_owned(),
         next: "`kafka-transactions find-hanging` names them, and `kafka-transactions abort` ends them".to_owned(),
         ..Finding::of(Kind::TransactionsStalled, name, "leads partitions with transactions that do not end")
+    })
+}
+
+fn damage(name: &str, condition: &Condition) -> Option<Finding> {
+    Some(Finding {
+        why: format!("neither a replica nor the backup could mend {}", condition.unmended_damage.as_ref()?),
+        cost: "those records have one copy less, and cannot be read from this broker".to_owned(),
+        next: "bring the other replicas back; it keeps trying. If they are in sync and intact, replace this disk"
+            .to_owned(),
+        ..Finding::of(Kind::LogDamaged, name, "has damaged records")
     })
 }
 

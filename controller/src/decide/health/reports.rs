@@ -85,6 +85,8 @@ pub(crate) struct Condition {
     pub(crate) certificates: Vec<Certificate>,
     /// Why a broker that accepts tokens has no keys to check them with.
     pub(crate) token_keys_error: Option<String>,
+    /// Where its logs are damaged.
+    pub(crate) unmended_damage: Option<String>,
 }
 
 /// A certificate that a node presents, or a CA that it trusts.

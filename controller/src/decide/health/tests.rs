@@ -366,6 +366,11 @@ const TABLE: &[(&str, Change, &[Expected])] = &[
         |case| case.condition(3).token_keys_error = Some("the answer has status 403".to_owned()),
         &[(Kind::TokenKeysMissing, &["broker 3"])],
     ),
+    (
+        "a broker cannot mend a log",
+        |case| case.condition(3).unmended_damage = Some("orders/0 from byte 4096 of 0.log".to_owned()),
+        &[(Kind::LogDamaged, &["broker 3"])],
+    ),
 ];
 
 #[test]

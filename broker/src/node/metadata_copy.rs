@@ -1,0 +1,140 @@
+//! Keeps the newest metadata in the data directory, for `seawall quorum recover`. The broker itself never serves from it.
+//!
+//! Invariant: older metadata never replaces the copy. If the controllers have gone back, the copy stays under another name.
+
+use log::data_dir::DataDir;
+use protocol::ids::{BatchNo, BrokerId, Millis};
+use protocol::metadata::broker_copy::{BrokerCopy, FILE_NAME};
+use protocol::metadata::image::MetadataImage;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+use transport::clock;
+use transport::machine::{SpawnError, Worker};
+
+use crate::limits::{METADATA_COPY_BYTES_PER_SECOND, METADATA_COPY_PAUSE_MS, METADATA_COPY_RETRY_MS};
+use broker_engine::limits::DISK_COORDINATION_FLOOR_BYTES;
+use broker_grpc::recovery::complete_ms_ago;
+use broker_membership::handles::Handles;
+
+/// The incarnation and the last batch of an image.
+type Position = (u64, BatchNo);
+
+fn position(image: &MetadataImage) -> Position {
+    (image.cluster.incarnation, image.batch_no)
+}
+
+struct CopyFile {
+    data: Arc<DataDir>,
+    /// Of the copy on disk, and whether that says when it was complete.
+    stored: (Position, bool),
+}
+
+/// The thread writes a last copy at `handles.stop`, and ends.
+pub(super) fn start(handles: &Handles, data: Arc<DataDir>, lease_ms: Millis) -> Result<Worker, SpawnError> {
+    let (images, lease, stop) = (handles.images.clone(), handles.lease.clone(), handles.stop.clone());
+    let running = async move {
+        let (broker, mut complete_at_ms) = (BrokerId(data.identity().node_id), None);
+        let mut file = CopyFile::open(data);
+        loop {
+            let is_last = stop.is_cancelled();
+            // The lease is read first, so the image is at least as new as it says.
+            let wall_ms = u64::try_from(clock::wall_ms()).unwrap_or(0);
+            let confirmed = complete_ms_ago(lease.now(), lease_ms).map(|ago| wall_ms.saturating_sub(ago));
+            complete_at_ms = confirmed.or(complete_at_ms);
+            let pause_ms = match file.update(&BrokerCopy {
+                broker,
+                complete_at_ms,
+                image: MetadataImage::clone(&images.load()),
+            }) {
+                Ok(bytes) => (bytes * 1_000 / METADATA_COPY_BYTES_PER_SECOND).max(METADATA_COPY_PAUSE_MS),
+                Err(error) => {
+                    tracing::warn!(%error, "the copy of the metadata on disk cannot be brought up to date");
+                    METADATA_COPY_RETRY_MS
+                }
+            };
+            if is_last {
+                return;
+            }
+            stop.run_until_cancelled(sleep(Duration::from_millis(pause_ms))).await;
+        }
+    };
+    Worker::start("metadata-copy", move || Ok::<_, SpawnError>(running))
+}
+
+fn read(data: &DataDir, name: &str) -> io::Result<BrokerCopy> {
+    let file = data.storage().open(&data.root().join(name))?;
+    BrokerCopy::decode(&file.read_new(0, file.len()? as usize)?).map_err(io::Error::other)
+}
+
+impl CopyFile {
+    fn open(data: Arc<DataDir>) -> Self {
+        let stored = read(&data, FILE_NAME).map(|copy| (position(&copy.image), copy.complete_at_ms.is_some()));
+        if let Some(error) = stored.as_ref().err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+            tracing::warn!(%error, "the copy of the metadata on disk cannot be read, and is going to be replaced");
+        }
+        Self { data, stored: stored.unwrap_or_default() }
+    }
+
+    /// Returns how many bytes it has written.
+    fn update(&mut self, copy: &BrokerCopy) -> io::Result<u64> {
+        let (storage, root) = (self.data.storage(), self.data.root());
+        let new = (position(&copy.image), copy.complete_at_ms.is_some());
+        // Until the broker has had a lease, an older image may only be that of a controller which lags.
+        if new.1 && new.0 < self.stored.0 {
+            let (incarnation, BatchNo(batch)) = self.stored.0;
+            let kept = root.join(format!("{FILE_NAME}-{incarnation}-{batch}"));
+            storage.rename(&root.join(FILE_NAME), &kept)?;
+            tracing::error!(kept = %kept.display(), "the controllers have older metadata than this broker had");
+            self.stored = Default::default();
+        }
+        if new <= self.stored {
+            return Ok(0);
+        }
+        let (bytes, temporary) = (copy.encode(), root.join(format!("{FILE_NAME}.tmp")));
+        if storage.exists(&temporary)? {
+            storage.remove(&temporary)?;
+        }
+        // Running out of space would use up the broker's reserve.
+        if storage.free_space(root)? < bytes.len() as u64 + DISK_COORDINATION_FLOOR_BYTES {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        let file = storage.create(&temporary)?;
+        file.write_at(0, &bytes)?;
+        file.sync()?;
+        storage.rename(&temporary, &root.join(FILE_NAME))?;
+        storage.sync_dir(root)?;
+        self.stored = new;
+        Ok(bytes.len() as u64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use log::data_dir::{Expected, Identity, Role};
+    use log::storage::Storage;
+    use log::storage::memory::MemStorage;
+    use protocol::testing::{FactGen, applied};
+    use std::path::Path;
+    use uuid::Uuid;
+
+    #[test]
+    fn controllers_that_were_formatted_again_do_not_destroy_the_copy() {
+        let (storage, root): (Arc<dyn Storage>, _) = (Arc::new(MemStorage::new()), Path::new("/data"));
+        let (id, node_id, role) = (Uuid::from_u128(1), 1, Role::Broker);
+        DataDir::format(&storage, root, &Identity { cluster_id: id, node_id, role, directory: id }).unwrap();
+        let data = Arc::new(DataDir::open(storage, root, &Expected { cluster_id: None, node_id, role }).unwrap());
+        let image = applied(&MetadataImage::default(), &FactGen::history(5, 20)).0;
+        let start_with = |batch_no: u64, complete_at_ms| {
+            let mut copy = BrokerCopy { broker: BrokerId(1), complete_at_ms, image: image.clone() };
+            copy.image.batch_no = BatchNo(batch_no);
+            CopyFile::open(data.clone()).update(&copy).unwrap();
+            read(&data, FILE_NAME).unwrap().image.batch_no.0
+        };
+        assert_eq!([start_with(90, Some(1)), start_with(30, None), start_with(30, Some(2))], [90, 90, 30]);
+        let kept = read(&data, &format!("metadata-{}-90", image.cluster.incarnation)).unwrap();
+        assert_eq!(kept.image.batch_no, BatchNo(90));
+    }
+}

@@ -1,0 +1,218 @@
+//! Finds damage in a broker's logs, and mends it from another replica or the backup.
+//!
+//! Three loops run side by side: one reads all logs at `scrub.bytes.per.second`, one mends what readers are waiting for, and one tries
+//! again what could not be mended. None of them decides what is safe to write: the log takes only the bytes that it had.
+
+use futures_util::future::join_all;
+use log::{Damage, Flaw, LogError, Patch, Scrub, Scrubbed};
+use protocol::ids::{BrokerId, TopicPartition};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use transport::channel::Dialer;
+use transport::machine::{self, SpawnError, Worker};
+
+use super::peer_repairs;
+use crate::limits::{
+    REPAIR_FROM_BACKUP_MS, REPAIR_RETRY_MS, REPAIR_RETRY_MS_MAX, SCRUB_PAUSE_MS, SCRUB_RATE_POLL_MS,
+    SCRUB_STEP_BYTES_MIN, URGENT_REPAIRS_MAX,
+};
+use broker_backup::Backups;
+use broker_engine::disk::damage::{KnownDamage, is_same_place};
+use broker_engine::fatal::{Fatal, Halt};
+use broker_engine::mailbox::Shards;
+use broker_engine::mailbox::repair::RepairOrder;
+use broker_engine::metadata::images::Images;
+use broker_membership::handles::Handles;
+use broker_requests::peers::Peers;
+
+struct Scrubber {
+    me: BrokerId,
+    images: Arc<Images>,
+    shards: Shards,
+    known: Arc<KnownDamage>,
+    peers: Peers,
+    backups: Backups,
+    halt: Halt,
+}
+
+/// The thread ends with `handles.stop`. It waits for the disk itself, so that nobody else has to.
+pub(super) fn start(
+    me: BrokerId,
+    handles: &Handles,
+    dialer: Dialer,
+    backups: Backups,
+    halt: Halt,
+) -> Result<Worker, SpawnError> {
+    let (images, shards, known) = (handles.images.clone(), handles.shards.clone(), handles.damage.clone());
+    let scrubber = Scrubber { me, peers: Peers::new(images.clone(), dialer), images, shards, known, backups, halt };
+    let stop = handles.stop.clone();
+    let running = async move {
+        let urgent = join_all((0..URGENT_REPAIRS_MAX).map(|_| scrubber.serve_readers()));
+        stop.run_until_cancelled(async { tokio::join!(urgent, scrubber.retry(), scrubber.scrub_all()) }).await;
+    };
+    Worker::start_with_sockets("scrubber", move || Ok::<_, SpawnError>(running))
+}
+
+impl Scrubber {
+    async fn scrub_all(&self) {
+        let mut seed = None;
+        loop {
+            sleep(Duration::from_millis(SCRUB_PAUSE_MS)).await;
+            let mut partitions = Vec::new();
+            for shard in self.shards.iter() {
+                partitions.extend(shard.repair(RepairOrder::List).await.unwrap_or_default());
+            }
+            // A broker that never runs for a whole pass still gets to all its logs in time.
+            let first = *seed.get_or_insert_with(machine::random) % partitions.len().max(1) as u64;
+            partitions.rotate_left(first as usize);
+            for at in partitions {
+                self.scrub_log(at).await;
+            }
+        }
+    }
+
+    async fn scrub_log(&self, at: TopicPartition) {
+        // A log that grows faster than it is read must not keep the others from their turn.
+        let (mut from, mut end) = (0, u64::MAX);
+        while from < end
+            && let Some(mut scrub) =
+                self.shards.of(at).repair(|reply| RepairOrder::Scrub(at, from, reply)).await.flatten()
+        {
+            (from, end) = (scrub.end_offset(), end.min(scrub.log_end()));
+            while !scrub.is_done() {
+                self.pay_for(SCRUB_STEP_BYTES_MIN).await;
+                let Ok(Scrubbed { bytes, flaw }) = self.step(at, &mut scrub) else { break };
+                if let Some(flaw) = flaw
+                    && self.mend(at, &flaw).await == Outcome::Outdated
+                {
+                    break;
+                }
+                self.pay_for(bytes.saturating_sub(SCRUB_STEP_BYTES_MIN)).await;
+            }
+        }
+    }
+
+    /// Waits for as long as these bytes take at the broker's rate.
+    async fn pay_for(&self, mut bytes: u64) {
+        while bytes > 0 {
+            let rate = self.images.load().scrub_rate(self.me);
+            let part = bytes.min(rate * SCRUB_RATE_POLL_MS / 1_000);
+            let micros = (part * 1_000_000).checked_div(rate).unwrap_or(SCRUB_RATE_POLL_MS * 1_000);
+            sleep(Duration::from_micros(micros)).await;
+            bytes -= part;
+        }
+    }
+
+    fn step(&self, at: TopicPartition, scrub: &mut Scrub) -> Result<Scrubbed, LogError> {
+        let step = scrub.step().inspect(|scrubbed| self.known.note_scrubbed(scrubbed.bytes));
+        step.inspect_err(|error| tracing::warn!(partition = %at, %error, "a segment cannot be checked now"))
+    }
+
+    async fn serve_readers(&self) {
+        loop {
+            let (at, damage) = self.known.next_found().await;
+            if self.look_at(at, &damage).await {
+                sleep(Duration::from_millis(REPAIR_RETRY_MS)).await;
+            }
+            self.known.done_with(at);
+        }
+    }
+
+    async fn retry(&self) {
+        let (mut applied, mut pause_ms) = (self.images.subscribe(), 0);
+        loop {
+            sleep(Duration::from_millis(REPAIR_RETRY_MS)).await;
+            // New metadata may mean that a replica is back.
+            timeout(Duration::from_millis(pause_ms), applied.changed()).await.ok();
+            let unmended = self.known.unmended();
+            pause_ms = if unmended.is_empty() { 0 } else { (2 * pause_ms).clamp(REPAIR_RETRY_MS, REPAIR_RETRY_MS_MAX) };
+            for (at, damage) in unmended {
+                if self.look_at(at, &damage).await {
+                    sleep(Duration::from_millis(REPAIR_RETRY_MS)).await;
+                }
+            }
+        }
+    }
+
+    /// Mends the log from this place on, until a step finds nothing. Returns whether damage may be left there.
+    async fn look_at(&self, at: TopicPartition, damage: &Damage) -> bool {
+        let order = |reply| RepairOrder::ScrubAround(at, damage.clone(), reply);
+        let mut scrub = self.shards.of(at).repair(order).await.flatten();
+        while let Some(scrub) = scrub.as_mut().filter(|scrub| !scrub.is_done()) {
+            let Ok(Scrubbed { flaw, .. }) = self.step(at, scrub) else { return true };
+            let Some(flaw) = flaw else { break };
+            let outcome = self.mend(at, &flaw).await;
+            if outcome == Outcome::Unmended && !is_same_place(&flaw.damage, damage) {
+                self.known.forget(damage);
+            }
+            if outcome != Outcome::Mended {
+                return true;
+            }
+        }
+        self.known.forget(damage);
+        false
+    }
+
+    async fn mend(&self, at: TopicPartition, flaw: &Flaw) -> Outcome {
+        let (shard, damage) = (self.shards.of(at), &flaw.damage);
+        if shard.repair(|reply| RepairOrder::Has(at, flaw.clone(), reply)).await != Some(true) {
+            return Outcome::Outdated;
+        }
+        match self.write_patch(at, flaw).await {
+            Ok(from) => {
+                tracing::warn!(partition = %at, %damage, from, "damage was found and mended; check the disk");
+                self.known.note_mended(damage);
+                Outcome::Mended
+            }
+            Err(why) => {
+                if self.known.note_unmended(at, damage) {
+                    tracing::error!(partition = %at, %damage, why, "damage was found, and cannot be mended now");
+                }
+                Outcome::Unmended
+            }
+        }
+    }
+
+    /// Returns where the patch is from.
+    async fn write_patch(&self, at: TopicPartition, flaw: &Flaw) -> Result<String, String> {
+        let (patch, source) = self.find_patch(at, flaw).await?;
+        let written = self.shards.of(at).repair(|reply| RepairOrder::Mend(at, patch, reply)).await;
+        let written = written.transpose().map_err(|error| error.to_string())?.flatten();
+        let synced = written.ok_or("the log is changing")?.sync().map_err(|error| error.to_string());
+        // The page cache would go on showing a patch that the disk lacks.
+        synced.inspect_err(|error| self.halt.halt(&Fatal::Disk(error.clone())))?;
+        Ok(source)
+    }
+
+    async fn find_patch(&self, at: TopicPartition, flaw: &Flaw) -> Result<(Patch, String), String> {
+        let Some(needs) = flaw.needs() else {
+            let patch = flaw.patch(Vec::new()).ok_or("the segment or its index is gone")?;
+            return Ok((patch, "memory".to_owned()));
+        };
+        let image = self.images.load();
+        let hosts: Vec<BrokerId> = image.topics.partition(at).into_iter().flat_map(|state| state.hosts()).collect();
+        for broker in hosts.into_iter().filter(|broker| *broker != self.me) {
+            let batches = peer_repairs::read(&self.peers, broker, at, needs.clone()).await;
+            if let Some(patch) = batches.and_then(|batches| flaw.patch(batches)) {
+                return Ok((patch, format!("broker {broker}")));
+            }
+        }
+        let reading = timeout(Duration::from_millis(REPAIR_FROM_BACKUP_MS), self.backups.stored_batches(at, needs));
+        let why = match reading.await.map(|read| read.map(|batches| flaw.patch(batches))) {
+            Ok(Ok(Some(patch))) => return Ok((patch, "the backup".to_owned())),
+            Ok(Ok(None)) => "the backup does not have them either".to_owned(),
+            Ok(Err(error)) => error.message,
+            Err(_) => "the backup's store takes too long".to_owned(),
+        };
+        Err(format!("no other replica has sent the same batches, and {why}"))
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Mended,
+    Unmended,
+    /// The log has changed since it was read, so there may be no damage.
+    Outdated,
+}

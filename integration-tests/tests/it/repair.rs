@@ -1,0 +1,62 @@
+//! Damage in logs and in the backup is mended without a command.
+
+use crate::backup::Store;
+use crate::program;
+use deploy::dev::layout::{NodeName, Role};
+use integration_tests::kit::{Options, TestCluster, eventually};
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+fn files(folder: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path());
+    paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
+}
+
+/// Changes a byte of a record in place. Returns a check of whether it is right again.
+fn damage(cluster: &TestCluster, broker: NodeName, record: &str) -> impl Fn() -> Result<(), String> + use<> {
+    let find = |path: PathBuf| {
+        let bytes = fs::read(&path).ok().filter(|_| path.extension().is_some_and(|it| it == "log"))?;
+        Some((bytes.windows(record.len()).position(|window| window == record.as_bytes())?, path))
+    };
+    let (position, path) =
+        files(&cluster.data_dir(broker).join("partitions")).into_iter().find_map(find).expect("it is stored");
+    let file = fs::OpenOptions::new().write(true).open(&path).expect("the test's own file");
+    file.write_all_at(b"#", position as u64).expect("the test's own file");
+    let first = record.as_bytes()[0];
+    move || {
+        (fs::read(&path).is_ok_and(|bytes| bytes[position] == first))
+            .then_some(())
+            .ok_or(format!("{path:?} is damaged"))
+    }
+}
+
+fn with_records(replicas: u32) -> TestCluster {
+    let cluster = TestCluster::start(program(), &Options::default());
+    cluster.run(format!("topic create events --partitions 1 --replicas {replicas}").as_str());
+    (0..5).for_each(|part| cluster.produce("events", 100_000 + part * 10_000..110_000 + part * 10_000));
+    cluster
+}
+
+#[test]
+fn three_damaged_replicas_mend_each_other_and_no_broker_stops() {
+    let cluster = with_records(3);
+    let (brokers, pids) = (cluster.of_role(Role::Broker), cluster.pids());
+    let places = brokers.into_iter().zip(["105000", "125000", "145000"]);
+    let checks: Vec<_> = places.map(|(broker, record)| damage(&cluster, broker, record)).collect();
+    assert_eq!(cluster.consume("events"), (100_000..150_000).collect());
+    // Nobody reads from the followers.
+    checks.iter().for_each(|check| eventually("the scrubber has mended the replica", check));
+    assert_eq!(cluster.pids(), pids);
+    cluster.run_soon("cluster health");
+}
+
+#[test]
+fn the_only_replica_is_mended_from_the_backup() {
+    let cluster = with_records(1);
+    Store::start_backup(&cluster, cluster.folder());
+    cluster.run_soon("backup pin whole");
+    let is_mended = damage(&cluster, cluster.leader_of("events", 0), "125000");
+    assert_eq!(cluster.consume("events"), (100_000..150_000).collect());
+    assert_eq!(is_mended(), Ok(()));
+}

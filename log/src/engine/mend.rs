@@ -1,0 +1,122 @@
+//! Writes over damaged bytes with a copy from elsewhere.
+//!
+//! Invariant: only the bytes that were there before are written. A copy is taken only if it has the size and the chain hash that this
+//! log's index has for the place. So its source need not be trusted to have the same history, and a crash halfway makes nothing worse.
+
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
+use protocol::batch::{self, Header, Limits, Origin};
+
+use super::Log;
+use crate::error::{Damage, LogError};
+use crate::segment::{ChainPoint, Identity, chain_next, finalized_page, segment_path};
+use crate::storage::StorageFile;
+
+/// Damage that a [`crate::Scrub`] has found.
+#[derive(Debug, Clone)]
+pub struct Flaw {
+    pub damage: Damage,
+    pub(super) place: Place,
+    pub(super) identity: Identity,
+    pub(super) generation: u64,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Place {
+    Header,
+    Batches {
+        from: ChainPoint,
+        to: ChainPoint,
+    },
+    /// The file is missing, or its index is damaged too.
+    Unknown,
+}
+
+/// Checked bytes for the place of a flaw.
+#[derive(Debug)]
+pub struct Patch {
+    flaw: Flaw,
+    /// As they are stored. A header is made anew by the log.
+    bytes: Vec<u8>,
+}
+
+/// A patch that can be read, and is not durable yet.
+#[derive(Debug)]
+#[must_use = "it has to be synced"]
+pub struct WrittenPatch(Arc<dyn StorageFile>, PathBuf);
+
+/// Checks that these are exactly the batches between two points, and returns where each begins.
+pub(super) fn check_batches(bytes: &[u8], from: ChainPoint, to: ChainPoint) -> Result<Vec<usize>, String> {
+    let limits = Limits { max_batch_bytes: MAX_BATCH_BYTES_CEILING, ..Limits::default() };
+    let (mut reached, mut rest, mut starts) = (from, bytes, Vec::new());
+    while !rest.is_empty() {
+        let header = Header::parse(rest).map_err(|error| error.to_string())?;
+        let (batch, later) = rest.split_at_checked(header.total_len()).ok_or("a batch has a wrong length")?;
+        batch::check(batch, &limits, Origin::Cluster).map_err(|error| error.to_string())?;
+        starts.push(bytes.len() - rest.len());
+        let (position, chain) = (reached.position + batch.len() as u64, chain_next(reached.chain, &header));
+        (reached, rest) = (ChainPoint { offset: header.next_offset(), position, chain }, later);
+    }
+    if reached == to { Ok(starts) } else { Err("the batches are not the ones that were written".to_owned()) }
+}
+
+impl Flaw {
+    /// The offsets of the batches that a patch needs, and their size. None if no batches can help.
+    pub fn needs(&self) -> Option<(Range<u64>, usize)> {
+        let Place::Batches { from, to } = self.place else { return None };
+        Some((from.offset..to.offset, (to.position - from.position) as usize))
+    }
+
+    /// None unless these are the batches that were there. A header needs none.
+    pub fn patch(&self, mut batches: Vec<u8>) -> Option<Patch> {
+        let starts = match self.place {
+            Place::Header => Vec::new(),
+            Place::Batches { from, to } => check_batches(&batches, from, to).ok()?,
+            Place::Unknown => return None,
+        };
+        starts.into_iter().for_each(|start| self.identity.salt.combine(&mut batches[start..]));
+        Some(Patch { flaw: self.clone(), bytes: batches })
+    }
+}
+
+impl WrittenPatch {
+    /// Waits for the disk.
+    pub fn sync(self) -> Result<(), LogError> {
+        self.0.sync().map_err(LogError::io("sync", &self.1))
+    }
+}
+
+impl Log {
+    /// Whether the log still needs the place of a flaw, and has certainly not changed it since the scrub began.
+    pub fn has(&self, flaw: &Flaw) -> bool {
+        let frozen = self.frozen.get(&flaw.identity.base).map(|frozen| (frozen.identity, frozen.mark.next));
+        let segment = frozen.or(self.active.as_ref().map(|active| (active.file.identity, active.index.next)));
+        // A job that deletes segments may have removed the file, or hand it to another log at any moment.
+        flaw.generation == self.generation
+            && Arc::strong_count(&self.head_jobs) == 1
+            && segment.is_some_and(|(identity, end)| {
+                identity == flaw.identity && flaw.needs().map_or(end, |(offsets, _)| offsets.end) > self.start
+            })
+    }
+
+    /// None if the log no longer [has](Self::has) the flaw. An error leaves the log usable.
+    pub fn mend(&mut self, patch: Patch) -> Result<Option<WrittenPatch>, LogError> {
+        self.shared.check()?;
+        let Patch { flaw, bytes } = patch;
+        if !self.has(&flaw) {
+            return Ok(None);
+        }
+        let (position, bytes) = match (flaw.place, self.frozen.get(&flaw.identity.base)) {
+            (Place::Batches { from, .. }, _) => (from.position, bytes),
+            (Place::Header, Some(frozen)) => (0, finalized_page(&frozen.identity, &frozen.mark)),
+            _ => return Ok(None),
+        };
+        let path = segment_path(&self.dir, flaw.identity.base);
+        let file = self.storage.open(&path).map_err(LogError::read(&path))?;
+        file.write_at(position, &bytes).map_err(LogError::io("write", &path))?;
+        Ok(Some(WrittenPatch(file, path)))
+    }
+}

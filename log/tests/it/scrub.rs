@@ -1,0 +1,100 @@
+//! Scrubs find damage, and patches bring back exactly the bytes that were there.
+
+use log::storage::Storage;
+use log::storage::memory::MemStorage;
+use log::{Flaw, Log, LogConfig, LogError, Scrub};
+
+use crate::common::*;
+
+const HEADER_BYTES: u64 = 4096;
+
+fn config(segment_bytes: u64) -> LogConfig {
+    LogConfig { segment_bytes, index_interval_bytes: 2_000, ..LogConfig::default() }
+}
+
+/// Logs with the same `history` have the same batches. The others have the same offsets, epochs and sizes.
+fn written(segment_bytes: u64, history: u64) -> (MemStorage, Log) {
+    let (disk, mut dice) = (disk(), Dice(1));
+    let (mut log, _) = open(&disk, config(segment_bytes));
+    for salt in 0..200 {
+        let payload = if dice.below(10) == 0 { 9_000 } else { 1 + dice.below(300) as usize };
+        log.append(log.end_offset(), &batch(log.end_offset(), 1, 1, payload, salt + history)).expect("append");
+    }
+    log.sync().expect("sync");
+    (disk, log)
+}
+
+fn flip(disk: &MemStorage, base: u64, position: u64) {
+    let file = disk.open(&log_dir().join(format!("{base:020}.log"))).expect("a segment");
+    let byte = file.read_new(position, 1).expect("read")[0];
+    file.write_at(position, &[!byte]).and_then(|()| file.sync()).expect("write");
+}
+
+fn finish(mut scrub: Scrub) -> Vec<Flaw> {
+    std::iter::from_fn(|| (!scrub.is_done()).then(|| scrub.step().expect("step").flaw)).flatten().collect()
+}
+
+fn flaws(log: &Log) -> Vec<Flaw> {
+    std::iter::successors(log.scrub(0), |scrub| log.scrub(scrub.end_offset())).flat_map(finish).collect()
+}
+
+fn copy_for(flaw: &Flaw, source: &Log) -> Vec<u8> {
+    let offsets = flaw.needs().unwrap_or_default().0;
+    offsets.flat_map(|offset| source.read_stored(offset, 0, offset + 1).expect("read")).collect()
+}
+
+fn mend(log: &mut Log, flaw: &Flaw, source: &Log) {
+    let patch = flaw.patch(copy_for(flaw, source)).expect("they are the same batches");
+    log.mend(patch).expect("write").expect("the log is unchanged").sync().expect("sync");
+}
+
+#[test]
+fn any_flipped_byte_is_found_and_mended_from_a_log_with_other_segments() {
+    let ((disk, mut log), (_, source), mut dice) = (written(40_000, 0), written(17_000, 0), Dice(2));
+    let segments = log.segments();
+    for _ in 0..200 {
+        let segment = &segments[dice.below(segments.len() as u64) as usize];
+        // The first bytes of a batch are outside its checksum.
+        let within = if dice.below(3) == 0 { 21 } else { segment.bytes };
+        flip(&disk, segment.base, HEADER_BYTES + dice.below(within));
+        assert_eq!(flaws(&log).len(), 1);
+        let failed = (segment.base..segment.next).find_map(|offset| log.read(offset, 1, u64::MAX, true).err());
+        let Some(LogError::Damaged(damage)) = failed else { panic!("{failed:?}") };
+        let flaw = log.scrub_around(&damage).and_then(|mut scrub| scrub.step().expect("step").flaw);
+        mend(&mut log, &flaw.unwrap_or_else(|| panic!("no flaw is near {damage}")), &source);
+    }
+    drop(log);
+    crash(&disk, 1);
+    assert_eq!(read_all(&open(&disk, config(40_000)).0).concat(), read_all(&source).concat());
+}
+
+#[test]
+fn batches_of_another_history_make_no_patch() {
+    let ((disk, log), (_, other)) = (written(40_000, 0), written(40_000, 1));
+    flip(&disk, 0, 9_000);
+    let flaw = flaws(&log).remove(0);
+    assert!(flaw.patch(copy_for(&flaw, &other)).is_none() && flaw.patch(Vec::new()).is_none());
+}
+
+#[test]
+fn a_late_patch_does_not_overwrite_what_was_appended_after_a_truncation() {
+    let ((disk, mut log), (_, source)) = (written(1 << 20, 0), written(1 << 20, 0));
+    flip(&disk, 0, 100_000);
+    let flaw = flaws(&log).remove(0);
+    log.truncate(1).expect("truncate");
+    (1..200).for_each(|offset| log.append(offset, &batch(offset, 2, 1, 1_000, 7)).expect("append"));
+    let patch = flaw.patch(copy_for(&flaw, &source)).expect("they are the same batches");
+    assert!(log.mend(patch).expect("nothing is written").is_none() && flaws(&log).is_empty());
+}
+
+#[test]
+fn a_damaged_header_is_written_again_before_a_start_needs_it() {
+    let ((disk, mut log), (_, source)) = (written(40_000, 0), written(40_000, 0));
+    flip(&disk, log.segments()[1].base, 20);
+    let flaw = flaws(&log).remove(0);
+    mend(&mut log, &flaw, &source);
+    assert!(flaws(&log).is_empty());
+    drop(log);
+    crash(&disk, 1);
+    assert_eq!(read_all(&open(&disk, config(40_000)).0), read_all(&source));
+}
