@@ -174,7 +174,11 @@ fn copy_of(topic: &wire::TopicDescription, brokers: u32) -> NewTopic {
 fn rtt_ms(sites: &[wire::Site]) -> Option<u64> {
     let losses = sites.iter().filter(|site| !site.has_active_controller).filter_map(|site| site.loss.as_ref());
     let difference = losses.map(|loss| loss.pause_after_silence_ms.saturating_sub(loss.pause_after_kill_ms)).max()?;
-    let fits = |timers: &Timers| timers.session_timeout_ms - timers.fence_after_reset_ms == difference;
+    let fits = |timers: &Timers| {
+        // If the site has a controller, brokers may need longer to leave that one.
+        let silences = [timers.session_timeout_ms, timers.session_timeout_ms.max(protocol::limits::FEED_SILENCE_MS)];
+        silences.contains(&difference.saturating_add(timers.fence_after_reset_ms))
+    };
     (RTT_MS_MIN..=RTT_MS_MAX).map(Timers::from_rtt).rfind(fits).map(|timers| timers.rtt_ms)
 }
 
@@ -184,6 +188,19 @@ mod tests {
 
     fn places(text: &str) -> Vec<Locality> {
         text.split(' ').map(|place| format!("eu/{place}").parse().unwrap()).collect()
+    }
+
+    #[test]
+    fn the_round_trip_follows_from_the_forecast_for_a_site_with_or_without_a_controller() {
+        for timers in (5..=40).map(Timers::from_rtt) {
+            for least_ms in [0, protocol::limits::FEED_SILENCE_MS] {
+                let mut site = wire::Site::default();
+                let loss = site.loss.get_or_insert_default();
+                loss.pause_after_kill_ms = timers.fence_after_reset_ms;
+                loss.pause_after_silence_ms = timers.session_timeout_ms.max(least_ms);
+                assert_eq!(rtt_ms(&[site]), Some(timers.rtt_ms));
+            }
+        }
     }
 
     #[test]
