@@ -73,8 +73,9 @@ pub fn copy(from: &Path, to: &Path) {
         let target = to.join(path.file_name().expect("an entry has a name"));
         if path.is_dir() {
             copy(&path, &target);
-        } else {
-            std::fs::copy(&path, &target).expect("the test's own folder is writable");
+        } else if let Err(error) = std::fs::copy(&path, &target) {
+            // A running node renames its temporary files.
+            assert!(path.extension().is_some_and(|it| it == "tmp"), "{}: {error}", path.display());
         }
     }
 }
