@@ -3,11 +3,13 @@
 //! Expiry writes the floor and then reads the pins. Whoever pins writes the pin and then reads the floor. So one of them always sees the
 //! other: either the cut is kept, or the pin is refused.
 
+use crate::completion::Completion;
 use crate::error::{ArchiveError, Result};
 use crate::history::{Archive, decode};
 use crate::limits::{PIN_NAME_BYTES_MAX, SMALL_OBJECT_BYTES_MAX};
 use crate::names::last_part;
 use crate::pb;
+use crate::state::State;
 use crate::store::Entry;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -81,6 +83,27 @@ impl Archive {
         Ok(pins)
     }
 
+    /// Includes the pins that are damaged.
+    pub async fn pin_names(&self) -> Result<Vec<String>> {
+        Ok(self.pin_entries().await?.iter().map(|entry| last_part(&entry.name).to_owned()).collect())
+    }
+
+    /// The last cut whose uploads a restore of this state needs.
+    pub async fn completed_by(&self, state: &State, newest: u64) -> Result<u64> {
+        let mut completion = Completion::new(state);
+        self.complete(&mut completion, newest).await?.map_or(Ok(completion.through()), Err)
+    }
+
+    /// Writes a pin that takes over from one which is about to lapse. The floor may have passed its cut, so it promises nothing by itself.
+    pub async fn renew_pin(&self, pin: &pb::Pin) -> Result<()> {
+        assert!(pin.lasts_ms > 0, "a lasting pin would vouch for its cut");
+        check_pin_name(&pin.name)?;
+        self.describe(&self.names().cut(pin.cut)).await?;
+        let name = self.names().pin(&pin.name);
+        let object = self.encode(&name, self.host().random(), pin, SMALL_OBJECT_BYTES_MAX)?;
+        self.create_if_absent(&name, &object).await.map(drop)
+    }
+
     /// Also true for a pin that is damaged.
     pub async fn has_pin(&self, name: &str) -> Result<bool> {
         Ok(self.pin_entries().await?.iter().any(|entry| last_part(&entry.name) == name))
@@ -103,7 +126,7 @@ impl Archive {
         Ok(entries)
     }
 
-    pub(crate) async fn read_pin(&self, name: &str) -> Result<Option<pb::Pin>> {
+    pub async fn read_pin(&self, name: &str) -> Result<Option<pb::Pin>> {
         let object = self.names().pin(name);
         match self.fetch(&object, SMALL_OBJECT_BYTES_MAX).await {
             Ok(fetched) => Ok(Some(pb::Pin { name: name.to_owned(), ..decode(&object, &fetched.contents)? })),

@@ -10,6 +10,7 @@
 #![allow(missing_docs)]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod cancel;
 mod cluster;
 mod fill;
 mod goal;
@@ -18,6 +19,7 @@ pub mod limits;
 mod notes;
 mod offsets;
 mod overseer;
+mod pin;
 mod plan;
 mod share;
 mod source;
@@ -26,11 +28,13 @@ mod target;
 #[cfg(test)]
 mod tests;
 
+pub use cancel::cancel;
 pub use cluster::{Asker, Cluster};
 pub use fill::fill;
 pub use goal::Goal;
 pub use notes::Notes;
 pub use overseer::{Done, Job, JobId, Overseer};
+pub use pin::renew_pin;
 pub use plan::{Plan, plan};
 pub use share::Share;
 pub use source::{Source, load_goal};

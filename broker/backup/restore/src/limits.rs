@@ -70,7 +70,9 @@ pub const REQUESTS_AT_ONCE: usize = 32;
 pub const REQUEST_PATIENCE_MS: Millis = 10_000;
 /// Pause between those attempts, ms.
 pub const REQUEST_RETRY_MS: Millis = 500;
-/// How long a restore keeps its cut from expiring, ms. At 100 MB/s, a week is enough for 60 TB.
+/// How long each pin of a restore lasts, ms. The cluster may be down for most of that.
 pub const PIN_MS: Millis = 7 * 86_400_000;
+/// How often a restore pins its cut again, ms. Each pin is an object, and several in a row may fail.
+pub const PIN_RENEWAL_MS: Millis = 86_400_000;
 /// A plan warns of retention once the cut is older than `retention.ms` divided by this.
 pub const RETENTION_WARNING_DIVISOR: u64 = 100;

@@ -19,17 +19,16 @@ mod room;
 mod state_topics;
 mod topics;
 
-use archive::{Archive, ArchiveError};
+use archive::Archive;
 use futures_util::future::try_join_all;
-use protocol::error::{ApiError, ErrorCode};
-use protocol::metadata::backup::Restore;
+use protocol::error::ApiError;
 use protocol::rpc::commands::AdminCommand;
 use protocol::rpc::convert::uuid_bytes;
-use protocol::rpc::pb::archive::v1::Pin;
 use protocol::rpc::pb::backup::v1::{RestoreBackupRequest, RestoreBackupResponse};
 
 use crate::cluster::{Asker, Cluster, send_command};
-use crate::limits::{PIN_MS, REQUESTS_AT_ONCE};
+use crate::limits::REQUESTS_AT_ONCE;
+use crate::pin::pin;
 use crate::source::Source;
 use draft::Draft;
 use groups::Resets;
@@ -125,25 +124,6 @@ impl Plan {
             response.restore_id = uuid_bytes(creation.restore.id.0);
         }
         Ok(response)
-    }
-}
-
-/// Keeps the cut from expiring. Returns a warning if the restore can go on without that.
-async fn pin(archive: &Archive, restore: &Restore) -> Result<Option<String>, ApiError> {
-    let pin = Pin { name: format!("restore-{}", restore.id), cut: restore.cut, lasts_ms: PIN_MS };
-    match archive.pin(&pin).await {
-        Ok(()) => Ok(None),
-        Err(ArchiveError::Refused(why)) => Ok(Some(format!(
-            "the cut is not pinned, so do not run `seawall backup expire` before the restore has ended: {why}"
-        ))),
-        // Its objects may all be there, and this restore reports those that are not.
-        Err(ArchiveError::NotInBackup(why)) if restore.skips_damaged => {
-            Ok(Some(format!("the cut is not pinned: {why}")))
-        }
-        Err(ArchiveError::NotInBackup(why)) => {
-            Err(ApiError::new(ErrorCode::NotInBackup, format!("{why}. --skip-damaged restores what is left of it")))
-        }
-        Err(error) => Err(error.into()),
     }
 }
 

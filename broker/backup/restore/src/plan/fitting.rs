@@ -5,7 +5,8 @@ use protocol::locality::Locality;
 use protocol::metadata::configs::synonyms::Changes;
 use protocol::metadata::configs::throttles::{FOLLOWER_REPLICAS, LEADER_REPLICAS};
 use protocol::metadata::configs::{
-    DISK_REPLACED, LEADER_LOCALITY, LEASE_GRACE_LOWERED_FROM, OBSERVERS, Placement, SURVIVE, definition,
+    DISK_REPLACED, DISK_REPLACED_TOPICS, LEADER_LOCALITY, LEASE_GRACE_LOWERED_FROM, OBSERVERS, Placement, SURVIVE,
+    definition,
 };
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::ConfigResource;
@@ -21,8 +22,9 @@ pub(super) type Values = BTreeMap<String, String>;
 
 /// The configs of a resource as somebody has set them: without those that follow from others, or that the controller sets.
 pub(super) fn set_on(image: &MetadataImage, resource: ConfigResource) -> Values {
-    let own =
-        image.configs_as_set(resource).filter(|(key, _)| ![DISK_REPLACED, LEASE_GRACE_LOWERED_FROM].contains(key));
+    let own = image
+        .configs_as_set(resource)
+        .filter(|(key, _)| ![DISK_REPLACED, DISK_REPLACED_TOPICS, LEASE_GRACE_LOWERED_FROM].contains(key));
     own.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 

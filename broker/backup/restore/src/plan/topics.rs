@@ -4,6 +4,7 @@
 //! them from a cluster setting that is different here.
 
 use prost::Message;
+use protocol::cluster_id::kafka_form;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{RestoreId, TopicId};
 use protocol::metadata::backup::{Restore, RestoreState};
@@ -59,12 +60,30 @@ pub(super) async fn plan(
     let producer_prefix = if found.is_own { 0 } else { found.chosen.state.catalog().producer_prefix };
     let begin = BeginRestore { restore: Some((&restore).into()), topics: Vec::new(), producer_prefix };
     let (lists, mut commands) = (divided(topics, &created), Vec::new());
+    for producer_prefix in former_prefixes(draft, found, producer_prefix) {
+        commands.push(command(&BeginRestore { producer_prefix, ..begin.clone() }, Vec::new(), false));
+    }
     for mut topics in lists {
         try_out(draft, &begin, &mut topics).await?;
         commands.push(command(&begin, topics, false));
     }
     shown.sort_by(|a, b| a.new_name.cmp(&b.new_name));
     Ok(Some(Creation { restore, shown, commands }))
+}
+
+/// The prefixes of producer ids that clusters with this one's id have had before `last`. All of them go through the same row of prefixes,
+/// and restored logs may have ids of each. The controller leaves one prefix for each command.
+fn former_prefixes(draft: &Draft<'_>, found: &Found, last: u32) -> Vec<u32> {
+    let (mut cluster, mut prefixes) = (draft.image.cluster.clone(), Vec::new());
+    let is_rebuilt = found.archive.history().cluster_id == kafka_form(cluster.cluster_id);
+    while is_rebuilt
+        && (1..last).contains(&u32::from(cluster.producer_prefix()))
+        && let Some(next) = cluster.next_prefix()
+    {
+        prefixes.push(cluster.producer_prefix().into());
+        cluster.chosen_prefix = Some(next);
+    }
+    prefixes
 }
 
 /// The names of the topics that the restore under way has created. Fails unless the request is for the same topics.

@@ -1,9 +1,12 @@
 //! When the overseer commits offsets and opens the topics.
 
+use archive::Expiry;
 use archive::testing::{block_on, partition};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::Millis;
+use protocol::metadata::backup::RestoreState;
 use protocol::metadata::names::OFFSETS_TOPIC;
+use protocol::metadata::recovery::{begin_again, next_incarnation};
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::admin::v1::change_backup_request::Change;
 use protocol::rpc::pb::archivist::v1::BrokerResponse;
@@ -12,9 +15,9 @@ use protocol::rpc::pb::backup::v1::RestoreBackupRequest;
 use protocol::rpc::pb::cuts::v1::{CommittedOffset, GroupOffsets};
 
 use super::world::{Log, World, id, topic, warns, whole};
-use crate::limits::{OFFSETS_BYTES, SURVEY_MS, TROUBLE_MS};
+use crate::limits::{OFFSETS_BYTES, PIN_RENEWAL_MS, SURVEY_MS, TROUBLE_MS};
 use crate::offsets::split_into_requests;
-use crate::{Done, Job, Overseer, load_goal};
+use crate::{Done, Job, Overseer, cancel, load_goal, renew_pin};
 
 struct Overseen {
     world: World,
@@ -183,4 +186,42 @@ fn an_offset_beyond_the_end_of_an_exact_cut_is_lowered_too() {
     let share = world.share();
     let goal = block_on(load_goal(&world.source, &share.restore, &share.topics)).unwrap();
     assert_eq!(goal.groups[0].offsets[0].offset, 10);
+}
+
+#[test]
+fn after_a_recovery_a_restore_is_cancelled_only_if_no_client_has_written_to_its_topics() {
+    use RestoreState::{Cancelled, Done, Running};
+    let cases =
+        [(false, 0, false, Cancelled), (true, 2, false, Cancelled), (true, 1, false, Running), (true, 2, true, Done)];
+    for (is_recovered, answers, is_written, expected) in cases {
+        let Overseen { world, overseer, .. } = Overseen::new();
+        let mut ends = world.logs.ends();
+        let end = &mut ends[1].partitions[0];
+        end.last_epoch = Some(if is_written { end.leader_epoch } else { 0 });
+        ends.truncate(answers);
+        let image = if is_recovered { begin_again(&world.image(), next_incarnation(1, 7), 3) } else { world.image() };
+        world.site.0.lock().ends = ends;
+        let outcome = block_on(cancel(&world.site, &image, overseer.restore().id));
+        assert_eq!((world.image().backup.restore.unwrap().state, outcome.is_ok()), (expected, expected == Cancelled));
+    }
+}
+
+#[test]
+fn a_restore_that_takes_weeks_keeps_its_cut_through_daily_expiries() {
+    let Overseen { mut world, overseer, .. } = Overseen::new();
+    let (store, expiry) = (world.scribe.store.clone(), Expiry { keep_ms: 1, is_dry_run: false, lock_until_ms: None });
+    (0..2).for_each(|number| world.scribe.seal(partition(1, number)));
+    for now_ms in (1..=20).map(|day| day * PIN_RENEWAL_MS) {
+        world.scribe.cut(true);
+        // The store's time is that of its newest cut.
+        let newest = store.names().into_iter().rfind(|name| name.contains("/cuts/")).unwrap();
+        let bytes = store.get(&newest).unwrap();
+        store.remove(&newest);
+        store.set_time(now_ms);
+        store.put(&newest, bytes);
+        block_on(renew_pin(&world.source, overseer.restore(), now_ms)).unwrap();
+        block_on(world.scribe.archive.expire(&expiry, &|_| {})).unwrap();
+    }
+    assert_eq!(block_on(world.scribe.archive.pins()).unwrap().len(), 8, "the earlier ones have lapsed");
+    assert!(world.fill());
 }

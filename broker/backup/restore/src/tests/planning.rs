@@ -167,15 +167,20 @@ fn the_cut_is_pinned_or_the_operator_is_told() {
 
 #[test]
 fn a_cluster_that_was_rebuilt_with_its_old_id_avoids_the_producer_ids_of_the_backup() {
-    let mut world = World::new(3);
-    world.scribe.catalog.producer_prefix = 77;
-    world.round();
-    let cluster_id = kafka_form(world.image().cluster.cluster_id);
-    let history = History { cluster_id, ..world.scribe.archive.history().clone() };
-    world.scribe.store.remove(&format!("{}/history", world.scribe.archive.id()));
-    block_on(Archive::create(world.scribe.store.clone(), keys(1), TestHost::new(3), history, true)).unwrap();
-    world.restore(&whole()).unwrap();
-    assert_eq!(world.site.0.lock().avoided_prefix, 77);
+    let mut last = World::new(3).image().cluster.producer_prefix();
+    for _ in 0..4 {
+        let mut world = World::new(3);
+        world.scribe.catalog.producer_prefix = last.into();
+        world.round();
+        let cluster_id = kafka_form(world.image().cluster.cluster_id);
+        let history = History { cluster_id, ..world.scribe.archive.history().clone() };
+        world.scribe.store.remove(&format!("{}/history", world.scribe.archive.id()));
+        block_on(Archive::create(world.scribe.store.clone(), keys(1), TestHost::new(3), history, true)).unwrap();
+        world.restore(&whole()).unwrap();
+        let prefix = world.image().cluster.producer_prefix();
+        assert!(prefix > last, "{prefix} after {last}");
+        last = prefix;
+    }
 }
 
 #[test]

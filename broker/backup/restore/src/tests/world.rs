@@ -64,8 +64,8 @@ pub(crate) struct State {
     pub(crate) changes_max: Option<usize>,
     pub(crate) free_bytes: u64,
     pub(crate) is_restricted: bool,
-    /// The prefix of producer ids that the controller was told to avoid.
-    pub(crate) avoided_prefix: u32,
+    /// What the leader answers to a survey.
+    pub(crate) ends: Vec<TopicEnds>,
     pub(crate) groups: BTreeMap<String, GroupNow>,
     pub(crate) resets: Vec<GroupOffsets>,
 }
@@ -120,7 +120,10 @@ impl State {
     }
 
     fn begin(&mut self, begin: wire::BeginRestore) -> Result<(), ApiError> {
-        self.avoided_prefix = begin.producer_prefix;
+        if begin.producer_prefix == u32::from(self.image.cluster.producer_prefix()) {
+            let prefix = self.image.cluster.next_prefix().unwrap();
+            self.apply(Fact::ProducerPrefixChosen(ProducerPrefixChosen { prefix }));
+        }
         let restore = backup::restore(&begin.restore.unwrap())?;
         match self.image.backup.running_restore() {
             Some(running) => assert_eq!(*running, restore),
@@ -170,6 +173,14 @@ impl State {
                 change: Some(wire::change_backup_request::Change::BeginRestore(begin)),
                 validate_only,
             }) => self.begin(begin).map(|()| validate_only),
+            AdminCommand::ChangeBackup(wire::ChangeBackupRequest {
+                change: Some(wire::change_backup_request::Change::EndRestore(end)),
+                validate_only,
+            }) => {
+                let (id, is_cancelled) = (backup::restore_id(&end.id)?, end.cancel);
+                self.apply(Fact::RestoreEnded(RestoreEnded { id, is_cancelled, skipped_records: 0, at_ms: 1 }));
+                Ok(validate_only)
+            }
             other => panic!("a plan gave {other:?}"),
         }
     }
@@ -191,7 +202,7 @@ impl Cluster for Site {
                 Err(ApiError::new(ErrorCode::Timeout, "no answer"))
             }
             Ok(false) => {
-                (state.image, state.avoided_prefix) = (draft.image, draft.avoided_prefix);
+                state.image = draft.image;
                 state.changes += 1;
                 Ok(())
             }
@@ -210,6 +221,9 @@ impl Cluster for Site {
             Request::ResetOffsets(reset) => {
                 state.changes += 1;
                 state.resets.extend(reset.groups);
+            }
+            Request::SurveyRestore(_) => {
+                response.restore_survey = Some(Notes::default().survey(Default::default(), state.ends.clone()));
             }
             other => panic!("a plan asked {other:?}"),
         }

@@ -8,10 +8,8 @@ use futures_util::future::BoxFuture;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::BrokerId;
 use protocol::metadata::image::MetadataImage;
-use protocol::rpc::backup::{check_store_name, restore_id_bytes};
+use protocol::rpc::backup::check_store_name;
 use protocol::rpc::commands::{AdminCommand, AdminOutcome};
-use protocol::rpc::pb::admin::v1::change_backup_request::Change;
-use protocol::rpc::pb::admin::v1::{ChangeBackupRequest, EndRestore};
 use protocol::rpc::pb::archivist::v1::{BrokerRequest, BrokerResponse};
 use protocol::rpc::pb::backup::v1::{CancelRestoreResponse, RestoreBackupRequest, RestoreBackupResponse};
 use std::sync::Arc;
@@ -53,17 +51,16 @@ impl Backups {
     pub async fn cancel_restore(&self, caller: &Caller) -> Result<CancelRestoreResponse, ApiError> {
         let image = self.parts.context.cluster_image(caller)?;
         let absent = || ApiError::new(ErrorCode::WrongBackupState, "no restore is under way");
-        let id = restore_id_bytes(image.backup.running_restore().ok_or_else(absent)?.id);
+        let id = image.backup.running_restore().ok_or_else(absent)?.id;
         let mut topics: Vec<String> =
             image.backup.restoring.keys().filter_map(|id| Some(image.topics.get(*id)?.name.clone())).collect();
         topics.sort_unstable();
         let response = CancelRestoreResponse { topics };
         let change = caller.begin_change(&response);
-        let end = Change::EndRestore(EndRestore { id, cancel: true, skipped_records: 0 });
-        let outcome = self.change_restore(ChangeBackupRequest { change: Some(end), validate_only: false }).await;
+        let cluster = Restoring { backups: self.clone(), caller: caller.clone() };
+        let outcome = restore::cancel(&cluster, &image, id).await;
         change.end(outcome.as_ref().err());
-        self.applied(outcome?.batch_no).await;
-        Ok(response)
+        outcome.map(|()| response)
     }
 
     async fn applied(&self, batch_no: u64) {

@@ -12,8 +12,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
+use transport::clock;
 
-use crate::limits::RESTORE_STORE_RETRY_MS;
+use crate::limits::{RESTORE_PIN_MS, RESTORE_STORE_RETRY_MS};
 use crate::parts::Backups;
 use broker_requests::Caller;
 use restore::{Done, Goal, Job, Overseer};
@@ -26,7 +27,12 @@ impl Backups {
             let overseer = self.overseen(&image).and_then(|_| Overseer::new(&image));
             drop(image);
             if let Some(overseer) = overseer {
-                self.oversee(overseer).await;
+                let restore = overseer.restore().clone();
+                tokio::select! {
+                    biased;
+                    () = self.oversee(overseer) => {}
+                    () = self.keep_pinned(&restore) => {}
+                }
             } else if applied.changed().await.is_err() {
                 return;
             }
@@ -59,6 +65,19 @@ impl Backups {
                 Some(Ok(done)) = running.join_next() => Some(done),
                 () = sleep(Duration::from_millis(wait_ms)) => None,
             };
+        }
+    }
+
+    /// Never ends.
+    async fn keep_pinned(&self, restore: &Restore) {
+        loop {
+            let wall_ms = u64::try_from(clock::wall_ms()).unwrap_or(0);
+            let renewing =
+                async { restore::renew_pin(&self.source(&restore.store, false).await?, restore, wall_ms).await };
+            if let Err(error) = renewing.await {
+                tracing::warn!(cut = restore.cut, %error, "the restore cannot renew its pin; do not let its cut expire");
+            }
+            sleep(Duration::from_millis(RESTORE_PIN_MS)).await;
         }
     }
 

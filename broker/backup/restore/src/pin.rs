@@ -1,0 +1,39 @@
+//! Keeps the cut of a restore from expiring. Brokers never delete or change an object, so its pin lapses, and later pins take over.
+
+use archive::{Archive, ArchiveError};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::metadata::backup::Restore;
+use protocol::rpc::pb::archive::v1::Pin;
+
+use crate::limits::{PIN_MS, PIN_RENEWAL_MS};
+use crate::source::Source;
+
+/// Returns a warning if the restore can go on without that.
+pub(crate) async fn pin(archive: &Archive, restore: &Restore) -> Result<Option<String>, ApiError> {
+    let pin = Pin { name: format!("restore-{}", restore.id), cut: restore.cut, lasts_ms: PIN_MS };
+    match archive.pin(&pin).await {
+        Ok(()) => Ok(None),
+        Err(ArchiveError::Refused(why)) => Ok(Some(format!(
+            "the cut is not pinned, so do not run `seawall backup expire` before the restore has ended: {why}"
+        ))),
+        // Its objects may all be there, and this restore reports those that are not.
+        Err(ArchiveError::NotInBackup(why)) if restore.skips_damaged => {
+            Ok(Some(format!("the cut is not pinned: {why}")))
+        }
+        Err(ArchiveError::NotInBackup(why)) => {
+            Err(ApiError::new(ErrorCode::NotInBackup, format!("{why}. --skip-damaged restores what is left of it")))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Writes one further pin for each day of the restore, however often it is called.
+pub async fn renew_pin(source: &Source, restore: &Restore, wall_ms: u64) -> Result<(), ApiError> {
+    // The clock that dated the restore may have been ahead.
+    let day = wall_ms.abs_diff(restore.began_ms) / PIN_RENEWAL_MS;
+    if day == 0 {
+        return Ok(());
+    }
+    let pin = Pin { name: format!("restore-{}-{day}", restore.id), cut: restore.cut, lasts_ms: PIN_MS };
+    Ok(source.open(restore.history).await?.renew_pin(&pin).await?)
+}
