@@ -7,10 +7,10 @@ use crate::chain::{Link, StoredCut};
 use crate::completion::{Completion, Lack, Verdict};
 use crate::error::{ArchiveError, Result, tolerate};
 use crate::history::Archive;
-use crate::limits::{CANDIDATE_PARTITIONS_MAX, CATALOG_PROBES_MAX, SEARCH_CUTS, WARNINGS_MAX};
+use crate::limits::{CANDIDATE_PARTITIONS_MAX, CATALOG_PROBES_MAX, SAME_TIME_MS, SEARCH_CUTS, WARNINGS_MAX};
 use crate::pb;
 use crate::pins::{check_pin_name, no_pin};
-use crate::rows::{span_of, time_text, topic_id};
+use crate::rows::{label, span_of, time_text, topic_id};
 use crate::state::State;
 use protocol::ids::{TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -283,17 +283,45 @@ impl Search<'_> {
         Ok(number)
     }
 
-    /// The last cut up to this time, if the times of the cuts rise.
+    /// The cut with the latest time up to this one. Times rise only until a clock is set back, so each such run is searched by itself.
     async fn last_until(&self, time_ms: u64) -> Result<u64> {
-        let (mut low, mut high) = (self.floor, self.newest);
-        let oldest = self.archive.first_readable_cut(low..=high).await?;
-        if let Some(StoredCut { cut, .. }) = oldest.filter(|oldest| oldest.cut.time_ms > time_ms) {
-            let (asked, begins) = (time_text(time_ms), time_text(cut.time_ms));
-            let window = format!("begins with cut {} at {begins}; older cuts are kept only by pins", cut.number);
-            return Err(ArchiveError::NotInBackup(format!(
-                "{asked} is before the window of the backup, which {window}"
-            )));
+        // Of each run: the time and number of that cut, and whether the clock has gone on from there to the time that is asked for.
+        let (mut found, mut high, mut oldest) = (Vec::new(), self.newest, None);
+        let mut next_elapsed_ms = u64::MAX;
+        while high >= self.floor {
+            let since = self.archive.readable_cut(high).await?.map_or(0, |stored| stored.cut.rising_since);
+            let low = since.clamp(self.floor, high);
+            let first = self.archive.first_readable_cut(low..=high).await?.map(|stored| stored.cut);
+            oldest = first.as_ref().map(label);
+            if oldest.is_none_or(|first| first.time_ms <= time_ms) {
+                let number = self.last_in_run(low, high, time_ms).await?;
+                let cut = self.archive.readable_cut(number).await?.map(|stored| stored.cut).unwrap_or_default();
+                // The clock may have run on until just before the first cut of the next run.
+                let reached_ms = cut.time_ms.saturating_add(next_elapsed_ms.saturating_sub(cut.elapsed_ms));
+                found.push((cut.time_ms, number, number < high || time_ms < reached_ms));
+            }
+            next_elapsed_ms = first.map_or(next_elapsed_ms, |first| first.elapsed_ms);
+            high = low - 1;
         }
+        let (asked, oldest) = (time_text(time_ms), oldest.unwrap_or_default());
+        let Some((nearest_ms, number, _)) = found.iter().copied().max() else {
+            let (first, begins) = (oldest.number, time_text(oldest.time_ms));
+            return Err(ArchiveError::NotInBackup(format!(
+                "{asked} is before the window of the backup, which begins with cut {first} at {begins}; older cuts are kept \
+                 only by pins"
+            )));
+        };
+        found.retain(|(own_ms, _, has_gone_on)| *has_gone_on && nearest_ms - own_ms <= SAME_TIME_MS);
+        match found[..] {
+            [(_, later, _), .., (_, earlier, _)] => Err(ArchiveError::NotInBackup(format!(
+                "a clock was set back, so {asked} follows both cut {earlier} and cut {later}; choose one with --cut"
+            ))),
+            _ => Ok(number),
+        }
+    }
+
+    /// The last cut up to this time, among cuts whose times rise.
+    async fn last_in_run(&self, mut low: u64, mut high: u64, time_ms: u64) -> Result<u64> {
         while low < high {
             let middle = low + (high - low).div_ceil(2);
             match self.archive.readable_cut(middle).await? {

@@ -61,6 +61,10 @@ pub const CANDIDATE_PARTITIONS_MAX: usize = 1_000_000;
 /// How far the search for a usable cut goes back in its second pass; each further one goes four times as far.
 pub const SEARCH_CUTS: u64 = 64;
 
+/// After a clock was set back, two cuts may both be the last before some time. If their own times differ by more than this, ms, the
+/// nearer one is meant: the other is from a clock that has jumped over that time.
+pub const SAME_TIME_MS: u64 = 3_600_000;
+
 /// Cuts that are read to find the first one with some catalog. It nearly always is the cut of the catalog's own round.
 pub const CATALOG_PROBES_MAX: u64 = 16;
 

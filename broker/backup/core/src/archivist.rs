@@ -3,7 +3,7 @@
 //! * State: the fold of the cuts that are written, an [`Entry`] for each partition with what has come since, and the step of the round.
 //! * Inputs: images, the results of its jobs, and the time.
 //! * Effects: jobs. A round takes a cut, orders uploads and writes the cut (`rounds`). Seals (`seals`) and keeps (`orders`) follow from
-//!   the written cut. Beside the rounds it reads back what is stored (`checks`).
+//!   the written cut. Beside the rounds it reads back what is stored (`checks`, `reviews`).
 //! * Invariants:
 //!   * It continues only a cut of its own cluster, and only with the next number, which one writer can create. If another has been
 //!     faster, it forgets all that is in no cut, and loads the history again. So there is one chain.
@@ -13,6 +13,7 @@
 
 mod checks;
 mod orders;
+mod reviews;
 mod rounds;
 mod seals;
 mod status;
@@ -38,8 +39,10 @@ use crate::jobs::{Done, Job, JobId, Loaded, StoreDone, StoreJob};
 use crate::leader::Tuning;
 use crate::limits::{RELOAD_MS_MAX, RETRY_MS};
 use crate::offsets::Known;
+use crate::review::Review;
 use checks::{Checks, Depth};
 use orders::Peer;
+pub use reviews::{PIN_DAMAGED, WINDOW_DAMAGED};
 use rounds::{Draft, Round};
 use seals::Sealing;
 pub use status::HALTED;
@@ -78,6 +81,7 @@ enum Asked {
     Seal { to: BrokerId, at: TopicPartition },
     Keep(BrokerId),
     Check { depth: Depth, object: Box<Object>, is_suspect: bool },
+    Review { depth: Depth, review: Review, is_retry: bool },
 }
 
 /// The state that builds on the loaded cut. It is discarded if the store turns out to have another newest cut.
@@ -118,6 +122,9 @@ pub struct Archivist {
     /// Counts the rounds that it has begun.
     rounds: u64,
     round_began_at: Option<Millis>,
+    /// Whether the next round does not wait for a long interval, and whether the last one did not.
+    is_hurried: bool,
+    was_hurried: bool,
     has_written: bool,
     work: Work,
     status: Status,
@@ -137,6 +144,8 @@ impl Archivist {
             wake_at: Some(now.mono),
             rounds: 0,
             round_began_at: None,
+            is_hurried: false,
+            was_hurried: false,
             has_written: false,
             work: Work::default(),
             status: Status::new(now.mono),
@@ -189,6 +198,10 @@ impl Archivist {
             (Some(Asked::Check { depth, object, .. }), Done::Store(_, Err(error))) => {
                 self.check_failed(depth, *object, error, now)
             }
+            (Some(Asked::Review { depth, review, is_retry }), Done::Store(_, answer)) => match answer {
+                Ok(StoreDone::Reviewed(reviewed)) => self.reviewed(depth, (review, is_retry), reviewed, now),
+                _ => self.review_failed(depth, (review, is_retry), now),
+            },
             (Some(Asked::Links), Done::Links(_, answer)) => self.links_answered(answer.ok(), now),
             (Some(Asked::Store), Done::Store(_, Ok(done))) => self.stored(done, now),
             (Some(Asked::Store), Done::Store(_, Err(error))) => self.store_failed(error, now),
@@ -234,9 +247,14 @@ impl Archivist {
                 self.status.forget_cuts();
                 self.load_again();
             }
-            (StoreDone::Taken | StoreDone::Catalog(_) | StoreDone::Encoded(_) | StoreDone::Checked(_), _) => {
-                self.load_again()
-            }
+            (
+                StoreDone::Taken
+                | StoreDone::Catalog(_)
+                | StoreDone::Encoded(_)
+                | StoreDone::Checked(_)
+                | StoreDone::Reviewed(_),
+                _,
+            ) => self.load_again(),
         }
         self.advance(now);
     }

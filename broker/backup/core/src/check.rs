@@ -1,6 +1,6 @@
 //! Checks one object of the backup, and lists the objects that it names. `archivist/checks.rs` decides what follows from that.
 
-use archive::{Archive, ArchiveError};
+use archive::{Archive, ArchiveError, tail_base};
 use bytes::Bytes;
 use prost::Message;
 use protocol::ids::TopicPartition;
@@ -73,15 +73,36 @@ pub(crate) async fn run(archive: &Archive, check: Check) -> Result<Checked, Arch
         outcome => outcome?,
     };
     if checked.damaged.is_some() {
-        // A share that is not mounted lacks everything.
-        if !archive.is_present(0).await? {
-            return Err(ArchiveError::NotInBackup(format!("the store no longer has history {}", archive.id())));
-        }
+        expect_history(archive).await?;
         if is_replaced(archive, &check).await? {
             checked.damaged = None;
         }
     }
     Ok(checked)
+}
+
+/// A share that is not mounted lacks everything, which says nothing about single objects.
+pub(crate) async fn expect_history(archive: &Archive) -> Result<(), ArchiveError> {
+    let gone = || ArchiveError::NotInBackup(format!("the store no longer has history {}", archive.id()));
+    archive.is_present(0).await?.then_some(()).ok_or_else(gone)
+}
+
+/// Reads a cut, and lists its catalog, and the packs and newest indexes that its rows need.
+pub(crate) async fn read_additions(archive: &Archive, number: u64) -> Result<Checked, ArchiveError> {
+    let mut stored = archive.read_cut(number).await?;
+    let mut named = Vec::from_iter(stored.cut.catalog.map(|catalog| Object::Catalog(catalog, number)));
+    for of in &mut stored.cut.topics {
+        let Ok(topic) = topic_id(&of.topic_id) else { continue };
+        for row in &mut of.rows {
+            let Some(copy) = &row.copy else { continue };
+            let (at, end) = (TopicPartition { topic, partition: row.partition }, tail_base(copy));
+            let index = copy.index.clone().filter(|_| end > row.start);
+            named.extend(index.map(|index| Object::Index { stretch: Stretch { at, index, end }, is_newest: false }));
+            row.places.retain(|place| place.end > row.start.max(end));
+        }
+    }
+    named.extend(packs(places_of(stored.cut.topics), &Namer::Cut(number)));
+    Ok(Checked { bytes: stored.size, named, damaged: None })
 }
 
 /// Whether the partition was sealed anew since the object was listed. It may then have expired.
@@ -95,7 +116,7 @@ async fn is_replaced(archive: &Archive, check: &Check) -> Result<bool, ArchiveEr
     }
 }
 
-async fn read(archive: &Archive, check: &Check) -> Result<Checked, ArchiveError> {
+pub(crate) async fn read(archive: &Archive, check: &Check) -> Result<Checked, ArchiveError> {
     let (bytes, named) = match &check.object {
         Object::Cut(number) => {
             let stored = archive.read_cut(*number).await?;

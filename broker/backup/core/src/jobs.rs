@@ -11,6 +11,7 @@ use protocol::rpc::pb::links::v1::DescribeLinksResponse;
 use std::sync::Arc;
 
 use crate::check::{self, Check, Checked};
+use crate::review::{self, Review, Reviewed};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct JobId(pub u64);
@@ -55,6 +56,7 @@ pub enum StoreJob {
     Encode(Arc<Cut>),
     Write(EncodedCut),
     Check(Box<Check>),
+    Review(Review),
 }
 
 #[derive(Debug)]
@@ -68,6 +70,7 @@ pub enum StoreDone {
     /// The cut was not written, because the store no longer has the one before.
     GoneBack,
     Checked(Box<Checked>),
+    Reviewed(Reviewed),
 }
 
 /// Where the history stands.
@@ -97,6 +100,7 @@ async fn attempt(archive: &Archive, job: StoreJob) -> Result<StoreDone, ApiError
         StoreJob::WriteCatalog { round, catalog } => StoreDone::Catalog(archive.write_catalog(round, &catalog).await?),
         StoreJob::Encode(cut) => StoreDone::Encoded(archive.encode_cut(&cut)?),
         StoreJob::Check(order) => StoreDone::Checked(Box::new(check::run(archive, *order).await?)),
+        StoreJob::Review(order) => StoreDone::Reviewed(review::run(archive, &order).await?),
         StoreJob::Write(cut) => write(archive, &cut).await?,
     })
 }

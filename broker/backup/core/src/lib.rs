@@ -20,12 +20,13 @@ mod leader;
 pub mod limits;
 mod mirrored_offsets;
 mod offsets;
+mod review;
 mod seal;
 #[cfg(test)]
 mod tests;
 mod upload;
 
-pub use archivist::{Archivist, HALTED, Now};
+pub use archivist::{Archivist, HALTED, Now, PIN_DAMAGED, WINDOW_DAMAGED};
 pub use catalog::catalog;
 pub use jobs::{Done, Job, JobId, Loaded, StoreDone, StoreJob, run_store_job};
 pub use leader::{Leader, Logs, Throttle, Tuning};

@@ -27,6 +27,8 @@ pub const ERRORS_EXPLAINED_MAX: usize = 16;
 
 /// How long a cut waits for its uploads, ms. With the default interval, the newest complete cut is then under 10 s old.
 pub const CUT_WAIT_MS: Millis = 4_000;
+/// Longest time between two rounds while a pin or finished uploads wait for a cut, ms: the default interval.
+pub const HURRIED_INTERVAL_MS: Millis = 5_000;
 /// A cut has all rows and groups at least this often, ms, which limits how many cuts a reader has to load.
 pub const FULL_AFTER_MS: Millis = 60 * 60 * 1_000;
 /// A cut is also full once the cuts since the last full one have this many times its size.
@@ -74,6 +76,8 @@ pub const SEAL_TROUBLE_MS: Millis = 60 * 60 * 1_000;
 pub const CHECK_GAP_MS: Millis = 100;
 /// Pause before each pass over the backup's objects, and after a check has failed, ms. It keeps a small backup from being read all the time.
 pub const CHECK_PAUSE_MS: Millis = 20_000;
+/// Pause before each pass over the pinned and older cuts, ms. It lists folders, which costs more than reading.
+pub const REVIEW_PAUSE_MS: Millis = 60_000;
 /// Objects that seem damaged, and wait for their second check. The pass stops meanwhile if there are more.
 pub const SUSPECTS_MAX: usize = 256;
 /// Checks that fail for this long are reported, ms. An outage of the store is reported sooner, by the cuts.

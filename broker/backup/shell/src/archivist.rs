@@ -81,6 +81,9 @@ impl Backups {
                 Some(Ok(done)) = running.join_next() => finished = Some(done),
                 Ok(()) = applied.changed() => {}
                 Some((request, reply)) = questions.recv() => {
+                    if let Some(archivist) = archivist.as_mut().filter(|_| request.awaits_cut) {
+                        archivist.hurry();
+                    }
                     reply.send(self.described(archivist.as_ref(), request.with_topics)).ok();
                 }
                 () = sleep(Duration::from_millis(wake_at.saturating_sub(clock::now()))) => {}
@@ -114,7 +117,9 @@ impl Backups {
         let archive = self.archive(backup).await?;
         match job {
             // It decrypts whole packs, and the steps of a cut must not wait for that.
-            StoreJob::Check(_) => self.off_shard(async move { run_store_job(&archive, job).await }).await,
+            StoreJob::Check(_) | StoreJob::Review(_) => {
+                self.off_shard(async move { run_store_job(&archive, job).await }).await
+            }
             _ => run_store_job(&archive, job).await,
         }
     }

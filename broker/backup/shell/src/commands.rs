@@ -158,6 +158,8 @@ impl Backups {
             let Some(backup) = asked else { return Ok(None) };
             within(WINDOW_MS, "the store", self.off_shard(self.clone().oldest_cut(backup))).await
         };
+        // The right to describe the backup is not one to have cuts written.
+        let request = DescribeBackupRequest { awaits_cut: false, ..request };
         let (answer, window) = tokio::join!(self.ask_archivist(request), window);
         let (image, stores) = (self.parts.context.images.load(), &self.parts.stores);
         let mut known = answer.unwrap_or_else(|error| {
@@ -236,7 +238,7 @@ impl Backups {
     async fn next_complete_cut(&self, history: HistoryId) -> Result<CutLabel, ApiError> {
         let (deadline, mut wanted) = (clock::now() + COMMAND_MS, None);
         loop {
-            let known = self.ask_archivist(DescribeBackupRequest::default()).await?;
+            let known = self.ask_archivist(DescribeBackupRequest { awaits_cut: true, ..Default::default() }).await?;
             if self.parts.context.images.load().backup.running().is_none_or(|backup| backup.history != history) {
                 return Err(wrong_state("the backup was stopped before it had a cut to pin"));
             }
@@ -251,7 +253,8 @@ impl Backups {
             if clock::now() >= deadline {
                 let why = known
                     .problems
-                    .first()
+                    .iter()
+                    .find(|problem| ![backup::PIN_DAMAGED, backup::WINDOW_DAMAGED].contains(&problem.kind.as_str()))
                     .map_or("it takes two rounds and their uploads", |problem| problem.message.as_str());
                 return Err(wrong_state(format!(
                     "nothing was pinned, because no new cut was complete within {} s: {why}",

@@ -23,13 +23,13 @@ impl Admin {
 
     /// The state, age and problems of the backup, and the progress of a restore.
     pub async fn describe_backup(&self, with_topics: bool) -> Result<DescribeBackupResponse, Error> {
-        let request = DescribeBackupRequest { with_topics, with_window: false };
+        let request = DescribeBackupRequest { with_topics, ..Default::default() };
         self.query("describe backup", request, Node::describe_backup).await
     }
 
     /// Like [`Admin::describe_backup`], with the oldest cut that can be restored. The broker reads the store for that.
     pub async fn describe_backup_window(&self) -> Result<DescribeBackupResponse, Error> {
-        let request = DescribeBackupRequest { with_topics: false, with_window: true };
+        let request = DescribeBackupRequest { with_window: true, ..Default::default() };
         self.query("describe backup", request, Node::describe_backup).await
     }
 

@@ -279,3 +279,12 @@ fn a_topic_that_followed_its_goal_grows_when_brokers_join_after_its_restore() {
         assert_eq!(world.partition(TopicPartition { topic: SOURCE, partition: 0 }).replicas.len(), expected);
     }
 }
+
+#[test]
+fn a_damaged_pin_weakens_the_cluster_and_damage_in_the_window_is_a_note() {
+    let mut world = backed_up();
+    let problem = |kind: &str| wire::BackupProblem { kind: kind.to_owned(), ..Default::default() };
+    let from = archivist(&world);
+    report(&mut world, from, 0, vec![problem("backup-pin-damaged"), problem("backup-window-damaged")]);
+    assert_eq!(findings(&world), [Kind::BackupWeak, Kind::BackupWindowDamaged]);
+}

@@ -54,7 +54,12 @@ fn not_running(image: &BackupImage) -> Option<Finding> {
 }
 
 fn reported(problem: &BackupProblem) -> Finding {
-    let kind = if problem.is_critical { Kind::BackupBroken } else { Kind::BackupWeak };
+    let kind = match problem.is_critical {
+        true => Kind::BackupBroken,
+        // It follows every repair, and lasts until those cuts expire.
+        false if problem.kind == Kind::BackupWindowDamaged.name() => Kind::BackupWindowDamaged,
+        false => Kind::BackupWeak,
+    };
     Finding {
         reported_kind: Some(problem.kind.clone()),
         next: problem.cure.clone(),

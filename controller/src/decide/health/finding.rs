@@ -116,6 +116,7 @@ kinds! {
     CertificateShortLived = "certificate-short-lived", Note;
     BackupStopped = "backup-stopped", Note;
     BackupNotStarted = "backup-not-started", Note;
+    BackupWindowDamaged = "backup-window-damaged", Note;
     RestoreRunning = "restore-running", Note;
 }
 

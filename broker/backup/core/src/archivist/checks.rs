@@ -2,6 +2,7 @@
 //!
 //! Two passes go round all of them. The quick one reads cuts, catalogs and indexes, and asks only for the size of packs. The other also
 //! reads the records. Objects never change, so a repair begins the partition's copy again, or only its tail, and older cuts stay damaged.
+//! `reviews` reports those.
 //!
 //! Invariants: an object counts as damaged only if it was found so twice, and the store has taken a cut in between. From then on, no cut
 //! counts for the RPO until one is complete that does not need it.
@@ -13,6 +14,7 @@ use protocol::rpc::pb::archive::v1 as pb;
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use super::reviews::Reviews;
 use super::seals::has_live_tail;
 use super::status::{self, AWAITS_REPAIR, Trouble};
 use super::{Archivist, Asked, Now, Step};
@@ -27,7 +29,7 @@ pub(super) enum Depth {
 }
 
 #[derive(Debug, Default)]
-struct Pass {
+pub(super) struct Pass {
     /// When its next check begins. None: one is under way.
     next_at: Option<Millis>,
     /// What is left of the pass, in this order: objects that others have named, cuts, and the stretches of partitions.
@@ -46,21 +48,27 @@ struct Pass {
 #[derive(Debug, Default)]
 pub(super) struct Checks {
     passes: [Pass; 2],
+    pub(super) reviews: [Reviews; 2],
+    /// Until when the checks and reviews so far have used up the rate of each depth.
+    paid_until: [Millis; 2],
 }
 
 impl Checks {
     pub(super) fn new(now: Millis) -> Self {
         let pass = || Pass { next_at: Some(now), ..Pass::default() };
-        Self { passes: [pass(), pass()] }
+        Self { passes: [pass(), pass()], reviews: [Reviews::new(now), Reviews::new(now)], paid_until: [now; 2] }
     }
 
     pub(super) fn next_deadline(&self) -> Option<Millis> {
-        self.passes.iter().filter_map(|pass| pass.next_at).min()
+        let reviews = self.reviews.iter().filter_map(|reviews| reviews.next_at);
+        self.passes.iter().filter_map(|pass| pass.next_at).chain(reviews).min()
     }
 
     /// Ends the waits that a lower rate has caused.
     pub(super) fn hurry(&mut self) {
         self.passes.iter_mut().for_each(|pass| pass.next_at = pass.next_at.map(|_| 0));
+        self.reviews.iter_mut().for_each(|reviews| reviews.next_at = reviews.next_at.map(|_| 0));
+        self.paid_until = [0; 2];
     }
 
     /// What has failed while the whole store was away says nothing about single objects.
@@ -117,7 +125,7 @@ fn newest_index(state: &State, at: TopicPartition) -> Option<Object> {
 
 impl Pass {
     /// `seed` chooses the first partition, so that archivists with short terms do not all check the same ones.
-    fn begin(&mut self, state: &State, seed: u64) {
+    pub(super) fn begin(&mut self, state: &State, seed: u64) {
         let oldest = tails(state).map(|(_, copy)| copy.tail_since).fold(state.head().full, u64::min);
         (self.cuts, self.catalog) = (oldest.max(1)..state.head().number + 1, None);
         self.partitions = state.rows().keys().copied().collect();
@@ -126,7 +134,7 @@ impl Pass {
     }
 
     /// The next object, and whether it is a suspect.
-    fn next(&mut self, state: &State, now: Millis) -> Option<(Object, bool)> {
+    pub(super) fn next(&mut self, state: &State, now: Millis) -> Option<(Object, bool)> {
         if let Some((object, _)) = self.failed.take_if(|(_, at)| *at <= now) {
             self.failed = needed(state, object).map(|object| (object, now + 2 * CHECK_PAUSE_MS));
             match &self.failed {
@@ -166,7 +174,7 @@ impl Pass {
         needed
     }
 
-    fn add_named(&mut self, named: Vec<Object>) {
+    pub(super) fn add_named(&mut self, named: Vec<Object>) {
         for object in named.into_iter().rev() {
             let is_known =
                 matches!(&object, Object::Catalog(new, _) if self.catalog.replace(new.clone()).as_ref() == Some(new));
@@ -181,7 +189,19 @@ impl Archivist {
             if self.work.checks.passes[depth as usize].next_at.is_some_and(|at| at <= now.mono) {
                 self.begin_check(depth, now);
             }
+            if self.work.checks.reviews[depth as usize].next_at.is_some_and(|at| at <= now.mono) {
+                self.begin_review(depth, now);
+            }
         }
+    }
+
+    /// Returns when whoever has downloaded so much may go on.
+    pub(super) fn pay_for_check(&mut self, depth: Depth, bytes: u64, now: Now) -> Millis {
+        let rate = self.image.backup_settings().check_bytes_per_second;
+        let paid_ms = bytes.saturating_mul(1_000).checked_div(rate).unwrap_or(0);
+        let until = &mut self.work.checks.paid_until[depth as usize];
+        *until = now.mono.max(*until) + paid_ms.max(CHECK_GAP_MS);
+        *until
     }
 
     fn begin_check(&mut self, depth: Depth, now: Now) {
@@ -215,10 +235,9 @@ impl Archivist {
     }
 
     pub(super) fn checked(&mut self, depth: Depth, (object, is_suspect): (&Object, bool), checked: Checked, now: Now) {
-        let rate = self.image.backup_settings().check_bytes_per_second;
+        let next_at = self.pay_for_check(depth, checked.bytes, now);
         let (state, pass) = (&self.work.state, &mut self.work.checks.passes[depth as usize]);
-        let paid_ms = checked.bytes.saturating_mul(1_000).checked_div(rate).unwrap_or(0);
-        pass.next_at = Some(now.mono + paid_ms.max(CHECK_GAP_MS));
+        pass.next_at = Some(next_at);
         if pass.failed.take_if(|(failed, _)| failed == object).is_some() {
             pass.trouble = None;
         }

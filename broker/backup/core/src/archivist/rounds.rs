@@ -23,7 +23,7 @@ use super::status::Age;
 use super::{Archivist, Asked, Now, Step};
 use crate::catalog::catalog;
 use crate::jobs::{Job, StoreJob};
-use crate::limits::{CUT_WAIT_MS, FULL_AFTER_SIZES, RETRY_MS};
+use crate::limits::{CUT_WAIT_MS, FULL_AFTER_SIZES, HURRIED_INTERVAL_MS, RETRY_MS};
 use crate::{ends, mirrored_offsets, offsets};
 
 /// A cut that is not drafted yet.
@@ -70,7 +70,17 @@ impl Draft {
 
 impl Archivist {
     pub(super) fn next_round_at(&self) -> Millis {
-        self.round_began_at.map_or(0, |at| at.saturating_add(self.image.backup_settings().interval_ms))
+        let most = if self.is_hurried { HURRIED_INTERVAL_MS } else { Millis::MAX };
+        self.round_began_at.map_or(0, |at| at.saturating_add(self.image.backup_settings().interval_ms.min(most)))
+    }
+
+    /// Has the next round begin soon, however long the interval is.
+    pub fn hurry(&mut self) {
+        let planned = self.next_round_at();
+        self.is_hurried = true;
+        if matches!(self.step, Step::Idle) && self.wake_at == Some(planned) {
+            self.wake_at = Some(self.next_round_at());
+        }
     }
 
     pub(super) fn elapsed_ms(&self, now: Now) -> u64 {
@@ -160,6 +170,7 @@ impl Archivist {
                 round.inexact.get_or_insert_with(|| Inexact { reason, ..Inexact::default() }).groups = true;
             }
         }
+        self.was_hurried = mem::take(&mut self.is_hurried);
         (round.time_ms, self.round_began_at) = (now.wall, Some(round.began_at));
         (self.step, self.wake_at) = (Step::Uploading(Box::new(round)), Some(now.mono + CUT_WAIT_MS));
         self.begin_repairs();
@@ -168,8 +179,14 @@ impl Archivist {
     }
 
     pub(super) fn draft_once_uploaded(&mut self, now: Now) {
-        if matches!(self.step, Step::Uploading(_)) && !self.work.peers.values().any(|peer| peer.is_uploading) {
-            self.advance(now);
+        if self.work.peers.values().any(|peer| peer.is_uploading) {
+            return;
+        }
+        match self.step {
+            Step::Uploading(_) => self.advance(now),
+            // They count only once a cut names them. If that round hurried the next in turn, a busy cluster would ignore its interval.
+            Step::Idle | Step::Writing(_) if self.work.waiting_places > 0 && !self.was_hurried => self.hurry(),
+            _ => {}
         }
     }
 
@@ -192,6 +209,7 @@ impl Archivist {
         let cut = pb::Cut {
             number,
             time_ms,
+            rising_since: if time_ms < work.head.time_ms { number } else { work.head.rising_since },
             elapsed_ms,
             author: Some(pb::Author {
                 term: self.term.number,

@@ -186,7 +186,7 @@ fn totals(state: &State, topic: TopicId) -> (u64, u64) {
     })
 }
 
-fn problem(kind: &str, is_critical: bool, message: String, cure: &str) -> BackupProblem {
+pub(super) fn problem(kind: &str, is_critical: bool, message: String, cure: &str) -> BackupProblem {
     BackupProblem { kind: kind.to_owned(), is_critical, message, cure: cure.to_owned() }
 }
 
@@ -229,7 +229,7 @@ impl Archivist {
         }
         let no_recent_cut = self.damage_problem().or_else(|| self.behind(now));
         let unusable = self.store_problem(now).or_else(|| self.check_problem(now));
-        [unusable, no_recent_cut, self.seal_problem(now)].into_iter().flatten().collect()
+        [unusable, no_recent_cut, self.seal_problem(now)].into_iter().flatten().chain(self.review_problems()).collect()
     }
 
     fn damage_problem(&self) -> Option<BackupProblem> {

@@ -1,14 +1,19 @@
 //! The archivist finds what the store has lost or damaged, and uploads it again.
 
-use archive::Moment;
+use archive::store::StoreError;
+use archive::testing::{Fault, block_on};
+use archive::{Expiry, Moment};
 use protocol::metadata::record::ConfigResource;
+use protocol::rpc::pb::archive::v1::Pin;
 
 use super::world::{Running, World, at};
 use crate::Tuning;
-use crate::limits::CHECK_PAUSE_MS;
+use crate::limits::{CHECK_PAUSE_MS, REVIEW_PAUSE_MS};
 
 /// Long enough for both passes to come round, and for the repair.
 const PATIENCE_MS: u64 = 4 * CHECK_PAUSE_MS;
+const WINDOW: &str = "backup-window-damaged";
+const PIN: &str = "backup-pin-damaged";
 
 /// Partition 0 has sealed stretches and a tail, and partition 1 only a tail.
 fn backed_up() -> (World, Running) {
@@ -27,7 +32,8 @@ fn backed_up() -> (World, Running) {
 fn assert_restorable(world: &World, running: &Running, context: &str) {
     assert!(world.restored(Moment::Cut(world.newest_cut())) == world.records(), "{context}");
     let report = running.archivist.report(world.now);
-    assert!(report.problems.is_empty() && report.rpo_ms.is_some(), "{context}: {report:?}");
+    let is_repaired = report.problems.iter().all(|problem| problem.kind == WINDOW);
+    assert!(is_repaired && report.rpo_ms.is_some(), "{context}: {report:?}");
 }
 
 fn names(world: &World, kind: &str) -> Vec<String> {
@@ -103,4 +109,67 @@ fn a_topic_that_is_left_out_gets_no_uploads_until_it_is_taken_in_again() {
     world.configure(ConfigResource::Topic(at(0).topic), "backup.enable", "true");
     world.run(&mut running, PATIENCE_MS);
     world.assert_backed_up();
+}
+
+/// The same with a pin, after which retention has deleted all records. So the newest cut needs no pack and no index.
+fn pinned() -> (World, Running) {
+    let (mut world, mut running) = backed_up();
+    block_on(world.archive.pin(&Pin { name: "kept".to_owned(), cut: world.newest_cut(), lasts_ms: 0 })).unwrap();
+    for number in 0..2 {
+        let log = world.log(number);
+        log.start = log.end();
+    }
+    world.round(&mut running);
+    (world, running)
+}
+
+#[test]
+fn damage_to_any_object_of_an_older_cut_is_reported_until_the_object_is_back() {
+    let kinds = ["/pack", "/index", "/catalog", "/cut"].map(|kind| names(&backed_up().0, kind));
+    for name in kinds.iter().flatten() {
+        let (mut world, mut running) = pinned();
+        let sound = world.store.get(name).unwrap();
+        // The size stays, so only reading a pack shows it.
+        world.store.put(name, vec![0; sound.len()].into());
+        world.run(&mut running, 2 * REVIEW_PAUSE_MS);
+        assert!(world.problems(&running).contains(&WINDOW.to_owned()), "{name}");
+        world.store.put(name, sound);
+        world.run(&mut running, PATIENCE_MS);
+        assert_eq!(world.problems(&running), [""; 0], "{name}");
+    }
+}
+
+#[test]
+fn an_expiry_during_a_review_is_no_damage_and_a_damaged_pin_is_reported_until_it_is_removed() {
+    for (kind, delay_ms) in [("/index", 0), ("/pack", 1_500), ("/pins/", 2_500)] {
+        let (mut world, mut running) = pinned();
+        while world.now.mono < 1_000 + REVIEW_PAUSE_MS + delay_ms {
+            world.store.set_time(world.now.wall);
+            world.run(&mut running, 100);
+        }
+        let expiry = Expiry { keep_ms: 1, is_dry_run: false, lock_until_ms: None };
+        assert!(block_on(world.archive.expire(&expiry, &|_| {})).unwrap().deleted.objects > 0);
+        for _ in 0..30 {
+            world.round(&mut running);
+            assert_eq!(world.problems(&running), [""; 0], "{kind}");
+        }
+        world.store.set_time(world.now.wall);
+        world.run(&mut running, CHECK_PAUSE_MS);
+        block_on(world.archive.expire(&expiry, &|_| {})).unwrap();
+        names(&world, kind).iter().for_each(|name| world.store.put(name, vec![0; 9].into()));
+        world.run(&mut running, 3 * REVIEW_PAUSE_MS);
+        assert_eq!(world.problems(&running), [PIN], "{kind}");
+        block_on(world.archive.unpin("kept")).unwrap();
+        world.run(&mut running, PATIENCE_MS);
+        assert_eq!(world.problems(&running), [""; 0], "{kind}");
+    }
+}
+
+#[test]
+fn an_object_for_which_the_store_never_answers_is_reported_and_holds_up_no_other_review() {
+    let (mut world, mut running) = pinned();
+    let silence = || Fault::Before(StoreError::Unreachable("no answer".to_owned()));
+    world.store.set_faults(move |_, name| name.contains("/pack").then(silence));
+    world.run(&mut running, 2 * REVIEW_PAUSE_MS);
+    assert_eq!(world.problems(&running), [PIN, WINDOW]);
 }

@@ -1,13 +1,14 @@
 //! One chain of cuts, whatever happens to archivists and to the store.
 
-use archive::Moment;
 use archive::store::StoreError;
-use archive::testing::{Fault, Op};
+use archive::testing::{Fault, Op, block_on};
+use archive::{Moment, Topics, Wanted};
 use protocol::ids::LinkId;
 use protocol::metadata::links::{Link, Patterns, Rewind, RewindTo, Terms};
 use protocol::metadata::record::{
-    Fact, LinkRemoved, PartitionsRewound, RewoundPartition, TopicDeleted, TopicLinked, TopicPurged,
+    ConfigResource, Fact, LinkRemoved, PartitionsRewound, RewoundPartition, TopicDeleted, TopicLinked, TopicPurged,
 };
+use protocol::rpc::pb::archivist::v1::broker_request::Request;
 
 use super::world::{INTERVAL_MS, Running, SMALL, World, at};
 use crate::{Job, StoreJob, Tuning};
@@ -268,4 +269,46 @@ fn records_that_a_resync_has_replaced_are_uploaded_again_although_the_log_ends_a
     (log.others, log.rewinds, log.leader_epoch) = (10..20, 1, 1);
     world.round(&mut running);
     world.assert_backed_up();
+}
+
+#[test]
+fn a_time_finds_its_cut_around_wrong_clocks_and_is_refused_if_it_came_twice() {
+    const DAY_MS: u64 = 86_400_000;
+    let mut world = World::new(1, SMALL);
+    // Cut 3 is a day behind, cuts 5 to 7 are a day ahead, and the clock is set back a little before cut 11.
+    for seconds in [10, 20, -86_000, 40, 90_000, 90_010, 90_020, 7_080, 7_090, 7_100, 7_085, 7_095, 7_105] {
+        world.now.wall = DAY_MS.saturating_add_signed(seconds * 1_000);
+        world.appoint();
+    }
+    let cut_at = |seconds: u64| {
+        let moment = Moment::Time(DAY_MS + seconds * 1_000);
+        let chosen =
+            block_on(world.archive.choose(&Wanted { moment, topics: Topics::All, groups: true, inexact: false }));
+        chosen.map(|chosen| chosen.state.head().number)
+    };
+    assert_eq!([15, 25, 45, 7_082, 7_110].map(cut_at), [1, 2, 4, 8, 13].map(Ok));
+    assert!(cut_at(7_092).unwrap_err().to_string().contains("both cut 9 and cut 11"));
+}
+
+#[test]
+fn neither_late_uploads_nor_a_pin_wait_for_a_long_interval() {
+    let mut world = World::new(1, SMALL);
+    world.configure(ConfigResource::Cluster, "backup.interval.ms", "600000");
+    world.produce(0, 5);
+    let mut running = world.begin_term(false);
+    world.run_until(
+        &mut running,
+        0,
+        |job| matches!(job, Job::AskBroker { request, .. } if matches!(request.request, Some(Request::Upload(_)))),
+    );
+    let upload = running.jobs.pop_front().unwrap();
+    world.run(&mut running, 4 * INTERVAL_MS);
+    assert_eq!((world.newest_cut(), running.archivist.report(world.now).rpo_ms), (1, None));
+    running.jobs.push_back(upload);
+    world.run(&mut running, 4 * INTERVAL_MS);
+    assert_eq!(world.newest_cut(), 2);
+    world.assert_backed_up();
+    running.archivist.hurry();
+    world.run(&mut running, 4 * INTERVAL_MS);
+    assert_eq!(world.newest_cut(), 3);
 }
