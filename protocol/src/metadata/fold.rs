@@ -85,6 +85,7 @@ impl MetadataImage {
             Fact::TopicRestoring(f) => self.fold_restoring(f, delta),
             Fact::RestoreEnded(f) => self.fold_restore_end(f, delta),
             Fact::EventRecorded(f) => self.events.put(f.clone()),
+            Fact::ConfigChosen(f) => delta.links |= self.links.choose(f),
         }
     }
 

@@ -84,6 +84,7 @@ impl MetadataImage {
             Fact::EpochsRaised(f) => self.check_raised(f),
             Fact::PartitionsRewound(f) => self.check_rewound(f),
             Fact::PartitionsWaiting(f) => self.check_waiting(f),
+            Fact::ConfigChosen(f) => self.check_chosen(f),
             Fact::ProducerPrefixChosen(f) => self.check_prefix(f.prefix),
             Fact::BackupSet(f) => self.check_backup(f),
             Fact::TermBegan(f) => self.check_term(f),

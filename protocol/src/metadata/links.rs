@@ -312,6 +312,7 @@ pub struct LinksImage {
     pub(super) link_by_topic: RedBlackTreeMapSync<TopicId, LinkId>,
     pub(super) topics_by_link: RedBlackTreeMapSync<LinkId, RedBlackTreeSetSync<TopicId>>,
     pub(super) foreign: RedBlackTreeMapSync<TopicPartition, ForeignLog>,
+    pub(super) chosen: RedBlackTreeMapSync<TopicId, RedBlackTreeSetSync<String>>,
 }
 
 impl LinksImage {
@@ -353,6 +354,11 @@ impl LinksImage {
     /// The topics of a link, by id. All of them are live.
     pub fn topics_of(&self, link: LinkId) -> impl Iterator<Item = TopicId> {
         self.topics_by_link.get(&link).into_iter().flat_map(|topics| topics.iter().copied())
+    }
+
+    /// Whether an operator has set this config of a linked topic since this cluster took the link over.
+    pub fn is_chosen(&self, topic: TopicId, key: &str) -> bool {
+        self.chosen.get(&topic).is_some_and(|keys| keys.contains(key))
     }
 
     /// The default for a partition that no link has written to.

@@ -103,6 +103,8 @@ pub enum Fact {
     RestoreEnded(RestoreEnded),
     /// An event was recorded for operators, or has grown. It changes nothing else.
     EventRecorded(Event),
+    /// An operator has set a config of a linked topic, perhaps to the value that it had. The link now leaves it alone.
+    ConfigChosen(ConfigChosen),
 }
 
 impl Fact {
@@ -483,6 +485,14 @@ pub struct PartitionsWaiting {
     /// Each at most once.
     pub partitions: Vec<u32>,
     pub is_waiting: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct ConfigChosen {
+    pub topic: TopicId,
+    /// A key that links copy.
+    pub key: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,8 +6,8 @@ use crate::limits::LINK_EPOCH_GAP;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::links::{Link, LinkState, Patterns, Rewind, RewindTo, Terms};
 use crate::metadata::record::{
-    EpochsRaised, Fact, LinkRemoved, PartitionsRewound, PartitionsWaiting, ProducerPrefixChosen, RaisedEpoch,
-    RewoundPartition, TopicLinked,
+    ConfigChosen, EpochsRaised, Fact, LinkRemoved, PartitionsRewound, PartitionsWaiting, ProducerPrefixChosen,
+    RaisedEpoch, RewoundPartition, TopicLinked,
 };
 use uuid::Uuid;
 
@@ -58,6 +58,7 @@ impl FactGen {
                 let rewound = RewoundPartition { partition, rewind: Rewind { number: log.rewinds() + 1, to } };
                 Fact::PartitionsRewound(PartitionsRewound { topic, partitions: vec![rewound] })
             }
+            7 => Fact::ConfigChosen(ConfigChosen { topic, key: "retention.ms".to_owned() }),
             _ => Fact::PartitionsWaiting(PartitionsWaiting {
                 topic,
                 partitions: vec![partition],

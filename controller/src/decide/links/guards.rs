@@ -2,12 +2,13 @@
 //! A topic that is being restored is guarded alike: only its placement and durability can change, which a restore may need to go on.
 
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::TopicId;
+use protocol::ids::{TopicId, TopicPartition};
 use protocol::metadata::configs::copied::is_copied;
 use protocol::metadata::draft::Draft;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
-use protocol::metadata::record::{Fact, TopicLinked};
+use protocol::metadata::record::{ConfigChosen, Fact, TopicLinked};
 
 /// Refuses unless the link takes writes. `what` is the refused action, as in "you cannot …".
 fn expect_writes(link: &Link, field: &str, value: &str, what: &str) -> Result<(), ApiError> {
@@ -40,6 +41,16 @@ pub(in crate::decide) fn check_topic(image: &MetadataImage, topic: TopicId, verb
 /// Refuses to change a config that the topic's link copies from the owner.
 pub(in crate::decide) fn check_config(image: &MetadataImage, topic: TopicId, key: &str) -> Result<(), ApiError> {
     if is_copied(key) { check_topic(image, topic, &format!("change {key} of")) } else { Ok(()) }
+}
+
+/// Notes that an operator sets a config that the link may have set, since the value alone cannot tell the two apart.
+pub(in crate::decide) fn note_choice(draft: &mut Draft<MetadataImage>, topic: TopicId, key: &str) {
+    let MetadataImage { links, cluster, .. } = draft.state();
+    let was_mirror =
+        links.of_topic(topic).is_some() && links.foreign_log(TopicPartition { topic, partition: 0 }).own_from.0 > 0;
+    if was_mirror && is_copied(key) && !links.is_chosen(topic, key) && cluster.allows(Feature::LinkInventory) {
+        draft.push(Fact::ConfigChosen(ConfigChosen { topic, key: key.to_owned() }));
+    }
 }
 
 /// Refuses a name whose link takes no writes, since the owner could create a topic of the same name.

@@ -81,6 +81,7 @@ fn alter(
     check_internal(image, &request.name, &request.set, &request.unset)?;
     if let ConfigResource::Topic(topic) = resource {
         keys(request).try_for_each(|key| guards::check_config(image, topic, key))?;
+        request.set.iter().for_each(|entry| guards::note_choice(draft, topic, &entry.key));
     }
     keys(request).try_for_each(|key| grace::check_key(key))?;
     keys(request).try_for_each(|key| crate::decide::membership::replaced_disks::check_key(key))?;

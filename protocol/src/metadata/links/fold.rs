@@ -9,15 +9,23 @@ use crate::limits::LINK_EPOCH_CHOICES;
 use crate::metadata::delta::Delta;
 use crate::metadata::features::Feature;
 use crate::metadata::image::MetadataImage;
-use crate::metadata::record::{EpochsRaised, PartitionsRewound, PartitionsWaiting};
+use crate::metadata::record::{ConfigChosen, EpochsRaised, PartitionsRewound, PartitionsWaiting};
 use crate::metadata::recovery::epoch_floor;
 use crate::metadata::topics::{Partition, Topic};
 
 impl LinksImage {
+    /// Returns whether that is new.
+    pub(in crate::metadata) fn choose(&mut self, fact: &ConfigChosen) -> bool {
+        let keys = self.chosen.get(&fact.topic).cloned().unwrap_or_default();
+        self.chosen.insert_mut(fact.topic, keys.insert(fact.key.clone()));
+        !keys.contains(&fact.key)
+    }
+
     /// Takes a topic out of its link, if it has one, and puts it into `link`.
     pub(super) fn move_topic(&mut self, topic: TopicId, link: Option<LinkId>) {
         if let Some(old) = self.link_by_topic.get(&topic).copied() {
             self.link_by_topic.remove_mut(&topic);
+            self.chosen.remove_mut(&topic);
             match self.topics_by_link.get(&old).map(|topics| topics.remove(&topic)) {
                 Some(rest) if !rest.is_empty() => self.topics_by_link.insert_mut(old, rest),
                 _ => _ = self.topics_by_link.remove_mut(&old),
@@ -44,6 +52,7 @@ impl MetadataImage {
         let partitions: Vec<_> = self.links.topics_of(link.id).flat_map(|topic| self.partitions_of(topic)).collect();
         if gives_up {
             for at in &partitions {
+                self.links.chosen.remove_mut(&at.topic);
                 self.change_foreign(*at, delta, |partition, log| {
                     partition.leader_epoch = partition.leader_epoch.next();
                     log.own_from = partition.leader_epoch;

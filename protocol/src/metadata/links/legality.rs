@@ -3,11 +3,12 @@
 use super::Link;
 use crate::ids::{LinkId, TopicId, TopicPartition};
 use crate::limits::{LINKED_EPOCH_MAX, PRODUCER_PREFIX_MAX};
+use crate::metadata::configs::copied::is_copied;
 use crate::metadata::features::Feature;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::legality::{Verdict, ensure};
 use crate::metadata::names::LINKS_TOPIC;
-use crate::metadata::record::{EpochsRaised, PartitionsRewound, PartitionsWaiting, TopicLinked};
+use crate::metadata::record::{ConfigChosen, EpochsRaised, PartitionsRewound, PartitionsWaiting, TopicLinked};
 use std::collections::BTreeSet;
 
 impl MetadataImage {
@@ -87,6 +88,11 @@ impl MetadataImage {
         let link = self.linked_partitions(fact.topic, fact.partitions.iter().copied())?;
         // Otherwise a partition with acknowledged writes of this cluster could be rewound.
         ensure(!fact.is_waiting || !link.state.owns(), || format!("this cluster owns link {} already", link.name))
+    }
+
+    pub(in crate::metadata) fn check_chosen(&self, fact: &ConfigChosen) -> Verdict {
+        ensure(is_copied(&fact.key), || format!("links do not copy {}", fact.key))?;
+        self.link_of(fact.topic).map(drop)
     }
 
     pub(in crate::metadata) fn check_prefix(&self, prefix: u16) -> Verdict {

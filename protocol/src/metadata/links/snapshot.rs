@@ -4,7 +4,7 @@ use super::{ForeignLog, Link, LinksImage};
 use crate::ids::TopicPartition;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::legality::{Verdict, ensure};
-use crate::metadata::record::TopicLinked;
+use crate::metadata::record::{ConfigChosen, TopicLinked};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
@@ -18,12 +18,19 @@ impl LinksImage {
     pub(in crate::metadata) fn stored_parts(
         &self,
     ) -> (impl Iterator<Item = Link>, impl Iterator<Item = TopicLinked>, impl Iterator<Item = ForeignLogRestored>) {
-        let Self { links, link_by_topic, foreign, topics_by_link: _ } = self;
+        let Self { links, link_by_topic, foreign, topics_by_link: _, chosen: _ } = self;
         (
             links.values().cloned(),
             link_by_topic.iter().map(|(topic, link)| TopicLinked { topic: *topic, link: Some(*link) }),
             foreign.iter().map(|(at, log)| ForeignLogRestored { at: *at, log: *log }),
         )
+    }
+
+    /// The rest of it, which follows those parts.
+    pub(in crate::metadata) fn stored_choices(&self) -> impl Iterator<Item = ConfigChosen> {
+        self.chosen
+            .iter()
+            .flat_map(|(topic, keys)| keys.iter().map(move |key| ConfigChosen { topic: *topic, key: key.clone() }))
     }
 }
 
@@ -40,6 +47,11 @@ impl MetadataImage {
         self.check_linked(&fact)?;
         self.links.move_topic(fact.topic, fact.link);
         Ok(())
+    }
+
+    pub(in crate::metadata) fn restore_choice(&mut self, fact: &ConfigChosen) -> Verdict {
+        self.check_chosen(fact)?;
+        ensure(self.links.choose(fact), || format!("the choice of {} twice", fact.key))
     }
 
     pub(in crate::metadata) fn restore_foreign_log(&mut self, fact: ForeignLogRestored) -> Verdict {

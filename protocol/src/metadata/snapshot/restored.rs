@@ -11,9 +11,9 @@ use super::super::image::MetadataImage;
 use super::super::legality::{Verdict, check_lists, ensure};
 use super::super::links::{ForeignLogRestored, Link};
 use super::super::record::{
-    BrokerRef, ConfigResource, ConfigSet, DataCentreLost, FactTooNew, GroupConfigChanged, ListenersAnnounced,
-    METADATA_VERSION_MAX, METADATA_VERSION_MIN, PartitionReplicationChanged, ProducerPrefixChosen, TopicFollowsGoal,
-    TopicLinked, UncleanElection,
+    BrokerRef, ConfigChosen, ConfigResource, ConfigSet, DataCentreLost, FactTooNew, GroupConfigChanged,
+    ListenersAnnounced, METADATA_VERSION_MAX, METADATA_VERSION_MIN, PartitionReplicationChanged, ProducerPrefixChosen,
+    TopicFollowsGoal, TopicLinked, UncleanElection,
 };
 use super::super::topics::{Partition, Topic, number};
 use crate::ids::{BatchNo, LeaderEpoch, TopicId, TopicPartition};
@@ -71,6 +71,7 @@ pub enum Restored {
     /// A topic of the restore that is under way.
     RestoringRestored(RestoringRestored),
     EventRestored(Event),
+    ChoiceRestored(ConfigChosen),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -175,6 +176,7 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
         .chain(links.map(Restored::LinkRestored))
         .chain(linked.map(Restored::LinkedTopicRestored))
         .chain(foreign.map(Restored::ForeignLogRestored))
+        .chain(image.links.stored_choices().map(Restored::ChoiceRestored))
         .chain(prefix)
         .chain(of_backup(backup))
         .chain(events.iter().cloned().map(Restored::EventRestored))
@@ -276,6 +278,7 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
             Ok(())
         }
         Restored::LinkRestored(f) => image.restore_link(f),
+        Restored::ChoiceRestored(f) => image.restore_choice(&f),
         Restored::LinkedTopicRestored(f) => image.restore_membership(f),
         Restored::ForeignLogRestored(f) => image.restore_foreign_log(f),
         Restored::PrefixRestored(f) => restore_prefix(image, f.prefix),

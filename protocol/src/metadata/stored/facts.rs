@@ -4,8 +4,8 @@
 use super::access::AccessChangeV1;
 use super::backup::{BackupV1, RestoreEndedV1, RestoreV1, TermV1, TopicRestoringV1};
 use super::links::{
-    EpochsRaisedV1, LinkRemovedV1, LinkV1, LinkV2, PartitionsRewoundV1, PartitionsWaitingV1, ProducerPrefixChosenV1,
-    TopicLinkedV1,
+    ConfigChosenV1, EpochsRaisedV1, LinkRemovedV1, LinkV1, LinkV2, PartitionsRewoundV1, PartitionsWaitingV1,
+    ProducerPrefixChosenV1, TopicLinkedV1,
 };
 use super::shared::{
     BrokerRefV1, ConfigResourceV1, ConfigSetV1, DataCentreLostV1, DataCentreV1, EndpointV1, EventV1, GoalV1,
@@ -63,6 +63,7 @@ kinds! { pub Fact, values need feature_of_value;
     37 TopicRestoring [1: TopicRestoringV1, Backup];
     38 RestoreEnded [1: RestoreEndedV1, Backup];
     39 EventRecorded [1: EventV1, Events];
+    40 ConfigChosen [1: ConfigChosenV1, LinkInventory];
 }
 
 fn feature_of_value(fact: &Fact) -> Option<Feature> {

@@ -9,7 +9,7 @@ use crate::metadata::links::{
     WiderRights,
 };
 use crate::metadata::record::{
-    EpochsRaised, LinkRemoved, PartitionsRewound, PartitionsWaiting, ProducerPrefixChosen, RaisedEpoch,
+    ConfigChosen, EpochsRaised, LinkRemoved, PartitionsRewound, PartitionsWaiting, ProducerPrefixChosen, RaisedEpoch,
     RewoundPartition, TopicLinked,
 };
 use uuid::Uuid;
@@ -91,6 +91,8 @@ stored_structs! {
     struct RewindV1 for Rewind { number: u32, to: RewindToV1 }
 
     struct PartitionsWaitingV1 for PartitionsWaiting { topic: Uuid, partitions: Vec<u32>, is_waiting: bool }
+
+    struct ConfigChosenV1 for ConfigChosen { topic: Uuid, key: String }
 
     struct ProducerPrefixChosenV1 for ProducerPrefixChosen { prefix: u16 }
 

@@ -5,7 +5,9 @@
 
 use super::access::AccessChangeV1;
 use super::backup::{BackupV1, RestoreV1, RestoringRestoredV1, TermV1};
-use super::links::{ForeignLogRestoredV1, ForeignLogRestoredV2, LinkV1, LinkV2, ProducerPrefixChosenV1, TopicLinkedV1};
+use super::links::{
+    ConfigChosenV1, ForeignLogRestoredV1, ForeignLogRestoredV2, LinkV1, LinkV2, ProducerPrefixChosenV1, TopicLinkedV1,
+};
 use super::shared::{
     ConfigSetV1, DataCentreLostV1, EndpointV1, EventV1, GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1,
     PartitionReplicationChangedV1, ProtectionV1, RecoveryStateV1, TopicFollowsGoalV1, UncleanElectionV1,
@@ -50,6 +52,7 @@ kinds! { pub Restored, values need feature_of_value;
     1023 RestoreRestored [1: RestoreV1, Backup];
     1024 RestoringRestored [1: RestoringRestoredV1, Backup];
     1025 EventRestored [1: EventV1, Events];
+    1026 ChoiceRestored [1: ConfigChosenV1, LinkInventory];
 }
 
 fn feature_of_value(fact: &Restored) -> Option<Feature> {

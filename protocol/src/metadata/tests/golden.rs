@@ -137,7 +137,7 @@ fn facts() -> Vec<Fact> {
     .into_iter()
     .chain(links::facts())
     .chain(backup::facts())
-    .chain([Fact::EventRecorded(event())])
+    .chain([Fact::EventRecorded(event()), Fact::ConfigChosen(links::chosen())])
     .collect()
 }
 
@@ -280,7 +280,7 @@ fn restored() -> Vec<Restored> {
     .into_iter()
     .chain(links::restored())
     .chain(backup::restored())
-    .chain([Restored::EventRestored(event())])
+    .chain([Restored::EventRestored(event()), Restored::ChoiceRestored(links::chosen())])
     .collect()
 }
 
@@ -376,7 +376,7 @@ fn an_unknown_kind_halts_with_a_message_that_says_so() {
         assert!(text.contains("must be upgraded"), "{text}");
     }
     let error = Restored::from_envelope(&Fact::TopicPurged(TopicPurged { topic: topic() }).to_envelope());
-    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_025, .. })), "{error:?}");
+    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_026, .. })), "{error:?}");
 }
 
 #[test]

@@ -57,6 +57,10 @@ fn linked() -> TopicLinked {
     TopicLinked { topic: topic(), link: Some(LINK) }
 }
 
+pub(super) fn chosen() -> ConfigChosen {
+    ConfigChosen { topic: topic(), key: "retention.ms".to_owned() }
+}
+
 pub(super) fn facts() -> [Fact; 8] {
     let raised = RaisedEpoch { partition: 300, own_from: LeaderEpoch(1 << 20) };
     let rewound = |partition, number, to| RewoundPartition { partition, rewind: Rewind { number, to } };
