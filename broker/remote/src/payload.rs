@@ -70,6 +70,7 @@ mod tests {
             leader_epochs: vec![1, 300, u32::MAX],
             configs: vec![Default::default(); 3],
             own_configs: Vec::new(),
+            created_ms: 0,
         };
         let catalog = Catalog { hash: 9, topics: vec![topic; 10], ..Catalog::default() };
         let decoded = |steps| decode_within::<Catalog>(catalog.encode_to_vec().into(), steps);

@@ -19,7 +19,7 @@ pub(crate) mod testing;
 mod tests;
 pub(crate) mod topics;
 
-pub(crate) use configs::own_configs;
+pub(crate) use configs::{Waits, own_configs};
 pub(crate) use follower::without_own_topics;
 pub use follower::{Followed, Follower};
 
@@ -83,6 +83,7 @@ pub fn of_image(image: &MetadataImage, terms: &Terms, link: Option<LinkId>, read
         name: topic.name.clone(),
         leader_epochs: topic.partitions.iter().map(|partition| partition.leader_epoch.0).collect(),
         configs: configs::listed(image, topic.id),
+        created_ms: topic.created_ms,
         own_configs: own_configs(image, topic.id).map(|(key, _)| key.to_owned()).collect(),
     });
     let groups = image.group_configs.groups().filter(|group| terms.groups.matches(group)).map(|group| {
@@ -97,6 +98,7 @@ pub fn of_image(image: &MetadataImage, terms: &Terms, link: Option<LinkId>, read
         state_topics_left_out: crate::state_topics::left_out(image, terms),
         schema_topic: image.schema_topic().to_owned(),
         lists_own_configs: true,
+        incarnation: Some(image.cluster.incarnation),
         ..pb::Catalog::default()
     };
     let suspended = link.and_then(|link| image.links.get(link)).map(|link| link.access.suspended.clone());

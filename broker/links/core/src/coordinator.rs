@@ -8,7 +8,7 @@
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{LinkId, Millis};
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::Link;
+use protocol::metadata::links::{Link, LinkState};
 use protocol::rpc::links::check_name;
 use protocol::rpc::pb::link::v1::SyncResponse;
 use protocol::rpc::pb::links::v1::{CoordinatorRequest, DescribeLinksRequest, DescribeLinksResponse, PeerSync};
@@ -20,7 +20,8 @@ use crate::creation::{Created, Creations};
 use crate::effects::{Done, Effect, Now, Record, RequestId};
 use crate::exchange::Incoming;
 use crate::inspect;
-use crate::run::Run;
+use crate::lane::Lane;
+use crate::run::{Ends, Run, witness};
 use crate::store::Store;
 
 /// Decides everything about the links of one cluster. It changes at once, as if every [`Effect::Append`] had succeeded.
@@ -31,6 +32,8 @@ pub struct Coordinator {
     store: Store,
     out: Out,
     runs: BTreeMap<LinkId, Run>,
+    /// Links that do not run until a switch that a recovery has lost is made again, each with the time of its next attempt.
+    recovering: BTreeMap<LinkId, (Lane, Option<Millis>)>,
     creations: Creations,
 }
 
@@ -38,12 +41,23 @@ impl Coordinator {
     /// Creates an empty state. The seed must be random, because ids of links and cuts come from it.
     pub fn new(image: MetadataImage, seed: u64) -> Self {
         let (store, creations) = (Store::default(), Creations::default());
-        Self { image, is_image_new: true, store, out: Out::new(seed), runs: BTreeMap::new(), creations }
+        Self {
+            image,
+            is_image_new: true,
+            store,
+            out: Out::new(seed),
+            runs: BTreeMap::new(),
+            recovering: BTreeMap::new(),
+            creations,
+        }
     }
 
     /// Takes a newer image. If it may matter, [`Self::next_deadline`] is due at once.
+    ///
+    /// Running links get none of another incarnation. A recovery ends every leadership, and the next coordinator checks it against the log.
     pub fn set_image(&mut self, image: MetadataImage) {
-        if image.batch_no > self.image.batch_no || image.cluster.incarnation > self.image.cluster.incarnation {
+        let (new, old) = (image.cluster.incarnation, self.image.cluster.incarnation);
+        if (new == old || self.runs.is_empty()) && (image.batch_no > self.image.batch_no || new > old) {
             (self.image, self.is_image_new) = (image, true);
         }
     }
@@ -93,7 +107,8 @@ impl Coordinator {
         if self.is_image_new {
             return Some(0);
         }
-        self.runs.values().filter_map(|run| run.wake).chain(self.out.next_overdue()).min()
+        let attempts = self.recovering.values().filter_map(|(_, wake)| *wake);
+        self.runs.values().filter_map(|run| run.wake).chain(attempts).chain(self.out.next_overdue()).min()
     }
 
     /// Takes the result of a job.
@@ -113,9 +128,20 @@ impl Coordinator {
     }
 
     fn accept(&mut self, id: RequestId, request: CoordinatorRequest) -> Result<(), ApiError> {
+        if !self.recovering.is_empty() {
+            // Brokers ask again after this error.
+            return Err(ApiError::new(
+                ErrorCode::NotCoordinator,
+                "a switch that a recovery has lost is being made again",
+            ));
+        }
         let unknown =
             || ApiError::new(ErrorCode::UnsupportedVersion, "the coordinator of links does not know this request");
         match request.request.ok_or_else(unknown)? {
+            Request::Describe(request) if self.needs_survey(&request) => {
+                let link = self.named(&request.name)?.id;
+                self.step(link, |run, cx| run.describe_afresh(cx, id, request));
+            }
             Request::Describe(request) => {
                 let response = self.describe(&request)?;
                 self.out.reply_now(id, Ok(Response::Describe(response)));
@@ -139,11 +165,18 @@ impl Coordinator {
         })
     }
 
+    /// Whether an operator asks an owner about one link. Lists, health and the backup ask too often to have a survey of their own.
+    fn needs_survey(&self, request: &DescribeLinksRequest) -> bool {
+        let has_lag = |link: &Link| link.state == LinkState::Owning && link.is_mirrored;
+        !request.with_cut_offsets && self.image.links.by_name(&request.name).is_some_and(has_lag)
+    }
+
     fn describe(&self, request: &DescribeLinksRequest) -> Result<DescribeLinksResponse, ApiError> {
         let mut links: Vec<_> =
             if request.name.is_empty() { self.image.links.iter().collect() } else { vec![self.named(&request.name)?] };
         links.sort_by_key(|link| &link.name);
-        let describe = |link: &Link| Some(self.runs.get(&link.id)?.describe(&self.image, request, self.out.now));
+        let describe =
+            |link: &Link| Some(self.runs.get(&link.id)?.describe(&self.image, request, Ends::Sampled, self.out.now));
         Ok(DescribeLinksResponse { links: links.into_iter().filter_map(describe).collect() })
     }
 
@@ -178,7 +211,10 @@ impl Coordinator {
 
     fn deliver(&mut self, done: Done) {
         let Some(link) = self.out.finish(&done) else { return };
-        if let Some(done) = self.creations.done(&self.image, &mut self.out, link, done) {
+        if let (Some((lane, _)), Done::Command(job, result)) = (self.recovering.get_mut(&link), &done) {
+            lane.done(*job, result, self.out.now);
+            self.catch_up(self.out.now);
+        } else if let Some(done) = self.creations.done(&self.image, &mut self.out, link, done) {
             self.step(link, |run, cx| run.done(cx, done));
         }
     }
@@ -195,7 +231,7 @@ impl Coordinator {
     /// Brings the runs in line with the image, so that no input meets a link in a state that it has left.
     fn catch_up(&mut self, now: Now) {
         self.out.now = now;
-        if !std::mem::take(&mut self.is_image_new) {
+        if !std::mem::take(&mut self.is_image_new) && self.recovering.is_empty() {
             return;
         }
         let gone: Vec<_> = self.runs.keys().copied().filter(|link| self.image.links.get(*link).is_none()).collect();
@@ -205,8 +241,15 @@ impl Coordinator {
                 run.end(&self.image, &mut self.out);
             }
         }
+        let mut recovering = std::mem::take(&mut self.recovering);
         for link in self.image.links.iter() {
             let mut cx = Cx::new(&self.image, link, &mut self.out, &mut self.store);
+            let (mut lane, _) = recovering.remove(&link.id).unwrap_or_default();
+            if !witness::roll_forward(&mut cx, &mut lane) {
+                self.recovering.insert(link.id, (lane, cx.wake));
+                continue;
+            }
+            witness::note(&mut cx);
             self.runs.entry(link.id).or_insert_with(|| Run::load(&mut cx));
         }
         self.hand_over();

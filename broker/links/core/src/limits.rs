@@ -130,3 +130,9 @@ pub const PARTIAL_CUTS_AFTER_MS: u64 = 3 * ROUND_MS;
 pub const CONFIGS_PER_COMMAND: usize = 500;
 /// Topics that are named as held back in a partial cut, so that the message fits a few lines.
 pub const HELD_TOPICS_NAMED_MAX: usize = 8;
+/// Deleted topics that an owner goes on naming to its mirror after they are purged. Each adds to every catalog and stored cut.
+pub const DELETED_TOPICS_MAX: usize = 1_000;
+/// Things that the report about a recovery names. All of them are in one record.
+pub const RECOVERY_LOSSES_MAX: usize = 100;
+/// Time for which `link describe` at an owner waits for the present ends of the logs, ms. Then the lag counts as unknown.
+pub const DESCRIBE_PATIENCE_MS: u64 = 500;

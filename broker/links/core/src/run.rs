@@ -25,6 +25,7 @@ mod partial_cuts;
 mod peer;
 mod probe;
 mod problems;
+mod recovery_losses;
 mod repairs;
 mod role;
 mod shared;
@@ -34,18 +35,22 @@ mod switch_commands;
 mod switch_progress;
 mod switches;
 mod tombstones;
+pub(crate) mod witness;
 
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::Millis;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState, PeerKind};
+use protocol::rpc::pb::links::v1::coordinator_response::Response;
 use protocol::rpc::pb::links::v1::{
-    AlterLinkRequest, CreateLinkResponse, DescribeLinksRequest, LinkDescription, SwitchLinkRequest,
+    AlterLinkRequest, CreateLinkResponse, DescribeLinksRequest, DescribeLinksResponse, LinkDescription,
+    SwitchLinkRequest,
 };
 
 use self::answering::Responder;
 use self::assessment::DryRuns;
 use self::calling::Caller;
+pub(crate) use self::describe::Ends;
 use self::describe::Status;
 use self::orders::Orders;
 use self::problems::Faults;
@@ -55,6 +60,16 @@ use crate::context::{Cx, Out};
 use crate::effects::{Done, Now, RequestId};
 use crate::exchange::Incoming;
 use crate::lane::Lane;
+use crate::limits::DESCRIBE_PATIENCE_MS;
+
+/// A request for a description that waits for the survey with this number.
+#[derive(Debug)]
+struct Describing {
+    id: RequestId,
+    request: DescribeLinksRequest,
+    survey: u64,
+    until: Millis,
+}
 
 #[derive(Debug)]
 pub(crate) struct Run {
@@ -68,6 +83,7 @@ pub(crate) struct Run {
     responder: Responder,
     orders: Orders,
     dry_runs: DryRuns,
+    describing: Vec<Describing>,
     faults: Faults,
 }
 
@@ -83,6 +99,7 @@ impl Run {
             responder: Responder::default(),
             orders: Orders::default(),
             dry_runs: DryRuns::default(),
+            describing: Vec::new(),
             faults: Faults::default(),
         }
     }
@@ -92,6 +109,7 @@ impl Run {
         let gone = ApiError::new(ErrorCode::UnknownLink, format!("link {} has been deleted", self.link.name));
         self.responder.end(image, out);
         self.dry_runs.end(out, &gone);
+        self.describing.iter().for_each(|waiting| out.reply_now(waiting.id, Err(gone.clone())));
         self.orders.end(out, self.shared.peer.rejection.unwrap_or(gone));
     }
 
@@ -135,9 +153,34 @@ impl Run {
         self.responder.called(cx, &mut self.shared, &mut self.role, incoming);
     }
 
-    pub(crate) fn describe(&self, image: &MetadataImage, request: &DescribeLinksRequest, now: Now) -> LinkDescription {
+    /// Describes the link once its brokers have said where the logs end now.
+    pub(crate) fn describe_afresh(&mut self, cx: &Cx, id: RequestId, request: DescribeLinksRequest) {
+        let (survey, until) = (self.shared.surveys.refresh(), cx.now.mono + DESCRIBE_PATIENCE_MS);
+        self.describing.push(Describing { id, request, survey, until });
+    }
+
+    fn answer_describing(&mut self, cx: &mut Cx) {
+        for waiting in std::mem::take(&mut self.describing) {
+            let is_fresh = self.shared.surveys.seen_number >= waiting.survey;
+            if is_fresh || cx.is_due(waiting.until) {
+                let ends = if is_fresh { Ends::Fresh } else { Ends::Overdue };
+                let links = vec![self.describe(cx.image, &waiting.request, ends, cx.now)];
+                cx.out.reply_now(waiting.id, Ok(Response::Describe(DescribeLinksResponse { links })));
+            } else {
+                self.describing.push(waiting);
+            }
+        }
+    }
+
+    pub(crate) fn describe(
+        &self,
+        image: &MetadataImage,
+        request: &DescribeLinksRequest,
+        ends: Ends,
+        now: Now,
+    ) -> LinkDescription {
         let Self { link, shared, role, faults, responder, .. } = self;
-        Status { shared, role, faults, groups_taken: responder.groups }.describe(image, link, request, now)
+        Status { ends, shared, role, faults, groups_taken: responder.groups }.describe(image, link, request, now)
     }
 
     pub(crate) fn done(&mut self, cx: &mut Cx, done: Done) {
@@ -195,6 +238,7 @@ impl Run {
         steering::steer(cx, shared, role);
         self.caller.call(cx, shared, role, self.orders.is_deleting());
         self.responder.serve(cx, shared, role);
+        self.answer_describing(cx);
         self.set_timers(cx);
     }
 
@@ -208,6 +252,7 @@ impl Run {
         self.responder.set_timers(cx);
         self.orders.set_timers(cx);
         self.dry_runs.set_timers(cx);
+        self.describing.iter().for_each(|waiting| cx.wake_at(waiting.until));
         switch_progress::set_timers(cx, &self.shared);
         self.wake = cx.wake;
     }

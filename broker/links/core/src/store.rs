@@ -16,7 +16,7 @@ use std::ops::Bound;
 use crate::context::Out;
 use crate::effects::Record;
 use crate::limits::DELETED_LINKS_MAX;
-use crate::stored::{Deleted, Head, InventoryRow, Memo, Part, Starts, StoredCut, Switch};
+use crate::stored::{Deleted, Head, InventoryRow, Memo, Part, Starts, StoredCut, Switch, Witness, WitnessedTopic};
 
 /// The version of all values.
 const FORMAT: u8 = 1;
@@ -35,10 +35,21 @@ pub(crate) enum Kind {
     Starts = 5,
     Deleted = 6,
     Inventory = 7,
+    Witness = 8,
+    WitnessedTopic = 9,
 }
 
 /// In the order in which they are removed: a head goes before its parts.
-const OF_A_LINK: [Kind; 6] = [Kind::Memo, Kind::Switch, Kind::Head, Kind::Part, Kind::Starts, Kind::Inventory];
+const OF_A_LINK: [Kind; 8] = [
+    Kind::Memo,
+    Kind::Switch,
+    Kind::Head,
+    Kind::Part,
+    Kind::Starts,
+    Kind::Inventory,
+    Kind::Witness,
+    Kind::WitnessedTopic,
+];
 
 pub(crate) fn key(kind: Kind, link: LinkId, name: &[u8]) -> Bytes {
     [&[kind as u8][..], &link.0.as_bytes()[..], name].concat().into()
@@ -93,6 +104,8 @@ impl Store {
             () if is(Kind::Starts) => decode::<Starts>(value).map(drop),
             () if is(Kind::Deleted) => decode::<Deleted>(value).map(drop),
             () if is(Kind::Inventory) => decode::<InventoryRow>(value).map(drop),
+            () if is(Kind::Witness) => decode::<Witness>(value).map(drop),
+            () if is(Kind::WitnessedTopic) => decode::<WitnessedTopic>(value).map(drop),
             () => Err(format!("no key of {} bytes begins with {:?}", record.key.len(), record.key.first())),
         }
     }

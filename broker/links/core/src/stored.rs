@@ -44,6 +44,68 @@ pub(crate) struct Memo {
     pub(crate) disputed_turn: u64,
     #[prost(message, repeated, tag = "10")]
     pub(crate) catch_ups: Vec<CatchUp>,
+    /// What the latest recovery here has lost of the link.
+    #[prost(message, optional, tag = "11")]
+    pub(crate) own_recovery: Option<RecoveryLoss>,
+    /// What this mirror has given up after the latest recovery of its owner.
+    #[prost(message, optional, tag = "12")]
+    pub(crate) owner_recovery: Option<RecoveryLoss>,
+    /// The owner's incarnation in the last catalog that was applied.
+    #[prost(uint64, optional, tag = "13")]
+    pub(crate) catalog_incarnation: Option<u64>,
+    /// The owner's incarnation at its last whole cut.
+    #[prost(uint64, optional, tag = "14")]
+    pub(crate) cut_incarnation: Option<u64>,
+}
+
+/// What a recovery of the controllers has cost.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct RecoveryLoss {
+    /// The one that the recovery began.
+    #[prost(uint64, tag = "1")]
+    pub(crate) incarnation: u64,
+    #[prost(int64, tag = "2")]
+    pub(crate) wall: i64,
+    #[prost(string, repeated, tag = "3")]
+    pub(crate) items: Vec<String>,
+    #[prost(bool, tag = "4")]
+    pub(crate) has_more: bool,
+}
+
+/// The link's record as a coordinator has last seen it.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Witness {
+    #[prost(uint64, tag = "1")]
+    pub(crate) incarnation: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) step: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) turn: u64,
+    /// This cluster is the owner in that turn, or is about to be.
+    #[prost(bool, tag = "4")]
+    pub(crate) claims: bool,
+    /// It may have taken writes. This is stored before the link opens.
+    #[prost(bool, tag = "5")]
+    pub(crate) has_opened: bool,
+    #[prost(bool, tag = "6")]
+    pub(crate) is_mirrored: bool,
+    #[prost(bool, tag = "7")]
+    pub(crate) is_fenced: bool,
+}
+
+/// A topic that is in the link, or that this cluster has deleted as its owner.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct WitnessedTopic {
+    #[prost(string, tag = "1")]
+    pub(crate) name: String,
+    /// Of all its partitions together.
+    #[prost(uint64, tag = "2")]
+    pub(crate) rewinds: u64,
+    /// The partitions that wait for the rewind of a failover, in order. One leaves this list before it is released.
+    #[prost(uint32, repeated, tag = "3")]
+    pub(crate) waiting: Vec<u32>,
+    #[prost(int64, optional, tag = "4")]
+    pub(crate) deleted_wall: Option<i64>,
 }
 
 /// A compacted topic has left the stored cut, or is about to.
@@ -153,6 +215,9 @@ pub(crate) struct Head {
     /// Present if some topics have gone on since `asked_wall`, which is always the time of the oldest part.
     #[prost(message, optional, tag = "11")]
     pub(crate) advance: Option<Advance>,
+    /// Topics that the source created until then, by its clock, are older than the cut. 0: not known.
+    #[prost(uint64, tag = "12")]
+    pub(crate) newest_topic_ms: u64,
 }
 
 /// How far the topics have come that no failure holds back.
@@ -186,6 +251,9 @@ pub(crate) struct ConfigWait {
     pub(crate) value: String,
     #[prost(int64, tag = "3")]
     pub(crate) since_wall: i64,
+    /// The topic inherits that value at the source.
+    #[prost(bool, tag = "4")]
+    pub(crate) is_inherited: bool,
 }
 
 /// A piece of a cut: some partitions of a topic, some offsets of a group, a transactional id, or a topic that it lacks.
@@ -236,7 +304,7 @@ pub(crate) struct StoredCut {
     pub(crate) transactional_ids: BTreeMap<String, Bytes>,
     /// Topics that existed, and that the cut leaves out.
     pub(crate) incomplete: BTreeSet<TopicId>,
-    /// Topics that were deleted. One that is restored has records from before the cut, unlike a new one.
+    /// Topics that were deleted, or outside the link. One that joins it has records from before the cut, unlike a new one.
     pub(crate) deleted: BTreeSet<TopicId>,
 }
 

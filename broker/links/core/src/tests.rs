@@ -5,6 +5,7 @@ mod copying;
 mod golden;
 mod inventory;
 mod partial_cuts;
+mod recovery;
 mod site;
 mod storing;
 mod suspending;

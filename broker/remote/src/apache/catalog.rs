@@ -226,6 +226,7 @@ impl Parts<'_> {
                 leader_epochs: topic.leaders.iter().map(|leader| leader.epoch_or_zero()).collect(),
                 configs: entries.filter(|entry| entry.key != TIERED && entry.key != FORMAT).cloned().collect(),
                 own_configs: Vec::new(),
+                created_ms: 0,
             }
         });
         let groups = self.group_configs.iter().filter(|(_, configs)| !configs.is_empty());

@@ -16,9 +16,7 @@ use protocol::metadata::draft::Draft;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::Link;
 use protocol::metadata::names;
-use protocol::metadata::record::{
-    ConfigResource, ConfigUnset, EpochsRaised, Fact, RaisedEpoch, TopicLinked, TopicPurged,
-};
+use protocol::metadata::record::{ConfigResource, EpochsRaised, Fact, RaisedEpoch, TopicLinked, TopicPurged};
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
 
@@ -140,7 +138,7 @@ pub(super) fn expect_linked(image: &MetadataImage, link: &Link, topic: TopicId) 
     Err(ApiError::bad(ErrorCode::UnknownTopic, "topic_id", topic, format!("a topic of link {}", link.name)))
 }
 
-/// Removes configs that the link set while this cluster was the mirror. One that an operator has changed since stays.
+/// Removes or changes configs that the link set while this cluster was the mirror. One that an operator has set since stays.
 pub(super) fn inherit(
     draft: &mut Draft<MetadataImage>,
     link: &Link,
@@ -149,12 +147,15 @@ pub(super) fn inherit(
     if !link.state.owns() {
         return Err(ApiError::bad(ErrorCode::WrongLinkState, "state", link.state.name(), "that of an owner"));
     }
-    for wire::InheritedConfig { topic_id, key, value } in &request.configs {
+    for wire::InheritedConfig { topic_id, key, value, new_value } in &request.configs {
         let id = convert::topic_id(topic_id)?;
         expect_linked(draft.state(), link, id)?;
         let resource = ConfigResource::Topic(id);
-        if is_copied(key) && draft.state().configs.get(resource, key) == Some(value.as_str()) {
-            draft.push(Fact::ConfigUnset(ConfigUnset { resource, key: key.clone() }));
+        let image = draft.state();
+        if is_copied(key) && !image.links.is_chosen(id, key) && image.configs.get(resource, key) == Some(value.as_str())
+        {
+            let changes = resolve(image, resource, [(key.clone(), new_value.clone())].into())?;
+            configs::push(draft, resource, changes);
         }
     }
     Ok(())

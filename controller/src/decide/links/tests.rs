@@ -5,7 +5,7 @@ use crate::decide::tests::world::*;
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX};
 use protocol::metadata::links::{Patterns, Terms};
-use protocol::metadata::record::TopicDiscarded;
+use protocol::metadata::record::{ConfigResource, TopicDiscarded};
 use protocol::rpc::convert::topic_id_bytes;
 use uuid::Uuid;
 
@@ -429,4 +429,29 @@ fn an_applications_topic_named_links_works_as_before_and_the_upgrade_names_it() 
     world.run(upgrade).expect("the name is free");
     assert_eq!(world.refused(execute(restore(LINKS_TOPIC, ""))).code, ErrorCode::InvalidName);
     world.execute(restore(LINKS_TOPIC, "links")).expect("it keeps its records under another name");
+}
+
+#[test]
+fn a_config_that_an_operator_has_set_to_its_own_value_is_no_longer_the_links() {
+    for (is_chosen, new_value, expected) in
+        [(false, None, None), (false, Some("5"), Some("5")), (true, None, Some("-1"))]
+    {
+        let (mut world, key) = (mirror(), "retention.ms");
+        change(&mut world, to(LinkState::Stopping, 2));
+        change(&mut world, to(LinkState::Owning, 2));
+        if is_chosen {
+            let same = configs(wire::ResourceKind::ResourceTopic, "shop.orders", &[(key, "-1")], &[]);
+            world.execute(same).expect("it is the owner");
+        }
+        let config = wire::InheritedConfig {
+            topic_id: topic_id_bytes(AT.topic),
+            key: key.to_owned(),
+            value: "-1".to_owned(),
+            new_value: new_value.map(str::to_owned),
+        };
+        change(&mut world, Change::InheritConfigs(wire::InheritConfigs { configs: vec![config] }));
+        assert_eq!(world.image.configs.get(ConfigResource::Topic(AT.topic), key), expected);
+        change(&mut world, to(LinkState::Fenced, 3));
+        assert!(!world.image.links.is_chosen(AT.topic, key), "the next owner decides");
+    }
 }

@@ -28,8 +28,6 @@ pub struct Followed {
     pub problems: Vec<LinkProblem>,
     /// The changes at the source that wait for `delete.grace.ms`.
     pub delayed: Vec<String>,
-    /// How many of these, from the first, are changes of configs. They are dropped if this cluster becomes the owner.
-    pub delayed_configs: usize,
 }
 
 /// A round in which nothing had to be changed. Its result holds until an input changes or a wait ends.
@@ -129,7 +127,6 @@ impl Follower {
         let (mut findings, mut round) =
             (Findings::default(), Round::new(image, std::mem::take(&mut self.waits), now_ms));
         let mut changes = topics::changes(image, link, catalog, &mut round, &mut findings);
-        let delayed_configs = round.delayed.len() + usize::from(round.unlisted > 0);
         topics::note_restorable(image, link, &mut round);
         let terms = without_own_topics(image, &link.terms);
         self.comparisons += 1;
@@ -153,7 +150,7 @@ impl Follower {
         changes.extend(access.into_iter().map(Change::MirrorAccess));
         let Round { waits, due_at, mut delayed, unlisted, .. } = round;
         delayed.extend((unlisted > 0).then(|| format!("and {unlisted} more")));
-        let followed = Followed { changes, problems: findings.problems(), delayed, delayed_configs };
+        let followed = Followed { changes, problems: findings.problems(), delayed };
         self.waits = waits;
         self.idle = (followed.changes.is_empty() && catalog.hash != 0).then(|| Idle {
             inputs,

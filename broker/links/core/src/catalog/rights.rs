@@ -361,6 +361,20 @@ impl<'a> Comparison<'a> {
     }
 }
 
+/// What a command removes, in words.
+pub(crate) fn removals(image: &MetadataImage, change: &wire::MirrorAccess) -> Vec<String> {
+    let users = change.users.iter().flat_map(|users| &users.remove).map(|old| format!("user {}", old.user));
+    let filters = change.acls.as_ref().map_or(&[][..], |acls| &acls.remove[..]);
+    let is_removed = |acl: &Acl| !is_closing_acl(acl) && filters.contains(&exactly(acl.clone()));
+    let removed_acls = image.access.authorizer.acls.iter().filter(is_removed).map(|acl| acls::describe(&acl));
+    let quotas = change.quotas.iter().flat_map(|quotas| &quotas.remove).map(describe_quota);
+    let configs = change
+        .group_configs
+        .iter()
+        .flat_map(|group| group.unset.iter().map(move |key| format!("{key} of group {}", group.name)));
+    users.chain(removed_acls).chain(quotas).chain(configs).collect()
+}
+
 fn takes_rights_away(add: &[Acl], remove: &[Acl]) -> bool {
     add.iter().any(|acl| acl.effect == Effect::Deny) || remove.iter().any(|acl| acl.effect == Effect::Allow)
 }

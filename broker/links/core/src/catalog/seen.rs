@@ -5,8 +5,11 @@
 use access::quotas::{Entity, QuotaKind};
 use access::scram::ScramMechanism;
 use access::{Acl, Acls};
+use bytes::Bytes;
 use prost::Message;
 use protocol::metadata::batch::chain;
+use protocol::metadata::configs::groups::GROUP_SCHEMA;
+use protocol::metadata::image::MetadataImage;
 use protocol::rpc::access::quota_wire;
 use protocol::rpc::pb::admin::v1 as wire;
 use std::collections::BTreeSet;
@@ -29,8 +32,44 @@ impl Seen {
         !self.acls.is_empty()
     }
 
+    /// Everything that a cluster has.
+    pub(crate) fn of_image(image: &MetadataImage) -> Self {
+        let access = &image.access;
+        let passwords = access
+            .credentials
+            .iter()
+            .flat_map(|(user, all)| all.iter().map(move |one| (user.to_owned(), one.mechanism()).fingerprint()));
+        let group_configs = image.group_configs.groups().flat_map(|group| {
+            let own = GROUP_SCHEMA.iter().filter(move |known| image.group_configs.get(group, known.key).is_some());
+            own.map(move |known| (group.to_owned(), known.key).fingerprint())
+        });
+        Self {
+            acls: access.authorizer.acls.iter().map(|acl| acl.fingerprint()).collect(),
+            passwords: passwords.collect(),
+            quotas: access.quotas.iter().map(|(kind, entity, _)| (entity.clone(), kind).fingerprint()).collect(),
+            group_configs: group_configs.collect(),
+            ..Self::default()
+        }
+    }
+
+    /// The name of each right in the inventory.
+    pub(crate) fn names(&mut self) -> BTreeSet<Bytes> {
+        let mut names = BTreeSet::new();
+        for (letter, seen) in self.kinds() {
+            names.extend(seen.iter().map(|right| Bytes::from([&[letter][..], &right.to_be_bytes()[..]].concat())));
+        }
+        names
+    }
+
+    pub(crate) fn add_named(&mut self, names: &[Bytes]) {
+        for (letter, seen) in self.kinds() {
+            let named = names.iter().filter_map(|name| name.strip_prefix(&[letter])?.try_into().ok());
+            seen.extend(named.map(u64::from_be_bytes));
+        }
+    }
+
     /// Each kind with the letter under which it is stored.
-    pub(crate) fn kinds(&mut self) -> [(u8, &mut Fingerprints); 4] {
+    fn kinds(&mut self) -> [(u8, &mut Fingerprints); 4] {
         [(b'a', &mut self.acls), (b'u', &mut self.passwords), (b'q', &mut self.quotas), (b'g', &mut self.group_configs)]
     }
 }

@@ -52,6 +52,7 @@ pub(crate) fn listed(number: u8, name: &str, configs: &[(&str, &str)]) -> Catalo
         leader_epochs: vec![0],
         configs,
         own_configs: Vec::new(),
+        created_ms: 0,
     }
 }
 

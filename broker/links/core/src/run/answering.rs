@@ -40,6 +40,7 @@ struct Held {
 struct Cutting {
     cutter: Cutter,
     began: Now,
+    newest_topic_ms: u64,
     step: u64,
     /// None: it is the cut with which the bound begins.
     for_request: Option<RequestId>,
@@ -102,6 +103,7 @@ impl Responder {
             if let Some((id, ends)) = confirmed {
                 owner.confirm(cx, shared, id, ends, held.incoming.request.rpo_ms.unwrap_or(0));
             }
+            owner.note_catalog(cx, &held.incoming);
             owner.asked_to_switch(cx, shared, &held.incoming, id);
         }
         if let Some(older) = self.held.replace(held) {
@@ -182,7 +184,9 @@ impl Responder {
         match Cutter::begin(cx.out.unique(), scope, cx.image, cx.now.mono) {
             Ok((cutter, asks)) => {
                 let asked = ask(cx, asks);
-                self.cutting = Some(Cutting { cutter, began: cx.now, step: link.step, for_request, asked });
+                let newest_topic_ms = image.topics.iter().map(|topic| topic.created_ms).max().unwrap_or(0);
+                self.cutting =
+                    Some(Cutting { cutter, newest_topic_ms, began: cx.now, step: link.step, for_request, asked });
             }
             Err(error) => self.cut_ended(cx, shared, role, for_request, Err(error.to_string())),
         }
@@ -220,10 +224,12 @@ impl Responder {
         let progress = cutting.cutter.answered(from, result, cx.image, cx.now.mono);
         cutting.asked.extend(ask(cx, progress.asks));
         let Some(outcome) = progress.outcome else { return };
-        let (began, step, for_request) = (cutting.began, cutting.step, cutting.for_request);
+        let Cutting { began, newest_topic_ms, step, for_request, .. } = *cutting;
         self.cutting = None;
         if step == cx.link.step {
-            let taken = outcome.map_err(|error| error.to_string()).and_then(|cut| judge(cx, shared, cut, began));
+            let taken = outcome
+                .map_err(|error| error.to_string())
+                .and_then(|cut| judge(cx, shared, cut, began, newest_topic_ms));
             self.cut_ended(cx, shared, role, for_request, taken);
         }
     }
@@ -259,7 +265,7 @@ fn answer(cx: &mut Cx, shared: &Shared, role: &mut Role, held: Held) {
     let identity = Some(inspect::identity(image));
     let mut response = SyncResponse { identity, link: Some(link.into()), ..SyncResponse::default() };
     match held.cut {
-        Some(Ok(Taken { mut cut, checked, history, not_last })) => {
+        Some(Ok(Taken { mut cut, checked, history, newest_topic_ms, not_last })) => {
             response.is_last_cut = not_last.is_none();
             if !response.is_last_cut {
                 cut.transactional_ids.clear();
@@ -267,7 +273,7 @@ fn answer(cx: &mut Cx, shared: &Shared, role: &mut Role, held: Held) {
             if let Role::Owner(owner) = role {
                 owner.last = response.is_last_cut.then_some(checked);
             }
-            (response.cut, response.history) = (Some(cut), history);
+            (response.cut, response.history, response.newest_topic_ms) = (Some(cut), history, newest_topic_ms);
         }
         Some(Err(why)) => response.no_cut = why,
         None if request.wants_cut => response.no_cut = why_no_cut(shared, role, link),

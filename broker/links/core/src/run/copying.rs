@@ -16,7 +16,7 @@ use super::fence::{Fence, enforces, trust_bound};
 use super::following::Following;
 use super::shared::Shared;
 use super::tombstones::note_catch_ups;
-use super::{is_kafka, partial_cuts};
+use super::{is_kafka, partial_cuts, recovery_losses};
 use crate::context::{Cx, Moment, Trouble, name_of, shortened, topics_of};
 use crate::effects::Now;
 use crate::limits::{JOIN_LAG_MS, JOIN_SHARE, PARTIAL_CUTS_AFTER_MS, ROUND_MS, STANDSTILL_MS};
@@ -116,6 +116,11 @@ impl Copying {
     ) {
         let link = cx.link;
         let deleted = following.received(cx, response.catalog, &theirs.unwrap_or(link).terms);
+        if let Some(stored) = &mut shared.cut
+            && note_older_topics(following, stored)
+        {
+            cx.store.write_cut(cx.out, link.id, stored);
+        }
         let Some(asked) = asked else { return };
         let read = |cut| {
             Pending::new(cut, asked, &link.terms, theirs.map_or(&link.terms, |theirs| &theirs.terms))
@@ -129,7 +134,10 @@ impl Copying {
             Some(why) => self.no_cut.note(cx.now, why.clone()),
             None => self.no_cut.clear(),
         }
-        cut.deleted = deleted;
+        if let Some(catalog) = &following.catalog {
+            recovery_losses::note_cut(cx, shared, catalog, &cut);
+        }
+        (cut.deleted, cut.head.newest_topic_ms) = (deleted, response.newest_topic_ms);
         cut.enforced = theirs.filter(|theirs| enforces(theirs, link)).map(|_| (link.turn, link.terms.revision));
         cut.head.is_last = response.is_last_cut && !is_kafka(link);
         if is_kafka(link) && link.state == LinkState::TakingOver {
@@ -229,6 +237,7 @@ impl Copying {
         if let Some((held, stored)) = held.as_ref().zip(shared.cut.as_ref()) {
             partial_cuts::hold_back(cx, stored, &reached, held, &mut cut);
         }
+        note_older_topics(following, &mut cut);
         assert!(cut.incomplete.iter().all(|id| !cut.topics.contains_key(id)), "a topic is in a cut or left out");
         note_catch_ups(cx, shared, &cut);
         cx.store.write_cut(cx.out, link.id, &mut cut);
@@ -332,6 +341,16 @@ impl Copying {
         };
         groups.map(of_group).filter(|group| !group.offsets.is_empty()).collect()
     }
+}
+
+/// Tells a cut of the topics that have joined the link since, with records from before it. Returns whether there are any.
+fn note_older_topics(following: &Following, cut: &mut StoredCut) -> bool {
+    let listed = following.catalog.iter().flat_map(|catalog| &catalog.topics);
+    let older = listed.filter(|topic| (1..=cut.head.newest_topic_ms).contains(&topic.created_ms));
+    let unknown: Vec<_> =
+        older.filter_map(|topic| topic_id(&topic.topic_id).ok()).filter(|id| !cut.knows(*id)).collect();
+    cut.deleted.extend(&unknown);
+    !unknown.is_empty()
 }
 
 /// Whether a partition is not being copied at all.

@@ -21,7 +21,19 @@ use crate::effects::Now;
 use crate::pending::Pending;
 use crate::stored::StoredCut;
 
+/// How well the last survey shows where an owner's logs end.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Ends {
+    /// It began after the request.
+    Fresh,
+    /// It is one of the regular ones.
+    Sampled,
+    /// A fresh one was asked for, and has not ended in time.
+    Overdue,
+}
+
 pub(super) struct Status<'a> {
+    pub(super) ends: Ends,
     pub(super) shared: &'a Shared,
     pub(super) role: &'a Role,
     pub(super) faults: &'a Faults,
@@ -43,7 +55,7 @@ impl Status<'_> {
         let lag_records =
             topic_status.iter().try_fold(0_u64, |sum, topic| Some(sum.saturating_add(topic.lag_records?)));
         let (is_known, delayed) = match self.role {
-            Role::Owner(_) => (link.is_mirrored, Vec::new()),
+            Role::Owner(owner) => (link.is_mirrored, owner.inheriting.delayed.clone()),
             Role::Mirror(mirror) => (mirror.following.is_catalog_applied, delayed_changes(mirror, image, link)),
             Role::Fenced(_) => (false, Vec::new()),
         };
@@ -89,13 +101,19 @@ impl Status<'_> {
                 cut_epoch: self.shared.cut.as_ref().filter(|_| link.state.copies()).and_then(|cut| cut.last_epoch(at)),
             }
         };
-        // Without the source, a mirror does not know what it lacks.
-        let is_known =
-            link.state.owns() || (link.state.copies() && !link.terms.is_paused && self.shared.peer.is_present(now));
+        let is_copying = !link.terms.is_paused && self.shared.peer.is_present(now);
+        let is_known = |lag: &u64| match self.ends {
+            // Without the source, a mirror does not know what it lacks.
+            _ if !link.state.owns() => link.state.copies() && is_copying,
+            Ends::Fresh => true,
+            // What was written since the survey will not arrive, so 0 would be a false comfort.
+            Ends::Sampled => is_copying || *lag > 0,
+            Ends::Overdue => false,
+        };
         TopicStatus {
             name: topic.name.clone(),
             partition_count: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
-            lag_records: self.faults.lags.get(&topic.id).copied().filter(|_| is_known),
+            lag_records: self.faults.lags.get(&topic.id).copied().filter(is_known),
             is_complete: has_cut && self.shared.grants.keep().contains_key(&topic.id),
             partitions: numbered(topic).take_while(|_| with_partitions).map(|(at, _)| status(at)).collect(),
         }

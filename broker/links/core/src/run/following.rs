@@ -11,8 +11,8 @@ use protocol::rpc::pb::admin::v1::LinkProblem;
 use protocol::rpc::pb::link::v1::Catalog;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::inventory;
 use super::shared::Shared;
+use super::{inventory, recovery_losses};
 use crate::catalog::{Follower, selects_more, suspension, without_own_topics};
 use crate::context::{Cx, topics_of};
 use crate::lane::Lane;
@@ -41,14 +41,13 @@ pub(super) struct Following {
     inputs_batch: Option<BatchNo>,
     /// The ACLs here may differ from the catalog's.
     must_follow_acls: bool,
-    follower: Follower,
+    pub(super) follower: Follower,
     follows_left: u8,
     /// Everything in the catalog that can be applied here has been.
     pub(super) is_catalog_applied: bool,
     pub(super) catalog_lane: Lane,
     pub(super) problems: Vec<LinkProblem>,
     pub(super) delayed: Vec<String>,
-    pub(super) delayed_configs: usize,
 }
 
 impl Following {
@@ -57,11 +56,16 @@ impl Following {
     }
 
     /// Takes an answer of the owner, which has a catalog only if that has changed. Returns the topics that are deleted in either cluster.
-    pub(super) fn received(&mut self, cx: &Cx, catalog: Option<Catalog>, theirs: &Terms) -> BTreeSet<TopicId> {
+    pub(super) fn received(&mut self, cx: &mut Cx, catalog: Option<Catalog>, theirs: &Terms) -> BTreeSet<TopicId> {
         // The new catalog is younger than the answer's cut, so it may list a topic that was restored in between.
         let mut deleted = deleted_topics(cx, self.catalog.as_ref());
         if catalog.is_some() || self.catalog_terms != *theirs {
             (self.catalog_terms, self.access) = (theirs.clone(), None);
+        }
+        // The owner names them only until it hears that this catalog has arrived.
+        if let Some(catalog) = catalog.as_ref().filter(|catalog| !catalog.removed_rights.is_empty()) {
+            self.follower.seen.add_named(&catalog.removed_rights);
+            inventory::save(cx, &mut self.follower, catalog);
         }
         if catalog.is_some() {
             deleted.extend(deleted_topics(cx, catalog.as_ref()));
@@ -119,10 +123,12 @@ impl Following {
         {
             let change = self.follower.follow_acls(cx.image, link, catalog);
             inventory::save(cx, &mut self.follower, catalog);
-            match change {
-                Some(change) => return self.catalog_lane.submit(cx, vec![change]),
-                None => self.must_follow_acls = false,
+            if let Some(change) = change {
+                let changes = vec![change];
+                recovery_losses::note_changes(cx, shared, catalog, &changes);
+                return self.catalog_lane.submit(cx, changes);
             }
+            self.must_follow_acls = false;
         }
         if is_idle {
             return;
@@ -132,8 +138,8 @@ impl Following {
         if self.follower.comparisons != comparisons {
             inventory::save(cx, &mut self.follower, catalog);
         }
-        (self.problems, self.delayed, self.delayed_configs) =
-            (followed.problems, followed.delayed, followed.delayed_configs);
+        recovery_losses::note_changes(cx, shared, catalog, &followed.changes);
+        (self.problems, self.delayed) = (followed.problems, followed.delayed);
         let was_applied = std::mem::replace(&mut self.is_catalog_applied, followed.changes.is_empty());
         self.must_follow_acls &= !self.is_catalog_applied;
         self.follows_left = if self.is_catalog_applied { 0 } else { self.follows_left - 1 };

@@ -1,13 +1,14 @@
 //! The link's inventory in `__links`: what a mirror has taken from its source, as far as the metadata does not show it.
 //!
 //! It has a row for each copied right, and one for each topic with changes that wait or with inherited configs. A mirror sets those
-//! on the topic, so that its own defaults cannot delete the copy. Once it is the owner, the topic inherits them again.
+//! on the topic, so that its own defaults cannot delete the copy. Once it is the owner, the topic inherits them again. After a
+//! switchover the changes go on waiting. A failover drops them, since it may be meant to save the records from one.
 //!
 //! Invariants: a right has its row before it is copied. A topic inherits a config again only once the cluster has had the same value, so
 //! no switch by itself changes how long records are kept.
 
 use bytes::Bytes;
-use protocol::ids::{BatchNo, TopicId};
+use protocol::ids::{BatchNo, Millis, TopicId};
 use protocol::metadata::configs::definition;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
@@ -15,12 +16,15 @@ use protocol::metadata::record::ConfigResource;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::{ConfigEntry, InheritConfigs, InheritedConfig, change_link_request::Change};
 use protocol::rpc::pb::link::v1::Catalog;
-use std::collections::{BTreeMap, BTreeSet};
+use protocol::rpc::pb::links::v1::SwitchKind;
+use std::collections::BTreeMap;
 
-use crate::catalog::{Follower, own_configs, set_hash};
+use super::shared::Shared;
+use crate::catalog::seen::Seen;
+use crate::catalog::{Follower, Waits, own_configs};
 use crate::context::{Cx, Moment};
 use crate::lane::Lane;
-use crate::limits::CONFIGS_PER_COMMAND;
+use crate::limits::{CONFIGS_PER_COMMAND, FINDINGS_LISTED_MAX};
 use crate::store::Kind;
 use crate::stored::{ConfigWait, InventoryRow};
 
@@ -38,7 +42,12 @@ fn topic_rows(cx: &Cx) -> TopicRows {
     rows.filter_map(|(name, row)| Some((topic_id(name.strip_prefix(&[TOPIC])?).ok()?, row))).collect()
 }
 
-fn write(cx: &mut Cx, topics: TopicRows, rights: Vec<Bytes>) {
+fn right_names(cx: &Cx) -> Vec<Bytes> {
+    let rows = cx.store.named::<InventoryRow>(Kind::Inventory, cx.link.id).into_iter();
+    rows.map(|(name, _)| name).filter(|name| !name.starts_with(&[TOPIC])).collect()
+}
+
+fn write(cx: &mut Cx, topics: TopicRows, rights: impl IntoIterator<Item = Bytes>) {
     let topics = topics.into_iter().filter(|(_, row)| *row != InventoryRow::default());
     let topics = topics.map(|(id, row)| (name(TOPIC, id.0.as_bytes()), row));
     let rows = topics.chain(rights.into_iter().map(|name| (name, InventoryRow::default()))).collect();
@@ -47,11 +56,8 @@ fn write(cx: &mut Cx, topics: TopicRows, rights: Vec<Bytes>) {
 
 /// A follower that knows what those of earlier coordinators did.
 pub(super) fn load(cx: &Cx) -> Follower {
-    let (mut follower, rows) = (Follower::default(), cx.store.named::<InventoryRow>(Kind::Inventory, cx.link.id));
-    for (letter, seen) in follower.seen.kinds() {
-        let stored = rows.iter().filter_map(|(name, _)| name.strip_prefix(&[letter])?.try_into().ok());
-        seen.extend(stored.map(u64::from_be_bytes));
-    }
+    let mut follower = Follower::default();
+    follower.seen.add_named(&right_names(cx));
     for (id, row) in topic_rows(cx) {
         let read = |wait: ConfigWait| {
             Some(((id, definition(&wait.key)?.key), (wait.value, Moment::of_wall(wait.since_wall, cx.now))))
@@ -74,6 +80,7 @@ pub(super) fn save(cx: &mut Cx, follower: &mut Follower, catalog: &Catalog) {
             key: (*key).to_owned(),
             value: value.clone(),
             since_wall,
+            is_inherited: false,
         });
     }
     for topic in catalog.topics.iter().filter(|_| catalog.lists_own_configs) {
@@ -82,22 +89,20 @@ pub(super) fn save(cx: &mut Cx, follower: &mut Follower, catalog: &Catalog) {
             !topic.own_configs.iter().any(|own| own == key) && !follower.waits.contains_key(&(id, key))
         });
         let inherited = inherited.map(|(key, value)| ConfigEntry { key: key.to_owned(), value: value.to_owned() });
-        topics.entry(id).or_default().inherited = inherited.collect();
+        let row = topics.entry(id).or_default();
+        row.inherited = inherited.collect();
+        row.waits.iter_mut().for_each(|wait| wait.is_inherited = !topic.own_configs.contains(&wait.key));
     }
-    let mut rights = Vec::new();
-    for (letter, seen) in follower.seen.kinds() {
-        rights.extend(seen.iter().map(|fingerprint| name(letter, &fingerprint.to_be_bytes())));
-    }
-    write(cx, topics, rights);
+    write(cx, topics, follower.seen.names());
 }
 
 fn is_linked(cx: &Cx, topic: TopicId) -> bool {
     cx.image.links.of_topic(topic).is_some_and(|of| of.id == cx.link.id)
 }
 
-/// Whether the topic still has the value that the link has set.
-fn is_set(image: &MetadataImage, topic: TopicId, config: &ConfigEntry) -> bool {
-    image.configs.get(ConfigResource::Topic(topic), &config.key) == Some(config.value.as_str())
+/// The topic's own value, unless an operator has set it.
+fn value_of_link<'i>(image: &'i MetadataImage, topic: TopicId, key: &str) -> Option<&'i str> {
+    image.configs.get(ConfigResource::Topic(topic), key).filter(|_| !image.links.is_chosen(topic, key))
 }
 
 fn is_cluster_value(image: &MetadataImage, config: &ConfigEntry) -> bool {
@@ -105,55 +110,116 @@ fn is_cluster_value(image: &MetadataImage, config: &ConfigEntry) -> bool {
     value.or_else(|| Some(definition(&config.key)?.default)) == Some(config.value.as_str())
 }
 
-/// Keeps an owner's catalog from passing what the link has set for the operator's choice.
-pub(super) fn mark_inherited(cx: &Cx, catalog: &mut Catalog) {
-    let rows = topic_rows(cx);
-    if rows.is_empty() {
-        return;
+/// The rows that still hold at an owner. A change that has been made no longer waits.
+fn rows_of_owner(cx: &Cx) -> TopicRows {
+    let mut rows = topic_rows(cx);
+    rows.retain(|id, _| is_linked(cx, *id));
+    for (id, row) in &mut rows {
+        let present = |key: &str| value_of_link(cx.image, *id, key);
+        row.inherited.retain(|config| present(&config.key) == Some(config.value.as_str()));
+        row.waits.retain(|wait| present(&wait.key).is_some());
+        let made = row.waits.extract_if(.., |wait| present(&wait.key) == Some(wait.value.as_str()));
+        let inherited = made.filter(|wait| wait.is_inherited);
+        row.inherited.extend(inherited.map(|wait| ConfigEntry { key: wait.key, value: wait.value }));
     }
-    for topic in &mut catalog.topics {
-        let Some((id, row)) = topic_id(&topic.topic_id).ok().and_then(|id| rows.get_key_value(&id)) else { continue };
-        topic.own_configs.retain(|key| !row.inherited.iter().any(|set| set.key == *key && is_set(cx.image, *id, set)));
-    }
-    set_hash(catalog);
+    rows
 }
 
-/// At an owner: lets topics inherit again what the link has set on them.
+/// Makes an owner's catalog show what operators have chosen instead of what the link has set, and which copied rights are gone.
+pub(super) fn amend(cx: &Cx, catalog: &mut Catalog) {
+    let rows = rows_of_owner(cx);
+    for topic in &mut catalog.topics {
+        let Some(row) = topic_id(&topic.topic_id).ok().and_then(|id| rows.get(&id)) else { continue };
+        topic.own_configs.retain(|key| !row.inherited.iter().any(|set| set.key == *key));
+        for wait in &row.waits {
+            topic.own_configs.retain(|key| *key != wait.key || !wait.is_inherited);
+            topic.configs.retain(|config| config.key != wait.key);
+            topic.configs.push(ConfigEntry { key: wait.key.clone(), value: wait.value.clone() });
+        }
+    }
+    catalog.removed_rights = right_names(cx);
+    if !catalog.removed_rights.is_empty() {
+        let present = Seen::of_image(cx.image).names();
+        catalog.removed_rights.retain(|name| !present.contains(name));
+    }
+}
+
+/// For an owner whose mirror has its catalog, and so knows by itself which rights have come from here.
+pub(super) fn forget_rights(cx: &mut Cx) {
+    let rows = topic_rows(cx);
+    write(cx, rows, Vec::new());
+}
+
+/// The changes that have not been made yet, in words.
+pub(super) fn describe_waits(image: &MetadataImage, waits: &Waits) -> Vec<String> {
+    let mut all = waits.iter().filter_map(|((id, key), (value, _))| {
+        let (topic, present) = (image.topics.get(*id)?, value_of_link(image, *id, key)?);
+        (present != value).then(|| format!("topic {}: {key} from {present:?} to {value:?}", topic.name))
+    });
+    let mut listed: Vec<String> = all.by_ref().take(FINDINGS_LISTED_MAX).collect();
+    let unlisted = all.count();
+    listed.extend((unlisted > 0).then(|| format!("and {unlisted} more")));
+    listed
+}
+
+/// At an owner: lets topics inherit again what the link has set on them, and makes the changes that were waiting.
 #[derive(Debug, Default)]
 pub(super) struct Inheriting {
     pub(super) lane: Lane,
+    pub(super) delayed: Vec<String>,
     /// The image that the inventory was last compared with.
     compared: Option<BatchNo>,
-    /// Topic, key and value of the configs to remove. They stay due if the cluster's value changes before that is done.
-    due: BTreeSet<(TopicId, String, String)>,
+    /// When the next wait ends, in ms since 1970. Surveys come often enough to notice that.
+    next_wall: Option<i64>,
+    /// By topic, key and present value: the new value, or none. A removal stays due if the cluster's value changes before it is done.
+    due: BTreeMap<(TopicId, String, String), Option<String>>,
 }
 
 impl Inheriting {
-    pub(super) fn advance(&mut self, cx: &mut Cx) {
-        if self.compared.replace(cx.image.batch_no) != Some(cx.image.batch_no) {
-            self.compare(cx);
+    pub(super) fn advance(&mut self, cx: &mut Cx, shared: &Shared) {
+        let has_waited = self.next_wall.is_some_and(|wall| wall <= cx.now.wall);
+        if self.compared.replace(cx.image.batch_no) != Some(cx.image.batch_no) || has_waited {
+            self.compare(cx, shared);
         }
         if !self.lane.is_ready(cx) {
             return;
         }
-        let config = |(id, key, value)| InheritedConfig { topic_id: topic_id_bytes(id), key, value };
-        let configs: Vec<_> = self.due.iter().take(CONFIGS_PER_COMMAND).cloned().map(config).collect();
-        let change = (!configs.is_empty()).then_some(Change::InheritConfigs(InheritConfigs { configs }));
+        let configs = self.due.iter().take(CONFIGS_PER_COMMAND).map(|((id, key, value), new_value)| InheritedConfig {
+            topic_id: topic_id_bytes(*id),
+            key: key.clone(),
+            value: value.clone(),
+            new_value: new_value.clone(),
+        });
+        let change =
+            (!self.due.is_empty()).then(|| Change::InheritConfigs(InheritConfigs { configs: configs.collect() }));
         self.lane.submit(cx, change.into_iter().collect());
     }
 
-    fn compare(&mut self, cx: &mut Cx) {
-        let (mut rows, was_due) = (topic_rows(cx), std::mem::take(&mut self.due));
+    fn compare(&mut self, cx: &mut Cx, shared: &Shared) {
+        let (mut rows, was_due) = (rows_of_owner(cx), std::mem::take(&mut self.due));
+        let keeps_waits =
+            shared.switches.latest.as_ref().is_some_and(|switch| switch.report.kind() != SwitchKind::Failover);
+        let grace_ms = cx.image.config_number(ConfigResource::Cluster, "delete.grace.ms").unwrap_or(Millis::MAX);
+        self.next_wall = None;
         for (id, row) in &mut rows {
-            row.waits.clear();
-            row.inherited.retain(|config| is_linked(cx, *id) && is_set(cx.image, *id, config));
+            row.waits.retain(|_| keeps_waits);
+            for wait in &row.waits {
+                let ends = wait.since_wall.saturating_add_unsigned(grace_ms);
+                if ends > cx.now.wall {
+                    self.next_wall = Some(self.next_wall.map_or(ends, |other| other.min(ends)));
+                } else if let Some(present) = value_of_link(cx.image, *id, &wait.key) {
+                    self.due.insert((*id, wait.key.clone(), present.to_owned()), Some(wait.value.clone()));
+                }
+            }
             for config in &row.inherited {
                 let entry = (*id, config.key.clone(), config.value.clone());
-                if was_due.contains(&entry) || is_cluster_value(cx.image, config) {
-                    self.due.insert(entry);
+                if was_due.contains_key(&entry) || is_cluster_value(cx.image, config) {
+                    self.due.insert(entry, None);
                 }
             }
         }
-        write(cx, rows, Vec::new());
+        let rights = right_names(cx);
+        write(cx, rows, rights);
+        self.delayed = describe_waits(cx.image, &load(cx).waits);
     }
 }

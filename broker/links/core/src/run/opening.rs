@@ -22,6 +22,7 @@ use super::problems::first_of;
 use super::repairs::{rewind, wait};
 use super::shared::Shared;
 use super::switches::add_outcomes;
+use super::witness;
 use crate::context::{Cx, name_of, partitions_of};
 use crate::effects::Now;
 use crate::limits::{OFFLINE_PATIENCE_MS, POLL_MS, ROUND_MS};
@@ -224,7 +225,9 @@ impl OfflinePartitions {
             plan.ends.remove(at);
         }
         let mut changes = rewind(image, &plan.rewinds);
-        changes.extend(wait(&plan.ends.into_keys().collect::<Vec<_>>(), false));
+        let released: Vec<_> = plan.ends.into_keys().collect();
+        witness::note_release(cx, &released);
+        changes.extend(wait(&released, false));
         self.passes.next_at = cx.now.mono + if changes.is_empty() { ROUND_MS / 2 } else { POLL_MS };
         shared.partition_lane.submit(cx, changes);
     }

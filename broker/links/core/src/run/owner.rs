@@ -12,10 +12,11 @@ use std::collections::BTreeMap;
 
 use super::copying::to_store;
 use super::following::deleted_topics;
-use super::inventory::{Inheriting, mark_inherited};
+use super::inventory::{self, Inheriting};
 use super::opening::OfflinePartitions;
 use super::shared::Shared;
 use super::switches::{add_ends, new_switch};
+use super::witness;
 use crate::catalog;
 use crate::catalog::Reader;
 use crate::context::{Cx, Moment, Trouble, mix, name_of, partitions_of};
@@ -30,6 +31,8 @@ pub(super) struct Taken {
     pub(super) cut: Cut,
     pub(super) checked: Pending,
     pub(super) history: u64,
+    /// When the cluster's newest topic was created, as of the cut's beginning.
+    pub(super) newest_topic_ms: u64,
     /// What keeps it from being the last cut.
     pub(super) not_last: Option<String>,
 }
@@ -51,6 +54,8 @@ pub(super) struct Owner {
     pub(super) last: Option<Pending>,
     /// With the number of its image, and its reader.
     catalog: Option<((u64, bool, String), Catalog)>,
+    /// The mirror has had a catalog of this turn.
+    is_followed: bool,
 }
 
 impl Owner {
@@ -69,10 +74,21 @@ impl Owner {
         let make = || {
             let reader = Reader { is_encrypted: incoming.is_encrypted, login: &incoming.login };
             let mut catalog = catalog::of_image(cx.image, &cx.link.terms, Some(cx.link.id), &reader);
-            mark_inherited(cx, &mut catalog);
+            inventory::amend(cx, &mut catalog);
+            catalog.deleted_topics.extend(witness::purged_topics(cx));
+            catalog::set_hash(&mut catalog);
             (made_for, catalog)
         };
         &self.catalog.get_or_insert_with(make).1
+    }
+
+    /// Notes which catalog the mirror has.
+    pub(super) fn note_catalog(&mut self, cx: &mut Cx, incoming: &Incoming) {
+        let follows = incoming.theirs.state == LinkState::Mirroring && !incoming.theirs.terms.is_paused;
+        if !self.is_followed && follows && self.catalog(cx, incoming).hash == incoming.request.catalog_hash {
+            inventory::forget_rights(cx);
+            (self.is_followed, self.catalog) = (true, None);
+        }
     }
 
     /// Takes the id and the ends of the cut that the mirror has stored.
@@ -190,7 +206,7 @@ fn history(image: &MetadataImage, link: &Link) -> u64 {
     losses.fold(mix(mix(image.cluster.incarnation) ^ link.turn), u64::wrapping_add)
 }
 
-pub(super) fn judge(cx: &Cx, shared: &Shared, cut: Cut, began: Now) -> Result<Taken, String> {
+pub(super) fn judge(cx: &Cx, shared: &Shared, cut: Cut, began: Now, newest_topic_ms: u64) -> Result<Taken, String> {
     let (image, link) = (cx.image, cx.link);
     let checked = Pending::new(cut.clone(), began, &link.terms, &link.terms).map_err(|error| error.message)?;
     // The history is read from this image, which must know every election that the cut has seen.
@@ -208,5 +224,5 @@ pub(super) fn judge(cx: &Cx, shared: &Shared, cut: Cut, began: Now) -> Result<Ta
         let unsettled = checked.iter().find(|(_, end)| !end.is_settled);
         unsettled.map(|(at, _)| format!("the replicas of {} to have all its records", name_of(image, at)))
     };
-    Ok(Taken { cut, checked, history: history(image, link), not_last })
+    Ok(Taken { cut, checked, history: history(image, link), newest_topic_ms, not_last })
 }

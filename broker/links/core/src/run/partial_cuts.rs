@@ -78,6 +78,7 @@ pub(super) fn hold_back(
         }
     }
     next.groups.clone_from(&stored.groups);
+    next.head.newest_topic_ms = stored.head.newest_topic_ms;
     let topics = topics_of(cx.image, cx.link.id).filter(|topic| held.contains(&topic.id));
     let names: BTreeSet<&String> = topics.map(|topic| &topic.name).collect();
     next.head.advance = Some(Advance {

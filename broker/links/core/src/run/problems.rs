@@ -13,7 +13,7 @@ use super::mirror::Mirror;
 use super::role::Role;
 use super::shared::Shared;
 use super::switch_progress::awaited;
-use super::{claims, is_kafka, partial_cuts};
+use super::{claims, is_kafka, partial_cuts, recovery_losses};
 use crate::catalog::findings::ACCESS_WIDER;
 use crate::catalog::suspension;
 use crate::context::{Cx, Trouble, is_refusal, name_of, numbered, seconds, since_wall, topics_of};
@@ -326,6 +326,19 @@ fn of_state(shared: &Shared, role: &Role, list: &mut List, image: &MetadataImage
 
 /// Records that were set aside stay so, whichever cluster owns the link.
 fn of_losses(shared: &Shared, list: &mut List, now: Now) {
+    if let Some(lost) = recovery_losses::summary(shared.memo.own_recovery.as_ref(), now) {
+        let cure = "check the terms with `seawall link describe {}`; this is shown for a day";
+        list.add("link-recovered", false, format!("a recovery of the controllers has lost {lost}"), cure);
+    }
+    if let Some(lost) = recovery_losses::summary(shared.memo.owner_recovery.as_ref(), now) {
+        let cure = "set them again at the owner, unless they were removed on purpose; this is shown for a day";
+        list.add(
+            "link-owner-recovered",
+            false,
+            format!("since its controllers were recovered, the owner lacks {lost}"),
+            cure,
+        );
+    }
     let losses = shared.memo.losses.iter().filter(|loss| since_wall(loss.wall, now) < LOSS_SHOWN_MS);
     if let Some(loss) = losses.clone().next_back() {
         let cure = "the old logs are in strays/ on the brokers here; keep records for longer at the source, or the lag shorter";

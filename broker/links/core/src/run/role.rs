@@ -45,6 +45,7 @@ impl Role {
             return Self::Mirror(Box::new(Mirror::begin(cx, shared)));
         }
         (shared.memo.fence_ms, shared.memo.is_fence_sure) = (0, false);
+        (shared.memo.catalog_incarnation, shared.memo.cut_incarnation) = (None, None);
         shared.memo.recopies.clear();
         shared.memo.catch_ups.clear();
         if cx.link.state.owns() { Self::Owner(Box::default()) } else { Self::Fenced(Box::default()) }
@@ -127,7 +128,7 @@ impl Role {
             Self::Owner(_) if cx.link.state == LinkState::Closed => {}
             Self::Owner(owner) => {
                 owner.offline.advance(cx, shared);
-                owner.inheriting.advance(cx);
+                owner.inheriting.advance(cx, shared);
             }
             Self::Mirror(mirror) => mirror.advance(cx, shared),
             Self::Fenced(fenced) => {

@@ -7,7 +7,7 @@ use protocol::rpc::pb::links::v1::SwitchKind;
 
 use super::role::Role;
 use super::shared::Shared;
-use super::{claims, is_kafka};
+use super::{claims, is_kafka, witness};
 use crate::catalog::suspension;
 use crate::context::{Cx, Moment, partitions_of, since_wall};
 use crate::limits::{HOLD_BACK_MS, ROOM_AGAIN_MS};
@@ -34,6 +34,7 @@ pub(super) fn steer(cx: &mut Cx, shared: &mut Shared, role: &Role) {
             && let Role::Mirror(mirror) = role
         {
             mirror.opening.note_unimported(cx, shared, &mirror.importer);
+            witness::note_opening(cx);
         }
         shared.set_record(cx, next);
     }

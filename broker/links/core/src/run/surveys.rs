@@ -13,6 +13,9 @@ pub(super) struct Surveys {
     running: Option<Gather>,
     next_at: Millis,
     pub(super) seen: Seen,
+    /// How many have begun, and which of them `seen` is from.
+    begun: u64,
+    pub(super) seen_number: u64,
     /// When a broker was last short of room.
     pub(super) short_of_room_at: Option<Millis>,
 }
@@ -28,11 +31,18 @@ impl Surveys {
         self.next_at = self.next_at.min(at);
     }
 
+    /// Asks for a survey that begins after this moment, and returns its number.
+    pub(super) fn refresh(&mut self) -> u64 {
+        self.begin_by(0);
+        self.begun + 1
+    }
+
     pub(super) fn begin_if_due(&mut self, cx: &mut Cx) {
         // A failover has surveys of its own.
         if self.running.is_none() && cx.link.state != LinkState::Stopping && cx.is_due(self.next_at) {
             let brokers = cx.image.brokers.iter().filter(|broker| !broker.is_fenced()).map(|broker| broker.id);
             (self.running, self.next_at) = (Some(Gather::survey(cx, brokers)), Millis::MAX);
+            self.begun += 1;
         }
     }
 
@@ -52,6 +62,7 @@ impl Surveys {
     pub(super) fn finish(&mut self, cx: &Cx, state_batch: u64) -> bool {
         let Some(survey) = self.running.take_if(|survey| survey.is_complete(cx.image)) else { return false };
         let earlier = std::mem::replace(&mut self.seen, Seen::of(survey.answers, cx.image, state_batch));
+        self.seen_number = self.begun;
         self.begin_by(cx.now.mono + IDLE_ROUND_MS);
         if self.seen.short_of_room.is_some() {
             self.short_of_room_at = Some(cx.now.mono);

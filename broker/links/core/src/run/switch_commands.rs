@@ -16,7 +16,7 @@ use super::repairs::{absent_topics, namesakes, resync_of};
 use super::role::Role;
 use super::shared::Shared;
 use super::switches::{add_ends, add_outcomes, new_switch, wrong_state};
-use super::{claims, is_kafka};
+use super::{claims, inventory, is_kafka};
 use crate::catalog::suspension;
 use crate::context::{Cx, name_of, numbered, partitions_of, seconds, topics_of};
 use crate::effects::RequestId;
@@ -197,6 +197,16 @@ fn obstacle(cx: &Cx, shared: &Shared, mirror: &Mirror, faults: &Faults) -> Optio
     })
 }
 
+/// Says what a switch does with the changes of configs that wait for `delete.grace.ms`.
+fn delayed_changes(cx: &Cx, role: &Role, are_kept: bool) -> Vec<String> {
+    let changes = match role.mirror() {
+        Some(mirror) => inventory::describe_waits(cx.image, &mirror.following.follower.waits),
+        None => inventory::describe_waits(cx.image, &inventory::load(cx).waits),
+    };
+    let fate = if are_kept { "is made after delete.grace.ms, unless you set that config" } else { "is dropped" };
+    changes.iter().map(|change| format!("this delayed change {fate}: {change}")).collect()
+}
+
 fn plan_switchover(
     cx: &mut Cx,
     shared: &Shared,
@@ -225,8 +235,7 @@ fn plan_switchover(
         add_ends(cx, &mut switch.report, cut);
     }
     let warnings = &mut switch.report.warnings;
-    let dropped = mirror.following.delayed.iter().take(mirror.following.delayed_configs);
-    warnings.extend(dropped.map(|change| format!("this delayed change is dropped: {change}")));
+    warnings.extend(delayed_changes(cx, role, cx.image.cluster.allows(Feature::LinkInventory)));
     if is_kafka(link) {
         warnings.push("Kafka cannot be closed: its producers and consumers must be stopped, and stay so".to_owned());
     }
@@ -276,6 +285,7 @@ fn plan_failover(cx: &mut Cx, shared: &Shared, role: &Role, request: &SwitchLink
         return Err(wrong_state(format!("link {} has no cut to go back to; leave out --at-cut", link.name)));
     }
     switch.report.warnings.extend(check_own_commits(cx, shared, role, request.keep_all)?);
+    switch.report.warnings.extend(delayed_changes(cx, role, false));
     switch.report.warnings.extend(shared.cut.iter().flat_map(|cut| &cut.head.unmarked_topics).map(|topic| {
             format!("a transaction was committed after topic {topic} had been deleted; if you restore that here, it is aborted in it")
         }));

@@ -10,6 +10,7 @@ use protocol::rpc::pb::cuts::v1::Cut;
 use protocol::rpc::pb::link::v1::SyncRequest;
 use protocol::rpc::pb::links::v1::coordinator_request::Request;
 use protocol::rpc::pb::links::v1::{AlterLinkRequest, DeleteLinkRequest, PatternList, PeerSync, SwitchKind};
+use protocol::rpc::pb::links::v1::{DescribeLinksRequest, coordinator_response::Response};
 
 use super::site::Entry;
 use super::world::{World, orders, terms};
@@ -55,6 +56,22 @@ fn a_healthy_link_has_an_rpo_below_two_seconds_and_no_problem() {
         assert!(longest.unwrap() < 100, "creating the link has refused no write");
         assert!(world.sites[1].offset().is_some_and(|offset| offset as u64 <= world.sites[1].log(orders(0)).end()));
     }
+}
+
+#[test]
+fn an_owner_counts_the_latest_writes_in_the_lag_of_a_paused_link() {
+    let mut world = World::linked(&terms());
+    world.is_producing = false;
+    world.run(4_000);
+    world.alter(0, AlterLinkRequest { is_paused: Some(true), ..Default::default() }).unwrap();
+    world.run(4_000);
+    world.is_producing = true;
+    world.produce();
+    world.is_producing = false;
+    assert_eq!(world.describe(0).lag_records, None, "the last survey has found none");
+    let named = Request::Describe(DescribeLinksRequest { name: "dr".to_owned(), ..Default::default() });
+    let Ok(Response::Describe(described)) = world.ask(0, named) else { panic!("it is described") };
+    assert_eq!(described.links[0].lag_records, Some(4));
 }
 
 #[test]

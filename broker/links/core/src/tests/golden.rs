@@ -1,18 +1,24 @@
 //! The bytes of every kind of record in `__links`, with every field set. Logs have them, so a change here needs a new format.
 
+use access::Change;
 use bytes::Bytes;
 use prost::Message;
 use protocol::ids::LinkId;
+use protocol::metadata::record::{Fact, GroupConfigChanged};
+use protocol::rpc::access::quota_key;
+use protocol::rpc::pb::admin::v1::{ConfigEntry, Quota, QuotaEntity};
 use protocol::rpc::pb::cuts::v1::CommittedOffset;
 use protocol::rpc::pb::links::v1::{PartitionOutcome, SwitchKind, SwitchReport};
 use std::fmt::Debug;
 
 use super::storing::{appends, link, loaded, written};
 use crate::Record;
-use crate::catalog::testing::id;
+use crate::catalog::seen::Seen;
+use crate::catalog::testing::{Cluster, id};
 use crate::context::Out;
 use crate::store::{Kind, Store, key};
 use crate::stored::{CatchUp, CutTopic, Head, Loss, Memo, Recopy, Starts, StoredCut, Switch};
+use crate::stored::{ConfigWait, InventoryRow, RecoveryLoss, Witness, WitnessedTopic};
 
 /// Reads hexadecimal bytes. `L` stands for the link's id, and `T` for a topic's.
 fn bytes(text: &str) -> Bytes {
@@ -47,6 +53,7 @@ fn a_memo() {
         recopies: vec![Recopy { topic_id: bytes("T"), partition: 6, number: 7 }],
         disputed_turn: 8,
         catch_ups: vec![CatchUp { topic_id: bytes("T"), wall: 9, is_recopy: true }],
+        ..Memo::default()
     };
     let value = "01 0801 10ac02 1801 2002 2803 3004 3a17 0a10T 1005 1a016d 4216 0a10T 1006 1807 4808 \
                  5216 0a10T 1009 1801";
@@ -164,4 +171,58 @@ fn a_cut_with_every_kind_of_part_and_the_removal_of_one() {
     let changes = [removal.clone(), head("02"), tombstone(&golden[4]), tombstone(&removal)];
     assert_eq!(written(&mut store, &mut cut), changes);
     assert_eq!(loaded(&[&golden[..], &changes[..2]].concat()).1, Some(cut));
+}
+
+#[test]
+fn the_inventory_of_a_topic() {
+    let (name, value) = (|| "k".to_owned(), || "v".to_owned());
+    let row = InventoryRow {
+        inherited: vec![ConfigEntry { key: name(), value: value() }],
+        waits: vec![ConfigWait { key: name(), value: value(), since_wall: 3, is_inherited: true }],
+    };
+    let golden = record("07 L 74 T", "01 0a06 0a016b 120176 120a 0a016b 120176 1803 2001");
+    check(key(Kind::Inventory, link(), &bytes("74 T")), row, golden);
+}
+
+#[test]
+fn the_names_of_rights_in_the_inventory() {
+    let mut cluster = Cluster::new(1);
+    cluster.add_acls(&["deny eve read topic t"]);
+    cluster.set_password("eve", 1);
+    let (group, key) = ("g".to_owned(), "consumer.session.timeout.ms".to_owned());
+    cluster.apply(Fact::GroupConfigChanged(GroupConfigChanged { group, key, value: Some("50000".to_owned()) }));
+    let entity = Some(QuotaEntity { user: Some("eve".to_owned()), ..QuotaEntity::default() });
+    let (entity, kind) = quota_key(&Quota { entity, kind: "producer_byte_rate".to_owned(), value: 1.0 }).unwrap();
+    cluster.apply(Fact::AccessChanged(Change::QuotaSet { entity, kind, value: 1e6 }));
+    let golden = ["61 a29f39d5cda4f0d6", "67 5a8581bf3008fe32", "71 044c387f8f02e9bf", "75 9013ddb5d261d76e"];
+    assert_eq!(Seen::of_image(&cluster.image).names(), golden.map(bytes).into());
+}
+
+#[test]
+fn what_is_kept_for_a_recovery() {
+    let witness = Witness {
+        incarnation: 1,
+        step: 2,
+        turn: 3,
+        claims: true,
+        has_opened: true,
+        is_mirrored: true,
+        is_fenced: true,
+    };
+    check(key(Kind::Witness, link(), &[]), witness, record("08 L", "01 0801 1002 1803 2001 2801 3001 3801"));
+    let topic = WitnessedTopic { name: "t".to_owned(), rewinds: 2, waiting: vec![3], deleted_wall: Some(4) };
+    check(key(Kind::WitnessedTopic, link(), &[1; 16]), topic, record("09 L T", "01 0a0174 1002 1a0103 2004"));
+    let memo = Memo {
+        own_recovery: Some(RecoveryLoss { incarnation: 1, wall: 2, items: vec!["m".to_owned()], has_more: true }),
+        owner_recovery: Some(RecoveryLoss::default()),
+        catalog_incarnation: Some(0),
+        cut_incarnation: Some(5),
+        ..Memo::default()
+    };
+    check(key(Kind::Memo, link(), &[]), memo, record("01 L", "01 5a09 0801 1002 1a016d 2001 6200 6800 7005"));
+}
+
+#[test]
+fn a_head_that_knows_the_newest_topic() {
+    check(key(Kind::Head, link(), &[]), Head { newest_topic_ms: 5, ..Head::default() }, record("03 L", "01 6005"));
 }

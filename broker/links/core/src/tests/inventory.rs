@@ -1,9 +1,11 @@
 //! What a link remembers across switches, and when its coordinator moves.
 
 use access::Change as AccessChange;
-use protocol::metadata::record::{ConfigResource, Fact};
+use protocol::ids::TopicPartition;
+use protocol::metadata::record::{ConfigChosen, ConfigResource, Fact, TopicLinked, TopicPurged, TopicUndeleted};
 use protocol::rpc::pb::links::v1::SwitchKind;
 
+use super::site::Entry;
 use super::world::{World, terms};
 use crate::catalog::own_configs;
 use crate::catalog::testing::{acl, id};
@@ -66,4 +68,116 @@ fn the_removal_of_the_last_denial_follows_although_the_coordinator_has_moved() {
     world.restart(1);
     world.run(5_000);
     assert!(!has_it(&world));
+}
+
+fn choose_retention(world: &mut World) {
+    world.sites[1].cluster.apply(Fact::ConfigChosen(ConfigChosen { topic: id(1), key: "retention.ms".to_owned() }));
+}
+
+#[test]
+fn a_value_that_an_operator_has_set_again_is_inherited_in_neither_cluster() {
+    let (mut world, week) = (World::linked(&terms()), "604800000");
+    world.sites[1].cluster.set(ConfigResource::Cluster, "retention.ms", "1000");
+    switch_to(&mut world, 1);
+    choose_retention(&mut world);
+    world.sites[1].cluster.set(ConfigResource::Cluster, "retention.ms", week);
+    world.run(3_000);
+    assert_eq!(own(&world, 1), [("retention.ms", week)]);
+    switch_to(&mut world, 0);
+    assert_eq!(own(&world, 0), [("retention.ms", week)]);
+}
+
+const SHORT: (&str, &str) = ("retention.ms", "5000");
+
+fn with_delayed_change() -> World {
+    let mut world = World::linked(&terms());
+    world.sites[1].cluster.set(ConfigResource::Cluster, "delete.grace.ms", "30000");
+    world.sites[0].cluster.set(ConfigResource::Topic(id(1)), SHORT.0, SHORT.1);
+    world.run(3_000);
+    world
+}
+
+#[test]
+fn a_delayed_change_outlasts_a_switchover_unless_an_operator_sets_the_config() {
+    for is_cancelled in [false, true] {
+        let mut world = with_delayed_change();
+        switch_to(&mut world, 1);
+        assert_eq!([0, 1].map(|site| own(&world, site).contains(&SHORT)), [true, false]);
+        assert_eq!(world.describe(1).delayed.len(), 1);
+        if is_cancelled {
+            choose_retention(&mut world);
+        }
+        world.run(25_000);
+        assert_eq!([0, 1].map(|site| own(&world, site).contains(&SHORT)), [!is_cancelled; 2]);
+        assert!(world.describe(1).delayed.is_empty());
+    }
+}
+
+#[test]
+fn a_failover_drops_and_names_a_delayed_change() {
+    let mut world = with_delayed_change();
+    world.is_disconnected = true;
+    world.restart(1);
+    let warnings = world.switch(1, SwitchKind::Failover).unwrap().warnings.concat();
+    assert!(warnings.contains("dropped: topic shop.orders: retention.ms"), "{warnings}");
+    world.run(40_000);
+    assert_eq!(own(&world, 1), [("retention.ms", "604800000")]);
+}
+
+#[test]
+fn a_former_owner_follows_a_removal_from_before_its_resync_and_keeps_what_was_never_copied() {
+    let [copied, late] = ["deny eve read topic shop.orders", "deny bob read topic shop.orders"];
+    let mut world = World::linked(&terms());
+    world.sites[0].cluster.add_acls(&[copied]);
+    world.run(3_000);
+    world.refuses_calls = true;
+    world.switch(1, SwitchKind::Failover).unwrap();
+    world.run(3_000);
+    world.sites[0].cluster.add_acls(&[late]);
+    world.sites[1].cluster.apply(Fact::AccessChanged(AccessChange::AclRemoved(acl(copied))));
+    (0..2).for_each(|site| world.restart(site));
+    world.refuses_calls = false;
+    world.run(5_000);
+    world.switch(0, SwitchKind::Resync).unwrap();
+    world.run(6_000);
+    assert_eq!(world.sites[0].cluster.image.access.authorizer.acls.iter().collect::<Vec<_>>(), [acl(late)]);
+}
+
+#[test]
+fn a_topic_that_is_purged_and_created_again_while_no_coordinator_looks_is_replaced() {
+    let mut world = World::new();
+    world.sites[0].cluster.create(id(2), "shop.old");
+    world.create(&terms()).unwrap();
+    world.run(3_000);
+    let owner = &mut world.sites[0].cluster;
+    owner.delete(id(2));
+    owner.apply(Fact::TopicPurged(TopicPurged { topic: id(2) }));
+    owner.create(id(3), "shop.old");
+    owner.apply(Fact::TopicLinked(TopicLinked { topic: id(3), link: Some(owner.link().id) }));
+    world.restart(0);
+    world.run(8_000);
+    assert_eq!(world.sites[1].cluster.image.topics.by_name("shop.old").unwrap().id, id(3));
+    world.assert_healthy();
+}
+
+#[test]
+fn a_topic_that_is_renamed_into_the_link_holds_up_no_cut_and_keeps_its_commits_in_a_failover() {
+    let (mut world, at) = (World::linked(&terms()), TopicPartition { topic: id(2), partition: 0 });
+    let entries = [false, true].map(|is_commit| Entry { epoch: 0, transaction: 7, is_commit });
+    world.sites[0].cluster.create(at.topic, "wages");
+    world.sites[0].logs.entry(at).or_default().entries = entries.repeat(2);
+    world.run(3_000);
+    let owner = &mut world.sites[0].cluster;
+    owner.delete(at.topic);
+    owner.apply(Fact::TopicUndeleted(TopicUndeleted { topic: at.topic, name: "shop.wages".to_owned() }));
+    owner.apply(Fact::TopicLinked(TopicLinked { topic: at.topic, link: Some(owner.link().id) }));
+    world.sites[1].logs.entry(at).or_default().entries = entries.to_vec();
+    world.stalled.insert(at);
+    world.restart(1);
+    world.run(8_000);
+    assert!(world.describe(1).rpo_ms.unwrap() < 2_000);
+    world.is_disconnected = true;
+    world.switch(1, SwitchKind::Failover).unwrap();
+    world.run(3_000);
+    assert_eq!((world.sites[1].log(at).committed(), world.last_switch(1).is_atomic), (vec![7], false));
 }

@@ -198,7 +198,10 @@ impl Site {
             Some(Change::InheritConfigs(request)) => {
                 for config in request.configs {
                     let resource = ConfigResource::Topic(topic_id(&config.topic_id)?);
-                    self.cluster.apply(Fact::ConfigUnset(ConfigUnset { resource, key: config.key }));
+                    match config.new_value {
+                        Some(value) => self.cluster.set(resource, &config.key, &value),
+                        None => self.cluster.apply(Fact::ConfigUnset(ConfigUnset { resource, key: config.key })),
+                    }
                 }
             }
             Some(Change::Rewind(_)) if self.refuses_rewinds => {

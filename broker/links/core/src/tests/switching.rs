@@ -174,7 +174,7 @@ fn a_switchover_waits_for_open_transactions_while_writes_go_on() {
 }
 
 #[test]
-fn a_switchover_warns_of_the_delayed_configs_that_it_drops_and_not_of_deleted_topics() {
+fn a_switchover_warns_of_the_delayed_configs_and_not_of_deleted_topics() {
     let mut world = World::new();
     world.sites[0].cluster.create(id(2), "shop.old");
     world.create(&terms()).unwrap();

@@ -1,0 +1,82 @@
+//! Names what a recovery of the controllers has cost a link.
+//!
+//! A mirror follows an owner that has lost users, ACLs or offsets, since it must allow nothing that the owner refuses. But it may be the
+//! only one to know of them, so it stores their names first.
+
+use protocol::ids::TopicPartition;
+use protocol::rpc::convert::topic_id;
+use protocol::rpc::pb::admin::v1::change_link_request::Change;
+use protocol::rpc::pb::cuts::v1::CommittedOffset;
+use protocol::rpc::pb::link::v1::Catalog;
+
+use super::shared::Shared;
+use crate::catalog::findings::shown;
+use crate::catalog::rights::removals;
+use crate::context::{Cx, name_of, since_wall};
+use crate::effects::Now;
+use crate::limits::{LOSS_SHOWN_MS, RECOVERY_LOSSES_MAX};
+use crate::pending::Pending;
+use crate::stored::{RecoveryLoss, StoredCut};
+
+/// Adds to the report about the recovery that began `incarnation`.
+pub(super) fn report(loss: &mut Option<RecoveryLoss>, incarnation: u64, now: Now, items: Vec<String>) {
+    for item in items.iter().map(|item| shown(item)) {
+        loss.take_if(|older| older.incarnation != incarnation);
+        let loss = loss.get_or_insert_with(|| RecoveryLoss { incarnation, wall: now.wall, ..RecoveryLoss::default() });
+        if !loss.items.contains(&item) {
+            loss.has_more = loss.items.len() >= RECOVERY_LOSSES_MAX;
+            loss.items.extend((!loss.has_more).then_some(item));
+        }
+    }
+}
+
+/// The report in words, for as long as it is shown.
+pub(super) fn summary(loss: Option<&RecoveryLoss>, now: Now) -> Option<String> {
+    let loss = loss.filter(|loss| since_wall(loss.wall, now) < LOSS_SHOWN_MS)?;
+    Some(loss.items.join("; ") + if loss.has_more { "; and more" } else { "" })
+}
+
+/// Takes the changes that a mirror is about to make for a catalog. If there are none, the catalog has been applied.
+pub(super) fn note_changes(cx: &mut Cx, shared: &mut Shared, catalog: &Catalog, changes: &[Change]) {
+    let memo = &mut shared.memo;
+    let Some(incarnation) = catalog.incarnation.filter(|new| memo.catalog_incarnation != Some(*new)) else { return };
+    if memo.catalog_incarnation.is_none() || changes.is_empty() {
+        memo.catalog_incarnation = Some(incarnation);
+    } else {
+        for change in changes {
+            if let Change::MirrorAccess(access) = change {
+                report(&mut memo.owner_recovery, incarnation, cx.now, removals(cx.image, access));
+            }
+        }
+    }
+    shared.save_memo(cx);
+}
+
+/// Takes a cut that has just arrived.
+pub(super) fn note_cut(cx: &mut Cx, shared: &mut Shared, catalog: &Catalog, cut: &Pending) {
+    let is_news = |new: &u64| shared.memo.cut_incarnation != Some(*new) && cut.why_partial.is_none();
+    let Some(incarnation) = catalog.incarnation.filter(is_news) else { return };
+    if shared.memo.cut_incarnation.replace(incarnation).is_some()
+        && let Some(stored) = &shared.cut
+    {
+        report(&mut shared.memo.owner_recovery, incarnation, cx.now, lost_offsets(cx, stored, cut));
+    }
+    shared.save_memo(cx);
+}
+
+fn lost_offsets(cx: &Cx, stored: &StoredCut, cut: &Pending) -> Vec<String> {
+    let mut lost = Vec::new();
+    for (group, offsets) in stored.groups.iter().filter(|(group, _)| cx.link.terms.groups.matches(group)) {
+        let present = cut.groups.get(group).map_or(&[][..], Vec::as_slice);
+        let if_lost = |old: &CommittedOffset| {
+            let at = TopicPartition { topic: topic_id(&old.topic_id).ok()?, partition: old.partition };
+            let found =
+                present.binary_search_by_key(&(&old.topic_id, old.partition), |new| (&new.topic_id, new.partition));
+            let is_kept = found.is_ok_and(|index| present[index].offset >= old.offset);
+            (cut.names(&at.topic) && !is_kept).then(|| format!("{} at {}", name_of(cx.image, at), old.offset))
+        };
+        let places: Vec<String> = offsets.iter().filter_map(if_lost).collect();
+        lost.extend((!places.is_empty()).then(|| format!("offsets of group {group} ({})", places.join(", "))));
+    }
+    lost
+}

@@ -1,0 +1,212 @@
+//! Keeps in `__links` what the image has said about a link, because a recovery of the controllers can set the image back.
+//!
+//! Invariants: no peer and no broker hears from the coordinator of a record or topic that the witness lacks. After a recovery the link
+//! does not run until its record has the witness's owner and turn again. On the way there nothing is rewound or imported, since the
+//! logs and groups may have this cluster's own writes by then.
+
+use bytes::Bytes;
+use protocol::ids::{TopicId, TopicPartition};
+use protocol::metadata::features::Feature;
+use protocol::metadata::links::{Link, LinkState};
+use protocol::metadata::topics::Topic;
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
+use protocol::rpc::pb::admin::v1::change_link_request::Change;
+use std::collections::BTreeMap;
+
+use super::copying::rewinds;
+use super::recovery_losses::report;
+use super::repairs::wait;
+use super::{claims, is_kafka};
+use crate::context::{Cx, numbered, topics_of};
+use crate::lane::Lane;
+use crate::limits::DELETED_TOPICS_MAX;
+use crate::store::{Kind, key};
+use crate::stored::{Memo, Switch, Witness, WitnessedTopic};
+
+fn stored(cx: &Cx) -> Option<Witness> {
+    cx.store.get(&key(Kind::Witness, cx.link.id, &[]))
+}
+
+fn stored_topics(cx: &Cx) -> Vec<(TopicId, WitnessedTopic)> {
+    let rows = cx.store.named(Kind::WitnessedTopic, cx.link.id).into_iter();
+    rows.filter_map(|(name, row)| Some((topic_id(&name).ok()?, row))).collect()
+}
+
+fn topic_key(cx: &Cx, topic: TopicId) -> Bytes {
+    key(Kind::WitnessedTopic, cx.link.id, topic.0.as_bytes())
+}
+
+/// `has_opened`: no partition can have begun to wait since the stored row.
+fn row_of(cx: &Cx, topic: &Topic, has_opened: bool) -> WitnessedTopic {
+    let all = numbered(topic).map(|(at, _)| at);
+    let mut waiting: Vec<u32> =
+        all.filter(|at| cx.image.links.foreign_log(*at).is_waiting).map(|at| at.partition).collect();
+    if has_opened
+        && !waiting.is_empty()
+        && let Some(old) = cx.store.get::<WitnessedTopic>(&topic_key(cx, topic.id))
+    {
+        waiting.retain(|partition| old.waiting.binary_search(partition).is_ok());
+    }
+    WitnessedTopic {
+        name: topic.name.clone(),
+        rewinds: rewinds(cx.image, topic.id, topic.partitions.len()),
+        waiting,
+        deleted_wall: None,
+    }
+}
+
+/// Stores what a new image says.
+pub(crate) fn note(cx: &mut Cx) {
+    let (image, link) = (cx.image, cx.link);
+    if !image.cluster.allows(Feature::LinkInventory) {
+        return;
+    }
+    let (old, incarnation) = (stored(cx).unwrap_or_default(), image.cluster.incarnation);
+    let mut deleted = if link.state.copies() { Vec::new() } else { stored_topics(cx) };
+    deleted.retain(|(id, row)| {
+        // Within one incarnation, only a purge makes a topic vanish.
+        let is_purged = row.deleted_wall.is_some() || old.incarnation == incarnation;
+        image.topics.get(*id).map_or(is_purged, |topic| !topic.is_live()) && link.terms.selects_topic(&row.name)
+    });
+    for (_, row) in &mut deleted {
+        row.deleted_wall.get_or_insert(cx.now.wall);
+    }
+    deleted.sort_by_key(|(_, row)| row.deleted_wall);
+    let had_opened = old.turn == link.turn && old.has_opened;
+    let live = topics_of(image, link.id).map(|topic| (topic.id, row_of(cx, topic, had_opened)));
+    let rows = deleted.into_iter().rev().take(DELETED_TOPICS_MAX).chain(live);
+    let rows: BTreeMap<_, _> = rows.map(|(id, row)| (topic_id_bytes(id), row)).collect();
+    cx.store.replace_all(cx.out, (Kind::WitnessedTopic, link.id), &rows);
+    let Link { step, turn, state, is_mirrored, .. } = *link;
+    let has_opened = state.owns() || (claims(state) && had_opened);
+    let new = Witness {
+        incarnation,
+        step,
+        turn,
+        claims: claims(state),
+        has_opened,
+        is_mirrored,
+        is_fenced: state == LinkState::Fenced,
+    };
+    cx.store.put(cx.out, key(Kind::Witness, link.id, &[]), &new);
+}
+
+/// Call this before the command that opens the link. Brokers may take writes before the coordinator has their image.
+pub(super) fn note_opening(cx: &mut Cx) {
+    if let Some(old) = stored(cx) {
+        cx.store.put(cx.out, key(Kind::Witness, cx.link.id, &[]), &Witness { has_opened: true, ..old });
+    }
+}
+
+/// Call this before the command that lets waiting partitions take writes. They must be in order.
+pub(super) fn note_release(cx: &mut Cx, partitions: &[TopicPartition]) {
+    for released in partitions.chunk_by(|one, other| one.topic == other.topic) {
+        let key = topic_key(cx, released[0].topic);
+        if let Some(mut row) = cx.store.get::<WitnessedTopic>(&key) {
+            row.waiting.retain(|partition| released.binary_search_by_key(partition, |at| at.partition).is_err());
+            cx.store.put(cx.out, key, &row);
+        }
+    }
+}
+
+/// The ids of the link's topics that were deleted here, and that the image has forgotten.
+pub(super) fn purged_topics(cx: &Cx) -> Vec<Bytes> {
+    let purged = stored_topics(cx)
+        .into_iter()
+        .filter(|(id, row)| row.deleted_wall.is_some() && cx.image.topics.get(*id).is_none());
+    purged.map(|(id, _)| topic_id_bytes(id)).collect()
+}
+
+/// Reports what a recovery has lost of a link, and makes a lost switch again. Returns whether the link may run.
+pub(crate) fn roll_forward(cx: &mut Cx, lane: &mut Lane) -> bool {
+    let Some(witness) = stored(cx).filter(|witness| witness.incarnation != cx.image.cluster.incarnation) else {
+        return true;
+    };
+    lane.pump(cx);
+    if lane.is_ready(cx) {
+        note_losses(cx, &witness);
+        let mut changes = lost_waits(cx, &witness);
+        if changes.is_empty() {
+            let Some(next) = next_record(cx.link, &witness) else { return true };
+            changes.push(Change::Set((&next).into()));
+        }
+        lane.submit(cx, changes);
+    }
+    lane.set_timers(cx);
+    false
+}
+
+/// Makes the same partitions wait as before. One that was released has this cluster's own writes, and must not be rewound again.
+fn lost_waits(cx: &Cx, witness: &Witness) -> Vec<Change> {
+    let (link, mut held, mut released) = (cx.link, Vec::new(), Vec::new());
+    if !witness.has_opened || link.turn != witness.turn {
+        return Vec::new();
+    }
+    for topic in topics_of(cx.image, link.id) {
+        let Some(row) = cx.store.get::<WitnessedTopic>(&topic_key(cx, topic.id)) else { continue };
+        for (at, _) in numbered(topic) {
+            match (cx.image.links.foreign_log(at).is_waiting, row.waiting.binary_search(&at.partition).is_ok()) {
+                (true, false) => released.push(at),
+                (false, true) if link.state == LinkState::Stopping => held.push(at),
+                _ => {}
+            }
+        }
+    }
+    [wait(&held, true), wait(&released, false)].concat()
+}
+
+/// The next step from `link` towards the witness. Within one turn, a cluster can only open and then lose the link.
+fn next_record(link: &Link, witness: &Witness) -> Option<Link> {
+    let (state, turn) = match link.state {
+        _ if link.turn > witness.turn => return None,
+        state if claims(state) && !witness.claims => (LinkState::Fenced, witness.turn),
+        LinkState::Stopping if link.turn == witness.turn && witness.has_opened => {
+            let (is_mirrored, holds_back) = (witness.is_mirrored, !is_kafka(link));
+            return Some(Link { state: LinkState::Owning, is_mirrored, holds_back, ..link.clone() });
+        }
+        _ if link.turn == witness.turn => {
+            // The mirror relies on this cluster's needing permits, and on its bound.
+            let needs_permits = link.state.owns() && witness.is_mirrored && witness.step > link.step;
+            return (needs_permits && !link.is_mirrored).then(|| Link { is_mirrored: true, ..link.clone() });
+        }
+        // The other cluster was the owner in between.
+        state if state.owns() => (LinkState::Fenced, link.turn),
+        // A mirror can be fenced only by way of `Stopping`.
+        state if witness.claims || (witness.is_fenced && state.copies()) => (LinkState::Stopping, witness.turn),
+        state => (state, witness.turn),
+    };
+    Some(Link { state, turn, is_mirrored: false, ..link.clone() })
+}
+
+fn note_losses(cx: &mut Cx, witness: &Witness) {
+    let (memo_key, switch_key) = (key(Kind::Memo, cx.link.id, &[]), key(Kind::Switch, cx.link.id, &[]));
+    // The link may come to that step again, after further writes.
+    if let Some(switch) = cx.store.get::<Switch>(&switch_key).filter(|switch| switch.handed_step > cx.link.step) {
+        cx.store.put(cx.out, switch_key, &Switch { handed_step: 0, ..switch });
+    }
+    let (mut memo, incarnation) = (cx.store.get::<Memo>(&memo_key).unwrap_or_default(), cx.image.cluster.incarnation);
+    if memo.own_recovery.as_ref().is_none_or(|known| known.incarnation != incarnation) {
+        report(&mut memo.own_recovery, incarnation, cx.now, losses(cx, witness));
+        cx.store.put(cx.out, memo_key, &memo);
+    }
+}
+
+fn losses(cx: &Cx, witness: &Witness) -> Vec<String> {
+    let (link, mut losses) = (cx.link, Vec::new());
+    let lacks_switch =
+        next_record(link, witness).is_some_and(|next| (next.state, next.turn) != (link.state, link.turn));
+    if witness.step > link.step {
+        losses.push(format!("the last changes of the link's state or terms ({} in all)", witness.step - link.step));
+        losses.extend(lacks_switch.then(|| format!("the switch to turn {}, which has been made again", witness.turn)));
+    }
+    for (id, old) in stored_topics(cx).into_iter().filter(|(_, old)| old.deleted_wall.is_none()) {
+        match cx.image.topics.get(id) {
+            None => losses.push(format!("topic {}", old.name)),
+            Some(topic) if rewinds(cx.image, id, topic.partitions.len()) < old.rewinds => {
+                losses.push(format!("a rewind of topic {}, which may have parts of transactions", old.name));
+            }
+            Some(_) => {}
+        }
+    }
+    losses
+}

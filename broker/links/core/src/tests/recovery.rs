@@ -1,0 +1,157 @@
+//! Recoveries of the controllers that set the image back, while the logs and `__links` stay as they are.
+
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::LinkState::{Fenced, Mirroring, Owning, Stopping};
+use protocol::metadata::record::{Fact, TopicLinked};
+use protocol::rpc::pb::links::v1::SwitchKind::{Failover, Resync, Switchover};
+
+use super::site::Entry;
+use super::world::{World, orders, terms};
+use crate::catalog::testing::id;
+
+fn image(world: &World, site: usize) -> MetadataImage {
+    world.sites[site].cluster.image.clone()
+}
+
+fn recover(world: &mut World, site: usize, mut survivor: MetadataImage) {
+    let lost = image(world, site);
+    (survivor.cluster.incarnation, survivor.batch_no) = (lost.cluster.incarnation + 1, lost.batch_no.next());
+    world.sites[site].cluster.image = survivor;
+    world.restart(site);
+}
+
+fn reported(world: &mut World, site: usize, kind: &str) -> String {
+    world.describe(site).problems.into_iter().find(|problem| problem.kind == kind).expect(kind).message
+}
+
+#[test]
+fn a_recovery_that_loses_nothing_is_not_reported() {
+    let mut world = World::linked(&terms());
+    for site in 0..2 {
+        let survivor = image(&world, site);
+        recover(&mut world, site, survivor);
+        world.run(6_000);
+        world.assert_healthy();
+    }
+}
+
+#[test]
+fn a_lost_failover_is_made_again_and_takes_back_no_write_of_the_new_owner() {
+    for (state, crash) in [Mirroring, Stopping].into_iter().flat_map(|state| (0..8).map(move |at| (state, at))) {
+        let mut world = World::linked(&terms());
+        world.stalled.insert(orders(1));
+        world.run(1_500);
+        world.is_disconnected = true;
+        world.switch(1, Failover).unwrap();
+        world.run_until(1_000, |world| world.sites[1].state() == Some(state));
+        let survivor = image(&world, 1);
+        world.run(3_000);
+        world.is_producing = false;
+        world.sites[1].begin_producer();
+        let kept = |world: &World| {
+            let site = &world.sites[1];
+            (site.logs.clone(), site.offset(), site.transactional_ids.clone())
+        };
+        let before = kept(&world);
+        (world.crash, world.sites[1].refuses_links) = (Some((1, crash)), true);
+        recover(&mut world, 1, survivor);
+        world.run(100);
+        world.sites[1].refuses_links = false;
+        world.run(3_000);
+        assert!(world.takes_writes(1) && kept(&world) == before, "{state:?}, {crash}");
+        let lost = reported(&mut world, 1, "link-recovered");
+        assert!(lost.contains("the switch to turn 2") && lost.contains("a rewind of topic shop.orders"), "{lost}");
+    }
+}
+
+#[test]
+fn a_former_owner_that_has_lost_its_switchover_is_fenced_without_a_word_from_its_peer() {
+    let mut world = World::linked(&terms());
+    let survivor = image(&world, 0);
+    world.switch(1, Switchover).unwrap();
+    world.run(5_000);
+    (world.refuses_calls, world.is_producing) = (true, false);
+    recover(&mut world, 0, survivor);
+    world.run(20);
+    assert_eq!(world.states(), [Some(Fenced), Some(Owning)]);
+    world.refuses_calls = false;
+    world.run(3_000);
+    world.switch(0, Resync).unwrap();
+    world.run(6_000);
+    assert_eq!((world.sites[0].state(), world.sites[0].set_aside), (Some(Mirroring), 0));
+}
+
+#[test]
+fn an_owner_that_has_lost_a_switch_and_the_one_back_gets_its_turn_again() {
+    let mut world = World::linked(&terms());
+    let survivor = image(&world, 0);
+    for site in [1, 0] {
+        world.switch(site, Switchover).unwrap();
+        world.run(6_000);
+    }
+    recover(&mut world, 0, survivor);
+    world.run(3_000);
+    assert!(world.takes_writes(0) && world.sites[0].cluster.link().turn == 3);
+}
+
+#[test]
+fn a_mirror_names_the_rights_and_offsets_that_its_owner_has_lost_and_keeps_the_topics() {
+    let mut world = World::linked(&terms());
+    let (survivor, owner) = (image(&world, 0), &mut world.sites[0].cluster);
+    owner.add_acls(&["deny eve read topic shop.orders"]);
+    owner.create(id(2), "shop.new");
+    owner.apply(Fact::TopicLinked(TopicLinked { topic: id(2), link: Some(owner.link().id) }));
+    world.is_producing = false;
+    world.run(4_000);
+    let offsets = format!("group shop.billing (shop.orders/0 at {})", world.sites[0].offset().unwrap());
+    world.sites[0].groups.clear();
+    recover(&mut world, 0, survivor);
+    world.restart(1);
+    world.run(5_000);
+    let lost = reported(&mut world, 1, "link-owner-recovered");
+    assert!(lost.contains("User:eve") && lost.contains(&offsets), "{lost}");
+    assert!(reported(&mut world, 0, "link-recovered").contains("topic shop.new"));
+    assert!(world.sites[1].cluster.image.topics.by_name("shop.new").is_some(), "a lost topic is not a purged one");
+}
+
+#[test]
+fn the_same_partitions_wait_as_before_and_a_released_one_keeps_its_commits() {
+    for state in [Mirroring, Owning] {
+        let mut world = World::linked(&terms());
+        (world.is_disconnected, world.is_producing) = (true, false);
+        world.sites[1].offline.extend([orders(0), orders(1)]);
+        world.switch(1, Failover).unwrap();
+        world.run_until(6_000, |world| world.sites[1].state() == Some(state));
+        let survivor = image(&world, 1);
+        world.run(6_000);
+        world.sites[1].offline.remove(&orders(0));
+        world.run_until(3_000, |world| world.takes_writes(1));
+        let commit = Entry { epoch: world.sites[1].leader_epoch(orders(0)), transaction: 0, is_commit: true };
+        world.sites[1].logs.entry(orders(0)).or_default().entries.push(commit);
+        recover(&mut world, 1, survivor);
+        world.run(3_000);
+        assert_eq!(world.sites[1].log(orders(0)).entries.last(), Some(&commit));
+        assert_eq!([0, 1].map(|number| world.sites[1].takes_writes(orders(number), world.now)), [true, false]);
+    }
+}
+
+#[test]
+fn an_owner_still_needs_permits_and_a_fenced_one_does_not_copy() {
+    let mut world = World::linked(&terms());
+    let as_mirror = image(&world, 1);
+    world.switch(1, Switchover).unwrap();
+    world.run_until(3_000, |world| world.sites[1].state() == Some(Owning));
+    let unmirrored = image(&world, 1);
+    world.run(5_000);
+    world.refuses_calls = true;
+    recover(&mut world, 1, unmirrored);
+    world.run(20);
+    assert!(world.sites[1].cluster.link().is_mirrored);
+
+    world.refuses_calls = false;
+    world.switch(0, Failover).unwrap();
+    world.run(5_000);
+    recover(&mut world, 1, as_mirror);
+    world.run(3_000);
+    assert_eq!(world.states(), [Some(Owning), Some(Fenced)]);
+}
