@@ -184,6 +184,7 @@ fn log_of(follower: u32, end: u64) -> FollowerLog {
         last_epoch: None,
         saved_policy: FlushPolicy::Sync,
         forgotten: 0,
+        basis: None,
         ping: 0,
     }
 }

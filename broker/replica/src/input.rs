@@ -4,12 +4,12 @@
 //! finish, with other inputs in between.
 
 use crate::producers::transactions::TransactionStep;
-use crate::producers::{Producers, Sequence};
+use crate::producers::{Producers, Sequence, StoredBatch};
 use crate::view::PartitionView;
 
 pub use crate::producers::request::{Acks, Produce, RequestId};
-use log::Provenance;
 use log::epochs::EpochTable;
+use log::{Basis, HeaderTimes, Provenance};
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, PartitionEpoch};
 use protocol::metadata::configs::FlushPolicy;
@@ -36,6 +36,8 @@ pub struct RecoveredLog {
     pub damaged: bool,
     /// Tombstones below this offset may be gone.
     pub forgotten: u64,
+    /// What its compactions rely on.
+    pub basis: Basis,
     /// Which history of the partition it belongs to.
     pub provenance: Provenance,
 }
@@ -53,6 +55,7 @@ impl RecoveredLog {
             directory_saved: false,
             damaged: false,
             forgotten: 0,
+            basis: Basis::default(),
             provenance: Provenance::default(),
         }
     }
@@ -101,6 +104,8 @@ pub struct FollowerLog {
     pub saved_policy: FlushPolicy,
     /// Tombstones below this offset may have been removed from its log. Used only when it subscribes.
     pub forgotten: u64,
+    /// What its compactions rely on; None if its release does not track that. Used only when it subscribes.
+    pub basis: Option<Basis>,
     /// The number of the last [`ToFollower::Ping`] that it has received on this subscription, or 0.
     pub ping: u64,
 }
@@ -135,7 +140,8 @@ pub enum ToFollower {
         /// The leader's log start.
         log_start: u64,
     },
-    /// The leader's compaction has removed tombstones that the follower never received: copy the log from its start.
+    /// The leader's compaction has removed tombstones that the follower never received, or one of the two has lost its basis: copy
+    /// the log from its start.
     CopyAnew {
         /// The leader's epoch.
         leader_epoch: LeaderEpoch,
@@ -193,6 +199,14 @@ pub struct Pushed {
     pub high_watermark: Option<u64>,
     /// The leader's log start.
     pub log_start: u64,
+    pub notes: PushNotes,
+}
+
+/// What a copy has to remember about pushed batches, and cannot see in them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct PushNotes {
+    pub basis: Basis,
+    pub times: HeaderTimes,
 }
 
 /// Batches of another cluster for a leader's log. The caller has checked their checksums and keeps their bytes.
@@ -350,6 +364,13 @@ pub enum Input {
     },
     /// To a follower: batches.
     Pushed(Pushed),
+    /// To a follower that is about to be told to reset its log: the batches below the leader's log start that may still be retried.
+    Deleted {
+        /// The subscription.
+        subscription: SubscriptionId,
+        /// In the order of the log.
+        batches: Vec<StoredBatch>,
+    },
     /// To a follower: the leader's high watermark and log start, without batches.
     Advance {
         /// The subscription.

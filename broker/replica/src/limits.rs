@@ -57,7 +57,7 @@ pub const DELETES_WAITING_MAX: usize = 256;
 pub const PRODUCER_BATCHES: usize = 5;
 
 /// Idempotent producers that each partition remembers, some 300 bytes each. Retries come within minutes, and hardly any
-/// partition has more producers in that time.
+/// partition has more producers in that time. Those with an open transaction do not count.
 pub const PRODUCERS_MAX: usize = 4_096;
 
 /// Time after which an idle idempotent producer is forgotten, ms: a day, as in Kafka.

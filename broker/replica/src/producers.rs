@@ -1,7 +1,8 @@
 //! Idempotent producers: tracks which of their batches the log has, so that a retry is acknowledged without being
 //! stored again.
 //!
-//! Each replica derives this state from its own log, so a new leader has it before it accepts its first batch.
+//! Each replica derives this state from its own log, so a new leader has it before it accepts its first batch. A replica that
+//! begins at its leader's log start gets the batches below it from the leader.
 
 pub mod aborted;
 mod foreign;
@@ -176,6 +177,20 @@ pub struct Producers {
 }
 
 impl Producers {
+    /// The state at the start of a log, from those of these batches that lie below it.
+    pub fn of_deleted(batches: impl IntoIterator<Item = StoredBatch>, start: u64) -> Self {
+        let mut producers = Self::default();
+        batches.into_iter().filter(|batch| batch.end <= start).for_each(|batch| producers.found(batch));
+        producers
+    }
+
+    /// The newest remembered batches below an offset, in the order of the log.
+    pub fn batches_below(&self, offset: u64) -> Vec<StoredBatch> {
+        let mut batches = self.batches();
+        batches.retain(|batch| batch.end <= offset);
+        batches.split_off(batches.len().saturating_sub(PRODUCERS_MAX * PRODUCER_BATCHES))
+    }
+
     /// Adds a batch that is found in the log when that is opened. Call it for each, in order.
     pub fn found(&mut self, batch: StoredBatch) {
         self.appended(batch, FOUND);
@@ -243,19 +258,22 @@ impl Producers {
             Some(known) => matches!(known.next, Next::NotAfter(_)) && known.judge(batch) == Verdict::Append,
         };
         if is_first {
-            *self.entry(batch.producer) = Producer {
+            let is_open = self.transactions.is_open(batch.producer);
+            let known = self.entry(batch.producer);
+            *known = Producer {
                 epoch: batch.epoch,
                 next: Next::NotAfter(batch.first),
                 heard_at: log_end,
                 heard_ms: now,
-                batches: VecDeque::new(),
+                batches: if is_open { std::mem::take(&mut known.batches) } else { VecDeque::new() },
                 resending: None,
             };
         }
     }
 
     fn entry(&mut self, producer: i64) -> &mut Producer {
-        if self.known.len() >= PRODUCERS_MAX && !self.known.contains_key(&producer) {
+        let most = PRODUCERS_MAX + self.transactions.open_at_most();
+        if self.known.len() >= most && !self.known.contains_key(&producer) {
             self.make_room();
         }
         let new = || Producer {
@@ -270,9 +288,10 @@ impl Producers {
     }
 
     /// Evicts the eighth of the producers that have been idle longest. Finding a single one would cost as much each
-    /// time.
+    /// time. Those with an open transaction stay, as in [`Self::forget_idle`].
     fn make_room(&mut self) {
-        let mut idle: Vec<_> = self.known.iter().map(|(id, producer)| (producer.heard_at, *id)).collect();
+        let idle = self.known.iter().filter(|(id, _)| !self.transactions.is_open(**id));
+        let mut idle: Vec<_> = idle.map(|(id, producer)| (producer.heard_at, *id)).collect();
         idle.sort_unstable();
         for (_, id) in idle.iter().take(PRODUCERS_MAX / 8) {
             self.known.remove(id);
@@ -333,6 +352,20 @@ mod tests {
         assert!(producers.known.len() <= PRODUCERS_MAX);
         assert!(gap(0) && gap(count) && gap(count - 1), "heard of a moment ago");
         assert!(!gap(1) && !gap(2), "forgotten, so they may begin with any number");
+    }
+
+    #[test]
+    fn an_open_transaction_is_found_deleted_however_many_producers_came_after_it() {
+        let mut producers = Producers::default();
+        producers.appended(stored(sequence(0, 0, 0, 1), 0), 0);
+        producers.transactions.appended(transactions::TransactionStep::Records { producer: 0, epoch: 0 }, 0, 1);
+        for id in 1..2 * PRODUCERS_MAX as i64 {
+            producers.appended(stored(sequence(id, 0, 0, 1), id as u64), 0);
+        }
+        producers.refused(&sequence(0, 0, 1, 1), 0, PRODUCER_IDLE_MS);
+        assert!(producers.known.len() <= PRODUCERS_MAX + 1);
+        producers.forget_deleted_transactions(1);
+        assert!(!producers.transactions.are_open());
     }
 
     #[test]

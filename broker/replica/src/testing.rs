@@ -20,6 +20,7 @@ pub fn follower_log(subscription: u64) -> FollowerLog {
         last_epoch: None,
         saved_policy: FlushPolicy::Sync,
         forgotten: 0,
+        basis: None,
         ping: 0,
     }
 }

@@ -39,6 +39,7 @@ fn follow(fixture: &mut Fixture, from: u64) {
         last_epoch: None,
         saved_policy: FlushPolicy::Sync,
         forgotten: 0,
+        basis: None,
         ping: 0,
     }));
 }
@@ -134,6 +135,7 @@ fn a_follower_that_has_everything_is_sent_a_new_high_watermark_once() {
         last_epoch: None,
         saved_policy: FlushPolicy::Sync,
         forgotten: 0,
+        basis: None,
         ping: 0,
     }));
     let sent: Vec<_> = fixture.io.pushes.iter().filter(|p| p.high_watermark == Some(1)).collect();
@@ -160,7 +162,15 @@ fn a_follower_acknowledges_what_is_durable_and_known_to_the_registry() {
     let span =
         broker::replica::input::BatchSpan { base: 0, end: 1, epoch: leader_epoch, sequence: None, transaction: None };
     let (from, batches) = (0, vec![span]);
-    let push = Pushed { subscription, leader_epoch, from, batches, high_watermark: None, log_start: 0 };
+    let push = Pushed {
+        subscription,
+        leader_epoch,
+        from,
+        batches,
+        high_watermark: None,
+        log_start: 0,
+        notes: Default::default(),
+    };
     let payload = std::collections::VecDeque::from([bytes::Bytes::from(bytes).into()]);
     fixture.partition.step_with(Input::Pushed(push), payload, fixture.now, &mut fixture.io);
     fixture.partition.flush_and_push(fixture.now, &mut fixture.io);

@@ -144,6 +144,7 @@ impl Log {
             // `SegmentIndex::add` withdraws that trust if a header looks uncorrected.
             index.times = Times::InHeaders;
         }
+        index.times = self.times_checks.with_expected(index.times);
         if let Some(now) = now {
             index.record_arrival(header, now, self.config.retention_ms);
         }

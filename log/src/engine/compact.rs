@@ -8,6 +8,7 @@ use protocol::batch;
 
 use super::Log;
 use super::segments::Frozen;
+use super::shared::Basis;
 use crate::compaction::{
     Compaction, CompactionPlan, CompactionRules, Finished, Ready, Source, Switched, compacted_upto, join_dates, plan,
 };
@@ -38,6 +39,24 @@ impl Log {
     pub fn deduplicated(&self) -> u64 {
         let has_run = self.frozen.values().next().is_some_and(|first| first.identity.is_as_compacted(&first.mark));
         if has_run { compacted_upto(&self.segments()) } else { 0 }
+    }
+
+    /// What [`Log::store_basis`] has stored since the last reset.
+    pub fn basis(&self) -> Basis {
+        self.basis
+    }
+
+    /// Stores the basis durably, if it has changed. Errors: `DiskFull` and I/O errors.
+    pub fn store_basis(&mut self, basis: Basis) -> Result<(), LogError> {
+        if basis == self.basis {
+            return Ok(());
+        }
+        self.shared.check()?;
+        let made = self.make_dir().and_then(|()| self.sync_name());
+        self.shared.guard(made)?;
+        self.shared.change_state(&mut self.shared.lock(), |state| state.basis = basis)?;
+        self.basis = basis;
+        Ok(())
     }
 
     /// Size of the batches below `from` in the segment that straddles `from`.

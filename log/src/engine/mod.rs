@@ -34,7 +34,7 @@ use self::compact::CleanPart;
 use self::config::LogConfig;
 use self::loaded::LoadedIndexes;
 use self::segments::{Active, Frozen};
-use self::shared::{Provenance, SharedLogState};
+use self::shared::{Basis, Provenance, SharedLogState};
 use self::times::TimesChecks;
 use crate::epochs::EpochTable;
 use crate::limits::SEGMENT_HEADER_BYTES;
@@ -61,6 +61,7 @@ pub struct Log {
     generation: u64,
     reset_count: u64,
     forgotten: u64,
+    basis: Basis,
     provenance: Provenance,
     dir_exists: bool,
     /// The directory still holds the segments that `set_aside_for_copy` moved aside.

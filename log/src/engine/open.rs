@@ -63,6 +63,7 @@ impl Log {
             generation: 0,
             reset_count: state.reset_count,
             forgotten: state.forgotten,
+            basis: state.basis,
             provenance: state.provenance,
             dir_exists,
             has_former,

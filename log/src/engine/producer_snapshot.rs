@@ -13,6 +13,7 @@ use super::Log;
 use super::truncate::remove_file;
 use crate::error::LogError;
 use crate::limits::MAX_STATE_FILE_BYTES;
+use crate::state_file::StateFile;
 use crate::storage::{Shortage, if_exists, read_up_to};
 
 /// The file name is part of the stored format. Releases that do not know the file ignore it.
@@ -60,6 +61,19 @@ impl Log {
         self.store(&path, page)?;
         self.names += u64::from(former.is_none());
         Ok(())
+    }
+
+    /// Adds or replaces a page that cannot be derived from the batches. It is durable on return, and never torn.
+    pub fn store_durable_page(&mut self, name: &str, page: &[u8]) -> Result<(), LogError> {
+        self.shared.check()?;
+        let file = StateFile::new(self.storage.clone(), self.page(name));
+        let result = self.make_dir().and_then(|()| file.store(page));
+        self.shared.guard(result)
+    }
+
+    /// Reads what [`Log::store_durable_page`] has stored. Errors: damage, and those of the disk.
+    pub fn load_durable_page(&self, name: &str) -> Result<Option<Vec<u8>>, LogError> {
+        StateFile::new(self.storage.clone(), self.page(name)).read()
     }
 
     /// Removes a page of the snapshot, if there is one of that name. It may come back after a power failure.

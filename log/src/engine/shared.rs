@@ -29,6 +29,17 @@ pub struct Provenance {
     pub topic_created_ms: Option<u64>,
 }
 
+/// The records for whose sake compaction may have removed older ones, in this log or in the one that it was copied from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Basis {
+    /// They lie below this offset.
+    pub end: u64,
+    /// Leader epoch of the last one.
+    pub epoch: u32,
+    /// The epoch of the last leader that had lost its basis, if this log is that leader's or a copy of it. Otherwise 0.
+    pub edition: u32,
+}
+
 /// What is stored in the log's directory beside its segments.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DirState {
@@ -50,6 +61,9 @@ pub(crate) struct DirState {
     /// A rewind to this offset is in progress, and has to fill the offsets below it with a gap of this epoch.
     #[serde(skip)]
     pub(crate) unfilled: Option<EpochStart>,
+    /// Stored last, where older versions ignore it, unless it is the default.
+    #[serde(skip)]
+    pub(crate) basis: Basis,
 }
 
 impl DirState {
@@ -64,11 +78,15 @@ impl DirState {
             forgotten: 0,
             provenance: Provenance::default(),
             unfilled: None,
+            basis: Basis::default(),
         }
     }
 
     fn encode(&self) -> Vec<u8> {
         let encoded = match self.forgotten {
+            forgotten if self.basis != Basis::default() => {
+                postcard::to_stdvec(&(self, forgotten, PROVENANCE_VERSION, self.provenance, self.unfilled, self.basis))
+            }
             forgotten if self.provenance != Provenance::default() || self.unfilled.is_some() => {
                 postcard::to_stdvec(&(self, forgotten, PROVENANCE_VERSION, self.provenance, self.unfilled))
             }
@@ -84,12 +102,13 @@ impl DirState {
             return Ok(state);
         }
         let (forgotten, behind) = postcard::take_from_bytes::<u64>(behind)?;
-        let (provenance, unfilled) = match behind.split_first() {
-            None => (Provenance::default(), None),
-            Some((&PROVENANCE_VERSION, rest)) => postcard::from_bytes(rest)?,
+        let ((provenance, unfilled), behind) = match behind.split_first() {
+            None => ((Provenance::default(), None), behind),
+            Some((&PROVENANCE_VERSION, rest)) => postcard::take_from_bytes(rest)?,
             Some(_) => return Err(postcard::Error::DeserializeBadEncoding),
         };
-        Ok(DirState { forgotten, provenance, unfilled, ..state })
+        let basis = if behind.is_empty() { Basis::default() } else { postcard::from_bytes(behind)? };
+        Ok(DirState { forgotten, provenance, unfilled, basis, ..state })
     }
 }
 
@@ -315,6 +334,14 @@ mod tests {
         assert_eq!(DirState::decode(&new.encode()), Ok(new.clone()));
         assert_eq!(old.encode(), postcard::to_stdvec(&old).expect("plain numbers"), "as it always was");
         assert_eq!(postcard::from_bytes::<DirState>(&new.encode()), Ok(old), "an older version reads what it knows");
+    }
+
+    #[test]
+    fn a_basis_follows_what_older_versions_read() {
+        let state = DirState { start: 7, basis: Basis { end: 9, epoch: 2, edition: 3 }, ..DirState::new() };
+        let stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 9, 2, 3];
+        assert_eq!((state.encode(), DirState::decode(&stored)), (stored.to_vec(), Ok(state)));
+        assert_eq!(postcard::from_bytes(&stored[7..]), Ok((Provenance::default(), None::<EpochStart>)));
     }
 
     #[test]

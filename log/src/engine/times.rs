@@ -7,6 +7,7 @@
 //! never modified, so replicas stay byte-identical and older releases can still open the log.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -32,6 +33,18 @@ pub enum TimesChecked {
     WrongOnesLeft,
 }
 
+/// What is known of the largest timestamps in some batch headers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum HeaderTimes {
+    /// They match the records.
+    #[default]
+    Right,
+    /// Nobody has compared them with the records.
+    Unchecked,
+    /// Some are wrong, or look wrong.
+    Doubtful,
+}
+
 /// What the checks of a log keep in memory.
 #[derive(Debug, Default)]
 pub(super) struct TimesChecks {
@@ -40,6 +53,19 @@ pub(super) struct TimesChecks {
     running: Option<TimesCheck>,
     /// The most recent checks that found wrong headers, oldest first.
     finished: VecDeque<TimesCheck>,
+    /// See [`Log::expect_times`].
+    expected: HeaderTimes,
+}
+
+impl TimesChecks {
+    /// The state of a segment once it has a batch of the expected kind.
+    pub(super) fn with_expected(&self, times: Times) -> Times {
+        match (self.expected, times) {
+            (HeaderTimes::Right, _) => times,
+            (HeaderTimes::Unchecked, Times::InHeaders | Times::Unchecked) => Times::Unchecked,
+            _ => Times::Doubtful,
+        }
+    }
 }
 
 /// The check of one segment.
@@ -83,6 +109,24 @@ pub(super) fn newest_time(header: &Header, batch: &[u8]) -> (i64, usize) {
 }
 
 impl Log {
+    /// What is known of the headers at these offsets, for a log that copies them.
+    pub fn header_times(&self, offsets: Range<u64>) -> HeaderTimes {
+        let active = self.active.iter().filter(|active| active.index.base < offsets.end);
+        let frozen = self.frozen.range(..offsets.end).rev().map(|(_, frozen)| &frozen.mark);
+        let frozen = frozen.take_while(|mark| mark.next > offsets.start).map(|mark| mark.times);
+        let known = active.map(|active| active.index.times).chain(frozen).map(|times| match times {
+            Times::InHeaders => HeaderTimes::Right,
+            Times::Unchecked => HeaderTimes::Unchecked,
+            Times::Doubtful | Times::InRecords { .. } => HeaderTimes::Doubtful,
+        });
+        known.max().unwrap_or_default()
+    }
+
+    /// Says what is known of the headers that are appended from now on.
+    pub fn expect_times(&mut self, times: HeaderTimes) {
+        self.times_checks.expected = times;
+    }
+
     /// Performs about `bytes` of the reading that must precede a search for `timestamp`, or for the newest record if
     /// `timestamp` is `None`. Once this returns [`TimesChecked::All`], the search is exact and cheap. In other respects
     /// it behaves like [`Log::check_times`].

@@ -165,7 +165,7 @@ impl Log {
         }
         shared.change_state(&mut locked, |state| *state = new)?;
         self.has_former |= keep;
-        self.forgotten = forgotten;
+        (self.forgotten, self.basis) = (forgotten, locked.state.basis);
         self.generation = locked.generation + 1;
         self.reset_count += 1;
         let released = shared.begin_generation(&mut locked);

@@ -71,12 +71,12 @@ impl Partition {
     /// [`log::retention::RetentionClock`].
     pub(crate) fn compaction_need(&mut self, config: &TopicConfig, wall_ms: i64) -> Option<Need> {
         let config = config.compaction?;
-        need(&self.plan_compaction(&config, wall_ms)?, &config, wall_ms)
+        need(&self.plan_compaction(&config, u64::MAX, wall_ms)?, &config, wall_ms)
     }
 
-    fn plan_compaction(&mut self, config: &CompactionConfig, wall_ms: i64) -> Option<CompactionPlan> {
+    fn plan_compaction(&mut self, config: &CompactionConfig, limit: u64, wall_ms: i64) -> Option<CompactionPlan> {
         let stable = self.replica.compactable_to().filter(|_| !self.dead)?.min(self.held_from());
-        let plan = self.log.compaction_plan(stable, config.lag_ms, wall_ms)?;
+        let plan = self.log.compaction_plan(stable.min(limit), config.lag_ms, wall_ms)?;
         Some(plan).filter(|plan| self.compaction.tried != Some(self.task(plan)))
     }
 
@@ -92,8 +92,8 @@ impl Partition {
         now: Now,
         out: &mut dyn PartitionIo,
     ) -> Option<Compaction> {
-        let config = config.compaction.filter(|_| self.may_begin_compaction(now, out))?;
-        let plan = self.plan_compaction(&config, wall_ms)?;
+        let config = config.compaction?;
+        let plan = self.plan_compaction(&config, self.compaction_limit(now, out), wall_ms)?;
         // The first compaction that reaches a tombstone only records how long it must stay.
         let replicated = self.replica.replicated_to().min(plan.from);
         let rules = CompactionRules {
@@ -103,7 +103,9 @@ impl Partition {
             producers: self.replica.producers_last_offsets(now).collect(),
             keys_bytes: transport::memory::share(log::limits::COMPACTION_KEYS_BYTES),
         };
-        match self.data.allow_compaction().and_then(|()| self.log.compaction(plan.upto, rules)) {
+        self.replica.will_compact(plan.upto);
+        let prepared = self.data.allow_compaction().and_then(|()| self.log.store_basis(self.replica.basis()));
+        match prepared.and_then(|()| self.log.compaction(plan.upto, rules)) {
             Ok(compaction) => {
                 let running = Running { removes_upto: replicated, config, task: self.task(&plan) };
                 self.compaction.running = compaction.is_some().then_some(running);

@@ -3,7 +3,7 @@
 //!
 //! Invariant: while its link or the backup holds back, a replica deletes and compacts only below what each has told it last, and
 //! nothing if it was told nothing. That is kept in memory only. A log that is being restored is left alone altogether.
-//! Without a lease, no compaction begins unless the disk is short of room.
+//! Without a lease, no compaction begins unless the disk is short of room, and then only below what was stable under the lease.
 
 use protocol::extract::Position;
 use protocol::ids::{HistoryId, LinkId};
@@ -17,6 +17,8 @@ use broker_replica::lease::{Guard, Now};
 pub(super) struct Keeps {
     link: Option<(LinkId, u64)>,
     backup: Option<(HistoryId, Position)>,
+    /// The log's generation and its last stable offset when it was last looked at under a lease.
+    leased: (u64, u64),
 }
 
 impl Partition {
@@ -32,10 +34,21 @@ impl Partition {
         self.keeps.backup = Some((history, stored));
     }
 
+    /// Remembers how far the log may be compacted if the lease ends.
+    pub(super) fn note_leased(&mut self, now: Now) {
+        if let Some(stable) = self.replica.compactable_to().filter(|_| now.permits(Guard::Lease)) {
+            self.keeps.leased = (self.log.generation(), stable);
+        }
+    }
+
     /// Cuts do not wait for a fenced broker, so one without a lease may not know that a link holds this partition back. What is stable
     /// under the lease is below every cut of such a link. Retention need not wait, because a mirror notices what that has removed.
-    pub(super) fn may_begin_compaction(&self, now: Now, out: &dyn PartitionIo) -> bool {
-        now.permits(Guard::Lease) || out.is_short_of_room(self.at)
+    pub(super) fn compaction_limit(&self, now: Now, out: &dyn PartitionIo) -> u64 {
+        match self.keeps.leased {
+            _ if now.permits(Guard::Lease) => u64::MAX,
+            (generation, stable) if generation == self.log.generation() && out.is_short_of_room(self.at) => stable,
+            _ => 0,
+        }
     }
 
     /// The first offset that retention and compaction must leave alone.

@@ -2,11 +2,10 @@
 //! file `note`) of the replica's state. A start loads it, and reads the headers of the batches that were appended
 //! since.
 //!
-//! Invariant: a log that has batches of such producers has a snapshot. If the snapshot is torn, or belongs to another
-//! history of the log, sequence numbers are rebuilt from the headers of the last batches, and a producer that does not
-//! appear there may continue with any sequence number. That is not enough for transactions, which matter however old
-//! they are. So a log that may have transactions also keeps older copies of the snapshot. They are written in rotation,
-//! a minute apart, so that no power failure tears two of them. If no copy is usable, the whole log is read.
+//! Invariant: a log that has batches of such producers has a snapshot. It may be torn, or belong to another history of the log. So a
+//! log that is large or may have transactions also keeps older copies of it. They are written in rotation, a minute apart, so that no
+//! power failure tears two of them. If no copy is usable, the whole log is read. What that cannot bring back, the remembered batches
+//! below the log start, is made durable before they are deleted.
 
 use log::{Log, LogError};
 use protocol::batch::Parts;
@@ -15,6 +14,7 @@ use serde::Serialize;
 use std::collections::{BTreeSet, VecDeque};
 
 use super::{Partition, aborted, markers};
+use crate::fatal::Fatal;
 use crate::limits;
 use broker_replica::input::{ForeignBatches, Input, Pushed};
 use broker_replica::producers::{Producers, Sequence, StoredBatch};
@@ -25,6 +25,9 @@ const VERSION: u32 = 2;
 
 /// The snapshot version without transaction state, written for logs that have none.
 const VERSION_WITHOUT_TRANSACTIONS: u32 = 1;
+
+/// The durable page with the remembered batches below the log start. Another format would need another name.
+const DELETED_PAGE: &str = "deleted";
 
 /// How many copies a log may have.
 const COPIES: usize = 8;
@@ -43,6 +46,15 @@ fn copy_place(stored: usize) -> usize {
 
 /// A [`StoredBatch`] in the snapshot.
 type Row = (i64, i16, i32, i32, i64, bool, u64, u64);
+
+fn row(batch: &StoredBatch) -> Row {
+    let StoredBatch { sequence: s, base, end } = *batch;
+    (s.producer, s.epoch, s.first, s.last, s.max_timestamp, s.is_append_time, base, end)
+}
+
+fn batch_in((producer, epoch, first, last, max_timestamp, is_append_time, base, end): Row) -> StoredBatch {
+    StoredBatch { sequence: Sequence { producer, epoch, first, last, max_timestamp, is_append_time }, base, end }
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ProducerSnapshot {
@@ -77,10 +89,6 @@ pub(super) fn verified_body(at: TopicPartition, stored: &[u8]) -> Option<&[u8]> 
 
 /// Encodes the snapshot of a log that ends at `end` and whose last record has `epoch`.
 fn encode(at: TopicPartition, end: u64, epoch: Option<u32>, producers: &Producers) -> Vec<u8> {
-    let row = |batch: &StoredBatch| -> Row {
-        let StoredBatch { sequence: s, base, end } = *batch;
-        (s.producer, s.epoch, s.first, s.last, s.max_timestamp, s.is_append_time, base, end)
-    };
     let (rows, transactions) = (producers.batches().iter().map(row).collect::<Vec<_>>(), producers.transactions());
     if *transactions == Transactions::default() {
         // Use the old version, which older releases can read too.
@@ -102,11 +110,8 @@ impl ProducerSnapshot {
             _ => return None,
         };
         let mut producers = Producers::default();
-        for (producer, epoch, first, last, max_timestamp, is_append_time, base, end) in rows {
-            let sequence = Sequence { producer, epoch, first, last, max_timestamp, is_append_time };
-            producers.found(StoredBatch { sequence, base, end });
-        }
         *producers.transactions_mut() = transactions;
+        rows.into_iter().for_each(|row| producers.found(batch_in(row)));
         Some(Self { end, epoch, producers })
     }
 
@@ -178,10 +183,22 @@ fn read(log: &mut Log, at: TopicPartition, saved: Option<&ProducerSnapshot>) -> 
 
 fn read_behind(log: &Log, at: TopicPartition, saved: Option<&ProducerSnapshot>) -> Result<Producers, LogError> {
     let earliest = log.offset_before_end(limits::PRODUCERS_READ_BYTES)?;
-    let (mut producers, from) = match saved.filter(|saved| saved.end >= earliest) {
+    let (producers, from) = match saved.filter(|saved| saved.end >= earliest) {
         Some(saved) => (saved.producers.clone(), saved.end),
         None => known_before(log, at, saved, earliest)?,
     };
+    match replay(log, producers, from, earliest) {
+        // Without copies there were no transactions, and retries this old are not worth the whole replica.
+        Err(LogError::Damaged(damage)) if from < earliest && load_copies(log)?.is_empty() => {
+            tracing::error!(partition = %at, %damage, earliest, "a retry of an earlier batch may be stored again");
+            replay(log, Producers::default(), earliest, earliest)
+        }
+        other => other,
+    }
+}
+
+/// Applies the batches from `from` on. Those below `earliest` count as committed.
+fn replay(log: &Log, mut producers: Producers, from: u64, earliest: u64) -> Result<Producers, LogError> {
     log.headers_and_controls(from..log.end_offset(), |header, control| {
         let (base, end) = (header.base_offset, header.next_offset());
         if let Some(sequence) = Sequence::of(header) {
@@ -205,16 +222,34 @@ fn known_before(
     earliest: u64,
 ) -> Result<(Producers, u64), LogError> {
     let copies = load_copies(log)?;
-    if copies.is_empty() {
-        // Without copies there were no transactions, and producers do not retry batches this old.
-        return Ok((Producers::default(), earliest));
-    }
     let copies = copies.iter().filter_map(|copy| ProducerSnapshot::decode(at, copy)).filter(|copy| copy.is_of(log));
     let newest = saved.cloned().into_iter().chain(copies).max_by_key(|saved| saved.end);
-    if newest.is_none() {
-        tracing::warn!(partition = %at, "the whole log is read to find its transactions");
+    if let Some(newest) = newest {
+        return Ok((newest.producers, newest.end));
     }
-    Ok(newest.map_or((Producers::default(), log.start_offset()), |newest| (newest.producers, newest.end)))
+    if earliest > log.start_offset() {
+        tracing::warn!(partition = %at, "the whole log is read to find its producers and transactions");
+    }
+    Ok((known_at_start(log, at)?, log.start_offset()))
+}
+
+fn encode_deleted(below: u64, batches: &[StoredBatch]) -> Vec<u8> {
+    postcard::to_stdvec(&(below, batches.iter().map(row).collect::<Vec<_>>())).expect("plain numbers always serialise")
+}
+
+/// The producers of the deleted batches.
+fn known_at_start(log: &Log, at: TopicPartition) -> Result<Producers, LogError> {
+    let page = match log.load_durable_page(DELETED_PAGE) {
+        Err(error) if error.shortage().is_none() => {
+            tracing::error!(partition = %at, %error, "a retry of a deleted batch may be stored again");
+            None
+        }
+        other => other?,
+    };
+    let (start, page) = (log.start_offset(), page.and_then(|page| postcard::from_bytes::<(u64, Vec<Row>)>(&page).ok()));
+    // If an older release has deleted more since, the producers may be further on than the page says.
+    let (_, rows) = page.filter(|(below, _)| *below >= start).unwrap_or_default();
+    Ok(Producers::of_deleted(rows.into_iter().map(batch_in), start))
 }
 
 /// What a log must have before some batches are appended.
@@ -249,6 +284,8 @@ pub(super) struct SnapshotState {
     copy_behind: u64,
     /// Copies that this process has stored.
     copies: usize,
+    /// There was no room for the page of deleted batches.
+    owes_deleted: bool,
     /// A rewind has truncated the log, and the replica's producers are still those from before. They must not be stored.
     pub(super) is_void: bool,
 }
@@ -278,8 +315,9 @@ impl SnapshotState {
 impl Partition {
     /// Stores the first snapshot and the first copy before batches that need them are appended. Fails on disk errors
     /// and with `DiskFull`. The batches must then not be appended, because a start assumes that a log without these
-    /// files has no such batches.
+    /// files has no such batches. The same goes for a new basis.
     pub(super) fn ensure_snapshot(&mut self, needs: Needs) -> Result<(), LogError> {
+        self.log.store_basis(self.replica.basis())?;
         if needs > Needs::Nothing && !self.log.has_producer_snapshot() {
             self.store_snapshot()?;
         }
@@ -315,14 +353,53 @@ impl Partition {
         Ok(())
     }
 
+    /// Makes the remembered batches below an offset durable, before the log starts there.
+    pub(super) fn save_deleted(&mut self, below: u64) -> Result<(), LogError> {
+        match self.replica.producers().batches_below(below).as_slice() {
+            [] if self.log.has_producer_snapshot() => self.log.remove_snapshot_page(DELETED_PAGE),
+            [] => Ok(()),
+            batches => self.store_deleted(&encode_deleted(below, batches)),
+        }
+    }
+
+    /// The same for the batches that the leader has sent, before the log is reset.
+    pub(super) fn save_inherited(&mut self, start: u64) -> Result<(), Fatal> {
+        if self.replica.inherited().is_empty() {
+            return Ok(());
+        }
+        let page = encode_deleted(start, self.replica.inherited());
+        self.store_deleted(&page).map_err(|error| self.failed("save of producers", &error))
+    }
+
+    /// On a full disk the records have to go first, and the page follows with the next copy.
+    fn store_deleted(&mut self, page: &[u8]) -> Result<(), LogError> {
+        // An empty snapshot looks torn, so that a start reads the page.
+        let begun = if self.log.has_producer_snapshot() { Ok(()) } else { self.log.store_producer_snapshot(&[]) };
+        let stored = begun.and_then(|()| self.log.store_durable_page(DELETED_PAGE, page));
+        self.snapshot.owes_deleted = matches!(stored, Err(LogError::DiskFull { .. }));
+        if self.snapshot.owes_deleted { Ok(()) } else { stored }
+    }
+
     fn store_snapshot(&mut self) -> Result<(), LogError> {
         self.snapshot.behind = 0;
         store(&mut self.log, self.at, self.replica.producers_mut())
     }
 
-    /// Replaces an older copy, if there are any and the log has grown. To be called about once a minute.
+    /// Stores what is still unsaved, and replaces an older copy if the log needs copies and has grown. To be called about once a minute.
     pub(super) fn renew_copy(&mut self) -> Result<(), LogError> {
-        if self.snapshot.copies == 0 || self.snapshot.copy_behind == 0 || self.snapshot.is_void {
+        if self.snapshot.is_void {
+            return Ok(());
+        }
+        match self.log.store_basis(self.replica.basis()) {
+            Err(LogError::DiskFull { .. }) => {}
+            other => other?,
+        }
+        if std::mem::take(&mut self.snapshot.owes_deleted) {
+            self.save_deleted(self.log.start_offset())?;
+        }
+        let is_large = || self.log.has_producer_snapshot() && self.log.size_bytes() > limits::PRODUCERS_READ_BYTES;
+        let is_due = if self.snapshot.copies == 0 { is_large() } else { self.snapshot.copy_behind > 0 };
+        if !is_due {
             return Ok(());
         }
         match self.copy_snapshot() {
@@ -341,7 +418,9 @@ impl Partition {
 
     /// After a truncation that the in-memory transaction state cannot undo, rebuilds the producer state from the log.
     pub(super) fn follow_truncation(&mut self) -> Result<(), LogError> {
-        if !self.replica.producers().transactions().can_truncate(self.log.end_offset()) {
+        let (producers, end) = (self.replica.producers(), self.log.end_offset());
+        let is_foreign = self.replica.foreign().has_foreign_epochs();
+        if !producers.transactions().can_truncate(end) || (is_foreign && producers.would_lose_track(end)) {
             *self.replica.producers_mut() = recover(&mut self.log, self.at)?;
         }
         Ok(())
@@ -370,6 +449,10 @@ impl Partition {
     /// Removes the snapshot's copies and pages, because the log was reset.
     pub(super) fn forget_pages(&mut self) -> Result<(), LogError> {
         self.snapshot.copies = 0;
+        // After a rewind, the offsets below the start may belong to another history.
+        if self.snapshot.is_void {
+            self.log.remove_snapshot_page(DELETED_PAGE)?;
+        }
         (0..COPIES).try_for_each(|place| self.log.remove_snapshot_page(&copy_name(place)))?;
         aborted::remove_pages(&self.log, self.replica.producers().transactions())
     }
@@ -412,6 +495,12 @@ mod tests {
         let hex: String = encode(at(0), end, epoch, &producers)[4..].iter().map(|b| format!("{b:02x}")).collect();
         let golden = include_str!("tests/golden/note-2.hex");
         assert_eq!(hex, golden.replace('\n', ""), "the format changed: that is a new version");
+    }
+
+    #[test]
+    fn the_page_of_deleted_batches_has_the_golden_format() {
+        let golden = [9, 1, 128, 128, 128, 128, 224, 1, 6, 254, 255, 255, 255, 15, 2, 1, 1, 5, 8];
+        assert_eq!(encode_deleted(9, &[row()]), golden);
     }
 
     #[test]
@@ -526,7 +615,7 @@ mod tests {
         let mut log = torn(true);
         let known = recover(&mut log, at(0)).expect("a sound disk");
         let from = |log: &Log| known_before(log, at(0), None, 2).expect("a sound disk").1;
-        assert_eq!(from(&log), 2, "without a copy there was no transaction");
+        assert_eq!(from(&log), 0, "a batch may be retried however far back it is");
         let mut from_copies = |copies: [&[u8]; 2]| {
             for (place, copy) in copies.into_iter().enumerate() {
                 log.store_snapshot_page(&copy_name(place), copy).expect("there is room");

@@ -5,7 +5,7 @@
 //! exactly once.
 
 use bytes::Bytes;
-use log::LogError;
+use log::{HeaderTimes, LogError};
 use protocol::batch::{self, Header, Parts};
 use protocol::ids::BrokerId;
 use std::collections::VecDeque;
@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use super::Partition;
 use super::io::{PartitionIo, PushedBatches, Subscription};
 use crate::limits;
-use broker_replica::input::{Input, SubscriptionId};
+use broker_replica::input::{Input, PushNotes, SubscriptionId, ToFollower};
 use broker_replica::lease::Now;
 use broker_replica::small_map::SmallMap;
 
@@ -132,7 +132,22 @@ impl Partition {
             high_watermark: state.high_watermark,
             log_start: state.log_start,
             batches,
+            notes: PushNotes { basis: self.replica.basis(), times: HeaderTimes::Right },
+            deleted: Vec::new(),
         }
+    }
+
+    /// Answers a follower. One that has to reset its log is first told of the deleted batches that may still be retried.
+    pub(super) fn answer_follower(&self, to: Subscription, answer: ToFollower, out: &mut dyn PartitionIo) {
+        if let ToFollower::BeginAt { log_start, .. } | ToFollower::CopyAnew { log_start, .. } = answer {
+            let deleted = self.replica.producers().batches_below(log_start);
+            if !deleted.is_empty() {
+                // Older releases take this for positions, so it has none.
+                let empty = self.push_out(log_start, Parts::default());
+                out.push(to, PushedBatches { deleted, high_watermark: None, log_start: 0, ..empty });
+            }
+        }
+        out.to_follower(to, answer);
     }
 
     /// Sends a batch that is about to be appended to followers that have everything before it.
@@ -207,7 +222,8 @@ impl Partition {
                 }
                 Err(error) => return self.fail("read", &error, out),
             };
-            let push = self.push_out(pump.next, batches);
+            let mut push = self.push_out(pump.next, batches);
+            push.notes.times = self.log.header_times(pump.next..end);
             let positions = Some((push.high_watermark, push.log_start));
             self.pumps.pumps.insert(key, Pump { next: end, positions, flow: Flow::Free });
             if copying {

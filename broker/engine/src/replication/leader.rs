@@ -63,8 +63,11 @@ impl FollowerStream {
         self.outbox.push_over(convert::push_message(to, push), |merged| merged.overtaken(to.0));
     }
 
-    /// Queues a position update without batches. It is dropped if a push overtakes it.
+    /// Queues a position update without batches. It is dropped if a push overtakes it. A list of deleted batches goes at once.
     pub fn advance(&self, to: SubscriptionId, push: &PushedBatches, now: Millis) {
+        if !push.deleted.is_empty() {
+            return self.push(to, push);
+        }
         self.outbox.merge(|merged| merged.advance(convert::advance_message(to, push), now));
     }
 
@@ -109,7 +112,32 @@ pub fn check_hello(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use broker_replica::input::PushNotes;
+    use broker_replica::producers::{Sequence, StoredBatch};
+    use futures_util::StreamExt;
+    use log::{Basis, HeaderTimes};
+    use protocol::batch::Parts;
     use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
+    use protocol::ids::LeaderEpoch;
+
+    #[tokio::test]
+    async fn deleted_batches_arrive_whole_and_before_the_answer() {
+        let sequence = Sequence { producer: 7, epoch: 1, first: 2, last: 3, max_timestamp: 4, is_append_time: true };
+        let push = PushedBatches {
+            leader_epoch: LeaderEpoch(1),
+            base: 9,
+            high_watermark: None,
+            log_start: 0,
+            batches: Parts::default(),
+            notes: PushNotes { basis: Basis { end: 9, epoch: 1, edition: 2 }, times: HeaderTimes::Doubtful },
+            deleted: vec![StoredBatch { sequence, base: 5, end: 7 }],
+        };
+        let stream = FollowerStream::new(7, BrokerId(2), BrokerEpoch(1), 0);
+        stream.advance(SubscriptionId(1), &push, 0);
+        stream.answer(SubscriptionId(1), ToFollower::BeginAt { leader_epoch: LeaderEpoch(1), log_start: 9 });
+        let first = Box::pin(stream.outbox.messages()).next().await.and_then(convert::from_leader);
+        assert!(matches!(&first, Some((_, convert::Said::Push(arrived))) if *arrived == push), "{first:?}");
+    }
 
     #[test]
     fn all_credit_for_the_largest_batch_comes_back() {

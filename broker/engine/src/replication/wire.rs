@@ -2,6 +2,7 @@
 //! peer's input is validated here.
 
 use bytes::Bytes;
+use log::{Basis, HeaderTimes};
 use protocol::batch::{self, Header, Origin, Parts};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
@@ -13,8 +14,9 @@ use transport::bulk::SplitLeaderMessage;
 
 use crate::partition::io::PushedBatches;
 use crate::partition::markers;
-use broker_replica::input::{BatchSpan, FollowerLog, Input, Pushed, SubscriptionId, ToFollower};
-use broker_replica::producers::Sequence;
+use broker_replica::input::{BatchSpan, FollowerLog, Input, PushNotes, Pushed, SubscriptionId, ToFollower};
+use broker_replica::limits::{PRODUCER_BATCHES, PRODUCERS_MAX};
+use broker_replica::producers::{Sequence, StoredBatch};
 
 /// A follower's half of the handshake, from the broker and registration that its stream named.
 pub fn subscribe(message: &wire::Subscribe, follower: BrokerId, broker_epoch: BrokerEpoch) -> FollowerLog {
@@ -29,6 +31,7 @@ pub fn subscribe(message: &wire::Subscribe, follower: BrokerId, broker_epoch: Br
         last_epoch: u32::try_from(message.last_epoch).ok().map(LeaderEpoch),
         saved_policy: FlushPolicy::from_wire(message.noted_policy),
         forgotten: message.forgotten,
+        basis: message.basis.map(basis),
         ping: 0,
     }
 }
@@ -46,6 +49,42 @@ pub(super) fn subscribe_message(at: TopicPartition, subscribe: &FollowerLog) -> 
         noted_policy: subscribe.saved_policy.to_wire(),
         broker_epoch: subscribe.broker_epoch.0,
         forgotten: subscribe.forgotten,
+        basis: subscribe.basis.map(basis_message),
+    }
+}
+
+fn basis(wire::Basis { end, epoch, edition }: wire::Basis) -> Basis {
+    Basis { end, epoch, edition }
+}
+
+fn basis_message(Basis { end, epoch, edition }: Basis) -> wire::Basis {
+    wire::Basis { end, epoch, edition }
+}
+
+/// None: no log can have such a batch.
+fn deleted_batch(message: &wire::DeletedBatch) -> Option<StoredBatch> {
+    let sequence = Sequence {
+        producer: message.producer_id,
+        epoch: message.producer_epoch.try_into().ok()?,
+        first: message.first_sequence,
+        last: message.last_sequence,
+        max_timestamp: message.max_timestamp,
+        is_append_time: message.is_append_time,
+    };
+    let (base, end) = (message.base_offset, message.end_offset);
+    (base < end).then_some(StoredBatch { sequence, base, end })
+}
+
+fn deleted_message(batch: &StoredBatch) -> wire::DeletedBatch {
+    wire::DeletedBatch {
+        producer_id: batch.sequence.producer,
+        producer_epoch: batch.sequence.epoch.into(),
+        first_sequence: batch.sequence.first,
+        last_sequence: batch.sequence.last,
+        max_timestamp: batch.sequence.max_timestamp,
+        is_append_time: batch.sequence.is_append_time,
+        base_offset: batch.base,
+        end_offset: batch.end,
     }
 }
 
@@ -62,6 +101,7 @@ pub fn ack(ack: &wire::Ack, follower: BrokerId, broker_epoch: BrokerEpoch) -> Fo
         last_epoch: None,
         saved_policy: FlushPolicy::from_wire(ack.noted_policy),
         forgotten: 0,
+        basis: None,
         ping: ack.ping,
     }
 }
@@ -139,6 +179,13 @@ pub(super) fn push_message(subscription: SubscriptionId, push: &PushedBatches) -
         base_offset: push.base,
         high_watermark: known_or_minus_one(push.high_watermark),
         log_start: push.log_start,
+        basis: (push.notes.basis != Basis::default()).then(|| basis_message(push.notes.basis)),
+        header_times: match push.notes.times {
+            HeaderTimes::Unchecked => 0,
+            HeaderTimes::Right => 1,
+            HeaderTimes::Doubtful => 2,
+        },
+        deleted: push.deleted.iter().map(deleted_message).collect(),
         batches,
     };
     SplitLeaderMessage { message: Message::Push(push), rest }
@@ -195,23 +242,34 @@ pub fn from_leader(says: SplitLeaderMessage) -> Option<(SubscriptionId, Said)> {
 }
 
 fn push(message: wire::Push, rest: Bytes) -> PushedBatches {
+    let times = match message.header_times {
+        1 => HeaderTimes::Right,
+        2 => HeaderTimes::Doubtful,
+        _ => HeaderTimes::Unchecked,
+    };
     PushedBatches {
         leader_epoch: LeaderEpoch(message.leader_epoch),
         base: message.base_offset,
         high_watermark: u64::try_from(message.high_watermark).ok(),
         log_start: message.log_start,
         batches: Parts::new(message.batches, rest),
+        notes: PushNotes { basis: message.basis.map(basis).unwrap_or_default(), times },
+        deleted: message.deleted.iter().filter_map(deleted_batch).take(PRODUCERS_MAX * PRODUCER_BATCHES).collect(),
     }
 }
 
 /// Turns a push into an input and its batches, each of which is checked. None: one of them is damaged.
 pub fn pushed(subscription: SubscriptionId, push: PushedBatches) -> Option<(Input, VecDeque<Parts>)> {
-    let PushedBatches { leader_epoch, base: from, high_watermark, log_start, batches } = push;
+    let PushedBatches { leader_epoch, base: from, high_watermark, log_start, batches, notes, deleted } = push;
+    if !deleted.is_empty() {
+        return batches.is_empty().then(|| (Input::Deleted { subscription, batches: deleted }, VecDeque::new()));
+    }
     if batches.is_empty() {
         return Some((Input::Advance { subscription, leader_epoch, high_watermark, log_start }, VecDeque::new()));
     }
     let (batches, payload) = checked(&batches)?;
-    Some((Input::Pushed(Pushed { subscription, leader_epoch, from, batches, high_watermark, log_start }), payload))
+    let pushed = Pushed { subscription, leader_epoch, from, batches, high_watermark, log_start, notes };
+    Some((Input::Pushed(pushed), payload))
 }
 
 /// Splits a push into batches, each checked.

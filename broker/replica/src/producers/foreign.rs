@@ -86,6 +86,15 @@ impl Producers {
         self.transactions.forget_deleted(start, |producer| last_batch(producer).is_some_and(|last| last.end <= start));
     }
 
+    /// Whether a truncation to `to` would leave a transaction open and none of its batches remembered. Nothing would then tell when
+    /// its records are deleted.
+    pub fn would_lose_track(&self, to: u64) -> bool {
+        let mut left = self.transactions.clone();
+        left.truncate(to);
+        let first_batch = |producer: &i64| self.known.get(producer).and_then(|known| known.batches.front());
+        left.open_below(to).iter().any(|producer| first_batch(producer).is_none_or(|first| first.end > to))
+    }
+
     /// Forgets which batches were refused. Their producers may have sent them to the other cluster instead, and then never
     /// send them here again. Order is kept, because a batch after a gap is still refused once.
     pub(crate) fn forget_refusals(&mut self) {

@@ -209,9 +209,7 @@ impl Transactions {
     /// If too many producers have no open transaction, evicts an eighth of them: those whose last transaction ended
     /// first.
     fn make_room(&mut self) {
-        // An upper bound on the number of producers with an open transaction.
-        let open = self.unstable.len();
-        if self.known.len() < TRANSACTIONAL_PRODUCERS_MAX + open {
+        if self.known.len() < TRANSACTIONAL_PRODUCERS_MAX + self.open_at_most() {
             return;
         }
         let idle = self.known.iter().filter(|(_, known)| known.open.is_none());
@@ -255,6 +253,11 @@ impl Transactions {
     /// below it have ended.
     pub fn last_stable(&self, high_watermark: u64) -> u64 {
         self.unstable.first().map_or(high_watermark, |first| high_watermark.min(*first))
+    }
+
+    /// An upper bound on the number of producers with an open transaction.
+    pub(crate) fn open_at_most(&self) -> usize {
+        self.unstable.len()
     }
 
     /// Whether some transaction is open.

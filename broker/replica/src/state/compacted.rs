@@ -62,7 +62,7 @@ impl Leadership {
         // Members of the ISR and ELR have every committed record, and only committed records are compacted. But a
         // broker that lost records in a restart remains a member, and fenced, until the controller has checked its
         // proof. Until then it ignores `CopyAnew`.
-        let is_member = self.isr.maximal().any(|id| id == s.follower) || self.view.elr.contains(&s.follower);
+        let is_member = self.is_member(s.follower);
         // An old copy of a disk can pass that check. The high watermark cannot tell, since it may be out of date after a restart.
         let is_old_copy = self.view.elr.contains(&s.follower) && s.log_end < own.log.end;
         let is_complete = (self.view.is_proved(s.follower) && !is_old_copy)

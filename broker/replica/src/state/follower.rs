@@ -10,6 +10,7 @@ use crate::effect::{Effect, ToLeader};
 use crate::input::{FollowerLog, Input, Pushed, SubscriptionId, ToFollower};
 use crate::lease::Now;
 use crate::limits::{NO_ROOM_PAUSE_MS, OBSERVER_SERVING_LAG_MS_MAX, RESUBSCRIBE_PAUSE_MS, RESUBSCRIBE_PAUSE_MS_MAX};
+use crate::producers::{Producers, StoredBatch};
 use crate::view::PartitionView;
 use log::epochs::EpochEnd;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis};
@@ -40,13 +41,16 @@ pub(super) struct Following {
     lags_from: Millis,
     /// The last ping of the current subscription.
     ping: u64,
+    /// The deleted batches to remember if this subscription ends in a reset: see [`Input::Deleted`].
+    pub(super) inherited: Vec<StoredBatch>,
 }
 
 impl Following {
     /// Begins to follow and subscribes at once.
     pub(super) fn new(view: PartitionView, leader: BrokerId, own: &mut Own, effects: &mut Vec<Effect>) -> Self {
+        let (phase, inherited) = (Phase::Truncating, Vec::new());
         let mut following =
-            Self { view, leader, phase: Phase::Truncating, failures: 0, retry_start: None, lags_from: 0, ping: 0 };
+            Self { view, leader, phase, failures: 0, retry_start: None, lags_from: 0, ping: 0, inherited };
         following.subscribe(own, effects);
         following
     }
@@ -87,7 +91,7 @@ impl Following {
 
     fn subscribe(&mut self, own: &mut Own, effects: &mut Vec<Effect>) {
         let subscription = own.next_subscription();
-        (self.phase, self.ping) = (Phase::Subscribing(subscription), 0);
+        (self.phase, self.ping, self.inherited) = (Phase::Subscribing(subscription), 0, Vec::new());
         self.send(ToLeader::Subscribe(self.describe(subscription, own)), effects);
     }
 
@@ -103,6 +107,7 @@ impl Following {
             last_epoch: own.log.last_epoch(),
             saved_policy: own.log.flush_policy(),
             forgotten: own.log.forgotten,
+            basis: Some(own.log.basis),
             ping: self.ping,
         }
     }
@@ -184,6 +189,9 @@ impl Following {
                 self.track_lag(high_watermark, own, now);
                 return learn(high_watermark, log_start, own, effects);
             }
+            Input::Deleted { subscription, batches } if self.subscription() == Some(subscription) => {
+                self.inherited = batches;
+            }
             // The caller keeps the new subscription until there is another stream.
             Input::StreamLost { subscription } if self.subscription() == Some(subscription) => {
                 self.subscribe(own, effects);
@@ -240,7 +248,11 @@ impl Following {
                 } else if self.is_member(own) {
                     self.give_up(now, effects);
                 } else {
-                    return self.copy_anew(log_start, forgotten, None, own, effects);
+                    // A log that lacks neither tombstones nor its basis may have values that the leader's edition has lost.
+                    let log = &own.log;
+                    let is_intact = log.start < log.end && log.end >= forgotten && log.has(log.basis);
+                    let overruled = is_intact.then_some(log.start);
+                    return self.copy_anew(log_start, forgotten, overruled, own, effects);
                 }
             }
             ToFollower::Ping { leader_epoch, number } if leader_epoch == self.epoch() => {
@@ -313,6 +325,7 @@ impl Following {
             return None;
         }
         if copies_anew {
+            self.inherited = own.producers.batches_below(own.log.start);
             return self.copy_anew(own.log.start, 0, Some(to), own, effects);
         }
         if reset {
@@ -324,6 +337,9 @@ impl Following {
     }
 
     pub(super) fn truncation_done(&mut self, own: &mut Own, effects: &mut Vec<Effect>) {
+        if !self.inherited.is_empty() && own.log.start == own.log.end {
+            own.producers = Producers::of_deleted(self.inherited.drain(..), own.log.start);
+        }
         if self.phase == Phase::Truncating {
             self.subscribe(own, effects);
         }
@@ -353,6 +369,7 @@ impl Following {
 
     fn append(&self, push: Pushed, own: &mut Own, effects: &mut Vec<Effect>) -> LogOp {
         let (base, end) = (own.log.end, push.batches.last().map_or(own.log.end, |b| b.end));
+        own.log.inherit(&push);
         own.log.request_saves(true, effects);
         effects.push(Effect::Append { produced: false, base, end, leader_epoch: self.epoch() });
         LogOp::AppendPushed(Box::new(push))

@@ -20,6 +20,7 @@ use protocol::error::ErrorCode;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis};
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::recovery::is_across_recovery;
+use std::collections::BTreeSet;
 
 #[derive(Debug, Clone)]
 pub(super) struct Leadership {
@@ -38,6 +39,8 @@ pub(super) struct Leadership {
     pub(super) deletes: WaitingDeletes,
     /// Answers that wait for a proof that there is no successor.
     pub(super) checks: LeaderChecks,
+    /// Members that have to copy the log anew once the ISR can spare them: see [`super::basis`].
+    pub(super) differing: BTreeSet<BrokerId>,
 }
 
 impl Leadership {
@@ -51,6 +54,7 @@ impl Leadership {
             by_own_position: WaitingProduces::default(),
             deletes: WaitingDeletes::default(),
             checks: LeaderChecks::default(),
+            differing: BTreeSet::new(),
             view,
         }
     }
@@ -83,6 +87,7 @@ impl Leadership {
             let why = ToFollower::Refused(ErrorCode::UnknownFollower);
             stop_pump(follower, subscription, Some(why), effects);
         }
+        self.dismiss_differing(own, effects);
     }
 
     /// Everything that follows from the input just handled: high watermark, answers, ISR.
@@ -380,7 +385,8 @@ impl Leadership {
         let joins = self.isr.joiners(joins.map(|(id, _)| id), !self.rule_satisfied, now);
         let wanted: Vec<BrokerId> = stays.chain(joins).collect();
         if wanted.len() == committed.len() && wanted.iter().all(|id| committed.contains(id)) {
-            return None;
+            let leaving = self.next_to_copy_anew(&wanted)?;
+            return Some(self.with_epochs(wanted.into_iter().filter(|id| *id != leaving), own));
         }
         Some(self.with_epochs(wanted, own))
     }
@@ -444,7 +450,7 @@ impl Leadership {
 
     /// Ends a subscription if it is the follower's current one. `why` is sent to the follower; None if it already
     /// knows.
-    fn end_subscription(
+    pub(super) fn end_subscription(
         &mut self,
         follower: BrokerId,
         subscription: SubscriptionId,
@@ -470,7 +476,9 @@ impl Leadership {
         }
         let (follower, subscription, message) = (s.follower, s.subscription, self.compare(s, own));
         effects.push(Effect::ToFollower { follower, subscription, message });
+        self.differing.remove(&follower);
         if matches!(message, ToFollower::Started { .. }) {
+            self.differing.extend(own.log.differs_from(s).then_some(follower));
             self.positions.start(s, self.synced_only(), own.log.end, now.at);
             effects.push(Effect::StartPump { follower, subscription, from: s.log_end });
         }
@@ -480,6 +488,9 @@ impl Leadership {
     /// have overruled records is first told to truncate those.
     fn compare(&self, s: &FollowerLog, own: &Own) -> ToFollower {
         let answer = self.compare_epochs(s, own);
+        if matches!(answer, ToFollower::Started { .. }) && own.log.differs_from(s) && !self.is_member(s.follower) {
+            return self.copy_anew(own);
+        }
         let truncates_first = s.last_epoch.is_some_and(|last| match answer {
             ToFollower::Diverged { .. } => true,
             ToFollower::BeginAt { .. } => is_across_recovery(last, self.epoch()) || self.view.predates_unclean(last),

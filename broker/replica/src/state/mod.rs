@@ -2,6 +2,7 @@
 //! `follower` have the rules of theirs.
 
 mod assign;
+mod basis;
 mod compacted;
 pub mod describe;
 mod follower;
@@ -35,7 +36,7 @@ pub use transactions::Orphan;
 use crate::effect::{Effect, FatalReason, LogEndReport, ProduceOutcome};
 use crate::input::{Checkpoint, Input, Produce, RecoveredLog, RequestId};
 use crate::lease::Now;
-use crate::producers::{Producers, Verdict};
+use crate::producers::{Producers, StoredBatch, Verdict};
 use crate::view::PartitionView;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, PartitionEpoch};
@@ -261,6 +262,11 @@ impl Replica {
         &self.own.producers
     }
 
+    /// The deleted batches to remember after the reset that is under way. The caller stores them first.
+    pub fn inherited(&self) -> &[StoredBatch] {
+        if let Role::Follower(following) = &self.role { &following.inherited } else { &[] }
+    }
+
     /// Mutable access to the producer state, for the code that stores it or rebuilds it from the log.
     pub fn producers_mut(&mut self) -> &mut Producers {
         &mut self.own.producers
@@ -332,7 +338,9 @@ impl Replica {
                 following.truncation_done(own, effects);
             }
             (LogOp::ResetForPush(push), Input::Truncated { start, end }, Role::Follower(following)) => {
+                let deleted = own.producers.batches_below(start);
                 own.truncate(true, start, end);
+                own.producers = Producers::of_deleted(deleted, start);
                 self.outstanding = following.reset_for_push(*push, own, now, effects);
             }
             (LogOp::Truncate { .. } | LogOp::ResetForPush(_), Input::TruncationFailed, Role::Follower(following)) => {

@@ -5,8 +5,8 @@
 use super::policy::SavedPolicy;
 use crate::effect::Effect;
 use crate::input::{BatchSpan, RecoveredLog};
-use log::Provenance;
 use log::epochs::EpochTable;
+use log::{Basis, Provenance};
 use protocol::ids::{LeaderEpoch, Millis};
 use protocol::metadata::configs::FlushPolicy;
 
@@ -36,6 +36,8 @@ pub(super) struct OwnLog {
     pub(super) damaged: bool,
     /// Tombstones below this offset may be gone: see [`super::compacted`].
     pub(super) forgotten: u64,
+    /// See [`super::basis`].
+    pub(super) basis: Basis,
     pub(super) provenance: Provenance,
 }
 
@@ -53,6 +55,7 @@ impl OwnLog {
             dirty_since: None,
             damaged: log.damaged,
             forgotten: log.forgotten,
+            basis: log.basis,
             provenance: log.provenance,
         }
     }
@@ -113,6 +116,9 @@ impl OwnLog {
             self.epochs = EpochTable::new();
         } else {
             self.epochs.truncate(end);
+        }
+        if start == end {
+            self.basis = Basis::default();
         }
         self.start = start;
         self.end = end;

@@ -6,6 +6,7 @@ use log::Progress;
 use protocol::batch::{batches, records};
 use protocol::metadata::configs::{CompactionConfig, TopicConfig};
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::RewindTo;
 
 /// Compacts whatever can be, and keeps no tombstones.
 pub(super) fn compacted_topic() -> TopicConfig {
@@ -279,6 +280,47 @@ fn after_an_unclean_election_a_compacted_log_has_the_older_values_again() {
     trio.elect_uncleanly(3);
     trio.assert_same_values();
     assert_eq!(trio.values(2).get("key").map(String::as_str), Some("old"));
+}
+
+#[test]
+fn a_replica_that_has_forgotten_its_high_watermark_gets_the_older_values_again_too() {
+    let mut trio = Trio::compacted();
+    trio.put("key", Some("old"));
+    trio.lose_3();
+    trio.put("key", Some("lost"));
+    trio.finalize_segment();
+    trio.compact(2, 0);
+    trio.power_cycle(2);
+    trio.elect_uncleanly(3);
+    trio.assert_same_values();
+    assert_eq!(trio.values(2)["key"], "old");
+}
+
+/// Broker 3 never compacts, and has its gaps from the leader.
+#[test]
+fn after_a_rewind_below_a_compaction_all_replicas_have_the_leaders_values() {
+    for (leader, expected) in [(1, None), (2, Some("old")), (3, None)] {
+        let mut trio = Trio::compacted();
+        for (key, value) in [("key", "old"), ("other", "kept"), ("key", "lost")] {
+            trio.put(key, Some(value));
+        }
+        trio.finalize_segment();
+        trio.compact(1, 0);
+        trio.replace_disk(3);
+        trio.power_cycle(3);
+        trio.lead(leader);
+        trio.rewind_to(RewindTo::End(2));
+        trio.wait(1_000);
+        trio.assert_same_values();
+        assert_eq!((trio.values(1).get("key").map(String::as_str), trio.view.isr.len()), (expected, 3));
+        assert_eq!(trio.kept(2).0 > 0, expected.is_none(), "the last copy of the value is set aside");
+
+        let generations = |trio: &Trio| ids().map(|id| trio.nodes[&id].partition.log.generation());
+        let before = generations(&trio);
+        trio.lead(leader % 3 + 1);
+        trio.wait(1_000);
+        assert_eq!(generations(&trio), before, "one copy is enough");
+    }
 }
 
 /// An unclean election takes back what the others have compacted, and then one of them leads again.

@@ -594,8 +594,27 @@ fn a_broker_that_may_not_have_heard_of_a_link_compacts_only_if_its_disk_is_short
         trio.put("key", Some("value"));
         trio.finalize_segment();
     }
+    trio.with(2, |p, now, out| p.retain(&compacted_topic(), 1_000, now, out));
     trio.now.lease.valid_until = trio.now.at;
+    trio.put("key", Some("beyond the cut"));
+    trio.finalize_segment();
+    trio.assert_equal(8);
     assert!(trio.begin(2, 1_000).is_none());
     trio.with(2, |_, _, out| out.disk_full = true);
-    assert!(trio.begin(2, 1_000).is_some());
+    trio.compact(2, 1_000);
+    assert_eq!(trio.with(2, |p, _, _| p.log.deduplicated()), 5, "only what was stable under the lease");
+}
+
+#[test]
+fn a_deleted_transaction_is_forgotten_although_a_truncation_took_all_its_remembered_batches() {
+    let mut trio = Trio::mirror();
+    trio.copy(&[in_transaction(0, 7, 0)]);
+    trio.cut_off.insert(BrokerId(1));
+    trio.copy(&(1..=5).map(|n| in_transaction(n as u64, 7, n)).collect::<Vec<_>>());
+    trio.lead(2);
+    trio.reconnect();
+    trio.with(2, |p, now, out| p.step(Input::Retain { upto: 1 }, now, out));
+    trio.settle();
+    trio.assert_equal(1);
+    assert!(!trio.with(1, |p, _, _| p.replica.producers().transactions().are_open()));
 }

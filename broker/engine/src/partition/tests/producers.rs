@@ -189,3 +189,58 @@ fn after_a_truncation_the_snapshot_ends_within_the_log_again() {
     let [found, known] = trio.producers(1);
     assert_eq!((found, known.len()), (known.clone(), 1));
 }
+
+#[test]
+fn a_retry_of_a_deleted_batch_is_recognised_by_a_new_replica_and_after_a_power_failure() {
+    // The log starts at its end, between two batches, or inside one.
+    for (before, leader, loses_power) in
+        [(5, 2, true), (5, 3, false), (5, 3, true), (2, 3, true), (3, 3, false), (3, 3, true)]
+    {
+        let mut trio = Trio::new();
+        (0..2).for_each(|sequence| trio.produce_batch(1, batch(sequence, "a"), Acks::All));
+        trio.produce(1, "of no such producer", 3, Acks::All);
+        trio.settle();
+        trio.with(1, |p, now, out| p.step(Input::Retain { upto: before }, now, out));
+        trio.settle();
+        trio.replace_disk(3);
+        if loses_power {
+            trio.power_cycle(leader);
+        }
+        trio.lead(leader);
+        trio.wait(100);
+        (1..3).for_each(|sequence| trio.produce_batch(leader, batch(sequence, "a"), Acks::All));
+        trio.settle();
+        assert_eq!(trio.answers(leader), [Some((1, None)), Some((5, None))], "{before}, {leader}, {loses_power}");
+    }
+}
+
+#[test]
+fn a_new_replica_finds_a_time_that_a_plausible_header_of_an_old_release_hides() {
+    let mut builder = BatchBuilder::new(Compression::None);
+    for time in [1_000, 3_000] {
+        builder.push(time, None, Some(b"a"), &[]).expect("small");
+    }
+    let mut batch = builder.build().expect("not empty");
+    batch[35..43].copy_from_slice(&1_000_i64.to_be_bytes());
+    let crc = crc32c::crc32c(&batch[Header::CRC_FROM..]);
+    batch[17..21].copy_from_slice(&crc.to_be_bytes());
+    protocol::batch::stamp(&mut batch, 0, 1);
+    let mut trio = Trio::new();
+    trio.with(1, |p, _, _| {
+        p.log.expect_times(log::HeaderTimes::Unchecked);
+        p.log.append(0, &batch).and_then(|()| p.log.sync()).expect("there is room");
+    });
+    trio.power_cycle(1);
+    trio.lead(1);
+    trio.wait(100);
+    // The leader has not checked its headers when broker 2 copies them, and has when broker 3 does.
+    for id in [2, 1, 3] {
+        let found = trio.with(id, |p, _, _| {
+            p.log.prepare_search(Some(2_000), u64::MAX, 0).and_then(|_| p.log.offset_for_time(2_000))
+        });
+        assert_eq!(found.expect("a sound disk"), Some((1, 3_000)), "broker {id}");
+        if id == 1 {
+            trio.replace_disk(3);
+        }
+    }
+}

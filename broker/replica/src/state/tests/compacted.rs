@@ -158,3 +158,25 @@ fn a_compacted_log_whose_committed_records_were_overruled_is_copied_anew() {
     let effects = diverge(&mut rig, subscription, 2, 8);
     assert!(!effects.iter().any(|e| matches!(e, Effect::ResetForCopy { .. })), "these were not committed: {effects:?}");
 }
+
+#[test]
+fn members_that_have_lost_their_basis_copy_anew_only_while_the_isr_can_spare_them() {
+    let proposed = |effects: &[Effect]| {
+        effects.iter().find_map(|effect| match effect {
+            Effect::AlterPartition { new_isr, .. } => Some(new_isr.iter().map(|(id, _)| *id).collect::<Vec<_>>()),
+            _ => None,
+        })
+    };
+    let mut rig = Rig::over(Rig::log(&[(0, 30, 1)]), 30);
+    let full = PartitionView { leader_epoch: LeaderEpoch(5), ..view() };
+    rig.assign(full.clone());
+    let (basis, last_epoch) = (Some(log::Basis { end: 40, epoch: 1, edition: 0 }), Some(LeaderEpoch(1)));
+    let mut effects = Vec::new();
+    for id in [TWO, THREE] {
+        effects.extend(rig.step(Input::Subscribe(FollowerLog { basis, last_epoch, ..rig.ack(id, 1, 30, 30) })));
+    }
+    assert_eq!(proposed(&effects), Some(vec![ME, THREE]));
+    let effects = rig.assign(PartitionView { isr: [ME, THREE].into(), partition_epoch: PartitionEpoch(9), ..full });
+    assert!(matches!(answered(&effects), Some(ToFollower::CopyAnew { .. })), "{effects:?}");
+    assert_eq!(proposed(&effects), None, "the other one waits until this one is back");
+}

@@ -62,6 +62,7 @@ fn a_subscription_describes_the_followers_log() {
         last_epoch: Some(LeaderEpoch(4)),
         saved_policy: FlushPolicy::Sync,
         forgotten: 0,
+        basis: Some(log::Basis::default()),
         ping: 0,
     };
     assert_eq!(asked, expected);
@@ -84,7 +85,15 @@ fn messages_for_another_subscription_or_epoch_are_ignored() {
     assert_eq!(rig.push(SubscriptionId(subscription.0 + 1), &[(0, 1, 5)], 0), []);
     let batches = vec![BatchSpan { base: 0, end: 1, epoch: LeaderEpoch(4), sequence: None, transaction: None }];
     let leader_epoch = LeaderEpoch(4);
-    let old = Pushed { subscription, leader_epoch, from: 0, batches, high_watermark: None, log_start: 0 };
+    let old = Pushed {
+        subscription,
+        leader_epoch,
+        from: 0,
+        batches,
+        high_watermark: None,
+        log_start: 0,
+        notes: Default::default(),
+    };
     assert_eq!(rig.step(Input::Pushed(old)), []);
     assert_eq!(rig.replica.log_end(), 0);
 }

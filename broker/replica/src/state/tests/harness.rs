@@ -185,6 +185,7 @@ impl Rig {
             last_epoch: None,
             saved_policy: FlushPolicy::Sync,
             forgotten: 0,
+            basis: None,
             ping: 0,
         }
     }
@@ -211,13 +212,29 @@ impl Rig {
         batches: &[(u64, u64, u32)],
     ) -> Vec<Effect> {
         let (leader_epoch, batches) = (self.leader_epoch(), spans(batches));
-        let push = Pushed { subscription, leader_epoch, from, batches, high_watermark: None, log_start: 0 };
+        let push = Pushed {
+            subscription,
+            leader_epoch,
+            from,
+            batches,
+            high_watermark: None,
+            log_start: 0,
+            notes: Default::default(),
+        };
         self.step(Input::Pushed(push))
     }
 
     pub(super) fn push_spans(&mut self, subscription: SubscriptionId, batches: Vec<BatchSpan>, hw: u64) -> Vec<Effect> {
         let (leader_epoch, from, high_watermark) = (self.leader_epoch(), self.replica.log_end(), Some(hw));
-        self.step(Input::Pushed(Pushed { subscription, leader_epoch, from, batches, high_watermark, log_start: 0 }))
+        self.step(Input::Pushed(Pushed {
+            subscription,
+            leader_epoch,
+            from,
+            batches,
+            high_watermark,
+            log_start: 0,
+            notes: Default::default(),
+        }))
     }
 }
 

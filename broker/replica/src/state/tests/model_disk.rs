@@ -125,6 +125,7 @@ impl Disk {
             directory_saved: true,
             damaged: false,
             forgotten: 0,
+            basis: Default::default(),
             provenance: Default::default(),
         }
     }

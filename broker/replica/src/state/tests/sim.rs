@@ -395,6 +395,7 @@ impl Sim {
             leader_epoch: wire.leader_epoch,
             from: batches.first().map_or(0, |batch| batch.base),
             batches: spans,
+            notes: Default::default(),
             high_watermark: wire.high_watermark,
             log_start: wire.log_start,
         };

@@ -1,0 +1,95 @@
+//! Keeps the replicas of a compacted log alike when committed records are lost.
+//!
+//! Compaction removes a record for the sake of a later one. If an unclean election or a rewind takes that one back, the key has its
+//! older value only in the replicas that had not compacted yet. So each log remembers the last record that it relies on, its *basis*,
+//! and a copy inherits that with the gaps. A follower whose basis the leader lacks copies the log anew. A leader that lacks its own
+//! begins an *edition*, and the followers of other editions copy anew.
+//!
+//! Durability comes first: members leave the ISR for this one at a time, and only if it can spare them.
+
+use super::Replica;
+use super::leader::Leadership;
+use super::own::Own;
+use super::own_log::OwnLog;
+use crate::effect::Effect;
+use crate::input::{FollowerLog, Pushed};
+use log::Basis;
+use protocol::ids::{BrokerId, LeaderEpoch};
+use std::collections::BTreeSet;
+
+impl OwnLog {
+    /// Whether this log has the records of a basis, or has deleted all that they could replace.
+    pub(super) fn has(&self, basis: Basis) -> bool {
+        basis.end <= self.start || (basis.end <= self.end && self.epochs.epoch_at(basis.end - 1) == Some(basis.epoch))
+    }
+
+    fn basis_at(&self, end: u64, edition: u32) -> Basis {
+        let epoch = end.checked_sub(1).and_then(|last| self.epochs.epoch_at(last));
+        epoch.map_or_else(Basis::default, |epoch| Basis { end, epoch, edition })
+    }
+
+    /// This log becomes the leader's.
+    pub(super) fn lead_in(&mut self, epoch: LeaderEpoch) {
+        if !self.has(self.basis) {
+            self.basis = self.basis_at(self.end, epoch.0);
+        }
+    }
+
+    /// Takes over the leader's basis before batches are appended that may have been compacted on it.
+    pub(super) fn inherit(&mut self, push: &Pushed) {
+        let (ours, theirs) = (self.basis, push.notes.basis);
+        if self.start == self.end || (theirs.edition == ours.edition && theirs.end > ours.end.max(self.end)) {
+            self.basis = theirs;
+        }
+    }
+
+    /// Whether a follower's log, which is a prefix of this one, may have other values for some keys even once it has caught up.
+    pub(super) fn differs_from(&self, s: &FollowerLog) -> bool {
+        let Some(theirs) = s.basis.filter(|_| !s.is_empty()) else { return false };
+        !self.has(theirs) || (theirs.edition != self.basis.edition && theirs.end.max(self.basis.end) > self.start)
+    }
+}
+
+impl Replica {
+    /// The caller stores this before it appends to the log or compacts it.
+    pub fn basis(&self) -> Basis {
+        self.own.log.basis
+    }
+
+    /// A compaction up to this offset is about to begin. A lost basis stays, since nothing else shows the loss.
+    pub fn will_compact(&mut self, upto: u64) {
+        let log = &mut self.own.log;
+        if upto > log.basis.end && log.has(log.basis) {
+            log.basis = log.basis_at(upto, log.basis.edition);
+        }
+    }
+}
+
+impl Leadership {
+    /// Whether a follower is in the maximal ISR or in the ELR.
+    pub(super) fn is_member(&self, follower: BrokerId) -> bool {
+        self.isr.maximal().any(|id| id == follower) || self.view.elr.contains(&follower)
+    }
+
+    /// The member that is to leave this ISR in order to copy anew. All others have to be there, and be enough without it.
+    pub(super) fn next_to_copy_anew(&self, isr: &[BrokerId]) -> Option<BrokerId> {
+        let next = self.differing.iter().copied().find(|id| isr.contains(id))?;
+        let is_there = |id: &BrokerId| {
+            isr.contains(id) && self.positions.get(*id).is_none_or(|follower| follower.reported.is_some())
+        };
+        let is_full =
+            self.view.members.iter().all(|(id, member)| !member.can_join_isr || (member.active && is_there(id)));
+        let others: BTreeSet<BrokerId> = isr.iter().copied().filter(|id| *id != next).collect();
+        (is_full && others.len() > 1 && self.view.satisfies(&others)).then_some(next)
+    }
+
+    /// Tells the differing followers that are no members any more to copy anew.
+    pub(super) fn dismiss_differing(&mut self, own: &Own, effects: &mut Vec<Effect>) {
+        while let Some(id) = self.differing.iter().copied().find(|id| !self.is_member(*id)) {
+            self.differing.remove(&id);
+            if let Some(reported) = self.positions.reported(id) {
+                self.end_subscription(id, reported.subscription, Some(self.copy_anew(own)), effects);
+            }
+        }
+    }
+}
