@@ -11,7 +11,7 @@ use std::ops::Range;
 use super::batches::Tip;
 use super::contents::{Contents, jumps};
 use super::messages::Shape;
-use crate::limits::SEARCH_STEPS_MAX;
+use crate::limits::{FETCH_BYTES_MAX, SEARCH_STEPS_MAX};
 
 #[derive(Debug)]
 pub(super) struct Search {
@@ -27,6 +27,18 @@ pub(super) struct Search {
     /// Present once the source has accepted the epochs below `offset`.
     contents: Option<Contents>,
     earlier: Option<Compared>,
+    tail: Tail,
+}
+
+/// What is known of the offsets from which on only the epochs differ. Kafka's compaction can remove the first batches of an epoch. The
+/// copy fills that gap under the epoch before, and a failure can leave the filler at its end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Tail {
+    Unseen,
+    AskedHere,
+    EmptyHere,
+    /// Neither log has a batch there, and the source's next one has this epoch.
+    Gap(u32),
 }
 
 /// What a comparison of contents has found. It saves later attempts from fetching the same batches.
@@ -57,11 +69,13 @@ pub(super) enum Verdict {
 
 impl Search {
     pub(super) fn new(log: Shape, kind: PeerKind, leader_epoch: u32, earlier: Option<Compared>) -> Self {
-        Self { offset: log.end, log, kind, leader_epoch, claimed_start: None, steps: 0, contents: None, earlier }
+        let (offset, tail) = (log.end, Tail::Unseen);
+        Self { offset, log, kind, leader_epoch, claimed_start: None, steps: 0, contents: None, earlier, tail }
     }
 
     pub(super) fn tip(&self) -> Tip {
-        Tip { end: self.log.end, epoch: self.epoch_before(self.log.end), is_empty: self.log.start == self.log.end }
+        let epoch = if let Tail::Gap(epoch) = self.tail { Some(epoch) } else { self.epoch_before(self.log.end) };
+        Tip { end: self.log.end, epoch, is_empty: self.log.start == self.log.end }
     }
 
     fn epoch_before(&self, offset: u64) -> Option<u32> {
@@ -117,15 +131,36 @@ impl Search {
 
     /// The bytes to ask for, if the next fetch is for a batch to compare.
     pub(super) fn sample_bytes(&self) -> Option<usize> {
-        self.contents.as_ref().map(|contents| contents.room)
+        match self.tail {
+            Tail::EmptyHere => Some(FETCH_BYTES_MAX),
+            _ => self.contents.as_ref().map(|contents| contents.room),
+        }
     }
 
     pub(super) fn sampled_here(&mut self, ours: Option<Sample>, high_watermark: u64) -> Verdict {
+        if self.tail == Tail::AskedHere {
+            if ours.is_some_and(|ours| ours.header.record_count == 0 && ours.header.next_offset() >= self.log.end) {
+                self.tail = Tail::EmptyHere;
+                return Verdict::AskAgain;
+            }
+            return Verdict::Diverged(self.offset);
+        }
         self.sample(|contents| contents.take_ours(ours, high_watermark))
     }
 
     /// `is_rationed`: the source may have passed the partition over.
     pub(super) fn sampled_there(&mut self, theirs: Option<Sample>, is_rationed: bool) -> Verdict {
+        if self.tail == Tail::EmptyHere {
+            let next = theirs.filter(|theirs| theirs.header.base_offset >= self.log.end);
+            return match next.and_then(|next| next.header.leader_epoch) {
+                Some(epoch) if Some(epoch) >= self.tip().epoch => {
+                    self.tail = Tail::Gap(epoch);
+                    Verdict::Agrees
+                }
+                _ if theirs.is_none() && is_rationed => Verdict::AskAgain,
+                _ => Verdict::Diverged(self.offset),
+            };
+        }
         self.sample(
             |contents| if theirs.is_none() && is_rationed { contents.widen() } else { contents.take_theirs(theirs) },
         )
@@ -142,7 +177,12 @@ impl Search {
         self.verdict(difference)
     }
 
-    fn verdict(&self, difference: Option<u64>) -> Verdict {
+    fn verdict(&mut self, difference: Option<u64>) -> Verdict {
+        if difference.is_none() && self.kind == PeerKind::Kafka && (self.log.start..self.log.end).contains(&self.offset)
+        {
+            self.tail = Tail::AskedHere;
+            return Verdict::Sample(self.offset);
+        }
         difference.or((self.offset < self.log.end).then_some(self.offset)).map_or(Verdict::Agrees, Verdict::Diverged)
     }
 
@@ -183,7 +223,7 @@ impl Search {
     }
 
     fn step_down(&mut self, to: u64) -> Verdict {
-        if to >= self.offset || self.claimed_start.is_some() || self.contents.is_some() || !self.use_step() {
+        if to >= self.offset || self.claimed_start.is_some() || self.sample_bytes().is_some() || !self.use_step() {
             return Verdict::Unknown(format!(
                 "the source's answers about offset {} contradict each other",
                 self.offset

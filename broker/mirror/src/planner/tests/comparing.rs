@@ -63,6 +63,19 @@ fn the_divergence_is_found_exactly_and_nothing_is_appended_after_it() {
 }
 
 #[test]
+fn a_log_that_ends_in_a_gap_in_which_an_epoch_of_kafka_begins_is_continued() {
+    for (gap_end, expected) in [(8, (CopyState::Agrees, None)), (7, (CopyState::Diverged, Some(5)))] {
+        let (mut ours, mut theirs) = (log(&[(1, 3)]), log(&[(1, 5), (2, 5)]));
+        ours.write(&protocol::batch::gap(0, 5, 1).into(), 1);
+        theirs.remove(3..gap_end);
+        let mut world = linked(PeerKind::Kafka, ours.copy(), theirs);
+        assert_eq!(verdict(&mut world), expected);
+        world.run(RECHECK_MS + 1_000);
+        assert_eq!((world.status(0).state, world.local(0).end), (expected.0, if gap_end == 8 { 10 } else { 8 }));
+    }
+}
+
+#[test]
 fn a_deposed_leader_causes_no_report_of_a_divergence() {
     for kind in KINDS {
         let mut world = linked(kind, log(&[(1, 5), (2, 5)]).copy(), log(&[(1, 5)]));

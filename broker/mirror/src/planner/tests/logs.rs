@@ -62,6 +62,11 @@ impl SourceLog {
         }
     }
 
+    /// Removes the batches at these offsets, as Kafka's compaction does even where an epoch begins.
+    pub(super) fn remove(&mut self, offsets: std::ops::Range<u64>) {
+        self.batches.retain(|stored| !offsets.contains(&stored.base));
+    }
+
     pub(super) fn batch_count(&self) -> usize {
         self.batches.len()
     }
