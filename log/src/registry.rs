@@ -2,7 +2,8 @@
 //!
 //! A partition's directory is created with its first record. A missing directory therefore means either that the
 //! partition is empty or that all its data is lost, and only a record kept elsewhere can tell which. Every event is
-//! made durable before anything relies on it.
+//! made durable before anything relies on it, and so is an end mark behind it. Otherwise damage to the last events would look like a
+//! write that a power failure has cut short.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -141,6 +142,8 @@ impl Registry {
         let entries = replay(&log)?;
         let mut registry = Registry { log, recovery, entries };
         let current = registry.compact(storage, dir, number)?;
+        // The previous process may have died between the two syncs of `record`.
+        registry.log.idle_mark()?;
         remove_others(storage, dir, current)?;
         Ok(registry)
     }
@@ -181,10 +184,10 @@ impl Registry {
         self.entries.iter()
     }
 
-    /// Records events durably, with one sync on this thread.
+    /// Records events durably on this thread, with one sync for them and one for their end mark.
     pub fn record(&mut self, events: &[(PartitionKey, Event)]) -> Result<(), LogError> {
         self.append(events)?;
-        self.log.sync()
+        self.log.idle_mark()
     }
 
     /// Records events without waiting. They are durable once [`Registry::durable_end`] reaches the offset that is

@@ -161,3 +161,17 @@ fn a_torn_end_of_the_registry_is_reported() {
     assert_eq!((&truncation.file, truncation.bytes), (segment, 100));
     assert_eq!(entries(&registry), known);
 }
+
+/// A broker that forgot the looser policy would take its log for a synced one.
+#[test]
+fn damage_to_the_last_event_before_a_power_failure_is_not_taken_for_a_torn_write() {
+    let disk = formatted();
+    open(&disk).record(&[(key(1), Event::PolicySaved(FlushPolicy::Os))]).expect("record");
+    disk.crash(&mut || false);
+    let registry = root().join("registry");
+    let files = disk.files_below(&registry).expect("listed");
+    let segment = files.iter().find(|file| file.extension().is_some_and(|e| e == "log")).expect("there is one");
+    let last = disk.contents(segment).expect("read").len() as u64 - 1;
+    assert!(disk.flip(segment, last, 1).expect("flip"));
+    assert!(matches!(Registry::open(&shared(&disk), &registry), Err(log::LogError::Damaged(_))));
+}
