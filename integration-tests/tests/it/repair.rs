@@ -19,8 +19,9 @@ fn damage(cluster: &TestCluster, broker: NodeName, record: &str) -> impl Fn() ->
         let bytes = fs::read(&path).ok().filter(|_| path.extension().is_some_and(|it| it == "log"))?;
         Some((bytes.windows(record.len()).position(|window| window == record.as_bytes())?, path))
     };
-    let (position, path) =
-        files(&cluster.data_dir(broker).join("partitions")).into_iter().find_map(find).expect("it is stored");
+    let folder = cluster.data_dir(broker).join("partitions");
+    let stored = || files(&folder).into_iter().find_map(find).ok_or_else(|| format!("{record} is not in {folder:?}"));
+    let (position, path) = eventually("the replica has the record", stored);
     let file = fs::OpenOptions::new().write(true).open(&path).expect("the test's own file");
     file.write_all_at(b"#", position as u64).expect("the test's own file");
     let first = record.as_bytes()[0];
