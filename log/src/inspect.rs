@@ -1,5 +1,6 @@
-//! Looking at a log without changing its files, for tests: every batch, and what opening the log would find.
+//! Looking at a log without changing its files: every batch, and what opening the log would find.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -95,6 +96,22 @@ pub fn inspect(
         Err(other) => return Err(other),
     }
     Ok(report)
+}
+
+/// The offsets and the last leader epoch of a log that cannot be opened, as far as the names and headers of its segments tell. The log
+/// may have had later ones. Errors: a directory or file that cannot be opened.
+pub fn extent(storage: &dyn Storage, dir: &Path) -> Result<(Range<u64>, Option<u32>), LogError> {
+    let entries = storage.list(dir).map_err(LogError::read(dir))?;
+    let bases: Vec<u64> = entries.iter().filter_map(|entry| segment_base(&entry.name, "log")).collect();
+    let (Some(&first), Some(&last)) = (bases.first(), bases.last()) else { return Ok((0..0, None)) };
+    for base in bases.into_iter().rev() {
+        match SegmentFile::open(storage, &segment_path(dir, base)) {
+            Ok(Ok(segment)) => return Ok((first..segment.mark().next.max(last), segment.mark().epoch)),
+            Ok(Err(_)) | Err(LogError::Damaged(_)) => {}
+            Err(other) => return Err(other),
+        }
+    }
+    Ok((first..last, None))
 }
 
 fn walk(segment: &SegmentFile, visit: &mut dyn FnMut(&StoredBatch<'_>)) -> Result<SegmentReport, LogError> {

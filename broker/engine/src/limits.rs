@@ -101,9 +101,8 @@ pub const CHECKPOINT_MS: u64 = 5_000;
 /// Bytes appended to a partition after which its producer snapshot is saved again. A start reads the headers of that
 /// many bytes, which takes a few milliseconds.
 pub const PRODUCERS_SAVED_EVERY_BYTES: u64 = 16 << 20;
-/// Most bytes at the end of a log whose headers a start reads to find idempotent producers: what can follow the
-/// producer snapshot, including three of the largest batches. Clients retry only what they sent in the last few
-/// seconds.
+/// Bytes whose headers a start can afford to read to find idempotent producers: what can follow the producer snapshot, including three
+/// of the largest batches. A larger log keeps copies of its snapshot.
 pub const PRODUCERS_READ_BYTES: u64 = 320 << 20;
 /// Partition directories opened at a time at start: reading is quick, the syncs of recovery overlap.
 pub const RECOVERY_THREADS: usize = 8;
@@ -149,6 +148,10 @@ pub const SYNC_WINDOW_MS: Millis = 5_000;
 pub const SYNC_KEPT_MS: Millis = 30_000;
 /// Time between probes of each broker that shares a partition with this one, ms.
 pub const PEER_PROBE_MS: Millis = 500;
+/// Padding of a large probe. It fills a jumbo frame, and still fits into the first round trip of a TCP connection.
+pub const PEER_PADDING_BYTES: usize = 9_216;
+/// One in this many probes of a connection is large: under 1 KB a second for each peer.
+pub const PEER_PROBES_PER_PADDING: u64 = 20;
 /// Time for the answer to a probe, ms. Then the connection is replaced, because TCP would retransmit ever more rarely
 /// and so be late to notice that the link is back.
 pub const PEER_PATIENCE_MS: Millis = 1_000;
@@ -198,9 +201,11 @@ pub const CLOCK_TOLERANCE_MS: i64 = 10_000;
 pub const FOREIGN_APPEND_MS: Millis = 30_000;
 /// Pause before a leader tries again to abort foreign transactions, ms. It lacks a lease or disk space, and readers wait meanwhile.
 pub const FOREIGN_ABORT_RETRY_MS: Millis = 200;
-/// Bytes of a tail that one step of a rewind copies and syncs: some tens of milliseconds, for which the shard does nothing else.
-pub const REWIND_STEP_BYTES: u64 = 4 << 20;
-/// Steps of rewinds in one turn of a shard. Each takes a few syncs, and requests get their turn in between.
+/// Bytes of a tail that one step copies aside and syncs: some tens of milliseconds, after which other partitions get their turn.
+pub const TAIL_COPY_STEP_BYTES: u64 = 4 << 20;
+/// Steps of truncations and rewinds that one shard has under way, each on a thread. They mostly wait for syncs, which a disk combines.
+pub const CUTS_PER_SHARD: usize = 8;
+/// Steps of rewinds that begin in one turn of a shard. Requests get their turn in between.
 pub const REWIND_STEPS_PER_TURN: usize = 4;
 /// Batches whose headers a shard reads at a time in a search for commit markers: some milliseconds' work.
 pub const END_SEARCH_STEP_BATCHES: usize = 512;

@@ -200,6 +200,7 @@ impl World {
                 self.ask(id, Command::AlterPartitions(command), Origin::Alter(id, life, attempts));
             }
             Wish::Report(epoch, reports) => {
+                self.laws.tally.saw_if(reports.iter().any(|(_, r)| r.damaged), Sometimes::DamageFound);
                 let ends = reports.into_iter().map(|(at, r)| ReportedEnd {
                     at,
                     leader_epoch: r.leader_epoch,

@@ -72,11 +72,19 @@ impl DataDir {
     /// Moves a partition's directory to `strays/` durably and returns its new path. The log must be closed. Nothing is
     /// deleted.
     pub fn set_aside(&self, topic: Uuid, partition: u32) -> Result<PathBuf, LogError> {
-        let strays = self.root.join(STRAYS);
-        let taken = self.storage.list(&strays).map_err(LogError::read(&strays))?;
-        let name = |n: u64| format!("{topic}-{partition}.{n}");
-        let free = (0..).find(|n| taken.iter().all(|e| e.name != name(*n))).expect("the numbers do not run out");
-        self.set_aside_as(topic, partition, &strays, &name(free))
+        self.set_aside_as(topic, partition, &self.strays_dir(), &self.free_stray_name(topic, partition, "")?)
+    }
+
+    pub fn strays_dir(&self) -> PathBuf {
+        self.root.join(STRAYS)
+    }
+
+    /// A name `TOPIC-PARTITION.NUMBER`, followed by `suffix`, that is free in `strays/`.
+    pub fn free_stray_name(&self, topic: Uuid, partition: u32, suffix: &str) -> Result<String, LogError> {
+        let taken = self.strays()?;
+        let name = |n: u64| format!("{topic}-{partition}.{n}{suffix}");
+        let free = (0..).find(|n| taken.iter().all(|path| !path.ends_with(name(*n))));
+        Ok(name(free.expect("the numbers do not run out")))
     }
 
     /// Like [`DataDir::set_aside`], to a name that is free in the directory `aside`, which must exist.

@@ -430,6 +430,13 @@ impl Log {
         Ok(cursor.next)
     }
 
+    /// The size of the batches from an offset within the log on, plus at most one interval of the index. Errors: damage.
+    pub fn bytes_from(&self, from: u64) -> Result<u64, LogError> {
+        let index = retry_read(|| self.segment_at(from))?.index;
+        let later: u64 = self.segments().iter().filter(|it| it.base > index.base).map(|it| it.bytes).sum();
+        Ok(later + index.floor(from).map_or(0, |entry| index.end - entry.position))
+    }
+
     /// Returns an offset that is roughly `bytes` before the log end, and at least that far unless the whole log is
     /// smaller. Errors: damage.
     pub fn offset_before_end(&self, bytes: u64) -> Result<u64, LogError> {

@@ -22,7 +22,7 @@ use crate::disk::checkpoints::Checkpoints;
 use crate::disk::registry_writer::key;
 use crate::disk::restart_state::{Found, RestartState};
 use crate::limits::RECOVERY_DESCRIPTOR_SHARE;
-use crate::partition::{Opened, producers};
+use crate::partition::{Opened, damaged_logs, producers};
 use broker_replica::producers::Producers;
 
 #[derive(Debug)]
@@ -163,12 +163,17 @@ pub fn read_restart_state(data: &DataDir) -> Result<RestartState, LogError> {
     let Some(state) = data.broker_state()? else { return Ok(RestartState { clean, ..RestartState::default() }) };
     let same_boot = state.boot_id.is_some() && state.boot_id == data.boot_id()?;
     let (epoch, earlier) = (state.broker_epoch, state.earlier_epoch);
-    Ok(RestartState { epoch, earlier, clean, same_boot, found: BTreeMap::new() })
+    // It is higher if a later start died between storing it and storing its registration.
+    let continues_earlier = data.unbroken_epoch()? >= Some(epoch);
+    Ok(RestartState { epoch, earlier, continues_earlier, clean, same_boot, found: BTreeMap::new() })
 }
 
 /// Stores the epoch of a new registration together with the claimed epoch, which stays valid until the new one is
 /// unfenced. Also removes the clean-shutdown marker, because logs may be written from now on. Idempotent.
 pub fn store_epoch(data: &DataDir, epoch: BrokerEpoch, claimed: BrokerEpoch) -> Result<(), LogError> {
+    // The marker and the boot id are about to be replaced. What they show must outlast a crash before the unfencing.
+    let before = read_restart_state(data)?;
+    data.store_unbroken_epoch((before.is_clean(claimed) || before.has_page_cache(claimed)).then_some(epoch.0))?;
     let earlier_epoch = (claimed.0 != 0).then_some(claimed.0);
     data.store_broker_state(&BrokerState { broker_epoch: epoch.0, earlier_epoch, boot_id: data.boot_id()? })?;
     data.clear_clean_shutdown()
@@ -232,7 +237,7 @@ fn open_one(
             Ok(One { opened: opened(at, (log, producers), entry, lost), found, events })
         }
         Err(LogError::Damaged(damage)) => {
-            let to = data.set_aside(at.topic.0, at.partition)?;
+            let to = damaged_logs::set_aside(data, at)?;
             tracing::error!(partition = %at, %damage, to = %to.display(), "damaged: set aside, to be copied anew from its leader");
             let (log, recovery, producers) = open()?;
             let found = found(&log, &recovery, entry, true);

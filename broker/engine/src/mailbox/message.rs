@@ -26,7 +26,7 @@ use crate::partition::end_search::EndSearch;
 use crate::partition::expiring::{Expiring, Retention};
 use crate::partition::extract::ExtractRoom;
 use crate::partition::io::{PartitionInstance, RegistryEntry, Subscription};
-use crate::partition::{FoundOffset, OffsetQuestion};
+use crate::partition::{CutStep, FoundOffset, OffsetQuestion, Partition};
 use crate::replication::follower::LeaderStream;
 use crate::replication::leader::FollowerStream;
 use crate::replication::wire::Said;
@@ -66,6 +66,8 @@ pub enum Control {
         instance: PartitionInstance,
         outcome: Result<(), LogError>,
     },
+    /// A lent partition is back.
+    Returned(Box<Partition>, CutStep),
     ActiveControllerChanged,
     Stop {
         done: oneshot::Sender<bool>,

@@ -7,6 +7,7 @@ use protocol::ids::LeaderEpoch;
 
 use super::Partition;
 use super::io::{IsrProposal, Need, PartitionIo, RegistryEntry, Subscription};
+use super::truncation::Truncation;
 use crate::fatal::Fatal;
 use broker_replica::effect::{Effect, FatalReason};
 use broker_replica::input::Input;
@@ -20,13 +21,15 @@ impl Partition {
                 return self.append(produced, base, end, leader_epoch, out).map(Some);
             }
             Effect::Truncate { to, keep_aside } => {
-                return self.truncate(to, Truncation::Tail, keep_aside, out).map(Some);
+                return self.truncate(to, Truncation::Tail, keep_aside, out);
             }
             Effect::Reset { start, keep_aside } => {
-                return self.truncate(start, Truncation::All, keep_aside, out).map(Some);
+                self.save_inherited(start)?;
+                return self.truncate(start, Truncation::All, keep_aside, out);
             }
             Effect::ResetForCopy { start, forgotten, keep_aside, overruled } => {
-                return self.truncate(start, Truncation::ForCopy { forgotten, overruled }, keep_aside, out).map(Some);
+                self.save_inherited(start)?;
+                return self.truncate(start, Truncation::ForCopy { forgotten, overruled }, keep_aside, out);
             }
             Effect::AdvanceStart { to } => return self.advance_start(to).map(Some),
             Effect::Forward { base, end } => self.forward(base, end, now, out),
@@ -34,7 +37,7 @@ impl Partition {
             Effect::SaveDirectory => out.save(self.instance(), RegistryEntry::Directory),
             Effect::SavePolicy(policy) => out.save(self.instance(), RegistryEntry::Policy(policy)),
             Effect::ToFollower { follower, subscription, message } => {
-                out.to_follower(Subscription { at: self.at, follower, number: subscription }, message);
+                self.answer_follower(Subscription { at: self.at, follower, number: subscription }, message, out);
             }
             Effect::StartPump { follower, subscription, from } => {
                 self.compaction.feeds_from(from);
@@ -64,6 +67,7 @@ impl Partition {
                 );
                 return Err(Fatal::Disk(text));
             }
+            Effect::Fatal(FatalReason::Damaged) if self.may_retire => self.retire(out),
             Effect::Fatal(FatalReason::Damaged) => return Err(self.quarantine()),
             Effect::Fatal(reason) => return Err(Fatal::Invariant(format!("{}: {reason}", self.at))),
         }
@@ -84,6 +88,7 @@ impl Partition {
     /// can go. If there is no room to roll, the older segments are deleted first. If there is still none, this fails
     /// and the log start stays below `to`.
     fn drop_head(&mut self, to: u64) -> Result<(), LogError> {
+        self.save_deleted(to)?;
         if to == self.log.end_offset()
             && let Err(error) = self.log.roll()
         {
@@ -111,8 +116,8 @@ impl Partition {
     /// Sets a damaged log aside before the process stops, so that the next start copies it again from the leader.
     /// Startup does not read closed segments, so it would otherwise prove the log and then stop at the same damage
     /// again.
-    fn quarantine(&self) -> Fatal {
-        match self.data.set_aside(self.at.topic.0, self.at.partition) {
+    pub(super) fn quarantine(&self) -> Fatal {
+        match super::damaged_logs::set_aside(&self.data, self.at) {
             Ok(to) => Fatal::Disk(format!(
                 "{}: {}; set aside as {}, the next start copies it anew from its leader",
                 self.at,
@@ -217,63 +222,6 @@ impl Partition {
         }
         Ok(())
     }
-
-    /// Truncates the log, or replaces it with an empty one that starts at `to`. With `keep_aside`, the records that an
-    /// unclean election has overruled are first copied to a file, since an operator may still want them. A log that is
-    /// to be copied again is moved aside as a whole; see [`log::Log::former`].
-    fn truncate(&mut self, to: u64, what: Truncation, keep_aside: bool, out: &dyn PartitionIo) -> Result<Input, Fatal> {
-        let (start, before) = (self.log.start_offset(), self.log.end_offset());
-        let is_tail = matches!(what, Truncation::Tail);
-        let overruled = match what {
-            Truncation::Tail => keep_aside.then_some(to),
-            Truncation::All => keep_aside.then_some(start),
-            Truncation::ForCopy { overruled, .. } => overruled,
-        };
-        let unsure = match what {
-            Truncation::Tail => Some(to),
-            Truncation::All => Some(self.replica.high_watermark()),
-            Truncation::ForCopy { .. } => None,
-        };
-        let kept = self.keep_truncated(to, overruled, unsure, out.wall_ms());
-        let truncation = kept.and_then(|()| match what {
-            Truncation::Tail => self.log.truncate(to).map(drop),
-            Truncation::All => self.log.reset(to),
-            Truncation::ForCopy { forgotten, .. } if keep_aside => self.log.set_aside_for_copy(to, forgotten),
-            Truncation::ForCopy { forgotten, .. } => self.log.reset_for_copy(to, forgotten),
-        });
-        match truncation {
-            // A poisoned log was truncated halfway and cannot be used any more, so its error is fatal.
-            Err(error) if error.shortage().is_some() && !self.log.is_poisoned() => {
-                tracing::warn!(partition = %self.at, to, "no room to truncate the log: it is tried again");
-                return Ok(Input::TruncationFailed);
-            }
-            other => other.map_err(|e| self.failed("truncation", &e))?,
-        }
-        let end = self.log.end_offset();
-        if is_tail && end < before {
-            metrics::counter!(crate::metrics::TRUNCATIONS).increment(1);
-            tracing::info!(partition = %self.at, from = end, to = before, "cut a tail that the leader does not have");
-        }
-        self.flush.forget();
-        self.pumps.forget_kept();
-        let known = if is_tail { self.follow_truncation() } else { self.forget_pages() };
-        known.map_err(|e| self.failed("reading of a log that was cut", &e))?;
-        self.snapshot.outdate();
-        Ok(Input::Truncated { start: self.log.start_offset(), end })
-    }
-}
-
-/// What a replica wants removed of its log.
-#[derive(Debug, Clone, Copy)]
-enum Truncation {
-    Tail,
-    All,
-    /// The whole log, in order to copy a leader's log that has dropped tombstones below `forgotten`. The records from
-    /// `overruled` on are always kept aside.
-    ForCopy {
-        forgotten: u64,
-        overruled: Option<u64>,
-    },
 }
 
 /// First offset and leader epoch of a batch.

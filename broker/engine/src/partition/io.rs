@@ -13,7 +13,8 @@ use crate::fatal::Fatal;
 use broker_replica::Checkpoint;
 use broker_replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
 use broker_replica::foreign::LinkView;
-use broker_replica::input::{Produce, RequestId, SubscriptionId, ToFollower};
+use broker_replica::input::{Produce, PushNotes, RequestId, SubscriptionId, ToFollower};
+use broker_replica::producers::StoredBatch;
 use broker_replica::read::WireState;
 use broker_replica::transactions::TransactionBatch;
 
@@ -30,6 +31,9 @@ pub struct PushedBatches {
     pub log_start: u64,
     /// Whole batches; empty = only the positions moved.
     pub batches: Parts,
+    pub notes: PushNotes,
+    /// Only without batches: see [`broker_replica::Input::Deleted`].
+    pub deleted: Vec<StoredBatch>,
 }
 
 /// One instance of a partition in this process, from its opening to its closing. Completions name it, so that nothing
@@ -130,6 +134,12 @@ pub trait PartitionIo {
     /// Runs the prefetch for a follower on another thread, then calls [`super::Partition::prefetched`]. Unless its records are
     /// committed, producers may be waiting for it.
     fn prefetch(&mut self, _to: Subscription, _prefetch: Prefetch, _is_committed: bool) {}
+    /// Whether there are threads for [`Self::lend`]. Otherwise records are set aside on this one.
+    fn can_lend(&self) -> bool {
+        false
+    }
+    /// Runs [`super::Partition::cut_some`] on another thread, then hands the partition back to its shard.
+    fn lend(&mut self, _partition: Box<super::Partition>) {}
     /// Has this damage mended in the background. False if nothing does that.
     fn repair(&mut self, _at: TopicPartition, _damage: &log::Damage) -> bool {
         false

@@ -6,6 +6,7 @@ mod aborted;
 mod compaction;
 pub(crate) mod compaction_choice;
 mod damage;
+pub mod damaged_logs;
 mod effects;
 pub mod end_search;
 pub mod expiring;
@@ -25,12 +26,13 @@ mod stalled;
 pub mod strays;
 #[cfg(test)]
 mod tests;
+mod truncation;
 mod writing;
 
 use bytes::Bytes;
 use log::data_dir::DataDir;
 use log::retention::{self, Arrival, RetentionLimits};
-use log::{Log, LogConfig, LogError};
+use log::{HeaderTimes, Log, LogConfig, LogError};
 use protocol::batch::Parts;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, Millis, TopicPartition};
@@ -56,11 +58,12 @@ use producers::{Needs, SnapshotState};
 use pump::Pumps;
 use rewind::Rewinding;
 use stalled::OpenTransaction;
+use truncation::Truncating;
 use writing::WritingState;
 
 pub(crate) use flush::flushed_too_late;
 pub use read::{FoundOffset, OffsetQuestion, end_of};
-pub use rewind::RewindProgress;
+pub use rewind::{CutStep, RewindProgress};
 
 /// A partition's log and what is known of it, as recovery has found it, or for a new partition.
 #[derive(Debug)]
@@ -113,6 +116,12 @@ pub struct Partition {
     rewinding: Option<Box<Rewinding>>,
     /// When reads found damage first and last, since the log was last mended.
     damage_found: Option<(Millis, Millis)>,
+    /// A truncation that waits for another thread.
+    truncating: Option<Box<Truncating>>,
+    /// The shard can lend the partition after the input that is being stepped.
+    may_be_lent: bool,
+    may_retire: bool,
+    is_retired: bool,
     dead: bool,
     idle: IdleState,
     load: LoadMeter,
@@ -132,6 +141,7 @@ impl Partition {
             directory_saved,
             damaged,
             forgotten: log.forgotten(),
+            basis: log.basis(),
             provenance: log.provenance(),
         };
         Self {
@@ -156,6 +166,10 @@ impl Partition {
             keeps: Keeps::default(),
             rewinding: None,
             damage_found: None,
+            truncating: None,
+            may_be_lent: false,
+            may_retire: false,
+            is_retired: false,
             dead: false,
             idle: IdleState::default(),
             load: LoadMeter::default(),
@@ -209,15 +223,18 @@ impl Partition {
 
     /// Steps an input with its batches: the one of a produce request, which has no offset yet, or those of a push.
     pub fn step_with(&mut self, input: Input, payload: VecDeque<Parts>, now: Now, out: &mut dyn PartitionIo) {
-        if self.dead {
+        if self.dead || (self.is_retired && matches!(input, Input::Assign(_))) {
             return;
         }
+        // Only a leader's answer makes a follower give up records.
+        self.may_be_lent = matches!(input, Input::Answered { .. }) && out.can_lend();
         if let Input::Assign(view) = &input
             && view.foreign.has_foreign_epochs()
         {
             let known = self.replica.topic_created_ms();
             self.log.belong_to_topic(known.unwrap_or(view.foreign.topic_created_ms));
         }
+        self.log.expect_times(if let Input::Pushed(push) = &input { push.notes.times } else { HeaderTimes::Right });
         self.snapshot.step(&input, &payload);
         self.payload = payload;
         let mut next = Some(input);
@@ -276,6 +293,7 @@ impl Partition {
             return;
         }
         self.replica.forget_idle_producers(now);
+        self.note_leased(now);
         self.watch_transactions(config.transaction_timeout_max_ms, now);
         if let Err(error) = self.renew_copy() {
             return self.fail("save of transactions", &error, out);
@@ -367,6 +385,15 @@ impl Partition {
     pub fn close(mut self) -> Result<(), LogError> {
         self.renew_snapshot(0)?;
         self.log.close_clean()
+    }
+
+    /// Closes it because the broker stops. A retired log is set aside, or the next start would prove it.
+    pub(crate) fn stop(self) -> Result<(), LogError> {
+        if !self.is_retired || self.dead {
+            return self.close();
+        }
+        self.log.discard();
+        damaged_logs::set_aside(&self.data, self.at).map(drop)
     }
 
     /// Closes the log without a sync, since its data are to be deleted.

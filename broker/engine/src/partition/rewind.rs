@@ -1,4 +1,4 @@
-//! Carries out a rewind, in steps between which the shard serves its other partitions. The replica has no role meanwhile, so nothing
+//! Carries out a rewind, in steps that can run on another thread. The replica has no role meanwhile, so nothing
 //! is appended.
 //!
 //! 1. What is to go is kept aside durably: a tail by copying it, a whole log by renaming its files.
@@ -15,9 +15,8 @@ use std::path::Path;
 
 use super::holding::Keeps;
 use super::io::PartitionIo;
-use super::strays::{TailCopy, tails_dir};
+use super::strays::{Tail, TailCopy, tails_dir};
 use super::{Partition, set_aside};
-use crate::limits::REWIND_STEP_BYTES;
 use broker_replica::foreign::RewindOrder;
 use broker_replica::input::{Input, RewoundLog};
 use broker_replica::lease::Now;
@@ -42,19 +41,66 @@ pub(super) struct Rewinding {
     has_complained: bool,
 }
 
+/// The outcome of [`Partition::cut_some`].
+#[derive(Debug)]
+pub enum CutStep {
+    /// The log is as before.
+    Uncut(RewindProgress),
+    /// The result for the replica.
+    Ended(Box<Input>),
+    /// Which operation, and why.
+    Failed(&'static str, LogError),
+}
+
 impl Partition {
-    /// Takes the next step of the rewind that [`broker_replica::Replica::rewind_due`] asks for.
+    /// Takes the next step of the rewind that [`broker_replica::Replica::rewind_due`] asks for, on this thread.
     pub fn rewind(&mut self, now: Now, out: &mut dyn PartitionIo) -> RewindProgress {
-        let begun = self.rewinding.take();
-        let Some(order) = self.replica.rewind_due().filter(|_| !self.dead) else { return RewindProgress::Done };
-        let new = || Box::new(Rewinding { order, copy: None, has_complained: false });
-        let mut rewinding = begun.filter(|begun| begun.order.provenance == order.provenance).unwrap_or_else(new);
-        let progress = match self.rewind_log(&mut rewinding) {
-            Ok(Some(log)) => {
-                self.step(Input::Rewound(Box::new(log)), now, out);
-                out.moved(self.at, None);
-                return RewindProgress::Done;
+        let step = self.cut_some();
+        self.apply_cut(step, now, out)
+    }
+
+    /// The next step of a truncation or a rewind: all of its work on the disk, and nothing else.
+    pub fn cut_some(&mut self) -> CutStep {
+        let Some(mut truncating) = self.truncating.take() else { return self.rewind_some() };
+        match self.truncate_some(&mut truncating) {
+            Ok(Some(result)) => CutStep::Ended(Box::new(result)),
+            Ok(None) => {
+                self.truncating = Some(truncating);
+                CutStep::Uncut(RewindProgress::Working)
             }
+            Err(error) => CutStep::Failed("truncation", error),
+        }
+    }
+
+    /// Tells the replica what a step has done.
+    pub(crate) fn apply_cut(&mut self, step: CutStep, now: Now, out: &mut dyn PartitionIo) -> RewindProgress {
+        match step {
+            CutStep::Uncut(progress) => return progress,
+            CutStep::Ended(result) => {
+                self.step(*result, now, out);
+                out.moved(self.at, None);
+            }
+            CutStep::Failed(op, error) => match self.cut_failed(op, &error, out) {
+                // This carries out the effects of retiring.
+                Ok(()) => self.step(Input::Withdraw, now, out),
+                Err(fatal) => self.die(fatal, out),
+            },
+        }
+        RewindProgress::Done
+    }
+
+    fn rewind_some(&mut self) -> CutStep {
+        let order = self.replica.rewind_due().filter(|_| !self.dead);
+        let outdated =
+            self.rewinding.take_if(|begun| order.is_none_or(|order| order.provenance != begun.order.provenance));
+        if let Some(Err(error)) = outdated.and_then(|outdated| outdated.copy).map(|copy| copy.remove(&self.data)) {
+            return CutStep::Failed("rewind", error);
+        }
+        let Some(order) = order else { return CutStep::Uncut(RewindProgress::Done) };
+        let new = || Box::new(Rewinding { order, copy: None, has_complained: false });
+        let mut rewinding = self.rewinding.take().unwrap_or_else(new);
+        let progress = match self.rewind_log(&mut rewinding) {
+            Ok(Some(log)) => return CutStep::Ended(Box::new(Input::Rewound(Box::new(log)))),
             Ok(None) => RewindProgress::Working,
             Err(error) if error.shortage().is_some() && !self.log.is_poisoned() => {
                 if !std::mem::replace(&mut rewinding.has_complained, true) {
@@ -62,13 +108,10 @@ impl Partition {
                 }
                 RewindProgress::NoRoom
             }
-            Err(error) => {
-                self.fail("rewind", &error, out);
-                return RewindProgress::Done;
-            }
+            Err(error) => return CutStep::Failed("rewind", error),
         };
         self.rewinding = Some(rewinding);
-        progress
+        CutStep::Uncut(progress)
     }
 
     /// None: a part of the tail is still to be copied.
@@ -117,19 +160,10 @@ impl Partition {
 
     /// Copies some more of the records from `from` on. True: all of them are kept aside.
     fn copy_tail(&self, rewinding: &mut Rewinding, aside: &Path, from: u64) -> Result<bool, LogError> {
-        let copy = match rewinding.copy.take() {
-            Some(copy) => Some(copy),
-            None => {
-                self.check_room_for_copy(from)?;
-                // With the epoch in its name, the file cannot replace other records that once had the same offsets.
-                let (epoch, number) = (self.log.last_epoch().unwrap_or(0), rewinding.order.provenance.rewinds);
-                TailCopy::begin(aside, &format!("{epoch}-{number}.batches"), &self.log, &self.data, self.at, from)?
-            }
-        };
-        let Some(mut copy) = copy else { return Ok(true) };
-        let is_complete = copy.step(&self.log, &self.data, REWIND_STEP_BYTES)?;
-        rewinding.copy = (!is_complete).then_some(copy);
-        Ok(is_complete)
+        // With the epoch in its name, the file cannot replace other records that once had the same offsets.
+        let (epoch, number) = (self.log.last_epoch().unwrap_or(0), rewinding.order.provenance.rewinds);
+        let tail = Tail::of(&self.log, self.at, from, aside.to_owned(), &format!("{epoch}-{number}.batches"));
+        tail.map_or(Ok(true), |tail| tail.copy_some(&mut rewinding.copy, &self.log, &self.data))
     }
 
     /// Moves all segments aside, as a log of their own, and leaves an empty log that begins at `start`.

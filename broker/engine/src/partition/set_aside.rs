@@ -6,67 +6,45 @@
 
 use log::LogError;
 use log::data_dir::{DataDir, parse_partition};
-use log::storage::{Shortage, create_dir_durably};
+use log::storage::create_dir_durably;
 use protocol::ids::{LeaderEpoch, TopicId, TopicPartition};
 use protocol::metadata::recovery::is_across_recovery;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use super::{Partition, strays};
-use crate::limits::{DISK_FLOOR_BYTES, RECENT_TAIL_DAYS, SMALL_COPY_BYTES};
+use super::Partition;
+use super::strays::{self, Tail};
+use crate::limits::RECENT_TAIL_DAYS;
 
 const DAY_MS: i64 = 86_400_000;
 /// Precedes the number of days since 1970 in the name of a tail.
 const DAY_PREFIX: &str = "day-";
 
 impl Partition {
-    /// Keeps what is about to be truncated. `overruled`: the records from this offset on may include committed ones. `unsure`: the leader may
+    /// What has to be kept before a truncation. `overruled`: the records from this offset on may include committed ones. `unsure`: the leader may
     /// never have had the records from this offset on. The log goes on at `to`.
-    pub(super) fn keep_truncated(
+    pub(super) fn tail_to_keep(
         &self,
         to: u64,
         overruled: Option<u64>,
         unsure: Option<u64>,
         wall_ms: i64,
-    ) -> Result<(), LogError> {
+    ) -> Option<Tail> {
         let (now, own_from) = (self.replica.wire_state().leader_epoch, self.replica.foreign().log.own_from);
         // A foreign epoch is always far below the leader's.
         let is_recovered = |epoch: u32| is_across_recovery(LeaderEpoch(epoch).max(own_from), now);
-        let Some(epoch) = self.log.epochs().last().map(|last| last.epoch) else { return Ok(()) };
+        let epoch = self.log.epochs().last()?.epoch;
         let (from, is_reported) = match (overruled, unsure) {
             (Some(from), _) => (from, is_recovered(epoch) || !self.replica.is_given_up(from.max(to))),
             // This replica has not seen them committed. But `acks=1` may have acknowledged them, or its high watermark is out of date.
             (None, Some(from)) if is_recovered(epoch) || (from == to && epoch >= own_from.0) => (from, false),
-            (None, _) => return Ok(()),
+            (None, _) => return None,
         };
-        let end = self.log.end_offset();
-        if from.max(self.log.start_offset()) >= end {
-            return Ok(());
-        }
-        self.check_room_for_copy(from)?;
         let dir = if is_reported { acknowledged_dir(&self.data) } else { strays::tails_dir(&self.data) };
-        tracing::warn!(partition = %self.at, from, end, dir = %dir.display(), "the leader lacks records that may have been acknowledged: setting them aside");
         // With the epoch in its name, the file cannot replace other records that once had the same offsets.
         let day = if is_reported { String::new() } else { format!("{DAY_PREFIX}{}.", wall_ms / DAY_MS) };
-        strays::keep_tail_in(&dir, &format!("{epoch}.{day}batches"), &self.log, &self.data, self.at, from)
-    }
-
-    /// Fails unless a copy of the records from this offset on leaves the free space that producers need. Otherwise it would stop the
-    /// other partitions. A small copy may use some of that space, or a full disk could never get rid of the log.
-    pub(super) fn check_room_for_copy(&self, from: u64) -> Result<(), LogError> {
-        let from = from.max(self.log.start_offset());
-        if from >= self.log.end_offset() {
-            return Ok(());
-        }
-        let free = self.data.free_space()?;
-        let room = free.saturating_sub(DISK_FLOOR_BYTES).max(SMALL_COPY_BYTES.min(free / 2));
-        let wanted: u64 = self.log.segments().iter().filter(|s| s.next > from).map(|s| s.bytes).sum();
-        // A short tail of a large segment may fit, too. The index tells that to within one of its entries, without reading the tail.
-        if wanted <= room || (room > 0 && self.log.offset_before_end(room)? < from) {
-            return Ok(());
-        }
-        Err(LogError::DiskFull { shortage: Shortage::Space, path: self.data.root().to_owned(), wanted })
+        Tail::of(&self.log, self.at, from, dir, &format!("{epoch}.{day}batches"))
     }
 }
 
@@ -99,7 +77,7 @@ pub(super) fn name_for_log(
 
 /// The directory of acknowledged records that nobody has dismissed.
 pub fn acknowledged_dir(data: &DataDir) -> PathBuf {
-    data.root().join("strays").join("acknowledged")
+    data.strays_dir().join("acknowledged")
 }
 
 /// The directory to which dismissed records move.

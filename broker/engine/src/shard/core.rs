@@ -5,8 +5,10 @@
 
 mod backup;
 mod compactions;
+mod damage;
 mod foreign;
 mod images;
+mod lending;
 mod loads;
 mod repair;
 mod rewinds;
@@ -40,6 +42,8 @@ use broker_replica::input::{FollowerLog, Input, IsrOutcome, Produce, RequestId, 
 use broker_replica::lease::Now;
 use broker_replica::read::{FetchQuery, ReadRefusal, WireState};
 use compactions::Compactions;
+use damage::Damaged;
+use lending::Deferred;
 use loads::LoadRound;
 use rewinds::Rewinds;
 
@@ -123,6 +127,9 @@ pub struct ShardCore<Io> {
     housekeeping: Housekeeping,
     compactions: Compactions,
     rewinds: Rewinds,
+    /// Partitions that another thread has, and what waits for them.
+    lent: BTreeMap<TopicPartition, Vec<Deferred>>,
+    damaged: Damaged,
     /// What each link has last allowed, unless a partition has been opened, changed or rewound since.
     kept: BTreeMap<LinkId, Vec<(TopicPartition, u64)>>,
 }
@@ -174,6 +181,8 @@ impl<Io: CoreIo> ShardCore<Io> {
             },
             compactions: Compactions::default(),
             rewinds: Rewinds::default(),
+            lent: BTreeMap::new(),
+            damaged: Damaged::default(),
             kept: BTreeMap::new(),
         }
     }
@@ -226,6 +235,9 @@ impl<Io: CoreIo> ShardCore<Io> {
     fn step_with(&mut self, at: TopicPartition, input: Input, payload: VecDeque<Parts>, now: Now) -> bool {
         let Some(partition) = self.partitions.get_mut(&at) else { return false };
         partition.step_with(input, payload, now, &mut self.io);
+        if partition.is_truncating() {
+            self.lend(at);
+        }
         self.touched.insert(at);
         true
     }
@@ -233,7 +245,10 @@ impl<Io: CoreIo> ShardCore<Io> {
     /// A flush ended.
     pub fn flushed(&mut self, instance: PartitionInstance, outcome: Result<Flushed, LogError>, now: Now) {
         let Some(partition) = self.partitions.get_mut(&instance.at) else {
-            return flushed_too_late(instance, outcome, &mut self.io);
+            return match self.lent.get_mut(&instance.at) {
+                Some(deferred) => deferred.push(Deferred::Flushed(instance, outcome)),
+                None => flushed_too_late(instance, outcome, &mut self.io),
+            };
         };
         partition.flushed(instance, outcome, now, &mut self.io);
         self.touched.insert(instance.at);
@@ -252,6 +267,8 @@ impl<Io: CoreIo> ShardCore<Io> {
         if let Some(partition) = self.partitions.get_mut(&instance.at) {
             partition.saved(instance, entry, now, &mut self.io);
             self.touched.insert(instance.at);
+        } else if let Some(deferred) = self.lent.get_mut(&instance.at) {
+            deferred.push(Deferred::Saved(instance, entry));
         }
     }
 
@@ -453,6 +470,11 @@ impl<Io: CoreIo> ShardCore<Io> {
             let Some(partition) = self.partitions.get_mut(at) else { continue };
             self.io.progressed();
             partition.flush_and_push(now, &mut self.io);
+            if partition.is_retired()
+                && let Some(state) = self.image.topics.partition(*at)
+            {
+                self.damaged.retired.entry(*at).or_insert(state.leader_epoch);
+            }
             if partition.mark_busy() {
                 self.housekeeping.busy.push(*at);
             }
@@ -505,6 +527,7 @@ impl<Io: CoreIo> ShardCore<Io> {
     /// Runs the periodic work: end marks of idle logs, retention, reports of leaderless partitions, loads and gauges.
     pub fn run_housekeeping(&mut self, now: Now) {
         self.housekeeping.next = now.at + limits::HOUSEKEEPING_MS;
+        self.handle_damage(now);
         if self.postponed {
             self.plan_everything(now);
         }
@@ -528,7 +551,10 @@ impl<Io: CoreIo> ShardCore<Io> {
     /// Gives partitions that were busy a round of housekeeping. Idle ones cost nothing here.
     fn check_busy(&mut self) {
         for at in std::mem::take(&mut self.housekeeping.busy) {
-            let Some(partition) = self.partitions.get_mut(&at) else { continue };
+            let Some(partition) = self.partitions.get_mut(&at) else {
+                self.housekeeping.busy.extend(self.lent.contains_key(&at).then_some(at));
+                continue;
+            };
             self.io.progressed();
             self.io.report_observers(at, partition.replica().current_observers());
             if partition.retry_flush() {
@@ -574,13 +600,13 @@ impl<Io: CoreIo> ShardCore<Io> {
 
     /// Closes every partition. True: all of them cleanly.
     pub fn close(&mut self) -> bool {
-        let mut clean = true;
+        let mut clean = !self.has_lent();
         if let Err(error) = self.data.journal().write_back_all() {
             tracing::error!(%error, "the flush journal could not be written back");
             clean = false;
         }
         let recovered = std::mem::take(&mut self.recovered).into_values().map(|opened| opened.log.close_clean());
-        let running = std::mem::take(&mut self.partitions).into_values().map(|partition| partition.close());
+        let running = std::mem::take(&mut self.partitions).into_values().map(|partition| partition.stop());
         for result in recovered.chain(running) {
             if let Err(error) = result {
                 tracing::error!(%error, "a partition was not closed cleanly");

@@ -5,6 +5,7 @@
 use log::registry::Event;
 use log::retention::Arrival;
 use log::{Compaction, FlushJob, Prefetch};
+use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode, Hint};
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
@@ -13,9 +14,9 @@ use protocol::vitals::Load;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use transport::channel::Dialer;
-use transport::clock;
+use transport::{clock, machine};
 
 use super::core::CoreIo;
 use super::followers::Followers;
@@ -33,9 +34,10 @@ use crate::fatal::{Fatal, Halt};
 use crate::limits;
 use crate::mailbox::ShardSender;
 use crate::mailbox::answer::{self, ReplicaState};
-use crate::mailbox::message::{Prefetched, ProduceReply, Produced};
+use crate::mailbox::message::{Control, Prefetched, ProduceReply, Produced};
 use crate::metadata::images::Images;
 use crate::metrics::{ISR_CHANGES, REASSIGNMENT_BYTES_OUT, ShardMetrics};
+use crate::partition::Partition;
 use crate::partition::io::{
     IsrProposal, Need, PartitionInstance, PartitionIo, PushedBatches, RegistryEntry, Subscription,
 };
@@ -90,6 +92,10 @@ pub(super) struct ShardIo {
     /// Partitions that have current observers. Those without any never take the lock of the shared list.
     observed: BTreeSet<TopicPartition>,
     prefetches: Prefetches,
+    /// Lent partitions take turns, in order.
+    cut_turns: Arc<Semaphore>,
+    /// The counters that no turn is using. They show a turn that hangs.
+    cut_progress: Arc<Mutex<Vec<Progress>>>,
     /// The flushes that this turn has started, and where their outcomes go.
     flushes: Vec<(PartitionInstance, FlushJob)>,
     flushed_to: Arc<ShardSender>,
@@ -128,6 +134,8 @@ impl ShardIo {
             progress: services.vitals.shards.add(),
             observed: BTreeSet::new(),
             prefetches: Prefetches::default(),
+            cut_turns: Arc::new(Semaphore::new(limits::CUTS_PER_SHARD)),
+            cut_progress: Arc::default(),
             flushes: Vec::new(),
             flushed_to: Arc::new(shard.clone()),
             services,
@@ -368,6 +376,29 @@ impl PartitionIo for ShardIo {
     fn repair(&mut self, at: TopicPartition, damage: &log::Damage) -> bool {
         self.services.damage.report(at, damage);
         true
+    }
+
+    fn can_lend(&self) -> bool {
+        true
+    }
+
+    fn lend(&mut self, mut partition: Box<Partition>) {
+        let (turns, shard, halt) = (self.cut_turns.clone(), self.shard.clone(), self.services.halt.clone());
+        let (unused, vitals) = (self.cut_progress.clone(), self.services.vitals.clone());
+        let cut = move || {
+            let progress = unused.lock().pop().unwrap_or_else(|| vitals.disk.add());
+            let step = progress.during(|| partition.cut_some());
+            unused.lock().push(progress);
+            (step, partition)
+        };
+        tokio::spawn(async move {
+            let _turn = turns.acquire().await;
+            match machine::blocking(cut).await {
+                Ok((step, partition)) => shard.control(Control::Returned(partition, step)),
+                Err(error) if error.is_cancelled() => {}
+                Err(error) => halt.halt(&Fatal::Invariant(format!("a truncation or rewind: {error}"))),
+            }
+        });
     }
 
     fn can_prefetch(&self) -> bool {

@@ -6,6 +6,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::Millis;
 use std::pin::Pin;
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep};
 use transport::clock;
 
@@ -59,13 +60,20 @@ pub struct ShardParts {
 pub struct Shard {
     pub(super) core: ShardCore<ShardIo>,
     queues: ShardQueues,
+    /// The order to stop, while it waits for lent partitions.
+    stopping: Option<oneshot::Sender<bool>>,
     stopped: bool,
 }
 
 impl Shard {
     pub fn new(parts: ShardParts) -> Self {
         let io = ShardIo::new(parts.services, parts.sender);
-        Self { core: ShardCore::new(parts.core, io, clock::now()), queues: parts.queues, stopped: false }
+        Self {
+            core: ShardCore::new(parts.core, io, clock::now()),
+            queues: parts.queues,
+            stopping: None,
+            stopped: false,
+        }
     }
 
     /// Runs until told to stop. To be driven on the shard's own thread.
@@ -155,12 +163,17 @@ impl Shard {
             }
             Control::Compacted { instance, outcome } => self.core.compacted(instance, outcome, now),
             Control::ActiveControllerChanged => self.core.report_log_ends(),
+            Control::Returned(partition, step) => self.core.take_back(partition, step, now),
             Control::Stop { done } => {
-                let is_clean = self.core.close();
-                self.core.io.save_checkpoints();
-                done.send(is_clean).ok();
-                self.stopped = true;
+                self.core.stop_rewinds();
+                self.stopping = Some(done);
             }
+        }
+        if let Some(done) = self.stopping.take_if(|_| !self.core.has_lent()) {
+            let is_clean = self.core.close();
+            self.core.io.save_checkpoints();
+            done.send(is_clean).ok();
+            self.stopped = true;
         }
     }
 

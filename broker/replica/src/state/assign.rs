@@ -92,6 +92,7 @@ impl Replica {
         }
         self.become_idle(effects);
         self.own.agreed_in = Some(view.leader_epoch);
+        self.own.log.lead_in(view.leader_epoch);
         self.role = Role::Leader(Box::new(Leadership::new(view, &self.own, now)));
     }
 
@@ -116,6 +117,14 @@ impl Replica {
         if !reported {
             effects.extend(self.log_end_report().map(Effect::ReportLogEnd));
         }
+    }
+
+    /// Ends the role of a replica whose log is damaged, as an alternative to stopping for [`FatalReason::Damaged`]. It refuses requests from
+    /// then on, and must not be assigned again.
+    pub fn retire(&mut self, effects: &mut Vec<Effect>) {
+        (self.halted, self.found_damage, self.blocks_successor) = (false, false, false);
+        (self.outstanding, self.own.log.damaged) = (None, true);
+        self.become_idle(effects);
     }
 
     /// Gives up the leadership for the rest of its epoch.

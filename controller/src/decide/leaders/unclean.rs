@@ -28,7 +28,8 @@ use std::ops::Bound;
 /// Records a broker's log ends for leaderless partitions. A report that comes too early or too late can be ignored, because the broker
 /// repeats it.
 ///
-/// A follower that reports although it has a leader is about to reset its log, and waits until it has left the ISR and ELR.
+/// A follower that reports although it has a leader is about to reset its log, and waits until it has left the ISR and ELR. So does any
+/// replica with a damaged log, the leader included. That one also waits for a new leader epoch, in which its earlier positions do not count.
 pub(crate) fn report(
     draft: &mut Draft<MetadataImage>,
     sessions: &mut Sessions,
@@ -47,6 +48,15 @@ pub(crate) fn report(
                 sessions.log_ends.entry(end.at).or_default().insert(broker, *end);
                 sessions.unconfirmed.reported(broker, end.at, end.leader_epoch, now.mono);
                 sessions.progress.compare_again = true;
+            }
+            Some(leader)
+                if end.damaged && image.brokers.is_active(leader) && image.cluster.allows(Feature::DamagedReplicas) =>
+            {
+                let electorate = Electorate::new(image, topic).deciding(sessions.standing(), now.wall);
+                let change = electorate.doubting(&sessions.unconfirmed).elect(end.at.partition, old, Some(broker));
+                let change = PartitionChange { partition: end.at.partition, ..change.unwrap_or_default() };
+                let bump_leader_epoch = change.leader == LeaderChange::Unchanged;
+                withdrawals.insert(end.at, PartitionChange { bump_leader_epoch, ..change });
             }
             Some(leader) if leader != broker && image.brokers.is_active(leader) => {
                 let electorate = Electorate::new(image, topic).deciding(sessions.standing(), now.wall);
@@ -263,8 +273,10 @@ fn is_safe_to_recover(
         let ends = replicas.iter().filter(|(_, end)| end.damaged == damaged);
         ends.map(|(_, end)| (end.last_epoch, end.log_end)).max()
     };
-    let intact =
-        replicas.iter().filter(|(broker, end)| replaced_disks::has_own_disk(image, broker) && !end.damaged).count();
+    let intact = replicas
+        .iter()
+        .filter(|(broker, end)| replaced_disks::has_own_disk(image, broker, at.topic) && !end.damaged)
+        .count();
     // A restored topic lacks the replicas of brokers that were removed.
     let doubtful = replicas.len().max(topic.factor_of(old).into()) - intact;
     doubtful < image.partition_rule(topic, old).min_replicas && longest(true) <= longest(false)

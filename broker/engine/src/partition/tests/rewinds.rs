@@ -3,7 +3,7 @@
 use super::super::set_aside::{acknowledged_dir, dismissed_dir};
 use super::foreign::{in_transaction, marker, plain};
 use super::*;
-use crate::limits::REWIND_STEP_BYTES;
+use crate::limits::TAIL_COPY_STEP_BYTES;
 use protocol::metadata::links::{LinkState, Rewind, RewindTo};
 use std::sync::atomic::AtomicU64;
 
@@ -202,12 +202,14 @@ fn replicas_that_have_compacted_differently_end_at_the_same_offset_even_after_a_
         (0..6).for_each(|n| trio.put("key", Some(&n.to_string())));
         trio.finalize_segment();
         trio.compact(2, 1_000);
+        // Otherwise the ISR could spare broker 2, which would copy the log anew.
+        trio.put_to_sleep(3);
         trio.order(RewindTo::End(4));
         let failed = trio.rewind_until_power_fails(changes, &mut || false);
         // A gap, and not the record that broker 2 would copy if its log had ended earlier.
         assert_eq!(trio.with(2, |p, _, _| p.log.read(3, 1, 4, true)).expect("readable").len(), Header::LEN);
         trio.lead(2);
-        trio.wait(100);
+        trio.reconnect();
         for node in trio.nodes.values() {
             assert_eq!(
                 (node.partition.replica.high_watermark(), &node.out.fatal),
@@ -246,7 +248,7 @@ fn a_rewind_reopens_the_transactions_whose_markers_it_removes() {
 #[test]
 fn a_long_tail_is_copied_in_steps_and_a_full_disk_only_delays_the_rewind() {
     let mut trio = Trio::mirror();
-    let bytes = usize::try_from(REWIND_STEP_BYTES / 8).expect("small");
+    let bytes = usize::try_from(TAIL_COPY_STEP_BYTES / 8).expect("small");
     let all: Vec<_> = (0..20).map(|base| plain(base, 1, bytes)).collect();
     trio.copy(&all);
     trio.nodes[&BrokerId(1)].storage.set_free_space(1 << 20);
@@ -289,4 +291,22 @@ fn a_rewind_that_a_recovery_has_lost_does_not_hide_the_next_one() {
     trio.assert_equal(12);
     trio.rewind_to(RewindTo::End(6));
     trio.assert_equal(6);
+}
+
+#[test]
+fn a_copy_takes_all_its_space_at_once_and_keeps_it_through_a_power_failure() {
+    let mut trio = Trio::mirror();
+    let bytes = usize::try_from(TAIL_COPY_STEP_BYTES / 8).expect("small");
+    let all: Vec<_> = (0..20).map(|base| plain(base, 1, bytes)).collect();
+    trio.copy(&all);
+    trio.order(RewindTo::End(1));
+    assert_eq!(trio.with(2, |p, now, out| p.rewind(now, out)), RewindProgress::Working);
+    assert!(trio.aside(2).len() >= all[1..].concat().len());
+    let node = &trio.nodes[&BrokerId(2)];
+    node.storage.sync_dir(&dismissed_dir(&node.partition.data)).expect("a sound disk");
+    trio.power_cycle(2);
+    trio.nodes[&BrokerId(2)].storage.set_free_space(0);
+    trio.reconnect();
+    trio.assert_equal(1);
+    assert!(trio.aside(2) == all[1..].concat());
 }

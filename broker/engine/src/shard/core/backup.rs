@@ -8,7 +8,7 @@ use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::cuts::v1::TopicEnds;
 
 use super::foreign::partition_end;
-use super::{CoreIo, ShardCore};
+use super::{CoreIo, Deferred, ShardCore};
 use crate::limits::{EXTRACT_STEP_BYTES, EXTRACT_STEP_PARTITIONS};
 use crate::mailbox::message::Which;
 use crate::partition::Partition;
@@ -58,6 +58,8 @@ impl<Io: CoreIo> ShardCore<Io> {
         for (at, position) in stored {
             if let Some(partition) = self.partitions.get_mut(at) {
                 partition.keep_stored(history, *position);
+            } else if let Some(deferred) = self.lent.get_mut(at) {
+                deferred.push(Deferred::KeepStored(history, *position));
             }
         }
     }

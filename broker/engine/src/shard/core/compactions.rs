@@ -6,7 +6,7 @@ use protocol::ids::TopicPartition;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 
-use super::{CoreIo, ShardCore};
+use super::{CoreIo, Deferred, ShardCore};
 use crate::partition::compaction_choice::Need;
 use crate::partition::io::PartitionInstance;
 use broker_replica::lease::Now;
@@ -64,11 +64,17 @@ impl<Io: CoreIo> ShardCore<Io> {
     /// A compaction has ended.
     pub fn compacted(&mut self, instance: PartitionInstance, outcome: Result<(), LogError>, now: Now) {
         self.compactions.running = None;
+        self.end_compaction(instance, outcome, now);
+        self.compact_next(now);
+    }
+
+    pub(super) fn end_compaction(&mut self, instance: PartitionInstance, outcome: Result<(), LogError>, now: Now) {
         if let Some(partition) = self.partitions.get_mut(&instance.at).filter(|p| p.instance() == instance) {
             partition.compacted(outcome, now, &mut self.io);
             self.touched.insert(instance.at);
+        } else if let Some(deferred) = self.lent.get_mut(&instance.at) {
+            deferred.push(Deferred::Compacted(instance, outcome));
         }
-        self.compact_next(now);
     }
 }
 

@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::{CoreIo, ShardCore};
+use super::{CoreIo, Deferred, ShardCore};
 use crate::fatal::Fatal;
 use crate::mailbox::owner;
 use crate::metadata::feed::Change;
@@ -33,8 +33,9 @@ impl<Io: CoreIo> ShardCore<Io> {
 
     /// Takes a newer image and does what it asks for.
     pub fn take_image(&mut self, image: Arc<MetadataImage>, change: &Change, now: Now) {
+        let is_same_version = image.cluster.metadata_version == self.image.cluster.metadata_version;
         self.image = image;
-        let scope = if self.planned { Scope::Touched(&change.delta) } else { Scope::Everything };
+        let scope = if self.planned && is_same_version { Scope::Touched(&change.delta) } else { Scope::Everything };
         self.plan(scope, &change.purged, now);
     }
 
@@ -67,6 +68,13 @@ impl<Io: CoreIo> ShardCore<Io> {
             // followers as caught up at this time.
             let now = self.io.time_after(now);
             self.io.progressed();
+            if let Some(local) = removal.filter(|_| self.lent.contains_key(&at)) {
+                self.withdraw(at, now);
+                self.local.insert(at, local);
+                self.unpurged.extend(purged.get(&at.topic));
+                self.postponed = true;
+                continue;
+            }
             let Err(error) = self.carry_out(op, epoch, now) else { continue };
             let Some(shortage) = error.shortage() else {
                 return self.io.fatal(Fatal::Disk(format!("{at}: {error}")));
@@ -89,14 +97,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         self.kept.clear();
         match op {
             Op::Open(at) => self.open(at, epoch)?,
-            Op::Assign(at, view) => {
-                if let Some(partition) = self.partitions.get_mut(&at) {
-                    partition.configure(&self.image.topic_config(at.topic));
-                }
-                self.step(at, Input::Assign(view), now);
-                self.queue_rewind(at, now);
-                self.io.moved(at, None);
-            }
+            Op::Assign(at, view) => self.assign(at, view, now),
             Op::Park(at) => {
                 // Open the partition without a role, so that housekeeping closes its file once the log is idle.
                 if self.recovered.contains_key(&at) {
@@ -141,7 +142,12 @@ impl<Io: CoreIo> ShardCore<Io> {
             None => log.epochs().last().map(|last| LeaderEpoch(last.epoch)),
         };
         let agreed = agreed.filter(|_| !offsets.is_empty())?;
-        let may_be_lost = match PartitionView::of(&self.image, at, self.me) {
+        self.may_have_lost(at, agreed).then_some(offsets)
+    }
+
+    /// Whether a recovery or an election may have lost records that were acknowledged up to this epoch.
+    pub(super) fn may_have_lost(&self, at: TopicPartition, agreed: LeaderEpoch) -> bool {
+        match PartitionView::of(&self.image, at, self.me) {
             Some(view) => {
                 let is_wanted =
                     self.image.topics.get(at.topic).is_some_and(|topic| topic.is_live() || topic.is_restorable());
@@ -153,8 +159,7 @@ impl<Io: CoreIo> ShardCore<Io> {
                 is_across_recovery(agreed, epoch_floor(cluster.incarnation))
                     && cluster.lossless_since.is_none_or(|since| agreed < since)
             }
-        };
-        may_be_lost.then_some(offsets)
+        }
     }
 
     /// Closes the partition and moves its directory to the strays. If it has `overruled` offsets, health reports it.
@@ -176,7 +181,7 @@ impl<Io: CoreIo> ShardCore<Io> {
     }
 
     fn open(&mut self, at: TopicPartition, epoch: BrokerEpoch) -> Result<(), LogError> {
-        if !self.partitions.contains_key(&at) {
+        if !self.partitions.contains_key(&at) && !self.lent.contains_key(&at) {
             let opened = match self.recovered.remove(&at) {
                 Some(opened) => opened,
                 None => {
@@ -188,7 +193,7 @@ impl<Io: CoreIo> ShardCore<Io> {
                         saved_policy: None,
                         directory_saved: false,
                         producers: Producers::default(),
-                        damaged: false,
+                        damaged: self.damaged.replaced.remove(&at),
                         checkpoint: None,
                     }
                 }
@@ -202,7 +207,23 @@ impl<Io: CoreIo> ShardCore<Io> {
         Ok(())
     }
 
-    fn withdraw(&mut self, at: TopicPartition, now: Now) {
+    pub(super) fn assign(&mut self, at: TopicPartition, view: Box<PartitionView>, now: Now) {
+        if let Some(deferred) = self.lent.get_mut(&at) {
+            return deferred.push(Deferred::Assign(view));
+        }
+        if let Some(partition) = self.partitions.get_mut(&at) {
+            partition.configure(&self.image.topic_config(at.topic));
+            partition.allow_retiring(self.image.cluster.allows(Feature::DamagedReplicas));
+        }
+        self.step(at, Input::Assign(view), now);
+        self.queue_rewind(at, now);
+        self.io.moved(at, None);
+    }
+
+    pub(super) fn withdraw(&mut self, at: TopicPartition, now: Now) {
+        if let Some(deferred) = self.lent.get_mut(&at) {
+            return deferred.push(Deferred::Withdraw);
+        }
         self.step(at, Input::Withdraw, now);
         self.io.moved(at, None);
     }
@@ -230,10 +251,11 @@ impl<Io: CoreIo> ShardCore<Io> {
         Ok(())
     }
 
-    fn take_out(&mut self, at: TopicPartition, now: Now) -> (Option<Opened>, Option<Box<Partition>>) {
+    pub(super) fn take_out(&mut self, at: TopicPartition, now: Now) -> (Option<Opened>, Option<Box<Partition>>) {
         self.withdraw(at, now);
         self.touched.insert(at);
         self.local.remove(&at);
+        self.damaged.retired.remove(&at);
         self.forget_deadline(at);
         let running = self.partitions.remove(&at);
         if let Some(partition) = &running {

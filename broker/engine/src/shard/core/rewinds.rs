@@ -15,6 +15,7 @@ pub(super) struct Rewinds {
     queue: BTreeSet<(Millis, u64, TopicPartition)>,
     queued: BTreeSet<TopicPartition>,
     tickets: u64,
+    is_stopped: bool,
 }
 
 impl Rewinds {
@@ -32,7 +33,7 @@ impl Rewinds {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Millis> {
-        self.queue.first().map(|(due, ..)| *due)
+        self.queue.first().filter(|_| !self.is_stopped).map(|(due, ..)| *due)
     }
 }
 
@@ -48,16 +49,30 @@ impl<Io: CoreIo> ShardCore<Io> {
         for _ in 0..REWIND_STEPS_PER_TURN {
             let Some(at) = self.rewinds.pop(now.at) else { return };
             let Some(partition) = self.partitions.get_mut(&at) else { continue };
-            self.io.progressed();
-            let began = self.io.time_after(now);
-            // A rewind makes the partition forget what its link has allowed.
-            self.kept.clear();
-            match partition.rewind(began, &mut self.io) {
-                RewindProgress::Done => {}
-                RewindProgress::Working => self.rewinds.push(at, now.at),
-                RewindProgress::NoRoom => self.rewinds.push(at, now.at.saturating_add(STORE_RETRY_MS)),
+            // An image may have withdrawn the order, and given the replica a role.
+            if self.io.can_lend() && partition.replica().rewind_due().is_some() {
+                self.lend(at);
+                continue;
             }
-            self.touched.insert(at);
+            self.io.progressed();
+            let progress = partition.rewind(self.io.time_after(now), &mut self.io);
+            self.after_cut(at, progress, now);
         }
+    }
+
+    pub(super) fn after_cut(&mut self, at: TopicPartition, progress: RewindProgress, now: Now) {
+        // The partition has forgotten or missed what its link has allowed.
+        self.kept.clear();
+        match progress {
+            RewindProgress::Done => {}
+            RewindProgress::Working => self.rewinds.push(at, now.at),
+            RewindProgress::NoRoom => self.rewinds.push(at, now.at.saturating_add(STORE_RETRY_MS)),
+        }
+        self.touched.insert(at);
+    }
+
+    /// The broker is stopping, so no more steps begin.
+    pub(crate) fn stop_rewinds(&mut self) {
+        self.rewinds.is_stopped = true;
     }
 }

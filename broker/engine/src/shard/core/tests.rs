@@ -1,6 +1,8 @@
 //! A shard's partitions over a simulated disk, without threads: images, housekeeping, removal.
 
 mod backup;
+mod damage;
+mod lending;
 mod links;
 mod recoveries;
 
@@ -42,6 +44,9 @@ struct TestIo {
     replies: Vec<ProduceOutcome>,
     is_full: bool,
     deletes: Vec<Result<u64, ErrorCode>>,
+    /// None: there are no threads to lend partitions to.
+    lent: Option<VecDeque<Box<Partition>>>,
+    subscriptions: Vec<FollowerLog>,
 }
 
 impl PartitionIo for TestIo {
@@ -66,7 +71,17 @@ impl PartitionIo for TestIo {
     fn wall_ms(&self) -> i64 {
         clock::wall_ms()
     }
-    fn to_leader(&mut self, _: TopicPartition, _: BrokerId, _: ToLeader) {}
+    fn to_leader(&mut self, _: TopicPartition, _: BrokerId, message: ToLeader) {
+        if let ToLeader::Subscribe(subscription) = message {
+            self.subscriptions.push(subscription);
+        }
+    }
+    fn can_lend(&self) -> bool {
+        self.lent.is_some()
+    }
+    fn lend(&mut self, partition: Box<Partition>) {
+        self.lent.get_or_insert_default().push_back(partition);
+    }
     fn flush(&mut self, _: PartitionInstance, _: FlushJob) {}
     fn save(&mut self, _: PartitionInstance, _: RegistryEntry) {}
     fn alter(&mut self, _: IsrProposal) {}

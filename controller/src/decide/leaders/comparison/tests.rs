@@ -339,7 +339,7 @@ fn after_a_failover_two_members_elect_at_once_and_the_epoch_is_marked_if_both_ma
 fn after_a_failover_an_observer_stands_in_at_once_for_a_replica_that_has_not_returned() {
     let (mut world, at) = led_by_1_at(&["eu/dc1/r1", "eu/dc1/r2", "eu/dc2/r1", "eu/dc1/r3"], "2");
     world.execute(configs(wire::ResourceKind::ResourceTopic, "t", &[("observers", "eu/dc1:1")], &[])).expect("set");
-    world.pass(3_000, &[1, 2, 3, 4]);
+    world.pass(crate::decide::limits::OBSERVER_SIZE_WAIT_MS + 3_000, &[1, 2, 3, 4]);
     assert_eq!(world.partition(at).observers, [b(4)]);
     world.kill(&[2]);
     world.kill(&[1, 3, 4]);
@@ -376,5 +376,22 @@ fn after_a_failover_a_lone_member_waits_for_one_in_its_own_site_and_leads_in_an_
         assert_eq!(elected(&world, at), early);
         world.pass(COMPARISON_WAIT_MS, &[1]);
         assert_eq!(elected(&world, at), Some((1, true)));
+    }
+}
+
+#[test]
+fn a_damaged_replica_leaves_the_isr_and_elr_in_a_new_leader_epoch_even_if_it_leads_or_was_in_neither() {
+    for (id, leader) in [(1, 2), (2, 1), (3, 1)] {
+        let (mut world, at) = led_by_1("2");
+        world.set_isr(at, &[1, 2]);
+        let leader_epoch = world.partition(at).leader_epoch;
+        let end = ReportedEnd { at, leader_epoch, last_epoch: Some(0), log_end: 100, log_start: 0, damaged: true };
+        for _ in 0..2 {
+            let report = ReportLogEnds { broker: b(id), epoch: world.epoch(id), ends: vec![end] };
+            world.run(Command::ReportLogEnds(report)).expect("taken");
+        }
+        let state = world.partition(at);
+        assert!(!state.isr.contains(&b(id)) && !state.elr.contains(&b(id)), "{state:?}");
+        assert_eq!((elected(&world, at), state.leader_epoch), (Some((leader, false)), leader_epoch.next()));
     }
 }

@@ -1,6 +1,7 @@
 //! `seawall log strays` and `purge-strays`: lists and deletes what a broker has set aside in its data directory. The broker must not run:
 //! its lock is taken.
 
+use broker::partition::damaged_logs::is_unjudged;
 use broker::partition::set_aside::acknowledged_dir;
 use client::cli::{Exit, Failure};
 use log::data_dir::{DataDir, DataDirError, Expected, Role};
@@ -45,14 +46,14 @@ fn open(dir: &Path) -> Result<DataDir, Failure> {
 }
 
 /// The strays in the data directory of a stopped broker. They are deleted if `purge` is set, except for acknowledged records that nobody
-/// has dismissed. If this fails, some may have been deleted.
+/// has dismissed, and damaged logs that may turn out to be such. If this fails, some may have been deleted.
 pub(super) fn set_aside(dir: &Path, purge: bool) -> Result<Vec<Stray>, Failure> {
     let failed = |error: log::LogError| Failure::new(Exit::Other, error.to_string());
     let data = open(dir)?;
     let mut found = Vec::new();
     for path in data.strays().map_err(failed)? {
         let bytes = size_of(&path).map_err(unreadable(&path))?;
-        let deleted = purge && (bytes == 0 || path != acknowledged_dir(&data));
+        let deleted = purge && (bytes == 0 || (path != acknowledged_dir(&data) && !is_unjudged(&path)));
         if deleted {
             data.delete_stray(&path).map_err(failed)?;
         }

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// What the image says after a failover that was provably safe.
 const LOSSLESS: Option<LeaderEpoch> = Some(LeaderEpoch(0));
 
-fn recovered_image(lossless_since: Option<LeaderEpoch>) -> MetadataImage {
+pub(super) fn recovered_image(lossless_since: Option<LeaderEpoch>) -> MetadataImage {
     let mut image = begin_again(&image(), next_incarnation(1, 7), 3);
     image.cluster.metadata_version = METADATA_VERSION_MAX;
     image.cluster.lossless_since = lossless_since;
@@ -21,7 +21,7 @@ fn recovered_image(lossless_since: Option<LeaderEpoch>) -> MetadataImage {
 }
 
 /// Gives the shard a log with one record, as a start after a crash finds it: without a high watermark.
-fn find(core: &mut Core, at: TopicPartition) {
+pub(super) fn find(core: &mut Core, at: TopicPartition) {
     write(core, at);
     let (log, _) = core.data.open_partition(at.topic.0, at.partition, LogConfig::default()).expect("a whole log");
     let producers = Producers::default();
@@ -31,7 +31,7 @@ fn find(core: &mut Core, at: TopicPartition) {
     core.local.insert(at, Local::Closed);
 }
 
-fn reported(core: &Core) -> u64 {
+pub(super) fn reported(core: &Core) -> u64 {
     acknowledged(&core.data).expect("a sound disk").values().sum()
 }
 

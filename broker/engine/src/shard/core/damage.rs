@@ -1,0 +1,107 @@
+//! Replaces replicas that have retired because of damage, and decides which damaged logs health has to report.
+//!
+//! Invariant: a retired replica keeps its log until the image shows it outside the ISR and ELR in a later leader epoch. Until that epoch
+//! its leader could still add it to the ISR, for the positions that it has reported earlier.
+
+use log::LogError;
+use protocol::ids::{LeaderEpoch, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{CoreIo, ShardCore};
+use crate::fatal::Fatal;
+use crate::mailbox::owner;
+use crate::partition::damaged_logs::{self, DamagedLog};
+use broker_replica::effect::LogEndReport;
+use broker_replica::lease::Now;
+
+#[derive(Debug, Default)]
+pub(super) struct Damaged {
+    /// Retired replicas, with the last leader epoch in which they may have had a role.
+    pub(super) retired: BTreeMap<TopicPartition, LeaderEpoch>,
+    /// Partitions whose log is set aside, until they have a new one.
+    pub(super) replaced: BTreeSet<TopicPartition>,
+    /// None: the strays have to be listed.
+    unjudged: Option<Vec<DamagedLog>>,
+}
+
+impl<Io: CoreIo> ShardCore<Io> {
+    /// Part of housekeeping.
+    pub(super) fn handle_damage(&mut self, now: Now) {
+        for (at, since) in self.damaged.retired.clone() {
+            self.release(at, since, now);
+        }
+        if !self.planned {
+            return;
+        }
+        match self.judge_damaged_logs() {
+            Ok(()) => {}
+            Err(error) if error.is_fatal() => self.io.fatal(Fatal::Disk(error.to_string())),
+            Err(error) => tracing::warn!(%error, "the damaged logs among the strays cannot be judged now"),
+        }
+    }
+
+    /// Asks the controller to release a retired replica, and replaces it once that is done.
+    fn release(&mut self, at: TopicPartition, since: LeaderEpoch, now: Now) {
+        let topic = self.image.topics.get(at.topic).filter(|topic| topic.is_live());
+        let state = topic.and_then(|topic| topic.partition(at.partition));
+        let state = state.filter(|state| state.hosts().any(|broker| broker == self.me));
+        let (Some(state), Some(partition)) = (state, self.partitions.get_mut(&at)) else { return };
+        if state.leader_epoch > since && !state.isr.contains(&self.me) && !state.elr.contains(&self.me) {
+            return self.replace(at, now);
+        }
+        // A report would make it a candidate, whose election may empty the ELR. Only a failed restart proof takes it out now.
+        if state.leader.is_none() {
+            return partition.stop_for_damage(&mut self.io);
+        }
+        let (log, leader_epoch) = (partition.log(), state.leader_epoch);
+        let (last_epoch, log_start, log_end) =
+            (log.last_epoch().map(LeaderEpoch), log.start_offset(), log.end_offset());
+        self.io.report_log_end(at, LogEndReport { leader_epoch, last_epoch, log_end, log_start, damaged: true });
+    }
+
+    fn replace(&mut self, at: TopicPartition, now: Now) {
+        if let (_, Some(partition)) = self.take_out(at, now) {
+            partition.discard();
+        }
+        let to = match damaged_logs::set_aside(&self.data, at) {
+            Ok(to) => to,
+            Err(error) => {
+                return self.io.fatal(Fatal::Disk(format!("setting aside of the damaged log of {at}: {error}")));
+            }
+        };
+        tracing::error!(partition = %at, to = %to.display(), "damaged: set aside, to be copied anew from its leader");
+        self.io.set_aside(at);
+        self.damaged.replaced.insert(at);
+        (self.damaged.unjudged, self.postponed) = (None, true);
+    }
+
+    fn judge_damaged_logs(&mut self) -> Result<(), LogError> {
+        let (index, count) = self.shard;
+        let logs = match self.damaged.unjudged.take() {
+            Some(logs) => logs,
+            None => damaged_logs::list(&self.data, |at| owner(at, count) == index)?,
+        };
+        let mut waiting = Vec::new();
+        for log in logs {
+            match self.is_missed(&log) {
+                Some(is_reported) => log.settle(&self.data, is_reported)?,
+                None => waiting.push(log),
+            }
+            self.io.progressed();
+        }
+        self.damaged.unjudged = Some(waiting);
+        Ok(())
+    }
+
+    /// Whether the cluster may lack acknowledged records of this log. None: that depends on the next election.
+    fn is_missed(&self, log: &DamagedLog) -> Option<bool> {
+        if self.may_have_lost(log.at, log.epoch) {
+            return Some(true);
+        }
+        let Some(state) = self.image.topics.partition(log.at) else { return Some(false) };
+        match state.leader {
+            Some(_) => Some(false),
+            None => (state.isr.is_empty() && state.elr.is_empty()).then_some(true),
+        }
+    }
+}
