@@ -97,6 +97,7 @@ impl LeaderDialer {
             broker_epoch: self.my_epoch.0,
             leader_id: self.leader.0,
             credit_bytes: limits::CREDIT_BYTES,
+            padding: bytes::Bytes::new(),
         };
         Some((leader.internal.clone(), leader.epoch, hello))
     }

@@ -3,6 +3,7 @@
 //! A probe opens a replication stream and ends it after the welcome. So it fails for the reasons that stop replication
 //! from starting (the network, a wrong address, a certificate, a shard that hangs), and every release answers it. The
 //! real streams would not do: they exist in one direction only, and vanish when the leaderships move away from a fault.
+//! Some probes are padded, because a link with a wrong MTU drops only large packets.
 
 use protocol::ids::{BatchNo, BrokerId, Millis};
 use protocol::metadata::image::MetadataImage;
@@ -18,7 +19,7 @@ use transport::channel::{Channel, Dialer, Traffic};
 use transport::limits::DATA_REQUEST_BYTES_MAX;
 use transport::tls::ExpectedPeer;
 
-use crate::limits::{PEER_PATIENCE_MS, PEER_PROBE_MS, PEERS_SEARCH_MS};
+use crate::limits::{PEER_PADDING_BYTES, PEER_PATIENCE_MS, PEER_PROBE_MS, PEER_PROBES_PER_PADDING, PEERS_SEARCH_MS};
 use crate::metadata::images::Images;
 
 /// Keeps a task running for each peer.
@@ -79,18 +80,11 @@ struct Prober {
 
 impl Prober {
     async fn run(self, peer: BrokerId, answers: Arc<AtomicU64>) {
-        let mut tick = tokio::time::interval(Duration::from_millis(PEER_PROBE_MS));
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut channel = None;
-        loop {
-            tick.tick().await;
-            channel = self.probe(peer, channel).await;
-            answers.fetch_add(channel.is_some().into(), Ordering::Relaxed);
-        }
+        keep_probing(|channel, padding| self.probe(peer, channel, padding), &answers).await;
     }
 
     /// Probes a peer over this connection or a new one. Returns the connection if the peer has answered.
-    async fn probe(&self, peer: BrokerId, channel: Option<Channel>) -> Option<Channel> {
+    async fn probe(&self, peer: BrokerId, channel: Option<Channel>, padding: usize) -> Option<Channel> {
         let (address, hello) = {
             let image = self.images.load();
             let hello = wire::Hello {
@@ -99,6 +93,7 @@ impl Prober {
                 broker_epoch: image.brokers.get(self.me)?.epoch.0,
                 leader_id: peer.0,
                 credit_bytes: 0,
+                padding: vec![0; padding].into(),
             };
             (image.brokers.get(peer)?.internal.clone(), hello)
         };
@@ -108,6 +103,19 @@ impl Prober {
         };
         timeout(Duration::from_millis(PEER_PATIENCE_MS), greet(channel.clone(), hello)).await.ok()??;
         Some(channel)
+    }
+}
+
+/// Probes without end. The first probe of each connection is padded, so once a large one is lost, no small one hides that.
+async fn keep_probing<C, F: Future<Output = Option<C>>>(probe: impl Fn(Option<C>, usize) -> F, answers: &AtomicU64) {
+    let mut tick = tokio::time::interval(Duration::from_millis(PEER_PROBE_MS));
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut channel, mut turn) = (None, 0);
+    loop {
+        tick.tick().await;
+        channel = probe(channel, if turn == 0 { PEER_PADDING_BYTES } else { 0 }).await;
+        turn = if channel.is_some() { (turn + 1) % PEER_PROBES_PER_PADDING } else { 0 };
+        answers.fetch_add(channel.is_some().into(), Ordering::Relaxed);
     }
 }
 
@@ -129,6 +137,16 @@ mod tests {
     use protocol::ids::BrokerEpoch;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{BrokerRef, Fact};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_link_that_begins_to_drop_large_packets_falls_silent_for_good() {
+        let answers = AtomicU64::new(0);
+        let link = |_, padding: usize| {
+            std::future::ready((answers.load(Ordering::Relaxed) == 0 || padding < 9_000).then_some(()))
+        };
+        timeout(Duration::from_secs(60), keep_probing(link, &answers)).await.expect_err("it goes on");
+        assert_eq!(answers.load(Ordering::Relaxed), PEER_PROBES_PER_PADDING);
+    }
 
     #[tokio::test]
     async fn only_unfenced_brokers_that_share_a_partition_are_probed() {
