@@ -4,7 +4,7 @@
 //! complete.
 //!
 //! ```text
-//! lock  identity  broker-state  clean-shutdown  incarnation
+//! lock  identity  broker-state  clean-shutdown  unbroken  incarnation
 //! partitions/<topic uuid>-<partition>/   removed/   spare/   journal/   strays/   registry/   raft/   cache/
 //! ```
 
@@ -100,6 +100,7 @@ impl From<Damage> for DataDirError {
 const LOCK: &str = "lock";
 const IDENTITY: &str = "identity";
 const BROKER_STATE: &str = "broker-state";
+const UNBROKEN: &str = "unbroken";
 const CLEAN_SHUTDOWN: &str = "clean-shutdown";
 const PARTITIONS: &str = "partitions";
 const STRAYS: &str = "strays";
@@ -343,6 +344,17 @@ impl DataDir {
     /// Stores the registration durably: after registering, before asking to be unfenced.
     pub fn store_broker_state(&self, state: &BrokerState) -> Result<(), LogError> {
         self.state(BROKER_STATE).store_value(state)
+    }
+
+    /// The broker epoch of the last registration, if the logs had then lost nothing since [`BrokerState::earlier_epoch`].
+    pub fn unbroken_epoch(&self) -> Result<Option<u64>, LogError> {
+        self.state(UNBROKEN).load_value()
+    }
+
+    /// Stores or removes that epoch durably, before the registration itself is stored.
+    pub fn store_unbroken_epoch(&self, broker_epoch: Option<u64>) -> Result<(), LogError> {
+        let file = self.state(UNBROKEN);
+        broker_epoch.map_or_else(|| file.delete(), |epoch| file.store_value(&epoch))
     }
 
     /// The machine's boot id, for [`BrokerState`].

@@ -153,6 +153,28 @@ fn a_start_that_runs_out_of_descriptors_at_any_call_or_ends_later_keeps_the_proo
     }
 }
 
+#[test]
+fn starts_that_die_after_registering_neither_lose_a_proof_nor_gain_one() {
+    type Mishap = fn(&Node);
+    let lose_power: Mishap = |node| node.disk.crash(&mut || true);
+    let faults: [(Mishap, bool); 3] = [(|_| {}, true), (damage_the_third_batch, false), (lose_power, false)];
+    for (fault, is_proved) in faults {
+        let node = killed_with_unsynced_records();
+        fault(&node);
+        for epoch in EPOCH.0 + 1..EPOCH.0 + 4 {
+            assert_eq!(start_and_prove(&node.disk), Some(is_proved), "before epoch {epoch}");
+            store_epoch(&open(&node.disk), BrokerEpoch(epoch), EPOCH).expect("stores");
+            if is_proved {
+                // One more start dies halfway through storing its epoch.
+                open(&node.disk).store_unbroken_epoch(Some(epoch + 1)).expect("stores");
+            }
+            node.disk.kill_process();
+        }
+        lose_power(&node);
+        assert_eq!(start_and_prove(&node.disk), Some(false));
+    }
+}
+
 fn damage_the_third_batch(node: &Node) {
     let files = node.disk.files_below(&Path::new(ROOT).join("partitions")).expect("there is a partition");
     let segment = files.iter().find(|file| file.extension().is_some_and(|e| e == "log")).expect("it has a segment");

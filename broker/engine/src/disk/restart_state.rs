@@ -29,6 +29,8 @@ pub struct RestartState {
     pub epoch: u64,
     /// The broker epoch before that, unless `epoch` is known to have been unfenced.
     pub earlier: Option<u64>,
+    /// When `epoch` was stored, no unsynced write of `earlier` had been lost.
+    pub continues_earlier: bool,
     /// Epoch in the clean-shutdown marker.
     pub clean: Option<u64>,
     /// The machine has not rebooted since `epoch` was stored, so the page cache is intact. False, too, once a start has
@@ -54,6 +56,11 @@ impl RestartState {
         self.clean == Some(claimed.0)
     }
 
+    /// Whether the page cache still has all that the process with the claimed epoch left unsynced.
+    pub fn has_page_cache(&self, claimed: BrokerEpoch) -> bool {
+        self.same_boot && (claimed.0 == self.epoch || (self.continues_earlier && self.earlier == Some(claimed.0)))
+    }
+
     /// The restart proof of broker `me`: its partitions in this image that have lost nothing.
     pub fn proof(&self, image: &MetadataImage, me: BrokerId, claimed: BrokerEpoch) -> Vec<TopicPartition> {
         let replicas = image.topics.replicas_on(me).chain(image.topics.deleted_replicas_on(me));
@@ -67,7 +74,7 @@ impl RestartState {
         if !found.whole {
             return false;
         }
-        let page_cache = self.same_boot && claimed.0 == self.epoch && found.truncated_little;
+        let page_cache = self.has_page_cache(claimed) && found.truncated_little;
         // A disk that knows nothing of the topic's looser policy may be a snapshot from before the change.
         let is_synced = found.policy == FlushPolicy::Sync && policy == FlushPolicy::Sync;
         found.empty || is_synced || self.is_clean(claimed) || page_cache
