@@ -21,6 +21,9 @@ pub const SUPER_USERS_BYTES_MAX: usize = 8 * 1024;
 /// Replication factor of internal topics, if the cluster has that many brokers. Consumer groups stop when such a topic is unavailable.
 pub const INTERNAL_REPLICAS_MAX: u32 = 3;
 
+/// Topics that `disk.replaced.topics` names; with more it stands for all. Each change of the list makes the broker review its partitions.
+pub const REPLACED_DISK_TOPICS_MAX: usize = 25;
+
 /// Largest encoded metadata batch, bytes: a larger entry of the Raft log would hold up the heartbeats behind it.
 pub const BATCH_BYTES_MAX: usize = 1024 * 1024;
 

@@ -94,6 +94,12 @@ const fn range(min: i64, max: i64) -> Kind {
     Kind::Integer { min, max }
 }
 
+fn are_topic_ids(text: &str) -> bool {
+    let is_short = text.split(',').count() <= crate::limits::REPLACED_DISK_TOPICS_MAX;
+    matches!(text, "" | "*")
+        || (is_short && text.split(',').all(|id| id == "deleted" || id.parse::<uuid::Uuid>().is_ok()))
+}
+
 const DAY_MS: i64 = 86_400_000;
 
 /// The largest value of a config that has 32 bits in Kafka.
@@ -161,6 +167,8 @@ pub const OBSERVERS: &str = "observers";
 pub const LEADERSHIP: &str = "leadership";
 /// Whether a broker has yet to catch up after it came back with another disk. Only the controller sets it.
 pub const DISK_REPLACED: &str = "disk.replaced";
+/// The topics on which that broker has yet to catch up. Only the controller sets it.
+pub const DISK_REPLACED_TOPICS: &str = "disk.replaced.topics";
 /// What the balancer does.
 pub const BALANCE_MODE: &str = "balance.mode";
 /// Whether the balancer is paused.
@@ -286,6 +294,10 @@ pub const SCHEMA: &[Definition] = &[
         .doc("Only the controller sets this. The broker came back with another disk, or an old copy of its own, and has \
          not caught up yet. Meanwhile unclean.recovery.policy=auto does not count on its logs")
         .needs(Feature::AutomaticRecovery),
+    broker_only(DISK_REPLACED_TOPICS, Kind::Text { allowed: "topic ids and the word deleted, with commas between them, or * for all", accepts: are_topic_ids }, "")
+        .doc("Only the controller sets this. The topics, including deleted ones, on which the broker has not caught up since \
+         its disk was replaced. While it is set, unclean.recovery.policy=auto counts on the broker's other logs")
+        .needs(Feature::ReplacedDiskTopics),
     cluster(BALANCE_MODE, Kind::Word(&["continuous", "repair", "off"]), "off")
         .doc("Whether the balancer only restores survival goals, replaces brokers that are gone and relieves full disks \
          (repair), also evens out the load (continuous), or does nothing (off). New clusters start with continuous")

@@ -118,7 +118,8 @@ pub(crate) fn is_contradicted(image: &MetadataImage, sessions: &Sessions, at: To
         return false;
     }
     let others = || old.electable().filter(|b| *b != member);
-    let is_back = |b: BrokerId| log_end(b).is_some() && image.brokers.get(b).is_some_and(|b| has_own_disk(image, b));
+    let is_back =
+        |b: BrokerId| log_end(b).is_some() && image.brokers.get(b).is_some_and(|b| has_own_disk(image, b, at.topic));
     if image.topic_config(at.topic).flush_policy == FlushPolicy::Sync {
         // The policy may have been changed just before the power failure, or after it.
         let is_intact = |b: BrokerId| reported(sessions, at, old, b).is_some_and(|end| !end.damaged);

@@ -9,7 +9,7 @@ use super::upgrade;
 use crate::decide::changes::{Work, push_changes, scan};
 use crate::decide::limits::{CLUSTER_PARTITIONS_MAX, IDS_NAMED_MAX, PURGE_CHECK_MS, PURGES_MAX, ROOM_CHECK_MS};
 use crate::decide::links::guards;
-use crate::decide::membership::fencing;
+use crate::decide::membership::{fencing, replaced_disks};
 use crate::decide::progress::ScanReason;
 use crate::decide::{Decide, Deciding, position};
 use protocol::error::{ApiError, ErrorCode};
@@ -78,6 +78,7 @@ pub(crate) fn restore(on: &mut Deciding<'_>, id: TopicId, name: &str) -> Result<
         return Err(ApiError::bad(ErrorCode::InvalidRequest, "topic", format!("{}/{lost}", topic.name), limit));
     }
     on.draft.push(Fact::TopicUndeleted(TopicUndeleted { topic: id, name: name.to_owned() }));
+    replaced_disks::restored(on.draft, id);
     on.sessions.progress.rescan_all();
     // The topic may lack replicas, because brokers may have been removed while it was deleted.
     on.sessions.progress.check_replication(id);

@@ -477,6 +477,46 @@ fn a_deleted_topic_with_a_complete_copy_does_not_keep_a_disk_in_doubt() {
 }
 
 #[test]
+fn disks_that_were_replaced_while_a_topic_was_deleted_count_as_such_after_its_restore() {
+    for others in [0, protocol::limits::REPLACED_DISK_TOPICS_MAX] {
+        let mut world = World::of(3);
+        let at = world.topic("t", 1, 3, &[UNSYNCED]);
+        world.delete("t");
+        for name in (0..others).map(|number| format!("u{number}")) {
+            world.topic(&name, 1, 3, &[UNSYNCED]);
+            world.delete(&name);
+        }
+        for id in 1..=3 {
+            world.kill(&[id]);
+            let mut command = world.registration(id, 2);
+            command.directories = vec![uuid::Uuid::from_u128(900 + u128::from(id))];
+            world.run(Command::Register(Box::new(command))).expect("registered");
+            world.prove(id, &[]);
+            world.unfence(id);
+        }
+        restart_again(&mut world);
+        world.execute(wire::RestoreTopicRequest { topic: "t".to_owned(), new_name: String::new() }).expect("restored");
+        let new = world.topic("new", 1, 1, &[UNSYNCED]);
+        assert!(replaced_disks::has_own_disk(&world.image, world.broker(1), new.topic));
+        assert_eq!(leader_after((world, at), [0, 0, 0], &[]), None, "with {others} other topics");
+    }
+}
+
+#[test]
+fn a_topic_that_stays_offline_does_not_keep_replaced_disks_in_doubt_for_others() {
+    let mut world = World::of(3);
+    let offline = world.topic("offline", 1, 3, &[UNSYNCED]);
+    let (mut world, at) = after_power_failure(world, &[UNSYNCED], &[1, 2]);
+    (1..=3).for_each(|id| report_end(&mut world, id, at, Some(0), u64::from(id), false));
+    assert_eq!(world.elect(forced("t")).leader_id, 3);
+    world.set_isr(at, &[3, 1, 2]);
+    world.pass(1_000, &[1, 2, 3]);
+    restart_again(&mut world);
+    assert!(!replaced_disks::has_own_disk(&world.image, world.broker(1), offline.topic));
+    assert_eq!(leader_after((world, at), [5, 9, 7], &[]), Some(2));
+}
+
+#[test]
 fn partitions_that_have_to_wait_do_not_hold_up_the_recovery_of_others() {
     let mut world = World::of(1);
     let first = world.topic("t", UNCLEAN_MAX as u32 + 1, 1, &[("unclean.recovery.policy", "longest")]);
