@@ -9,7 +9,7 @@ mod handle;
 pub use handle::{DeciderHandle, Outcome};
 
 use crate::clock;
-use crate::decide::batch::{Plan, run_batch, run_on_full_disk};
+use crate::decide::batch::{Plan, fits_on_full_disk, run_batch, run_on_full_disk};
 use crate::decide::command::Command;
 use crate::decide::events::{self, Recorder, Round};
 use crate::decide::limits::COMMANDS_MAX;
@@ -291,7 +291,7 @@ impl Decider {
     pub(crate) async fn write(&self, term: u64, batch: &MetadataBatch) -> Result<(), (ApiError, Ended)> {
         let unknown = |text: String| ApiError::new(ErrorCode::OutcomeUnknown, text);
         let bytes = Bytes::from(batch.encode());
-        let written = match batch.facts.iter().all(Fact::frees_room) {
+        let written = match fits_on_full_disk(&batch.facts) {
             true => self.quorum.write_on_full_disk(term, bytes).await,
             false => self.quorum.write(term, bytes).await,
         };

@@ -184,6 +184,7 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
             rivals: context.succession.rivals(now),
         },
         stuck_repairs: context.balancer.stuck(),
+        observers_without_room: sessions.observers_without_room(),
         critical_data_centres: fatal.map(|verdict| (verdict.dc.clone(), verdict.text.clone())).collect(),
         brokers: brokers.collect(),
         unwell: sessions.unwell(),

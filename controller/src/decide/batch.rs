@@ -14,6 +14,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::TopicId;
 use protocol::metadata::draft::Draft;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::metadata::record::{Fact, LeaderChange, PartitionChange, PartitionsChanged};
 
 /// A decided batch.
@@ -60,8 +61,7 @@ pub fn run_batch(committed: &MetadataImage, sessions: &mut Sessions, now: Now, c
     Plan { facts: draft.into_facts(), replies, more: more || waiting }
 }
 
-/// Like [`run_batch`], for a controller whose disk is full. Only facts that free space are written; commands that need others are refused
-/// with `full`.
+/// Like [`run_batch`], for a controller whose disk is full. Commands whose facts do not [fit](fits_on_full_disk) are refused with `full`.
 pub fn run_on_full_disk(
     committed: &MetadataImage,
     sessions: &mut Sessions,
@@ -75,7 +75,7 @@ pub fn run_on_full_disk(
         let before = draft.facts().len();
         replies.push(draft.attempt(|draft| {
             let reply = effort.decide(draft, sessions, now, command)?;
-            if draft.facts()[before..].iter().all(Fact::frees_room) { Ok(reply) } else { Err(full.clone()) }
+            if fits_on_full_disk(&draft.facts()[before..]) { Ok(reply) } else { Err(full.clone()) }
         }));
         effort.note_written(command, &draft.facts()[before..]);
         if effort.is_spent() {
@@ -89,6 +89,14 @@ pub fn run_on_full_disk(
     record(committed, work.draft, work.sessions, 0, now);
     let waiting = replies.len() < commands.len();
     Plan { facts: draft.into_facts(), replies, more: !done || waiting }
+}
+
+/// Whether these facts free space, or create the topic for the groups' offsets. That happens once, and without it no consumer could work
+/// off the backlog that has filled the disk.
+pub fn fits_on_full_disk(facts: &[Fact]) -> bool {
+    let mut others = facts.iter().filter(|fact| !fact.frees_room());
+    let is_offsets = |fact: &Fact| matches!(fact, Fact::TopicCreated(new) if new.name == OFFSETS_TOPIC);
+    others.next().is_none_or(is_offsets) && !others.any(|fact| matches!(fact, Fact::TopicCreated(_)))
 }
 
 /// The work that the commands of a batch have caused, even if they were refused. Heartbeats wait meanwhile.
@@ -158,7 +166,11 @@ fn record(committed: &MetadataImage, draft: &Draft<MetadataImage>, sessions: &mu
         sessions.progress.review.note(fact);
         sessions.unconfirmed.note(fact, draft.state());
         match fact {
-            Fact::BrokerFenced(at) => sessions.fenced(*at, batch),
+            Fact::BrokerFenced(at) => {
+                sessions.fenced(*at, batch);
+                sessions.outages.began(at.broker, now.mono);
+            }
+            Fact::BrokerUnfenced(at) => sessions.outages.ended(at.broker, now.mono),
             Fact::BrokerRegistered(new) => sessions.registered(new.broker, new.epoch, batch, now.mono),
             Fact::BrokerRemoved(at) => sessions.removed(at.broker),
             Fact::PartitionsChanged(changed @ PartitionsChanged { topic, changes }) => {

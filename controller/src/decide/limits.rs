@@ -78,6 +78,9 @@ pub const REVIEW_SCAN_MAX: usize = 5_000;
 pub const PREFERRED_CHECK_MS: Millis = 5_000;
 /// Leaderships that one check moves back to preferred replicas. Each move briefly interrupts its partition.
 pub const PREFERRED_MOVES_MAX: usize = 100;
+/// In a cluster with more partitions than this, checks that move leaders follow each other sooner, in proportion. So a third of all
+/// leaderships return in about three minutes at most, and no larger share of the partitions is interrupted at a time.
+pub const PREFERRED_PACE_PARTITIONS: u64 = 10_000;
 /// Partitions that one check for preferred leaders examines. The next check continues where it stopped.
 pub const PREFERRED_SCAN_MAX: usize = 5_000;
 /// Time between two checks for deleted topics to purge.
@@ -123,6 +126,10 @@ pub const DRAIN_CHECK_MS: Millis = 100;
 pub const DRAIN_BLOCKED_MS: Millis = 5_000;
 /// How long the target broker of a move may be silent before the move is redirected to another one: longer than a restart takes.
 pub const MOVE_REDIRECT_MS: Millis = 60_000;
+/// A broker's outages count as one until it has been active for this long. One that stays up longer gets on with its copies.
+pub const OUTAGE_GAP_MS: Millis = 60_000;
+/// After outages of this length, a broker's moves are redirected even if it is never silent for long: enough for a few restarts in a row.
+pub const OUTAGES_REDIRECT_MS: Millis = 180_000;
 /// Time between two checks of topics whose replication factor is being changed. Each check examines all their
 /// partitions.
 pub const REPLICATION_CHECK_MS: Millis = 500;
@@ -134,6 +141,16 @@ pub const OBSERVER_PASS_MS: Millis = 2_000;
 pub const OBSERVER_SCAN_MAX: usize = 2_000;
 /// Partitions whose observers one step changes. Each new observer copies its whole partition.
 pub const OBSERVER_CHANGES_MAX: usize = 20;
+/// A broker gets no further observer while it has this much left to copy: enough to keep it busy until the next pass.
+pub const OBSERVER_BACKLOG_BYTES: u64 = 1 << 30;
+/// A new observer that has not gained on its leader for this long holds up no others. Compaction can keep it smaller than the leader.
+pub const OBSERVER_STALL_MS: Millis = 60_000;
+/// An observer that lacks less than this share of its partition has caught up. Brokers report sizes only in steps of 2 %.
+pub const OBSERVER_BEHIND_PERCENT: u64 = 5;
+/// How long a new controller waits for a partition's size before it adds observers without knowing it. Brokers measure every 2 s.
+pub const OBSERVER_SIZE_WAIT_MS: Millis = 5_000;
+/// Smaller partitions are placed by the brokers' numbers of replicas alone, or all of them would go to the emptiest disk.
+pub const PLACEMENT_BYTES_MIN: u64 = 16 << 20;
 /// Partitions named in the reply to a change of the replication factor.
 pub const REPLICATION_LISTED_MAX: usize = 1_000;
 /// Replicas examined to describe all drains, which takes some tens of milliseconds.

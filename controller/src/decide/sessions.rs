@@ -89,6 +89,7 @@ pub struct Sessions {
     pub(super) unconfirmed: Unconfirmed,
     pub(crate) backup: BackupHeard,
     pub(super) watch: Watch,
+    pub(super) outages: presence::Outages,
     pub(super) progress: ScanProgress,
 }
 
@@ -113,6 +114,7 @@ impl Sessions {
             self.independent_before = Some((now, image.cluster.last_broker_epoch));
         }
         self.fenced_in.clear();
+        self.outages = presence::Outages::of(image, now);
         self.unconfirmed = Unconfirmed::of(image);
         self.backup = BackupHeard::default();
         self.active_since = Some(now);
@@ -169,6 +171,11 @@ impl Sessions {
             self.forget_registrations();
             self.progress = ScanProgress::default();
         }
+    }
+
+    /// How many observers are missing because no disk in their area has room for them.
+    pub(crate) fn observers_without_room(&self) -> usize {
+        self.progress.observers.without_room
     }
 
     /// Whether this controller is active.
@@ -334,6 +341,7 @@ impl Sessions {
         self.contacts.remove(&broker);
         self.clocks.forget(ClockOwner::Broker(broker));
         self.reports.forget(broker);
+        self.outages.forget(broker);
         self.watch.presence.forget(broker);
         self.fenced_in.remove(&broker);
         self.forget_reports(broker);

@@ -41,7 +41,7 @@ impl Quorum {
         self.write_on_full_disk(term, batch).await
     }
 
-    /// Like [`Self::write`], but allowed on a nearly full disk. For batches that free space.
+    /// Like [`Self::write`], but allowed on a nearly full disk. For batches that help to free space.
     pub async fn write_on_full_disk(&self, term: u64, batch: Bytes) -> Result<Verdict, WriteError> {
         let limit = Duration::from_millis(self.timers.write_deadline_ms(batch.len()));
         let limit = limit.max(deadline_for(WRITE_DEADLINE_BASE, batch.len()));

@@ -1,5 +1,5 @@
 //! Plans repairs: replaces replicas on brokers that are gone, restores survival goals, and relieves disks that are too full. It also
-//! cancels moves to brokers that have died, so that they are planned again.
+//! cancels moves to brokers that have died or keep restarting, so that they are planned again.
 
 use super::gauge::Gauge;
 use super::model::{Model, Part, Pool};
@@ -130,7 +130,8 @@ fn cancel_moves_to_dead_brokers(model: &mut Model<'_>) {
             let is_silent = |node: usize| model.nodes[node].presence.silent_for >= MOVE_REDIRECT_MS;
             !image.brokers.is_active(*broker) && model.index(*broker).is_some_and(is_silent)
         };
-        if !part.state.adding.iter().any(is_dead) || !keeps_count(part) {
+        let is_given_up = |broker: &BrokerId| is_dead(broker) || has_better_target(model, part, *broker);
+        if !part.state.adding.iter().any(is_given_up) || !keeps_count(part) {
             continue;
         }
         let is_drain = part.state.removing.iter().any(|broker| image.placement(*broker) == Placement::Drain);
@@ -139,6 +140,21 @@ fn cancel_moves_to_dead_brokers(model: &mut Model<'_>) {
             model.set_for(index, before, Reason::TargetAway);
         }
     }
+}
+
+/// Whether the target of a move keeps restarting, and another broker would do as well. Otherwise it keeps what it has copied.
+fn has_better_target(model: &Model<'_>, part: &Part<'_>, target: BrokerId) -> bool {
+    let is_unreliable = |node: &usize| model.nodes[*node].presence.is_unreliable;
+    let Some(old) = model.index(target).filter(is_unreliable) else { return false };
+    let for_observers = &model.rules(part).is_for_observers;
+    let would_do = |new: usize| {
+        !is_unreliable(&new)
+            && model.is_candidate(part, new, Pool::Usual)
+            && model.may_keep_spread(part, old, new)
+            && (!for_observers[new] || for_observers[old])
+            && model.nodes[new].has_room(part.weight.bytes, BALANCE_DISK_MAX_PERCENT)
+    };
+    !model.image.brokers.is_active(target) && (0..model.nodes.len()).any(would_do)
 }
 
 /// The partitions that are planned to have a replica on this broker, the largest first.
@@ -211,9 +227,11 @@ fn replacement_among(
     })?;
     let rules = model.rules(part);
     let kept: Vec<_> = part.to.iter().filter(|node| **node != old).map(|node| model.id(*node)).collect();
+    let load =
+        |new: usize| if model.nodes[new].presence.is_unreliable { u64::MAX } else { gauge.load(&model.held, new) };
     let pick = |beside_observers: bool| {
         let allowed = nodes.iter().filter(|new| beside_observers || !rules.is_for_observers[**new]);
-        let loads: Vec<_> = allowed.map(|new| (model.id(*new), gauge.load(&model.held, *new))).collect();
+        let loads: Vec<_> = allowed.map(|new| (model.id(*new), load(*new))).collect();
         let new = choose(model.image, rules.goal, &kept, &loads, u64::from(part.at.partition))?;
         Some(part.replacing(old, model.index(new)?)).filter(|to| model.keeps_survival(part, to))
     };

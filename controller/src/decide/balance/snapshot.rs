@@ -24,6 +24,8 @@ pub struct Snapshot {
 pub(super) struct Presence {
     pub(super) active_for: Millis,
     pub(super) silent_for: Millis,
+    /// It has not stayed active for minutes.
+    pub(super) is_unreliable: bool,
     /// It should get no leaderships.
     pub(super) is_avoided: bool,
     /// It is avoided for another reason than a demotion, so it should not even follow.
@@ -69,6 +71,7 @@ impl Snapshot {
         let presence = |broker: &Broker| Presence {
             active_for: sessions.active_for(broker, now),
             silent_for: sessions.silent_for(broker, now),
+            is_unreliable: sessions.outages.is_unreliable(broker.id, now),
             is_avoided: avoided.contains(&broker.id),
             is_unfit: unfit.contains(&broker.id),
             is_recovering: unfit.contains(&broker.id)

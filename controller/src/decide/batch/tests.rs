@@ -128,3 +128,16 @@ fn a_reply_names_the_batch_with_the_decision() {
     assert_eq!(created.batch_no, base.next().0);
     assert_eq!(world.image.batch_no, base.next());
 }
+
+#[test]
+fn the_first_consumer_group_gets_its_topic_on_a_full_disk() {
+    let mut world = World::of(1);
+    world.topic("t", 1, 1, &[]);
+    let commands = [execute(delete("t")), execute(create(OFFSETS_TOPIC, 50, 1, &[])), execute(create("u", 1, 1, &[]))];
+    let (now, full) = (world.now(), ApiError::new(ErrorCode::DiskFull, "full"));
+    let plan = run_on_full_disk(&world.image, &mut world.sessions, now, &commands, &full);
+    assert_eq!(plan.replies.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, true, false]);
+    assert!(fits_on_full_disk(&plan.facts));
+    world.apply(plan.facts);
+    assert!(world.image.topics.by_name(OFFSETS_TOPIC).expect("created").partitions.iter().all(|p| p.leader.is_some()));
+}

@@ -27,6 +27,8 @@ pub(crate) struct Reports {
     pub(crate) critical_data_centres: Vec<(String, String)>,
     /// The repairs that the balancer's latest plan could not make.
     pub(crate) stuck_repairs: Vec<crate::decide::balance::Stuck>,
+    /// How many observers are missing because no disk has room for them.
+    pub(crate) observers_without_room: usize,
     /// Brokers that have sent a heartbeat to this controller, and fenced ones.
     pub(crate) brokers: BTreeMap<BrokerId, BrokerReport>,
     /// Brokers whose vitals are bad, or were a short while ago.

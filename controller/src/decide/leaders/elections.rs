@@ -7,7 +7,9 @@ use super::leader_preference::{area_rank, best_leader, preferred_leader};
 use super::unclean;
 use crate::decide::admin::error_and_text;
 use crate::decide::changes::{Work, push_changes, scan};
-use crate::decide::limits::{ELECTIONS_MAX, PREFERRED_CHECK_MS, PREFERRED_MOVES_MAX, PREFERRED_SCAN_MAX};
+use crate::decide::limits::{
+    ELECTIONS_MAX, PREFERRED_CHECK_MS, PREFERRED_MOVES_MAX, PREFERRED_PACE_PARTITIONS, PREFERRED_SCAN_MAX,
+};
 use crate::decide::lookup::{self, live};
 use crate::decide::progress::ScanPosition;
 use crate::decide::{Decide, Deciding};
@@ -158,7 +160,6 @@ pub(crate) fn return_leadership(work: &mut Work<'_>) {
     if now < work.sessions.progress.preferred_check_at {
         return;
     }
-    work.sessions.progress.preferred_check_at = now + PREFERRED_CHECK_MS;
     let image = work.draft.state();
     let avoided = work.sessions.avoided(image, now);
     let steady = image.brokers.iter().filter(|b| work.sessions.is_steady(b, now) && !avoided.contains(&b.id));
@@ -182,6 +183,9 @@ pub(crate) fn return_leadership(work: &mut Work<'_>) {
             }
         }
     }
+    let partitions = if changes.is_empty() { 0 } else { image.topics.partition_count() as u64 };
+    let pause = PREFERRED_CHECK_MS * PREFERRED_PACE_PARTITIONS / partitions.max(PREFERRED_PACE_PARTITIONS);
+    work.sessions.progress.preferred_check_at = now + pause;
     push_changes(work.draft, changes);
     work.sessions.progress.preferred_from = next;
 }

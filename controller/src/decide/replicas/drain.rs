@@ -7,6 +7,7 @@
 use super::moves::{begin, is_gone, under_way};
 use super::observers;
 use super::placement::{choose_for_topic, coverage};
+use super::space::Space;
 use crate::decide::admin::to_u32;
 use crate::decide::changes::Work;
 use crate::decide::limits::{
@@ -41,7 +42,7 @@ pub(in crate::decide) fn drain(work: &mut Work<'_>) {
     }
     work.sessions.progress.drain.check_at = now + DRAIN_CHECK_MS;
     let image = work.draft.state().clone();
-    let targets = Targets::new(&image);
+    let mut targets = Targets::new(&image, Space::of(&image, work.sessions));
     let mut moves_left = DRAIN_MOVES_MAX.saturating_sub(under_way(&image));
     let (mut scans_left, from) = (DRAIN_SCAN_MAX, work.sessions.progress.drain.last);
     for broker in brokers.iter().filter(|b| from.is_none_or(|(at, _)| **b >= at)) {
@@ -56,6 +57,7 @@ pub(in crate::decide) fn drain(work: &mut Work<'_>) {
             work.sessions.progress.drain.last = Some((*broker, at));
             work.budget.count_scan();
             if let Some(change) = next_move(work.draft.state(), &targets, work.sessions, now, at, *broker) {
+                change.adding.iter().flatten().for_each(|new| targets.space.reserve(&image, at, *new));
                 work.change(at, change);
                 work.sessions.progress.drain.has_moved = true;
                 moves_left -= 1;
@@ -88,7 +90,7 @@ fn next_move(
             return None;
         }
     }
-    let to = targets.without(image, topic, old, at.partition, broker).ok()?;
+    let to = targets.without(image, topic, old, at, broker).ok()?;
     begin(at.partition, old, &to)
 }
 
@@ -97,15 +99,20 @@ struct Targets<'i> {
     by_dc: BTreeMap<(&'i str, &'i str), Vec<&'i Broker>>,
     /// The data centres that have a broker which is not being drained.
     staying: BTreeSet<(&'i str, &'i str)>,
+    space: Space,
 }
 
 impl<'i> Targets<'i> {
-    fn new(image: &'i MetadataImage) -> Self {
+    fn new(image: &'i MetadataImage, space: Space) -> Self {
         let mut by_dc: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for broker in image.brokers.iter().filter(|b| takes_replicas(image, b) && image.loss_around(b.id).is_none()) {
             by_dc.entry(broker.locality.data_centre()).or_default().push(broker);
         }
-        Self { by_dc, staying: goals::staying(image).into_iter().map(|locality| locality.data_centre()).collect() }
+        Self {
+            by_dc,
+            space,
+            staying: goals::staying(image).into_iter().map(|locality| locality.data_centre()).collect(),
+        }
     }
 
     /// Whether the whole data centre of this broker is being drained. Partitions may then end up in one data centre fewer, as long as they
@@ -122,7 +129,7 @@ impl<'i> Targets<'i> {
         image: &MetadataImage,
         topic: &Topic,
         old: &Partition,
-        number: u32,
+        at: TopicPartition,
         broker: BrokerId,
     ) -> Result<Vec<BrokerId>, String> {
         if old.leader.is_none() {
@@ -138,7 +145,7 @@ impl<'i> Targets<'i> {
         let candidates = self.by_dc.iter().filter(|(dc, _)| fits(dc)).flat_map(|(_, brokers)| brokers).filter(free);
         let candidates: Vec<&Broker> = candidates.copied().collect();
         let too_few_dcs = || Err(format!("no other broker keeps the replicas in {covered} data centres"));
-        let Some(new) = choose_for_topic(image, topic.id, number, &others, &candidates) else {
+        let Some(new) = choose_for_topic(image, &self.space, at, &others, &candidates) else {
             if self.by_dc.values().flatten().any(|b| free(&b)) {
                 return too_few_dcs();
             }
@@ -167,7 +174,7 @@ impl<'i> Targets<'i> {
 
 /// The progress of every drain that is under way.
 pub(crate) fn describe(image: &MetadataImage) -> Vec<wire::Draining> {
-    let targets = Targets::new(image);
+    let targets = Targets::new(image, Space::default());
     let (mut scans_left, mut names_left) = (DRAIN_COUNTED_MAX, MOVES_LISTED_MAX);
     let described = draining(image).into_iter().map(|broker| {
         let replicas = to_u32(image.topics.replica_count_on(broker));
@@ -177,7 +184,7 @@ pub(crate) fn describe(image: &MetadataImage) -> Vec<wire::Draining> {
             let Some((topic, old)) = live(image, at).filter(|(_, old)| !old.is_moving()) else { continue };
             let why = match old.observers.contains(&broker) {
                 true => observers::why_needed(old, broker).map(str::to_owned),
-                false => targets.without(image, topic, old, at.partition, broker).err(),
+                false => targets.without(image, topic, old, at, broker).err(),
             };
             let Some(why) = why else { continue };
             drain.blocked_total += 1;

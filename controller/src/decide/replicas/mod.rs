@@ -8,3 +8,4 @@ pub(super) mod partition_factors;
 pub(super) mod placement;
 pub(super) mod reassign;
 pub(super) mod replication;
+mod space;

@@ -106,7 +106,7 @@ pub(crate) fn under_way(image: &MetadataImage) -> usize {
 /// Whether a broker has been down for so long that a replica which is being copied to it should go to another broker.
 pub(crate) fn is_gone(image: &MetadataImage, sessions: &Sessions, now: Millis, broker: BrokerId) -> bool {
     let heard = sessions.last_heard(broker).is_some_and(|at| now.saturating_sub(at) < MOVE_REDIRECT_MS);
-    !image.brokers.is_active(broker) && !heard
+    !image.brokers.is_active(broker) && (!heard || sessions.outages.is_unreliable(broker, now))
 }
 
 /// The first [`MOVES_LISTED_MAX`] partitions with a move in progress.

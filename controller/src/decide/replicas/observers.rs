@@ -2,10 +2,16 @@
 //! being drained or is gone.
 //!
 //! A broker that has a replica cannot also observe the partition. So an area gets fewer observers if too many of its brokers have one.
+//! Each new observer copies its whole partition, so it waits until its broker has room for that, and has nearly finished earlier copies.
 
 use super::placement::choose;
+use super::space::Space;
 use crate::decide::changes::Work;
-use crate::decide::limits::{OBSERVER_CHANGES_MAX, OBSERVER_CHECK_MS, OBSERVER_PASS_MS, OBSERVER_SCAN_MAX};
+use crate::decide::limits::{
+    OBSERVER_BACKLOG_BYTES, OBSERVER_CHANGES_MAX, OBSERVER_CHECK_MS, OBSERVER_PASS_MS, OBSERVER_SCAN_MAX,
+    OBSERVER_SIZE_WAIT_MS, OBSERVER_STALL_MS, PLACEMENT_BYTES_MIN,
+};
+use crate::decide::lookup::live;
 use crate::decide::resources::topics::takes_replicas;
 use crate::decide::survival::goals::is_repairing;
 use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
@@ -29,9 +35,34 @@ pub(crate) struct ObserverProgress {
     is_idle: bool,
     /// Since when this controller has seen each broker inactive.
     away_since: BTreeMap<BrokerId, Millis>,
+    /// New observers that are catching up, each with the least that it has lacked, and since when.
+    copying: BTreeMap<(TopicPartition, BrokerId), (u64, Millis)>,
+    /// This pass began after the sizes were reported. Once such a pass has ended, `copying` has the copies of earlier controllers too.
+    has_sizes: bool,
+    knows_copies: bool,
+    /// For how many observers the last whole pass found no room, and this one so far.
+    pub(in crate::decide) without_room: usize,
+    without_room_so_far: usize,
 }
 
 impl ObserverProgress {
+    /// The observers that are catching up, each with whether it has stopped gaining on its leader.
+    pub(super) fn copies(&self) -> impl Iterator<Item = (TopicPartition, BrokerId, bool)> {
+        self.copying.iter().map(|((at, broker), (_, since))| (*at, *broker, since + OBSERVER_STALL_MS <= self.check_at))
+    }
+
+    /// Notes the progress of the copies, and forgets those that have ended.
+    fn follow_copies(&mut self, image: &MetadataImage, space: &Space, now: Millis) {
+        self.copying.retain(|(at, broker), (least, since)| {
+            let lacking = space.lacking(image, *at, *broker);
+            if lacking < *least {
+                (*least, *since) = (lacking, now);
+            }
+            space.is_behind(image, *at, *broker)
+                && live(image, *at).is_some_and(|(_, state)| state.observers.contains(broker))
+        });
+    }
+
     /// Makes sure that a whole pass follows, because some topic may want observers now.
     pub(crate) fn wake(&mut self) {
         (self.is_idle, self.has_found) = (false, true);
@@ -74,47 +105,124 @@ pub(crate) fn why_needed(partition: &Partition, observer: BrokerId) -> Option<&'
     }
 }
 
+/// Why a partition gets no further observer in an area now.
+enum Missing {
+    NoBroker,
+    /// It waits for sizes, for room, or for earlier copies.
+    Waits,
+}
+
 /// The brokers that may get observers, and those that should give theirs up.
 struct Hosts<'i> {
     image: &'i MetadataImage,
     /// Each with its number of replicas and observers.
-    open: Vec<(&'i Broker, u64)>,
+    open: Vec<(&'i Broker, usize)>,
+    /// For each area that was asked for, its racks as indexes into `open`.
+    racks: BTreeMap<String, Vec<Vec<usize>>>,
     gone: BTreeSet<BrokerId>,
+    space: Space,
+    /// The sizes of partitions are probably about to be reported.
+    awaits_sizes: bool,
+    knows_copies: bool,
+    /// The large copies that were decided on, and the number of those that no disk had room for.
+    begun: Vec<(TopicPartition, BrokerId)>,
+    without_room: usize,
 }
 
 impl<'i> Hosts<'i> {
     fn new(image: &'i MetadataImage, gone: BTreeSet<BrokerId>) -> Self {
         let open = image.brokers.iter().filter(|b| takes_replicas(image, b) && image.loss_around(b.id).is_none());
-        Self { image, open: open.map(|b| (b, image.topics.replica_count_on(b.id) as u64)).collect(), gone }
+        let open = open.map(|b| (b, image.topics.replica_count_on(b.id))).collect();
+        let (racks, space) = (BTreeMap::new(), Space::default());
+        Self {
+            image,
+            open,
+            racks,
+            gone,
+            space,
+            awaits_sizes: false,
+            knows_copies: false,
+            begun: Vec::new(),
+            without_room: 0,
+        }
     }
 
     /// The observers that the partition should have in these areas. One whose broker is gone stays unless another broker takes over, so
-    /// nothing is copied while a whole area is away.
-    fn observers(&mut self, areas: &[(&str, usize)], old: &Partition, seed: u64) -> Vec<BrokerId> {
+    /// nothing is copied while a whole area is away. `at` is None for a new partition, which has nothing to copy.
+    fn observers(
+        &mut self,
+        areas: &[(&str, usize)],
+        at: Option<TopicPartition>,
+        old: &Partition,
+        seed: u64,
+    ) -> Vec<BrokerId> {
         let image = self.image;
         let mut chosen: Vec<_> = old.observers.iter().copied().filter(|b| why_needed(old, *b).is_some()).collect();
         for (area, count) in areas {
-            let counts = |id: &BrokerId| {
-                image.brokers.get(*id).is_some_and(|b| b.locality.is_within(area))
-                    && image.placement(*id) != Placement::Drain
-            };
+            let is_within = |id: &BrokerId| image.brokers.get(*id).is_some_and(|b| b.locality.is_within(area));
+            let counts = |id: &BrokerId| is_within(id) && image.placement(*id) != Placement::Drain;
             for _ in chosen.iter().filter(|b| counts(b)).count()..*count {
                 let present = old.observers.iter().copied().filter(|b| counts(b) && !chosen.contains(b));
                 let present = present.min_by_key(|b| self.gone.contains(b));
                 let well = present.filter(|b| !self.gone.contains(b));
-                let Some(next) = well.or_else(|| self.add(area, old, &chosen, seed)).or(present) else { break };
+                let kept = || [&old.replicas[..], &chosen[..]].concat();
+                let draining = || old.observers.iter().copied().find(|b| is_within(b) && !chosen.contains(b));
+                let next = match well.map_or_else(|| self.add(area, at, &kept(), seed), Ok) {
+                    Ok(next) => Some(next),
+                    Err(Missing::NoBroker) => present,
+                    Err(Missing::Waits) => present.or_else(draining),
+                };
+                let Some(next) = next else { break };
                 chosen.push(next);
             }
         }
         chosen
     }
 
-    fn add(&mut self, area: &str, partition: &Partition, chosen: &[BrokerId], seed: u64) -> Option<BrokerId> {
-        let within = self.open.iter().filter(|(broker, _)| broker.locality.is_within(area));
-        let candidates: Vec<_> = within.map(|(broker, load)| (broker.id, *load)).collect();
-        let new = choose(self.image, None, &[&partition.replicas, chosen].concat(), &candidates, seed)?;
-        self.open.iter_mut().filter(|(broker, _)| broker.id == new).for_each(|(_, load)| *load += 1);
-        Some(new)
+    /// The best broker of each rack of the area for a partition of this size, leaving out those in `kept`.
+    fn candidates(&mut self, area: &str, kept: &[BrokerId], bytes: u64) -> Vec<(BrokerId, (u64, usize))> {
+        let (open, space) = (&self.open, &self.space);
+        let racks = self.racks.entry(area.to_owned()).or_insert_with(|| {
+            let mut racks: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+            for (index, (broker, _)) in open.iter().enumerate().filter(|(_, (b, _))| b.locality.is_within(area)) {
+                racks.entry(&broker.locality).or_default().push(index);
+            }
+            racks.into_values().collect()
+        });
+        let best = |rack: &Vec<usize>| {
+            let free = rack.iter().map(|index| open[*index]).filter(|(broker, _)| !kept.contains(&broker.id));
+            free.map(|(broker, count)| (broker.id, space.load(broker.id, bytes, count))).min_by_key(|(_, load)| *load)
+        };
+        racks.iter().filter_map(best).collect()
+    }
+
+    fn add(
+        &mut self,
+        area: &str,
+        at: Option<TopicPartition>,
+        kept: &[BrokerId],
+        seed: u64,
+    ) -> Result<BrokerId, Missing> {
+        let size = at.and_then(|at| self.space.size(self.image, at));
+        let bytes = size.unwrap_or(0);
+        let mut candidates = self.candidates(area, kept, bytes);
+        if candidates.is_empty() {
+            return Err(Missing::NoBroker);
+        }
+        candidates.retain(|(id, _)| self.space.has_room(*id, bytes));
+        self.without_room += usize::from(candidates.is_empty());
+        let new = choose(self.image, None, kept, &candidates, seed);
+        let new = new.filter(|_| size.is_some() || !self.awaits_sizes).ok_or(Missing::Waits)?;
+        if let Some(at) = at.filter(|_| bytes >= PLACEMENT_BYTES_MIN) {
+            if !self.knows_copies || self.space.arriving(new) >= OBSERVER_BACKLOG_BYTES {
+                return Err(Missing::Waits);
+            }
+            self.space.reserve(self.image, at, new);
+            self.begun.push((at, new));
+        }
+        let index = self.open.binary_search_by_key(&new, |(broker, _)| broker.id).expect("brokers are ordered by id");
+        self.open[index].1 += 1;
+        Ok(new)
     }
 }
 
@@ -126,7 +234,7 @@ pub(crate) fn assign(image: &MetadataImage, topic: TopicId, partitions: &mut [Pa
     }
     let mut hosts = Hosts::new(image, BTreeSet::new());
     for (number, partition) in (0_u64..).zip(partitions) {
-        partition.observers = hosts.observers(&areas, partition, seed ^ (number << 32));
+        partition.observers = hosts.observers(&areas, None, partition, seed ^ (number << 32));
     }
 }
 
@@ -139,7 +247,33 @@ pub(crate) fn maintain(work: &mut Work<'_>) {
     progress.check_at = now + OBSERVER_CHECK_MS;
     let image = work.draft.state().clone();
     let gone = Some(progress.gone(&image, now)).filter(|_| is_repairing(&image)).unwrap_or_default();
-    let (from, mut hosts) = (progress.from, Hosts::new(&image, gone));
+    let space = Space::of(&image, work.sessions);
+    work.sessions.progress.observers.follow_copies(&image, &space, now);
+    let awaits_sizes = work.sessions.active_since().is_some_and(|since| now < since + OBSERVER_SIZE_WAIT_MS);
+    let progress = &mut work.sessions.progress.observers;
+    progress.has_sizes |= progress.from.is_none() && !awaits_sizes;
+    let mut hosts = Hosts { space, awaits_sizes, knows_copies: progress.knows_copies, ..Hosts::new(&image, gone) };
+    let next = examine(work, &mut hosts);
+    // The broker may have had the partition before, and what it reported then would pass for progress.
+    hosts.begun.iter().for_each(|(at, broker)| work.sessions.forget_load(*broker, *at));
+    let progress = &mut work.sessions.progress.observers;
+    progress.copying.extend(hosts.begun.into_iter().map(|copy| (copy, (u64::MAX, now))));
+    progress.without_room_so_far += hosts.without_room;
+    progress.from = next;
+    if next.is_none() {
+        progress.knows_copies = progress.has_sizes;
+        progress.check_at = now + OBSERVER_PASS_MS;
+        progress.without_room = std::mem::take(&mut progress.without_room_so_far);
+        progress.is_idle = !std::mem::take(&mut progress.has_found);
+    }
+    if progress.is_idle {
+        progress.away_since.clear();
+    }
+}
+
+/// Takes one step of the pass. Returns the partition with which it continues, or None at its end.
+fn examine(work: &mut Work<'_>, hosts: &mut Hosts<'_>) -> Option<TopicPartition> {
+    let (image, from) = (hosts.image, work.sessions.progress.observers.from);
     let (mut scans_left, mut changes_left) = (OBSERVER_SCAN_MAX, OBSERVER_CHANGES_MAX);
     for topic in image.topics.iter_from(from.map(|at| at.topic)).filter(|topic| topic.is_live()) {
         let areas = image.wanted_observers(topic.id);
@@ -147,8 +281,7 @@ pub(crate) fn maintain(work: &mut Work<'_>) {
         for (partition, old) in (first..).map_while(|number| Some((number, topic.partition(number)?))) {
             let at = TopicPartition { topic: topic.id, partition };
             if scans_left == 0 || changes_left == 0 || work.budget.is_spent() {
-                work.sessions.progress.observers.from = Some(at);
-                return;
+                return Some(at);
             }
             scans_left -= 1;
             work.budget.count_scan();
@@ -156,20 +289,21 @@ pub(crate) fn maintain(work: &mut Work<'_>) {
                 continue;
             }
             work.sessions.progress.observers.has_found = true;
+            let is_behind =
+                |b: &&BrokerId| hosts.space.held(at, **b).is_some() && hosts.space.is_behind(image, at, **b);
+            for observer in old.observers.iter().filter(|b| image.brokers.is_active(**b)).filter(is_behind) {
+                work.sessions.progress.observers.copying.entry((at, *observer)).or_insert((u64::MAX, work.now.mono));
+            }
             if old.leader.is_some()
-                && let Some(change) = change(partition, old, hosts.observers(&areas, old, u64::from(partition) << 32))
+                && let Some(change) =
+                    change(partition, old, hosts.observers(&areas, Some(at), old, u64::from(partition) << 32))
             {
                 work.change(at, change);
                 changes_left -= 1;
             }
         }
     }
-    let progress = &mut work.sessions.progress.observers;
-    (progress.from, progress.check_at) = (None, now + OBSERVER_PASS_MS);
-    progress.is_idle = !std::mem::take(&mut progress.has_found);
-    if progress.is_idle {
-        progress.away_since.clear();
-    }
+    None
 }
 
 /// The change that gives a partition these observers. None if it has them already.

@@ -6,6 +6,7 @@
 //! changes the other partitions by itself.
 
 use super::replication::{count, goal, least, listed, next, waits_for_moves};
+use super::space::Space;
 use crate::decide::admin::to_u32;
 use crate::decide::changes::{Changes, Work, push_changes};
 use crate::decide::limits::{MOVES_MAX, REPLICATION_LISTED_MAX, REPLICATION_MAX};
@@ -115,6 +116,7 @@ pub(crate) fn settle(work: &mut Work<'_>, topic: &Topic) -> bool {
 /// has any.
 pub(crate) fn alter_each(
     draft: &mut Draft<MetadataImage>,
+    space: &mut Space,
     id: TopicId,
     command: &wire::AlterReplicationRequest,
     chosen: Changes,
@@ -135,7 +137,7 @@ pub(crate) fn alter_each(
         return Err(ApiError::bad(ErrorCode::InvalidReplication, "replicas", wanted, limit));
     }
     for (partition, old) in differing {
-        let Some(change) = next(draft.state(), &topic, partition, old, wanted) else {
+        let Some(change) = next(draft.state(), space, &topic, partition, old, wanted) else {
             return Err(ApiError::new(ErrorCode::RefusedBySafetyRule, waits_for_moves(&topic.name, partition, old)));
         };
         begin(draft, TopicPartition { topic: id, partition }, change);

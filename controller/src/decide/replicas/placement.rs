@@ -4,8 +4,9 @@
 //! factor, observers and the balancer add through [`choose`].
 
 use super::observers;
+use super::space::Space;
 use crate::decide::survival::goals;
-use protocol::ids::{BrokerId, TopicId};
+use protocol::ids::{BrokerId, TopicPartition};
 use protocol::locality::Locality;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::image::MetadataImage;
@@ -28,7 +29,7 @@ impl Neighbours {
 }
 
 /// How a partition's replicas are spread. Unlike [`Goal::is_met_by`], it can be extended by one replica without allocating, which is done
-/// for every broker and every replica of a new topic.
+/// for many brokers and every replica of a new topic.
 #[derive(Debug, Clone, Copy, Default)]
 struct Shape {
     replicas: usize,
@@ -76,40 +77,51 @@ fn best<T, C: Ord>(goal: Option<Goal>, kept: Shape, offers: impl Iterator<Item =
 
 /// Chooses the broker for one more replica beside `kept`: by spread first, then by the load that each candidate comes with. The seed
 /// decides between equal choices.
-pub(crate) fn choose(
+pub(crate) fn choose<L: Ord + Copy>(
     image: &MetadataImage,
     goal: Option<Goal>,
     kept: &[BrokerId],
-    candidates: &[(BrokerId, u64)],
+    candidates: &[(BrokerId, L)],
     seed: u64,
 ) -> Option<BrokerId> {
     let others = image.localities(kept);
-    let offer = |(id, load): &(BrokerId, u64)| {
+    let offer = |(id, load): &(BrokerId, L)| {
         let broker = image.brokers.get(*id).filter(|_| !kept.contains(id))?;
         Some((*id, Neighbours::of(&broker.locality, &others), (*load, tie_break(seed, 0, 0, *id))))
     };
     best(goal, Shape::of(&others), candidates.iter().filter_map(offer))
 }
 
-/// [`choose`] for partition `number` of a topic, with the number of replicas on each broker as its load. The areas of the topic's
+/// [`choose`] for a partition that exists, by the brokers' disks and numbers of replicas. The areas of the topic's
 /// observers get the replica only if the partition survives more that way.
 pub(crate) fn choose_for_topic(
     image: &MetadataImage,
-    topic: TopicId,
-    number: u32,
+    space: &Space,
+    at: TopicPartition,
     kept: &[BrokerId],
     brokers: &[&Broker],
 ) -> Option<BrokerId> {
+    let (topic, bytes) = (at.topic, space.size(image, at).unwrap_or(0));
     let goal = goals::ceiling(image, topic);
+    let load = |id: BrokerId| space.load(id, bytes, image.topics.replica_count_on(id));
+    let met = |new: BrokerId| goals::met_by(image, goal.or(Some(Goal::DataCentre)), &[kept, &[new]].concat());
+    let dcs = |new: BrokerId| coverage(image, &[kept, &[new]].concat());
     let among = |brokers: &[&Broker]| {
-        let loads: Vec<_> = brokers.iter().map(|b| (b.id, image.topics.replica_count_on(b.id) as u64)).collect();
-        choose(image, goal, kept, &loads, u64::from(number) << 32)
+        let mut loads: Vec<_> = brokers.iter().map(|b| (b.id, load(b.id))).collect();
+        let seed = u64::from(at.partition) << 32;
+        let widest = choose(image, goal, kept, &loads, seed)?;
+        if space.has_room(widest, bytes) {
+            return Some(widest);
+        }
+        // A spread that the goal does not need is not worth a full disk.
+        loads.retain(|(id, _)| space.has_room(*id, bytes));
+        let is_as_safe = |new: &BrokerId| met(*new) >= met(widest) && dcs(*new) >= dcs(widest);
+        choose(image, goal, kept, &loads, seed).filter(is_as_safe).or(Some(widest))
     };
     let (any, outside) = (among(brokers)?, observers::outside_areas(image, topic, brokers));
     if outside.len() == brokers.len() {
         return Some(any);
     }
-    let met = |new: BrokerId| goals::met_by(image, goal.or(Some(Goal::DataCentre)), &[kept, &[new]].concat());
     among(&outside).filter(|new| met(*new) >= met(any)).or(Some(any))
 }
 
@@ -157,7 +169,7 @@ pub(crate) fn place(
     seed: u64,
 ) -> Vec<Vec<BrokerId>> {
     let replicas = replicas.min(candidates.len());
-    let mut topology = Topology::new(candidates);
+    let mut topology = Topology::new(candidates, seed);
     let mut placed: Vec<_> = partitions.map(|number| topology.place_one(goal, number, replicas, seed)).collect();
     topology.balance_firsts(&mut placed);
     placed.into_iter().map(|members| members.into_iter().map(|i| topology.candidates[i].id).collect()).collect()
@@ -181,6 +193,12 @@ impl Area {
     }
 }
 
+/// A candidate's place in its rack, the best first: whether it is away, its replicas of the topic and of the cluster, a tie-break, its index.
+type Rank = (bool, usize, usize, u64, usize);
+
+/// A rack's place in its data centre: whether all its brokers are away, its cost, and its best broker.
+type RackRank = (bool, (usize, usize, usize), Rank);
+
 /// The candidates with their data centres and racks.
 struct Topology {
     candidates: Vec<Candidate>,
@@ -188,10 +206,16 @@ struct Topology {
     areas: Vec<(usize, usize)>,
     dcs: Vec<Area>,
     racks: Vec<Area>,
+    /// For each candidate, its entry in `by_rack`.
+    ranks: Vec<Option<Rank>>,
+    by_rack: Vec<BTreeSet<Rank>>,
+    /// For each rack, its entry in `by_dc`.
+    rack_ranks: Vec<Option<RackRank>>,
+    by_dc: Vec<BTreeSet<RackRank>>,
 }
 
 impl Topology {
-    fn new(candidates: Vec<Candidate>) -> Self {
+    fn new(candidates: Vec<Candidate>, seed: u64) -> Self {
         let (mut dc_numbers, mut rack_numbers) = (BTreeMap::new(), BTreeMap::new());
         let mut areas = Vec::with_capacity(candidates.len());
         for candidate in &candidates {
@@ -201,15 +225,49 @@ impl Topology {
             areas.push((dc, *rack_numbers.entry(&candidate.locality).or_insert(racks)));
         }
         let (dcs, racks) = (vec![Area::default(); dc_numbers.len()], vec![Area::default(); rack_numbers.len()]);
-        let mut topology = Self { candidates: candidates.clone(), areas, dcs, racks };
+        let mut topology = Self {
+            ranks: vec![None; candidates.len()],
+            by_rack: vec![BTreeSet::new(); racks.len()],
+            rack_ranks: vec![None; racks.len()],
+            by_dc: vec![BTreeSet::new(); dcs.len()],
+            candidates: candidates.clone(),
+            areas,
+            dcs,
+            racks,
+        };
         for (index, candidate) in candidates.iter().enumerate() {
             topology.update_areas(index, |area| {
                 area.brokers += 1;
                 area.in_topic += candidate.in_topic;
                 area.in_cluster += candidate.in_cluster;
             });
+            topology.rank(index, u32::MAX, seed);
         }
         topology
+    }
+
+    /// Sorts a candidate and its rack in again, after their loads have changed.
+    fn rank(&mut self, index: usize, number: u32, seed: u64) {
+        let (c, (dc, rack)) = (&self.candidates[index], self.areas[index]);
+        let new = (!c.active, c.in_topic, c.in_cluster, tie_break(seed.rotate_left(7), number, 0, c.id), index);
+        if let Some(old) = self.ranks[index].replace(new) {
+            self.by_rack[rack].remove(&old);
+        }
+        self.by_rack[rack].insert(new);
+        let first = *self.by_rack[rack].first().expect("one was just inserted");
+        let new = (first.0, self.racks[rack].cost(), first);
+        if let Some(old) = self.rack_ranks[rack].replace(new) {
+            self.by_dc[dc].remove(&old);
+        }
+        self.by_dc[dc].insert(new);
+    }
+
+    /// The candidates for the next partition. It cannot use more racks of a data centre, or more brokers of a rack, than it has replicas,
+    /// so only that many of the best matter.
+    fn shortlist(&self, replicas: usize) -> Vec<usize> {
+        let racks = self.by_dc.iter().flat_map(|racks| racks.iter().take(replicas));
+        let brokers = racks.flat_map(|(.., (.., first))| self.by_rack[self.areas[*first].1].iter().take(replicas));
+        brokers.map(|(.., index)| *index).collect()
     }
 
     fn update_areas(&mut self, candidate: usize, mut update: impl FnMut(&mut Area)) {
@@ -225,6 +283,7 @@ impl Topology {
 
     fn place_one(&mut self, goal: Option<Goal>, number: u32, replicas: usize, seed: u64) -> Vec<usize> {
         let (mut chosen, mut shape) = (Vec::with_capacity(replicas), Shape::default());
+        let shortlist = self.shortlist(replicas);
         for slot in 0..replicas {
             let offer = |index: usize| {
                 let (c, (dc, rack)) = (&self.candidates[index], self.areas[index]);
@@ -234,7 +293,7 @@ impl Topology {
                 let tie = tie_break(seed, number, slot, c.id);
                 (index, near, (!c.active, self.dcs[dc].cost(), self.racks[rack].cost(), c.in_topic, c.in_cluster, tie))
             };
-            let free = (0..self.candidates.len()).filter(|index| !chosen.contains(index));
+            let free = shortlist.iter().copied().filter(|index| !chosen.contains(index));
             let counts = |index: &usize| goal.is_some() || self.candidates[*index].active;
             let next = best(goal, shape, free.clone().filter(counts).map(offer));
             let Some(next) = next.or_else(|| best(goal, shape, free.map(offer))) else { break };
@@ -250,6 +309,7 @@ impl Topology {
                 area.in_topic += 1;
                 area.in_cluster += 1;
             });
+            self.rank(*member, number, seed);
         }
         self.choose_first(&mut chosen, number, seed);
         chosen

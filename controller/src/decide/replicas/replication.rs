@@ -8,6 +8,7 @@ use super::moves::{begin, is_gone, under_way};
 use super::partition_factors;
 use super::placement::{choose_for_topic, coverage};
 use super::reassign::{check_target, move_by_hand};
+use super::space::Space;
 use crate::decide::admin::to_u32;
 use crate::decide::changes::{Work, push_changes};
 use crate::decide::limits::{DRAIN_MOVES_MAX, MOVES_MAX, REPLICATION_CHECK_MS, REPLICATION_LISTED_MAX};
@@ -100,14 +101,15 @@ fn alter(
     let mut planned = draft.clone();
     planned.push(changed.clone());
     check_rule(planned.state(), id, wanted)?;
+    let mut space = Space::of(image, sessions);
     if partition_factors::has_any(topic) {
         let chosen = assigned(image, id, command)?;
         sessions.progress.check_replication(id);
-        return partition_factors::alter_each(draft, id, command, chosen);
+        return partition_factors::alter_each(draft, &mut space, id, command, chosen);
     }
     let chosen = assigned(planned.state(), id, command)?;
     let (total, moves) = if chosen.is_empty() {
-        plan(&mut planned, id, usize::from(wanted))
+        plan(&mut planned, &mut space.clone(), id, usize::from(wanted))
     } else {
         let first = chosen.iter().take(REPLICATION_LISTED_MAX);
         (chosen.len(), first.map(|(at, change)| listed(topic, at.partition, Some(change))).collect())
@@ -120,7 +122,7 @@ fn alter(
     push_changes(draft, chosen);
     let first = TopicPartition { topic: id, partition: 0 };
     if let Some((topic, old)) = live(draft.state(), first).filter(|(_, old)| count(old) != usize::from(wanted)) {
-        let Some(change) = next(draft.state(), topic, first.partition, old, usize::from(wanted)) else {
+        let Some(change) = next(draft.state(), &mut space, topic, first.partition, old, usize::from(wanted)) else {
             return Err(ApiError::new(ErrorCode::RefusedBySafetyRule, waits_for_moves(&command.topic, 0, old)));
         };
         push_changes(draft, vec![(first, change)]);
@@ -184,13 +186,18 @@ fn check_rule(image: &MetadataImage, id: TopicId, wanted: u16) -> Result<(), Api
 }
 
 /// Returns how many partitions will change, and the planned moves of the first `REPLICATION_LISTED_MAX` of them.
-fn plan(draft: &mut Draft<MetadataImage>, id: TopicId, wanted: usize) -> (usize, Vec<wire::MoveResult>) {
+fn plan(
+    draft: &mut Draft<MetadataImage>,
+    space: &mut Space,
+    id: TopicId,
+    wanted: usize,
+) -> (usize, Vec<wire::MoveResult>) {
     let Some(topic) = draft.state().topics.get(id).cloned() else { return (0, Vec::new()) };
     let changing = |(_, old): &(u32, &Partition)| count(old) != wanted;
     let total = (0_u32..).zip(topic.partitions.iter()).filter(changing).count();
     let mut moves = Vec::new();
     for (partition, old) in (0_u32..).zip(topic.partitions.iter()).filter(changing).take(REPLICATION_LISTED_MAX) {
-        let change = next(draft.state(), &topic, partition, old, wanted);
+        let change = next(draft.state(), space, &topic, partition, old, wanted);
         moves.push(listed(&topic, partition, change.as_ref()));
         if let Some(change) = change {
             push_changes(draft, vec![(TopicPartition { topic: id, partition }, change)]);
@@ -238,7 +245,8 @@ pub(crate) fn continue_changes(work: &mut Work<'_>) {
     topics.extend(candidates.filter(grows).map(|topic| topic.id));
     if !topics.is_empty() {
         let mut moves_left = DRAIN_MOVES_MAX.saturating_sub(under_way(image));
-        topics.retain(|id| !change_topic(work, &growth, *id, &mut moves_left));
+        let mut space = Space::of(image, work.sessions);
+        topics.retain(|id| !change_topic(work, &mut space, &growth, *id, &mut moves_left));
     }
     work.sessions.progress.replication.topics = Some(topics);
 }
@@ -254,7 +262,7 @@ fn unfinished(image: &MetadataImage, growth: &Growth) -> BTreeSet<TopicId> {
 }
 
 /// Begins as many moves of one topic as possible. Returns true if every partition has its replicas, and the topic has the new factor.
-fn change_topic(work: &mut Work<'_>, growth: &Growth, id: TopicId, moves_left: &mut usize) -> bool {
+fn change_topic(work: &mut Work<'_>, space: &mut Space, growth: &Growth, id: TopicId, moves_left: &mut usize) -> bool {
     let Some(topic) = work.draft.state().topics.get(id).filter(|t| t.is_live()).cloned() else { return true };
     let (goal, mut done) = (goal_with(work.draft.state(), growth, &topic), true);
     let brokers = work.draft.state().brokers.iter().count();
@@ -278,7 +286,7 @@ fn change_topic(work: &mut Work<'_>, growth: &Growth, id: TopicId, moves_left: &
         if fits && !waits_for_gone_broker(work.draft.state(), work.sessions, work.now.mono, old) {
             continue;
         }
-        if let Some(change) = next(work.draft.state(), &topic, partition, old, goal) {
+        if let Some(change) = next(work.draft.state(), space, &topic, partition, old, goal) {
             work.change(TopicPartition { topic: id, partition }, change);
             *moves_left -= 1;
         }
@@ -310,6 +318,7 @@ fn waits_for_gone_broker(image: &MetadataImage, sessions: &Sessions, now: Millis
 /// is no suitable broker.
 pub(crate) fn next(
     image: &MetadataImage,
+    space: &mut Space,
     topic: &Topic,
     number: u32,
     old: &Partition,
@@ -326,20 +335,29 @@ pub(crate) fn next(
         to.retain(|b| *b != leaves);
     }
     while to.len() < wanted {
-        to.push(next_to_join(image, topic, number, &to)?);
+        let at = TopicPartition { topic: topic.id, partition: number };
+        let new = next_to_join(image, space, topic, at, &to)?;
+        space.reserve(image, at, new);
+        to.push(new);
     }
     begin(number, old, &to)
 }
 
 /// Chooses the broker for one more replica, an active one if possible. A topic that grows for the sake of its goal rather waits for a
 /// broker that is away than miss the goal.
-fn next_to_join(image: &MetadataImage, topic: &Topic, number: u32, others: &[BrokerId]) -> Option<BrokerId> {
+fn next_to_join(
+    image: &MetadataImage,
+    space: &Space,
+    topic: &Topic,
+    at: TopicPartition,
+    others: &[BrokerId],
+) -> Option<BrokerId> {
     let open: Vec<&Broker> = image.brokers.iter().filter(|b| is_open(image, b)).collect();
     let active: Vec<&Broker> = open.iter().copied().filter(|b| b.is_active()).collect();
-    let any = choose_for_topic(image, topic.id, number, others, &open)?;
+    let any = choose_for_topic(image, space, at, others, &open)?;
     let goal = goals::ceiling(image, topic.id).filter(|_| topic.follows_goal);
     let met = |new: BrokerId| goals::met_by(image, goal, &[others, &[new]].concat());
-    choose_for_topic(image, topic.id, number, others, &active).filter(|new| met(*new) >= met(any)).or(Some(any))
+    choose_for_topic(image, space, at, others, &active).filter(|new| met(*new) >= met(any)).or(Some(any))
 }
 
 /// Chooses the replica to remove. With a survival goal, the others must stay as widely spread as they can. It then avoids the leader and

@@ -62,6 +62,12 @@ impl Sessions {
         }
     }
 
+    pub(in crate::decide) fn forget_load(&mut self, broker: BrokerId, at: TopicPartition) {
+        if let Some(known) = self.reports.loads.get_mut(&broker) {
+            known.remove_mut(&at);
+        }
+    }
+
     /// The latest loads of each broker's replicas. They may include replicas that it no longer has.
     pub fn loads(&self) -> &BTreeMap<BrokerId, Loads> {
         &self.reports.loads

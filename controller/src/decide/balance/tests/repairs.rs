@@ -318,3 +318,56 @@ fn the_decider_drops_steps_that_are_outdated_or_unsafe() {
         assert_eq!(cluster.world.partition(at).replicas != bs(&[1, 2, 3]), flaw.is_empty(), "{flaw}");
     }
 }
+
+#[test]
+fn a_repair_leaves_a_target_that_keeps_restarting_if_another_broker_can_take_it() {
+    for brokers in [4, 5] {
+        let (mut cluster, at) = with_spares(&ONE_RACK[..brokers]);
+        cluster.weights.insert(at, (100 * GIB, 0));
+        cluster.kill(&[1]);
+        cluster.run_until("moving");
+        let target = cluster.world.partition(at).adding[0];
+        for _ in 0..20 {
+            cluster.kill(&[target.0]);
+            cluster.run(2);
+            cluster.revive(target.0);
+            cluster.run(20);
+        }
+        let stays = cluster.world.partition(at).adding[0] == target;
+        assert_eq!((stays, cluster.begun.len()), if brokers == 4 { (true, 1) } else { (false, 3) });
+    }
+}
+
+#[test]
+fn drains_and_higher_replication_factors_fill_disks_by_their_size() {
+    for drains in [true, false] {
+        let mut cluster = Cluster::at(&ONE_RACK[..3], 0);
+        cluster.set("balance.mode", "off");
+        cluster.topic("orders", &[(GIB, 0); 8]);
+        cluster.add(&ONE_RACK[3..5]);
+        cluster.disks.extend([(4, 3 * GIB), (5, 9 * GIB)]);
+        cluster.run(2);
+        if drains {
+            cluster.world.place(1, "drain");
+        } else {
+            let alter = AlterReplicationRequest { topic: "orders".to_owned(), replicas: 4, ..Default::default() };
+            cluster.world.execute(alter).expect("altered");
+        }
+        cluster.run(4);
+        assert_eq!([4, 5].map(|id| cluster.replicas_on(id)), [2, 6], "{drains}");
+    }
+}
+
+#[test]
+fn a_drain_gives_up_a_rack_that_the_goal_does_not_need_before_it_fills_a_disk() {
+    for (goal, target) in [("broker", 5), ("rack", 4)] {
+        let (mut cluster, at) = with_spares(&["eu/a/1", "eu/a/2", "eu/a/3", "eu/a/1", "eu/a/2"]);
+        cluster.set("balance.mode", "off");
+        cluster.set("survive", goal);
+        cluster.disks.insert(4, 105 * MIB);
+        cluster.run(2);
+        cluster.world.place(1, "drain");
+        cluster.run(30);
+        assert_eq!(in_sync(&cluster, at), [2, 3, target], "{goal}");
+    }
+}

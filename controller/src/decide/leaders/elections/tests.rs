@@ -4,6 +4,7 @@ use super::*;
 use crate::decide::command::Command;
 use crate::decide::limits::PREFERRED_HOLD_MS;
 use crate::decide::tests::world::{World, assert_names, b, changed_partitions, code, election, execute};
+use protocol::metadata::record::PartitionChange;
 
 #[test]
 fn leadership_returns_to_the_preferred_replica_on_request() {
@@ -112,4 +113,25 @@ fn an_elr_member_that_comes_back_is_elected() {
     world.unfence(elr[0]);
     elr[..2].iter().for_each(|id| world.report_end(at, *id, 10));
     assert_eq!((world.roles(at).0, world.roles(at).1), (Some(elr[0]), vec![elr[0]]));
+}
+
+#[test]
+fn a_third_of_the_leaderships_of_a_large_cluster_return_in_three_minutes() {
+    let mut world = World::of(2);
+    world.pass(PREFERRED_HOLD_MS, &[1, 2]);
+    let topics = ["a", "b", "c"].map(|name| world.topic(name, 9_000, 2, &[]));
+    let every_third = |first: &TopicPartition| {
+        let first = *first;
+        (0..9_000).step_by(3).map(move |partition| TopicPartition { partition, ..first })
+    };
+    let reversed = topics.iter().flat_map(every_third).map(|at| {
+        let replicas = Some(world.partition(at).replicas.iter().rev().copied().collect());
+        (at, PartitionChange { partition: at.partition, replicas, ..PartitionChange::default() })
+    });
+    let mut draft = Draft::new(world.image.clone());
+    push_changes(&mut draft, reversed.collect());
+    world.apply(draft.into_facts());
+    world.pass(180_000, &[1, 2]);
+    let mut partitions = world.image.topics.iter().flat_map(|topic| topic.partitions.iter());
+    assert!(partitions.all(|p| p.leader == p.replicas.first().copied()));
 }

@@ -5,6 +5,8 @@ use crate::decide::sessions::Sessions;
 use crate::decide::survival::goals::tests::*;
 use crate::decide::tests::world::*;
 use protocol::error::ErrorCode;
+use protocol::metadata::record::BrokerRef;
+use protocol::vitals::{Load, Vitals};
 
 fn observed(setting: &str) -> (World, TopicPartition) {
     let mut world = new_cluster(&THREE_BY_TWO);
@@ -17,9 +19,9 @@ fn an_observer_stays_while_it_is_promoted_or_the_partition_has_no_leader() {
     let world = new_cluster(&THREE_BY_TWO);
     let mut hosts = Hosts::new(&world.image, BTreeSet::new());
     let plain = Partition { replicas: bs(&[1, 3]), observers: bs(&[5]), leader: Some(b(1)), ..Partition::default() };
-    assert_eq!(hosts.observers(&[], &plain, 0), []);
-    assert_eq!(hosts.observers(&[], &Partition { promoted: bs(&[5]), ..plain.clone() }, 0), [b(5)]);
-    assert_eq!(hosts.observers(&[], &Partition { leader: None, ..plain }, 0), [b(5)]);
+    assert_eq!(hosts.observers(&[], None, &plain, 0), []);
+    assert_eq!(hosts.observers(&[], None, &Partition { promoted: bs(&[5]), ..plain.clone() }, 0), [b(5)]);
+    assert_eq!(hosts.observers(&[], None, &Partition { leader: None, ..plain }, 0), [b(5)]);
 }
 
 #[test]
@@ -110,5 +112,56 @@ fn areas_without_enough_brokers_and_areas_that_overlap_are_refused() {
         let error = world.refused(execute(create("t", 1, 0, &[("observers", bad)])));
         assert_names(&error, ErrorCode::InvalidConfig, "observers", bad);
         assert_eq!(set(&mut world, "", &[("observers", bad)]), Err(error));
+    }
+}
+
+const SIZE: u64 = 2 * OBSERVER_BACKLOG_BYTES;
+
+/// The broker has this much of each of its partitions, on a disk for three whole ones.
+fn report(world: &mut World, id: u32, size_bytes: u64) {
+    let from = BrokerRef { broker: b(id), epoch: world.epoch(id) };
+    let loads = world.image.topics.replicas_on(b(id)).map(|at| (at, Load { size_bytes, ..Load::default() }));
+    world.sessions.on_loads(&world.image, from, loads);
+    let disk_free_bytes = 3 * SIZE - size_bytes * world.image.topics.replica_count_on(b(id)) as u64;
+    let vitals = Vitals { disk_free_bytes, disk_total_bytes: 3 * SIZE, ..Vitals::default() };
+    world.sessions.on_vitals(&world.image, from, vitals, world.mono);
+}
+
+/// Three large partitions on broker 1, which broker 2 is to observe.
+fn with_large_partitions() -> World {
+    let mut world = World::of(1);
+    world.topic("t", 3, 1, &[]);
+    world.start(2, "eu/dc2/r1", 1);
+    set(&mut world, "t", &[("observers", "eu/dc2:1")]).expect("set");
+    world.pass(3_000, &[1, 2]);
+    assert_eq!(world.image.topics.replica_count_on(b(2)), 0, "the sizes are not known yet");
+    report(&mut world, 1, SIZE);
+    world
+}
+
+#[test]
+fn large_observers_are_added_and_drained_one_after_the_other_while_the_disk_has_room() {
+    let mut world = with_large_partitions();
+    for expected in [(1, 0), (2, 1), (2, 1)] {
+        report(&mut world, 2, SIZE);
+        world.pass(10_000, &[1, 2]);
+        assert_eq!((world.image.topics.replica_count_on(b(2)), world.sessions.observers_without_room()), expected);
+    }
+    world.start(3, "eu/dc2/r1", 1);
+    world.place(2, "drain");
+    world.pass(10_000, &[1, 2, 3]);
+    assert_eq!([2, 3].map(|id| world.image.topics.replica_count_on(b(id))), [1, 1], "one waits for its successor");
+}
+
+#[test]
+fn copies_that_stand_still_keep_their_room_under_every_controller() {
+    let mut world = with_large_partitions();
+    for _ in 0..2 {
+        report(&mut world, 1, SIZE);
+        report(&mut world, 2, 0);
+        world.pass(3 * OBSERVER_STALL_MS, &[1, 2]);
+        assert_eq!(world.image.topics.replica_count_on(b(2)), 2);
+        world.sessions = Sessions::new(timers());
+        world.sessions.takeover(&world.image, world.mono);
     }
 }

@@ -135,3 +135,15 @@ fn the_broker_with_fewer_replicas_comes_first_unless_that_breaks_the_spread() {
         assert!(members.contains(&BrokerId(2)) && members.contains(&BrokerId(3)), "{members:?}");
     }
 }
+
+#[test]
+fn hundreds_of_brokers_are_filled_evenly_although_few_are_compared() {
+    for dc in [(1, 300), (15, 20), (300, 1)] {
+        let brokers = candidates(&[dc; 3]);
+        assert!(Topology::new(brokers.clone(), 7).shortlist(3).len() <= 27);
+        let placed = place(brokers.clone(), Some(Goal::DataCentre), 0..3_000, 3, 7);
+        assert_eq!(counts(&placed, &brokers, |replicas, id| replicas.contains(&id)), (10, 10));
+        let peers: BTreeSet<_> = placed.iter().filter(|replicas| replicas.contains(&BrokerId(1))).flatten().collect();
+        assert!(peers.len() > 15, "a broker shares its partitions with many others: {peers:?}");
+    }
+}
