@@ -26,7 +26,9 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::Endpoint;
 use protocol::metadata::recovery::{are_rivals, follows};
 use protocol::rpc::convert;
-use protocol::rpc::pb::recovery::v1::{AnnounceRequest, BeginRequest, FormerBroker, Lineage, SealRequest, Voter};
+use protocol::rpc::pb::recovery::v1::{
+    AnnounceRequest, AnnounceResponse, BeginRequest, FormerBroker, Latecomers, Lineage, Rival, SealRequest, Voter,
+};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::MutexGuard;
@@ -42,8 +44,10 @@ pub(crate) struct Succession {
     pub(crate) locality: Locality,
     standing: Mutex<Standing>,
     lineage: Mutex<Option<Lineage>>,
-    /// Nodes of rival incarnations: the incarnation of each, and when it was last heard of.
-    rivals: Mutex<BTreeMap<Endpoint, (u64, Millis)>>,
+    /// Nodes of rival incarnations: the incarnation of each, and when it was last heard of, unless that was before the start.
+    rivals: Mutex<BTreeMap<Endpoint, (u64, Option<Millis>)>>,
+    /// What the file of rivals holds.
+    stored_rivals: Mutex<Vec<Rival>>,
     /// Held during a step.
     stepping: tokio::sync::Mutex<()>,
     /// Cancelled when the controller has to start again. No step is taken after that.
@@ -78,7 +82,16 @@ fn voter_spec(voter: &Voter) -> Result<VoterSpec, ApiError> {
 /// The lineage of the incarnation that begins with `image`.
 pub(crate) fn lineage_of(image: &MetadataImage, lost: String, controllers: Vec<Voter>) -> Lineage {
     let brokers = image.brokers.iter().map(|b| FormerBroker { id: b.id.0, internal: Some((&b.internal).into()) });
-    Lineage { incarnation: image.cluster.incarnation, lost, controllers, brokers: brokers.collect() }
+    Lineage { incarnation: image.cluster.incarnation, lost, controllers, brokers: brokers.collect(), latecomers: None }
+}
+
+/// The nodes in this controller's log that the lineage does not name.
+fn latecomers(survivor: &Survivor, lineage: &Lineage) -> Latecomers {
+    let voters = survivor.voter_sets.iter().flatten().map(|spec| voter_wire(spec.voter, &spec.node));
+    let Lineage { mut controllers, mut brokers, .. } = lineage_of(&survivor.image, String::new(), voters.collect());
+    controllers.retain(|voter| lineage.controllers.iter().all(|known| known.endpoint != voter.endpoint));
+    brokers.retain(|broker| !lineage.brokers.contains(broker));
+    Latecomers { controllers, brokers }
 }
 
 impl Succession {
@@ -104,6 +117,9 @@ impl Succession {
                 ),
             }
         }
+        let stored = |rival: Rival| Some((Endpoint::try_from(rival.address?).ok()?, (rival.incarnation, None)));
+        let stored_rivals = files.rivals()?;
+        let rivals = stored_rivals.iter().cloned().filter_map(stored).collect();
         let succession = Self {
             files,
             directory: Arc::downgrade(directory),
@@ -112,7 +128,8 @@ impl Succession {
             locality,
             standing: Mutex::new(standing),
             lineage: Mutex::default(),
-            rivals: Mutex::default(),
+            rivals: Mutex::new(rivals),
+            stored_rivals: Mutex::new(stored_rivals),
             stepping: tokio::sync::Mutex::default(),
             restart: CancellationToken::new(),
         };
@@ -153,23 +170,46 @@ impl Succession {
 
     /// The addresses at which rival incarnations were heard of lately.
     pub(crate) fn rivals(&self, now: Millis) -> BTreeMap<u64, Vec<String>> {
-        let mut rivals = self.rivals.lock();
-        rivals.retain(|_, (_, heard)| now.saturating_sub(*heard) < RIVAL_MEMORY_MS);
         let mut found: BTreeMap<u64, Vec<String>> = BTreeMap::new();
-        for (at, (incarnation, _)) in rivals.iter() {
-            found.entry(*incarnation).or_default().push(format!("{}:{}", at.host, at.port));
+        for (at, (incarnation, heard)) in self.rivals.lock().iter() {
+            if heard.is_some_and(|heard| now.saturating_sub(heard) < RIVAL_MEMORY_MS) {
+                found.entry(*incarnation).or_default().push(format!("{}:{}", at.host, at.port));
+            }
         }
         found
     }
 
-    /// Records which incarnation the node at this address belongs to.
-    fn note(&self, at: &Endpoint, ours: u64, theirs: u64) {
-        let mut rivals = self.rivals.lock();
-        if !are_rivals(ours, theirs) {
-            rivals.remove(at);
-        } else if rivals.insert(at.clone(), (theirs, transport::clock::now())).is_none() {
-            let address = format!("{}:{}", at.host, at.port);
-            tracing::error!(ours, theirs, address, "two incarnations of the cluster run: see `seawall cluster health`");
+    /// All nodes that belonged to a rival when they were last heard of. A further incarnation would overrule them.
+    pub(crate) fn known_rivals(&self) -> Vec<Rival> {
+        let rivals = self.rivals.lock();
+        rivals
+            .iter()
+            .map(|(at, (incarnation, _))| Rival { incarnation: *incarnation, address: Some(at.into()) })
+            .collect()
+    }
+
+    /// Records which incarnation the node at this address belongs to. Call it during a step.
+    async fn note(&self, at: &Endpoint, ours: u64, theirs: u64) {
+        if are_rivals(ours, theirs) {
+            let known = self.rivals.lock().insert(at.clone(), (theirs, Some(transport::clock::now())));
+            if known.is_none_or(|(_, heard)| heard.is_none()) {
+                let address = format!("{}:{}", at.host, at.port);
+                tracing::error!(
+                    ours,
+                    theirs,
+                    address,
+                    "two incarnations of the cluster run: see `seawall cluster health`"
+                );
+            }
+        } else {
+            self.rivals.lock().remove(at);
+        }
+        let known = self.known_rivals();
+        if known != *self.stored_rivals.lock() {
+            match self.write(move |files| files.store_rivals(known.clone()).map(|()| known)).await {
+                Ok(stored) => *self.stored_rivals.lock() = stored,
+                Err(error) => tracing::warn!(%error, "what this controller has heard of rivals is not stored yet"),
+            }
         }
     }
 
@@ -322,39 +362,46 @@ impl Succession {
         by_id.into_values().collect()
     }
 
-    /// Takes the announcement of a controller of incarnation `theirs`. Returns the newest incarnation that this one is bound to.
-    pub(crate) async fn hear(&self, theirs: u64, announcement: AnnounceRequest) -> Result<u64, ApiError> {
+    /// Takes the announcement of a controller of incarnation `theirs`. Answers with the newest incarnation that this one is bound to.
+    pub(crate) async fn hear(&self, theirs: u64, announcement: AnnounceRequest) -> Result<AnnounceResponse, ApiError> {
         let lineage = announcement.lineage.filter(|lineage| lineage.incarnation == theirs);
         let voters = announcement.voters.iter().map(voter_spec).collect::<Result<Vec<_>, _>>()?;
         let _step = self.step().await?;
         let ours = self.incarnation().await?;
         if ours == 0 {
-            return Ok(0);
+            return Ok(AnnounceResponse::default());
         }
         if let Some(VoterSpec { node, .. }) = voters.first() {
-            self.note(&Endpoint { host: node.host.clone(), port: node.port }, ours, theirs);
+            self.note(&Endpoint { host: node.host.clone(), port: node.port }, ours, theirs).await;
         }
+        let mut latecomers = None;
         if follows(theirs, ours) {
-            self.give_way(theirs, lineage, voters).await?;
+            latecomers = self.give_way(theirs, lineage, voters).await?;
         } else if let Some(lineage) = lineage.filter(|_| theirs == ours && self.lineage().is_none()) {
             let stored = lineage.clone();
             self.write(move |files| files.store_lineage(&stored)).await?;
             self.adopt(lineage);
         }
-        Ok(self.successor().unwrap_or(ours))
+        Ok(AnnounceResponse { incarnation: self.successor().unwrap_or(ours), latecomers })
     }
 
     /// Leaves this incarnation, because a node has answered that it belongs to a newer one.
     async fn leave_for(&self, successor: u64) -> Result<(), ApiError> {
         let _step = self.step().await?;
-        self.give_way(successor, None, Vec::new()).await
+        self.give_way(successor, None, Vec::new()).await.map(drop)
     }
 
-    /// Stops Raft for good. If a failover began `successor` and this controller voted before it, also prepares to join `voters`.
-    async fn give_way(&self, successor: u64, lineage: Option<Lineage>, voters: Vec<VoterSpec>) -> Result<(), ApiError> {
+    /// Stops Raft for good. If a failover began `successor` and this controller voted before it, also prepares to join `voters`. Returns the
+    /// nodes that the successor has yet to hear of.
+    async fn give_way(
+        &self,
+        successor: u64,
+        mut lineage: Option<Lineage>,
+        voters: Vec<VoterSpec>,
+    ) -> Result<Option<Latecomers>, ApiError> {
         let known = self.successor();
         if known.is_some_and(|known| known != successor && !follows(successor, known)) {
-            return Ok(());
+            return Ok(None);
         }
         let is_news = known != Some(successor);
         if is_news {
@@ -367,6 +414,14 @@ impl Succession {
                 "a newer incarnation has replaced this controller's: it votes no more in the old one"
             );
         }
+        // A controller that joins gives up its log. So it keeps them in its lineage, and then tells them itself.
+        if let Some(lineage) = &mut lineage {
+            match self.survivor().await {
+                Ok(survivor) => lineage.latecomers = Some(latecomers(&survivor, lineage)),
+                Err(error) => tracing::warn!(%error, "nodes that only this controller knows get no announcement"),
+            }
+        }
+        let found = lineage.as_ref().and_then(|lineage| lineage.latecomers.clone());
         let id = self.quorum.me().id;
         let failover = lineage.filter(|lineage| !lineage.lost.is_empty() && !voters.is_empty());
         let mine = failover.as_ref().and_then(|lineage| lineage.controllers.iter().find(|voter| voter.id == id));
@@ -381,6 +436,6 @@ impl Succession {
             // The restart ends the brokers' streams, so that they ask again and learn of the successor.
             self.restart.cancel();
         }
-        Ok(())
+        Ok(found)
     }
 }

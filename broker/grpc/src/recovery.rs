@@ -125,7 +125,8 @@ impl succession_server::Succession for RecoveryService {
         check_cluster(cluster.as_ref(), self.cluster_id, incarnation).map_err(status)?;
         let controllers = voters.into_iter().map(|voter| endpoint("voters.endpoint", voter.endpoint));
         let announced = Announced { incarnation, controllers: controllers.collect::<Result<_, _>>().map_err(status)? };
-        Ok(Response::new(AnnounceResponse { incarnation: self.succession.hear(announced).await.map_err(status)? }))
+        let incarnation = self.succession.hear(announced).await.map_err(status)?;
+        Ok(Response::new(AnnounceResponse { incarnation, latecomers: None }))
     }
 }
 

@@ -213,7 +213,14 @@ fn controllers(quorum: Option<&DescribeQuorumResponse>, answers: &QuorumAnswers)
             Some(Err(error)) => contact_of(error),
             None => Contact::Silent,
         };
-        InspectedController { endpoint: Some(address.into()), contact: contact.into(), ..Default::default() }
+        let answer = answers.get(address).and_then(|answer| answer.as_ref().ok());
+        let sealed_for = answer.map(|answer| answer.sealed_for.clone()).unwrap_or_default();
+        InspectedController {
+            endpoint: Some(address.into()),
+            contact: contact.into(),
+            sealed_for,
+            ..Default::default()
+        }
     };
     let Some(quorum) = quorum else { return answers.keys().map(at).collect() };
     let voters = quorum.voters.iter().filter_map(|voter| {
@@ -241,6 +248,13 @@ mod tests {
         assert_eq!(contact().await, Contact::Silent);
         drop(listener);
         assert_eq!(contact().await, Contact::Refused);
+    }
+
+    #[test]
+    fn the_seal_of_a_controller_is_passed_on() {
+        let sealed = DescribeQuorumResponse { sealed_for: "eu/dc1".into(), ..Default::default() };
+        let answers = QuorumAnswers::from([(Endpoint { host: "h".into(), port: 1 }, Ok(sealed))]);
+        assert_eq!(controllers(None, &answers)[0].sealed_for, "eu/dc1");
     }
 
     #[test]

@@ -13,7 +13,7 @@ use clap::Args;
 use client_core::limits::{FAILOVER_DOUBT_MS, FAILOVER_POLL_MS};
 use protocol::ids::TopicPartition;
 use protocol::locality::DataCentre;
-use protocol::metadata::failover::{Plan, Refusal, Surveyed, blocked, judge, stranded};
+use protocol::metadata::failover::{Doubt, Plan, Refusal, Surveyed, blocked, judge, stranded};
 use std::time::Duration;
 use survey::Survey;
 use tokio::time::Instant;
@@ -124,6 +124,9 @@ async fn fail_over(
 fn allowed(verdict: Result<Plan, Refusal>, arguments: &Arguments) -> Result<Plan, Failure> {
     let plan = verdict.map_err(|refusal| Failure::new(Exit::Refused, refusal.to_string()).advise(advice(&refusal)))?;
     match plan.doubts.first() {
+        Some(Doubt::Rival(rival)) if !arguments.force => {
+            Err(Failure::new(Exit::Refused, rival.to_string()).advise("to give that rival up, add --force"))
+        }
         Some(doubt) if !arguments.force => Err(Failure::new(Exit::Refused, doubt.to_string())
             .advise("start the other surviving controllers; if they are lost too, add --force")),
         _ => Ok(plan),

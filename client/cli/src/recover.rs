@@ -24,7 +24,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use uuid::Uuid;
-use verdict::{Log, Plan, Refusal, Survivor, decide, voters};
+use verdict::{Log, Plan, Refusal, Survivor, decide, silent_rival, voters};
 
 pub(super) const HELP: &str = "\
 Use this if so many controllers lost their disks that the others cannot elect a leader. Brokers have a copy of the metadata.
@@ -54,6 +54,9 @@ pub struct Arguments {
     /// Use that data although some brokers are missing, or something listens at their addresses
     #[arg(long, requires = "broker_data")]
     force: bool,
+    /// Go on although that overrules a rival incarnation which does not answer
+    #[arg(long)]
+    overrule: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
@@ -71,6 +74,7 @@ struct Survivors {
     /// The addresses of the silent nodes that take connections. Only looked for if there are copies.
     refusing: Vec<String>,
     is_forced: bool,
+    overrules: bool,
 }
 
 impl Survivors {
@@ -92,8 +96,19 @@ impl Survivors {
     }
 }
 
-/// The copies of `--broker-data`, and `--force`.
-type Disks<'a> = (&'a [DiskCopy], bool);
+/// The copies of `--broker-data`, `--force` and `--overrule`.
+#[derive(Clone, Copy, Default)]
+struct Given<'a> {
+    copies: &'a [DiskCopy],
+    is_forced: bool,
+    overrules: bool,
+}
+
+impl Arguments {
+    fn given<'a>(&self, copies: &'a [DiskCopy]) -> Given<'a> {
+        Given { copies, is_forced: self.force, overrules: self.overrule }
+    }
+}
 
 async fn takes_connections(address: &str) -> bool {
     let connecting = tokio::net::TcpStream::connect(address);
@@ -101,9 +116,10 @@ async fn takes_connections(address: &str) -> bool {
 }
 
 /// Asks the bootstrap nodes and all nodes that they know. If `recovery` is not empty, it also asks for consent to that recovery.
-async fn ask_survivors(config: &ClientConfig, (copies, is_forced): Disks<'_>, recovery: &str) -> Survivors {
+async fn ask_survivors(config: &ClientConfig, given: Given<'_>, recovery: &str) -> Survivors {
+    let Given { copies, is_forced, overrules } = given;
     let nodes = Nodes::new(config.connects(), config.connect_timeout_ms().min(RECOVERY_TIMEOUT_MS));
-    let mut survivors = Survivors { copies: copies.to_vec(), is_forced, ..Survivors::default() };
+    let mut survivors = Survivors { copies: copies.to_vec(), is_forced, overrules, ..Survivors::default() };
     let mut known: BTreeSet<Endpoint> = config.bootstrap().iter().cloned().collect();
     // A copy must not begin a rival of a cluster that still runs.
     known.extend(copies.iter().flat_map(|copy| copy.image().brokers.iter()).map(|broker| broker.client.clone()));
@@ -172,6 +188,7 @@ fn survivor((node, answer): &(Node, SurveyResponse)) -> Survivor {
     let log = (answer.controller_id > 0).then(|| Log {
         voter: (answer.controller_id, directory(&answer.directory)),
         active: answer.active,
+        rivals: answer.rivals.iter().map(|rival| rival.incarnation).collect(),
         last: (answer.last_term, answer.last_index),
         voter_sets: answer
             .voter_sets
@@ -217,9 +234,14 @@ fn assess(survivors: &Survivors) -> Result<Assessment, Failure> {
     if let Some(why) = copy.filter(|_| !survivors.is_forced).and_then(|copy| copies::doubt(copy, survivors)) {
         decided = Err(Refusal::Doubtful(why));
     }
+    let rival = decided.as_ref().ok().and_then(|plan| silent_rival(&nodes, plan));
+    if let Some(rival) = rival.filter(|_| !survivors.overrules) {
+        decided = Err(Refusal::Doubtful(format!("{rival}; to give that rival up, add --overrule")));
+    }
     let verdict = match &decided {
         Ok(plan) => {
-            let source = format!("{} has the newest metadata", nodes[plan.source].name);
+            let overruled = rival.map(|rival| format!("{rival}; on this side, ")).unwrap_or_default();
+            let source = format!("{overruled}{} has the newest metadata", nodes[plan.source].name);
             match (plan.lossless, plan.complete_ms_ago) {
                 (true, _) => format!("{source}; nothing is lost: every majority of the controllers has a survivor"),
                 (false, Some(ago)) => format!("{source}; changes confirmed after {} may be missing", at(ago)),
@@ -265,11 +287,11 @@ fn report(assessment: &Assessment, survivors: &Survivors) -> RecoveryReport {
 
 /// Asks all reachable nodes what can be saved, and changes nothing. Fails if they belong to different clusters.
 pub async fn gather(config: &ClientConfig) -> Result<RecoveryReport, Failure> {
-    gather_with(config, (&[], false)).await
+    gather_with(config, Given::default()).await
 }
 
-async fn gather_with(config: &ClientConfig, disks: Disks<'_>) -> Result<RecoveryReport, Failure> {
-    let survivors = ask_survivors(config, disks, "").await;
+async fn gather_with(config: &ClientConfig, given: Given<'_>) -> Result<RecoveryReport, Failure> {
+    let survivors = ask_survivors(config, given, "").await;
     Ok(report(&assess(&survivors)?, &survivors))
 }
 
@@ -292,8 +314,7 @@ fn show(out: Output, view: &RecoveryReport) -> Result<(), Failure> {
 
 /// Shows what can be saved, and changes nothing.
 pub(super) async fn run(context: &Context, arguments: &Arguments) -> Result<Exit, Failure> {
-    let view =
-        gather_with(&context.client_config()?, (&copies::read(&arguments.broker_data)?, arguments.force)).await?;
+    let view = gather_with(&context.client_config()?, arguments.given(&copies::read(&arguments.broker_data)?)).await?;
     show(context.out, &view)?;
     if !view.recoverable {
         return Ok(Exit::ConditionFalse);
@@ -346,7 +367,7 @@ pub async fn prepare_succession(
     let context = Context { out: Output::new(globals.output), globals };
     let config = context.client_config()?;
     let copies = copies::read(&arguments.broker_data)?;
-    let view = gather_with(&config, (&copies, arguments.force)).await?;
+    let view = gather_with(&config, arguments.given(&copies)).await?;
     show(context.out, &view)?;
     if !view.recoverable {
         return Err(refused(view.verdict));
@@ -356,7 +377,7 @@ pub async fn prepare_succession(
         arguments.yes,
     )?;
     let (survivors, plan) =
-        agree(async |name: &str| ask_survivors(&config, (&copies, arguments.force), name).await, recovery).await?;
+        agree(async |name: &str| ask_survivors(&config, arguments.given(&copies), name).await, recovery).await?;
     let image = survivors.image(plan.source).await?;
     let nodes = survivors.all();
     let incarnation = next_incarnation(image.cluster.incarnation, Uuid::new_v4().as_u64_pair().0);

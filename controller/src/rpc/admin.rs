@@ -182,7 +182,8 @@ impl Admin for AdminService {
     async fn describe_quorum(&self, _: Request<DescribeQuorumRequest>) -> Answer<DescribeQuorumResponse> {
         let quorum = admin_wire::quorum(self.0.quorum.me(), self.0.quorum.status());
         let lost_changes = self.0.decider.lost_changes().unwrap_or_default();
-        Ok(Response::new(DescribeQuorumResponse { lost_changes, ..quorum }))
+        let sealed_for = self.0.succession.standing().seal.map(|seal| seal.lost).unwrap_or_default();
+        Ok(Response::new(DescribeQuorumResponse { lost_changes, sealed_for, ..quorum }))
     }
 
     async fn change_voters(&self, request: Request<ChangeVotersRequest>) -> Answer<ChangeVotersResponse> {

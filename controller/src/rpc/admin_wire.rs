@@ -221,6 +221,7 @@ pub(super) fn quorum(me: VoterId, status: QuorumStatus) -> wire::DescribeQuorumR
         snapshot_index: status.snapshot.unwrap_or(0),
         answered_by_leader,
         lost_changes: String::new(),
+        sealed_for: String::new(),
     }
 }
 

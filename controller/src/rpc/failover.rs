@@ -66,7 +66,6 @@ impl Succession for FailoverService {
     async fn announce(&self, request: Request<AnnounceRequest>) -> Answer<AnnounceResponse> {
         let (request, succession) = (request.into_inner(), Arc::clone(&self.0.succession));
         let theirs = self.incarnation(request.cluster.as_ref())?;
-        let incarnation = finish(async move { succession.hear(theirs, request).await }).await?;
-        Ok(Response::new(AnnounceResponse { incarnation }))
+        Ok(Response::new(finish(async move { succession.hear(theirs, request).await }).await?))
     }
 }

@@ -1,5 +1,5 @@
 //! Raft between controllers, receiving side. Cluster, incarnation and both voters are checked before the payload is read, so that a message
-//! for a former disk at this address, or from a wiped one, is refused.
+//! for a former disk at this address, or a wiped one's request for a vote, is refused.
 
 use super::{Answer, Context};
 use crate::limits::{SNAPSHOT_BYTES_MAX, SNAPSHOT_DEADLINE_BASE, deadline_for};
@@ -26,8 +26,15 @@ pub(super) const RAFT_FORMAT: u32 = 1;
 pub(super) struct RaftService(pub(super) Arc<Context>);
 
 impl Context {
+    /// Admits entries or a snapshot. Only a leader that a majority has elected sends them, and this voter may have missed the change that
+    /// replaced that leader's disk. It can learn of it only from these messages. Raft refuses a former disk by its term.
     fn admit(&self, caller: Caller, message: &RaftMessage) -> Result<(), ApiError> {
         let from = self.addressed(caller, message, false)?;
+        // Every incarnation but the first begins with a snapshot, so a voter that has applied nothing belongs to the first.
+        let ours = self.feed.image().cluster.incarnation.max(1);
+        if from.id != message.to && message.cluster.as_ref().is_some_and(|cluster| cluster.incarnation == ours) {
+            return Ok(());
+        }
         self.quorum.check_sender(from).map_err(refusal)
     }
 

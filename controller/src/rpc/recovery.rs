@@ -75,6 +75,7 @@ pub(super) async fn survey(context: &Context, recovery: &str) -> Result<SurveyRe
         successor,
         failed_over_from,
         set_aside: None,
+        rivals: succession.known_rivals(),
     })
 }
 

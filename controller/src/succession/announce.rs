@@ -11,7 +11,7 @@ use protocol::ids::BrokerId;
 use protocol::metadata::record::Endpoint;
 use protocol::metadata::recovery::follows;
 use protocol::rpc::convert;
-use protocol::rpc::pb::recovery::v1::{AnnounceRequest, FormerBroker, Lineage, Voter};
+use protocol::rpc::pb::recovery::v1::{AnnounceRequest, AnnounceResponse, FormerBroker, Lineage, Voter};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use transport::channel::{Dialer, Traffic, succession_client};
@@ -29,6 +29,11 @@ struct Target {
 
 /// The former nodes, and the present voters: those that an operator has added learn the lineage in this way, and then pass it on.
 fn targets(lineage: &Lineage, voters: &[Voter]) -> BTreeSet<Target> {
+    let late = lineage.latecomers.iter().flat_map(|late| addresses(&late.controllers, &late.brokers));
+    late.chain(addresses(&lineage.controllers, &lineage.brokers)).chain(addresses(voters, &[])).collect()
+}
+
+fn addresses(controllers: &[Voter], brokers: &[FormerBroker]) -> Vec<Target> {
     let controller = |voter: &Voter| {
         let address = Endpoint::try_from(voter.endpoint.clone()?).ok()?;
         Some(Target { address, broker: None, directory: voter.directory.clone() })
@@ -37,12 +42,11 @@ fn targets(lineage: &Lineage, voters: &[Voter]) -> BTreeSet<Target> {
         let address = Endpoint::try_from(broker.internal.clone()?).ok()?;
         Some(Target { address, broker: Some(BrokerId(broker.id)), directory: Bytes::new() })
     };
-    let controllers = lineage.controllers.iter().chain(voters).filter_map(controller);
-    controllers.chain(lineage.brokers.iter().filter_map(broker)).collect()
+    controllers.iter().filter_map(controller).chain(brokers.iter().filter_map(broker)).collect()
 }
 
-/// The incarnation of the node. None if it does not answer.
-async fn tell(dialer: &Dialer, target: &Target, announcement: &AnnounceRequest) -> Option<u64> {
+/// None if the node does not answer.
+async fn tell(dialer: &Dialer, target: &Target, announcement: &AnnounceRequest) -> Option<AnnounceResponse> {
     let (peer, lineage) = match target.broker {
         Some(id) => (ExpectedPeer::Broker(id), None),
         None => (ExpectedPeer::AnyController, announcement.lineage.clone()),
@@ -53,7 +57,7 @@ async fn tell(dialer: &Dialer, target: &Target, announcement: &AnnounceRequest) 
         let channel = dialer.connect(&target.address, peer, Traffic::Control).await.ok()?;
         succession_client(channel).announce(request).await.ok()
     };
-    Some(tokio::time::timeout(ANNOUNCE_DEADLINE, telling).await.ok()??.into_inner().incarnation)
+    Some(tokio::time::timeout(ANNOUNCE_DEADLINE, telling).await.ok()??.into_inner())
 }
 
 /// The present voters, the leader first.
@@ -67,21 +71,27 @@ fn voters(context: &Context) -> Vec<Voter> {
     status.voters.iter().map(|member| voter_wire(member.voter, &member.node)).collect()
 }
 
-/// Tells those once that are not known to have followed.
-async fn round(context: &Context, dialer: &Dialer, followed: &mut BTreeSet<Target>) {
+/// Tells those once that are not known to have followed. `named`: further nodes that earlier answers have named.
+async fn round(context: &Context, dialer: &Dialer, named: &mut BTreeSet<Target>, followed: &mut BTreeSet<Target>) {
     let (succession, ours) = (&context.succession, context.feed.image().cluster.incarnation);
     let Some(lineage) = succession.lineage().filter(|lineage| lineage.incarnation == ours) else { return };
     if succession.successor().is_some() {
         return;
     }
     let voters = voters(context);
-    let left: Vec<Target> = targets(&lineage, &voters).difference(followed).cloned().collect();
+    let left: Vec<Target> =
+        targets(&lineage, &voters).union(named).filter(|target| !followed.contains(*target)).cloned().collect();
     let cluster = Some(convert::cluster_ref(context.cluster_id, ours));
     let announcement = AnnounceRequest { cluster, lineage: Some(lineage), voters };
     let answers = join_all(left.iter().map(|target| tell(dialer, target, &announcement))).await;
-    for (target, theirs) in left.into_iter().zip(answers) {
-        let Some(theirs) = theirs else { continue };
-        succession.note(&target.address, ours, theirs);
+    for (target, answer) in left.into_iter().zip(answers) {
+        let Some(AnnounceResponse { incarnation: theirs, latecomers }) = answer else { continue };
+        if let Some(late) = latecomers.filter(|_| target.broker.is_none()) {
+            named.extend(addresses(&late.controllers, &late.brokers));
+        }
+        let Ok(step) = succession.step().await else { return };
+        succession.note(&target.address, ours, theirs).await;
+        drop(step);
         if theirs == ours {
             followed.insert(target);
         } else if target.broker.is_none()
@@ -96,9 +106,9 @@ async fn round(context: &Context, dialer: &Dialer, followed: &mut BTreeSet<Targe
 
 /// Runs for as long as the controller does. After a restart it tells everybody once more.
 pub(crate) async fn run(context: Arc<Context>, dialer: Dialer) {
-    let mut followed = BTreeSet::new();
+    let (mut named, mut followed) = (BTreeSet::new(), BTreeSet::new());
     loop {
-        round(&context, &dialer, &mut followed).await;
+        round(&context, &dialer, &mut named, &mut followed).await;
         tokio::time::sleep(ANNOUNCE_INTERVAL).await;
     }
 }

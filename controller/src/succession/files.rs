@@ -3,6 +3,7 @@
 //! ```text
 //! raft/standing      this controller is sealed, or has left the incarnation of this Raft directory
 //! raft/lineage       how that incarnation began, and the nodes of the one before it
+//! raft/rivals        the nodes that belonged to rivals of that incarnation when they were last heard of
 //! raft-next/         the Raft directory of the next incarnation; it counts only once `switch` exists
 //! switch             the next start puts raft-next in the place of raft
 //! raft-before-N/     the Raft directory that was set aside for incarnation N; only an operator deletes it
@@ -21,7 +22,7 @@ use log::{Damage, LogError, StateFile};
 use prost::Message;
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::convert;
-use protocol::rpc::pb::recovery::v1::{Lineage, SealRequest};
+use protocol::rpc::pb::recovery::v1::{Lineage, Rival, SealRequest};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -29,6 +30,7 @@ use uuid::Uuid;
 const VERSION: u8 = 1;
 
 const STANDING: &str = "raft/standing";
+const RIVALS: &str = "raft/rivals";
 const LINEAGE: &str = "lineage";
 const RAFT: &str = "raft";
 /// Says that `raft` once had entries, which is not true of the directory that takes its place.
@@ -56,6 +58,12 @@ struct Switch {
     /// The directory id under which the controller goes on.
     #[prost(bytes = "bytes", tag = "2")]
     directory: Bytes,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Rivals {
+    #[prost(message, repeated, tag = "1")]
+    nodes: Vec<Rival>,
 }
 
 fn encode(message: &impl Message) -> Vec<u8> {
@@ -102,6 +110,14 @@ impl Files {
     /// Opens the directory to older programs again once its controller may vote. Call it at the start, after [`Self::finish_switch`].
     pub(crate) fn settle_format(&self, directory: &DataDir) -> Result<(), LogError> {
         directory.shut_out_older_builds(self.standing()? != Standing::default())
+    }
+
+    pub(super) fn rivals(&self) -> Result<Vec<Rival>, LogError> {
+        Ok(self.load::<Rivals>(RIVALS)?.unwrap_or_default().nodes)
+    }
+
+    pub(super) fn store_rivals(&self, nodes: Vec<Rival>) -> Result<(), LogError> {
+        self.file(RIVALS).store(&encode(&Rivals { nodes }))
     }
 
     pub(super) fn lineage(&self) -> Result<Option<Lineage>, LogError> {

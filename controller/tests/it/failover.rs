@@ -199,6 +199,8 @@ fn sealed_controllers_give_the_lost_site_no_majority_even_after_a_restart() {
     sites.kill(&[4]);
     sites.up(&[1, 2, 4]);
     sites.assert_none_becomes_active(&[1, 2, 3, 4]);
+    let describe = |channel| async { admin_client(channel).describe_quorum(admin::DescribeQuorumRequest {}).await };
+    assert_eq!([1, 3, 4].map(|id| sites.call(id, describe).expect("it answers").sealed_for), ["", DC1, DC1]);
 
     let request = UnsealRequest { cluster: seen[0].cluster.clone() };
     sites.call(3, |channel| async { failover_client(channel).unseal(request).await }).expect("nothing has begun");
@@ -229,6 +231,11 @@ fn rivals_both_report_it_until_one_overrules_the_other() {
     sites.until("both sides report it", |sites| {
         sites.active().into_iter().filter(|id| sites.health(*id).contains("rival-incarnation")).count() == 2
     });
+    sites.until("it is stored", |sites| sites.cluster.path(3).join("raft/rivals").exists());
+    sites.kill(&[1, 2, 3]);
+    sites.up(&[3]);
+    assert_eq!(sites.survey(3).rivals[0].incarnation, theirs, "a silent rival is remembered across a restart");
+    sites.up(&[1, 2]);
 
     let newest = sites.overrule();
     sites.await_quorum(&[1, 2, 3, 4], newest, "2000");
@@ -267,7 +274,8 @@ fn a_quorum_that_was_only_cut_off_stops_for_good_when_it_hears_of_a_recovery() {
     let mut sites = Sites::start();
     let image = begin_again(&sites.cluster.running(1).quorum().committed(), next_incarnation(1, 7), 4);
     let address = |spec: &VoterSpec| Endpoint { host: spec.node.host.clone(), port: spec.node.port };
-    let former: Vec<Endpoint> = sites.cluster.voters.iter().map(address).collect();
+    // The recovery knows only one of them, as if the others had been added after the cut.
+    let former = [address(&sites.cluster.voters[0])];
     let new = voter(5, Uuid::new_v4());
     format_recovered(&sites.cluster.storage(), &sites.cluster.path(5), &new, &image, &former).expect("a new directory");
     sites.cluster.voters.push(new);

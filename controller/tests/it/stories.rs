@@ -388,6 +388,33 @@ fn a_snapshot_may_take_longer_than_a_listener_gives_a_call() {
 }
 
 #[test]
+fn an_unknown_disk_of_a_voter_may_send_entries_but_not_ask_for_votes() {
+    let cluster = Cluster::started(3);
+    let active = cluster.active();
+    test(async {
+        let to = cluster.running(active).quorum().me();
+        let message = |incarnation| RaftMessage {
+            cluster: Some(convert::cluster_ref(cluster.cluster_id, incarnation)),
+            from: to.id % 3 + 1,
+            from_directory: convert::uuid_bytes(Uuid::new_v4()),
+            to: to.id,
+            to_directory: convert::uuid_bytes(to.directory),
+            format: 1,
+            ..RaftMessage::default()
+        };
+        let mut client = raft_client(cluster.channel(active));
+        // The payload is empty, so a message that is admitted fails in the next step.
+        for (incarnation, why) in [(1, "does not decode"), (0, "another voter")] {
+            let answers = client.append(futures_util::stream::iter([message(incarnation)])).await.expect("a stream");
+            let refusal = answers.into_inner().message().await.expect_err("it has no entries");
+            assert!(refusal.message().contains(why), "{refusal}");
+        }
+        let refusal = client.vote(message(1)).await.expect_err("it is no voter");
+        assert!(refusal.message().contains("another voter"), "{refusal}");
+    });
+}
+
+#[test]
 fn a_damaged_vote_stops_the_start_with_file_and_position() {
     let mut cluster = Cluster::started(1);
     cluster.active();

@@ -71,6 +71,28 @@ pub fn are_rivals(one: u64, other: u64) -> bool {
     one != other && !follows(one, other) && !follows(other, one)
 }
 
+/// A rival that does not answer, and that would have to follow a further incarnation. It displays what that costs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum SilentRival {
+    #[error(
+        "the rival incarnation {0} does not answer and would be overruled: it loses its own changes of metadata, and sets its own records aside"
+    )]
+    Mergeable(u64),
+    #[error(
+        "the rival incarnation {0} does not answer and has used the same leader epochs: if its brokers ever join with their data, replicas can differ unnoticed, so format them again first"
+    )]
+    SameEpochs(u64),
+}
+
+impl SilentRival {
+    /// The most harmful rival of `ours` among the incarnations that were heard of.
+    pub fn among(heard: impl Iterator<Item = u64>, ours: u64) -> Option<Self> {
+        let shares_epochs = |theirs: &u64| epoch_floor(*theirs) == epoch_floor(ours);
+        let theirs = heard.filter(|theirs| are_rivals(*theirs, ours)).max_by_key(shares_epochs)?;
+        Some(if shares_epochs(&theirs) { Self::SameEpochs(theirs) } else { Self::Mergeable(theirs) })
+    }
+}
+
 /// Whether a recovery lies between two leader epochs of a partition. Only a recovery makes an epoch jump so far. Half its gap counts,
 /// because the earlier incarnation may have gone on with elections of its own.
 pub fn is_across_recovery(earlier: LeaderEpoch, later: LeaderEpoch) -> bool {

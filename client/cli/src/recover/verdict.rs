@@ -1,6 +1,7 @@
 //! Decides whether the controllers' quorum can be recovered, from which node, and what may be lost. It refuses while the
 //! controllers work, or could work by themselves, and if there is another recovery. Pure.
 
+use protocol::metadata::recovery::SilentRival;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -33,6 +34,8 @@ pub(super) struct Log {
     pub(super) last: (u64, u64),
     /// The voters; two sets while a change of voters is half done.
     pub(super) voter_sets: Vec<Vec<Voter>>,
+    /// The rival incarnations that it has heard of.
+    pub(super) rivals: Vec<u64>,
 }
 
 impl Survivor {
@@ -57,7 +60,7 @@ pub(super) enum Refusal {
     Alive(String),
     /// No node that answered has any metadata.
     NoSurvivor,
-    /// The newest metadata is from a broker's disk, and there may be newer.
+    /// The newest metadata is from a broker's disk, and there may be newer. Or a rival would be overruled.
     Doubtful(String),
     /// There were two recoveries of the same incarnation.
     Rivals(String),
@@ -80,6 +83,12 @@ pub(super) fn voters(nodes: &[Survivor]) -> u16 {
     // If there are two sets, the last one is the result of the change.
     let set = newest.and_then(|(_, log)| log.voter_sets.last());
     set.map_or(0, |set| u16::try_from(set.len()).unwrap_or(u16::MAX))
+}
+
+/// The rival that this plan would overrule.
+pub(super) fn silent_rival(nodes: &[Survivor], plan: &Plan) -> Option<SilentRival> {
+    let heard = nodes.iter().flat_map(|node| &node.log).flat_map(|log| log.rivals.iter().copied());
+    SilentRival::among(heard, nodes[plan.source].incarnation)
 }
 
 /// Decides. If a node has heard from an active controller within `quiet_ms`, that one may still be running, even if it did not answer.
@@ -143,7 +152,7 @@ mod tests {
     }
 
     fn controller(id: u32, of: u32, last: (u64, u64), batch_no: u64) -> Survivor {
-        let log = Log { voter: voter(id), active: false, last, voter_sets: vec![(1..=of).map(voter).collect()] };
+        let log = Log { voter: voter(id), last, voter_sets: vec![(1..=of).map(voter).collect()], ..Log::default() };
         Survivor { log: Some(log), ..node(format!("controller {id}"), batch_no) }
     }
 
@@ -211,6 +220,17 @@ mod tests {
         // Its leader was acknowledged a moment ago. It says so only until a broker has contradicted it.
         nodes[0].complete_ms_ago = Some(3);
         assert!(matches!(decide(&nodes, QUIET), Err(Refusal::Alive(why)) if why.contains("controller 1")));
+    }
+
+    #[test]
+    fn a_rival_that_a_controller_has_heard_of_counts_even_if_a_broker_is_the_source() {
+        let (incarnation, theirs) = (next_incarnation(1, 7), next_incarnation(1, 8));
+        let mut nodes =
+            [controller(1, 3, (4, 20), 10), broker(1, 12, 60_000)].map(|node| Survivor { incarnation, ..node });
+        let plan = decide(&nodes, QUIET).expect("the majority is lost");
+        assert_eq!(silent_rival(&nodes, &plan), None);
+        nodes[0].log.as_mut().expect("a controller").rivals.push(theirs);
+        assert_eq!(silent_rival(&nodes, &plan), Some(SilentRival::SameEpochs(theirs)));
     }
 
     #[test]

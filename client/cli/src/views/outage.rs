@@ -234,7 +234,7 @@ mod tests {
             id,
             locality: locality(*dc),
             contact: (*contact).into(),
-            endpoint: None,
+            ..Default::default()
         };
         let broker = |(id, (dc, contact)): (u32, &(u32, Contact))| {
             let lease = (*contact == Answers).then_some(PingResponse { has_lease: false, serves_for_ms: 590_400 });

@@ -28,6 +28,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// The active controller's answer, or what is known without one.
 #[derive(Debug, Clone)]
+#[allow(clippy::large_enum_variant, reason = "there is one for each question, and applications match on it")]
 pub enum Diagnosed<A> {
     /// There is an active controller.
     Answer(A),
@@ -59,6 +60,12 @@ impl Outage {
     /// The voters, as last known.
     pub fn known_quorum(&self) -> Option<&pb::DescribeQuorumResponse> {
         self.best().and_then(|inspection| inspection.quorum.as_ref()).or(self.quorum.as_ref())
+    }
+
+    /// The seals that any broker has seen, by the id of the controller.
+    fn seals(&self) -> BTreeMap<u32, String> {
+        let controllers = self.inspections.values().flat_map(|inspection| &inspection.controllers);
+        controllers.filter(|c| !c.sealed_for.is_empty()).map(|c| (c.id, c.sealed_for.clone())).collect()
     }
 
     /// Brokers that may know better than those that were asked: the ones with a lease, then the silent ones.
@@ -123,8 +130,8 @@ impl Admin {
         self.diagnose(usual, direct).await
     }
 
-    /// The ids of the controllers that a failover has sealed, each with the data centre that was taken for lost. Brokers do not know
-    /// that, so controllers that this client cannot reach, or may not ask, are missing.
+    /// The ids of the controllers that a failover has sealed, each with the data centre that was taken for lost. Brokers pass that
+    /// on. Nodes of older releases do not, so the controllers are also asked directly.
     pub async fn sealed_controllers(&self, outage: &Outage) -> BTreeMap<u32, String> {
         let mut asked = Vec::new();
         for controller in outage.best().map(|best| best.controllers.as_slice()).unwrap_or_default() {
@@ -136,7 +143,7 @@ impl Admin {
                 Some((answer.controller_id, answer.seal?.lost))
             });
         }
-        join_all(asked).await.into_iter().flatten().collect()
+        outage.seals().into_iter().chain(join_all(asked).await.into_iter().flatten()).collect()
     }
 
     /// Whether the leader in this description leads a majority. Followers go on naming a leader that has died.

@@ -95,6 +95,7 @@ fn version_1_of_the_files_stays_readable() {
     let standing = Standing { seal: Some(seal), successor: 7, failed_over_from: "e/b".to_owned() };
     assert_eq!(encode(&standing), b"\x01\x0a\x09\x12\x03e/a\x1a\x02\x03\x04\x10\x07\x1a\x03e/b");
     assert_eq!(encode(&Switch { incarnation: 7, directory: Bytes::from_static(b"d") }), b"\x01\x08\x07\x12\x01d");
+    assert_eq!(encode(&Rivals { nodes: vec![Rival { incarnation: 7, address: None }] }), b"\x01\x0a\x02\x08\x07");
     let lineage = Lineage { incarnation: 7, lost: "e/a".to_owned(), ..Lineage::default() };
     assert_eq!(encode(&lineage), b"\x01\x08\x07\x12\x03e/a");
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::ids::LeaderEpoch;
 use crate::limits::FAILOVER_QUIET_MS;
 use crate::metadata::record::{Assignment, Fact, PartitionsCreated};
-use crate::metadata::recovery::{is_across_recovery, next_incarnation};
+use crate::metadata::recovery::{SilentRival, is_across_recovery, next_incarnation};
 use crate::metadata::snapshot;
 use crate::testing::{FactGen, applied};
 use uuid::Uuid;
@@ -165,6 +165,19 @@ fn a_rival_is_overruled_after_a_controller_of_its_site_has_joined_this_side() {
     assert!(matches!(judge(&dc(1), &nodes[..3], true), Err(Refusal::Alive(_))), "there is no rival");
     let doubts = judge(&dc(1), &nodes[1..], true).map(|plan| plan.doubts);
     assert_eq!(doubts, Ok(vec![Doubt::MajorityMissing { missing: 2, voters: 3 }]), "controllers 2 and 3 could go on");
+}
+
+#[test]
+fn a_failover_that_would_overrule_a_silent_rival_has_to_be_forced() {
+    let [ours, theirs, _] = successors(&survivor()).map(|image| image.cluster.incarnation);
+    let doubts = |rivals| {
+        let mut nodes: Vec<_> = dc2().into_iter().map(|node| Surveyed { incarnation: ours, ..node }).collect();
+        log(&mut nodes[0]).rivals = rivals;
+        judge(&dc(1), &nodes, false).expect("dc1 is silent").doubts
+    };
+    assert_eq!(doubts(vec![]), []);
+    assert_eq!(doubts(vec![theirs]), [Doubt::Rival(SilentRival::Mergeable(theirs))]);
+    assert_eq!(doubts(vec![ours + 1, theirs]), [Doubt::Rival(SilentRival::SameEpochs(ours + 1))]);
 }
 
 fn survivor() -> MetadataImage {

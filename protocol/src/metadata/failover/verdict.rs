@@ -6,7 +6,7 @@
 use crate::ids::Millis;
 use crate::limits::FAILOVER_QUIET_MS;
 use crate::locality::DataCentre;
-use crate::metadata::recovery::{are_rivals, follows};
+use crate::metadata::recovery::{SilentRival, are_rivals, follows};
 use std::cmp::Reverse;
 use uuid::Uuid;
 
@@ -41,6 +41,8 @@ pub struct Log {
     pub successor: Option<u64>,
     /// The data centre whose loss began its incarnation, or that successor.
     pub failed_over_from: Option<DataCentre>,
+    /// The rival incarnations that it has heard of.
+    pub rivals: Vec<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,6 +82,8 @@ pub enum Doubt {
     MajorityMissing { missing: usize, voters: usize },
     #[error("controller {0} took part in an interrupted failover and does not answer: it may have finished it")]
     MayHaveBegun(u32),
+    #[error(transparent)]
+    Rival(SilentRival),
 }
 
 /// Why there is no failover.
@@ -148,7 +152,9 @@ pub fn judge(lost: &DataCentre, nodes: &[Surveyed], overrule: bool) -> Result<Pl
             return Err(Refusal::Behind(ahead.name.clone()));
         }
     }
-    let doubts = doubts(&survivors, log);
+    let mut doubts = doubts(&survivors, log);
+    let heard = survivors.iter().flat_map(|(_, _, log)| log.rivals.iter().copied());
+    doubts.extend(SilentRival::among(heard, source.incarnation).filter(|_| !overrules).map(Doubt::Rival));
     Ok(Plan { survivors: survivors.iter().map(|(index, ..)| *index).collect(), founder, doubts, overrules })
 }
 
