@@ -4,6 +4,7 @@ use crate::operator::add_controller;
 use crate::program;
 use deploy::dev::layout::NodeName;
 use integration_tests::kit::{Options, TestCluster, eventually, stderr, stdout};
+use protocol::metadata::broker_copy::{BrokerCopy, FILE_NAME};
 use serde_json::Value;
 use std::process::Output;
 
@@ -113,6 +114,13 @@ fn a_cluster_whose_controllers_have_all_lost_their_disks_is_rebuilt_from_its_sto
     let (controllers, brokers) = ([1, 2, 3].map(NodeName::controller), [1, 2, 3].map(NodeName::broker));
     cluster.run("topic create events --partitions 3 --replicas 3");
     cluster.produce("events", 0..1_000);
+    for broker in brokers {
+        eventually("the topic is in the copy on disk, which trails the broker", || {
+            let bytes = std::fs::read(cluster.data_dir(broker).join(FILE_NAME)).map_err(|error| error.to_string())?;
+            let image = BrokerCopy::decode(&bytes).expect("a copy is replaced in one step").image;
+            image.topics.by_name("events").map(drop).ok_or_else(|| format!("it is at {:?}", image.batch_no))
+        });
+    }
     // Its log and its copy of the metadata fall behind.
     cluster.kill(brokers[0]);
     cluster.produce("events", 1_000..2_000);

@@ -29,7 +29,9 @@ pub(super) fn read(paths: &[PathBuf]) -> Result<Vec<DiskCopy>, Failure> {
         let bytes = std::fs::read(&path).map_err(|error| error.to_string());
         match bytes.and_then(|bytes| BrokerCopy::decode(&bytes).map_err(|error| error.to_string())) {
             Ok(copy) => Ok(DiskCopy { path, copy }),
-            Err(why) => Err(Failure::new(Exit::Usage, format!("--broker-data {}: {why}", path.display()))),
+            Err(why) => Err(Failure::new(Exit::Usage, format!("--broker-data {}: {why}", path.display())).advise(
+                "check the path; if the copy is damaged, or the broker stopped before it wrote one, leave it out and use --force",
+            )),
         }
     };
     paths.iter().map(read_one).collect()
