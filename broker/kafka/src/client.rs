@@ -6,8 +6,8 @@ use access::quotas::QuotaKind;
 use bytes::Bytes;
 use kafka::frame::{self, Request, RequestHeader};
 use kafka::messages::{
-    ApiVersionsRequest, FetchRequest, FetchResponse, FindCoordinatorRequest, ProduceRequest, SaslAuthenticateRequest,
-    SaslHandshakeRequest,
+    ApiVersionsRequest, FetchRequest, FetchResponse, FindCoordinatorRequest, MetadataRequest, ProduceRequest,
+    SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use parking_lot::Mutex;
 use std::pin::pin;
@@ -176,7 +176,8 @@ impl Requests for Client {
 
     /// An error in a response would not do, because librdkafka would ask this broker again.
     fn is_for_another_broker(&self, frame: &Frame) -> bool {
-        frame.has_key(FindCoordinatorRequest::KEY) && self.service.is_left_behind()
+        (frame.has_key(FindCoordinatorRequest::KEY) || frame.has_key(MetadataRequest::KEY))
+            && self.service.is_left_behind()
     }
 
     async fn produce(&self, frame: Frame) -> Result<Producing, Closed> {

@@ -15,7 +15,7 @@ impl Service {
         for_client(error, self.context.lease.now())
     }
 
-    /// Whether the cluster goes on without this broker, which would therefore name former coordinators.
+    /// Whether the cluster goes on without this broker, which would therefore name former leaders and coordinators.
     pub(crate) fn is_left_behind(&self) -> bool {
         is_left_behind(self.context.lease.now(), &self.admin.scout.latest())
     }

@@ -99,3 +99,8 @@ pub const PROBE_TRUSTED_MS: u64 = 3_000;
 pub const LOGIN_MS_MAX: u64 = 60_000;
 /// Time between a refused login and the end of its connection, ms: its client reads the refusal first.
 pub const LAST_ANSWER_MS: u64 = 1_000;
+
+/// Longest time that a join waits for its coordinator to load, ms: less than the shortest session timeout that is allowed by default.
+pub(crate) const JOIN_HELD_MS_MAX: u64 = 5_000;
+/// Pause before such a join is tried again, ms: as long as the shortest pause of Kafka's clients.
+pub(crate) const JOIN_RETRY_MS: u64 = 100;

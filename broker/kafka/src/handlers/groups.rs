@@ -7,9 +7,12 @@ use kafka::messages::*;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::BrokerId;
 use protocol::metadata::image::MetadataImage;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 use super::transactions::image_once;
 use crate::error::code;
+use crate::limits::{JOIN_HELD_MS_MAX, JOIN_RETRY_MS};
 use crate::service::{Asked, Service};
 use broker_coordinators::limits;
 use broker_requests::Caller;
@@ -134,8 +137,22 @@ fn no_coordinators(version: i16, key_type: i8, key: String) -> Coordinator {
 pub(crate) async fn join_group(service: &Service, asked: &Asked, request: JoinGroupRequest) -> JoinGroupResponse {
     let (group, member_id) = (request.group_id.clone(), request.member_id.clone());
     let question = ::groups::Request::Join(request);
-    let answer = answer!(ask(service, asked, &group, question), Join);
+    let answer = answer!(once_loaded(|| ask(service, asked, &group, question.clone())), Join);
     answer.unwrap_or_else(|error| JoinGroupResponse { error_code: error.code(), member_id, ..Default::default() })
+}
+
+/// Holds a join while its coordinator loads, because KafkaJS treats COORDINATOR_LOAD_IN_PROGRESS as fatal there. If that takes long,
+/// the client is told to look for the coordinator, after which all clients join again.
+async fn once_loaded<T, F: Future<Output = Result<T, KafkaError>>>(join: impl Fn() -> F) -> Result<T, KafkaError> {
+    let deadline = Instant::now() + Duration::from_millis(JOIN_HELD_MS_MAX);
+    loop {
+        match join().await {
+            Err(KafkaError::CoordinatorLoadInProgress) if Instant::now() < deadline => {}
+            Err(KafkaError::CoordinatorLoadInProgress) => return Err(KafkaError::NotCoordinator),
+            answer => return answer,
+        }
+        sleep(Duration::from_millis(JOIN_RETRY_MS)).await;
+    }
 }
 
 pub(crate) async fn sync_group(service: &Service, asked: &Asked, request: SyncGroupRequest) -> SyncGroupResponse {
@@ -296,6 +313,16 @@ mod tests {
         );
         assert_eq!(no_coordinators(2, 3, "t".into()).error_code, KafkaError::InvalidRequest.code());
         assert!(no_coordinators(6, 1, "t".into()).error_message.is_some_and(|text| text.contains("cluster upgrade")));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_join_never_learns_that_its_coordinator_is_loading() {
+        for (loading_ms, expected) in [(300, Ok(())), (2 * JOIN_HELD_MS_MAX, Err(KafkaError::NotCoordinator))] {
+            let loaded = Instant::now() + Duration::from_millis(loading_ms);
+            let join =
+                || async { (Instant::now() >= loaded).then_some(()).ok_or(KafkaError::CoordinatorLoadInProgress) };
+            assert_eq!(once_loaded(join).await, expected);
+        }
     }
 
     #[test]

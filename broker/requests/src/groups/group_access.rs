@@ -47,13 +47,17 @@ pub(crate) fn denied_as(denial: KafkaError, error: &ApiError) -> KafkaError {
     if error.code == ErrorCode::NotAuthorized { denial } else { KafkaError::CoordinatorNotAvailable }
 }
 
-/// Only tools delete. After NOT_COORDINATOR they would look for another coordinator until they time out.
-fn refuse_deletion_at_mirror(image: &MetadataImage, group: &str, request: &Request) -> Result<(), KafkaError> {
-    let is_deletion = matches!(request, Request::Delete(_) | Request::DeleteOffsets(_));
-    if is_deletion && expect_group_open(image, group).is_err_and(|error| error.code == ErrorCode::ReadOnlyMirror) {
-        return Err(KafkaError::PolicyViolation);
+/// Whether a tool deletes or resets offsets. After NOT_COORDINATOR, which moves a consumer to a link's owner, it would look for another
+/// coordinator until it times out. Only the default id of Kafka's admin client tells a reset from the commit of a consumer that is
+/// no member.
+fn is_change_by_tool(client_id: Option<&str>, request: &Request) -> bool {
+    match request {
+        Request::Delete(_) | Request::DeleteOffsets(_) => true,
+        Request::Commit(commit) => {
+            commit.member_id.is_empty() && client_id.is_some_and(|id| id.starts_with("adminclient-"))
+        }
+        _ => false,
     }
-    Ok(())
 }
 
 /// As [`Coordinators::ask`]. `patiently`: as [`Coordinators::ask_patiently`].
@@ -67,7 +71,11 @@ pub async fn ask(
 ) -> Result<Response, KafkaError> {
     let image = groups.images.load();
     check_group(caller, &image, group)?;
-    refuse_deletion_at_mirror(&image, group, &request)?;
+    if is_change_by_tool(caller.client_id.as_deref(), &request)
+        && expect_group_open(&image, group).is_err_and(|error| error.code == ErrorCode::ReadOnlyMirror)
+    {
+        return Err(KafkaError::PolicyViolation);
+    }
     let ask = async |request| ask_coordinator(groups, client(caller, version), group, request, patiently).await;
     match request {
         Request::Commit(mut request) => {
@@ -262,5 +270,15 @@ mod tests {
         let (client, image) = (Caller::client(), MetadataImage::default());
         assert_eq!(check_group(&client, &image, "g"), Err(KafkaError::CoordinatorNotAvailable));
         assert_eq!(check_id(&client, &image, "t"), Err(KafkaError::CoordinatorNotAvailable));
+    }
+
+    #[test]
+    fn a_reset_by_kafkas_tools_is_told_from_a_consumers_commit() {
+        let is_tool = |client_id, member: &str| {
+            let commit = OffsetCommitRequest { member_id: member.to_owned(), ..Default::default() };
+            is_change_by_tool(client_id, &Request::Commit(commit))
+        };
+        assert!(is_tool(Some("adminclient-1"), ""));
+        assert!(!is_tool(Some("adminclient-1"), "m") && !is_tool(Some("consumer-g-1"), "") && !is_tool(None, ""));
     }
 }
