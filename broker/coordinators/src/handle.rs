@@ -5,6 +5,8 @@ use groups::Client;
 use kafka::error::KafkaError;
 use protocol::error::ApiError;
 use protocol::ids::{BrokerId, TopicPartition};
+use protocol::metadata::image::MetadataImage;
+use protocol::rpc::pb::groups::v1::Coverage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,6 +99,18 @@ impl<D: Decider> Coordinators<D> {
         let Some(topic) = image.topics.by_name(D::TOPIC) else { return Vec::new() };
         let led = (0..).zip(topic.partitions.iter()).filter(|(_, partition)| partition.leader == Some(self.me));
         led.map(|(partition, _)| TopicPartition { topic: topic.id, partition }).collect()
+    }
+
+    /// What a list covers that this broker began to make under the image `before`: the partitions that it has led ever since.
+    pub fn coverage(&self, before: &MetadataImage) -> Coverage {
+        let now = self.images.load();
+        let Some(topic) = now.topics.by_name(D::TOPIC) else { return Coverage::default() };
+        let is_kept = |&partition: &u32| {
+            let at = TopicPartition { topic: topic.id, partition };
+            leads(before, self.me, at).is_some_and(|epoch| Some(epoch) == leads(&now, self.me, at))
+        };
+        let partitions = topic.partitions.len() as u32;
+        Coverage { partitions, listed: (0..partitions).filter(is_kept).collect() }
     }
 
     /// Asks the coordinator in one partition. Errors: see [`Self::ask`].

@@ -276,3 +276,14 @@ async fn thousands_of_groups_share_a_few_appends_and_are_all_there_afterwards() 
     let offsets = join_all(names.iter().map(|group| groups.offset(group))).await;
     assert!(offsets.into_iter().all(|offset| offset == Ok(3)));
 }
+
+#[test]
+fn a_list_covers_only_the_partitions_that_were_led_all_the_while() {
+    let (coordinators, led) = (<Coordinators>::new(ME, Arc::default()), led_by(ME, 1));
+    let moved = deposed(&led, OTHER);
+    for (before, after, listed) in [(&led, &led, vec![0]), (&led, &moved, vec![]), (&moved, &led, vec![])] {
+        coordinators.images.publish(Arc::new(after.clone()));
+        let coverage = coordinators.coverage(before);
+        assert_eq!((coverage.partitions, coverage.listed), (1, listed));
+    }
+}

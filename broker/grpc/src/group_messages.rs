@@ -158,14 +158,14 @@ pub(crate) fn committed(response: k::OffsetFetchResponseGroup) -> pb::FetchCommi
     pb::FetchCommittedResponse { offsets }
 }
 
-pub(crate) fn listed(groups: Vec<k::ListedGroup>) -> pb::ListGroupsResponse {
+pub(crate) fn listed(groups: Vec<k::ListedGroup>, coverage: pb::Coverage) -> pb::ListGroupsResponse {
     let one = |group: k::ListedGroup| pb::ListedGroup {
         group: group.group_id,
         kind: group.group_type,
         protocol_type: group.protocol_type,
         state: group.group_state,
     };
-    pb::ListGroupsResponse { groups: groups.into_iter().map(one).collect() }
+    pb::ListGroupsResponse { groups: groups.into_iter().map(one).collect(), coverage: Some(coverage) }
 }
 
 /// Kafka shows addresses with a slash in front.

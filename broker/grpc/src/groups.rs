@@ -129,10 +129,11 @@ impl Groups for GroupsService {
 
     async fn list_groups(&self, request: Request<ListGroupsRequest>) -> Result<Response<ListGroupsResponse>, Status> {
         let (caller, all) = (application(&request), k::ListGroupsRequest::default());
+        let before = self.coordinators.images.load();
         let (groups, incomplete) = list(&self.coordinators, &caller, ANY, &all).await;
         match incomplete {
             Some(error) => Err(status(ApiError::new(refusal(error, "").code, "not all groups can be listed yet"))),
-            None => Ok(Response::new(messages::listed(groups))),
+            None => Ok(Response::new(messages::listed(groups, self.coordinators.coverage(&before)))),
         }
     }
 

@@ -220,6 +220,7 @@ impl Txn for TxnService {
             open_for_ms => i64::try_from(open_for_ms).unwrap_or(i64::MAX),
         };
         let wanted = k::ListTransactionsRequest { duration_filter, ..Default::default() };
+        let before = self.transactions.coordinators.images.load();
         let listed = coordinators::list(&self.transactions, &caller, ANY, &wanted).await;
         if let Some(error) = KafkaError::from_code(listed.error_code).filter(|error| *error != KafkaError::None) {
             let refusal = match error {
@@ -234,7 +235,8 @@ impl Txn for TxnService {
             state: listed.transaction_state,
         };
         let transactions = listed.transaction_states.into_iter().map(one).collect();
-        Ok(Response::new(ListTransactionsResponse { transactions }))
+        let coverage = Some(self.transactions.coordinators.coverage(&before));
+        Ok(Response::new(ListTransactionsResponse { transactions, coverage }))
     }
 
     async fn describe_transaction(
@@ -252,8 +254,10 @@ impl Txn for TxnService {
         &self,
         request: Request<AbortTransactionRequest>,
     ) -> Result<Response<AbortTransactionResponse>, Status> {
-        let (caller, id) = (application(&request), request.into_inner().transactional_id);
-        let answer = self.ask(&caller, &id, END, Question::Abort(id.clone())).await?;
+        let caller = application(&request);
+        let AbortTransactionRequest { transactional_id: id, started_ms } = request.into_inner();
+        let target = transactions::AbortTarget { transactional_id: id.clone(), started_ms };
+        let answer = self.ask(&caller, &id, END, Question::Abort(target)).await?;
         let Answer::Abort(outcome) = answer else { return Err(status(mismatch())) };
         check(outcome.code(), &id)?;
         Ok(Response::new(AbortTransactionResponse {}))

@@ -189,6 +189,7 @@ pub fn refusal(error: KafkaError, id: &str) -> ApiError {
             (ErrorCode::UnassignedProducer, "it was unused for long, or another producer has it")
         }
         K::InvalidTxnState | K::TransactionAbortable => (ErrorCode::NotInTransaction, "it has no open transaction"),
+        K::OperationNotAttempted => (ErrorCode::NotInTransaction, "that transaction has ended, and another has begun"),
         K::TransactionalIdNotFound => (ErrorCode::UnknownTransactionalId, "nobody has used it lately"),
         K::InvalidTransactionTimeout => {
             (ErrorCode::InvalidRequest, "the timeout is 0, or above the cluster's transaction.max.timeout.ms")

@@ -73,7 +73,8 @@ pub(crate) fn transactional_id(request: &Request) -> &str {
         Request::AddPartitions(request) => &request.transactional_id,
         Request::AddOffsets(request, _) => &request.transactional_id,
         Request::End(request) | Request::EndWithPermits(request, _) => &request.transactional_id,
-        Request::Describe(id) | Request::Abort(id) => id,
+        Request::Describe(id) => id,
+        Request::Abort(target) => &target.transactional_id,
         Request::List(_) | Request::Link(_) => "",
     }
 }
@@ -129,7 +130,10 @@ pub(crate) fn answer(transaction: &mut Transaction, step: &mut Step<'_>, pending
             transaction.add(step, producer, &[topic], false)
         }
         Request::End(request) | Request::EndWithPermits(request, _) => transaction.end(step, request, pending.version),
-        Request::Abort(_) => transaction.abort(step),
+        Request::Abort(target) => match target.started_ms.zip(transaction.metadata.as_ref()) {
+            Some((started, metadata)) if started != metadata.started => Err(KafkaError::OperationNotAttempted),
+            _ => transaction.abort(step),
+        },
         Request::Describe(id) => {
             return step.reply(pending.id, Response::Describe(describe::one(id, transaction)));
         }

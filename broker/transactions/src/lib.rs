@@ -34,6 +34,7 @@ pub use coordinator::Coordinator;
 pub use holds::{Held, Hold};
 pub use links::{Import, Links, Permits, is_importable};
 pub use requests::{
-    Effect, LinkRefusal, LinkRequest, LinkResponse, MarkerId, Now, Partition, Record, Request, RequestId, Response,
+    AbortTarget, Effect, LinkRefusal, LinkRequest, LinkResponse, MarkerId, Now, Partition, Record, Request, RequestId,
+    Response,
 };
 pub use settings::Settings;

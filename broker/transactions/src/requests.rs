@@ -54,8 +54,22 @@ pub enum Request {
     Describe(String),
     List(ListTransactionsRequest),
     /// An operator aborts the open transaction of a transactional id, as a timeout would.
-    Abort(String),
+    Abort(AbortTarget),
     Link(LinkRequest),
+}
+
+/// The transaction that an operator wants to abort.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AbortTarget {
+    pub transactional_id: String,
+    /// When it began, as its description says. Any other is refused with `OperationNotAttempted`. None: whichever is open.
+    pub started_ms: Option<i64>,
+}
+
+impl From<String> for AbortTarget {
+    fn from(transactional_id: String) -> Self {
+        Self { transactional_id, started_ms: None }
+    }
 }
 
 /// What cuts and links ask of a coordinator. It concerns no single transactional id.

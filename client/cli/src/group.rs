@@ -6,6 +6,7 @@ use super::group_reset;
 use super::output::{cells, confirm, counted, facts, known, table};
 use crate::views::group::{Gap, Group, GroupDeletion, GroupDescriptions, GroupDetails, GroupList, LagList, TopicLag};
 use clap::{Args, Subcommand};
+use client_core::admin::Listing;
 use client_core::limits::CLI_TIMEOUT_MS;
 use client_core::{Admin, Consumer, ConsumerConfig};
 
@@ -60,14 +61,15 @@ pub(super) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> 
 }
 
 async fn list(context: &Context) -> Result<Exit, Failure> {
-    let view = GroupList::gather(&context.admin()?).await?;
-    context.done(&view, || {
-        if view.groups.is_empty() {
+    let Listing { found: view, missing } = GroupList::gather_available(&context.admin()?).await?;
+    context.out.show(&view, || {
+        if view.groups.is_empty() && missing.is_none() {
             eprintln!("there are no groups; `seawall consume TOPIC --group NAME` begins one");
         }
         let row = |g: &Group| cells(&[&g.group, &g.state, &g.kind, &or_dash(&g.protocol_type)]);
         table(&["group", "state", "kind", "protocol"], view.groups.iter().map(row))
-    })
+    })?;
+    Ok(report(missing.map(Gap::Unlisted).as_slice()))
 }
 
 fn or_dash(text: &str) -> &str {
@@ -88,6 +90,10 @@ fn report(gaps: &[Gap]) -> Exit {
     let mut exit = Exit::Ok;
     for gap in gaps {
         exit = match gap {
+            Gap::Unlisted(error) => {
+                eprintln!("warning: {error}");
+                Exit::Partial
+            }
             Gap::Group(error) => {
                 let failure = Failure::from(error.clone());
                 failure.print();
@@ -149,7 +155,7 @@ async fn lag(names: Vec<String>, context: &Context) -> Result<Exit, Failure> {
     let view = LagList::gather(&context.admin()?, &offset_reader(context)?, names).await?;
     let exit = report(&view.gaps);
     context.out.show(&view, || {
-        if view.lag.is_empty() {
+        if view.lag.is_empty() && view.gaps.is_empty() {
             eprintln!("no group has committed anything");
         }
         let row = |row: &TopicLag| cells(&[&row.group, &row.topic, &known(row.lag)]);

@@ -9,6 +9,9 @@ use crate::views::transaction::{
     AbortedTransactions, Transaction, TransactionDescriptions, TransactionDetails, TransactionList, is_open,
 };
 use clap::{Args, Subcommand};
+use client_core::admin::Listing;
+use futures_util::future::join_all;
+use protocol::error::ErrorCode;
 use std::time::Duration;
 use transport::clock::wall_ms;
 
@@ -59,15 +62,19 @@ pub(super) async fn run(verb: Verb, context: &Context) -> Result<Exit, Failure> 
 
 async fn list(arguments: List, context: &Context) -> Result<Exit, Failure> {
     let open_for = arguments.open_for.map(Duration::from_millis);
-    let view = TransactionList::gather(&context.admin()?, open_for, arguments.topic.as_deref()).await?;
-    context.done(&view, || {
-        if view.transactions.is_empty() {
+    let Listing { found: view, missing } =
+        TransactionList::gather_available(&context.admin()?, open_for, arguments.topic.as_deref()).await?;
+    context.out.show(&view, || {
+        if view.transactions.is_empty() && missing.is_none() {
             eprintln!("there are no such transactions");
         }
         let now_ms = wall_ms();
         let rows = view.transactions.iter().map(|transaction| row(transaction, now_ms));
         table(&["transactional id", "state", "open for", "partitions"], rows)
-    })
+    })?;
+    let Some(error) = missing else { return Ok(Exit::Ok) };
+    eprintln!("warning: {error}");
+    Ok(Exit::Partial)
 }
 
 fn row(transaction: &Transaction, now_ms: i64) -> Vec<String> {
@@ -119,10 +126,17 @@ fn described_text(view: &TransactionDetails, now_ms: i64) -> String {
 async fn abort(arguments: Abort, context: &Context) -> Result<Exit, Failure> {
     let Abort { ids, yes } = arguments;
     let (admin, list) = (context.admin()?, ids.join(", "));
+    // A transaction that begins while the question waits is not meant.
+    let described = join_all(ids.iter().map(|id| admin.describe_transaction(id))).await;
     confirm(&format!("This aborts the open transactions of {list}. Their records will never count."), yes)?;
     let (mut aborted, mut failures) = (Vec::new(), Vec::new());
-    for id in &ids {
-        match admin.abort_transaction(id).await {
+    for (id, described) in ids.iter().zip(described) {
+        let outcome = match described {
+            Ok(open) => admin.abort_transaction_started_at(id, open.started_ms).await,
+            Err(error) if error.code() == Some(ErrorCode::NotAuthorized) => admin.abort_transaction(id).await,
+            Err(error) => Err(error),
+        };
+        match outcome {
             Ok(()) => aborted.push(id.clone()),
             Err(error) => failures.push(Failure::from(error)),
         }

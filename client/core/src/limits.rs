@@ -148,6 +148,8 @@ pub const LEADERS_WAIT_MS: u64 = 10_000;
 /// Groups whose offsets `group lag` asks for at a time.
 pub const GROUPS_ASKED_TOGETHER: usize = 64;
 
+/// How long a list of groups or transactions waits for a missing coordinator, ms: a handover takes far less.
+pub const LISTING_PATIENCE_MS: u64 = 2_000;
 /// Transactions that `txn list` asks about at a time.
 pub const TRANSACTIONS_ASKED_TOGETHER: usize = 64;
 

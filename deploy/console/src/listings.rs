@@ -93,8 +93,20 @@ async fn backup_window(user: User) -> AgedAnswer<BackupWindow> {
     aged(user.cached("backup window", BACKUP_WINDOW_REFRESH, gather).await)
 }
 
-async fn transactions(user: User) -> AgedAnswer<TransactionList> {
-    let gather = |admin: Admin| async move { TransactionList::gather(&admin, None, None).await };
+#[derive(Serialize)]
+struct AvailableTransactions {
+    #[serde(flatten)]
+    list: TransactionList,
+    /// Why the list may lack some.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    missing: Option<String>,
+}
+
+async fn transactions(user: User) -> AgedAnswer<AvailableTransactions> {
+    let gather = |admin: Admin| async move {
+        let listing = TransactionList::gather_available(&admin, None, None).await;
+        listing.map(|all| AvailableTransactions { list: all.found, missing: all.missing.map(|why| why.to_string()) })
+    };
     aged(user.cached("transactions", TRANSACTIONS_REFRESH, gather).await)
 }
 

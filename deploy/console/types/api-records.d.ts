@@ -300,6 +300,8 @@ export type ProducerId = string;
 
 /** GET api/transactions. */
 export interface TransactionList {
+  /** Why the list may lack some. */
+  missing?: string;
   transactions: {
     transactional_id: string;
     /** "Ongoing", "PrepareCommit" and "PrepareAbort" are open. */

@@ -159,7 +159,14 @@ fn a_hanging_transaction_is_found_and_aborted() {
         assert!(matches!(refused, Err(TransactionError::Aborted(_))), "{refused:?}");
         let next = producer.transaction().await.expect("its id is still its own");
         next.send(ProducerRecord::new("events", "3")).await.expect("a small record");
-        next.commit().await.expect("nobody disturbs it");
+        eventually("the next one is open", || match cluster.consume_all("events") {
+            found if found.contains(&3) => Ok(()),
+            found => Err(format!("{found:?}")),
+        });
+        let admin = Admin::new(ClientConfig::new(&cluster.bootstrap()).expect("addresses of brokers"));
+        let late = admin.abort_transaction_started_at("slow", found["started_ms"].as_i64().expect("it was open")).await;
+        assert_eq!(late.map_err(|error| error.code()), Err(Some(ErrorCode::NotInTransaction)));
+        next.commit().await.expect("a late abort of its predecessor leaves it open");
     });
     cluster.await_committed("events", &[0, 2, 3]);
 }

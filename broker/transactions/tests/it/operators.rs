@@ -71,7 +71,7 @@ fn lists_have_the_transactional_ids_that_filters_name() {
 #[test]
 fn an_operator_can_end_a_transaction_before_its_time() {
     let mut world = World::new();
-    let abort = |world: &mut World| -> KafkaError { world.ask(0, Request::Abort("t".to_owned())) };
+    let abort = |world: &mut World| -> KafkaError { world.ask(0, Request::Abort("t".to_owned().into())) };
     assert_eq!(abort(&mut world), KafkaError::TransactionalIdNotFound);
     let client = world.init(None).expect("it is the first");
     assert_eq!(abort(&mut world), KafkaError::InvalidTxnState);

@@ -106,7 +106,7 @@ fn a_coordinator_that_is_full_ends_transactions_but_takes_nothing_more() {
     let accepted = (0..1_000).take_while(|number| large(&mut world, &format!("big{number}"), each).is_ok()).count();
     assert!((16..20).contains(&accepted), "{accepted}");
     assert_eq!(world.add(5, client, 0), 44);
-    let abort = |world: &mut World| world.ask::<KafkaError>(0, Request::Abort("big0".to_owned()));
+    let abort = |world: &mut World| world.ask::<KafkaError>(0, Request::Abort("big0".to_owned().into()));
     assert_eq!(abort(&mut world), KafkaError::None);
     world.write_markers();
     assert_eq!(world.add(5, client, 0), 0);

@@ -2,6 +2,7 @@
 //! gathering needs a [`Consumer`] as well as an [`Admin`]; it needs no assignment and no group.
 
 use super::{TopicPartitions, each};
+use client_core::admin::Listing;
 use client_core::admin::wire_groups as wire;
 use client_core::limits::GROUPS_ASKED_TOGETHER;
 use client_core::{Admin, Consumer, Error, Start};
@@ -17,7 +18,13 @@ pub struct GroupList {
 
 impl GroupList {
     pub async fn gather(admin: &Admin) -> Result<Self, Error> {
-        Ok(Self { groups: each(&admin.list_groups().await?) })
+        Self::gather_available(admin).await?.complete()
+    }
+
+    /// Leaves out the groups that have no coordinator.
+    pub async fn gather_available(admin: &Admin) -> Result<Listing<Self>, Error> {
+        let Listing { found, missing } = admin.list_available_groups().await?;
+        Ok(Listing { found: Self { groups: each(&found) }, missing })
     }
 }
 
@@ -41,6 +48,8 @@ impl From<&wire::ListedGroup> for Group {
 /// Something that is missing from a view of groups.
 #[derive(Debug, Clone)]
 pub enum Gap {
+    /// Some groups could not be listed.
+    Unlisted(Error),
     /// A group could not be described.
     Group(Error),
     /// The end offsets of a topic could not be read, so the lag in it is unknown.
@@ -161,8 +170,11 @@ pub struct LagList {
 impl LagList {
     /// The lag of the named groups, or of all groups if `names` is empty.
     pub async fn gather(admin: &Admin, consumer: &Consumer, mut names: Vec<String>) -> Result<Self, Error> {
+        let mut gaps = Vec::new();
         if names.is_empty() {
-            names = admin.list_groups().await?.into_iter().map(|group| group.group).collect();
+            let Listing { found, missing } = admin.list_available_groups().await?;
+            gaps.extend(missing.map(Gap::Unlisted));
+            names = found.into_iter().map(|group| group.group).collect();
         } else {
             // Report a group that does not exist. Otherwise it would look like one without committed offsets.
             try_join_all(names.iter().map(|name| admin.describe_group(name))).await?;
@@ -172,7 +184,6 @@ impl LagList {
             committed.extend(try_join_all(chunk.iter().map(|name| admin.committed_offsets(name))).await?);
         }
         let topics: BTreeSet<&str> = committed.iter().flatten().map(|offset| offset.topic.as_str()).collect();
-        let mut gaps = Vec::new();
         let ends = end_offsets(consumer, &topics, &mut gaps).await;
         let lag = names.iter().zip(&committed).flat_map(|(name, offsets)| TopicLag::of_group(name, offsets, &ends));
         Ok(Self { lag: lag.collect(), gaps })

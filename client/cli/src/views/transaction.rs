@@ -1,6 +1,7 @@
 //! Views of transactional ids and their transactions.
 
 use super::TopicPartitions;
+use client_core::admin::Listing;
 use client_core::admin::wire_txn as wire;
 use client_core::limits::TRANSACTIONS_ASKED_TOGETHER;
 use client_core::{Admin, Error};
@@ -24,12 +25,21 @@ impl TransactionList {
     /// All transactional ids, or only those whose transaction has been open for longer than `open_for`, or is open and has written
     /// to `topic`.
     pub async fn gather(admin: &Admin, open_for: Option<Duration>, topic: Option<&str>) -> Result<Self, Error> {
+        Self::gather_available(admin, open_for, topic).await?.complete()
+    }
+
+    /// Leaves out the ids that have no coordinator.
+    pub async fn gather_available(
+        admin: &Admin,
+        open_for: Option<Duration>,
+        topic: Option<&str>,
+    ) -> Result<Listing<Self>, Error> {
         if let Some(topic) = topic {
             admin.expect_topic(topic).await?;
         }
         // Only open transactions have topics. The shortest duration makes the brokers leave out all others.
         let open_for = open_for.or(topic.map(|_| Duration::from_millis(1)));
-        let listed = admin.list_transactions(open_for).await?;
+        let Listing { found: listed, missing } = admin.list_available_transactions(open_for).await?;
         let mut transactions = Vec::with_capacity(listed.len());
         for chunk in listed.chunks(TRANSACTIONS_ASKED_TOGETHER) {
             let requests: Vec<_> = chunk.iter().map(|listed| describe_if_open(admin, listed)).collect();
@@ -44,7 +54,7 @@ impl TransactionList {
                 }
             }
         }
-        Ok(Self { transactions })
+        Ok(Listing { found: Self { transactions }, missing })
     }
 }
 

@@ -1,23 +1,32 @@
 //! Consumer groups. Any broker can be asked: it names the one that coordinates the group.
 
-use super::Admin;
 use super::calls::{Attempts, refused};
 use super::wire_groups::*;
+use super::{Admin, Listing};
 use crate::error::Error;
 use crate::limits::COMMITTED_TOGETHER;
 use crate::nodes::Node;
 use protocol::error::{ApiError, ErrorCode};
+use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::rpc::convert::uuid_bytes;
 use std::collections::BTreeMap;
 
 impl Admin {
-    /// All groups, sorted by name. Retries while a broker is not ready to list its groups.
+    /// All groups, sorted by name. Retries while a broker is not ready to list its groups. Errors: `LeaderNotAvailable` if some
+    /// have no coordinator.
     pub async fn list_groups(&self) -> Result<Vec<ListedGroup>, Error> {
-        let answers = self.ask_all("list groups", ListGroupsRequest {}, Node::list_groups).await?;
-        let groups = answers.into_iter().flat_map(|answer| answer.groups);
+        self.list_available_groups().await?.complete()
+    }
+
+    /// Like [`Self::list_groups`], but returns the other groups if some have no coordinator.
+    pub async fn list_available_groups(&self) -> Result<Listing<Vec<ListedGroup>>, Error> {
+        let what = ("list groups", OFFSETS_TOPIC);
+        let Listing { found, missing } =
+            self.list_all(what, ListGroupsRequest {}, Node::list_groups, |answer| answer.coverage.as_ref()).await?;
+        let groups = found.into_iter().flat_map(|answer| answer.groups);
         // While a group moves from one coordinator to another, both may list it.
         let by_name: BTreeMap<_, _> = groups.map(|group| (group.group.clone(), group)).collect();
-        Ok(by_name.into_values().collect())
+        Ok(Listing { found: by_name.into_values().collect(), missing })
     }
 
     /// State and members of a group. Errors: `UnknownGroup`.

@@ -13,6 +13,7 @@ mod diagnosis;
 mod events;
 mod groups;
 mod links;
+mod listing;
 mod sites;
 mod transactions;
 
@@ -34,6 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use diagnosis::{Diagnosed, Outage};
+pub use listing::Listing;
 pub use protocol::rpc::pb::admin::v1 as wire;
 pub use protocol::rpc::pb::backup::v1 as wire_backup;
 pub use protocol::rpc::pb::common::v1 as wire_common;

@@ -225,7 +225,7 @@ impl Groups for Node {
         let world = self.fake.world.lock();
         let groups = world.coordinator.groups.keys().filter(|_| world.coordinator.broker == self.id);
         let listed = groups.map(|name| ListedGroup { group: name.clone(), ..Default::default() });
-        Ok(Response::new(ListGroupsResponse { groups: listed.collect() }))
+        Ok(Response::new(ListGroupsResponse { groups: listed.collect(), coverage: None }))
     }
 
     async fn describe_group(

@@ -109,7 +109,7 @@ async fn abort(Request { admin, input }: Request) -> Planned {
         .about(subject)
         .destructive(&id)
         .then(async move {
-            admin.abort_transaction(&id).await?;
+            admin.abort_transaction_started_at(&id, transaction.started_ms).await?;
             Ok(format!("The transaction of {id} was aborted."))
         })
 }

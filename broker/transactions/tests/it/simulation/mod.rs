@@ -333,7 +333,7 @@ impl Simulation {
             }
             7 => {
                 let aborted = client.name;
-                self.cluster.send(0, Request::Abort(name(aborted)));
+                self.cluster.send(0, Request::Abort(name(aborted).into()));
                 let others = self.clients.iter_mut().filter(|client| client.name == aborted);
                 others.for_each(|client| client.was_aborted = true);
             }

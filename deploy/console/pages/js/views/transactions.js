@@ -4,7 +4,7 @@ import { h } from "../core/dom.js";
 import { count, duration, time } from "../core/format.js";
 import { Poll } from "../core/poll.js";
 import { actionButton } from "../parts/actions.js";
-import { card, heading, link, loaded, stateBadge, tiles } from "../parts/blocks.js";
+import { card, heading, link, loaded, notice, stateBadge, tiles } from "../parts/blocks.js";
 import { figures, Table } from "../parts/table.js";
 
 /** @import { TransactionDetails, TransactionList } from "../../../types/api-records.js" */
@@ -25,7 +25,10 @@ export function transactionsPage(signal) {
       figures("Open for", openFor, { format: duration }),
     ],
   });
-  return () => [heading("Transactions"), loaded(poll, ({ transactions }) => h("div.card", null, table.view(transactions)))];
+  return () => [
+    heading("Transactions"),
+    loaded(poll, ({ transactions, missing }) => [missing !== undefined && notice("warn", missing), h("div.card", null, table.view(transactions))]),
+  ];
 }
 
 /**
