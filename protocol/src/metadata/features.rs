@@ -69,6 +69,8 @@ features! {
     9 LinkInventory "A link's stored inventory of what it has copied";
     9 CheckRates "Setting how fast brokers check their logs and the backup";
     9 BackupExclusion "Leaving a topic out of the backup";
+    9 DamagedReplicas "Replacing a damaged replica without stopping its broker";
+    9 ReplacedDiskTopics "Remembering for which topics a broker's disk counts as replaced";
 }
 
 /// Lowest `metadata.version` that this build supports.
