@@ -38,7 +38,9 @@ impl OwnLog {
     /// Takes over the leader's basis before batches are appended that may have been compacted on it.
     pub(super) fn inherit(&mut self, push: &Pushed) {
         let (ours, theirs) = (self.basis, push.notes.basis);
-        if self.start == self.end || (theirs.edition == ours.edition && theirs.end > ours.end.max(self.end)) {
+        let is_obsolete =
+            self.start == self.end || (theirs.edition != ours.edition && ours.end.max(theirs.end) <= self.start);
+        if is_obsolete || (theirs.edition == ours.edition && theirs.end > ours.end.max(self.end)) {
             self.basis = theirs;
         }
     }
@@ -79,13 +81,23 @@ impl Leadership {
         };
         let is_full =
             self.view.members.iter().all(|(id, member)| !member.can_join_isr || (member.active && is_there(id)));
-        let others: BTreeSet<BrokerId> = isr.iter().copied().filter(|id| *id != next).collect();
-        (is_full && others.len() > 1 && self.view.satisfies(&others)).then_some(next)
+        (is_full && self.can_spare(isr.iter().copied(), next)).then_some(next)
+    }
+
+    fn can_spare(&self, isr: impl Iterator<Item = BrokerId>, member: BrokerId) -> bool {
+        let others: BTreeSet<BrokerId> = isr.filter(|id| *id != member).collect();
+        others.len() > 1 && self.view.satisfies(&others)
+    }
+
+    /// Whether a differing follower copies anew at once. While writes wait for it, it joins first, unless it could never leave again.
+    pub(super) fn copies_anew_now(&self, follower: BrokerId) -> bool {
+        let full = self.view.members.iter().filter(|(_, member)| member.can_join_isr).map(|(id, _)| *id);
+        !self.is_member(follower) && (self.rule_satisfied || !self.can_spare(full, follower))
     }
 
     /// Tells the differing followers that are no members any more to copy anew.
     pub(super) fn dismiss_differing(&mut self, own: &Own, effects: &mut Vec<Effect>) {
-        while let Some(id) = self.differing.iter().copied().find(|id| !self.is_member(*id)) {
+        while let Some(id) = self.differing.iter().copied().find(|id| self.copies_anew_now(*id)) {
             self.differing.remove(&id);
             if let Some(reported) = self.positions.reported(id) {
                 self.end_subscription(id, reported.subscription, Some(self.copy_anew(own)), effects);

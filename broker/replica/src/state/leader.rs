@@ -488,7 +488,7 @@ impl Leadership {
     /// have overruled records is first told to truncate those.
     fn compare(&self, s: &FollowerLog, own: &Own) -> ToFollower {
         let answer = self.compare_epochs(s, own);
-        if matches!(answer, ToFollower::Started { .. }) && own.log.differs_from(s) && !self.is_member(s.follower) {
+        if matches!(answer, ToFollower::Started { .. }) && own.log.differs_from(s) && self.copies_anew_now(s.follower) {
             return self.copy_anew(own);
         }
         let truncates_first = s.last_epoch.is_some_and(|last| match answer {

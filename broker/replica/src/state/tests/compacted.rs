@@ -180,3 +180,14 @@ fn members_that_have_lost_their_basis_copy_anew_only_while_the_isr_can_spare_the
     assert!(matches!(answered(&effects), Some(ToFollower::CopyAnew { .. })), "{effects:?}");
     assert_eq!(proposed(&effects), None, "the other one waits until this one is back");
 }
+
+#[test]
+fn writes_do_not_wait_for_a_differing_follower_to_copy_anew() {
+    for (isr, joins_first) in [(vec![ME], true), (vec![ME, THREE], false)] {
+        let mut rig = Rig::over(Rig::log(&[(0, 30, 1)]), 30);
+        rig.assign(PartitionView { leader_epoch: LeaderEpoch(5), isr: isr.into_iter().collect(), ..view() });
+        let (basis, last_epoch) = (Some(log::Basis { end: 40, epoch: 1, edition: 0 }), Some(LeaderEpoch(1)));
+        let effects = rig.step(Input::Subscribe(FollowerLog { basis, last_epoch, ..rig.ack(TWO, 1, 30, 30) }));
+        assert_eq!(matches!(answered(&effects), Some(ToFollower::Started { .. })), joins_first, "{effects:?}");
+    }
+}
