@@ -202,7 +202,11 @@ impl Inheriting {
         let grace_ms = cx.image.config_number(ConfigResource::Cluster, "delete.grace.ms").unwrap_or(Millis::MAX);
         self.next_wall = None;
         for (id, row) in &mut rows {
-            row.waits.retain(|_| keeps_waits);
+            // The former owner's default counts no longer, unless it is this cluster's too.
+            row.waits.retain(|wait| {
+                let config = ConfigEntry { key: wait.key.clone(), value: wait.value.clone() };
+                keeps_waits && (!wait.is_inherited || is_cluster_value(cx.image, &config))
+            });
             for wait in &row.waits {
                 let ends = wait.since_wall.saturating_add_unsigned(grace_ms);
                 if ends > cx.now.wall {

@@ -203,7 +203,11 @@ fn delayed_changes(cx: &Cx, role: &Role, are_kept: bool) -> Vec<String> {
         Some(mirror) => inventory::describe_waits(cx.image, &mirror.following.follower.waits),
         None => inventory::describe_waits(cx.image, &inventory::load(cx).waits),
     };
-    let fate = if are_kept { "is made after delete.grace.ms, unless you set that config" } else { "is dropped" };
+    let fate = if are_kept {
+        "is made after delete.grace.ms, unless you set it on the topic, or it is only the peer's default"
+    } else {
+        "is dropped"
+    };
     changes.iter().map(|change| format!("this delayed change {fate}: {change}")).collect()
 }
 

@@ -127,7 +127,7 @@ pub(crate) fn roll_forward(cx: &mut Cx, lane: &mut Lane) -> bool {
         note_losses(cx, &witness);
         let mut changes = lost_waits(cx, &witness);
         if changes.is_empty() {
-            let Some(next) = next_record(cx.link, &witness) else { return true };
+            let Some(next) = next_record(cx, &witness) else { return true };
             changes.push(Change::Set((&next).into()));
         }
         lane.submit(cx, changes);
@@ -156,7 +156,8 @@ fn lost_waits(cx: &Cx, witness: &Witness) -> Vec<Change> {
 }
 
 /// The next step from `link` towards the witness. Within one turn, a cluster can only open and then lose the link.
-fn next_record(link: &Link, witness: &Witness) -> Option<Link> {
+fn next_record(cx: &Cx, witness: &Witness) -> Option<Link> {
+    let link = cx.link;
     let (state, turn) = match link.state {
         _ if link.turn > witness.turn => return None,
         state if claims(state) && !witness.claims => (LinkState::Fenced, witness.turn),
@@ -169,13 +170,24 @@ fn next_record(link: &Link, witness: &Witness) -> Option<Link> {
             let needs_permits = link.state.owns() && witness.is_mirrored && witness.step > link.step;
             return (needs_permits && !link.is_mirrored).then(|| Link { is_mirrored: true, ..link.clone() });
         }
-        // The other cluster was the owner in between.
+        // The other cluster was the owner in between. Giving the link up would make open transactions foreign, and so abort them.
+        state if state.owns() && witness.has_opened && !has_waiting_partitions(cx) => {
+            let (turn, is_mirrored) = (witness.turn, witness.is_mirrored);
+            return Some(Link { state: LinkState::Owning, turn, is_mirrored, ..link.clone() });
+        }
         state if state.owns() => (LinkState::Fenced, link.turn),
         // A mirror can be fenced only by way of `Stopping`.
         state if witness.claims || (witness.is_fenced && state.copies()) => (LinkState::Stopping, witness.turn),
         state => (state, witness.turn),
     };
     Some(Link { state, turn, is_mirrored: false, ..link.clone() })
+}
+
+/// Whether any partition waits, by the witness or by the image. Only the way through `Stopping` can put that right.
+fn has_waiting_partitions(cx: &Cx) -> bool {
+    let mut partitions = topics_of(cx.image, cx.link.id).flat_map(numbered);
+    partitions.any(|(at, _)| cx.image.links.foreign_log(at).is_waiting)
+        || stored_topics(cx).iter().any(|(_, row)| row.deleted_wall.is_none() && !row.waiting.is_empty())
 }
 
 fn note_losses(cx: &mut Cx, witness: &Witness) {
@@ -193,11 +205,13 @@ fn note_losses(cx: &mut Cx, witness: &Witness) {
 
 fn losses(cx: &Cx, witness: &Witness) -> Vec<String> {
     let (link, mut losses) = (cx.link, Vec::new());
-    let lacks_switch =
-        next_record(link, witness).is_some_and(|next| (next.state, next.turn) != (link.state, link.turn));
+    let lacks_switch = next_record(cx, witness).is_some_and(|next| (next.state, next.turn) != (link.state, link.turn));
     if witness.step > link.step {
         losses.push(format!("the last changes of the link's state or terms ({} in all)", witness.step - link.step));
         losses.extend(lacks_switch.then(|| format!("the switch to turn {}, which has been made again", witness.turn)));
+    }
+    if link.state.owns() && witness.has_opened && link.turn < witness.turn && has_waiting_partitions(cx) {
+        losses.push("the records so far of open transactions, which are aborted even if those commit".to_owned());
     }
     for (id, old) in stored_topics(cx).into_iter().filter(|(_, old)| old.deleted_wall.is_none()) {
         match cx.image.topics.get(id) {

@@ -114,6 +114,18 @@ fn a_delayed_change_outlasts_a_switchover_unless_an_operator_sets_the_config() {
 }
 
 #[test]
+fn a_mistaken_default_of_the_former_owner_deletes_nothing_after_a_switchover() {
+    let mut world = World::linked(&terms());
+    world.sites[1].cluster.set(ConfigResource::Cluster, "delete.grace.ms", "30000");
+    world.sites[0].cluster.set(ConfigResource::Cluster, SHORT.0, SHORT.1);
+    world.run(3_000);
+    assert_eq!(world.describe(1).delayed.len(), 1);
+    switch_to(&mut world, 1);
+    world.run(40_000);
+    assert!(!own(&world, 1).contains(&SHORT) && world.describe(1).delayed.is_empty());
+}
+
+#[test]
 fn a_failover_drops_and_names_a_delayed_change() {
     let mut world = with_delayed_change();
     world.is_disconnected = true;

@@ -89,9 +89,11 @@ fn an_owner_that_has_lost_a_switch_and_the_one_back_gets_its_turn_again() {
         world.switch(site, Switchover).unwrap();
         world.run(6_000);
     }
+    let own_from = survivor.links.foreign_log(orders(0)).own_from;
     recover(&mut world, 0, survivor);
     world.run(3_000);
     assert!(world.takes_writes(0) && world.sites[0].cluster.link().turn == 3);
+    assert_eq!(image(&world, 0).links.foreign_log(orders(0)).own_from, own_from, "open transactions stay its own");
 }
 
 #[test]
