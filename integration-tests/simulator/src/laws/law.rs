@@ -78,7 +78,7 @@ planted::listed! {
         SilentMembersLeave,
         /// A transaction has one outcome everywhere: all its records count, and the offset that it commits, or nothing does.
         TransactionsAreWhole,
-        /// What a producer sends again is stored once, and in its order, unless the first copy has been deleted.
+        /// What a producer sends again is stored once, and in its order. With a link, the first copy must not have been deleted.
         StoredOnceInOrder,
         /// Once a producer has begun, its predecessor with the same transactional id writes nothing.
         ZombiesStayOut,

@@ -82,14 +82,13 @@ impl Committed {
         (least.max(start), most.max(start))
     }
 
-    /// Takes in a value of a transaction, in a batch that ends at `end`. A replica may forget a batch that it has deleted, and
-    /// then stores a retry of it again (R21).
-    fn store(&mut self, name: TransactionName, value: u64, end: u64, trimmed_to: u64) -> Result<(), String> {
+    /// Takes in a value of a transaction, in a batch that ends at `end`.
+    fn store(&mut self, name: TransactionName, value: u64, end: u64) -> Result<(), String> {
         let newest = self.newest.entry(name.id).or_default();
         let what = || format!("{name:?} writes {value} below {end} after process {}", newest.0);
         holds(Law::ZombiesStayOut, name.worker >= newest.0, what)?;
         let before = self.stored.insert(value, end);
-        let may_come = before.map_or(*newest < (name.worker, value), |before| before <= trimmed_to);
+        let may_come = before.is_none() && *newest < (name.worker, value);
         let what = || format!("{value} of {name:?} is below {end}, and {newest:?} came before");
         holds(Law::StoredOnceInOrder, may_come, what)?;
         *newest = (name.worker, value).max(*newest);
@@ -237,9 +236,7 @@ impl Transactions {
                 let open = known.open.entry(header.producer_id).or_insert(Open { first, records: Vec::new() });
                 open.records.push((offset, value));
                 let Some(name) = self.by_value.get(&value) else { continue };
-                known
-                    .store(*name, value, header.next_offset(), history.trimmed_to)
-                    .map_err(|e| format!("{e}, in {at}"))?;
+                known.store(*name, value, header.next_offset()).map_err(|e| format!("{e}, in {at}"))?;
             }
         }
         for (open, commit) in ends {
