@@ -30,21 +30,21 @@ pub const GROUP_LAG_AGE_MS_MAX: u64 = 120_000;
 pub const GROUP_LAG_PATIENCE_MS: u64 = 2_000;
 
 /// Pause before each pass of the scrubber over a broker's logs, ms. It keeps a broker with few records from reading them all the time.
-pub(crate) const SCRUB_PAUSE_MS: u64 = 30_000;
+pub const SCRUB_PAUSE_MS: u64 = 30_000;
 /// A step of the scrubber counts as at least this many bytes, because small logs cost seeks: 16 steps a second by default.
 pub(crate) const SCRUB_STEP_BYTES_MIN: u64 = 256 * 1024;
 /// The scrubber looks at its rate this often while it waits, ms, so that a change takes effect soon.
 pub(crate) const SCRUB_RATE_POLL_MS: u64 = 1_000;
 /// Pause before an attempt to mend damage is repeated, ms. Each asks all replicas and the backup.
-pub(crate) const REPAIR_RETRY_MS: u64 = 5_000;
+pub const REPAIR_RETRY_MS: u64 = 5_000;
 /// While the metadata does not change, that pause doubles up to this, ms.
-pub(crate) const REPAIR_RETRY_MS_MAX: u64 = 5 * 60_000;
+pub const REPAIR_RETRY_MS_MAX: u64 = 5 * 60_000;
 /// How long another replica may take to send a part of a patch, ms.
 pub(crate) const REPAIR_READ_MS: u64 = 5_000;
 /// How long the backup may take for a patch, ms. It may have to read the cuts of a day to find it.
-pub(crate) const REPAIR_FROM_BACKUP_MS: u64 = 120_000;
+pub const REPAIR_FROM_BACKUP_MS: u64 = 120_000;
 /// Repairs for waiting readers that run at a time, so that one from the backup does not hold up the others.
-pub(crate) const URGENT_REPAIRS_MAX: usize = 4;
+pub const URGENT_REPAIRS_MAX: usize = 4;
 
 /// Least pause after the copy of the metadata was written, ms. Each time takes two syncs.
 pub(crate) const METADATA_COPY_PAUSE_MS: u64 = 500;

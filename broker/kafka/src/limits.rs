@@ -101,6 +101,6 @@ pub const LOGIN_MS_MAX: u64 = 60_000;
 pub const LAST_ANSWER_MS: u64 = 1_000;
 
 /// Longest time that a join waits for its coordinator to load, ms: less than the shortest session timeout that is allowed by default.
-pub(crate) const JOIN_HELD_MS_MAX: u64 = 5_000;
+pub const JOIN_HELD_MS_MAX: u64 = 5_000;
 /// Pause before such a join is tried again, ms: as long as the shortest pause of Kafka's clients.
 pub(crate) const JOIN_RETRY_MS: u64 = 100;

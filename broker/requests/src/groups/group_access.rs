@@ -60,6 +60,20 @@ fn is_change_by_tool(client_id: Option<&str>, request: &Request) -> bool {
     }
 }
 
+fn refuse_tool_at_mirror(
+    caller: &Caller,
+    image: &MetadataImage,
+    group: &str,
+    request: &Request,
+) -> Result<(), KafkaError> {
+    if is_change_by_tool(caller.client_id.as_deref(), request)
+        && expect_group_open(image, group).is_err_and(|error| error.code == ErrorCode::ReadOnlyMirror)
+    {
+        return Err(KafkaError::PolicyViolation);
+    }
+    Ok(())
+}
+
 /// As [`Coordinators::ask`]. `patiently`: as [`Coordinators::ask_patiently`].
 pub async fn ask(
     groups: &Coordinators,
@@ -71,11 +85,7 @@ pub async fn ask(
 ) -> Result<Response, KafkaError> {
     let image = groups.images.load();
     check_group(caller, &image, group)?;
-    if is_change_by_tool(caller.client_id.as_deref(), &request)
-        && expect_group_open(&image, group).is_err_and(|error| error.code == ErrorCode::ReadOnlyMirror)
-    {
-        return Err(KafkaError::PolicyViolation);
-    }
+    refuse_tool_at_mirror(caller, &image, group, &request)?;
     let ask = async |request| ask_coordinator(groups, client(caller, version), group, request, patiently).await;
     match request {
         Request::Commit(mut request) => {
