@@ -124,7 +124,7 @@ impl Admin for AdminService {
         let image = self.0.readable()?;
         let batch_no = image.batch_no.0;
         let described = machine::blocking(move || {
-            let describe = |t| admin_wire::topic(&image, t, request.with_partitions);
+            let describe = |t| protocol::rpc::topics::describe_topic(&image, t, request.with_partitions);
             if request.names.is_empty() {
                 image.topics.iter().filter(|t| t.is_live() || request.include_deleted).map(describe).collect()
             } else {

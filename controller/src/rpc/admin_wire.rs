@@ -1,12 +1,11 @@
 //! What the admin service answers to questions: the image, sessions and the quorum's status as messages.
 
-use crate::decide::admin::{partition_states, to_u32};
+use crate::decide::admin::to_u32;
 use crate::decide::health::{Finding, is_under_replicated};
 use crate::decide::leaders::leader_preference::preferred_leader;
 use crate::decide::membership::brokers::why_fenced;
 use crate::decide::replicas::{drain, moves};
 use crate::decide::sessions::Sessions;
-use crate::decide::survival::goals;
 use crate::quorum::guard::DcVerdict;
 use crate::quorum::{Lead, QuorumStatus, VoterId, VoterNode, VoterSpec, VoterStatus};
 use protocol::error::ApiError;
@@ -17,46 +16,10 @@ use protocol::metadata::configs::{self, CLEANUP_POLICY, Definition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::INTERNAL_CLEANUP_POLICY;
 use protocol::metadata::record::ConfigResource;
-use protocol::metadata::survival::Goal;
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
 use protocol::rpc::pb::common::v1::Endpoint;
-
-pub(super) fn topic(image: &MetadataImage, topic: &Topic, with_partitions: bool) -> wire::TopicDescription {
-    let config = image.topic_config(topic.id);
-    let set = image.configs_as_set(ConfigResource::Topic(topic.id));
-    let set = set.map(|(key, value)| wire::ConfigEntry { key: key.to_owned(), value: value.to_owned() });
-    let name = |goal: Option<Goal>| goal.map(|goal| goal.name().to_owned()).unwrap_or_default();
-    let partitions = || topic.partitions.iter().take_while(|_| with_partitions);
-    let link = image.links.of_topic(topic.id);
-    wire::TopicDescription {
-        name: topic.name.clone(),
-        topic_id: convert::topic_id_bytes(topic.id),
-        partition_count: to_u32(topic.partitions.len()),
-        replication_factor: u32::from(topic.replication_factor),
-        partitions: if with_partitions { partition_states(image, topic) } else { Vec::new() },
-        configs: set.collect(),
-        deleted: !topic.is_live(),
-        error: None,
-        min_insync_replicas: u32::from(config.min_insync_replicas),
-        min_insync_dcs: u32::from(config.min_insync_dcs),
-        follows_goal: topic.follows_goal,
-        goal: name(with_partitions.then(|| image.goal(ConfigResource::Topic(topic.id))).flatten()),
-        survives: name(partitions().map(|partition| goals::survived(image, topic, partition)).min().flatten()),
-        spread: name(partitions().map(|partition| partition.protection.spread).min()),
-        deleted_ms: topic.deleted_ms().unwrap_or(0),
-        restorable_until_ms: restorable_until(image, topic),
-        link: link.map(|link| link.name.clone()).unwrap_or_default(),
-        is_mirror: link.is_some_and(|link| !link.state.owns()),
-    }
-}
-
-/// Until when a deleted topic can be restored, ms since 1970. 0: it is live, or its data are gone.
-fn restorable_until(image: &MetadataImage, topic: &Topic) -> Millis {
-    let grace = image.config_number::<Millis>(ConfigResource::Cluster, "delete.grace.ms").unwrap_or(0);
-    topic.deleted_ms().filter(|_| topic.is_restorable()).map_or(0, |at_ms| at_ms.saturating_add(grace))
-}
 
 pub(super) fn unknown_topic(name: &str, error: ApiError) -> wire::TopicDescription {
     wire::TopicDescription { name: name.to_owned(), error: Some(error.into()), ..wire::TopicDescription::default() }

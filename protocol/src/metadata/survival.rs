@@ -4,8 +4,10 @@
 //! partition. So a rule changes only by a fact about its partition or its configs, and never because a broker has registered.
 
 use super::configs::{DC_LOSS_POLICY, LEADER_LOCALITY, LEADERSHIP, OBSERVERS, Placement, SURVIVE};
+use super::durability::DurabilityRule;
 use super::image::MetadataImage;
 use super::record::{ConfigResource, DataCentreLost};
+use super::topics::{Partition, Topic};
 use crate::ids::{BrokerId, TopicId};
 use crate::locality::Locality;
 use std::collections::{BTreeMap, BTreeSet};
@@ -156,6 +158,43 @@ impl MetadataImage {
 pub(super) fn observer_entry(item: &str) -> Option<(&str, usize)> {
     let (area, count) = item.split_once(':')?;
     Some((area, count.parse().ok()?))
+}
+
+/// The partition's rule while it is not degraded.
+pub fn full_rule(image: &MetadataImage, topic: &Topic, partition: &Partition) -> DurabilityRule {
+    let protection = Protection { degraded: None, ..partition.protection };
+    image.configured_rule(topic).for_factor(topic.factor_of(partition)).with(protection)
+}
+
+/// The widest failure after which the partition still has every acknowledged record and takes writes, if all its replicas were in sync
+/// before. Replicas that a move is adding do not count yet, and observers never do.
+pub fn survived(image: &MetadataImage, topic: &Topic, partition: &Partition) -> Option<Goal> {
+    let (rule, replicas) = (full_rule(image, topic, partition), partition.before_move());
+    let localities = image.localities(&replicas);
+    let may_lower_replicas = image.config_value(ConfigResource::Topic(topic.id), DC_LOSS_POLICY) == Some("degrade");
+    let survives_loss = |goal: Goal, lost: BrokerId| {
+        let (gone, left): (Vec<_>, Vec<_>) = replicas.iter().partition(|b| fail_together(image, goal, lost, **b));
+        let degrades = image.may_degrade(topic.id) && (left.len() >= rule.min_replicas || may_lower_replicas);
+        let goes_on = rule.holds(image, &left) || (goal == Goal::DataCentre && degrades);
+        // If the lost replicas satisfy the rule by themselves, they may be the only ones that have a record.
+        goes_on && !rule.holds(image, &gone)
+    };
+    let survives = |goal: &Goal| {
+        goal.is_met_by(localities.iter().copied()) && replicas.iter().all(|lost| survives_loss(*goal, *lost))
+    };
+    // Degrading the rule helps when a data centre is lost, but not when a single broker is.
+    let has_spare = replicas.len() > rule.min_replicas;
+    Goal::WIDEST_FIRST.into_iter().find(survives).filter(|_| has_spare)
+}
+
+/// Whether one failure of this kind takes both brokers.
+fn fail_together(image: &MetadataImage, failure: Goal, one: BrokerId, other: BrokerId) -> bool {
+    let Some((one, other)) = image.brokers.get(one).zip(image.brokers.get(other)) else { return false };
+    match failure {
+        Goal::Broker => one.id == other.id,
+        Goal::Rack => one.locality == other.locality,
+        Goal::DataCentre => one.locality.data_centre() == other.locality.data_centre(),
+    }
 }
 
 #[cfg(test)]

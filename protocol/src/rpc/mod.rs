@@ -6,6 +6,7 @@ pub mod commands;
 pub mod convert;
 pub mod details;
 pub mod links;
+pub mod topics;
 
 /// Messages and services as generated from `proto/`.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]

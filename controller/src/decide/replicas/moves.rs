@@ -4,7 +4,6 @@
 //! it.
 
 use super::partition_factors;
-use crate::decide::admin::partition_state;
 use crate::decide::changes::{Work, push_changes, scan};
 use crate::decide::leaders::electorate::Electorate;
 use crate::decide::leaders::leader_preference::preferred_leader;
@@ -19,6 +18,7 @@ use protocol::metadata::record::{LeaderChange, PartitionChange};
 use protocol::metadata::topics::{Partition, Topic, changed};
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
+use protocol::rpc::topics::partition_state;
 
 /// Starts a move to these brokers, or redirects the move in progress. The ISR stays the same: new replicas join it like
 /// any follower. Returns None if the partition is already on these brokers, or already moving to them.

@@ -4,7 +4,7 @@
 //! records can be written at once.
 
 use super::configs;
-use crate::decide::admin::{partition_states, to_u32};
+use crate::decide::admin::to_u32;
 use crate::decide::changes::push_changes;
 use crate::decide::command::Execute;
 use crate::decide::limits::{CLUSTER_PARTITIONS_MAX, REPLICATION_MAX, TOPIC_PARTITIONS_MAX};
@@ -30,6 +30,7 @@ use protocol::metadata::record::{
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
+use protocol::rpc::topics::partition_states;
 use std::collections::BTreeSet;
 
 impl Decide for wire::CreateTopicRequest {

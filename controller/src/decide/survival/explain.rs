@@ -3,7 +3,6 @@
 
 use super::foresight::sites::{self, Voter};
 use super::foresight::{self, PartitionForecast, Writes};
-use crate::decide::admin::partition_state;
 use crate::decide::command::Now;
 use crate::decide::leaders::leader_preference::preferred_leader;
 use crate::decide::limits::VERDICTS_MAX;
@@ -18,6 +17,7 @@ use protocol::metadata::record::RecoveryState;
 use protocol::metadata::survival::Goal;
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::pb::admin::v1 as wire;
+use protocol::rpc::topics::partition_state;
 use std::collections::BTreeSet;
 
 /// Explains one partition of a live topic. Without `voters`, the verdicts expect the controllers to survive every loss.

@@ -7,14 +7,14 @@ use crate::decide::resources::topics::is_open;
 use protocol::ids::{BrokerId, TopicId};
 use protocol::locality::Locality;
 use protocol::metadata::brokers::Broker;
-use protocol::metadata::configs::{BALANCE_MODE, BALANCE_PAUSED, DC_LOSS_POLICY, Placement, SURVIVE};
+use protocol::metadata::configs::{BALANCE_MODE, BALANCE_PAUSED, Placement, SURVIVE};
 use protocol::metadata::draft::Draft;
-use protocol::metadata::durability::DurabilityRule;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::AUDIT_TOPIC;
 use protocol::metadata::record::{ConfigResource, ConfigSet, Fact, TopicFollowsGoal};
-use protocol::metadata::survival::{Goal, Protection};
-use protocol::metadata::topics::{Partition, Topic};
+use protocol::metadata::survival::Goal;
+pub(crate) use protocol::metadata::survival::{full_rule, survived};
+use protocol::metadata::topics::Topic;
 use std::collections::BTreeSet;
 
 pub(crate) const DEFAULT_FACTOR: &str = "default.replication.factor";
@@ -181,43 +181,6 @@ pub(crate) fn spread_for(image: &MetadataImage, topic: TopicId, goal: Option<Goa
 pub(crate) fn allows_one_dc(image: &MetadataImage, topic: TopicId) -> bool {
     image.is_set_for(topic, "min.insync.dcs")
         && image.config_number(ConfigResource::Topic(topic), "min.insync.dcs") == Some(1_u16)
-}
-
-/// The partition's rule while it is not degraded.
-pub(crate) fn full_rule(image: &MetadataImage, topic: &Topic, partition: &Partition) -> DurabilityRule {
-    let protection = Protection { degraded: None, ..partition.protection };
-    image.configured_rule(topic).for_factor(topic.factor_of(partition)).with(protection)
-}
-
-/// The widest failure after which the partition still has every acknowledged record and takes writes, if all its replicas were in sync
-/// before. Replicas that a move is adding do not count yet, and observers never do.
-pub(crate) fn survived(image: &MetadataImage, topic: &Topic, partition: &Partition) -> Option<Goal> {
-    let (rule, replicas) = (full_rule(image, topic, partition), partition.before_move());
-    let localities = image.localities(&replicas);
-    let may_lower_replicas = image.config_value(ConfigResource::Topic(topic.id), DC_LOSS_POLICY) == Some("degrade");
-    let survives_loss = |goal: Goal, lost: BrokerId| {
-        let (gone, left): (Vec<_>, Vec<_>) = replicas.iter().partition(|b| fail_together(image, goal, lost, **b));
-        let degrades = image.may_degrade(topic.id) && (left.len() >= rule.min_replicas || may_lower_replicas);
-        let goes_on = rule.holds(image, &left) || (goal == Goal::DataCentre && degrades);
-        // If the lost replicas satisfy the rule by themselves, they may be the only ones that have a record.
-        goes_on && !rule.holds(image, &gone)
-    };
-    let survives = |goal: &Goal| {
-        goal.is_met_by(localities.iter().copied()) && replicas.iter().all(|lost| survives_loss(*goal, *lost))
-    };
-    // Degrading the rule helps when a data centre is lost, but not when a single broker is.
-    let has_spare = replicas.len() > rule.min_replicas;
-    Goal::WIDEST_FIRST.into_iter().find(survives).filter(|_| has_spare)
-}
-
-/// Whether one failure of this kind takes both brokers.
-fn fail_together(image: &MetadataImage, failure: Goal, one: BrokerId, other: BrokerId) -> bool {
-    let Some((one, other)) = image.brokers.get(one).zip(image.brokers.get(other)) else { return false };
-    match failure {
-        Goal::Broker => one.id == other.id,
-        Goal::Rack => one.locality == other.locality,
-        Goal::DataCentre => one.locality.data_centre() == other.locality.data_centre(),
-    }
 }
 
 #[cfg(test)]

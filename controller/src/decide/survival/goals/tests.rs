@@ -8,6 +8,7 @@ use protocol::ids::TopicPartition;
 use protocol::metadata::features::Feature;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::metadata::record::MetadataVersionFinalized;
+use protocol::metadata::topics::Partition;
 use protocol::rpc::pb::admin::v1 as wire;
 use protocol::rpc::pb::admin::v1::ResourceKind::{ResourceCluster, ResourceTopic};
 
