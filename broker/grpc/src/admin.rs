@@ -10,6 +10,7 @@ use protocol::rpc::commands::{AdminCommand, AdminOutcome};
 use protocol::rpc::convert::status;
 use protocol::rpc::pb::admin::v1::admin_server::Admin;
 use protocol::rpc::pb::admin::v1::*;
+use protocol::rpc::topics::describe_topic;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -96,6 +97,22 @@ impl Executor for ForClient {
 fn hidden(caller: &Caller, image: &MetadataImage, name: &str) -> Option<TopicDescription> {
     let error: ApiError = caller.check(image, ResourceType::Topic, name).err()?;
     Some(TopicDescription { name: name.to_owned(), error: Some(error.into()), ..Default::default() })
+}
+
+/// Describes all topics from this broker's own image.
+async fn describe_last_seen(
+    image: Arc<MetadataImage>,
+    request: DescribeTopicsRequest,
+) -> Result<DescribeTopicsResponse, ApiError> {
+    if let Some(name) = request.names.first() {
+        return Err(ApiError::bad(ErrorCode::InvalidRequest, "names", name, "none, together with as_last_seen"));
+    }
+    let describe = move || {
+        let topics = image.topics.iter().filter(|topic| topic.is_live() || request.include_deleted);
+        let topics = topics.map(|topic| describe_topic(&image, topic, request.with_partitions)).collect();
+        DescribeTopicsResponse { topics, batch_no: image.batch_no.0 }
+    };
+    machine::blocking(describe).await.map_err(|error| ApiError::new(ErrorCode::ShuttingDown, error.to_string()))
 }
 
 const THE_CLUSTER: (ResourceType, &str) = (ResourceType::Cluster, CLUSTER);
@@ -189,7 +206,12 @@ macro_rules! methods {
                     let (mut client, message) = (admin_client(calls.channel()), message.clone());
                     async move { client.describe_topics(message).await }
                 };
-                let mut answer = self.controllers.call(lookup(), operation).await.map_err(status)?;
+                let answer = if message.as_last_seen {
+                    describe_last_seen(Arc::clone(&image), message.clone()).await
+                } else {
+                    self.controllers.call(lookup(), operation).await
+                };
+                let mut answer = answer.map_err(status)?;
                 answer.topics.retain(|topic| caller.may_see(&image, ResourceType::Topic, &topic.name));
                 let describing = caller.calling(const { Method::of("admin.DescribeConfigs") });
                 for topic in &mut answer.topics {

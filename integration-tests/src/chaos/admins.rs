@@ -74,8 +74,7 @@ async fn delete(address: &str, topic: &str) -> Result<Answer, ApiError> {
 }
 
 async fn describe(address: &str, topic: &str) -> Result<Answer, ApiError> {
-    let request =
-        DescribeTopicsRequest { names: vec![topic.to_owned()], with_partitions: false, include_deleted: false };
+    let request = DescribeTopicsRequest { names: vec![topic.to_owned()], ..Default::default() };
     let answer = wire::ask(wire::admin(address).describe_topics(request)).await?;
     let Some(found) = answer.topics.into_iter().next() else {
         return Err(ApiError::new(ErrorCode::Internal, "an answer without the topic asked for"));

@@ -212,7 +212,13 @@ impl Admin {
         names: &[String],
         with_partitions: bool,
     ) -> Result<pb::DescribeTopicsResponse, Error> {
-        let request = pb::DescribeTopicsRequest { names: names.to_vec(), with_partitions, include_deleted: false };
+        let request = pb::DescribeTopicsRequest { names: names.to_vec(), with_partitions, ..Default::default() };
+        self.query("describe topics", request, Node::describe_topics).await
+    }
+
+    /// Describes all topics and their partitions as one broker has last seen them. This needs no controller, but may be out of date.
+    pub async fn topics_as_last_seen(&self) -> Result<pb::DescribeTopicsResponse, Error> {
+        let request = pb::DescribeTopicsRequest { with_partitions: true, as_last_seen: true, ..Default::default() };
         self.query("describe topics", request, Node::describe_topics).await
     }
 

@@ -247,13 +247,17 @@ async fn take_census(admin: Admin, last: Option<Arc<Census>>, hints: Hints) -> R
         let none = || ApiError::new(Kind::Unreachable, "no broker is active");
         return Err(failures.pop().map_or_else(none, |(_, error)| error.into()));
     };
+    // Batch 0 is never current, so the next census asks the controller again.
+    let last_seen = async { admin.topics_as_last_seen().await.map(|seen| Arc::new(Catalog::new(seen.topics, 0, now))) };
     let catalog = match last.as_ref().map(|census| Arc::clone(&census.catalog)) {
         Some(known) if hints.lacks_controller => Err(known),
+        None if hints.lacks_controller => Err(last_seen.await?),
         // If a broker is silent, only the controller can say whether that stops anything.
         Some(known) if !hints.has_changed && failures.is_empty() && known.is_current(batch_no, now) => Ok(known),
         known => match (admin.describe_topics(&[], true).await, known) {
             (Ok(described), _) => Ok(Arc::new(Catalog::new(described.topics, batch_no, now))),
             (Err(error), Some(known)) if error.is_retriable() => Err(known),
+            (Err(error), None) if error.is_retriable() => Err(last_seen.await?),
             (Err(error), _) => return Err(error.into()),
         },
     };
