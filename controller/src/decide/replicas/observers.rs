@@ -15,6 +15,7 @@ use crate::decide::lookup::live;
 use crate::decide::resources::topics::takes_replicas;
 use crate::decide::survival::goals::is_repairing;
 use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
+use protocol::locality::Locality;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::configs::{BROKER_GONE, Placement};
 use protocol::metadata::features::Feature;
@@ -112,6 +113,14 @@ enum Missing {
     Waits,
 }
 
+/// The brokers of one data centre that may get observers.
+#[derive(Default)]
+struct Ranking<'i> {
+    /// Each broker's number of replicas and observers, and its index into [`Hosts::open`].
+    brokers: BTreeSet<(usize, usize)>,
+    racks: BTreeSet<&'i Locality>,
+}
+
 /// The brokers that may get observers, and those that should give theirs up.
 struct Hosts<'i> {
     image: &'i MetadataImage,
@@ -119,6 +128,8 @@ struct Hosts<'i> {
     open: Vec<(&'i Broker, usize)>,
     /// For each area that was asked for, its racks as indexes into `open`.
     racks: BTreeMap<String, Vec<Vec<usize>>>,
+    /// For each area that new partitions have asked for, its data centres.
+    ranked: BTreeMap<String, BTreeMap<(&'i str, &'i str), Ranking<'i>>>,
     gone: BTreeSet<BrokerId>,
     space: Space,
     /// The sizes of partitions are probably about to be reported.
@@ -138,6 +149,7 @@ impl<'i> Hosts<'i> {
             image,
             open,
             racks,
+            ranked: BTreeMap::new(),
             gone,
             space,
             awaits_sizes: false,
@@ -196,6 +208,39 @@ impl<'i> Hosts<'i> {
         racks.iter().filter_map(best).collect()
     }
 
+    /// [`Self::candidates`] for a new partition, in a time that does not grow with the cluster. Each data centre offers its best racks:
+    /// one more than `kept` can occupy.
+    fn shortlist(&mut self, area: &str, kept: &[BrokerId]) -> Vec<(BrokerId, (u64, usize))> {
+        let open = &self.open;
+        let dcs = self.ranked.entry(area.to_owned()).or_insert_with(|| {
+            let mut dcs: BTreeMap<_, Ranking<'i>> = BTreeMap::new();
+            for (index, &(broker, count)) in open.iter().enumerate().filter(|(_, (b, _))| b.locality.is_within(area)) {
+                let dc = dcs.entry(broker.locality.data_centre()).or_default();
+                dc.brokers.insert((count, index));
+                dc.racks.insert(&broker.locality);
+            }
+            dcs
+        });
+        let offers = dcs.values().flat_map(|dc| {
+            let free =
+                dc.brokers.iter().map(|(_, index)| open[*index]).filter(|(broker, _)| !kept.contains(&broker.id));
+            let mut racks = BTreeSet::new();
+            free.filter(move |&(broker, _)| racks.insert(&broker.locality)).take(dc.racks.len().min(kept.len() + 1))
+        });
+        offers.map(|(broker, count)| (broker.id, self.space.load(broker.id, 0, count))).collect()
+    }
+
+    fn count_observer(&mut self, new: BrokerId) {
+        let index = self.open.binary_search_by_key(&new, |(broker, _)| broker.id).expect("brokers are ordered by id");
+        let (broker, count) = self.open[index];
+        self.open[index].1 += 1;
+        for dc in self.ranked.values_mut().filter_map(|dcs| dcs.get_mut(&broker.locality.data_centre())) {
+            if dc.brokers.remove(&(count, index)) {
+                dc.brokers.insert((count + 1, index));
+            }
+        }
+    }
+
     fn add(
         &mut self,
         area: &str,
@@ -205,7 +250,7 @@ impl<'i> Hosts<'i> {
     ) -> Result<BrokerId, Missing> {
         let size = at.and_then(|at| self.space.size(self.image, at));
         let bytes = size.unwrap_or(0);
-        let mut candidates = self.candidates(area, kept, bytes);
+        let mut candidates = if at.is_some() { self.candidates(area, kept, bytes) } else { self.shortlist(area, kept) };
         if candidates.is_empty() {
             return Err(Missing::NoBroker);
         }
@@ -220,8 +265,7 @@ impl<'i> Hosts<'i> {
             self.space.reserve(self.image, at, new);
             self.begun.push((at, new));
         }
-        let index = self.open.binary_search_by_key(&new, |(broker, _)| broker.id).expect("brokers are ordered by id");
-        self.open[index].1 += 1;
+        self.count_observer(new);
         Ok(new)
     }
 }

@@ -165,3 +165,17 @@ fn copies_that_stand_still_keep_their_room_under_every_controller() {
         world.sessions.takeover(&world.image, world.mono);
     }
 }
+
+#[test]
+fn a_new_observer_is_chosen_among_a_few_brokers_and_all_get_their_share() {
+    let racks: Vec<String> = (0..40).map(|broker| format!("eu/a/r{}", broker / 2)).collect();
+    let world = new_cluster(&racks.iter().map(String::as_str).collect::<Vec<_>>());
+    let mut hosts = Hosts::new(&world.image, BTreeSet::new());
+    let partition = Partition { replicas: bs(&[1, 3]), leader: Some(b(1)), ..Partition::default() };
+    for seed in 0..72 {
+        assert_eq!(hosts.shortlist("eu/a", &partition.replicas).len(), 3);
+        assert_eq!(hosts.observers(&[("eu/a", 1)], None, &partition, seed).len(), 1);
+    }
+    let counts: Vec<usize> = hosts.open.iter().map(|(_, count)| *count).collect();
+    assert_eq!(counts.split_at(4), (&[0; 4][..], &[2; 36][..]), "the racks of the replicas get none");
+}
