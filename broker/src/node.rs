@@ -378,6 +378,7 @@ fn start_services(
         stalled: handles.stalled.clone(),
         damage: handles.damage.clone(),
         copy_throttle: Arc::default(),
+        replication_memory: Arc::default(),
         vitals: handles.vitals.clone(),
         halt: halt.clone(),
     };

@@ -395,8 +395,8 @@ pub enum FollowerEvent {
 #[derive(Debug)]
 pub enum LeaderEvent {
     Up(Arc<LeaderStream>),
-    /// The leader says something about a subscription.
-    Said(SubscriptionId, Said),
+    /// The leader says something about a subscription. A large push comes with its share of the memory.
+    Said(SubscriptionId, Said, Option<transport::budget::Held>),
     /// The stream has ended. A new one is opened as long as there are subscriptions.
     Down(Arc<LeaderStream>),
 }

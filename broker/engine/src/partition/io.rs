@@ -127,6 +127,10 @@ pub trait PartitionIo {
     fn copied(&mut self, to: Subscription, bytes: usize);
     /// Sends batches or positions to a follower.
     fn push(&mut self, to: Subscription, push: PushedBatches);
+    /// The budgets for batches on their way to followers. None: there is no limit.
+    fn memory(&self) -> Option<&crate::replication::memory::ReplicationMemory> {
+        None
+    }
     /// Whether there are threads for [`Self::prefetch`]. Otherwise reads wait for the disk themselves.
     fn can_prefetch(&self) -> bool {
         false

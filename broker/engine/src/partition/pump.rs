@@ -9,10 +9,12 @@ use log::{HeaderTimes, LogError};
 use protocol::batch::{self, Header, Parts};
 use protocol::ids::BrokerId;
 use std::collections::VecDeque;
+use transport::budget::{Budget, Held};
 
 use super::Partition;
 use super::io::{PartitionIo, PushedBatches, Subscription};
 use crate::limits;
+use crate::replication::memory::{ReplicationMemory, charged};
 use broker_replica::input::{Input, PushNotes, SubscriptionId, ToFollower};
 use broker_replica::lease::Now;
 use broker_replica::small_map::SmallMap;
@@ -31,7 +33,7 @@ struct Pump {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Flow {
     Free,
-    /// No file descriptor was available for the read, or the log is being mended. The next attempt waits for [`Partition::retry_flush`].
+    /// No file descriptor or no memory was available for the read, or the log is being mended. The next attempt waits for [`Partition::retry_flush`].
     Short,
     Retried,
     /// Another thread is bringing the next batches from the disk.
@@ -53,6 +55,8 @@ pub(super) struct Pumps {
     pumps: SmallMap<Key, Pump>,
     kept: VecDeque<Kept>,
     kept_bytes: usize,
+    /// The memory for the batches that have outlasted a turn. Most partitions never need any.
+    memory: Option<Box<Held>>,
 }
 
 impl Pumps {
@@ -97,7 +101,7 @@ impl Pumps {
 
     pub(super) fn forget_kept(&mut self) {
         self.kept.clear();
-        self.kept_bytes = 0;
+        (self.kept_bytes, self.memory) = (0, None);
     }
 
     fn drop_first(&mut self) {
@@ -110,6 +114,16 @@ impl Pumps {
         let least = self.pumps.values().map(|p| p.next).min().unwrap_or(u64::MAX);
         while self.kept.front().is_some_and(|first| first.end <= least) {
             self.drop_first();
+        }
+    }
+
+    /// Charges the kept batches to the budget, or forgets them if it is spent.
+    fn charge(&mut self, budget: &Budget) {
+        if self.kept_bytes > 0 && self.memory.is_none() {
+            self.memory = budget.try_take(0).map(Box::new);
+        }
+        if self.kept_bytes == 0 || !self.memory.as_mut().is_some_and(|held| held.resize(self.kept_bytes)) {
+            self.forget_kept();
         }
     }
 
@@ -180,6 +194,9 @@ impl Partition {
             }
         }
         self.pumps.trim();
+        if let Some(memory) = out.memory() {
+            self.pumps.charge(&memory.kept);
+        }
     }
 
     fn pump_one(&mut self, key: Key, now: Now, out: &mut dyn PartitionIo) {
@@ -200,8 +217,12 @@ impl Partition {
                 self.pumps.pumps.insert(key, Pump { flow: Flow::Prefetching, ..pump });
                 return;
             }
-            let (end, batches) = match self.batches_from(pump.next) {
-                Ok(found) => found,
+            let (end, batches) = match self.batches_from(pump.next, out.memory()) {
+                Ok(Some(found)) => found,
+                Ok(None) => {
+                    self.pumps.pumps.insert(key, Pump { flow: Flow::Short, ..pump });
+                    return;
+                }
                 Err(LogError::BelowStart { .. }) => {
                     return self.step(Input::PumpFailed { follower, subscription, damaged: false }, now, out);
                 }
@@ -258,17 +279,25 @@ impl Partition {
         }
     }
 
-    fn batches_from(&self, from: u64) -> Result<(u64, Parts), LogError> {
+    /// The next push and its end offset. None: it is a large batch, and has to wait for memory. Uncommitted batches never wait, because
+    /// producers would then depend on whoever is catching up.
+    fn batches_from(&self, from: u64, memory: Option<&ReplicationMemory>) -> Result<Option<(u64, Parts)>, LogError> {
         if let Some(kept) = self.pumps.kept_at(from) {
-            return Ok(kept);
+            return Ok(Some(kept));
         }
-        let end = self.log.end_offset();
-        let bytes = self.log.read(from, limits::PUSH_BYTES, end, true)?;
+        let (end, memory) = (self.log.end_offset(), memory.filter(|_| from < self.replica.high_watermark()));
+        let large = memory.map_or(usize::MAX, |memory| memory.large_bytes);
+        let read = self.log.read_limited(from, limits::PUSH_BYTES.min(large), end, large)?;
+        let bytes = match memory.filter(|_| read.withheld > 0).map(|memory| memory.take_for_sending(read.withheld)) {
+            None => read.batches,
+            Some(None) => return Ok(None),
+            Some(Some(held)) => charged(self.log.read(from, read.withheld, end, true)?, held),
+        };
         if let Some(rest) = rest_of_gap(&bytes, from) {
-            return Ok(rest);
+            return Ok(Some(rest));
         }
         let next = super::read::end_of(&bytes).unwrap_or(end);
-        Ok((next, bytes.into()))
+        Ok(Some((next, bytes.into())))
     }
 }
 
@@ -285,6 +314,20 @@ fn rest_of_gap(batches: &[u8], from: u64) -> Option<(u64, Parts)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn partitions_with_a_slow_follower_keep_no_more_than_their_common_budget() {
+        let budget = ReplicationMemory::new(12, 0, 0).kept;
+        let mut all = [(); 3].map(|()| Pumps::default());
+        for pumps in &mut all {
+            pumps.start(BrokerId(2), SubscriptionId(1), 0);
+            pumps.keep(0, 5, bytes::Bytes::from_static(b"batch").into());
+            pumps.charge(&budget);
+        }
+        assert_eq!((all.each_ref().map(|pumps| pumps.kept.len()), budget.free()), ([1, 1, 0], 2));
+        all[0].stop(BrokerId(2), SubscriptionId(1));
+        assert_eq!(budget.free(), 7);
+    }
 
     #[test]
     fn no_batch_is_kept_without_followers() {

@@ -3,6 +3,7 @@
 mod backup;
 mod compaction;
 mod foreign;
+mod memory;
 mod prefetches;
 mod producers;
 mod recoveries;
@@ -11,6 +12,7 @@ mod transactions;
 
 use super::io::{IsrProposal, Need, PushedBatches, Subscription};
 use super::*;
+use crate::replication::memory::ReplicationMemory;
 use crate::replication::wire::pushed;
 use broker_replica::effect::{LogEndReport, ToLeader};
 use broker_replica::foreign::LinkView;
@@ -57,6 +59,7 @@ struct Queue {
     /// How far ahead another clock is, which may be the right one.
     ahead_ms: i64,
     permit: Option<Permit>,
+    memory: Option<ReplicationMemory>,
     /// None: the partition has to read without them.
     prefetches: Option<Vec<(Subscription, Prefetch, bool)>>,
 }
@@ -89,6 +92,9 @@ impl PartitionIo for Queue {
     fn copied(&mut self, _: Subscription, _: usize) {}
     fn push(&mut self, to: Subscription, push: PushedBatches) {
         self.sent.push_back(Sent::Push(to, push));
+    }
+    fn memory(&self) -> Option<&ReplicationMemory> {
+        self.memory.as_ref()
     }
     fn can_prefetch(&self) -> bool {
         self.prefetches.is_some()

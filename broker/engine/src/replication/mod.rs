@@ -5,5 +5,6 @@
 pub(crate) mod copy_throttle;
 pub(crate) mod follower;
 pub mod leader;
+pub mod memory;
 pub(crate) mod outbox;
 pub mod wire;

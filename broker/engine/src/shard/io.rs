@@ -43,6 +43,7 @@ use crate::partition::io::{
 };
 use crate::replication::copy_throttle::{CopyLanes, CopyRates, CopyThrottle};
 use crate::replication::leader::FollowerStream;
+use crate::replication::memory::ReplicationMemory;
 use crate::replication::outbox::Released;
 use crate::shard::controller_queue::ControllerQueue;
 use crate::time::lease_cell::LeaseCell;
@@ -119,6 +120,7 @@ pub struct Services {
     pub stalled: Arc<AtomicU64>,
     pub damage: Arc<KnownDamage>,
     pub copy_throttle: Arc<CopyThrottle>,
+    pub replication_memory: Arc<ReplicationMemory>,
     pub vitals: Arc<Monitor>,
     pub halt: Halt,
 }
@@ -399,6 +401,10 @@ impl PartitionIo for ShardIo {
                 Err(error) => halt.halt(&Fatal::Invariant(format!("a truncation or rewind: {error}"))),
             }
         });
+    }
+
+    fn memory(&self) -> Option<&ReplicationMemory> {
+        Some(&self.services.replication_memory)
     }
 
     fn can_prefetch(&self) -> bool {

@@ -58,6 +58,7 @@ pub(super) fn services(data: &Arc<DataDir>) -> Services {
         stalled: Arc::default(),
         damage: Arc::default(),
         copy_throttle: Arc::default(),
+        replication_memory: Arc::default(),
         vitals,
         halt,
     }
