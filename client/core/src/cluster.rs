@@ -39,6 +39,8 @@ struct ClusterInner {
     topics: Mutex<BTreeMap<String, Millis>>,
     /// The owner that a mirror has named, until the next refresh has asked it.
     redirect: Mutex<Option<Owner>>,
+    /// The topic that kept the client from following the last such hint.
+    local_topic: Mutex<Option<String>>,
     /// When nodes last failed to answer.
     failed: Mutex<BTreeMap<Endpoint, Millis>>,
     /// Counts up, so that requests are spread over the nodes.
@@ -77,6 +79,7 @@ impl Cluster {
             routing: RwLock::new(Arc::new(routing)),
             topics: Mutex::default(),
             redirect: Mutex::default(),
+            local_topic: Mutex::default(),
             failed: Mutex::default(),
             round_robin: AtomicUsize::new(transport::machine::random() as usize % 1_000),
             refreshes_requested: AtomicU64::new(0),
@@ -180,12 +183,20 @@ impl Cluster {
     }
 
     /// If a mirror's refusal names the owner of its link, sets out for that cluster and returns an error that is retried. Other errors
-    /// stay as they are, and so do all errors of a stationary client.
+    /// stay as they are, and so do all errors of a stationary client. The refusal is final once it is known that the client cannot move.
     pub(crate) fn redirected(&self, error: ApiError) -> ApiError {
         let Some(owner) = Owner::named_by(&error).filter(|_| !self.routing().is_stationary()) else { return error };
         if self.routing().cluster_id() != Some(owner.cluster) {
             *self.0.redirect.lock() = Some(owner);
             self.refresh_soon();
+            let local = self.0.local_topic.lock().clone();
+            if let Some(topic) = local.filter(|topic| self.routing().is_unlinked(topic)) {
+                let message = format!(
+                    "{}; this client cannot move to the owner, because it also uses topic {topic}, which is in no link",
+                    error.message
+                );
+                return ApiError { message, hint: None, ..error };
+            }
         }
         ApiError { code: ErrorCode::LinkClosed, hint: None, ..error }
     }
@@ -251,6 +262,18 @@ impl Cluster {
     /// The first answer that can be used. Bootstrap addresses may include those of a mirror, which must not win a race against a slow owner.
     async fn ask_for_routing(&self, request: RoutingRequest) -> Result<(String, RoutingResponse), Error> {
         let known = self.routing();
+        let Some(own) = known.own_cluster_first() else { return self.ask_admitted(known, request).await };
+        match self.ask_admitted(Arc::new(own), request.clone()).await {
+            Err(Error::OtherCluster { .. }) => self.ask_admitted(known, request).await,
+            outcome => outcome,
+        }
+    }
+
+    async fn ask_admitted(
+        &self,
+        known: Arc<Routing>,
+        request: RoutingRequest,
+    ) -> Result<(String, RoutingResponse), Error> {
         let call = |node: Node, request, within| -> BoxFuture<'static, Result<RoutingResponse, ApiError>> {
             let (known, answer) = (known.clone(), node.routing(request, within));
             Box::pin(async move {
@@ -278,6 +301,7 @@ impl Cluster {
         let mut routing = self.0.routing.write();
         let mut next = Routing::clone(&routing);
         if is_redirected {
+            *self.0.local_topic.lock() = next.local_topic(&answer).map(str::to_owned);
             next.leave_for_owner(&answer);
         }
         next.apply(answer).map_err(|error| match error {

@@ -226,10 +226,26 @@ impl Routing {
     /// it has a topic that is in no link: in the other cluster, that name would stand for another topic.
     pub(crate) fn leave_for_owner(&mut self, answer: &pb::RoutingResponse) {
         let is_other = self.cluster.is_some_and(|cluster| cluster.as_bytes()[..] != answer.cluster_id[..]);
-        let are_linked = self.paired(answer).all(|(known, theirs)| theirs.is_some() || known.claim.turn > 0);
-        if is_other && are_linked && !self.is_stationary {
+        if is_other && self.local_topic(answer).is_none() && !self.is_stationary {
             self.leave();
         }
+    }
+
+    /// A known topic that is in no link, and that the cluster of this answer lacks.
+    pub(crate) fn local_topic(&self, answer: &pb::RoutingResponse) -> Option<&str> {
+        let mut topics = self.topic_names().zip(self.paired(answer));
+        topics.find(|(name, (_, theirs))| theirs.is_none() && self.is_unlinked(name)).map(|(name, _)| name)
+    }
+
+    pub(crate) fn is_unlinked(&self, topic: &str) -> bool {
+        self.topics.get(topic).is_some_and(|known| known.claim.turn == 0)
+    }
+
+    /// A routing that admits only the present cluster, if that has to be asked before any other. Without a known topic there is no turn
+    /// to compare with, so a former owner that is cut off would pass for the new one.
+    pub(crate) fn own_cluster_first(&self) -> Option<Self> {
+        let knows_no_turn = self.cluster.is_some() && self.topics.is_empty() && !self.is_stationary;
+        knows_no_turn.then(|| Self { is_stationary: true, ..self.clone() })
     }
 
     fn leave(&mut self) {

@@ -194,7 +194,17 @@ fn a_client_does_not_take_a_topic_that_is_in_no_link_to_another_cluster() {
     };
     let mut routing = knowing(with_local(of_owner(1), 8));
     let theirs = with_local(of_peer(2, false), 9);
+    assert_eq!(routing.local_topic(&theirs), Some("local"));
     routing.leave_for_owner(&theirs);
     assert!(matches!(routing.apply(theirs), Err(RoutingError::OtherCluster { .. })));
     assert_eq!(routing.cluster_id(), Some(CLUSTER));
+}
+
+#[test]
+fn a_client_that_knows_no_turn_asks_its_own_cluster_before_a_former_owner() {
+    let routing = knowing(pb::RoutingResponse { topics: Vec::new(), ..of_owner(3) });
+    let first = routing.own_cluster_first().expect("it knows no topic");
+    assert!(matches!(first.admit(&of_peer(2, false)), Err(RoutingError::OtherCluster { .. })));
+    assert_eq!(first.admit(&of_owner(3)), Ok(CLUSTER));
+    assert!(knowing(of_owner(3)).own_cluster_first().is_none());
 }
