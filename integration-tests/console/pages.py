@@ -2,9 +2,10 @@
 
 import json
 import re
+from contextlib import suppress
 
 from browser import Tab
-from cluster import Cluster, Console, equal, refusal
+from cluster import Cluster, Console, Refused, equal, refusal
 from confluent_kafka import Producer
 from playwright.sync_api import expect
 
@@ -220,6 +221,18 @@ def data_centre(cluster: Cluster, console: Console, tab: Tab) -> None:
     cluster.dev("start", "--dc", "dc2")
     expect(site).to_have_accessible_name("Data centre dc2 up")
     expect(state).to_have_text("Healthy")
+
+    cluster.fill("last-seen", ["a record"])
+    cluster.dev("kill", "controller-1", "controller-2")
+    cluster.wait("no controller", lambda: "no controller is active" in json.dumps(console.get("topics")))
+    with cluster.console() as late:
+
+        def lists_the_topic() -> bool:
+            with suppress(Refused):
+                return any(row["name"] == "last-seen" for row in late.get("topics")["rows"])
+            return False
+
+        cluster.wait("topics in a console that has started without a controller", lists_the_topic)
 
     for dc in ["dc1", "dc2", "dc3"]:
         cluster.dev("kill", "--dc", dc)

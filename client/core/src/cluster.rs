@@ -289,10 +289,17 @@ impl Cluster {
         self.ask_any(request, call).await
     }
 
+    /// Whether the client can take all its topics to the owner that has sent this answer. Notes the one that it cannot.
+    fn can_follow(&self, answer: &RoutingResponse) -> bool {
+        let (routing, mut local) = (self.routing(), self.0.local_topic.lock());
+        *local = routing.local_topic(answer).map(str::to_owned);
+        local.is_none()
+    }
+
     async fn fetch_routing(&self) -> Result<(), Error> {
         let topics: Vec<String> = self.0.topics.lock().keys().cloned().collect();
         let request = RoutingRequest { topics, all: false };
-        let of_owner = self.ask_owner(&request).await;
+        let of_owner = self.ask_owner(&request).await.filter(|(_, answer)| self.can_follow(answer));
         let is_redirected = of_owner.is_some();
         let (node, answer) = match of_owner {
             Some(answer) => answer,
@@ -301,7 +308,6 @@ impl Cluster {
         let mut routing = self.0.routing.write();
         let mut next = Routing::clone(&routing);
         if is_redirected {
-            *self.0.local_topic.lock() = next.local_topic(&answer).map(str::to_owned);
             next.leave_for_owner(&answer);
         }
         next.apply(answer).map_err(|error| match error {

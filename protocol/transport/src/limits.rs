@@ -199,9 +199,6 @@ pub const CALLS_IN_FLIGHT_MAX: usize = 4_096;
 /// it is read, so that it cannot block ordinary producers, and half-received huge messages cannot block each other.
 pub const HUGE_MESSAGE_BYTES: usize = 17 * 1024 * 1024;
 
-/// How long a response that has memory reserved may bring no frame while others wait for that memory, ms.
-pub const RESERVED_SILENCE_MS: u64 = 3_000;
-
 /// Bytes of huge messages that a process receives at once: two of the largest, or a dozen of the smallest.
 pub const HUGE_RECEIVE_BUDGET_BYTES: usize = 208 * 1024 * 1024;
 

@@ -14,8 +14,7 @@ use transport::budget::{Budget, Held};
 use super::Partition;
 use super::io::{PartitionIo, PushedBatches, Subscription};
 use crate::limits;
-use crate::replication::memory::{ReplicationMemory, charged};
-use broker_replica::input::{Input, PushNotes, SubscriptionId, ToFollower};
+use broker_replica::input::{Deleted, Input, PushNotes, SubscriptionId, ToFollower};
 use broker_replica::lease::Now;
 use broker_replica::small_map::SmallMap;
 
@@ -33,7 +32,7 @@ struct Pump {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Flow {
     Free,
-    /// No file descriptor or no memory was available for the read, or the log is being mended. The next attempt waits for [`Partition::retry_flush`].
+    /// No file descriptor was available for the read, or the log is being mended. The next attempt waits for [`Partition::retry_flush`].
     Short,
     Retried,
     /// Another thread is bringing the next batches from the disk.
@@ -147,14 +146,14 @@ impl Partition {
             log_start: state.log_start,
             batches,
             notes: PushNotes { basis: self.replica.basis(), times: HeaderTimes::Right },
-            deleted: Vec::new(),
+            deleted: Deleted::default(),
         }
     }
 
-    /// Answers a follower. One that has to reset its log is first told of the deleted batches that may still be retried.
+    /// Answers a follower. One that has to reset its log is first told what is remembered of the deleted records.
     pub(super) fn answer_follower(&self, to: Subscription, answer: ToFollower, out: &mut dyn PartitionIo) {
         if let ToFollower::BeginAt { log_start, .. } | ToFollower::CopyAnew { log_start, .. } = answer {
-            let deleted = self.replica.producers().batches_below(log_start);
+            let deleted = self.replica.deleted(log_start);
             if !deleted.is_empty() {
                 // Older releases take this for positions, so it has none.
                 let empty = self.push_out(log_start, Parts::default());
@@ -217,12 +216,8 @@ impl Partition {
                 self.pumps.pumps.insert(key, Pump { flow: Flow::Prefetching, ..pump });
                 return;
             }
-            let (end, batches) = match self.batches_from(pump.next, out.memory()) {
-                Ok(Some(found)) => found,
-                Ok(None) => {
-                    self.pumps.pumps.insert(key, Pump { flow: Flow::Short, ..pump });
-                    return;
-                }
+            let (end, batches) = match self.batches_from(pump.next) {
+                Ok(found) => found,
                 Err(LogError::BelowStart { .. }) => {
                     return self.step(Input::PumpFailed { follower, subscription, damaged: false }, now, out);
                 }
@@ -279,25 +274,17 @@ impl Partition {
         }
     }
 
-    /// The next push and its end offset. None: it is a large batch, and has to wait for memory. Uncommitted batches never wait, because
-    /// producers would then depend on whoever is catching up.
-    fn batches_from(&self, from: u64, memory: Option<&ReplicationMemory>) -> Result<Option<(u64, Parts)>, LogError> {
+    fn batches_from(&self, from: u64) -> Result<(u64, Parts), LogError> {
         if let Some(kept) = self.pumps.kept_at(from) {
-            return Ok(Some(kept));
+            return Ok(kept);
         }
-        let (end, memory) = (self.log.end_offset(), memory.filter(|_| from < self.replica.high_watermark()));
-        let large = memory.map_or(usize::MAX, |memory| memory.large_bytes);
-        let read = self.log.read_limited(from, limits::PUSH_BYTES.min(large), end, large)?;
-        let bytes = match memory.filter(|_| read.withheld > 0).map(|memory| memory.take_for_sending(read.withheld)) {
-            None => read.batches,
-            Some(None) => return Ok(None),
-            Some(Some(held)) => charged(self.log.read(from, read.withheld, end, true)?, held),
-        };
+        let end = self.log.end_offset();
+        let bytes = self.log.read(from, limits::PUSH_BYTES, end, true)?;
         if let Some(rest) = rest_of_gap(&bytes, from) {
-            return Ok(Some(rest));
+            return Ok(rest);
         }
         let next = super::read::end_of(&bytes).unwrap_or(end);
-        Ok(Some((next, bytes.into())))
+        Ok((next, bytes.into()))
     }
 }
 
@@ -317,7 +304,7 @@ mod tests {
 
     #[test]
     fn partitions_with_a_slow_follower_keep_no_more_than_their_common_budget() {
-        let budget = ReplicationMemory::new(12, 0, 0).kept;
+        let budget = Budget::new("test", 12, 0, std::time::Duration::ZERO);
         let mut all = [(); 3].map(|()| Pumps::default());
         for pumps in &mut all {
             pumps.start(BrokerId(2), SubscriptionId(1), 0);

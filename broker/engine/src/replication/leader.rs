@@ -130,7 +130,10 @@ mod tests {
             log_start: 0,
             batches: Parts::default(),
             notes: PushNotes { basis: Basis { end: 9, epoch: 1, edition: 2 }, times: HeaderTimes::Doubtful },
-            deleted: vec![StoredBatch { sequence, base: 5, end: 7 }],
+            deleted: broker_replica::input::Deleted {
+                batches: vec![StoredBatch { sequence, base: 5, end: 7 }],
+                epochs: vec![log::EpochStart { epoch: 1, start: 4 }],
+            },
         };
         let stream = FollowerStream::new(7, BrokerId(2), BrokerEpoch(1), 0);
         stream.advance(SubscriptionId(1), &push, 0);

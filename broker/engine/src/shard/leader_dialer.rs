@@ -21,7 +21,6 @@ use crate::mailbox::ShardSender;
 use crate::mailbox::message::{LeaderEvent, Request};
 use crate::metadata::images::Images;
 use crate::replication::follower::LeaderStream;
-use crate::replication::memory::ReplicationMemory;
 use crate::replication::wire as convert;
 
 /// Keeps one stream to one leader for one shard.
@@ -33,7 +32,6 @@ pub(crate) struct LeaderDialer {
     pub(crate) images: Arc<Images>,
     pub(crate) dialer: Dialer,
     pub(crate) shard: ShardSender,
-    pub(crate) memory: Arc<ReplicationMemory>,
 }
 
 impl LeaderDialer {
@@ -78,10 +76,10 @@ impl LeaderDialer {
         self.images.lost_leaders.found(self.leader);
         self.tell(LeaderEvent::Up(stream)).await;
         loop {
-            match incoming.message_within(&self.memory.receiving, self.memory.large_bytes).await {
-                Ok(Some((says, memory))) => {
+            match incoming.message().await {
+                Ok(Some(says)) => {
                     if let Some((subscription, said)) = convert::from_leader(says) {
-                        self.tell(LeaderEvent::Said(subscription, said, memory)).await;
+                        self.tell(LeaderEvent::Said(subscription, said)).await;
                     }
                 }
                 Ok(None) => break "the leader ended it".to_owned(),

@@ -64,8 +64,8 @@ impl Shard {
     pub(super) fn from_leader(&mut self, leader: BrokerId, event: LeaderEvent) {
         match event {
             LeaderEvent::Up(stream) => self.core.io.leaders.up(leader, stream),
-            LeaderEvent::Said(subscription, Said::Input(input), _) => self.leader_says(leader, subscription, input),
-            LeaderEvent::Said(subscription, Said::Push(push), _memory) => self.pushed(leader, subscription, push),
+            LeaderEvent::Said(subscription, Said::Input(input)) => self.leader_says(leader, subscription, input),
+            LeaderEvent::Said(subscription, Said::Push(push)) => self.pushed(leader, subscription, push),
             LeaderEvent::Down(stream) => {
                 let now = self.now();
                 for (at, subscription) in self.core.io.leaders.down(leader, &stream) {
@@ -108,8 +108,7 @@ impl Shard {
         for (leader, stop) in io.leaders.to_dial() {
             let Services { me, images, dialer, .. } = &io.services;
             let (images, dialer, shard) = (images.clone(), dialer.clone(), io.shard.clone());
-            let memory = io.services.replication_memory.clone();
-            let dialer = LeaderDialer { leader, me: *me, my_epoch, images, dialer, shard, memory };
+            let dialer = LeaderDialer { leader, me: *me, my_epoch, images, dialer, shard };
             tokio::spawn(dialer.run(stop));
         }
     }

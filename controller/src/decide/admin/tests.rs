@@ -4,6 +4,7 @@ use super::*;
 use crate::decide::check_fields;
 use crate::decide::command::Command;
 use crate::decide::tests::world::{World, assert_names, execute};
+use protocol::rpc::convert;
 
 #[test]
 fn a_topic_is_created_as_requested_and_not_at_all_if_only_validated() {

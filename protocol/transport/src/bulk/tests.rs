@@ -252,34 +252,3 @@ fn many_small_pieces_are_gathered_in_one_buffer() {
     assert_eq!(rope.pieces(), 0, "all of them are in the buffer");
     assert_eq!(rope.copy_to_bytes(10_000), payload(10_000));
 }
-
-/// A body whose sender has frozen after this piece.
-struct Frozen(Option<Bytes>);
-
-impl http_body::Body for Frozen {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        self.0.take().map_or(Poll::Pending, |piece| Poll::Ready(Some(Ok(Frame::data(piece)))))
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_frozen_sender_holds_up_no_small_message_and_loses_its_memory_to_a_large_one() {
-    let budget = crate::budget::Budget::new("test", 1_500, 0, std::time::Duration::ZERO);
-    let [small, large] = [10, 1_000].map(|length| Bytes::from(encoded(&[message(&push(length))])));
-    let reader = |body| Messages::<SplitLeaderMessage>::response(body, LIMIT);
-    let mut frozen = reader(Body::new(Frozen(Some(large.slice(..50)))));
-    let mut live = reader(Body::new(Pieces([small, large.slice(..50), large.slice(50..)].into())));
-    let read_both = async {
-        let first = live.message_within(&budget, 100).await;
-        assert!(matches!(first, Ok(Some((_, None)))) && budget.free() < 500);
-        live.message_within(&budget, 100).await
-    };
-    let (stalled, second) = tokio::join!(frozen.message_within(&budget, 100), read_both);
-    assert_eq!(stalled.expect_err("it never ends").code(), tonic::Code::DeadlineExceeded);
-    let (second, held) = second.expect("it is whole").expect("a second message");
-    assert_eq!((whole(second), held.map(|held| held.bytes())), (message(&push(1_000)), Some(large.len() - HEAD)));
-    assert!(matches!(live.message_within(&budget, 100).await, Ok(None)));
-}
