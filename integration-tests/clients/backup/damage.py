@@ -33,7 +33,7 @@ def damaged(file: Path, way: str) -> Iterator[None]:
 def each_object(place: Site, store: Store, records: Records) -> int:
     """Returns the number of damaged backups that were tried."""
     files = [file for file in sorted(store.path.glob("*-*/**/*")) if file.is_file()]
-    expect("the kinds of objects", {"cuts", "packs", "indexes", "catalogs", "pins"} - {file.relative_to(store.path).parts[1] for file in files}, set())
+    expect("the kinds of objects", {"cuts", "packs", "indexes", "catalogs", "pins", "witnesses"} - {file.relative_to(store.path).parts[1] for file in files}, set())
     newest = max(file for file in files if "cuts" in file.parts)
     count = 0
     for number, file in enumerate(files):
@@ -45,8 +45,8 @@ def each_object(place: Site, store: Store, records: Records) -> int:
             what, count = f"{file.relative_to(store.path)} is {way}", count + 1
             if dumped.returncode == 0:
                 expect(f"the dump when {what}", sorted(dumped.stdout.split()), sorted(f"{at[0]}/{at[1]}" for at in records))
-            # Nothing names a pin or the newest cut, and an upload that no cut has taken is not needed.
-            is_unnamed = way == "removed" and (file == newest or "pins" in file.parts)
+            # Nothing names a witness or the newest cut, and an upload that no cut has taken is not needed.
+            is_unnamed = way == "removed" and (file == newest or "witnesses" in file.parts)
             is_spare = dumped.returncode == 0 and found.returncode == 0 and {"packs", "indexes"} & set(file.parts)
             if not is_unnamed and not is_spare and (found.returncode == 0 or file.name not in found.stdout + found.stderr):
                 raise Failure(f"{what}, and verify ends with {found.returncode}: {found.stdout}{found.stderr}")
@@ -94,6 +94,8 @@ def run(options: argparse.Namespace) -> list[Figure]:
         place.verify(store)
         for stray in list(store.path.rglob(".DS_Store")):
             stray.unlink()
+        for age, code in [("1h", 0), ("1ms", 3)]:
+            place.tools.view(f"backup verify {store.options} --max-age {age}", code=code)
         tried = each_object(place, store, records)
 
         # If the cuts cannot be seen, nothing seems to be needed.

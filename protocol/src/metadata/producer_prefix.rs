@@ -15,6 +15,11 @@ const EPOCH_BITS: u32 = 20;
 const COUNTER_BITS: u32 = 32;
 
 impl ClusterImage {
+    /// The prefix of a producer id. None for a batch without a producer.
+    pub fn prefix_of(producer_id: i64) -> Option<u32> {
+        u32::try_from(producer_id >> (EPOCH_BITS + COUNTER_BITS)).ok()
+    }
+
     /// The highest 11 bits of the producer ids that a newly registered broker gives out. 0 below [`Feature::ClusterLinks`], as in Kafka.
     pub fn producer_prefix(&self) -> u16 {
         if !self.allows(Feature::ClusterLinks) {

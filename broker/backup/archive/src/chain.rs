@@ -5,9 +5,9 @@ use crate::history::{Archive, Fetched, decode};
 use crate::limits::{CALLS_IN_FLIGHT, OBJECT_BYTES_MAX};
 use crate::listing::{Lister, Order};
 use crate::names::Kind;
-use crate::pb;
 use crate::state::State;
 use crate::store::StoreError;
+use crate::{messages, pb, spare};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{self, BoxStream, StreamExt};
@@ -23,7 +23,10 @@ pub type CutHash = [u8; 32];
 pub struct EncodedCut {
     pub number: u64,
     pub hash: CutHash,
+    /// Without the spare of the cut before.
     pub size: u64,
+    /// What the next cut has as its spare.
+    pub message: Bytes,
     object: Bytes,
 }
 
@@ -44,13 +47,24 @@ pub enum CutOutcome {
 pub struct StoredCut {
     pub cut: pb::Cut,
     pub hash: CutHash,
+    /// Without the spare of the cut before.
     pub size: u64,
+    pub spare_size: u64,
+    /// What the next cut has as its spare.
+    pub message: Bytes,
 }
 
 impl Archive {
-    pub fn encode_cut(&self, cut: &pb::Cut) -> Result<EncodedCut> {
-        let object = self.encode(&self.names().cut(cut.number), self.host().random(), cut, OBJECT_BYTES_MAX)?;
-        Ok(EncodedCut { number: cut.number, hash: hash_of(&object), size: object.len() as u64, object })
+    /// `before` is the message of the cut before. It is empty if that is not known.
+    pub fn encode_cut(&self, cut: &pb::Cut, before: &[u8]) -> Result<EncodedCut> {
+        let name = self.names().cut(cut.number);
+        let invalid = |reason: String| ArchiveError::Invalid(format!("object {name} cannot be written: {reason}"));
+        let message = Bytes::from(messages::encode(cut).map_err(invalid)?);
+        let contents = spare::join(before, &message);
+        let object = self.wrap(&name, self.host().random(), &contents);
+        assert!(object.len() <= OBJECT_BYTES_MAX, "the limit of messages is far below that of objects");
+        let size = (object.len() - contents.len() + message.len()) as u64;
+        Ok(EncodedCut { number: cut.number, hash: hash_of(&object), size, message, object })
     }
 
     /// Tries once. After an error the cut may be there or still arrive, so only the same one may be tried again.
@@ -103,12 +117,16 @@ impl Archive {
 
     /// The state as of this cut.
     pub async fn load(&self, number: u64) -> Result<State> {
-        let last = self.read_cut(number).await?;
-        let (mut state, mut cuts) = (State::default(), self.chain(last.cut.full..=number - 1));
+        self.state_at(&self.read_cut_or_spare(number).await?).await
+    }
+
+    /// The same for a cut that has been read.
+    pub async fn state_at(&self, last: &StoredCut) -> Result<State> {
+        let (mut state, mut cuts) = (State::default(), self.chain(last.cut.full..=last.cut.number - 1));
         while let Some(link) = cuts.next_link().await? {
             self.advance(&mut state, &link.cut?).await?;
         }
-        self.advance(&mut state, &last).await?;
+        self.advance(&mut state, last).await?;
         Ok(state)
     }
 
@@ -124,11 +142,11 @@ impl Archive {
         })
     }
 
-    /// The oldest cut in the range that is neither damaged nor missing.
+    /// The oldest cut in the range that can be read.
     pub(crate) async fn first_readable_cut(&self, numbers: RangeInclusive<u64>) -> Result<Option<StoredCut>> {
         let mut next = Some(*numbers.start()).filter(|_| !numbers.is_empty());
         while let Some(number) = next {
-            if let Ok(stored) = tolerate(self.read_cut(number).await)? {
+            if let Ok(stored) = tolerate(self.read_cut_or_spare(number).await)? {
                 return Ok(Some(stored));
             }
             next = self.listed_cut(number + 1..=*numbers.end(), Order::OldestFirst).await?;
@@ -161,7 +179,15 @@ impl Archive {
         if cut.number != number {
             return Err(ArchiveError::damaged(&name, format!("it has cut {}", cut.number)));
         }
-        Ok(StoredCut { cut, hash: hash_of(&fetched.object), size: fetched.object.len() as u64 })
+        let (_, message) = spare::split(&fetched.contents);
+        let spare_size = (fetched.contents.len() - message.len()) as u64;
+        Ok(StoredCut {
+            cut,
+            hash: hash_of(&fetched.object),
+            size: fetched.object.len() as u64 - spare_size,
+            spare_size,
+            message,
+        })
     }
 }
 
@@ -171,6 +197,8 @@ pub(crate) struct Link {
     pub(crate) numbers: RangeInclusive<u64>,
     /// An error is damage.
     pub(crate) cut: Result<StoredCut>,
+    /// Why the cut was read from its spare.
+    pub(crate) flaw: Option<ArchiveError>,
     /// As it is stored, if its checksums are right.
     pub(crate) object: Option<Bytes>,
     /// Says that the cut was written after another one than the store has before it.
@@ -191,14 +219,21 @@ impl Chain {
         let Some(fetched) = self.ahead.next().await else { return Ok(None) };
         let (number, fetched) = (self.next, tolerate(fetched)?);
         self.next += 1;
-        if fetched.as_ref().is_err_and(ArchiveError::is_missing) {
+        let object = fetched.as_ref().ok().map(|fetched| fetched.object.clone());
+        let (mut cut, mut flaw) = (fetched.and_then(|fetched| self.archive.decode_cut(number, &fetched)), None);
+        if cut.is_err()
+            && let Some(spare) = self.archive.read_spare(number).await?
+        {
+            flaw = std::mem::replace(&mut cut, Ok(spare)).err();
+        }
+        if cut.as_ref().is_err_and(ArchiveError::is_missing) {
             // The listing tells how many more are missing, so that no number in a cut can cause endless requests.
             let present = self.archive.listed_cut(self.next..=self.last, Order::OldestFirst).await?;
-            self.next = present.unwrap_or(self.last + 1);
+            let last_missing = present.map_or(self.last, |present| present - 1);
+            let has_spare = last_missing > number && self.archive.read_spare(last_missing).await?.is_some();
+            self.next = last_missing + u64::from(!has_spare);
             self.ahead = self.archive.fetch_cuts(self.next, self.last);
         }
-        let object = fetched.as_ref().ok().map(|fetched| fetched.object.clone());
-        let cut = fetched.and_then(|fetched| self.archive.decode_cut(number, &fetched));
         let is_fork =
             cut.as_ref().ok().zip(self.previous).is_some_and(|(stored, hash)| stored.cut.previous[..] != hash);
         let fork = is_fork.then(|| {
@@ -206,7 +241,7 @@ impl Chain {
             ArchiveError::damaged(&self.archive.names().cut(number), reason)
         });
         self.previous = cut.as_ref().ok().map(|stored| stored.hash);
-        Ok(Some(Link { numbers: number..=self.next - 1, cut, object, fork }))
+        Ok(Some(Link { numbers: number..=self.next - 1, cut, flaw, object, fork }))
     }
 
     /// Goes on to a cut that was written since.

@@ -9,7 +9,6 @@ use crate::error::{ArchiveError, Result, tolerate};
 use crate::history::Archive;
 use crate::limits::{CANDIDATE_PARTITIONS_MAX, CATALOG_PROBES_MAX, SAME_TIME_MS, SEARCH_CUTS, WARNINGS_MAX};
 use crate::pb;
-use crate::pins::{check_pin_name, no_pin};
 use crate::rows::{label, span_of, time_text, topic_id};
 use crate::state::State;
 use protocol::ids::{TopicId, TopicPartition};
@@ -81,10 +80,7 @@ impl Archive {
                 search.last_usable(last).await?
             }
             Moment::Cut(number) => search.check_number(*number, &mut warnings).await?,
-            Moment::Pin(name) => {
-                check_pin_name(name)?;
-                self.read_pin(name).await?.ok_or_else(|| no_pin(name))?.cut
-            }
+            Moment::Pin(name) => self.pinned_cut(name, &mut warnings).await?,
         };
         warnings.extend(search.passed_after(number));
         drop(search);
@@ -273,11 +269,18 @@ impl Search<'_> {
             return Ok(number);
         }
         let found = tolerate(self.archive.describe(&self.archive.names().cut(number)).await)?;
-        if found.is_err() || number > newest {
+        let is_pinned = self
+            .archive
+            .pinnings()
+            .await?
+            .iter()
+            .any(|one| one.witnesses.contains_key(&number) || one.pin.as_ref().is_ok_and(|pin| pin.cut == number));
+        // A pinned cut may have a spare.
+        if (found.is_err() && !is_pinned) || number > newest {
             let window = format!("its window has the cuts {} to {newest}", floor.min(newest));
             return Err(ArchiveError::NotInBackup(format!("the backup has no cut {number}; {window}")));
         }
-        if !self.archive.pins().await?.iter().any(|pinned| pinned.pin.cut == number) {
+        if !is_pinned {
             warnings.push(format!("cut {number} has expired and is not pinned, so its records may have been deleted"));
         }
         Ok(number)

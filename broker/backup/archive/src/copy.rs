@@ -47,7 +47,7 @@ pub struct Copier {
     stores: Stores,
     /// Where the last pass has ended, unless it has failed.
     position: Option<Position>,
-    /// The names of the pins that need no more attention.
+    /// The objects of pins and witnesses that need no more attention.
     pins: BTreeSet<String>,
     /// Whether the copy has had the history's first object. If that is gone, the copy may be on a share that is unmounted.
     has_begun: bool,
@@ -96,6 +96,11 @@ impl Copier {
                 let (needed, damage) = stores.from.cuts_of_pin(pin.cut, floor - 1).await?;
                 let mut walk = Walk::begin(&stores.from, needed.clone(), 0).await?;
                 while stores.copy_steps(&mut walk, None, &mut copied).await?.is_some() {}
+                // It has the spare of the last one, unless release 0.3 has expired it.
+                if needed.end() + 1 < floor {
+                    let outcome = stores.copy_object(&stores.from.names().cut(needed.end() + 1), None).await?;
+                    copied.add(Outcome { damage: None, ..outcome });
+                }
                 stores.from.confirm_damage(needed, floor - 1, damage).await?;
             }
         }
@@ -104,9 +109,11 @@ impl Copier {
             position.next = position.next.max(last + 1);
             progress(copied.copied.progress(position.next - first, (newest + 1).saturating_sub(first)));
         }
-        for pin in pins {
-            copied.add(stores.copy_object(&stores.from.names().pin(&pin.name), None).await?);
-            self.pins.insert(pin.name);
+        for NewPin { objects, .. } in pins {
+            for name in objects {
+                copied.add(stores.copy_object(&name, None).await?);
+                self.pins.insert(name);
+            }
         }
         copied.newest = Some(position.next - 1);
         self.position = Some(position);
@@ -114,27 +121,44 @@ impl Copier {
     }
 
     /// The lasting pins that the copy lacks. The others belong to restores from the source.
-    async fn new_pins(&mut self, copied: &mut Copied) -> Result<Vec<pb::Pin>> {
-        let mut pins = Vec::new();
-        let entries = self.stores.from.pin_entries().await?;
-        for entry in &entries {
-            let name = last_part(&entry.name);
-            if self.pins.contains(name) {
+    async fn new_pins(&mut self, copied: &mut Copied) -> Result<Vec<NewPin>> {
+        let (from, mut pins) = (&self.stores.from, Vec::new());
+        let mut names = from.witnesses().await?;
+        for entry in from.pin_entries().await? {
+            names.entry(last_part(&entry.name).to_owned()).or_default();
+        }
+        for (name, witnesses) in names {
+            let own = from.names().pin(&name);
+            if self.pins.contains(&own) && witnesses.values().all(|witness| self.pins.contains(&witness.name)) {
                 continue;
             }
-            let pin = tolerate(self.stores.from.read_pin(name).await)?;
-            match pin {
-                Ok(Some(pin)) if pin.lasts_ms == 0 && !self.stores.is_copied(&entry.name).await? => {
-                    pins.push(pin);
-                    continue;
+            let mut settled: BTreeSet<String> = witnesses.values().map(|witness| witness.name.clone()).collect();
+            settled.insert(own.clone());
+            let Some(pinning) = from.pinning(name, None, witnesses).await? else { continue };
+            pinning.pin.as_ref().err().into_iter().for_each(|damage| copied.note(damage));
+            for cut in pinning.lasting_cuts() {
+                let mut objects =
+                    Vec::from_iter(pinning.pin.as_ref().is_ok_and(|pin| pin.cut == cut).then(|| own.clone()));
+                objects.extend(pinning.witnesses.get(&cut).map(|witness| witness.name.clone()));
+                let mut is_copied = true;
+                for name in &objects {
+                    is_copied &= self.stores.is_copied(name).await?;
                 }
-                Ok(_) => {}
-                Err(damage) => copied.note(&damage),
+                if !is_copied {
+                    settled.retain(|name| !objects.contains(name));
+                    pins.push(NewPin { cut, objects });
+                }
             }
-            self.pins.insert(name.to_owned());
+            self.pins.extend(settled);
         }
         Ok(pins)
     }
+}
+
+/// A pinned cut, with its pin and then its witness.
+struct NewPin {
+    cut: u64,
+    objects: Vec<String>,
 }
 
 struct Stores {
@@ -208,7 +232,7 @@ impl Stores {
         let mut cuts = Vec::new();
         for step in &steps {
             if let Subject::Cut(cut) = &step.subject {
-                is_damaged |= cut.link.cut.is_err();
+                is_damaged |= cut.link.cut.is_err() || cut.link.flaw.is_some();
                 cuts.push(&cut.link);
             }
         }
@@ -225,7 +249,10 @@ impl Stores {
                 None => self.copy_object(&name, None).await?.written,
             };
             copied.cuts += u64::from(written.is_some());
-            copied.add(Outcome { written, damage: link.fork.as_ref().or(link.cut.as_ref().err()).cloned() });
+            copied.add(Outcome {
+                written,
+                damage: link.fork.as_ref().or(link.cut.as_ref().err()).or(link.flaw.as_ref()).cloned(),
+            });
             last = *link.numbers.end();
         }
         Ok(Some(last))

@@ -5,7 +5,8 @@
 //! * The floor is written before anything is deleted, and the pins are read after that. An interrupted expiry leaves only garbage.
 //! * Objects of rounds that a future cut may still name stay, so it cannot race with an upload.
 //! * If it cannot tell what a damaged or missing object needs, everything up to that object's round stays.
-//! * No single answer of the store proves that something is absent: a listing has to confirm a missing object, and pins are listed twice.
+//! * No single answer of the store proves that something is absent: a listing has to confirm a missing object, pins are listed twice,
+//!   and a pin counts as removed only if its witness is gone too.
 
 use crate::calls::concurrently;
 use crate::error::{ArchiveError, Result, tolerate};
@@ -17,6 +18,7 @@ use crate::pb;
 use crate::rows::label;
 use crate::store::Entry;
 use crate::walk::{Amount, OnProgress, Step, Subject, Walk};
+use crate::witnesses::Pinning;
 use futures_util::future::FutureExt;
 use futures_util::stream::{BoxStream, StreamExt};
 use protocol::rpc::pb::backup::v1::CutLabel;
@@ -85,6 +87,9 @@ impl Needed {
             }
             Subject::Cut(cut) => {
                 self.cuts.insert(*cut.link.numbers.start());
+                if let Some(flaw) = cut.link.flaw.as_ref().filter(|_| self.warnings.len() < WARNINGS_MAX) {
+                    self.warnings.push(format!("{flaw}; the next cut has a spare of it"));
+                }
                 cut.catalog.iter().for_each(|catalog| self.add_object(catalog));
                 if let Some(damage) = cut.link.fork.as_ref().or(cut.link.cut.as_ref().err()) {
                     self.keep_up_to(*cut.link.numbers.end(), damage);
@@ -121,12 +126,12 @@ impl Archive {
         if floor > old_floor && !expiry.is_dry_run {
             self.write_floor(floor).await?;
         }
+        let mut needed = Needed { warnings: self.witness_pins(expiry).await?, ..Needed::default() };
         let (mut small, mut pinned) = self.judge_small_objects(floor, newest.number).await?;
-        let mut needed = Needed::default();
         if new_floor.is_some() {
             needed.from_round = floor.min(newest.oldest_round);
             self.find_needed(floor..=newest.number, Some(floor), &mut needed).await?;
-            // Nothing else names a pin, so only another listing can show that the first has left one out.
+            // The pin of a restore has no witness, so only another listing can show that the first has left one out.
             pinned.extend(self.judge_small_objects(floor, newest.number).await?.1);
             for cut in pinned.into_iter().take_while(|cut| *cut < floor) {
                 let (cuts, damage) = self.cuts_of_pin(cut, newest.number).await?;
@@ -134,6 +139,8 @@ impl Archive {
                     let why = format!("{damage}. The pinned cut {cut} needs it; `seawall backup unpin` gives that up");
                     needed.keep_up_to(floor, &why);
                 }
+                // It has the spare of the last one.
+                needed.cuts.insert(cuts.end() + 1);
                 self.find_needed(cuts, None, &mut needed).await?;
             }
         }
@@ -183,13 +190,36 @@ impl Archive {
         Ok(Some(self.readable_cut(first).await?.map_or(0, |stored| stored.cut.full).max(old_floor)))
     }
 
-    /// Pins and floors, each with whether it stays, and the cuts that are pinned.
+    /// Writes the witnesses that lasting pins lack, such as those of release 0.3. Returns warnings about pins.
+    async fn witness_pins(&self, expiry: &Expiry) -> Result<Vec<String>> {
+        let mut warnings = Vec::new();
+        for Pinning { name, pin, witnesses, .. } in self.pinnings().await? {
+            match pin {
+                Ok(pin) if pin.lasts_ms > 0 || expiry.is_dry_run || witnesses.contains_key(&pin.cut) => {}
+                Ok(pin) => match self.add_witness(&pin).await {
+                    Err(ArchiveError::Refused(why)) => warnings.push(format!("pin {name} has no witness: {why}")),
+                    outcome => outcome?,
+                },
+                Err(damage) => warnings.push(format!("{damage}; its cut stays until `seawall backup unpin {name}`")),
+            }
+        }
+        warnings.truncate(WARNINGS_MAX);
+        Ok(warnings)
+    }
+
+    /// Pins, witnesses and floors, each with whether it stays, and the cuts that are pinned.
     async fn judge_small_objects(&self, floor: u64, newest: u64) -> Result<(Vec<(bool, Entry)>, BTreeSet<u64>)> {
         // The store tells no time but that of its objects.
         let now_ms = if newest > 0 { self.describe(&self.names().cut(newest)).await?.created_ms } else { 0 };
         let (mut judged, mut cuts) = (Vec::new(), BTreeSet::new());
-        for pinned in self.pins().await? {
-            let pin = pinned.pin;
+        for pinning in self.pinnings().await? {
+            cuts.extend(pinning.lasting_cuts());
+            judged.extend(pinning.witnesses.values().map(|witness| (true, witness.clone())));
+            let (pin, pinned) = match (pinning.pin, pinning.entry) {
+                (Ok(pin), Some(entry)) => (pin, entry),
+                (Err(damage), _) if pinning.witnesses.is_empty() => return Err(damage),
+                _ => continue,
+            };
             let is_in_force = pin.lasts_ms == 0 || now_ms.saturating_sub(pinned.created_ms) <= pin.lasts_ms;
             if is_in_force {
                 cuts.insert(pin.cut);

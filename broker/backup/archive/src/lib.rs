@@ -26,6 +26,7 @@ mod pack;
 mod pins;
 mod records;
 mod rows;
+mod spare;
 mod state;
 pub mod store;
 mod summary;
@@ -36,6 +37,7 @@ pub mod testing;
 mod tests;
 mod verify;
 mod walk;
+mod witnesses;
 
 pub use calls::{Host, check_conditional_writes};
 pub use chain::{CutHash, CutOutcome, EncodedCut, StoredCut};

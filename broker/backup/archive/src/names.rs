@@ -32,6 +32,14 @@ impl Names {
         format!("{}/{name}", self.pins())
     }
 
+    pub(crate) fn witnesses(self) -> String {
+        format!("{}/witnesses", self.0)
+    }
+
+    pub(crate) fn witness(self, pin: &str, cut: u64) -> String {
+        format!("{}/{cut:012}-{pin}", self.witnesses())
+    }
+
     pub(crate) fn floors(self) -> String {
         format!("{}/floors", self.0)
     }

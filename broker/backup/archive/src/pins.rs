@@ -11,6 +11,8 @@ use crate::names::last_part;
 use crate::pb;
 use crate::state::State;
 use crate::store::Entry;
+use crate::witnesses::Pinning;
+use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Pinned {
@@ -39,16 +41,27 @@ impl Archive {
 
     /// Once this has succeeded, no expiry deletes what the cut needs. Pinning the same cut again does not renew the pin.
     pub async fn pin(&self, pin: &pb::Pin) -> Result<()> {
+        let stored = self.write_pin(pin).await?;
+        if stored.lasts_ms == 0 { self.write_witness(&stored).await } else { Ok(()) }
+    }
+
+    /// Returns the pin that the store has.
+    async fn write_pin(&self, pin: &pb::Pin) -> Result<pb::Pin> {
         check_pin_name(&pin.name)?;
         let name = self.names().pin(&pin.name);
         let object = self.encode(&name, self.host().random(), pin, SMALL_OBJECT_BYTES_MAX)?;
         if let Some(existing) = self.read_pin(&pin.name).await? {
-            return self.confirm_pin(pin, &existing).await;
+            return self.confirm_pin(pin, &existing).await.map(|()| existing);
+        }
+        // A new pin would end the protection that the witness of a lost one still gives.
+        let witnesses = self.witnesses().await?.remove(&pin.name).unwrap_or_default();
+        if let Some(cut) = witnesses.into_keys().find(|cut| *cut != pin.cut) {
+            return Err(taken(&pb::Pin { cut, ..pin.clone() }));
         }
         // Brokers cannot take a pin back, so they leave none behind that is certain to be refused.
         self.check_kept(pin).await?;
-        match self.describe(&self.names().cut(pin.cut)).await {
-            Ok(_) => {}
+        match self.expect_cut(pin.cut).await {
+            Ok(()) => {}
             Err(error) if error.is_missing() => {
                 return Err(ArchiveError::NotInBackup(format!("the backup has no cut {}", pin.cut)));
             }
@@ -59,7 +72,7 @@ impl Archive {
         if stored.cut != pin.cut {
             return Err(taken(&stored));
         }
-        self.check_kept(pin).await
+        self.check_kept(pin).await.map(|()| stored)
     }
 
     /// A pin that is there already may be that of an attempt which has lost the race with an expiry. Then its cut is gone, or about to go.
@@ -73,19 +86,26 @@ impl Archive {
         if is_older_than_floors { Ok(()) } else { self.check_kept(pin).await }
     }
 
+    /// Each name with the cut that it leads to.
     pub async fn pins(&self) -> Result<Vec<Pinned>> {
         let mut pins = Vec::new();
-        for entry in self.pin_entries().await? {
-            if let Some(pin) = self.read_pin(last_part(&entry.name)).await? {
-                pins.push(Pinned { pin, created_ms: entry.created_ms });
-            }
+        for Pinning { name, pin, entry, mut witnesses } in self.pinnings().await? {
+            let is_own = |cut: u64| entry.is_some() && pin.as_ref().is_ok_and(|pin| pin.cut == cut);
+            let (pin, entry) = match witnesses.pop_last().filter(|(cut, _)| !is_own(*cut)) {
+                Some((cut, witness)) => (pb::Pin { name, cut, lasts_ms: 0 }, Some(witness)),
+                None => (pin?, entry),
+            };
+            pins.extend(entry.map(|entry| Pinned { pin, created_ms: entry.created_ms }));
         }
         Ok(pins)
     }
 
-    /// Includes the pins that are damaged.
+    /// Includes the pins that are damaged or lost.
     pub async fn pin_names(&self) -> Result<Vec<String>> {
-        Ok(self.pin_entries().await?.iter().map(|entry| last_part(&entry.name).to_owned()).collect())
+        let mut names: BTreeSet<String> = self.witnesses().await?.into_keys().collect();
+        let entries = self.pin_entries().await?;
+        names.extend(entries.iter().map(|entry| last_part(&entry.name).to_owned()));
+        Ok(names.into_iter().collect())
     }
 
     /// The last cut whose uploads a restore of this state needs.
@@ -98,26 +118,29 @@ impl Archive {
     pub async fn renew_pin(&self, pin: &pb::Pin) -> Result<()> {
         assert!(pin.lasts_ms > 0, "a lasting pin would vouch for its cut");
         check_pin_name(&pin.name)?;
-        self.describe(&self.names().cut(pin.cut)).await?;
+        self.expect_cut(pin.cut).await?;
         let name = self.names().pin(&pin.name);
         let object = self.encode(&name, self.host().random(), pin, SMALL_OBJECT_BYTES_MAX)?;
         self.create_if_absent(&name, &object).await.map(drop)
     }
 
-    /// Also true for a pin that is damaged.
+    /// Also true for a pin that is damaged or lost.
     pub async fn has_pin(&self, name: &str) -> Result<bool> {
-        Ok(self.pin_entries().await?.iter().any(|entry| last_part(&entry.name) == name))
+        Ok(self.pin_names().await?.iter().any(|known| known == name))
     }
 
-    /// Also removes a pin that is damaged.
+    /// Also removes a pin that is damaged or lost.
     pub async fn unpin(&self, name: &str) -> Result<()> {
         check_pin_name(name)?;
         let object = self.names().pin(name);
+        let had_witness = self.delete_witnesses(name).await?;
         match self.describe(&object).await {
-            Ok(_) => self.delete(&object).await,
-            Err(error) if error.is_missing() => Err(no_pin(name)),
-            Err(error) => Err(error),
+            Ok(_) => self.delete(&object).await?,
+            Err(error) if error.is_missing() => return if had_witness { Ok(()) } else { Err(no_pin(name)) },
+            Err(error) => return Err(error),
         }
+        // An expiry may have written one meanwhile.
+        self.delete_witnesses(name).await.map(drop)
     }
 
     pub(crate) async fn pin_entries(&self) -> Result<Vec<Entry>> {
@@ -159,8 +182,8 @@ impl Archive {
         if pin.cut >= floor {
             return Ok(());
         }
-        let pins = self.pins().await?;
-        if pins.iter().any(|other| other.pin.cut == pin.cut && other.pin.name != pin.name && other.pin.lasts_ms == 0) {
+        let pinnings = self.pinnings().await?;
+        if pinnings.iter().any(|other| other.name != pin.name && other.lasting_cuts().contains(&pin.cut)) {
             return Ok(());
         }
         Err(ArchiveError::NotInBackup(format!("cut {} has expired; the window begins at cut {floor}", pin.cut)))

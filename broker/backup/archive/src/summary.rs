@@ -86,7 +86,7 @@ impl Archive {
                 is_full: stored.cut.full == stored.cut.number,
                 inexact: stored.cut.inexact.map(|inexact| inexact.reason),
                 complete: stored.cut.complete,
-                size: stored.size,
+                size: stored.size + stored.spare_size,
             }));
         }
         Ok(cuts)

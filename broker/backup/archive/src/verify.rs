@@ -8,7 +8,7 @@ use crate::calls::concurrently;
 use crate::error::{ArchiveError, Result, tolerate};
 use crate::history::Archive;
 use crate::limits::{CALLS_IN_FLIGHT, FINDINGS_MAX, PACKS_IN_FLIGHT, SMALL_OBJECT_BYTES_MAX, UNSTORED_ENDS_MAX};
-use crate::names::{Kind, last_part};
+use crate::names::Kind;
 use crate::pack::bytes_of;
 use crate::pb;
 use crate::rows::{copy_of, end_of, label, rows_of, stored_offset, tail_base, topic_id};
@@ -59,10 +59,18 @@ impl Archive {
     pub async fn verify(&self, read_data: bool, progress: OnProgress<'_>) -> Result<Verified> {
         let mut findings = Findings::default();
         let (floor, mut pinned) = (self.floor().await?, BTreeSet::new());
-        for entry in self.pin_entries().await? {
-            match tolerate(self.read_pin(last_part(&entry.name)).await)? {
-                Ok(pin) => pinned.extend(pin.filter(|pin| pin.lasts_ms == 0).map(|pin| pin.cut)),
-                Err(damage) => findings.add_alone(damage),
+        for pinning in self.pinnings().await? {
+            pinned.extend(pinning.lasting_cuts());
+            if let Err(damage) = pinning.pin {
+                findings.add_alone(damage);
+            }
+            for witness in pinning.witnesses.values() {
+                // One that is missing has just been unpinned.
+                if let Err(damage @ ArchiveError::Damaged { .. }) =
+                    tolerate(self.fetch(&witness.name, SMALL_OBJECT_BYTES_MAX).await)?
+                {
+                    findings.add_alone(damage);
+                }
             }
         }
         for (_, entry) in self.floors().await? {
@@ -163,7 +171,8 @@ impl Verifier<'_> {
     }
 
     async fn check_cut(&mut self, step: &CutStep, harm: &mut Harm) -> Result<()> {
-        self.checked.count(step.link.cut.as_ref().map_or(0, |stored| stored.size));
+        self.checked.count(step.link.cut.as_ref().map_or(0, |stored| stored.size + stored.spare_size));
+        step.link.flaw.iter().for_each(|flaw| self.findings.add_alone(flaw.clone()));
         let catalog = match &step.catalog {
             Some(reference) => Some(tolerate(self.archive.read_catalog(reference).await)?),
             None => None,

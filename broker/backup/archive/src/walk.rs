@@ -144,7 +144,7 @@ impl Walk {
     /// Over these cuts, and those since the full one before them. Cuts up to `done` are taken to have been visited.
     pub(crate) async fn begin(archive: &Archive, cuts: RangeInclusive<u64>, done: u64) -> Result<Walk> {
         let (first, last) = cuts.into_inner();
-        let full = tolerate(archive.read_cut(first).await)?.ok().map(|stored| stored.cut.full);
+        let full = tolerate(archive.read_cut_or_spare(first).await)?.ok().map(|stored| stored.cut.full);
         let mut passed_over = Vec::from_iter(full.is_none().then_some(first..=first));
         let first = full.unwrap_or(first);
         let (mut tails, mut start, mut search) = (Tails::new(archive), u64::MAX, archive.chain(first..=last));

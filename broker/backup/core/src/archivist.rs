@@ -8,9 +8,10 @@
 //!   * It continues only a cut of its own cluster, and only with the next number, which one writer can create. If another has been
 //!     faster, it forgets all that is in no cut, and loads the history again. So there is one chain.
 //!   * It does the same if the store has lost the cut before, so a store that goes back to an older state leaves no gap.
-//!   * A round begins after the cut before is written, and a cut is encoded once, however often it has to be sent.
+//!   * A round begins after the cut before is written, unless the store is away (`backlog`). A cut is encoded once, however often it has to be sent.
 //!   * It writes nothing without its broker's lease, so a disconnected archivist leaves the history to its successor.
 
+mod backlog;
 mod checks;
 mod orders;
 mod reviews;
@@ -19,6 +20,7 @@ mod seals;
 mod status;
 
 use archive::{CutHash, State};
+use bytes::Bytes;
 use cuts::Cutter;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BatchNo, BrokerId, Millis, TopicPartition};
@@ -40,6 +42,7 @@ use crate::leader::Tuning;
 use crate::limits::{RELOAD_MS_MAX, RETRY_MS};
 use crate::offsets::Known;
 use crate::review::Review;
+use backlog::Backlog;
 use checks::{Checks, Depth};
 use orders::Peer;
 pub use reviews::{PIN_DAMAGED, WINDOW_DAMAGED};
@@ -90,9 +93,12 @@ struct Work {
     /// The newest cut, without rows and groups. After a take-over, `state` does not have it.
     head: pb::Cut,
     hash: CutHash,
+    /// That cut as it is encoded, for its spare in the next one.
+    message: Bytes,
     state: State,
     entries: Entries,
     known: Known,
+    backlog: Backlog,
     /// The image whose catalog the state has.
     catalogued: Option<BatchNo>,
     /// When the history was loaded, and its `elapsed_ms` then.
@@ -224,7 +230,7 @@ impl Archivist {
             Step::Loading => {
                 StoreJob::Load { taking_over: (self.term.takes_over && !self.has_written).then_some(self.term.id) }
             }
-            Step::Writing(draft) => draft.next_job(),
+            Step::Writing(draft) => draft.next_job(&self.work.message),
             Step::Idle => return self.begin_round(now),
             Step::Uploading(_) => return self.draft_cut(now),
             Step::Cutting(_) | Step::AskingLinks(_) | Step::Halted(_) => return,
@@ -274,13 +280,14 @@ impl Archivist {
         let trouble = self.status.store_trouble.as_ref().filter(|_| is_lasting);
         let pause_ms = trouble.map_or(0, |trouble| trouble.age_ms(now.mono) / 4);
         self.wake_at = Some(now.mono + pause_ms.clamp(RETRY_MS, RELOAD_MS_MAX));
+        self.cut_meanwhile(now);
     }
 
     fn load_again(&mut self) {
         (self.step, self.work) = (Step::Loading, Work::default());
     }
 
-    fn resume_from(&mut self, Loaded { head, hash, state }: Loaded, now: Now) {
+    fn resume_from(&mut self, Loaded { head, hash, message, state }: Loaded, now: Now) {
         if let Some(reason) =
             head.author.filter(|_| state.is_some()).and_then(|author| self.refusal(author, head.number))
         {
@@ -296,6 +303,7 @@ impl Archivist {
             full_at_ms: head.elapsed_ms.saturating_sub(since_full_ms),
             head,
             hash,
+            message,
             state,
             checks: Checks::new(now.mono),
             ..Work::default()

@@ -102,7 +102,7 @@ pub(crate) async fn read_additions(archive: &Archive, number: u64) -> Result<Che
         }
     }
     named.extend(packs(places_of(stored.cut.topics), &Namer::Cut(number)));
-    Ok(Checked { bytes: stored.size, named, damaged: None })
+    Ok(Checked { bytes: stored.size + stored.spare_size, named, damaged: None })
 }
 
 /// Whether the partition was sealed anew since the object was listed. It may then have expired.
@@ -122,7 +122,7 @@ pub(crate) async fn read(archive: &Archive, check: &Check) -> Result<Checked, Ar
             let stored = archive.read_cut(*number).await?;
             let mut named = packs(places_of(stored.cut.topics), &Namer::Cut(*number));
             named.extend(stored.cut.catalog.map(|catalog| Object::Catalog(catalog, *number)));
-            (stored.size, named)
+            (stored.size + stored.spare_size, named)
         }
         Object::Catalog(catalog, _) => (archive.read_catalog(catalog).await?.encoded_len() as u64, Vec::new()),
         Object::Index { stretch, is_newest } => {

@@ -94,3 +94,12 @@ pub(crate) fn later(one: Option<pb::Position>, other: Option<pb::Position>) -> O
 pub(crate) fn horizon_of(log: &Extract, offset: u64) -> Option<pb::Position> {
     (!log.batches.is_empty() && offset < log.compacted.offset).then(|| log.compacted.into())
 }
+
+/// Adds prefixes of producer ids to a sorted list.
+pub(crate) fn add_prefixes(known: &mut Vec<u32>, more: impl IntoIterator<Item = u32>) {
+    for prefix in more {
+        if let Err(position) = known.binary_search(&prefix) {
+            known.insert(position, prefix);
+        }
+    }
+}

@@ -13,7 +13,7 @@ use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::archivist::v1::{PartitionUploaded, Restart, RestartCause, Rewound, Sealed};
 use std::mem;
 
-use crate::continuation::{empty, later, restarted};
+use crate::continuation::{add_prefixes, empty, later, restarted};
 
 #[derive(Debug, Default)]
 pub(crate) struct Entry {
@@ -153,6 +153,7 @@ impl Entry {
         };
         self.copy.stored = Some(pb::Position { offset: last.end, epoch: Some(last.epoch) });
         self.copy.fingerprint = report.fingerprint;
+        add_prefixes(&mut self.copy.producer_prefixes, report.producer_prefixes);
         self.copy.horizon = later(self.copy.horizon, report.horizon);
         self.copy.tail_bytes += report.places.iter().map(|place| u64::from(place.length)).sum::<u64>();
         if report.has_own_packs {

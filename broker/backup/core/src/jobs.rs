@@ -3,6 +3,7 @@
 //! Invariant: whoever runs it gives it exactly one [`Done`] for each [`Job`], within a bounded time.
 
 use archive::{Archive, CutHash, CutOutcome, EncodedCut, State};
+use bytes::Bytes;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::BrokerId;
 use protocol::rpc::pb::archive::v1::{Catalog, Cut, ObjectRef};
@@ -53,7 +54,8 @@ pub enum StoreJob {
         round: u64,
         catalog: Arc<Catalog>,
     },
-    Encode(Arc<Cut>),
+    /// With the message of the cut before.
+    Encode(Arc<Cut>, Bytes),
     Write(EncodedCut),
     Check(Box<Check>),
     Review(Review),
@@ -79,6 +81,8 @@ pub struct Loaded {
     /// The newest cut without its rows and groups. Its number is 0 if there is none.
     pub(crate) head: Cut,
     pub(crate) hash: CutHash,
+    /// Of the newest cut, for its spare. Empty if it is damaged.
+    pub(crate) message: Bytes,
     /// None after a take-over.
     pub(crate) state: Option<State>,
 }
@@ -98,7 +102,7 @@ async fn attempt(archive: &Archive, job: StoreJob) -> Result<StoreDone, ApiError
     Ok(match job {
         StoreJob::Load { taking_over } => StoreDone::Loaded(Box::new(load(archive, taking_over).await?)),
         StoreJob::WriteCatalog { round, catalog } => StoreDone::Catalog(archive.write_catalog(round, &catalog).await?),
-        StoreJob::Encode(cut) => StoreDone::Encoded(archive.encode_cut(&cut)?),
+        StoreJob::Encode(cut, before) => StoreDone::Encoded(archive.encode_cut(&cut, &before)?),
         StoreJob::Check(order) => StoreDone::Checked(Box::new(check::run(archive, *order).await?)),
         StoreJob::Review(order) => StoreDone::Reviewed(review::run(archive, &order).await?),
         StoreJob::Write(cut) => write(archive, &cut).await?,
@@ -125,16 +129,17 @@ async fn load(archive: &Archive, taking_over: Option<u64>) -> Result<Loaded, Api
     };
     if let Some(term_id) = taking_over {
         // A take-over also gets a backup going again whose newest cuts are damaged.
-        let (cut, hash) = match archive.readable_cut(number).await? {
-            Some(stored) if stored.cut.number == number => (stored.cut, stored.hash),
-            Some(earlier) => (Cut { author: None, ..earlier.cut }, CutHash::default()),
-            None => (Cut::default(), CutHash::default()),
+        let (cut, hash, message) = match archive.readable_cut(number).await? {
+            Some(stored) if stored.cut.number == number => (stored.cut, stored.hash, stored.message),
+            Some(earlier) => (Cut { author: None, ..earlier.cut }, CutHash::default(), Bytes::new()),
+            None => (Cut::default(), CutHash::default(), Bytes::new()),
         };
         if cut.author.is_none_or(|author| author.term_id != term_id) {
             let head = Cut { number, topics: Vec::new(), groups: Vec::new(), ..cut };
-            return Ok(Loaded { head, hash, state: None });
+            return Ok(Loaded { head, hash, message, state: None });
         }
     }
-    let state = archive.load(number).await?;
-    Ok(Loaded { head: state.head().clone(), hash: state.hash(), state: Some(state) })
+    let newest = archive.read_cut(number).await?;
+    let state = archive.state_at(&newest).await?;
+    Ok(Loaded { head: state.head().clone(), hash: state.hash(), message: newest.message, state: Some(state) })
 }

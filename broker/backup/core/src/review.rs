@@ -95,7 +95,7 @@ async fn damaged(archive: &Archive, error: ArchiveError) -> Result<Reviewed, Arc
 
 async fn first_kept(archive: &Archive, keeper: &Keeper) -> Result<Option<u64>, ArchiveError> {
     match keeper {
-        Keeper::Pin(name) => Ok(archive.read_pin(name).await?.filter(|pin| pin.lasts_ms == 0).map(|pin| pin.cut)),
+        Keeper::Pin(name) => archive.lasting_cut(name).await,
         Keeper::Window => archive.floor().await.map(Some),
     }
 }

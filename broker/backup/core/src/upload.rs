@@ -15,6 +15,7 @@ use protocol::batch::{self, Sample};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::extract::{Extract, ExtractRequest};
 use protocol::ids::{Millis, TopicPartition};
+use protocol::metadata::cluster::ClusterImage;
 use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::archivist::v1::{PartitionUpload, PartitionUploaded, Rewound, Upload, Uploaded};
@@ -24,7 +25,8 @@ use std::mem;
 use std::task::{Context, Poll};
 
 use crate::continuation::{
-    checks, has_other_batch, heed_rewind, horizon_of, is_same_log, later, restart, restarted, shows_deletions,
+    add_prefixes, checks, has_other_batch, heed_rewind, horizon_of, is_same_log, later, restart, restarted,
+    shows_deletions,
 };
 use crate::leader::Leader;
 use crate::limits::{ERRORS_EXPLAINED_MAX, PACKS_IN_MEMORY, PLACES_MAX, READ_PARTITIONS_MAX};
@@ -169,6 +171,11 @@ impl Part {
             let last = last_of(&batches)?;
             let end = last.header.next_offset();
             self.fingerprint = last.fingerprint;
+            let headers = batch::batches(&batches).filter_map(|one| batch::Header::parse(&one.ok()?).ok());
+            add_prefixes(
+                &mut self.report.producer_prefixes,
+                headers.filter_map(|header| ClusterImage::prefix_of(header.producer_id)),
+            );
             self.held.push((self.read_to, batches));
             (self.read_to, self.report.horizon) = (end, later(self.report.horizon, horizon));
         }

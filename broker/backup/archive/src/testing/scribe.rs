@@ -40,6 +40,8 @@ pub struct Scribe {
     pub inexact: Option<Inexact>,
     /// For how many rounds cuts say that uploads may still be under way.
     pub open_rounds: u64,
+    /// The spare that the next cut will have. None: cuts have no spares, as in release 0.3.
+    pub spare: Option<Bytes>,
     logs: BTreeMap<TopicPartition, Log>,
     groups: BTreeMap<String, GroupOffsets>,
     pending: Vec<Completion>,
@@ -58,6 +60,7 @@ impl Scribe {
             state: State::default(),
             inexact: None,
             open_rounds: 0,
+            spare: None,
             logs: BTreeMap::new(),
             groups: BTreeMap::new(),
             pending: Vec::new(),
@@ -158,7 +161,8 @@ impl Scribe {
             (cut.complete, cut.complete_time_ms) = (done.cut().number, done.cut().time_ms);
         }
         self.pending.retain(|completion| completion.cut().number > cut.complete);
-        let encoded = self.archive.encode_cut(&cut).expect("a valid cut");
+        let encoded = self.archive.encode_cut(&cut, self.spare.as_deref().unwrap_or_default()).expect("a valid cut");
+        self.spare = self.spare.take().map(|_| encoded.message.clone());
         self.store.set_time(cut.time_ms);
         assert_eq!(block_on(self.archive.write_cut(&encoded)), Ok(CutOutcome::Written));
         self.state.apply(&cut, encoded.hash, encoded.size, Some(catalog)).expect("the next cut");

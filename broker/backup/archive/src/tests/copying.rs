@@ -98,7 +98,7 @@ fn a_copy_that_does_not_fit_its_source_is_refused() {
         other => panic!("{other:?}"),
     };
     assert!(refusal(&earlier).contains("but the source at cut 4"));
-    let foreign = earlier.encode_cut(&block_on(story.scribe.archive.read_cut(5)).unwrap().cut).unwrap();
+    let foreign = earlier.encode_cut(&block_on(story.scribe.archive.read_cut(5)).unwrap().cut, &[]).unwrap();
     block_on(earlier.write_cut(&foreign)).unwrap();
     assert!(refusal(&earlier).contains("another cut"));
     story.go_on(20);

@@ -62,8 +62,8 @@ fn whichever_object_is_damaged_or_removed_verify_names_exactly_the_cuts_that_can
             let (store, what) = (story.scribe.store.duplicate(), format!("{name}, {way}"));
             let object = store.get(&name).unwrap();
             match way {
-                // Nothing names a pin or the newest cut.
-                "removed" if name.ends_with("/kept") || name.ends_with("/000000000010") => continue,
+                // Nothing names a witness or the newest cut.
+                "removed" if name.ends_with("-kept") || name.ends_with("/000000000010") => continue,
                 "removed" => store.remove(&name),
                 "halved" => store.put(&name, object.slice(..object.len() / 2)),
                 "header" => flip(&store, &name, |_| 20),
@@ -152,11 +152,53 @@ fn an_upload_that_no_cut_has_named_is_never_taken_for_the_one_in_a_damaged_cut()
 fn a_cut_of_another_writer_in_the_chain_is_found_and_never_skipped() {
     let story = story();
     let (store, archive) = story.fork();
-    let foreign = archive.encode_cut(&block_on(archive.read_cut(2)).unwrap().cut).unwrap();
+    let foreign = archive.encode_cut(&block_on(archive.read_cut(2)).unwrap().cut, &[]).unwrap();
     store.remove(&archive.names().cut(2));
     block_on(archive.write_cut(&foreign)).unwrap();
     assert!(matches!(&verify(&archive, false)[..], [only] if only.reason.contains("does not follow the cut 2")));
     for cut in [3, 10] {
         assert!(restore(&archive, cut, true).unwrap_err().to_string().contains("does not follow"), "cut {cut}");
+    }
+}
+
+fn story_with_spares(cuts: u64) -> Story {
+    let mut story = Story::new(true);
+    story.scribe.spare = Some(Default::default());
+    story.go_on(cuts);
+    story
+}
+
+#[test]
+fn one_damaged_cut_costs_no_restore_and_two_in_a_row_only_what_verify_names() {
+    let story = story_with_spares(12);
+    for (number, is_removed) in (1..12).flat_map(|number| [(number, true), (number, false)]) {
+        let (store, archive) = story.fork();
+        let damage = |name: &str| if is_removed { store.remove(name) } else { flip(&store, name, |len| len / 2) };
+        let name = archive.names().cut(number);
+        damage(&name);
+        story.assert_restores(&archive, 1..=12);
+        assert_eq!(choose(&archive, &wanted(Moment::Time(number * 1000))).unwrap().state.head().number, number);
+        assert!(matches!(&verify(&archive, false)[..], [only] if only.object == name && only.cuts.is_none()), "{name}");
+        block_on(archive.pin(&pb::Pin { name: "restore".to_owned(), cut: number, lasts_ms: 1 })).unwrap();
+        if number > 2 {
+            damage(&archive.names().cut(number - 1));
+            compare(&story, &archive, &verify(&archive, false), &name);
+        }
+    }
+}
+
+#[test]
+fn a_damaged_cut_holds_up_no_expiry_and_its_spare_is_kept_and_copied() {
+    let story = story_with_spares(40);
+    story.pin("early", 7, 0);
+    let (sound, archive) = story.fork();
+    expire(&archive, 10_000).unwrap();
+    for number in [5, 7, 8, 22] {
+        let ((store, archive), to) = (story.fork(), MemoryStore::new());
+        flip(&store, &archive.names().cut(number), |len| len / 2);
+        assert_eq!(expire(&archive, 10_000).unwrap().warnings.len(), 1, "cut {number}");
+        assert_eq!(store.names(), sound.names(), "cut {number}");
+        assert_eq!(block_on(archive.copier(to.clone()).catch_up(&|_| {})).unwrap().damage.len(), 1);
+        story.assert_restores(&story.open(&to).unwrap(), [7, 29, 40]);
     }
 }

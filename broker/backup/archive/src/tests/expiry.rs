@@ -298,3 +298,71 @@ fn a_pinned_cut_is_whole_again_when_an_object_returns_that_an_expiry_did_not_fin
         story.assert_restores(&archive, [7]);
     }
 }
+
+#[test]
+fn a_pin_that_is_never_listed_or_is_damaged_or_lost_keeps_its_cut_until_it_is_unpinned() {
+    for way in ["unlisted", "damaged", "lost"] {
+        let story = Story::long(40);
+        story.pin("early", 7, 0);
+        let ((store, archive), pin) = (story.fork(), &story.names("/pins/")[0]);
+        // As release 0.3 leaves it.
+        store.remove(&story.names("/witnesses/")[0]);
+        assert_eq!(expire(&archive, 100_000).unwrap().deleted.objects, 0);
+        match way {
+            "unlisted" => store.set_faults(|_, name| name.ends_with("/pins").then_some(Fault::Absent)),
+            "damaged" => flip(&store, pin, |len| len - 1),
+            _ => store.remove(pin),
+        }
+        assert!(block_on(archive.pin(&pb::Pin { name: "early".to_owned(), cut: 40, lasts_ms: 0 })).is_err(), "{way}");
+        let (expired, reports) = (expire(&archive, KEEP_MS).unwrap(), usize::from(way != "unlisted"));
+        assert!(expired.deleted.objects > 0, "{way}");
+        let chosen = choose(&archive, &wanted(Moment::Pin("early".to_owned()))).unwrap();
+        assert_eq!(
+            [expired.warnings.len(), verify(&archive, false).len(), chosen.warnings.len()],
+            [reports; 3],
+            "{way}"
+        );
+        assert_eq!(chosen.state.head().number, 7);
+        story.assert_restores(&archive, [7]);
+        block_on(archive.unpin("early")).unwrap();
+        expire(&archive, KEEP_MS).unwrap();
+        assert_eq!(verify(&archive, false), []);
+        assert_not_in_backup(restore(&archive, 7, false), "no cut 7");
+    }
+}
+
+#[test]
+fn a_name_that_is_pinned_again_leads_to_its_new_cut_in_a_copy_too() {
+    let (mut story, to) = (Story::long(10), MemoryStore::new());
+    let mut copier = story.scribe.archive.copier(to.clone());
+    for cut in [3, 17] {
+        story.pin("nightly", cut, 0);
+        story.go_on(15);
+        block_on(copier.catch_up(&|_| {})).unwrap();
+        block_on(story.scribe.archive.unpin("nightly")).unwrap();
+    }
+    let (copy, nightly) = (story.open(&to).unwrap(), wanted(Moment::Pin("nightly".to_owned())));
+    assert_eq!(choose(&copy, &nightly).unwrap().state.head().number, 17);
+    assert_eq!(block_on(copy.pins()).unwrap()[0].pin.cut, 17);
+    to.put(&copy.names().witness("nightly", 30), Default::default());
+    assert!(choose(&copy, &nightly).unwrap_err().is_damage(), "a witness that was made without the key");
+}
+
+#[test]
+fn an_unpin_that_races_with_an_expiry_leaves_no_witness() {
+    let story = Story::long(4);
+    story.pin("early", 2, 0);
+    story.scribe.store.remove(&story.names("/witnesses/")[0]);
+    let expiry = Expiry { keep_ms: KEEP_MS, is_dry_run: false, lock_until_ms: None };
+    for delay in 0..30 {
+        let ((_, archive), host) = (story.fork(), TestHost::new(1));
+        let unpinning = async {
+            for _ in 0..delay {
+                host.pause(1).await;
+            }
+            archive.unpin("early").await.unwrap();
+        };
+        block_on(join(archive.expire(&expiry, &|_| {}), unpinning)).0.unwrap();
+        assert_eq!(block_on(archive.has_pin("early")), Ok(false), "after {delay}");
+    }
+}

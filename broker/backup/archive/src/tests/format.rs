@@ -150,7 +150,7 @@ fn only_one_cut_gets_a_number_and_its_writer_recognizes_it_after_a_lost_answer()
     let story = Story::long(1);
     let (store, archive) = story.fork();
     let cut = pb::Cut { number: 2, ..story.scribe.state.head().clone() };
-    let (ours, theirs) = (archive.encode_cut(&cut).unwrap(), archive.encode_cut(&cut).unwrap());
+    let (ours, theirs) = (archive.encode_cut(&cut, &[]).unwrap(), archive.encode_cut(&cut, &[]).unwrap());
     assert_ne!(ours.hash, theirs.hash, "each has a salt, and so a key, of its own");
 
     store.set_faults(|op, _| (op == Op::Create).then(|| Fault::Before(unreachable())));

@@ -4,8 +4,8 @@
 //! reads the records. Objects never change, so a repair begins the partition's copy again, or only its tail, and older cuts stay damaged.
 //! `reviews` reports those.
 //!
-//! Invariants: an object counts as damaged only if it was found so twice, and the store has taken a cut in between. From then on, no cut
-//! counts for the RPO until one is complete that does not need it.
+//! Invariants: an object counts as damaged only if it was found so twice, and the store has taken a cut in between, or if it has long
+//! failed while others could be read. From then on, no cut counts for the RPO until one is complete that does not need it.
 
 use archive::{State, tail_base};
 use protocol::error::{ApiError, ErrorCode};
@@ -20,7 +20,7 @@ use super::status::{self, AWAITS_REPAIR, Trouble};
 use super::{Archivist, Asked, Now, Step};
 use crate::check::{Check, Checked, Namer, Object, Stretch};
 use crate::jobs::{Job, StoreJob};
-use crate::limits::{CHECK_GAP_MS, CHECK_PAUSE_MS, SUSPECTS_MAX};
+use crate::limits::{CHECK_GAP_MS, CHECK_PAUSE_MS, CHECK_TROUBLE_MS, SUSPECTS_MAX};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Depth {
@@ -43,6 +43,8 @@ pub(super) struct Pass {
     /// An object that could not be judged, and when it is tried again. Further ones have to wait for the next pass.
     failed: Option<(Object, Millis)>,
     trouble: Option<Trouble>,
+    /// Whether another object was checked since that one has first failed, and since any other has.
+    has_read_others: bool,
 }
 
 #[derive(Debug, Default)]
@@ -227,17 +229,27 @@ impl Archivist {
 
     pub(super) fn check_failed(&mut self, depth: Depth, object: Object, error: ApiError, now: Now) {
         let pass = &mut self.work.checks.passes[depth as usize];
-        if pass.failed.as_ref().is_none_or(|(failed, _)| *failed == object) {
-            pass.failed = Some((object, now.mono + 2 * CHECK_PAUSE_MS));
-            status::note(&mut pass.trouble, error, now.mono);
-        }
         pass.next_at = Some(now.mono + CHECK_PAUSE_MS);
+        if pass.failed.as_ref().is_some_and(|(failed, _)| *failed != object) {
+            pass.has_read_others = false;
+            return;
+        }
+        pass.has_read_others &= pass.trouble.is_some();
+        // Uploading again cures a bad sector, but neither an outage nor a missing right or key.
+        let is_alone =
+            error.code == ErrorCode::StoreUnreachable && pass.has_read_others && self.status.store_trouble.is_none();
+        if pass.trouble.take_if(|trouble| is_alone && trouble.age_ms(now.mono) >= CHECK_TROUBLE_MS).is_some() {
+            pass.failed = None;
+            return self.note_damage(&object, error.message);
+        }
+        pass.failed = Some((object, now.mono + 2 * CHECK_PAUSE_MS));
+        status::note(&mut pass.trouble, error, now.mono);
     }
 
     pub(super) fn checked(&mut self, depth: Depth, (object, is_suspect): (&Object, bool), checked: Checked, now: Now) {
         let next_at = self.pay_for_check(depth, checked.bytes, now);
         let (state, pass) = (&self.work.state, &mut self.work.checks.passes[depth as usize]);
-        pass.next_at = Some(next_at);
+        (pass.next_at, pass.has_read_others) = (Some(next_at), true);
         if pass.failed.take_if(|(failed, _)| failed == object).is_some() {
             pass.trouble = None;
         }

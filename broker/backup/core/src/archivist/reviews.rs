@@ -213,13 +213,13 @@ impl Archivist {
             let more = if damaged.is_empty() { String::new() } else { format!(" and {} more", damaged.len()) };
             let cure = "`seawall backup verify --read-data` shows what is lost; put the objects back from a copy, or give \
                         the cut up with `seawall backup unpin`";
-            let message = format!("pin {name}{more} cannot be restored in full: {why}");
+            let message = format!("there is damage in pin {name}{more}: {why}");
             problems.push(problem(PIN_DAMAGED, false, message, cure));
         }
         if let Some(why) = of_window {
             let cure = "`seawall backup verify --read-data` shows which; put the objects back from a copy, or let those \
                         cuts expire";
-            let message = format!("some older cuts of the backup cannot be restored in full: {why}");
+            let message = format!("there is damage in older cuts of the backup: {why}");
             problems.push(problem(WINDOW_DAMAGED, false, message, cure));
         }
         problems

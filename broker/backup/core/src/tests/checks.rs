@@ -1,14 +1,14 @@
 //! The archivist finds what the store has lost or damaged, and uploads it again.
 
 use archive::store::StoreError;
-use archive::testing::{Fault, block_on};
+use archive::testing::{Fault, Op, block_on};
 use archive::{Expiry, Moment};
 use protocol::metadata::record::ConfigResource;
 use protocol::rpc::pb::archive::v1::Pin;
 
 use super::world::{Running, World, at};
 use crate::Tuning;
-use crate::limits::{CHECK_PAUSE_MS, REVIEW_PAUSE_MS};
+use crate::limits::{CHECK_PAUSE_MS, CHECK_TROUBLE_MS, REVIEW_PAUSE_MS};
 
 /// Long enough for both passes to come round, and for the repair.
 const PATIENCE_MS: u64 = 4 * CHECK_PAUSE_MS;
@@ -172,4 +172,53 @@ fn an_object_for_which_the_store_never_answers_is_reported_and_holds_up_no_other
     world.store.set_faults(move |_, name| name.contains("/pack").then(silence));
     world.run(&mut running, 2 * REVIEW_PAUSE_MS);
     assert_eq!(world.problems(&running), [PIN, WINDOW]);
+}
+
+#[test]
+fn an_object_that_keeps_giving_errors_is_uploaded_again_unless_all_do() {
+    for is_alone in [true, false] {
+        let (mut world, mut running) = backed_up();
+        let (before, bad) = (world.copy(0), names(&world, "/index").remove(0));
+        let error = || Fault::Before(StoreError::Unreachable("Input/output error".to_owned()));
+        world.store.set_faults(move |op, name| (op == Op::Read && (name == bad || !is_alone)).then(error));
+        world.run(&mut running, CHECK_TROUBLE_MS + 3 * PATIENCE_MS);
+        if is_alone {
+            assert_restorable(&world, &running, "a bad sector");
+        } else {
+            assert!(world.problems(&running).contains(&"backup-unreadable".to_owned()));
+            world.store.set_faults(|_, _| None);
+            assert_eq!(world.copy(0), before);
+        }
+    }
+}
+
+#[test]
+fn every_cut_but_the_newest_has_a_spare_also_across_terms() {
+    let (mut world, _) = backed_up();
+    world.appoint();
+    for (number, name) in (1..world.newest_cut()).zip(names(&world, "/cuts/")) {
+        let (records, sound) = (world.restored(Moment::Cut(number)), world.store.get(&name).unwrap());
+        world.store.remove(&name);
+        assert!(world.restored(Moment::Cut(number)) == records, "{name}");
+        world.store.put(&name, sound);
+    }
+}
+
+#[test]
+fn a_pin_that_the_store_has_lost_is_reported() {
+    let (mut world, mut running) = pinned();
+    world.store.remove(&names(&world, "/pins/")[0]);
+    world.run(&mut running, 2 * REVIEW_PAUSE_MS);
+    assert_eq!(world.problems(&running), [PIN]);
+}
+
+#[test]
+fn a_copy_names_the_prefixes_of_its_producer_ids() {
+    let (mut world, mut running) = backed_up();
+    world.log(1).others = 4..6;
+    for _ in 0..2 {
+        world.produce(1, 5);
+        world.round(&mut running);
+    }
+    assert_eq!([0, 1].map(|number| world.copy(number).producer_prefixes), [vec![], vec![0]]);
 }

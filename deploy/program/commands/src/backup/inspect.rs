@@ -1,6 +1,7 @@
 //! `seawall backup list` and `verify`. They only read.
 
 use super::place::{Finding, Findings, Source, history};
+use super::upkeep::window_ms;
 use super::{failed, show};
 use crate::output::table;
 use archive::{CutSummary, Damage, Pinned, TopicSummary};
@@ -11,6 +12,7 @@ use client::cli::{Exit, Failure, Output, StatusLine, cells, counted, facts, size
 use protocol::ids::HistoryId;
 use serde_json::{Value, json};
 use store::Opened;
+use transport::clock::wall_ms;
 
 const VERIFY_HELP: &str =
     "Exits with 3 if anything is damaged or missing, and with 4 if the store holds no backup, or a history has no cut.";
@@ -30,6 +32,9 @@ pub(crate) struct Verify {
     /// Also download all records, and check their checksums
     #[arg(long)]
     read_data: bool,
+    /// Exit with 3 if the newest cut is older than this, such as 5m: later ones were removed, or never written
+    #[arg(long, value_parser = window_ms, value_name = "TIME")]
+    max_age: Option<u64>,
     #[command(flatten)]
     source: Source,
 }
@@ -136,18 +141,24 @@ pub(super) async fn verify(arguments: &Verify, out: Output) -> Result<Exit, Fail
     let opened = arguments.source.open()?;
     let mut findings = Findings::default();
     for id in arguments.source.histories(&opened).await? {
-        findings.add(id, check(&opened, id, arguments.read_data).await);
+        findings.add(id, check(&opened, id, arguments).await);
     }
     out.print(&findings.json(&opened), || findings.text())?;
     Ok(findings.exit())
 }
 
-async fn check(opened: &Opened, id: HistoryId, read_data: bool) -> Result<Finding, Failure> {
+async fn check(opened: &Opened, id: HistoryId, arguments: &Verify) -> Result<Finding, Failure> {
+    // The newest cut is the one at the start, and verifying can take hours.
+    let (read_data, now_ms) = (arguments.read_data, u64::try_from(wall_ms()).unwrap_or(0));
+    let due_ms = arguments.max_age.map_or(0, |age_ms| now_ms.saturating_sub(age_ms));
     let (archive, line) = (history(opened, id).await?, StatusLine::new());
     let found = archive.verify(read_data, &|progress| show(&line, "verifying", progress)).await.map_err(failed)?;
     let count = found.damage.len() as u64 + found.omitted;
     let (exit, verdict) = match (count, found.cuts, read_data) {
         (0, 0, _) => (Exit::NotFound, "NOTHING TO RESTORE: the window has no cut".to_owned()),
+        (0, _, _) if found.newest.is_some_and(|cut| cut.time_ms < due_ms) => {
+            (Exit::ConditionFalse, format!("TOO OLD: there is no cut since {}", time(due_ms)))
+        }
         (0, _, true) => (Exit::Ok, "no damage".to_owned()),
         (0, _, false) => (Exit::Ok, "no damage; the records themselves are checked only with --read-data".to_owned()),
         _ => (Exit::ConditionFalse, format!("DAMAGED: {}", counted(count, "finding"))),

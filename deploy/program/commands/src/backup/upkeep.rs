@@ -66,7 +66,7 @@ pub(crate) struct Copying {
 }
 
 /// Unlike other times, this one needs a unit: whoever writes 14 does not mean seconds.
-fn window_ms(text: &str) -> Result<u64, String> {
+pub(super) fn window_ms(text: &str) -> Result<u64, String> {
     let ms = humantime::parse_duration(text).ok().and_then(|window| u64::try_from(window.as_millis()).ok());
     ms.filter(|ms| *ms > 0).ok_or_else(|| "write a time with its unit, such as 36h or 14d".to_owned())
 }

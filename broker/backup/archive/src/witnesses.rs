@@ -1,0 +1,136 @@
+//! Witnesses: a second object for each lasting pin, in another folder and with the cut in its name.
+//!
+//! A witness is written after its pin and removed before it, so one without a pin shows that the pin was lost. Names are used again only
+//! for later cuts, so a name leads to the highest cut among its pin and its witnesses. That matters in a copy, whose pins are never
+//! replaced.
+
+use crate::error::{ArchiveError, Result, tolerate};
+use crate::history::Archive;
+use crate::limits::SMALL_OBJECT_BYTES_MAX;
+use crate::names::last_part;
+use crate::pb;
+use crate::pins::{check_pin_name, no_pin};
+use crate::store::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The witnesses of one name, by their cuts.
+pub(crate) type Witnesses = BTreeMap<u64, Entry>;
+
+/// All that the store has under the name of a pin.
+#[derive(Debug)]
+pub(crate) struct Pinning {
+    pub(crate) name: String,
+    /// An error is damage.
+    pub(crate) pin: Result<pb::Pin>,
+    /// The pin as it was listed.
+    pub(crate) entry: Option<Entry>,
+    /// Without those of earlier pins, which the `unpin` of release 0.3 leaves behind.
+    pub(crate) witnesses: Witnesses,
+}
+
+impl Pinning {
+    /// The cuts that stay until the name is unpinned.
+    pub(crate) fn lasting_cuts(&self) -> BTreeSet<u64> {
+        let own = self.pin.iter().filter(|pin| pin.lasts_ms == 0).map(|pin| pin.cut);
+        own.chain(self.witnesses.keys().copied()).collect()
+    }
+}
+
+impl Archive {
+    /// By the names of their pins.
+    pub(crate) async fn witnesses(&self) -> Result<BTreeMap<String, Witnesses>> {
+        let mut all = BTreeMap::<String, Witnesses>::new();
+        for entry in self.list(&self.names().witnesses()).await?.objects {
+            if let Some((cut, name)) = last_part(&entry.name).split_once('-')
+                && let Some(cut) = cut.parse::<u64>().ok().filter(|cut| (1..=i64::MAX as u64).contains(cut))
+                && check_pin_name(name).is_ok()
+                && self.names().witness(name, cut) == entry.name
+            {
+                all.entry(name.to_owned()).or_default().insert(cut, entry);
+            }
+        }
+        Ok(all)
+    }
+
+    pub(crate) async fn write_witness(&self, pin: &pb::Pin) -> Result<()> {
+        let name = self.names().witness(&pin.name, pin.cut);
+        let object = self.encode(&name, self.host().random(), pin, SMALL_OBJECT_BYTES_MAX)?;
+        self.create_if_absent(&name, &object).await.map(drop)
+    }
+
+    /// For a pin that was read a while ago, and may have been unpinned since.
+    pub(crate) async fn add_witness(&self, pin: &pb::Pin) -> Result<()> {
+        self.write_witness(pin).await?;
+        if tolerate(self.read_pin(&pin.name).await)?.is_ok_and(|now| now.as_ref() != Some(pin)) {
+            self.delete(&self.names().witness(&pin.name, pin.cut)).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the name had any.
+    pub(crate) async fn delete_witnesses(&self, name: &str) -> Result<bool> {
+        let witnesses = self.witnesses().await?.remove(name).unwrap_or_default();
+        for witness in witnesses.values() {
+            self.delete(&witness.name).await?;
+        }
+        Ok(!witnesses.is_empty())
+    }
+
+    /// One for each name that either folder lists.
+    pub(crate) async fn pinnings(&self) -> Result<Vec<Pinning>> {
+        let (mut witnesses, mut all) = (self.witnesses().await?, Vec::new());
+        for entry in self.pin_entries().await? {
+            let name = last_part(&entry.name).to_owned();
+            let own = witnesses.remove(&name).unwrap_or_default();
+            all.extend(self.pinning(name, Some(entry), own).await?);
+        }
+        for (name, own) in witnesses {
+            all.extend(self.pinning(name, None, own).await?);
+        }
+        Ok(all)
+    }
+
+    /// None: it was unpinned since it was listed.
+    pub(crate) async fn pinning(
+        &self,
+        name: String,
+        entry: Option<Entry>,
+        mut witnesses: Witnesses,
+    ) -> Result<Option<Pinning>> {
+        let pin = match (tolerate(self.read_pin(&name).await)?.transpose(), witnesses.last_key_value()) {
+            (Some(pin), _) => pin,
+            (None, Some((_, last))) if tolerate(self.describe(&last.name).await)?.is_ok() => {
+                Err(ArchiveError::Missing { object: self.names().pin(&name) })
+            }
+            (None, _) => return Ok(None),
+        };
+        if let Ok(pin) = &pin {
+            witnesses = witnesses.split_off(&pin.cut);
+        }
+        Ok(Some(Pinning { name, pin, entry, witnesses }))
+    }
+
+    async fn find_pinning(&self, name: &str) -> Result<Option<Pinning>> {
+        let witnesses = self.witnesses().await?.remove(name).unwrap_or_default();
+        self.pinning(name.to_owned(), None, witnesses).await
+    }
+
+    /// The cut that a name keeps until it is unpinned. A pin that is damaged or lost is an error.
+    pub async fn lasting_cut(&self, name: &str) -> Result<Option<u64>> {
+        let Some(pinning) = self.find_pinning(name).await? else { return Ok(None) };
+        let cut = pinning.lasting_cuts().pop_last();
+        pinning.pin.map(|_| cut)
+    }
+
+    /// The cut that was last pinned under a name.
+    pub(crate) async fn pinned_cut(&self, name: &str, warnings: &mut Vec<String>) -> Result<u64> {
+        check_pin_name(name)?;
+        let Pinning { pin, mut witnesses, .. } = self.find_pinning(name).await?.ok_or_else(|| no_pin(name))?;
+        let later = witnesses.pop_last().filter(|(cut, _)| !pin.as_ref().is_ok_and(|pin| pin.cut == *cut));
+        let Some((cut, witness)) = later else { return Ok(pin?.cut) };
+        // Anybody who may write to the store can make up a name, but only the key gives it contents.
+        self.fetch(&witness.name, SMALL_OBJECT_BYTES_MAX).await?;
+        warnings.extend(pin.err().map(|damage| format!("{damage}, but its witness names cut {cut}")));
+        Ok(cut)
+    }
+}
