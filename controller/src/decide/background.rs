@@ -35,7 +35,10 @@ pub(super) fn find_work(draft: &mut Draft<MetadataImage>, sessions: &mut Session
         return true;
     }
     elections::return_leadership(work);
-    !(deleted::discard_for_disk_space(work) && deleted::purge(work) && grace::end(work) && is_reviewed)
+    let is_done = deleted::discard_for_disk_space(work) && deleted::purge(work) && grace::end(work);
+    // It comes last, because it goes by the room in the batch and not by the budget.
+    backup::deferred::apply(work);
+    !(is_done && is_reviewed)
 }
 
 #[cfg(test)]

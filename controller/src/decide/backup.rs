@@ -3,6 +3,7 @@
 //! While a backup runs or a restore is under way, the last term names an active broker process, as soon as there is one. Every change may
 //! be asked for twice, because its answer can be lost.
 
+pub(super) mod deferred;
 mod restores;
 pub(super) mod yielding;
 

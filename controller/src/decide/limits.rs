@@ -133,6 +133,12 @@ pub const OUTAGES_REDIRECT_MS: Millis = 180_000;
 /// Time between two checks of topics whose replication factor is being changed. Each check examines all their
 /// partitions.
 pub const REPLICATION_CHECK_MS: Millis = 500;
+
+/// Pause between two passes over what restores have deferred, ms. Each looks at all configs, and brokers join rarely.
+pub const DEFERRED_CHECK_MS: Millis = 5_000;
+
+/// Topics whose deferred settings are tried at a time. Each attempt costs as much as the command.
+pub const DEFERRED_TOPICS_MAX: usize = 16;
 /// Time between two steps of a pass that checks the observers of all partitions.
 pub const OBSERVER_CHECK_MS: Millis = 200;
 /// Time between two such passes. Only clusters that have observers repeat them.

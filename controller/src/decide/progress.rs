@@ -45,6 +45,9 @@ pub(super) struct ScanProgress {
     pub(super) unclean_check_at: Millis,
     /// The last partition that the check for unclean recovery has examined.
     pub(super) unclean_after: Option<TopicPartition>,
+    pub(super) deferred_check_at: Millis,
+    /// How many lists of deferred settings the present pass has left behind.
+    pub(super) deferred_passed: usize,
     pub(super) purge_check_at: Millis,
     pub(super) room_check_at: Millis,
     /// How many deleted topics the last check for disk space discarded. The next one discards twice as many.

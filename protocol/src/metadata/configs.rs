@@ -5,6 +5,7 @@
 
 pub mod copied;
 pub mod cut_order;
+pub mod deferred;
 pub mod groups;
 mod in_force;
 pub mod synonyms;
@@ -329,6 +330,15 @@ pub const SCHEMA: &[Definition] = &[
         .doc("Whether the backup has this topic. What it has stored already stays until those cuts expire. Links do not copy \
          this setting")
         .needs(Feature::BackupExclusion),
+    topic(deferred::OF_TOPIC, deferred::LIST, "")
+        .without_cluster_default()
+        .doc("The replicas and configs for which a restore had too few brokers. The controller gives the topic each of them \
+         once it can, unless you have changed that one meanwhile. Unset this to give them up")
+        .needs(Feature::DeferredSettings),
+    cluster(deferred::OF_CLUSTER, deferred::LIST, "")
+        .doc("The settings of the cluster for which a restore had too few brokers. The controller applies each of them once it \
+         can, unless you have changed that one meanwhile. Unset this to give them up")
+        .needs(Feature::DeferredSettings),
     cluster("default.replication.factor", range(1, 32), "3").doc("Number of replicas of a new topic, if its creator gives none"),
     cluster("num.partitions", range(1, 10_000), "1")
         .doc("Number of partitions of a new topic, if the Kafka client that creates it gives none")

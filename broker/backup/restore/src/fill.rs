@@ -93,7 +93,7 @@ impl Pass<'_> {
             None => Arc::new(reload(&archive, &share.restore, &share.topics).await?),
         };
         self.notes.with(self.restore, |notes| notes.chosen = Some(chosen.clone()));
-        let goal = Goal { extents: extents(&chosen, &chosen.state), groups: Vec::new() };
+        let goal = Goal { extents: extents(&chosen, &chosen.state), ..Goal::default() };
         self.enter_all(&goal, share).await?;
         let copied = self.copy(&archive, &chosen, share.restore.skips_damaged).await;
         for source in self.lanes.keys().copied().collect::<Vec<_>>() {

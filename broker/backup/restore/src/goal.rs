@@ -3,7 +3,7 @@
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::rpc::pb::cuts::v1::GroupOffsets;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The records of one partition at the cut.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -41,6 +41,8 @@ impl Extent {
 pub struct Goal {
     pub(crate) extents: BTreeMap<TopicPartition, Extent>,
     pub(crate) groups: Vec<GroupOffsets>,
+    /// Of the producer ids in the records.
+    pub(crate) producer_prefixes: BTreeSet<u32>,
 }
 
 impl Goal {

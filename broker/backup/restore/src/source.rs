@@ -44,15 +44,14 @@ pub async fn load_goal(source: &Source, restore: &Restore, topics: &BTreeSet<Top
 }
 
 pub(crate) async fn goal(archive: &Archive, chosen: &Chosen) -> Result<Goal, ApiError> {
-    // What was uploaded after the cut counts only in the sizes of later rows.
-    let extents = if chosen.through > chosen.state.head().number {
-        let later = archive.load(chosen.through).await?;
-        extents(chosen, &later)
-    } else {
-        extents(chosen, &chosen.state)
-    };
+    // What was uploaded after the cut counts only in the sizes and prefixes of later rows.
+    let later =
+        if chosen.through > chosen.state.head().number { &archive.load(chosen.through).await? } else { &chosen.state };
+    let copies =
+        chosen.spans.keys().flat_map(|at| [chosen.state.row(*at), later.row(*at)]).filter_map(|row| row?.copy.as_ref());
+    let producer_prefixes = copies.flat_map(|copy| copy.producer_prefixes.iter().copied()).collect();
     let groups = chosen.state.groups().values().map(|group| lowered(group, chosen)).collect();
-    Ok(Goal { extents, groups })
+    Ok(Goal { extents: extents(chosen, later), groups, producer_prefixes })
 }
 
 /// The records that a cut wants, with sizes by the rows of `later`.

@@ -3,13 +3,15 @@
 use super::*;
 use crate::decide::command::{Command, Execute};
 use crate::decide::health::{self, Kind};
-use crate::decide::limits::{BACKUP_BEHIND_MS, BACKUP_RESUME_MS, BACKUP_SILENT_MS, REPLICATION_CHECK_MS};
+use crate::decide::limits::{
+    BACKUP_BEHIND_MS, BACKUP_RESUME_MS, BACKUP_SILENT_MS, DEFERRED_CHECK_MS, REPLICATION_CHECK_MS,
+};
 use crate::decide::tests::world::*;
 use protocol::ids::{HistoryId, LeaderEpoch, RestoreId, TopicId, TopicPartition};
 use protocol::limits::LINK_EPOCH_GAP;
 use protocol::metadata::backup::Restore;
 use protocol::metadata::links::{Link, LinkState, Patterns, Terms};
-use protocol::metadata::record::BrokerRef;
+use protocol::metadata::record::{BrokerRef, ConfigResource};
 use protocol::metadata::recovery::{begin_again, next_incarnation};
 use protocol::rpc::backup::{history_id_bytes, restore_id_bytes};
 use protocol::rpc::convert::topic_id_bytes;
@@ -287,4 +289,60 @@ fn a_damaged_pin_weakens_the_cluster_and_damage_in_the_window_is_a_note() {
     let from = archivist(&world);
     report(&mut world, from, 0, vec![problem("backup-pin-damaged"), problem("backup-window-damaged")]);
     assert_eq!(findings(&world), [Kind::BackupWeak, Kind::BackupWindowDamaged]);
+}
+
+/// A topic that was restored onto one broker.
+fn with_deferred(list: &str) -> World {
+    let (mut world, mut request) = (World::of(1), restoring(1, true, 1, "t"));
+    let Some(Change::BeginRestore(begin)) = &mut request.change else { unreachable!() };
+    begin.topics[0].replicas = 1;
+    begin.topics[0].configs = vec![wire::ConfigEntry { key: "restore.deferred".to_owned(), value: list.to_owned() }];
+    world.execute(request).expect("it begins");
+    world.execute(ending(1, false)).expect("it ends");
+    world.pass(2 * DEFERRED_CHECK_MS, &[1]);
+    assert_eq!(own_configs(&world), [("restore.deferred", list)]);
+    world
+}
+
+fn own_configs(world: &World) -> Vec<(&str, &str)> {
+    world.image.configs.of(ConfigResource::Topic(SOURCE)).collect()
+}
+
+fn add_two_brokers(world: &mut World) {
+    world.start(2, "eu/dc2/r1", 1);
+    world.start(3, "eu/dc3/r1", 1);
+    world.pass(3 * DEFERRED_CHECK_MS, ALL);
+}
+
+#[test]
+fn deferred_replicas_come_with_the_brokers_and_deferred_rules_only_once_those_are_in_sync() {
+    let mut world = with_deferred("min.insync.dcs=2;min.insync.replicas=3;replicas=3;survive=dc");
+    let at = TopicPartition { topic: SOURCE, partition: 0 };
+    let set =
+        vec![wire::ConfigEntry { key: "restore.deferred.settings".to_owned(), value: "min.insync.dcs=3".to_owned() }];
+    let kind = wire::ResourceKind::ResourceCluster.into();
+    world.execute(wire::AlterConfigsRequest { kind, set, ..Default::default() }).expect("a valid list");
+    add_two_brokers(&mut world);
+    assert_eq!(world.partition(at).replicas.len(), 3);
+    let topic = world.image.topics.get(SOURCE).expect("it is restored");
+    assert!(world.image.satisfies(topic, world.partition(at), &bs(&[1])), "writes go on");
+    let replicas: Vec<_> = world.partition(at).replicas.iter().map(|broker| broker.0).collect();
+    world.set_isr(at, &replicas);
+    world.pass(3 * DEFERRED_CHECK_MS, ALL);
+    assert_eq!(own_configs(&world), [("min.insync.dcs", "2"), ("min.insync.replicas", "3"), ("survive", "dc")]);
+    assert_eq!(world.image.configs.get(ConfigResource::Cluster, "min.insync.dcs"), Some("3"));
+}
+
+#[test]
+fn what_an_operator_chooses_after_a_restore_is_no_longer_deferred() {
+    let mut world = with_deferred("leader.locality=eu/dc2;replicas=3");
+    let (kind, name, unset) =
+        (wire::ResourceKind::ResourceTopic.into(), "t".to_owned(), vec!["leader.locality".to_owned()]);
+    world.execute(wire::AlterConfigsRequest { kind, name, unset, ..Default::default() }).expect("it is unset");
+    world
+        .execute(wire::AlterReplicationRequest { topic: "t".to_owned(), replicas: 1, ..Default::default() })
+        .expect("it stays");
+    add_two_brokers(&mut world);
+    assert_eq!(own_configs(&world), []);
+    assert_eq!(world.partition(TopicPartition { topic: SOURCE, partition: 0 }).replicas.len(), 1);
 }

@@ -10,6 +10,7 @@ use super::placement::{choose_for_topic, coverage};
 use super::reassign::{check_target, move_by_hand};
 use super::space::Space;
 use crate::decide::admin::to_u32;
+use crate::decide::backup::deferred;
 use crate::decide::changes::{Work, push_changes};
 use crate::decide::limits::{DRAIN_MOVES_MAX, MOVES_MAX, REPLICATION_CHECK_MS, REPLICATION_LISTED_MAX};
 use crate::decide::lookup::{self, live};
@@ -24,10 +25,11 @@ use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
 use protocol::limits::INTERNAL_REPLICAS_MAX;
 use protocol::locality::Locality;
 use protocol::metadata::brokers::Broker;
+use protocol::metadata::configs::deferred::REPLICAS;
 use protocol::metadata::draft::Draft;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::{Fact, PartitionChange, TopicReplicationChanged};
+use protocol::metadata::record::{ConfigResource, Fact, PartitionChange, TopicReplicationChanged};
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
@@ -85,7 +87,7 @@ impl Decide for wire::AlterReplicationRequest {
 
 /// Starts changing every partition to the requested number of replicas. The response lists the replicas that will be
 /// added and removed. The caller fills in its batch number.
-fn alter(
+pub(crate) fn alter(
     draft: &mut Draft<MetadataImage>,
     sessions: &mut Sessions,
     command: &wire::AlterReplicationRequest,
@@ -93,6 +95,7 @@ fn alter(
     upgrade::require(draft.state(), Feature::ReplicationFactorChange, "a change of the replication factor")?;
     let id = lookup::topic(draft.state(), &command.topic)?.id;
     goals::set_following(draft, id, false);
+    deferred::forget(draft, ConfigResource::Topic(id), REPLICAS);
     let image = draft.state();
     let topic = lookup::topic(image, &command.topic)?;
     let before = topic.replication_factor;

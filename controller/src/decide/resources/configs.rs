@@ -2,6 +2,7 @@
 
 use super::access;
 use crate::decide::admin::{ConfigTarget, config_target};
+use crate::decide::backup::deferred;
 use crate::decide::leaders::grace;
 use crate::decide::links::guards;
 use crate::decide::replicas::placement;
@@ -64,7 +65,7 @@ pub(crate) fn push(draft: &mut Draft<MetadataImage>, resource: ConfigResource, c
     }
 }
 
-fn alter(
+pub(crate) fn alter(
     draft: &mut Draft<MetadataImage>,
     sessions: &Sessions,
     now: Millis,
@@ -86,6 +87,7 @@ fn alter(
     keys(request).try_for_each(|key| grace::check_key(key))?;
     keys(request).try_for_each(|key| crate::decide::membership::replaced_disks::check_key(key))?;
     let (grace_before, changes) = (grace::current(image), resolve(image, resource, changes)?);
+    keys(request).for_each(|key| deferred::forget(draft, resource, key));
     push(draft, resource, changes);
     flush_policy::check(image, draft.state(), resource, sessions, now)?;
     grace::keep_larger(draft, grace_before);

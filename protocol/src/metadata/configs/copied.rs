@@ -6,7 +6,8 @@ use super::{
     BACKUP_ENABLE, DC_LOSS_POLICY, Definition, INTERNAL_SEGMENT_BYTES, LEADER_LOCALITY, OBSERVERS, SCHEMA, SURVIVE,
 };
 
-const LOCAL: [&str; 16] = [
+const LOCAL: [&str; 17] = [
+    super::deferred::OF_TOPIC,
     BACKUP_ENABLE,
     "min.insync.replicas",
     "min.insync.dcs",

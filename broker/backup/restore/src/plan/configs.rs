@@ -10,7 +10,7 @@ use access::Principal;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::configs::groups::GROUP_SCHEMA;
 use protocol::metadata::configs::{
-    ALLOW_WITHOUT_ACL, AUTHORIZATION, AUTHORIZATION_KEYS, LEADERSHIP, PLACEMENT, SUPER_USERS,
+    ALLOW_WITHOUT_ACL, AUTHORIZATION, AUTHORIZATION_KEYS, LEADERSHIP, PLACEMENT, SUPER_USERS, deferred,
 };
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::Patterns;
@@ -55,6 +55,13 @@ impl Subject {
             Some(value) => _ = self.wanted.insert(key.to_owned(), value.clone()),
             None => _ = self.wanted.remove(key),
         }
+    }
+
+    /// Keeps the present value for now. Returns what a warning says about later.
+    fn leave_out(&mut self, draft: &Draft<'_>, key: &str) -> &'static str {
+        self.keep(key);
+        let list = if self.kind == ResourceKind::ResourceTopic { deferred::OF_TOPIC } else { deferred::OF_CLUSTER };
+        self.then.get(key).map_or("", |value| draft.defer(&mut self.wanted, list, key, value))
     }
 
     fn changes(&self, key: &str) -> bool {
@@ -162,8 +169,8 @@ fn fit(draft: &mut Draft<'_>, subject: &mut Subject) {
         let is_maintenance = draft.is_whole && [PLACEMENT, LEADERSHIP].contains(&key.as_str());
         let why = draft.brokers.misfit(&key, &value).or(is_maintenance.then_some("it was meant for another broker"));
         if let Some(why) = why.filter(|_| subject.changes(&key)) {
-            draft.report.warn_of(&subject.label(), &format!("{key}={value} is left out, because {why}"));
-            subject.keep(&key);
+            let until = subject.leave_out(draft, &key);
+            draft.report.warn_of(&subject.label(), &format!("{key}={value} is left out{until}, because {why}"));
         }
     }
     if draft.is_whole {
@@ -213,8 +220,8 @@ async fn try_out(draft: &mut Draft<'_>, subject: &mut Subject) -> Result<(), Api
         let Err(error) = draft.try_out(subject.command(true).into()).await else { break };
         let key = refused_key(&error).filter(|key| subject.changes(key) && !AUTHORIZATION_KEYS.contains(key));
         let Some(key) = key.map(str::to_owned) else { return Err(about(&subject.label(), error)) };
-        draft.report.warn_of(&subject.label(), &format!("{key} is left out ({})", error.message));
-        subject.keep(&key);
+        let until = subject.leave_out(draft, &key);
+        draft.report.warn_of(&subject.label(), &format!("{key} is left out{until} ({})", error.message));
     }
     Ok(())
 }

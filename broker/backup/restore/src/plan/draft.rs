@@ -2,6 +2,8 @@
 
 use archive::Host;
 use protocol::error::ApiError;
+use protocol::metadata::configs::deferred;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::ConfigResource;
 use protocol::rpc::commands::AdminCommand;
@@ -9,6 +11,8 @@ use protocol::rpc::commands::AdminCommand;
 use super::fitting::{Brokers, Values};
 use super::report::Report;
 use crate::cluster::{Asker, Cluster, send_command};
+
+pub(super) const UNTIL_BROKERS_JOIN: &str = " until more brokers join";
 
 pub(super) struct Draft<'a> {
     pub(super) cluster: &'a dyn Cluster,
@@ -38,6 +42,19 @@ impl<'a> Draft<'a> {
     /// Has the controller judge a command that has `validate_only`.
     pub(super) async fn try_out(&self, command: AdminCommand) -> Result<(), ApiError> {
         send_command(self.cluster, self.host, command).await
+    }
+
+    /// Adds a value to the list among `configs` that has the key `list`, if the controller can apply it later. Returns what a warning
+    /// says about that. What an earlier restore has deferred stays.
+    pub(super) fn defer(&self, configs: &mut Values, list: &str, key: &str, value: &str) -> &'static str {
+        if !self.image.cluster.allows(Feature::DeferredSettings) || !deferred::is_item(key, value) {
+            return "";
+        }
+        let mut values = deferred::parse(configs.get(list).map_or("", String::as_str));
+        values.entry(key).or_insert(value);
+        let text = deferred::text(&values);
+        configs.insert(list.to_owned(), text);
+        UNTIL_BROKERS_JOIN
     }
 
     pub(super) fn add_stage(&mut self, commands: Vec<AdminCommand>) {

@@ -8,6 +8,7 @@ use protocol::cluster_id::kafka_form;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{RestoreId, TopicId};
 use protocol::metadata::backup::{Restore, RestoreState};
+use protocol::metadata::configs::deferred::{OF_TOPIC, REPLICAS};
 use protocol::metadata::configs::{CLEANUP_POLICY, copied};
 use protocol::rpc::convert::{topic_id, topic_id_bytes, uuid};
 use protocol::rpc::pb::admin::v1::change_backup_request::Change;
@@ -17,7 +18,7 @@ use protocol::rpc::pb::backup::v1::{PlannedTopic, RestoreBackupRequest};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::choice::Found;
-use super::draft::Draft;
+use super::draft::{Draft, UNTIL_BROKERS_JOIN};
 use super::fitting::{Values, entries, in_force, refused_key, values};
 use super::request::{group_patterns, under_way};
 use super::room;
@@ -60,7 +61,7 @@ pub(super) async fn plan(
     let producer_prefix = if found.is_own { 0 } else { found.chosen.state.catalog().producer_prefix };
     let begin = BeginRestore { restore: Some((&restore).into()), topics: Vec::new(), producer_prefix };
     let (lists, mut commands) = (divided(topics, &created), Vec::new());
-    for producer_prefix in former_prefixes(draft, found, producer_prefix) {
+    for producer_prefix in prefixes_to_leave(draft, found, &goal, producer_prefix) {
         commands.push(command(&BeginRestore { producer_prefix, ..begin.clone() }, Vec::new(), false));
     }
     for mut topics in lists {
@@ -71,13 +72,15 @@ pub(super) async fn plan(
     Ok(Some(Creation { restore, shown, commands }))
 }
 
-/// The prefixes of producer ids that clusters with this one's id have had before `last`. All of them go through the same row of prefixes,
-/// and restored logs may have ids of each. The controller leaves one prefix for each command.
-fn former_prefixes(draft: &Draft<'_>, found: &Found, last: u32) -> Vec<u32> {
+/// The prefixes of producer ids that this cluster has to pass, because the restored logs may have ids with them. The controller leaves
+/// one for each command. Uploads of release 0.3 name none, but all clusters with one id go through the same row of prefixes, up to `last`.
+fn prefixes_to_leave(draft: &Draft<'_>, found: &Found, goal: &Goal, last: u32) -> Vec<u32> {
     let (mut cluster, mut prefixes) = (draft.image.cluster.clone(), Vec::new());
     let is_rebuilt = found.archive.history().cluster_id == kafka_form(cluster.cluster_id);
-    while is_rebuilt
-        && (1..last).contains(&u32::from(cluster.producer_prefix()))
+    let is_used =
+        |prefix: u32| prefix == last || (is_rebuilt && prefix < last) || goal.producer_prefixes.contains(&prefix);
+    while !found.is_own
+        && is_used(cluster.producer_prefix().into())
         && let Some(next) = cluster.next_prefix()
     {
         prefixes.push(cluster.producer_prefix().into());
@@ -141,7 +144,11 @@ fn describe(
         let factor = draft.brokers.factor(topic, &configs, &draft.settings);
         if factor.replicas != topic.replicas {
             let (had, gets) = (topic.replicas, factor.replicas);
-            let later = if factor.may_grow && gets < had { ", until more brokers join" } else { "" };
+            let later = match (gets < had && !factor.is_open, factor.may_grow) {
+                (false, _) => "",
+                (true, true) => UNTIL_BROKERS_JOIN,
+                (true, false) => draft.defer(&mut configs, OF_TOPIC, REPLICAS, &had.to_string()),
+            };
             let text = format!("on these brokers, topics that had {had} replicas get {gets}{later}");
             draft.report.warn_of(name, &text);
         }
@@ -215,11 +222,12 @@ fn count_groups(draft: &mut Draft<'_>, found: &Found, goal: &Goal, restore: &Res
 
 fn configs(draft: &mut Draft<'_>, topic: &CatalogTopic, name: &str) -> Values {
     let (mut own, inherited) = (values(&topic.configs), values(&topic.inherited));
-    own.retain(|key, value| {
-        let Some(why) = draft.brokers.misfit(key, value) else { return true };
-        draft.report.warn_of(&format!("topic {name}"), &format!("{key}={value} is left out, because {why}"));
-        false
-    });
+    for (key, value) in own.clone() {
+        let Some(why) = draft.brokers.misfit(&key, &value) else { continue };
+        own.remove(&key);
+        let until = draft.defer(&mut own, OF_TOPIC, &key, &value);
+        draft.report.warn_of(&format!("topic {name}"), &format!("{key}={value} is left out{until}, because {why}"));
+    }
     for key in copied::definitions().map(|definition| definition.key) {
         if own.contains_key(key) || inherited.get(key) == draft.settings.get(key) {
             continue;
@@ -282,10 +290,12 @@ async fn try_out(draft: &mut Draft<'_>, begin: &BeginRestore, topics: &mut [Rest
         loop {
             let Err(error) = draft.try_out(command(begin, vec![topic.clone()], true).into()).await else { break };
             let label = format!("topic {}", topic.name);
-            let index = topic.configs.iter().position(|entry| Some(entry.key.as_str()) == refused_key(&error));
-            let Some(index) = index else { return Err(about(&label, error)) };
-            let key = topic.configs.remove(index).key;
-            draft.report.warn_of(&label, &format!("{key} is left out ({})", error.message));
+            let mut own: Values = topic.configs.drain(..).map(|entry| (entry.key, entry.value)).collect();
+            let refused = refused_key(&error).and_then(|key| own.remove_entry(key));
+            let Some((key, value)) = refused else { return Err(about(&label, error)) };
+            let until = draft.defer(&mut own, OF_TOPIC, &key, &value);
+            topic.configs = entries(&own);
+            draft.report.warn_of(&label, &format!("{key} is left out{until} ({})", error.message));
         }
     }
     Ok(())

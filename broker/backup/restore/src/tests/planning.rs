@@ -67,7 +67,11 @@ fn the_plan_says_which_topics_get_their_replicas_back() {
         let mut world = World::new(1);
         world.scribe.catalog.topics[0].follows_goal = follows_goal;
         world.round();
-        assert_eq!(warns(&world.restore(&whole()).unwrap(), "until more brokers join"), follows_goal);
+        assert!(warns(&world.restore(&whole()).unwrap(), "until more brokers join"));
+        assert_eq!(
+            world.image().configs.get(ConfigResource::Topic(id(1)), "restore.deferred"),
+            (!follows_goal).then_some("replicas=3")
+        );
     }
 }
 
@@ -84,8 +88,10 @@ fn topics_fit_fewer_brokers_in_other_places_and_the_plan_says_what_they_lose() {
         assert!(warns(&response, key), "{key}: {:?}", response.warnings);
     }
     let image = world.image();
-    assert!(image.configs.of(ConfigResource::Topic(id(1))).eq([("segment.ms", "5000")]));
-    assert!(image.configs.of(ConfigResource::Cluster).eq([("num.partitions", "6")]));
+    let deferred = ("restore.deferred", "min.insync.dcs=2;observers=us:1;replicas=3;survive=dc");
+    assert!(image.configs.of(ConfigResource::Topic(id(1))).eq([deferred, ("segment.ms", "5000")]));
+    let deferred = ("restore.deferred.settings", "default.replication.factor=5;leader.locality=us");
+    assert!(image.configs.of(ConfigResource::Cluster).eq([("num.partitions", "6"), deferred]));
 }
 
 #[test]
@@ -217,4 +223,20 @@ fn several_histories_are_listed_with_what_tells_them_apart() {
     other.cut(true);
     let error = world.refusal(&whole()).message;
     assert!(error.contains("1 topic(s) at 1970-01-01T00:00:02.000Z") && error.contains("0 topic(s) at"), "{error}");
+}
+
+#[test]
+fn a_cluster_avoids_the_producer_ids_that_the_backed_up_one_had_from_others() {
+    let mut world = World::new(3);
+    let mut cluster = world.image().cluster.clone();
+    let [first, second, third] = [(); 3].map(|()| {
+        let prefix = u32::from(cluster.producer_prefix());
+        cluster.chosen_prefix = cluster.next_prefix();
+        prefix
+    });
+    world.scribe.catalog.producer_prefix = second;
+    world.scribe.row(partition(1, 1)).copy.as_mut().unwrap().producer_prefixes = vec![first, third];
+    world.round();
+    world.restore(&whole()).unwrap();
+    assert_eq!(world.image().cluster.producer_prefix(), cluster.producer_prefix());
 }

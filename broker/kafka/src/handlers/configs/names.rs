@@ -9,7 +9,7 @@ use protocol::metadata::configs::cut_order::CUT_ORDER;
 use protocol::metadata::configs::synonyms::stands_for;
 use protocol::metadata::configs::throttles::{FOLLOWER_RATE, LEADER_RATE, LOG_DIRS_RATE};
 use protocol::metadata::configs::{
-    BACKUP_ENABLE, CLEANUP_POLICY, Definition, INTERNAL_SEGMENT_BYTES, Kind, SCHEMA, definition,
+    BACKUP_ENABLE, CLEANUP_POLICY, Definition, INTERNAL_SEGMENT_BYTES, Kind, SCHEMA, deferred, definition,
 };
 use protocol::metadata::configs::{DC_LOSS_POLICY, LEADER_LOCALITY, OBSERVERS, SURVIVE};
 use protocol::metadata::features::Feature;
@@ -180,7 +180,9 @@ pub(super) fn of_setting(definition: &Definition) -> Entry {
 /// Every topic config: Kafka's, and the Seawall settings that no Kafka config covers.
 pub(super) fn of_topics() -> impl Iterator<Item = Entry> {
     let has_name = |key| TOPIC.iter().any(|entry| entry.name == key || stands_for(entry.name).contains(&key));
-    TOPIC.iter().copied().chain(SCHEMA.iter().filter(move |d| d.topic && !has_name(d.key)).map(of_setting))
+    // MirrorMaker would copy what a restore has deferred to Kafka, which refuses to create such a topic.
+    let own = SCHEMA.iter().filter(move |d| d.topic && !has_name(d.key) && d.key != deferred::OF_TOPIC);
+    TOPIC.iter().copied().chain(own.map(of_setting))
 }
 
 /// Every broker config, including the topic defaults under their broker-level names.
