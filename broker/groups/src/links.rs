@@ -107,11 +107,12 @@ pub fn changes_group(request: &Request) -> bool {
         Request::DeleteOffsets(_) | Request::Delete(_) => true,
         Request::FetchOffsets(..) | Request::Describe(_) | Request::DescribeConsumer(_) | Request::List(_) => false,
         Request::Progress | Request::EndTransaction(_) | Request::Link(_) => false,
+        Request::ListPending | Request::EndPending(..) => false,
     }
 }
 
 pub(crate) fn is_frozen(links: &LinksImage, group: &str) -> bool {
-    links.of_group(group).is_some_and(|link| !link.state.takes_writes())
+    links.of_group(group).is_some_and(|link| link.is_unchecked || !link.state.takes_writes())
 }
 
 /// Reads the records about a group's members. None unless they are those of one protocol, and can all be read here: a newer release may
@@ -157,6 +158,10 @@ impl Group {
 
     /// Removes what a frozen group may not have in the state of its link. A closed link can still open again as it was.
     pub(crate) fn freeze(&mut self, step: &mut Step<'_>) {
+        // This cluster may turn out to be the owner.
+        if step.settings.links.of_group(&step.group).is_some_and(|link| link.is_unchecked) {
+            return;
+        }
         let state = step.settings.links.of_group(&step.group).map(|link| link.state);
         if !matches!(state, Some(LinkState::Closed | LinkState::TakingOver | LinkState::Stopping)) {
             self.dismiss(step);

@@ -19,20 +19,21 @@ pub struct LinkView {
     pub turn: u64,
     pub is_mirrored: bool,
     pub holds_back: bool,
+    pub is_unchecked: bool,
     pub max_lag_ms: Option<Millis>,
 }
 
 impl LinkView {
     pub fn of(link: &Link) -> Self {
-        let Link { id, state, turn, is_mirrored, holds_back, .. } = *link;
-        Self { id, state, turn, is_mirrored, holds_back, max_lag_ms: link.terms.max_lag_ms }
+        let Link { id, state, turn, is_mirrored, holds_back, is_unchecked, .. } = *link;
+        Self { id, state, turn, is_mirrored, holds_back, is_unchecked, max_lag_ms: link.terms.max_lag_ms }
     }
 
     /// See [`Link::writing`].
     pub fn writing(&self, permit: Option<Permit>, now: Millis) -> Writing {
-        let Self { id, state, turn, is_mirrored, max_lag_ms, .. } = *self;
+        let Self { id, state, turn, is_mirrored, is_unchecked, max_lag_ms, .. } = *self;
         let terms = Terms { max_lag_ms, ..Terms::default() };
-        Link { id, state, turn, is_mirrored, terms, ..Link::default() }.writing(permit, now)
+        Link { id, state, turn, is_mirrored, is_unchecked, terms, ..Link::default() }.writing(permit, now)
     }
 
     /// The link as it counts for the answer to a batch that is in the log. Closing it does not stop such answers, because the last
@@ -143,14 +144,19 @@ impl ForeignView {
         !self.is_mirror() && (earlier.is_mirror() || is_later_turn)
     }
 
+    /// Whether nothing may be appended until the link's coordinator has acted, not even a marker.
+    pub(crate) fn is_frozen(&self) -> bool {
+        self.log.is_waiting || self.link.is_some_and(|link| link.is_unchecked)
+    }
+
     /// Whether this cluster's own batches may be appended, given a permit.
     pub fn takes_writes(&self) -> bool {
-        self.closure().is_none() && self.link.is_none_or(|link| link.state.takes_writes())
+        self.closure().is_none() && !self.is_frozen() && self.link.is_none_or(|link| link.state.takes_writes())
     }
 
     /// Whether foreign batches may be appended.
     pub fn copies(&self) -> bool {
-        self.is_restoring || (!self.log.is_waiting && self.link.is_some_and(|link| link.state.copies()))
+        self.is_restoring || (!self.is_frozen() && self.link.is_some_and(|link| link.state.copies()))
     }
 
     /// Whether a foreign epoch is so far below this cluster's that the other cluster will not reach those.

@@ -51,6 +51,7 @@ impl Decide for wire::ChangeLinkRequest {
             Some(Change::Set(record)) => set(on.draft, id, old.as_ref(), record)?,
             Some(Change::Remove(_)) => on.draft.push(Fact::LinkRemoved(LinkRemoved { link: link()?.id })),
             Some(Change::MirrorTopic(request)) => mirror_topics::mirror(on, copying(link()?)?, request)?,
+            Some(Change::RecreateTopic(request)) => mirror_topics::recreate(on, link()?, request)?,
             Some(Change::DeleteMirror(request)) => mirror_topics::delete(on, copying(link()?)?, request)?,
             Some(Change::MirrorAccess(request)) => mirror_access::mirror(on, copying(link()?)?, request)?,
             Some(Change::InheritConfigs(request)) => mirror_topics::inherit(on.draft, link()?, request)?,
@@ -118,6 +119,9 @@ fn set(
     let new = Link { step: old.map_or(0, |old| old.step) + 1, ..links::link(record)? };
     if new.id != id {
         return Err(ApiError::bad(ErrorCode::InvalidRequest, "id", new.id, format!("{id}, as in link_id")));
+    }
+    if new.is_unchecked && !old.is_some_and(|old| old.is_unchecked) {
+        return Err(ApiError::bad(ErrorCode::InvalidRequest, "is_unchecked", true, "false: only a recovery sets it"));
     }
     if new.access != LinkAccess::default() {
         upgrade::require(draft.state(), Feature::LinkAccess, "suspending the rights of a mirror")?;

@@ -13,6 +13,7 @@ mod tests;
 pub use rights::{LinkAccess, WiderRights, is_exempt};
 pub use snapshot::ForeignLogRestored;
 
+use super::features::Feature;
 use super::image::MetadataImage;
 use crate::ids::{LeaderEpoch, LinkId, Millis, TopicId, TopicPartition};
 use crate::limits::LINK_EPOCH_GAP;
@@ -208,6 +209,8 @@ pub struct Link {
     /// Whether retention and compaction stay below the last confirmed cut.
     pub holds_back: bool,
     pub access: LinkAccess,
+    /// A recovery may have lost a switch. Brokers act in neither role until the coordinator has compared this record with `__links`.
+    pub is_unchecked: bool,
 }
 
 /// What the link's coordinator has told one broker process. It is kept in memory only, so a broker starts without one.
@@ -245,6 +248,7 @@ impl Link {
     /// Whether a broker with this permit may write at `now`, by its boot-time clock.
     pub fn writing(&self, permit: Option<Permit>, now: Millis) -> Writing {
         match self.state {
+            _ if self.is_unchecked => return Writing::Closed,
             LinkState::Mirroring | LinkState::Resyncing | LinkState::Fenced => return Writing::ReadOnly,
             LinkState::TakingOver | LinkState::Stopping | LinkState::Closed => return Writing::Closed,
             LinkState::Owning | LinkState::Draining if !self.is_mirrored => return Writing::Allowed,
@@ -368,6 +372,17 @@ impl LinksImage {
 }
 
 impl MetadataImage {
+    /// For the first image after a recovery. A link that has left Kafka can have lost no switch, since it never goes back.
+    pub fn mark_links_unchecked(&mut self) {
+        if !self.cluster.allows(Feature::LinkRecovery) {
+            return;
+        }
+        for link in self.links.links.clone().values() {
+            let is_unchecked = link.is_unchecked || link.peer_kind != PeerKind::Kafka || !link.state.owns();
+            self.links.links.insert_mut(link.id, Link { is_unchecked, ..link.clone() });
+        }
+    }
+
     /// The leader epoch that clients are shown. A mirror shows one that its source has had, because clients ignore a cluster whose epochs
     /// are lower than those they know. 0 for a partition that does not exist.
     pub fn shown_leader_epoch(&self, at: TopicPartition) -> LeaderEpoch {

@@ -42,6 +42,7 @@ impl From<&Link> for wire::LinkRecord {
             turn: link.turn,
             step: link.step,
             is_mirrored: link.is_mirrored,
+            is_unchecked: link.is_unchecked,
             holds_back: link.holds_back,
             access: Some(wire::LinkAccess {
                 is_guarded: link.access.is_guarded,
@@ -178,6 +179,7 @@ pub fn link(record: &wire::LinkRecord) -> Result<Link, ApiError> {
         turn: counter("turn", record.turn)?,
         step: counter("step", record.step)?,
         is_mirrored: record.is_mirrored,
+        is_unchecked: record.is_unchecked,
         holds_back: record.holds_back,
         access: record.access.as_ref().map(link_access).transpose()?.unwrap_or_default(),
     })

@@ -78,14 +78,7 @@ pub fn of_image(image: &MetadataImage, terms: &Terms, link: Option<LinkId>, read
     let link = link.filter(|link| image.links.get(*link).is_some());
     let is_selected = |topic: &&Topic| terms.selects_topic(&topic.name);
     let is_offered = |topic: &&Topic| topic.is_live() && image.links.of_topic(topic.id).map(|own| own.id) == link;
-    let topics = image.topics.iter().filter(is_selected).filter(is_offered).map(|topic| pb::CatalogTopic {
-        topic_id: topic_id_bytes(topic.id),
-        name: topic.name.clone(),
-        leader_epochs: topic.partitions.iter().map(|partition| partition.leader_epoch.0).collect(),
-        configs: configs::listed(image, topic.id),
-        created_ms: topic.created_ms,
-        own_configs: own_configs(image, topic.id).map(|(key, _)| key.to_owned()).collect(),
-    });
+    let topics = image.topics.iter().filter(is_selected).filter(is_offered).map(|topic| topics::listed(image, topic));
     let groups = image.group_configs.groups().filter(|group| terms.groups.matches(group)).map(|group| {
         let own =
             GROUP_SCHEMA.iter().filter_map(|known| Some(entry(known.key, image.group_configs.get(group, known.key)?)));

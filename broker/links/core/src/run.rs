@@ -14,12 +14,15 @@ mod calling;
 mod copying;
 mod describe;
 mod fence;
+mod fence_wait;
 mod following;
 mod importer;
 mod inventory;
 mod mirror;
 mod opening;
 mod orders;
+mod orphans;
+mod own_names;
 mod owner;
 mod partial_cuts;
 mod peer;
@@ -196,6 +199,7 @@ impl Run {
                 shared.grants.done(job, answer, now);
                 shared.surveys.done(job, answer);
                 self.responder.cut_answered(cx, shared, role, job, answer);
+                shared.peer.own_names.done(job, answer);
                 self.dry_runs.done(job, answer);
             }
         }
@@ -228,6 +232,7 @@ impl Run {
                 mirror.survey_ended(cx, shared);
             }
             self.faults.sum_up(cx, shared, role);
+            shared.grants.set_throttles(&shared.surveys.throttles);
         }
         shared.surveys.begin_if_due(cx);
         switch_progress::conclude(cx, shared, role);
@@ -235,6 +240,8 @@ impl Run {
         role.advance(cx, shared);
         let ownership = role.ownership(cx, shared);
         shared.grants.advance(cx, ownership);
+        let newer_terms = shared.peer.newer_terms(cx.link).cloned();
+        shared.peer.own_names.advance(cx, newer_terms);
         steering::steer(cx, shared, role);
         self.caller.call(cx, shared, role, self.orders.is_deleting());
         self.responder.serve(cx, shared, role);

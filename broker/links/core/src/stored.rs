@@ -56,6 +56,24 @@ pub(crate) struct Memo {
     /// The owner's incarnation at its last whole cut.
     #[prost(uint64, optional, tag = "14")]
     pub(crate) cut_incarnation: Option<u64>,
+    #[prost(message, optional, tag = "20")]
+    pub(crate) fence_wait: Option<FenceWait>,
+}
+
+/// For how long a mirror has stored no cut after this one.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct FenceWait {
+    #[prost(fixed64, tag = "1")]
+    pub(crate) cut: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) fence_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) incarnation: u64,
+    /// Of `__links`.
+    #[prost(uint32, optional, tag = "4")]
+    pub(crate) unclean_epoch: Option<u32>,
+    #[prost(uint64, tag = "5")]
+    pub(crate) passed_ms: u64,
 }
 
 /// What a recovery of the controllers has cost.
@@ -106,6 +124,9 @@ pub(crate) struct WitnessedTopic {
     pub(crate) waiting: Vec<u32>,
     #[prost(int64, optional, tag = "4")]
     pub(crate) deleted_wall: Option<i64>,
+    /// Nobody has deleted it: a recovery has lost it at that time.
+    #[prost(bool, tag = "5")]
+    pub(crate) is_lost: bool,
 }
 
 /// A compacted topic has left the stored cut, or is about to.

@@ -6,6 +6,7 @@ mod golden;
 mod inventory;
 mod partial_cuts;
 mod recovery;
+mod resyncing;
 mod site;
 mod storing;
 mod suspending;

@@ -12,11 +12,12 @@ use crate::effect::{Effect, FatalReason, ProduceOutcome};
 use crate::foreign::ForeignView;
 use crate::input::{Acks, BatchSpan, FollowerLog, ForeignBatches, Input, Produce, ToFollower};
 use crate::lease::{Guard, Now};
-use crate::limits::FOREIGN_GAP_MAX;
-use crate::producers::transactions::{Marker, TransactionBatch};
+use crate::limits::{FOREIGN_GAP_MAX, OPEN_TRANSACTIONS_MAX};
+use crate::producers::transactions::{Marker, TransactionBatch, TransactionStep};
 use log::epochs::EpochTable;
 use protocol::error::ErrorCode;
 use protocol::ids::LeaderEpoch;
+use std::collections::BTreeSet;
 
 /// What a leader's log looks like, for whoever copies another cluster's log into it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,6 +40,8 @@ pub struct CommittedEnd {
     /// The durability rule holds, and the log of every member of the maximal ISR ends at the high watermark. No clean election
     /// can then bring a further record to light.
     pub is_settled: bool,
+    /// No transaction has a record or a marker from this offset on. None while one is open.
+    pub plain_from: Option<u64>,
     /// The number of the last rewind of this log.
     pub rewinds: u32,
 }
@@ -69,7 +72,7 @@ impl Replica {
         let is_filled_from_outside =
             foreign.is_restoring || (foreign.is_mirror() && !self.is_marker_for_fenced_owner(request));
         match self.role {
-            Role::Leader(_) if foreign.log.is_waiting => Admission::Refused(ErrorCode::LinkClosed),
+            Role::Leader(_) if foreign.is_frozen() => Admission::Refused(ErrorCode::LinkClosed),
             Role::Leader(_) if foreign.is_restoring && !is_marker => Admission::Refused(ErrorCode::TopicRestoring),
             Role::Leader(_) if foreign.link.is_some() && !is_marker => Admission::IfWriting,
             // Without a lease, the cluster may have become the owner, and another leader may have the transaction.
@@ -134,6 +137,7 @@ impl Replica {
             high_watermark,
             last_epoch: high_watermark.checked_sub(1).and_then(|last| own.log.epochs.epoch_at(last)).map(LeaderEpoch),
             is_settled: leadership.rule_satisfied && leadership.isr.maximal().all(ends_there),
+            plain_from: own.producers.transactions().plain_from(),
             rewinds: own.log.provenance.rewinds,
         })
     }
@@ -165,6 +169,8 @@ impl Leadership {
             (!self.has_too_many_waiting(), ErrorCode::Overloaded),
             (foreign.from == own.log.end, ErrorCode::OffsetOutOfRange),
             (continues(&foreign.batches, own), ErrorCode::CorruptMessage),
+            // A restore takes whatever the cluster once had.
+            (own.foreign.is_restoring || !opens_too_many(&foreign.batches, own), ErrorCode::NotInTransaction),
             // The controller raises the epochs once it hears of the other cluster's.
             (
                 foreign.batches.last().is_some_and(|last| own.foreign.has_margin_over(last.epoch)),
@@ -252,6 +258,23 @@ fn continues(batches: &[BatchSpan], own: &Own) -> bool {
         (end, epoch) = (batch.end, batch.epoch);
     }
     true
+}
+
+/// Whether the batches would leave more transactions open than producers may open here. A log that has more may still end them.
+fn opens_too_many(batches: &[BatchSpan], own: &Own) -> bool {
+    let transactions = own.producers.transactions();
+    if transactions.open_at_most() + batches.len() <= OPEN_TRANSACTIONS_MAX {
+        return false;
+    }
+    let mut open: BTreeSet<i64> = transactions.producers().filter_map(|(id, known)| known.open.map(|_| id)).collect();
+    let limit = open.len().max(OPEN_TRANSACTIONS_MAX);
+    for step in batches.iter().filter_map(|batch| batch.transaction) {
+        match step {
+            TransactionStep::Records { producer, .. } => open.insert(producer),
+            TransactionStep::End(marker) => open.remove(&marker.producer),
+        };
+    }
+    open.len() > limit
 }
 
 fn refuse(foreign: &ForeignBatches, code: ErrorCode, effects: &mut Vec<Effect>) {

@@ -172,6 +172,8 @@ fn link_set(out: &mut Decisions, old: Option<&Link>, new: &Link) {
         (_, TakingOver) => ("link-switchover", false, "an operator asked this cluster to take over"),
         (_, Draining) => ("link-switchover", false, "the mirror asked to take over, so no transactions begin here"),
         (_, Closed) => ("link-switchover", false, "all transactions have ended, so writes stop here"),
+        // A switch of either kind that a recovery has lost is made again. The next state has its event.
+        (_, Stopping) if new.is_unchecked => return,
         (Some(TakingOver), Stopping) => {
             ("link-switchover", false, "copying stops: the owner has handed over, or a failover ended the wait")
         }

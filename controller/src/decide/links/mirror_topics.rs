@@ -6,15 +6,16 @@
 use crate::decide::Deciding;
 use crate::decide::command::Execute;
 use crate::decide::limits::TOPIC_PARTITIONS_MAX;
-use crate::decide::resources::{configs, deleted, topics};
+use crate::decide::resources::{configs, deleted, topics, upgrade};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX};
 use protocol::metadata::configs::copied::is_copied;
 use protocol::metadata::configs::synonyms::resolve;
 use protocol::metadata::draft::Draft;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::Link;
+use protocol::metadata::links::{Link, LinkState};
 use protocol::metadata::names;
 use protocol::metadata::record::{ConfigResource, EpochsRaised, Fact, RaisedEpoch, TopicLinked, TopicPurged};
 use protocol::rpc::convert;
@@ -51,6 +52,24 @@ pub(super) fn mirror(on: &mut Deciding<'_>, link: &Link, request: &wire::MirrorT
     let changes = resolve(on.draft.state(), resource, configs::asked(&request.configs, &[])?)?;
     configs::push(on.draft, resource, changes);
     raise_epochs(on.draft, id, &request.source_epochs)
+}
+
+/// Gives an owner a topic that only the former owner had. It is empty, and its epochs are above those that clients know from there.
+pub(super) fn recreate(on: &mut Deciding<'_>, link: &Link, request: &wire::MirrorTopic) -> Result<(), ApiError> {
+    upgrade::require(on.draft.state(), Feature::LinkRecovery, "creating the topics of a former owner")?;
+    if link.state != LinkState::Owning {
+        return Err(super::wrong_state(link, "owning"));
+    }
+    let id = convert::topic_id(&request.topic_id)?;
+    let total = check_fields(link, id, request)?;
+    if on.draft.state().topics.get(id).is_some() {
+        return Err(ApiError::bad(ErrorCode::LinkClash, "topic_id", id, "an id that no topic of this cluster has"));
+    }
+    check_nothing_is_adopted(on.draft.state(), link, id, &request.name)?;
+    create(on, id, total, request)?;
+    raise_epochs(on.draft, id, &request.source_epochs)?;
+    on.draft.push(Fact::TopicLinked(TopicLinked { topic: id, link: Some(link.id) }));
+    Ok(())
 }
 
 /// Returns the number of partitions.

@@ -455,3 +455,15 @@ fn a_config_that_an_operator_has_set_to_its_own_value_is_no_longer_the_links() {
         assert!(!world.image.links.is_chosen(AT.topic, key), "the next owner decides");
     }
 }
+
+#[test]
+fn an_owner_creates_a_topic_of_the_former_one_once_and_with_higher_epochs() {
+    let Change::MirrorTopic(topic) = source("shop.orders", &[5]) else { unreachable!() };
+    let recreate = || Change::RecreateTopic(topic.clone());
+    assert_eq!(refusal(&mut linked(LinkState::Mirroring), recreate()).code, ErrorCode::WrongLinkState);
+    let mut world = linked(LinkState::Owning);
+    change(&mut world, recreate());
+    assert!(world.image.links.of_topic(AT.topic).is_some());
+    assert_eq!(world.image.shown_leader_epoch(AT).0, 5 + LINK_EPOCH_GAP);
+    assert_eq!(refusal(&mut world, recreate()).code, ErrorCode::LinkClash);
+}

@@ -47,19 +47,35 @@ impl MetadataImage {
 
     /// Checks that these are distinct partitions of a linked topic, and returns its link.
     fn linked_partitions(&self, topic: TopicId, partitions: impl Iterator<Item = u32>) -> Result<&Link, String> {
+        self.distinct_partitions(topic, partitions)?;
+        self.link_of(topic)
+    }
+
+    fn distinct_partitions(&self, topic: TopicId, partitions: impl Iterator<Item = u32>) -> Verdict {
         let mut seen = BTreeSet::new();
         for partition in partitions {
             let at = TopicPartition { topic, partition };
             ensure(self.topics.partition(at).is_some(), || format!("no partition {at}"))?;
             ensure(seen.insert(partition), || format!("partition {partition} twice"))?;
         }
-        self.link_of(topic)
+        Ok(())
+    }
+
+    /// Whether an owner's link selects a topic that has not joined it. One that a resync brings gets its epochs before it does.
+    fn is_about_to_join(&self, topic: TopicId) -> bool {
+        let link = self.open_topic(topic).ok().and_then(|topic| self.links.selecting(&topic.name));
+        link.is_some_and(|link| link.state.owns())
+            && self.links.of_topic(topic).is_none()
+            && self.cluster.allows(Feature::LinkRecovery)
     }
 
     pub(in crate::metadata) fn check_raised(&self, fact: &EpochsRaised) -> Verdict {
-        let link = self.linked_partitions(fact.topic, fact.partitions.iter().map(|raised| raised.partition))?;
-        // An owner's own batches would become foreign, and their open transactions be aborted.
-        ensure(!link.state.owns(), || format!("this cluster owns link {}", link.name))?;
+        self.distinct_partitions(fact.topic, fact.partitions.iter().map(|raised| raised.partition))?;
+        if !self.is_about_to_join(fact.topic) {
+            let link = self.link_of(fact.topic)?;
+            // An owner's own batches would become foreign, and their open transactions be aborted.
+            ensure(!link.state.owns(), || format!("this cluster owns link {}", link.name))?;
+        }
         fact.partitions.iter().try_for_each(|raised| {
             let old =
                 self.links.foreign_log(TopicPartition { topic: fact.topic, partition: raised.partition }).own_from;

@@ -144,7 +144,9 @@ fn a_local_topic_at_a_mirror_stays_out_of_the_link_after_a_failover() {
 fn a_mirror_shows_an_epoch_of_its_source_until_it_owns_the_link() {
     assert_eq!((leader_epoch(&mirror()), mirror().shown_leader_epoch(AT).0), (5 + LINK_EPOCH_GAP, 5));
     let recovered = begin_again(&mirror(), next_incarnation(1, 7), 3);
-    assert!(leader_epoch(&recovered) > 5 + LINK_EPOCH_GAP && recovered.links == mirror().links);
+    let mut unchecked = mirror();
+    unchecked.mark_links_unchecked();
+    assert!(leader_epoch(&recovered) > 5 + LINK_EPOCH_GAP && recovered.links == unchecked.links);
     assert_eq!(recovered.shown_leader_epoch(AT).0, 5);
     assert_eq!(in_state(&mirror(), LinkState::Owning).shown_leader_epoch(AT).0, 5 + LINK_EPOCH_GAP);
     assert_eq!(in_state(&owner(), LinkState::Fenced).shown_leader_epoch(AT).0, 1);
@@ -237,4 +239,11 @@ fn two_mirrors_of_one_source_write_under_different_epochs_also_in_partitions_tha
     };
     assert_eq!([epochs(9, 100), epochs(9, 700)], [[105 + LINK_EPOCH_GAP; 2], [705 + LINK_EPOCH_GAP; 2]]);
     assert_eq!(epochs(8, 100), [5 + LINK_EPOCH_GAP, 0], "older programs have to build the same image");
+}
+
+#[test]
+fn a_recovered_link_takes_no_writes_whatever_permit_a_broker_has_kept() {
+    let recovered = begin_again(&owner(), next_incarnation(1, 7), 3);
+    let link = recovered.links.iter().next().expect("it has a link");
+    assert_eq!(link.writing(Some(Permit { turn: link.turn, confirmed_at: Some(0) }), 0), Writing::Closed);
 }

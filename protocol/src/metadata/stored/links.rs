@@ -42,7 +42,7 @@ stored_structs! {
         is_mirrored: bool,
         holds_back: bool,
     }
-    without { access: LinkAccess::default() }
+    without { access: LinkAccess::default(), is_unchecked: false }
 
     struct LinkV2 for Link {
         id: Uuid,
@@ -57,6 +57,7 @@ stored_structs! {
         is_mirrored: bool,
         holds_back: bool,
         access: LinkAccessV1,
+        is_unchecked: bool,
     }
 
     struct LinkAccessV1 for LinkAccess { is_guarded: bool, accepted: WiderRightsV1, suspended: WiderRightsV1, awaits_acls: bool }

@@ -618,3 +618,28 @@ fn a_deleted_transaction_is_forgotten_although_a_truncation_took_all_its_remembe
     trio.assert_equal(1);
     assert!(!trio.with(1, |p, _, _| p.replica.producers().transactions().are_open()));
 }
+
+#[test]
+fn a_link_that_a_recovery_has_left_unchecked_appends_nothing_in_either_role() {
+    let mut trio = Trio::mirror();
+    trio.copy(&[in_transaction(0, 7, 0)]);
+    for state in [LinkState::Mirroring, LinkState::Owning] {
+        trio.link(|link| (link.state, link.is_unchecked) = (state, true));
+        assert_eq!(trio.copy(&[plain(1, 1, 10)]), Some(Err(ErrorCode::WrongLinkState)));
+        assert_eq!(trio.send(numbered(8, 0)), Some(Err(ErrorCode::LinkClosed)));
+        assert_eq!(trio.end_transaction(7), Some(Err(ErrorCode::LinkClosed)), "it does not count as delivered");
+        assert_eq!(trio.log(1).1, 1);
+    }
+    trio.link(|link| link.is_unchecked = false);
+    assert_eq!(trio.send(numbered(8, 0)), Some(Ok(2)));
+}
+
+#[test]
+fn a_mirror_takes_no_more_open_transactions_than_an_owner_would() {
+    const MOST: u64 = broker_replica::limits::OPEN_TRANSACTIONS_MAX as u64;
+    let (mut trio, opening) = (Trio::mirror(), |offset: u64| in_transaction(offset, offset as i64, 0));
+    assert_eq!(trio.copy(&(0..MOST).map(opening).collect::<Vec<_>>()), Some(Ok(MOST)));
+    assert_eq!(trio.copy(&[opening(MOST)]), Some(Err(ErrorCode::NotInTransaction)));
+    let within = [in_transaction(MOST, 1, 1), marker(MOST + 1, 2, true), opening(MOST + 2)];
+    assert_eq!(trio.copy(&within), Some(Ok(MOST + 3)));
+}

@@ -3,7 +3,7 @@
 //! A mirror topic is deleted only if the source names its id as deleted, which Kafka never does. Mere absence deletes
 //! nothing, because a lost ACL or lost metadata look the same. A topic outside the link is never touched.
 
-use super::configs::{self, Round};
+use super::configs::{self, Round, Waits, own_configs};
 use super::findings::{Findings, Kind};
 use crate::limits::MIRROR_TOPIC_PARTITIONS_MAX;
 use protocol::ids::{TopicId, TopicPartition};
@@ -18,8 +18,28 @@ use protocol::rpc::pb::admin::v1::{DeleteMirror, MirrorTopic};
 use protocol::rpc::pb::link::v1::{Catalog, CatalogTopic};
 use std::collections::BTreeSet;
 
+/// One of this cluster's topics, as the other one is told of it.
+pub(crate) fn listed(image: &MetadataImage, topic: &Topic) -> CatalogTopic {
+    CatalogTopic {
+        topic_id: topic_id_bytes(topic.id),
+        name: topic.name.clone(),
+        leader_epochs: topic.partitions.iter().map(|partition| partition.leader_epoch.0).collect(),
+        configs: configs::listed(image, topic.id),
+        created_ms: topic.created_ms,
+        own_configs: own_configs(image, topic.id).map(|(key, _)| key.to_owned()).collect(),
+    }
+}
+
+/// The command by which an owner creates a topic of the former one.
+pub(crate) fn recreation(image: &MetadataImage, topic: &CatalogTopic) -> Option<Change> {
+    let (id, mut round) = (check(topic).ok()?, Round::new(image, Waits::default(), 0));
+    let configs = round.changes(image, (id, topic), false, &mut Findings::default());
+    let (name, source_epochs) = (topic.name.clone(), topic.leader_epochs.clone());
+    Some(Change::RecreateTopic(MirrorTopic { topic_id: topic_id_bytes(id), name, source_epochs, configs }))
+}
+
 /// The id of a topic that can be mirrored, or why it cannot.
-fn check(topic: &CatalogTopic) -> Result<TopicId, String> {
+pub(crate) fn check(topic: &CatalogTopic) -> Result<TopicId, String> {
     names::check(&topic.name).map_err(|error| error.message)?;
     let id = topic_id(&topic.topic_id).ok().filter(|id| !id.0.is_nil()).ok_or("the source gives it no id")?;
     let count = topic.leader_epochs.len();

@@ -8,13 +8,13 @@ use protocol::ids::Millis;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::cuts::v1::{Cut, PartitionEnd, TopicEnds};
-use protocol::rpc::pb::link::v1::{PeerResponse, SyncRequest, peer_request};
+use protocol::rpc::pb::link::v1::{Orphan, PeerResponse, SyncRequest, peer_request};
 use protocol::rpc::pb::links::v1::SwitchKind;
 
 use super::peer::note_peer_record;
 use super::role::Role;
 use super::shared::Shared;
-use super::{claims, is_kafka, partial_cuts};
+use super::{claims, is_kafka, orphans, partial_cuts};
 use crate::context::{Cx, is_refusal, shortened};
 use crate::effects::{JobId, Now};
 use crate::exchange::{Synced, synced};
@@ -27,6 +27,7 @@ struct Call {
     at: Now,
     wants_cut: bool,
     switchover: u64,
+    orphans: Vec<Orphan>,
 }
 
 #[derive(Debug, Default)]
@@ -51,7 +52,8 @@ impl Caller {
             return;
         }
         (shared.peer.is_urgent, shared.peer.must_confirm) = (false, false);
-        let mut request = introduction(cx);
+        let orphans = orphans::listed(cx, shared);
+        let mut request = SyncRequest { orphans: orphans.clone(), ..introduction(cx) };
         if let Some(mirror) = role.mirror().filter(|_| link.state.copies()) {
             let is_taking_over = link.state == LinkState::TakingOver;
             let awaits_last =
@@ -68,7 +70,7 @@ impl Caller {
         }
         let (wants_cut, switchover) = (request.wants_cut, request.switchover);
         let job = cx.out.ask_peer(link.id, &link.peer, peer_request::Request::Sync(request));
-        self.call = Some(Call { job, at: cx.now, wants_cut, switchover });
+        self.call = Some(Call { job, at: cx.now, wants_cut, switchover, orphans });
         if is_round {
             self.next_at = cx.now.mono + ROUND_MS;
         }
@@ -114,6 +116,7 @@ impl Caller {
         if link.state.owns() || !shared.peer.is_owner(link) {
             return;
         }
+        shared.peer.orphans = orphans::verdicts(&call.orphans, &response.replaced_orphans);
         shared.peer.refuses_nobody = response.refuses_nobody;
         if let Some(directory) = response.directory.take() {
             let topics = directory.topics.iter();
@@ -123,7 +126,9 @@ impl Caller {
             shared.grants.set_directory(directory);
         }
         if let Some(mirror) = role.mirror_mut().filter(|_| link.state.copies()) {
-            if let Some(theirs) = theirs.as_ref().filter(|_| response.cut.is_some()) {
+            // A broker that has missed a partial cut may still believe in an older bound.
+            let is_whole = response.cut.as_ref().is_some_and(|cut| cut.inexact.is_none());
+            if let Some(theirs) = theirs.as_ref().filter(|_| is_whole) {
                 mirror.fence.settle(cx, shared, theirs);
             }
             if call.wants_cut && response.cut.is_none() {
@@ -170,5 +175,11 @@ fn confirmation(shared: &Shared) -> Option<Cut> {
     });
     let left_out = cut.incomplete.iter().map(|id| TopicEnds { topic_id: topic_id_bytes(*id), partitions: Vec::new() });
     let topics = complete.chain(left_out).collect();
-    Some(Cut { id: cut.head.id, is_atomic: cut.head.is_atomic, topics, ..Cut::default() })
+    Some(Cut {
+        id: cut.head.id,
+        is_atomic: cut.head.is_atomic,
+        inexact: partial_cuts::unconfirmed(cut),
+        topics,
+        ..Cut::default()
+    })
 }

@@ -7,10 +7,10 @@ use super::copying::Copying;
 use super::fence::Fence;
 use super::following::Following;
 use super::importer::Importer;
-use super::is_kafka;
 use super::opening::Opening;
 use super::repairs::Repairs;
 use super::shared::Shared;
+use super::{fence_wait, is_kafka};
 use crate::context::{Cx, Moment};
 use crate::effects::Now;
 use crate::limits::{CATCH_UP_POLL_MS, PARTITIONS_PER_POLL_MS, POLL_MS, ROUND_MS};
@@ -32,14 +32,14 @@ impl Mirror {
             copying: Copying::resume(shared, cx.now),
             repairs: Repairs::load(cx),
             importer: Importer::default(),
-            // An earlier coordinator's clock means nothing here, so the fence counts from now.
-            fence: Fence { from: cx.now.mono },
+            fence: Fence { from: cx.now.mono.saturating_sub(fence_wait::passed_ms(cx, shared)) },
             opening: Opening::new(cx.now),
         }
     }
 
     pub(super) fn state_changed(&mut self, now: Now) {
         (self.opening, self.copying.standstill) = (Opening::new(now), None);
+        self.repairs.resolved.clear();
         self.importer.state_changed();
     }
 
@@ -52,6 +52,7 @@ impl Mirror {
             }
         }
         importer.advance(cx, shared);
+        fence_wait::note(cx, shared, fence);
     }
 
     /// Acts on a survey that has just ended.

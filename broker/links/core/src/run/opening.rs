@@ -32,6 +32,8 @@ pub(super) struct Opening {
     pub(super) passes: Passes,
     /// Until then, what does not answer is waited for.
     patience_until: Millis,
+    /// The fewest partitions that were not ready in any pass since the last rewinds were ordered.
+    fewest_unready: Option<usize>,
     /// The partitions are as they should be, and the imports have begun.
     pub(super) is_importing: bool,
     /// This is a failover to a former owner that has not yet forgotten the transactional ids of its own turn.
@@ -71,6 +73,9 @@ impl Opening {
         else {
             return;
         };
+        if is_planned {
+            self.note_progress(cx.now, plan.offline.len());
+        }
         if let Some(at) = plan.offline.first().filter(|_| cx.now.mono < self.patience_until) {
             self.waits_for = Some(format!("the replicas of {} to have the same records", name_of(cx.image, *at)));
             self.passes.next_at = cx.now.mono + POLL_MS;
@@ -100,10 +105,18 @@ impl Opening {
             return self.begin_imports(cx, shared, copying, importer, uses_cut.then_some(&plan.ends), false);
         }
         if !plan.rewinds.is_empty() {
-            self.patience_until = cx.now.mono + OFFLINE_PATIENCE_MS;
+            (self.patience_until, self.fewest_unready) = (cx.now.mono + OFFLINE_PATIENCE_MS, None);
         }
         self.waits_for = Some(format!("the rewinds of {} partitions", plan.rewinds.len()));
         shared.partition_lane.submit(cx, changes);
+    }
+
+    /// Brokers rewind a few logs at a time, so they are waited for as long as further ones become ready.
+    fn note_progress(&mut self, now: Now, unready: usize) {
+        let fewest = self.fewest_unready.get_or_insert(unready);
+        if unready < *fewest {
+            (*fewest, self.patience_until) = (unready, now.mono + OFFLINE_PATIENCE_MS);
+        }
     }
 
     /// Gives groups the offsets of the cut, within `ends`. Only a switchover carries transactional ids; a failover forgets them.

@@ -9,6 +9,7 @@ use protocol::rpc::pb::admin::v1::ChangeLinkRequest;
 use protocol::rpc::pb::link::v1::Identity;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::own_names::OwnNames;
 use super::role::Role;
 use super::shared::Shared;
 use super::{claims, is_kafka};
@@ -39,6 +40,10 @@ pub(super) struct Peer {
     pub(super) partition_counts: Option<BTreeMap<TopicId, usize>>,
     /// The names of those topics.
     pub(super) topic_names: BTreeSet<String>,
+    /// Whether the owner replaces each topic that only this former owner has. It is from the same answer as the directory.
+    pub(super) orphans: BTreeMap<TopicId, bool>,
+    /// Whether its newer terms would select this cluster's own groups or transactional ids.
+    pub(super) own_names: OwnNames,
     /// It has said as the owner that it enforces no ACLs.
     pub(super) refuses_nobody: bool,
     /// There is news that cannot wait for the call under way.
@@ -101,6 +106,9 @@ impl Peer {
     pub(super) fn refused_terms(&self, image: &MetadataImage, link: &Link) -> Option<String> {
         if let Some(why) = suspension::keeps_from(image, link, self.newer_terms(link)?) {
             return Some(format!("the other cluster selects less, but {why}"));
+        }
+        if let Some(why) = self.own_names.refusal() {
+            return Some(why);
         }
         let users = added_users(&link.terms, self.newer_terms(link).filter(|_| !claims(link.state))?)?;
         Some(format!("the other cluster has added the users {users:?}, which only the mirror may do"))

@@ -14,7 +14,7 @@ use protocol::rpc::pb::links::v1::{CopyState, PartitionOutcome, SwitchKind, Trim
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::copying::Copying;
-use super::problems::first_of;
+use super::orphans;
 use super::shared::Shared;
 use super::tombstones::{find_missed_tombstones, tombstone_ms};
 use crate::context::{Cx, name_of, numbered, partitions_of, since_wall, topics_of};
@@ -29,8 +29,10 @@ pub(super) struct Repairs {
     /// Log starts of the source that the mirror follows once they are old enough.
     pub(super) starts: BTreeMap<TopicId, Starts>,
     trim_at: Millis,
-    /// In a resync: the first partition that is not known to agree.
-    pub(super) unresolved: Option<TopicPartition>,
+    /// What a resync waits for.
+    pub(super) unresolved: Option<String>,
+    /// The partitions in which this resync has found nothing left that the owner lacks. Retention may overtake them again and again.
+    pub(super) resolved: BTreeSet<TopicPartition>,
 }
 
 /// The commands for these rewinds.
@@ -117,33 +119,47 @@ impl Repairs {
             let lost = format!("the records of {} from offset {from} to {}{others}", name_of(image, at), to - 1);
             shared.note_loss(cx, topic, format!("the source has deleted {lost} before they were copied"), false);
         }
+        let has_diverged = !outcomes.is_empty();
         shared.switches.report(cx, SwitchKind::Resync, outcomes);
         let mut changes = rewind(image, &rewinds);
         changes.extend(wait(&released, false));
+        if link.state == LinkState::Resyncing {
+            changes.extend(orphans::settle(cx, shared));
+            self.check_resync(cx, shared, copying, has_diverged || !released.is_empty() || !recopies.is_empty());
+        }
         let is_busy = !changes.is_empty();
         shared.partition_lane.submit(cx, changes);
-        if link.state == LinkState::Resyncing {
-            self.check_resync(cx, shared, copying, is_busy || !recopies.is_empty());
-        }
         is_busy || (link.state == LinkState::Resyncing && cx.now.mono < shared.state_since + PROBLEM_AFTER_MS)
     }
 
-    /// Ends a resync once every log agrees. One that the source hides, or whose topic it lacks, is reported and not waited for.
+    /// Ends a resync once every log has agreed or been empty. One that the owner hides or does not replace is reported and not waited for.
     fn check_resync(&mut self, cx: &mut Cx, shared: &mut Shared, copying: &Copying, is_busy: bool) {
-        let is_resolved = |at: TopicPartition| {
-            let agrees = |log: &Log| matches!(log.state, CopyState::Agrees | CopyState::Missing);
-            shared.surveys.seen.get(at).is_some_and(|log| agrees(log) && may_be_rewound(cx.image, at, log))
+        let mut first = None;
+        for (at, _) in partitions_of(cx.image, cx.link.id) {
+            let log = shared.surveys.seen.get(at);
+            let is_rewound = log.is_some_and(|log| may_be_rewound(cx.image, at, log));
+            match log.map(|log| (log.state, records(log))) {
+                Some((CopyState::Agrees, _) | (CopyState::Overtaken, 0)) if is_rewound => _ = self.resolved.insert(at),
+                Some((CopyState::Missing, _)) if is_rewound => continue,
+                Some((CopyState::Diverged, _)) => _ = self.resolved.remove(&at),
+                _ => {}
+            }
+            first = first.or((!self.resolved.contains(&at)).then_some(at));
+        }
+        self.unresolved = match first {
+            Some(at) => Some(format!("{} to agree with the owner's log", name_of(cx.image, at))),
+            None => orphans::unsettled(cx, shared)
+                .map(|names| format!("the owner to get topic {names} (if its health says that it cannot, exclude it)")),
         };
-        self.unresolved = partitions_of(cx.image, cx.link.id).map(|(at, _)| at).find(|at| !is_resolved(*at));
         let has_compared = copying.queue.newest().is_some();
         if self.unresolved.is_none()
             && has_compared
             && !is_busy
             && shared.switches.running(SwitchKind::Resync).is_some()
         {
-            let warning = absent_topics(cx, shared);
+            let warnings = orphans::warnings(cx, shared);
             if let Some(switch) = &mut shared.switches.latest {
-                switch.report.warnings.extend(warning);
+                switch.report.warnings.extend(warnings);
             }
             shared.switches.end(cx, None);
         }
@@ -197,34 +213,6 @@ impl Repairs {
 fn source_start(newest: Option<&Pending>, at: TopicPartition, log: &Log) -> u64 {
     let in_cut = || Some(newest?.end(at)?.log_start);
     log.copy.peer_log_start.or_else(in_cut).unwrap_or(0)
-}
-
-/// Names the topics that the owner does not have. `has_namesakes`: it has others under their names.
-fn only_here(cx: &Cx, shared: &Shared, has_namesakes: bool) -> Option<String> {
-    let counts = shared.peer.partition_counts.as_ref()?;
-    let mut topics = topics_of(cx.image, cx.link.id)
-        .filter(|topic| !counts.contains_key(&topic.id))
-        .filter(|topic| shared.peer.topic_names.contains(&topic.name) == has_namesakes);
-    let first = topics.next()?;
-    Some(first_of(&first.name, topics.count() + 1))
-}
-
-/// What a resync says about topics whose names the owner uses for others. They may have the only copy of acknowledged records.
-pub(super) fn namesakes(cx: &Cx, shared: &Shared) -> Option<String> {
-    let names = only_here(cx, shared, true)?;
-    Some(format!(
-        "the owner has another topic named {names}, which is not copied while the one here exists; that one is deleted only \
-             if the owner has had it and deleted it"
-    ))
-}
-
-/// What a resync says about the other topics that the owner does not have. Mere absence removes nothing.
-pub(super) fn absent_topics(cx: &Cx, shared: &Shared) -> Option<String> {
-    let names = only_here(cx, shared, false)?;
-    Some(format!(
-        "the owner does not have topic {names}; unless it was deleted there, its records stay, and may have parts of \
-             transactions that the owner lacks"
-    ))
 }
 
 /// What a resync does to a partition, if that has diverged.

@@ -135,9 +135,10 @@ impl Shared {
         (link.state.copies() && self.cut.as_ref()?.head.is_last).then_some(theirs.turn)
     }
 
-    /// The log of a partition that the owner's topic does not have: this cluster added it before it lost the link.
+    /// The log of a partition that the owner does not have: this cluster added it before it lost the link.
     pub(super) fn surplus(&self, at: TopicPartition) -> Option<&Log> {
-        let count = *self.peer.partition_counts.as_ref()?.get(&at.topic)?;
+        let is_replaced = self.peer.orphans.get(&at.topic) == Some(&true);
+        let count = self.peer.partition_counts.as_ref()?.get(&at.topic).copied().or(is_replaced.then_some(0))?;
         self.surveys.seen.get(at).filter(|log| log.state == CopyState::Missing && at.partition as usize >= count)
     }
 

@@ -58,6 +58,12 @@ fn next_state(cx: &Cx, shared: &Shared, role: &Role) -> Option<Link> {
     // Until the first comparison, the new owner is taken to refuse what this cluster does.
     next.access.suspended.is_open |=
         !link.state.copies() && state.copies() && next.access.is_guarded && !cx.image.access.authorizer.is_open;
+    // As the owner, this cluster would take the terms that it has refused as the mirror.
+    if let Some(refused) =
+        shared.peer.newer_terms(link).filter(|_| claims(state) && !shared.peer.own_names.allow_terms())
+    {
+        next.terms.revision = refused.revision.saturating_add(1);
+    }
     next.is_mirrored &= state.owns() && turn == link.turn;
     if link.state == LinkState::Stopping && state == LinkState::Owning {
         // The old owner needs the tombstones when it comes back. Kafka never does.
@@ -147,7 +153,7 @@ fn next_upkeep(cx: &Cx, shared: &Shared, role: &Role) -> Option<Link> {
         return Some(Link { holds_back, ..link.clone() });
     }
     let terms = shared.peer.newer_terms(link).filter(|_| shared.peer.refused_terms(cx.image, link).is_none())?;
-    Some(Link { terms: terms.clone(), ..link.clone() })
+    shared.peer.own_names.allow_terms().then(|| Link { terms: terms.clone(), ..link.clone() })
 }
 
 /// Surveys come often enough to notice when one of these times has passed.

@@ -12,11 +12,11 @@ use super::following::topics_left_out;
 use super::importer::may_be_committing;
 use super::mirror::Mirror;
 use super::problems::Faults;
-use super::repairs::{absent_topics, namesakes, resync_of};
+use super::repairs::resync_of;
 use super::role::Role;
 use super::shared::Shared;
 use super::switches::{add_ends, add_outcomes, new_switch, wrong_state};
-use super::{claims, inventory, is_kafka};
+use super::{claims, inventory, is_kafka, orphans};
 use crate::catalog::suspension;
 use crate::context::{Cx, name_of, numbered, partitions_of, seconds, topics_of};
 use crate::effects::RequestId;
@@ -288,6 +288,14 @@ fn plan_failover(cx: &mut Cx, shared: &Shared, role: &Role, request: &SwitchLink
     if request.at_cut && (!switch.uses_cut || shared.cut.is_none()) {
         return Err(wrong_state(format!("link {} has no cut to go back to; leave out --at-cut", link.name)));
     }
+    // Some logs may be rewound and others not, and the markers of this cluster's last commits are no longer written.
+    if shared.switches.is_resyncing_former_owner() && shared.cut.is_none() && !request.keep_all {
+        return Err(wrong_state(format!(
+            "link {} cannot fail over in the middle of its resync; if the owner is lost, use --keep-all, which may tear \
+             transactions of either cluster",
+            link.name
+        )));
+    }
     switch.report.warnings.extend(check_own_commits(cx, shared, role, request.keep_all)?);
     switch.report.warnings.extend(delayed_changes(cx, role, false));
     switch.report.warnings.extend(shared.cut.iter().flat_map(|cut| &cut.head.unmarked_topics).map(|topic| {
@@ -325,10 +333,9 @@ fn plan_resync(cx: &mut Cx, shared: &Shared, newest: Option<&Pending>, is_dry_ru
         return Err(wrong_state(format!("link {} cannot resync, because {obstacle}", link.name)));
     }
     let mut switch = new_switch(cx, SwitchKind::Resync, link.turn);
-    switch.report.warnings.extend(namesakes(cx, shared));
     if is_dry_run {
         add_outcomes(&mut switch.report, outcomes);
-        switch.report.warnings.extend(absent_topics(cx, shared));
+        switch.report.warnings.extend(orphans::warnings(cx, shared));
         let is_compared = |at| shared.surveys.seen.get(at).is_some_and(|log| log.state != CopyState::Unspecified);
         let unknown = partitions_of(image, link.id).filter(|(at, _)| !is_compared(*at)).count();
         if unknown > 0 {

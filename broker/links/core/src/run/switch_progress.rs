@@ -10,7 +10,7 @@ use super::role::Role;
 use super::shared::Shared;
 use super::switches::{add_ends, new_switch};
 use super::{claims, is_kafka};
-use crate::context::{Cx, name_of, seconds};
+use crate::context::{Cx, seconds};
 use crate::effects::Now;
 use crate::limits::{CLOSED_MS_MAX, SILENCE_MS, SWITCHOVER_MS_MAX};
 use crate::stored::Switch;
@@ -133,12 +133,8 @@ pub(super) fn awaited(shared: &Shared, role: &Role, image: &MetadataImage, link:
         },
         (Role::Mirror(mirror), LinkState::TakingOver) => awaited_while_taking_over(shared, mirror, link, now),
         (Role::Mirror(mirror), LinkState::Resyncing) => {
-            mirror.repairs.unresolved.map_or("the owner's first cut".to_owned(), |at| {
-                because(
-                    &format!("{} to agree with the owner's log", name_of(image, at)),
-                    shared.partition_lane.trouble.latest(),
-                )
-            })
+            let what = mirror.repairs.unresolved.as_deref().unwrap_or("the owner's first cut");
+            because(what, shared.partition_lane.trouble.latest())
         }
         (Role::Mirror(mirror), LinkState::Stopping) => {
             let left_ms = mirror.fence.ends(&shared.memo).saturating_sub(now.mono);

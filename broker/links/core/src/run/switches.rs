@@ -27,6 +27,10 @@ impl Switches {
         self.latest.as_ref().filter(|switch| !switch.report.has_ended && switch.report.kind() == kind)
     }
 
+    pub(super) fn is_resyncing_former_owner(&self) -> bool {
+        self.running(SwitchKind::Resync).is_some_and(|switch| !switch.uses_cut)
+    }
+
     pub(super) fn is_giving(&self) -> bool {
         self.running(SwitchKind::Switchover).is_some_and(|switch| switch.is_giving)
     }

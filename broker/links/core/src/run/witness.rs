@@ -52,6 +52,7 @@ fn row_of(cx: &Cx, topic: &Topic, has_opened: bool) -> WitnessedTopic {
         rewinds: rewinds(cx.image, topic.id, topic.partitions.len()),
         waiting,
         deleted_wall: None,
+        is_lost: false,
     }
 }
 
@@ -64,11 +65,11 @@ pub(crate) fn note(cx: &mut Cx) {
     let (old, incarnation) = (stored(cx).unwrap_or_default(), image.cluster.incarnation);
     let mut deleted = if link.state.copies() { Vec::new() } else { stored_topics(cx) };
     deleted.retain(|(id, row)| {
-        // Within one incarnation, only a purge makes a topic vanish.
-        let is_purged = row.deleted_wall.is_some() || old.incarnation == incarnation;
-        image.topics.get(*id).map_or(is_purged, |topic| !topic.is_live()) && link.terms.selects_topic(&row.name)
+        image.topics.get(*id).is_none_or(|topic| !topic.is_live()) && link.terms.selects_topic(&row.name)
     });
-    for (_, row) in &mut deleted {
+    for (id, row) in &mut deleted {
+        // Within one incarnation, only a purge makes a topic vanish.
+        row.is_lost |= row.deleted_wall.is_none() && old.incarnation != incarnation && image.topics.get(*id).is_none();
         row.deleted_wall.get_or_insert(cx.now.wall);
     }
     deleted.sort_by_key(|(_, row)| row.deleted_wall);
@@ -113,21 +114,31 @@ pub(super) fn note_release(cx: &mut Cx, partitions: &[TopicPartition]) {
 pub(super) fn purged_topics(cx: &Cx) -> Vec<Bytes> {
     let purged = stored_topics(cx)
         .into_iter()
-        .filter(|(id, row)| row.deleted_wall.is_some() && cx.image.topics.get(*id).is_none());
+        .filter(|(id, row)| row.deleted_wall.is_some() && !row.is_lost && cx.image.topics.get(*id).is_none());
     purged.map(|(id, _)| topic_id_bytes(id)).collect()
+}
+
+/// Whether a topic has been in the link here, even if it was purged or a recovery has lost it.
+pub(super) fn has_had(cx: &Cx, topic: TopicId) -> bool {
+    cx.store.get::<WitnessedTopic>(&topic_key(cx, topic)).is_some()
 }
 
 /// Reports what a recovery has lost of a link, and makes a lost switch again. Returns whether the link may run.
 pub(crate) fn roll_forward(cx: &mut Cx, lane: &mut Lane) -> bool {
-    let Some(witness) = stored(cx).filter(|witness| witness.incarnation != cx.image.cluster.incarnation) else {
+    let witness = stored(cx).filter(|witness| witness.incarnation != cx.image.cluster.incarnation);
+    if witness.is_none() && !cx.link.is_unchecked {
         return true;
-    };
+    }
     lane.pump(cx);
     if lane.is_ready(cx) {
-        note_losses(cx, &witness);
-        let mut changes = lost_waits(cx, &witness);
+        let mut changes = Vec::new();
+        if let Some(witness) = &witness {
+            note_losses(cx, witness);
+            changes = lost_waits(cx, witness);
+        }
         if changes.is_empty() {
-            let Some(next) = next_record(cx, &witness) else { return true };
+            let checked = cx.link.is_unchecked.then(|| Link { is_unchecked: false, ..cx.link.clone() });
+            let Some(next) = witness.and_then(|witness| next_record(cx, &witness)).or(checked) else { return true };
             changes.push(Change::Set((&next).into()));
         }
         lane.submit(cx, changes);

@@ -3,7 +3,7 @@
 use protocol::error::ErrorCode;
 use protocol::metadata::links::Terms;
 use protocol::metadata::record::ConfigResource;
-use protocol::rpc::pb::links::v1::{AlterLinkRequest, PatternList};
+use protocol::rpc::pb::links::v1::{AlterLinkRequest, PatternList, SwitchKind};
 
 use super::world::{World, terms};
 use crate::catalog::testing::{id, patterns};
@@ -106,4 +106,35 @@ fn a_mirror_without_authorization_is_not_given_more_closed_topics() {
         world.run(3_000);
         assert!(world.alter(site, add_wages()).unwrap_err().message.contains("authorization.enable"));
     }
+}
+
+#[test]
+fn only_the_mirror_can_widen_a_link_to_its_own_applications() {
+    let mut world = World::linked(&Terms { transactional_ids: patterns(&[]), ..terms() });
+    let widen = |pattern: &str| AlterLinkRequest { transactional_ids: list(&[pattern]), ..Default::default() };
+    let says = |world: &mut World, text: &str| world.describe(1).problems.iter().any(|of| of.message.contains(text));
+    world.sites[1].begin_producer();
+    world.sites[1].is_transaction_log_down = true;
+    world.alter(0, widen("hr.*")).unwrap();
+    world.run(8_000);
+    assert!(revisions(&mut world) == [2, 1] && says(&mut world, "a coordinator here does not say"));
+    world.sites[1].is_transaction_log_down = false;
+    world.run(1_000);
+    assert_eq!(revisions(&mut world), [2, 2]);
+    world.alter(0, widen("*")).unwrap();
+    assert!(revisions(&mut world) == [3, 2] && says(&mut world, "shop.app"));
+    world.alter(1, widen("*")).unwrap();
+    assert_eq!(revisions(&mut world), [4, 4]);
+    world.assert_healthy();
+}
+
+#[test]
+fn terms_that_the_mirror_has_refused_do_not_win_by_a_failover() {
+    let mut world = World::linked(&Terms { transactional_ids: patterns(&[]), ..terms() });
+    world.sites[1].begin_producer();
+    world.alter(0, AlterLinkRequest { transactional_ids: list(&["*"]), ..Default::default() }).unwrap();
+    assert_eq!(revisions(&mut world), [2, 1]);
+    world.switch(1, SwitchKind::Failover).unwrap();
+    assert_eq!(revisions(&mut world), [3, 3]);
+    assert_eq!(world.sites[1].cluster.link().terms.transactional_ids, patterns(&[]));
 }

@@ -210,7 +210,8 @@ fn what_is_kept_for_a_recovery() {
         is_fenced: true,
     };
     check(key(Kind::Witness, link(), &[]), witness, record("08 L", "01 0801 1002 1803 2001 2801 3001 3801"));
-    let topic = WitnessedTopic { name: "t".to_owned(), rewinds: 2, waiting: vec![3], deleted_wall: Some(4) };
+    let topic =
+        WitnessedTopic { name: "t".to_owned(), rewinds: 2, waiting: vec![3], deleted_wall: Some(4), is_lost: false };
     check(key(Kind::WitnessedTopic, link(), &[1; 16]), topic, record("09 L T", "01 0a0174 1002 1a0103 2004"));
     let memo = Memo {
         own_recovery: Some(RecoveryLoss { incarnation: 1, wall: 2, items: vec!["m".to_owned()], has_more: true }),

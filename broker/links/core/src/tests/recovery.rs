@@ -16,6 +16,7 @@ fn image(world: &World, site: usize) -> MetadataImage {
 fn recover(world: &mut World, site: usize, mut survivor: MetadataImage) {
     let lost = image(world, site);
     (survivor.cluster.incarnation, survivor.batch_no) = (lost.cluster.incarnation + 1, lost.batch_no.next());
+    survivor.mark_links_unchecked();
     world.sites[site].cluster.image = survivor;
     world.restart(site);
 }
@@ -156,4 +157,39 @@ fn an_owner_still_needs_permits_and_a_fenced_one_does_not_copy() {
     recover(&mut world, 1, as_mirror);
     world.run(3_000);
     assert_eq!(world.states(), [Some(Owning), Some(Fenced)]);
+}
+
+#[test]
+fn a_former_owner_takes_no_write_however_long_the_repair_of_its_lost_switchover_takes() {
+    let mut world = World::linked(&terms());
+    let survivor = image(&world, 0);
+    world.switch(1, Switchover).unwrap();
+    world.run(5_000);
+    world.sites[0].refuses_links = true;
+    recover(&mut world, 0, survivor);
+    world.run(10_000);
+    assert_eq!((world.states(), world.has_had_two_writers), ([Some(Owning); 2], false));
+    world.sites[0].refuses_links = false;
+    world.run_until(2_000, |world| !world.sites[0].cluster.link().is_unchecked);
+    assert_eq!(world.sites[0].state(), Some(Fenced));
+}
+
+#[test]
+fn a_resync_keeps_a_topic_that_the_new_owner_has_lost() {
+    let mut world = World::linked(&terms());
+    let (survivor, owner) = (image(&world, 1), &mut world.sites[0].cluster);
+    owner.create(id(2), "shop.new");
+    owner.apply(Fact::TopicLinked(TopicLinked { topic: id(2), link: Some(owner.link().id) }));
+    world.is_producing = false;
+    world.run(4_000);
+    world.switch(1, Failover).unwrap();
+    for _ in 0..2 {
+        world.run(3_000);
+        recover(&mut world, 1, survivor.clone());
+    }
+    world.run(8_000);
+    world.switch(0, Resync).unwrap();
+    world.run(6_000);
+    assert!(world.last_switch(0).warnings.iter().any(|warning| warning.contains("its records stay")));
+    assert_eq!([0, 1].map(|site| image(&world, site).topics.by_name("shop.new").is_some()), [true, false]);
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use cuts::Extent;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{Millis, TopicPartition};
-use protocol::metadata::links::{Link, LinkState, Rewind, RewindTo};
+use protocol::metadata::links::{Link, LinkState, Rewind, RewindTo, Terms};
 use protocol::metadata::names::coordinator_index;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::metadata::record::*;
@@ -75,6 +75,7 @@ pub(super) struct Site {
     pub(super) offline: BTreeSet<TopicPartition>,
     pub(super) is_short_of_room: bool,
     pub(super) is_owner_open: bool,
+    pub(super) refuses_holds: bool,
     pub(super) refuses_links: bool,
     pub(super) refuses_rewinds: bool,
     /// A partition of `__consumer_offsets` that cannot be written.
@@ -114,6 +115,7 @@ impl Site {
             offline: BTreeSet::new(),
             is_short_of_room: false,
             is_owner_open: false,
+            refuses_holds: false,
             refuses_links: false,
             refuses_rewinds: false,
             unwritable: None,
@@ -141,7 +143,8 @@ impl Site {
 
     pub(super) fn takes_writes(&self, at: TopicPartition, now: Millis) -> bool {
         let image = &self.cluster.image;
-        let is_allowed = |link: &Link| link.writing(self.gate.permit(link.id), now).is_allowed();
+        let is_allowed =
+            |link: &Link| link.writing(self.gate.permits(link.id).map(|all| all.of_topic(at.topic)), now).is_allowed();
         let is_open = image.links.of_topic(at.topic).is_none_or(is_allowed) && !image.links.foreign_log(at).is_waiting;
         image.topics.partition(at).is_some() && is_open
     }
@@ -171,6 +174,10 @@ impl Site {
             log_start: log.map_or(0, |log| log.start),
             leader_epoch: self.leader_epoch(at),
             is_settled: true,
+            plain_from: Some(
+                log.and_then(|log| Some(log.start + 1 + log.entries.iter().rposition(|it| it.is_commit)? as u64))
+                    .unwrap_or(0),
+            ),
         }
     }
 
@@ -193,6 +200,12 @@ impl Site {
             }
             Some(Change::Remove(_)) => self.cluster.apply(Fact::LinkRemoved(LinkRemoved { link })),
             Some(Change::MirrorTopic(request)) => self.cluster.mirror_topic(request),
+            Some(Change::RecreateTopic(request)) => {
+                let topic = topic_id(&request.topic_id)?;
+                self.cluster.create(topic, &request.name);
+                self.cluster.grow(topic, request.source_epochs.len());
+                self.cluster.apply(Fact::TopicLinked(TopicLinked { topic, link: Some(link) }));
+            }
             Some(Change::MirrorAccess(request)) => self.cluster.mirror_access(request),
             Some(Change::DeleteMirror(request)) => self.cluster.delete(topic_id(&request.topic_id)?),
             Some(Change::InheritConfigs(request)) => {
@@ -263,6 +276,9 @@ impl Site {
                 response.ends =
                     offsets_in(&search.from).into_iter().map(|(at, from)| self.find_end(at, from)).collect();
             }
+            Request::FindNames(wanted) => {
+                response.found_name = self.find_name(&links::terms(&wanted.terms.unwrap())?)?
+            }
             Request::Trim(trim) => {
                 for (at, before) in offsets_in(&trim.before) {
                     self.logs.entry(at).or_default().trim(before);
@@ -290,6 +306,7 @@ impl Site {
     fn cut(&self, step: &CutRequest) -> CutResponse {
         let coordinators = vec![Coordinated { partition: 0, leader_epoch: 0, version: 0 }];
         match step.step() {
+            Step::Hold if self.refuses_holds => CutResponse::default(),
             Step::Hold => {
                 let is_wanted = step.scope.as_ref().is_some_and(|scope| !scope.transactional_ids.is_empty());
                 let transactional_ids = if is_wanted { self.transactional_ids.clone() } else { Vec::new() };
@@ -323,6 +340,16 @@ impl Site {
             TopicSurvey { topic_id: topic_id_bytes(at.topic), partitions }
         };
         self.online().into_iter().map(of).collect()
+    }
+
+    fn find_name(&self, terms: &Terms) -> Result<String, ApiError> {
+        if self.is_transaction_log_down {
+            return Err(ApiError::new(ErrorCode::CoordinatorLoading, "it is loading"));
+        }
+        let is_added = |id: &&String| {
+            terms.transactional_ids.matches(id) && self.cluster.image.links.of_transactional_id(id).is_none()
+        };
+        Ok(self.transactional_ids.iter().map(|state| &state.id).find(is_added).cloned().unwrap_or_default())
     }
 
     fn find_end(&self, at: TopicPartition, from: u64) -> FoundEnd {

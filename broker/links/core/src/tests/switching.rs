@@ -20,7 +20,7 @@ fn bound(ms: u64) -> Terms {
 }
 
 /// Gives a command, and again after a crash, as an operator would who gets no answer.
-fn command(world: &mut World, site: usize, kind: SwitchKind) {
+pub(super) fn command(world: &mut World, site: usize, kind: SwitchKind) {
     if world.switch(site, kind).is_err() {
         world.run(1_500);
         if world.describe(site).last_switch.is_none_or(|report| report.kind() != kind) {
@@ -30,7 +30,7 @@ fn command(world: &mut World, site: usize, kind: SwitchKind) {
 }
 
 /// Runs a scenario once for each effect of each coordinator, which crashes instead. `switch` returns when the switch is over.
-fn with_every_crash(prepare: impl Fn() -> World, switch: impl Fn(&mut World), check: impl Fn(&mut World)) {
+pub(super) fn with_every_crash(prepare: impl Fn() -> World, switch: impl Fn(&mut World), check: impl Fn(&mut World)) {
     let mut crashes = 0;
     for site in 0..2 {
         for effect in 0.. {
@@ -267,7 +267,7 @@ fn a_failover_survives_a_crash_at_every_step() {
 }
 
 /// Gives a partition of the source a committed transaction, which the producer knows nothing of.
-fn commit_to(world: &mut World, at: TopicPartition) {
+pub(super) fn commit_to(world: &mut World, at: TopicPartition) {
     let entries = [false, true].map(|is_commit| Entry { epoch: 0, transaction: 0, is_commit });
     world.sites[0].logs.entry(at).or_default().entries.extend(entries);
 }
@@ -571,12 +571,12 @@ fn after_a_switchover_the_bound_is_promised_only_once_a_cut_under_it_is_stored()
 }
 
 /// Both sites have taken writes, and site 0 has heard that it has lost.
-fn fenced() -> World {
+pub(super) fn fenced() -> World {
     fenced_after(|_| {})
 }
 
 /// Likewise, with a change of which site 1 hears nothing.
-fn fenced_after(change: impl FnOnce(&mut World)) -> World {
+pub(super) fn fenced_after(change: impl FnOnce(&mut World)) -> World {
     let mut world = World::linked(&terms());
     world.is_disconnected = true;
     change(&mut world);
@@ -666,47 +666,6 @@ fn a_resync_empties_a_partition_that_only_the_former_owner_has_and_the_link_can_
     world.run(6_000);
     assert!(world.sites[1].cluster.image.topics.partition(orders(2)).is_some());
     world.assert_healthy();
-}
-
-#[test]
-fn a_resync_keeps_and_names_a_topic_that_only_the_former_owner_has() {
-    let at = TopicPartition { topic: id(2), partition: 0 };
-    let mut world = fenced_after(|world| {
-        let link = world.sites[0].link().map(|link| link.id);
-        world.sites[0].cluster.create(at.topic, "shop.new");
-        world.sites[0].cluster.apply(Fact::TopicLinked(TopicLinked { topic: at.topic, link }));
-        commit_to(world, at);
-    });
-    world.switch(0, Resync).unwrap();
-    world.run(6_000);
-    let report = world.last_switch(0);
-    assert!(report.has_ended && report.warnings.iter().any(|warning| warning.contains("shop.new")), "{report:?}");
-    assert_eq!(world.sites[0].log(at).end(), 2);
-}
-
-#[test]
-fn a_resync_keeps_and_names_a_topic_whose_name_the_owner_has_given_to_another() {
-    let create = |world: &mut World, site: usize, topic| {
-        let link = world.sites[site].link().map(|link| link.id);
-        world.sites[site].cluster.create(topic, "shop.new");
-        world.sites[site].cluster.apply(Fact::TopicLinked(TopicLinked { topic, link }));
-    };
-    let mut world = fenced_after(|world| {
-        create(world, 0, id(2));
-        commit_to(world, TopicPartition { topic: id(2), partition: 0 });
-    });
-    create(&mut world, 1, id(3));
-    world.run(6_000);
-    let request = SwitchLinkRequest { kind: Resync.into(), dry_run: true, ..Default::default() };
-    let planned = world.switch_with(0, request).unwrap();
-    world.switch(0, Resync).unwrap();
-    world.run(6_000);
-    assert_eq!(world.sites[0].cluster.image.topics.by_name("shop.new").map(|topic| topic.id), Some(id(2)));
-    assert!(world.problems(0).contains(&"link-name-clash".to_owned()));
-    for report in [planned, world.last_switch(0)] {
-        let about: Vec<_> = report.warnings.iter().filter(|warning| warning.contains("shop.new")).collect();
-        assert!(report.has_ended && matches!(about[..], [only] if only.contains("is not copied")), "{report:?}");
-    }
 }
 
 #[test]
@@ -845,4 +804,50 @@ fn a_failover_from_kafka_says_that_it_is_not_atomic() {
     world.run_until(200, |world| world.takes_writes(1));
     let report = world.last_switch(1);
     assert!(!report.is_atomic && report.warnings.iter().any(|warning| warning.contains("not atomic")));
+}
+
+#[test]
+fn a_new_coordinator_waits_only_for_the_rest_of_the_bound_since_the_last_cut() {
+    for (has_new_cut, within_ms) in [(false, 9_000), (true, 22_500)] {
+        let mut world = World::linked(&bound(20_000));
+        world.is_disconnected = true;
+        world.run(16_000);
+        if has_new_cut {
+            world.is_disconnected = false;
+            world.run(8_000);
+            world.is_disconnected = true;
+        }
+        world.restart(1);
+        world.switch(1, Failover).unwrap();
+        world.run_until(within_ms, |world| world.takes_writes(1));
+        world.run(1_000);
+        assert!(!world.has_had_two_writers);
+    }
+}
+
+#[test]
+fn a_failover_waits_for_rewinds_as_long_as_they_get_on() {
+    let mut world = torn(&terms());
+    world.sites[1].cluster.grow(id(1), 6);
+    world.switch(1, Failover).unwrap();
+    world.run_until(200, |world| world.sites[1].set_aside > 0);
+    world.sites[1].offline.extend((0..6).map(orders));
+    for _ in 0..6 {
+        world.run(1_000);
+        assert_eq!(world.sites[1].state(), Some(Stopping));
+        world.sites[1].offline.pop_first();
+    }
+    world.run_until(200, |world| world.takes_writes(1));
+    assert!(world.last_switch(1).outcomes.iter().all(|outcome| !outcome.is_waiting));
+}
+
+#[test]
+fn a_switchover_carries_the_members_of_a_group_that_has_committed_nothing() {
+    let mut world = World::linked(&terms());
+    world.is_producing = false;
+    let group = &mut world.sites[0].groups[0];
+    (group.offsets, group.members) = (Vec::new(), vec![Default::default()]);
+    world.switch(1, Switchover).unwrap();
+    world.run_until(2_000, |world| world.takes_writes(1));
+    assert!(matches!(&world.sites[1].groups[..], [only] if only.members.len() == 1));
 }

@@ -37,6 +37,7 @@ fn link() -> Link {
         is_mirrored: false,
         holds_back: true,
         access: LinkAccess::default(),
+        is_unchecked: false,
     }
 }
 
@@ -50,7 +51,8 @@ fn guarded_link() -> Link {
     };
     let accepted = WiderRights { is_open: false, allows_without_acl: true, acls: vec![acl("ann")] };
     let suspended = WiderRights { is_open: true, allows_without_acl: false, acls: vec![acl("eve")] };
-    Link { access: LinkAccess { is_guarded: true, accepted, suspended, awaits_acls: false }, ..link() }
+    let access = LinkAccess { is_guarded: true, accepted, suspended, awaits_acls: false };
+    Link { access, is_unchecked: true, ..link() }
 }
 
 fn linked() -> TopicLinked {

@@ -1,0 +1,104 @@
+//! Resyncs of a former owner whose topics differ from the new owner's, or that does not catch up.
+
+use protocol::ids::{TopicId, TopicPartition};
+use protocol::metadata::links::LinkState::{Mirroring, Resyncing};
+use protocol::metadata::record::{Fact, TopicLinked};
+use protocol::rpc::pb::links::v1::SwitchKind::{Failover, Resync, Switchover};
+use protocol::rpc::pb::links::v1::SwitchLinkRequest;
+
+use super::switching::{command, commit_to, fenced, fenced_after, with_every_crash};
+use super::world::{World, orders};
+use crate::catalog::testing::id;
+
+fn first(topic: TopicId) -> TopicPartition {
+    TopicPartition { topic, partition: 0 }
+}
+
+fn create(world: &mut World, site: usize, topic: TopicId) {
+    let cluster = &mut world.sites[site].cluster;
+    cluster.create(topic, "shop.new");
+    cluster.apply(Fact::TopicLinked(TopicLinked { topic, link: Some(cluster.link().id) }));
+}
+
+/// Site 0 is fenced, and has two records in a topic that site 1 has never heard of.
+fn with_orphan(change: impl FnOnce(&mut World)) -> World {
+    let mut world = fenced_after(|world| {
+        create(world, 0, id(2));
+        commit_to(world, first(id(2)));
+    });
+    change(&mut world);
+    world.run(3_000);
+    world
+}
+
+fn resync(world: &mut World) {
+    command(world, 0, Resync);
+    world.run_until(15_000, |world| world.sites[0].state() == Some(Mirroring));
+}
+
+#[track_caller]
+fn assert_replaced_by(world: &mut World, topic: TopicId) {
+    world.run(4_000);
+    let report = world.last_switch(0);
+    assert!(matches!(&report.warnings[..], [only] if only.contains("never got topic shop.new")), "{report:?}");
+    assert_eq!((world.sites[0].log(first(id(2))).end(), world.sites[0].set_aside), (0, report.rewound_records));
+    assert!(world.sites[1].takes_writes(first(topic), world.now));
+    world.assert_healthy();
+    world.switch(0, Switchover).unwrap();
+    world.run_until(2_000, |world| world.sites[0].takes_writes(first(topic), world.now));
+}
+
+#[test]
+fn a_topic_that_only_the_former_owner_has_is_set_aside_and_goes_on_at_the_owner() {
+    with_every_crash(|| with_orphan(|_| {}), resync, |world| assert_replaced_by(world, id(2)));
+}
+
+#[test]
+fn a_topic_whose_name_the_owner_has_given_to_another_is_set_aside_before_it_makes_way() {
+    let mut world = with_orphan(|world| create(world, 1, id(3)));
+    let request = SwitchLinkRequest { kind: Resync.into(), dry_run: true, ..Default::default() };
+    let planned = world.switch_with(0, request).unwrap();
+    world.sites[0].refuses_rewinds = true;
+    world.switch(0, Resync).unwrap();
+    world.run(6_000);
+    assert_eq!(world.sites[0].cluster.image.topics.by_name("shop.new").map(|topic| topic.id), Some(id(2)));
+    world.sites[0].refuses_rewinds = false;
+    world.run(10_000);
+    let report = world.last_switch(0);
+    assert_eq!((report.outcomes, report.warnings), (planned.outcomes, planned.warnings));
+    assert_replaced_by(&mut world, id(3));
+}
+
+#[test]
+fn a_resync_keeps_and_names_a_topic_that_the_owner_cannot_replace() {
+    let mut world = with_orphan(|world| world.sites[1].cluster.create(id(3), "shop.new"));
+    resync(&mut world);
+    let report = world.last_switch(0);
+    assert!(matches!(&report.warnings[..], [only] if only.contains("its records stay")), "{report:?}");
+    assert_eq!(world.sites[0].log(first(id(2))).end(), 2);
+}
+
+#[test]
+fn a_resync_ends_although_retention_keeps_overtaking_a_partition() {
+    let mut world = fenced();
+    world.switch(0, Resync).unwrap();
+    for _ in 0..500 {
+        world.sites[1].logs.entry(orders(0)).or_default().start += 1_000;
+        world.run(10);
+    }
+    assert_eq!(world.sites[0].state(), Some(Mirroring));
+}
+
+#[test]
+fn a_failover_in_the_middle_of_a_resync_needs_keep_all() {
+    let mut world = fenced();
+    world.sites[0].offline.insert(orders(1));
+    world.switch(0, Resync).unwrap();
+    world.run(3_000);
+    assert!(world.sites[0].state() == Some(Resyncing) && world.sites[0].set_aside > 0);
+    world.is_disconnected = true;
+    assert!(world.switch(0, Failover).unwrap_err().message.contains("may tear"));
+    world.switch_with(0, SwitchLinkRequest { kind: Failover.into(), keep_all: true, ..Default::default() }).unwrap();
+    world.run_until(5_000, |world| world.takes_writes(0));
+    assert!(!world.last_switch(0).is_atomic);
+}
