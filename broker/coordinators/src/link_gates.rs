@@ -7,18 +7,21 @@
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{LinkId, Millis};
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{Link, Permit, Writing};
-use transactions::{Links, Request};
+use protocol::metadata::links::{Link, Writing};
+use protocol::permits::LinkPermit;
+use transactions::{Links, Permits, Reach, Request};
 
 /// Adds this broker's permits to a request that ends a transaction. Every request of a client has to pass through here.
-pub fn with_permits(image: &MetadataImage, request: Request, permit: impl Fn(LinkId) -> Option<Permit>) -> Request {
+pub fn with_permits(image: &MetadataImage, request: Request, permit: impl Fn(LinkId) -> Option<LinkPermit>) -> Request {
     match request {
-        Request::End(request) if !image.links.is_empty() => {
-            let permits = image.links.iter().filter_map(|link| Some((link.id, permit(link.id)?)));
-            Request::EndWithPermits(request, permits.collect())
-        }
+        Request::End(request) if !image.links.is_empty() => Request::EndWithPermits(request, permits(image, permit)),
         request => request,
     }
+}
+
+/// This broker's permits for all links.
+pub fn permits(image: &MetadataImage, permit: impl Fn(LinkId) -> Option<LinkPermit>) -> Permits {
+    image.links.iter().filter_map(|link| Some((link.id, permit(link.id)?))).collect()
 }
 
 /// Fails if the link of a group takes no writes.
@@ -31,17 +34,17 @@ pub fn expect_id_open(image: &MetadataImage, id: &str) -> Result<(), ApiError> {
     expect_open(image.links.of_transactional_id(id), "transactional id", id)
 }
 
-/// Fails unless this broker may write to the links of a transactional id and of these topics, at `now` by its boot-time clock.
-pub fn expect_commit_allowed<'a>(
+/// Fails unless this broker may write to the links of a transaction, at `now` by its boot-time clock.
+pub fn expect_commit_allowed(
     image: &MetadataImage,
     id: &str,
-    topics: impl Iterator<Item = &'a str>,
-    permit: impl Fn(LinkId) -> Option<Permit>,
+    reach: &Reach,
+    permits: &Permits,
     now: Millis,
 ) -> Result<(), ApiError> {
     let links = Links::of(image);
-    let mut of_transaction = links.of_transaction(id, topics);
-    of_transaction.try_for_each(|link| expect(link, link.writing(permit(link.id), now), "the transaction of", id))
+    let refusing = links.refusing(id, reach, permits, now);
+    refusing.map_or(Ok(()), |(link, writing)| expect(link, writing, "the transaction of", id))
 }
 
 fn expect_open(link: Option<&Link>, kind: &str, name: &str) -> Result<(), ApiError> {

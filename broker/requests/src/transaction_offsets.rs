@@ -12,6 +12,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::OFFSETS_TOPIC;
 use std::time::Duration;
 use tokio::time::timeout;
+use transactions::group_entry;
 
 use crate::Caller;
 use crate::coordinators::partition_of;
@@ -118,7 +119,10 @@ async fn confirm(
         producer_id: request.producer_id,
         producer_epoch: request.producer_epoch,
         verify_only: version < BROKERS_ADD_SINCE,
-        topics: vec![AddPartitionsToTxnTopic { name: partition.topic, partitions: vec![partition.index] }],
+        topics: vec![
+            AddPartitionsToTxnTopic { name: partition.topic, partitions: vec![partition.index] },
+            group_entry(&request.group_id),
+        ],
     };
     let answer = transactions.add_partitions(question).await?;
     let mut results = answer.topic_results.iter().flat_map(|topic| &topic.results_by_partition);

@@ -1,6 +1,7 @@
 //! AddPartitionsToTxn. Adding the first partition opens the transaction.
 
 use crate::limits::{PARTITION_BYTES, PARTITIONS_BYTES_MAX, TOPIC_BYTES};
+use crate::reach::{Reach, groups_in};
 use crate::step::Step;
 use crate::topic_ids;
 use crate::transaction::{Outcome, Producer, Transaction, TransactionState};
@@ -35,7 +36,7 @@ impl Transaction {
         let has_all = |topic: &AddPartitionsToTxnTopic| {
             metadata.partitions.has_all(&topic.name, step.topic_id(&topic.name), &topic.partitions)
         };
-        if topics.iter().all(has_all) {
+        if topics.iter().all(has_all) && groups_in(topics).all(|group| metadata.reach.groups.contains(group)) {
             return Ok(producer);
         }
         if step.links.is_draining_for(step.transactional_id, metadata, topics) {
@@ -44,10 +45,14 @@ impl Transaction {
         let bytes =
             |topic: &AddPartitionsToTxnTopic| TOPIC_BYTES + topic.name.len() + PARTITION_BYTES * topic.partitions.len();
         let bytes = metadata.partitions.bytes() + deferred_bytes + with_partitions(topics).map(bytes).sum::<usize>();
-        if step.is_full || bytes > PARTITIONS_BYTES_MAX {
+        let is_ongoing = metadata.state == TransactionState::Ongoing;
+        let mut reach = if is_ongoing { metadata.reach.clone() } else { Reach::default() };
+        reach.groups.extend(groups_in(topics).map(str::to_owned));
+        if step.is_full || bytes + reach.bytes() > PARTITIONS_BYTES_MAX {
             return Err(KafkaError::PolicyViolation);
         }
-        if metadata.state != TransactionState::Ongoing {
+        metadata.reach = reach;
+        if !is_ongoing {
             (metadata.state, metadata.previous_id, metadata.started) = (TransactionState::Ongoing, None, step.now.wall);
             let timeout_ms = u64::try_from(metadata.timeout_ms).unwrap_or(0);
             self.timeout_at = Some(step.now.mono.saturating_add(timeout_ms));
@@ -74,7 +79,7 @@ impl Transaction {
     }
 
     /// Call this before [`Self::verify`]. A client adds a partition once, by name. If another topic has taken the name since, its
-    /// partition joins the transaction here, because it needs a marker too.
+    /// partition joins the transaction here, because it needs a marker too. So does a group that the request names.
     pub(crate) fn add_namesakes(
         &mut self,
         step: &mut Step<'_>,

@@ -38,6 +38,8 @@ pub struct Hold {
     pub has_groups: bool,
     /// The ids whose open transactions count, whatever they have written to.
     pub counted_ids: Patterns,
+    /// The groups whose open transactions count.
+    pub counted_groups: Patterns,
     /// The ids whose state the cut carries.
     pub carried_ids: Patterns,
     /// Whether [`Held`] may tell only of what is committed. A switchover relies on that, and other cuts need not wait for an append.
@@ -63,7 +65,7 @@ impl Hold {
 /// What a coordinator reports once its hold is in force.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Held {
-    /// Transactions that are ongoing or ending, and have the cut's topics or a counted id.
+    /// Transactions that are ongoing or ending, and have the cut's topics, a counted id or a counted group.
     pub open_transactions: u64,
     /// The carried ids that have no open transaction, each with the value of its record.
     pub ids: Vec<(String, Bytes)>,

@@ -6,6 +6,7 @@ use crate::holds::{Held, Hold};
 use crate::limits::{HOLD_PATIENCE_MS, IDS_MAX, STATE_BYTES_MAX};
 use crate::links::{Import, importable};
 use crate::partitions::Partitions;
+use crate::reach::Reach;
 use crate::requests::{Effect, LinkRefusal, LinkRequest, LinkResponse, Now, RequestId, Response};
 use crate::tied_topics::TiedTopics;
 use crate::transaction::{Outcome, Transaction, TransactionMetadata, TransactionState};
@@ -29,6 +30,11 @@ impl Coordinator {
             LinkRequest::Hold(hold) => self.hold(id, &hold, now),
             LinkRequest::Release(cut) => Ok(self.release(id, cut, now)),
             LinkRequest::Import(import) => self.import(id, &import, now),
+            LinkRequest::Reach(transactional_id) => {
+                let metadata = self.transactions.get(&transactional_id).and_then(|known| known.metadata.as_ref());
+                let reach = metadata.map(|metadata| self.settings.links.reach_of(metadata)).unwrap_or_default();
+                Ok(vec![Effect::ReplyNow(id, Response::Link(Ok(LinkResponse::Reach(reach))))])
+            }
         };
         effects.unwrap_or_else(|refusal| vec![Effect::ReplyNow(id, Response::Link(Err(refusal)))])
     }
@@ -77,9 +83,11 @@ impl Coordinator {
     /// Open transactions are counted here, before the ends are read. So whatever does not count has all its markers in the cut.
     fn held(&self, request: RequestId, hold: &Hold) -> Effect {
         let counts = |(id, transaction): &(&String, &Transaction)| {
-            let has_topic =
-                |metadata: &TransactionMetadata| hold.has_topic_of(&metadata.partitions, &self.settings.topics);
-            hold.counted_ids.matches(id) || transaction.metadata.as_ref().is_some_and(has_topic)
+            let reaches_cut = |metadata: &TransactionMetadata| {
+                hold.has_topic_of(&metadata.partitions, &self.settings.topics)
+                    || metadata.reach.groups.iter().any(|group| hold.counted_groups.matches(group))
+            };
+            hold.counted_ids.matches(id) || transaction.metadata.as_ref().is_some_and(reaches_cut)
         };
         let mut held =
             Held { open_transactions: self.open_transactions().filter(counts).count() as u64, ..Held::default() };
@@ -102,7 +110,9 @@ impl Coordinator {
         if !hold.carried_ids.0.is_empty() {
             let idle = self.transactions.iter().filter(|(_, transaction)| !transaction.is_open());
             for (id, transaction) in idle.filter(|(id, _)| hold.carried_ids.matches(id)) {
-                let value = change::record(id, transaction.metadata.as_ref(), &[], &TiedTopics::default()).value;
+                let carried =
+                    transaction.metadata.clone().map(|all| TransactionMetadata { reach: Reach::default(), ..all });
+                let value = change::record(id, carried.as_ref(), &[], &TiedTopics::default()).value;
                 held.ids.extend(value.map(|value| (id.clone(), value)));
             }
         }
@@ -164,17 +174,19 @@ impl Coordinator {
         ids.iter().flat_map(follow).collect()
     }
 
-    /// A transactional id whose commit still lacks a marker in a topic of the link, or for the offsets that go with its records there.
+    /// A transactional id whose commit still lacks a marker in a topic of the link, for a group of it, or for offsets that go with its records.
     /// The id itself need not belong to the link.
     fn committing_in(&self, link: LinkId) -> Option<&String> {
         let is_linked = |topic: &str| self.settings.links.of_topic(topic).is_some_and(|of_topic| of_topic.id == link);
         let has_linked = |partitions: &Partitions| partitions.names(&self.settings.topics).any(is_linked);
+        let is_its_group = |group: &String| self.settings.links.all.of_group(group).is_some_and(|of| of.id == link);
         let lacks_marker = |transaction: &Transaction| {
             let Some(((left, _), all)) = unfinished_commit(transaction).zip(transaction.metadata.as_ref()) else {
                 return false;
             };
             let lacks_offsets = left.names(&self.settings.topics).any(|topic| topic == OFFSETS_TOPIC);
-            has_linked(left) || (lacks_offsets && has_linked(&all.partitions))
+            has_linked(left)
+                || (lacks_offsets && (has_linked(&all.partitions) || all.reach.groups.iter().any(is_its_group)))
         };
         let unfinished =
             self.open_transactions().filter(|(_, transaction)| lacks_marker(transaction)).map(|(id, _)| id);

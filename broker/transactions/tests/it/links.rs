@@ -9,9 +9,14 @@ use protocol::ids::{LinkId, TopicId};
 use protocol::metadata::draft::Fold;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState, Patterns, Permit, Terms};
+use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::metadata::record::{ClusterFormed, Fact, METADATA_VERSION_MAX, TopicCreated};
+use protocol::permits::LinkPermit;
+use std::sync::Arc;
 use transactions::limits::{DRAIN_MS, ENDING_WAIT_MS_MAX};
-use transactions::{Hold, Import, LinkRefusal, LinkRequest, LinkResponse, Links, Partition, Permits, Request};
+use transactions::{
+    Hold, Import, LinkRefusal, LinkRequest, LinkResponse, Links, Partition, Permits, Request, group_entry,
+};
 use uuid::Uuid;
 
 const LINK: LinkId = LinkId(Uuid::from_u128(77));
@@ -145,7 +150,7 @@ fn a_commit_needs_a_permit_within_the_bound() {
         let (now, refused) = (world.now().mono, KafkaError::NotCoordinator.code());
         assert_eq!(world.end(5, producer, true), Err(refused));
         for (confirmed_at, expected) in [(now - 1_000, refused), (now - 999, 0)] {
-            let permits = Permits::from([(LINK, Permit { turn: 1, confirmed_at: Some(confirmed_at) })]);
+            let permits = Permits::from([(LINK, Permit { turn: 1, confirmed_at: Some(confirmed_at) }.into())]);
             let ended: EndTxnResponse = world.ask(5, Request::EndWithPermits(request.clone(), permits));
             assert_eq!(ended.error_code, expected);
         }
@@ -230,4 +235,77 @@ fn a_failback_forgets_the_outcome_of_an_id_whose_marker_is_deferred_and_keeps_th
     assert_eq!(world.end(3, producer, true), Err(KafkaError::ProducerFenced.code()));
     assert!(world.init(None).is_ok());
     assert_eq!(world.marks.len(), 1);
+}
+
+/// A link that has the group `g`, and not the transactional id.
+fn with_group(state: LinkState) -> Link {
+    let mut link = link(state, "others");
+    link.terms.groups = patterns("g");
+    link
+}
+
+/// What the coordinator of group `g` asks before it takes offsets.
+fn confirm_group(producer: Producer) -> Request {
+    let Request::AddPartitions(usual) = add(producer, 0) else { panic!("another request") };
+    let offsets = AddPartitionsToTxnTopic { name: OFFSETS_TOPIC.to_owned(), partitions: vec![0] };
+    Request::AddPartitions(AddPartitionsToTxnTransaction { topics: vec![offsets, group_entry("g")], ..usual })
+}
+
+#[test]
+fn a_switchover_waits_for_a_transaction_that_has_only_a_group_of_the_link_and_lets_it_finish() {
+    for version in [3, 5] {
+        let mut world = World::new();
+        let producer = world.init(None).expect("it is the first");
+        let offsets = Partition { topic: OFFSETS_TOPIC.to_owned(), topic_id: None, index: 0 };
+        world.send(version, if version == 3 { add_offsets(producer, &offsets) } else { confirm_group(producer) });
+        world.link(with_group(LinkState::Draining));
+        world.fail_over();
+        let held = world.ask::<Linked>(0, hold(Hold { counted_groups: patterns("g"), ..of_events(1) }));
+        assert!(matches!(held, Ok(LinkResponse::Held(held)) if held.open_transactions == 1));
+        assert_eq!(world.release(1), Ok(LinkResponse::Released));
+        assert_eq!(world.add(version, producer, 0), 0, "its output would otherwise wait for the switchover");
+        let next = world.end(version, producer, true).expect("it has joined in time");
+        world.write_markers();
+        let waiting = world.send(5, confirm_group(next));
+        assert!(world.answer::<AddPartitionsToTxnResult>(waiting).is_none(), "no further one joins");
+    }
+}
+
+#[test]
+fn offsets_of_a_group_whose_link_has_closed_are_not_committed() {
+    let mut world = World::new();
+    let producer = world.init(None).expect("it is the first");
+    world.send(5, confirm_group(producer));
+    world.link(with_group(LinkState::Closed));
+    assert_eq!(world.state(), "PrepareAbort");
+}
+
+#[test]
+fn a_commit_is_acknowledged_only_within_the_bound_of_its_topics_or_after_a_switchover() {
+    let (mut world, producer) = World::in_transaction(5);
+    let mut bounded = Link { is_mirrored: true, ..link(LinkState::Owning, "others") };
+    bounded.terms.max_lag_ms = Some(1_000);
+    world.link(bounded.clone());
+    let (Request::End(request), now) = (end(producer, true), world.now().mono) else { panic!("another request") };
+    let ahead = Arc::new([(TopicId(Uuid::from_u128(10)), now)].into());
+    let permits = Permits::from([(LINK, LinkPermit { whole: Permit { turn: 1, confirmed_at: None }, ahead })]);
+    assert_eq!(world.ask::<EndTxnResponse>(5, Request::EndWithPermits(request, permits.clone())).error_code, 0);
+    world.write_markers();
+    world.fail_over();
+    let asked = world.ask::<Linked>(0, Request::Link(LinkRequest::Reach("t".to_owned())));
+    let Ok(LinkResponse::Reach(reach)) = asked else { panic!("another answer") };
+    for (state, late_ms, expected) in [
+        (LinkState::Owning, 999, true),
+        (LinkState::Owning, 1_000, false),
+        (LinkState::Closed, 999, true),
+        (LinkState::Fenced, 0, false),
+        (LinkState::Mirroring, 9_000, true),
+    ] {
+        world.link(Link { state, ..bounded.clone() });
+        assert_eq!(
+            world.settings.links.may_acknowledge("t", Some(&reach), &permits, now + late_ms),
+            expected,
+            "{state:?}"
+        );
+    }
 }
