@@ -12,6 +12,7 @@ pub mod limits;
 pub mod locality;
 pub mod metadata;
 pub mod metrics;
+pub mod permits;
 pub mod redirect;
 #[cfg(feature = "rpc")]
 pub mod rpc;

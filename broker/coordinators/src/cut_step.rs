@@ -12,6 +12,7 @@ use groups::{GroupOffsets, GroupState, Record};
 use kafka::error::KafkaError;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BatchNo, BrokerId, LeaderEpoch, LinkId, TopicId, TopicPartition};
+use protocol::metadata::configs::cut_order::CutOrder;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{LinkState, Patterns};
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
@@ -37,6 +38,8 @@ pub enum Work {
     Survey(LinkId),
     /// Ask the shards for the ends of all partitions that are backed up.
     Ends,
+    /// Ask the shards for the ends of the topics with this order. The cutter ignores those that are not in its cut.
+    OrderedEnds(CutOrder),
 }
 
 /// A step that is being carried out.
@@ -89,7 +92,11 @@ impl CutStep {
                 let offsets = groups::LinkRequest::Offsets(Patterns(scope.groups.clone()));
                 Work::Groups(partitions, groups::Request::Link(offsets))
             }
-            wire::Step::Ends => holder.map_or(Work::Ends, Work::Survey),
+            wire::Step::Ends => match request.only() {
+                wire::Order::Before => Work::OrderedEnds(CutOrder::Before),
+                wire::Order::After => Work::OrderedEnds(CutOrder::After),
+                wire::Order::Unspecified => holder.map_or(Work::Ends, Work::Survey),
+            },
             wire::Step::Release => {
                 Work::Transactions(partitions, transactions::Request::Link(LinkRequest::Release(request.id)))
             }
@@ -133,7 +140,9 @@ impl CutStep {
         match (response, &self.link) {
             (groups::LinkResponse::Offsets(groups), Some((_, extent))) => {
                 let groups = groups.into_iter().map(|(group, state)| group_offsets(extent, group, state));
-                self.response.groups.extend(groups.filter(|group| !group.offsets.is_empty()));
+                self.response
+                    .groups
+                    .extend(groups.filter(|group| !group.offsets.is_empty() || !group.members.is_empty()));
                 0
             }
             // No offset is left out, not even one beyond this cut's partitions: it would not be sent again.
@@ -161,7 +170,7 @@ impl CutStep {
         }
     }
 
-    /// Takes the answer to [`Work::Ends`].
+    /// Takes the answer to [`Work::Ends`] or [`Work::OrderedEnds`].
     pub fn ends_read(&mut self, topics: Vec<wire::TopicEnds>) {
         self.response.topics = topics;
     }
@@ -196,9 +205,10 @@ impl CutStep {
     }
 
     fn finish_for_backup(self, image: &MetadataImage) -> wire::CutResponse {
+        let has_ends = matches!(self.work, Work::Ends | Work::OrderedEnds(_));
         wire::CutResponse {
             batch_no: image.batch_no.0,
-            extent: if self.work == Work::Ends { Extent::of_backup(image).fingerprint() } else { 0 },
+            extent: if has_ends { Extent::of_backup(image).fingerprint() } else { 0 },
             inexact: self.inexact(image, |topic| image.is_backed_up(topic)),
             ..self.response
         }
@@ -238,6 +248,7 @@ fn hold(
         may_be_partial: scope.may_be_partial,
         has_groups: !scope.groups.is_empty(),
         counted_ids: link.map(|link| link.terms.transactional_ids.clone()).unwrap_or_default(),
+        counted_groups: Patterns(scope.groups.clone()),
         carried_ids: Patterns(scope.transactional_ids.clone()),
         is_exact: !scope.transactional_ids.is_empty() || link.is_some_and(|link| link.state != LinkState::Owning),
     }

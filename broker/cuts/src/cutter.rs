@@ -23,8 +23,9 @@ use protocol::metadata::record::ConfigResource;
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::convert::{topic_id, topic_id_bytes, uuid};
 use protocol::rpc::pb::cuts::v1::{
-    Coordinated, Cut, CutRequest, CutResponse, PartitionEnd, Scope, Step, Ties, TopicEnds,
+    Coordinated, Cut, CutRequest, CutResponse, Order, PartitionEnd, Scope, Step, Ties, TopicEnds,
 };
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::error::CutError;
@@ -61,13 +62,14 @@ pub struct Cutter {
     step: Step,
     /// The topics whose order is not the normal one.
     orders: BTreeMap<TopicId, CutOrder>,
-    /// The order of the topics that [`Step::Ends`] now reads. Brokers report all ends each time, so older releases can take part.
+    /// The order of the topics that [`Step::Ends`] now reads. Brokers may report others too.
     reading: CutOrder,
     waiting_for: BTreeSet<BrokerId>,
     /// The coordinators that have carried out the step under way.
     coordinated: Epochs,
     held: Epochs,
-    ends: BTreeMap<TopicPartition, PartitionEnd>,
+    /// In the order of their partitions, once a step has ended.
+    ends: BTreeMap<TopicId, Vec<PartitionEnd>>,
     /// The numbers of the images from which brokers have answered the step under way.
     answered_from: BTreeMap<BrokerId, u64>,
     /// Without its ends.
@@ -90,9 +92,10 @@ impl Cutter {
             let holder = LinkId(uuid("holder", &scope.holder).map_err(CutError::BadScope)?);
             image.links.get(holder).ok_or(CutError::UnknownHolder(holder))?;
             let extent = Extent::of(image, holder);
-            let topics = extent.topics().filter_map(|(id, _)| image.topics.get(id));
-            let is_needed = |_: &&Topic| !scope.may_be_partial;
-            expect_leaders(image, topics.filter(is_needed).chain(transactions).chain(offsets.filter(is_needed)))?;
+            if !scope.may_be_partial {
+                let topics = extent.topics().filter_map(|(id, _)| image.topics.get(id));
+                expect_leaders(image, topics.chain(transactions).chain(offsets))?;
+            }
             extent
         };
         let running = image.brokers.iter().filter(|broker| !broker.is_fenced());
@@ -152,6 +155,11 @@ impl Cutter {
         if !self.waiting_for.is_empty() {
             return Progress::default();
         }
+        for ends in self.ends.values_mut() {
+            // The older leader may have answered before a handover, or have missed it.
+            ends.sort_by_key(|end| (end.partition, Reverse(end.leader_epoch)));
+            ends.dedup_by_key(|end| end.partition);
+        }
         let doubts = self.doubtful_ends(image);
         if let Some(exactness) = &mut self.exactness {
             exactness.end_step(self.step);
@@ -173,16 +181,25 @@ impl Cutter {
         let ahead = self.answered_from.iter().find(|(_, batch_no)| **batch_no > image.batch_no.0);
         let running = image.brokers.iter().filter(|broker| !broker.is_fenced()).map(|broker| broker.id);
         let silent: Vec<_> = running.filter(|id| !self.answered_from.contains_key(id)).collect();
-        let doubt = |(at, end): (&TopicPartition, &PartitionEnd)| {
-            let topic = image.topics.get(at.topic).filter(|_| self.is_reading(at.topic))?;
-            let partition = topic.partition(at.partition)?;
-            let has_silent_replica = partition.replicas.iter().chain(&partition.promoted).any(|id| silent.contains(id));
-            if end.leader_epoch < partition.leader_epoch.0 || has_silent_replica {
-                return Some((at.topic, not_covered(&topic.name, at.partition)));
-            }
-            ahead.map(|(broker, _)| (at.topic, CutError::NewerMetadata { broker: *broker }))
+        let doubt = |(id, ends): (&TopicId, &Vec<PartitionEnd>)| {
+            let topic = image.topics.get(*id).filter(|_| self.is_reading(*id))?;
+            ends.iter().rev().find_map(|end| {
+                let partition = topic.partition(end.partition)?;
+                let is_replica = |id| partition.replicas.contains(id) || partition.promoted.contains(id);
+                if end.leader_epoch < partition.leader_epoch.0 || silent.iter().any(is_replica) {
+                    return Some((*id, not_covered(&topic.name, end.partition)));
+                }
+                ahead.map(|(broker, _)| (*id, CutError::NewerMetadata { broker: *broker }))
+            })
         };
         self.ends.iter().filter_map(doubt).collect()
+    }
+
+    fn has_end(&self, at: TopicPartition) -> bool {
+        self.ends.get(&at.topic).is_some_and(|ends| {
+            let is_in_place = ends.get(at.partition as usize).is_some_and(|end| end.partition == at.partition);
+            is_in_place || ends.binary_search_by_key(&at.partition, |end| end.partition).is_ok()
+        })
     }
 
     /// Begins the next step for which there is anybody to ask. After a failure that can only be the release.
@@ -216,7 +233,12 @@ impl Cutter {
         (self.step, self.waiting_for) = (step, brokers);
         self.answered_from.clear();
         let scope = Some(self.scope.clone());
-        let request = CutRequest { id: self.cut.id, scope, step: step.into(), hold_ms: HOLD_MS };
+        let only = match (step, self.reading) {
+            (Step::Ends, CutOrder::Before) => Order::Before,
+            (Step::Ends, CutOrder::After) => Order::After,
+            _ => Order::Unspecified,
+        };
+        let request = CutRequest { id: self.cut.id, scope, step: step.into(), hold_ms: HOLD_MS, only: only.into() };
         self.waiting_for.iter().map(|broker| (*broker, request.clone())).collect()
     }
 
@@ -241,15 +263,8 @@ impl Cutter {
         }
         for TopicEnds { topic_id: id, partitions } in response.topics {
             let topic = topic_id(&id).map_err(|error| CutError::Failed { broker, step: self.step, error })?;
-            if !self.is_reading(topic) {
-                continue;
-            }
-            for end in partitions {
-                // The older leader may have answered before a handover, or have missed it.
-                let known = self.ends.entry(TopicPartition { topic, partition: end.partition }).or_insert(end);
-                if end.leader_epoch > known.leader_epoch {
-                    *known = end;
-                }
+            if self.is_reading(topic) {
+                self.ends.entry(topic).or_default().extend(partitions);
             }
         }
         Ok(())
@@ -283,7 +298,7 @@ impl Cutter {
             Step::Ends => {
                 for (topic, partitions) in self.extent.topics().filter(|(topic, _)| self.is_reading(*topic)) {
                     let name = image.topics.get(topic).map_or("a deleted topic", |known| known.name.as_str());
-                    let has_end = |partition| self.ends.contains_key(&TopicPartition { topic, partition });
+                    let has_end = |partition| self.has_end(TopicPartition { topic, partition });
                     expect_all(name, partitions, has_end)?;
                 }
             }
@@ -308,11 +323,11 @@ impl Cutter {
                 self.extent = newer;
             }
             let has_groups = self.scope.holder.is_empty() || !self.scope.groups.is_empty();
-            exactness.judge(&mut cut, (&self.extent, has_groups), image, |at| self.ends.contains_key(&at));
+            exactness.judge(&mut cut, (&self.extent, has_groups), image, |at| self.has_end(at));
         }
         for (topic, count) in self.extent.topics() {
-            let ends = (0..count).filter_map(|partition| self.ends.remove(&TopicPartition { topic, partition }));
-            let partitions: Vec<_> = ends.collect();
+            let mut partitions = self.ends.remove(&topic).unwrap_or_default();
+            partitions.retain(|end| end.partition < count);
             assert!(partitions.len() == count as usize || cut.inexact.is_some(), "an exact cut has every partition");
             cut.topics.push(TopicEnds { topic_id: topic_id_bytes(topic), partitions });
         }

@@ -38,6 +38,7 @@ pub async fn answer(
             let (batch_no, topics) = link_partitions::survey(context, groups.me, link).await;
             step.surveyed(batch_no, topics);
         }
+        Work::OrderedEnds(order) => step.ends_read(backup_partitions::ends(context, Which::Ordered(order)).await.1),
         Work::Ends => step.ends_read(backup_partitions::ends(context, Which::Backed).await.1),
     }
     step.finish(&context.images.load())

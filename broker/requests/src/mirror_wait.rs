@@ -14,14 +14,14 @@ use broker_engine::time::lease_cell::LeaseCell;
 /// The link whose mirror copies this topic, if it has confirmed a cut lately.
 pub(crate) fn copying(image: &MetadataImage, lease: &LeaseCell, topic: TopicId, now: Millis) -> Option<LinkId> {
     let link = image.links.of_topic(topic).filter(|link| link.is_mirrored && link.state.takes_writes())?;
-    let confirmed_at = lease.permit(link.id)?.confirmed_at?;
+    let confirmed_at = lease.topic_permit(link.id, topic)?.confirmed_at?;
     (now < confirmed_at + MIRROR_WAIT_MS_MAX).then_some(link.id)
 }
 
-/// Waits until the mirror has everything that was committed here at `since`, for at most half of the request's time.
-pub(crate) async fn until_copied(lease: &LeaseCell, link: LinkId, since: Millis, patience_ms: Millis) {
+/// Waits until the mirror has everything that was committed to the topic at `since`, for at most half of the request's time.
+pub(crate) async fn until_copied(lease: &LeaseCell, link: LinkId, topic: TopicId, since: Millis, patience_ms: Millis) {
     let copied = async {
-        while lease.permit(link).and_then(|permit| permit.confirmed_at).is_some_and(|at| at <= since) {
+        while lease.topic_permit(link, topic).and_then(|permit| permit.confirmed_at).is_some_and(|at| at <= since) {
             sleep(Duration::from_millis(MIRROR_POLL_MS)).await;
         }
     };
@@ -38,9 +38,9 @@ mod tests {
     async fn a_deletion_waits_for_a_cut_that_was_made_after_it_but_not_for_long() {
         let (lease, link) = (LeaseCell::default(), LinkId::default());
         let waited_ms = async |confirmed_at, patience_ms| {
-            lease.set_permit(link, Some(Permit { turn: 1, confirmed_at: Some(confirmed_at) }));
+            lease.set_permit(link, Some(Permit { turn: 1, confirmed_at: Some(confirmed_at) }.into()));
             let began = Instant::now();
-            until_copied(&lease, link, 100, patience_ms).await;
+            until_copied(&lease, link, TopicId::default(), 100, patience_ms).await;
             began.elapsed().as_millis()
         };
         assert_eq!(waited_ms(101, 60_000).await, 0);

@@ -176,7 +176,7 @@ pub async fn delete_records(
     }
     if let Some(link) = link {
         let began = clock::now();
-        mirror_wait::until_copied(&context.lease, link, began, patience).await;
+        mirror_wait::until_copied(&context.lease, link, at.topic, began, patience).await;
         patience = patience.saturating_sub(clock::now() - began).max(1);
     }
     let topic = image.topics.get(at.topic).map_or("", |topic| &topic.name);

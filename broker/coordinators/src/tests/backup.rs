@@ -30,7 +30,8 @@ const OLD: TopicId = TopicId(Uuid::from_u128(0x01d));
 
 fn step(image: &MetadataImage, step: Step, known: &[Coordinated]) -> CutStep {
     let scope = Some(Scope { known: known.to_vec(), ..Scope::default() });
-    CutStep::new(image, ME, &CutRequest { id: 7, scope, step: step.into(), hold_ms: 100 }).unwrap()
+    CutStep::new(image, ME, &CutRequest { id: 7, scope, step: step.into(), hold_ms: 100, ..Default::default() })
+        .unwrap()
 }
 
 fn reported(coordinator: &mut Coordinator, image: &MetadataImage, known: &[Coordinated]) -> CutResponse {

@@ -21,7 +21,7 @@ use super::{ME, OTHER, client, commit};
 use crate::cut_step::{CutStep, Work};
 use crate::decider::{Decider, Marks};
 use crate::imports;
-use crate::link_gates::{expect_commit_allowed, expect_group_open, expect_id_open};
+use crate::link_gates::{expect_commit_allowed, expect_group_open, expect_id_open, permits};
 use crate::markers::Markers;
 use crate::topics::ImageTopics;
 
@@ -55,7 +55,12 @@ pub(super) fn ask(coordinator: &mut Coordinator, image: &MetadataImage, request:
 
 fn step(image: &MetadataImage, step: Step) -> CutStep {
     let scope = Scope { holder: uuid_bytes(LINK.0), groups: vec!["shop*".into()], ..Scope::default() };
-    CutStep::new(image, ME, &CutRequest { id: 7, scope: Some(scope), step: step.into(), hold_ms: 100 }).unwrap()
+    CutStep::new(
+        image,
+        ME,
+        &CutRequest { id: 7, scope: Some(scope), step: step.into(), hold_ms: 100, ..Default::default() },
+    )
+    .unwrap()
 }
 
 fn offsets_in_cut(coordinator: &mut Coordinator, image: &MetadataImage) -> Vec<GroupOffsets> {
@@ -134,7 +139,10 @@ fn refusals_name_the_link() {
     let image = linked(LinkState::Owning);
     assert_eq!(expect_group_open(&image, "shop.cart"), Ok(()), "groups need no permit");
     let commit = |permit: Option<Permit>, now| {
-        expect_commit_allowed(&image, "local", ["t10"].into_iter(), |_| permit, now).map_err(|error| error.code)
+        let reach =
+            transactions::Reach { topics: [image.topics.by_name("t10").unwrap().id].into(), ..Default::default() };
+        expect_commit_allowed(&image, "local", &reach, &permits(&image, |_| permit.map(Into::into)), now)
+            .map_err(|error| error.code)
     };
     let permit = Some(Permit { turn: 1, confirmed_at: Some(0) });
     assert_eq!(commit(None, 0), Err(ErrorCode::LinkClosed));

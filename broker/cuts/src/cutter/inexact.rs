@@ -3,7 +3,8 @@
 //! Only what brokers have confirmed counts as exact:
 //!
 //! * Nothing does unless every transaction coordinator has held throughout, and the cut covers every partition that a broker knew of
-//!   when it reported its ends.
+//!   when it reported its ends. If only a hold is missing, the cut says so: whoever has an earlier cut can still use the topics that no
+//!   transaction has touched since.
 //! * A topic does if all its partitions have ends from leaders without a successor, and no commit that lacks a marker touches it.
 //! * The groups do if all their coordinators have reported, and no such commit has offsets.
 
@@ -109,6 +110,7 @@ impl Exactness {
         let epoch = |of: &Coordinators, partition: u32| of.get(&partition).copied().flatten().map(|it| it.leader_epoch);
         let has_held = |at: u32| epoch(&self.held, at).is_some_and(|held| epoch(&self.released, at) == Some(held));
         if let Some(partition) = (0..extent.transaction_partitions).find(|at| !has_held(*at)) {
+            cut.lacks_only_hold = !self.is_everything;
             self.is_everything = true;
             self.note_missing(image, TRANSACTIONS_TOPIC, partition);
         }

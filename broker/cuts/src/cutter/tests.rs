@@ -291,3 +291,33 @@ fn a_partial_cut_names_what_it_lacks_and_claims_no_ties_that_a_broker_has_not_re
     });
     assert!(cut.unwrap().inexact.unwrap().everything, "broker 3 knows of other partitions");
 }
+
+#[test]
+fn a_cut_without_a_transaction_coordinator_says_whether_that_is_all_it_lacks() {
+    let mut image = new_cluster();
+    create(&mut image, 51, TRANSACTIONS_TOPIC, &[1, 3]);
+    image.fold(&Fact::BrokerFenced(BrokerRef { broker: BrokerId(3), epoch: BrokerEpoch(3) }));
+    for agrees in [true, false] {
+        let (_, cut) = take_with(Scope { may_be_partial: true, ..scope() }, (&image, &image), 1, |_, _, response| {
+            Ok(CutResponse { extent: response.extent + u64::from(!agrees), ..response })
+        });
+        let cut = cut.unwrap();
+        assert_eq!((cut.inexact.unwrap().everything, cut.lacks_only_hold), (true, agrees));
+    }
+}
+
+#[test]
+fn a_broker_is_asked_for_all_its_ends_only_once() {
+    let mut image = new_cluster();
+    create(&mut image, 11, "connect-offsets", &[3]);
+    create(&mut image, 12, "_schemas", &[1]);
+    let compacted = [("cleanup.policy".to_owned(), Some("compact".to_owned()))].into();
+    let image = image.with_configs(ConfigResource::Cluster, &compacted);
+    let (mut cutter, mut asks) = Cutter::begin(7, Scope::default(), &image, 0).unwrap();
+    let mut orders = Vec::new();
+    while let Some((to, request)) = asks.pop() {
+        orders.extend((to == BrokerId(1)).then(|| request.only()));
+        asks.extend(cutter.answered(to, Ok(response(&image, to, request.step())), &image, 0).asks);
+    }
+    assert_eq!(orders, [Order::Before, Order::Unspecified, Order::After]);
+}

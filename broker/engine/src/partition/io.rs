@@ -13,8 +13,7 @@ use crate::fatal::Fatal;
 use broker_replica::Checkpoint;
 use broker_replica::effect::{LogEndReport, ProduceOutcome, ToLeader};
 use broker_replica::foreign::LinkView;
-use broker_replica::input::{Produce, PushNotes, RequestId, SubscriptionId, ToFollower};
-use broker_replica::producers::StoredBatch;
+use broker_replica::input::{Deleted, Produce, PushNotes, RequestId, SubscriptionId, ToFollower};
 use broker_replica::read::WireState;
 use broker_replica::transactions::TransactionBatch;
 
@@ -33,7 +32,7 @@ pub struct PushedBatches {
     pub batches: Parts,
     pub notes: PushNotes,
     /// Only without batches: see [`broker_replica::Input::Deleted`].
-    pub deleted: Vec<StoredBatch>,
+    pub deleted: Deleted,
 }
 
 /// One instance of a partition in this process, from its opening to its closing. Completions name it, so that nothing
@@ -127,7 +126,7 @@ pub trait PartitionIo {
     fn copied(&mut self, to: Subscription, bytes: usize);
     /// Sends batches or positions to a follower.
     fn push(&mut self, to: Subscription, push: PushedBatches);
-    /// The budgets for batches on their way to followers. None: there is no limit.
+    /// The budget for batches that are kept for followers. None: there is no limit.
     fn memory(&self) -> Option<&crate::replication::memory::ReplicationMemory> {
         None
     }
@@ -175,8 +174,8 @@ pub trait PartitionIo {
     fn moved(&mut self, at: TopicPartition, checkpoint: Option<Checkpoint>);
     /// The last stable offset has changed: wakes `read_committed` readers.
     fn stable_moved(&mut self, _at: TopicPartition) {}
-    /// Whether this broker may write for a link, by its permit. `now` is the time at which the step began.
-    fn writing(&self, link: &LinkView, now: Millis) -> Writing {
+    /// Whether this broker may write to a partition of a link, by its permit. `now` is the time at which the step began.
+    fn writing(&self, link: &LinkView, _at: TopicPartition, now: Millis) -> Writing {
         link.writing(None, now)
     }
     /// Stops the process.

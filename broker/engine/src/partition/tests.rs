@@ -3,7 +3,6 @@
 mod backup;
 mod compaction;
 mod foreign;
-mod memory;
 mod prefetches;
 mod producers;
 mod recoveries;
@@ -12,7 +11,6 @@ mod transactions;
 
 use super::io::{IsrProposal, Need, PushedBatches, Subscription};
 use super::*;
-use crate::replication::memory::ReplicationMemory;
 use crate::replication::wire::pushed;
 use broker_replica::effect::{LogEndReport, ToLeader};
 use broker_replica::foreign::LinkView;
@@ -59,7 +57,6 @@ struct Queue {
     /// How far ahead another clock is, which may be the right one.
     ahead_ms: i64,
     permit: Option<Permit>,
-    memory: Option<ReplicationMemory>,
     /// None: the partition has to read without them.
     prefetches: Option<Vec<(Subscription, Prefetch, bool)>>,
 }
@@ -93,9 +90,6 @@ impl PartitionIo for Queue {
     fn push(&mut self, to: Subscription, push: PushedBatches) {
         self.sent.push_back(Sent::Push(to, push));
     }
-    fn memory(&self) -> Option<&ReplicationMemory> {
-        self.memory.as_ref()
-    }
     fn can_prefetch(&self) -> bool {
         self.prefetches.is_some()
     }
@@ -116,7 +110,7 @@ impl PartitionIo for Queue {
     }
     fn report_log_end(&mut self, _: TopicPartition, _: LogEndReport) {}
     fn moved(&mut self, _: TopicPartition, _: Option<Checkpoint>) {}
-    fn writing(&self, link: &LinkView, now: Millis) -> Writing {
+    fn writing(&self, link: &LinkView, _: TopicPartition, now: Millis) -> Writing {
         link.writing(self.permit, now)
     }
     fn fatal(&mut self, fatal: Fatal) {

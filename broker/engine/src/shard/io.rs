@@ -471,9 +471,9 @@ impl PartitionIo for ShardIo {
         self.stable_waiters.wake(at);
     }
 
-    fn writing(&self, link: &LinkView, _: Millis) -> Writing {
+    fn writing(&self, link: &LinkView, at: TopicPartition, _: Millis) -> Writing {
         // Read the clock again: the process may have been paused since the step began.
-        link.writing(self.services.lease.permit(link.id), clock::now())
+        link.writing(self.services.lease.topic_permit(link.id, at.topic), clock::now())
     }
 
     fn fatal(&mut self, fatal: Fatal) {

@@ -4,8 +4,9 @@
 //! The times are not written together. For a moment a reader may see a shorter grace time, never a longer lease.
 
 use parking_lot::RwLock;
-use protocol::ids::LinkId;
+use protocol::ids::{LinkId, TopicId};
 use protocol::metadata::links::Permit;
+use protocol::permits::LinkPermit;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +19,7 @@ pub struct LeaseCell {
     valid_from: Arc<AtomicU64>,
     valid_until: Arc<AtomicU64>,
     grace_until: Arc<AtomicU64>,
-    permits: Arc<RwLock<BTreeMap<LinkId, Permit>>>,
+    permits: Arc<RwLock<BTreeMap<LinkId, LinkPermit>>>,
 }
 
 impl LeaseCell {
@@ -34,7 +35,7 @@ impl LeaseCell {
         Lease { valid_from: self.valid_from.load(Ordering::Acquire), valid_until, grace_until }
     }
 
-    pub fn set_permit(&self, link: LinkId, permit: Option<Permit>) {
+    pub fn set_permit(&self, link: LinkId, permit: Option<LinkPermit>) {
         let mut permits = self.permits.write();
         match permit {
             Some(permit) => permits.insert(link, permit),
@@ -42,8 +43,17 @@ impl LeaseCell {
         };
     }
 
+    /// What holds for all topics of a link.
     pub fn permit(&self, link: LinkId) -> Option<Permit> {
-        self.permits.read().get(&link).copied()
+        self.permits.read().get(&link).map(|all| all.whole)
+    }
+
+    pub fn topic_permit(&self, link: LinkId, topic: TopicId) -> Option<Permit> {
+        self.permits.read().get(&link).map(|all| all.of_topic(topic))
+    }
+
+    pub fn permits(&self, link: LinkId) -> Option<LinkPermit> {
+        self.permits.read().get(&link).cloned()
     }
 
     /// The time and the lease, for a step or an answer.

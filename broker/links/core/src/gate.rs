@@ -3,13 +3,17 @@
 //! * State: for each link the permit, and when this process took part in its latest cuts.
 //! * Inputs: steps of cuts, grants of the coordinator, images.
 //! * Invariants: a permit's turn never falls. Its time is one at which this process took part in a cut that the mirror has
-//!   confirmed, so it lies before the mirror received that cut, however late the grant arrives.
+//!   confirmed, so it lies before the mirror received that cut, however late the grant arrives. A partial cut counts only for the topics
+//!   that it has taken further.
 
 use protocol::ids::{LinkId, Millis};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::Permit;
+use protocol::permits::LinkPermit;
+use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::links::v1::Grant;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use crate::limits::{CUTS_REMEMBERED, PENDING_CUTS_MAX};
 
@@ -21,7 +25,7 @@ pub struct Gate {
 
 #[derive(Debug, Default)]
 struct Memory {
-    permit: Option<Permit>,
+    permit: Option<LinkPermit>,
     /// Ids of cuts and when their first step arrived, oldest first.
     cuts: VecDeque<(u64, Millis)>,
 }
@@ -40,37 +44,55 @@ impl Gate {
     }
 
     /// Takes a grant, and returns the permit after it. A grant without a turn takes nothing away.
-    pub fn grant(&mut self, link: LinkId, grant: &Grant) -> Option<Permit> {
-        let memory = self.links.entry(link).or_default();
-        let rank = |permit: Permit| (permit.turn, permit.confirmed_at);
-        let before = memory.permit.map(rank);
+    pub fn grant(&mut self, link: LinkId, grant: &Grant) -> Option<LinkPermit> {
+        let Memory { permit, cuts } = self.links.entry(link).or_default();
+        let rank = |permit: &LinkPermit| (permit.whole.turn, permit.whole.confirmed_at);
+        let before = permit.as_ref().map(rank);
         if let Some(turn) = grant.turn {
-            match memory.permit {
-                Some(permit) if permit.turn > turn => return memory.permit,
-                Some(permit) if permit.turn == turn => {}
-                _ => memory.permit = Some(Permit { turn, confirmed_at: None }),
+            match before {
+                Some((known, _)) if known > turn => return permit.clone(),
+                Some((known, _)) if known == turn => {}
+                _ => *permit = Some(Permit { turn, confirmed_at: None }.into()),
             }
         }
-        if let Some(permit) = &mut memory.permit
-            && let Some(index) = memory.cuts.iter().position(|(id, _)| *id == grant.confirmed_cut)
+        let LinkPermit { whole, ahead } = permit.as_mut()?;
+        whole.confirmed_at = whole.confirmed_at.max(confirm(cuts, grant.confirmed_cut));
+        let ahead = Arc::make_mut(ahead);
+        if let Some(partial) = &grant.partial_cut
+            && let Some(at) = confirm(cuts, partial.id)
         {
-            permit.confirmed_at = permit.confirmed_at.max(Some(memory.cuts[index].1));
-            // A few stay, because the steps of two cuts can arrive out of order.
-            memory.cuts.drain(..index.saturating_sub(PENDING_CUTS_MAX));
+            for topic in partial.topic_ids.iter().filter_map(|id| topic_id(id).ok()) {
+                ahead.entry(topic).and_modify(|known| *known = at.max(*known)).or_insert(at);
+            }
         }
-        assert!(memory.permit.map(rank) >= before, "a permit never goes back");
-        memory.permit
+        ahead.retain(|_, at| Some(*at) > whole.confirmed_at);
+        assert!(permit.as_ref().map(rank) >= before, "a permit never goes back");
+        permit.clone()
     }
 
-    /// The permit that this process has.
+    /// The permit that this process has for all topics of a link.
     pub fn permit(&self, link: LinkId) -> Option<Permit> {
-        self.links.get(&link).and_then(|memory| memory.permit)
+        self.permits(link).map(|all| all.whole)
+    }
+
+    /// The permit that it has for each of them.
+    pub fn permits(&self, link: LinkId) -> Option<LinkPermit> {
+        self.links.get(&link)?.permit.clone()
     }
 
     /// Forgets the links that this image does not have.
     pub fn retain(&mut self, image: &MetadataImage) {
         self.links.retain(|id, _| image.links.get(*id).is_some());
     }
+}
+
+/// Returns when this process took part in a cut, and forgets the older ones.
+fn confirm(cuts: &mut VecDeque<(u64, Millis)>, cut: u64) -> Option<Millis> {
+    let index = cuts.iter().position(|(id, _)| *id == cut)?;
+    let at = cuts[index].1;
+    // A few stay, because the steps of two cuts can arrive out of order.
+    cuts.drain(..index.saturating_sub(PENDING_CUTS_MAX));
+    Some(at)
 }
 
 #[cfg(test)]
@@ -88,10 +110,10 @@ mod tests {
         gate.took_part(link, 7, 150);
         gate.took_part(link, 8, 1_100);
         assert_eq!(gate.grant(link, &grant(None, 7)), None, "only a turn permits");
-        assert_eq!(gate.grant(link, &grant(Some(1), 9)), Some(Permit { turn: 1, confirmed_at: None }));
-        assert_eq!(gate.grant(link, &grant(Some(1), 7)), Some(Permit { turn: 1, confirmed_at: Some(100) }));
-        assert_eq!(gate.grant(link, &grant(None, 8)), Some(Permit { turn: 1, confirmed_at: Some(1_100) }));
-        assert_eq!(gate.grant(link, &grant(Some(1), 7)), Some(Permit { turn: 1, confirmed_at: Some(1_100) }));
+        assert_eq!(gate.grant(link, &grant(Some(1), 9)), Some(Permit { turn: 1, confirmed_at: None }.into()));
+        assert_eq!(gate.grant(link, &grant(Some(1), 7)), Some(Permit { turn: 1, confirmed_at: Some(100) }.into()));
+        assert_eq!(gate.grant(link, &grant(None, 8)), Some(Permit { turn: 1, confirmed_at: Some(1_100) }.into()));
+        assert_eq!(gate.grant(link, &grant(Some(1), 7)), Some(Permit { turn: 1, confirmed_at: Some(1_100) }.into()));
     }
 
     #[test]
@@ -99,7 +121,7 @@ mod tests {
         let (mut gate, link) = (Gate::default(), LinkId::default());
         gate.took_part(link, 7, 100);
         gate.grant(link, &grant(Some(1), 7));
-        let third = Some(Permit { turn: 3, confirmed_at: None });
+        let third = Some(Permit { turn: 3, confirmed_at: None }.into());
         assert_eq!(gate.grant(link, &grant(Some(3), 0)), third);
         assert_eq!(gate.grant(link, &grant(Some(1), 7)), third);
         gate.retain(&MetadataImage::default());

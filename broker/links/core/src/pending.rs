@@ -44,6 +44,8 @@ pub(crate) struct Pending {
     pub(crate) why_partial: Option<String>,
     /// Topics of the source that are missing from `topics`, because they have no exact ends.
     pub(crate) lacking: BTreeSet<TopicId>,
+    /// A transaction coordinator has taken no part, so the cut may tear transactions, and lacks some ties.
+    pub(crate) lacks_hold: bool,
     /// Only if the mirror has offered to take a partial cut.
     pub(crate) ties: Option<SourceTies>,
 }
@@ -105,7 +107,7 @@ impl Pending {
             return Err(invalid("id", 0, "any other number"));
         }
         let lacking = match &cut.inexact {
-            Some(inexact) if inexact.everything => {
+            Some(inexact) if inexact.everything && !cut.lacks_only_hold => {
                 return Err(ApiError::new(ErrorCode::LeaderNotAvailable, shortened(&inexact.reason)));
             }
             Some(inexact) => topic_ids(&inexact.topic_ids)?,
@@ -125,7 +127,7 @@ impl Pending {
             }
             groups.entry(group.group).or_default().extend(group.offsets);
         }
-        groups.retain(|_, offsets| !offsets.is_empty());
+        groups.retain(|group, offsets| !offsets.is_empty() || members.contains_key(group));
         groups.values_mut().for_each(|offsets| sort(offsets));
         let mut transactional_ids = BTreeMap::new();
         for id in cut.transactional_ids.into_iter().filter(|id| ours.transactional_ids.matches(&id.id)) {
@@ -157,6 +159,7 @@ impl Pending {
             enforced: None,
             why_partial: cut.inexact.map(|inexact| shortened(&inexact.reason)),
             lacking,
+            lacks_hold: cut.lacks_only_hold,
             ties: cut.ties.as_ref().map(read_ties).transpose()?,
         })
     }

@@ -137,6 +137,7 @@ impl Answers {
                     log_start: at(&self.starts).unwrap_or(0).min(high_watermark),
                     leader_epoch: leader.epoch_or_zero(),
                     is_settled: is_stable && at(&self.log_ends).is_none_or(|end| end == high_watermark),
+                    plain_from: None,
                 });
             }
             topics.push(TopicEnds { topic_id: uuid_bytes(*id), partitions });

@@ -80,7 +80,8 @@ async fn decode<T: Send + 'static>(
 /// Returns once the log has its skip record, or needs none. Producers retry after every error, except at a mirror.
 async fn settle(context: &Context, image: &MetadataImage, term: Term, is_registry: bool) -> Result<Scan, ApiError> {
     let link = image.links.of_topic(term.at.topic);
-    let closure = link.and_then(|link| write_refusal(link.writing(context.lease.permit(link.id), clock::now())));
+    let closure = link
+        .and_then(|link| write_refusal(link.writing(context.lease.topic_permit(link.id, term.at.topic), clock::now())));
     if let Some((link, code)) = link.zip(closure) {
         let (topic, state) = (image.schema_topic(), link.state.name());
         let text = format!("topic {topic} belongs to link {}, which is {state} and takes no writes now", link.name);

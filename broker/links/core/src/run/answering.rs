@@ -16,7 +16,9 @@ use protocol::rpc::pb::links::v1::broker_request::Request;
 use protocol::rpc::pb::links::v1::coordinator_response::Response;
 use std::collections::BTreeMap;
 
+use super::orphans;
 use super::owner::{Taken, judge};
+use super::partial_cuts;
 use super::peer::note_peer_record;
 use super::role::Role;
 use super::shared::Shared;
@@ -25,7 +27,7 @@ use crate::effects::{JobId, Now, RequestId};
 use crate::exchange::{Incoming, check_identity};
 use crate::limits::{CUT_PATIENCE_MS, SYNC_HOLD_MS};
 use crate::survey::Answer;
-use crate::{catalog, inspect, pending};
+use crate::{inspect, pending};
 
 /// A Sync that has not been answered yet.
 #[derive(Debug)]
@@ -77,6 +79,7 @@ impl Responder {
         if let Err(error) = check_identity(link, &incoming.from) {
             return cx.out.reply_now(incoming.id, Err(error));
         }
+        let partial = incoming.request.confirmed.as_ref().and_then(partial_cuts::confirmed_part);
         let confirmed =
             incoming.request.confirmed.take().map(|cut| pending::ends(cut.topics).map(|ends| (cut.id, ends)));
         let confirmed = match confirmed.transpose() {
@@ -101,8 +104,9 @@ impl Responder {
             shared.peer.called_at = Some(cx.now.mono);
             let id = confirmed.as_ref().map(|(id, _)| *id);
             if let Some((id, ends)) = confirmed {
-                owner.confirm(cx, shared, id, ends, held.incoming.request.rpo_ms.unwrap_or(0));
+                owner.confirm(cx, shared, (id, partial), ends, held.incoming.request.rpo_ms.unwrap_or(0));
             }
+            orphans::recreate(cx, shared, &held.incoming.request.orphans);
             owner.note_catalog(cx, &held.incoming);
             owner.asked_to_switch(cx, shared, &held.incoming, id);
         }
@@ -177,7 +181,7 @@ impl Responder {
             transactional_ids,
             known: Vec::new(),
             may_be_partial: link.state == LinkState::Owning
-                && link.terms.max_lag_ms.is_none()
+                && for_request.is_some()
                 && image.cluster.allows(Feature::PartialCuts)
                 && self.held.as_ref().is_some_and(|held| held.incoming.request.takes_partial_cut),
         };
@@ -280,8 +284,10 @@ fn answer(cx: &mut Cx, shared: &Shared, role: &mut Role, held: Held) {
         None => {}
     }
     if let Role::Owner(owner) = role {
+        let replaced = orphans::replaceable(cx, request.orphans.iter());
+        response.replaced_orphans = replaced.iter().map(|topic| topic.topic_id.clone()).collect();
         response.refuses_nobody = image.access.authorizer.is_open && !link.access.suspended.is_open;
-        response.directory = Some(catalog::directory(image, link));
+        response.directory = Some(owner.directory(cx));
         if held.incoming.theirs.state.copies() {
             let catalog = owner.catalog(cx, &held.incoming);
             response.catalog = (catalog.hash != request.catalog_hash).then(|| catalog.clone());

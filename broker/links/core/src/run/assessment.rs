@@ -138,6 +138,9 @@ pub(super) fn assess(
         // Without a catalog, nothing says that a topic which is unknown here has been deleted.
         let unknown = cut.incomplete.iter().find(|id| catalog.is_none() && cx.image.topics.get(**id).is_none());
         let left_out = left_out.or_else(|| unknown.map(ToString::to_string));
+        if left_out.is_some() && link.terms.max_lag_ms.is_some() {
+            report.warnings.push("topics that the cut leaves out may lose more than the bound and the RPO".to_owned());
+        }
         torn.extend(left_out.map(|topic| format!("the cut leaves out topic {topic}, which has not caught up")));
         report.rpo_ms = shared.confirmed.filter(|_| !cut.omits_all_topics()).map(|asked| asked.age(cx.now));
         report.warnings.extend(partial_cuts::summary(shared, link, cx.now));

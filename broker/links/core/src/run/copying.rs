@@ -339,7 +339,7 @@ impl Copying {
             members: members.and_then(|members| members.get(group)).cloned().unwrap_or_default(),
             is_unchanged: false,
         };
-        groups.map(of_group).filter(|group| !group.offsets.is_empty()).collect()
+        groups.map(of_group).filter(|group| !group.offsets.is_empty() || !group.members.is_empty()).collect()
     }
 }
 

@@ -6,9 +6,9 @@ use protocol::ids::{Millis, TopicId};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::rpc::pb::cuts::v1::{Cut, PartitionEnd};
-use protocol::rpc::pb::link::v1::Catalog;
-use protocol::rpc::pb::links::v1::SwitchKind;
-use std::collections::BTreeMap;
+use protocol::rpc::pb::link::v1::{Catalog, Directory};
+use protocol::rpc::pb::links::v1::{PartialCut, SwitchKind};
+use std::collections::{BTreeMap, VecDeque};
 
 use super::copying::to_store;
 use super::following::deleted_topics;
@@ -22,7 +22,7 @@ use crate::catalog::Reader;
 use crate::context::{Cx, Moment, Trouble, mix, name_of, partitions_of};
 use crate::effects::Now;
 use crate::exchange::Incoming;
-use crate::limits::{POLL_MS, RETRY_MS};
+use crate::limits::{POLL_MS, RECENT_CUTS_MAX, RETRY_MS};
 use crate::pending::Pending;
 use crate::stored::Switch;
 
@@ -46,7 +46,10 @@ pub(super) struct Owner {
     pub(super) no_cut: Trouble,
     /// A cut that counts as confirmed until the mirror has had the time to confirm one.
     pub(super) baseline: Option<u64>,
+    /// The last one that is confirmed for all topics.
     confirmed_cut: u64,
+    /// The ids of the latest cuts, and when each began.
+    recent_cuts: VecDeque<(u64, Millis)>,
     /// Of the latest cut under the present record.
     pub(super) open_transactions: Option<u64>,
     pub(super) not_last: Option<String>,
@@ -54,6 +57,8 @@ pub(super) struct Owner {
     pub(super) last: Option<Pending>,
     /// With the number of its image, and its reader.
     catalog: Option<((u64, bool, String), Catalog)>,
+    /// With the number of its image.
+    directory: Option<(u64, Directory)>,
     /// The mirror has had a catalog of this turn.
     is_followed: bool,
 }
@@ -82,6 +87,12 @@ impl Owner {
         &self.catalog.get_or_insert_with(make).1
     }
 
+    pub(super) fn directory(&mut self, cx: &Cx) -> Directory {
+        let batch_no = cx.image.batch_no.0;
+        self.directory.take_if(|(made_for, _)| *made_for != batch_no);
+        self.directory.get_or_insert_with(|| (batch_no, catalog::directory(cx.image, cx.link))).1.clone()
+    }
+
     /// Notes which catalog the mirror has.
     pub(super) fn note_catalog(&mut self, cx: &mut Cx, incoming: &Incoming) {
         let follows = incoming.theirs.state == LinkState::Mirroring && !incoming.theirs.terms.is_paused;
@@ -96,17 +107,24 @@ impl Owner {
         &mut self,
         cx: &mut Cx,
         shared: &mut Shared,
-        id: u64,
+        (id, partial): (u64, Option<PartialCut>),
         ends: BTreeMap<TopicId, Vec<PartitionEnd>>,
         age_ms: Millis,
     ) {
-        if cx.link.is_mirrored && id != self.confirmed_cut {
-            self.confirmed_cut = id;
+        let known = shared.grants.partial_cut.as_ref().map_or(self.confirmed_cut, |cut| cut.id);
+        if cx.link.is_mirrored && id != known {
+            if partial.is_none() {
+                self.confirmed_cut = id;
+            }
+            shared.grants.partial_cut = partial;
             let offsets = |ends: Vec<PartitionEnd>| ends.iter().map(|end| end.high_watermark).collect();
             shared
                 .grants
                 .set_keep(ends.into_iter().map(|(topic, ends)| (topic, offsets(ends))).collect(), BTreeMap::new());
-            shared.note_confirmed(cx, Moment::ago(age_ms, cx.now));
+            // The age leaves out how long the call was on its way. A cut that is not remembered is older than all that are.
+            let own = self.recent_cuts.iter().find(|(cut, _)| *cut == id).or(self.recent_cuts.front());
+            let began = Moment::at(own.map_or(cx.now.mono, |(_, began)| *began));
+            shared.note_confirmed(cx, Moment::ago(age_ms, cx.now).min(began));
         }
     }
 
@@ -118,6 +136,8 @@ impl Owner {
                     Some(why) => self.no_cut.note(cx.now, why.clone()),
                     None => self.no_cut.clear(),
                 }
+                self.recent_cuts.push_back((taken.cut.id, taken.checked.asked.mono));
+                self.recent_cuts.drain(..self.recent_cuts.len().saturating_sub(RECENT_CUTS_MAX));
                 self.open_transactions = Some(taken.cut.open_transactions);
                 self.not_last.clone_from(&taken.not_last);
                 self.cut_at = cx.now.mono + if is_switching { POLL_MS } else { 0 };

@@ -4,26 +4,29 @@
 //! groups and the topics with `cut.order=before` are always held back, since nothing tells where their applications have written. So
 //! after a failover these process some input again, and skip none.
 //!
-//! Invariants: the stored cut tears no transaction, and its time is that of its oldest part. A link with a bound takes only whole cuts,
-//! because confirming a cut lets the owner write to all topics.
+//! If a transaction coordinator is missing, or ties may be forgotten, every topic that a transaction has touched since is held back.
+//!
+//! Invariants: the stored cut tears no transaction, and its time is that of its oldest part. It is confirmed only for the topics that are
+//! not held back, so a bound still stops the writes of those that are.
 
 use protocol::ids::TopicId;
 use protocol::metadata::configs::cut_order::CutOrder;
 use protocol::metadata::features::Feature;
 use protocol::metadata::links::{Link, LinkState};
+use protocol::rpc::convert::topic_id_bytes;
+use protocol::rpc::pb::cuts::v1::{Cut, Inexact};
+use protocol::rpc::pb::links::v1::PartialCut;
 use std::collections::BTreeSet;
 
 use super::shared::Shared;
 use crate::context::{Cx, seconds, since_wall, topics_of};
 use crate::effects::Now;
-use crate::limits::{HELD_TOPICS_NAMED_MAX, PARTIAL_CUTS_AFTER_MS};
+use crate::limits::{FINDINGS_LISTED_MAX, HELD_TOPICS_NAMED_MAX, PARTIAL_CUTS_AFTER_MS};
 use crate::pending::Pending;
 use crate::stored::{Advance, CutTopic, StoredCut};
 
 pub(super) fn are_wanted(cx: &Cx, shared: &Shared) -> bool {
     cx.link.state == LinkState::Mirroring
-        && cx.link.terms.max_lag_ms.is_none()
-        && shared.memo.fence_ms == 0
         && shared.cut.as_ref().is_some_and(|cut| cut.head.ties_history != 0)
         && cx.image.cluster.allows(Feature::PartialCuts)
         && shared.confirmed.is_some_and(|asked| asked.age(cx.now) >= PARTIAL_CUTS_AFTER_MS)
@@ -40,16 +43,20 @@ pub(super) fn held_back(
     let has_same_terms =
         (&stored.head.topics, &stored.head.excluded_topics) == (&cut.head.topics, &cut.head.excluded_topics);
     // Half of the span leaves room for the clocks by which the source forgets.
-    let knows_all_ties =
-        stored.head.ties_history == cut.head.ties_history && shared.confirmed?.age(cx.now) < ties.span_ms / 2;
-    if !are_wanted(cx, shared) || !has_same_terms || !knows_all_ties {
+    let knows_all_ties = !cut.lacks_hold
+        && stored.head.ties_history == cut.head.ties_history
+        && shared.confirmed?.age(cx.now) < ties.span_ms / 2;
+    if !are_wanted(cx, shared) || !has_same_terms {
         return None;
     }
     let with_order = |order: CutOrder| {
         topics_of(image, cx.link.id).filter(move |topic| image.cut_order(topic) == order).map(|topic| topic.id)
     };
     let groups = ties.offsets_topic.filter(|_| !cx.link.terms.groups.0.is_empty());
-    let failing = failing.into_iter().chain(cut.lacking.iter().copied());
+    let touched = cut.iter().take_while(|_| !knows_all_ties).filter_map(|(at, end)| {
+        end.plain_from.is_none_or(|from| from > stored.end(at).unwrap_or(0)).then_some(at.topic)
+    });
+    let failing = failing.into_iter().chain(cut.lacking.iter().copied()).chain(touched);
     let held = ties.topics.closure(failing.chain(groups).chain(with_order(CutOrder::Before)));
     // Records of any topic may need the newer schemas.
     let holds_schemas = with_order(CutOrder::After).any(|topic| held.contains(&topic));
@@ -77,6 +84,12 @@ pub(super) fn hold_back(
             None => {}
         }
     }
+    // The ties that count are those since the oldest part.
+    next.head.ties_history = stored.head.ties_history;
+    if reached.lacks_hold {
+        let unmarked: BTreeSet<_> = next.head.unmarked_topics.iter().chain(&stored.head.unmarked_topics).collect();
+        next.head.unmarked_topics = unmarked.into_iter().take(FINDINGS_LISTED_MAX).cloned().collect();
+    }
     next.groups.clone_from(&stored.groups);
     next.head.newest_topic_ms = stored.head.newest_topic_ms;
     let topics = topics_of(cx.image, cx.link.id).filter(|topic| held.contains(&topic.id));
@@ -86,6 +99,20 @@ pub(super) fn hold_back(
         held_count: names.len() as u64,
         held_topics: names.into_iter().take(HELD_TOPICS_NAMED_MAX).cloned().collect(),
     });
+}
+
+/// At the mirror: what its confirmation of a stored cut does not cover. None if the cut is whole.
+pub(super) fn unconfirmed(cut: &StoredCut) -> Option<Inexact> {
+    cut.head.advance.as_ref()?;
+    let held = cut.topics.iter().filter(|(_, topic)| topic.held_since.is_some());
+    Some(Inexact { topic_ids: held.map(|(id, _)| topic_id_bytes(*id)).collect(), groups: true, ..Inexact::default() })
+}
+
+/// At the owner: the topics that a confirmation covers. One that it does not name may be held back at offset 0. None if it covers all.
+pub(super) fn confirmed_part(cut: &Cut) -> Option<PartialCut> {
+    let held: BTreeSet<_> = cut.inexact.as_ref()?.topic_ids.iter().collect();
+    let named = cut.topics.iter().map(|topic| &topic.topic_id);
+    Some(PartialCut { id: cut.id, topic_ids: named.filter(|id| !held.contains(id)).cloned().collect() })
 }
 
 /// Says to which topics the RPO applies. None if the stored cut is whole.

@@ -141,7 +141,7 @@ pub(super) fn problems(
     if let Some(why) = shared.peer.refused_terms(image, link) {
         let cure = match shared.peer.newer_terms(link).and_then(|terms| suspension::keeps_from(image, link, terms)) {
             Some(_) => "remove or accept the suspended rights here, or undo the change in the other cluster",
-            None => "`seawall link alter {} --users ...` here gives both clusters this one's terms",
+            None => "`seawall link alter {}` here, with the lists that you want, gives both clusters this one's terms",
         };
         list.add("link-change-refused", false, why, cure);
     }
@@ -246,7 +246,9 @@ fn of_lag(shared: &Shared, role: &Role, faults: &Faults, list: &mut List, image:
     if let Some(bound) = link.terms.max_lag_ms.filter(|_| is_bound && is_known) {
         let cure = "bring the mirror back, or lift the bound at the owner with `seawall link alter {} --max-lag off`";
         let age = shared.unconfirmed_ms(link, now).unwrap_or(0);
-        let lag = format!("the last confirmed cut is {} old, and the bound is {}", seconds(age), seconds(bound));
+        let is_partial = !partly.is_empty() || shared.grants.partial_cut.is_some();
+        let whose = if is_partial { " of the topics that are held back" } else { "" };
+        let lag = format!("the last confirmed cut{whose} is {} old, and the bound is {}", seconds(age), seconds(bound));
         if age >= bound {
             list.add("link-bound-reached", true, format!("the owner refuses writes: {lag}"), cure);
         } else if age > bound / 2 {

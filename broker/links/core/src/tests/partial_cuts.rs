@@ -24,6 +24,10 @@ fn with_offline_topic(terms: &Terms, site: usize) -> World {
     world
 }
 
+fn takes_writes(world: &World, topic: u8) -> bool {
+    world.sites[0].takes_writes(TopicPartition { topic: id(topic), partition: 0 }, world.now)
+}
+
 /// Returns the report, and how many records of the orders are lost in one partition.
 fn fail_over_later(world: &mut World) -> (SwitchReport, u64) {
     world.run(10_000);
@@ -66,14 +70,14 @@ fn a_topic_that_transactions_tie_to_the_offline_one_or_to_a_group_is_held_back()
 }
 
 #[test]
-fn nothing_goes_on_once_the_source_may_have_forgotten_a_tie() {
+fn no_transaction_goes_on_once_the_source_may_have_forgotten_a_tie() {
     let mut world = with_offline_topic(&terms(), 0);
     world.sites[0].ties.span_ms = 20_000;
     assert!(fail_over_later(&mut world).1 > 0);
 }
 
 #[test]
-fn nothing_goes_on_if_ids_may_have_expired_under_another_setting() {
+fn no_transaction_goes_on_if_ids_may_have_expired_under_another_setting() {
     let mut world = with_offline_topic(&terms(), 0);
     world.run(2_000);
     world.sites[0].cluster.set(ConfigResource::Cluster, "transactional.id.expiration.ms", "999999999");
@@ -81,10 +85,47 @@ fn nothing_goes_on_if_ids_may_have_expired_under_another_setting() {
 }
 
 #[test]
-fn an_offline_topic_still_stops_an_owner_with_a_bound() {
+fn a_bound_stops_only_the_topics_that_are_held_back_and_still_fences_the_owner() {
+    for site in 0..2 {
+        let mut world = with_offline_topic(&Terms { max_lag_ms: Some(8_000), ..terms() }, site);
+        world.run(20_000);
+        assert!(world.takes_writes(0) && !takes_writes(&world, 2));
+        world.restart(0);
+        world.run(10_000);
+        assert!(world.takes_writes(0) && !takes_writes(&world, 2));
+        world.is_disconnected = true;
+        world.switch(1, SwitchKind::Failover).unwrap();
+        world.run_until(60_000, |world| world.takes_writes(1));
+        assert!(!world.takes_writes(0) && !world.has_had_two_writers && world.last_switch(1).is_atomic);
+    }
+}
+
+#[test]
+fn the_bound_stops_a_topic_that_comes_to_be_tied_to_the_offline_one() {
     let mut world = with_offline_topic(&Terms { max_lag_ms: Some(8_000), ..terms() }, 0);
-    world.run(10_000);
-    assert!(!world.takes_writes(0));
+    create(&mut world, 3, "shop.other");
+    world.run(20_000);
+    create(&mut world, 4, "shop.young");
+    world.sites[0].ties.sets = vec![TiedTopics { topic_ids: [1, 2, 4].map(id).map(topic_id_bytes).to_vec() }];
+    world.run(8_100);
+    assert_eq!([1, 2, 3, 4].map(|topic| takes_writes(&world, topic)), [false, false, true, false]);
+    world.sites[0].offline.clear();
+    world.run(5_000);
+    assert!((1..=4).all(|topic| takes_writes(&world, topic)));
+}
+
+#[test]
+fn without_a_transaction_coordinator_only_the_topics_of_transactions_are_held_back() {
+    let mut world = World::linked(&Terms { max_lag_ms: Some(8_000), ..terms() });
+    create(&mut world, 2, "shop.plain");
+    world.run(4_000);
+    world.sites[0].refuses_holds = true;
+    let end = world.sites[0].log(orders(0)).end();
+    world.run(20_000);
+    assert!(!world.takes_writes(0) && takes_writes(&world, 2));
+    let (report, _) = fail_over_later(&mut world);
+    assert!(report.is_atomic && world.sites[1].log(orders(0)).end() <= end + 1, "{report:?}");
+    assert!(report.warnings.iter().any(|warning| warning.contains("only to shop.orders, the offsets")));
 }
 
 #[test]
@@ -95,4 +136,17 @@ fn health_reports_partial_cuts_until_the_topic_is_back() {
     world.sites[0].offline.clear();
     world.run(5_000);
     world.assert_healthy();
+}
+
+#[test]
+fn a_partial_cut_does_not_shorten_the_wait_of_a_failover() {
+    let mut world = with_offline_topic(&Terms { max_lag_ms: Some(40_000), ..terms() }, 0);
+    world.run(10_000);
+    for site in &mut world.sites {
+        let mut link = site.link().unwrap().clone();
+        (link.terms.max_lag_ms, link.terms.revision, link.step) = (Some(8_000), link.terms.revision + 1, link.step + 1);
+        site.cluster.apply(Fact::LinkSet(link));
+    }
+    let (report, _) = fail_over_later(&mut world);
+    assert!(report.took_ms >= 40_000, "{report:?}");
 }

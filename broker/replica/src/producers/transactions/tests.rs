@@ -457,3 +457,19 @@ fn of_too_many_producers_those_are_forgotten_whose_transactions_ended_first() {
     let refusal = transactions.refusal(&request(batch), LeaderEpoch(1));
     assert_eq!(refusal, Some(ErrorCode::UnconfirmedTransaction), "its marker may be among those that were forgotten");
 }
+
+#[test]
+fn a_log_is_plain_only_after_the_committed_marker_of_its_last_transaction() {
+    let mut transactions = Transactions::default();
+    assert_eq!(transactions.plain_from(), Some(0));
+    transactions.appended(TransactionStep::Records { producer: 7, epoch: 0 }, 3, 5);
+    transactions.appended(
+        TransactionStep::End(Marker { producer: 7, epoch: 1, coordinator_epoch: 0, commit: true }),
+        5,
+        6,
+    );
+    transactions.committed(5);
+    assert_eq!(transactions.plain_from(), None);
+    transactions.committed(9);
+    assert_eq!(transactions.plain_from(), Some(6));
+}

@@ -7,6 +7,7 @@ use crate::partition::extract::ExtractRoom;
 use crate::testing::{brokers, create};
 use protocol::extract::ExtractRequest;
 use protocol::metadata::backup::Backup;
+use protocol::metadata::configs::cut_order::CutOrder;
 
 const LEASED: Now = Now { at: NOW.at, lease: Lease { valid_from: 0, valid_until: 1 << 40, grace_until: 1 << 41 } };
 
@@ -22,6 +23,8 @@ fn a_shard_reports_the_ends_of_what_is_backed_up_and_answers_a_long_request_in_s
     image.fold(&Fact::BackupSet(Backup { is_running: true, holds_back: true, ..Backup::default() }));
     take(&mut core, image);
     assert_eq!(counts(&core, Which::Backed, LEASED), [3]);
+    assert_eq!(counts(&core, Which::Ordered(CutOrder::Normal), LEASED), [3]);
+    assert!(counts(&core, Which::Ordered(CutOrder::After), LEASED).is_empty());
     assert!(counts(&core, Which::Restoring, LEASED).is_empty() && counts(&core, Which::Backed, NOW).is_empty());
 
     let request = |at| ExtractRequest { at, from: 0, upto: 9, max_bytes: 9, checks: Vec::new(), with_aborted: false };
