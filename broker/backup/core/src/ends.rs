@@ -3,6 +3,7 @@
 //! Invariant: a topic is marked inexact unless each of its partitions has an end of this cut, or, in a mirror, of its link's last cut.
 //! A mirror's own high watermarks would tear the other cluster's transactions.
 
+use archive::State;
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::LinkState;
@@ -60,6 +61,35 @@ pub(crate) fn forget_absent(entries: &mut Entries, image: &MetadataImage) -> boo
         exists
     });
     has_shrunk
+}
+
+/// Narrows down where a cut is inexact for lack of a hold: in the groups, and in the topics that a transaction has touched since the cut
+/// `before`. The others have the same transactions as in that cut, or none. Mirrors have only those of another cluster.
+pub(crate) fn spare_plain_topics(cut: &mut Cut, before: &State, image: &MetadataImage, mirrors: &BTreeSet<TopicId>) {
+    let Some(inexact) = cut.inexact.as_mut().filter(|_| cut.lacks_only_hold) else { return };
+    let earlier = before.head().inexact.clone().unwrap_or_default();
+    let is_same_history = before.head().author.is_some_and(|author| author.incarnation == image.cluster.incarnation);
+    let were_inexact: BTreeSet<_> = earlier.topic_ids.iter().collect();
+    let is_plain = |ends: &TopicEnds| {
+        let Ok(topic) = topic_id(&ends.topic_id) else { return false };
+        let was_live = before.topic(topic).is_some_and(|known| known.last_live_cut.is_none());
+        let was_exact = was_live && is_same_history && !earlier.everything && !were_inexact.contains(&ends.topic_id);
+        let has_no_new_transaction = |end: &PartitionEnd| {
+            let exact_to = lasting_end(before, image, TopicPartition { topic, partition: end.partition });
+            end.plain_from.is_some_and(|from| from <= end.log_start || (was_exact && Some(from) <= exact_to))
+        };
+        mirrors.contains(&topic) || ends.partitions.iter().all(has_no_new_transaction)
+    };
+    inexact.topic_ids.extend(cut.topics.iter().filter(|ends| !is_plain(ends)).map(|ends| ends.topic_id.clone()));
+    inexact.topic_ids.sort_unstable();
+    inexact.topic_ids.dedup();
+    (inexact.everything, inexact.groups) = (false, true);
+}
+
+/// Where a partition ended in a cut, unless its log may have lost records since.
+fn lasting_end(cut: &State, image: &MetadataImage, at: TopicPartition) -> Option<u64> {
+    let end = cut.row(at).filter(|row| row.rewinds == image.links.foreign_log(at).rewinds())?.end?;
+    (image.topics.partition(at)?.unclean_epoch.map(|epoch| epoch.0) <= end.epoch).then_some(end.offset)
 }
 
 /// Takes the ends of a cut, given the mirrors before and after it. Returns where it is inexact.

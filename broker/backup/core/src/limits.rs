@@ -35,6 +35,10 @@ pub const FULL_AFTER_MS: Millis = 60 * 60 * 1_000;
 pub const FULL_AFTER_SIZES: u64 = 2;
 /// Cuts that are watched until they are complete. Each takes memory for the partitions that it lacks.
 pub const WATCHED_CUTS_MAX: usize = 8;
+/// Cuts that wait while the store is away. They are written one by one afterwards, and delay the next new cut by that time.
+pub const QUEUED_CUTS_MAX: usize = 32;
+/// Most ends and offsets of groups in those cuts together. Each takes about 100 bytes.
+pub const QUEUED_ITEMS_MAX: usize = 400_000;
 /// Pause before the archivist tries a step again, ms: short beside a round.
 pub const RETRY_MS: Millis = 500;
 /// Longest pause before a history that is damaged or gone is loaded again, ms: short beside its repair.

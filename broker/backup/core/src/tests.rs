@@ -4,6 +4,7 @@ mod checks;
 mod history;
 mod leaders;
 mod mirrors;
+mod outages;
 mod rewrites;
 mod rows;
 mod world;

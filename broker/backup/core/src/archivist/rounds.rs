@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Arc;
 
+use super::backlog::Taken;
 use super::status::Age;
 use super::{Archivist, Asked, Now, Step};
 use crate::catalog::catalog;
@@ -33,10 +34,12 @@ pub(super) struct Round {
     image: MetadataImage,
     /// The topics that were mirrors when it began.
     mirrors: BTreeSet<TopicId>,
-    began_at: Millis,
+    pub(super) began_at: Millis,
     /// How much older than that the records of mirrors are.
     link_lag_ms: u64,
     time_ms: u64,
+    /// It began while the store was away.
+    was_queued: bool,
     inexact: Option<Inexact>,
     /// The groups whose offsets have changed.
     groups: Vec<GroupOffsets>,
@@ -53,13 +56,17 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    pub(super) fn next_job(&self) -> StoreJob {
+    pub(super) fn was_queued(&self) -> bool {
+        self.cut.was_queued
+    }
+
+    pub(super) fn next_job(&self, before: &Bytes) -> StoreJob {
         match (&self.catalog, &self.encoded) {
             (_, Some(encoded)) => StoreJob::Write(encoded.clone()),
             (Some(catalog), None) if self.cut.catalog.is_none() => {
                 StoreJob::WriteCatalog { round: self.cut.number, catalog: Arc::clone(catalog) }
             }
-            (_, None) => StoreJob::Encode(Arc::clone(&self.cut)),
+            (_, None) => StoreJob::Encode(Arc::clone(&self.cut), before.clone()),
         }
     }
 
@@ -89,13 +96,19 @@ impl Archivist {
     }
 
     pub(super) fn begin_round(&mut self, now: Now) {
-        if now.mono < self.next_round_at() {
-            self.wake_at = Some(self.next_round_at());
-            return;
+        match self.work.backlog.pop() {
+            Some(taken) => self.begin_uploads(taken, now),
+            None if now.mono < self.next_round_at() => self.wake_at = Some(self.next_round_at()),
+            None => self.begin_cut(now),
         }
+    }
+
+    pub(super) fn begin_cut(&mut self, now: Now) {
         self.rounds += 1;
         let id = chain(self.seed, &self.rounds.to_le_bytes()).max(1);
-        let known = self.work.known.values().copied().collect();
+        // A queued cut has all offsets, because it is not known which cut it will follow.
+        let was_queued = self.work.backlog.parked.is_some();
+        let known = self.work.known.values().filter(|_| !was_queued).copied().collect();
         let scope = Scope { known, ..Scope::default() };
         match Cutter::begin(id, scope, &self.image, now.mono) {
             Ok((cutter, asks)) => {
@@ -106,6 +119,7 @@ impl Archivist {
                     began_at,
                     link_lag_ms: 0,
                     time_ms: now.wall,
+                    was_queued,
                     inexact: None,
                     groups: Vec::new(),
                 };
@@ -124,7 +138,13 @@ impl Archivist {
 
     fn cut_failed(&mut self, reason: &str, now: Now) {
         self.status.obstacle = Some(format!("no cut can be taken: {reason}"));
-        (self.step, self.wake_at) = (Step::Idle, Some(now.mono + RETRY_MS));
+        self.try_again(now);
+    }
+
+    /// After a pause, goes on with the parked draft, or else with a new round.
+    fn try_again(&mut self, now: Now) {
+        self.step = self.work.backlog.parked.take().map_or(Step::Idle, Step::Writing);
+        self.wake_at = Some(now.mono + RETRY_MS);
     }
 
     pub(super) fn cut_answered(&mut self, from: BrokerId, answer: Result<CutResponse, ApiError>, now: Now) {
@@ -152,11 +172,26 @@ impl Archivist {
     pub(super) fn links_answered(&mut self, links: Option<DescribeLinksResponse>, now: Now) {
         if let Step::AskingLinks(asking) = mem::take(&mut self.step) {
             let (round, cut) = *asking;
-            self.cut_taken(round, cut, links.as_ref(), now);
+            self.cut_taken(round, cut, links, now);
         }
     }
 
-    fn cut_taken(&mut self, mut round: Round, mut cut: Cut, links: Option<&DescribeLinksResponse>, now: Now) {
+    fn cut_taken(&mut self, mut round: Round, cut: Cut, links: Option<DescribeLinksResponse>, now: Now) {
+        round.time_ms = now.wall;
+        if round.was_queued {
+            // Later it could no longer be told that an owner has changed during this cut.
+            if round.mirrors == ends::mirrors(&self.image) {
+                self.work.backlog.push(Taken { round, cut, links });
+            }
+            return self.try_again(now);
+        }
+        (self.was_hurried, self.round_began_at) = (mem::take(&mut self.is_hurried), Some(round.began_at));
+        self.begin_uploads(Taken { round, cut, links }, now);
+    }
+
+    fn begin_uploads(&mut self, Taken { mut round, mut cut, links }: Taken, now: Now) {
+        let links = links.as_ref();
+        ends::spare_plain_topics(&mut cut, &self.work.state, &self.image, &round.mirrors);
         let (work, mirrors) = (&mut self.work, (&round.mirrors, &ends::mirrors(&self.image)));
         work.needs_full |= ends::forget_absent(&mut work.entries, &round.image);
         round.inexact = ends::take_ends(&mut work.entries, &round.image, &cut, mirrors, links);
@@ -170,9 +205,9 @@ impl Archivist {
                 round.inexact.get_or_insert_with(|| Inexact { reason, ..Inexact::default() }).groups = true;
             }
         }
-        self.was_hurried = mem::take(&mut self.is_hurried);
-        (round.time_ms, self.round_began_at) = (now.wall, Some(round.began_at));
-        (self.step, self.wake_at) = (Step::Uploading(Box::new(round)), Some(now.mono + CUT_WAIT_MS));
+        // No new cut is taken until the queue is written, and later cuts can complete these.
+        let wait_ms = if round.was_queued { 0 } else { CUT_WAIT_MS };
+        (self.step, self.wake_at) = (Step::Uploading(Box::new(round)), Some(now.mono + wait_ms));
         self.begin_repairs();
         self.order_uploads();
         self.draft_once_uploaded(now);
@@ -192,7 +227,7 @@ impl Archivist {
 
     pub(super) fn draft_cut(&mut self, now: Now) {
         let Step::Uploading(round) = mem::take(&mut self.step) else { return };
-        let Round { image, began_at, link_lag_ms, time_ms, inexact, groups, .. } = *round;
+        let Round { image, began_at, link_lag_ms, time_ms, was_queued, inexact, groups, .. } = *round;
         let (number, elapsed_ms) = (self.work.head.number + 1, self.elapsed_ms(now));
         let is_full = self.is_full_due(elapsed_ms);
         let knows_previous = self.work.state.head().number == self.work.head.number;
@@ -224,6 +259,7 @@ impl Archivist {
             oldest_round: oldest_round.max(work.head.oldest_round),
             link_lag_ms: link_lag_ms.max(self.status.link_lag_ms()),
             damaged_before: self.status.damaged_before.min(number + 1),
+            was_queued,
             inexact,
             topics,
             groups: if is_full { offsets::all(work.state.groups(), groups) } else { groups },
@@ -293,7 +329,7 @@ impl Archivist {
             work.checks.store_is_back();
         }
         self.status.written(&cut, &work.state, age, cut.elapsed_ms.saturating_sub(work.head.elapsed_ms), now.mono);
-        (work.head, work.hash) = (work.state.head().clone(), encoded.hash);
+        (work.head, work.hash, work.message) = (work.state.head().clone(), encoded.hash, encoded.message);
         if cut.full == cut.number {
             (work.full_at_ms, work.needs_full) = (cut.elapsed_ms, false);
         }

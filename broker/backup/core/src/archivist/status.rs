@@ -130,6 +130,10 @@ impl Status {
         self.age = (head.complete >= head.damaged_before.max(1)).then(|| age_of(head.complete_time_ms));
         self.due = Some(Age { ms: head.elapsed_ms, at: now.mono, link_lag_ms: 0 });
         self.watch(state, age_of(head.time_ms));
+        // The age of a cut from the future is unknown, so there is no RPO until the next one.
+        if now.wall < head.time_ms.max(head.complete_time_ms) {
+            (self.age, self.watched) = (None, Vec::new());
+        }
     }
 
     /// `span_ms` has passed since the cut before.
@@ -152,7 +156,8 @@ impl Status {
             let is_live = |id: TopicId| state.topic(id).is_some_and(|topic| topic.last_live_cut.is_none());
             self.watched.retain(|(cut, _)| cut.lacks().iter().all(|lack| is_live(lack.at.topic)));
         }
-        if state.head().inexact.is_none() && state.head().number >= self.damaged_before {
+        // A pin would otherwise take a queued cut for one that began after it was asked for.
+        if state.head().inexact.is_none() && !state.head().was_queued && state.head().number >= self.damaged_before {
             // The oldest ones stay, because they will be complete first.
             self.watched.truncate(WATCHED_CUTS_MAX - 1);
             self.watched.push((Completion::new(state), age));
@@ -238,7 +243,7 @@ impl Archivist {
             let why = status.damage.as_deref().unwrap_or("an object is damaged or missing");
             let cure = "wait while the records are uploaded again, for which their partitions need leaders; \
                         `seawall backup verify` shows which older cuts stay damaged";
-            problem("backup-damaged", true, format!("the backup's newest cuts cannot be restored in full: {why}"), cure)
+            problem("backup-damaged", true, format!("there is damage in the backup's newest cuts: {why}"), cure)
         })
     }
 

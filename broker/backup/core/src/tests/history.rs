@@ -229,6 +229,15 @@ fn a_store_that_comes_back_in_an_older_state_gets_the_lost_records_again() {
 }
 
 #[test]
+fn a_cut_from_the_future_gives_no_rpo() {
+    let (mut world, _) = begun();
+    (world.now.mono, world.now.wall) = (86_401_000, 1);
+    let mut running = world.begin_term(false);
+    world.run_until(&mut running, 0, |job| matches!(job, Job::AskBroker { .. }));
+    assert_eq!(running.archivist.report(world.now).rpo_ms, None);
+}
+
+#[test]
 fn a_backup_that_is_started_again_has_time_for_a_cut_before_its_old_one_is_reported() {
     let (mut world, _) = begun();
     (world.now.mono, world.now.wall) = (86_401_000, 86_401_000);

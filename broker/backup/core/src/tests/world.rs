@@ -45,6 +45,8 @@ pub(super) struct Log {
     pub(super) damaged_below: u64,
     /// Where a transaction that is still open has begun.
     pub(super) open_from: Option<u64>,
+    /// The offset after the last marker.
+    pub(super) plain_from: u64,
     /// The offsets whose batches another producer has written.
     pub(super) others: std::ops::Range<u64>,
     pub(super) rewinds: u32,
@@ -297,7 +299,15 @@ impl World {
             let log = &self.logs.0[&at];
             let (last_epoch, leader_epoch) = (log.epochs.last().copied(), log.leader_epoch);
             let (partition, high_watermark, log_start) = (at.partition, log.end(), log.start);
-            PartitionEnd { partition, high_watermark, last_epoch, log_start, leader_epoch, is_settled: true }
+            PartitionEnd {
+                partition,
+                high_watermark,
+                last_epoch,
+                log_start,
+                leader_epoch,
+                is_settled: true,
+                plain_from: log.open_from.is_none().then_some(log.plain_from),
+            }
         });
         let topics = vec![TopicEnds { topic_id: topic_id_bytes(at(0).topic), partitions: partitions.collect() }];
         let extent = Extent::of_backup(&self.image).fingerprint();

@@ -274,6 +274,7 @@ impl Logs {
                 log_start: start,
                 leader_epoch: epoch.0,
                 is_settled: true,
+                plain_from: None,
             };
             TopicEnds { topic_id: convert::topic_id_bytes(at.topic), partitions: vec![end] }
         };
