@@ -57,7 +57,7 @@ impl Subject {
         }
     }
 
-    /// Keeps the present value for now. Returns what a warning says about later.
+    /// Keeps the present value, and defers that of the cut. Returns what a warning says about that.
     fn leave_out(&mut self, draft: &Draft<'_>, key: &str) -> &'static str {
         self.keep(key);
         let list = if self.kind == ResourceKind::ResourceTopic { deferred::OF_TOPIC } else { deferred::OF_CLUSTER };
