@@ -12,7 +12,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::convert::known_or_minus_one;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use transport::budget::{Budget, Held};
 use transport::{clock, machine};
@@ -25,7 +25,7 @@ use broker_engine::mailbox::room::Exceeding;
 use broker_replica::read::FetchQuery;
 use broker_requests::fetch::{self, Fetch, FetchPartition, Fetched, QuietPartitions};
 use broker_requests::quotas::fetch_bytes_max;
-use broker_requests::{Context, check_count, read_parts, topic_id};
+use broker_requests::{Caller, Context, check_count, read_parts, topic_id};
 
 /// The first version in which a follower may serve the request, and a leader name a nearer replica.
 const REPLICAS_SINCE: i16 = 11;
@@ -43,9 +43,33 @@ pub(crate) struct FetchState {
     session: FetchSession,
     quiet: QuietPartitions,
     held: Option<Held>,
+    /// Who has been told about all partitions of the session by the last fetch, in which version and isolation level.
+    told: Option<(Caller, i16, i8)>,
 }
 
 impl FetchState {
+    /// Waits while a request that repeats the last one has nothing new to be told. True: its time is up, and its response is empty.
+    /// Otherwise the request is left with the rest of its time.
+    async fn rest(&mut self, context: &Context, asked: &Asked, request: &mut FetchRequest) -> bool {
+        let Some(told) = self.told.take().filter(|_| self.session.is_repeated_by(request)) else { return false };
+        let (caller, version, isolation_level) = &told;
+        // Which replica is nearest depends on the time.
+        let is_same = Arc::ptr_eq(&caller.session, &asked.caller.session)
+            && (*version, *isolation_level) == (asked.version, request.isolation_level)
+            && request.rack_id.is_empty();
+        if !is_same || context.quota_usage.debt(&context.images.load(), &asked.caller, QuotaKind::BytesOut) > 0 {
+            return false;
+        }
+        let wait_ms = u64::try_from(request.max_wait_ms).unwrap_or(0);
+        if let Some(left_ms) = fetch::await_change(context, &self.quiet, wait_ms).await {
+            request.max_wait_ms = delay(left_ms);
+            return false;
+        }
+        self.session.skip();
+        self.told = Some(told);
+        true
+    }
+
     fn begin(&mut self, request: &mut FetchRequest) -> Result<Begun, KafkaError> {
         // A random id of at least 1, so that a client that reconnects does not find its old id in use on the new
         // connection.
@@ -88,6 +112,9 @@ pub(crate) async fn fetch(
     mut request: FetchRequest,
     remembered: &mut FetchState,
 ) -> (FetchResponse, Option<Held>) {
+    if remembered.rest(context, asked, &mut request).await {
+        return (FetchResponse { session_id: request.session_id, ..Default::default() }, None);
+    }
     let Begun { is_full, wanted } = match remembered.begin(&mut request) {
         Ok(begun) => begun,
         Err(refusal) => return (FetchResponse { error_code: refusal.code(), ..Default::default() }, None),
@@ -127,6 +154,7 @@ pub(crate) async fn fetch(
     for endpoint in &mut response.node_endpoints {
         endpoint.rack = error::rack(&context.images.load(), endpoint.node_id);
     }
+    remembered.told = (!is_alone && bytes == 0).then(|| (asked.caller.clone(), asked.version, request.isolation_level));
     (response, (held.bytes() > 0).then_some(held))
 }
 
@@ -470,5 +498,37 @@ mod tests {
     fn a_client_is_asked_to_pause_when_memory_is_short() {
         let response = refused(&ApiError::new(ErrorCode::Overloaded, ""));
         assert_eq!((response.error_code, response.throttle_time_ms), (0, limits::FETCH_PAUSE_MS));
+    }
+
+    #[tokio::test]
+    async fn an_idle_session_rests_unless_its_request_differs() {
+        let ((context, queues), asked) = (context(), asked(12));
+        let shard = serve(context.clone(), queues, |_| Ok(Batches { is_watched: true, ..Batches::default() }));
+        let changes: [fn(&mut FetchRequest); 4] = [
+            |next| next.topics = request(&[2]).topics,
+            |next| next.isolation_level = READ_COMMITTED,
+            |next| next.rack_id = "dc2".to_owned(),
+            |next| next.session_epoch += 1,
+        ];
+        let asks = async {
+            for change in changes {
+                let (mut state, mut first) =
+                    (FetchState::default(), FetchRequest { session_epoch: 0, ..request(&[0]) });
+                first.topics[0].partitions[0].fetch_offset = 9;
+                let session_id = fetch(&context, BrokerId(1), &asked, first, &mut state).await.0.session_id;
+                let next =
+                    |session_epoch| FetchRequest { session_id, session_epoch, topics: Vec::new(), ..request(&[]) };
+                fetch(&context, BrokerId(1), &asked, next(1), &mut state).await;
+                assert!(state.rest(&context, &asked, &mut next(2)).await);
+                assert!(state.rest(&context, &asked, &mut next(3)).await);
+                let mut other = next(4);
+                change(&mut other);
+                assert!(!state.rest(&context, &asked, &mut other).await);
+            }
+        };
+        tokio::select! {
+            () = asks => {}
+            () = shard => panic!("the shard has ended"),
+        }
     }
 }

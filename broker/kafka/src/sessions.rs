@@ -86,12 +86,24 @@ impl FetchSession {
                 if epoch != session.next_epoch {
                     return Err(KafkaError::InvalidFetchSessionEpoch);
                 }
-                session.next_epoch = epoch.checked_add(1).unwrap_or(FIRST + 1);
+                session.advance();
                 session.forget(std::mem::take(&mut request.forgotten_topics_data));
                 wanted.iter().for_each(|wanted| session.want(wanted));
                 Ok(Begun { is_full: false, wanted: session.in_turn() })
             }
         }
+    }
+
+    /// Whether a request is the next one of the session, and changes none of its partitions.
+    pub(crate) fn is_repeated_by(&self, request: &FetchRequest) -> bool {
+        let is_next =
+            |session: &Session| (session.id, session.next_epoch) == (request.session_id, request.session_epoch);
+        self.0.as_ref().is_some_and(is_next) && request.topics.is_empty() && request.forgotten_topics_data.is_empty()
+    }
+
+    /// Such a request is answered without any partition.
+    pub(crate) fn skip(&mut self) {
+        self.0.iter_mut().for_each(Session::advance);
     }
 
     /// Its number, or 0 if there is none.
@@ -138,6 +150,10 @@ impl Session {
         let mut session = Self { id, next_epoch: FIRST + 1, partitions: BTreeMap::new(), served: 0 };
         wanted.iter().for_each(|wanted| session.want(wanted));
         session
+    }
+
+    fn advance(&mut self) {
+        self.next_epoch = self.next_epoch.checked_add(1).unwrap_or(FIRST + 1);
     }
 
     /// Adds a partition, or changes what is wanted of it.

@@ -23,6 +23,7 @@ use broker_engine::mailbox::answer::{Batches, PartitionAnswer};
 use broker_engine::mailbox::message::{PartitionRead, Read, Request};
 use broker_engine::mailbox::room::{Exceeding, Room};
 use broker_engine::mailbox::watch::Watch;
+use broker_replica::lease::Guard;
 use broker_replica::read::FetchQuery;
 
 pub use quiet::QuietPartitions;
@@ -172,6 +173,7 @@ pub async fn fetch_again(
             let now = context.lease.now();
             partitions.iter_mut().for_each(|answer| answer.check_lease(&now));
             partitions.iter_mut().filter_map(|answer| answer.outcome.as_mut().err()).for_each(|e| caller.keep_hint(e));
+            quiet.has_all &= now.permits(Guard::Lease) && partitions.iter().all(|answer| answer.outcome.is_ok());
             if let Some(turn) = turn {
                 keep_turn(&mut partitions, turn);
             }
@@ -186,6 +188,19 @@ pub async fn fetch_again(
         }
         tokio::time::timeout_at(deadline, quiet.watch.woken()).await.ok();
     }
+}
+
+/// For a reader that repeats its last fetch: waits for as long as that would get the same answers, without looking at any partition.
+/// Returns what is left of the wait, or None if it has passed without a change.
+pub async fn await_change(context: &Context, quiet: &QuietPartitions, max_wait_ms: Millis) -> Option<Millis> {
+    let deadline = Instant::now() + Duration::from_millis(max_wait_ms.min(limits::FETCH_WAIT_MS_MAX));
+    while quiet.is_unchanged(context.lease.now(), &context.images.load()) {
+        if Instant::now() >= deadline {
+            return None;
+        }
+        tokio::time::timeout_at(deadline, quiet.watch.woken()).await.ok();
+    }
+    Some(deadline.saturating_duration_since(Instant::now()).as_micros().div_ceil(1_000) as Millis)
 }
 
 /// The answers that call a position out of range or truncated, although the reader may have reached it at a successor.
@@ -231,6 +246,7 @@ async fn read_all(
     let (now, image) = (context.lease.now(), context.images.load());
     quiet.refresh(now, &image);
     let (groups, mut answers) = by_shard(context, (caller, &image), wanted, quiet);
+    quiet.has_all = groups.is_empty() && !answers.is_empty();
     let changed = &quiet.watch.clone();
     for Group { shard, places, partitions } in groups {
         let mut read = read_shard(context, shard, partitions, room, (enough_bytes, changed)).await.into_iter();

@@ -30,7 +30,8 @@ pub async fn survey(context: &Context, _me: BrokerId, link: LinkId) -> (BatchNo,
     let mut topics: Vec<_> =
         merged.into_iter().map(|(topic_id, partitions)| TopicSurvey { topic_id, partitions }).collect();
     for topic in &mut topics {
-        topic.partitions.sort_unstable_by_key(|partition| partition.end.as_ref().map(|end| end.partition));
+        // This sort only merges the lists of the shards, which are in order.
+        topic.partitions.sort_by_key(|partition| partition.end.as_ref().map(|end| end.partition));
     }
     (batch_no, topics)
 }

@@ -23,6 +23,10 @@ impl Watch {
         self.woken.notify_one();
     }
 
+    pub fn has_changes(&self) -> bool {
+        !self.changed.lock().is_empty()
+    }
+
     /// The partitions that have changed since the last call.
     pub fn take_changed(&self) -> BTreeSet<TopicPartition> {
         std::mem::take(&mut *self.changed.lock())

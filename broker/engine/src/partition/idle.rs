@@ -13,6 +13,7 @@ use broker_replica::RoleName;
 #[derive(Debug, Default)]
 pub(super) struct IdleState {
     busy: bool,
+    is_changed: bool,
     /// Log end at the last round: a log that has not grown since is idle.
     end: Option<u64>,
     counted: Gauges,
@@ -22,6 +23,19 @@ impl Partition {
     /// Marks the partition as active. Returns true if it was idle, and so needs housekeeping again.
     pub(crate) fn mark_busy(&mut self) -> bool {
         !std::mem::replace(&mut self.idle.busy, true)
+    }
+
+    /// Whether its shard has noted a change, and need not note the next.
+    pub(crate) fn is_changed(&self) -> bool {
+        self.idle.is_changed
+    }
+
+    pub(crate) fn set_changed(&mut self, is_changed: bool) {
+        self.idle.is_changed = is_changed;
+    }
+
+    pub(crate) fn has_traffic(&self) -> bool {
+        self.load.has_traffic()
     }
 
     /// One round of housekeeping. An idle log gets its end mark and gives back its memory and descriptor. True: it is

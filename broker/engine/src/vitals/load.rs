@@ -46,6 +46,11 @@ impl LoadMeter {
         self.read.bytes += bytes as u64;
     }
 
+    /// Whether a rate has yet to be measured, or to fade to 0.
+    pub(crate) fn has_traffic(&self) -> bool {
+        [&self.appended, &self.read].iter().any(|rate| rate.bytes > 0 || rate.per_second.round() > 0.0)
+    }
+
     /// All bytes that were appended, and all that were read.
     pub(crate) fn totals(&self) -> [u64; 2] {
         [&self.appended, &self.read].map(|rate| rate.earlier + rate.bytes)

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use super::FetchPartition;
-use crate::limits::QUIET_PARTITIONS_MS;
+use crate::limits::{QUIET_PARTITIONS_MS, QUIET_READER_MS};
 use broker_engine::mailbox::answer::{Batches, PartitionAnswer, ReplicaState};
 use broker_engine::mailbox::watch::Watch;
 use broker_replica::lease::{Guard, Lease, Now};
@@ -24,11 +24,20 @@ pub struct QuietPartitions {
     image: Weak<MetadataImage>,
     lease: Lease,
     forgotten_at: Millis,
+    /// Whether all partitions of the last read are known.
+    pub(super) has_all: bool,
 }
 
 impl Default for QuietPartitions {
     fn default() -> Self {
-        Self { watch: Arc::default(), known: BTreeMap::new(), image: Weak::new(), lease: Lease::NONE, forgotten_at: 0 }
+        Self {
+            watch: Arc::default(),
+            known: BTreeMap::new(),
+            image: Weak::new(),
+            lease: Lease::NONE,
+            forgotten_at: 0,
+            has_all: false,
+        }
     }
 }
 
@@ -53,6 +62,15 @@ impl QuietPartitions {
             self.known.remove(&at);
         }
         self.lease = now.lease;
+    }
+
+    /// Whether the last read would find nothing again, and give the same answers. The lease is looked up before the image.
+    pub(super) fn is_unchanged(&self, now: Now, image: &Arc<MetadataImage>) -> bool {
+        self.has_all
+            && now.permits(Guard::Lease)
+            && now.at < self.forgotten_at + QUIET_READER_MS
+            && self.image.as_ptr() == Arc::as_ptr(image)
+            && !self.watch.has_changes()
     }
 
     pub(super) fn answer(&self, wanted: &FetchPartition) -> Option<PartitionAnswer<Batches>> {
@@ -119,5 +137,17 @@ mod tests {
         assert_eq!(lease_after(NOW, &newer, 2), None);
         assert_eq!(lease_after(Now { lease: Lease::NONE, ..NOW }, &image, 2), None);
         assert_eq!(lease_after(Now { at: QUIET_PARTITIONS_MS, ..NOW }, &image, 2), None);
+    }
+
+    #[test]
+    fn a_reader_rests_only_until_anything_changes() {
+        let (image, newer) = (Arc::new(image()), Arc::new(image()));
+        let quiet = QuietPartitions { has_all: true, ..after(&wanted(0, 9), &image, true) };
+        assert!(quiet.is_unchanged(NOW, &image));
+        assert!(!quiet.is_unchanged(NOW, &newer));
+        assert!(!quiet.is_unchanged(Now { lease: Lease::NONE, ..NOW }, &image));
+        assert!(!quiet.is_unchanged(Now { at: QUIET_READER_MS, ..NOW }, &image));
+        quiet.watch.note(at(10, 0));
+        assert!(!quiet.is_unchanged(NOW, &image));
     }
 }

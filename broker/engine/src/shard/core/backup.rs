@@ -8,6 +8,7 @@ use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::cuts::v1::TopicEnds;
 
 use super::foreign::partition_end;
+use super::partitions::LedEnd;
 use super::{CoreIo, Deferred, ShardCore};
 use crate::limits::{EXTRACT_STEP_BYTES, EXTRACT_STEP_PARTITIONS};
 use crate::mailbox::message::Which;
@@ -66,14 +67,27 @@ impl<Io: CoreIo> ShardCore<Io> {
 
     /// The ends of the partitions that are led here, under the lease, with a known high watermark. In order.
     pub fn ends(&self, which: Which, now: Now) -> Vec<TopicEnds> {
-        let is_wanted = |partition: &&Partition| match which {
-            Which::Backed => partition.replica().foreign().backup.is_some(),
-            Which::Restoring => partition.replica().foreign().is_restoring,
-        };
+        let all = self.partitions.ends(.., now);
+        match which {
+            Which::Backed => Self::by_topic(all.filter(|(_, end)| end.is_backed_up)),
+            Which::Restoring => {
+                let is_restoring = |partition: &Partition| partition.replica().foreign().is_restoring;
+                Self::by_topic(all.filter(|(at, _)| self.partition(*at).is_some_and(is_restoring)))
+            }
+            Which::Ordered(order) => {
+                let topics = self.image.topics.iter().filter(|topic| self.image.cut_order(topic) == order);
+                let at = |topic, partition| TopicPartition { topic, partition };
+                Self::by_topic(
+                    topics.flat_map(|topic| self.partitions.ends(at(topic.id, 0)..=at(topic.id, u32::MAX), now)),
+                )
+            }
+        }
+    }
+
+    fn by_topic(ends: impl Iterator<Item = (TopicPartition, LedEnd)>) -> Vec<TopicEnds> {
         let mut topics = Vec::<TopicEnds>::new();
-        for partition in self.partitions().filter(is_wanted) {
-            let Ok(committed) = partition.replica().committed_end(now) else { continue };
-            let (at, end) = (partition.at(), partition_end(partition.at(), &committed));
+        for (at, led) in ends {
+            let end = partition_end(at, &led.committed);
             match topics.last_mut().filter(|last| last.topic_id[..] == at.topic.0.as_bytes()[..]) {
                 Some(last) => last.partitions.push(end),
                 None => topics.push(TopicEnds { topic_id: topic_id_bytes(at.topic), partitions: vec![end] }),

@@ -6,9 +6,8 @@ use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::cuts::v1::PartitionEnd;
 use protocol::rpc::pb::links::v1::{FoundEnd, PartitionSurvey, TopicSurvey};
 
-use super::{CoreIo, NOTHING_HERE, ShardCore};
+use super::{CoreIo, Deferred, NOTHING_HERE, ShardCore};
 use crate::limits::END_SEARCH_STEPS_PER_MESSAGE;
-use crate::partition::Partition;
 use crate::partition::end_search::EndSearch;
 use crate::partition::foreign::ForeignAppend;
 use crate::partition::io::Need;
@@ -49,8 +48,8 @@ impl<Io: CoreIo> ShardCore<Io> {
     pub fn survey(&self, link: LinkId, now: Now) -> Vec<TopicSurvey> {
         let of_topic = |topic| {
             let at = |partition| TopicPartition { topic, partition };
-            let here = self.partitions.range(at(0)..=at(u32::MAX));
-            let partitions: Vec<_> = here.filter_map(|(_, partition)| surveyed(partition, now)).collect();
+            let here = self.partitions.ends(at(0)..=at(u32::MAX), now);
+            let partitions: Vec<_> = here.map(|(at, end)| surveyed(at, &end.committed)).collect();
             (!partitions.is_empty()).then(|| TopicSurvey { topic_id: topic_id_bytes(topic), partitions })
         };
         self.image.links.topics_of(link).filter_map(of_topic).collect()
@@ -83,7 +82,7 @@ impl<Io: CoreIo> ShardCore<Io> {
 
     /// `holder` allows retention and compaction below these offsets. Partitions that are not here are skipped.
     pub fn keep(&mut self, holder: LinkId, offsets: &[(TopicPartition, u64)]) {
-        // An idle link repeats them every second.
+        // An idle link repeats them.
         if self.kept.get(&holder).is_some_and(|kept| kept == offsets) {
             return;
         }
@@ -91,6 +90,8 @@ impl<Io: CoreIo> ShardCore<Io> {
         for (at, offset) in offsets {
             if let Some(partition) = self.partitions.get_mut(at) {
                 partition.keep_from(holder, *offset);
+            } else if let Some(deferred) = self.lent.get_mut(at) {
+                deferred.push(Deferred::Keep(holder, *offset));
             }
         }
     }
@@ -119,10 +120,9 @@ impl<Io: CoreIo> ShardCore<Io> {
     }
 }
 
-fn surveyed(partition: &Partition, now: Now) -> Option<PartitionSurvey> {
-    let committed = partition.replica().committed_end(now).ok()?;
-    let end = Some(partition_end(partition.at(), &committed));
-    Some(PartitionSurvey { end, rewinds: committed.rewinds, ..PartitionSurvey::default() })
+fn surveyed(at: TopicPartition, committed: &CommittedEnd) -> PartitionSurvey {
+    let end = Some(partition_end(at, committed));
+    PartitionSurvey { end, rewinds: committed.rewinds, ..PartitionSurvey::default() }
 }
 
 pub(super) fn partition_end(at: TopicPartition, committed: &CommittedEnd) -> PartitionEnd {
@@ -134,5 +134,6 @@ pub(super) fn partition_end(at: TopicPartition, committed: &CommittedEnd) -> Par
         log_start,
         leader_epoch: leader_epoch.0,
         is_settled,
+        plain_from: committed.plain_from,
     }
 }

@@ -5,7 +5,7 @@
 
 use log::{Flushed, LogError};
 use protocol::extract::Position;
-use protocol::ids::{HistoryId, TopicPartition};
+use protocol::ids::{HistoryId, LinkId, TopicPartition};
 
 use super::{CoreIo, ShardCore};
 use crate::partition::io::{PartitionInstance, RegistryEntry};
@@ -21,6 +21,7 @@ pub(super) enum Deferred {
     Flushed(PartitionInstance, Result<Flushed, LogError>),
     Saved(PartitionInstance, RegistryEntry),
     Compacted(PartitionInstance, Result<(), LogError>),
+    Keep(LinkId, u64),
     KeepStored(HistoryId, Position),
 }
 
@@ -52,6 +53,7 @@ impl<Io: CoreIo> ShardCore<Io> {
                 Deferred::Flushed(instance, outcome) => self.flushed(instance, outcome, now),
                 Deferred::Saved(instance, entry) => self.saved(instance, entry, now),
                 Deferred::Compacted(instance, outcome) => self.end_compaction(instance, outcome, now),
+                Deferred::Keep(holder, offset) => self.keep(holder, &[(at, offset)]),
                 Deferred::KeepStored(history, position) => self.keep_stored(history, &[(at, position)]),
             }
         }

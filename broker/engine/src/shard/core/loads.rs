@@ -1,12 +1,11 @@
 //! Measures the loads of a shard's replicas in turn, a limited number with each round of housekeeping.
 
 use protocol::ids::{Millis, TopicPartition};
-use std::ops::Bound;
 
 use super::{CoreIo, ShardCore};
 use crate::limits::{LOAD_ROUND_MS, LOADS_PER_HOUSEKEEPING};
 
-/// One pass over all partitions.
+/// One pass over the partitions that are not idle.
 #[derive(Debug, Default)]
 pub(super) struct LoadRound {
     /// The partition that was measured last. None between two passes.
@@ -17,21 +16,17 @@ pub(super) struct LoadRound {
 impl<Io: CoreIo> ShardCore<Io> {
     pub(super) fn measure_loads(&mut self, now: Millis) {
         let round = &mut self.housekeeping.loads;
-        let after = match round.reached.take() {
-            Some(at) => Bound::Excluded(at),
-            None if now < round.next_at => return,
-            None => {
-                round.next_at = now + LOAD_ROUND_MS;
-                Bound::Unbounded
+        if round.reached.is_none() {
+            if now < round.next_at {
+                return;
             }
-        };
-        for (count, (at, partition)) in (1..).zip(self.partitions.range_mut((after, Bound::Unbounded))) {
-            if let Some(load) = partition.measure_load(now) {
-                self.io.report_load(*at, Some(load));
-            }
-            if count == LOADS_PER_HOUSEKEEPING {
-                round.reached = Some(*at);
-                break;
+            round.next_at = now + LOAD_ROUND_MS;
+        }
+        for _ in 0..LOADS_PER_HOUSEKEEPING {
+            let Some((at, load)) = self.partitions.measure_next(round.reached.take(), now) else { return };
+            round.reached = Some(at);
+            if load.is_some() {
+                self.io.report_load(at, load);
             }
         }
     }

@@ -62,3 +62,22 @@ fn a_mirror_is_trimmed_by_its_link_and_not_by_clients() {
     let (_, state) = core.offset_for(first, OffsetQuestion::Earliest, Some(LeaderEpoch(99)), LEASED);
     assert_eq!((state.leader_epoch, state.log_start), (LeaderEpoch(3), 7));
 }
+
+#[test]
+fn idle_partitions_are_not_visited_but_a_change_or_the_end_of_the_lease_shows_at_once() {
+    let (mut core, mut image) = (core(&MemStorage::new()), mirror());
+    take(&mut core, image.clone());
+    (0..PARTITIONS).for_each(|_| _ = core.finish_turn(LEASED));
+    core.run_housekeeping(LEASED);
+    assert_eq!(core.partitions.measure_next(None, NOW.at), None);
+    assert_eq!(surveyed(&core, LEASED), [(7, 1); PARTITIONS as usize]);
+    assert_eq!(surveyed(&core, NOW), []);
+    core.withdraw(at(10, 3), LEASED);
+    assert_eq!(surveyed(&core, LEASED).len(), PARTITIONS as usize - 1);
+    assert_eq!(core.partitions.measure_next(None, NOW.at), Some((at(10, 3), None)));
+    let partitions = vec![RewoundPartition { partition: 0, rewind: Rewind { number: 2, to: RewindTo::Empty(9) } }];
+    image.fold(&Fact::PartitionsRewound(PartitionsRewound { topic: at(10, 0).topic, partitions }));
+    take(&mut core, image);
+    core.finish_turn(LEASED);
+    assert_eq!(surveyed(&core, LEASED)[0], (9, 2));
+}
