@@ -113,5 +113,9 @@ pub const THROTTLE_BURST_MS: Millis = 500;
 pub const THROTTLE_POLL_CREDIT_MS: Millis = 1_000;
 /// A fetch asks for at most what the throttle allows in this time, ms. It is below the credit, so it never holds up a poll.
 pub const THROTTLE_FETCH_MS: Millis = 250;
+/// A broker returns to its own share of the throttle if it has had no grant for this long, ms: two have then been missed.
+pub const THROTTLE_GRANT_MS: Millis = 5_000;
+/// For how long it reports that the throttle has delayed it, ms: until the next survey.
+pub const THROTTLE_REPORTED_MS: Millis = 2_000;
 /// Seconds over which the reported rate of a link is averaged.
 pub const RATE_SECONDS: u64 = 5;

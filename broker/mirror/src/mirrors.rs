@@ -12,7 +12,7 @@ use metrics::{Counter, counter};
 use parking_lot::Mutex;
 use protocol::error::ApiError;
 use protocol::ids::{BrokerId, LinkId, Millis};
-use protocol::rpc::pb::links::v1::SurveyResponse;
+use protocol::rpc::pb::links::v1::{SurveyResponse, ThrottleGrant};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,6 +64,10 @@ impl Mirrors {
             Ok::<_, SpawnError>(shell.run(stop))
         })?;
         Ok((mirrors, worker))
+    }
+
+    pub fn grant_throttle(&self, link: LinkId, grant: Option<ThrottleGrant>) {
+        self.planner.lock().grant_throttle(link, grant, clock::now());
     }
 
     /// Adds what the fetchers know about a link to a survey of its leaders.

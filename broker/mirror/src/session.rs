@@ -16,16 +16,20 @@ pub(crate) struct Session {
     id: i32,
     epoch: i32,
     /// What the source has been told.
-    told: BTreeMap<TopicPartition, Wanted>,
+    told: Vec<Wanted>,
 }
 
 impl Session {
     /// The request that makes the source read exactly the partitions of `fetch`.
     pub(crate) fn request(&mut self, fetch: &Fetch) -> FetchRequest {
-        let mut before = std::mem::replace(&mut self.told, fetch.partitions.iter().map(|new| (new.at, *new)).collect());
-        let changed = fetch.partitions.iter().filter(|new| before.remove(&new.at).as_ref() != Some(*new));
+        let (mut before, mut changed) = (BTreeMap::new(), Vec::new());
+        if self.told != fetch.partitions {
+            before = self.told.iter().map(|old| (old.at, *old)).collect();
+            changed.extend(fetch.partitions.iter().filter(|new| before.remove(&new.at).as_ref() != Some(*new)));
+            self.told.clone_from(&fetch.partitions);
+        }
         // The limit of each partition is constant, or all of them would change with the limit of the request.
-        let request = wire::fetch_request(fetch, changed, FETCH_BYTES_MAX);
+        let request = wire::fetch_request(fetch, changed.into_iter(), FETCH_BYTES_MAX);
         let gone: Vec<TopicPartition> = before.into_keys().collect();
         let forget = |of_topic: &[TopicPartition]| ForgottenTopic {
             topic_id: of_topic[0].topic.0,

@@ -24,6 +24,7 @@ mod stored;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod widening;
 
 pub use coordinator::Coordinator;

@@ -58,6 +58,8 @@ pub const PROBLEM_AFTER_MS: u64 = 5_000;
 pub const UNNEEDED_AFTER_MS: u64 = 2 * SILENCE_MS;
 /// RPO above which a link has a problem, ms: ten times that of a healthy one.
 pub const RPO_PROBLEM_MS: u64 = 10_000;
+/// Cuts whose time an owner remembers: those of some minutes, which is longer than any call is on its way.
+pub(crate) const RECENT_CUTS_MAX: usize = 256;
 /// Pause between searches for the other cluster among the configured peers, ms. Each one connects to all of them.
 pub const FIND_PEER_MS: u64 = 5_000;
 
@@ -102,7 +104,7 @@ pub const CLOSED_MS_MAX: u64 = 10_000;
 pub const SWITCHOVER_MS_MAX: u64 = 30_000;
 /// Time for which Kafka's log ends and group offsets must stand still in a switchover, ms.
 pub const STANDSTILL_MS: u64 = 3_000;
-/// Time that a failover waits for a partition before it goes on without it, ms. It waits at most three times.
+/// Time that a failover waits for a partition before it goes on without it, ms. It begins anew whenever a rewind ends.
 pub const OFFLINE_PATIENCE_MS: u64 = 1_500;
 /// Time that a failover gives each survey, even if it is out of patience, ms.
 pub const SURVEY_MS_MIN: u64 = 500;
@@ -136,3 +138,10 @@ pub const DELETED_TOPICS_MAX: usize = 1_000;
 pub const RECOVERY_LOSSES_MAX: usize = 100;
 /// Time for which `link describe` at an owner waits for the present ends of the logs, ms. Then the lag counts as unknown.
 pub const DESCRIBE_PATIENCE_MS: u64 = 500;
+/// Each offset adds this much to the time after which a broker is told again how far it may delete, although nothing has changed, ms.
+/// A replica that has missed it only keeps more meanwhile.
+pub const KEEP_AGAIN_MS_PER_PARTITION: u64 = 3;
+/// The longest such time, ms: half of that between two runs of retention.
+pub const KEEP_AGAIN_MS_MAX: u64 = 30_000;
+/// A broker that the throttle does not delay keeps its rate, and this fraction of both that and its share, so that it can speed up.
+pub const THROTTLE_SPARE_DIVISOR: u64 = 8;

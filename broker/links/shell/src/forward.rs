@@ -1,6 +1,9 @@
 //! How a request reaches the coordinator of links, on this broker or another.
 
 use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::LinkId;
+use protocol::rpc::links::link_id;
+use protocol::rpc::pb::link::v1::SyncRequest;
 use protocol::rpc::pb::links::v1::{
     CoordinatorRequest, CoordinatorResponse, coordinator_request, coordinator_response,
 };
@@ -10,6 +13,7 @@ use transport::channel::link_nodes_client;
 
 use crate::jobs::within;
 use crate::limits::{COORDINATOR_PATIENCE_MS, COORDINATOR_RETRY_MS, COORDINATOR_SEARCH_MS};
+use crate::lists::{Series, abridge_answer};
 use crate::parts::Links;
 use broker_requests::Caller;
 use broker_requests::coordinators::coordinator_routing;
@@ -19,7 +23,25 @@ const ANY: &str = "";
 
 impl Links {
     /// Asks the coordinator, if it is on this broker.
-    pub async fn coordinate(&self, request: CoordinatorRequest) -> Result<CoordinatorResponse, ApiError> {
+    pub async fn coordinate(&self, mut request: CoordinatorRequest) -> Result<CoordinatorResponse, ApiError> {
+        let Some((link, call)) = sync_in(&mut request) else { return self.ask_own_coordinator(request).await };
+        let (mut known, theirs) =
+            (self.lists.lock().take(link, Series::Answers), std::mem::take(&mut call.known_lists));
+        if known.complete_call(call).is_err() {
+            // This asks for the whole call.
+            return Ok(CoordinatorResponse {
+                response: Some(coordinator_response::Response::Sync(Default::default())),
+            });
+        }
+        let mut response = self.ask_own_coordinator(request).await?;
+        if let Some(coordinator_response::Response::Sync(answer)) = &mut response.response {
+            abridge_answer(answer, &theirs);
+            self.lists.lock().put(&self.parts.context.images.load(), link, Series::Answers, known);
+        }
+        Ok(response)
+    }
+
+    async fn ask_own_coordinator(&self, request: CoordinatorRequest) -> Result<CoordinatorResponse, ApiError> {
         let client = broker_requests::groups::client(&Caller::own(), 0);
         let absent = |_| {
             let text = format!("broker {} does not coordinate links at the moment", self.parts.me);
@@ -55,6 +77,12 @@ impl Links {
         let call = |channel| async move { link_nodes_client(channel).ask_coordinator(request).await };
         self.parts.transactions.peers.call(to, COORDINATOR_PATIENCE_MS, call).await
     }
+}
+
+fn sync_in(request: &mut CoordinatorRequest) -> Option<(LinkId, &mut SyncRequest)> {
+    let Some(coordinator_request::Request::Sync(sync)) = &mut request.request else { return None };
+    let call = sync.request.as_mut()?;
+    Some((link_id(&call.link.as_ref()?.id).ok()?, call))
 }
 
 /// Whether the coordinator is moving or starting, so that another attempt can find it.

@@ -4,8 +4,9 @@
 
 use protocol::error::{ApiError, Effect, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, Millis};
+use protocol::rpc::links::link_id;
 use protocol::rpc::pb::admin::v1::{ChangeLinkRequest, ChangeLinkResponse};
-use protocol::rpc::pb::link::v1::{InspectRequest, InspectResponse, PeerRequest};
+use protocol::rpc::pb::link::v1::{InspectRequest, InspectResponse, PeerRequest, PeerResponse};
 use protocol::rpc::pb::link::v1::{peer_request, peer_response};
 use protocol::rpc::pb::links::v1::{BrokerRequest, BrokerResponse, broker_request};
 use std::time::Duration;
@@ -15,6 +16,7 @@ use transport::channel::link_nodes_client;
 
 use crate::decider::LinkDecider;
 use crate::limits::{BROKER_PATIENCE_MS, COMMAND_PATIENCE_MS, LOG_WORK_PATIENCE_MS};
+use crate::lists::{KnownLists, Series};
 use crate::parts::Links;
 use broker_coordinators::Jobs;
 use broker_requests::Caller;
@@ -41,7 +43,7 @@ impl Jobs<LinkDecider> for LinkJobs {
         let (links, coordinator_epoch) = (self.links.clone(), self.epoch.0);
         self.running.spawn(async move {
             match job {
-                Job::AskPeer { id, peer, request } => Done::Peer(id, links.parts.remotes.ask(&peer, request).await),
+                Job::AskPeer { id, peer, request } => Done::Peer(id, links.ask_peer(&peer, request).await),
                 Job::AskBroker { id, to, request } => {
                     Done::Broker(id, links.ask_broker(to, BrokerRequest { coordinator_epoch, ..request }).await)
                 }
@@ -55,6 +57,7 @@ impl Jobs<LinkDecider> for LinkJobs {
 
     fn end(&mut self) {
         self.running = JoinSet::new();
+        *self.links.lists.lock() = KnownLists::default();
     }
 
     async fn done(&mut self) -> Done {
@@ -102,15 +105,46 @@ impl Links {
         }
     }
 
+    async fn ask_peer(&self, peer: &str, request: PeerRequest) -> Result<PeerResponse, ApiError> {
+        let remotes = &self.parts.remotes;
+        let Some(peer_request::Request::Sync(whole)) = &request.request else {
+            return remotes.ask(peer, request).await;
+        };
+        let link = link_id(whole.link.as_ref().map_or(&[][..], |link| &link.id[..]))?;
+        let mut known = self.lists.lock().take(link, Series::Calls);
+        // A second call confirms in full, and is the last.
+        loop {
+            let call = known.abridge_call(whole.clone());
+            let is_whole = call.abridged_confirmed.is_none();
+            let mut response =
+                remotes.ask(peer, PeerRequest { request: Some(peer_request::Request::Sync(call)) }).await?;
+            let Some(peer_response::Response::Sync(answer)) = &mut response.response else { return Ok(response) };
+            known.complete_answer(answer)?;
+            if is_whole || answer.has_confirmed_lists {
+                self.lists.lock().put(&self.parts.context.images.load(), link, Series::Calls, known);
+                return Ok(response);
+            }
+        }
+    }
+
     async fn ask_broker(&self, to: BrokerId, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
         use broker_request::Request::{FindEnds, Trim};
         let is_slow = matches!(request.request, Some(FindEnds(_) | Trim(_)));
         let patience_ms = if is_slow { LOG_WORK_PATIENCE_MS } else { BROKER_PATIENCE_MS };
         if to == self.parts.me {
-            return within(patience_ms, "this broker", self.handle_broker_request(request)).await;
+            return within(patience_ms, "this broker", self.carry_out(request)).await;
         }
-        let call = |channel| async move { link_nodes_client(channel).ask_broker(request).await };
-        self.parts.transactions.peers.call(to, patience_ms, call).await
+        let ask = |request: BrokerRequest| {
+            let call = |channel| async move { link_nodes_client(channel).ask_broker(request).await };
+            self.parts.transactions.peers.call(to, patience_ms, call)
+        };
+        let Some(series) = Series::of(to, &request) else { return ask(request).await };
+        let link = link_id(&request.link_id)?;
+        let mut known = self.lists.lock().take(link, series);
+        let mut response = ask(BrokerRequest { known_lists: known.hashes(), ..request }).await?;
+        known.complete_response(&mut response)?;
+        self.lists.lock().put(&self.parts.context.images.load(), link, series, known);
+        Ok(response)
     }
 }
 

@@ -11,6 +11,7 @@ pub mod decider;
 mod forward;
 mod jobs;
 pub mod limits;
+mod lists;
 mod orders;
 mod parts;
 mod peer;

@@ -14,11 +14,20 @@ use tokio::time::timeout;
 use transport::clock;
 
 use crate::limits::IMAGE_PATIENCE_MS;
+use crate::lists::abridge_response;
 use crate::parts::{Links, Parts};
-use broker_requests::{cuts, link_imports, link_partitions};
+use broker_requests::{cuts, link_imports, link_names, link_partitions};
 
 impl Links {
-    pub async fn handle_broker_request(&self, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
+    /// For a coordinator on another broker.
+    pub async fn handle_broker_request(&self, mut request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
+        let known = std::mem::take(&mut request.known_lists);
+        let mut response = self.carry_out(request).await?;
+        abridge_response(&mut response, &known);
+        Ok(response)
+    }
+
+    pub(crate) async fn carry_out(&self, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
         let Parts { me, context, admin, groups, transactions, .. } = &*self.parts;
         let link = link_id(&request.link_id)?;
         let image = self.image_from(BatchNo(request.batch_no)).await?;
@@ -38,6 +47,7 @@ impl Links {
             Request::Survey(survey) => return Ok(self.survey(link, survey, response).await),
             Request::Grant(grant) => self.take_grant(&image, link, grant).await,
             Request::FindEnds(wanted) => response.ends = link_partitions::find_ends(context, *me, &wanted).await?,
+            Request::FindNames(wanted) => response.found_name = link_names::find(groups, transactions, wanted).await?,
             Request::Trim(trim) => link_partitions::trim(context, *me, &trim).await?,
             Request::ImportOffsets(import) => {
                 link_imports::offsets(groups, admin, (link, request.coordinator_epoch), import).await?
@@ -89,6 +99,7 @@ impl Links {
             gate.retain(image);
             context.lease.set_permit(link, gate.grant(link, &grant));
         }
+        self.parts.mirrors.grant_throttle(link, grant.throttle);
         let Grant { keep, directory, is_owner_open, .. } = grant;
         self.steering.lock().learn(image, link, directory, is_owner_open, clock::now());
         self.granted.send_replace(());

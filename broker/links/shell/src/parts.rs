@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use crate::decider::LinkDecider;
+use crate::lists::KnownLists;
 use crate::steering::Steering;
 use broker_coordinators::Coordinators;
 use broker_engine::disk::room::DiskRoom;
@@ -37,6 +38,7 @@ pub struct Links {
     pub(crate) parts: Arc<Parts>,
     pub(crate) coordinators: Coordinators<LinkDecider>,
     pub(crate) gate: Arc<Mutex<Gate>>,
+    pub(crate) lists: Arc<Mutex<KnownLists>>,
     pub(crate) steering: Arc<Mutex<Steering>>,
     /// Changes whenever the coordinator sends a grant, which may release held requests.
     pub(crate) granted: watch::Sender<()>,
@@ -50,6 +52,7 @@ impl Links {
             coordinators: Coordinators::new(parts.me, parts.context.images.clone()),
             parts: Arc::new(parts),
             gate: Arc::default(),
+            lists: Arc::default(),
             steering: Arc::default(),
             granted: watch::Sender::new(()),
             metrics: Arc::default(),

@@ -60,7 +60,7 @@ pub fn assignments(image: &MetadataImage, me: BrokerId) -> BTreeMap<LinkId, Assi
 fn without_partitions(link: &Link) -> Option<Assignment> {
     let is_mirror = link.state.copies() && !link.terms.is_paused;
     let copies = is_mirror && !link.access.awaits_acls;
-    let is_active = (is_mirror || link.state == LinkState::Fenced) && !link.peer.is_empty();
+    let is_active = (is_mirror || link.state == LinkState::Fenced) && !link.peer.is_empty() && !link.is_unchecked;
     is_active.then(|| {
         let (peer, cluster) = (link.peer.clone(), link.peer_cluster.clone());
         let origin = Origin { peer, cluster, kind: link.peer_kind, turn: link.turn, copies };

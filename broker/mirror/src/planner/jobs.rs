@@ -4,7 +4,7 @@ use protocol::ids::{LinkId, Millis, TopicId, TopicPartition};
 use std::collections::BTreeMap;
 
 use super::budget::Budget;
-use super::messages::{Effect, JobId, Lane};
+use super::messages::{Effect, JobId, Lane, Wanted};
 
 #[derive(Debug, Default)]
 pub(super) struct Jobs {
@@ -33,6 +33,13 @@ pub(super) struct Request {
     /// What the throttle was charged in advance.
     pub(super) charged: usize,
     pub(super) parts: Vec<Part>,
+}
+
+/// The partitions of a request that is being put together.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Draft {
+    pub(super) parts: Vec<Part>,
+    pub(super) wanted: Vec<Wanted>,
 }
 
 /// A partition's part in a job.

@@ -10,7 +10,7 @@ use protocol::rpc::pb::links::v1::CopyState;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::assignment::{Assignment, Led, Origin};
-use super::jobs::{Jobs, Part, Pending};
+use super::jobs::{Draft, Jobs, Part, Pending};
 use super::messages::{Effect, Leader, Shape};
 use super::rates::{Meter, Throttle};
 use super::search::{Compared, Search};
@@ -81,6 +81,8 @@ pub(super) struct LinkCopy {
     pub(super) origin: Origin,
     pub(super) partitions: BTreeMap<TopicPartition, Partition>,
     pub(super) sources: BTreeMap<u32, Source>,
+    /// The last poll of each source broker, until one of its partitions gets an answer or ends its attempt.
+    pub(super) polls: BTreeMap<u32, Draft>,
     pub(super) resting: BTreeSet<(Millis, TopicPartition)>,
     pub(super) discovery: Discovery,
     pub(super) throttle: Throttle,
@@ -96,8 +98,8 @@ pub(super) fn backoff(failures: u32) -> Millis {
 impl LinkCopy {
     pub(super) fn new(id: LinkId, origin: Origin, now: Millis) -> Self {
         let discovery = Discovery { refresh_at: now + LEADERS_REFRESH_MS, ..Discovery::default() };
-        let (partitions, sources, resting, throttle, meter) = Default::default();
-        Self { id, origin, partitions, sources, resting, discovery, throttle, meter, error: None }
+        let (partitions, sources, polls, resting, throttle, meter) = Default::default();
+        Self { id, origin, partitions, sources, polls, resting, discovery, throttle, meter, error: None }
     }
 
     pub(super) fn assign(&mut self, assignment: &Assignment, jobs: &mut Jobs, now: Millis) {
@@ -141,13 +143,18 @@ impl LinkCopy {
 
     /// The partition, if the job belongs to its current attempt.
     pub(super) fn current(&mut self, part: Part) -> Option<&mut Partition> {
-        self.partitions.get_mut(&part.at).filter(|partition| partition.attempt == part.attempt)
+        let partition = self.partitions.get_mut(&part.at).filter(|partition| partition.attempt == part.attempt)?;
+        if let Some(leader) = partition.leader {
+            self.polls.remove(&leader.broker);
+        }
+        Some(partition)
     }
 
     /// Ends a partition's attempt. The caller decides when the next begins.
     fn halt(&mut self, at: TopicPartition, jobs: &mut Jobs) -> Option<&mut Partition> {
         let partition = self.partitions.get_mut(&at)?;
         partition.attempt = jobs.number();
+        self.polls.clear();
         match std::mem::replace(&mut partition.phase, Phase::FindingLeader) {
             Phase::Resting { until } => _ = self.resting.remove(&(until, at)),
             Phase::Copying(mut stream) => stream.give_up().into_iter().for_each(|held| jobs.budget.release(held)),

@@ -41,7 +41,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LinkId, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::convert;
-use protocol::rpc::pb::links::v1::SurveyResponse;
+use protocol::rpc::pb::links::v1::{CopyState, SurveyResponse, ThrottleGrant};
 use std::collections::BTreeMap;
 
 use jobs::{Jobs, Pending};
@@ -80,6 +80,13 @@ impl Planner {
         for (id, assignment) in assignments {
             let link = self.links.entry(*id).or_insert_with(|| LinkCopy::new(*id, assignment.origin.clone(), now));
             link.assign(assignment, &mut self.jobs, now);
+        }
+    }
+
+    /// Takes what the coordinator allows instead of this broker's share of the throttle.
+    pub fn grant_throttle(&mut self, link: LinkId, grant: Option<ThrottleGrant>, now: Millis) {
+        if let Some(link) = self.links.get_mut(&link) {
+            link.throttle.grant(grant, now);
         }
     }
 
@@ -141,6 +148,8 @@ impl Planner {
     pub fn add_to(&self, link: LinkId, survey: &mut SurveyResponse, now: Millis) {
         let Some(link) = self.links.get(&link) else { return };
         survey.bytes_per_second = link.meter.bytes_per_second(now);
+        survey.throttle_share = link.throttle.share().unwrap_or(0);
+        survey.is_throttled = link.throttle.is_delaying(now);
         survey.copy_error = link.error.clone().map(Into::into);
         for topic in &mut survey.topics {
             let Ok(id) = convert::topic_id(&topic.topic_id) else { continue };
@@ -184,6 +193,12 @@ fn finish(link: &mut LinkCopy, (id, pending): (JobId, Pending), done: Done, jobs
             link.sampled(part, ours, high_watermark, jobs, now)
         }
         (Pending::Append { part, bytes, .. }, Done::Committed) => link.committed(part, bytes, now),
+        (Pending::Append { part, .. }, Done::Failed(error)) if error.code == ErrorCode::NotInTransaction => {
+            if link.current(part).is_some() {
+                let detail = "the source's log has more open transactions than a partition may have here";
+                link.stop(part.at, CopyState::Failed, detail, jobs, now);
+            }
+        }
         (Pending::Shape(part) | Pending::Sample(part) | Pending::Append { part, .. }, done) => {
             if link.current(part).is_some() {
                 link.retry(part.at, &format!("the leader here refuses: {}", error(done).message), jobs, now);

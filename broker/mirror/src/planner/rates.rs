@@ -1,20 +1,54 @@
 //! Bytes per second: the throttle that limits them, and the meter that reports them.
 
 use protocol::ids::Millis;
+use protocol::rpc::pb::links::v1::ThrottleGrant;
 use std::collections::VecDeque;
 
-use crate::limits::{RATE_SECONDS, THROTTLE_BURST_MS, THROTTLE_FETCH_MS};
+use crate::limits::{RATE_SECONDS, THROTTLE_BURST_MS, THROTTLE_FETCH_MS, THROTTLE_GRANT_MS, THROTTLE_REPORTED_MS};
 
 /// Keeps the time at which the bytes so far will have been paid for.
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
     bytes_per_ms: Option<f64>,
     paid_at: f64,
+    /// Bytes per second without a grant.
+    share: Option<u64>,
+    grant_ends_at: Option<Millis>,
+    /// When a fetch last left a debt.
+    in_debt_at: Option<Millis>,
 }
 
 impl Throttle {
-    /// Changes the rate. A debt stays the same in bytes.
-    pub(super) fn set(&mut self, bytes_per_second: Option<u64>, now: Millis) {
+    /// Sets this broker's share. A grant for another one ends.
+    pub(super) fn set(&mut self, share: Option<u64>, now: Millis) {
+        if std::mem::replace(&mut self.share, share) != share {
+            self.grant(None, now);
+        }
+    }
+
+    pub(super) fn share(&self) -> Option<u64> {
+        self.share
+    }
+
+    pub(super) fn grant(&mut self, grant: Option<ThrottleGrant>, now: Millis) {
+        let grant = grant.filter(|grant| Some(grant.share) == self.share);
+        self.grant_ends_at = grant.map(|_| now + THROTTLE_GRANT_MS);
+        self.set_rate(grant.map(|grant| grant.bytes_per_second).or(self.share), now);
+    }
+
+    pub(super) fn expire_grant(&mut self, now: Millis) {
+        if self.grant_ends_at.is_some_and(|at| at <= now) {
+            self.grant(None, now);
+        }
+    }
+
+    /// Whether it has kept fetches waiting lately.
+    pub(super) fn is_delaying(&self, now: Millis) -> bool {
+        self.ready_at(0) > now || self.in_debt_at.is_some_and(|at| now < at + THROTTLE_REPORTED_MS)
+    }
+
+    /// A debt stays the same in bytes.
+    fn set_rate(&mut self, bytes_per_second: Option<u64>, now: Millis) {
         let (rate, now) = (bytes_per_second.map(|rate| rate.max(1) as f64 / 1_000.0), now as f64);
         self.paid_at = match self.bytes_per_ms.zip(rate) {
             Some((old, new)) => now + (self.paid_at - now) * old / new,
@@ -37,6 +71,9 @@ impl Throttle {
     pub(super) fn charge(&mut self, bytes: usize, now: Millis) {
         if let Some(rate) = self.bytes_per_ms {
             self.paid_at = self.paid_at.max(now as f64 - THROTTLE_BURST_MS as f64) + bytes as f64 / rate;
+            if self.paid_at > now as f64 {
+                self.in_debt_at = Some(now);
+            }
         }
     }
 

@@ -7,12 +7,12 @@ use protocol::ids::{Millis, TopicPartition};
 use std::collections::BTreeSet;
 
 use super::budget::Purpose;
-use super::jobs::{Jobs, Part, Pending, Request};
+use super::jobs::{Draft, Jobs, Part, Pending, Request};
 use super::link::{LinkCopy, Partition, Phase};
 use super::messages::{Ask, Effect, Fetch, Lane, Question, Wanted};
 use crate::limits::{
     FETCH_BYTES_MAX, FETCH_PARTITIONS_MAX, LEADERS_BOOTSTRAP_EVERY, LEADERS_PACE_MS, LEADERS_PARTITIONS_MAX,
-    LEADERS_REFRESH_MS, POLL_WAIT_MS, THROTTLE_POLL_CREDIT_MS,
+    LEADERS_REFRESH_MS, POLL_WAIT_MS, THROTTLE_FETCH_MS, THROTTLE_POLL_CREDIT_MS,
 };
 
 /// The current time, and the earliest one that anything is waiting for.
@@ -32,13 +32,6 @@ impl Clock {
     }
 }
 
-/// The partitions of a request that is being put together.
-#[derive(Debug, Default)]
-struct Draft {
-    parts: Vec<Part>,
-    wanted: Vec<Wanted>,
-}
-
 impl Draft {
     fn add(
         &mut self,
@@ -56,6 +49,11 @@ impl Draft {
 impl LinkCopy {
     /// Sends everything that is due, except the fetches of lagging partitions.
     pub(super) fn ask(&mut self, jobs: &mut Jobs, clock: &mut Clock) {
+        self.throttle.expire_grant(clock.now);
+        // A grant may shorten the wait, and wakes nobody.
+        if self.throttle.ready_at(0) > clock.now {
+            clock.poll_deadline(clock.now + THROTTLE_FETCH_MS);
+        }
         self.wake(jobs, clock.now);
         if let Some((until, _)) = self.resting.first() {
             clock.poll_deadline(*until);
@@ -151,15 +149,18 @@ impl LinkCopy {
         {
             return;
         }
-        let mut draft = Draft::default();
-        for at in &source.copying {
-            if let Some(partition @ Partition { phase: Phase::Copying(stream), .. }) = self.partitions.get(at)
-                && stream.may_be_polled()
-            {
-                draft.add(*at, partition, (stream.tip.end, stream.tip.epoch), None);
+        let draft = self.polls.entry(broker).or_insert_with(|| {
+            let mut draft = Draft::default();
+            for at in &source.copying {
+                if let Some(partition @ Partition { phase: Phase::Copying(stream), .. }) = self.partitions.get(at)
+                    && stream.may_be_polled()
+                {
+                    draft.add(*at, partition, (stream.tip.end, stream.tip.epoch), None);
+                }
             }
-        }
-        let Draft { parts, wanted: partitions } = draft;
+            draft
+        });
+        let Draft { parts, wanted: partitions } = draft.clone();
         // Partitions that are left out now cannot join before this poll returns.
         let is_complete = parts.len() == source.copying.len() && !source.busy.contains(&Lane::Check);
         let max_wait_ms = if is_complete { POLL_WAIT_MS } else { source.poll_pace_ms() };

@@ -6,13 +6,16 @@ use protocol::metadata::links::LinkState;
 use crate::context::Cx;
 use crate::effects::JobId;
 use crate::limits::IDLE_ROUND_MS;
-use crate::survey::{Answer, Gather, Seen};
+use crate::survey::{Answer, Gather, Leaderships, Seen};
+use crate::throttle::{Division, divide};
 
 #[derive(Debug, Default)]
 pub(super) struct Surveys {
     running: Option<Gather>,
     next_at: Millis,
     pub(super) seen: Seen,
+    leaderships: Leaderships,
+    pub(super) throttles: Division,
     /// How many have begun, and which of them `seen` is from.
     begun: u64,
     pub(super) seen_number: u64,
@@ -61,7 +64,10 @@ impl Surveys {
     /// Ends the running survey if it is complete. Returns whether `seen` is new.
     pub(super) fn finish(&mut self, cx: &Cx, state_batch: u64) -> bool {
         let Some(survey) = self.running.take_if(|survey| survey.is_complete(cx.image)) else { return false };
-        let earlier = std::mem::replace(&mut self.seen, Seen::of(survey.answers, cx.image, state_batch));
+        self.throttles =
+            divide(survey.answers.iter().filter_map(|(from, answer)| Some((*from, answer.survey.as_ref()?))));
+        let seen = Seen::checked_against(&mut self.leaderships, survey.answers, cx.image, state_batch);
+        let earlier = std::mem::replace(&mut self.seen, seen);
         self.seen_number = self.begun;
         self.begin_by(cx.now.mono + IDLE_ROUND_MS);
         if self.seen.short_of_room.is_some() {

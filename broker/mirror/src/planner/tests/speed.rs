@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use protocol::ids::Millis;
 use protocol::metadata::links::PeerKind;
-use protocol::rpc::pb::links::v1::SurveyResponse;
+use protocol::rpc::pb::links::v1::{SurveyResponse, ThrottleGrant};
 use std::collections::VecDeque;
 
 use super::logs::template;
@@ -142,4 +142,24 @@ fn the_throttle_holds_when_caught_up_partitions_alone_exceed_it() {
     world.assign();
     worst_delay(&mut world, 20, &template(10, 1_000), 2, 20_000);
     assert!((8_000_000..=11_000_000).contains(&world.sent_bytes), "{}", world.sent_bytes);
+}
+
+#[test]
+fn a_broker_exceeds_its_share_of_the_throttle_only_under_a_recent_grant_for_that_share() {
+    const SHARE: u64 = 1_000_000;
+    let mut world = World::new(PeerKind::Seawall, 1);
+    world.add(0, 1).write(&template(16, 1_000), 5_000);
+    world.throttle = Some(SHARE);
+    world.assign();
+    world.run(2_000);
+    let mut survey = SurveyResponse::default();
+    world.planner.add_to(LINK, &mut survey, world.now);
+    assert_eq!((survey.throttle_share, survey.is_throttled), (SHARE, true));
+    let shares = |world: &mut World| (rate(world, crate::limits::THROTTLE_GRANT_MS) + SHARE / 2) / SHARE;
+    for (share, expected) in [(SHARE + 1, 1), (SHARE, 3)] {
+        world.planner.grant_throttle(LINK, Some(ThrottleGrant { share, bytes_per_second: 3 * SHARE }), world.now);
+        world.assign();
+        assert_eq!(shares(&mut world), expected);
+    }
+    assert_eq!(shares(&mut world), 1, "the coordinator is gone");
 }
