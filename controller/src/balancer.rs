@@ -5,12 +5,14 @@
 use crate::decide::balance::describe::describe;
 use crate::decide::balance::{self, Mode, Plan, Reason, Snapshot, Stuck};
 use crate::decide::command::Command;
-use crate::limits::{BALANCE_PLAN_INTERVAL, BALANCE_REST_FACTOR, BALANCE_STEP_INTERVAL};
+use crate::limits::{
+    BALANCE_IDLE_MAX, BALANCE_IDLE_PER_REPLICA, BALANCE_PLAN_INTERVAL, BALANCE_REST_FACTOR, BALANCE_STEP_INTERVAL,
+};
 use crate::metrics as name;
 use crate::rpc::Context;
 use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::Millis;
+use protocol::ids::{BatchNo, Millis};
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1::DescribeBalanceResponse;
@@ -41,6 +43,22 @@ struct Made {
     active_since: Option<Millis>,
     at: Instant,
     took: Duration,
+    batch_no: BatchNo,
+    snapshot: Snapshot,
+}
+
+impl Made {
+    /// Whether there is nothing to do or to repair, and a new plan would start from the same facts.
+    fn still_holds(&self, image: &MetadataImage, snapshot: &Snapshot) -> bool {
+        let replicas: u64 = self.plan.shares.iter().map(|share| share.now.replicas).sum();
+        let rest = BALANCE_IDLE_PER_REPLICA.saturating_mul(u32::try_from(replicas).unwrap_or(u32::MAX));
+        self.at.elapsed() < rest.min(BALANCE_IDLE_MAX)
+            && self.plan.steps.is_empty()
+            && !self.plan.may_repair_later
+            && self.batch_no == image.batch_no
+            && image.brokers.iter().all(|broker| !broker.is_fenced())
+            && snapshot.is_like(&self.snapshot)
+    }
 }
 
 impl Balancer {
@@ -55,7 +73,7 @@ impl Planner {
         self.latest.lock().clone().filter(|made| made.active_since == active_since)
     }
 
-    /// The latest plan if it is younger than `age`, or too costly to make again so soon. Otherwise a new one.
+    /// The latest plan if it is younger than `age`, too costly to make again so soon, or, with an `age`, if it still holds. Otherwise a new one.
     async fn plan(
         &self,
         context: &Context,
@@ -71,10 +89,17 @@ impl Planner {
         let previous = context.balancer.current.since(active_since).map(|made| made.plan).unwrap_or_default();
         let (image, began) = (context.feed.image(), Instant::now());
         let snapshot = Snapshot::take(&image, &context.decider.sessions().lock(), transport::clock::now());
-        let plan = Arc::new(off_thread(move || make(&image, &snapshot, &previous)).await?);
+        if let Some(made) =
+            self.since(active_since).filter(|made| !age.is_zero() && made.still_holds(&image, &snapshot))
+        {
+            return Ok(made.plan);
+        }
+        let (batch_no, copy) = (image.batch_no, snapshot.clone());
+        let plan = Arc::new(off_thread(move || make(&image, &copy, &previous)).await?);
         let took = began.elapsed();
         metrics::gauge!(name::BALANCER_PLAN_SECONDS).set(took.as_secs_f64());
-        *self.latest.lock() = Some(Made { plan: Arc::clone(&plan), active_since, at: Instant::now(), took });
+        *self.latest.lock() =
+            Some(Made { plan: Arc::clone(&plan), active_since, at: Instant::now(), took, batch_no, snapshot });
         Ok(plan)
     }
 }

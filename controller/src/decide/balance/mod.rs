@@ -182,6 +182,8 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// Why more steps may follow later.
     pub waits_for: Vec<String>,
+    /// Whether one of those waits may hold up a repair.
+    pub may_repair_later: bool,
     pub stuck: Vec<Stuck>,
     /// What is left as it is on purpose.
     pub notes: Vec<String>,
@@ -228,6 +230,7 @@ fn plan_for(image: &MetadataImage, snapshot: &Snapshot, previous: &Plan, mode: M
     if mode != Mode::Off {
         plan.waits_for = waits::absences(&model);
         repair::repair(&mut model, previous, &mut plan);
+        plan.may_repair_later = !plan.waits_for.is_empty();
     }
     if mode == Mode::Continuous && plan.waits_for.is_empty() {
         even_out(&mut model, previous, &mut plan);

@@ -87,6 +87,18 @@ impl Snapshot {
         Self { now, brokers, loads: sessions.loads().clone() }
     }
 
+    /// Whether nothing but the time has changed, and disks by less than a percent.
+    pub fn is_like(&self, earlier: &Self) -> bool {
+        let state = |(id, it): (&BrokerId, &Presence)| {
+            let disk = it.disk.map(|disk| (disk.used.checked_div(disk.part(1)), disk.is_full));
+            (*id, [it.is_unreliable, it.is_avoided, it.is_unfit, it.is_recovering], disk)
+        };
+        let is_same = |(id, loads): (&BrokerId, &Loads)| earlier.loads.get(id).is_some_and(|old| old.ptr_eq(loads));
+        self.brokers.iter().map(state).eq(earlier.brokers.iter().map(state))
+            && self.loads.len() == earlier.loads.len()
+            && self.loads.iter().all(is_same)
+    }
+
     pub(super) fn load(&self, broker: BrokerId, at: TopicPartition) -> Option<&Load> {
         self.loads.get(&broker)?.get(&at)
     }

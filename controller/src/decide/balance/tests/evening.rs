@@ -221,3 +221,14 @@ fn the_mode_and_a_pause_hold_moves_back_but_not_the_preview() {
         assert!(shown.left.bytes > GIB && shown.seconds_left > 0 && !shown.steps.is_empty(), "{shown:?}");
     }
 }
+
+#[test]
+fn time_alone_does_not_outdate_a_snapshot_but_a_reported_load_does() {
+    let mut cluster = grown(&THREE_DCS, 1);
+    let take = |it: &Cluster, later| Snapshot::take(&it.world.image, &it.world.sessions, it.world.mono + later);
+    cluster.replan();
+    let before = take(&cluster, 0);
+    assert!(take(&cluster, 1).is_like(&before));
+    cluster.replan();
+    assert!(!take(&cluster, 0).is_like(&before));
+}
