@@ -80,6 +80,12 @@ pub const FIRST_PREALLOCATION_BYTES: u64 = 16 * 1024;
 /// changes.
 pub const MAX_PREALLOCATION_STEP_BYTES: u64 = 16 * 1024 * 1024;
 
+/// A step of more than this many bytes first looks at the free space.
+pub const BLIND_PREALLOCATION_BYTES: u64 = 128 * 1024;
+
+/// It then takes at most the free space divided by this, so that it cannot jump over a floor that protects others on the disk.
+pub const PREALLOCATION_SHARE: u64 = 128;
+
 /// Bytes of small batches that are copied together for one write. Beyond this the copy costs more than the calls that it saves.
 pub const JOINED_WRITE_BYTES: u64 = 64 * 1024;
 
@@ -137,9 +143,11 @@ pub const COMPACTION_KEYS_BYTES: usize = 192 * 1024 * 1024;
 /// cells.
 pub const COMPACTION_FREE_SHARE: usize = 8;
 
-/// Most bytes of decompressed records in a batch that is compacted; a larger one stays as it is. A compaction holds up
-/// to four copies of one batch besides the keys.
-pub const COMPACTION_RECORDS_BYTES_MAX: usize = 100 * 1024 * 1024;
+/// Leader epochs of deleted records that a log remembers, at 16 bytes each. Only epochs with records count, so this lasts for years.
+pub const PAST_EPOCHS_MAX: usize = 256;
+
+/// Longest key that compaction holds in memory, bytes. A batch with a longer one stays as it is.
+pub const COMPACTION_KEY_BYTES_MAX: usize = 100 * 1024 * 1024;
 
 /// Most aborted transactions that a compaction tracks, at about 50 bytes each. Once the limit is reached, the rest of
 /// the log waits for the next compaction.

@@ -17,7 +17,7 @@ use protocol::batch::{self, Header, Limits};
 use super::CompactionRules;
 use super::offset_map::OffsetMap;
 use super::transactions::{Transactions, is_commit};
-use crate::limits::COMPACTION_RECORDS_BYTES_MAX;
+use crate::limits::COMPACTION_KEY_BYTES_MAX;
 
 /// The result of indexing the keys of one batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl Cleaner {
     /// A cleaner for the records below `upto`. Earlier compactions have reached `from`.
     pub(super) fn new(rules: CompactionRules, from: u64, upto: u64, max_batch_bytes: usize) -> Cleaner {
         Cleaner {
-            limits: Limits { max_batch_bytes, max_decompressed_bytes: COMPACTION_RECORDS_BYTES_MAX },
+            limits: Limits { max_batch_bytes, max_decompressed_bytes: COMPACTION_KEY_BYTES_MAX },
             latest: OffsetMap::new(from, upto.saturating_sub(from), rules.keys_bytes),
             rules,
             from,

@@ -4,16 +4,14 @@
 //! The batch keeps its offsets, leader epoch and sequence numbers however few records are left, as in Kafka: they say
 //! where the log goes on, and how far its producer has come.
 
-use std::borrow::Cow;
+use std::io::BufWriter;
 
-use bytes::Bytes;
-
-use super::body::record_at;
 use super::check::set_max_timestamp;
 use super::header::{Attributes, CODEC, DELETE_HORIZON, Header};
-use super::recompress::{assemble, decompress};
-use super::varint::{len_i64, put_i64, take_i32, take_i64, take_nullable_len};
-use super::{BatchError, Compression, Limits};
+use super::limits::DECOMPRESSION_STEP_BYTES;
+use super::recompress::assemble;
+use super::record_stream::RecordStream;
+use super::{BatchError, Limits};
 
 /// What decides whether a record is outdated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,80 +35,15 @@ pub enum Compacted {
     Nothing,
 }
 
-/// A record as it is stored.
-struct RawRecord<'a> {
-    key: RecordKey<'a>,
-    timestamp: i64,
-    /// All of its bytes, with its length.
-    bytes: &'a [u8],
-    attributes: u8,
-    /// What follows its timestamp.
-    rest: &'a [u8],
-}
-
-/// The records of a batch, which are not compressed.
-struct RawRecords<'a> {
-    header: &'a Header,
-    rest: &'a [u8],
-    index: u32,
-    last_delta: Option<u32>,
-}
-
-impl<'a> RawRecords<'a> {
-    fn new(header: &'a Header, records: &'a [u8]) -> Self {
-        RawRecords { header, rest: records, index: 0, last_delta: None }
-    }
-
-    fn take(&mut self) -> Result<RawRecord<'a>, BatchError> {
-        let index = self.index;
-        let wrong = |what| BatchError::Record { index, what };
-        let (from, to) = record_at(self.rest).ok_or(wrong("length is cut off or past the end"))?;
-        let (bytes, behind) = self.rest.split_at(to);
-        let (attributes, mut fields) = bytes[from..].split_first().ok_or(wrong("no bytes"))?;
-        let time = take_i64(&mut fields).ok_or(wrong("bad timestamp delta"))?;
-        let timestamp = self.header.base_timestamp.checked_add(time).ok_or(wrong("timestamp overflows"))?;
-        let rest = fields;
-        let delta = take_i32(&mut fields).and_then(|d| u32::try_from(d).ok()).ok_or(wrong("bad offset delta"))?;
-        if self.last_delta.is_some_and(|last| delta <= last) || delta > self.header.last_offset_delta {
-            return Err(wrong("offset delta out of order or past the batch"));
-        }
-        let key = take_nullable(&mut fields).ok_or(wrong("bad key length"))?;
-        let is_tombstone = take_nullable_len(&mut fields).ok_or(wrong("bad value length"))?.is_none();
-        (self.rest, self.index, self.last_delta) = (behind, index + 1, Some(delta));
-        let key = RecordKey { offset: self.header.base_offset + u64::from(delta), key, is_tombstone };
-        Ok(RawRecord { key, timestamp, bytes, attributes: *attributes, rest })
-    }
-}
-
-fn take_nullable<'a>(input: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
-    let Some(len) = take_nullable_len(input)? else { return Some(None) };
-    let all: &'a [u8] = input;
-    let (taken, rest) = all.split_at(len);
-    *input = rest;
-    Some(Some(taken))
-}
-
-/// Parses the header of a batch and decompresses its records.
-fn open<'a>(batch: &'a [u8], limits: &Limits) -> Result<(Header, Cow<'a, [u8]>), BatchError> {
-    let header = Header::parse(batch)?;
-    header.check_len(batch.len())?;
-    let stored = &batch[Header::LEN..];
-    let records = match header.attributes.compression()? {
-        Compression::None => Cow::Borrowed(stored),
-        codec => Cow::Owned(decompress(codec, Bytes::copy_from_slice(stored), limits)?.into()),
-    };
-    Ok((header, records))
-}
-
-/// Calls `look` with the key of every record in a batch whose checksum has been verified.
+/// Calls `look` with the key of every record in a batch whose checksum has been verified. One that cannot be decompressed has none.
 pub fn keys(batch: &[u8], limits: &Limits, mut look: impl FnMut(RecordKey<'_>)) -> Result<(), BatchError> {
-    let (header, records) = open(batch, limits)?;
-    let mut walk = RawRecords::new(&header, &records);
-    (0..header.record_count).try_for_each(|_| walk.take().map(|record| look(record.key)))
+    let (header, mut records) = RecordStream::open_checked(batch, limits)?;
+    (0..header.record_count).try_for_each(|_| records.next_record().map(|(key, _)| look(key)))?;
+    records.finish()
 }
 
-/// Takes out all records for which `stays` returns false. `limits` are for the decompressed records, which are in
-/// memory as a whole, and for the new batch, which is compressed like the old one.
+/// Takes out all records for which `stays` returns false. `limits` are for each decompressed key, and for the new batch, which is
+/// compressed like the old one.
 ///
 /// `horizon` (ms) is the time until which tombstones and control records have to stay. It is written into the batch if
 /// some are left and it has no such time yet, unless it is impossibly far from the timestamp of a record.
@@ -120,13 +53,12 @@ pub fn compact(
     horizon: Option<i64>,
     mut stays: impl FnMut(RecordKey<'_>) -> bool,
 ) -> Result<Compacted, BatchError> {
-    let (header, records) = open(batch, limits)?;
+    let (header, mut records) = RecordStream::open(batch, limits)?;
     let mut kept = Vec::new();
     let (mut count, mut expires) = (0, header.attributes.is_control());
     let (mut oldest, mut newest) = (i64::MAX, i64::MIN);
-    let mut walk = RawRecords::new(&header, &records);
     for _ in 0..header.record_count {
-        let RawRecord { key, timestamp, .. } = walk.take()?;
+        let (key, timestamp) = records.next_record()?;
         let stays = stays(key);
         kept.push(stays);
         if stays {
@@ -135,6 +67,7 @@ pub fn compact(
             (oldest, newest) = (oldest.min(timestamp), newest.max(timestamp));
         }
     }
+    records.finish()?;
     if count == 0 {
         return Ok(Compacted::Nothing);
     }
@@ -149,28 +82,9 @@ pub fn compact(
         set_max_timestamp(&mut corrected, newest);
         return Ok(Compacted::Part(corrected));
     }
-    let mut body = Vec::new();
-    let mut walk = RawRecords::new(&header, &records);
-    for stays in kept {
-        let record = walk.take()?;
-        match horizon {
-            _ if !stays => {}
-            None => body.extend_from_slice(record.bytes),
-            Some(horizon) => put(&mut body, &record, horizon),
-        }
-    }
     let max_timestamp = if header.attributes.is_log_append_time() { header.max_timestamp } else { newest };
     let header = Header { max_timestamp, record_count: count, ..with_horizon(&header, horizon) };
-    finish(header, body, limits).map(Compacted::Part)
-}
-
-/// Writes a record whose timestamp is relative to `base_timestamp`.
-fn put(out: &mut Vec<u8>, record: &RawRecord<'_>, base_timestamp: i64) {
-    let delta = record.timestamp - base_timestamp;
-    put_i64(out, (1 + len_i64(delta) + record.rest.len()) as i64);
-    out.push(record.attributes);
-    put_i64(out, delta);
-    out.extend_from_slice(record.rest);
+    rewrite(batch, header, &kept, limits).map(Compacted::Part)
 }
 
 fn with_horizon(header: &Header, horizon: Option<i64>) -> Header {
@@ -178,11 +92,19 @@ fn with_horizon(header: &Header, horizon: Option<i64>) -> Header {
     Header { attributes: Attributes(header.attributes.0 | DELETE_HORIZON), base_timestamp, ..*header }
 }
 
-fn finish(header: Header, body: Vec<u8>, limits: &Limits) -> Result<Vec<u8>, BatchError> {
-    let body = match header.attributes.compression()? {
-        Compression::None => body,
-        codec => codec.compress(&body)?,
-    };
+/// A batch with a new header, and those records of `batch` that are `kept`.
+fn rewrite(batch: &[u8], header: Header, kept: &[bool], limits: &Limits) -> Result<Vec<u8>, BatchError> {
+    let ((_, mut records), codec) = (RecordStream::open(batch, limits)?, header.attributes.compression()?);
+    let body = codec.compress_written(|encoder| {
+        let (mut out, mut scratch) = (BufWriter::with_capacity(DECOMPRESSION_STEP_BYTES, encoder), Vec::new());
+        for stays in kept {
+            let (_, timestamp) = records.next_record()?;
+            if *stays {
+                records.copy(timestamp - header.base_timestamp, &mut scratch, &mut out)?;
+            }
+        }
+        out.into_inner().map(drop).map_err(|error| codec.failed(error))
+    })?;
     let (size, limit) = (Header::LEN + body.len(), limits.max_batch_bytes);
     if size > limit { Err(BatchError::TooLarge { size, limit }) } else { Ok(assemble(header, &body).0) }
 }

@@ -55,23 +55,41 @@ impl Compression {
 
     /// Compresses `plain`. [`Compression::None`] copies it.
     pub(super) fn compress(self, plain: &[u8]) -> Result<Vec<u8>, BatchError> {
+        self.compress_written(|out| out.write_all(plain).map_err(|e| self.failed(e)))
+    }
+
+    /// Compresses whatever `write` writes, which need not fit into memory.
+    pub(super) fn compress_written(
+        self,
+        write: impl FnOnce(&mut dyn Write) -> Result<(), BatchError>,
+    ) -> Result<Vec<u8>, BatchError> {
         match self {
-            Compression::None => Ok(plain.to_vec()),
+            Compression::None => {
+                let mut out = Vec::new();
+                write(&mut out).map(|()| out)
+            }
             Compression::Gzip => {
                 let mut out = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
-                out.write_all(plain).map_err(|e| self.failed(e))?;
+                write(&mut out)?;
                 out.finish().map_err(|e| self.failed(e))
             }
-            Compression::Snappy => snappy::compress(plain),
+            Compression::Snappy => {
+                let mut out = snappy::Encoder::new();
+                write(&mut out).map(|()| out.packed)
+            }
             Compression::Lz4 => {
                 let info = lz4_flex::frame::FrameInfo::new()
                     .block_size(lz4_flex::frame::BlockSize::Max64KB)
                     .block_mode(lz4_flex::frame::BlockMode::Independent);
                 let mut out = lz4_flex::frame::FrameEncoder::with_frame_info(info, Vec::new());
-                out.write_all(plain).map_err(|e| self.failed(e))?;
+                write(&mut out)?;
                 out.finish().map_err(|e| self.failed(e))
             }
-            Compression::Zstd => zstd::stream::encode_all(plain, ZSTD_LEVEL).map_err(|e| self.failed(e)),
+            Compression::Zstd => {
+                let mut out = zstd::stream::Encoder::new(Vec::new(), ZSTD_LEVEL).map_err(|e| self.failed(e))?;
+                write(&mut out)?;
+                out.finish().map_err(|e| self.failed(e))
+            }
         }
     }
 

@@ -23,6 +23,7 @@ pub mod limits;
 mod lz4;
 mod parts;
 mod recompress;
+mod record_stream;
 mod records;
 mod rules;
 mod sample;

@@ -5,8 +5,6 @@ use std::io::{self, Read};
 
 use bytes::{Buf, Bytes};
 
-use super::BatchError;
-
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 /// The version, and the lowest version that can read it.
 const VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
@@ -15,20 +13,30 @@ const BLOCK_BYTES: usize = 32 << 10;
 /// Upper bound of the compression ratio: at best, an element of 3 bytes expands to 64.
 const GROWTH_MAX: usize = 32;
 
-fn failed(what: impl ToString) -> BatchError {
-    BatchError::Decompression { codec: "snappy", what: what.to_string() }
+/// Makes a block of each write.
+pub(super) struct Encoder {
+    pub(super) packed: Vec<u8>,
+    raw: snap::raw::Encoder,
 }
 
-pub(super) fn compress(plain: &[u8]) -> Result<Vec<u8>, BatchError> {
-    let mut out = [MAGIC, VERSIONS].concat();
-    let mut encoder = snap::raw::Encoder::new();
-    for block in plain.chunks(BLOCK_BYTES) {
-        let packed = encoder.compress_vec(block).map_err(failed)?;
-        let length = u32::try_from(packed.len()).map_err(failed)?;
-        out.extend_from_slice(&length.to_be_bytes());
-        out.extend_from_slice(&packed);
+impl Encoder {
+    pub(super) fn new() -> Self {
+        Self { packed: [MAGIC, VERSIONS].concat(), raw: snap::raw::Encoder::new() }
     }
-    Ok(out)
+}
+
+impl io::Write for Encoder {
+    fn write(&mut self, plain: &[u8]) -> io::Result<usize> {
+        let taken = plain.len().min(BLOCK_BYTES);
+        let block = self.raw.compress_vec(&plain[..taken]).map_err(io::Error::other)?;
+        self.packed.extend_from_slice(&u32::try_from(block.len()).map_err(io::Error::other)?.to_be_bytes());
+        self.packed.extend_from_slice(&block);
+        Ok(taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Decompresses one block at a time.
@@ -99,6 +107,7 @@ fn unpack(block: &[u8], most: usize) -> io::Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::batch::Compression;
 
     /// "hello" as one literal.
     const RAW: [u8; 7] = [5, 0x10, b'h', b'e', b'l', b'l', b'o'];
@@ -120,10 +129,10 @@ mod tests {
     #[test]
     fn compressed_data_of_several_blocks_is_read_back() {
         let plain: Vec<u8> = (0..200_000_u32).flat_map(|n| (n / 7).to_le_bytes()).collect();
-        let packed = compress(&plain).unwrap();
+        let packed = Compression::Snappy.compress(&plain).unwrap();
         assert!(packed.len() < plain.len() && packed.starts_with(&MAGIC));
         assert_eq!(decompress(&packed).unwrap(), plain);
-        assert_eq!(decompress(&compress(&[]).unwrap()).unwrap(), Vec::<u8>::new());
+        assert_eq!(decompress(&Compression::Snappy.compress(&[]).unwrap()).unwrap(), Vec::<u8>::new());
     }
 
     #[test]

@@ -628,3 +628,40 @@ fn compaction_corrects_the_largest_timestamp_of_a_batch_that_stays() {
     set_max_timestamp(&mut wrong, -1);
     assert_eq!(compact(&wrong, &Limits::default(), None, |_| true), Ok(Compacted::Part(good)));
 }
+
+#[test]
+fn compaction_limits_only_the_size_of_a_key() {
+    let (key, value) = (vec![1; 150_000], vec![2; 500_000]);
+    let limits = Limits { max_batch_bytes: 4 << 20, max_decompressed_bytes: key.len() };
+    let all = |batch: Vec<u8>| -> Vec<_> {
+        let found = records(&batch.into(), &Limits::with_max_batch_bytes(4 << 20)).expect("a batch");
+        found.map(|stored| stored.expect("a record")).map(|stored| (stored.offset, stored.record)).collect()
+    };
+    for codec in Compression::ALL {
+        let mut builder = BatchBuilder::new(codec);
+        for (time, key, value) in
+            [(5, &key[..1], Some(&value[..])), (6, &key[..], Some(&value[..9])), (7, &key[..2], None)]
+        {
+            builder.push(time, Some(key), value, &[]).expect("it fits");
+        }
+        let batch = builder.build().expect("not empty");
+        for gone in 0..3 {
+            let compacted = compact(&batch, &limits, Some(9_000), |record| record.offset != gone);
+            let Ok(Compacted::Part(part)) = compacted else { panic!("{codec:?}: {compacted:?}") };
+            let mut expected = all(batch.clone());
+            expected.retain(|(offset, _)| *offset != gone);
+            assert!(all(part) == expected, "{codec:?} without {gone}");
+        }
+        assert!(keys(&batch, &Limits { max_decompressed_bytes: key.len() - 1, ..limits }, |_| {}).is_err());
+    }
+}
+
+#[test]
+fn a_batch_whose_stream_breaks_late_has_no_keys() {
+    let mut builder = BatchBuilder::new(Compression::Gzip);
+    (0..4).for_each(|_| builder.push(0, Some(b"k"), Some(&vec![0; 500_000]), &[]).expect("it fits"));
+    let (mut batch, mut found) = (builder.build().expect("not empty"), 0);
+    assert_eq!((keys(&batch, &Limits::default(), |_| found += 1), found), (Ok(()), 4));
+    *batch.last_mut().expect("not empty") ^= 1;
+    assert_eq!((keys(&batch, &Limits::default(), |_| found += 1).is_err(), found), (true, 4));
+}
