@@ -256,7 +256,7 @@ impl Decider {
 
     /// Decides a batch and adds its events. The recorder that is returned counts once the batch is applied.
     fn plan(&self, image: &MetadataImage, commands: &[Command]) -> (Plan, Recorder) {
-        let is_disk_full = self.quorum.is_disk_full();
+        let is_disk_full = self.quorum.refuses_writes();
         let mut sessions = self.sessions.lock();
         let now = clock::now();
         let mut plan = match is_disk_full {

@@ -169,8 +169,11 @@ pub const SCRUB_STEP_BYTES: usize = 1 << 20;
 
 // Disk space.
 
-/// Free disk space below which a controller hands leadership over and refuses most writes: room for a log segment, a snapshot and votes.
+/// Free disk space below which a controller hands leadership over: room for a log segment, a snapshot and votes.
 pub const DISK_FLOOR_BYTES: u64 = 64 << 20;
+
+/// Free disk space below which a controller that still leads refuses most writes: half of what a broker on the same disk leaves.
+pub const DISK_WRITE_FLOOR_BYTES: u64 = 8 << 20;
 
 /// Size of a file that is deleted when the disk is full, to make room for votes and for some ten thousand entries that delete topics.
 pub const DISK_RESERVE_BYTES: u64 = 8 << 20;
@@ -245,6 +248,12 @@ pub const FORECAST_AGE_MS_MAX: u64 = 120_000;
 
 /// Time between two plans of the balancer. Brokers report their loads about as often.
 pub const BALANCE_PLAN_INTERVAL: Duration = Duration::from_secs(2);
+
+/// While nothing changes, a plan without steps is kept for this long for each replica: about a thousand times what it has cost.
+pub const BALANCE_IDLE_PER_REPLICA: Duration = Duration::from_millis(1);
+
+/// The longest such time. It is how late the balancer notices that one of its waits, which take minutes, is over.
+pub const BALANCE_IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// After a plan, the balancer rests for at least this many times as long as the plan took, so that a large cluster does not keep a
 /// processor busy.

@@ -6,7 +6,7 @@ use super::halt::Halt;
 use super::member::Quorum;
 use super::transport::Call;
 use super::types::{Lead, TypeConfig, VoterId};
-use crate::limits::{DISK_CHECK, DISK_FLOOR_BYTES, LEADERLESS_CHECKS, STOP_DEADLINE};
+use crate::limits::{DISK_CHECK, DISK_FLOOR_BYTES, DISK_WRITE_FLOOR_BYTES, LEADERLESS_CHECKS, STOP_DEADLINE};
 use bytes::Bytes;
 use log::storage::Storage;
 use log::storage::reserve::Reserve;
@@ -113,6 +113,7 @@ impl Quorum {
         if let (Ok(free), Ok(total)) = (&free, storage.total_space(dir)) {
             self.resource_usage.set_disk(*free, total);
         }
+        self.refuses_writes.store(free.as_ref().is_ok_and(|free| *free < DISK_WRITE_FLOOR_BYTES), Ordering::SeqCst);
         let full = free.as_ref().is_ok_and(|free| *free < DISK_FLOOR_BYTES);
         if full != self.disk_full.swap(full, Ordering::SeqCst) {
             tracing::warn!(?free, full, floor = DISK_FLOOR_BYTES, "free space on the controller's disk");

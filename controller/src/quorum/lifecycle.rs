@@ -117,6 +117,7 @@ impl Quorum {
             applied_bytes,
             stopping: CancellationToken::new(),
             disk_full: AtomicBool::new(false),
+            refuses_writes: AtomicBool::new(false),
             resource_usage: ResourceUsage::default(),
             certificates: std::sync::OnceLock::new(),
             freshness: Freshness::new(),

@@ -85,6 +85,7 @@ pub struct Quorum {
     pub(super) applied_bytes: Arc<AtomicU64>,
     pub(super) stopping: CancellationToken,
     pub(super) disk_full: AtomicBool,
+    pub(super) refuses_writes: AtomicBool,
     pub(super) resource_usage: ResourceUsage,
     /// The certificates whose expiry this member reports, set by [`Quorum::report_expiry_of`].
     pub(super) certificates: OnceLock<Arc<Credentials>>,
@@ -116,7 +117,12 @@ impl Quorum {
         self.feed.image()
     }
 
-    /// Whether free disk space is below the limit: this member then refuses writes, and hands leadership over if another can lead.
+    /// Whether so little space is left that this member writes only what helps to free some.
+    pub fn refuses_writes(&self) -> bool {
+        self.refuses_writes.load(Ordering::SeqCst)
+    }
+
+    /// Whether free disk space is below the limit: this member then hands leadership over if another can lead.
     pub fn is_disk_full(&self) -> bool {
         self.disk_full.load(Ordering::SeqCst)
     }

@@ -5,7 +5,7 @@
 use super::member::Quorum;
 use super::types::alias::CommittedLeaderId;
 use super::types::{BatchBytes, Lead, Verdict};
-use crate::limits::{BARRIER_DEADLINE, DISK_FLOOR_BYTES, WRITE_DEADLINE_BASE, deadline_for};
+use crate::limits::{BARRIER_DEADLINE, DISK_WRITE_FLOOR_BYTES, WRITE_DEADLINE_BASE, deadline_for};
 use bytes::Bytes;
 use openraft::ReadPolicy;
 use openraft::errors::{ClientWriteError, ForwardReason};
@@ -20,7 +20,9 @@ pub enum WriteError {
     #[error("this controller does not lead in term {term}")]
     NotLeader { term: u64 },
     /// The batch was not appended, because this controller's disk is nearly full.
-    #[error("the controller's disk has less than {DISK_FLOOR_BYTES} bytes of room: free some, nothing was written")]
+    #[error(
+        "the controller's disk has less than {DISK_WRITE_FLOOR_BYTES} bytes of room: free some, nothing was written"
+    )]
     DiskFull,
     /// The batch may have been committed, or may still be committed later.
     #[error("the outcome is unknown: {0}")]
@@ -35,7 +37,7 @@ impl Quorum {
     /// Writes one batch as one entry, and returns the result of applying it.
     /// After [`WriteError::Unknown`] the caller must pass [`Self::resolve_write`] before it decides again in this term.
     pub async fn write(&self, term: u64, batch: Bytes) -> Result<Verdict, WriteError> {
-        if self.is_disk_full() {
+        if self.refuses_writes() {
             return Err(WriteError::DiskFull);
         }
         self.write_on_full_disk(term, batch).await

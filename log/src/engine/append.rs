@@ -9,7 +9,8 @@ use super::Log;
 use super::segments::{Active, OldBytes};
 use crate::error::LogError;
 use crate::limits::{
-    FIRST_PREALLOCATION_BYTES, JOINED_WRITE_BYTES, MAX_PREALLOCATION_STEP_BYTES, PAGE_BYTES, SEGMENT_HEADER_BYTES,
+    BLIND_PREALLOCATION_BYTES, FIRST_PREALLOCATION_BYTES, JOINED_WRITE_BYTES, MAX_PREALLOCATION_STEP_BYTES, PAGE_BYTES,
+    PREALLOCATION_SHARE, SEGMENT_HEADER_BYTES,
 };
 use crate::retention::{Arrival, is_older};
 use crate::segment::walk::does_not_continue;
@@ -181,6 +182,11 @@ impl Log {
         let needed = active.index.end + len;
         if needed <= active.allocated {
             return Ok(());
+        }
+        if self.step > BLIND_PREALLOCATION_BYTES
+            && let Ok(free) = self.storage.free_space(&self.dir)
+        {
+            self.step = (free / PREALLOCATION_SHARE).clamp(BLIND_PREALLOCATION_BYTES, self.step);
         }
         let most = self.config.segment_bytes.max(needed);
         let wanted = (active.allocated + self.step).clamp(needed, most).next_multiple_of(PAGE_BYTES);

@@ -195,3 +195,14 @@ fn a_log_can_be_opened_later_if_there_was_no_descriptor() {
     disk.set_hook(None);
     assert_eq!(open(&disk, tiny()).0.end_offset(), 20);
 }
+
+#[test]
+fn a_log_reserves_little_ahead_on_a_disk_that_is_nearly_full() {
+    let disk = disk();
+    disk.set_free_space(16 << 20);
+    let (mut log, _) = open(&disk, log::LogConfig::default());
+    for next in 0..50 {
+        log.append(next, &batch(next, 1, 1, 50_000, 1)).expect("append");
+        assert!(disk.used() < log.size_bytes() + (256 << 10), "{} bytes", disk.used());
+    }
+}

@@ -67,7 +67,7 @@ fn disk(name: &str, is_controller: bool, disk: Disk, full_in_ms: Option<Millis>)
             "it refuses records from producers, so other brokers lead its partitions where they can",
         ),
         (true, true) => {
-            let cost = "it leads only if no other controller can, and then accepts only deletions of topics";
+            let cost = "it leads only if no other controller can, and below 8 MiB accepts only deletions of topics";
             about(Kind::ControllerDiskFull, "full", cost)
         }
         (false, _) if low => about(Kind::DiskLow, "almost full", "nothing yet"),

@@ -499,3 +499,13 @@ async fn a_snapshot_is_taken_after_so_many_bytes_however_few_the_entries() {
     cluster.until("there is a snapshot", 1, |quorum| quorum.status().snapshot.is_some()).await;
     assert!(quorum.applied_bytes.load(Ordering::SeqCst) < SNAPSHOT_LOG_BYTES, "the count restarts");
 }
+
+#[tokio::test]
+async fn a_controller_writes_in_the_space_that_a_broker_on_its_disk_leaves() {
+    let cluster = Cluster::start(1).await;
+    cluster.leader().await;
+    cluster.disks[&1].set_free_space(15 << 20);
+    cluster.until("its disk is full", 1, |quorum| quorum.is_disk_full()).await;
+    cluster.set(&[1], 1000).await;
+    assert_eq!(retention(&*cluster.converged(&[1]).await), Some(1000));
+}
