@@ -33,6 +33,8 @@ pub const GROUP_LAG_PATIENCE_MS: u64 = 2_000;
 pub const SCRUB_PAUSE_MS: u64 = 30_000;
 /// A step of the scrubber counts as at least this many bytes, because small logs cost seeks: 16 steps a second by default.
 pub(crate) const SCRUB_STEP_BYTES_MIN: u64 = 256 * 1024;
+/// The scrubber reads up to this much between two pauses, bytes. Waking up costs more than checking a small log.
+pub(crate) const SCRUB_BURST_BYTES: u64 = 16 * SCRUB_STEP_BYTES_MIN;
 /// The scrubber looks at its rate this often while it waits, ms, so that a change takes effect soon.
 pub(crate) const SCRUB_RATE_POLL_MS: u64 = 1_000;
 /// Pause before an attempt to mend damage is repeated, ms. Each asks all replicas and the backup.

@@ -5,6 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::limits::PAST_EPOCHS_MAX;
+
 /// Where an epoch begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochStart {
@@ -26,6 +28,22 @@ pub struct EpochEnd {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EpochTable {
     entries: Vec<EpochStart>,
+    /// The epochs before those, whose records were deleted here or in the log that this one copies.
+    pub(crate) past: Vec<EpochStart>,
+}
+
+/// The last of these epochs below `end` that continue each other. An empty log may have inherited a past that its next leader never had.
+fn unbroken<'a>(epochs: impl Iterator<Item = &'a EpochStart>, end: u64) -> Vec<EpochStart> {
+    let mut history: Vec<EpochStart> = Vec::new();
+    for next in epochs.filter(|next| next.start < end) {
+        match history.last() {
+            Some(last) if last.epoch == next.epoch => continue,
+            Some(last) if last.epoch > next.epoch || last.start >= next.start => history.clear(),
+            _ => {}
+        }
+        history.push(*next);
+    }
+    history.split_off(history.len().saturating_sub(PAST_EPOCHS_MAX))
 }
 
 impl EpochTable {
@@ -97,11 +115,40 @@ impl EpochTable {
         self.entries.retain(|e| e.start < to);
     }
 
-    /// Removes epochs that end below a new log start. The epoch of the record just before `start` is kept, because it
+    /// Epochs that end below a new log start become the past. The epoch of the record just before `start` is kept, because it
     /// becomes the log's last epoch if the log is truncated to its start.
     pub fn trim_head(&mut self, start: u64) {
         let covering = self.entries.partition_point(|e| e.start < start).saturating_sub(1);
-        self.entries.drain(..covering);
+        self.past.extend(self.entries.drain(..covering));
+        self.past.drain(..self.past.len().saturating_sub(PAST_EPOCHS_MAX));
+    }
+
+    /// The table of an empty log that continues this [history](Self::history_below) at `start`.
+    pub fn after(history: &[EpochStart], start: u64) -> EpochTable {
+        EpochTable { entries: Vec::new(), past: unbroken(history.iter(), start) }
+    }
+
+    /// The last epochs below `end`, including those of deleted records. Each reaches up to the next, and the last one up to `end`.
+    pub fn history_below(&self, end: u64) -> Vec<EpochStart> {
+        unbroken(self.past.iter().chain(&self.entries), end)
+    }
+
+    /// The first offset that is known to have `epoch` or a later one, even if it was deleted.
+    pub fn start_of(&self, epoch: u32) -> Option<u64> {
+        let find = |all: &[EpochStart]| all.get(all.partition_point(|e| e.epoch < epoch)).map(|e| e.start);
+        let may_be_past = self.entries.first().is_none_or(|first| first.epoch >= epoch);
+        may_be_past.then(|| find(&self.past)).flatten().or_else(|| find(&self.entries))
+    }
+
+    /// Up to where another log has had this one's records, by its history below `their_end`. 0 if they have no epoch in common.
+    pub fn shared_with(&self, history: &[EpochStart], their_end: u64, log_end: u64) -> u64 {
+        let theirs = EpochTable { entries: unbroken(history.iter(), their_end), past: Vec::new() };
+        let shared = |&EpochStart { epoch, start }: &EpochStart| {
+            let ours = self.end_offset_for(epoch, log_end);
+            let end = ours.end.min(theirs.end_offset_for(epoch, their_end).end);
+            (end > start && self.epoch_at(end - 1) == Some(epoch)).then_some(end)
+        };
+        theirs.entries.iter().rev().find_map(shared).unwrap_or(0)
     }
 }
 

@@ -8,12 +8,28 @@ use crate::producers::{Producers, Sequence, StoredBatch};
 use crate::view::PartitionView;
 
 pub use crate::producers::request::{Acks, Produce, RequestId};
-use log::epochs::EpochTable;
+use log::epochs::{EpochStart, EpochTable};
 use log::{Basis, HeaderTimes, Provenance};
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, PartitionEpoch};
 use protocol::metadata::configs::FlushPolicy;
 use std::fmt;
+
+/// What a log remembers of the records below its start, in their order.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Deleted {
+    /// The batches that may still be retried.
+    pub batches: Vec<StoredBatch>,
+    /// See [`EpochTable::history_below`].
+    pub epochs: Vec<EpochStart>,
+}
+
+impl Deleted {
+    /// Whether it remembers nothing.
+    pub fn is_empty(&self) -> bool {
+        self.batches.is_empty() && self.epochs.is_empty()
+    }
+}
 
 /// What recovery found of a partition's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -364,12 +380,12 @@ pub enum Input {
     },
     /// To a follower: batches.
     Pushed(Pushed),
-    /// To a follower that is about to be told to reset its log: the batches below the leader's log start that may still be retried.
+    /// To a follower that is about to be told to reset its log.
     Deleted {
         /// The subscription.
         subscription: SubscriptionId,
-        /// In the order of the log.
-        batches: Vec<StoredBatch>,
+        /// What the leader remembers.
+        deleted: Deleted,
     },
     /// To a follower: the leader's high watermark and log start, without batches.
     Advance {

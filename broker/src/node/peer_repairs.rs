@@ -1,9 +1,12 @@
-//! Both ends of the service by which a broker gets batches for its damaged replica from another one.
+//! Both ends of the service by which a broker gets batches for its damaged replica from another one, and epochs for a moved one.
 
-use protocol::ids::{BrokerId, TopicPartition};
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{BrokerId, LeaderEpoch, TopicPartition};
 use protocol::rpc::convert::{status, topic_id, topic_id_bytes};
 use protocol::rpc::pb::replication::v1::repair_server::Repair;
-use protocol::rpc::pb::replication::v1::{ReadStoredRequest, ReadStoredResponse};
+use protocol::rpc::pb::replication::v1::{
+    EpochStart, ReadEpochsRequest, ReadEpochsResponse, ReadStoredRequest, ReadStoredResponse,
+};
 use std::ops::Range;
 use tonic::{Request, Response, Status};
 use transport::channel::repair_client;
@@ -12,6 +15,7 @@ use crate::limits::REPAIR_READ_MS;
 use broker_engine::mailbox::Shards;
 use broker_engine::mailbox::repair::RepairOrder;
 use broker_engine::partition::end_of;
+use broker_engine::partition::moved_logs::History;
 use broker_requests::peers::Peers;
 
 #[derive(Debug, Clone)]
@@ -25,6 +29,32 @@ impl Repair for RepairService {
         let batches = self.0.of(at).repair(|reply| RepairOrder::Read(at, from..upto, reply)).await;
         Ok(Response::new(ReadStoredResponse { batches: batches.unwrap_or_default() }))
     }
+
+    async fn read_epochs(&self, request: Request<ReadEpochsRequest>) -> Result<Response<ReadEpochsResponse>, Status> {
+        let ReadEpochsRequest { topic_id: id, partition, leader_epoch } = request.into_inner();
+        let at = TopicPartition { topic: topic_id(&id).map_err(status)?, partition };
+        let history = self.0.of(at).repair(|reply| RepairOrder::History(at, LeaderEpoch(leader_epoch), reply)).await;
+        let refusal =
+            || status(ApiError::new(ErrorCode::NotLeader, "no high watermark of that leader epoch is known here"));
+        let History { epochs, high_watermark } = history.ok_or_else(refusal)?;
+        let epochs = epochs.iter().map(|it| EpochStart { epoch: it.epoch, start_offset: it.start }).collect();
+        Ok(Response::new(ReadEpochsResponse { epochs, high_watermark }))
+    }
+}
+
+/// None if the broker does not lead in this epoch, or does not answer.
+pub(super) async fn history(
+    peers: &Peers,
+    leader: BrokerId,
+    at: TopicPartition,
+    epoch: LeaderEpoch,
+) -> Option<History> {
+    let request =
+        ReadEpochsRequest { topic_id: topic_id_bytes(at.topic), partition: at.partition, leader_epoch: epoch.0 };
+    let call = |channel| async move { repair_client(channel).read_epochs(request).await };
+    let ReadEpochsResponse { epochs, high_watermark } = peers.call(leader, REPAIR_READ_MS, call).await.ok()?;
+    let epochs = epochs.iter().map(|it| log::EpochStart { epoch: it.epoch, start: it.start_offset }).collect();
+    Some(History { epochs, high_watermark })
 }
 
 /// Another broker's batches with these offsets, up to about `bytes`. None if it does not have them, or does not answer.

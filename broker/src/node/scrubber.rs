@@ -2,8 +2,10 @@
 //!
 //! Three loops run side by side: one reads all logs at `scrub.bytes.per.second`, one mends what readers are waiting for, and one tries
 //! again what could not be mended. None of them decides what is safe to write: the log takes only the bytes that it had.
+//! A fourth compares moved replicas with their leaders.
 
 use futures_util::future::join_all;
+use log::data_dir::DataDir;
 use log::{Damage, Flaw, LogError, Patch, Scrub, Scrubbed};
 use protocol::ids::{BrokerId, TopicPartition};
 use std::sync::Arc;
@@ -14,7 +16,7 @@ use transport::machine::{self, SpawnError, Worker};
 
 use super::peer_repairs;
 use crate::limits::{
-    REPAIR_FROM_BACKUP_MS, REPAIR_RETRY_MS, REPAIR_RETRY_MS_MAX, SCRUB_PAUSE_MS, SCRUB_RATE_POLL_MS,
+    REPAIR_FROM_BACKUP_MS, REPAIR_RETRY_MS, REPAIR_RETRY_MS_MAX, SCRUB_BURST_BYTES, SCRUB_PAUSE_MS, SCRUB_RATE_POLL_MS,
     SCRUB_STEP_BYTES_MIN, URGENT_REPAIRS_MAX,
 };
 use broker_backup::Backups;
@@ -23,6 +25,7 @@ use broker_engine::fatal::{Fatal, Halt};
 use broker_engine::mailbox::Shards;
 use broker_engine::mailbox::repair::RepairOrder;
 use broker_engine::metadata::images::Images;
+use broker_engine::partition::moved_logs;
 use broker_membership::handles::Handles;
 use broker_requests::peers::Peers;
 
@@ -38,18 +41,22 @@ struct Scrubber {
 
 /// The thread ends with `handles.stop`. It waits for the disk itself, so that nobody else has to.
 pub(super) fn start(
-    me: BrokerId,
     handles: &Handles,
+    data: Arc<DataDir>,
     dialer: Dialer,
     backups: Backups,
     halt: Halt,
 ) -> Result<Worker, SpawnError> {
+    let me = BrokerId(data.identity().node_id);
     let (images, shards, known) = (handles.images.clone(), handles.shards.clone(), handles.damage.clone());
     let scrubber = Scrubber { me, peers: Peers::new(images.clone(), dialer), images, shards, known, backups, halt };
     let stop = handles.stop.clone();
     let running = async move {
         let urgent = join_all((0..URGENT_REPAIRS_MAX).map(|_| scrubber.serve_readers()));
-        stop.run_until_cancelled(async { tokio::join!(urgent, scrubber.retry(), scrubber.scrub_all()) }).await;
+        stop.run_until_cancelled(async {
+            tokio::join!(urgent, scrubber.retry(), scrubber.scrub_all(), scrubber.watch_moved(&data))
+        })
+        .await;
     };
     Worker::start_with_sockets("scrubber", move || Ok::<_, SpawnError>(running))
 }
@@ -66,13 +73,14 @@ impl Scrubber {
             // A broker that never runs for a whole pass still gets to all its logs in time.
             let first = *seed.get_or_insert_with(machine::random) % partitions.len().max(1) as u64;
             partitions.rotate_left(first as usize);
+            let mut credit = 0;
             for at in partitions {
-                self.scrub_log(at).await;
+                self.scrub_log(at, &mut credit).await;
             }
         }
     }
 
-    async fn scrub_log(&self, at: TopicPartition) {
+    async fn scrub_log(&self, at: TopicPartition, credit: &mut u64) {
         // A log that grows faster than it is read must not keep the others from their turn.
         let (mut from, mut end) = (0, u64::MAX);
         while from < end
@@ -81,32 +89,57 @@ impl Scrubber {
         {
             (from, end) = (scrub.end_offset(), end.min(scrub.log_end()));
             while !scrub.is_done() {
-                self.pay_for(SCRUB_STEP_BYTES_MIN).await;
+                self.pay_for(SCRUB_STEP_BYTES_MIN, credit).await;
                 let Ok(Scrubbed { bytes, flaw }) = self.step(at, &mut scrub) else { break };
                 if let Some(flaw) = flaw
                     && self.mend(at, &flaw).await == Outcome::Outdated
                 {
                     break;
                 }
-                self.pay_for(bytes.saturating_sub(SCRUB_STEP_BYTES_MIN)).await;
+                self.pay_for(bytes.saturating_sub(SCRUB_STEP_BYTES_MIN), credit).await;
             }
         }
     }
 
-    /// Waits for as long as these bytes take at the broker's rate.
-    async fn pay_for(&self, mut bytes: u64) {
-        while bytes > 0 {
+    /// Waits for as long as these bytes take at the broker's rate. `credit` is what has been waited for in advance.
+    async fn pay_for(&self, bytes: u64, credit: &mut u64) {
+        while *credit < bytes {
             let rate = self.images.load().scrub_rate(self.me);
-            let part = bytes.min(rate * SCRUB_RATE_POLL_MS / 1_000);
+            let part = SCRUB_BURST_BYTES.min(rate * SCRUB_RATE_POLL_MS / 1_000);
             let micros = (part * 1_000_000).checked_div(rate).unwrap_or(SCRUB_RATE_POLL_MS * 1_000);
             sleep(Duration::from_micros(micros)).await;
-            bytes -= part;
+            *credit += part;
         }
+        *credit -= bytes;
     }
 
     fn step(&self, at: TopicPartition, scrub: &mut Scrub) -> Result<Scrubbed, LogError> {
         let step = scrub.step().inspect(|scrubbed| self.known.note_scrubbed(scrubbed.bytes));
         step.inspect_err(|error| tracing::warn!(partition = %at, %error, "a segment cannot be checked now"))
+    }
+
+    async fn watch_moved(&self, data: &DataDir) {
+        loop {
+            sleep(Duration::from_millis(REPAIR_RETRY_MS)).await;
+            if let Err(error) = self.compare_moved(data).await {
+                tracing::warn!(%error, "the moved replicas among the strays cannot be compared now");
+            }
+        }
+    }
+
+    async fn compare_moved(&self, data: &DataDir) -> Result<(), LogError> {
+        let mut outcome = Ok(());
+        for moved in moved_logs::list(data)? {
+            let image = self.images.load();
+            let topic = image.topics.get(moved.at.topic).filter(|topic| topic.is_live());
+            if let Some(state) = topic.and_then(|topic| topic.partition(moved.at.partition))
+                && let Some(leader) = state.leader
+                && let Some(history) = peer_repairs::history(&self.peers, leader, moved.at, state.leader_epoch).await
+            {
+                outcome = moved.compare(data, &image, &history).and(outcome);
+            }
+        }
+        outcome
     }
 
     async fn serve_readers(&self) {

@@ -124,3 +124,24 @@ fn records_of_an_overruled_rival_are_reported_until_they_are_dismissed() {
         cluster.try_run("cluster health --timeout 3s")
     });
 }
+
+#[test]
+fn a_replica_that_was_moved_in_its_absence_reports_only_what_an_unclean_election_lost() {
+    let cluster = TestCluster::start(program(), &Options { controllers: 1, brokers: 3, ..Options::default() });
+    let [one, two] = [1, 2].map(NodeName::broker);
+    cluster.run("topic create events --partitions 1 --replicas 2 --config min.insync.replicas=1");
+    cluster.run("partition move events/0 --to 1,2 --wait 1m");
+    cluster.produce("events", 0..100);
+    cluster.stop(two);
+    cluster.produce("events", 100..107);
+    cluster.kill(one);
+    cluster.spawn(&[two]);
+    cluster.await_text("partition elect events/0 --unclean --now --yes", "broker 2 was elected");
+    eventually("the replica moves", || cluster.try_run("partition move events/0 --to 2,3 --wait 1m"));
+    cluster.spawn(&[one]);
+    eventually("the report has the lost offsets", || {
+        let reported = std::fs::read_dir(cluster.data_dir(one).join("strays/acknowledged"));
+        let names = format!("{:?}", reported.map(Vec::from_iter));
+        if names.contains(".100-107.0.partition") { Ok(()) } else { Err(names) }
+    });
+}

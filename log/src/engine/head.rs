@@ -33,6 +33,7 @@ pub struct HeadJob {
     /// The leader epoch of the record before the new log start. That epoch may begin in a segment that is being
     /// removed.
     covering: Vec<EpochStart>,
+    past: Vec<EpochStart>,
     /// Makes the records up to the new start durable first.
     flush: Option<FlushJob>,
     /// Base offsets of the segments to be removed.
@@ -60,8 +61,8 @@ impl HeadJob {
         let mut locked = self.shared.lock();
         let dir = self.shared.dir().display();
         assert!(locked.generation == self.generation, "{dir}: cut while its head was dropped");
-        let (start, epochs) = (self.upto, std::mem::take(&mut self.covering));
-        self.shared.change_state(&mut locked, |state| (state.start, state.epochs) = (start, epochs))?;
+        let new = (self.upto, std::mem::take(&mut self.covering), std::mem::take(&mut self.past));
+        self.shared.change_state(&mut locked, |state| (state.start, state.epochs, state.past) = new)?;
         drop(locked);
         let removed = self.gone.iter().try_for_each(|base| self.remove(*base));
         self.shared.guard_steps(removed)?;
@@ -115,6 +116,7 @@ impl Log {
             generation: self.generation,
             upto,
             covering: epochs.entries().iter().filter(|e| e.start < upto).copied().collect(),
+            past: epochs.past,
             flush: if durable { None } else { self.flush_job() },
             gone: below.iter().map(|f| f.identity.base).collect(),
             turn: self.head_jobs.clone(),

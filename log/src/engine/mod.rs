@@ -36,7 +36,7 @@ use self::loaded::LoadedIndexes;
 use self::segments::{Active, Frozen};
 use self::shared::{Basis, Provenance, SharedLogState};
 use self::times::TimesChecks;
-use crate::epochs::EpochTable;
+use crate::epochs::{EpochStart, EpochTable};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::retention::SegmentMeta;
 use crate::segment::{EndMark, Identity};
@@ -53,6 +53,8 @@ pub struct Log {
     frozen: BTreeMap<u64, Frozen>,
     active: Option<Active>,
     epochs: EpochTable,
+    /// See [`Log::expect_history`].
+    next_history: Vec<EpochStart>,
     start: u64,
     end: u64,
     durable_end: u64,

@@ -58,6 +58,7 @@ impl Log {
             frozen,
             active,
             epochs,
+            next_history: Vec::new(),
             durable_end,
             marked: if closed { durable_end } else { 0 },
             generation: 0,

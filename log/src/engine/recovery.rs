@@ -458,6 +458,7 @@ impl Scan<'_> {
 
     fn check_epochs(&mut self) -> Result<(), LogError> {
         self.epochs.trim_head(self.state.start);
+        self.epochs.past.clone_from(&self.state.past);
         let end = self.active.as_ref().map_or(self.state.start, |a| a.index.next);
         if end < self.state.start {
             let what = format!("log ends at {end}, below its start {}", self.state.start);

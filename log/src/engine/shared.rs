@@ -61,9 +61,12 @@ pub(crate) struct DirState {
     /// A rewind to this offset is in progress, and has to fill the offsets below it with a gap of this epoch.
     #[serde(skip)]
     pub(crate) unfilled: Option<EpochStart>,
-    /// Stored last, where older versions ignore it, unless it is the default.
+    /// Stored next, where older versions ignore it, unless it is the default.
     #[serde(skip)]
     pub(crate) basis: Basis,
+    /// The epochs before those in `epochs`. Stored after `basis`, unless there are none.
+    #[serde(skip)]
+    pub(crate) past: Vec<EpochStart>,
 }
 
 impl DirState {
@@ -79,11 +82,16 @@ impl DirState {
             provenance: Provenance::default(),
             unfilled: None,
             basis: Basis::default(),
+            past: Vec::new(),
         }
     }
 
     fn encode(&self) -> Vec<u8> {
         let encoded = match self.forgotten {
+            forgotten if !self.past.is_empty() => {
+                let later = (self.provenance, self.unfilled, self.basis, &self.past);
+                postcard::to_stdvec(&(self, forgotten, PROVENANCE_VERSION, later))
+            }
             forgotten if self.basis != Basis::default() => {
                 postcard::to_stdvec(&(self, forgotten, PROVENANCE_VERSION, self.provenance, self.unfilled, self.basis))
             }
@@ -107,8 +115,10 @@ impl DirState {
             Some((&PROVENANCE_VERSION, rest)) => postcard::take_from_bytes(rest)?,
             Some(_) => return Err(postcard::Error::DeserializeBadEncoding),
         };
-        let basis = if behind.is_empty() { Basis::default() } else { postcard::from_bytes(behind)? };
-        Ok(DirState { forgotten, provenance, unfilled, basis, ..state })
+        let (basis, behind) =
+            if behind.is_empty() { (Basis::default(), behind) } else { postcard::take_from_bytes(behind)? };
+        let past = if behind.is_empty() { Vec::new() } else { postcard::from_bytes(behind)? };
+        Ok(DirState { forgotten, provenance, unfilled, basis, past, ..state })
     }
 }
 
@@ -342,6 +352,13 @@ mod tests {
         let stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 9, 2, 3];
         assert_eq!((state.encode(), DirState::decode(&stored)), (stored.to_vec(), Ok(state)));
         assert_eq!(postcard::from_bytes(&stored[7..]), Ok((Provenance::default(), None::<EpochStart>)));
+    }
+
+    #[test]
+    fn past_epochs_follow_what_older_versions_read() {
+        let state = DirState { start: 7, past: vec![EpochStart { epoch: 2, start: 3 }], ..DirState::new() };
+        let stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 1, 2, 3];
+        assert_eq!((state.encode(), DirState::decode(&stored)), (stored.to_vec(), Ok(state)));
     }
 
     #[test]

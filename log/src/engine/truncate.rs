@@ -11,7 +11,7 @@ use super::Log;
 use super::read::{Cursor, retry_read};
 use super::segments::{Active, OldBytes};
 use super::shared::{DirState, Locked, store_state};
-use crate::epochs::EpochTable;
+use crate::epochs::{EpochStart, EpochTable};
 use crate::error::LogError;
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::segment::{EndMark, SegmentEnd, SegmentFile, SegmentIndex, index_path, segment_path};
@@ -150,7 +150,13 @@ impl Log {
         self.begin_anew(start, forgotten, true)
     }
 
+    /// Gives the reset that follows the epochs below its start, to be stored in the same write.
+    pub fn expect_history(&mut self, history: &[EpochStart]) {
+        self.next_history = history.to_vec();
+    }
+
     fn begin_anew(&mut self, start: u64, forgotten: u64, keep: bool) -> Result<(), LogError> {
+        let epochs = EpochTable::after(&std::mem::take(&mut self.next_history), start);
         self.shared.check()?;
         let made = self.make_dir().and_then(|()| self.sync_name());
         self.shared.guard(made)?;
@@ -158,14 +164,22 @@ impl Log {
         let mut locked = shared.lock();
         shared.finish_switch(None)?;
         let (reset_count, provenance, unfilled) = (self.reset_count + 1, self.provenance, locked.state.unfilled);
-        let new = DirState { reset_count, start, forgotten, provenance, unfilled, ..DirState::new() };
+        let new = DirState {
+            reset_count,
+            start,
+            forgotten,
+            provenance,
+            unfilled,
+            past: epochs.past.clone(),
+            ..DirState::new()
+        };
         let keep = keep && !self.has_former && self.end > self.start;
         if keep {
             self.begin_former(&locked.state)?;
         }
         shared.change_state(&mut locked, |state| *state = new)?;
         self.has_former |= keep;
-        (self.forgotten, self.basis) = (forgotten, locked.state.basis);
+        (self.forgotten, self.basis, self.epochs) = (forgotten, locked.state.basis, epochs);
         self.generation = locked.generation + 1;
         self.reset_count += 1;
         let released = shared.begin_generation(&mut locked);
@@ -222,7 +236,6 @@ impl Log {
         self.frozen.clear();
         self.active = None;
         self.loaded.retain(|_| false);
-        self.epochs = EpochTable::new();
         (self.start, self.end, self.durable_end, self.marked) = (start, start, start, start);
         self.names_synced = self.names;
         self.flushed_to = None;

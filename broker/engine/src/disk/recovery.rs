@@ -22,7 +22,7 @@ use crate::disk::checkpoints::Checkpoints;
 use crate::disk::registry_writer::key;
 use crate::disk::restart_state::{Found, RestartState};
 use crate::limits::RECOVERY_DESCRIPTOR_SHARE;
-use crate::partition::{Opened, damaged_logs, producers};
+use crate::partition::{Opened, damaged_logs, former, producers};
 use broker_replica::producers::Producers;
 
 #[derive(Debug)]
@@ -199,6 +199,7 @@ fn open_one(
     let open = || {
         let (mut log, recovery) =
             data.open_partition_announcing(at.topic.0, at.partition, LogConfig::default(), &announce)?;
+        former::try_settling(&mut log, data, at)?;
         let producers = producers::recover(&mut log, at)?;
         Ok((log, recovery, producers))
     };

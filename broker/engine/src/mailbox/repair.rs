@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use log::{Damage, Flaw, LogError, Patch, Scrub, WrittenPatch};
-use protocol::ids::TopicPartition;
+use protocol::ids::{LeaderEpoch, TopicPartition};
 use std::ops::Range;
 use tokio::sync::oneshot::{self, Sender};
 
 use super::ShardSender;
 use super::message::Request;
+use crate::partition::moved_logs::History;
 
 #[derive(Debug)]
 pub enum RepairOrder {
@@ -20,6 +21,8 @@ pub enum RepairOrder {
     Mend(TopicPartition, Patch, Sender<Result<Option<WrittenPatch>, LogError>>),
     /// For another broker.
     Read(TopicPartition, Range<u64>, Sender<Bytes>),
+    /// For a broker with a moved log. Only the leader of this epoch answers.
+    History(TopicPartition, LeaderEpoch, Sender<History>),
 }
 
 impl ShardSender {

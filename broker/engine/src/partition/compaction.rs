@@ -8,7 +8,7 @@ use log::{Compaction, CompactionPlan, CompactionRules, LogError};
 use protocol::metadata::configs::{CompactionConfig, TopicConfig};
 
 use super::io::PartitionIo;
-use super::{Partition, aborted};
+use super::{Partition, aborted, former};
 use crate::partition::compaction_choice::{Need, need};
 use broker_replica::input::Input;
 use broker_replica::lease::Now;
@@ -155,6 +155,9 @@ impl Partition {
     /// Removes the former log that a fresh copy of the leader's log has replaced, once that copy is in the ISR. On a
     /// full disk, a later call tries again.
     pub(super) fn remove_former(&mut self) -> Result<(), LogError> {
+        if !former::try_settling(&mut self.log, &self.data, self.at)? {
+            return Ok(());
+        }
         let Some(former) = self.log.former().filter(|_| self.replica.is_redundant()) else { return Ok(()) };
         match self.data.remove_former(self.at.topic.0, self.at.partition, &former) {
             Ok(()) => self.log.former_is_gone(),

@@ -50,13 +50,6 @@ impl Partition {
         Ok(())
     }
 
-    /// Sets the log aside and stops the broker.
-    pub(crate) fn stop_for_damage(&mut self, out: &mut dyn PartitionIo) {
-        if !self.dead {
-            self.die(self.quarantine(), out);
-        }
-    }
-
     pub(crate) fn mend(&mut self, patch: Patch) -> Result<Option<WrittenPatch>, LogError> {
         let written = if self.dead { None } else { self.log.mend(patch)? };
         self.damage_found.take_if(|_| written.is_some());

@@ -56,7 +56,7 @@ impl DamagedLog {
         let (at, strays) = (self.at, data.strays_dir());
         let dir = if is_reported { acknowledged_dir(data) } else { strays.clone() };
         let to = dir.join(match is_reported {
-            true => name_for_log(data, &dir, at, &self.offsets)?,
+            true => name_for_log(data, &dir, at, &self.offsets, None)?,
             false => data.free_stray_name(at.topic.0, at.partition, "")?,
         });
         data.storage().rename(&self.path, &to).map_err(LogError::room("rename", &self.path, 0))?;

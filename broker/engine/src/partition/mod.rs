@@ -3,6 +3,7 @@
 //! completion counts only for the partition instance that requested it.
 
 mod aborted;
+pub(crate) mod agreement;
 mod compaction;
 pub(crate) mod compaction_choice;
 mod damage;
@@ -13,10 +14,13 @@ pub mod expiring;
 pub mod extract;
 mod flush;
 pub mod foreign;
+pub(crate) mod former;
 mod holding;
 mod idle;
 pub mod io;
+mod lost_commits;
 pub mod markers;
+pub mod moved_logs;
 pub(crate) mod producers;
 mod pump;
 mod read;
@@ -35,7 +39,7 @@ use log::retention::{self, Arrival, RetentionLimits};
 use log::{HeaderTimes, Log, LogConfig, LogError};
 use protocol::batch::Parts;
 use protocol::error::ErrorCode;
-use protocol::ids::{BrokerEpoch, BrokerId, Millis, TopicPartition};
+use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::configs::{FlushPolicy, TopicConfig};
 use protocol::rpc::pb::diagnosis::v1::MeasuredPartition;
 use protocol::vitals::Load;
@@ -112,6 +116,8 @@ pub struct Partition {
     open_transaction: OpenTransaction,
     writing: WritingState,
     keeps: Keeps,
+    /// The agreement that this process has stored, and the log's end at that time.
+    kept_agreement: Option<(LeaderEpoch, u64)>,
     /// A rewind that has begun.
     rewinding: Option<Box<Rewinding>>,
     /// When reads found damage first and last, since the log was last mended.
@@ -144,10 +150,12 @@ impl Partition {
             basis: log.basis(),
             provenance: log.provenance(),
         };
+        let mut replica = Replica::new(Identity { at, me, broker_epoch, slot }, facts, checkpoint);
+        replica.recall_agreement(agreement::recall(&log, at));
         Self {
             at,
             slot,
-            replica: Replica::new(Identity { at, me, broker_epoch, slot }, facts, checkpoint),
+            replica,
             log,
             data,
             effects: VecDeque::new(),
@@ -164,6 +172,7 @@ impl Partition {
             open_transaction: OpenTransaction::default(),
             writing: WritingState::default(),
             keeps: Keeps::default(),
+            kept_agreement: None,
             rewinding: None,
             damage_found: None,
             truncating: None,
@@ -298,6 +307,9 @@ impl Partition {
         if let Err(error) = self.renew_copy() {
             return self.fail("save of transactions", &error, out);
         }
+        if let Err(error) = self.keep_agreement() {
+            return self.fail("save of the agreement with the leader", &error, out);
+        }
         if let Err(error) = self.remove_former() {
             return self.fail("removal of the log before a copy", &error, out);
         }
@@ -384,6 +396,7 @@ impl Partition {
     /// clean-shutdown marker.
     pub fn close(mut self) -> Result<(), LogError> {
         self.renew_snapshot(0)?;
+        self.keep_agreement()?;
         self.log.close_clean()
     }
 

@@ -8,15 +8,15 @@
 //! Every step can be repeated. So after a power failure, or when the disk had no room, the rewind simply begins again. The directory stays
 //! in its place, and is synced before it changes, so the restart proof means the same before, during and after a rewind.
 
-use log::{Log, LogConfig, LogError};
+use log::LogError;
 use protocol::metadata::links::RewindTo;
-use std::ops::Range;
 use std::path::Path;
 
 use super::holding::Keeps;
 use super::io::PartitionIo;
+use super::lost_commits::LostCommits;
 use super::strays::{Tail, TailCopy, tails_dir};
-use super::{Partition, set_aside};
+use super::{Partition, former, set_aside};
 use broker_replica::foreign::RewindOrder;
 use broker_replica::input::{Input, RewoundLog};
 use broker_replica::lease::Now;
@@ -38,6 +38,7 @@ pub enum RewindProgress {
 pub(super) struct Rewinding {
     order: RewindOrder,
     copy: Option<TailCopy>,
+    lost_commits: LostCommits,
     has_complained: bool,
 }
 
@@ -97,7 +98,8 @@ impl Partition {
             return CutStep::Failed("rewind", error);
         }
         let Some(order) = order else { return CutStep::Uncut(RewindProgress::Done) };
-        let new = || Box::new(Rewinding { order, copy: None, has_complained: false });
+        let new =
+            || Box::new(Rewinding { order, copy: None, lost_commits: LostCommits::default(), has_complained: false });
         let mut rewinding = self.rewinding.take().unwrap_or_else(new);
         let progress = match self.rewind_log(&mut rewinding) {
             Ok(Some(log)) => return CutStep::Ended(Box::new(Input::Rewound(Box::new(log)))),
@@ -122,10 +124,16 @@ impl Partition {
         self.compaction.cancel();
         // What is kept aside has its offsets in its name, so a second attempt has to find the same ones.
         self.log.sync()?;
+        self.settle_former()?;
         // An earlier attempt may have left a former log. It would be deleted like that of a finished copy.
         if let Some(former) = self.log.former() {
-            let offsets = self.offsets_in(&former)?;
-            self.move_former_aside(&former, &aside, &offsets)?;
+            let offsets = former::trim(&self.data, &former, 0)?;
+            former::move_aside(&mut self.log, &self.data, self.at, &aside, &offsets, None)?;
+        }
+        if let (RewindTo::End(end), true) = (to, is_reported)
+            && !self.keep_lost_commits(&mut rewinding.lost_commits, end)?
+        {
+            return Ok(None);
         }
         let producers = match to {
             RewindTo::End(end) if end >= before.start => {
@@ -159,11 +167,18 @@ impl Partition {
     }
 
     /// Copies some more of the records from `from` on. True: all of them are kept aside.
-    fn copy_tail(&self, rewinding: &mut Rewinding, aside: &Path, from: u64) -> Result<bool, LogError> {
+    fn copy_tail(&mut self, rewinding: &mut Rewinding, aside: &Path, from: u64) -> Result<bool, LogError> {
         // With the epoch in its name, the file cannot replace other records that once had the same offsets.
         let (epoch, number) = (self.log.last_epoch().unwrap_or(0), rewinding.order.provenance.rewinds);
         let tail = Tail::of(&self.log, self.at, from, aside.to_owned(), &format!("{epoch}-{number}.batches"));
-        tail.map_or(Ok(true), |tail| tail.copy_some(&mut rewinding.copy, &self.log, &self.data))
+        let Some(tail) = tail else { return Ok(true) };
+        let Some(kept_from) = tail.copy_some(&mut rewinding.copy, &self.log, &self.data)? else { return Ok(false) };
+        if kept_from > from {
+            // Cutting this piece makes room for the next.
+            self.snapshot.is_void = true;
+            self.log.truncate(kept_from)?;
+        }
+        Ok(kept_from <= from)
     }
 
     /// Moves all segments aside, as a log of their own, and leaves an empty log that begins at `start`.
@@ -172,29 +187,6 @@ impl Partition {
         if offsets != (start..start) || self.log.last_epoch().is_some() || self.log.forgotten() > 0 {
             self.log.set_aside_for_copy(start, 0)?;
         }
-        self.log.former().map_or(Ok(()), |former| self.move_former_aside(&former, aside, &offsets))
-    }
-
-    fn offsets_in(&self, former: &Path) -> Result<Range<u64>, LogError> {
-        match Log::open(self.data.storage().clone(), former, LogConfig::default()) {
-            Ok((log, _)) => Ok(log.start_offset()..log.end_offset()),
-            Err(LogError::Damaged(damage)) => {
-                tracing::warn!(partition = %self.at, %damage, "a log is set aside whose offsets are not known");
-                Ok(0..0)
-            }
-            Err(error) => Err(error),
-        }
-    }
-
-    fn move_former_aside(&mut self, former: &Path, aside: &Path, offsets: &Range<u64>) -> Result<(), LogError> {
-        let to = aside.join(set_aside::name_for_log(&self.data, aside, self.at, offsets)?);
-        let storage = self.data.storage();
-        storage.rename(former, &to).map_err(LogError::room("rename", former, 0))?;
-        self.log.former_is_gone();
-        for dir in [aside, self.log.dir()] {
-            let failed = |source| LogError::Io { op: "sync of directory", path: dir.to_owned(), source };
-            storage.sync_dir(dir).map_err(failed)?;
-        }
-        Ok(())
+        former::move_aside(&mut self.log, &self.data, self.at, aside, &offsets, None)
     }
 }

@@ -6,7 +6,8 @@
 
 use log::LogError;
 use log::data_dir::{DataDir, parse_partition};
-use log::storage::create_dir_durably;
+use log::storage::{Shortage, create_dir_durably};
+use parking_lot::Mutex;
 use protocol::ids::{LeaderEpoch, TopicId, TopicPartition};
 use protocol::metadata::recovery::is_across_recovery;
 use std::collections::BTreeMap;
@@ -20,6 +21,11 @@ use crate::limits::RECENT_TAIL_DAYS;
 const DAY_MS: i64 = 86_400_000;
 /// Precedes the number of days since 1970 in the name of a tail.
 const DAY_PREFIX: &str = "day-";
+/// Ends the name of a log that is still to be [compared](super::moved_logs).
+pub(super) const MOVED: &str = ".moved";
+
+/// Held while reported records are dismissed or compared, since both rename them.
+pub(super) static RENAMING: Mutex<()> = Mutex::new(());
 
 impl Partition {
     /// What has to be kept before a truncation. `overruled`: the records from this offset on may include committed ones. `unsure`: the leader may
@@ -52,7 +58,7 @@ impl Partition {
 /// so no crash leaves it set aside without a report.
 pub(crate) fn keep_log(data: &DataDir, at: TopicPartition, offsets: &Range<u64>) -> Result<PathBuf, LogError> {
     let dir = acknowledged_dir(data);
-    data.set_aside_as(at.topic.0, at.partition, &dir, &name_for_log(data, &dir, at, offsets)?)
+    data.set_aside_as(at.topic.0, at.partition, &dir, &free_name(data, &dir, at, offsets, MOVED)?)
 }
 
 /// Creates the directory `aside`, and returns a free name in it for a log with these offsets.
@@ -61,12 +67,24 @@ pub(super) fn name_for_log(
     aside: &Path,
     at: TopicPartition,
     offsets: &Range<u64>,
+    day: Option<i64>,
+) -> Result<String, LogError> {
+    let day = day.map(|day| format!("{DAY_PREFIX}{day}.")).unwrap_or_default();
+    free_name(data, aside, at, offsets, &format!(".{day}partition"))
+}
+
+fn free_name(
+    data: &DataDir,
+    aside: &Path,
+    at: TopicPartition,
+    offsets: &Range<u64>,
+    kind: &str,
 ) -> Result<String, LogError> {
     create_dir_durably(&**data.storage(), aside).map_err(LogError::room("create directory", aside, 0))?;
     let exists = |path: PathBuf| data.storage().exists(&path).map_err(|source| LogError::Read { path, source });
     let mut number = 0_u64;
     loop {
-        let name = format!("{}-{}.{}-{}.{number}.partition", at.topic, at.partition, offsets.start, offsets.end);
+        let name = format!("{}-{}.{}-{}.{number}{kind}", at.topic, at.partition, offsets.start, offsets.end);
         // The name has to be free for dismissing, too.
         if !exists(acknowledged_dir(data).join(&name))? && !exists(dismissed_dir(data).join(&name))? {
             return Ok(name);
@@ -85,21 +103,22 @@ pub fn dismissed_dir(data: &DataDir) -> PathBuf {
     strays::tails_dir(data)
 }
 
-fn names(data: &DataDir, dir: PathBuf) -> Result<Vec<String>, LogError> {
+pub(super) fn names(data: &DataDir, dir: PathBuf) -> Result<Vec<String>, LogError> {
     match data.storage().list(&dir) {
         Ok(entries) => Ok(entries.into_iter().map(|entry| entry.name).collect()),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(source) if Shortage::of(&source).is_some() => Err(LogError::room("list", &dir, 0)(source)),
         Err(source) => Err(LogError::Read { path: dir, source }),
     }
 }
 
-/// The partition and the number of offsets in a name `TOPIC-PARTITION.FROM-END.NUMBER.KIND`.
-fn parse(name: &str) -> Option<(TopicPartition, u64)> {
+/// The partition and the offsets in a name `TOPIC-PARTITION.FROM-END.NUMBER.KIND`.
+pub(super) fn parse(name: &str) -> Option<(TopicPartition, Range<u64>)> {
     let mut parts = name.split('.');
     let (partition, offsets) = (parts.next()?, parts.next()?);
     let ((topic, partition), (from, end)) = (parse_partition(partition)?, offsets.split_once('-')?);
-    let count = end.parse::<u64>().ok()?.checked_sub(from.parse().ok()?)?;
-    Some((TopicPartition { topic: TopicId(topic), partition }, count))
+    let offsets: Range<u64> = from.parse().ok()?..end.parse().ok()?;
+    (offsets.start <= offsets.end).then_some((TopicPartition { topic: TopicId(topic), partition }, offsets))
 }
 
 /// How many offsets each partition has set aside and not dismissed.
@@ -109,22 +128,27 @@ pub fn acknowledged(data: &DataDir) -> Result<BTreeMap<TopicPartition, u64>, Log
 
 /// How many offsets each partition has recently truncated, apart from those that [`acknowledged`] counts.
 pub fn recent_tails(data: &DataDir, wall_ms: i64) -> Result<BTreeMap<TopicPartition, u64>, LogError> {
-    let day_of = |name: &str| name.split('.').find_map(|part| part.strip_prefix(DAY_PREFIX)?.parse::<i64>().ok());
     let mut names = names(data, strays::tails_dir(data))?;
     names.retain(|name| day_of(name).is_some_and(|day| day.abs_diff(wall_ms / DAY_MS) <= RECENT_TAIL_DAYS));
     Ok(count_offsets(&names))
 }
 
+/// Only the name of a tail that raises no alarm has a day.
+pub(super) fn day_of(name: &str) -> Option<i64> {
+    name.split('.').find_map(|part| part.strip_prefix(DAY_PREFIX)?.parse().ok())
+}
+
 fn count_offsets(names: &[String]) -> BTreeMap<TopicPartition, u64> {
     let mut found = BTreeMap::new();
-    for (at, count) in names.iter().filter_map(|name| parse(name)) {
-        *found.entry(at).or_default() += count;
+    for (at, offsets) in names.iter().filter_map(|name| parse(name)) {
+        *found.entry(at).or_default() += offsets.end - offsets.start;
     }
     found
 }
 
 /// Moves the acknowledged records to the other kept tails. Durable on return.
 pub fn dismiss(data: &DataDir) -> Result<(), LogError> {
+    let _renaming = RENAMING.lock();
     let (storage, from, to) = (data.storage(), acknowledged_dir(data), dismissed_dir(data));
     let names = names(data, from.clone())?;
     if names.is_empty() {

@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::set_aside::names;
 use crate::limits::{DISK_FLOOR_BYTES, SMALL_COPY_BYTES, TAIL_COPY_STEP_BYTES};
 
 /// Bytes copied at a time into a kept tail.
@@ -31,47 +32,104 @@ pub fn keep_tail(log: &Log, data: &DataDir, at: TopicPartition, from: u64) -> Re
 pub(super) struct Tail {
     pub(super) offsets: Range<u64>,
     aside: PathBuf,
-    pub(super) path: PathBuf,
+    /// The file's name before and after the first offset.
+    name: (String, String),
+    /// Whether the log can be cut piece by piece, so that only the last records need to fit.
+    pub(super) may_split: bool,
+}
+
+/// How much a copy may take without leaving less than producers need, which would stop the other partitions. A small copy may use
+/// some of that, or a full disk could never get rid of the log.
+fn room(data: &DataDir) -> Result<u64, LogError> {
+    let free = data.free_space()?;
+    Ok(free.saturating_sub(DISK_FLOOR_BYTES).max(SMALL_COPY_BYTES.min(free / 2)))
 }
 
 impl Tail {
     /// None if the log has no records from `from` on. The file is in the directory `aside`, and its name ends with `suffix`.
     pub(super) fn of(log: &Log, at: TopicPartition, from: u64, aside: PathBuf, suffix: &str) -> Option<Self> {
         let offsets = from.max(log.start_offset())..log.end_offset();
-        let path = aside.join(format!("{}-{}.{}-{}.{suffix}", at.topic, at.partition, offsets.start, offsets.end));
-        (!offsets.is_empty()).then_some(Self { offsets, aside, path })
+        let name = (format!("{}-{}.", at.topic, at.partition), format!("-{}.{suffix}", offsets.end));
+        (!offsets.is_empty()).then_some(Self { offsets, aside, name, may_split: true })
     }
 
-    /// Takes the next step of `copy`, which it begins if there is none. True: all of it is kept durably.
-    pub(super) fn copy_some(&self, copy: &mut Option<TailCopy>, log: &Log, data: &DataDir) -> Result<bool, LogError> {
-        let mut begun = copy.take().map_or_else(|| self.reserve(log, data), Ok)?;
-        let is_complete = begun.step(log, data, TAIL_COPY_STEP_BYTES)?;
-        *copy = (!is_complete).then_some(begun);
-        Ok(is_complete)
+    pub(super) fn path(&self) -> PathBuf {
+        self.aside.join(format!("{}{}{}", self.name.0, self.offsets.start, self.name.1))
     }
 
-    /// Takes the space for the copy, unless that would leave less than producers need, and so stop the other partitions. A small copy
-    /// may use some of that, or a full disk could never get rid of the log.
+    /// Its records from this offset on. None unless those are some, but not all.
+    pub(super) fn piece(&self, from: u64) -> Option<Self> {
+        let is_inside = self.offsets.start < from && from < self.offsets.end;
+        is_inside.then(|| Self { offsets: from..self.offsets.end, ..self.clone() })
+    }
+
+    /// A tail that is not large simply waits for room.
+    pub(super) fn is_large(&self, log: &Log) -> Result<bool, LogError> {
+        Ok(log.bytes_from(self.offsets.start)? > COPY_BYTES as u64)
+    }
+
+    /// Takes the next step of `copy`, which it begins if there is none. After the last one, returns the offset from which the records are
+    /// kept durably.
+    pub(super) fn copy_some(
+        &self,
+        copy: &mut Option<TailCopy>,
+        log: &Log,
+        data: &DataDir,
+    ) -> Result<Option<u64>, LogError> {
+        let mut begun = copy.take().map_or_else(|| self.begin(log, data), Ok)?;
+        let kept_from = begun.step(log, data, TAIL_COPY_STEP_BYTES)?.then_some(begun.from);
+        *copy = kept_from.is_none().then_some(begun);
+        Ok(kept_from)
+    }
+
+    /// Begins to copy all of it, or else a piece that fits.
+    fn begin(&self, log: &Log, data: &DataDir) -> Result<TailCopy, LogError> {
+        if !self.may_split || !self.is_large(log)? {
+            return self.reserve(log, data);
+        }
+        // A piece that a crash has interrupted comes first, or its records would be kept and counted twice.
+        let piece_in =
+            |name: &String| self.piece(name.strip_prefix(&self.name.0)?.strip_suffix(&self.name.1)?.parse().ok()?);
+        let tail = names(data, self.aside.clone())?.iter().find_map(piece_in).unwrap_or_else(|| self.clone());
+        let no_room = match tail.reserve(log, data) {
+            Err(error) if error.shortage().is_some_and(Shortage::is_disk_space) => error,
+            other => return other,
+        };
+        let room = room(data)?;
+        let piece = if room < COPY_BYTES as u64 { None } else { tail.piece(log.offset_before_end(room / 2)?) };
+        let piece = piece.ok_or(no_room)?;
+        remove_copy(data, &tail.path())?;
+        piece.reserve(log, data)
+    }
+
+    /// Takes the space for the copy.
     fn reserve(&self, log: &Log, data: &DataDir) -> Result<TailCopy, LogError> {
-        let bytes = log.bytes_from(self.offsets.start)?;
+        let (bytes, path) = (log.bytes_from(self.offsets.start)?, self.path());
         // An unfinished copy has its space already.
-        let held = match data.storage().open(&self.path).and_then(|file| file.len()) {
+        let held = match data.storage().open(&path).and_then(|file| file.len()) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => 0,
-            held => held.map_err(LogError::room("open", &self.path, 0))?,
+            held => held.map_err(LogError::room("open", &path, 0))?,
         };
         let wanted = bytes.saturating_sub(held);
         let _reserving = RESERVING.lock();
-        let free = data.free_space()?;
-        if wanted > free.saturating_sub(DISK_FLOOR_BYTES).max(SMALL_COPY_BYTES.min(free / 2)) {
+        if wanted > room(data)? {
             return Err(LogError::DiskFull { shortage: Shortage::Space, path: data.root().to_owned(), wanted });
         }
         let mut copy = TailCopy::create(self.clone(), data)?;
         (copy.held, copy.is_preallocated) = (held, bytes > COPY_BYTES as u64);
         let taken = match copy.is_preallocated {
-            true => copy.file.preallocate(bytes).map_err(LogError::room("preallocation", &self.path, wanted)),
+            true => copy.file.preallocate(bytes).map_err(LogError::room("preallocation", &path, wanted)),
             false => copy.write(log, u64::MAX),
         };
         copy.remove_after(taken, data).map(|()| copy)
+    }
+}
+
+/// The file may be missing: it was never begun, or an operator has dismissed it.
+pub(super) fn remove_copy(data: &DataDir, path: &Path) -> Result<(), LogError> {
+    match data.storage().remove(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        other => other.map_err(|e| failed("remove", path, e)),
     }
 }
 
@@ -85,6 +143,7 @@ pub(super) struct TailCopy {
     file: Arc<dyn StorageFile>,
     aside: PathBuf,
     path: PathBuf,
+    from: u64,
     /// The offsets that are left to copy.
     left: Range<u64>,
     position: u64,
@@ -96,23 +155,19 @@ pub(super) struct TailCopy {
 impl TailCopy {
     /// The copy overwrites an unfinished one.
     fn create(tail: Tail, data: &DataDir) -> Result<Self, LogError> {
-        let (Tail { offsets: left, aside, path }, storage) = (tail, data.storage());
+        let (path, Tail { offsets: left, aside, .. }, storage) = (tail.path(), tail, data.storage());
         create_dir_durably(&**storage, &aside).map_err(LogError::room("create directory", &aside, 0))?;
         let file = match storage.create(&path) {
             Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists => storage.open(&path),
             other => other,
         }
         .map_err(LogError::room("create", &path, 0))?;
-        Ok(Self { file, aside, path, left, position: 0, held: 0, is_preallocated: false })
+        Ok(Self { file, aside, path, from: left.start, left, position: 0, held: 0, is_preallocated: false })
     }
 
     /// Removes a partial copy that will not be finished, and would only use up space. The log still has the records.
     pub(super) fn remove(&self, data: &DataDir) -> Result<(), LogError> {
-        match data.storage().remove(&self.path) {
-            // An operator has dismissed it.
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-            other => other.map_err(|e| failed("remove", &self.path, e)),
-        }
+        remove_copy(data, &self.path)
     }
 
     fn remove_after(&self, outcome: Result<(), LogError>, data: &DataDir) -> Result<(), LogError> {

@@ -2,10 +2,12 @@
 //! it has the result, so the steps can run on another thread.
 
 use log::LogError;
+use log::storage::Shortage;
 
-use super::Partition;
 use super::io::PartitionIo;
-use super::strays::{Tail, TailCopy};
+use super::set_aside::day_of;
+use super::strays::{Tail, TailCopy, remove_copy};
+use super::{Partition, former};
 use crate::fatal::Fatal;
 use broker_replica::input::Input;
 
@@ -46,10 +48,17 @@ impl Partition {
     ) -> Result<Option<Input>, Fatal> {
         let (overruled, unsure) = match what {
             Truncation::Tail => (keep_aside.then_some(to), Some(to)),
-            Truncation::All => (keep_aside.then_some(self.log.start_offset()), Some(self.replica.high_watermark())),
+            Truncation::All => {
+                let shared = self.log.epochs().shared_with(self.replica.inherited_epochs(), to, self.log.end_offset());
+                (keep_aside.then_some(shared.max(self.log.start_offset())), Some(self.replica.high_watermark()))
+            }
             Truncation::ForCopy { overruled, .. } => (overruled, None),
         };
-        let tail = self.tail_to_keep(to, overruled, unsure, out.wall_ms());
+        let mut tail = self.tail_to_keep(to, overruled, unsure, out.wall_ms());
+        if let Some(tail) = &mut tail {
+            // After each piece the leader is asked again. Before a reset, a shorter log might seem to have nothing worth keeping.
+            tail.may_split = matches!(what, Truncation::Tail);
+        }
         let mut truncating = Truncating { to, what, keep_aside, tail, copy: None };
         if truncating.tail.is_some() && self.may_be_lent {
             self.truncating = Some(Box::new(truncating));
@@ -97,18 +106,47 @@ impl Partition {
 
     fn copy_and_cut(&mut self, truncating: &mut Truncating) -> Result<bool, LogError> {
         let Truncating { to, what, keep_aside, .. } = *truncating;
+        let (mut renames, forgotten) = match what {
+            Truncation::ForCopy { forgotten, .. } => (keep_aside, forgotten),
+            Truncation::Tail | Truncation::All => (false, 0),
+        };
+        let is_tail = matches!(what, Truncation::Tail);
+        if !is_tail && truncating.copy.is_none() {
+            self.settle_former()?;
+        }
+        let mut from = to;
         if let Some(tail) = &truncating.tail {
-            if !tail.copy_some(&mut truncating.copy, &self.log, &self.data)? {
-                return Ok(false);
-            }
-            let (from, end, file) = (tail.offsets.start, tail.offsets.end, tail.path.display());
+            let may_rename = |error: &LogError| {
+                !is_tail && self.log.former().is_none() && error.shortage().is_some_and(Shortage::is_disk_space)
+            };
+            let file = match tail.copy_some(&mut truncating.copy, &self.log, &self.data) {
+                Ok(None) => return Ok(false),
+                Ok(Some(kept_from)) => {
+                    from = kept_from;
+                    tail.piece(from).as_ref().unwrap_or(tail).path()
+                }
+                Err(error) if may_rename(&error) && tail.is_large(&self.log)? => {
+                    from = tail.offsets.start;
+                    remove_copy(&self.data, &tail.path())?;
+                    let day = tail.path().file_name().and_then(|name| day_of(name.to_str()?));
+                    former::claim(&mut self.log, if renames { 0 } else { from }, from, day)?;
+                    renames = true;
+                    tail.path().with_file_name("")
+                }
+                Err(error) => return Err(error),
+            };
+            let (end, file) = (tail.offsets.end, file.display());
             tracing::warn!(partition = %self.at, from, end, %file, "the leader lacks records that may have been acknowledged: setting them aside");
         }
-        match what {
-            Truncation::Tail => _ = self.log.truncate(to)?,
-            Truncation::All => self.log.reset(to)?,
-            Truncation::ForCopy { forgotten, .. } if keep_aside => self.log.set_aside_for_copy(to, forgotten)?,
-            Truncation::ForCopy { forgotten, .. } => self.log.reset_for_copy(to, forgotten)?,
+        if is_tail {
+            return self.log.truncate(from).map(|_| true);
+        }
+        self.log.expect_history(self.replica.inherited_epochs());
+        if renames {
+            self.log.set_aside_for_copy(to, forgotten)?;
+            former::try_settling(&mut self.log, &self.data, self.at)?;
+        } else {
+            self.log.reset_for_copy(to, forgotten)?;
         }
         Ok(true)
     }

@@ -2,7 +2,7 @@
 //! peer's input is validated here.
 
 use bytes::Bytes;
-use log::{Basis, HeaderTimes};
+use log::{Basis, EpochStart, HeaderTimes};
 use protocol::batch::{self, Header, Origin, Parts};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
@@ -14,7 +14,7 @@ use transport::bulk::SplitLeaderMessage;
 
 use crate::partition::io::PushedBatches;
 use crate::partition::markers;
-use broker_replica::input::{BatchSpan, FollowerLog, Input, PushNotes, Pushed, SubscriptionId, ToFollower};
+use broker_replica::input::{BatchSpan, Deleted, FollowerLog, Input, PushNotes, Pushed, SubscriptionId, ToFollower};
 use broker_replica::limits::{PRODUCER_BATCHES, PRODUCERS_MAX};
 use broker_replica::producers::{Sequence, StoredBatch};
 
@@ -185,7 +185,13 @@ pub(super) fn push_message(subscription: SubscriptionId, push: &PushedBatches) -
             HeaderTimes::Right => 1,
             HeaderTimes::Doubtful => 2,
         },
-        deleted: push.deleted.iter().map(deleted_message).collect(),
+        deleted: push.deleted.batches.iter().map(deleted_message).collect(),
+        deleted_epochs: push
+            .deleted
+            .epochs
+            .iter()
+            .map(|it| wire::EpochStart { epoch: it.epoch, start_offset: it.start })
+            .collect(),
         batches,
     };
     SplitLeaderMessage { message: Message::Push(push), rest }
@@ -254,7 +260,14 @@ fn push(message: wire::Push, rest: Bytes) -> PushedBatches {
         log_start: message.log_start,
         batches: Parts::new(message.batches, rest),
         notes: PushNotes { basis: message.basis.map(basis).unwrap_or_default(), times },
-        deleted: message.deleted.iter().filter_map(deleted_batch).take(PRODUCERS_MAX * PRODUCER_BATCHES).collect(),
+        deleted: Deleted {
+            batches: message.deleted.iter().filter_map(deleted_batch).take(PRODUCERS_MAX * PRODUCER_BATCHES).collect(),
+            epochs: message
+                .deleted_epochs
+                .iter()
+                .map(|it| EpochStart { epoch: it.epoch, start: it.start_offset })
+                .collect(),
+        },
     }
 }
 
@@ -262,7 +275,7 @@ fn push(message: wire::Push, rest: Bytes) -> PushedBatches {
 pub fn pushed(subscription: SubscriptionId, push: PushedBatches) -> Option<(Input, VecDeque<Parts>)> {
     let PushedBatches { leader_epoch, base: from, high_watermark, log_start, batches, notes, deleted } = push;
     if !deleted.is_empty() {
-        return batches.is_empty().then(|| (Input::Deleted { subscription, batches: deleted }, VecDeque::new()));
+        return batches.is_empty().then(|| (Input::Deleted { subscription, deleted }, VecDeque::new()));
     }
     if batches.is_empty() {
         return Some((Input::Advance { subscription, leader_epoch, high_watermark, log_start }, VecDeque::new()));

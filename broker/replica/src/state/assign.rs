@@ -29,6 +29,10 @@ impl Replica {
             self.own.producers.forget_refusals();
         }
         self.own.foreign = view.foreign;
+        // A member has made up for a log that it once set aside. With an empty log, it would otherwise pass for a retired one.
+        if view.isr.contains(&self.own.id.me) || view.elr.contains(&self.own.id.me) {
+            self.own.log.damaged = self.found_damage;
+        }
         // A snapshot is stored before the records are deleted, so a start may have found such transactions again.
         self.own.forget_deleted_transactions();
         self.own.log.provenance.topic_created_ms.get_or_insert(view.foreign.topic_created_ms);

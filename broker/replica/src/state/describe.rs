@@ -172,7 +172,7 @@ impl Replica {
                 view.leader_epoch
             )),
             Role::Rewinding(_) => {
-                notes.push("the log is being rewound, which needs room on the disk for a copy of its tail".into());
+                notes.push("the log is being rewound, which needs some room on the disk".into());
             }
             Role::Follower(_) => {}
             Role::Leader(leadership) => {

@@ -7,10 +7,9 @@
 
 use super::own::{LogOp, Own};
 use crate::effect::{Effect, ToLeader};
-use crate::input::{FollowerLog, Input, Pushed, SubscriptionId, ToFollower};
+use crate::input::{Deleted, FollowerLog, Input, Pushed, SubscriptionId, ToFollower};
 use crate::lease::Now;
 use crate::limits::{NO_ROOM_PAUSE_MS, OBSERVER_SERVING_LAG_MS_MAX, RESUBSCRIBE_PAUSE_MS, RESUBSCRIBE_PAUSE_MS_MAX};
-use crate::producers::{Producers, StoredBatch};
 use crate::view::PartitionView;
 use log::epochs::EpochEnd;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis};
@@ -41,14 +40,14 @@ pub(super) struct Following {
     lags_from: Millis,
     /// The last ping of the current subscription.
     ping: u64,
-    /// The deleted batches to remember if this subscription ends in a reset: see [`Input::Deleted`].
-    pub(super) inherited: Vec<StoredBatch>,
+    /// What to remember if this subscription ends in a reset: see [`Input::Deleted`].
+    pub(super) inherited: Deleted,
 }
 
 impl Following {
     /// Begins to follow and subscribes at once.
     pub(super) fn new(view: PartitionView, leader: BrokerId, own: &mut Own, effects: &mut Vec<Effect>) -> Self {
-        let (phase, inherited) = (Phase::Truncating, Vec::new());
+        let (phase, inherited) = (Phase::Truncating, Deleted::default());
         let mut following =
             Self { view, leader, phase, failures: 0, retry_start: None, lags_from: 0, ping: 0, inherited };
         following.subscribe(own, effects);
@@ -91,7 +90,7 @@ impl Following {
 
     fn subscribe(&mut self, own: &mut Own, effects: &mut Vec<Effect>) {
         let subscription = own.next_subscription();
-        (self.phase, self.ping, self.inherited) = (Phase::Subscribing(subscription), 0, Vec::new());
+        (self.phase, self.ping, self.inherited) = (Phase::Subscribing(subscription), 0, Deleted::default());
         self.send(ToLeader::Subscribe(self.describe(subscription, own)), effects);
     }
 
@@ -189,8 +188,8 @@ impl Following {
                 self.track_lag(high_watermark, own, now);
                 return learn(high_watermark, log_start, own, effects);
             }
-            Input::Deleted { subscription, batches } if self.subscription() == Some(subscription) => {
-                self.inherited = batches;
+            Input::Deleted { subscription, deleted } if self.subscription() == Some(subscription) => {
+                self.inherited = deleted;
             }
             // The caller keeps the new subscription until there is another stream.
             Input::StreamLost { subscription } if self.subscription() == Some(subscription) => {
@@ -325,7 +324,7 @@ impl Following {
             return None;
         }
         if copies_anew {
-            self.inherited = own.producers.batches_below(own.log.start);
+            self.inherited = own.deleted(own.log.start);
             return self.copy_anew(own.log.start, 0, Some(to), own, effects);
         }
         if reset {
@@ -338,7 +337,7 @@ impl Following {
 
     pub(super) fn truncation_done(&mut self, own: &mut Own, effects: &mut Vec<Effect>) {
         if !self.inherited.is_empty() && own.log.start == own.log.end {
-            own.producers = Producers::of_deleted(self.inherited.drain(..), own.log.start);
+            own.inherit(std::mem::take(&mut self.inherited));
         }
         if self.phase == Phase::Truncating {
             self.subscribe(own, effects);
@@ -357,6 +356,7 @@ impl Following {
         {
             own.log.request_saves(true, effects);
             let forgotten = own.log.forgotten;
+            self.inherited.epochs = own.log.epochs.history_below(start);
             effects.push(Effect::ResetForCopy { start, forgotten, keep_aside: false, overruled: None });
             return Some(LogOp::ResetForPush(Box::new(push)));
         }

@@ -34,7 +34,7 @@ pub use own::Identity;
 pub use transactions::Orphan;
 
 use crate::effect::{Effect, FatalReason, LogEndReport, ProduceOutcome};
-use crate::input::{Checkpoint, Input, Produce, RecoveredLog, RequestId};
+use crate::input::{Checkpoint, Deleted, Input, Produce, RecoveredLog, RequestId};
 use crate::lease::Now;
 use crate::producers::{Producers, StoredBatch, Verdict};
 use crate::view::PartitionView;
@@ -264,7 +264,17 @@ impl Replica {
 
     /// The deleted batches to remember after the reset that is under way. The caller stores them first.
     pub fn inherited(&self) -> &[StoredBatch] {
-        if let Role::Follower(following) = &self.role { &following.inherited } else { &[] }
+        if let Role::Follower(following) = &self.role { &following.inherited.batches } else { &[] }
+    }
+
+    /// Likewise, the epochs below the new start.
+    pub fn inherited_epochs(&self) -> &[log::EpochStart] {
+        if let Role::Follower(following) = &self.role { &following.inherited.epochs } else { &[] }
+    }
+
+    /// What a log that begins at `start` inherits from this one.
+    pub fn deleted(&self, start: u64) -> Deleted {
+        self.own.deleted(start)
     }
 
     /// Mutable access to the producer state, for the code that stores it or rebuilds it from the log.
@@ -338,9 +348,10 @@ impl Replica {
                 following.truncation_done(own, effects);
             }
             (LogOp::ResetForPush(push), Input::Truncated { start, end }, Role::Follower(following)) => {
-                let deleted = own.producers.batches_below(start);
+                let deleted = own.deleted(start);
                 own.truncate(true, start, end);
-                own.producers = Producers::of_deleted(deleted, start);
+                own.inherit(deleted);
+                following.inherited = Deleted::default();
                 self.outstanding = following.reset_for_push(*push, own, now, effects);
             }
             (LogOp::Truncate { .. } | LogOp::ResetForPush(_), Input::TruncationFailed, Role::Follower(following)) => {
@@ -397,6 +408,17 @@ impl Replica {
     /// The latest epoch whose leader is known to have had all records of this log. None if the log has no epochs.
     pub fn agreed_epoch(&self) -> Option<LeaderEpoch> {
         self.own.agreed_epoch()
+    }
+
+    /// That epoch, if only it shows that a recovery or an unclean election has lost none of these records.
+    pub fn agreement_to_keep(&self) -> Option<LeaderEpoch> {
+        let (view, last) = (self.view()?, self.own.log.last_epoch()?);
+        self.own.agreed_in.filter(|agreed| *agreed > last && (view.may_lack(last) || view.predates_unclean(last)))
+    }
+
+    /// An earlier process has kept this agreement.
+    pub fn recall_agreement(&mut self, epoch: Option<LeaderEpoch>) {
+        self.own.agreed_in = self.own.agreed_in.max(epoch);
     }
 
     /// How often the log was truncated. [`Input::Flushed`] names the generation in which the flush began.

@@ -5,9 +5,10 @@ use super::waiting::WaitingDelete;
 use super::watermark::HighWatermark;
 use crate::effect::{Effect, LogEndReport};
 use crate::foreign::ForeignView;
-use crate::input::{BatchSpan, Checkpoint, ForeignBatches, Produce, Pushed, RecoveredLog, SubscriptionId};
+use crate::input::{BatchSpan, Checkpoint, Deleted, ForeignBatches, Produce, Pushed, RecoveredLog, SubscriptionId};
 use crate::producers::transactions::TransactionBatch;
 use crate::producers::{Producers, StoredBatch, Verdict};
+use log::EpochTable;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
 
 /// Which replica this is.
@@ -84,7 +85,17 @@ impl Own {
     }
 
     pub(super) fn end_below(&self, epoch: LeaderEpoch) -> u64 {
-        epoch.0.checked_sub(1).map_or(0, |last| self.log.epochs.end_offset_for(last, self.log.end).end)
+        if epoch.0 == 0 { 0 } else { self.log.epochs.start_of(epoch.0).unwrap_or(self.log.end) }
+    }
+
+    pub(super) fn deleted(&self, start: u64) -> Deleted {
+        Deleted { batches: self.producers.batches_below(start), epochs: self.log.epochs.history_below(start) }
+    }
+
+    /// The log was reset, and continues one that has deleted this.
+    pub(super) fn inherit(&mut self, deleted: Deleted) {
+        self.producers = Producers::of_deleted(deleted.batches, self.log.start);
+        self.log.epochs = EpochTable::after(&deleted.epochs, self.log.start);
     }
 
     /// Forgets the producers of batches that came from a backup. A start or a truncation may have derived them from the log again.

@@ -30,6 +30,7 @@ use std::ops::Bound;
 ///
 /// A follower that reports although it has a leader is about to reset its log, and waits until it has left the ISR and ELR. So does any
 /// replica with a damaged log, the leader included. That one also waits for a new leader epoch, in which its earlier positions do not count.
+/// Without a leader, a damaged member leaves only if it offers no records, since it may have the last copy.
 pub(crate) fn report(
     draft: &mut Draft<MetadataImage>,
     sessions: &mut Sessions,
@@ -48,6 +49,12 @@ pub(crate) fn report(
                 sessions.log_ends.entry(end.at).or_default().insert(broker, *end);
                 sessions.unconfirmed.reported(broker, end.at, end.leader_epoch, now.mono);
                 sessions.progress.compare_again = true;
+                let is_member = old.isr.contains(&broker) || old.elr.contains(&broker);
+                if is_member && end.damaged && end.log_end == 0 && image.cluster.allows(Feature::DamagedReplicas) {
+                    let electorate = Electorate::new(image, topic).deciding(sessions.standing(), now.wall);
+                    let change = electorate.doubting(&sessions.unconfirmed).elect(end.at.partition, old, Some(broker));
+                    withdrawals.extend(change.map(|change| (end.at, change)));
+                }
             }
             Some(leader)
                 if end.damaged && image.brokers.is_active(leader) && image.cluster.allows(Feature::DamagedReplicas) =>

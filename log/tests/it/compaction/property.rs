@@ -169,7 +169,7 @@ impl World {
         for table in [&mut epochs, &mut known] {
             table.trim_head(log.start_offset());
         }
-        assert_eq!(known, epochs, "leader epochs begin where they did");
+        assert_eq!(known.entries(), epochs.entries(), "leader epochs begin where they did");
     }
 }
 

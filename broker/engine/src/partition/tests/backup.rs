@@ -29,7 +29,7 @@ fn spans(extract: &Extract) -> Vec<(u64, u64, u32)> {
 }
 
 impl Trio {
-    fn restoring() -> Self {
+    pub(super) fn restoring() -> Self {
         let mut trio = Self::new();
         trio.commit(|view| {
             view.leader_epoch = LeaderEpoch(SOURCE_EPOCH + LINK_EPOCH_GAP);

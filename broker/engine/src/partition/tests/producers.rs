@@ -244,3 +244,45 @@ fn a_new_replica_finds_a_time_that_a_plausible_header_of_an_old_release_hides() 
         }
     }
 }
+
+#[test]
+fn a_retry_of_a_deleted_batch_is_recognised_in_a_restored_topic_when_its_epoch_is_deleted_too() {
+    for (leader, loses_power) in [(1, false), (1, true), (3, false), (3, true)] {
+        let mut trio = Trio::restoring();
+        trio.copy(&[super::foreign::plain(0, 2, 10)]);
+        trio.commit(|view| view.foreign.is_restoring = false);
+        trio.produce_batch(1, batch(0, "a"), Acks::All);
+        trio.settle();
+        trio.lead(2);
+        trio.produce(2, "later", 2, Acks::All);
+        trio.wait(100);
+        trio.with(2, |p, now, out| p.step(Input::Retain { upto: 4 }, now, out));
+        trio.settle();
+        trio.replace_disk(3);
+        if loses_power {
+            trio.power_cycle(leader);
+        }
+        trio.lead(leader);
+        trio.wait(100);
+        trio.produce_batch(leader, batch(0, "a"), Acks::All);
+        trio.settle();
+        assert_eq!((trio.log(leader).0, trio.last_outcome()), (4, Some(Ok(2))), "{leader}, {loses_power}");
+    }
+}
+
+#[test]
+fn records_are_deleted_and_producers_saved_on_a_disk_that_cannot_be_read() {
+    let mut trio = Trio::new();
+    (0..8).for_each(|sequence| trio.produce_batch(1, batch(sequence, &"a".repeat(5_000)), Acks::All));
+    trio.settle();
+    trio.nodes[&BrokerId(1)].storage.set_hook(Some(Box::new(|call: &Call<'_>| {
+        (call.op == Op::Read).then(|| Fault::Fail(std::io::Error::other("a bad sector")))
+    })));
+    let config = protocol::metadata::image::MetadataImage::default().topic_config(AT.topic);
+    trio.with(1, |p, now, out| p.retain(&config, 1_000, now, out));
+    for upto in [3, 8] {
+        trio.with(1, |p, now, out| p.step(Input::Retain { upto }, now, out));
+        trio.become_idle();
+        assert_eq!(trio.with(1, |p, _, out| (p.log.start_offset(), out.fatal.is_none())), (upto, true));
+    }
+}

@@ -45,6 +45,22 @@ impl Trio {
         assert_eq!(self.log(3).0, 7);
     }
 
+    /// The batches of broker 1 from this offset on.
+    fn records_from(&self, mut from: u64) -> Vec<u8> {
+        let (log, mut all) = (&self.nodes[&BrokerId(1)].partition.log, Vec::new());
+        while from < log.end_offset() {
+            let read = log.read(from, 1, u64::MAX, true).expect("readable");
+            from = end_of(&read).expect("a batch");
+            all.extend_from_slice(&read);
+        }
+        all
+    }
+
+    pub(super) fn leave_free(&self, id: u32, bytes: u64) {
+        let storage = &self.nodes[&BrokerId(id)].storage;
+        storage.set_capacity(Some(storage.used() + bytes));
+    }
+
     fn data(&self, id: u32) -> &DataDir {
         &self.nodes[&BrokerId(id)].partition.data
     }
@@ -97,14 +113,73 @@ fn a_broker_that_lost_its_high_watermark_reports_what_may_have_been_acknowledged
 
 #[test]
 fn overruled_records_are_reported_though_the_leaders_retention_has_passed_them() {
-    let mut trio = Trio::split(true);
-    let before = trio.log(1).2;
+    // Broker 2 has never had the deleted records.
+    for (leader, commits) in [(3, true), (2, true), (3, false)] {
+        let mut trio = Trio::split(commits);
+        let overruled = trio.records_from(3);
+        trio.recover_with_3(None);
+        trio.outrun();
+        trio.cut_off = [BrokerId(1)].into();
+        trio.replace_disk(2);
+        trio.power_cycle(leader);
+        trio.lead(leader);
+        trio.reconnect();
+        trio.assert_equal(8);
+        assert_eq!((trio.kept(1), trio.reported(1)), ((2, 0), overruled));
+    }
+}
+
+#[test]
+fn a_log_that_has_lost_nothing_is_not_reported_when_retention_has_passed_it() {
+    let mut trio = Trio::new();
+    trio.produce(1, "shared", 3, Acks::All);
+    trio.settle();
     trio.recover_with_3(None);
     trio.outrun();
     trio.reconnect();
     trio.assert_equal(8);
-    assert_eq!(trio.kept(1), (5, 0), "nobody knows any more where the logs diverged");
-    assert_eq!(trio.reported(1), before.to_vec());
+    assert_eq!(trio.kept(1), (0, 0));
+}
+
+#[test]
+fn a_log_without_writes_since_a_recovery_still_agrees_with_the_leader_after_a_restart() {
+    let mut trio = Trio::split(true);
+    trio.recover_with_3(None);
+    trio.reconnect();
+    let Node { storage, partition, policy, directory, .. } = trio.nodes.remove(&BrokerId(1)).expect("there");
+    partition.close().expect("a sound disk");
+    trio.start(BrokerId(1), storage, policy, directory);
+    assert_eq!(trio.with(1, |p, _, _| p.replica.agreed_epoch()), Some(trio.view.leader_epoch));
+}
+
+#[test]
+fn a_tail_that_is_larger_than_the_free_space_is_set_aside_also_before_a_reset() {
+    for is_outrun in [false, true] {
+        let mut trio = Trio::split(true);
+        (0..20).for_each(|_| trio.produce(1, &"x".repeat(200_000), 1, Acks::All));
+        trio.settle();
+        let overruled = trio.records_from(3);
+        trio.recover_with_3(None);
+        if is_outrun {
+            trio.outrun();
+        }
+        trio.leave_free(1, 3 << 20);
+        trio.reconnect();
+        trio.assert_equal(if is_outrun { 8 } else { 3 });
+        assert_eq!(trio.kept(1), (22, 0));
+        assert!(trio.aside(1).ends_with(&overruled));
+    }
+}
+
+#[test]
+fn a_claimed_former_log_is_reported_after_a_power_failure_and_not_deleted() {
+    let mut trio = Trio::split(true);
+    trio.with(2, |p, _, _| former::claim(&mut p.log, 3, 3, None).and_then(|()| p.log.set_aside_for_copy(0, 0)))
+        .expect("room");
+    trio.power_cycle(2);
+    trio.reconnect();
+    trio.with(2, |p, _, _| p.remove_former()).expect("a sound disk");
+    assert_eq!(trio.kept(2), (2, 0));
 }
 
 #[test]
@@ -117,7 +192,7 @@ fn a_whole_log_is_not_copied_aside_until_the_copy_fits() {
     assert_eq!((trio.log(1).1, trio.kept(1)), (5, (0, 0)));
     trio.nodes[&BrokerId(1)].storage.set_free_space(1 << 30);
     trio.wait(broker_replica::limits::NO_ROOM_PAUSE_MS);
-    assert_eq!((trio.log(1).1, trio.kept(1)), (8, (5, 0)));
+    assert_eq!((trio.log(1).1, trio.kept(1)), (8, (2, 0)));
 }
 
 #[test]
@@ -242,7 +317,7 @@ fn records_above_a_lost_high_watermark_are_reported_for_a_day_after_an_election_
 #[test]
 fn records_that_an_old_disk_lacks_are_reported_though_its_retention_has_passed_them() {
     let mut trio = Trio::split(true);
-    let before = trio.log(1).2;
+    let overruled = trio.records_from(3);
     trio.cut_off = [BrokerId(1), BrokerId(2)].into();
     trio.commit(|view| {
         (view.leader, view.leader_epoch) = (Some(BrokerId(3)), view.leader_epoch.next());
@@ -252,5 +327,5 @@ fn records_that_an_old_disk_lacks_are_reported_though_its_retention_has_passed_t
     trio.outrun();
     trio.reconnect();
     trio.assert_equal(8);
-    assert_eq!(trio.reported(1), before.to_vec());
+    assert_eq!(trio.reported(1), overruled);
 }

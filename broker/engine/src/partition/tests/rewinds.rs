@@ -34,11 +34,13 @@ impl Trio {
     }
 
     /// The batches that a broker has set aside, in files or in whole logs.
-    fn aside(&self, id: u32) -> Vec<u8> {
+    pub(super) fn aside(&self, id: u32) -> Vec<u8> {
         let data = &self.nodes[&BrokerId(id)].partition.data;
         let (storage, mut bytes) = (&self.nodes[&BrokerId(id)].storage, Vec::new());
         for dir in [dismissed_dir(data), acknowledged_dir(data)] {
-            for entry in storage.list(&dir).unwrap_or_default() {
+            let mut entries = storage.list(&dir).unwrap_or_default();
+            entries.sort_by_key(|entry| entry.name.split('.').nth(1)?.split('-').next()?.parse::<u64>().ok());
+            for entry in entries {
                 let path = dir.join(&entry.name);
                 if entry.is_dir {
                     let mut add = |batch: &log::inspect::StoredBatch<'_>| bytes.extend_from_slice(batch.bytes);
@@ -309,4 +311,42 @@ fn a_copy_takes_all_its_space_at_once_and_keeps_it_through_a_power_failure() {
     trio.reconnect();
     trio.assert_equal(1);
     assert!(trio.aside(2) == all[1..].concat());
+}
+
+#[test]
+fn a_tail_that_is_larger_than_the_free_space_is_rewound_in_pieces_and_kept_once_through_a_power_failure() {
+    let all: Vec<_> = (0..9).map(|base| plain(base, 1, 400_000)).collect();
+    for changes in (0..).step_by(3) {
+        let mut trio = Trio::mirror();
+        trio.copy(&all);
+        trio.leave_free(2, 3 << 20);
+        trio.order(RewindTo::End(1));
+        let failed = trio.rewind_until_power_fails(changes, &mut || changes % 2 == 0);
+        trio.assert_equal(1);
+        assert!(trio.aside(2) == all[1..].concat(), "after {changes} changes");
+        if !failed {
+            return assert!(trio.kept(2).1 > 2);
+        }
+    }
+}
+
+#[test]
+fn a_resync_also_sets_aside_the_earlier_records_of_a_commit_that_it_removes() {
+    // Only producer 7 loses a commit with records before the rewind. Its first transaction stays, and 8 has aborted anyway.
+    let shared = [in_transaction(0, 7, 0), marker(1, 7, true), in_transaction(2, 7, 1), in_transaction(3, 8, 0)];
+    let (last, tail) = (in_transaction(4, 7, 2), [marker(5, 8, false), marker(6, 7, true)]);
+    for changes in 0.. {
+        let mut trio = Trio::mirror();
+        trio.copy(&[&shared[..], std::slice::from_ref(&last), &tail[..]].concat());
+        trio.link(|link| link.state = LinkState::Resyncing);
+        trio.order(RewindTo::End(5));
+        let has_failed = trio.rewind_until_power_fails(changes, &mut || false);
+        trio.assert_equal(5);
+        assert!(trio.aside(2) == [shared[2].clone(), last.clone(), tail.concat()].concat(), "after {changes} changes");
+        let reported = super::super::set_aside::acknowledged(&trio.nodes[&BrokerId(2)].partition.data);
+        assert_eq!(reported.expect("readable").values().sum::<u64>(), 4);
+        if !has_failed {
+            break;
+        }
+    }
 }

@@ -45,18 +45,16 @@ impl<Io: CoreIo> ShardCore<Io> {
         let topic = self.image.topics.get(at.topic).filter(|topic| topic.is_live());
         let state = topic.and_then(|topic| topic.partition(at.partition));
         let state = state.filter(|state| state.hosts().any(|broker| broker == self.me));
-        let (Some(state), Some(partition)) = (state, self.partitions.get_mut(&at)) else { return };
+        let Some(state) = state.filter(|_| self.partitions.contains_key(&at)) else { return };
         if state.leader_epoch > since && !state.isr.contains(&self.me) && !state.elr.contains(&self.me) {
             return self.replace(at, now);
         }
-        // A report would make it a candidate, whose election may empty the ELR. Only a failed restart proof takes it out now.
-        if state.leader.is_none() {
-            return partition.stop_for_damage(&mut self.io);
-        }
-        let (log, leader_epoch) = (partition.log(), state.leader_epoch);
-        let (last_epoch, log_start, log_end) =
-            (log.last_epoch().map(LeaderEpoch), log.start_offset(), log.end_offset());
-        self.io.report_log_end(at, LogEndReport { leader_epoch, last_epoch, log_end, log_start, damaged: true });
+        // Without a leader, a report with records would make it a candidate.
+        let leader_epoch = state.leader_epoch;
+        self.io.report_log_end(
+            at,
+            LogEndReport { leader_epoch, last_epoch: None, log_end: 0, log_start: 0, damaged: true },
+        );
     }
 
     fn replace(&mut self, at: TopicPartition, now: Now) {

@@ -18,7 +18,7 @@ use crate::fatal::Fatal;
 use crate::mailbox::owner;
 use crate::metadata::feed::Change;
 use crate::metadata::reconcile::{Local, Me, Op, Scope, plan};
-use crate::partition::{Opened, Partition, log_config, set_aside};
+use crate::partition::{Opened, Partition, agreement, former, log_config, set_aside};
 use broker_replica::input::Input;
 use broker_replica::lease::Now;
 use broker_replica::producers::Producers;
@@ -95,6 +95,9 @@ impl<Io: CoreIo> ShardCore<Io> {
 
     pub(super) fn carry_out(&mut self, op: Op, epoch: BrokerEpoch, now: Now) -> Result<(), LogError> {
         self.kept.clear();
+        if removal(&op).is_some() {
+            self.settle_former(subject(&op)).inspect_err(|_| self.withdraw(subject(&op), now))?;
+        }
         match op {
             Op::Open(at) => self.open(at, epoch)?,
             Op::Assign(at, view) => self.assign(at, view, now),
@@ -132,14 +135,25 @@ impl<Io: CoreIo> ShardCore<Io> {
         Ok(())
     }
 
-    /// The offsets of a log that leaves this broker, if it may have acknowledged records that a recovery or an election has lost. No
-    /// leader will compare it with its own any more, so all of it counts.
+    /// A former log that still waits for its move to the strays must not go with the partition.
+    fn settle_former(&mut self, at: TopicPartition) -> Result<(), LogError> {
+        if self.log_of(at).is_none_or(|log| log.former().is_none()) {
+            return Ok(());
+        }
+        match self.recovered.get_mut(&at) {
+            Some(opened) => former::settle_claim(&mut opened.log, &self.data, at),
+            None => self.partitions.get_mut(&at).map_or(Ok(()), |partition| partition.settle_former()),
+        }
+    }
+
+    /// The offsets of a log that leaves this broker, if it may have acknowledged records that a recovery or an election has lost. All of
+    /// it counts, until it has been [compared](crate::partition::moved_logs).
     fn overruled_offsets(&self, at: TopicPartition) -> Option<Range<u64>> {
         let Some(log) = self.log_of(at) else { return self.overruled.get(&at).cloned() };
         let offsets = log.start_offset()..log.end_offset();
         let agreed = match self.partition(at) {
             Some(partition) => partition.replica().agreed_epoch(),
-            None => log.epochs().last().map(|last| LeaderEpoch(last.epoch)),
+            None => log.epochs().last().map(|last| LeaderEpoch(last.epoch)).max(agreement::recall(log, at)),
         };
         let agreed = agreed.filter(|_| !offsets.is_empty())?;
         self.may_have_lost(at, agreed).then_some(offsets)

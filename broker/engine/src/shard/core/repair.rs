@@ -10,7 +10,7 @@ use crate::partition::Partition;
 
 impl<Io: CoreIo> ShardCore<Io> {
     /// None if the partition is not here, or nobody waits for the answer.
-    pub(crate) fn on_repair_order(&mut self, order: RepairOrder) -> Option<()> {
+    pub fn on_repair_order(&mut self, order: RepairOrder) -> Option<()> {
         match order {
             RepairOrder::List(reply) => {
                 let has_records = |it: &&Partition| it.log().start_offset() < it.log().end_offset();
@@ -22,6 +22,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             }
             RepairOrder::Has(at, flaw, reply) => reply.send(self.partition(at)?.log().has(&flaw)).ok(),
             RepairOrder::Mend(at, patch, reply) => reply.send(self.partitions.get_mut(&at)?.mend(patch)).ok(),
+            RepairOrder::History(at, epoch, reply) => reply.send(self.partition(at)?.history(epoch)?).ok(),
             RepairOrder::Read(at, offsets, reply) => {
                 let read = self.partition(at)?.log().read_stored(offsets.start, REPAIR_READ_BYTES, offsets.end);
                 // The read may have opened the file of an idle log, which housekeeping then closes again.

@@ -395,3 +395,17 @@ fn a_damaged_replica_leaves_the_isr_and_elr_in_a_new_leader_epoch_even_if_it_lea
         assert_eq!((elected(&world, at), state.leader_epoch), (Some((leader, false)), leader_epoch.next()));
     }
 }
+
+#[test]
+fn a_retired_member_of_a_leaderless_partition_leaves_the_elr_and_is_never_elected() {
+    let (mut world, at) = after_power_failure("2", &[1, 2, 3]);
+    restart(&mut world, at, 1);
+    let leader_epoch = world.partition(at).leader_epoch;
+    for (log_end, stays) in [(100, true), (0, false)] {
+        let ends = vec![ReportedEnd { at, leader_epoch, last_epoch: None, log_end, log_start: 0, damaged: true }];
+        world.run(Command::ReportLogEnds(ReportLogEnds { broker: b(1), epoch: world.epoch(1), ends })).expect("taken");
+        assert_eq!(world.partition(at).elr.contains(&b(1)), stays);
+    }
+    world.pass(2 * COMPARISON_WAIT_MS_MAX, &[1]);
+    assert_eq!((elected(&world, at), world.partition(at).elr.clone()), (None, vec![b(2), b(3)]));
+}

@@ -103,3 +103,20 @@ fn a_retired_log_does_not_come_back_after_a_clean_stop() {
     assert!(core.close());
     assert_eq!((core.data.partitions().expect("lists").len(), core.data.strays().expect("lists").len()), (0, 1));
 }
+
+#[test]
+fn a_retired_replica_without_a_leader_is_replaced_and_the_scrubber_finds_nothing_there() {
+    let (mut core, first) = (following(&MemStorage::new()), at(10, 0));
+    let file = core.data.partition_dir(first.topic.0, 0).join("00000000000000000000.log");
+    let is_there =
+        |core: &Core| core.log_of(first).and_then(|log| log.scrub_around(&log::Damage::new(&file, 0, ""))).is_some();
+    core.step(first, Input::DamageFound, NOW);
+    core.finish_turn(NOW);
+    let (leader, isr, elr) = (LeaderChange::Nobody, Some(Vec::new()), Some(vec![BrokerId(1), BrokerId(2)]));
+    change(&mut core, PartitionChange { leader, isr, elr, ..PartitionChange::default() });
+    tick(&mut core);
+    assert_eq!((&core.io.reports[..], is_there(&core)), (&[first][..], true));
+    change(&mut core, PartitionChange { elr: only(2), ..PartitionChange::default() });
+    tick(&mut core);
+    assert_eq!((role(&core), is_there(&core)), (RoleName::Leaderless, false));
+}

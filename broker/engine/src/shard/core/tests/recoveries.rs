@@ -138,3 +138,16 @@ fn a_replica_that_is_moved_away_after_an_unconfirmed_election_is_reported() {
         assert_eq!((reported(&core), core.data.removed().expect("lists").len()), expected);
     }
 }
+
+#[test]
+fn a_moved_replica_stays_reported_only_if_its_leader_never_had_the_record() {
+    use crate::partition::moved_logs::{History, list};
+    for (epoch, high_watermark, expected) in [(1, 5, 0), (0, 5, 1), (2, 5, 1), (1, 0, 1)] {
+        let mut core = core(&MemStorage::new());
+        find(&mut core, at(10, 1));
+        take(&mut core, recovered_image(None));
+        let history = History { epochs: vec![log::EpochStart { epoch, start: 0 }], high_watermark };
+        list(&core.data).expect("lists")[0].compare(&core.data, &core.image, &history).expect("a sound disk");
+        assert_eq!((reported(&core), list(&core.data).expect("lists").len()), (expected, 0));
+    }
+}
