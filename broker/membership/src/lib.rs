@@ -12,6 +12,7 @@ pub mod handles;
 pub mod history;
 pub mod lifecycle;
 pub mod limits;
+mod lineage;
 mod link_reports;
 pub mod metadata_follower;
 mod metrics;

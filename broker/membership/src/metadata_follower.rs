@@ -3,6 +3,7 @@
 //! or served under a lease that waited for batch n, finds shards that have applied batch n.
 
 use futures_util::{FutureExt, Stream, StreamExt};
+use log::data_dir::DataDir;
 use protocol::ids::BrokerId;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{Endpoint, METADATA_VERSION_MAX};
@@ -16,11 +17,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 use transport::channel::{Traffic, metadata_client};
+use transport::machine;
 use transport::tls::ExpectedPeer;
 use uuid::Uuid;
 
 use crate::controllers::Controllers;
-use crate::limits;
+use crate::{limits, lineage};
 use broker_engine::backoff::jittered;
 use broker_engine::fatal::{Fatal, Halt};
 use broker_engine::mailbox::Shards;
@@ -31,6 +33,7 @@ use broker_engine::metadata::images::Images;
 pub struct Follower {
     /// The cluster for which the data directory was formatted.
     pub cluster_id: Uuid,
+    pub data: Arc<DataDir>,
     pub node: BrokerId,
     pub controllers: Controllers,
     pub images: Arc<Images>,
@@ -191,11 +194,22 @@ impl Follower {
         }
         if let Some((image, change)) = folded {
             self.check_cluster(&image)?;
+            self.join_lineage(&image).await?;
             let image: Arc<MetadataImage> = Arc::from(image);
             self.shards.take_image(&image, &Arc::new(change)).await;
             self.images.publish(image);
         }
         outcome
+    }
+
+    /// A process belongs to one incarnation, so only its first image is checked.
+    async fn join_lineage(&self, image: &MetadataImage) -> Result<(), FeedFault> {
+        if self.images.load().cluster.is_formed() || image.cluster.lineage().next().is_none() {
+            return Ok(());
+        }
+        let (data, cluster) = (Arc::clone(&self.data), image.cluster.clone());
+        let joined = machine::blocking(move || lineage::join(&data, &cluster)).await;
+        joined.map_err(|error| FeedFault::Switch(error.to_string()))?
     }
 
     fn check_cluster(&self, image: &MetadataImage) -> Result<(), FeedFault> {
@@ -231,6 +245,7 @@ mod tests {
     fn follower() -> Follower {
         Follower {
             cluster_id: Uuid::from_u128(7),
+            data: lineage::tests::formatted(),
             node: BrokerId(1),
             controllers: Controllers::new(Vec::new(), Dialer::plain(), History::default()),
             images: Arc::default(),

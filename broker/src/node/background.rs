@@ -49,6 +49,7 @@ pub(super) fn start(
     let (registered, phase) = (parts.registered.subscribe(), parts.phase.subscribe());
     let follower = Follower {
         cluster_id: parts.data.identity().cluster_id,
+        data: parts.data.clone(),
         node: me,
         controllers: handles.controllers.clone(),
         images: handles.images.clone(),

@@ -30,6 +30,9 @@ pub struct ClusterImage {
     /// The prefix of producer ids that replaces the one derived from the cluster's id. See [`Self::producer_prefix`].
     #[cfg_attr(feature = "testing", serde(skip))]
     pub chosen_prefix: Option<u16>,
+    /// The recovered incarnations that this one descends from, oldest first. Recoveries below `metadata.version` 9 add none.
+    #[cfg_attr(feature = "testing", serde(skip))]
+    pub ancestors: Vec<u64>,
 }
 
 impl ClusterImage {

@@ -49,6 +49,16 @@ pub fn epoch_floor(incarnation: u64) -> LeaderEpoch {
 }
 
 impl ClusterImage {
+    /// This incarnation and its known ancestors, without the cluster's first one, which can have no rival.
+    pub fn lineage(&self) -> impl Iterator<Item = u64> {
+        self.ancestors.iter().copied().chain([self.incarnation]).filter(|incarnation| *incarnation >= GENERATION)
+    }
+
+    /// The incarnation in the lineage that has used the same leader epochs as `other`, for different records.
+    pub fn twin_of(&self, other: u64) -> Option<u64> {
+        self.lineage().find(|own| are_rivals(*own, other) && epoch_floor(*own) == epoch_floor(other))
+    }
+
     /// Whether `seawall dc failover` has begun the present incarnation.
     pub fn began_with_failover(&self) -> bool {
         self.incarnation >= GENERATION && self.incarnation % GENERATION >= NUMBERS_PER_ORIGIN
@@ -79,7 +89,7 @@ pub enum SilentRival {
     )]
     Mergeable(u64),
     #[error(
-        "the rival incarnation {0} does not answer and has used the same leader epochs: if its brokers ever join with their data, replicas can differ unnoticed, so format them again first"
+        "the rival incarnation {0} does not answer and has used the same leader epochs: format its brokers again first, since they must not join with their data, and below metadata.version 9 nothing stops them"
     )]
     SameEpochs(u64),
 }
@@ -110,11 +120,15 @@ pub fn begin_again(survivor: &MetadataImage, incarnation: u64, voters: u16) -> M
     image.batch_no = BatchNo(skip_wide(survivor.batch_no.0));
     image.chain_hash = chain(survivor.chain_hash, &incarnation.to_le_bytes());
     image.cluster.incarnation = incarnation;
+    if survivor.cluster.allows(Feature::Ancestors) {
+        image.cluster.ancestors = survivor.cluster.lineage().collect();
+    }
     // If the quorum is lost again before all controllers were replaced, the number from the first time counts.
     image.cluster.former_voters = survivor.cluster.former_voters.max(voters);
     image.cluster.last_broker_epoch = BrokerEpoch(skip_wide(survivor.cluster.last_broker_epoch.0));
     image.cluster.lossless_since = None;
     image.backup.end_terms();
+    image.mark_links_unchecked();
     for broker in survivor.brokers.iter() {
         image.brokers.update(broker.id, |b| b.state = BrokerState::Fenced);
     }

@@ -6,7 +6,8 @@ mod restored;
 mod stream;
 
 pub use restored::{
-    LosslessRestored, PartitionsRestored, RecoveryRestored, Restored, SnapshotBegan, SnapshotEnded, records,
+    AncestorsRestored, LosslessRestored, PartitionsRestored, RecoveryRestored, Restored, SnapshotBegan, SnapshotEnded,
+    records,
 };
 pub use stream::{SnapshotDecoder, SnapshotError};
 

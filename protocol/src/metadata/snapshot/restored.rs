@@ -72,6 +72,15 @@ pub enum Restored {
     RestoringRestored(RestoringRestored),
     EventRestored(Event),
     ChoiceRestored(ConfigChosen),
+    /// Only written for a cluster that was recovered more than once.
+    AncestorsRestored(AncestorsRestored),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct AncestorsRestored {
+    /// See [`ClusterImage::ancestors`].
+    pub incarnations: Vec<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -143,11 +152,14 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
     let losses = cluster.lost_dcs.iter().cloned().map(Restored::LossRestored);
     let lossless = cluster.lossless_since.map(|since| Restored::LosslessRestored(LosslessRestored { since }));
     let prefix = cluster.chosen_prefix.map(|prefix| Restored::PrefixRestored(ProducerPrefixChosen { prefix }));
+    let ancestors = AncestorsRestored { incarnations: cluster.ancestors.clone() };
+    let ancestors = (!cluster.ancestors.is_empty()).then_some(Restored::AncestorsRestored(ancestors));
     let cluster = ClusterImage {
         former_voters: 0,
         lost_dcs: Vec::new(),
         lossless_since: None,
         chosen_prefix: None,
+        ancestors: Vec::new(),
         ..cluster.clone()
     };
     let listeners = brokers.values().filter(|broker| !broker.listeners.is_empty()).map(|broker| {
@@ -166,6 +178,7 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
         .chain(recovery)
         .chain(losses)
         .chain(lossless)
+        .chain(ancestors)
         .chain(brokers)
         .chain(topics)
         .chain(configs)
@@ -252,6 +265,7 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
         }
         Restored::LossRestored(f) => restore_loss(&mut image.cluster, f),
         Restored::LosslessRestored(f) => restore_lossless(&mut image.cluster, f.since),
+        Restored::AncestorsRestored(f) => restore_ancestors(&mut image.cluster, f.incarnations),
         Restored::FollowsGoalRestored(f) => restore_follows_goal(image, f),
         Restored::ConfigRestored(f) => restore_config(image, &f),
         Restored::UncleanRestored(f) => {
@@ -340,6 +354,13 @@ fn restore_loss(cluster: &mut ClusterImage, loss: DataCentreLost) -> Verdict {
 fn restore_lossless(cluster: &mut ClusterImage, since: LeaderEpoch) -> Verdict {
     ensure(cluster.is_formed() && cluster.lossless_since.is_none(), || format!("safe failovers since epoch {since}"))?;
     cluster.lossless_since = Some(since);
+    Ok(())
+}
+
+fn restore_ancestors(cluster: &mut ClusterImage, incarnations: Vec<u64>) -> Verdict {
+    let is_expected = cluster.is_formed() && cluster.ancestors.is_empty() && !incarnations.is_empty();
+    ensure(is_expected, || format!("the ancestors {incarnations:?}"))?;
+    cluster.ancestors = incarnations;
     Ok(())
 }
 

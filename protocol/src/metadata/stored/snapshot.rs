@@ -19,7 +19,7 @@ use crate::metadata::cluster::ClusterImage;
 use crate::metadata::envelope::kinds;
 use crate::metadata::features::Feature;
 use crate::metadata::snapshot::{
-    LosslessRestored, PartitionsRestored, RecoveryRestored, Restored, SnapshotBegan, SnapshotEnded,
+    AncestorsRestored, LosslessRestored, PartitionsRestored, RecoveryRestored, Restored, SnapshotBegan, SnapshotEnded,
 };
 use crate::metadata::survival::Protection;
 use crate::metadata::topics::{Partition, Topic, TopicState};
@@ -53,6 +53,7 @@ kinds! { pub Restored, values need feature_of_value;
     1024 RestoringRestored [1: RestoringRestoredV1, Backup];
     1025 EventRestored [1: EventV1, Events];
     1026 ChoiceRestored [1: ConfigChosenV1, LinkInventory];
+    1027 AncestorsRestored [1: AncestorsRestoredV1, Ancestors];
 }
 
 fn feature_of_value(fact: &Restored) -> Option<Feature> {
@@ -68,17 +69,19 @@ stored_structs! {
     struct SnapshotEndedV1 for SnapshotEnded { records: u64, image_hash: u64 }
 
     /// `RecoveryRestored` stores the number of former voters, `LossRestored` the lost data centres, `PrefixRestored` the prefix, and
-    /// `LosslessRestored` the rest.
+    /// `LosslessRestored` and `AncestorsRestored` the rest.
     struct ClusterV1 for ClusterImage {
         cluster_id: Uuid,
         incarnation: u64,
         metadata_version: u16,
         last_broker_epoch: u64,
-    } without { former_voters: 0, lost_dcs: Vec::new(), lossless_since: None, chosen_prefix: None }
+    } without { former_voters: 0, lost_dcs: Vec::new(), lossless_since: None, chosen_prefix: None, ancestors: Vec::new() }
 
     struct RecoveryRestoredV1 for RecoveryRestored { former_voters: u16 }
 
     struct LosslessRestoredV1 for LosslessRestored { since: u32 }
+
+    struct AncestorsRestoredV1 for AncestorsRestored { incarnations: Vec<u64> }
 
     /// `ListenersRestored` stores the named listeners.
     struct BrokerV1 for Broker {

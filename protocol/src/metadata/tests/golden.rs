@@ -223,10 +223,7 @@ fn restored() -> Vec<Restored> {
             incarnation: 2,
             metadata_version: 1,
             last_broker_epoch: BrokerEpoch(70_001),
-            former_voters: 0,
-            lost_dcs: Vec::new(),
-            lossless_since: None,
-            chosen_prefix: None,
+            ..ClusterImage::default()
         }),
         Restored::BrokerRestored(Broker {
             id: f.broker,
@@ -281,6 +278,7 @@ fn restored() -> Vec<Restored> {
     .chain(links::restored())
     .chain(backup::restored())
     .chain([Restored::EventRestored(event()), Restored::ChoiceRestored(links::chosen())])
+    .chain([Restored::AncestorsRestored(AncestorsRestored { incarnations: vec![300] })])
     .collect()
 }
 
@@ -376,7 +374,7 @@ fn an_unknown_kind_halts_with_a_message_that_says_so() {
         assert!(text.contains("must be upgraded"), "{text}");
     }
     let error = Restored::from_envelope(&Fact::TopicPurged(TopicPurged { topic: topic() }).to_envelope());
-    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_026, .. })), "{error:?}");
+    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_027, .. })), "{error:?}");
 }
 
 #[test]
