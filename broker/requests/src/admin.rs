@@ -26,8 +26,10 @@ use crate::scout::Scout;
 use crate::{Caller, commands};
 use broker_engine::disk::room::DiskRoom;
 use broker_engine::metadata::images::Images;
+use broker_engine::time::lease_cell::LeaseCell;
 use broker_membership::controllers::{CallOptions, Controllers, Repeat};
 use broker_membership::handles::Handles;
+use broker_replica::lease::Guard;
 
 /// What administration needs. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -35,6 +37,7 @@ pub struct Admin {
     controllers: Controllers,
     images: Arc<Images>,
     disk: Arc<DiskRoom>,
+    lease: LeaseCell,
     /// Finds out who answers this broker, once the node has started it.
     pub scout: Scout,
     /// Where this broker keeps its partitions.
@@ -119,6 +122,7 @@ impl Admin {
             controllers: handles.controllers.clone(),
             images: handles.images.clone(),
             disk: handles.disk.clone(),
+            lease: handles.lease.clone(),
             scout: Scout::default(),
             data_dir: handles.data_dir.clone(),
         }
@@ -165,6 +169,11 @@ impl Admin {
             Some(self.images.load())
         };
         tokio::time::timeout(Duration::from_millis(NEWEST_IMAGE_MS_MAX), applied).await.ok()?
+    }
+
+    /// Like [`Self::newest_image`], but does not wait while this broker has no lease, and so probably no controller.
+    pub async fn newest_image_if_leased(&self) -> Option<Arc<MetadataImage>> {
+        if self.lease.now().permits(Guard::Lease) { self.newest_image().await } else { None }
     }
 
     /// Waits until this broker has applied a metadata batch, so that its next responses reflect the change.

@@ -48,6 +48,9 @@ pub async fn ask(
             return Err(refusal(KafkaError::GroupIdNotFound, group));
         }
     }
+    if let Request::FetchOffsets(wanted, _) = &request {
+        missing_offsets::catch_up(wanted.topics.is_none(), &image, admin.newest_image_if_leased()).await;
+    }
     let answer = group_access::ask(groups, caller, version, group, request, false).await;
     if let Ok(Response::FetchOffsets(answer)) = &answer {
         let confirmed = missing_offsets::confirm(&answer.topics, &image, admin.newest_image()).await;

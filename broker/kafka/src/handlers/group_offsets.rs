@@ -119,6 +119,9 @@ pub(crate) async fn fetch_committed(
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     let OffsetFetchRequest { group_id, topics, groups, require_stable } = request;
+    let lists_all =
+        groups.iter().any(|group| group.topics.is_none()) || (asked.version < SEVERAL_GROUPS_SINCE && topics.is_none());
+    missing_offsets::catch_up(lists_all, &service.context.images.load(), service.admin.newest_image_if_leased()).await;
     if asked.version >= SEVERAL_GROUPS_SINCE {
         // Tools ask for all groups of a coordinator at once, and each answer may wait for an append.
         let groups = each(groups, |group| fetch_group(service, asked, group, require_stable)).await;

@@ -19,15 +19,30 @@ pub async fn confirm(
     let is_unknown = |topic| live_id(before, topic).is_none_or(|id| before.backup.is_restoring(id));
     let missing: Vec<_> =
         answer.iter().filter(|topic| topic.partitions.iter().any(has_no_offset) && is_unknown(topic)).collect();
-    // A deleted topic can be restored under any name.
-    let may_return = || before.topics.deleted().any(Topic::is_restorable) || before.backup.running_restore().is_some();
-    if missing.is_empty() || !may_return() {
+    if missing.is_empty() || !may_return(before) {
         return Ok(());
     }
     match newest.await {
         Some(image) if missing.iter().all(|topic| live_id(&image, topic).is_none()) => Ok(()),
         _ => Err(KafkaError::CoordinatorLoadInProgress),
     }
+}
+
+/// Before all of a group's offsets are listed, waits for the newest image if that may have a restored topic. Without a controller the
+/// list is still given: no consumer resumes from it, and operators need it most then.
+pub async fn catch_up(
+    lists_all: bool,
+    image: &MetadataImage,
+    newest: impl Future<Output = Option<Arc<MetadataImage>>>,
+) {
+    if lists_all && may_return(image) {
+        newest.await;
+    }
+}
+
+/// Whether any topic may be restored. A deleted one can return under any name.
+fn may_return(image: &MetadataImage) -> bool {
+    image.topics.deleted().any(Topic::is_restorable) || image.backup.running_restore().is_some()
 }
 
 fn has_no_offset(partition: &OffsetFetchResponsePartitions) -> bool {
@@ -47,6 +62,7 @@ fn live_id(image: &MetadataImage, topic: &OffsetFetchResponseTopics) -> Option<T
 mod tests {
     use super::*;
     use broker_engine::testing::{at, brokers, image};
+    use futures_util::FutureExt;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::record::{Fact, TopicDeleted};
     use std::future::ready;
@@ -72,6 +88,13 @@ mod tests {
             for (newest, expected) in [(Some(image()), retry), (None, retry), (Some(deleted()), Ok(()))] {
                 assert_eq!(confirm(&answer, &deleted(), ready(newest.map(Arc::new))).await, expected);
             }
+        }
+    }
+
+    #[test]
+    fn a_list_of_all_offsets_waits_for_the_newest_image_while_a_topic_may_return() {
+        for (lists_all, image, waits) in [(true, deleted(), true), (true, image(), false), (false, deleted(), false)] {
+            assert_eq!(catch_up(lists_all, &image, std::future::pending()).now_or_never().is_none(), waits);
         }
     }
 
