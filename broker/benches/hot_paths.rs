@@ -217,6 +217,7 @@ fn view() -> PartitionView {
             lag_max_ms: 5_000,
             compacts: false,
             takes_gaps: false,
+            replaces_markers: false,
         },
     }
 }

@@ -293,7 +293,7 @@ impl Broker {
         let (kafka, coordinators) = kafka_service(&config, &handles, &data_service, certificates.dialer(), logins)?;
         let (backups, for_backups) = backups::start(&config, &handles, &kafka, registered.subscribe())?;
         workers.extend(coordinators.into_iter().chain(for_backups));
-        workers.push(scrubber::start(config.node_id, &handles, certificates.dialer(), backups.clone(), halt.clone())?);
+        workers.push(scrubber::start(&handles, data.clone(), certificates.dialer(), backups.clone(), halt.clone())?);
         let render = with_lags(render, &kafka, backups.clone(), certificates.dialer(), &handles);
         let (shards, layers) = (shard_parts(services, &handles.shards, queues, &data, recovered), (&kafka, backups));
         let listeners = listeners((&config, &certificates), sockets, &handles, data_service, recovery, health, layers);
@@ -527,6 +527,8 @@ fn kafka_service(
     let (links, for_links) =
         links::start(config, handles, (&data.context, &admin, logins.audit()), (&groups, &transactions))?;
     tokio::spawn(broker_requests::produce::schema_ids::watch(data.me, data.context.clone(), handles.stop.clone()));
+    let lost_markers = broker_requests::lost_markers::watch(data.context.clone(), transactions.clone());
+    tokio::spawn(handles.stop.clone().run_until_cancelled_owned(lost_markers));
     let reconnects = broker_kafka::Reconnects::new(handles.stop.clone());
     if config.reconnects_on_fence {
         tokio::spawn(reconnects.clone().after_fencing(data.me, handles.images.clone()));

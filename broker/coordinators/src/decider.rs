@@ -194,6 +194,8 @@ pub enum TransactionJobDone {
     Marked(MarkerId, Vec<Partition>),
     /// The topics of these partitions are deleted. `Marked` follows once they are restored or purged.
     Deferred(MarkerId, Vec<Partition>),
+    /// See [`transactions::Coordinator::markers_unguarded`]. It precedes the last `Marked`.
+    Unguarded { id: MarkerId, is_abandoned: bool },
 }
 
 impl Decider for transactions::Coordinator {
@@ -253,6 +255,9 @@ impl Decider for transactions::Coordinator {
             }
             TransactionJobDone::Deferred(id, partitions) => {
                 of_transactions(self.markers_deferred(&id, &partitions, time(now)))
+            }
+            TransactionJobDone::Unguarded { id, is_abandoned } => {
+                of_transactions(self.markers_unguarded(&id, is_abandoned, time(now)))
             }
             TransactionJobDone::Marked(id, partitions) => {
                 of_transactions(self.markers_written(&id, &partitions, time(now)))

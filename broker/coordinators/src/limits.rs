@@ -81,3 +81,12 @@ pub const MARKERS_PATIENCE_MS: Millis = broker_engine::limits::MARKER_MS + 5_000
 pub const PRODUCER_IDS_TAKEN: u32 = 1_000;
 /// Pause before producer ids are requested again, ms. A broker that has none is in the middle of registering.
 pub const PRODUCER_IDS_RETRY_MS: Millis = 100;
+
+/// Pause between two looks for transactions whose markers seem to be lost, ms. Their producers and readers wait meanwhile.
+pub const INQUIRY_INTERVAL_MS: Millis = 2_000;
+/// How long any other transaction has to stand still before the coordinators are asked about it, ms. Few healthy ones do.
+pub const INQUIRY_AFTER_MS: Millis = 15_000;
+/// How long a coordinator may take to answer an inquiry, ms. It waits for one append at most.
+pub const INQUIRY_PATIENCE_MS: Millis = 2_000;
+/// Transactions in one inquiry: about 400 KB.
+pub const INQUIRIES_MAX: usize = 10_000;

@@ -3,7 +3,7 @@
 //!
 //! Under `transaction.version` 1, a delayed marker could also end the producer's next transaction. So whenever markers
 //! may still be in flight after their call was abandoned, later markers get a higher coordinator epoch. A partition
-//! that has written one of the later markers refuses the delayed ones.
+//! that has written one of the later markers refuses the delayed ones. If no higher epoch is left, the producer is fenced instead.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use kafka::error::KafkaError;
@@ -23,7 +23,7 @@ use crate::limits::{MARKER_CALLS_APART, MARKER_CALLS_MAX, MARKER_RETRY_MS, MARKE
 const FAILURE_BITS: u32 = 12;
 
 /// From this leader epoch on, only [`LATE_FAILURE_BITS`] count failed calls. Every failover adds tens of thousands to the leader epoch,
-/// and a coordinator epoch that no longer rises refuses no delayed marker. This makes it last for 150 failovers instead of 17.
+/// and a coordinator epoch that no longer rises makes timeouts fence producers. This makes it last for 150 failovers instead of 17.
 const LATE_EPOCH: u32 = 3 << 17;
 const LATE_FAILURE_BITS: u32 = 7;
 
@@ -76,6 +76,8 @@ pub struct Markers {
     deferred: BTreeMap<TopicId, Vec<Missing>>,
     /// How many calls of each broker are under way.
     calls: BTreeMap<BrokerId, usize>,
+    /// Reports for the next call of [`Self::next`].
+    unguarded: Vec<TransactionJobDone>,
 }
 
 impl Markers {
@@ -90,11 +92,13 @@ impl Markers {
             later: VecDeque::new(),
             deferred: BTreeMap::new(),
             calls: BTreeMap::new(),
+            unguarded: Vec::new(),
         }
     }
 
     /// Takes the markers of a transaction.
     pub fn add(&mut self, marks: Marks) {
+        self.check_guard(&marks, false);
         let marks = Arc::new(marks);
         let missing = (0..marks.partitions.len()).map(|place| Missing { marks: Arc::clone(&marks), place });
         self.unsorted.extend(missing);
@@ -137,7 +141,10 @@ impl Markers {
             }
             // The owner's markers end transactions in a mirror, and a failover aborts the rest.
             let needs_marker = |topic: &&Topic| {
-                image.links.of_topic(topic.id).is_none_or(|link| link.state.needs_marker(missing.marks.commit))
+                image
+                    .links
+                    .of_topic(topic.id)
+                    .is_none_or(|link| link.is_unchecked || link.state.needs_marker(missing.marks.commit))
             };
             let topic = topic.filter(|topic| topic.is_live()).filter(needs_marker);
             let partition = topic.zip(u32::try_from(index).ok()).and_then(|(topic, index)| topic.partition(index));
@@ -163,7 +170,11 @@ impl Markers {
             }
         }
         self.sorted.retain(|_, missing| !missing.is_empty());
-        (calls, [done(gone, TransactionJobDone::Marked), done(deferred, TransactionJobDone::Deferred)].concat())
+        let unguarded = std::mem::take(&mut self.unguarded);
+        (
+            calls,
+            [unguarded, done(gone, TransactionJobDone::Marked), done(deferred, TransactionJobDone::Deferred)].concat(),
+        )
     }
 
     /// Handles the outcome of a call. Returns the partitions that now have their markers.
@@ -178,7 +189,10 @@ impl Markers {
         }
         let response = outcome.unwrap_or_else(|error| {
             tracing::debug!(broker = %call.to, %error, "markers of transactions are sent again");
-            self.failures = self.failures.saturating_add((error.code.effect() == Effect::Unknown).into());
+            if error.code.effect() == Effect::Unknown {
+                self.failures = self.failures.saturating_add(1);
+                call.missing.iter().for_each(|(missing, _)| self.check_guard(&missing.marks, true));
+            }
             WriteTxnMarkersResponse::default()
         });
         let written = written(&response);
@@ -190,12 +204,23 @@ impl Markers {
         done(marked.into_iter().map(|(missing, _)| missing), TransactionJobDone::Marked)
     }
 
+    /// Reports markers of version 1 whose coordinator epoch may be the same as that of an earlier copy.
+    fn check_guard(&mut self, marks: &Marks, is_abandoned: bool) {
+        let is_used_up = self.failures > self.failures_max() || self.coordinator_epoch() == i32::MAX;
+        if is_used_up && marks.transaction_version < 2 {
+            self.unguarded.push(TransactionJobDone::Unguarded { id: marks.id.clone(), is_abandoned });
+        }
+    }
+
+    fn failures_max(&self) -> u32 {
+        (1 << if self.leader_epoch.0 < LATE_EPOCH { FAILURE_BITS } else { LATE_FAILURE_BITS }) - 1
+    }
+
     fn coordinator_epoch(&self) -> i32 {
         let early = self.leader_epoch.0.min(LATE_EPOCH);
         let late = self.leader_epoch.0 - early;
-        let bits = if early < LATE_EPOCH { FAILURE_BITS } else { LATE_FAILURE_BITS };
         let first = (u64::from(early) << FAILURE_BITS) + (u64::from(late) << LATE_FAILURE_BITS);
-        let epoch = first + u64::from(self.failures.min((1 << bits) - 1));
+        let epoch = first + u64::from(self.failures.min(self.failures_max()));
         i32::try_from(epoch).unwrap_or(i32::MAX)
     }
 }
@@ -378,6 +403,21 @@ mod tests {
         let call = calls.remove(0);
         let response = answer(&call.request, KafkaError::None);
         assert_eq!(markers.answered(call, Ok(response), 0).len(), 1);
+    }
+
+    #[test]
+    fn a_marker_that_is_sent_again_has_a_higher_epoch_or_is_reported_first() {
+        for (leader, failures, rises) in
+            [(LATE_EPOCH, 126, true), (LATE_EPOCH, 127, false), (3, 4_095, false), (1 << 30, 0, false)]
+        {
+            let mut markers = Markers { leader_epoch: LeaderEpoch(leader), failures, ..markers(&[(7, &[0])]) };
+            let call = markers.next(&image(), 0).0.remove(0);
+            let first = call.request.markers[0].coordinator_epoch;
+            markers.answered(call, Err(ApiError::new(ErrorCode::Timeout, "no answer")), 0);
+            let (calls, done) = markers.next(&image(), MARKER_RETRY_MS);
+            assert_eq!(calls[0].request.markers[0].coordinator_epoch > first, rises);
+            assert_eq!(done.contains(&TransactionJobDone::Unguarded { id: id(7), is_abandoned: true }), !rises);
+        }
     }
 
     #[test]

@@ -53,10 +53,6 @@ pub const REPLICATION_PAUSE_MS_MAX: u64 = 250;
 pub const KEPT_BYTES_PER_PARTITION: usize = 2 << 20;
 /// The same for all partitions of a broker, bytes.
 pub const KEPT_BUDGET_BYTES: usize = 128 << 20;
-/// A push above this many bytes exceeds a stream's credit, and takes its memory from [`LARGE_PUSHES_BUDGET_BYTES`].
-pub const LARGE_PUSH_BYTES: usize = 8 << 20;
-/// Bytes of large pushes that a broker receives at once, and that it reads for followers that catch up: two of the largest.
-pub const LARGE_PUSHES_BUDGET_BYTES: usize = 208 << 20;
 /// Requests waiting for one shard at most; senders wait beyond it. Two turns' worth of small batches.
 pub const SHARD_QUEUE: usize = 1_024;
 /// Messages that a shard takes in one turn, before it looks at deadlines and lets its connections run.

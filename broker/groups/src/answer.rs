@@ -36,6 +36,7 @@ pub(crate) fn group_of(request: &Request) -> &str {
         Request::ConsumerHeartbeat(request) => &request.group_id,
         Request::Describe(id) | Request::DescribeConsumer(id) | Request::Delete(id) => id,
         Request::List(_) | Request::Progress | Request::EndTransaction(_) | Request::Link(_) => "",
+        Request::ListPending | Request::EndPending(..) => "",
     }
 }
 
@@ -43,6 +44,7 @@ pub(crate) fn group_of(request: &Request) -> &str {
 pub fn has_invalid_group_id(request: &Request) -> bool {
     match request {
         Request::List(_) | Request::Progress | Request::EndTransaction(_) | Request::Link(_) => false,
+        Request::ListPending | Request::EndPending(..) => false,
         // Old clients without a group commit their offsets under the empty id.
         Request::Commit(_) | Request::FetchOffsets(..) | Request::Describe(_) | Request::Delete(_) => {
             group_of(request).len() > ID_BYTES_MAX
@@ -79,6 +81,8 @@ pub(crate) fn refuse(request: Request, error: KafkaError) -> Response {
             Response::CommitInTransaction(Ok(pending::as_answer(response)))
         }
         Request::EndTransaction(_) => Response::EndTransaction(error),
+        Request::ListPending => Response::ListPending(Vec::new()),
+        Request::EndPending(..) => Response::EndPending(false),
         Request::FetchOffsets(request, _) => {
             let group_id = request.group_id;
             Response::FetchOffsets(OffsetFetchResponseGroup { group_id, error_code, ..Default::default() })
@@ -136,9 +140,11 @@ pub(crate) fn answer(group: &mut Group, step: &mut Step<'_>, id: RequestId, clie
             Response::CommitInTransaction(Ok(pending::as_answer(response)))
         }
         // These are not addressed to a single group, so `Coordinator::handle` deals with them before this point.
-        request @ (Request::Progress | Request::EndTransaction(_) | Request::Link(_)) => {
-            refuse(request, KafkaError::InvalidRequest)
-        }
+        request @ (Request::Progress
+        | Request::EndTransaction(_)
+        | Request::Link(_)
+        | Request::ListPending
+        | Request::EndPending(..)) => refuse(request, KafkaError::InvalidRequest),
         Request::FetchOffsets(request, require_stable) => {
             Response::FetchOffsets(offsets::fetch(group, step.topics, client, request, require_stable))
         }

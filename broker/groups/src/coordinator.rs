@@ -12,7 +12,7 @@ use crate::ids::Ids;
 use crate::interests::Interests;
 use crate::limits::{EXPIRY_STEP, GROUPS_MAX, STATE_BYTES_MAX};
 use crate::links::{changes_group, is_frozen};
-use crate::pending::{Marker, Transactions};
+use crate::pending::{Marker, PendingOffsets, Transactions};
 use crate::requests::{Client, Effect, Now, Record, Request, RequestId, Response};
 use crate::settings::Settings;
 use crate::step::Step;
@@ -153,11 +153,12 @@ impl Coordinator {
             // Nobody resumes from these offsets, and operators need them most while the log cannot be written.
             return vec![Effect::ReplyNow(id, Response::Progress(progress))];
         }
-        if let Request::EndTransaction(marker) = &request {
-            return self.end_transaction(id, marker, topics, now);
-        }
-        if let Request::Link(request) = &request {
-            return self.handle_link_request(id, request, topics, now);
+        match &request {
+            Request::EndTransaction(marker) => return self.end_transaction(id, marker, topics, now),
+            Request::ListPending => return vec![Effect::ReplyNow(id, Response::ListPending(self.list_pending()))],
+            Request::EndPending(pending, commit) => return self.end_pending(id, pending, *commit, topics, now),
+            Request::Link(request) => return self.handle_link_request(id, request, topics, now),
+            _ => {}
         }
         if answer::has_invalid_group_id(&request) {
             return vec![Effect::ReplyNow(id, answer::refuse_group_id(request))];
@@ -209,6 +210,39 @@ impl Coordinator {
             }
         }
         effects.push(Effect::Reply(id, Response::EndTransaction(KafkaError::None)));
+        effects
+    }
+
+    fn list_pending(&self) -> Vec<PendingOffsets> {
+        self.transactions.open().flat_map(|(producer, name)| self.pending_in(name, producer)).collect()
+    }
+
+    /// Empty for a group whose link takes no writes, since the link decides what becomes of its offsets.
+    fn pending_in(&self, name: &str, producer: i64) -> Vec<PendingOffsets> {
+        let group = self.groups.get(name).filter(|_| !is_frozen(&self.settings.links, name));
+        group.map(|group| group.list_pending(name, producer)).unwrap_or_default()
+    }
+
+    fn end_pending(
+        &mut self,
+        id: RequestId,
+        pending: &PendingOffsets,
+        commit: bool,
+        topics: &dyn Topics,
+        now: Now,
+    ) -> Vec<Effect> {
+        let mut effects = self.follow_links(topics, now);
+        let listed = self.pending_in(&pending.group, pending.producer);
+        let is_unchanged = listed.contains(pending);
+        if is_unchanged {
+            effects.extend(
+                self.on_group(&pending.group, topics, now, |group, step| group.end_pending(step, pending, commit)),
+            );
+            if listed.len() == 1 {
+                self.transactions.closed(pending.producer, &pending.group);
+            }
+        }
+        effects.push(Effect::Reply(id, Response::EndPending(is_unchanged)));
         effects
     }
 

@@ -38,6 +38,16 @@ pub struct Confirmation {
     markers: u64,
 }
 
+/// The offsets of one group that wait for the marker of one transaction.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PendingOffsets {
+    pub group: String,
+    pub producer: i64,
+    pub epoch: i16,
+    /// When the newest was sent, ms since 1970. This tells them from those of a later transaction with the same epoch.
+    pub sent_ms: i64,
+}
+
 /// Whose pending offsets these are, and of which topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Pending {
@@ -107,6 +117,18 @@ impl Transactions {
     /// The group may have pending offsets of this producer.
     pub(crate) fn opened(&mut self, producer: i64, group: &str) {
         self.open.entry(producer).or_default().insert(group.to_owned());
+    }
+
+    /// The group has no pending offsets of this producer any more.
+    pub(crate) fn closed(&mut self, producer: i64, group: &str) {
+        if self.open.get_mut(&producer).is_some_and(|groups| groups.remove(group) && groups.is_empty()) {
+            self.open.remove(&producer);
+        }
+    }
+
+    /// Each producer with each group that may have pending offsets of it.
+    pub(crate) fn open(&self) -> impl Iterator<Item = (i64, &String)> {
+        self.open.iter().flat_map(|(producer, groups)| groups.iter().map(|group| (*producer, group)))
     }
 
     /// Records a marker, and returns the groups that may have pending offsets of its producer. Fails if the marker is
@@ -199,6 +221,35 @@ impl Group {
         let older = self.pending.iter().filter(|(of, offsets)| of.topic == topic && offsets.contains_key(&partition));
         for of in older.map(|(of, _)| of.clone()).collect::<Vec<_>>() {
             self.write(step, Change::Pending(of, partition, None));
+        }
+    }
+
+    /// The transactions of a producer that have pending offsets, oldest first. `name` is the group's.
+    pub(crate) fn list_pending(&self, name: &str, producer: i64) -> Vec<PendingOffsets> {
+        let mut newest = BTreeMap::new();
+        for (of, offsets) in self.pending_of(producer) {
+            let sent_ms = newest.entry(of.epoch).or_insert(i64::MIN);
+            *sent_ms = offsets.values().map(|value| value.commit_timestamp).fold(*sent_ms, i64::max);
+        }
+        let listed = |(epoch, sent_ms)| PendingOffsets { group: name.to_owned(), producer, epoch, sent_ms };
+        newest.into_iter().map(listed).collect()
+    }
+
+    /// Ends a transaction whose marker is lost. Where another one has got further meanwhile, its offset stays.
+    pub(crate) fn end_pending(&mut self, step: &mut Step<'_>, pending: &PendingOffsets, commit: bool) {
+        let ended = self.pending_of(pending.producer).filter(|(of, _)| of.epoch == pending.epoch);
+        for (of, offsets) in ended.map(|(of, offsets)| (of.clone(), offsets.clone())).collect::<Vec<_>>() {
+            for (partition, value) in offsets {
+                let known = step.topics.by_id(value.topic_id).and_then(|topic| self.offset_of(topic, partition));
+                let is_overtaken = known.is_some_and(|known| {
+                    known.commit_timestamp > value.commit_timestamp && known.offset > value.offset
+                });
+                if commit && !is_overtaken {
+                    self.place(step, &of.topic, partition, value);
+                }
+                self.write(step, Change::Pending(of.clone(), partition, None));
+                step.may_split();
+            }
         }
     }
 

@@ -1,7 +1,7 @@
 //! What the coordinator is asked, and what it wants done.
 
 use crate::links::{LinkRefusal, LinkRequest, LinkResponse};
-use crate::pending::{Confirmation, Marker};
+use crate::pending::{Confirmation, Marker, PendingOffsets};
 use crate::topics::Viewer;
 use kafka::error::KafkaError;
 use kafka::messages::*;
@@ -47,6 +47,10 @@ pub enum Request {
     CommitInTransaction(TxnOffsetCommitRequest, Option<Confirmation>),
     /// Ends a transaction in all groups of this coordinator.
     EndTransaction(Marker),
+    /// The offsets that wait for markers.
+    ListPending,
+    /// Commits (true) or discards offsets whose marker is lost, unless they have changed since they were listed.
+    EndPending(PendingOffsets, bool),
     /// The flag is `require_stable`: whether the client wants to wait for the offsets of open transactions.
     FetchOffsets(OffsetFetchRequestGroup, bool),
     DeleteOffsets(OffsetDeleteRequest),
@@ -72,6 +76,9 @@ pub enum Response {
     /// of `__consumer_offsets`, and then resend the request with the returned `Confirmation`.
     CommitInTransaction(Result<TxnOffsetCommitResponse, Confirmation>),
     EndTransaction(KafkaError),
+    ListPending(Vec<PendingOffsets>),
+    /// Whether the offsets were still pending.
+    EndPending(bool),
     FetchOffsets(OffsetFetchResponseGroup),
     DeleteOffsets(OffsetDeleteResponse),
     ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),

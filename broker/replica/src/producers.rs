@@ -223,6 +223,11 @@ impl Producers {
         self.known.values().filter(move |producer| !producer.is_forgotten(now)).flat_map(|known| &known.batches)
     }
 
+    /// The offset after a producer's last batch.
+    pub(crate) fn end_of(&self, producer: i64) -> Option<u64> {
+        Some(self.known.get(&producer)?.batches.back()?.end)
+    }
+
     fn get(&self, producer: i64, now: Millis) -> Option<&Producer> {
         self.known.get(&producer).filter(|known| !known.is_forgotten(now))
     }

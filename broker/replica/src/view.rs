@@ -45,6 +45,8 @@ pub struct ReplicaConfig {
     pub compacts: bool,
     /// Whether every node takes logs with gaps between offsets, which compaction leaves.
     pub takes_gaps: bool,
+    /// Whether brokers ask the coordinators for the outcomes of transactions whose markers are lost.
+    pub replaces_markers: bool,
 }
 
 /// What is known of a partition's unclean elections.
@@ -132,6 +134,7 @@ impl PartitionView {
                 lag_max_ms,
                 compacts: config.compaction.is_some(),
                 takes_gaps: image.cluster.allows(Feature::Compaction),
+                replaces_markers: image.cluster.allows(Feature::TransactionOutcomes),
             },
         })
     }

@@ -98,6 +98,8 @@ pub const REREAD_PAUSE_MS_MAX: u64 = 50;
 /// How long a reader remembers which of its partitions are quiet, ms. Then it asks all of them again, which is rare enough to cost
 /// little, and frees what it remembers of partitions that it no longer reads.
 pub const QUIET_PARTITIONS_MS: u64 = 10_000;
+/// The same for a reader whose partitions are all quiet, ms. Its memory does not grow, and asking would be all that it costs.
+pub const QUIET_READER_MS: u64 = 120_000;
 /// Bytes of one fetch answer, one batch excepted: with the largest batch it fits the message limit.
 pub const FETCH_BYTES_MAX: usize = 16 << 20;
 /// Bytes of fetch responses, and of other large responses to Kafka clients, that a broker holds at once, from before

@@ -11,7 +11,7 @@ use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
-use transactions::{Coordinator, Partition, Request, Response};
+use transactions::{Coordinator, LinkRequest, LinkResponse, Links, Partition, Reach, Request, Response};
 
 use crate::admin::Admin;
 use crate::coordinators::{coordinator_routing, exists_after_all, refer};
@@ -21,7 +21,7 @@ use crate::limits::{CONFIRMATION_MS, TRANSACTIONS_LISTED_BYTES_MAX};
 use crate::peers::Peers;
 use crate::transactions::{TransactionCoordinators, expect_transactions};
 use crate::{Caller, has_metadata};
-use broker_coordinators::link_gates::{expect_commit_allowed, expect_id_open, with_permits};
+use broker_coordinators::link_gates::{expect_commit_allowed, expect_id_open, permits, with_permits};
 use broker_coordinators::{Coordinators, is_retriable};
 use broker_engine::limits::{RETRY_PAUSE_MS_MAX, RETRY_PAUSE_MS_MIN};
 use broker_engine::time::lease_cell::LeaseCell;
@@ -36,7 +36,7 @@ pub struct Transactions {
     pub me: BrokerId,
     /// The transaction coordinators on this broker.
     pub coordinators: Coordinators<Coordinator>,
-    groups: Coordinators,
+    pub(crate) groups: Coordinators,
     pub peers: Peers,
     /// Has this broker's permits to write to links.
     lease: LeaseCell,
@@ -104,7 +104,7 @@ pub async fn ask_own(
     }
     let abort = matches!(request, Request::Abort(_)).then(|| caller.begin_change(&request));
     let is_linked_commit = !image.links.is_empty() && matches!(&request, Request::End(end) if end.committed);
-    let request = with_permits(&image, request, |link| transactions.lease.permit(link));
+    let request = with_permits(&image, request, |link| transactions.lease.permits(link));
     let answer = transactions.coordinators.ask(id, client(caller, version), request).await;
     if let (Some(change), Ok(Response::Abort(outcome)) | Err(outcome)) = (abort, &answer) {
         change.end((*outcome != KafkaError::None).then(|| refusal(*outcome, id)).as_ref());
@@ -116,7 +116,7 @@ pub async fn ask_own(
     // The permit may have run out while the decision was appended. This error leaves the outcome open, so the client asks again.
     if is_linked_commit
         && matches!(&answer, Response::End(ended) if ended.error_code == KafkaError::None.code())
-        && transactions.expect_commit_allowed(id, std::iter::empty()).is_err()
+        && !transactions.may_acknowledge(id).await
     {
         return Err(KafkaError::CoordinatorLoadInProgress);
     }
@@ -208,7 +208,7 @@ pub fn refusal(error: KafkaError, id: &str) -> ApiError {
 }
 
 /// Describes this broker as a coordinator's client.
-fn own(version: i16) -> Client {
+pub(crate) fn own(version: i16) -> Client {
     client(&Caller::own(), version)
 }
 
@@ -218,19 +218,29 @@ impl Transactions {
         Self { me, coordinators, groups: groups.clone(), peers, lease, admin }
     }
 
-    /// Fails unless this broker may write to the links of a transactional id and of these topics.
-    fn expect_commit_allowed<'a>(&self, id: &str, topics: impl Iterator<Item = &'a str>) -> Result<(), ApiError> {
-        let (image, now) = (self.coordinators.images.load(), self.lease.now().at);
-        expect_commit_allowed(&image, id, topics, |link| self.lease.permit(link), now)
+    /// Whether the links of a commit let this broker acknowledge it. The coordinator is asked for them only if some link would not.
+    async fn may_acknowledge(&self, id: &str) -> bool {
+        let allows = |reach: Option<&Reach>| {
+            let image = self.coordinators.images.load();
+            let permits = permits(&image, |link| self.lease.permits(link));
+            Links::of(&image).may_acknowledge(id, reach, &permits, self.lease.now().at)
+        };
+        allows(None) || self.reach(id).await.is_some_and(|reach| allows(Some(&reach)))
+    }
+
+    async fn reach(&self, id: &str) -> Option<Reach> {
+        match self.coordinators.ask(id, own(0), Request::Link(LinkRequest::Reach(id.to_owned()))).await {
+            Ok(Response::Link(Ok(LinkResponse::Reach(reach)))) => Some(reach),
+            _ => None,
+        }
     }
 
     /// Finds out which link has made the coordinator refuse the end of a transaction.
     async fn closed_link(&self, id: &str) -> ApiError {
-        let topics = match self.coordinators.ask(id, own(0), Request::Describe(id.to_owned())).await {
-            Ok(Response::Describe(described)) => described.topics,
-            _ => Vec::new(),
-        };
-        let allowed = self.expect_commit_allowed(id, topics.iter().map(|topic| topic.topic.as_str()));
+        let reach = self.reach(id).await.unwrap_or_default();
+        let image = self.coordinators.images.load();
+        let permits = permits(&image, |link| self.lease.permits(link));
+        let allowed = expect_commit_allowed(&image, id, &reach, &permits, self.lease.now().at);
         let was_closed = || ApiError::new(ErrorCode::LinkClosed, format!("transactional id {id}: its link was closed"));
         allowed.err().unwrap_or_else(was_closed)
     }

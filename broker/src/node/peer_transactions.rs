@@ -1,19 +1,20 @@
-//! Questions of other brokers about transactions. They are requests of Kafka's protocol, and have the same handlers.
+//! Questions of other brokers about transactions. Most are requests of Kafka's protocol, and have the same handlers.
 
 use bytes::Bytes;
 use kafka::frame::{Request as _, RequestHeader};
 use kafka::messages::WriteTxnMarkersRequest;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::rpc::convert::status;
-use protocol::rpc::pb::transactions::v1::KafkaMessage;
 use protocol::rpc::pb::transactions::v1::transactions_server::Transactions;
+use protocol::rpc::pb::transactions::v1::{InquireRequest, InquireResponse, KafkaMessage};
 use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::{Request, Response, Status};
 
 use crate::limits::TRANSACTION_QUESTIONS_MAX;
+use broker_requests::lost_markers;
 
-/// The gRPC service `transactions.v1`, which passes each request to the Kafka handlers.
+/// The gRPC service `transactions.v1`, which passes Kafka's requests to their handlers.
 #[derive(Debug, Clone)]
 pub(crate) struct TransactionsService {
     kafka: broker_kafka::Service,
@@ -43,6 +44,10 @@ impl Transactions for TransactionsService {
         let _place = place(&self.places, &frame).map_err(status)?;
         let frame = self.kafka.answer_broker(frame).await.map_err(status)?;
         Ok(Response::new(KafkaMessage { frame }))
+    }
+
+    async fn inquire(&self, request: Request<InquireRequest>) -> Result<Response<InquireResponse>, Status> {
+        lost_markers::answer(&self.kafka.transactions, request.into_inner()).await.map(Response::new).map_err(status)
     }
 }
 

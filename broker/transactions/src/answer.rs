@@ -3,7 +3,9 @@
 //! Kafka answers `CONCURRENT_TRANSACTIONS` in that case, and clients then back off for longer than completion usually takes.
 
 use crate::describe;
+use crate::fates::Fate;
 use crate::limits::ID_BYTES_MAX;
+use crate::reach::group_entry;
 use crate::requests::{LinkRefusal, Request, RequestId, Response};
 use crate::settings::Settings;
 use crate::step::Step;
@@ -48,6 +50,7 @@ impl PendingRequest {
             Request::List(_) => Response::List(ListTransactionsResponse { error_code, ..Default::default() }),
             Request::Abort(_) => Response::Abort(error),
             Request::Link(_) => Response::Link(Err(LinkRefusal::NotHeld)),
+            Request::Inquire(inquiries) => Response::Inquire(vec![Fate::Unanswered; inquiries.len()]),
         }
     }
 
@@ -75,7 +78,7 @@ pub(crate) fn transactional_id(request: &Request) -> &str {
         Request::End(request) | Request::EndWithPermits(request, _) => &request.transactional_id,
         Request::Describe(id) => id,
         Request::Abort(target) => &target.transactional_id,
-        Request::List(_) | Request::Link(_) => "",
+        Request::List(_) | Request::Link(_) | Request::Inquire(_) => "",
     }
 }
 
@@ -85,7 +88,16 @@ pub(crate) fn adds_state(request: &Request) -> bool {
         Request::InitProducerId(_) | Request::AddOffsets(..) => true,
         Request::AddPartitions(request) => !request.verify_only,
         Request::End(_) | Request::EndWithPermits(..) | Request::Abort(_) => false,
-        Request::Describe(_) | Request::List(_) | Request::Link(_) => false,
+        Request::Describe(_) | Request::List(_) | Request::Link(_) | Request::Inquire(_) => false,
+    }
+}
+
+/// Whether the request comes from a producer that has an id already.
+fn continues_producer(request: &Request) -> bool {
+    match request {
+        Request::InitProducerId(request) => request.producer_id >= 0,
+        Request::AddPartitions(_) | Request::AddOffsets(..) | Request::End(_) | Request::EndWithPermits(..) => true,
+        Request::Abort(_) | Request::Describe(_) | Request::List(_) | Request::Link(_) | Request::Inquire(_) => false,
     }
 }
 
@@ -109,7 +121,9 @@ pub(crate) fn answer(transaction: &mut Transaction, step: &mut Step<'_>, pending
     if let Some(error) = transaction.refusal_by_links(step, &pending) {
         return pending.refuse(step, error);
     }
+    let is_fenced = transaction.metadata.as_ref().is_some_and(|metadata| metadata.lineage.is_fenced);
     let result = match &pending.request {
+        request if is_fenced && continues_producer(request) => Err(KafkaError::ProducerFenced),
         Request::InitProducerId(request) => transaction.init(step, request),
         Request::AddPartitions(request) => {
             let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
@@ -127,7 +141,10 @@ pub(crate) fn answer(transaction: &mut Transaction, step: &mut Step<'_>, pending
             let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
             let partitions = vec![partition.index];
             let topic = AddPartitionsToTxnTopic { name: partition.topic.clone(), partitions };
-            transaction.add(step, producer, &[topic], false)
+            // This saves the append for the group's confirmation. If its link is closed, its coordinator tells the client.
+            let is_open = step.links.all.of_group(&request.group_id).is_none_or(|link| link.state.takes_writes());
+            let topics: Vec<_> = [topic].into_iter().chain(is_open.then(|| group_entry(&request.group_id))).collect();
+            transaction.add(step, producer, &topics, false)
         }
         Request::End(request) | Request::EndWithPermits(request, _) => transaction.end(step, request, pending.version),
         Request::Abort(target) => match target.started_ms.zip(transaction.metadata.as_ref()) {
@@ -137,7 +154,7 @@ pub(crate) fn answer(transaction: &mut Transaction, step: &mut Step<'_>, pending
         Request::Describe(id) => {
             return step.reply(pending.id, Response::Describe(describe::one(id, transaction)));
         }
-        Request::List(_) | Request::Link(_) => Err(KafkaError::InvalidRequest),
+        Request::List(_) | Request::Link(_) | Request::Inquire(_) => Err(KafkaError::InvalidRequest),
     };
     let pending = match result {
         Err(KafkaError::ConcurrentTransactions) => transaction.postpone(step, pending),

@@ -5,7 +5,9 @@
 mod extension;
 
 use crate::deferred::DeferredMarkers;
+use crate::lineage::Lineage;
 use crate::partitions::Partitions;
+use crate::reach::Reach;
 use crate::requests::Record;
 use crate::tied_topics::TiedTopics;
 use crate::transaction::{Producer, STATES, Transaction, TransactionMetadata, TransactionState};
@@ -50,11 +52,14 @@ pub(crate) type Stored = (TransactionMetadata, Vec<DeferredMarkers>, TiedTopics)
 pub(crate) fn read(record: &Record) -> Result<Option<(String, Option<Stored>)>, ReplayError> {
     let Some(id) = id(&record.key)? else { return Ok(None) };
     let Some(value) = &record.value else { return Ok(Some((id, None))) };
-    let (value, Extension { topic_ids, deferred, tied }) =
+    let (value, Extension { topic_ids, deferred, tied, lineage, reach }) =
         read_value(value).map_err(|error| ReplayError::Damaged { kind: TransactionLogKey::KIND, error })?;
     let state = value.transaction_status;
     match usize::try_from(state).ok().and_then(|state| STATES.get(state)) {
-        Some((state, _)) => Ok(Some((id, Some((from_log_value(*state, value, &topic_ids), deferred, tied))))),
+        Some((state, _)) => {
+            let metadata = TransactionMetadata { reach, ..from_log_value(*state, value, &topic_ids, lineage) };
+            Ok(Some((id, Some((metadata, deferred, tied)))))
+        }
         None => Err(ReplayError::State { id, state }),
     }
 }
@@ -69,9 +74,9 @@ fn read_value(value: &Bytes) -> Result<(TransactionLogValue, Extension), WireErr
 
 /// Reads the value of a record from another cluster. None unless it is the state of a producer without an open transaction.
 pub(crate) fn read_idle(value: &Bytes) -> Option<TransactionMetadata> {
-    let value = records::read_value::<TransactionLogValue>(value).ok()?;
+    let (value, extension) = read_value(value).ok()?;
     let (state, _) = STATES.get(usize::try_from(value.transaction_status).ok()?)?;
-    let metadata = from_log_value(*state, value, &[]);
+    let metadata = from_log_value(*state, value, &[], extension.lineage.imported());
     let is_idle = matches!(metadata.state, TransactionState::Empty | TransactionState::Complete(_))
         && metadata.partitions.is_empty()
         && metadata.next_id.is_none();
@@ -91,7 +96,12 @@ fn listed(partitions: &Partitions) -> Vec<TransactionLogValuePartitions> {
     partitions.topics().map(|(topic, partition_ids)| TransactionLogValuePartitions { topic, partition_ids }).collect()
 }
 
-fn from_log_value(state: TransactionState, value: TransactionLogValue, ids: &[Option<TopicId>]) -> TransactionMetadata {
+fn from_log_value(
+    state: TransactionState,
+    value: TransactionLogValue,
+    ids: &[Option<TopicId>],
+    lineage: Lineage,
+) -> TransactionMetadata {
     let partitions = partitions_of(value.transaction_partitions.unwrap_or_default(), ids);
     let existing = |id: i64| (id >= 0).then_some(id);
     TransactionMetadata {
@@ -104,6 +114,8 @@ fn from_log_value(state: TransactionState, value: TransactionLogValue, ids: &[Op
         started: value.transaction_start_timestamp_ms,
         updated: value.transaction_last_update_timestamp_ms,
         bumps_epoch: value.client_transaction_version >= 2,
+        lineage,
+        reach: Reach::default(),
     }
 }
 
@@ -124,6 +136,8 @@ pub(crate) fn record(
             topic_ids: metadata.partitions.ids().collect(),
             deferred: deferred.to_vec(),
             tied: tied.clone(),
+            lineage: metadata.lineage.clone(),
+            reach: metadata.reach.clone(),
         };
         extension.appended_to(records::write_value(&to_log_value(metadata), VERSION))
     });
@@ -169,6 +183,8 @@ mod tests {
             started: NOW,
             updated: NOW,
             bumps_epoch: true,
+            lineage: Lineage::default(),
+            reach: Reach::default(),
         }
     }
 
@@ -200,6 +216,44 @@ mod tests {
         let extension = &value[records::write_value(&to_log_value(&ended), VERSION).len()..];
         let golden = "00020101030000000000000000000000000000000a0000000000000000000000000000000b";
         assert_eq!(extension.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), golden);
+    }
+
+    #[test]
+    fn the_lineage_follows_the_tied_topics() {
+        let mut ended = metadata(TransactionState::Complete(Outcome::Commit), 4_000, 7);
+        ended.lineage = Lineage {
+            checked_in: Some(protocol::ids::LeaderEpoch(300)),
+            is_retiring: true,
+            is_fenced: false,
+            is_without_aborts: true,
+            retired: Some(Producer { id: 9, epoch: 2 }),
+            committed: vec![crate::lineage::CommittedRun { producer: 4_000, first: 1, last: 6 }],
+        };
+        let extended = record("t", Some(&ended), &[], &TiedTopics::default());
+        assert_eq!(
+            read(&extended),
+            Ok(Some(("t".to_owned(), Some((ended.clone(), Vec::new(), TiedTopics::default())))))
+        );
+        let value = extended.value.expect("it is no tombstone");
+        let extension = &value[records::write_value(&to_log_value(&ended), VERSION).len()..];
+        let golden = "0003010101000000000000012c01000100000000000000090002020000000000000fa000010006";
+        assert_eq!(extension.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), golden);
+        assert_eq!(read_idle(&value).map(|idle| idle.lineage), Some(ended.lineage.imported()));
+    }
+
+    #[test]
+    fn the_reach_comes_last() {
+        let reach = Reach { groups: ["g".to_owned()].into(), topics: [TopicId(uuid::Uuid::from_u128(10))].into() };
+        let ended = TransactionMetadata { reach, ..metadata(TransactionState::Complete(Outcome::Commit), 4_000, 7) };
+        let extended = record("t", Some(&ended), &[], &TiedTopics::default());
+        assert_eq!(
+            read(&extended),
+            Ok(Some(("t".to_owned(), Some((ended.clone(), Vec::new(), TiedTopics::default())))))
+        );
+        let value = extended.value.expect("it is no tombstone");
+        let extension = &value[records::write_value(&to_log_value(&ended), VERSION).len()..];
+        let hex = extension.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        assert!(hex.starts_with("0004010101") && hex.ends_with("020267020000000000000000000000000000000a"), "{hex}");
     }
 
     /// Compares records with the bytes that Apache Kafka 4.4 writes.

@@ -5,9 +5,11 @@ mod link_requests;
 use crate::answer::{self, PendingRequest, answer};
 use crate::change::{self, ReplayError};
 use crate::describe;
+use crate::fates;
 use crate::holds::Holds;
 use crate::ids::ProducerIds;
 use crate::limits::{ENDING_WAIT_MS_MAX, EXPIRY_STEP, IDLE_BYTES_MIN, IDS_MAX, STATE_BYTES_MAX};
+use crate::lineage::LogEpochs;
 use crate::requests::{Effect, MarkerId, Now, Partition, Record, Request, RequestId, Response};
 use crate::settings::Settings;
 use crate::step::Step;
@@ -44,6 +46,8 @@ pub struct Coordinator {
     idle_bytes: usize,
     /// How many transactions have ended here.
     ended: u64,
+    /// The first so many were decided before the log was replayed.
+    resumed: u64,
     /// When unused ids are looked for.
     next_expiry_at: u64,
 }
@@ -65,6 +69,7 @@ impl Coordinator {
             bytes: 0,
             idle_bytes: 0,
             ended: 0,
+            resumed: 0,
             next_expiry_at: u64::MAX,
         }
     }
@@ -102,6 +107,9 @@ impl Coordinator {
     /// markers of prepared ones.
     pub fn begin(&mut self, now: Now) -> Vec<Effect> {
         self.next_expiry_at = now.mono.saturating_add(self.settings.expiry_check_interval_ms);
+        for (id, transaction) in &mut self.transactions {
+            transaction.check_lineage(LogEpochs::of(&self.settings, id));
+        }
         self.bytes = self.transactions.iter().map(|(id, transaction)| transaction.bytes(id)).sum();
         let idle =
             self.transactions.iter().filter_map(|(id, transaction)| Some((transaction.idle_since()?, id.clone())));
@@ -115,6 +123,7 @@ impl Coordinator {
         for id in deferring.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             effects.extend(self.run_step(&id, now, Transaction::send_deferred_markers));
         }
+        self.resumed = self.ended;
         effects.extend(self.follow_links(true, now));
         effects.extend(self.ids.should_request_more().then_some(Effect::NeedProducerIds));
         effects
@@ -125,6 +134,11 @@ impl Coordinator {
         if let Request::List(request) = &request {
             let listed = describe::list(self.transactions.iter(), request, now);
             return vec![Effect::Reply(id, Response::List(listed))];
+        }
+        if let Request::Inquire(inquiries) = &request {
+            let (fates, to_fence) = fates::answer(&self.transactions, inquiries);
+            let fencing = to_fence.iter().flat_map(|name| self.run_step(name, now, Transaction::fence));
+            return fencing.chain([Effect::Reply(id, Response::Inquire(fates))]).collect();
         }
         if let Request::Link(request) = request {
             return self.handle_link_request(id, request, now);
@@ -166,6 +180,15 @@ impl Coordinator {
         });
         effects.extend(self.answer_holds(&id.transactional_id));
         effects
+    }
+
+    /// Reports that no coordinator epoch is left with which these markers could outrank earlier copies. If one may be in flight, it
+    /// could end the producer's next transaction, so the producer is fenced. `is_abandoned`: this coordinator has given up on a copy.
+    pub fn markers_unguarded(&mut self, id: &MarkerId, is_abandoned: bool, now: Now) -> Vec<Effect> {
+        if !is_abandoned && id.number > self.resumed {
+            return Vec::new();
+        }
+        self.run_step(&id.transactional_id, now, Transaction::fence)
     }
 
     /// Handles timeouts and expires unused ids. Call it at `next_deadline`.
@@ -224,6 +247,7 @@ impl Coordinator {
         let (bytes, idle_since) = (transaction.bytes(id), transaction.idle_since());
         let idle_bytes = |transaction: &Transaction| transaction.idle_since().map_or(0, |_| transaction.bytes(id));
         let (idle_before, was_open) = (idle_bytes(transaction), transaction.is_open());
+        transaction.check_lineage(step.epochs);
         action(transaction, &mut step);
         match (was_open, transaction.is_open()) {
             (false, true) => _ = self.open.insert(id.to_owned()),

@@ -3,6 +3,7 @@
 
 use crate::answer::answer;
 use crate::partitions::Partitions;
+use crate::reach::Reach;
 use crate::requests::Partition;
 use crate::step::Step;
 use crate::transaction::{Outcome, PRODUCER_EPOCH_MAX, PendingMarkers, Producer, Transaction, TransactionState};
@@ -62,7 +63,7 @@ impl Transaction {
                 _ => Err(KafkaError::InvalidTxnState),
             };
         }
-        if producer.id != metadata.current().id {
+        if !metadata.knows(producer.id) {
             return Err(unknown_producer(asked));
         }
         metadata.validate_producer(producer)?;
@@ -106,7 +107,11 @@ impl Transaction {
     ) -> Result<Producer, KafkaError> {
         let metadata = self.metadata.as_mut().ok_or(KafkaError::InvalidProducerIdMapping)?;
         let former = metadata.producer;
-        let has_next = epoch != EpochChange::Bump || former.epoch < PRODUCER_EPOCH_MAX;
+        let has_next = match epoch {
+            EpochChange::Keep => true,
+            EpochChange::Bump => !metadata.lineage.is_retiring && former.epoch < PRODUCER_EPOCH_MAX,
+            EpochChange::Fence => !metadata.lineage.is_retiring,
+        };
         metadata.next_id = if has_next { None } else { Some(step.new_producer_id()?) };
         metadata.previous_id = (epoch == EpochChange::Bump).then_some(former.id);
         metadata.bumps_epoch = epoch != EpochChange::Keep;
@@ -118,6 +123,8 @@ impl Transaction {
             self.tied.add_commit(&metadata.partitions, step.topics);
         }
         let current = metadata.current();
+        metadata.lineage.ended(former, outcome, epoch == EpochChange::Bump);
+        metadata.lineage.advance(Some(former), current);
         (self.timeout_at, self.abort_at, self.is_ended_by_client) = (None, None, false);
         self.send_markers(step);
         Ok(current)
@@ -154,6 +161,8 @@ impl Transaction {
         self.pending_markers = None;
         if let Some(metadata) = &mut self.metadata {
             (metadata.producer, metadata.next_id) = (metadata.current(), None);
+            metadata.reach =
+                if outcome == Outcome::Commit { step.links.bounded_reach_of(metadata) } else { Reach::default() };
             (metadata.state, metadata.partitions) = (TransactionState::Complete(outcome), Partitions::default());
             metadata.updated = step.changed();
         }

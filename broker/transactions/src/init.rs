@@ -2,6 +2,7 @@
 
 use crate::end::EpochChange;
 use crate::partitions::Partitions;
+use crate::reach::Reach;
 use crate::step::Step;
 use crate::transaction::{Outcome, PRODUCER_EPOCH_MAX, Producer, Transaction, TransactionMetadata, TransactionState};
 use kafka::error::KafkaError;
@@ -45,7 +46,9 @@ impl Transaction {
         let producer = match current {
             // A retry: the response with the current epoch was lost.
             _ if is_repeated => current,
-            Producer { epoch: PRODUCER_EPOCH_MAX.., .. } => Producer { id: step.new_producer_id()?, epoch: 0 },
+            _ if current.epoch >= PRODUCER_EPOCH_MAX || metadata.lineage.is_retiring => {
+                Producer { id: step.new_producer_id()?, epoch: 0 }
+            }
             Producer { id, epoch } => Producer { id, epoch: epoch + 1 },
         };
         Ok(self.begin(step, producer, client.map(|client| client.id), timeout_ms))
@@ -58,6 +61,10 @@ impl Transaction {
         previous_id: Option<i64>,
         timeout_ms: i32,
     ) -> Producer {
+        let former = self.metadata.as_ref().map(TransactionMetadata::current);
+        let mut lineage = self.metadata.take().map(|metadata| metadata.lineage).unwrap_or_default();
+        (lineage.checked_in, lineage.is_fenced) = (step.epochs.map(|epochs| epochs.current), false);
+        lineage.advance(former, producer);
         self.metadata = Some(TransactionMetadata {
             state: TransactionState::Empty,
             producer,
@@ -68,6 +75,8 @@ impl Transaction {
             started: -1,
             updated: step.changed(),
             bumps_epoch: false,
+            lineage,
+            reach: Reach::default(),
         });
         producer
     }

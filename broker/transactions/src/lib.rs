@@ -16,12 +16,15 @@ mod coordinator;
 mod deferred;
 mod describe;
 mod end;
+mod fates;
 mod holds;
 mod ids;
 mod init;
 pub mod limits;
+mod lineage;
 mod links;
 mod partitions;
+mod reach;
 mod requests;
 mod settings;
 mod step;
@@ -31,8 +34,10 @@ mod transaction;
 
 pub use change::ReplayError;
 pub use coordinator::Coordinator;
+pub use fates::{Fate, Inquiry};
 pub use holds::{Held, Hold};
 pub use links::{Import, Links, Permits, is_importable};
+pub use reach::{Reach, group_entry};
 pub use requests::{
     AbortTarget, Effect, LinkRefusal, LinkRequest, LinkResponse, MarkerId, Now, Partition, Record, Request, RequestId,
     Response,

@@ -73,3 +73,7 @@ pub const DRAIN_MS: u64 = 10_000;
 /// Topics that one transactional id is remembered to have tied together. Each adds 16 bytes to all of its records. An id with more counts
 /// as tying everything together.
 pub const TIED_TOPICS_MAX: usize = 256;
+
+/// Runs of committed producer epochs that a transactional id remembers. An abort ends a run, and each adds 12 bytes to the id's records.
+/// A producer that needs an offline partition commits nothing meanwhile, so it starts no new ones.
+pub const COMMITTED_RUNS_MAX: usize = 16;

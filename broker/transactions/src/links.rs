@@ -1,4 +1,4 @@
-//! What cluster links mean for one transaction. It belongs to the link of its transactional id, and to those of its topics.
+//! What cluster links mean for one transaction. It belongs to the link of its transactional id, and to those of its topics and groups.
 //!
 //! * While a link drains, no transaction joins it, so the number of its open ones only falls. They are aborted after [`DRAIN_MS`].
 //! * Where a link takes no writes, its ids do not change, no transaction joins it, and open ones are aborted.
@@ -15,12 +15,13 @@ use kafka::error::KafkaError;
 use kafka::messages::AddPartitionsToTxnTopic;
 use protocol::ids::LinkId;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{Link, LinkState, LinksImage, Permit};
+use protocol::metadata::links::{Link, LinkState, LinksImage};
 use protocol::metadata::topics::TopicsImage;
+use protocol::permits::LinkPermit;
 use std::collections::BTreeMap;
 
 /// The permits that this broker had when a request came.
-pub type Permits = BTreeMap<LinkId, Permit>;
+pub type Permits = BTreeMap<LinkId, LinkPermit>;
 
 /// Transactional ids from the other cluster of a link.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,7 +46,7 @@ pub(crate) fn importable(id: &str, value: &Bytes) -> Option<TransactionMetadata>
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Links {
     pub(crate) all: LinksImage,
-    topics: TopicsImage,
+    pub(crate) topics: TopicsImage,
 }
 
 impl Links {
@@ -60,12 +61,6 @@ impl Links {
         self.all.of_topic(self.topics.by_name(name)?.id)
     }
 
-    /// The links of a transaction with this id and these topics. A link may come more than once.
-    pub fn of_transaction<'a>(&self, id: &str, topics: impl Iterator<Item = &'a str>) -> impl Iterator<Item = &Link> {
-        let of_topics = topics.filter_map(move |name| self.of_topic(name));
-        self.all.of_transactional_id(id).into_iter().chain(of_topics)
-    }
-
     /// Whether a transaction would join a link that drains, if it got these topics.
     pub(crate) fn is_draining_for(
         &self,
@@ -75,9 +70,9 @@ impl Links {
     ) -> bool {
         let has_joined = |link: &Link| {
             metadata.state == TransactionState::Ongoing
-                && self.of_transaction(id, metadata.partitions.names(&self.topics)).any(|joined| joined.id == link.id)
+                && self.of_transaction(id, &self.reach_of(metadata)).iter().any(|joined| joined.id == link.id)
         };
-        let mut wanted = self.of_transaction(id, topics.iter().map(|topic| topic.name.as_str()));
+        let mut wanted = self.of_transaction(id, &self.reach_of_request(topics)).into_iter();
         wanted.any(|link| link.state == LinkState::Draining && !has_joined(link))
     }
 }
@@ -92,14 +87,14 @@ impl Transaction {
         }
         let is_closed = |link: &Link| !link.state.takes_writes();
         let may_commit = |permits: &Permits| {
-            let topics = self.metadata.iter().flat_map(|metadata| metadata.partitions.names(step.topics));
-            let may_write = |link: &Link| link.writing(permits.get(&link.id).copied(), step.now.mono).is_allowed();
-            links.of_transaction(id, topics).all(may_write)
+            let open = self.metadata.as_ref().filter(|_| self.is_open());
+            let reach = open.map(|metadata| links.reach_of(metadata)).unwrap_or_default();
+            links.refusing(id, &reach, permits, step.now.mono).is_none()
         };
         let is_refused = match &pending.request {
             Request::AddPartitions(request) => {
-                let topics = request.topics.iter().map(|topic| topic.name.as_str());
-                let is_refused = links.of_transaction(id, topics).any(is_closed);
+                let reach = links.reach_of_request(&request.topics);
+                let is_refused = links.of_transaction(id, &reach).into_iter().any(is_closed);
                 // A partition's leader would go on looking for the coordinator. This makes it answer its producer.
                 if is_refused && pending.version >= SENT_BY_BROKERS_SINCE {
                     return Some(KafkaError::ConcurrentTransactions);
@@ -111,7 +106,9 @@ impl Transaction {
             Request::InitProducerId(_) | Request::AddOffsets(..) | Request::End(_) | Request::EndWithPermits(..) => {
                 links.all.of_transactional_id(id).is_some_and(is_closed)
             }
-            Request::Describe(_) | Request::List(_) | Request::Abort(_) | Request::Link(_) => false,
+            Request::Describe(_) | Request::List(_) | Request::Abort(_) | Request::Link(_) | Request::Inquire(_) => {
+                false
+            }
         };
         is_refused.then_some(KafkaError::NotCoordinator)
     }
@@ -119,8 +116,8 @@ impl Transaction {
     /// Links have changed, or the log was replayed (`is_resumed`): decides when an ongoing transaction is aborted.
     pub(crate) fn follow_links(&mut self, step: &mut Step<'_>, is_resumed: bool) {
         if let Some(metadata) = self.metadata.as_mut().filter(|metadata| metadata.state == TransactionState::Ongoing) {
-            let links = step.links.of_transaction(step.transactional_id, metadata.partitions.names(step.topics));
-            let states: Vec<LinkState> = links.map(|link| link.state).collect();
+            let links = step.links.of_transaction(step.transactional_id, &step.links.reach_of(metadata));
+            let states: Vec<LinkState> = links.iter().map(|link| link.state).collect();
             if states.iter().any(|state| !state.takes_writes()) {
                 self.abort_at = Some(step.now.mono);
             } else if !states.contains(&LinkState::Draining) {

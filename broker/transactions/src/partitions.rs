@@ -2,7 +2,7 @@
 
 use crate::limits::{PARTITION_BYTES, TOPIC_BYTES};
 use crate::requests::Partition;
-use protocol::ids::TopicId;
+use protocol::ids::{TopicId, TopicPartition};
 use protocol::metadata::topics::TopicsImage;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,6 +36,12 @@ impl Partitions {
     pub(crate) fn has_named(&self, topic: &str, index: i32) -> bool {
         let mut named = self.0.range((topic.to_owned(), None)..).take_while(|((name, _), _)| name == topic);
         named.any(|(_, partitions)| partitions.contains(&index))
+    }
+
+    /// Whether it has this partition. A topic whose id is not known may be any.
+    pub(crate) fn may_have(&self, at: TopicPartition) -> bool {
+        let mut of_topic = self.0.iter().filter(|((_, id), _)| id.is_none_or(|id| id == at.topic));
+        of_topic.any(|(_, partitions)| partitions.contains(&at.partition.cast_signed()))
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -1,7 +1,9 @@
 //! What the coordinator is asked, and what it wants done.
 
+use crate::fates::{Fate, Inquiry};
 use crate::holds::{Held, Hold};
 use crate::links::{Import, Permits};
+use crate::reach::Reach;
 use kafka::error::KafkaError;
 use kafka::messages::*;
 pub use kafka::records::Record;
@@ -56,6 +58,8 @@ pub enum Request {
     /// An operator aborts the open transaction of a transactional id, as a timeout would.
     Abort(AbortTarget),
     Link(LinkRequest),
+    /// Asks what has become of transactions that are open in partitions.
+    Inquire(Arc<[Inquiry]>),
 }
 
 /// The transaction that an operator wants to abort.
@@ -72,7 +76,7 @@ impl From<String> for AbortTarget {
     }
 }
 
-/// What cuts and links ask of a coordinator. It concerns no single transactional id.
+/// What cuts and links ask of a coordinator.
 #[derive(Debug, Clone, PartialEq)]
 pub enum LinkRequest {
     /// Postpones commits. It is answered once those already decided have their markers.
@@ -80,6 +84,8 @@ pub enum LinkRequest {
     /// Ends the hold of the cut with this id.
     Release(u64),
     Import(Import),
+    /// Asks for that of the open transaction of this transactional id, or else of its last commit.
+    Reach(String),
 }
 
 /// The answer to the [`LinkRequest`] of the same name.
@@ -89,6 +95,7 @@ pub enum LinkResponse {
     /// This coordinator has held without a break.
     Released,
     Imported,
+    Reach(Reach),
 }
 
 /// Why a [`LinkRequest`] has failed.
@@ -119,6 +126,7 @@ pub enum Response {
     List(ListTransactionsResponse),
     Abort(KafkaError),
     Link(Result<LinkResponse, LinkRefusal>),
+    Inquire(Vec<Fate>),
 }
 
 /// Identifies, within one coordinator, a transaction whose markers are being written.

@@ -16,6 +16,8 @@ pub struct Settings {
     pub links: Links,
     /// The cluster's topics, which give the names in requests their ids.
     pub topics: TopicsImage,
+    /// Whether `metadata.version` allows ids to remember outcomes, and to retire producer ids.
+    pub keeps_lineage: bool,
 }
 
 impl Default for Settings {
@@ -26,6 +28,7 @@ impl Default for Settings {
             expiry_check_interval_ms: 3_600_000,
             links: Links::default(),
             topics: TopicsImage::default(),
+            keeps_lineage: false,
         }
     }
 }

@@ -3,6 +3,7 @@
 use crate::change;
 use crate::holds::Holds;
 use crate::ids::ProducerIds;
+use crate::lineage::LogEpochs;
 use crate::links::Links;
 use crate::partitions::Partitions;
 use crate::requests::{Effect, MarkerId, Now, RequestId, Response};
@@ -20,6 +21,7 @@ pub(crate) struct Step<'a> {
     pub(crate) links: &'a Links,
     pub(crate) topics: &'a TopicsImage,
     pub(crate) holds: &'a Holds,
+    pub(crate) epochs: Option<LogEpochs>,
     ids: &'a mut ProducerIds,
     /// How many transactions have ended here.
     ended: &'a mut u64,
@@ -44,6 +46,7 @@ impl<'a> Step<'a> {
             links,
             topics,
             holds,
+            epochs: LogEpochs::of(settings, transactional_id),
             ids,
             ended,
             is_changed: false,

@@ -6,7 +6,9 @@
 use crate::answer::PendingRequest;
 use crate::deferred::DeferredMarkers;
 use crate::limits::{ID_BYTES, PRODUCER_ID_WAIT_MS, WAITING_MAX};
+use crate::lineage::{Lineage, LogEpochs};
 use crate::partitions::Partitions;
+use crate::reach::Reach;
 use crate::step::Step;
 use crate::tied_topics::TiedTopics;
 use kafka::error::KafkaError;
@@ -64,7 +66,7 @@ pub(crate) struct TransactionMetadata {
     pub(crate) state: TransactionState,
     /// The producer of the transaction. In the prepare states it has the epoch of the markers.
     pub(crate) producer: Producer,
-    /// The producer's new id, while the transaction that exhausted its epochs is being completed.
+    /// The producer's new id, while the transaction that exhausted its epochs, or retired its id, is being completed.
     pub(crate) next_id: Option<i64>,
     /// The producer's id before the last epoch bump. None if that bump fenced the client.
     pub(crate) previous_id: Option<i64>,
@@ -77,6 +79,8 @@ pub(crate) struct TransactionMetadata {
     pub(crate) updated: i64,
     /// Whether the epoch rises when the transaction ends, as under `transaction.version` 2.
     pub(crate) bumps_epoch: bool,
+    pub(crate) lineage: Lineage,
+    pub(crate) reach: Reach,
 }
 
 /// What the markers of a transaction say.
@@ -106,9 +110,14 @@ impl TransactionMetadata {
         let is_next = if producer.id == current.id {
             i32::from(producer.epoch) + 1 == i32::from(current.epoch)
         } else {
-            (producer.epoch, current.epoch) == (PRODUCER_EPOCH_MAX, 0)
+            current.epoch == 0 && (producer.epoch == PRODUCER_EPOCH_MAX || self.lineage.retired == Some(producer))
         };
         self.previous_id == Some(producer.id) && is_next
+    }
+
+    /// Whether this is the current producer id, or the one that has retired. Clients that are told of an unknown id may begin anew.
+    pub(crate) fn knows(&self, producer_id: i64) -> bool {
+        producer_id == self.current().id || self.lineage.has_retired(producer_id)
     }
 
     /// Rejects any producer id or epoch but the current one.
@@ -116,7 +125,7 @@ impl TransactionMetadata {
         let current = self.current();
         match producer {
             _ if producer == current => Ok(()),
-            _ if producer.id != current.id => Err(KafkaError::InvalidProducerIdMapping),
+            _ if !self.knows(producer.id) => Err(KafkaError::InvalidProducerIdMapping),
             _ => Err(KafkaError::ProducerFenced),
         }
     }
@@ -159,6 +168,23 @@ impl Transaction {
     /// Whether the transaction is ongoing or its markers are being written.
     pub(crate) fn is_open(&self) -> bool {
         matches!(self.state(), Some(TransactionState::Ongoing | TransactionState::Prepare(_)))
+    }
+
+    /// See [`Lineage::check`].
+    pub(crate) fn check_lineage(&mut self, epochs: Option<LogEpochs>) {
+        if let Some((metadata, epochs)) = self.metadata.as_mut().zip(epochs) {
+            let current = metadata.current();
+            metadata.lineage.check(current, epochs);
+        }
+    }
+
+    /// Refuses the running producer from now on, if the lineage is kept.
+    pub(crate) fn fence(&mut self, step: &mut Step<'_>) {
+        if let Some(metadata) = self.metadata.as_mut().filter(|_| step.epochs.is_some())
+            && !std::mem::replace(&mut metadata.lineage.is_fenced, true)
+        {
+            step.changed();
+        }
     }
 
     /// After the log was replayed: restarts the timeout of an ongoing transaction, or sends the markers of a prepared one again.
@@ -220,6 +246,9 @@ impl Transaction {
     pub(crate) fn bytes(&self, id: &str) -> usize {
         let left = self.pending_markers.as_ref().map_or(0, |pending_markers| pending_markers.left.bytes());
         let left = left + self.deferred_bytes() + self.tied.bytes();
-        self.metadata.as_ref().map_or(0, |metadata| ID_BYTES + 2 * id.len() + metadata.partitions.bytes() + left)
+        let stored = |metadata: &TransactionMetadata| {
+            metadata.partitions.bytes() + metadata.lineage.bytes() + metadata.reach.bytes()
+        };
+        self.metadata.as_ref().map_or(0, |metadata| ID_BYTES + 2 * id.len() + stored(metadata) + left)
     }
 }

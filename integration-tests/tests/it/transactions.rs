@@ -271,3 +271,41 @@ fn a_broker_that_may_be_out_of_date_does_not_deny_that_a_group_or_a_transaction_
         }
     });
 }
+
+#[test]
+fn transactions_keep_their_outcomes_when_an_unclean_election_loses_their_markers() {
+    let cluster = TestCluster::start(program(), &Options::default());
+    cluster.run("topic create events --partitions 1 --replicas 2 --config min.insync.replicas=1");
+    let leader = cluster.leader_of("events", 0);
+    let described = cluster.json("topic describe events");
+    let replicas: Vec<u32> =
+        serde_json::from_value(described["topics"][0]["partitions"][0]["replicas"].clone()).expect("ids of brokers");
+    let follower = replicas.into_iter().map(NodeName::broker).find(|name| *name != leader).expect("there are two");
+    runtime().block_on(async {
+        let (mut first, mut second) = (producer(&cluster, "first"), producer(&cluster, "second"));
+        let aborted = first.transaction().await.expect("it is the first one");
+        let committed = second.transaction().await.expect("it is the first one");
+        aborted.send(ProducerRecord::new("events", "0")).await.expect("a small record");
+        committed.send(ProducerRecord::new("events", "1")).await.expect("a small record");
+        eventually("both records are written", || match cluster.consume_all("events") {
+            found if found.len() == 2 => Ok(()),
+            found => Err(format!("{found:?}")),
+        });
+        cluster.await_in_sync(3);
+        cluster.stop(follower);
+        cluster.run_soon("txn abort first --yes");
+        committed.commit().await.expect("two brokers are left");
+    });
+    cluster.await_text("txn describe first", "CompleteAbort");
+    cluster.await_text("txn describe second", "CompleteCommit");
+    cluster.kill(leader);
+    cluster.start_nodes(&[follower]);
+    eventually("the follower leads", || {
+        cluster.try_run("partition elect events/0 --unclean --now --yes").ok();
+        cluster.try_write("events", "2")
+    });
+    eventually("both transactions have ended", || match cluster.committed("events") {
+        found if found.starts_with(&[1, 2]) => Ok(()),
+        found => Err(format!("{found:?}")),
+    });
+}

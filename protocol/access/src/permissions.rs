@@ -154,7 +154,14 @@ const TABLE: &[Row] = &[
     // Between nodes.
     node(&["archivist.AskArchivist", "archivist.AskBroker", "admin.ChangeBackup"]),
     node(&["links.AskCoordinator", "links.AskBroker", "admin.ChangeLink"]),
-    node(&["replication.Replicate", "replication.ReadStored", "metadata.Follow", "transactions.Ask", "audit.Append"]),
+    node(&[
+        "replication.Replicate",
+        "replication.ReadStored",
+        "replication.ReadEpochs",
+        "metadata.Follow",
+        "audit.Append",
+    ]),
+    node(&["transactions.Ask", "transactions.Inquire"]),
     node(&["recovery.Seal", "recovery.Unseal", "recovery.Begin", "recovery.Announce"]),
     node(&["lifecycle.Register", "lifecycle.ProveRestart", "lifecycle.Heartbeat"]),
     node(&["lifecycle.AlterPartitions", "lifecycle.ReportLogEnds"]),

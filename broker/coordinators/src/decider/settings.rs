@@ -1,6 +1,7 @@
 //! Reads the settings of coordinators from the cluster's configs.
 
 use protocol::metadata::configs::TRANSACTION_TIMEOUT_MAX;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::ConfigResource;
 use std::str::FromStr;
@@ -32,6 +33,7 @@ pub(super) fn of_transactions(image: &MetadataImage) -> transactions::Settings {
         expiry_check_interval_ms: number(image, "transaction.remove.expired.transaction.cleanup.interval.ms"),
         links: transactions::Links::of(image),
         topics: image.topics.clone(),
+        keeps_lineage: image.cluster.allows(Feature::TransactionOutcomes),
     }
 }
 

@@ -10,6 +10,7 @@ use protocol::batch::{BatchInfo, Violation};
 use protocol::error::ApiError;
 use protocol::extract::{Extract, ExtractRequest, Position};
 use protocol::ids::{BrokerEpoch, BrokerId, HistoryId, LeaderEpoch, LinkId, Millis, TopicId, TopicPartition};
+use protocol::metadata::configs::cut_order::CutOrder;
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::pb::cuts::v1::TopicEnds;
 use protocol::rpc::pb::diagnosis::v1::MeasuredPartition;
@@ -33,7 +34,7 @@ use crate::replication::wire::Said;
 use broker_replica::describe::{Description, ProducerDescription};
 use broker_replica::input::{Acks, FollowerLog, IsrOutcome, SubscriptionId};
 use broker_replica::read::FetchQuery;
-use broker_replica::transactions::{Confirmation, TransactionBatch};
+use broker_replica::transactions::{Confirmation, OpenTransaction, TransactionBatch};
 
 pub use broker_replica::LogShape;
 
@@ -91,6 +92,9 @@ pub enum Request {
     // All partitions that this shard leads, in order.
     Measure { reply: oneshot::Sender<Vec<(TopicId, MeasuredPartition)>> },
     Confirm(Confirm),
+    // In all partitions that this shard leads, each with whether there is a sign that its marker is lost.
+    OpenTransactions { reply: oneshot::Sender<Vec<(TopicPartition, OpenTransaction, bool)>> },
+    ReplaceMarker { at: TopicPartition, open: OpenTransaction, commit: bool },
     Mirror(Mirror),
     // Only a leader answers it.
     LogShape { at: TopicPartition, reply: oneshot::Sender<Result<LogShape, ApiError>> },
@@ -184,6 +188,8 @@ pub enum Which {
     /// Those that the running backup copies.
     Backed,
     Restoring,
+    /// Those with this `cut.order`.
+    Ordered(CutOrder),
 }
 
 /// Asks whether the next batch of a producer's transaction needs the coordinator's confirmation.
@@ -395,8 +401,8 @@ pub enum FollowerEvent {
 #[derive(Debug)]
 pub enum LeaderEvent {
     Up(Arc<LeaderStream>),
-    /// The leader says something about a subscription. A large push comes with its share of the memory.
-    Said(SubscriptionId, Said, Option<transport::budget::Held>),
+    /// The leader says something about a subscription.
+    Said(SubscriptionId, Said),
     /// The stream has ended. A new one is opened as long as there are subscriptions.
     Down(Arc<LeaderStream>),
 }

@@ -1,5 +1,5 @@
-//! Detects hanging transactions: their markers were lost, as in an unclean election, and their producers have not come
-//! back. They block `read_committed` readers until an operator steps in.
+//! Detects hanging transactions: their markers were lost, as in an unclean election, and no coordinator has said what
+//! became of them. They block `read_committed` readers.
 
 use protocol::ids::Millis;
 

@@ -1,4 +1,4 @@
-//! This cluster's own writes to a partition that has a link or foreign batches, and the aborts that a leader decides by itself.
+//! This cluster's own writes to a partition that has a link or foreign batches, and the markers that a leader writes by itself.
 //!
 //! Invariants: a producer's batch is appended only while the link allows writing, and acknowledged only if it still does when the
 //! answer leaves. No batch is appended while a foreign transaction is open, or an orphaned one of the same producer.
@@ -7,7 +7,7 @@
 use protocol::error::ErrorCode;
 use protocol::ids::Millis;
 use protocol::metadata::links::Writing;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::io::{Need, PartitionIo};
 use super::{Partition, markers};
@@ -17,7 +17,7 @@ use broker_replica::foreign::write_refusal;
 use broker_replica::input::{Acks, Produce, RequestId};
 use broker_replica::lease::{Guard, Now};
 use broker_replica::limits::PENDING_ANSWERS_MAX;
-use broker_replica::transactions::{Marker, TransactionBatch};
+use broker_replica::transactions::{Marker, OpenTransaction, TransactionBatch};
 use broker_replica::{Admission, RoleName};
 
 /// The request of a marker that the leader writes by itself. Nobody waits for its answer.
@@ -31,6 +31,8 @@ pub(super) struct WritingState {
     delayed: VecDeque<(Millis, RequestId, ProduceOutcome)>,
     /// When to try again to abort foreign transactions.
     abort_at: Option<Millis>,
+    /// Since when orphaned transactions have held up their producers.
+    orphans: BTreeMap<OpenTransaction, Millis>,
 }
 
 impl WritingState {
@@ -51,7 +53,7 @@ impl Partition {
     /// Why no producer may write here now, as far as a link or a restore is concerned.
     pub fn link_refusal(&self, now: Now, out: &dyn PartitionIo) -> Option<ErrorCode> {
         let foreign = self.replica.foreign();
-        foreign.closure().or_else(|| write_refusal(out.writing(&foreign.link?, now.at)))
+        foreign.closure().or_else(|| write_refusal(out.writing(&foreign.link?, self.at, now.at)))
     }
 
     /// Whether a batch may go on to the replica. If not, it has been answered.
@@ -89,7 +91,7 @@ impl Partition {
         }
         if now.permits(Guard::Lease) && out.has_room(self.at, Need::Coordination) {
             for marker in &aborts {
-                self.append_abort(marker, now, out);
+                self.append_marker(marker, now, out);
             }
         }
         if self.replica.foreign_aborts().is_empty() {
@@ -100,19 +102,44 @@ impl Partition {
         false
     }
 
-    /// Aborts an older transaction that this batch or marker would otherwise join to its own. False: it is still open.
+    /// Aborts an older transaction that this batch or marker would otherwise join to its own, once its outcome has been waited for in
+    /// vain. False: it is still open.
     fn abort_orphan(&mut self, request: &Produce, now: Now, out: &mut dyn PartitionIo) -> bool {
         let Some(orphan) = self.replica.orphan_before(request, now) else { return true };
+        self.writing.orphans.retain(|open, _| self.replica.is_unchanged(open));
+        let since = *self.writing.orphans.entry(orphan.open).or_insert(now.at);
+        if orphan.patience_ms.is_none_or(|patience_ms| now.at.saturating_sub(since) < patience_ms) {
+            return false;
+        }
         let end = self.log.end_offset();
-        self.append_abort(&orphan.abort, now, out);
+        self.append_marker(&orphan.abort, now, out);
         let is_aborted = self.log.end_offset() > end;
         if is_aborted {
-            tracing::warn!(partition = %self.at, producer = orphan.abort.producer, first_offset = orphan.first, marker_offset = end, "aborted a transaction whose outcome is unknown here: it may be committed in other partitions");
+            tracing::warn!(partition = %self.at, producer = orphan.abort.producer, first_offset = orphan.open.first, marker_offset = end, "aborted a transaction whose outcome is unknown here: it may be committed in other partitions");
         }
         is_aborted
     }
 
-    fn append_abort(&mut self, marker: &Marker, now: Now, out: &mut dyn PartitionIo) {
+    /// The open transactions if this replica leads, each with whether there is a sign that its marker is lost.
+    pub fn open_transactions(&self) -> impl Iterator<Item = (OpenTransaction, bool)> {
+        self.replica.open_transactions().into_iter().map(|open| {
+            (open, self.writing.orphans.contains_key(&open) || self.replica.is_before_unclean_election(open.first))
+        })
+    }
+
+    /// Ends a transaction whose marker is lost, unless it has ended or changed since it was listed.
+    pub fn replace_marker(&mut self, open: &OpenTransaction, commit: bool, now: Now, out: &mut dyn PartitionIo) {
+        let may_write =
+            now.permits(Guard::Lease) && out.has_room(self.at, Need::Coordination) && self.abort_foreign(now, out);
+        let Some(marker) = self.replica.replacement_marker(open, commit).filter(|_| may_write) else { return };
+        let end = self.log.end_offset();
+        self.append_marker(&marker, now, out);
+        if self.log.end_offset() > end {
+            tracing::warn!(partition = %self.at, producer = open.producer, first_offset = open.first, marker_offset = end, commit, "ended a transaction that lacked its marker");
+        }
+    }
+
+    fn append_marker(&mut self, marker: &Marker, now: Now, out: &mut dyn PartitionIo) {
         let batch = markers::batch_of(marker, out.wall_ms());
         let request = Produce {
             id: OWN_REQUEST,
@@ -136,7 +163,7 @@ impl Partition {
         }
         let is_exempt = self.writing.exempt.remove(&id) || matches!(outcome, ProduceOutcome::Refused(_));
         let Some(link) = self.replica.foreign().link.filter(|_| !is_exempt) else { return self.send(id, outcome, out) };
-        match out.writing(&link.for_answers(), now.at) {
+        match out.writing(&link.for_answers(), self.at, now.at) {
             Writing::Throttled { left_ms } if self.writing.delayed.len() < PENDING_ANSWERS_MAX => {
                 let earliest = self.writing.delayed.back().map_or(0, |(due, ..)| *due);
                 let due = now.at.saturating_add(link.throttle_ms(left_ms)).max(earliest);
@@ -150,7 +177,7 @@ impl Partition {
     pub(super) fn release_answers(&mut self, now: Now, out: &mut dyn PartitionIo) {
         while let Some(&(due, id, outcome)) = self.writing.delayed.front() {
             let link = self.replica.foreign().link;
-            let writing = link.map_or(Writing::Allowed, |link| out.writing(&link.for_answers(), now.at));
+            let writing = link.map_or(Writing::Allowed, |link| out.writing(&link.for_answers(), self.at, now.at));
             let leads = matches!(self.replica.role(), RoleName::Leader(_));
             if now.at < due && leads && matches!(writing, Writing::Throttled { .. }) {
                 return;

@@ -10,6 +10,7 @@ mod foreign;
 mod images;
 mod lending;
 mod loads;
+mod partitions;
 mod repair;
 mod rewinds;
 #[cfg(test)]
@@ -41,10 +42,12 @@ use broker_replica::effect::ProduceOutcome;
 use broker_replica::input::{FollowerLog, Input, IsrOutcome, Produce, RequestId, ToFollower};
 use broker_replica::lease::Now;
 use broker_replica::read::{FetchQuery, ReadRefusal, WireState};
+use broker_replica::transactions::OpenTransaction;
 use compactions::Compactions;
 use damage::Damaged;
 use lending::Deferred;
 use loads::LoadRound;
+use partitions::Partitions;
 use rewinds::Rewinds;
 
 /// What a shard needs done around it, besides what its partitions do.
@@ -109,8 +112,7 @@ pub struct ShardCore<Io> {
     slots: Arc<AtomicU32>,
     image: Arc<MetadataImage>,
     recovered: BTreeMap<TopicPartition, Opened>,
-    /// Boxed: a map's nodes are half empty, and a partition takes a kilobyte.
-    partitions: BTreeMap<TopicPartition, Box<Partition>>,
+    partitions: Partitions,
     local: BTreeMap<TopicPartition, Local>,
     /// An image with our registration was planned for; from then on deltas suffice.
     planned: bool,
@@ -162,7 +164,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             image: Arc::default(),
             local: recovered.keys().map(|at| (*at, Local::Closed)).collect(),
             recovered,
-            partitions: BTreeMap::new(),
+            partitions: Partitions::default(),
             planned: false,
             postponed: false,
             unpurged: BTreeSet::new(),
@@ -334,6 +336,23 @@ impl<Io: CoreIo> ShardCore<Io> {
             self.io.give_back_room(bytes);
         }
         self.touched.insert(at);
+    }
+
+    /// [`Partition::open_transactions`] of all partitions.
+    pub fn open_transactions(&self) -> Vec<(TopicPartition, OpenTransaction, bool)> {
+        let mut all = Vec::new();
+        for partition in self.partitions() {
+            all.extend(partition.open_transactions().map(|(open, is_suspect)| (partition.at(), open, is_suspect)));
+        }
+        all
+    }
+
+    /// See [`Partition::replace_marker`].
+    pub fn replace_marker(&mut self, at: TopicPartition, open: &OpenTransaction, commit: bool, now: Now) {
+        if let Some(partition) = self.partitions.get_mut(&at) {
+            partition.replace_marker(open, commit, now, &mut self.io);
+            self.touched.insert(at);
+        }
     }
 
     /// Finds out whether another broker has taken the partition over. [`PartitionIo::reply`] gets the answer.
@@ -512,7 +531,7 @@ impl<Io: CoreIo> ShardCore<Io> {
 
     /// Tells the active controller what replicas of partitions without a leader have.
     pub fn report_log_ends(&mut self) {
-        for (at, partition) in &self.partitions {
+        for (at, partition) in self.partitions.maybe_leaderless() {
             if let Some(report) = partition.replica().log_end_report() {
                 self.io.report_log_end(*at, report);
             }
@@ -532,6 +551,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             self.plan_everything(now);
         }
         self.check_busy();
+        self.partitions.remember_ends(now);
         self.measure_loads(now.at);
         if now.at >= self.housekeeping.report_at {
             self.housekeeping.report_at = now.at + limits::REPORT_AGAIN_MS;
@@ -588,7 +608,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         }
         metrics::gauge!(RETENTION_UNBELIEVED_MS, "shard" => self.shard.0.to_string()).set(unbelieved as f64);
         let (mut needs, mut configs) = (Vec::new(), BTreeMap::new());
-        for (at, partition) in &mut self.partitions {
+        for (at, partition) in self.partitions.iter_mut() {
             self.io.progressed();
             let config = configs.entry(at.topic).or_insert_with(|| self.image.topic_config(at.topic));
             partition.retain(config, believed, now, &mut self.io);

@@ -212,6 +212,8 @@ impl Shard {
                 reply.send(led.collect()).ok();
             }
             Request::Confirm(confirm) => self.confirm(confirm),
+            Request::OpenTransactions { reply } => _ = reply.send(self.core.open_transactions()),
+            Request::ReplaceMarker { at, open, commit } => self.core.replace_marker(at, &open, commit, self.now()),
             Request::Mirror(mirror) => self.mirror(mirror),
             Request::LogShape { at, reply } => {
                 reply.send(self.core.log_shape(at).map_err(|code| self.core.io.refusal(at, code))).ok();

@@ -153,6 +153,8 @@ macro_rules! answers {
 
 answers! {
     Join: JoinGroupResponse;
+    ListPending: Vec<groups::PendingOffsets>;
+    EndPending: bool;
     Sync: SyncGroupResponse;
     Heartbeat: HeartbeatResponse;
     Leave: LeaveGroupResponse;

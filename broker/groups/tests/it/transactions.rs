@@ -229,3 +229,43 @@ fn offsets_that_lost_their_marker_are_not_committed_with_a_later_transaction() {
         assert_eq!((world.committed(0).error_code, world.unstable()), (0, 3));
     }
 }
+
+impl World {
+    fn only_pending(&mut self) -> groups::PendingOffsets {
+        let mut listed: Vec<groups::PendingOffsets> = self.ask(0, Request::ListPending);
+        assert_eq!(listed.len(), 1);
+        listed.remove(0)
+    }
+}
+
+#[test]
+fn offsets_whose_marker_is_lost_end_without_it_and_never_in_place_of_later_ones() {
+    for (is_committed, expected) in [(true, 20), (false, 10)] {
+        let mut world = World::new();
+        world.transact(0, 10);
+        let earlier = world.only_pending();
+        world.end(marker(0, 1, true));
+        world.pass(1);
+        world.transact(0, 20);
+        world.fail_over();
+        assert!(!world.ask::<bool>(0, Request::EndPending(earlier, true)));
+        let lost = world.only_pending();
+        assert!(world.ask::<bool>(0, Request::EndPending(lost, is_committed)));
+        world.fail_over();
+        assert_eq!((world.committed(0).error_code, world.unstable()), (0, expected));
+    }
+}
+
+#[test]
+fn offsets_whose_marker_is_lost_do_not_set_a_group_back() {
+    let mut world = World::new();
+    world.transact(0, 10);
+    world.pass(1);
+    let later = TxnOffsetCommitRequest { producer_id: 8, ..request(0, 20) };
+    let needed = world.send_offsets(later.clone(), None).err();
+    assert_eq!(world.send_offsets(later, needed), Ok(0));
+    world.end(Marker { producer: 8, ..marker(0, 1, true) });
+    let lost = world.only_pending();
+    assert!(world.ask::<bool>(0, Request::EndPending(lost, true)));
+    assert_eq!(world.committed(0).committed_offset, 20);
+}

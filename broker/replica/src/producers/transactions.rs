@@ -105,6 +105,18 @@ impl Confirmation {
     }
 }
 
+/// A transaction that is open at a leader. It differs after each further batch, and in each leadership.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OpenTransaction {
+    pub producer: i64,
+    pub epoch: i16,
+    /// Its first offset.
+    pub first: u64,
+    /// The offset after its last batch, if that is known.
+    pub end: Option<u64>,
+    pub leader_epoch: LeaderEpoch,
+}
+
 /// A marker in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredMarker {
@@ -346,6 +358,12 @@ impl Transactions {
     /// Whether this producer has a transaction open.
     pub(crate) fn is_open(&self, producer: i64) -> bool {
         self.known.get(&producer).is_some_and(|known| known.open.is_some())
+    }
+
+    /// The offset from which no transaction has a record or a marker. None while one is open, or its marker is not committed.
+    pub(crate) fn plain_from(&self) -> Option<u64> {
+        let markers = self.known.values().filter_map(|known| known.last);
+        self.unstable.is_empty().then(|| markers.map(|last| last.end).fold(self.forgotten, u64::max))
     }
 
     /// Whether the log may have a marker at or after this offset.

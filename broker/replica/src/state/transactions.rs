@@ -2,20 +2,23 @@
 //!
 //! The older one's marker may be on its way after a topic was restored, or lost in an unclean election. Under `transaction.version` 2
 //! the producer epoch tells the two apart. Under version 1 nothing in the log does, so a transaction that was open at an unclean
-//! election can only be aborted.
+//! election takes no further batch, and commits only if its coordinator says so.
 
 use super::{Replica, Role};
 use crate::input::Produce;
 use crate::lease::Now;
+use crate::limits::ORPHAN_PATIENCE_MS;
 use crate::producers::Verdict;
-use crate::producers::transactions::{Confirmation, Marker, TransactionBatch};
+use crate::producers::transactions::{Confirmation, Marker, OpenTransaction, TransactionBatch};
 use protocol::error::ErrorCode;
+use protocol::ids::Millis;
 
 /// An open transaction whose marker is lost, or may be, so that its outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Orphan {
-    /// Its first offset.
-    pub first: u64,
+    pub open: OpenTransaction,
+    /// How long its outcome is waited for before it is aborted. None: until the coordinators have answered.
+    pub patience_ms: Option<Millis>,
     /// The marker that aborts it.
     pub abort: Marker,
 }
@@ -39,7 +42,7 @@ impl Replica {
         }
     }
 
-    /// The transaction that has to be aborted first, because this batch or marker may belong to a later one.
+    /// The transaction that has to end first, because this batch or marker may belong to a later one.
     pub fn orphan_before(&self, request: &Produce, now: Now) -> Option<Orphan> {
         let Role::Leader(leadership) = &self.role else { return None };
         let (producer, records_epoch, marker) = match request.transaction? {
@@ -57,10 +60,45 @@ impl Replica {
         }
         let newest = marker.or_else(|| known.marker_after(self.own.foreign_end()));
         let coordinator_epoch = newest.map_or(0, |marker| marker.coordinator_epoch);
-        Some(Orphan { first, abort: Marker { producer, epoch: known.epoch, coordinator_epoch, commit: false } })
+        let abort = Marker { producer, epoch: known.epoch, coordinator_epoch, commit: false };
+        // No coordinator reports a commit in an epoch that has an abort.
+        let may_learn =
+            leadership.view.config.replaces_markers && self.own.foreign.takes_writes() && marker != Some(abort);
+        let patience_ms = if may_learn { is_ambiguous.then_some(ORPHAN_PATIENCE_MS) } else { Some(0) };
+        Some(Orphan { open: self.open_transaction(producer)?, patience_ms, abort })
     }
 
-    fn is_before_unclean_election(&self, offset: u64) -> bool {
+    /// The open transactions that coordinators of this cluster have to end, if this replica leads.
+    pub fn open_transactions(&self) -> Vec<OpenTransaction> {
+        let transactions = self.own.producers.transactions();
+        if transactions.open_at_most() == 0 || !self.own.foreign.takes_writes() || !self.foreign_aborts().is_empty() {
+            return Vec::new();
+        }
+        transactions.producers().filter_map(|(producer, _)| self.open_transaction(producer)).collect()
+    }
+
+    fn open_transaction(&self, producer: i64) -> Option<OpenTransaction> {
+        let (Role::Leader(leadership), producers) = (&self.role, &self.own.producers) else { return None };
+        let (first, known) = producers.transactions().open_of(producer)?;
+        let (end, leader_epoch) = (producers.end_of(producer), leadership.epoch());
+        Some(OpenTransaction { producer, epoch: known.epoch, first, end, leader_epoch })
+    }
+
+    /// Whether a transaction is still as [`Self::open_transactions`] has listed it.
+    pub fn is_unchanged(&self, open: &OpenTransaction) -> bool {
+        self.own.foreign.takes_writes() && self.open_transaction(open.producer) == Some(*open)
+    }
+
+    /// The marker that replaces a lost one. None if the transaction has ended or changed since it was listed.
+    pub fn replacement_marker(&self, open: &OpenTransaction, commit: bool) -> Option<Marker> {
+        let OpenTransaction { producer, epoch, .. } = *open;
+        let (_, known) = self.own.producers.transactions().open_of(producer).filter(|_| self.is_unchanged(open))?;
+        let coordinator_epoch = known.marker_after(self.own.foreign_end()).map_or(0, |last| last.coordinator_epoch);
+        Some(Marker { producer, epoch, coordinator_epoch, commit })
+    }
+
+    /// Whether this replica leads, and an unclean election has given up records after this offset.
+    pub fn is_before_unclean_election(&self, offset: u64) -> bool {
         let Role::Leader(leadership) = &self.role else { return false };
         // An epoch is also marked if a replica was merely late for a comparison of logs. That gives no records up.
         let unclean = leadership.view.unclean;

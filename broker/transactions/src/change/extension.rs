@@ -1,19 +1,25 @@
-//! What a record holds beyond Kafka's fields: the ids of the transaction's topics, deferred markers, and tied topics.
+//! What a record holds beyond Kafka's fields: the ids of the transaction's topics, deferred markers, tied topics, lineage and reach.
 //!
 //! It follows Kafka's value, where tools and older releases stop reading, and is left out if it would be empty. It begins with a
 //! version of its own. A later version may only append fields.
 
 use super::{listed, partitions_of};
 use crate::deferred::DeferredMarkers;
+use crate::lineage::{CommittedRun, Lineage};
+use crate::reach::Reach;
 use crate::tied_topics::TiedTopics;
 use crate::transaction::{Ending, Outcome, Producer};
 use bytes::Bytes;
 use kafka::wire::{Field, Reader, WireError, Writer};
-use protocol::ids::TopicId;
+use protocol::ids::{LeaderEpoch, TopicId};
 
 const FIRST_VERSION: i16 = 1;
 /// Written only if there are tied topics.
 const TIES_VERSION: i16 = 2;
+/// Written only if there is a lineage.
+const LINEAGE_VERSION: i16 = 3;
+/// Written only if there is a reach.
+const REACH_VERSION: i16 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct Extension {
@@ -21,6 +27,8 @@ pub(super) struct Extension {
     pub(super) topic_ids: Vec<Option<TopicId>>,
     pub(super) deferred: Vec<DeferredMarkers>,
     pub(super) tied: TiedTopics,
+    pub(super) lineage: Lineage,
+    pub(super) reach: Reach,
 }
 
 impl Extension {
@@ -33,11 +41,15 @@ impl Extension {
         let version = i16::read(reader)?;
         let (topic_ids, deferred) = (read_ids(reader)?, Vec::read(reader)?);
         let tied = if version >= TIES_VERSION { Vec::read(reader)? } else { Vec::new() };
-        Ok(Self { topic_ids, deferred, tied: TiedTopics(tied.into_iter().map(TopicId).collect()) })
+        let lineage = if version >= LINEAGE_VERSION { Lineage::read(reader)? } else { Lineage::default() };
+        let reach = if version >= REACH_VERSION { Reach::read(reader)? } else { Reach::default() };
+        Ok(Self { topic_ids, deferred, lineage, reach, tied: TiedTopics(tied.into_iter().map(TopicId).collect()) })
     }
 
     pub(super) fn appended_to(&self, value: Bytes) -> Bytes {
         let version = if self.tied.0.is_empty() { FIRST_VERSION } else { TIES_VERSION };
+        let version = if self.lineage == Lineage::default() { version } else { LINEAGE_VERSION };
+        let version = if self.reach == Reach::default() { version } else { REACH_VERSION };
         if version == FIRST_VERSION && self.deferred.is_empty() && self.topic_ids.iter().all(Option::is_none) {
             return value;
         }
@@ -45,8 +57,14 @@ impl Extension {
         version.write(&mut writer);
         write_ids(self.topic_ids.iter().copied(), &mut writer);
         self.deferred.write(&mut writer);
-        if version == TIES_VERSION {
+        if version >= TIES_VERSION {
             write_ids(self.tied.0.iter().copied().map(Some), &mut writer);
+        }
+        if version >= LINEAGE_VERSION {
+            self.lineage.write(&mut writer);
+        }
+        if version >= REACH_VERSION {
+            self.reach.write(&mut writer);
         }
         [vec![value], writer.finish()].concat().concat().into()
     }
@@ -60,6 +78,18 @@ fn read_ids(reader: &mut Reader) -> Result<Vec<Option<TopicId>>, WireError> {
 
 fn write_ids(ids: impl Iterator<Item = Option<TopicId>>, writer: &mut Writer) {
     ids.map(|id| id.unwrap_or_default().0).collect::<Vec<_>>().write(writer);
+}
+
+impl Field for Reach {
+    fn read(reader: &mut Reader) -> Result<Self, WireError> {
+        let groups = Vec::<String>::read(reader)?.into_iter().collect();
+        Ok(Self { groups, topics: read_ids(reader)?.into_iter().flatten().collect() })
+    }
+
+    fn write(&self, writer: &mut Writer) {
+        self.groups.iter().cloned().collect::<Vec<_>>().write(writer);
+        write_ids(self.topics.iter().copied().map(Some), writer);
+    }
 }
 
 impl Field for DeferredMarkers {
@@ -78,5 +108,42 @@ impl Field for DeferredMarkers {
         bumps_epoch.write(writer);
         listed(&self.partitions).write(writer);
         write_ids(self.partitions.ids(), writer);
+    }
+}
+
+/// -1 stands for a missing epoch or producer.
+impl Field for Lineage {
+    fn read(reader: &mut Reader) -> Result<Self, WireError> {
+        Ok(Self {
+            checked_in: u32::try_from(i64::read(reader)?).ok().map(LeaderEpoch),
+            is_retiring: bool::read(reader)?,
+            is_fenced: bool::read(reader)?,
+            is_without_aborts: bool::read(reader)?,
+            retired: Some(Producer { id: i64::read(reader)?, epoch: i16::read(reader)? }).filter(|read| read.id >= 0),
+            committed: Vec::read(reader)?,
+        })
+    }
+
+    fn write(&self, writer: &mut Writer) {
+        self.checked_in.map_or(-1, |epoch| i64::from(epoch.0)).write(writer);
+        self.is_retiring.write(writer);
+        self.is_fenced.write(writer);
+        self.is_without_aborts.write(writer);
+        let retired = self.retired.unwrap_or(Producer { id: -1, epoch: -1 });
+        retired.id.write(writer);
+        retired.epoch.write(writer);
+        self.committed.write(writer);
+    }
+}
+
+impl Field for CommittedRun {
+    fn read(reader: &mut Reader) -> Result<Self, WireError> {
+        Ok(Self { producer: i64::read(reader)?, first: i16::read(reader)?, last: i16::read(reader)? })
+    }
+
+    fn write(&self, writer: &mut Writer) {
+        self.producer.write(writer);
+        self.first.write(writer);
+        self.last.write(writer);
     }
 }

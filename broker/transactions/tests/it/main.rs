@@ -4,6 +4,7 @@ mod deleted;
 mod ending;
 mod holds;
 mod links;
+mod losses;
 mod operators;
 mod producers;
 mod simulation;

@@ -38,6 +38,7 @@ answers! {
     List: ListTransactionsResponse;
     Abort: kafka::error::KafkaError;
     Link: Linked;
+    Inquire: Vec<transactions::Fate>;
 }
 
 /// The answer to what a cut or a link has asked.
@@ -118,7 +119,7 @@ impl World {
         Now { mono: 5_000 + self.ms, wall: BEGIN + i64::try_from(self.ms).expect("tests are short") }
     }
 
-    fn carry_out(&mut self, effects: Vec<Effect>) {
+    pub(crate) fn carry_out(&mut self, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
                 Effect::Append(records) => self.log.extend(records),

@@ -6,6 +6,7 @@ use super::super::producers::recover;
 use super::*;
 use crate::limits::TRANSACTION_OVERDUE_MS;
 use broker_replica::aborted::AbortedTransaction;
+use broker_replica::limits::ORPHAN_PATIENCE_MS;
 use broker_replica::transactions::{Marker, TransactionStep};
 use protocol::batch::{batches, set_transactional};
 use protocol::metadata::image::MetadataImage;
@@ -233,4 +234,41 @@ fn a_new_leader_does_not_assume_that_a_batch_of_version_1_continues_the_open_tra
         assert_eq!(asks(&mut trio, false), Ok(false));
         assert_eq!(trio.aborted_after_commit(0, false), [(0, 2)]);
     }
+}
+
+#[test]
+fn a_lost_marker_is_replaced_while_the_next_transaction_waits_and_never_ends_that_one() {
+    for (commit, aborted) in [(true, vec![]), (false, vec![(0, 2)])] {
+        let mut trio = Trio::elected_in_transaction(false);
+        trio.commit(|view| view.config.replaces_markers = true);
+        let listed = |trio: &mut Trio, id| trio.with(id, |p, _, _| p.open_transactions().next());
+        let write_next = |trio: &mut Trio| {
+            let confirmation = trio.with(2, |p, _, _| p.replica().confirmation((7, 1), true)).expect("it leads");
+            let transaction = TransactionBatch::Records { producer: 7, epoch: 1, confirmation };
+            trio.produce_in(2, records((7, 1), "next"), Acks::All, Some(transaction));
+        };
+        let (open, is_suspect) = listed(&mut trio, 2).expect("it is open");
+        assert!(!is_suspect && listed(&mut trio, 1).is_none());
+        write_next(&mut trio);
+        trio.now.at += ORPHAN_PATIENCE_MS;
+        write_next(&mut trio);
+        assert_eq!(listed(&mut trio, 2), Some((open, true)));
+        trio.with(2, |p, now, out| p.replace_marker(&open, commit, now, out));
+        write_next(&mut trio);
+        trio.with(2, |p, now, out| p.replace_marker(&open, commit, now, out));
+        trio.settle();
+        trio.assert_equal(5);
+        assert_eq!(trio.aborted_after_commit(2, true), aborted);
+    }
+}
+
+#[test]
+fn a_commit_of_version_1_waits_a_limited_time_for_the_outcome_of_what_was_open_at_an_unclean_election() {
+    let mut trio = Trio::elected_in_transaction(true);
+    trio.commit(|view| view.config.replaces_markers = true);
+    trio.mark(2, 7, true);
+    trio.settle();
+    trio.assert_equal(2);
+    trio.now.at += ORPHAN_PATIENCE_MS;
+    assert_eq!(trio.aborted_after_commit(0, false), [(0, 2)]);
 }

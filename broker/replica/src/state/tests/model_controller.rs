@@ -49,6 +49,7 @@ impl Controller {
             lag_max_ms: 150,
             compacts: false,
             takes_gaps: false,
+            replaces_markers: false,
         };
         let current = PartitionView {
             leader: Some(BROKERS[0]),

@@ -1,0 +1,221 @@
+//! Ends the transactions whose markers were lost, or that their coordinators have forgotten. A partition does not know their
+//! transactional ids, so all coordinators are asked.
+//!
+//! A transaction is listed before the inquiry, and ended only if it is still the same afterwards. A coordinator lets go of it only once
+//! its marker is committed. So without a loss, this changes no decided outcome.
+
+pub mod schedule;
+
+use futures_util::future::join_all;
+use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{BrokerId, LeaderEpoch, TopicPartition};
+use protocol::metadata::features::Feature;
+use protocol::metadata::names::TRANSACTIONS_TOPIC;
+use protocol::metadata::topics::Topic;
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
+use protocol::rpc::pb::transactions::v1 as wire;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+use transactions::{Fate, Inquiry};
+use transport::channel::transactions_client;
+
+use crate::transaction_coordinators::{Transactions, own};
+use crate::{Context, check_count};
+use broker_coordinators::leaderships::leads;
+use broker_coordinators::limits::{INQUIRIES_MAX, INQUIRY_INTERVAL_MS, INQUIRY_PATIENCE_MS};
+use broker_engine::mailbox::message::Request;
+use broker_replica::lease::Guard;
+use schedule::{Schedule, Unmarked};
+
+const PATIENCE: Duration = Duration::from_millis(INQUIRY_PATIENCE_MS);
+
+/// Runs until it is dropped.
+pub async fn watch(context: Context, transactions: Transactions) {
+    let mut schedule = Schedule::default();
+    loop {
+        sleep(Duration::from_millis(INQUIRY_INTERVAL_MS)).await;
+        let (image, now) = (context.images.load(), context.lease.now());
+        let may_act = image.cluster.allows(Feature::TransactionOutcomes) && now.permits(Guard::Lease);
+        let Some(coordinators) = image.topics.by_name(TRANSACTIONS_TOPIC).filter(|_| may_act) else { continue };
+        let mut found = open_records(&context).await;
+        if schedule.is_full(now.at) {
+            found.extend(pending_offsets(&transactions).await.into_iter().map(|pending| (pending, false)));
+        }
+        for chosen in schedule.choose(found, now.at).chunks(INQUIRIES_MAX) {
+            let fates = inquire(&transactions, coordinators, chosen).await;
+            for (unmarked, fate) in chosen.iter().zip(fates) {
+                if let Some(commit) = fate.commits() {
+                    end(&context, &transactions, unmarked, commit).await;
+                }
+            }
+        }
+    }
+}
+
+async fn open_records(context: &Context) -> Vec<(Unmarked, bool)> {
+    let mut found = Vec::new();
+    for shard in context.shards.iter() {
+        let (reply, listed) = oneshot::channel();
+        shard.request(Request::OpenTransactions { reply }).await;
+        let listed = listed.await.unwrap_or_default().into_iter();
+        found.extend(listed.map(|(at, open, is_suspect)| (Unmarked::Records(at, open), is_suspect)));
+    }
+    found
+}
+
+/// Leaves out the coordinators that do not answer. The next full round asks them again.
+async fn pending_offsets(transactions: &Transactions) -> Vec<Unmarked> {
+    let list = |at| async move {
+        match timeout(PATIENCE, transactions.groups.ask_partition(at, own(0), groups::Request::ListPending)).await {
+            Ok(Ok(groups::Response::ListPending(all))) => {
+                all.into_iter().map(|one| Unmarked::Offsets(at, one)).collect()
+            }
+            _ => Vec::new(),
+        }
+    };
+    join_all(transactions.groups.partitions().into_iter().map(list)).await.concat()
+}
+
+async fn end(context: &Context, transactions: &Transactions, unmarked: &Unmarked, commit: bool) {
+    match unmarked.clone() {
+        Unmarked::Records(at, open) => context.shards.of(at).request(Request::ReplaceMarker { at, open, commit }).await,
+        Unmarked::Offsets(at, pending) => {
+            let request = groups::Request::EndPending(pending.clone(), commit);
+            let ended = timeout(PATIENCE, transactions.groups.ask_partition(at, own(0), request)).await;
+            if matches!(ended, Ok(Ok(groups::Response::EndPending(true)))) {
+                tracing::warn!(
+                    group = pending.group,
+                    producer = pending.producer,
+                    commit,
+                    "ended a transaction that lacked its marker"
+                );
+            }
+        }
+    }
+}
+
+/// Asks the coordinators in all partitions of their topic, with one call for each broker.
+async fn inquire(transactions: &Transactions, topic: &Topic, chosen: &[Unmarked]) -> Vec<Fate> {
+    let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+    for (partition, state) in (0..).zip(topic.partitions.iter()) {
+        let asked = wire::AskedCoordinator { partition, leader_epoch: state.leader_epoch.0 };
+        by_leader.entry(state.leader).or_default().push(asked);
+    }
+    let inquiries: Vec<_> = chosen.iter().map(Unmarked::inquiry).map(write_inquiry).collect();
+    let ask = |(leader, coordinators)| {
+        ask_broker(transactions, leader, wire::InquireRequest { coordinators, inquiries: inquiries.clone() })
+    };
+    let answers = join_all(by_leader.into_iter().map(ask)).await;
+    combined(chosen.len(), &answers)
+}
+
+/// Empty if there is no answer.
+async fn ask_broker(transactions: &Transactions, broker: Option<BrokerId>, request: wire::InquireRequest) -> Vec<Fate> {
+    let Some(broker) = broker else { return Vec::new() };
+    let response = if broker == transactions.me {
+        answer(transactions, request).await
+    } else {
+        let call = |channel| async move { transactions_client(channel).inquire(request).await };
+        // Wait longer than the broker does, so that one slow coordinator does not hide the answers of its others.
+        transactions.peers.call(broker, 2 * INQUIRY_PATIENCE_MS, call).await
+    };
+    let response = response.inspect_err(|error| tracing::debug!(%broker, %error, "an inquiry has no answer"));
+    response.unwrap_or_default().fates.into_iter().map(read_fate).collect()
+}
+
+/// Answers an inquiry from the coordinators on this broker.
+pub async fn answer(
+    transactions: &Transactions,
+    request: wire::InquireRequest,
+) -> Result<wire::InquireResponse, ApiError> {
+    check_count(request.coordinators.len())?;
+    if request.inquiries.len() > INQUIRIES_MAX {
+        return Err(ApiError::bad(ErrorCode::InvalidRequest, "inquiries", request.inquiries.len(), INQUIRIES_MAX));
+    }
+    let inquiries: Arc<[Inquiry]> = request.inquiries.iter().map(read_inquiry).collect::<Result<_, _>>()?;
+    let ask = |asked| ask_coordinator(transactions, asked, Arc::clone(&inquiries));
+    let answers = join_all(request.coordinators.into_iter().map(ask)).await;
+    let fates = combined(inquiries.len(), &answers);
+    Ok(wire::InquireResponse { fates: fates.into_iter().map(write_fate).collect() })
+}
+
+/// Empty if there is no answer. The leader epoch keeps the other side of a split from answering.
+async fn ask_coordinator(
+    transactions: &Transactions,
+    asked: wire::AskedCoordinator,
+    inquiries: Arc<[Inquiry]>,
+) -> Vec<Fate> {
+    let image = transactions.coordinators.images.load();
+    let at = image
+        .topics
+        .by_name(TRANSACTIONS_TOPIC)
+        .map(|topic| TopicPartition { topic: topic.id, partition: asked.partition });
+    let Some(at) = at.filter(|at| leads(&image, transactions.me, *at) == Some(LeaderEpoch(asked.leader_epoch))) else {
+        return Vec::new();
+    };
+    let request = transactions::Request::Inquire(inquiries);
+    match timeout(PATIENCE, transactions.coordinators.ask_partition(at, own(0), request)).await {
+        Ok(Ok(transactions::Response::Inquire(fates))) => fates,
+        _ => Vec::new(),
+    }
+}
+
+/// What several answers to `count` inquiries say together. An empty one stands for silence.
+pub fn combined(count: usize, answers: &[Vec<Fate>]) -> Vec<Fate> {
+    let greatest =
+        |place: usize| answers.iter().map(|fates| fates.get(place).copied().unwrap_or(Fate::Unanswered)).max();
+    (0..count).map(|place| greatest(place).unwrap_or(Fate::Unanswered)).collect()
+}
+
+fn write_inquiry(Inquiry { at, producer, epoch }: Inquiry) -> wire::Inquiry {
+    wire::Inquiry {
+        topic_id: topic_id_bytes(at.topic),
+        partition: at.partition,
+        producer_id: producer,
+        producer_epoch: epoch.into(),
+    }
+}
+
+fn read_inquiry(inquiry: &wire::Inquiry) -> Result<Inquiry, ApiError> {
+    let at = TopicPartition { topic: topic_id(&inquiry.topic_id)?, partition: inquiry.partition };
+    let refused = |_| ApiError::bad(ErrorCode::InvalidRequest, "producer_epoch", inquiry.producer_epoch, i16::MAX);
+    Ok(Inquiry { at, producer: inquiry.producer_id, epoch: i16::try_from(inquiry.producer_epoch).map_err(refused)? })
+}
+
+fn write_fate(fate: Fate) -> i32 {
+    i32::from(match fate {
+        Fate::Unanswered => wire::Fate::Unanswered,
+        Fate::UnknownProducer => wire::Fate::UnknownProducer,
+        Fate::NoCommit => wire::Fate::NoCommit,
+        Fate::Committed => wire::Fate::Committed,
+        Fate::Open => wire::Fate::Open,
+    })
+}
+
+fn read_fate(number: i32) -> Fate {
+    match wire::Fate::try_from(number) {
+        Ok(wire::Fate::Unanswered) | Err(_) => Fate::Unanswered,
+        Ok(wire::Fate::UnknownProducer) => Fate::UnknownProducer,
+        Ok(wire::Fate::NoCommit) => Fate::NoCommit,
+        Ok(wire::Fate::Committed) => Fate::Committed,
+        Ok(wire::Fate::Open) => Fate::Open,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_producer_is_aborted_only_if_every_coordinator_has_answered() {
+        let fates = [Fate::UnknownProducer, Fate::NoCommit, Fate::Committed, Fate::Open];
+        for (other, unknown) in [(vec![Fate::UnknownProducer; 4], Some(false)), (Vec::new(), None)] {
+            let answers = [fates.map(write_fate).map(read_fate).to_vec(), other];
+            let commits: Vec<_> = combined(4, &answers).into_iter().map(Fate::commits).collect();
+            assert_eq!(commits, [unknown, Some(false), Some(true), None]);
+        }
+    }
+}
