@@ -71,6 +71,11 @@ features! {
     9 BackupExclusion "Leaving a topic out of the backup";
     9 DamagedReplicas "Replacing a damaged replica without stopping its broker";
     9 ReplacedDiskTopics "Remembering for which topics a broker's disk counts as replaced";
+    9 LinkRecovery "Closing links after a recovery until they are checked, and resyncing topics that only a former owner has";
+    9 LinkNames "A mirror's refusal of terms that select its own groups or transactional ids";
+    9 DeferredSettings "Replicas and settings that a restore defers until the brokers allow them";
+    9 TransactionOutcomes "Ending transactions whose markers were lost, and replacing producer ids after a loss";
+    9 Ancestors "Refusing brokers of a rival that has used the same leader epochs";
 }
 
 /// Lowest `metadata.version` that this build supports.

@@ -127,7 +127,7 @@ pub trait PartitionIo {
     /// Sends batches or positions to a follower.
     fn push(&mut self, to: Subscription, push: PushedBatches);
     /// The budget for batches that are kept for followers. None: there is no limit.
-    fn memory(&self) -> Option<&crate::replication::memory::ReplicationMemory> {
+    fn kept_budget(&self) -> Option<&transport::budget::Budget> {
         None
     }
     /// Whether there are threads for [`Self::prefetch`]. Otherwise reads wait for the disk themselves.

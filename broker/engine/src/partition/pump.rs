@@ -193,8 +193,8 @@ impl Partition {
             }
         }
         self.pumps.trim();
-        if let Some(memory) = out.memory() {
-            self.pumps.charge(&memory.kept);
+        if let Some(budget) = out.kept_budget() {
+            self.pumps.charge(budget);
         }
     }
 

@@ -403,8 +403,8 @@ impl PartitionIo for ShardIo {
         });
     }
 
-    fn memory(&self) -> Option<&ReplicationMemory> {
-        Some(&self.services.replication_memory)
+    fn kept_budget(&self) -> Option<&transport::budget::Budget> {
+        Some(&self.services.replication_memory.kept)
     }
 
     fn can_prefetch(&self) -> bool {
