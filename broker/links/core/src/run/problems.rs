@@ -32,6 +32,8 @@ pub(super) struct Faults {
     failed: Trouble,
     /// At an owner: topics that the mirror's cuts leave out.
     unconfirmed: Trouble,
+    /// At an owner: the mirror goes by older terms.
+    old_terms: Trouble,
     state_topics: Vec<Concern>,
 }
 
@@ -83,6 +85,10 @@ impl Faults {
                 None => trouble.clear(),
             }
         }
+        match mirror_has_old_terms(shared, link, now) {
+            true => self.old_terms.note(now, "the mirror has not taken the last change of the link".to_owned()),
+            false => self.old_terms.clear(),
+        }
         self.lags = lags;
         self.state_topics = match role.catalog() {
             _ if link.state.owns() && link.is_mirrored => {
@@ -92,6 +98,11 @@ impl Faults {
             _ => Vec::new(),
         };
     }
+}
+
+fn mirror_has_old_terms(shared: &Shared, link: &Link, now: Now) -> bool {
+    let is_older = shared.peer.end.as_ref().is_some_and(|theirs| theirs.terms.revision < link.terms.revision);
+    is_older && link.state.owns() && shared.peer.is_mirror(link) && shared.peer.is_present(now)
 }
 
 /// The problems of one link.
@@ -143,6 +154,10 @@ pub(super) fn problems(
             Some(_) => "remove or accept the suspended rights here, or undo the change in the other cluster",
             None => "`seawall link alter {}` here, with the lists that you want, gives both clusters this one's terms",
         };
+        list.add("link-change-refused", false, why, cure);
+    }
+    if let Some(why) = faults.old_terms.lasting(now).filter(|_| mirror_has_old_terms(shared, link, now)) {
+        let cure = "`seawall link describe {}` at the mirror says why, and shows what it still copies";
         list.add("link-change-refused", false, why, cure);
     }
     let catalog_lane = role.mirror().map(|mirror| &mirror.following.catalog_lane);
@@ -244,10 +259,14 @@ fn of_lag(shared: &Shared, role: &Role, faults: &Faults, list: &mut List, image:
     }
     let is_bound = link.is_mirrored || (link.state.copies() && shared.memo.is_fence_sure);
     if let Some(bound) = link.terms.max_lag_ms.filter(|_| is_bound && is_known) {
-        let cure = "bring the mirror back, or lift the bound at the owner with `seawall link alter {} --max-lag off`";
         let age = shared.unconfirmed_ms(link, now).unwrap_or(0);
         let is_partial = !partly.is_empty() || shared.grants.partial_cut.is_some();
         let whose = if is_partial { " of the topics that are held back" } else { "" };
+        let repair = match shared.peer.is_present(now) && (is_partial || no_cut.is_some()) {
+            true => "repair what holds the cuts back",
+            false => "bring the mirror back",
+        };
+        let cure = &format!("{repair}, or lift the bound at the owner with `seawall link alter {{}} --max-lag off`");
         let lag = format!("the last confirmed cut{whose} is {} old, and the bound is {}", seconds(age), seconds(bound));
         if age >= bound {
             list.add("link-bound-reached", true, format!("the owner refuses writes: {lag}"), cure);

@@ -138,3 +138,15 @@ fn terms_that_the_mirror_has_refused_do_not_win_by_a_failover() {
     assert_eq!(revisions(&mut world), [3, 3]);
     assert_eq!(world.sites[1].cluster.link().terms.transactional_ids, patterns(&[]));
 }
+
+#[test]
+fn the_owner_reports_terms_that_the_mirror_refuses_until_they_are_undone() {
+    let mut world = World::linked(&Terms { transactional_ids: patterns(&[]), ..terms() });
+    world.sites[1].begin_producer();
+    world.alter(0, AlterLinkRequest { transactional_ids: list(&["*"]), ..Default::default() }).unwrap();
+    world.run(10_000);
+    assert_eq!(world.problems(0), ["link-change-refused"]);
+    world.alter(0, AlterLinkRequest { transactional_ids: list(&[]), ..Default::default() }).unwrap();
+    world.run(3_000);
+    world.assert_healthy();
+}

@@ -150,3 +150,14 @@ fn a_partial_cut_does_not_shorten_the_wait_of_a_failover() {
     let (report, _) = fail_over_later(&mut world);
     assert!(report.took_ms >= 40_000, "{report:?}");
 }
+
+#[test]
+fn a_bound_that_an_offline_topic_has_reached_is_not_blamed_on_the_mirror() {
+    let mut world = with_offline_topic(&Terms { max_lag_ms: Some(8_000), ..terms() }, 0);
+    for (is_disconnected, cure) in [(false, "repair what holds"), (true, "bring the mirror back")] {
+        world.is_disconnected = is_disconnected;
+        world.run(20_000);
+        let problems = world.describe(0).problems;
+        assert!(problems.iter().any(|of| of.kind == "link-bound-reached" && of.cure.starts_with(cure)), "{problems:?}");
+    }
+}
