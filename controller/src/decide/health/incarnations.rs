@@ -88,7 +88,7 @@ fn set_aside(broker: BrokerId, aside: &SetAside) -> Finding {
     let directory = &aside.directory;
     Finding {
         why: format!(
-            "they may have been acknowledged before damage to their log, a failover, a recovery or the election of a broker with an old disk, and the cluster may lack them now: {}",
+            "they may have been acknowledged before damage to their log, a failover, a recovery, an unclean election or that of a broker with an old disk, and the cluster may lack them now: {}",
             aside.extent()
         ),
         cost: "consumers do not get them".to_owned(),

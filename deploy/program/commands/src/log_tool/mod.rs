@@ -178,6 +178,13 @@ fn dump(dir: &Path, args: &DumpArgs, output: Format) -> Exit {
             println!("{}: offsets {}..{}", dir.display(), log.start_offset(), log.end_offset());
         }
         from = from.max(log.start_offset());
+        if let Some(lost) = tails::lost_from(dir, &args.path).filter(|lost| *lost > from) {
+            eprintln!(
+                "{}: the lost records begin at {lost}; give this path to print the earlier ones too",
+                dir.display()
+            );
+            from = lost;
+        }
         inspect::walk(&log, from, |header, batch| {
             if left == 0 {
                 return false;

@@ -18,6 +18,15 @@ pub(super) fn files(path: &Path) -> Vec<PathBuf> {
     found
 }
 
+/// Where the lost records begin in a whole log that was set aside as `PARTITION.FROM-END.NUMBER.partition`. None for any other log, and
+/// if the path that was `asked` for names this very log.
+pub(super) fn lost_from(log: &Path, asked: &Path) -> Option<u64> {
+    let name = log.file_name()?.to_str()?.strip_suffix(".partition")?;
+    let (from, _) = name.split('.').nth(1)?.split_once('-')?;
+    let asked = std::path::absolute(asked).ok()?;
+    from.parse().ok().filter(|_| !asked.starts_with(log))
+}
+
 /// Calls `each` with every batch until it returns false. Fails at a batch that is damaged or cut short.
 pub(super) fn walk(file: &Path, mut each: impl FnMut(&Header, &Bytes) -> bool) -> io::Result<()> {
     let mut reader = BufReader::new(std::fs::File::open(file)?);
@@ -40,6 +49,16 @@ pub(super) fn walk(file: &Path, mut each: impl FnMut(&Header, &Bytes) -> bool) -
 mod tests {
     use super::*;
     use protocol::batch::{BatchBuilder, Compression, stamp};
+
+    #[test]
+    fn only_the_lost_part_of_a_log_is_printed_unless_the_log_itself_is_named() {
+        let aside = Path::new("strays/acknowledged");
+        let named = aside.join("t-0.1000-1050.0.partition");
+        let log = std::path::absolute(&named).expect("a working directory");
+        assert_eq!(lost_from(&log, aside), Some(1_000));
+        assert_eq!(lost_from(&log, &named), None);
+        assert_eq!(lost_from(&aside.join("t-0"), aside), None);
+    }
 
     #[test]
     fn a_kept_tail_is_read_up_to_where_it_is_cut_short() {
