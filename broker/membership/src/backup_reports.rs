@@ -16,12 +16,19 @@ pub struct BackupReports(Arc<ArcSwapOption<(Millis, BackupReport)>>);
 impl BackupReports {
     /// Replaces the report. None: this broker is not the archivist. Call it about once a second.
     pub fn set(&self, report: Option<BackupReport>) {
-        self.0.store(report.map(|report| Arc::new((clock::now(), shortened(report)))));
+        self.set_at(report, clock::now());
     }
 
-    pub(crate) fn for_heartbeat(&self, now: Millis) -> Option<BackupReport> {
+    /// The same for a report that was made at this time.
+    pub fn set_at(&self, report: Option<BackupReport>, made_at: Millis) {
+        self.0.store(report.map(|report| Arc::new((made_at, shortened(report)))));
+    }
+
+    /// The report, with the RPO as it is now.
+    pub fn for_heartbeat(&self, now: Millis) -> Option<BackupReport> {
         let latest = self.0.load_full().filter(|latest| now.saturating_sub(latest.0) < LINK_REPORTS_FRESH_MS)?;
-        Some(latest.1.clone())
+        let rpo_ms = latest.1.rpo_ms.map(|ms| ms.saturating_add(now.saturating_sub(latest.0)));
+        Some(BackupReport { rpo_ms, ..latest.1.clone() })
     }
 }
 
@@ -35,6 +42,13 @@ fn shortened(mut report: BackupReport) -> BackupReport {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_rpo_grows_while_a_report_is_not_renewed() {
+        let cell = BackupReports::default();
+        cell.set_at(Some(BackupReport { rpo_ms: Some(700), ..BackupReport::default() }), 100);
+        assert_eq!(cell.for_heartbeat(4_100).and_then(|report| report.rpo_ms), Some(4_700));
+    }
 
     #[test]
     fn a_report_that_is_not_renewed_is_no_longer_sent() {

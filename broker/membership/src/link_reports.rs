@@ -6,7 +6,6 @@ use arc_swap::ArcSwapOption;
 use protocol::ids::Millis;
 use protocol::rpc::pb::admin::v1::LinkReport;
 use std::sync::Arc;
-use transport::clock;
 
 use crate::limits::{LINK_PROBLEM_CHARS_MAX, LINK_PROBLEMS_REPORTED_MAX, LINK_REPORTS_FRESH_MS};
 
@@ -16,20 +15,20 @@ pub struct LinkReports(Arc<ArcSwapOption<(Millis, Vec<LinkReport>)>>);
 
 impl LinkReports {
     /// Replaces the reports: one for each link, or none if this broker does not coordinate links. Call it about once a second.
-    pub fn set(&self, reports: Vec<LinkReport>) {
-        self.set_at(reports, clock::now());
-    }
-
-    fn set_at(&self, mut reports: Vec<LinkReport>, now: Millis) {
+    pub fn set_at(&self, mut reports: Vec<LinkReport>, asked_at: Millis) {
         reports.iter_mut().for_each(shorten);
-        self.0.store((!reports.is_empty()).then(|| Arc::new((now, reports))));
+        self.0.store((!reports.is_empty()).then(|| Arc::new((asked_at, reports))));
     }
 
-    pub(crate) fn for_heartbeat(&self, now: Millis) -> Vec<LinkReport> {
-        match self.0.load().as_deref() {
-            Some((made, reports)) if now.saturating_sub(*made) < LINK_REPORTS_FRESH_MS => reports.clone(),
-            _ => Vec::new(),
-        }
+    /// The reports, with each RPO as it is now. They are sent again and again, while their cuts grow older.
+    pub fn for_heartbeat(&self, now: Millis) -> Vec<LinkReport> {
+        let Some(latest) = self.0.load_full() else { return Vec::new() };
+        let age_ms = now.saturating_sub(latest.0);
+        let aged = |report: &LinkReport| LinkReport {
+            rpo_ms: report.rpo_ms.map(|ms| ms.saturating_add(age_ms)),
+            ..report.clone()
+        };
+        latest.1.iter().filter(|_| age_ms < LINK_REPORTS_FRESH_MS).map(aged).collect()
     }
 }
 
@@ -58,6 +57,13 @@ mod tests {
         cell.set_at(vec![LinkReport::default()], 100);
         assert_eq!(cell.for_heartbeat(99 + LINK_REPORTS_FRESH_MS).len(), 1);
         assert_eq!(cell.for_heartbeat(100 + LINK_REPORTS_FRESH_MS), []);
+    }
+
+    #[test]
+    fn the_rpo_grows_while_a_report_is_not_renewed() {
+        let cell = LinkReports::default();
+        cell.set_at(vec![LinkReport { rpo_ms: Some(700), ..LinkReport::default() }], 100);
+        assert_eq!(cell.for_heartbeat(4_100)[0].rpo_ms, Some(4_700));
     }
 
     #[test]

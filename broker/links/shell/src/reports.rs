@@ -25,10 +25,11 @@ impl Links {
     pub(crate) async fn report(self, reports: LinkReports) {
         let mut applied = self.parts.context.images.subscribe();
         loop {
+            let asked_at = transport::clock::now();
             let described = if self.coordinates() { Some(self.described().await) } else { None };
             let links = described.as_deref().unwrap_or_default();
             *self.metrics.lock() = metrics(links);
-            reports.set(links.iter().map(report).collect());
+            reports.set_at(links.iter().map(report).collect(), asked_at);
             if described.is_some() {
                 sleep(Duration::from_millis(REPORT_INTERVAL_MS)).await;
             } else if applied.changed().await.is_err() {

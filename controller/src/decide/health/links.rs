@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 /// What this controller has heard about each link.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct LinksHeard(BTreeMap<LinkId, Heard>);
+pub struct LinksHeard(BTreeMap<LinkId, Heard>);
 
 #[derive(Debug, Clone)]
 struct Heard {
@@ -25,7 +25,7 @@ struct Heard {
 
 impl LinksHeard {
     /// Records the reports in a heartbeat.
-    pub(crate) fn record(&mut self, image: &MetadataImage, from: BrokerId, reports: &[LinkReport], now: Millis) {
+    pub fn record(&mut self, image: &MetadataImage, from: BrokerId, reports: &[LinkReport], now: Millis) {
         let partition = image.topics.by_name(LINKS_TOPIC).and_then(|topic| topic.partition(0));
         if partition.and_then(|partition| partition.leader) != Some(from) {
             return;
@@ -53,13 +53,16 @@ impl LinksHeard {
         self.0.get(&link.id)?.report.as_ref().filter(|_| self.silent_ms(link, now) < LINK_SILENT_MS)
     }
 
-    /// The state, lag and RPO of each link, by name. The state is the image's, which is never older than the report's.
+    /// The state, lag and RPO of each link, by name. The state is the image's, which is never older than the report's. The RPO
+    /// has grown by the report's age, since no later cut is known.
     pub(crate) fn figures<'a>(&self, links: impl Iterator<Item = &'a Link>, now: Millis) -> Vec<LinkReport> {
         let of = |link: &Link| LinkReport {
             name: link.name.clone(),
             state: link.state.name().to_owned(),
             lag_records: self.fresh(link, now).and_then(|report| report.lag_records),
-            rpo_ms: self.fresh(link, now).and_then(|report| report.rpo_ms),
+            rpo_ms: self
+                .fresh(link, now)
+                .and_then(|report| Some(report.rpo_ms?.saturating_add(self.silent_ms(link, now)))),
             problems: Vec::new(),
         };
         let mut figures: Vec<_> = links.map(of).collect();
@@ -99,7 +102,7 @@ fn reported(link: &Link, problem: &LinkProblem) -> Finding {
 fn fenced(link: &Link) -> Finding {
     let name = &link.name;
     Finding {
-        why: "the other cluster has taken it over by a failover".to_owned(),
+        why: "the other cluster has taken it over".to_owned(),
         cost: "its topics take no writes here, and nothing is copied from the new owner".to_owned(),
         next_loss: "if the new owner is lost, so is everything that was written there".to_owned(),
         next: format!(
@@ -158,7 +161,7 @@ mod tests {
         let (link, heard) = (link(LinkState::Mirroring), heard(&[]));
         let rpo_at = |now| heard.figures([&link].into_iter(), now)[0].rpo_ms;
         assert!(found(&link, &heard, LINK_SILENT_MS - 1).is_empty());
-        assert_eq!(rpo_at(LINK_SILENT_MS - 1), Some(900));
+        assert_eq!(rpo_at(LINK_SILENT_MS - 1), Some(899 + LINK_SILENT_MS));
         assert_eq!(kinds(&found(&link, &heard, LINK_SILENT_MS)), [Kind::LinkUnreported]);
         assert_eq!(rpo_at(LINK_SILENT_MS), None);
     }

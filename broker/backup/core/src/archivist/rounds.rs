@@ -38,6 +38,8 @@ pub(super) struct Round {
     /// How much older than that the records of mirrors are.
     link_lag_ms: u64,
     time_ms: u64,
+    /// From its beginning to that time.
+    took_ms: u64,
     /// It began while the store was away.
     was_queued: bool,
     inexact: Option<Inexact>,
@@ -119,6 +121,7 @@ impl Archivist {
                     began_at,
                     link_lag_ms: 0,
                     time_ms: now.wall,
+                    took_ms: 0,
                     was_queued,
                     inexact: None,
                     groups: Vec::new(),
@@ -177,7 +180,7 @@ impl Archivist {
     }
 
     fn cut_taken(&mut self, mut round: Round, cut: Cut, links: Option<DescribeLinksResponse>, now: Now) {
-        round.time_ms = now.wall;
+        (round.time_ms, round.took_ms) = (now.wall, now.mono.saturating_sub(round.began_at));
         if round.was_queued {
             // Later it could no longer be told that an owner has changed during this cut.
             if round.mirrors == ends::mirrors(&self.image) {
@@ -227,7 +230,8 @@ impl Archivist {
 
     pub(super) fn draft_cut(&mut self, now: Now) {
         let Step::Uploading(round) = mem::take(&mut self.step) else { return };
-        let Round { image, began_at, link_lag_ms, time_ms, was_queued, inexact, groups, .. } = *round;
+        let Round { image, began_at, link_lag_ms, time_ms, took_ms, was_queued, inexact, groups, .. } = *round;
+        let age = Age { ms: 0, at: began_at, link_lag_ms, took_ms };
         let (number, elapsed_ms) = (self.work.head.number + 1, self.elapsed_ms(now));
         let is_full = self.is_full_due(elapsed_ms);
         let knows_previous = self.work.state.head().number == self.work.head.number;
@@ -257,19 +261,14 @@ impl Archivist {
             complete: complete.number,
             complete_time_ms: complete.time_ms,
             oldest_round: oldest_round.max(work.head.oldest_round),
-            link_lag_ms: link_lag_ms.max(self.status.link_lag_ms()),
+            link_lag_ms: self.status.lag_to_store(age),
             damaged_before: self.status.damaged_before.min(number + 1),
             was_queued,
             inexact,
             topics,
             groups: if is_full { offsets::all(work.state.groups(), groups) } else { groups },
         };
-        self.step = Step::Writing(Box::new(Draft {
-            cut: Arc::new(cut),
-            age: Age { ms: 0, at: began_at, link_lag_ms },
-            catalog,
-            encoded: None,
-        }));
+        self.step = Step::Writing(Box::new(Draft { cut: Arc::new(cut), age, catalog, encoded: None }));
         self.advance(now);
     }
 

@@ -60,6 +60,8 @@ pub(super) struct Age {
     pub(super) at: Millis,
     /// The records of mirrors were so much older still.
     pub(super) link_lag_ms: u64,
+    /// A cut has the time at which it ended, which is so much later.
+    pub(super) took_ms: u64,
 }
 
 impl Age {
@@ -108,6 +110,12 @@ impl Status {
         self.age.map_or(0, |age| age.link_lag_ms)
     }
 
+    /// How much older than their times the records of the next cut and of the complete one may be. A successor adds that to the RPO.
+    pub(super) fn lag_to_store(&self, next: Age) -> u64 {
+        let lag = |age: Age| age.link_lag_ms.saturating_add(age.took_ms);
+        lag(next).max(self.age.map_or(0, lag))
+    }
+
     pub(super) fn found_damage(&mut self, why: String) {
         (self.age, self.watched) = (None, Vec::new());
         (self.damaged_before, self.damage) = (AWAITS_REPAIR, Some(why));
@@ -126,9 +134,10 @@ impl Status {
             ms: now.wall.max(head.time_ms).saturating_sub(time_ms),
             at: now.mono,
             link_lag_ms: head.link_lag_ms,
+            took_ms: 0,
         };
         self.age = (head.complete >= head.damaged_before.max(1)).then(|| age_of(head.complete_time_ms));
-        self.due = Some(Age { ms: head.elapsed_ms, at: now.mono, link_lag_ms: 0 });
+        self.due = Some(Age { ms: head.elapsed_ms, at: now.mono, link_lag_ms: 0, took_ms: 0 });
         self.watch(state, age_of(head.time_ms));
         // The age of a cut from the future is unknown, so there is no RPO until the next one.
         if now.wall < head.time_ms.max(head.complete_time_ms) {
@@ -378,7 +387,7 @@ mod tests {
             scribe.produce(partition(1, 0), 1);
             scribe.cut(false);
             let cut = block_on(scribe.archive.read_cut(number)).unwrap().cut;
-            status.written(&cut, &scribe.state, Age { ms: 0, at: 0, link_lag_ms: 0 }, 1_000, 0);
+            status.written(&cut, &scribe.state, Age { ms: 0, at: 0, link_lag_ms: 0, took_ms: 0 }, 1_000, 0);
         }
         assert_eq!(status.newest_complete.number, last_live + 2);
     }

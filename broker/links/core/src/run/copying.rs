@@ -97,7 +97,8 @@ impl Copying {
     /// Begins with the stored cut, if there is one.
     pub(super) fn resume(shared: &mut Shared, now: Now) -> Self {
         let Some(cut) = &shared.cut else { return Self::default() };
-        let asked = Moment::of_wall(cut.head.asked_wall, now);
+        // A cut from the future is not a fresh one: its age is in doubt by as much as the clocks differ.
+        let asked = Moment::ago(now.wall.abs_diff(cut.head.asked_wall), now);
         shared.confirmed = Some(asked);
         shared.grants.set_keep(cut.ends(), cut.held_offsets());
         let current_at = cut.topics.keys().map(|topic| (*topic, Moment::of_wall(cut.wall_of(*topic), now))).collect();

@@ -59,6 +59,9 @@ impl Status<'_> {
             Role::Mirror(mirror) => (mirror.following.is_catalog_applied, delayed_changes(mirror, image, link)),
             Role::Fenced(_) => (false, Vec::new()),
         };
+        let problems = problems(self.shared, self.role, self.faults, image, link, now);
+        // An estimate is good enough for an alert, but not for a link that looks well.
+        let is_estimate = matches!(self.role, Role::Owner(owner) if !owner.knows_rpo);
         let has_outcomes = request.with_partitions || !request.name.is_empty();
         LinkDescription {
             link: Some(link.into()),
@@ -69,11 +72,11 @@ impl Status<'_> {
                 _ => self.groups_taken,
             },
             lag_records: lag_records.filter(|_| is_known || !topic_status.is_empty()),
-            rpo_ms: rpo_ms(self.shared, image, link, now),
+            rpo_ms: rpo_ms(self.shared, image, link, now).filter(|_| !is_estimate || !problems.is_empty()),
             silent_ms: self.shared.peer.heard_at.map(|at| now.mono.saturating_sub(at)),
             bytes_per_second: self.shared.surveys.seen.bytes_per_second,
             topic_status,
-            problems: problems(self.shared, self.role, self.faults, image, link, now),
+            problems,
             delayed,
             accepted_access: accepted_access(image, link),
             last_switch: self.last_switch(image, link, has_outcomes, now),

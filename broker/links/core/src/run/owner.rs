@@ -50,6 +50,8 @@ pub(super) struct Owner {
     confirmed_cut: u64,
     /// The ids of the latest cuts, and when each began.
     recent_cuts: VecDeque<(u64, Millis)>,
+    /// The mirror has confirmed one of them. Until then the RPO is an estimate, which may be too low.
+    pub(super) knows_rpo: bool,
     /// Of the latest cut under the present record.
     pub(super) open_transactions: Option<u64>,
     pub(super) not_last: Option<String>,
@@ -122,8 +124,9 @@ impl Owner {
                 .grants
                 .set_keep(ends.into_iter().map(|(topic, ends)| (topic, offsets(ends))).collect(), BTreeMap::new());
             // The age leaves out how long the call was on its way. A cut that is not remembered is older than all that are.
-            let own = self.recent_cuts.iter().find(|(cut, _)| *cut == id).or(self.recent_cuts.front());
-            let began = Moment::at(own.map_or(cx.now.mono, |(_, began)| *began));
+            let own = self.recent_cuts.iter().find(|(cut, _)| *cut == id);
+            self.knows_rpo = own.is_some();
+            let began = Moment::at(own.or(self.recent_cuts.front()).map_or(cx.now.mono, |(_, began)| *began));
             shared.note_confirmed(cx, Moment::ago(age_ms, cx.now).min(began));
         }
     }
@@ -142,7 +145,7 @@ impl Owner {
                 self.not_last.clone_from(&taken.not_last);
                 self.cut_at = cx.now.mono + if is_switching { POLL_MS } else { 0 };
                 if is_baseline {
-                    self.baseline = Some(taken.cut.id);
+                    (self.baseline, self.knows_rpo) = (Some(taken.cut.id), false);
                     shared.confirmed = Some(Moment::at(taken.checked.asked.mono));
                 }
             }
