@@ -8,7 +8,6 @@ use crate::decide::health::{
     problems, verdict,
 };
 use crate::decide::health::{Incarnations, LinksHeard, SetAside};
-use crate::decide::membership::brokers::why_fenced;
 use crate::decide::sessions::ClockOwner;
 use crate::limits::{MEMBER_ANSWER_DEADLINE, MEMBER_POLL_INTERVAL};
 use crate::quorum::{Member, VoterId};
@@ -161,19 +160,15 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
         sealed_for: context.health.seals.lock().get(&voter.voter).cloned(),
         condition: others.get(&voter.voter).cloned().unwrap_or_default(),
     });
-    // Others have not sent a heartbeat to this controller yet.
-    let known = image.brokers.iter().filter(|b| b.is_fenced() || sessions.contact(b.id, b.epoch).is_some());
-    let brokers = known.map(|broker| {
-        let why = if broker.is_fenced() { why_fenced(image, &sessions, broker, now) } else { Vec::new() };
-        let condition = own.get(&broker.id).filter(|(epoch, _)| *epoch == broker.epoch);
-        let condition = condition.map(|(_, condition)| condition.clone()).unwrap_or_default();
-        (broker.id, BrokerReport { why, lags: sessions.is_lagging(broker, now), condition })
-    });
+    let mut known = Reports::of_sessions(image, &sessions, now);
+    for (id, BrokerReport { condition, .. }) in &mut known.brokers {
+        let reported = own.get(id).filter(|(epoch, _)| image.brokers.get(*id).is_some_and(|b| b.epoch == *epoch));
+        *condition = reported.map(|(_, condition)| condition.clone()).unwrap_or_default();
+    }
     let fatal = status.verdicts.iter().filter(|v| !v.continues && status.verdicts.len() > 1);
     context.health.links.lock().expect(image.links.iter(), now);
     let links = context.health.links.lock().clone();
     Reports {
-        active_since: sessions.active_since().unwrap_or(now),
         timers: context.timers,
         wall_ms: clock::wall(),
         controllers: controllers.collect(),
@@ -184,13 +179,10 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
             rivals: context.succession.rivals(now),
         },
         stuck_repairs: context.balancer.stuck(),
-        observers_without_room: sessions.observers_without_room(),
         critical_data_centres: fatal.map(|verdict| (verdict.dc.clone(), verdict.text.clone())).collect(),
-        brokers: brokers.collect(),
-        unwell: sessions.unwell(),
         links,
-        backup: sessions.backup.clone(),
         problems,
+        ..known
     }
 }
 

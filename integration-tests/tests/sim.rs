@@ -57,14 +57,19 @@ fn expect_events(features: &[Feature], faults_ms_max: u64, events: &[Sometimes])
 
 #[test]
 fn two_linked_clusters_keep_the_laws_of_links_while_the_owner_changes() {
-    use Sometimes::{AcknowledgedRecordsLost, ResyncRewoundToDivergence, Switchover};
-    expect_events(&[Feature::Link], 45_000, &[Switchover, AcknowledgedRecordsLost, ResyncRewoundToDivergence]);
+    use Sometimes::{AcknowledgedRecordsLost, LinkRpoFoundTrue, LossWithinRpo, ResyncRewoundToDivergence, Switchover};
+    let events = [Switchover, AcknowledgedRecordsLost, ResyncRewoundToDivergence, LinkRpoFoundTrue, LossWithinRpo];
+    expect_events(&[Feature::Link], 45_000, &events);
 }
 
 #[test]
 fn a_cluster_with_a_backup_keeps_the_laws_of_backups() {
-    use Sometimes::{CompactedCutRead, RestoredFromBackup, SealedCutRead};
-    expect_events(&[Feature::Backup], 25_000, &[SealedCutRead, CompactedCutRead, RestoredFromBackup]);
+    use Sometimes::{BackupRpoFoundTrue, CompactedCutRead, RestoredFromBackup, SealedCutRead};
+    expect_events(
+        &[Feature::Backup],
+        25_000,
+        &[SealedCutRead, CompactedCutRead, RestoredFromBackup, BackupRpoFoundTrue],
+    );
 }
 
 #[test]

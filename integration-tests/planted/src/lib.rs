@@ -212,6 +212,14 @@ listed! {
         SlowDisksNotCompared,
         /// The balancer replaces the brokers of a data centre that is away.
         OutageCountsAsGone,
+        /// Health does not report topics that fall short of their survival goal.
+        HealthIgnoresGoals,
+        /// Heartbeats repeat the RPO of a link as it was when the report was made.
+        LinkRpoStandsStill,
+        /// A failover's report gives half of the cut's age as its RPO.
+        FailoverHalvesRpo,
+        /// The archivist gives the age that a cut had when it was taken as the RPO.
+        BackupRpoStandsStill,
         /// A mirror's fetches do not name the epoch of its last batch, so it never learns of a divergence.
         MirrorIgnoresDivergence,
         /// A mirror's leader epochs are only one above its source's.

@@ -94,6 +94,10 @@ planted::listed! {
         /// A misdirected write has the right position in the wrong file: it puts the first batches of one partition over
         /// those of another. They have valid checksums and plausible offsets there.
         WritesHitOtherLogs,
+        /// Brokers mend damage in place. Without this, a replica gives way as soon as damage is read.
+        DamageIsMended,
+        /// Leaders suspect every open transaction of having lost its marker, and ask the coordinators about it.
+        EagerInquiries,
     }
 }
 
@@ -114,7 +118,14 @@ impl Point {
 
     /// Whether it is switched on by a [`super::Feature`] only. These points would dominate every run that had them.
     pub(super) fn is_for_one_feature(self) -> bool {
-        matches!(self, Self::LateIsrChanges | Self::WeakenedFlushPolicy | Self::StaleAcks | Self::LongOutages)
+        matches!(
+            self,
+            Self::LateIsrChanges
+                | Self::WeakenedFlushPolicy
+                | Self::StaleAcks
+                | Self::LongOutages
+                | Self::DamageIsMended
+        )
     }
 }
 

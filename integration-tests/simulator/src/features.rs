@@ -9,7 +9,7 @@ use super::buggify::Point;
 use super::draw::{basic_plan, durable_topic, stream, topic};
 use super::faults::Fault;
 use super::layouts;
-use super::linked::{Side, add_link};
+use super::linked::{Side, add_link, add_topic_changes};
 use super::plan::{GroupPlan, LEDGER, Plan, Protocol, TABLE, TopicPlan};
 use super::sometimes::Sometimes;
 use super::tally::Tally;
@@ -30,6 +30,25 @@ const FAULT_PAUSE_MS_MAX: (Millis, Millis) = (2_000, 9_000);
 /// The most features that a run is given to cover missing pairs. With more, the cluster is down too often for all to work.
 const COMBINED_MAX: usize = 8;
 
+/// The faults that [`Feature::CoreFaults`] adds, with their weights. None of them destroys a synced record.
+const CORE_FAULTS: [(Fault, u64); 15] = [
+    (Fault::SickSync, 4),
+    (Fault::SickSyncEverywhere, 1),
+    (Fault::WriteError, 4),
+    (Fault::FullDisk, 4),
+    (Fault::HangingDisk, 2),
+    (Fault::PauseController, 2),
+    (Fault::RestartController, 2),
+    (Fault::DcPowerFailure, 1),
+    (Fault::DcSplit, 1),
+    (Fault::DcSplitOneWay, 1),
+    (Fault::Flapping, 1),
+    (Fault::LeaderIsolated, 1),
+    (Fault::SiteKilled, 2),
+    (Fault::SiteFrozen, 1),
+    (Fault::SiteIsolated, 1),
+];
+
 planted::listed! {
     /// Something that a run may have or lack. On the command line its name is in kebab case.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,6 +63,12 @@ planted::listed! {
         WholeRestore,
         /// A copy of a cluster with a backup starts beside it.
         Clone,
+        /// Linked topics are added, grown and reconfigured, and one is offline for so long that the cuts become partial.
+        TopicChanges,
+        /// Clusters with a link or a backup also have failing disks, outages of sites and controllers, and any buggify point.
+        CoreFaults,
+        /// Brokers scrub their logs, and mend damage from other replicas.
+        Mending,
         /// Disks are damaged and replaced, and objects of a backup are damaged and lost.
         Damage,
         /// One of the layouts with 3, 2.5 or 2 data centres, and a drill after the faults.
@@ -111,10 +136,10 @@ impl Feature {
             Self::DeleteRecords | Self::Moves | Self::Administration | Self::Layout => 50,
             Self::Balancer | Self::SiteFaults | Self::GreyFailures | Self::MirrorBackup | Self::WholeRestore => 40,
             Self::LossPolicy | Self::Observers | Self::LeaderLocality | Self::Demotions => 25,
-            Self::Groups | Self::Retention => 30,
+            Self::Groups | Self::Retention | Self::TopicChanges | Self::CoreFaults => 30,
             Self::Transactions | Self::Compaction | Self::Clone => 25,
             Self::Recoveries | Self::Backup | Self::Damage => 15,
-            Self::Link => 10,
+            Self::Link | Self::Mending => 10,
             Self::Hopeless
             | Self::LateIsrChanges
             | Self::StaleAcks
@@ -127,7 +152,8 @@ impl Feature {
     /// The features of which it needs one to have any effect.
     fn needs(self) -> &'static [Self] {
         match self {
-            Self::MirrorBackup => &[Self::Link],
+            Self::MirrorBackup | Self::TopicChanges => &[Self::Link],
+            Self::CoreFaults => &[Self::Link, Self::Backup],
             Self::WholeRestore | Self::Clone => &[Self::Backup, Self::MirrorBackup],
             _ => &[],
         }
@@ -137,6 +163,8 @@ impl Feature {
     fn is_core(self) -> Option<bool> {
         match self {
             Self::Link | Self::Backup | Self::MirrorBackup | Self::WholeRestore | Self::Clone => Some(false),
+            Self::TopicChanges | Self::CoreFaults => Some(false),
+            Self::Mending => None,
             Self::Damage | Self::Recoveries | Self::Moves | Self::Demotions | Self::LaggingControllers => None,
             _ => Some(true),
         }
@@ -156,6 +184,9 @@ impl Feature {
             Self::MirrorBackup => saw(Sometimes::MirrorBackedUp),
             Self::WholeRestore => saw(Sometimes::ClusterRestored),
             Self::Clone => saw(Sometimes::CloneNoticed),
+            Self::TopicChanges => saw(Sometimes::LinkedTopicAdded) || saw(Sometimes::LinkedTopicGrown),
+            Self::CoreFaults => CORE_FAULTS.iter().any(|(fault, _)| tally.faults.contains_key(fault.name())),
+            Self::Mending => saw(Sometimes::DamageMended),
             Self::Damage => tally.wiped > 0 || saw(Sometimes::DamageFound) || saw(Sometimes::DamagedObjectFound),
             Self::Groups => saw(Sometimes::GroupRebalanced) && saw(Sometimes::OffsetCommitted),
             Self::Transactions => saw(Sometimes::TransactionCommitted),
@@ -193,6 +224,8 @@ impl Feature {
             Self::WholeRestore => plan.backups().for_each(|backup| backup.restores_cluster = true),
             Self::Clone => plan.backups().for_each(|backup| backup.starts_clone = true),
             Self::Damage => plan.backups().for_each(|backup| backup.damages_objects = true),
+            Self::TopicChanges => add_topic_changes(plan, &mut rng),
+            Self::CoreFaults => add_points(plan, &mut rng),
             Self::Groups => add_groups(plan, basic, &mut rng),
             Self::Transactions => {
                 (plan.load.transactions, plan.load.consumers, plan.faults_from_ms) = (3, 2, TOPICS_EXIST_MS);
@@ -242,7 +275,7 @@ impl Feature {
             Self::LeaderLocality => layouts::add_leader_locality(plan, &mut rng),
             Self::Demotions => plan.load.demotions_ms = Some(*rng.one_of(&[4_000, 10_000])),
             Self::GreyFailures => plan.vitals = true,
-            Self::LateIsrChanges | Self::LaggingControllers | Self::SiteFaults => {}
+            Self::LateIsrChanges | Self::LaggingControllers | Self::SiteFaults | Self::Mending => {}
         }
     }
 
@@ -256,7 +289,7 @@ impl Feature {
         {
             *buggify |= Point::bits(points.iter().copied());
             added.iter().for_each(|(fault, weight)| *faults.entry(*fault).or_default() += weight);
-            if matches!(self, Self::Damage | Self::Recoveries) {
+            if matches!(self, Self::Damage | Self::Recoveries | Self::Mending | Self::CoreFaults) {
                 *pause_ms = FAULT_PAUSE_MS_MAX.min(*pause_ms);
             }
         }
@@ -266,6 +299,8 @@ impl Feature {
     fn points_and_faults(self) -> (&'static [Point], &'static [(Fault, u64)]) {
         match self {
             Self::Damage => (&[], &[(Fault::Damage, 12), (Fault::MisdirectedWrite, 4), (Fault::DiskReplaced, 4)]),
+            Self::CoreFaults => (&[], &CORE_FAULTS),
+            Self::Mending => (&[Point::DamageIsMended], &[(Fault::Damage, 30), (Fault::MisdirectedWrite, 6)]),
             Self::Hopeless => {
                 (&[], &[(Fault::Damage, 20), (Fault::DiskReplaced, 2), (Fault::OldDisk, 4), (Fault::PowerFailure, 6)])
             }
@@ -300,6 +335,13 @@ impl Feature {
             }
             _ => (&[], &[]),
         }
+    }
+}
+
+/// Switches further buggify points on in each cluster.
+fn add_points(plan: &mut Plan, rng: &mut Random) {
+    for buggify in plan.link.iter_mut().map(|link| &mut link.west.buggify).chain([&mut plan.buggify]) {
+        *buggify |= Point::bits(Point::ALL.into_iter().filter(|point| !point.is_for_one_feature() && rng.chance(10)));
     }
 }
 

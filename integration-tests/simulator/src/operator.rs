@@ -49,7 +49,7 @@ impl World {
         self.after(delay, Event::Controller(ToController::Command(command, Origin::Nobody)));
     }
 
-    fn create(&mut self, topic: &TopicPlan) {
+    pub(super) fn create(&mut self, topic: &TopicPlan) {
         let configs = topic.configs.clone().into_iter().map(|(key, value)| wire::ConfigEntry { key, value });
         let request = wire::CreateTopicRequest {
             name: topic.name.clone(),
@@ -136,6 +136,7 @@ impl World {
         self.after(1_000, Event::Operator);
         self.want_topics();
         self.untaint();
+        self.scrub();
         self.balance();
         self.count_avoided();
         if !self.faults {

@@ -15,7 +15,8 @@ use log::retention::Arrival;
 use log::{Compaction, FlushJob};
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerId, LinkId, Millis, TopicPartition};
-use protocol::metadata::links::{Permit, Writing};
+use protocol::metadata::links::Writing;
+use protocol::permits::LinkPermit;
 use std::collections::BTreeMap;
 
 #[derive(Debug)]
@@ -47,8 +48,10 @@ pub(super) struct Outbox {
     pub(super) wall: WallTime,
     /// Streams take what they are given; else one push a turn.
     pub(super) credits: bool,
+    /// A scrubber mends the damage that reads find.
+    pub(super) mends: bool,
     /// What the coordinator of links has granted the process.
-    pub(super) permits: BTreeMap<LinkId, Option<Permit>>,
+    pub(super) permits: BTreeMap<LinkId, Option<LinkPermit>>,
 }
 
 impl Outbox {
@@ -59,6 +62,7 @@ impl Outbox {
             refuses: false,
             wall: WallTime::exactly(0),
             credits: true,
+            mends: false,
             permits: BTreeMap::new(),
         }
     }
@@ -83,6 +87,10 @@ impl PartitionIo for Outbox {
 
     fn has_room(&self, _: TopicPartition, _: Need) -> bool {
         !self.full
+    }
+
+    fn repair(&mut self, _: TopicPartition, _: &log::Damage) -> bool {
+        self.mends
     }
 
     fn wall_ms(&self) -> i64 {
@@ -127,8 +135,8 @@ impl PartitionIo for Outbox {
         self.out.extend(checkpoint.map(|checkpoint| Out::Moved(at, checkpoint)));
     }
 
-    fn writing(&self, link: &LinkView, now: Millis) -> Writing {
-        link.writing(self.permits.get(&link.id).copied().flatten(), now)
+    fn writing(&self, link: &LinkView, at: TopicPartition, now: Millis) -> Writing {
+        link.writing(self.permits.get(&link.id).and_then(Option::as_ref).map(|all| all.of_topic(at.topic)), now)
     }
 
     fn fatal(&mut self, fatal: Fatal) {

@@ -6,6 +6,7 @@
 
 use super::buggify::Point;
 use super::clock::Clock;
+use super::health::Heard;
 use super::laws::{Law, Laws};
 use super::sometimes::Sometimes;
 use super::told::Told;
@@ -16,6 +17,7 @@ use crate::random::Random;
 use bytes::Bytes;
 use controller::decide::batch::{Plan, run_batch};
 use controller::decide::command::{Command, Heartbeat, HeartbeatAnswer, Now, Reply};
+use controller::decide::health::Summary;
 use controller::decide::membership::brokers::why_fenced;
 use controller::decide::sessions::{ClockOwner, HeartbeatDecision, Sessions};
 use protocol::error::{ApiError, ErrorCode};
@@ -48,6 +50,7 @@ struct InFlight {
 #[derive(Debug)]
 pub(super) struct Controller {
     sessions: Sessions,
+    pub(super) heard: Heard,
     pub(super) clock: Clock,
     /// Batches that it has applied.
     pub(super) applied: usize,
@@ -95,6 +98,7 @@ impl Quorum {
     pub(super) fn new(timers: Timers, clocks: &[Clock], buggify: u64) -> Self {
         let member = |clock: &Clock| Controller {
             sessions: Sessions::new(timers),
+            heard: Heard::default(),
             clock: *clock,
             applied: 0,
             feed_from: 0,
@@ -210,6 +214,7 @@ impl Quorum {
             self.zombie = None;
         }
         self.members[which].sessions = Sessions::new(timers);
+        self.members[which].heard = Heard::default();
     }
 
     /// New controllers with the first image of a new incarnation; one of them is active from then on.
@@ -224,7 +229,7 @@ impl Quorum {
         (self.depose_in_flight, self.more, self.next_active_at) = (false, false, active_at);
         self.queue.clear();
         for member in self.members.iter_mut().filter(|member| member.is_voter) {
-            member.sessions = Sessions::new(timers);
+            (member.sessions, member.heard) = (Sessions::new(timers), Heard::default());
             (member.applied, member.feed_from) = (length, length);
             (member.frozen_until, member.lags_until) = (0, 0);
         }
@@ -245,12 +250,22 @@ impl Quorum {
         Some((&member.sessions, Now { mono: member.clock.shows(now), wall }))
     }
 
+    /// The active controller and its verdict. None while it cannot answer from the newest image.
+    pub(super) fn health(&mut self, now: Millis) -> Option<(usize, Summary)> {
+        let (active, (_, moment)) = (self.active?, self.active_sessions(now)?);
+        let member = &mut self.members[active];
+        let can_answer = member.frozen_until <= now && member.applied == self.log.len();
+        can_answer.then(|| (active, Summary::of(&self.image, &member.sessions, &mut member.heard.links, moment)))
+    }
+
     /// The vitals and loads in a heartbeat reach a controller.
     pub(super) fn report(&mut self, to: usize, heartbeat: &Heartbeat, report: Report, now: Millis) {
         let member = &mut self.members[to];
         let (image, from) =
             (&self.images[member.applied], BrokerRef { broker: heartbeat.broker, epoch: heartbeat.epoch });
-        member.sessions.on_vitals(image, from, report.vitals, member.clock.shows(now));
+        member.heard.take(image, from.broker, &report, now, member.clock.shows(now));
+        let Some(vitals) = report.vitals else { return };
+        member.sessions.on_vitals(image, from, vitals, member.clock.shows(now));
         member.sessions.on_loads(image, from, report.loads);
         member.sessions.on_disk_room(from.broker, report.is_short_of_room);
         if let Some(backup) = report.backup {

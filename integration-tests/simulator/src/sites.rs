@@ -39,6 +39,11 @@ impl World {
         self.nodes.keys().copied().filter(|id| self.net.dc(self.net.broker(*id)) == dc).collect()
     }
 
+    /// A broker's rack within its data centre.
+    pub(super) fn rack(&self, id: BrokerId) -> u32 {
+        self.plan.racks.get(self.net.broker(id).0).copied().unwrap_or(id.0)
+    }
+
     fn controllers_in(&self, dc: u32) -> Vec<usize> {
         (0..self.quorum.members.len()).filter(|c| self.net.dc(self.net.controller(*c)) == dc).collect()
     }

@@ -115,6 +115,14 @@ planted::listed! {
         LeadersStayedOnSlowDisks,
         NothingCopiedInOutage,
 
+        /// Health said "healthy", and a survival goal was compared with the machines.
+        GoalFoundTrue,
+        /// A leader acted on what the coordinators had said about an open transaction.
+        InquiryFoundOutcome,
+        /// A log was patched in place.
+        DamageMended,
+        /// The table of a compacted log was checked just after a compaction.
+        TableCheckedInRun,
         // From here on, they need a link.
         /// A batch was committed in the cluster that has not written it.
         BatchCopied,
@@ -183,6 +191,18 @@ planted::listed! {
         /// The mirror reported that it had been overtaken.
         OvertakingReported,
 
+        /// Health said "healthy", and the mirror had what was acknowledged before the link's RPO.
+        LinkRpoFoundTrue,
+        /// A write that a failover had lost was compared with a stated RPO.
+        LossWithinRpo,
+        /// A mirror got a topic that was created after its link.
+        LinkedTopicAdded,
+        /// A mirror got a further partition of a topic.
+        LinkedTopicGrown,
+        /// A mirror got a changed config of a topic.
+        LinkedTopicReconfigured,
+        /// The operator failed over to a cut that held some topics back.
+        FailoverToPartialCut,
         // From here on, they need a backup. A cut is *read* when the laws restore its records and compare them.
         CutRead,
         /// An exact cut ended inside a transaction.
@@ -191,7 +211,7 @@ planted::listed! {
         CutWithBothTransactionVersions,
         /// A pipeline's input and output were restored, and its group got the offset from which each input counts once.
         PipelineRestored,
-        /// A coordinator was killed during a hold, and the next cut was inexact for everything.
+        /// A coordinator was killed during a hold, and the next cut was inexact for the groups and the topics of transactions.
         BrokenHoldMadeCutInexact,
         /// A cut was inexact for an offline topic, and exact for the pipelines' topics.
         OnlyOfflineTopicInexact,
@@ -259,6 +279,10 @@ planted::listed! {
         CloneNoticed,
         /// A damaged or missing object made a cut unreadable, and `verify` reported it.
         DamagedObjectFound,
+        /// Health said "healthy", and a complete cut had what was committed before the backup's RPO.
+        BackupRpoFoundTrue,
+        /// A cut that was taken while the store was away has reached it.
+        QueuedCutWritten,
     }
 }
 

@@ -244,7 +244,7 @@ impl World {
 
     pub(super) fn register(&mut self, id: BrokerId, life: u64) {
         let place = self.net.broker(id);
-        let (dc, rack) = (area(self.net.dc(place)), self.plan.racks.get(place.0).copied().unwrap_or(id.0));
+        let (dc, rack) = (area(self.net.dc(place)), self.rack(id));
         let Some(process) = self.nodes.get_mut(&id).and_then(|n| n.process.as_mut()) else { return };
         let (claim, seen) = process.claim();
         let endpoint = |port: u16| Endpoint { host: format!("b{id}"), port };

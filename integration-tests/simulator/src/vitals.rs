@@ -6,8 +6,8 @@ use super::node::Node;
 use super::sometimes::Sometimes;
 use super::wire::Report;
 use super::world::World;
-use protocol::ids::{BrokerId, Millis};
-use protocol::rpc::pb::admin::v1::BackupReport;
+use broker_membership::handles::BackupReports;
+use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::vitals::{Load, Vitals};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,8 +47,10 @@ pub(super) struct Monitor {
     loads_at: Millis,
     vitals: Vitals,
     pub(super) room: Room,
+    /// What the scrubber has fetched, and writes in its next round.
+    pub(super) patches: Vec<(TopicPartition, log::Patch)>,
     /// The last report of an archivist in this process.
-    pub(super) backup: Option<BackupReport>,
+    pub(super) backup: BackupReports,
 }
 
 impl Monitor {
@@ -121,12 +123,12 @@ impl World {
 
     /// What a broker puts into its next heartbeat.
     pub(super) fn report(&mut self, id: BrokerId) -> Option<Report> {
-        if self.nodes.get(&id).filter(|_| self.plan.vitals)?.monitor.sampled_at + SAMPLE_MS <= self.now {
+        if self.plan.vitals && self.nodes.get(&id)?.monitor.sampled_at + SAMPLE_MS <= self.now {
             self.sample(id);
         }
         let node = self.nodes.get_mut(&id)?;
         let (process, mut loads) = (node.process.as_ref()?, Vec::new());
-        if node.monitor.loads_at + LOADS_MS <= self.now {
+        if self.plan.vitals && node.monitor.loads_at + LOADS_MS <= self.now {
             node.monitor.loads_at = self.now;
             for at in process.image().topics.replicas_on(id) {
                 let size_bytes = SIZE_SCALE * process.log_of(at).map_or(0, log::Log::size_bytes);
@@ -134,7 +136,16 @@ impl World {
             }
         }
         let Monitor { vitals, room, backup, .. } = &node.monitor;
-        Some(Report { vitals: vitals.clone(), loads, is_short_of_room: *room == Room::Short, backup: backup.clone() })
+        let (local, reporting) = (node.clock.shows(self.now), &process.links.reporting);
+        Some(Report {
+            sent_at: self.now,
+            vitals: self.plan.vitals.then(|| vitals.clone()),
+            loads,
+            is_short_of_room: *room == Room::Short,
+            backup: backup.for_heartbeat(local),
+            links: reporting.reports.for_heartbeat(local),
+            covered: reporting.covered.clone(),
+        })
     }
 
     /// Counts it if a broker is avoided that has reported a fault of its own.

@@ -16,7 +16,7 @@ use kafka::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use protocol::batch::Parts;
 use protocol::error::ErrorCode;
 use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
-use protocol::rpc::pb::admin::v1::BackupReport;
+use protocol::rpc::pb::admin::v1::{BackupReport, LinkReport};
 use protocol::rpc::pb::metadata::v1::FeedItem;
 use protocol::vitals::{Load, Vitals};
 use std::collections::VecDeque;
@@ -103,6 +103,8 @@ pub(super) enum Asks {
     Marker,
     /// The broker itself, for a link.
     Link,
+    /// The broker itself, about transactions that may have lost their markers.
+    Inquiry,
     /// Whoever did has given up.
     Nobody,
 }
@@ -219,10 +221,15 @@ pub(super) enum Origin {
 /// What a broker says about itself in a heartbeat.
 #[derive(Debug, Clone)]
 pub(super) struct Report {
-    pub(super) vitals: Vitals,
+    pub(super) sent_at: Millis,
+    /// None in a plan without vitals.
+    pub(super) vitals: Option<Vitals>,
     pub(super) loads: Vec<(TopicPartition, Load)>,
     pub(super) is_short_of_room: bool,
     pub(super) backup: Option<BackupReport>,
+    pub(super) links: Vec<LinkReport>,
+    /// The topics in the link's cut. Only the laws read that.
+    pub(super) covered: std::sync::Arc<[String]>,
 }
 
 /// To the controllers.

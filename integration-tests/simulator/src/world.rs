@@ -3,6 +3,7 @@
 use super::buggify::Point;
 use super::clients::{Client, Op};
 use super::clock::Clock;
+use super::health::Health;
 use super::laws::Laws;
 use super::linked::outside::Outside;
 use super::measures::Measures;
@@ -71,6 +72,7 @@ pub(super) struct World {
     pub(super) streams: Streams,
     pub(super) beats: Beats,
     pub(super) laws: Laws,
+    pub(super) health: Health,
     pub(super) measures: Measures,
     pub(super) trace: Trace,
     pub(super) faults: bool,
@@ -109,7 +111,7 @@ pub(super) struct World {
     pub(super) healed_at: Millis,
     /// What it exchanges with the other cluster, applications and the operator, in a run with a link or a backup.
     pub(super) outside: Option<Outside>,
-    /// A process that has met damage. It stops once the laws of links and backups have seen what it wrote in its last turn.
+    /// A process that has met damage or a failing disk. It stops once the laws of links and backups have seen what it wrote in its last turn.
     pub(super) dying: Option<(Who, Wish)>,
     /// The controllers' answers to tasks outside of the processes, each with its delay and the number of its call.
     pub(super) commanded: Vec<(Millis, u64, Result<AdminOutcome, ApiError>)>,
@@ -153,6 +155,7 @@ impl World {
             streams: Streams::default(),
             beats: Beats::default(),
             laws,
+            health: Health::default(),
             measures: Measures::default(),
             trace,
             faults: true,
@@ -407,7 +410,10 @@ impl World {
         markers.1.into_iter().for_each(|answer| self.markers_answered(id, answer));
         for_links.into_iter().for_each(|out| self.carry_for_link(who, out));
         for wish in wishes {
-            if matches!(wish, Wish::Dead(_)) && self.outside.is_some() && self.nodes[&id].latent {
+            if matches!(wish, Wish::Dead(_))
+                && self.outside.is_some()
+                && (self.nodes[&id].latent || self.nodes[&id].failing)
+            {
                 self.dying = Some((who, wish));
                 break;
             }
@@ -455,7 +461,7 @@ impl World {
         match asks {
             Asks::Member(member) => self.members.wait_for(member, call),
             Asks::Worker(worker) => self.work.wait_for(worker, call),
-            Asks::Marker | Asks::Link | Asks::Nobody => true,
+            Asks::Marker | Asks::Link | Asks::Inquiry | Asks::Nobody => true,
         }
     }
 
@@ -508,7 +514,7 @@ impl World {
             self.trace.fold([self.now, self.shown.0, self.quorum.image.chain_hash]);
         }
         self.after(QUORUM_TURN_MS, Event::Quorum);
-        Ok(())
+        self.ask_for_health()
     }
 }
 

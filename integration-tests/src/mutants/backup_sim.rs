@@ -11,7 +11,8 @@ use simulator::{Feature, Law, Selection, run};
 pub(super) const DETECTOR: Detector =
     Detector { name: "backup simulation", bugs: &BUGS, attempt, parallel: true, runs_max: 1_000 };
 
-const LAWS: [(Bug, Law); 15] = [
+const LAWS: [(Bug, Law); 16] = [
+    (Bug::BackupRpoStandsStill, Law::HealthIsTrue),
     (Bug::HorizonNotReported, Law::CutsRestoreTheirEnds),
     (Bug::ForgottenTombstonesIgnored, Law::CutsRestoreTheirEnds),
     (Bug::DivergedCopyContinues, Law::CutsRestoreTheirEnds),

@@ -81,13 +81,15 @@ const BUGS: &[Bug] = &[
     Bug::DegradedAgainstPolicy,
     Bug::BalancerIgnoresSpread,
     Bug::ForecastIgnoresRule,
+    Bug::HealthIgnoresGoals,
     Bug::VitalsIgnored,
     Bug::SlowDisksNotCompared,
     Bug::OutageCountsAsGone,
 ];
 
 /// Features that make a run slower or its checks weaker. A hunt has them only if its bug needs them.
-const ONLY_IF_NEEDED: [Feature; 16] = [
+const ONLY_IF_NEEDED: [Feature; 17] = [
+    Feature::Mending,
     Feature::Link,
     Feature::Backup,
     Feature::Damage,
@@ -147,6 +149,7 @@ fn needed_for_sites(bug: Bug) -> &'static [Feature] {
             &[Feature::Layout, Feature::SurvivalGoal, Feature::LossPolicy]
         }
         Bug::VitalsIgnored => &[Feature::Layout, Feature::GreyFailures],
+        Bug::HealthIgnoresGoals => &[Feature::Layout, Feature::SurvivalGoal],
         Bug::SlowDisksNotCompared => &[Feature::Layout],
         _ => &[],
     }

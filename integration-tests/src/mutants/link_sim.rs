@@ -10,7 +10,9 @@ use simulator::{Feature, Law, Plan, Selection, run};
 pub(super) const DETECTOR: Detector =
     Detector { name: "link simulation", bugs: &BUGS, attempt, parallel: true, runs_max: 500 };
 
-const LAWS: [(Bug, Law); 9] = [
+const LAWS: [(Bug, Law); 11] = [
+    (Bug::LinkRpoStandsStill, Law::HealthIsTrue),
+    (Bug::FailoverHalvesRpo, Law::FailoverKeepsItsRpo),
     (Bug::MirrorIgnoresDivergence, Law::MirrorIsAPrefix),
     (Bug::MirrorEpochsOneAbove, Law::EpochAndOffsetNameOneBatch),
     (Bug::FailoverKeepsLateCommits, Law::FailoverKeepsTransactionsWhole),

@@ -21,16 +21,18 @@ mod partitions;
 mod reports;
 mod site_lag;
 mod sites;
+mod summary;
 mod unclean;
 mod unwell;
 
 pub(crate) use disk_trend::DiskTrend;
 pub(crate) use finding::{Finding, Kind};
 pub(crate) use incarnations::{Incarnations, SetAside};
-pub(crate) use links::LinksHeard;
+pub use links::LinksHeard;
 pub(crate) use partitions::is_under_replicated;
 pub use partitions::{PartitionProblems, problems};
 pub(crate) use reports::{BrokerReport, Certificate, Condition, ControllerReport, Descriptors, Disk, Reports};
+pub use summary::Summary;
 
 use protocol::ids::Millis;
 use protocol::metadata::image::MetadataImage;

@@ -5,8 +5,10 @@ use super::incarnations::{Incarnations, SetAside};
 use super::links::LinksHeard;
 use super::partitions::PartitionProblems;
 use crate::decide::membership::avoidance::Unwell;
-use crate::decide::sessions::BackupHeard;
+use crate::decide::membership::brokers::why_fenced;
+use crate::decide::sessions::{BackupHeard, Sessions};
 use protocol::ids::{BrokerId, Millis};
+use protocol::metadata::image::MetadataImage;
 use protocol::timers::Timers;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,6 +39,26 @@ pub(crate) struct Reports {
     pub(crate) backup: BackupHeard,
     /// Problems with partitions and moves in the same image.
     pub(crate) problems: Arc<PartitionProblems>,
+}
+
+impl Reports {
+    /// The part that the sessions know.
+    pub(crate) fn of_sessions(image: &MetadataImage, sessions: &Sessions, now: Millis) -> Self {
+        // Others have not sent a heartbeat to this controller yet.
+        let known = image.brokers.iter().filter(|b| b.is_fenced() || sessions.contact(b.id, b.epoch).is_some());
+        let brokers = known.map(|broker| {
+            let why = if broker.is_fenced() { why_fenced(image, sessions, broker, now) } else { Vec::new() };
+            (broker.id, BrokerReport { why, lags: sessions.is_lagging(broker, now), condition: Condition::default() })
+        });
+        Self {
+            active_since: sessions.active_since().unwrap_or(now),
+            observers_without_room: sessions.observers_without_room(),
+            brokers: brokers.collect(),
+            unwell: sessions.unwell(),
+            backup: sessions.backup.clone(),
+            ..Self::default()
+        }
+    }
 }
 
 /// A voter as the active controller sees it.

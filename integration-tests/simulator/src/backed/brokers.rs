@@ -211,6 +211,9 @@ impl Broker {
                 let answers = join_all(asked.collect::<Vec<_>>()).await;
                 partitions.iter().zip(answers).for_each(|(at, answer)| step.groups_answered(*at, answer));
             }
+            Work::OrderedEnds(order) => step.ends_read(
+                self.port.here(move |process, now| process.committed_ends(Which::Ordered(order), now)).await,
+            ),
             Work::Ends => {
                 step.ends_read(self.port.here(|process, now| process.committed_ends(Which::Backed, now)).await)
             }

@@ -113,6 +113,7 @@ impl Backed {
         }
         let broker = self.world.step()?;
         self.laws.look(&self.world, broker)?;
+        self.world.health.stored_before.take().map_or(Ok(()), |before| self.laws.judge_rpo(before))?;
         for (delay, number, outcome) in std::mem::take(&mut self.world.commanded) {
             self.after(delay, move |run| drop(run.commands.remove(&number).map(|reply| reply.send(outcome))));
         }

@@ -131,6 +131,7 @@ impl Backed {
     fn remove_refused_pins(&self) {
         for object in self.bucket.objects.names() {
             let pin = object.split_once("/pins/").map(|(_, name)| name);
+            let pin = pin.or_else(|| Some(object.split_once("/witnesses/")?.1.split_once('-')?.1));
             if pin.is_some_and(|name| name.starts_with(PIN) && !self.laws.cuts.pins.contains_key(name)) {
                 self.bucket.objects.remove(&object);
             }

@@ -85,7 +85,7 @@ impl Backed {
             self.operator.report = Some(report.clone());
         }
         if let Some(node) = self.world.nodes.get_mut(&by) {
-            node.monitor.backup = Some(report);
+            node.monitor.backup.set_at(Some(report), node.clock.shows(self.world.now));
         }
     }
 

@@ -204,9 +204,9 @@ impl Backed {
             let verdict = self.laws.cut_written(&mut self.world);
             self.check(verdict);
             let inexact = self.laws.cuts.newest().and_then(|state| state.head().inexact.as_ref());
-            let is_all_inexact = inexact.is_some_and(|inexact| inexact.everything);
+            let is_inexact = inexact.is_some_and(|it| it.everything || (it.groups && !it.topic_ids.is_empty()));
             let is_hold_broken = std::mem::take(&mut self.operator.is_hold_broken);
-            self.saw_if(is_hold_broken && is_all_inexact, Sometimes::BrokenHoldMadeCutInexact);
+            self.saw_if(is_hold_broken && is_inexact, Sometimes::BrokenHoldMadeCutInexact);
         }
     }
 }

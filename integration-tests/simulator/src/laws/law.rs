@@ -78,7 +78,7 @@ planted::listed! {
         SilentMembersLeave,
         /// A transaction has one outcome everywhere: all its records count, and the offset that it commits, or nothing does.
         TransactionsAreWhole,
-        /// What a producer sends again is stored once, and in its order. With a link, the first copy must not have been deleted.
+        /// What a producer sends again is stored once, and in its order.
         StoredOnceInOrder,
         /// Once a producer has begun, its predecessor with the same transactional id writes nothing.
         ZombiesStayOut,
@@ -90,7 +90,7 @@ planted::listed! {
         TransactionsEnd,
         /// Every replica of a compacted partition has the latest value of each key from its log start on, and no key that was deleted.
         LatestValuesStay,
-        /// Every offset of a compacted log can be read from.
+        /// Every committed offset can be read from a sound disk, also in a compacted log.
         EveryOffsetIsReadable,
         /// While a partition's rule asks for two data centres and is not degraded, brokers in two of them hold what is acknowledged.
         AckedSurvivesASite,
@@ -141,6 +141,10 @@ planted::listed! {
         CutsResume,
         /// A restore ends. Its topics then have the records and group offsets of the cut, and lose no write.
         RestoredTopicEqualsItsCut,
+        /// While health says "healthy", the RPO that it states for a link or the backup is true, and so is every survival goal.
+        HealthIsTrue,
+        /// A failover loses nothing that is older than an RPO which health or a dry run has stated.
+        FailoverKeepsItsRpo,
         /// The metadata log never stops the nodes.
         LogIsLegal,
         /// A broker whose disk is sound starts.

@@ -9,11 +9,13 @@
 //! * `counted`: the replicas that a leader counts for its high watermark
 //! * `alters`: requests to change the ISR
 //! * `rule` and `sites`: the durability rule, and what survives the loss of a data centre
+//! * `goals`: the survival goals, while health says "healthy"
 //! * `groups`, `transactions` and `tables`: consumer groups, transactions and compacted partitions
 
 mod alters;
 mod commits;
 mod counted;
+mod goals;
 mod groups;
 mod history;
 mod law;
@@ -35,6 +37,7 @@ use broker_engine::partition::Partition;
 use broker_replica::input::Acks;
 use commits::Commits;
 use counted::Wanted;
+pub(super) use goals::Goals;
 pub use law::Law;
 pub(super) use law::holds;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicId, TopicPartition};
@@ -61,7 +64,7 @@ pub(super) struct Laws {
     /// Seen by readers: offset -> value.
     read: BTreeMap<TopicPartition, BTreeMap<u64, u64>>,
     leaders: BTreeMap<(TopicPartition, LeaderEpoch), Who>,
-    /// Unclean elections that an operator has asked for.
+    /// Unclean elections that an operator has asked for, until the partition has a leader.
     unclean_asked: BTreeSet<TopicPartition>,
     /// The topics that have had another flush policy than `sync`.
     unsynced: BTreeSet<TopicId>,
@@ -86,6 +89,11 @@ impl Laws {
     /// The offset below which clients have asked this cluster to delete records.
     pub(super) fn deletion_asked(&self, at: TopicPartition) -> u64 {
         self.replicas.deletion_asked(at)
+    }
+
+    /// The broker of this cluster that has led a partition in an epoch.
+    pub(super) fn leader_in(&self, at: TopicPartition, epoch: u32) -> Option<BrokerId> {
+        self.leaders.get(&(at, LeaderEpoch(epoch))).map(|who| who.id)
     }
 
     /// Records one event, and checks the laws that it concerns.
@@ -187,6 +195,7 @@ impl Laws {
                 self.transactions.deleted.remove(&restored.topic);
             }
         }
+        self.unclean_asked.retain(|at| after.topics.partition(*at).is_some_and(|state| state.leader.is_none()));
         if self.is_linked {
             super::linked::partitions_in(after).for_each(|(at, _)| self.give_up(at));
         }
@@ -275,6 +284,7 @@ impl Laws {
                 self.replicas.member_holds(at, id, node, &self.commits)?;
             }
             self.look_at_transactions(now, node)?;
+            self.look_at_tables(node)?;
             self.replicas.judge_counts(nodes)?;
             for ack in std::mem::take(&mut self.replicas.acks) {
                 self.replicas.acknowledged(&ack, nodes, &self.commits, &mut self.values)?;
@@ -290,6 +300,22 @@ impl Laws {
             if let Some((partition, history)) = process.partition(*at).zip(self.replicas.history(*at)) {
                 self.transactions.follow(now, *at, history, &mut self.tally)?;
                 self.transactions.look(process.who(), partition, self.replicas.committed_end(*at))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// After a compaction, a replica that is in sync and up to date has the latest value of every key.
+    fn look_at_tables(&mut self, node: &Node) -> Result<(), String> {
+        let process =
+            node.process.as_ref().filter(|it| !node.tainted && it.seen.contains(&Sometimes::SegmentCompacted));
+        let Some((process, image)) = process.zip(self.commits.image()) else { return Ok(()) };
+        for partition in image.topics.in_sync_replicas_on(node.id).filter_map(|at| process.partition(at)) {
+            let history =
+                self.replicas.history(partition.at()).filter(|it| it.is_compacted && !partition.log().is_poisoned());
+            if history.is_some_and(|history| history.end() == partition.replica().high_watermark()) {
+                self.compacted(node.id, partition)?;
+                self.tally.sometimes(Sometimes::TableCheckedInRun);
             }
         }
         Ok(())
@@ -408,7 +434,7 @@ impl Laws {
         self.replicas.is_compacted(at)
     }
 
-    /// After healing: what is left of a compacted log.
+    /// Judges what is left of a compacted log.
     pub(super) fn compacted(&self, id: BrokerId, partition: &Partition) -> Result<(), String> {
         let (at, high_watermark) = (partition.at(), partition.replica().high_watermark());
         match self.replicas.history(at) {

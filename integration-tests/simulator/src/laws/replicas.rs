@@ -101,6 +101,11 @@ impl Replicas {
         self.acked.get(&at).map_or(0, |acked| acked.synced)
     }
 
+    /// The end of what has been acknowledged, or 0 if the partition was given up.
+    pub(super) fn acked_end(&self, at: TopicPartition) -> u64 {
+        self.acked.get(&at).filter(|_| !self.is_given_up(at)).map_or(0, |acked| acked.end)
+    }
+
     /// A client asks for records to be deleted.
     pub(super) fn delete_asked(&mut self, at: TopicPartition, before: u64) {
         let allowed = self.allowed.entry(at).or_default();
@@ -263,7 +268,8 @@ impl Replicas {
             return Ok(false);
         }
         let history = self.histories.entry(at).or_default();
-        history.trimmed_to = history.trimmed_to.max(start);
+        let trimmed_before = history.trimmed_to;
+        history.trimmed_to = trimmed_before.max(start);
         if let Some(before) = before {
             let (from, to) = (before.high_watermark, high_watermark);
             let what = || format!("{at}: the high watermark of broker {id} went from {from} to {to}");
@@ -285,13 +291,10 @@ impl Replicas {
             let committed = self.committed.get(&at).copied().unwrap_or_default().max(own);
             let what = || format!("{at}: broker {id} dropped its head up to {start}, committed is {committed}");
             holds(Law::TrimsAreCommitted, start == before.start || start <= committed, what)?;
-            // How large files are is for the disk to know: where retention goes by size, only what is committed is asked.
-            if !allowed.by_size {
-                let most = allowed.asked;
-                let what = || format!("{at}: broker {id} dropped its head up to {start}, allowed is {most}");
-                // A follower that resets its log begins at its leader's start offset, which is bounded in the same way.
-                holds(Law::TrimsAreCommitted, start <= before.start.max(most), what)?;
-            }
+            // A follower that resets its log begins at its leader's start offset, which is bounded in the same way.
+            let most = allowed.asked.max(if allowed.by_size { trimmed_before } else { before.start });
+            let what = || format!("{at}: broker {id} dropped its head up to {start}, allowed is {most}");
+            holds(Law::TrimsAreCommitted, start <= most || keeps_retention_bytes(process, partition, history), what)?;
         }
         let committed = self.committed.entry(at).or_default();
         *committed = high_watermark.max(*committed);
@@ -299,6 +302,7 @@ impl Replicas {
             let mut fresh = Vec::new();
             let compared = history.compare(log, same, high_watermark, true, &mut fresh);
             now.same = compared.map_err(|e| format!("{e}: {at} on broker {id}, below {high_watermark}"))?;
+            judge_readable(id, partition, now.same)?;
             values.committed(at, &fresh)?;
         } else if tainted {
             history.take_before_compaction(log, high_watermark, values, at)?;
@@ -437,6 +441,22 @@ impl Replicas {
 fn may_commit(process: &Process, at: TopicPartition) -> bool {
     let image = process.image();
     image.topics.partition(at).is_some_and(|p| satisfied(image, at, &p.isr))
+}
+
+/// Whether a log has a limit of its size, and the batches that were written from its start on still fill that.
+fn keeps_retention_bytes(process: &Process, partition: &Partition, history: &History) -> bool {
+    let (log, limit) = (partition.log(), process.image().topic_config(partition.at().topic).retention_bytes);
+    // Compaction may have made the log smaller in the same turn.
+    let written = history.batches_from(log.start_offset()).map(|batch| batch.len() as u64);
+    let compacted: u64 = if history.is_compacted { written.sum() } else { 0 };
+    limit.is_some_and(|limit| log.size_bytes() + compacted >= limit)
+}
+
+/// A comparison on a sound disk has ended at `next`, which must not be because the log cannot be read.
+fn judge_readable(id: BrokerId, partition: &Partition, next: u64) -> Result<(), String> {
+    let (at, log, upto) = (partition.at(), partition.log(), partition.replica().high_watermark());
+    let error = (next < upto && !log.is_poisoned()).then(|| crate::linked::read(log, next, upto).err()).flatten();
+    holds(Law::EveryOffsetIsReadable, error.is_none(), || format!("{at}: broker {id} cannot read {next}: {error:?}"))
 }
 
 fn placed(process: &Process, id: BrokerId, at: TopicPartition) -> bool {

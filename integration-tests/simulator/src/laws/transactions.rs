@@ -151,7 +151,9 @@ impl Transactions {
         holds(Law::TransactionsAreWhole, number >= newest, what)?;
         match self.all.keys().find(|name| name.number == number).copied() {
             Some(name) => self.decided(now, name, true, "its offset counts"),
-            None => Ok(()),
+            None => {
+                holds(Law::TransactionsAreWhole, number == 0, || format!("nobody has sent offset {offset} for id {id}"))
+            }
         }
     }
 

@@ -22,7 +22,8 @@ impl Simulation {
         self.wait_for_link(Law::FailoverKeepsTransactionsWhole, Pair::hanging_transaction)?;
         let since = self.now;
         self.wait_for_link(Law::LinkComesToRest, |pair| {
-            pair.unsettled_roles().or_else(|| pair.unequal_logs()).or_else(|| pair.reported_problem(since))
+            let unequal = || pair.unequal_topics().or_else(|| pair.unequal_logs());
+            pair.unsettled_roles().or_else(unequal).or_else(|| pair.reported_problem(since))
         })?;
         self.link.iter_mut().try_for_each(|pair| pair.laws.judge(&pair.worlds))
     }

@@ -4,6 +4,7 @@
 //!
 //! Runs without a link never come here, so they draw no random number for it.
 
+mod changes;
 mod end;
 mod laws;
 mod operator;
@@ -17,7 +18,7 @@ mod wan;
 pub(super) use laws::logs::read;
 pub(super) use laws::partitions_in;
 pub(super) use pair::Pair;
-pub(super) use plan::{FAULTS, LinkPlan, POINTS, add_link, is_linked};
+pub(super) use plan::{FAULTS, LinkPlan, POINTS, add_link, add_topic_changes, is_linked};
 
 /// One of the two clusters. The topics are created in the east, and the west begins as the mirror.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

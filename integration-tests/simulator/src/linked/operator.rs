@@ -4,11 +4,12 @@
 //! has promised whole transactions and the bound. Commands go to any broker, and may get no answer.
 
 use super::Side;
+use super::changes::ledger_partitions;
 use super::laws::{link_in, linked_partitions};
 use super::outside::{LinkMessage, LinkOutcome, LinkRequest, LinkResponse, Return};
 use super::pair::{Pair, PairEvent};
 use super::pipelines::PREFIX;
-use super::plan::{Incident, TOMBSTONES_MS, is_linked};
+use super::plan::{Incident, LATE, SCRATCH, TOMBSTONES_MS, is_linked};
 use crate::plan::EVENTS;
 use crate::sometimes::Sometimes;
 use crate::wire::{Ask, Event, ToBroker};
@@ -30,8 +31,13 @@ pub(super) const OVERTAKEN: &str = "link-overtaken";
 /// From the warning that the old owner is not under its bound, as it is for a moment after a switchover.
 const STILL_WRITES: &str = "takes writes until it hears";
 
+/// From the warning that the cut is a partial one.
+const HOLDS_BACK: &str = "the RPO applies only to";
 /// How long the operator goes on asking for a switchover that the mirror refuses.
 const INSISTS_MS: Millis = 8_000;
+
+/// After this long, cuts go on without a topic that is offline.
+const PARTIAL_CUTS_WITHIN_MS: Millis = 8_000;
 
 /// Something that is due for the operator.
 #[derive(Debug, Clone, Copy)]
@@ -52,7 +58,8 @@ pub(super) enum Action {
 enum Asked {
     Command,
     Switchover,
-    DryRun,
+    /// At this time.
+    DryRun(Millis),
     Describe,
 }
 
@@ -128,6 +135,7 @@ impl Pair {
     fn create(&mut self) {
         let own = vec![format!("{PREFIX}*")];
         let names = self.worlds[Side::East].plan.topics.iter().map(|topic| topic.name.clone());
+        let names = names.chain(self.plan.incidents.contains_key(&Incident::AddTopic).then(|| LATE.to_owned()));
         let terms = LinkTerms {
             topics: names.filter(|name| is_linked(name)).collect(),
             groups: own.clone(),
@@ -143,9 +151,11 @@ impl Pair {
 
     fn switch(&mut self, side: Side, kind: SwitchKind, dry_run: bool) {
         self.note(format_args!("the operator asks {side} for {kind:?}, dry run: {dry_run}"));
-        let request = SwitchLinkRequest { name: NAME.to_owned(), kind: kind.into(), dry_run, ..Default::default() };
+        let at_cut = kind == SwitchKind::Failover && self.plan.fails_over_at_cut;
+        let request =
+            SwitchLinkRequest { name: NAME.to_owned(), kind: kind.into(), dry_run, at_cut, ..Default::default() };
         let asked = match kind {
-            _ if dry_run => Asked::DryRun,
+            _ if dry_run => Asked::DryRun(self.now),
             SwitchKind::Switchover => Asked::Switchover,
             _ => Asked::Command,
         };
@@ -190,13 +200,18 @@ impl Pair {
             other => return self.note(format_args!("{side} answers the operator's {asked:?} with {other:?}")),
         };
         match (asked, response) {
-            (Asked::DryRun, Response::Switch(SwitchLinkResponse { report: Some(report) })) => {
+            (Asked::DryRun(asked_at), Response::Switch(SwitchLinkResponse { report: Some(report) })) => {
                 self.note(format_args!("{side} would fail over: atomic: {}, {:?}", report.is_atomic, report.warnings));
                 let may_overlap = report.warnings.iter().any(|warning| warning.contains(STILL_WRITES));
-                // A known defect, see docs/simulation-gaps.md: topics that the mirror has yet to create would take no writes.
-                let [east, west] = self.worlds.each_ref().map(|world| linked_partitions(&world.quorum.image).count());
+                // A partition that only the former owner has takes no writes until the next switchover.
+                let [east, west] = self.worlds.each_ref().map(|world| ledger_partitions(&world.quorum.image));
                 let is_safe = report.is_atomic && east == west && !(may_overlap && self.plan.max_lag_ms.is_some());
                 if is_safe && self.has_faults && self.operator.fails_over == Some(side) {
+                    if let Some(rpo_ms) = report.rpo_ms {
+                        self.laws.failover_foretold(self.worlds[side].start_of_rpo(asked_at, rpo_ms));
+                    }
+                    let is_partial = report.warnings.iter().any(|warning| warning.contains(HOLDS_BACK));
+                    self.laws.tally.saw_if(is_partial, Sometimes::FailoverToPartialCut);
                     self.laws.failover_asked(side);
                     self.switch(side, SwitchKind::Failover, false);
                 }
@@ -298,6 +313,11 @@ impl Pair {
                 self.split(lasts);
                 self.after(lasts * 3 / 4, PairEvent::Operator(Action::DeleteRecords(owner)));
             }
+            Incident::GrowTopic if self.operator.fails_over.is_some() => {}
+            Incident::AddTopic => self.add_topic(),
+            Incident::GrowTopic => self.grow_topic(),
+            Incident::Reconfigure => self.reconfigure(),
+            Incident::TopicOffline => return self.take_topic_offline(owner, lasts),
             Incident::ShortOfRoom => {
                 // A link copies a compacted topic anew at most once an hour.
                 self.plan.incidents.remove(&incident);
@@ -307,6 +327,19 @@ impl Pair {
             }
         }
         Ok(())
+    }
+
+    /// The topic with one replica is offline until the cuts have gone on without it for `lasts`. Often the operator fails over then.
+    fn take_topic_offline(&mut self, owner: Side, lasts: Millis) -> Result<(), String> {
+        let topic = self.worlds[owner].quorum.image.topics.by_name(SCRATCH);
+        let Some(leader) = topic.and_then(|topic| topic.partition(0)?.leader) else { return Ok(()) };
+        let lasts = PARTIAL_CUTS_WITHIN_MS + lasts;
+        self.pause_incidents(lasts);
+        if self.rng.chance(70) {
+            self.operator.fails_over = Some(owner.other());
+            self.after(lasts - 1_500, PairEvent::Operator(Action::ConsiderFailover(owner.other(), self.now + lasts)));
+        }
+        self.keep_down(owner, leader, lasts, false)
     }
 
     /// Splits the WAN in both directions, or in one.

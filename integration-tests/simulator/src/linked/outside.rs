@@ -7,7 +7,7 @@ use crate::wire::{Heard, Origin, ToBroker};
 use crate::world::{World, uuid};
 use controller::decide::command::Reply;
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::{BrokerId, Millis};
+use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::rpc::commands::AdminOutcome;
 use protocol::rpc::pb::admin::v1::{ChangeLinkRequest, ChangeLinkResponse};
 use protocol::rpc::pb::cuts::v1::Step;
@@ -15,6 +15,7 @@ use protocol::rpc::pb::link::v1::{PeerRequest, PeerResponse};
 use protocol::rpc::pb::links::v1::broker_request;
 use protocol::rpc::pb::links::v1::{BrokerRequest, BrokerResponse, CoordinatorRequest, CoordinatorResponse};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 #[derive(Debug, Clone)]
 pub(crate) enum LinkRequest {
@@ -28,6 +29,8 @@ pub(crate) enum LinkRequest {
     Peer(PeerRequest),
     /// From a mirror's fetcher.
     Copy(crate::process::CopyRequest),
+    /// For the coordinator of transactions that leads this partition in this epoch. It also occurs without a link.
+    Inquire(TopicPartition, LeaderEpoch, Arc<[transactions::Inquiry]>),
 }
 
 #[derive(Debug)]
@@ -37,6 +40,7 @@ pub(crate) enum LinkResponse {
     Peer(PeerResponse),
     Changed(ChangeLinkResponse),
     Copy(crate::process::CopyResponse),
+    Fates(Vec<transactions::Fate>),
 }
 
 pub(crate) type LinkOutcome = Result<LinkResponse, ApiError>;

@@ -128,16 +128,20 @@ impl Pair {
         let [east, west] = &mut self.worlds;
         let (here, there) = if side == Side::East { (east, west) } else { (west, east) };
         if let Some((backed, process)) = there.backed().zip(broker.and_then(|id| here.process(id))) {
-            backed.laws.look_at_peer(process)?;
+            backed.laws.look_at_peer(process, self.now)?;
         }
         let world = &self.worlds[side];
         if world.quorum.image.batch_no != self.images[side].batch_no {
             let before = std::mem::replace(&mut self.images[side], world.quorum.image.clone());
             self.laws.committed(side, &self.worlds, &before)?;
             self.tell_changes(side, &before);
+            self.count_topic_changes(side, &before);
         }
         let world = &mut self.worlds[side];
         broker.into_iter().try_for_each(|id| self.laws.look(side, world, id))?;
+        if let Some((before, covered)) = world.health.mirrored_before.take() {
+            self.laws.judge_rpo(&world.quorum.image, before, &covered)?;
+        }
         if world.nodes.values().all(|node| node.process.is_none()) {
             self.laws.is_down(side, &world.quorum.image);
         }
@@ -170,6 +174,7 @@ impl Pair {
             Outbound::Application(call, heard) => return self.answered(call, heard),
             Outbound::Operator(number, outcome) => self.operator_hears(from, number, outcome),
             Outbound::Request { from: caller, number, to, request } => {
+                self.laws.crosses(&request);
                 let Some(delay) = self.wan.send(from, self.now, &mut self.rng) else { return Ok(()) };
                 let to = to.or_else(|| self.any_broker(from.other()));
                 let there = &mut self.worlds[from.other()];

@@ -17,6 +17,10 @@ use std::collections::BTreeMap;
 /// How long tombstones are kept in a plan in which the owner stops holding back: the least lag for which a link copies anew.
 pub(super) const TOMBSTONES_MS: Millis = links::limits::RECOPY_LAG_MS_MIN;
 
+/// The topic that is created after the link.
+pub(super) const LATE: &str = "late";
+/// The linked topic with one replica, which no transaction ties to the others.
+pub(super) const SCRATCH: &str = "scratch";
 /// When the first fault strikes. The topics exist by then.
 const FAULTS_FROM_MS: Millis = 5_000;
 
@@ -87,6 +91,14 @@ planted::listed! {
         ShortOfRoom,
         /// The operator pauses the link in either cluster, and resumes it later in either.
         Pause,
+        /// The operator creates a topic that the link selects.
+        AddTopic,
+        /// The operator adds a partition to the pipelines' output.
+        GrowTopic,
+        /// The operator changes a config of that topic.
+        Reconfigure,
+        /// One topic is offline at the owner for so long that the cuts become partial.
+        TopicOffline,
     }
 }
 
@@ -127,6 +139,9 @@ pub(crate) struct LinkPlan {
     pub(super) incident_pause_ms: (Millis, Millis),
     /// The percentage of changes of the link's state after which a broker that coordinates links dies.
     pub(super) crash_percent: u64,
+    /// Failovers use `--at-cut`.
+    #[serde(default)]
+    pub(super) fails_over_at_cut: bool,
     /// Idempotent producers that follow the owner. Each cluster also has one that never leaves it.
     pub(super) producers: usize,
     /// Exactly-once pipelines, each with a group and a transactional id.
@@ -141,7 +156,7 @@ pub(crate) struct LinkPlan {
 
 /// Whether the link copies the topic of this name. Such topics are created in the east, and all others in both clusters.
 pub(crate) fn is_linked(topic: &str) -> bool {
-    [INPUT, LEDGER, EVENTS, TABLE, LOOSE].contains(&topic)
+    [INPUT, LEDGER, EVENTS, TABLE, LOOSE, LATE, SCRATCH].contains(&topic)
 }
 
 /// Replaces the cluster, topics and load of a basic plan by those of a link.
@@ -160,6 +175,7 @@ pub(crate) fn add_link(plan: &mut Plan) {
         let percent = match incident {
             Incident::ShortOfRoom => 12,
             Incident::Pause => 25,
+            Incident::AddTopic | Incident::GrowTopic | Incident::Reconfigure | Incident::TopicOffline => 0,
             _ => 50,
         };
         (incident, always + if rng.chance(percent) { rng.between(1, 5) } else { 0 })
@@ -179,6 +195,7 @@ pub(crate) fn add_link(plan: &mut Plan) {
         max_lag_ms: *rng.one_of(&[None, None, Some(5_000), Some(8_000)]),
         incident_pause_ms: *rng.one_of(&[(500, 2_500), (1_500, 5_000)]),
         crash_percent,
+        fails_over_at_cut: stream(seed, "at cut").chance(20),
         producers: *rng.one_of(&[1, 2, 3]),
         pipelines: *rng.one_of(&[1, 2, 3]),
         pause_ms: *rng.one_of(&[200, 400]),
@@ -193,6 +210,16 @@ pub(crate) fn add_link(plan: &mut Plan) {
     let internal = [(OFFSETS_TOPIC, 2), (TRANSACTIONS_TOPIC, 2), (LINKS_TOPIC, 1)];
     plan.topics = internal.map(|(name, partitions)| durable_topic(name, partitions)).into();
     plan.topics.extend(topics(&mut stream(seed, "linked topics"), tombstones_ms));
+}
+
+/// Lets the linked topics change, and in half of the plans lets one of them fail.
+pub(crate) fn add_topic_changes(plan: &mut Plan, rng: &mut Random) {
+    let Some(link) = &mut plan.link else { return };
+    link.incidents.extend([(Incident::AddTopic, 5), (Incident::GrowTopic, 5), (Incident::Reconfigure, 3)]);
+    if rng.chance(50) {
+        link.incidents.insert(Incident::TopicOffline, 12);
+        plan.topics.push(topic(SCRATCH, 1, 1, "sync", 1));
+    }
 }
 
 impl LinkPlan {

@@ -7,7 +7,7 @@ use super::Side;
 use super::laws::{link_in, linked_partitions};
 use super::pair::{Application, Pair, PairEvent};
 use crate::laws::{Law, holds};
-use crate::plan::{LEDGER, LOOSE};
+use crate::plan::LEDGER;
 use crate::sometimes::Sometimes;
 use crate::wire::{Answer, Ask, InTransaction, ToBroker};
 use protocol::error::ErrorCode;
@@ -63,6 +63,9 @@ impl Pair {
     }
 
     fn prepare_batch(&mut self, number: usize) {
+        // A resync deletes a topic if the new owner has created another of its name.
+        let topics = &self.worlds[Side::East].quorum.image.topics;
+        self.producers[number].batch.take_if(|(at, _)| topics.get(at.topic).is_none_or(|topic| !topic.is_live()));
         if self.producers[number].batch.is_none() {
             let east = &self.worlds[Side::East].quorum.image;
             let all = linked_partitions(east).filter(|(at, topic)| topic.name != LEDGER || at.partition == 0);
@@ -106,10 +109,9 @@ impl Pair {
                 return Ok(());
             }
             Some(Answer::Refused(ErrorCode::OutOfOrderSequence)) => {
-                // That is fatal for a real producer. Only an unclean election may cause it for one that follows the owner.
+                // That is fatal for a real producer. Only an unclean election may cause it.
                 let (at, id) = (producer.batch.take().map(|(at, _)| at), producer.id.take());
-                let topic = at.and_then(|at| self.worlds[side].quorum.image.topics.get(at.topic));
-                let is_excused = !producer.follows || topic.is_some_and(|topic| topic.name == LOOSE);
+                let is_excused = at.is_some_and(|at| self.laws.unclean.contains(&at));
                 let what = || format!("producer {id:?} is told by {side} that its batch for {at:?} is out of order");
                 holds(Law::LinkComesToRest, is_excused, what)?;
             }

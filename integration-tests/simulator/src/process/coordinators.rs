@@ -4,7 +4,7 @@
 //! Never: decides anything about a group or a transaction, or when an answer may leave.
 
 use super::Process;
-use super::markers::MarkerJobs;
+use super::markers::{MarkerJobs, OLD_PRODUCER};
 use super::serve::{Asker, Batch, value_of};
 use crate::laws::Laws;
 use crate::members::SESSION_MS;
@@ -27,6 +27,7 @@ use kafka::error::KafkaError;
 use protocol::batch::{Limits, batches, records};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -132,6 +133,7 @@ impl Coordinator for transactions::Coordinator {
         transactions::Settings {
             links: transactions::Links::of(image),
             topics: image.topics.clone(),
+            keeps_lineage: image.cluster.allows(Feature::TransactionOutcomes),
             ..Default::default()
         }
     }
@@ -316,7 +318,9 @@ impl Process {
             }
             Effect::Append(batch) => {
                 let is_first = self.core.partition(at).is_some_and(|partition| partition.log().end_offset() == 0);
-                let before = D::first_batch().filter(|_| is_first).map(|batch| (Asker::Nobody, batch));
+                // Only one coordinator may know a producer id, since all of them answer inquiries.
+                let is_home = partition_of_name(self.image(), D::TOPIC, OLD_PRODUCER) == Some(at);
+                let before = D::first_batch().filter(|_| is_first && is_home).map(|batch| (Asker::Nobody, batch));
                 for (asker, batch) in before.into_iter().chain([(asker, batch)]) {
                     let values = values_of(&batch);
                     laws.observe(now, &Told::Asked { at, to: self.setup.id, acks: Acks::All, values: &values })?;

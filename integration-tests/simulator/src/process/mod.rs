@@ -29,6 +29,7 @@ use broker_engine::disk::checkpoints::Checkpoints;
 use broker_engine::disk::recovery::recover;
 use broker_engine::disk::registry_writer::key;
 use broker_engine::disk::restart_state::RestartState;
+use broker_engine::mailbox::repair::RepairOrder;
 use broker_engine::metadata::feed::FeedReader;
 use broker_engine::partition::io::{IsrProposal, PartitionInstance, RegistryEntry};
 use broker_engine::shard::core::{CoreParts, ShardCore};
@@ -182,7 +183,11 @@ impl Process {
             may_register: false,
             lease: Lease::NONE,
             feed: FeedState { source, ..FeedState::default() },
-            core: ShardCore::new(parts, Outbox::new(), 0),
+            core: ShardCore::new(
+                parts,
+                Outbox { mends: Point::DamageIsMended.is_on(setup.buggify), ..Outbox::new() },
+                0,
+            ),
             requests: BTreeMap::new(),
             next_request: 0,
             flushes: BTreeMap::new(),
@@ -294,9 +299,11 @@ impl Process {
             ToBroker::Stop => self.live(LifeInput::Stop, now),
         }
         self.run_links(now);
+        self.inquire(now);
         self.run_coordinators(now, laws)?;
         self.end_turn(now, laws)?;
         self.take_own_answers();
+        self.take_answers_for_inquiries();
         self.take_answers_for_links(now);
         Ok(())
     }
@@ -322,6 +329,13 @@ impl Process {
         if let Err(error) = self.data.journal().upkeep() {
             self.core.flushed(instance, Err(error), self.now(now));
         }
+    }
+
+    /// Writes a patch and syncs it. False: the log no longer takes it.
+    pub(super) fn mend(&mut self, at: TopicPartition, patch: log::Patch) -> bool {
+        let (reply, mut answer) = tokio::sync::oneshot::channel();
+        self.core.on_repair_order(RepairOrder::Mend(at, patch, reply));
+        answer.try_recv().ok().and_then(Result::ok).flatten().is_some_and(|written| written.sync().is_ok())
     }
 
     /// Compacts a log at once.

@@ -6,6 +6,7 @@ use super::Process;
 use crate::buggify::Point;
 use crate::clock::wall;
 use crate::laws::Laws;
+use crate::outbox::Out;
 use crate::sometimes::Sometimes;
 use crate::told::Told;
 use crate::wire::{Answer, Ask, InTransaction};
@@ -198,11 +199,13 @@ impl Process {
         now: Millis,
         laws: &mut Laws,
     ) -> Result<(), String> {
-        if self.core.partition(at).is_some() {
-            laws.observe(now, &Told::DeleteAsked { at, before: before.unwrap_or(u64::MAX) })?;
-        }
         let (moment, id) = (self.now(now), self.enter(asker, What::Delete { epoch: self.leader_epoch(at) }));
         self.core.delete_records(at, id, before, moment.at + patience, moment);
+        // A later error leaves the outcome unknown.
+        let is_refusal = |out: &Out| matches!(out, Out::DeleteReply(_, other, Err(_)) if *other == id);
+        if self.core.partition(at).is_some() && !self.core.io.out.iter().any(is_refusal) {
+            laws.observe(now, &Told::DeleteAsked { at, before: before.unwrap_or(u64::MAX) })?;
+        }
         Ok(())
     }
 

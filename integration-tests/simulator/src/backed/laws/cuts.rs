@@ -14,7 +14,6 @@ use futures_util::StreamExt;
 use protocol::batch::Header;
 use protocol::extract::Position;
 use protocol::ids::{HistoryId, Millis, TopicId, TopicPartition};
-use protocol::metadata::configs::FlushPolicy;
 use protocol::rpc::convert::topic_id_bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,8 +29,8 @@ pub(in crate::backed) struct Cuts {
     pub(super) stored: BTreeMap<TopicPartition, BTreeMap<u32, u64>>,
     /// The cuts that a later one has called exact and complete, or that were read as such.
     complete: BTreeSet<u64>,
-    /// How far each partition was committed when the newest cut was written.
-    pub(super) committed: BTreeMap<TopicPartition, u64>,
+    /// How far each partition was committed when the newest cut was written, and before it began.
+    pub(super) committed: [BTreeMap<TopicPartition, u64>; 2],
     /// A clone writes to the same history, or has done so.
     pub(in crate::backed) is_shared: bool,
     /// The cuts that it has written.
@@ -40,6 +39,8 @@ pub(in crate::backed) struct Cuts {
     pub(super) of_mirror: BTreeSet<u64>,
     /// All cuts up to this one were read.
     read_to: u64,
+    /// The cut that a restore took when so many were written.
+    latest: Option<(usize, u64)>,
     pub(in crate::backed) pins: BTreeMap<String, u64>,
     /// The objects that expiry has deleted.
     pub(in crate::backed) deleted: BTreeSet<String>,
@@ -79,6 +80,20 @@ impl Cuts {
 
     pub(super) fn newest_complete(&self) -> Option<&(State, Millis)> {
         self.get(*self.complete.last()?)
+    }
+
+    /// The cut that a restore takes if it names no moment.
+    pub(super) fn latest(&mut self) -> Result<&State, ArchiveError> {
+        let number = match self.latest {
+            Some((written, number)) if written == self.written.len() => number,
+            _ => {
+                let archive = self.archive.as_ref().expect("only a backup that was started has an RPO");
+                let wanted = Wanted { moment: Moment::Latest, topics: Topics::All, groups: true, inexact: false };
+                block_on(archive.choose(&wanted))?.state.head().number
+            }
+        };
+        self.latest = Some((self.written.len(), number));
+        Ok(&self.get(number).expect("every cut is noted when it is written").0)
     }
 
     /// The latest time at which a cut may have been written. One of a clone came before the cluster's next own.
@@ -184,10 +199,18 @@ impl BackupLaws {
         Ok(())
     }
 
-    /// A cut is taken after the one before it was written, so it has what was committed by then. A topic that does not sync may lose that.
+    /// A cut is taken after the one before it was written, so it has what was committed by then. One that was queued for the store
+    /// is only known to be newer than the one before it.
     fn judge_freshness(&mut self, state: &State) -> Result<(), String> {
-        for (at, committed) in std::mem::replace(&mut self.cuts.committed, self.committed_to.clone()) {
-            if is_exact_for(state, at.topic) && self.image.topic_config(at.topic).flush_policy == FlushPolicy::Sync {
+        let [when_written, when_begun] = &mut self.cuts.committed;
+        let before = std::mem::replace(when_written, self.committed_to.clone());
+        if state.head().was_queued {
+            self.tally.sometimes(Sometimes::QueuedCutWritten);
+        } else {
+            *when_begun = before;
+        }
+        for (&at, &committed) in &*when_begun {
+            if is_exact_for(state, at.topic) {
                 let (number, end) = (state.head().number, span(state, at).map_or(0, |(_, end)| end.offset));
                 let what = || format!("cut {number} ends {at} at {end}, and {committed} was committed before it began");
                 holds(Law::ExactCutsAreConsistent, end >= committed, what)?;
@@ -285,7 +308,9 @@ impl BackupLaws {
         if floor > 1 && !self.is_clone() {
             // A restore to the first moment of the window needs a cut from before it. A cut is taken after the one before it was
             // written, and a clock may be a little fast.
-            let taken_after = self.cuts.get(floor - 1).map_or(0, |(_, at)| *at);
+            let unqueued =
+                (1..=floor).rfind(|number| self.cuts.get(*number).is_none_or(|(it, _)| !it.head().was_queued));
+            let taken_after = unqueued.and_then(|number| self.cuts.get(number - 1)).map_or(0, |(_, at)| *at);
             let newest = self.cuts.complete.last().and_then(|number| self.cuts.written_by(*number));
             let age = newest.map_or(0, |at| at.saturating_sub(taken_after));
             let what = || format!("a window of {keep_ms} ms begins with cut {floor}, which is at most {age} ms old");

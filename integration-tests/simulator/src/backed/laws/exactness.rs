@@ -37,9 +37,6 @@ impl BackupLaws {
             self.histories.iter().filter(|(at, _)| at.topic == ledger || Some(at.topic) == table).collect();
         for (state, _) in self.cuts.written.iter().filter(|(it, _)| !self.cuts.of_clone.contains(&it.head().number)) {
             let inexact = state.head().inexact.clone().unwrap_or_default();
-            if !ids.iter().flatten().all(|topic| is_exact_for(state, *topic)) {
-                continue;
-            }
             let (mut visible, mut is_within) = (BTreeSet::new(), false);
             for (at, history) in &outputs {
                 let batches = history.before(span(state, **at).map(|(_, end)| end).unwrap_or_default());
@@ -48,6 +45,9 @@ impl BackupLaws {
                 visible.extend(committed(batches).into_iter().map(|record| record.value));
             }
             let positions = self.judge_transactions(state, &visible)?;
+            if !ids.iter().flatten().all(|topic| is_exact_for(state, *topic)) {
+                continue;
+            }
             let is_of_mirror = self.cuts.of_mirror.contains(&state.head().number);
             self.tally.saw_if(is_of_mirror && !positions.is_empty(), Sometimes::MirrorBackedUp);
             self.tally.saw_if(is_within, Sometimes::CutWithinTransaction);
@@ -61,13 +61,15 @@ impl BackupLaws {
         Ok(())
     }
 
-    /// Checks that the values which a cut has committed make whole transactions. Returns how far those have read each group's input.
+    /// Checks that the values which a cut has committed make whole transactions, within its exact topics.
+    /// Returns how far those have read each group's input.
     fn judge_transactions(&self, state: &State, visible: &BTreeSet<u64>) -> Result<BTreeMap<String, u64>, String> {
         let mut positions = BTreeMap::new();
         for transaction in &self.transactions {
-            let count = transaction.parts.iter().filter(|(_, value)| visible.contains(value)).count();
+            let exact = || transaction.parts.iter().filter(|(at, _)| is_exact_for(state, at.topic));
+            let count = exact().filter(|(_, value)| visible.contains(value)).count();
             let what = || format!("cut {} has committed {count} of the parts of {transaction:?}", state.head().number);
-            holds(Law::ExactCutsAreConsistent, count == 0 || count == transaction.parts.len(), what)?;
+            holds(Law::ExactCutsAreConsistent, count == 0 || count == exact().count(), what)?;
             positions
                 .extend(transaction.next_position.filter(|_| count > 0).map(|next| (transaction.group.clone(), next)));
         }

@@ -73,6 +73,9 @@ impl History {
 
     /// Reads what no other replica has shown yet.
     pub(super) fn look(&mut self, log: &Log, high_watermark: u64) -> Result<(), String> {
+        if log.is_poisoned() {
+            return Ok(());
+        }
         let (entries, mut before) = (log.epochs().entries(), None);
         let ends = entries.iter().skip(1).map(|next| next.start).chain([log.end_offset()]);
         for (entry, end) in entries.iter().zip(ends) {

@@ -8,6 +8,7 @@ mod cuts;
 mod exactness;
 mod history;
 mod restores;
+mod rpo;
 
 use crate::laws::{Law, holds};
 use crate::linked::partitions_in;
@@ -67,6 +68,7 @@ pub(crate) struct BackupLaws {
     histories: BTreeMap<TopicPartition, History>,
     /// The highest high watermark since the cluster last became the owner. An unclean election lowers it.
     committed_to: BTreeMap<TopicPartition, u64>,
+    timeline: rpo::Timeline,
     removed: BTreeMap<(BrokerId, TopicPartition), Removed>,
     restored: BTreeMap<TopicPartition, restores::Origin>,
     /// Topics that were being restored while a link took no writes here. Its groups get no offsets then.
@@ -96,9 +98,21 @@ impl BackupLaws {
     }
 
     /// A broker of the link's other cluster has had its turn. A mirror may get its batches only after compaction, or never.
-    pub(crate) fn look_at_peer(&mut self, process: &Process) -> Result<(), String> {
+    pub(crate) fn look_at_peer(&mut self, process: &Process, now: Millis) -> Result<(), String> {
         for partition in process.touched.iter().filter_map(|at| process.partition(*at)) {
             self.history(process.image(), partition.at()).map_or(Ok(()), |history| history.look(partition.log(), 0))?;
+            let (at, theirs) = (partition.at(), process.image());
+            let links = theirs.links.of_topic(at.topic).zip(self.image.links.of_topic(at.topic));
+            if !links.is_some_and(|(there, here)| there.state.owns() && here.state.copies() && there.turn == here.turn)
+            {
+                continue;
+            }
+            let leads = matches!(partition.replica().role(), RoleName::Leader(_));
+            if theirs.topics.last_unclean(at).is_some() || theirs.links.foreign_log(at).is_waiting {
+                self.timeline.forget(at);
+            } else if leads {
+                self.timeline.note(&self.image, at, partition.replica().high_watermark(), now);
+            }
         }
         Ok(())
     }
@@ -127,6 +141,7 @@ impl BackupLaws {
             if self.has_current_log(image, partition) {
                 let highest = self.committed_to.entry(at).or_default();
                 *highest = high_watermark.max(*highest);
+                self.timeline.note(&self.image, at, high_watermark, world.now);
             }
             self.judge_removals(process, partition)?;
         }
@@ -155,11 +170,12 @@ impl BackupLaws {
     fn committed(&mut self, world: &World, before: &MetadataImage) -> Result<(), String> {
         let after = &world.quorum.image.backup;
         self.note_mirror();
+        self.timeline.follow(before, &self.image);
         // A mirror is backed up only as far as its link's cut, and may be rewound.
-        self.cuts.committed.retain(|at, _| !is_mirror(&self.image, at.topic));
+        self.cuts.committed.iter_mut().for_each(|ends| ends.retain(|at, _| !is_mirror(&self.image, at.topic)));
         self.committed_to.retain(|at, _| !is_mirror(&self.image, at.topic));
         // An unclean election gives up only what lies beyond the new leader's log.
-        for (at, committed) in self.cuts.committed.iter_mut().chain(&mut self.committed_to) {
+        for (at, committed) in self.cuts.committed.iter_mut().flatten().chain(&mut self.committed_to) {
             let election = self.image.topics.last_unclean(*at);
             if let Some(new) = election.filter(|_| election != before.topics.last_unclean(*at)) {
                 *committed = new.log_end.min(*committed);
@@ -241,6 +257,7 @@ impl BackupLaws {
     pub(super) fn judge(&mut self, world: &World) -> Result<(), String> {
         self.judge_exact_cuts(&world.quorum.image)?;
         self.judge_all_cuts(world)?;
+        self.judge_restored_markers()?;
         self.judge_restored_groups()
     }
 }

@@ -11,6 +11,7 @@ use crate::linked::read;
 use crate::plan::INPUT;
 use crate::sometimes::Sometimes;
 use crate::world::World;
+use protocol::extract::Position;
 use protocol::ids::{BrokerId, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::image::MetadataImage;
@@ -97,6 +98,21 @@ impl BackupLaws {
         Ok(())
     }
 
+    /// Nobody writes transactions to a restored topic, so a marker beyond the cut ends one that was open there. It must abort.
+    pub(super) fn judge_restored_markers(&self) -> Result<(), String> {
+        for (at, origin) in &self.restored {
+            let Some((_, end)) = self.cuts.get(origin.cut).and_then(|(cut, _)| span(cut, origin.at)) else { continue };
+            let mut batches = self.histories.get(at).into_iter().flat_map(|history| history.batches());
+            let commit = batches.find(|batch| batch.commits == Some(true) && batch.header.base_offset >= end.offset);
+            holds(LAW, commit.is_none(), || format!("{at} commits what was open at {origin:?}: {commit:?}"))?;
+        }
+        Ok(())
+    }
+
+    fn law_of_writes(&self, at: TopicPartition) -> Law {
+        if self.restored.contains_key(&at) { LAW } else { Law::StoredOnceInOrder }
+    }
+
     pub(in crate::backed) fn hanging_transaction(&self, world: &World) -> Option<String> {
         self.restored.keys().find_map(|at| {
             let leader = world.process(world.quorum.image.topics.partition(*at)?.leader?)?;
@@ -110,28 +126,35 @@ impl BackupLaws {
 impl Backed {
     /// A producer's batch was acknowledged.
     pub(in crate::backed) fn acknowledged(&mut self, at: TopicPartition, producer: i64, base: u64, values: &[u64]) {
-        let Some(history) =
-            self.laws.histories.get(&at).filter(|_| !self.laws.is_copy && self.laws.restored.contains_key(&at))
-        else {
+        let Some(history) = self.laws.histories.get(&at).filter(|_| !self.laws.is_copy) else {
             return;
         };
         let restored_below = Some(self.image().links.foreign_log(at).restored_below.0);
         let own = || history.batches().filter(|batch| batch.header.producer_id == producer);
-        let is_stored = own().any(|batch| {
+        let stored = own().find(|batch| {
             batch.header.base_offset == base
                 && batch.records.iter().map(|record| record.value).eq(values.iter().copied())
         });
+        // A restored topic may store a retry again once the first copy has been deleted.
+        let from = if self.laws.restored.contains_key(&at) { history.deleted_to } else { 0 };
+        let earlier = stored.map(|batch| history.before(Position { offset: base, epoch: batch.header.leader_epoch }));
+        let mut earlier = earlier.into_iter().flatten().flat_map(|batch| &batch.records);
+        let twice = earlier.find(|record| record.offset >= from && values.contains(&record.value)).map(|it| it.offset);
+        let (law, is_stored) = (self.laws.law_of_writes(at), stored.is_some());
         let is_old = own().any(|batch| batch.header.leader_epoch < restored_below);
         self.saw_if(is_old, Sometimes::RestoredProducerWroteAgain);
-        self.check(holds(LAW, is_stored, || {
+        self.check(holds(law, twice.is_none(), || format!("{at} has {values:?} at {twice:?} and at {base}")));
+        self.check(holds(law, is_stored, || {
             format!("{at} has acknowledged {values:?} at {base}, and never had them there")
         }));
     }
 
-    /// That is fatal for a real producer. A topic that does not sync may have lost the batch before.
+    /// That is fatal for a real producer. An unclean election may have lost the batch before.
     pub(in crate::backed) fn refused_as_out_of_order(&mut self, at: TopicPartition, sequence: i32) {
-        let is_safe = self.laws.restored.contains_key(&at)
-            && self.image().topic_config(at.topic).flush_policy == FlushPolicy::Sync;
-        self.check(holds(LAW, !is_safe, || format!("{at} refuses a producer's batch {sequence} as out of order")));
+        let is_excused = self.image().topics.last_unclean(at).is_some()
+            && self.image().topic_config(at.topic).flush_policy != FlushPolicy::Sync;
+        self.check(holds(self.laws.law_of_writes(at), is_excused, || {
+            format!("{at} refuses a producer's batch {sequence} as out of order")
+        }));
     }
 }

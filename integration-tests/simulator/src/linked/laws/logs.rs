@@ -29,8 +29,8 @@ pub(super) struct Written {
     pub(super) commits: Option<bool>,
     pub(super) parent: Option<usize>,
     pub(super) writer: Side,
-    /// Where its writer's log began.
-    pub(super) log_start: u64,
+    /// Where its writer's log began, if that cluster has been a mirror. It may store a retry of an earlier batch again.
+    pub(super) forgotten_below: u64,
     /// Whether it has been below a high watermark in each cluster.
     pub(super) is_committed: [bool; 2],
 }
@@ -48,10 +48,14 @@ struct Cursor {
 #[derive(Debug, Default)]
 pub(super) struct Tree {
     pub(super) is_compacted: bool,
+    /// The link has had another owner.
+    pub(super) has_switched: bool,
     pub(super) batches: Vec<Written>,
     /// By leader epoch and first offset.
     named: BTreeMap<(u32, u64), usize>,
     cursors: BTreeMap<(Side, BrokerId), Cursor>,
+    /// Below these offsets, each cluster may have passed batches that were deleted or compacted before it could copy them.
+    skipped_to: [u64; 2],
 }
 
 /// The batches of a log from an offset up to another.
@@ -98,9 +102,13 @@ impl Tree {
         (side, who): (Side, Who),
         partition: &Partition,
         is_damaged: bool,
+        has_leader_failed: impl Fn(u32) -> bool,
         tally: &mut Tally,
     ) -> Result<(), String> {
         let log = partition.log();
+        if log.is_poisoned() {
+            return Ok(());
+        }
         let (of, start, end) =
             ((who, partition.instance().slot, log.generation()), log.start_offset(), log.end_offset());
         let known = self.cursors.remove(&(side, who.id));
@@ -111,7 +119,10 @@ impl Tree {
         for (header, batch) in read(log, cursor.next, end)? {
             let epoch = header.leader_epoch.unwrap_or_default();
             let is_own = matches!(partition.replica().role(), RoleName::Leader(led) if led.0 == epoch);
-            if is_own && header.record_count > 0 && self.covering(epoch, header.base_offset).is_none() {
+            if (is_own || has_leader_failed(epoch))
+                && header.record_count > 0
+                && self.covering(epoch, header.base_offset).is_none()
+            {
                 self.take(side, &batch, header, cursor.last, start);
             }
             if let Some(number) = self.identify(&header, &batch)? {
@@ -122,11 +133,17 @@ impl Tree {
             cursor.next = header.next_offset();
         }
         let high_watermark = partition.replica().high_watermark();
+        self.skipped_to[side] = self.skipped_to[side].max(if self.is_compacted { high_watermark } else { start });
         while let Some(number) = cursor.uncommitted.pop_front_if(|n| self.end_of(*n) <= high_watermark) {
             self.commit(side, number, tally);
         }
         self.cursors.insert((side, who.id), cursor);
         Ok(())
+    }
+
+    /// Whether a cluster has committed a batch, or the gap in its place.
+    pub(super) fn has_reached(&self, side: Side, number: usize) -> bool {
+        self.batches[number].is_committed[side] || self.end_of(number) <= self.skipped_to[side]
     }
 
     fn end_of(&self, number: usize) -> u64 {
@@ -142,6 +159,8 @@ impl Tree {
     fn take(&mut self, writer: Side, batch: &Bytes, header: Header, last: Option<usize>, log_start: u64) {
         let is_marker = header.attributes.is_control();
         let parent = self.ending_at(header.base_offset, last);
+        // What the other cluster had at this offset was of another history.
+        self.skipped_to[writer.other()] = self.skipped_to[writer.other()].min(header.base_offset);
         self.named.insert((header.leader_epoch.unwrap_or_default(), header.base_offset), self.batches.len());
         self.batches.push(Written {
             bytes: Bytes::copy_from_slice(batch),
@@ -150,7 +169,7 @@ impl Tree {
             commits: is_marker.then(|| is_commit(batch)).flatten(),
             parent,
             writer,
-            log_start,
+            forgotten_below: if self.has_switched { log_start } else { 0 },
             is_committed: [false; 2],
         });
     }

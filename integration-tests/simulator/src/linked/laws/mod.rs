@@ -4,6 +4,7 @@
 //! * `logs`: what each log may contain, checked after every turn of a broker
 //! * `owners`: who may acknowledge writes, and what may be lost
 //! * `rewinds`: what has to be kept aside
+//! * `rpo`: what the mirror has when an RPO is stated
 //! * `outcome`: transactions and pipelines, checked at the end
 //!
 //! The laws of a single cluster go on checking its metadata, its leaders and its internal topics.
@@ -12,12 +13,14 @@ pub(super) mod logs;
 mod outcome;
 mod owners;
 mod rewinds;
+mod rpo;
 
 use super::Side;
+use super::outside::LinkRequest;
 use super::plan::is_linked;
 use crate::cluster::Cluster;
 use crate::laws::{Law, holds, judge_table};
-use crate::plan::{INPUT, LOOSE};
+use crate::plan::{INPUT, LEDGER, LOOSE, TABLE};
 use crate::sometimes::Sometimes;
 use crate::tally::Tally;
 use crate::world::World;
@@ -30,6 +33,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState, RewindTo};
 use protocol::metadata::names::{LINKS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::metadata::topics::Topic;
+use protocol::rpc::pb::link::v1::{PeerRequest, peer_request};
 use rewinds::Rewinds;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,6 +53,8 @@ pub(super) struct LinkLaws {
     has_let_go: bool,
     /// Partitions that a failover has rewound since then.
     rewound_unheld: BTreeSet<TopicPartition>,
+    /// Partitions without syncs that have had an unclean election in either cluster, which may lose any record.
+    pub(super) unclean: BTreeSet<TopicPartition>,
     pub(super) tally: Tally,
 }
 
@@ -89,6 +95,7 @@ impl LinkLaws {
             is_failing_over: [false; 2],
             has_let_go: false,
             rewound_unheld: BTreeSet::new(),
+            unclean: BTreeSet::new(),
             tally: Tally::default(),
         }
     }
@@ -96,6 +103,13 @@ impl LinkLaws {
     /// The cluster that has opened last.
     pub(super) fn owner(&self) -> Side {
         self.owners.owner()
+    }
+
+    /// A broker sends this to the other cluster.
+    pub(super) fn crosses(&mut self, request: &LinkRequest) {
+        if let LinkRequest::Peer(PeerRequest { request: Some(peer_request::Request::Sync(sync)) }) = request {
+            sync.confirmed.iter().for_each(|cut| self.owners.cut_confirmed(cut.inexact.is_some()));
+        }
     }
 
     pub(super) fn failover_asked(&mut self, side: Side) {
@@ -120,7 +134,10 @@ impl LinkLaws {
         let node = &world.nodes[&id];
         for at in &process.touched {
             let Some((tree, partition)) = self.trees.get_mut(at).zip(process.partition(*at)) else { continue };
-            let looked = tree.look((side, process.who()), partition, node.damaged.contains(at), &mut self.tally);
+            // A batch goes to the followers before it is appended, so a leader whose disk fails may never show it.
+            let has_failed = |epoch| world.laws.leader_in(*at, epoch).is_some_and(|id| world.nodes[&id].failing);
+            let looked =
+                tree.look((side, process.who()), partition, node.damaged.contains(at), has_failed, &mut self.tally);
             looked.map_err(|text| format!("{text}: {at} on broker {id}"))?;
             // A replica that was moved away before the order deletes its log. Its successor keeps the records.
             let image = &world.quorum.image;
@@ -149,6 +166,7 @@ impl LinkLaws {
         }
         if is.is_some_and(LinkState::takes_writes) && side != self.owner() && !was.is_none_or(LinkState::owns) {
             let is_failover = std::mem::take(&mut self.is_failing_over[side]);
+            self.trees.values_mut().for_each(|tree| tree.has_switched = true);
             self.owners.opened(side, world.now, is_failover);
             self.tally.sometimes(if is_failover { Sometimes::Failover } else { Sometimes::Switchover });
         }
@@ -158,6 +176,8 @@ impl LinkLaws {
         self.count_steps(world, before, (was, is));
         for (at, topic) in linked_partitions(after) {
             self.trees.entry(at).or_default().is_compacted |= after.topic_config(at.topic).compaction.is_some();
+            self.owners.tied.extend([LEDGER, TABLE].contains(&topic.name.as_str()).then_some(at));
+            self.unclean.extend((topic.name == LOOSE && after.topics.last_unclean(at).is_some()).then_some(at));
             let (old, new) = (before.links.foreign_log(at), after.links.foreign_log(at));
             self.tally.saw_if(new.is_waiting && !old.is_waiting, Sometimes::PartitionWaited);
             let leader = |image: &MetadataImage| image.topics.partition(at).and_then(|partition| partition.leader);
@@ -231,7 +251,7 @@ impl LinkLaws {
         };
         self.tally.saw_if(side != self.owners.owner(), Sometimes::BothClustersWrote);
         self.tally.saw_if(tree.batches[number].writer != side, Sometimes::RetryStoredOnceAcrossSwitch);
-        self.acknowledged.insert((at, number), self.owners.promise(side, now, now));
+        self.acknowledged.insert((at, number), self.owners.wrote(side, at, now));
         Ok(())
     }
 
@@ -297,8 +317,7 @@ impl LinkLaws {
             if topic.name == INPUT {
                 input = batches().flat_map(|batch| batch.values.iter().copied()).collect();
             }
-            // An unclean election may lose any record of the topic that does not sync.
-            let promised = self.acknowledged.range((at, 0)..(at, usize::MAX)).filter(|_| topic.name != LOOSE);
+            let promised = self.acknowledged.range((at, 0)..(at, usize::MAX)).filter(|_| !self.unclean.contains(&at));
             for ((_, number), promise) in promised.filter(|((_, number), _)| !history.contains(number)) {
                 lost.push((*promise, format!("{:?} in {at}", tree.batches[*number].values)));
             }
@@ -308,6 +327,9 @@ impl LinkLaws {
         self.transactions.judge_pipelines(&whole, &input)?;
         lost.extend(self.transactions.lost(&whole, &mut self.tally));
         self.owners.judge_losses(&lost)?;
+        for loss in &lost {
+            self.tally.saw_if(self.owners.judge_by_rpo(loss)?, Sometimes::LossWithinRpo);
+        }
         self.transactions.count_torn(self.trees.values(), &whole, &mut self.tally);
         let mut nodes = Side::BOTH.into_iter().flat_map(|side| worlds[side].nodes.values().map(move |n| (side, n)));
         nodes.try_for_each(|(side, node)| self.rewinds.judge(side, node, &mut self.tally))

@@ -46,8 +46,7 @@ impl Surviving {
         let (mut open, mut stored) = (BTreeMap::<i64, Vec<u64>>::new(), BTreeMap::new());
         for batch in history {
             for (offset, value) in &batch.values {
-                // A leader may forget a batch that it has deleted, and then stores a retry of it again (R21).
-                let before = stored.insert(*value, *offset).filter(|before| *before >= batch.log_start);
+                let before = stored.insert(*value, *offset).filter(|before| *before >= batch.forgotten_below);
                 let what = || format!("{at}: {value} is stored at {before:?} and at {offset}");
                 holds(Law::SwitchoverLosesNothing, before.is_none(), what)?;
             }

@@ -2,13 +2,11 @@
 //!
 //! The changes are taken from the controllers' images, and the times from the simulation's own clock.
 
+use crate::health::SLOWEST_CLOCK;
 use crate::laws::{Law, holds};
 use crate::linked::Side;
-use protocol::ids::Millis;
-use std::collections::BTreeMap;
-
-/// The rate of the slowest clock that a plan may have, in thousandths. The bound lasts that much longer on it.
-const SLOWEST_CLOCK: Millis = 960;
+use protocol::ids::{Millis, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A cluster has become the owner.
 #[derive(Debug, Clone, Copy)]
@@ -16,16 +14,20 @@ struct Opening {
     side: Side,
     at: Millis,
     is_failover: bool,
+    /// The last cut that its mirror has confirmed holds some topics back, so the bound runs for each set of tied topics.
+    has_partial_cut: bool,
 }
 
 /// When an acknowledgement was given.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Promise {
     /// How many changes of the owner there had been when its cluster became the owner.
-    era: usize,
+    pub(super) era: usize,
+    /// None for the commit of a transaction.
+    at: Option<TopicPartition>,
     /// The cluster took the request no earlier than this.
     taken_at: Millis,
-    answered_at: Millis,
+    pub(super) answered_at: Millis,
 }
 
 #[derive(Debug)]
@@ -35,11 +37,24 @@ pub(super) struct Owners {
     openings: Vec<Opening>,
     /// All brokers of the former owner have been down at once since the last opening.
     has_restarted: bool,
+    /// The partitions that transactions tie to each other. They share their bound with the commits.
+    pub(super) tied: BTreeSet<TopicPartition>,
+    /// By era, the time before which a stated RPO has called a partition's records safe. None stands for commits of transactions.
+    safe_before: BTreeMap<(usize, Option<TopicPartition>), Millis>,
+    /// The last batch that each partition has acknowledged, by era.
+    last_write: BTreeMap<(usize, TopicPartition), Promise>,
 }
 
 impl Owners {
     pub(super) fn new(bound_ms: Option<Millis>) -> Self {
-        Self { bound_ms, openings: vec![Opening { side: Side::East, at: 0, is_failover: false }], has_restarted: false }
+        Self {
+            bound_ms,
+            openings: vec![Opening { side: Side::East, at: 0, is_failover: false, has_partial_cut: false }],
+            has_restarted: false,
+            tied: BTreeSet::new(),
+            safe_before: BTreeMap::new(),
+            last_write: BTreeMap::new(),
+        }
     }
 
     fn last(&self) -> Opening {
@@ -51,7 +66,7 @@ impl Owners {
     }
 
     pub(super) fn opened(&mut self, side: Side, at: Millis, is_failover: bool) {
-        self.openings.push(Opening { side, at, is_failover });
+        self.openings.push(Opening { side, at, is_failover, has_partial_cut: false });
         self.has_restarted = false;
     }
 
@@ -67,7 +82,7 @@ impl Owners {
 
     /// Checks that a cluster may acknowledge a batch now.
     pub(super) fn may_write(&self, side: Side) -> Result<(), String> {
-        let Opening { side: owner, at, is_failover } = self.last();
+        let Opening { side: owner, at, is_failover, .. } = self.last();
         if side == owner {
             return Ok(());
         }
@@ -79,24 +94,61 @@ impl Owners {
 
     pub(super) fn promise(&self, side: Side, taken_at: Millis, answered_at: Millis) -> Promise {
         let era = self.openings.iter().rposition(|opening| opening.side == side).unwrap_or_default();
-        Promise { era, taken_at, answered_at }
+        Promise { era, at: None, taken_at, answered_at }
+    }
+
+    /// How often the owner has changed.
+    pub(super) fn era(&self) -> usize {
+        self.openings.len() - 1
+    }
+
+    /// A cluster acknowledges a batch.
+    pub(super) fn wrote(&mut self, side: Side, at: TopicPartition, now: Millis) -> Promise {
+        let promise = Promise { at: Some(at), ..self.promise(side, now, now) };
+        self.last_write.insert((promise.era, at), promise);
+        promise
+    }
+
+    pub(super) fn cut_confirmed(&mut self, is_partial: bool) {
+        self.openings.last_mut().into_iter().for_each(|last| last.has_partial_cut = is_partial);
+    }
+
+    pub(super) fn rpo_stated(&mut self, at: Option<TopicPartition>, before: Millis) {
+        let era = self.era();
+        let safe = self.safe_before.entry((era, at)).or_default();
+        *safe = before.max(*safe);
+    }
+
+    /// Checks that no stated RPO has called a lost write safe. Returns whether any was stated.
+    pub(super) fn judge_by_rpo(&self, lost: &(Promise, String)) -> Result<bool, String> {
+        let (Promise { era, at, answered_at, .. }, name) = lost;
+        let Some(safe) = self.safe_before.get(&(*era, *at)) else { return Ok(false) };
+        let what = || format!("{name} of {answered_at} ms is lost, and an RPO began at {safe} ms");
+        holds(Law::FailoverKeepsItsRpo, answered_at >= safe, what).map(|()| true)
     }
 
     /// Checks that only failovers have lost what was acknowledged, and each no more than the bound allows.
     pub(super) fn judge_losses(&self, lost: &[(Promise, String)]) -> Result<(), String> {
-        let mut first: BTreeMap<usize, Millis> = BTreeMap::new();
-        for (Promise { era, answered_at, .. }, name) in lost {
+        let window = |it: &Promise| {
+            (
+                it.era,
+                it.at.filter(|at| self.openings[it.era].has_partial_cut && !self.tied.contains(at)).map(|at| at.topic),
+            )
+        };
+        let mut first = BTreeMap::new();
+        for (promise @ Promise { era, answered_at, .. }, name) in lost {
             let is_by_failover = self.openings.get(era + 1).is_some_and(|opening| opening.is_failover);
             let what = || format!("{name} was acknowledged at {answered_at} ms, and is lost without a failover");
             holds(Law::SwitchoverLosesNothing, is_by_failover, what)?;
-            let since = first.entry(*era).or_insert(*answered_at);
+            let since = first.entry(window(promise)).or_insert(*answered_at);
             *since = (*since).min(*answered_at);
         }
         let Some(bound_ms) = self.bound_ms else { return Ok(()) };
-        for (Promise { era, taken_at, .. }, name) in lost {
-            let since = first[era];
-            let what = || format!("a failover lost what was acknowledged at {since} ms, and {name} of {taken_at} ms");
-            holds(Law::BoundHolds, *taken_at <= since + (bound_ms * 1_000).div_ceil(SLOWEST_CLOCK), what)?;
+        for promise in lost.iter().map(|(promise, _)| promise).chain(self.last_write.values()) {
+            let (Some(since), last) = (first.get(&window(promise)), promise.taken_at) else { continue };
+            let what =
+                || format!("a failover lost what was acknowledged at {since} ms, and writes went on until {last} ms");
+            holds(Law::BoundHolds, last <= since + (bound_ms * 1_000).div_ceil(SLOWEST_CLOCK), what)?;
         }
         Ok(())
     }
@@ -127,9 +179,21 @@ mod tests {
     }
 
     #[test]
+    fn a_failover_may_lose_only_what_is_newer_than_every_stated_rpo() {
+        let mut owners = Owners::new(None);
+        let lost = (owners.promise(Side::East, 2_000, 2_000), String::new());
+        owners.rpo_stated(None, 2_000);
+        assert_eq!(owners.judge_by_rpo(&lost), Ok(true));
+        owners.rpo_stated(None, 2_001);
+        owners.rpo_stated(None, 1_000);
+        assert_eq!(broken(owners.judge_by_rpo(&lost).map(drop)), Some(Law::FailoverKeepsItsRpo));
+    }
+
+    #[test]
     fn losses_need_a_failover_and_span_at_most_the_bound() {
         let mut owners = Owners::new(Some(960));
-        let lost = |last| [2_000, last].map(|at| (Promise { era: 0, taken_at: at, answered_at: at }, String::new()));
+        let lost =
+            |last| [2_000, last].map(|at| (Promise { era: 0, at: None, taken_at: at, answered_at: at }, String::new()));
         assert_eq!(broken(owners.judge_losses(&lost(2_000))), Some(Law::SwitchoverLosesNothing));
         owners.opened(Side::West, 9_000, true);
         assert_eq!(owners.judge_losses(&lost(3_000)), Ok(()));

@@ -54,7 +54,7 @@ impl Rewinds {
         let (id, Some(partition)) = (process.who().id, process.partition(at)) else { return Ok(()) };
         self.missed.remove(&(side, id, at));
         let known = process.image().links.foreign_log(at).rewind.map_or(0, |known| known.number);
-        if known + 1 != rewind.number {
+        if known + 1 != rewind.number || partition.log().is_poisoned() {
             return Ok(());
         }
         let log = partition.log();

@@ -4,7 +4,9 @@
 //! Never: decides anything about a link. Invariant: every call has one outcome, within a bounded time.
 
 mod copying;
+mod inquiries;
 mod orders;
+mod reports;
 
 pub(crate) use copying::{CopyRequest, CopyResponse};
 
@@ -77,6 +79,8 @@ pub(crate) struct LinkShell {
     last_number: u64,
     orders: Orders,
     copying: Copying,
+    inquiries: inquiries::Inquiries,
+    pub(crate) reporting: reports::Reporting,
     /// What the broker says about its disk.
     pub(crate) is_short_of_room: bool,
     /// To be sent in this turn.
@@ -201,7 +205,7 @@ impl Process {
     }
 
     pub(super) fn with_permits(&self, request: transactions::Request) -> transactions::Request {
-        with_permits(self.image(), request, |link| self.links.gate.permit(link))
+        with_permits(self.image(), request, |link| self.links.gate.permits(link))
     }
 
     /// When the work for links wants its next turn, on this node's clock.
@@ -212,6 +216,12 @@ impl Process {
 
     pub(super) fn take_for_link(&mut self, message: LinkMessage, now: Millis) {
         match message {
+            LinkMessage::Response(number, Ok(LinkResponse::Fates(fates))) => {
+                self.links.inquiries.answered(number, fates)
+            }
+            LinkMessage::Request(from, LinkRequest::Inquire(at, epoch, all)) => {
+                self.answer_inquiry(from, (at, epoch), all, now)
+            }
             LinkMessage::Response(number, outcome) => self.link_call_ended(number, outcome, now),
             LinkMessage::Request(from, LinkRequest::Broker(order)) => {
                 self.links.orders.take(from, order, self.now(now).at)
@@ -242,6 +252,7 @@ impl Process {
         }
         self.run_orders(now);
         self.run_planner(now);
+        self.ask_for_report(now);
     }
 
     /// Passes on what the coordinators and the partitions have come to in this turn.
@@ -253,6 +264,8 @@ impl Process {
             let outcome = answer.unwrap_or_else(|_| Err(not_coordinator())).map(LinkResponse::Coordinator);
             if let Some(to) = self.links.asked.remove(&caller.call) {
                 self.links.respond(to, outcome);
+            } else if caller.call == self.links.reporting.call {
+                self.links.reporting.answered(outcome);
             }
         }
         self.take_answers_for_orders();

@@ -119,6 +119,7 @@ impl Process {
                     response.ends.extend(self.core.find_ends(&mut searches, self.now(now)).map_err(refusal)?);
                 }
             }
+            Request::FindNames(_) => unreachable!("no simulated link changes its groups or transactional ids"),
             Request::Trim(trim) => self.core.trim(&offsets(&trim.before)?, self.now(now)).map_err(refusal)?,
             Request::ImportOffsets(import) => {
                 self.ask_all::<groups::Coordinator>(order, imports::offsets(&image, me, (link, epoch), import)?, now);
@@ -146,6 +147,7 @@ impl Process {
                 self.ask_all::<groups::Coordinator>(order, questions, now);
             }
             Work::Survey(link) => step.surveyed(self.image().batch_no, self.core.survey(link, moment)),
+            Work::OrderedEnds(order) => step.ends_read(self.core.ends(Which::Ordered(order), moment)),
             Work::Ends => step.ends_read(self.core.ends(Which::Backed, moment)),
         }
         order.step = Some(step);
