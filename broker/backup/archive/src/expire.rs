@@ -215,9 +215,12 @@ impl Archive {
         for pinning in self.pinnings().await? {
             cuts.extend(pinning.lasting_cuts());
             judged.extend(pinning.witnesses.values().map(|witness| (true, witness.clone())));
+            // A witness that is older than the pin belongs to an earlier pin of that name.
+            let pinned_ms = pinning.entry.as_ref().map_or(0, |entry| entry.created_ms);
+            let is_witnessed = pinning.witnesses.values().any(|witness| witness.created_ms >= pinned_ms);
             let (pin, pinned) = match (pinning.pin, pinning.entry) {
                 (Ok(pin), Some(entry)) => (pin, entry),
-                (Err(damage), _) if pinning.witnesses.is_empty() => return Err(damage),
+                (Err(damage), _) if !is_witnessed => return Err(damage),
                 _ => continue,
             };
             let is_in_force = pin.lasts_ms == 0 || now_ms.saturating_sub(pinned.created_ms) <= pin.lasts_ms;

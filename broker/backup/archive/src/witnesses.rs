@@ -130,7 +130,13 @@ impl Archive {
         let Some((cut, witness)) = later else { return Ok(pin?.cut) };
         // Anybody who may write to the store can make up a name, but only the key gives it contents.
         self.fetch(&witness.name, SMALL_OBJECT_BYTES_MAX).await?;
-        warnings.extend(pin.err().map(|damage| format!("{damage}, but its witness names cut {cut}")));
+        warnings.push(match pin {
+            // A broker that was taken over has the key too, and an object lock does not keep it from adding a witness.
+            Ok(pb::Pin { cut: first, .. }) => {
+                format!("pin {name} was set again for cut {cut}; `--cut {first}` chooses the one that it named first")
+            }
+            Err(damage) => format!("{damage}, but its witness names cut {cut}"),
+        });
         Ok(cut)
     }
 }

@@ -343,6 +343,7 @@ fn a_name_that_is_pinned_again_leads_to_its_new_cut_in_a_copy_too() {
     }
     let (copy, nightly) = (story.open(&to).unwrap(), wanted(Moment::Pin("nightly".to_owned())));
     assert_eq!(choose(&copy, &nightly).unwrap().state.head().number, 17);
+    assert!(choose(&copy, &nightly).unwrap().warnings.iter().any(|warning| warning.contains("`--cut 3`")));
     assert_eq!(block_on(copy.pins()).unwrap()[0].pin.cut, 17);
     to.put(&copy.names().witness("nightly", 30), Default::default());
     assert!(choose(&copy, &nightly).unwrap_err().is_damage(), "a witness that was made without the key");

@@ -14,8 +14,7 @@ use serde_json::{Value, json};
 use store::Opened;
 use transport::clock::wall_ms;
 
-const VERIFY_HELP: &str =
-    "Exits with 3 if anything is damaged or missing, and with 4 if the store holds no backup, or a history has no cut.";
+const VERIFY_HELP: &str = "Exits with 3 if anything is damaged or missing, or the newest cut is older than --max-age, and with 4 if the store holds no backup, or a history has no cut.";
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
