@@ -101,7 +101,8 @@ impl Faults {
 }
 
 fn mirror_has_old_terms(shared: &Shared, link: &Link, now: Now) -> bool {
-    let is_older = shared.peer.end.as_ref().is_some_and(|theirs| theirs.terms.revision < link.terms.revision);
+    let theirs = shared.peer.end.as_ref().map(|theirs| &theirs.terms);
+    let is_older = theirs.is_some_and(|theirs| *theirs != link.terms && theirs.revision <= link.terms.revision);
     is_older && link.state.owns() && shared.peer.is_mirror(link) && shared.peer.is_present(now)
 }
 

@@ -1,6 +1,7 @@
 //! Resyncs of a former owner whose topics differ from the new owner's, or that does not catch up.
 
 use protocol::ids::{TopicId, TopicPartition};
+use protocol::metadata::features::Feature;
 use protocol::metadata::links::LinkState::{Mirroring, Resyncing};
 use protocol::metadata::record::{Fact, TopicLinked};
 use protocol::rpc::pb::links::v1::SwitchKind::{Failover, Resync, Switchover};
@@ -74,8 +75,31 @@ fn a_resync_keeps_and_names_a_topic_that_the_owner_cannot_replace() {
     let mut world = with_orphan(|world| world.sites[1].cluster.create(id(3), "shop.new"));
     resync(&mut world);
     let report = world.last_switch(0);
-    assert!(matches!(&report.warnings[..], [only] if only.contains("its records stay")), "{report:?}");
+    assert!(
+        matches!(&report.warnings[..], [only] if only.contains("shop.new") && only.contains("its records stay")),
+        "{report:?}"
+    );
     assert_eq!(world.sites[0].log(first(id(2))).end(), 2);
+}
+
+#[test]
+fn a_resync_keeps_and_names_a_topic_whose_name_an_owner_below_version_9_has_given_to_another() {
+    let mut world = with_orphan(|world| {
+        create(world, 1, id(3));
+        let image = &mut world.sites[1].cluster.image;
+        (image.cluster.metadata_version, image.batch_no) = (Feature::LinkRecovery.since() - 1, image.batch_no.next());
+    });
+    world.run(3_000);
+    let request = SwitchLinkRequest { kind: Resync.into(), dry_run: true, ..Default::default() };
+    let planned = world.switch_with(0, request).unwrap();
+    world.switch(0, Resync).unwrap();
+    world.run(6_000);
+    assert_eq!(world.sites[0].cluster.image.topics.by_name("shop.new").map(|topic| topic.id), Some(id(2)));
+    assert!(world.problems(0).contains(&"link-name-clash".to_owned()));
+    for report in [planned, world.last_switch(0)] {
+        let about: Vec<_> = report.warnings.iter().filter(|warning| warning.contains("shop.new")).collect();
+        assert!(report.has_ended && matches!(about[..], [only] if only.contains("is not copied")), "{report:?}");
+    }
 }
 
 #[test]
