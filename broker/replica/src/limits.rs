@@ -52,12 +52,12 @@ pub const PENDING_ANSWERS_MAX: usize = 65_536;
 /// partition checks all of them.
 pub const DELETES_WAITING_MAX: usize = 256;
 
-/// Recent batches remembered for each idempotent producer, to recognise retries. Neither Kafka's clients nor Seawall's
-/// have more in flight for one partition.
+/// Recent batches of each idempotent producer whose retries are recognised. Neither Kafka's clients nor Seawall's have more
+/// in flight for one partition. A sixth is remembered, to show where the producer goes on if all five are truncated.
 pub const PRODUCER_BATCHES: usize = 5;
 
-/// Idempotent producers that each partition remembers, some 300 bytes each. Retries come within minutes, and hardly any
-/// partition has more producers in that time. Those with an open transaction do not count.
+/// Idempotent producers that each partition remembers, some 400 bytes each with their six batches. Retries come within
+/// minutes, and hardly any partition has more producers in that time. Those with an open transaction do not count.
 pub const PRODUCERS_MAX: usize = 4_096;
 
 /// Time after which an idle idempotent producer is forgotten, ms: a day, as in Kafka.

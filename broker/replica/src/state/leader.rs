@@ -31,6 +31,9 @@ pub(super) struct Leadership {
     pub(super) positions: Positions,
     pub(super) isr: Isr,
     pub(super) rule_satisfied: bool,
+    /// The high watermark when the leadership began, the flush policy changed, or the ISR fell below the rule. It may have been
+    /// reached on weaker terms, so retries wait until the ISR has reached it on the present ones.
+    unproved: Option<u64>,
     /// With acks=all: answered when the high watermark has passed the batch.
     by_high_watermark: WaitingProduces,
     /// With acks=1: answered when this replica's own position has passed the batch.
@@ -50,6 +53,7 @@ impl Leadership {
             positions: Positions::new(others(&view, own), now.at),
             isr: Isr::new(&view),
             rule_satisfied: view.satisfies(&view.isr),
+            unproved: Some(own.high_watermark.get()),
             by_high_watermark: WaitingProduces::default(),
             by_own_position: WaitingProduces::default(),
             deletes: WaitingDeletes::default(),
@@ -72,6 +76,9 @@ impl Leadership {
     pub(super) fn apply(&mut self, view: PartitionView, own: &Own, now: Now, effects: &mut Vec<Effect>) {
         self.isr.apply(&view);
         self.rule_satisfied = view.satisfies(self.isr.committed());
+        if view.config.flush_policy != self.view.config.flush_policy || !self.rule_satisfied {
+            self.unproved = Some(own.high_watermark.get());
+        }
         self.view = view;
         let mut ended = self.positions.set_followers(&others(&self.view, own), now.at);
         for (id, subscription) in self.positions.subscriptions().collect::<Vec<_>>() {
@@ -94,7 +101,9 @@ impl Leadership {
     pub(super) fn after_step(&mut self, own: &mut Own, now: Now, effects: &mut Vec<Effect>) {
         self.advance_high_watermark(own, effects);
         let high_watermark = own.high_watermark.get();
-        while let Some(produce) = self.by_high_watermark.take_reached(high_watermark) {
+        while self.unproved != Some(high_watermark)
+            && let Some(produce) = self.by_high_watermark.take_reached(high_watermark)
+        {
             answer(&produce, Guard::Grace, now, effects);
         }
         while let Some(produce) = self.by_own_position.take_reached(own.log.position()) {
@@ -258,6 +267,7 @@ impl Leadership {
             let Some(reported) = self.positions.reported(member) else { return };
             lowest = lowest.min(reported.position(synced_only));
         }
+        self.unproved.take_if(|offset| lowest >= *offset);
         if own.high_watermark.advance(lowest) {
             effects.push(own.moved());
         }

@@ -4,13 +4,14 @@ use super::follower::{copying, diverge, start};
 use super::harness::*;
 use crate::effect::{Effect, ProduceOutcome};
 use crate::foreign::LinkView;
-use crate::input::{Acks, BatchSpan, Input, Produce, RequestId};
+use crate::input::{Acks, BatchSpan, FollowerLog, Input, Produce, RecoveredLog, RequestId, SubscriptionId};
 use crate::lease::Guard;
 use crate::limits::PRODUCER_IDLE_MS;
 use crate::producers::Sequence;
 use crate::view::PartitionView;
 use protocol::error::{Effect as ErrorEffect, ErrorCode};
 use protocol::ids::{LeaderEpoch, PartitionEpoch};
+use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::links::LinkState;
 
 /// A batch of the only producer: its epoch, its first sequence number, and how many records it has.
@@ -234,4 +235,47 @@ fn a_retry_is_told_the_time_that_the_records_got_at_first() {
     commit(&mut rig, 1);
     let outcome = ProduceOutcome::Written { base: 0, guard: Guard::Grace, append_time_ms: Some(100) };
     assert!(send(&mut rig, 200).contains(&Effect::Reply { id: RequestId(2), outcome }));
+}
+
+#[test]
+fn a_retry_waits_for_the_sync_that_its_first_attempt_did_not_need() {
+    for is_new_leader in [false, true] {
+        let mut rig = Rig::over(RecoveredLog { saved_policy: Some(FlushPolicy::Os), ..RecoveredLog::empty() }, 0);
+        let mut loose = view();
+        loose.config.flush_policy = FlushPolicy::Os;
+        rig.assign(loose);
+        send(&mut rig, batch(0, 0, 3));
+        let subscribe_unsynced = |rig: &mut Rig, number| {
+            let effects = [TWO, THREE].map(|id| {
+                let (saved_policy, last_epoch) = (FlushPolicy::Os, Some(LeaderEpoch(1)));
+                rig.step(Input::Subscribe(FollowerLog { saved_policy, last_epoch, ..rig.ack(id, number, 3, 0) }))
+            });
+            written(&effects.concat())
+        };
+        assert_eq!(subscribe_unsynced(&mut rig, 1), [(1, 0)]);
+        rig.assign(view());
+        if is_new_leader {
+            elect(&mut rig);
+        }
+        assert_eq!(written(&send(&mut rig, batch(0, 0, 3))), []);
+        assert_eq!(subscribe_unsynced(&mut rig, 2), []);
+        assert_eq!(written(&[rig.flushed(3), rig.acked(TWO, 2, 3)].concat()), []);
+        assert_eq!(written(&rig.acked(THREE, 2, 3)), [(2, 0)]);
+    }
+}
+
+#[test]
+fn a_retry_waits_until_the_isr_meets_a_stricter_rule() {
+    let mut rig = three();
+    let mut two = PartitionView { partition_epoch: PartitionEpoch(2), ..view() };
+    two.isr.remove(&THREE);
+    rig.step(Input::Unsubscribed { follower: THREE, subscription: SubscriptionId(1) });
+    rig.assign(two.clone());
+    send(&mut rig, batch(0, 0, 3));
+    assert_eq!(written(&[rig.flushed(3), rig.acked(TWO, 1, 3)].concat()), [(1, 0)]);
+    two.rule.min_replicas = 3;
+    rig.assign(PartitionView { partition_epoch: PartitionEpoch(3), ..two.clone() });
+    assert_eq!(written(&[send(&mut rig, batch(0, 0, 3)), rig.subscribe(THREE, 2, 3, Some(1))].concat()), []);
+    let all = PartitionView { partition_epoch: PartitionEpoch(4), isr: view().isr, ..two };
+    assert_eq!(written(&rig.assign(all)), [(2, 0)]);
 }
