@@ -60,6 +60,16 @@ pub trait Decider: Debug + Send + Sized + 'static {
         false
     }
 
+    /// Whether this job begins at once, and nothing of its turn or a later one is appended, answered or begun until it has ended.
+    fn is_barrier(_: &Self::Job) -> bool {
+        false
+    }
+
+    /// Whether this is the one result of such a job.
+    fn ends_barrier(_: &Self::Done) -> bool {
+        false
+    }
+
     /// A no-op record that tools skip. It is appended to learn whether the ISR still follows this leader.
     fn nothing() -> Record;
 
@@ -184,7 +194,7 @@ pub enum TransactionJob {
     ProducerIds,
     /// Write markers until every partition has one or no longer exists.
     Mark(Marks),
-    /// Have health report this.
+    /// Store this for health, before the coordinator acts.
     Report(transactions::Doubt),
 }
 
@@ -193,6 +203,8 @@ pub enum TransactionJob {
 pub enum TransactionJobDone {
     /// Producer ids that have never been used.
     ProducerIds(Range<i64>),
+    /// A report is durable.
+    Reported,
     /// Where markers are committed. It precedes their `Marked`.
     Placed(MarkerId, Vec<(protocol::ids::TopicPartition, transactions::Position)>),
     /// These partitions have their markers, or exist no longer.
@@ -228,6 +240,14 @@ impl Decider for transactions::Coordinator {
         self.configure(settings, time(now));
     }
 
+    fn is_barrier(job: &TransactionJob) -> bool {
+        matches!(job, TransactionJob::Report(_))
+    }
+
+    fn ends_barrier(done: &TransactionJobDone) -> bool {
+        *done == TransactionJobDone::Reported
+    }
+
     /// A tombstone for a transactional id that cannot exist.
     fn nothing() -> Record {
         Record { key: write_key(&TransactionLogKey::default()), value: None }
@@ -258,6 +278,7 @@ impl Decider for transactions::Coordinator {
                 self.producer_ids(ids);
                 Vec::new()
             }
+            TransactionJobDone::Reported => Vec::new(),
             TransactionJobDone::Deferred(id, partitions) => {
                 of_transactions(self.markers_deferred(&id, &partitions, time(now)))
             }

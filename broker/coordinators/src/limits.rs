@@ -90,3 +90,14 @@ pub const INQUIRY_AFTER_MS: Millis = 15_000;
 pub const INQUIRY_PATIENCE_MS: Millis = 2_000;
 /// Transactions in one inquiry: about 400 KB.
 pub const INQUIRIES_MAX: usize = 10_000;
+
+/// How long the refusal of a commit waits for a broker to say what its partitions have of the transaction, ms: several round trips
+/// between data centres, and far less than clients wait.
+pub const TRACE_PATIENCE_MS: Millis = 1_000;
+
+/// Partitions of one broker that the report of a refused commit lists, some 70 bytes each. It counts the rest.
+pub const TRACES_MAX: usize = 100;
+
+/// How often a broker looks for records that it has set aside from `__transaction_state` after an unconfirmed election, ms. That only
+/// lists a directory.
+pub const LOST_RECORDS_CHECK_MS: Millis = 2_000;

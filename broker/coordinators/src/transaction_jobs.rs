@@ -29,8 +29,8 @@ pub trait Cluster: Send + Sync + 'static {
     /// Allocates producer ids that have never been used.
     fn producer_ids(&self) -> Result<Range<i64>, ApiError>;
 
-    /// Has health report this, even if the coordinator ends meanwhile.
-    fn report(&self, doubt: String);
+    /// Has health report this, and waits until the report is durable.
+    fn report(&self, doubt: String) -> impl Future<Output = ()> + Send;
 
     /// Has a broker write markers, and waits until they are committed.
     fn write_markers(
@@ -49,6 +49,7 @@ pub(crate) struct TransactionJobs<C> {
     began: Instant,
     markers: Markers,
     calls: FuturesUnordered<BoxFuture<'static, Answered>>,
+    reports: FuturesUnordered<BoxFuture<'static, ()>>,
     wants_producer_ids: bool,
     done: VecDeque<TransactionJobDone>,
 }
@@ -62,6 +63,7 @@ impl<C: Cluster> TransactionJobs<C> {
             began: Instant::now(),
             markers: Markers::new(epoch),
             calls: FuturesUnordered::new(),
+            reports: FuturesUnordered::new(),
             wants_producer_ids: false,
             done: VecDeque::new(),
         }
@@ -97,13 +99,17 @@ impl<C: Cluster> Jobs<Coordinator> for TransactionJobs<C> {
         match job {
             TransactionJob::ProducerIds => self.wants_producer_ids = true,
             TransactionJob::Mark(marks) => self.markers.add(marks),
-            TransactionJob::Report(doubt) => self.cluster.report(doubt.to_string()),
+            TransactionJob::Report(doubt) => {
+                let cluster = Arc::clone(&self.cluster);
+                self.reports.push(Box::pin(async move { cluster.report(doubt.to_string()).await }));
+            }
         }
     }
 
     fn end(&mut self) {
         self.markers.end();
         self.calls.clear();
+        self.reports.clear();
         self.done.clear();
         self.wants_producer_ids = false;
     }
@@ -126,6 +132,7 @@ impl<C: Cluster> Jobs<Coordinator> for TransactionJobs<C> {
                     let now = self.now();
                     self.done.extend(self.markers.answered(call, outcome, now));
                 }
+                Some(()) = self.reports.next() => return TransactionJobDone::Reported,
                 Ok(()) = self.applied.changed(), if self.markers.are_waiting() => {}
                 () = sleep(pause) => {}
             }

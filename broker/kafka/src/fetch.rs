@@ -1,6 +1,8 @@
 //! Fetch: reads the partitions of a request or of its session, and tells the client what it needs to go on: how far
 //! each log reaches, a nearer replica, or the new leader.
 
+mod deleted;
+
 use access::quotas::QuotaKind;
 use kafka::error::KafkaError;
 use kafka::messages::{
@@ -138,7 +140,7 @@ pub(crate) async fn fetch(
     let located = locate(context, me, asked, &request, wanted);
     let fetched = read(context, asked, &request, &located, &mut remembered.quiet).await;
     remembered.fit_budget();
-    let Fetched { partitions, held } = match fetched {
+    let Fetched { partitions, mut held } = match fetched {
         Ok(fetched) => fetched,
         Err(error) => return (FetchResponse { session_id, ..refused(&error) }, None),
     };
@@ -146,9 +148,13 @@ pub(crate) async fn fetch(
     let delay_ms = quotas.charge(&image, &asked.caller, QuotaKind::BytesOut, bytes as f64);
     let mut response = FetchResponse { session_id, throttle_time_ms: delay(delay_ms), ..Default::default() };
     let is_link = asked.caller.client_id.as_deref() == Some(LINK_SOFTWARE);
-    for (Located { wanted, nearer, .. }, answer) in located.into_iter().zip(partitions) {
+    let mut deleted = deleted::DeletedBatches::default();
+    for (Located { wanted, nearer, at }, answer) in located.into_iter().zip(partitions) {
         let mut partition = partition_response(&mut response, request.isolation_level, &wanted, nearer, answer);
         partition.has_right_times &= is_link;
+        if let Some(at) = at.ok().filter(|_| is_link && wanted.partition.wants_deleted_batches) {
+            deleted.add(context, (at, &wanted.partition), &mut partition, &mut held).await;
+        }
         if is_alone || remembered.session.is_news(&wanted, &partition) || is_full {
             add(&mut response.responses, &wanted.topic, partition);
         }
@@ -342,7 +348,7 @@ mod tests {
     use super::*;
     use crate::tests::{asked, batch};
     use broker_engine::mailbox::ShardQueues;
-    use broker_engine::mailbox::message::{PartitionRead, Request};
+    use broker_engine::mailbox::message::{PartitionRead, ProducersOrder, Request, Sequence, StoredBatch};
     use broker_requests::testing::{STATE, context};
     use kafka::messages::{FetchPartition as Partition, FetchTopic};
 
@@ -356,6 +362,13 @@ mod tests {
                 Request::Read(read) => read,
                 Request::CheckLeader { reply, .. } => {
                     reply.send(Ok(0)).expect("it is waited for");
+                    continue;
+                }
+                Request::AboutProducers(ProducersOrder::Deleted { start, reply, .. }) => {
+                    let sequence =
+                        Sequence { producer: 7, epoch: 0, first: 0, last: 0, max_timestamp: 0, is_append_time: false };
+                    let batches = vec![StoredBatch { sequence, base: 0, end: start }; limits::DELETED_BATCHES_MAX];
+                    reply.send(Some(batches)).expect("it is waited for");
                     continue;
                 }
                 other => panic!("not asked: {other:?}"),
@@ -435,6 +448,25 @@ mod tests {
         let told = responses.iter().map(|response| response.responses[0].partitions[0].aborted_transactions.clone());
         let expected = AbortedTransaction { producer_id: 7, first_offset: 6 };
         assert_eq!(told.collect::<Vec<_>>(), [None, Some(vec![expected])]);
+    }
+
+    #[tokio::test]
+    async fn a_link_has_to_ask_again_for_the_deleted_batches_that_do_not_fit() {
+        let ((context, queues), mut asked, mut remembered) = (context(), asked(12), FetchState::default());
+        asked.caller.client_id = Some(LINK_SOFTWARE.to_owned());
+        let mut request = request(&[0, 2]);
+        for partition in &mut request.topics[0].partitions {
+            (partition.wants_deleted_batches, partition.current_leader_epoch) = (true, 1);
+        }
+        let (response, _) = tokio::select! {
+            answer = fetch(&context, BrokerId(1), &asked, request, &mut remembered) => answer,
+            () = serve(context.clone(), queues, |_| Ok(batch(10).into())) => panic!("the shard has ended"),
+        };
+        let told = response.responses[0].partitions.iter().map(|it| (it.error_code, it.deleted_batches.len()));
+        assert_eq!(
+            told.collect::<Vec<_>>(),
+            [(0, limits::DELETED_BATCHES_MAX), (KafkaError::OffsetNotAvailable.code(), 0)]
+        );
     }
 
     #[tokio::test]

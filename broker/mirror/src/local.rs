@@ -1,6 +1,6 @@
 //! Carries the planner's requests to the shards, in order. Each shard has its own queue here, so a busy one delays no other.
 
-use broker_engine::mailbox::message::{BackupOrder, ExtractOrder, LogShape, Mirror, Request};
+use broker_engine::mailbox::message::{BackupOrder, ExtractOrder, LogShape, Mirror, ProducersOrder, Request};
 use broker_engine::mailbox::{ShardSender, Shards};
 use broker_engine::partition::extract::ExtractRoom;
 use protocol::error::{ApiError, ErrorCode};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::limits::SAMPLE_READS_MAX;
-use crate::planner::{Append, Done, Shape};
+use crate::planner::{Append, Done, Inherit, Shape};
 
 #[derive(Debug)]
 pub(crate) struct LocalLeaders {
@@ -54,6 +54,12 @@ impl LocalLeaders {
             let answer = answer.await.ok().and_then(|mut extracted| extracted.answers.pop());
             answer.unwrap_or_else(|| Err(stopped())).map_or_else(Done::Failed, |log| Done::sampled(&log))
         }
+    }
+
+    pub(crate) fn inherit(&self, inherit: Inherit) -> impl Future<Output = Done> + use<> {
+        let (Inherit { at, leader_epoch, start, batches, .. }, (reply, answer)) = (inherit, oneshot::channel());
+        self.send(at, Request::AboutProducers(ProducersOrder::Inherit { at, leader_epoch, start, batches, reply }));
+        async move { answer.await.unwrap_or_else(|_| Err(stopped())).map_or_else(Done::Failed, |_| Done::Committed) }
     }
 
     pub(crate) fn append(&self, append: Append) -> impl Future<Output = Done> + use<> {

@@ -22,6 +22,7 @@ use transport::clock;
 use transport::machine::{SpawnError, Worker};
 
 use crate::exchange::{Exchange, Learned, Line, Route};
+use crate::giving_way::GivingWay;
 use crate::limits::{CONNECTION_IDLE_MS, CONNECTIONS_SPARE, OVERSIZE_BUDGET_BYTES};
 use crate::local::LocalLeaders;
 use crate::peer::{LineId, Peer};
@@ -50,6 +51,7 @@ impl Mirrors {
         let planner = mirrors.planner.clone();
         let worker = Worker::start_with_sockets("mirror", move || {
             let shell = Shell {
+                giving_way: GivingWay::new(shards.clone(), images.clone()),
                 me,
                 images,
                 remotes,
@@ -82,6 +84,7 @@ struct Shell {
     remotes: Remotes,
     planner: Arc<Mutex<Planner>>,
     leaders: LocalLeaders,
+    giving_way: GivingWay,
     peers: BTreeMap<LinkId, Peer>,
     copied: BTreeMap<LinkId, Counter>,
     oversize: Arc<Semaphore>,
@@ -145,6 +148,10 @@ impl Shell {
                     self.running
                         .push(self.leaders.sample(request).map(move |done| Finished::Local(id, done)).boxed_local());
                 }
+                Effect::Inherit(inherit) => {
+                    let (id, stored) = (inherit.id, self.leaders.inherit(inherit));
+                    self.running.push(stored.map(move |done| Finished::Local(id, done)).boxed_local());
+                }
                 Effect::Append(append) => {
                     let (id, bytes, copied) = (append.id, append.batches.len(), self.copied.get(&append.link).cloned());
                     let finish = move |done| {
@@ -170,7 +177,7 @@ impl Shell {
             let (remotes, oversize) = (self.remotes.clone(), self.oversize.clone());
             Peer::new(Route { remotes, peer: origin.peer, cluster: origin.cluster, oversize })
         });
-        let line = (broker, lane);
+        let (line, turn) = ((broker, lane), self.giving_way.turn(link, lane, &question));
         let exchange = peer.exchange(line, question);
         let dropped = peer.dropped.clone();
         // Copying begins with a comparison, so more connections will be needed when that has been answered.
@@ -186,7 +193,7 @@ impl Shell {
         }
         self.run_until(dropped, async move {
             let result = match exchange {
-                Ok(exchange) => exchange.run().await,
+                Ok(exchange) => turn.take(exchange.run()).await,
                 Err(error) => Err(error),
             };
             Finished::Remote { id, link, line, result: Box::new(result) }

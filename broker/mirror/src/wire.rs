@@ -2,10 +2,12 @@
 //! have any value.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+use broker_engine::mailbox::message::{Sequence, StoredBatch};
 use kafka::error::KafkaError;
 use kafka::messages::{
-    FetchPartition, FetchRequest, FetchResponse, FetchResponsePartitionData, FetchTopic, ListOffsetsPartition,
-    ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, MetadataRequest, MetadataRequestTopic, MetadataResponse,
+    FetchPartition, FetchRequest, FetchResponse, FetchResponseDeletedBatch, FetchResponsePartitionData, FetchTopic,
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, MetadataRequest,
+    MetadataRequestTopic, MetadataResponse,
 };
 use log::epochs::EpochEnd;
 use protocol::ids::{TopicId, TopicPartition};
@@ -107,6 +109,7 @@ pub(crate) fn fetch_request<'a>(
             fetch_offset: known(wanted.offset).unwrap_or(i64::MAX),
             last_fetched_epoch: wanted.last_epoch.map_or(-1, at_most_i32),
             partition_max_bytes: at_most_i32(wanted.max_bytes.unwrap_or(partition_max_bytes)),
+            wants_deleted_batches: wanted.wants_deleted_batches(),
             ..Default::default()
         };
         let topic_id = wanted.at.topic.0;
@@ -126,10 +129,28 @@ pub(crate) fn fetched(response: FetchResponse) -> Fetched {
             let Some(number) = known(partition.partition_index) else { continue };
             let at = TopicPartition { topic: TopicId(topic.topic_id), partition: number };
             fetched.with_right_times.extend(partition.has_right_times.then_some(at));
+            let mut deleted: Vec<_> = partition.deleted_batches.iter().filter_map(deleted_batch).collect();
+            deleted.sort_unstable_by_key(|batch| batch.end);
+            fetched.deleted.extend((!deleted.is_empty()).then_some((at, deleted)));
             fetched.partitions.insert(at, answer(partition));
         }
     }
     fetched
+}
+
+fn deleted_batch(told: &FetchResponseDeletedBatch) -> Option<StoredBatch> {
+    let sequence = Sequence {
+        producer: told.producer_id,
+        epoch: told.producer_epoch,
+        first: told.first_sequence,
+        last: told.last_sequence,
+        max_timestamp: told.max_timestamp,
+        is_append_time: told.is_append_time,
+    };
+    let (base, end): (u64, u64) = (known(told.base_offset)?, known(told.end_offset)?);
+    let is_possible =
+        base < end && sequence.producer >= 0 && sequence.epoch >= 0 && sequence.first.min(sequence.last) >= 0;
+    is_possible.then_some(StoredBatch { sequence, base, end })
 }
 
 fn answer(partition: FetchResponsePartitionData) -> Answer {

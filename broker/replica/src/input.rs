@@ -240,6 +240,19 @@ pub struct ForeignBatches {
     pub batches: Vec<BatchSpan>,
 }
 
+/// The batches that a mirror has skipped, and that their producers may still retry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Inheritance {
+    /// The request to answer once the whole ISR has stored them.
+    pub id: RequestId,
+    /// The leader epoch in which the caller has found the log empty.
+    pub leader_epoch: LeaderEpoch,
+    /// Where the log starts.
+    pub start: u64,
+    /// In order.
+    pub batches: Vec<StoredBatch>,
+}
+
 /// A log that has been rewound. All of it is on disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RewoundLog {
@@ -380,7 +393,9 @@ pub enum Input {
     },
     /// To a follower: batches.
     Pushed(Pushed),
-    /// To a follower that is about to be told to reset its log.
+    /// To the leader of a mirror: what the owner remembers of the batches below this log.
+    Inherit(Inheritance),
+    /// To a follower that is about to be told to reset its log, or that begins at the start of a mirror's log.
     Deleted {
         /// The subscription.
         subscription: SubscriptionId,

@@ -2,7 +2,7 @@
 //! stored again.
 //!
 //! Each replica derives this state from its own log, so a new leader has it before it accepts its first batch. A replica that
-//! begins at its leader's log start gets the batches below it from the leader.
+//! begins at its leader's log start gets the batches below it from the leader, and a mirror gets them from its owner.
 
 pub mod aborted;
 mod foreign;
@@ -183,6 +183,11 @@ impl Producers {
         let mut producers = Self::default();
         batches.into_iter().filter(|batch| batch.end <= start).for_each(|batch| producers.found(batch));
         producers
+    }
+
+    /// Whether the other state has a later batch of some producer.
+    pub fn is_behind(&self, other: &Self) -> bool {
+        other.known.keys().any(|producer| self.end_of(*producer) < other.end_of(*producer))
     }
 
     /// The newest remembered batches below an offset, in the order of the log.

@@ -4,9 +4,10 @@
 //! A transaction is listed before the inquiry, and ended only if it is still the same afterwards. A coordinator lets go of it only once
 //! its marker is committed. So without a loss, this changes no decided outcome.
 
+mod lost_records;
 pub mod schedule;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, TopicPartition};
 use protocol::metadata::features::Feature;
@@ -35,6 +36,11 @@ const PATIENCE: Duration = Duration::from_millis(INQUIRY_PATIENCE_MS);
 
 /// Runs until it is dropped.
 pub async fn watch(context: Context, transactions: Transactions) {
+    join(watch_markers(context.clone(), transactions.clone()), lost_records::watch(&context, &transactions.doubts))
+        .await;
+}
+
+async fn watch_markers(context: Context, transactions: Transactions) {
     let mut schedule = Schedule::default();
     loop {
         sleep(Duration::from_millis(INQUIRY_INTERVAL_MS)).await;

@@ -1,13 +1,14 @@
 //! Requests about idempotent producers: a new id, and which producers have written to a partition.
 
 use protocol::error::{ApiError, ErrorCode};
+use protocol::ids::{LeaderEpoch, TopicPartition};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use tokio::sync::oneshot;
 
 use crate::context::stopping;
 use crate::{Caller, Context, known_partition, topic_id};
-use broker_engine::mailbox::message::Request;
+use broker_engine::mailbox::message::{ProducersOrder, Request, StoredBatch};
 use broker_replica::describe::ProducerDescription;
 
 /// The epoch in which a producer begins. It raises the epoch itself.
@@ -48,6 +49,19 @@ pub async fn describe_producers(
     let (reply, answer) = oneshot::channel();
     context.shards.of(at).request(Request::Producers { at, reply }).await;
     answer.await.map_err(|_| stopping())?
+}
+
+/// See [`broker_replica::Replica::batches_for_mirror`]. The caller has just read the partition, and so may know its producers.
+pub async fn batches_for_mirror(
+    context: &Context,
+    at: TopicPartition,
+    shown_epoch: LeaderEpoch,
+    start: u64,
+) -> Option<Vec<StoredBatch>> {
+    let (reply, answer) = oneshot::channel();
+    let order = ProducersOrder::Deleted { at, shown_epoch, start, reply };
+    context.shards.of(at).request(Request::AboutProducers(order)).await;
+    answer.await.ok()?
 }
 
 #[cfg(test)]

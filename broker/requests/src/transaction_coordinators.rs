@@ -1,5 +1,7 @@
 //! Requests to transaction coordinators, on this broker or any other.
 
+pub mod traces;
+
 use access::ResourceType;
 use groups::Client;
 use kafka::error::KafkaError;
@@ -117,7 +119,10 @@ pub async fn ask_own(
     let mut answer = answer?;
     // The client asks again until the report is stored, so no refusal goes unreported.
     if let Some(doubt) = doubt.filter(|_| Doubt::is_refusal(&answer))
-        && !transactions.doubts.report(doubt.to_string()).await
+        && !transactions
+            .doubts
+            .report_with(doubt.to_string(), traces::details_of(&doubt, &transactions.peers, &image).await)
+            .await
     {
         return Err(KafkaError::CoordinatorLoadInProgress);
     }

@@ -6,13 +6,14 @@ use kafka::messages::WriteTxnMarkersRequest;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::rpc::convert::status;
 use protocol::rpc::pb::transactions::v1::transactions_server::Transactions;
-use protocol::rpc::pb::transactions::v1::{InquireRequest, InquireResponse, KafkaMessage};
+use protocol::rpc::pb::transactions::v1::{InquireRequest, InquireResponse, KafkaMessage, TraceRequest, TraceResponse};
 use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::{Request, Response, Status};
 
 use crate::limits::TRANSACTION_QUESTIONS_MAX;
 use broker_requests::lost_markers;
+use broker_requests::transaction_coordinators::traces;
 
 /// The gRPC service `transactions.v1`, which passes Kafka's requests to their handlers.
 #[derive(Debug, Clone)]
@@ -44,6 +45,10 @@ impl Transactions for TransactionsService {
         let _place = place(&self.places, &frame).map_err(status)?;
         let frame = self.kafka.answer_broker(frame).await.map_err(status)?;
         Ok(Response::new(KafkaMessage { frame }))
+    }
+
+    async fn trace(&self, request: Request<TraceRequest>) -> Result<Response<TraceResponse>, Status> {
+        Ok(Response::new(traces::answer(&self.kafka.context, request.into_inner()).await))
     }
 
     async fn inquire(&self, request: Request<InquireRequest>) -> Result<Response<InquireResponse>, Status> {

@@ -32,8 +32,8 @@ impl Cluster for TransactionCluster {
         self.context.producer_ids.take(&self.context.images.load().cluster, PRODUCER_IDS_TAKEN)
     }
 
-    fn report(&self, doubt: String) {
-        tokio::spawn(self.transactions.doubts.clone().report_eventually(doubt));
+    async fn report(&self, doubt: String) {
+        self.transactions.doubts.report_eventually(doubt).await;
     }
 
     async fn write_markers(

@@ -120,7 +120,12 @@ fn from_log_value(
 }
 
 pub(crate) fn record_of(id: &str, transaction: &Transaction) -> Record {
-    record(id, transaction.metadata.as_ref(), &transaction.deferred, &transaction.tied)
+    let metadata = transaction.metadata.as_ref();
+    let mut unreported = metadata.filter(|metadata| transaction.unconfirmed == Some(metadata.current().id)).cloned();
+    if let Some(metadata) = &mut unreported {
+        metadata.lineage.checked_in = transaction.confirmed_in;
+    }
+    record(id, unreported.as_ref().or(metadata), &transaction.deferred, &transaction.tied)
 }
 
 /// The record for a transactional id. Without metadata it is a tombstone.

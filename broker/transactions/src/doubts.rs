@@ -1,11 +1,13 @@
 //! What operators are told about a transaction that may not have ended as its application believes. Nothing here changes an outcome.
 
-use crate::requests::{Request, Response};
-use crate::transaction::Producer;
+use crate::change;
+use crate::requests::{Record, Request, Response};
+use crate::transaction::{Outcome, Producer, TransactionState};
 use kafka::error::KafkaError;
+use std::collections::BTreeMap;
 use std::fmt;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
     /// With an error that Flink's sink only logs.
     CommitRefused,
@@ -13,6 +15,12 @@ pub enum Cause {
     UnconfirmedElection,
     /// It is aborted together with its pending offsets, and a lost record may have committed it.
     OffsetsDiscarded,
+    /// A replica had a record that began it or added partitions, and the coordinator has gone on without that.
+    PartitionsLost,
+    /// Likewise a record that aborted it.
+    AbortLost,
+    /// Likewise a record that committed it.
+    CommitLost,
 }
 
 /// Displays as one line of a report.
@@ -26,6 +34,11 @@ pub struct Doubt {
 impl Doubt {
     pub(crate) fn new(transactional_id: &str, producer: Producer, cause: Cause) -> Self {
         Self { transactional_id: transactional_id.to_owned(), cause, producer }
+    }
+
+    /// The producer's id and epoch.
+    pub fn producer(&self) -> (i64, i16) {
+        (self.producer.id, self.producer.epoch)
     }
 
     /// What to report if the answer to this request [is a refusal](Self::is_refusal). None unless it is a commit.
@@ -49,8 +62,36 @@ impl fmt::Display for Doubt {
             Cause::CommitRefused => "refused a commit",
             Cause::UnconfirmedElection => "continued after an unconfirmed election with a transaction",
             Cause::OffsetsDiscarded => "discarded the pending offsets",
+            Cause::PartitionsLost => "set aside partitions of a transaction",
+            Cause::AbortLost => "set aside an abort",
+            Cause::CommitLost => "set aside a commit",
         };
         let Producer { id, epoch } = self.producer;
         write!(f, "{what} of transactional id {:?} (producer {id}, epoch {epoch})", self.transactional_id)
+    }
+}
+
+/// Finds the transactional ids that have lost a step, acknowledged or not, in the records that a replica of `__transaction_state` has had to set aside.
+#[derive(Debug, Default)]
+pub struct LostRecords(BTreeMap<String, (Cause, Producer)>);
+
+impl LostRecords {
+    /// Takes the next record. That of an idle id decides nothing, and compaction repeats those.
+    pub fn add(&mut self, record: &Record) {
+        let Ok(Some((id, Some((metadata, ..))))) = change::read(record) else { return };
+        let cause = match metadata.state {
+            TransactionState::Ongoing => Cause::PartitionsLost,
+            TransactionState::Prepare(Outcome::Abort) => Cause::AbortLost,
+            TransactionState::Prepare(Outcome::Commit) => Cause::CommitLost,
+            TransactionState::Empty | TransactionState::Complete(_) => return,
+        };
+        if self.0.get(&id).is_none_or(|(worst, _)| *worst < cause) {
+            self.0.insert(id, (cause, metadata.ending().map_or(metadata.producer, |ending| ending.writer())));
+        }
+    }
+
+    /// One for each id: its first lost commit, or else abort, or else transaction.
+    pub fn doubts(self) -> Vec<Doubt> {
+        self.0.into_iter().map(|(id, (cause, producer))| Doubt::new(&id, producer, cause)).collect()
     }
 }

@@ -37,7 +37,7 @@ mod transaction;
 
 pub use change::ReplayError;
 pub use coordinator::Coordinator;
-pub use doubts::{Cause, Doubt};
+pub use doubts::{Cause, Doubt, LostRecords};
 pub use fates::{Fate, Inquiry, Place};
 pub use holds::{Held, Hold};
 pub use links::{Import, Links, Permits, is_importable};

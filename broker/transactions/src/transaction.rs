@@ -14,7 +14,7 @@ use crate::reach::Reach;
 use crate::step::Step;
 use crate::tied_topics::TiedTopics;
 use kafka::error::KafkaError;
-use protocol::ids::TopicPartition;
+use protocol::ids::{LeaderEpoch, TopicPartition};
 
 /// The highest epoch that a producer can have. The one above is reserved for markers, after which the producer gets a new id.
 pub(crate) const PRODUCER_EPOCH_MAX: i16 = i16::MAX - 1;
@@ -173,6 +173,8 @@ pub(crate) struct Transaction {
     pub(crate) is_ended_by_client: bool,
     /// The producer id that an unconfirmed election has found here, until its first transaction is reported.
     pub(crate) unconfirmed: Option<i64>,
+    /// What its lineage had accounted for before that election. Records keep it meanwhile, so the next coordinator owes the report too.
+    pub(crate) confirmed_in: Option<LeaderEpoch>,
     /// Requests that wait until the transaction has ended, a hold is released, or a link no longer drains.
     pub(crate) waiting: Vec<PendingRequest>,
     /// The time of its entry in the coordinator's timers.
@@ -193,8 +195,9 @@ impl Transaction {
     pub(crate) fn check_lineage(&mut self, epochs: Option<LogEpochs>) {
         if let Some((metadata, epochs)) = self.metadata.as_mut().zip(epochs) {
             let (current, is_unsettled) = (metadata.current(), metadata.is_unsettled());
+            let checked_in = metadata.lineage.checked_in;
             if metadata.lineage.check(current, is_unsettled, epochs) {
-                self.unconfirmed = Some(current.id);
+                (self.unconfirmed, self.confirmed_in) = (Some(current.id), checked_in);
             }
         }
     }

@@ -113,7 +113,7 @@ fn health_names_the_transactional_id_of_a_refused_commit_until_that_is_dismissed
         transaction.commit().await.expect_err("it is fenced");
     });
     cluster.await_output("cluster health", "only a note", |health| {
-        health.starts_with("healthy") && health.contains("sink-7")
+        health.starts_with("healthy") && health.contains("sink-7") && health.contains("events/0")
     });
     cluster.await_text("dc dismiss --yes", "dismissed the transactions in doubt (1)");
     cluster.await_output("cluster health", "no note", |health| {

@@ -161,7 +161,7 @@ const TABLE: &[Row] = &[
         "metadata.Follow",
         "audit.Append",
     ]),
-    node(&["transactions.Ask", "transactions.Inquire"]),
+    node(&["transactions.Ask", "transactions.Inquire", "transactions.Trace"]),
     node(&["recovery.Seal", "recovery.Unseal", "recovery.Begin", "recovery.Announce"]),
     node(&["lifecycle.Register", "lifecycle.ProveRestart", "lifecycle.Heartbeat"]),
     node(&["lifecycle.AlterPartitions", "lifecycle.ReportLogEnds"]),

@@ -36,8 +36,12 @@ pub(crate) struct Session<W, D: Decider> {
     /// Requests without an answer.
     open: BTreeMap<RequestId, W>,
     next_request: u64,
-    /// What was decided in this turn.
+    /// What was decided in this turn, or waits behind barriers.
     decided: Vec<Decision<D>>,
+    /// How many [barriers](Decider::is_barrier) are under way.
+    barriers: usize,
+    /// The deadline for answers that wait behind them.
+    held_until: Option<Millis>,
     writes: Writes<Leaving<D>>,
     batch: Batch,
     /// The deadline for answers that wait for the current append. None if no append is in progress.
@@ -58,6 +62,8 @@ impl<W, D: Decider> Session<W, D> {
             open: BTreeMap::new(),
             next_request: 0,
             decided,
+            barriers: 0,
+            held_until: None,
             writes: Writes::new(),
             batch: Batch::default(),
             patience_until: None,
@@ -77,7 +83,8 @@ impl<W, D: Decider> Session<W, D> {
         now: Now,
     ) -> Option<(W, KafkaError)> {
         // Count the queued writes too: they remain after their clients were told to retry.
-        if self.open.len().max(self.writes.waiting()) >= limits::OPEN_REQUESTS_MAX {
+        let held = if self.barriers > 0 { self.decided.len() } else { 0 };
+        if self.open.len().max(self.writes.waiting() + held) >= limits::OPEN_REQUESTS_MAX {
             return Some((waits, KafkaError::CoordinatorNotAvailable));
         }
         self.next_request += 1;
@@ -89,6 +96,7 @@ impl<W, D: Decider> Session<W, D> {
 
     /// Reports a result of a job.
     pub(crate) fn done(&mut self, done: D::Done, now: Now) {
+        self.barriers -= usize::from(D::ends_barrier(&done));
         self.decided.extend(self.decider.done(done, now));
     }
 
@@ -115,7 +123,7 @@ impl<W, D: Decider> Session<W, D> {
     }
 
     pub(crate) fn due(&self) -> Option<Millis> {
-        self.decider_due().into_iter().chain(self.patience_until).min()
+        self.decider_due().into_iter().chain(self.patience_until).chain(self.held_until).min()
     }
 
     pub(crate) fn tick(&mut self, topics: &dyn Topics, now: Now) {
@@ -128,6 +136,10 @@ impl<W, D: Decider> Session<W, D> {
     /// Returns the requesters that have waited too long and must retry. The append continues, and everything that was
     /// decided stands: only another leader could undo it.
     pub(crate) fn give_up(&mut self, now: Millis) -> Vec<W> {
+        if self.held_until.take_if(|until| *until <= now).is_some() {
+            self.decided.retain(|decision| !matches!(decision, Decision::Reply(..) | Decision::ReplyNow(..)));
+            return std::mem::take(&mut self.open).into_values().collect();
+        }
         if self.patience_until.is_none_or(|until| now < until) {
             return Vec::new();
         }
@@ -148,7 +160,14 @@ impl<W, D: Decider> Session<W, D> {
     pub(crate) fn take_ready(&mut self, is_leased: bool) -> Vec<Effect<W, D>> {
         let is_committed = std::mem::take(&mut self.is_committed);
         let mut ready = if is_committed { self.writes.committed(is_leased) } else { Vec::new() };
-        for decision in std::mem::take(&mut self.decided) {
+        for decision in self.decided.extract_if(.., |it| matches!(it, Decision::Do(job) if D::is_barrier(job))) {
+            if let Decision::Do(job) = decision {
+                self.barriers += 1;
+                ready.push(Leaving::Job(job));
+            }
+        }
+        let released = if self.barriers == 0 { std::mem::take(&mut self.decided) } else { Vec::new() };
+        for decision in released {
             match decision {
                 Decision::Append(records) => self.writes.append(records),
                 Decision::Reply(id, response) => {
@@ -170,6 +189,11 @@ impl<W, D: Decider> Session<W, D> {
     /// The batch to append next, unless an append is under way. Call it after [`Self::take_ready`]: a snapshot has to be
     /// in one batch with everything decided before.
     pub(crate) fn begin_append(&mut self, now: Now, may_compact: bool) -> Option<Result<Bytes, ApiError>> {
+        if self.barriers > 0 {
+            self.held_until.get_or_insert(now.mono + limits::ANSWER_PATIENCE_MS);
+            return None;
+        }
+        self.held_until = None;
         let (compaction, decider) = (&mut self.compaction, &self.decider);
         let snapshot = || if may_compact { compaction.next_part(decider) } else { Vec::new() };
         let mut records = self.writes.begin(snapshot)?;
@@ -199,5 +223,33 @@ impl<W, D: Decider> Session<W, D> {
         }
         refused.extend(self.open.into_values().map(|waits| (waits, KafkaError::CoordinatorLoadInProgress)));
         refused
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::LogSizes;
+    use crate::decider::{TransactionJob, TransactionJobDone};
+    use kafka::messages::EndTxnRequest;
+    use transactions::{Coordinator, Doubt, Request};
+
+    #[test]
+    fn nothing_is_appended_or_begun_until_all_reports_are_stored() {
+        let (now, compaction) = (Now { mono: 0, wall: 0 }, Compaction::new(LogSizes::default(), 0, 0, 0));
+        let mut session = Session::<(), _>::new((Coordinator::new(Default::default()), compaction), now);
+        let commit = Request::End(EndTxnRequest { committed: true, ..Default::default() });
+        let report = || Decision::Do(TransactionJob::Report(Doubt::if_refused(&commit).expect("it is a commit")));
+        let (job, record) = (Decision::Do(TransactionJob::ProducerIds), Decision::Append(vec![Coordinator::nothing()]));
+        session.decided = vec![job, record, report(), report()];
+        for begun in [2, 0] {
+            assert_eq!(session.take_ready(true).len(), begun);
+            assert!(session.begin_append(now, true).is_none());
+            session.open.insert(RequestId(1), ());
+            assert_eq!(session.give_up(limits::ANSWER_PATIENCE_MS).len(), 1, "its client is told to ask again");
+            session.done(TransactionJobDone::Reported, now);
+        }
+        assert!(matches!(session.take_ready(true)[..], [Effect::Do(TransactionJob::ProducerIds)]));
+        assert!(session.begin_append(now, true).is_some());
     }
 }

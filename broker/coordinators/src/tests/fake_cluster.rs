@@ -52,7 +52,7 @@ impl Cluster for FakeCluster {
         Ok(first..first + 1_000)
     }
 
-    fn report(&self, doubt: String) {
+    async fn report(&self, doubt: String) {
         panic!("no record is lost here, but the coordinator has {doubt}");
     }
 

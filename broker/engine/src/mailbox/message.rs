@@ -38,6 +38,7 @@ use broker_replica::read::FetchQuery;
 use broker_replica::transactions::{Confirmation, OpenTransaction, Ruling, TransactionBatch};
 
 pub use broker_replica::LogShape;
+pub use broker_replica::producers::{Sequence, StoredBatch};
 
 /// Completions and orders. `done` is answered once an image is applied, or with whether all logs were closed cleanly.
 #[derive(Debug)]
@@ -97,6 +98,7 @@ pub enum Request {
     OpenTransactions { reply: oneshot::Sender<Vec<(TopicPartition, OpenTransaction, bool)>> },
     ReplaceMarker { at: TopicPartition, open: OpenTransaction, ruling: Ruling },
     Mirror(Mirror),
+    AboutProducers(ProducersOrder),
     // Only a leader answers it.
     LogShape { at: TopicPartition, reply: oneshot::Sender<Result<LogShape, ApiError>> },
     Link(LinkOrder),
@@ -142,6 +144,28 @@ pub struct Mirror {
     /// `OffsetOutOfRange`: the log does not end at `from`. `CorruptMessage`: the batches do not continue it. `UnknownLeaderEpoch`:
     /// their epoch is too close to this cluster's, which has to be raised first. `WrongLinkState`: the link does not copy.
     pub reply: oneshot::Sender<Result<u64, ApiError>>,
+}
+
+/// What mirrors and reports want of the producers in one shard's partitions.
+#[derive(Debug)]
+pub enum ProducersOrder {
+    /// See [`broker_replica::Replica::batches_for_mirror`].
+    Deleted {
+        at: TopicPartition,
+        shown_epoch: LeaderEpoch,
+        start: u64,
+        reply: oneshot::Sender<Option<Vec<StoredBatch>>>,
+    },
+    /// See [`broker_replica::input::Inheritance`].
+    Inherit {
+        at: TopicPartition,
+        leader_epoch: LeaderEpoch,
+        start: u64,
+        batches: Vec<StoredBatch>,
+        reply: oneshot::Sender<Result<u64, ApiError>>,
+    },
+    /// See [`broker_replica::transactions::Transactions::trace`]. Only leaders answer.
+    Trace { producer: i64, epoch: i16, reply: oneshot::Sender<Vec<(TopicPartition, String)>> },
 }
 
 /// What the coordinator of a link asks about the partitions of one shard.

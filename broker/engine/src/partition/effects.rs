@@ -24,12 +24,10 @@ impl Partition {
                 return self.truncate(to, Truncation::Tail, keep_aside, out);
             }
             Effect::Reset { start, keep_aside } => {
-                self.save_inherited(start)?;
-                return self.truncate(start, Truncation::All, keep_aside, out);
+                return self.reset(start, Truncation::All, keep_aside, out);
             }
             Effect::ResetForCopy { start, forgotten, keep_aside, overruled } => {
-                self.save_inherited(start)?;
-                return self.truncate(start, Truncation::ForCopy { forgotten, overruled }, keep_aside, out);
+                return self.reset(start, Truncation::ForCopy { forgotten, overruled }, keep_aside, out);
             }
             Effect::AdvanceStart { to } => return self.advance_start(to).map(Some),
             Effect::Forward { base, end } => self.forward(base, end, now, out),
@@ -72,6 +70,20 @@ impl Partition {
             Effect::Fatal(reason) => return Err(Fatal::Invariant(format!("{}: {reason}", self.at))),
         }
         Ok(None)
+    }
+
+    fn reset(
+        &mut self,
+        start: u64,
+        what: Truncation,
+        keep_aside: bool,
+        out: &mut dyn PartitionIo,
+    ) -> Result<Option<Input>, Fatal> {
+        match self.save_inherited(start) {
+            Ok(()) => self.truncate(start, what, keep_aside, out),
+            Err(LogError::DiskFull { .. }) => Ok(Some(Input::TruncationFailed)),
+            Err(error) => Err(self.failed("save of producers", &error)),
+        }
     }
 
     fn advance_start(&mut self, to: u64) -> Result<Input, Fatal> {

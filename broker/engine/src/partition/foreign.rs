@@ -17,7 +17,7 @@ use super::io::PartitionIo;
 use super::{Partition, markers};
 use crate::limits::PUSH_BYTES;
 use broker_replica::effect::ProduceOutcome;
-use broker_replica::input::{BatchSpan, ForeignBatches, Input, RequestId};
+use broker_replica::input::{BatchSpan, ForeignBatches, Inheritance, Input, RequestId};
 use broker_replica::lease::Now;
 use broker_replica::producers::Sequence;
 
@@ -89,6 +89,12 @@ impl Partition {
         if !self.dead && after > before && Some(after) == end {
             self.offer_all(from, batches, &infos, now, out);
         }
+    }
+
+    /// Stores what the owner remembers of the batches below this empty mirror. [`PartitionIo::reply`] gets the answer.
+    pub(crate) fn inherit(&mut self, inheritance: Inheritance, now: Now, out: &mut dyn PartitionIo) {
+        self.writing.exempt(inheritance.id);
+        self.step(Input::Inherit(inheritance), now, out);
     }
 
     /// Sends batches that were just appended to the followers that have everything before `from`.

@@ -7,14 +7,14 @@
 //! power failure tears two of them. If no copy is usable, the whole log is read. What that cannot bring back, the remembered batches
 //! below the log start, is made durable before they are deleted.
 
-use log::{Log, LogError};
+use log::{Damage, Log, LogError};
 use protocol::batch::Parts;
 use protocol::ids::TopicPartition;
+use protocol::metadata::links::RewindTo;
 use serde::Serialize;
 use std::collections::{BTreeSet, VecDeque};
 
 use super::{Partition, aborted, markers};
-use crate::fatal::Fatal;
 use crate::limits;
 use broker_replica::input::{ForeignBatches, Input, Pushed};
 use broker_replica::producers::{Producers, Sequence, StoredBatch};
@@ -141,6 +141,15 @@ fn store(log: &mut Log, at: TopicPartition, producers: &mut Producers) -> Result
 pub(crate) fn recover(log: &mut Log, at: TopicPartition) -> Result<Producers, LogError> {
     let Some(snapshot) = log.load_producer_snapshot()? else { return Ok(Producers::default()) };
     let saved = ProducerSnapshot::decode(at, &snapshot).filter(|saved| saved.is_of(log));
+    let saved = match saved {
+        // A log without epochs may have inherited producers since, and only their page is durable.
+        Some(ProducerSnapshot { end: 1.., epoch: None, ref producers })
+            if producers.is_behind(&known_at_start(log)?) =>
+        {
+            None
+        }
+        other => other,
+    };
     let found = match read(log, at, saved.as_ref()) {
         // Retry once: a single failed read does not prove damage.
         Err(LogError::Damaged(_)) => read(log, at, saved.as_ref()),
@@ -187,14 +196,7 @@ fn read_behind(log: &Log, at: TopicPartition, saved: Option<&ProducerSnapshot>) 
         Some(saved) => (saved.producers.clone(), saved.end),
         None => known_before(log, at, saved, earliest)?,
     };
-    match replay(log, producers, from, earliest) {
-        // Without copies there were no transactions, and retries this old are not worth the whole replica.
-        Err(LogError::Damaged(damage)) if from < earliest && load_copies(log)?.is_empty() => {
-            tracing::error!(partition = %at, %damage, earliest, "a retry of an earlier batch may be stored again");
-            replay(log, Producers::default(), earliest, earliest)
-        }
-        other => other,
-    }
+    replay(log, producers, from, earliest)
 }
 
 /// Applies the batches from `from` on. Those below `earliest` count as committed.
@@ -230,19 +232,18 @@ fn known_before(
     if earliest > log.start_offset() {
         tracing::warn!(partition = %at, "the whole log is read to find its producers and transactions");
     }
-    Ok((known_at_start(log, at)?, log.start_offset()))
+    Ok((known_at_start(log)?, log.start_offset()))
 }
 
 fn encode_deleted(below: u64, batches: &[StoredBatch]) -> Vec<u8> {
     postcard::to_stdvec(&(below, batches.iter().map(row).collect::<Vec<_>>())).expect("plain numbers always serialise")
 }
 
-/// The producers of the deleted batches.
-fn known_at_start(log: &Log, at: TopicPartition) -> Result<Producers, LogError> {
+/// The producers of the deleted batches. Only another replica can replace their page, so without it the log counts as damaged.
+fn known_at_start(log: &Log) -> Result<Producers, LogError> {
     let page = match log.load_durable_page(DELETED_PAGE) {
         Err(error) if error.shortage().is_none() => {
-            tracing::error!(partition = %at, %error, "a retry of a deleted batch may be stored again");
-            None
+            return Err(Damage::new(log.dir(), 0, format!("the producers of deleted batches are lost: {error}")).into());
         }
         other => other?,
     };
@@ -284,8 +285,6 @@ pub(super) struct SnapshotState {
     copy_behind: u64,
     /// Copies that this process has stored.
     copies: usize,
-    /// There was no room for the page of deleted batches.
-    owes_deleted: bool,
     /// A rewind has truncated the log, and the replica's producers are still those from before. They must not be stored.
     pub(super) is_void: bool,
 }
@@ -362,22 +361,26 @@ impl Partition {
         }
     }
 
-    /// The same for the batches that the leader has sent, before the log is reset.
-    pub(super) fn save_inherited(&mut self, start: u64) -> Result<(), Fatal> {
+    /// The same for the batches that the leader or a mirror's owner has sent, before the log is reset.
+    pub(super) fn save_inherited(&mut self, start: u64) -> Result<(), LogError> {
         if self.replica.inherited().is_empty() {
             return Ok(());
         }
-        let page = encode_deleted(start, self.replica.inherited());
-        self.store_deleted(&page).map_err(|error| self.failed("save of producers", &error))
+        self.store_deleted(&encode_deleted(start, self.replica.inherited()))
     }
 
-    /// On a full disk the records have to go first, and the page follows with the next copy.
+    /// On a full disk this uses the reserve. If that is not enough, it fails and the records have to stay.
     fn store_deleted(&mut self, page: &[u8]) -> Result<(), LogError> {
         // An empty snapshot looks torn, so that a start reads the page.
-        let begun = if self.log.has_producer_snapshot() { Ok(()) } else { self.log.store_producer_snapshot(&[]) };
-        let stored = begun.and_then(|()| self.log.store_durable_page(DELETED_PAGE, page));
-        self.snapshot.owes_deleted = matches!(stored, Err(LogError::DiskFull { .. }));
-        if self.snapshot.owes_deleted { Ok(()) } else { stored }
+        if !self.log.has_producer_snapshot() {
+            self.log.store_producer_snapshot(&[])?;
+        }
+        let stored = self.log.store_durable_page(DELETED_PAGE, page);
+        if matches!(stored, Err(LogError::DiskFull { .. })) {
+            // Half a page would take the last room from logs that need less.
+            self.log.remove_snapshot_page(&format!("{DELETED_PAGE}.tmp"))?;
+        }
+        stored
     }
 
     fn store_snapshot(&mut self) -> Result<(), LogError> {
@@ -393,9 +396,6 @@ impl Partition {
         match self.log.store_basis(self.replica.basis()) {
             Err(LogError::DiskFull { .. }) => {}
             other => other?,
-        }
-        if std::mem::take(&mut self.snapshot.owes_deleted) {
-            self.save_deleted(self.log.start_offset())?;
         }
         let is_large = || self.log.has_producer_snapshot() && self.log.size_bytes() > limits::PRODUCERS_READ_BYTES;
         let is_due = if self.snapshot.copies == 0 { is_large() } else { self.snapshot.copy_behind > 0 };
@@ -436,6 +436,15 @@ impl Partition {
         Ok(producers)
     }
 
+    /// The producers of a log that a rewind has emptied. Below its new start it has the same history as before, unless it begins anew.
+    pub(super) fn producers_below(&mut self, to: RewindTo) -> Result<Producers, LogError> {
+        let RewindTo::End(start) = to else {
+            return self.log.remove_snapshot_page(DELETED_PAGE).map(|()| Producers::default());
+        };
+        self.save_deleted(start)?;
+        Ok(Producers::of_deleted(self.replica.producers().batches_below(start), start))
+    }
+
     /// The latest offset up to `offset` for which a snapshot says which producers have a transaction open, and those producers. The
     /// log start if there is none.
     pub(super) fn open_before(&mut self, offset: u64) -> Result<(u64, BTreeSet<i64>), LogError> {
@@ -449,10 +458,6 @@ impl Partition {
     /// Removes the snapshot's copies and pages, because the log was reset.
     pub(super) fn forget_pages(&mut self) -> Result<(), LogError> {
         self.snapshot.copies = 0;
-        // After a rewind, the offsets below the start may belong to another history.
-        if self.snapshot.is_void {
-            self.log.remove_snapshot_page(DELETED_PAGE)?;
-        }
         (0..COPIES).try_for_each(|place| self.log.remove_snapshot_page(&copy_name(place)))?;
         aborted::remove_pages(&self.log, self.replica.producers().transactions())
     }

@@ -150,17 +150,28 @@ impl Partition {
         }
     }
 
-    /// Answers a follower. One that has to reset its log is first told what is remembered of the deleted records.
+    /// Answers a follower. One that has to reset its log is first told what is remembered of the deleted records. One whose log a
+    /// rewind may have emptied is told that before its first batch.
     pub(super) fn answer_follower(&self, to: Subscription, answer: ToFollower, out: &mut dyn PartitionIo) {
         if let ToFollower::BeginAt { log_start, .. } | ToFollower::CopyAnew { log_start, .. } = answer {
-            let deleted = self.replica.deleted(log_start);
-            if !deleted.is_empty() {
-                // Older releases take this for positions, so it has none.
-                let empty = self.push_out(log_start, Parts::default());
-                out.push(to, PushedBatches { deleted, high_watermark: None, log_start: 0, ..empty });
-            }
+            self.send_deleted(to, log_start, self.replica.deleted(log_start), out);
         }
         out.to_follower(to, answer);
+        if let ToFollower::Started { from, log_start, .. } = answer
+            && from == log_start
+            && self.replica.foreign().has_foreign_epochs()
+        {
+            let batches = self.replica.producers().batches_below(from);
+            self.send_deleted(to, from, Deleted { batches, epochs: Vec::new() }, out);
+        }
+    }
+
+    fn send_deleted(&self, to: Subscription, start: u64, deleted: Deleted, out: &mut dyn PartitionIo) {
+        if !deleted.is_empty() {
+            // Older releases take this for positions, so it has none.
+            let empty = self.push_out(start, Parts::default());
+            out.push(to, PushedBatches { deleted, high_watermark: None, log_start: 0, ..empty });
+        }
     }
 
     /// Sends a batch that is about to be appended to followers that have everything before it.

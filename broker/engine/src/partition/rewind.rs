@@ -20,7 +20,6 @@ use super::{Partition, former, set_aside};
 use broker_replica::foreign::RewindOrder;
 use broker_replica::input::{Input, RewoundLog};
 use broker_replica::lease::Now;
-use broker_replica::producers::Producers;
 
 /// What a step of a rewind has led to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -151,8 +150,9 @@ impl Partition {
                 self.snapshot.is_void = true;
                 self.move_log_aside(&aside, start, label)?;
                 self.forget_pages()?;
+                let producers = self.producers_below(to)?;
                 self.log.rewind(start, provenance)?;
-                Producers::default()
+                producers
             }
         };
         let (start, end) = (self.log.start_offset(), self.log.end_offset());

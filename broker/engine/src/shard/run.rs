@@ -16,12 +16,13 @@ use super::strain::Sample;
 use crate::limits;
 use crate::mailbox::answer::PartitionAnswer;
 use crate::mailbox::message::{
-    Append, BackupOrder, Confirm, Control, DeleteRecords, DescribedReplica, LinkOrder, ListOffset, Mirror, Request,
-    SearchProgress, UNCHECKED_TIMES,
+    Append, BackupOrder, Confirm, Control, DeleteRecords, DescribedReplica, LinkOrder, ListOffset, Mirror,
+    ProducersOrder, Request, SearchProgress, UNCHECKED_TIMES,
 };
 use crate::mailbox::{ShardQueues, ShardSender};
 use crate::partition::foreign::ForeignAppend;
-use broker_replica::input::Produce;
+use broker_replica::RoleName;
+use broker_replica::input::{Inheritance, Produce};
 use broker_replica::lease::Now;
 use broker_replica::producers::Sequence;
 
@@ -217,6 +218,7 @@ impl Shard {
             Request::Confirm(confirm) => self.confirm(confirm),
             Request::OpenTransactions { reply } => _ = reply.send(self.core.open_transactions()),
             Request::ReplaceMarker { at, open, ruling } => self.core.replace_marker(at, &open, ruling, self.now()),
+            Request::AboutProducers(order) => self.on_producers_order(order),
             Request::Mirror(mirror) => self.mirror(mirror),
             Request::LogShape { at, reply } => {
                 reply.send(self.core.log_shape(at).map_err(|code| self.core.io.refusal(at, code))).ok();
@@ -248,6 +250,26 @@ impl Shard {
         let (id, now) = (self.core.io.enter(Open::Mirror(reply)), self.now());
         let deadline = now.at.saturating_add(limits::FOREIGN_APPEND_MS);
         self.core.append_foreign(at, ForeignAppend { id, deadline, leader_epoch, from, batches, infos }, now);
+    }
+
+    fn on_producers_order(&mut self, order: ProducersOrder) {
+        match order {
+            ProducersOrder::Deleted { at, shown_epoch, start, reply } => {
+                reply
+                    .send(self.core.partition(at).and_then(|it| it.replica().batches_for_mirror(shown_epoch, start)))
+                    .ok();
+            }
+            ProducersOrder::Inherit { at, leader_epoch, start, batches, reply } => {
+                let id = self.core.io.enter(Open::Mirror(reply));
+                self.core.inherit(at, Inheritance { id, leader_epoch, start, batches }, self.now());
+            }
+            ProducersOrder::Trace { producer, epoch, reply } => {
+                let led = self.core.partitions().filter(|it| matches!(it.replica().role(), RoleName::Leader(_)));
+                let traces = led
+                    .filter_map(|it| Some((it.at(), it.replica().producers().transactions().trace(producer, epoch)?)));
+                reply.send(traces.collect()).ok();
+            }
+        }
     }
 
     fn on_link_order(&mut self, order: LinkOrder) {

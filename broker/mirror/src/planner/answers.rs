@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use super::batches::{Run, Stop};
 use super::jobs::{Jobs, Part, Pending, Request};
 use super::link::{LinkCopy, Phase};
-use super::messages::{Answer, Append, Effect, Fetched, JobId, Lane, Outcome};
+use super::messages::{Answer, Append, Effect, Fetched, Inherit, JobId, Lane, Outcome};
 use super::search::{Compared, Verdict};
 use super::stream::Stream;
 use crate::limits::{BACKOFF_MS_MAX, DOUBT_MS, SOURCE_THROTTLE_MS_MAX};
@@ -100,6 +100,11 @@ impl LinkCopy {
         for part in &request.parts {
             let has_right_times = fetched.with_right_times.contains(&part.at);
             let response = Response { id, broker, lane, is_oversize, is_rationed, has_right_times };
+            if let Some(deleted) = fetched.deleted.remove(&part.at)
+                && let Some(Phase::Comparing(search)) = self.current(*part).map(|partition| &mut partition.phase)
+            {
+                search.deleted = deleted;
+            }
             match fetched.partitions.remove(&part.at) {
                 None if lane == Lane::Poll => {}
                 _ if self.current(*part).is_none() => {}
@@ -165,7 +170,7 @@ impl LinkCopy {
 
     fn decide(&mut self, part: Part, verdict: Verdict, broker: u32, jobs: &mut Jobs, now: Millis) {
         let at = part.at;
-        match verdict {
+        match self.weigh(part, verdict) {
             Verdict::AskAgain => _ = self.sources.entry(broker).or_default().to_compare.insert(at),
             Verdict::FindStart => _ = self.sources.entry(broker).or_default().to_find_start.insert(at),
             Verdict::Sample(from) => {
@@ -174,7 +179,7 @@ impl LinkCopy {
                 jobs.begin(self.id, Pending::Sample(part), |id| Effect::Sample { id, request });
             }
             Verdict::Unknown(why) => self.retry(at, &why, jobs, now),
-            Verdict::Agrees if self.origin.copies => self.start_copying(part, broker),
+            Verdict::Agrees if self.origin.copies => self.inherit_and_copy(part, broker, jobs),
             Verdict::Agrees => self.conclude(at, CopyState::Agrees, None, jobs, now),
             Verdict::Overtaken => self.conclude(at, CopyState::Overtaken, None, jobs, now),
             Verdict::Diverged(offset) if self.confirm_divergence(part, now) => {
@@ -208,7 +213,20 @@ impl LinkCopy {
         }
     }
 
-    fn start_copying(&mut self, part: Part, broker: u32) {
+    fn inherit_and_copy(&mut self, part: Part, broker: u32, jobs: &mut Jobs) {
+        let link = self.id;
+        let Some(partition) = self.current(part) else { return };
+        let Phase::Comparing(search) = &mut partition.phase else { return };
+        let (batches, tip) = (std::mem::take(&mut search.deleted), search.tip());
+        if batches.is_empty() || !tip.is_empty {
+            return self.start_copying(part, broker);
+        }
+        let (at, leader_epoch) = (part.at, partition.led.leader_epoch);
+        let inherit = |id| Effect::Inherit(Inherit { id, at, leader_epoch, start: tip.end, batches });
+        jobs.begin(link, Pending::Inherit { part, broker }, inherit);
+    }
+
+    pub(super) fn start_copying(&mut self, part: Part, broker: u32) {
         let Some(partition) = self.current(part) else { return };
         let Phase::Comparing(search) = &partition.phase else { return };
         let stream = Stream::new(search.tip(), partition.status.peer_high_watermark.unwrap_or(0));

@@ -20,6 +20,7 @@ pub(super) enum Pending {
     Request(Request),
     Shape(Part),
     Sample(Part),
+    Inherit { part: Part, broker: u32 },
     Append { part: Part, response: JobId, bytes: usize },
 }
 

@@ -1,5 +1,6 @@
 //! What the planner asks for, and the answers that it gets. They say what Kafka's messages say, without their encoding.
 
+use broker_engine::mailbox::message::StoredBatch;
 use bytes::Bytes;
 use log::epochs::{EpochEnd, EpochTable};
 use protocol::batch::{BatchInfo, Sample};
@@ -46,6 +47,19 @@ pub enum Effect {
     Sample { id: JobId, request: ExtractRequest },
     /// Hand batches to the local leader, in the order of these effects.
     Append(Append),
+    /// Hand [`Fetched::deleted`] to the local leader. It is answered like an append.
+    Inherit(Inherit),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Inherit {
+    pub id: JobId,
+    pub at: TopicPartition,
+    /// The local leader epoch.
+    pub leader_epoch: LeaderEpoch,
+    /// Where the empty log starts.
+    pub start: u64,
+    pub batches: Vec<StoredBatch>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,6 +103,13 @@ pub struct Wanted {
     pub last_epoch: Option<u32>,
     /// A limit for this partition alone. The first batch of the response may exceed it.
     pub max_bytes: Option<usize>,
+}
+
+impl Wanted {
+    /// Whether this compares a log that has skipped the records before `offset`. Only comparisons ask for a single byte.
+    pub fn wants_deleted_batches(&self) -> bool {
+        self.max_bytes == Some(1) && self.offset > 0 && self.last_epoch.is_none()
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -142,6 +163,8 @@ pub struct Fetched {
     pub partitions: BTreeMap<TopicPartition, Answer>,
     /// The partitions in which the source vouches for the largest timestamps in these batches' headers.
     pub with_right_times: BTreeSet<TopicPartition>,
+    /// The batches below the wanted offsets that may still be retried, in order. Kafka does not tell.
+    pub deleted: BTreeMap<TopicPartition, Vec<StoredBatch>>,
 }
 
 #[derive(Debug, Clone)]

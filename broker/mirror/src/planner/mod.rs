@@ -11,6 +11,7 @@
 //!   logs have shown no difference; and only if they were fetched under that leader's epoch, and in its order.
 //!   So the log stays a prefix of what the source committed.
 //! * `Agrees` is reported only from such a confirmation until the next error or change of a leader epoch.
+//! * A log that has skipped records agrees only once it has inherited their producers.
 //! * Nothing is ever truncated here. A divergence is only reported.
 //! * Reserved, waiting and uncommitted responses together stay within `COPY_BUDGET_BYTES`.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
@@ -34,7 +35,7 @@ mod tests;
 pub use assignment::{Assignment, Led, Origin, assignments};
 pub use link::Status;
 pub use messages::{
-    Answer, Append, Ask, Done, Effect, Fetch, Fetched, JobId, Lane, Leader, Outcome, Question, Shape, Wanted,
+    Answer, Append, Ask, Done, Effect, Fetch, Fetched, Inherit, JobId, Lane, Leader, Outcome, Question, Shape, Wanted,
 };
 
 use protocol::error::{ApiError, ErrorCode};
@@ -170,6 +171,7 @@ impl Planner {
                 surveyed.peer_high_watermark = status.peer_high_watermark;
                 surveyed.peer_log_start = status.peer_log_start;
                 surveyed.diverges_at = status.diverges_at;
+                surveyed.is_unproven = status.is_unproven;
                 surveyed.detail.clone_from(&status.detail);
             }
         }
@@ -196,6 +198,7 @@ fn finish(link: &mut LinkCopy, (id, pending): (JobId, Pending), done: Done, jobs
         (Pending::Sample(part), Done::Sampled { ours, high_watermark }) => {
             link.sampled(part, ours, high_watermark, jobs, now)
         }
+        (Pending::Inherit { part, broker }, Done::Committed) => link.start_copying(part, broker),
         (Pending::Append { part, bytes, .. }, Done::Committed) => link.committed(part, bytes, now),
         (Pending::Append { part, .. }, Done::Failed(error)) if error.code == ErrorCode::NotInTransaction => {
             if link.current(part).is_some() {
@@ -203,7 +206,10 @@ fn finish(link: &mut LinkCopy, (id, pending): (JobId, Pending), done: Done, jobs
                 link.stop(part.at, CopyState::Failed, detail, jobs, now);
             }
         }
-        (Pending::Shape(part) | Pending::Sample(part) | Pending::Append { part, .. }, done) => {
+        (
+            Pending::Shape(part) | Pending::Sample(part) | Pending::Inherit { part, .. } | Pending::Append { part, .. },
+            done,
+        ) => {
             if link.current(part).is_some() {
                 link.retry(part.at, &format!("the leader here refuses: {}", error(done).message), jobs, now);
             }

@@ -3,6 +3,7 @@
 //! A follower truncates after each answer and asks again. This search only moves `offset` down, until the source
 //! accepts the epoch of the record before it. Then the [`Contents`] below that offset are compared.
 
+use broker_engine::mailbox::message::StoredBatch;
 use log::epochs::EpochEnd;
 use protocol::batch::Sample;
 use protocol::metadata::links::PeerKind;
@@ -28,6 +29,8 @@ pub(super) struct Search {
     contents: Option<Contents>,
     earlier: Option<Compared>,
     tail: Tail,
+    /// What the log has to inherit if it agrees.
+    pub(super) deleted: Vec<StoredBatch>,
 }
 
 /// What is known of the offsets from which on only the epochs differ. Kafka's compaction can remove the first batches of an epoch. The
@@ -70,7 +73,18 @@ pub(super) enum Verdict {
 impl Search {
     pub(super) fn new(log: Shape, kind: PeerKind, leader_epoch: u32, earlier: Option<Compared>) -> Self {
         let (offset, tail) = (log.end, Tail::Unseen);
-        Self { offset, log, kind, leader_epoch, claimed_start: None, steps: 0, contents: None, earlier, tail }
+        Self {
+            offset,
+            log,
+            kind,
+            leader_epoch,
+            claimed_start: None,
+            steps: 0,
+            contents: None,
+            earlier,
+            tail,
+            deleted: Vec::new(),
+        }
     }
 
     pub(super) fn tip(&self) -> Tip {
@@ -184,6 +198,11 @@ impl Search {
             return Verdict::Sample(self.offset);
         }
         difference.or((self.offset < self.log.end).then_some(self.offset)).map_or(Verdict::Agrees, Verdict::Diverged)
+    }
+
+    /// Whether the last batch that both logs share could not be compared. None: this search has compared no contents.
+    pub(super) fn lacks_last_batch(&self) -> Option<bool> {
+        self.contents.as_ref().map(|contents| contents.lacks_last)
     }
 
     /// The latest comparison of contents that has ended.

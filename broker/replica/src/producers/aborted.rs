@@ -97,6 +97,12 @@ impl AbortedIndex {
         self.recent.is_empty() && self.pages.is_empty()
     }
 
+    /// Where the transaction began that the marker at this offset has aborted, if that is in memory.
+    pub(crate) fn first_of(&self, marker: u64) -> Option<u64> {
+        let place = self.recent.binary_search_by_key(&marker, |aborted| aborted.marker).ok()?;
+        Some(self.recent[place].first)
+    }
+
     /// All pages.
     pub fn pages(&self) -> impl Iterator<Item = &AbortedPage> {
         self.pages.iter()

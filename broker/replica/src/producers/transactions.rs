@@ -308,6 +308,23 @@ impl Transactions {
         self.known.get(&producer).and_then(|known| Some((known.open?, known)))
     }
 
+    /// What has become of a producer's last transaction, in the words of a report. None if that is from before this producer epoch.
+    pub fn trace(&self, producer: i64, epoch: i16) -> Option<String> {
+        let known = self.known.get(&producer).filter(|known| known.epoch >= epoch)?;
+        // Its own marker raises the epoch by at most one.
+        if known.epoch > epoch.saturating_add(known.open.is_none().into()) {
+            return Some("unknown after a later transaction".to_owned());
+        }
+        if let Some(first) = known.open {
+            return Some(format!("open from offset {first} (epoch {})", known.epoch));
+        }
+        let StoredMarker { marker: Marker { commit, epoch, .. }, base, .. } = known.last?;
+        Some(match self.aborted.first_of(base) {
+            Some(first) => format!("aborted from offset {first} to {base} (epoch {epoch})"),
+            None => format!("{} at offset {base} (epoch {epoch})", if commit { "committed" } else { "aborted" }),
+        })
+    }
+
     /// All producers that are known here, in order of their ids.
     pub fn producers(&self) -> impl Iterator<Item = (i64, &Known)> {
         self.known.iter().map(|(id, known)| (*id, known))

@@ -190,6 +190,12 @@ impl Following {
             }
             Input::Deleted { subscription, deleted } if self.subscription() == Some(subscription) => {
                 self.inherited = deleted;
+                if self.phase == Phase::Copying(subscription) && own.has_to_inherit(&self.inherited.batches) {
+                    self.send(ToLeader::Unsubscribe(subscription), effects);
+                    (self.phase, self.inherited.epochs) = (Phase::Truncating, Vec::new());
+                    own.reset_in_place(effects);
+                    return Some(LogOp::Truncate { reset: true, forgotten: own.log.forgotten });
+                }
             }
             // The caller keeps the new subscription until there is another stream.
             Input::StreamLost { subscription } if self.subscription() == Some(subscription) => {
@@ -402,7 +408,7 @@ impl Following {
     ) -> Option<LogOp> {
         own.appended(&push.batches, now.at);
         self.track_lag(push.high_watermark, own, now);
-        self.failures = 0;
+        (self.failures, self.inherited) = (0, Deleted::default());
         // Under `sync` the position moves only with the flush.
         if own.log.flush_policy() != FlushPolicy::Sync {
             self.acknowledge(own, effects);

@@ -22,6 +22,8 @@ use std::collections::VecDeque;
 pub(super) enum Subject {
     /// An answer that the caller keeps.
     Read,
+    /// The answer to an [inheritance](super::inheritance). Only pings prove it: a follower that lacks it answers none.
+    Inheritance,
     /// The refusal of this batch.
     Batch(Box<Produce>, ErrorCode),
 }
@@ -43,6 +45,8 @@ pub(super) struct LeaderChecks {
     /// The last ping to each follower, and the subscription that carried it.
     sent: SmallMap<BrokerId, ((BrokerEpoch, SubscriptionId), u64)>,
     reviewed_at: Millis,
+    /// The ISR has proved that it has all that this log has inherited.
+    pub(super) has_inherited: bool,
 }
 
 impl LeaderChecks {
@@ -70,15 +74,22 @@ impl Leadership {
     pub(super) fn review_checks(&mut self, own: &Own, now: Now, effects: &mut Vec<Effect>) {
         while let Some(&HeldAnswer { id, ref subject, made_at, ping }) = self.checks.held.front() {
             let answered = self.ping_answered_by_isr(own);
-            let is_proved = answered >= Some(ping) || now.lease.valid_from > made_at;
-            let expects_isr = answered.is_some() && now.at < made_at.saturating_add(LEADER_CHECK_MS);
-            if !is_proved && (expects_isr || now.permits(Guard::Lease)) {
+            let (is_answered, has_time) = (answered >= Some(ping), now.at < made_at.saturating_add(LEADER_CHECK_MS));
+            let (is_proved, may_wait) = match subject {
+                Subject::Inheritance => (is_answered, has_time),
+                Subject::Read | Subject::Batch(..) => (
+                    is_answered || now.lease.valid_from > made_at,
+                    (answered.is_some() && has_time) || now.permits(Guard::Lease),
+                ),
+            };
+            if !is_proved && may_wait {
                 self.checks.reviewed_at = now.at;
                 return self.ping_isr(effects);
             }
             let outcome = match subject {
+                Subject::Inheritance if !is_proved => ProduceOutcome::Refused(ErrorCode::NotEnoughReplicas),
                 _ if !is_proved => ProduceOutcome::Refused(ErrorCode::LeaseExpired),
-                Subject::Read => ProduceOutcome::Written {
+                Subject::Read | Subject::Inheritance => ProduceOutcome::Written {
                     base: own.high_watermark.get(),
                     guard: Guard::Nothing,
                     append_time_ms: None,
@@ -89,6 +100,7 @@ impl Leadership {
                 // What was missing has arrived meanwhile, so the producer only has to send the batch again.
                 Subject::Batch(..) => ProduceOutcome::Refused(ErrorCode::Overloaded),
             };
+            self.checks.has_inherited |= is_proved && matches!(subject, Subject::Inheritance);
             self.checks.held.pop_front();
             effects.push(Effect::Reply { id, outcome });
         }

@@ -7,6 +7,7 @@ mod compacted;
 pub mod describe;
 mod follower;
 mod foreign;
+mod inheritance;
 mod isr;
 mod leader;
 mod leader_check;
@@ -183,6 +184,7 @@ impl Replica {
             Input::Compacted { forgotten } => self.compacted(forgotten),
             Input::Produce(request) => self.on_produce(request, now, effects),
             Input::Foreign(foreign) => self.on_foreign(foreign, now, effects),
+            Input::Inherit(inheritance) => self.on_inherit(inheritance, now, effects),
             Input::CheckLeader { id, shown_epoch } => self.on_check_leader(id, shown_epoch, now, effects),
             Input::Rewound(log) => self.rewound(*log, now, effects),
             Input::DeleteRecords { id, before, deadline } => {
@@ -264,7 +266,11 @@ impl Replica {
 
     /// The deleted batches to remember after the reset that is under way. The caller stores them first.
     pub fn inherited(&self) -> &[StoredBatch] {
-        if let Role::Follower(following) = &self.role { &following.inherited.batches } else { &[] }
+        match (&self.role, &self.outstanding) {
+            (Role::Follower(following), _) => &following.inherited.batches,
+            (_, Some(LogOp::Inherit(inheritance))) => &inheritance.batches,
+            _ => &[],
+        }
     }
 
     /// Likewise, the epochs below the new start.
@@ -330,6 +336,9 @@ impl Replica {
             }
             (op @ (LogOp::AppendForeign(_) | LogOp::ResetForForeign(_)), result, Role::Leader(leadership)) => {
                 self.outstanding = leadership.on_foreign_result(op, &result, own, now, effects);
+            }
+            (LogOp::Inherit(inheritance), result, Role::Leader(leadership)) => {
+                leadership.inherited(*inheritance, &result, own, now, effects);
             }
             (LogOp::AppendPushed(push), Input::Appended, Role::Follower(following)) => {
                 self.outstanding = following.appended(&push, own, now, effects);

@@ -5,7 +5,9 @@ use super::waiting::WaitingDelete;
 use super::watermark::HighWatermark;
 use crate::effect::{Effect, LogEndReport};
 use crate::foreign::ForeignView;
-use crate::input::{BatchSpan, Checkpoint, Deleted, ForeignBatches, Produce, Pushed, RecoveredLog, SubscriptionId};
+use crate::input::{
+    BatchSpan, Checkpoint, Deleted, ForeignBatches, Inheritance, Produce, Pushed, RecoveredLog, SubscriptionId,
+};
 use crate::producers::transactions::TransactionBatch;
 use crate::producers::{Producers, StoredBatch, Verdict};
 use log::EpochTable;
@@ -100,8 +102,15 @@ impl Own {
 
     /// Forgets the producers of batches that came from a backup. A start or a truncation may have derived them from the log again.
     pub(super) fn forget_restored_producers(&mut self) {
+        let is_restored = |first: &log::EpochStart| first.epoch < self.foreign.log.restored_below.0;
+        let has_restored = || {
+            self.log.epochs.history_below(self.log.end).first().is_some_and(is_restored)
+                || self.log.epochs.entries().first().is_some_and(is_restored)
+        };
         match self.end_below(self.foreign.log.restored_below) {
             0 => {}
+            // A rewind after the restore's own has emptied the log, and what lies below its start is inherited.
+            _ if self.foreign.log.rewinds() > 1 && !has_restored() => {}
             end => self.producers.forget_below(end),
         }
     }
@@ -229,6 +238,8 @@ pub(super) enum LogOp {
     AppendForeign(Box<ForeignBatches>),
     /// A reset of an empty log to the first offset of these batches, which are appended next.
     ResetForForeign(Box<ForeignBatches>),
+    /// A reset of an empty log to its own start.
+    Inherit(Box<Inheritance>),
     Truncate {
         reset: bool,
         /// The log's `forgotten` offset after a reset.

@@ -11,7 +11,7 @@ use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::metadata::record::*;
 use protocol::metadata::recovery::{begin_again, next_incarnation};
 use transactions::limits::{MARKED_PARTITIONS_MAX, MARKS_MAX};
-use transactions::{Cause, Doubt, Fate, Inquiry, Links, Partition, Place, Position, Request, notes};
+use transactions::{Cause, Doubt, Fate, Inquiry, Links, LostRecords, Partition, Place, Position, Request, notes};
 use uuid::Uuid;
 
 const STATE: TopicId = TopicId(Uuid::from_u128(50));
@@ -454,4 +454,34 @@ fn a_commit_that_looks_like_a_retry_after_an_unconfirmed_election_is_reported() 
     world.lead_in(&elected(false));
     assert_eq!(world.end(OLD, producer, true), Ok(producer));
     assert_eq!(world.reported, [Cause::UnconfirmedElection]);
+}
+
+#[test]
+fn a_report_that_is_owed_outlasts_compaction_and_a_change_of_coordinator() {
+    let (mut world, producer) = World::with_lineage();
+    world.lead_in(&elected(false));
+    world.log = world.coordinator.snapshot(None, usize::MAX);
+    world.fail_over();
+    world.run(OLD, producer, true);
+    assert_eq!(world.reported, [Cause::UnconfirmedElection]);
+}
+
+#[test]
+fn lost_records_name_an_id_only_if_they_have_changed_its_transaction() {
+    let lost = |act: &dyn Fn(&mut World, (i64, i16))| {
+        let ((mut world, producer), mut lost) = (World::with_lineage(), LostRecords::default());
+        act(&mut world, producer);
+        world.log.iter().for_each(|record| lost.add(record));
+        let doubts = lost.doubts();
+        assert!(doubts.iter().all(|doubt| doubt.producer() == producer));
+        doubts.iter().map(|doubt| doubt.cause).collect::<Vec<_>>()
+    };
+    assert_eq!(lost(&|_, _| ()), []);
+    assert_eq!(lost(&|world, producer| _ = world.add(NEW, producer, 0)), [Cause::PartitionsLost]);
+    assert_eq!(lost(&|world, producer| _ = world.run(OLD, producer, false)), [Cause::AbortLost]);
+    let commit_and_abort = |world: &mut World, producer| {
+        let next = world.run(NEW, producer, true);
+        world.run(NEW, next, false);
+    };
+    assert_eq!(lost(&commit_and_abort), [Cause::CommitLost]);
 }

@@ -101,6 +101,8 @@ crate::messages! {
     }, tagged {
         0 replica_directory_id: Uuid = 17..;
         1 high_watermark: i64 = 18.., or 9_223_372_036_854_775_807;
+        // Seawall's own: a link asks for `deleted_batches`.
+        20035 wants_deleted_batches: bool = 12..;
     }
 
     ForgottenTopic {
@@ -139,6 +141,19 @@ crate::messages! {
         2 snapshot_id: SnapshotId = 12..;
         // Seawall's own, and only sent to links: the largest timestamp in each batch header is that of its records.
         20035 has_right_times: bool = 12..;
+        // Likewise: the batches below the fetch offset that their producers may still retry.
+        20036 deleted_batches: Vec<FetchResponseDeletedBatch> = 12..;
+    }
+
+    FetchResponseDeletedBatch {
+        producer_id: i64 = 12..;
+        producer_epoch: i16 = 12..;
+        first_sequence: i32 = 12..;
+        last_sequence: i32 = 12..;
+        max_timestamp: i64 = 12..;
+        is_append_time: bool = 12..;
+        base_offset: i64 = 12..;
+        end_offset: i64 = 12..;
     }
 
     FetchResponseEpochEndOffset {

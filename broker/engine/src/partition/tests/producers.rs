@@ -2,8 +2,11 @@
 
 use super::super::foreign::{ForeignAppend, with_real_times};
 use super::super::producers::recover;
+use super::foreign::{SOURCE_EPOCH, in_transaction, marker, plain, stamped};
 use super::*;
+use broker_replica::input::Inheritance;
 use broker_replica::producers::StoredBatch;
+use protocol::metadata::links::{LinkState, RewindTo};
 
 /// A batch of producer 7 with one record, which has this sequence number.
 fn batch(sequence: i32, value: &str) -> Bytes {
@@ -26,6 +29,45 @@ impl Trio {
         let (mut log, _) = Log::open(disk, node.partition.log.dir(), config()).expect("a whole log");
         let found = recover(&mut log, AT).expect("a sound disk");
         [found.batches(), node.partition.replica.producers().batches()]
+    }
+
+    /// A mirror that has jumped to offset 40.
+    fn overtaken() -> Self {
+        let mut trio = Self::mirror();
+        // The topic was once restored, which must not make it forget what it inherits.
+        trio.commit(|view| (view.config.replaces_markers, view.foreign.log.restored_below) = (true, LeaderEpoch(2)));
+        trio.rewind_to(RewindTo::Empty(0));
+        trio.copy(&[stamped(batch(0, "a").to_vec(), 0, SOURCE_EPOCH)]);
+        trio.rewind_to(RewindTo::Empty(40));
+        trio.wait(100);
+        (1..=3).for_each(|id| trio.with(id, |p, _, _| p.renew_snapshot(0)).expect("there is room"));
+        trio
+    }
+
+    /// Its owner has had the batch with sequence number 4 at offset 30.
+    fn inherit(&mut self) {
+        let sequence = Sequence::of(&Header::parse(&batch(4, "a")).expect("a batch")).expect("it has a producer");
+        self.requests += 1;
+        let (id, batches) = (RequestId(self.requests), vec![StoredBatch { sequence, base: 30, end: 31 }]);
+        let inheritance = Inheritance { id, leader_epoch: self.view.leader_epoch, start: 40, batches };
+        self.with(1, |p, now, out| p.inherit(inheritance, now, out));
+        self.settle();
+    }
+
+    /// What this broker answers to a batch once the mirror is the owner.
+    fn send_after_switch(&mut self, leader: u32, sequence: i32) -> Option<Result<u64, ErrorCode>> {
+        self.lead(leader);
+        self.link(|link| (link.state, link.turn) = (LinkState::Owning, 2));
+        self.with(leader, |_, _, out| out.permit = Some(Permit { turn: 2, confirmed_at: None }));
+        self.wait(100);
+        self.send(batch(sequence, "a").to_vec())
+    }
+
+    fn leave_no_room_for_deleted_batches(&self, id: u32) {
+        self.nodes[&BrokerId(id)].storage.set_hook(Some(Box::new(|call: &Call<'_>| {
+            let is_page = call.op == Op::Create && call.path.ends_with("note.deleted.tmp");
+            is_page.then(|| Fault::Fail(std::io::ErrorKind::StorageFull.into()))
+        })));
     }
 
     fn become_idle(&mut self) {
@@ -250,7 +292,7 @@ fn a_new_replica_finds_a_time_that_a_plausible_header_of_an_old_release_hides() 
 fn a_retry_of_a_deleted_batch_is_recognised_in_a_restored_topic_when_its_epoch_is_deleted_too() {
     for (leader, loses_power) in [(1, false), (1, true), (3, false), (3, true)] {
         let mut trio = Trio::restoring();
-        trio.copy(&[super::foreign::plain(0, 2, 10)]);
+        trio.copy(&[plain(0, 2, 10)]);
         trio.commit(|view| view.foreign.is_restoring = false);
         trio.produce_batch(1, batch(0, "a"), Acks::All);
         trio.settle();
@@ -326,4 +368,96 @@ fn all_replicas_of_a_mirror_find_a_time_that_a_plausible_header_hides() {
         });
         assert_eq!(found.expect("a sound disk"), Some((1, 3_000)), "broker {id}");
     }
+}
+
+#[test]
+fn every_replica_of_a_former_mirror_recognises_a_retry_of_a_batch_that_it_has_skipped() {
+    // The first copied batch begins at the log start or below it, or there is none.
+    for first in [Some(40), Some(39), None] {
+        for (leader, loses_power) in [(1, false), (1, true), (2, false), (2, true), (3, false), (3, true)] {
+            let mut trio = Trio::overtaken();
+            trio.put_to_sleep(3);
+            trio.lead(1);
+            trio.wait(100);
+            trio.inherit();
+            assert_eq!(trio.last_outcome(), Some(Ok(40)));
+            if let Some(base) = first {
+                trio.copy(&[plain(base, 2, 10)]);
+            }
+            trio.reconnect();
+            trio.wait(100);
+            if loses_power {
+                trio.power_cycle(leader);
+            }
+            assert_eq!(trio.send_after_switch(leader, 4), Some(Ok(30)), "{first:?}, {leader}, {loses_power}");
+        }
+    }
+}
+
+#[test]
+fn an_inheritance_waits_for_a_follower_without_room_and_outranks_an_older_snapshot() {
+    let mut trio = Trio::overtaken();
+    trio.commit(|view| view.config.lag_max_ms = 30_000);
+    let node = &trio.nodes[&BrokerId(2)];
+    let (disk, note) = (node.storage.clone(), node.partition.log.dir().join("note"));
+    let older = disk.contents(&note).expect("there is a snapshot");
+    trio.leave_no_room_for_deleted_batches(2);
+    trio.inherit();
+    assert_eq!(trio.last_outcome(), None);
+    disk.set_hook(None);
+    trio.wait(broker_replica::limits::NO_ROOM_PAUSE_MS);
+    assert_eq!(trio.last_outcome(), Some(Ok(40)));
+    trio.with(2, |p, _, _| p.log.store_producer_snapshot(&older)).expect("there is room");
+    assert_eq!(trio.producers(2).map(|batches| batches.len()), [1, 1]);
+}
+
+#[test]
+fn a_rewind_to_below_the_log_start_keeps_the_producers_from_before_that_point() {
+    for loses_power in [false, true] {
+        let mut trio = Trio::mirror();
+        trio.copy(&[0, 1, 2, 3].map(|n: u8| stamped(batch(n.into(), "a").to_vec(), n.into(), SOURCE_EPOCH)));
+        trio.with(1, |p, now, out| p.step(Input::Retain { upto: 3 }, now, out));
+        trio.settle();
+        trio.rewind_to(RewindTo::End(2));
+        if loses_power {
+            trio.power_cycle(2);
+        }
+        assert_eq!(trio.send_after_switch(2, 1), Some(Ok(1)));
+        assert_eq!((trio.send(batch(2, "a").to_vec()), trio.log(2).1), (Some(Ok(2)), 3), "this one was given up");
+    }
+}
+
+#[test]
+fn batches_stay_until_their_producers_are_durable_and_a_log_that_has_lost_those_is_damaged() {
+    let mut trio = Trio::new();
+    (0..2).for_each(|sequence| trio.produce_batch(1, batch(sequence, "a"), Acks::All));
+    trio.settle();
+    trio.leave_no_room_for_deleted_batches(1);
+    let disk = trio.nodes[&BrokerId(1)].storage.clone();
+    for start in [0, 2] {
+        trio.with(1, |p, now, out| p.step(Input::Retain { upto: 2 }, now, out));
+        assert_eq!(trio.log(1).0, start);
+        disk.set_hook(None);
+    }
+    for (file, is_damaged) in [("note.deleted", false), ("note", true)] {
+        trio.with(1, |p, _, _| {
+            assert!(disk.flip(&p.log.dir().join(file), 9, 3).expect("it exists"));
+            assert_eq!(matches!(recover(&mut p.log, AT), Err(LogError::Damaged(_))), is_damaged);
+        });
+    }
+}
+
+#[test]
+fn a_former_mirror_tells_which_transactions_were_committed_and_which_offsets_it_has_aborted() {
+    let mut trio = Trio::mirror();
+    trio.copy(&[in_transaction(0, 8, 0), marker(1, 8, true), in_transaction(2, 9, 0)]);
+    let trace = |trio: &mut Trio, producer, epoch| {
+        trio.with(1, |p, _, _| p.replica.producers().transactions().trace(producer, epoch))
+    };
+    assert_eq!(trace(&mut trio, 9, 0).as_deref(), Some("open from offset 2 (epoch 0)"));
+    trio.send_after_switch(1, 0);
+    assert_eq!(trace(&mut trio, 8, 0).as_deref(), Some("committed at offset 1 (epoch 0)"));
+    assert_eq!(trace(&mut trio, 9, 0).as_deref(), Some("aborted from offset 2 to 3 (epoch 0)"));
+    assert_eq!(trace(&mut trio, 8, 1), None);
+    assert_eq!(trace(&mut trio, 8, -2).as_deref(), Some("unknown after a later transaction"));
 }

@@ -12,7 +12,7 @@ use crate::partition::end_search::EndSearch;
 use crate::partition::foreign::ForeignAppend;
 use crate::partition::io::Need;
 use broker_replica::effect::ProduceOutcome;
-use broker_replica::input::Input;
+use broker_replica::input::{Inheritance, Input};
 use broker_replica::lease::Now;
 use broker_replica::{CommittedEnd, LogShape};
 
@@ -36,6 +36,16 @@ impl<Io: CoreIo> ShardCore<Io> {
         if partition.log().end_offset() == end {
             self.io.give_back_room(bytes);
         }
+        self.touched.insert(at);
+    }
+
+    /// Stores what the owner remembers of the batches below an empty mirror. It is answered like an append.
+    pub fn inherit(&mut self, at: TopicPartition, inheritance: Inheritance, now: Now) {
+        let Some(partition) = self.partitions.get_mut(&at) else {
+            let refusal = ProduceOutcome::Refused(self.why_absent(at));
+            return self.io.reply(at, inheritance.id, refusal, NOTHING_HERE);
+        };
+        partition.inherit(inheritance, now, &mut self.io);
         self.touched.insert(at);
     }
 

@@ -1,5 +1,7 @@
 //! What the planner reports about two logs, against both kinds of source.
 
+use broker_engine::mailbox::message::{Sequence, StoredBatch};
+use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::links::PeerKind;
 use protocol::rpc::pb::cuts::v1::PartitionEnd;
 use protocol::rpc::pb::links::v1::{CopyState, PartitionSurvey, SurveyResponse, TopicSurvey};
@@ -7,7 +9,7 @@ use protocol::rpc::pb::links::v1::{CopyState, PartitionSurvey, SurveyResponse, T
 use super::logs::{LocalLog, SourceLog, template};
 use super::world::{KINDS, LINK, World, at};
 use crate::limits::{DOUBT_MS, RECHECK_MS};
-use crate::planner::Outcome;
+use crate::planner::{Done, Outcome};
 
 /// A log with these epochs and counts of records. Its leader has the last epoch.
 fn log(history: &[(u32, usize)]) -> SourceLog {
@@ -271,4 +273,44 @@ fn the_samples_of_many_partitions_share_requests_and_none_is_passed_over() {
         let expected = [CopyState::Agrees, CopyState::Diverged];
         assert!((0..200).all(|partition| world.status(partition).state == expected[partition as usize % 2]));
     }
+}
+
+#[test]
+fn a_log_that_has_skipped_records_neither_agrees_nor_copies_before_it_has_their_producers() {
+    let mut theirs = log(&[(1, 20)]);
+    theirs.start = 15;
+    let mut world = linked(PeerKind::Seawall, LocalLog { start: 15, end: 15, ..LocalLog::default() }, theirs);
+    let sequence = Sequence { producer: 7, epoch: 0, first: 0, last: 0, max_timestamp: 0, is_append_time: false };
+    world.deleted = vec![StoredBatch { sequence, base: 3, end: 4 }];
+    for outcome in [Done::Failed(ApiError::new(ErrorCode::DiskFull, "no room")), Done::Committed] {
+        world.run(3_000);
+        let asked = world.inheriting.take().unwrap();
+        assert_eq!((asked.start, &asked.batches), (15, &world.deleted));
+        assert_eq!((world.status(0).state, world.lag(0)), (CopyState::Unspecified, 5));
+        world.deliver(asked.id, outcome);
+    }
+    world.run_until(1_000, |world| world.is_in_sync(0));
+}
+
+#[test]
+fn an_agreement_without_the_last_batch_stays_unproven_although_later_batches_are_equal() {
+    for is_compacted in [false, true] {
+        let mut theirs = log(&[(1, 20)]);
+        theirs.remove(if is_compacted { 7..8 } else { 3..4 });
+        let mut world = linked(PeerKind::Seawall, log(&[(1, 8)]).copy(), theirs);
+        world.run(3_000);
+        world.source(0).leader.epoch = 2;
+        world.run(3_000);
+        assert_eq!((world.status(0).state, world.status(0).is_unproven), (CopyState::Agrees, is_compacted));
+    }
+}
+
+#[test]
+fn a_divergence_is_not_forgotten_when_the_source_writes_on_and_compacts_the_difference() {
+    let mut world = linked(PeerKind::Seawall, log(&[(1, 8)]).copy(), log(&[(1, 5)]));
+    assert_eq!(verdict(&mut world), (CopyState::Diverged, Some(5)));
+    world.source(0).write(&template(1, 11), 10);
+    world.source(0).remove(5..8);
+    world.run(3 * RECHECK_MS);
+    assert_eq!((world.status(0).diverges_at, world.copied_bytes()), (Some(5), 0));
 }

@@ -1,6 +1,7 @@
 //! A planner between model logs, with a network that has delay, bandwidth and faults. Every millisecond, it checks that
 //! the budget covers all the records that are really in memory.
 
+use broker_engine::mailbox::message::StoredBatch;
 use bytes::Bytes;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{LinkId, Millis, TopicId, TopicPartition};
@@ -15,7 +16,7 @@ use uuid::Uuid;
 use super::logs::{LocalLog, SourceLog};
 use crate::limits::{COPY_BUDGET_BYTES, POLL_SILENCE_MS};
 use crate::planner::{Append, Ask, Assignment, Done, Effect, Fetch, Fetched, JobId, Lane, Origin, Outcome};
-use crate::planner::{Planner, Question, Status};
+use crate::planner::{Inherit, Planner, Question, Status};
 
 pub(super) const LINK: LinkId = LinkId(Uuid::from_u128(1));
 pub(super) const KINDS: [PeerKind; 2] = [PeerKind::Seawall, PeerKind::Kafka];
@@ -74,6 +75,10 @@ pub(super) struct World {
     pub(super) throttle: Option<u64>,
     pub(super) sources: BTreeMap<TopicPartition, SourceLog>,
     pub(super) locals: BTreeMap<TopicPartition, LocalLog>,
+    /// What every source remembers of deleted batches.
+    pub(super) deleted: Vec<StoredBatch>,
+    /// The test has to answer it.
+    pub(super) inheriting: Option<Inherit>,
     pub(super) network: Network,
     pub(super) rng: Rng,
     pub(super) requests: usize,
@@ -100,6 +105,8 @@ impl World {
             throttle: None,
             sources: BTreeMap::new(),
             locals: BTreeMap::new(),
+            deleted: Vec::new(),
+            inheriting: None,
             network: Network { round_trip_ms: 150, bytes_per_ms: 125_000, ..Network::default() },
             rng: Rng::new(seed),
             requests: 0,
@@ -204,7 +211,7 @@ impl World {
         self.most_held = self.most_held.max(held);
     }
 
-    fn deliver(&mut self, id: JobId, done: Done) {
+    pub(super) fn deliver(&mut self, id: JobId, done: Done) {
         self.busy.remove(&id);
         self.planner.done(id, done, self.now);
         self.has_input = true;
@@ -237,6 +244,7 @@ impl World {
             Effect::Sample { id, request } => {
                 self.after(1, Event::Done(id, self.locals[&request.at].sample(request.from)))
             }
+            Effect::Inherit(inherit) => self.inheriting = Some(inherit),
             Effect::Append(append) => {
                 assert!(self.origin.copies);
                 let local = self.locals.get_mut(&append.at).unwrap();
@@ -297,6 +305,7 @@ impl World {
                 Outcome::Records(records) => bytes += records.len(),
                 _ => has_error = true,
             }
+            fetched.deleted.extend(wanted.wants_deleted_batches().then(|| (wanted.at, self.deleted.clone())));
             fetched.partitions.insert(wanted.at, answer);
         }
         if may_wait && bytes == 0 && !has_error {
