@@ -6,6 +6,7 @@
 //!
 //! Each step is durable before it is answered. A step that needs another Raft ends with a restart of the controller within its process.
 
+pub(crate) mod absentees;
 pub(crate) mod announce;
 pub(crate) mod files;
 

@@ -127,6 +127,11 @@ fn allowed(verdict: Result<Plan, Refusal>, arguments: &Arguments) -> Result<Plan
         Some(Doubt::Rival(rival)) if !arguments.force => {
             Err(Failure::new(Exit::Refused, rival.to_string()).advise("to give that rival up, add --force"))
         }
+        Some(Doubt::PossibleRival(absentees)) if !arguments.force => {
+            Err(Failure::new(Exit::Refused, absentees.to_string()).advise(
+                "if those nodes are off, or to give their records up, add --force; open transactions are then in doubt",
+            ))
+        }
         Some(doubt) if !arguments.force => Err(Failure::new(Exit::Refused, doubt.to_string())
             .advise("start the other surviving controllers; if they are lost too, add --force")),
         _ => Ok(plan),

@@ -25,7 +25,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use uuid::Uuid;
-use verdict::{Log, Plan, Refusal, Survivor, decide, silent_rival, voters};
+use verdict::{Log, Plan, Refusal, Survivor, decide, may_lose_link, possible_rival, silent_rival, voters};
 
 pub(super) const HELP: &str = "\
 Use this if so many controllers lost their disks that the others cannot elect a leader. Brokers have a copy of the metadata.
@@ -52,10 +52,10 @@ pub struct Arguments {
     /// Data directory of a broker that has stopped or restarted, or a copy of its file `metadata`; can be repeated
     #[arg(long, value_name = "PATH")]
     broker_data: Vec<PathBuf>,
-    /// Use that data although some brokers are missing, or something listens at their addresses
-    #[arg(long, requires = "broker_data")]
+    /// Go on although brokers that may have newer metadata are missing, or cannot be asked
+    #[arg(long)]
     force: bool,
-    /// Go on although that overrules a rival incarnation which does not answer
+    /// Go on although that may overrule a rival incarnation which does not answer
     #[arg(long)]
     overrule: bool,
     /// Do not ask for confirmation
@@ -65,6 +65,10 @@ pub struct Arguments {
 
 /// Why a node of an older release does not answer.
 const TOO_OLD: &str = "its release is too old to be asked";
+
+/// What a recovery risks without the metadata of any broker.
+const LOST_LINK: &str = "no broker vouches for the metadata, so a whole cluster link may be missing: its topics would take writes \
+    without a bound or a fence until the other cluster reaches this one";
 
 /// The nodes that answered, and for the others their address and the error.
 #[derive(Default)]
@@ -190,6 +194,7 @@ fn survivor((node, answer): &(Node, SurveyResponse)) -> Survivor {
         voter: (answer.controller_id, directory(&answer.directory)),
         active: answer.active,
         rivals: answer.rivals.iter().map(|rival| rival.incarnation).collect(),
+        absentees: answer.absentees.clone(),
         last: (answer.last_term, answer.last_index),
         voter_sets: answer
             .voter_sets
@@ -214,6 +219,28 @@ struct Assessment {
     verdict: String,
 }
 
+/// What a recovery may cost only with the operator's consent.
+struct Risk {
+    cost: String,
+    advice: &'static str,
+    is_accepted: bool,
+}
+
+fn risks(nodes: &[Survivor], plan: &Plan, survivors: &Survivors) -> Vec<Risk> {
+    let rival = silent_rival(nodes, plan).map(|rival| rival.to_string()).or_else(|| possible_rival(nodes, plan));
+    let rival = rival.map(|cost| Risk {
+        cost,
+        advice: "to give that rival up, add --overrule",
+        is_accepted: survivors.overrules,
+    });
+    let link = may_lose_link(nodes, plan).then(|| Risk {
+        cost: LOST_LINK.to_owned(),
+        advice: "give the brokers' data with --broker-data, or accept that with --force",
+        is_accepted: survivors.is_forced,
+    });
+    rival.into_iter().chain(link).collect()
+}
+
 /// Assesses the nodes. Fails if they belong to different clusters.
 fn assess(survivors: &Survivors) -> Result<Assessment, Failure> {
     let mut clusters: BTreeSet<String> =
@@ -235,14 +262,18 @@ fn assess(survivors: &Survivors) -> Result<Assessment, Failure> {
     if let Some(why) = copy.filter(|_| !survivors.is_forced).and_then(|copy| copies::doubt(copy, survivors)) {
         decided = Err(Refusal::Doubtful(why));
     }
-    let rival = decided.as_ref().ok().and_then(|plan| silent_rival(&nodes, plan));
-    if let Some(rival) = rival.filter(|_| !survivors.overrules) {
-        decided = Err(Refusal::Doubtful(format!("{rival}; to give that rival up, add --overrule")));
+    let risks = decided.as_ref().map(|plan| risks(&nodes, plan, survivors)).unwrap_or_default();
+    let unaccepted: Vec<_> =
+        risks.iter().filter(|risk| !risk.is_accepted).map(|risk| format!("{}; {}", risk.cost, risk.advice)).collect();
+    if !unaccepted.is_empty() {
+        decided = Err(Refusal::Doubtful(unaccepted.join("; also, ")));
     }
     let verdict = match &decided {
         Ok(plan) => {
-            let overruled = rival.map(|rival| format!("{rival}; on this side, ")).unwrap_or_default();
-            let source = format!("{overruled}{} has the newest metadata", nodes[plan.source].name);
+            let costs: Vec<&str> = risks.iter().map(|risk| risk.cost.as_str()).collect();
+            let accepted =
+                if costs.is_empty() { String::new() } else { format!("{}; on this side, ", costs.join("; ")) };
+            let source = format!("{accepted}{} has the newest metadata", nodes[plan.source].name);
             match (plan.lossless, plan.complete_ms_ago) {
                 (true, _) => format!("{source}; nothing is lost: every majority of the controllers has a survivor"),
                 (false, Some(ago)) => format!("{source}; changes confirmed after {} may be missing", at(ago)),

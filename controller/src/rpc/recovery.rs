@@ -2,6 +2,7 @@
 
 use super::{Answer, Context};
 use crate::quorum::{Lead, VoterSpec};
+use crate::succession::absentees::absentees;
 use crate::succession::{is_in, voter_wire};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::locality::DataCentre;
@@ -45,6 +46,8 @@ pub(super) async fn survey(context: &Context, recovery: &str) -> Result<SurveyRe
     let others: BTreeSet<Endpoint> = controllers.chain(former).chain(brokers).collect();
     let set =
         |voters: &Vec<VoterSpec>| VoterSet { voters: voters.iter().map(|v| voter_wire(v.voter, &v.node)).collect() };
+    let absentees =
+        absentees(&survivor.image, &lineage, &survivor.voter_sets.last().map(set).unwrap_or_default().voters);
     let complete = context.decider.complete_ago().and_then(|age| i64::try_from(age.as_millis()).ok());
     let me = context.quorum.me();
     let (last_term, last_index) = survivor.last.unwrap_or_default();
@@ -76,6 +79,7 @@ pub(super) async fn survey(context: &Context, recovery: &str) -> Result<SurveyRe
         failed_over_from,
         set_aside: None,
         rivals: succession.known_rivals(),
+        absentees,
     })
 }
 

@@ -103,6 +103,22 @@ impl SilentRival {
     }
 }
 
+/// Nodes that an earlier failover or recovery has left behind, and that do not answer. They may run a rival of which nobody has heard.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "an earlier failover or recovery has left {} behind: if a rival incarnation runs there, it would be overruled, lose its own changes of metadata, and set its own records aside",
+    .0.join(", ")
+)]
+pub struct Absentees(pub Vec<String>);
+
+impl Absentees {
+    /// None if all of these nodes answer, and so have said which incarnation they belong to.
+    pub fn among(names: &[String], answers: impl Fn(&str) -> bool) -> Option<Self> {
+        let silent: Vec<String> = names.iter().filter(|name| !answers(name)).cloned().collect();
+        (!silent.is_empty()).then_some(Self(silent))
+    }
+}
+
 /// Whether a recovery lies between two leader epochs of a partition. Only a recovery makes an epoch jump so far. Half its gap counts,
 /// because the earlier incarnation may have gone on with elections of its own.
 pub fn is_across_recovery(earlier: LeaderEpoch, later: LeaderEpoch) -> bool {

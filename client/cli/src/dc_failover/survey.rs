@@ -183,5 +183,6 @@ fn log(answer: &SurveyResponse) -> Option<Log> {
         successor: Some(answer.successor).filter(|successor| *successor > 0),
         failed_over_from: answer.failed_over_from.parse().ok(),
         rivals: answer.rivals.iter().map(|rival| rival.incarnation).collect(),
+        absentees: answer.absentees.clone(),
     })
 }

@@ -1,7 +1,7 @@
 //! Decides whether the controllers' quorum can be recovered, from which node, and what may be lost. It refuses while the
 //! controllers work, or could work by themselves, and if there is another recovery. Pure.
 
-use protocol::metadata::recovery::SilentRival;
+use protocol::metadata::recovery::{Absentees, SilentRival, follows};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -36,6 +36,8 @@ pub(super) struct Log {
     pub(super) voter_sets: Vec<Vec<Voter>>,
     /// The rival incarnations that it has heard of.
     pub(super) rivals: Vec<u64>,
+    /// The names of the nodes of earlier incarnations that have not joined its own.
+    pub(super) absentees: Vec<String>,
 }
 
 impl Survivor {
@@ -60,7 +62,7 @@ pub(super) enum Refusal {
     Alive(String),
     /// No node that answered has any metadata.
     NoSurvivor,
-    /// The newest metadata is from a broker's disk, and there may be newer. Or a rival would be overruled.
+    /// A broker that was not asked may have newer metadata, or a rival could be overruled.
     Doubtful(String),
     /// There were two recoveries of the same incarnation.
     Rivals(String),
@@ -91,12 +93,33 @@ pub(super) fn silent_rival(nodes: &[Survivor], plan: &Plan) -> Option<SilentRiva
     SilentRival::among(heard, nodes[plan.source].incarnation)
 }
 
+/// Why this plan may overrule a rival of which nobody has heard.
+pub(super) fn possible_rival(nodes: &[Survivor], plan: &Plan) -> Option<String> {
+    // The first incarnation has no rival.
+    let ours = Some(nodes[plan.source].incarnation).filter(|ours| follows(*ours, 1))?;
+    let logs = nodes.iter().filter(|node| node.incarnation == ours && node.is_source()).flat_map(|node| &node.log);
+    let Some(log) = logs.max_by_key(|log| log.last) else {
+        return Some(format!(
+            "a failover or recovery began incarnation {ours}, and no controller says whether all nodes have joined it (with TLS, \
+             they need --tls-cert): \
+             if others run a rival, that would be overruled, lose its own changes of metadata, and set its own records aside"
+        ));
+    };
+    let answers = |name: &str| nodes.iter().any(|node| node.name == name && node.is_source());
+    Absentees::among(&log.absentees, answers).map(|absentees| absentees.to_string())
+}
+
+/// Whether this plan may lose a cluster link whose bound was promised. Every broker has stored such a link, so any one of them rules that
+/// out. One without a lease does not, because it may have restarted and still be catching up.
+pub(super) fn may_lose_link(nodes: &[Survivor], plan: &Plan) -> bool {
+    let mut peers = nodes.iter().filter(|node| node.incarnation == nodes[plan.source].incarnation);
+    !plan.lossless && !peers.any(|node| node.log.is_none() && node.complete_ms_ago.is_some())
+}
+
 /// Decides. If a node has heard from an active controller within `quiet_ms`, that one may still be running, even if it did not answer.
 pub(super) fn decide(nodes: &[Survivor], quiet_ms: u64) -> Result<Plan, Refusal> {
     let incarnation = nodes.iter().map(|n| n.incarnation).max().unwrap_or(0);
-    let rival = |n: &&Survivor| {
-        n.incarnation != incarnation && !protocol::metadata::recovery::follows(incarnation, n.incarnation)
-    };
+    let rival = |n: &&Survivor| n.incarnation != incarnation && !follows(incarnation, n.incarnation);
     if let Some(rival) = nodes.iter().find(rival) {
         let text = format!("{} belongs to incarnation {}, others to {incarnation}", rival.name, rival.incarnation);
         return Err(Refusal::Rivals(text));
@@ -231,6 +254,27 @@ mod tests {
         assert_eq!(silent_rival(&nodes, &plan), None);
         nodes[0].log.as_mut().expect("a controller").rivals.push(theirs);
         assert_eq!(silent_rival(&nodes, &plan), Some(SilentRival::SameEpochs(theirs)));
+    }
+
+    #[test]
+    fn a_further_recovery_may_overrule_a_rival_unless_a_controller_knows_that_all_nodes_have_joined() {
+        let doubt = |nodes: &[Survivor]| possible_rival(nodes, &decide(nodes, QUIET).expect("the majority is lost"));
+        let first = [controller(1, 3, (4, 20), 10), broker(1, 12, 60_000)];
+        assert_eq!(doubt(&first[1..]), None);
+        let mut nodes = first.map(|node| Survivor { incarnation: next_incarnation(1, 7), ..node });
+        assert_eq!(doubt(&nodes), None);
+        assert!(doubt(&nodes[1..]).is_some_and(|why| why.contains("no controller says")));
+        nodes[0].log.as_mut().expect("a controller").absentees = vec!["broker 1".to_owned(), "broker 2".to_owned()];
+        assert!(doubt(&nodes).is_some_and(|why| why.contains("left broker 2 behind")));
+    }
+
+    #[test]
+    fn only_a_broker_that_has_caught_up_or_a_lossless_plan_rules_out_a_lost_link() {
+        let may_lose = |nodes: &[Survivor]| may_lose_link(nodes, &decide(nodes, QUIET).expect("the majority is lost"));
+        let stale = Survivor { complete_ms_ago: Some(60_000), ..controller(1, 3, (4, 20), 10) };
+        let nodes = [stale, node("broker 1".to_owned(), 10), broker(2, 12, 60_000)];
+        assert_eq!([1, 2, 3].map(|count| may_lose(&nodes[..count])), [true, true, false]);
+        assert!(!may_lose(&[controller(1, 2, (4, 20), 10)]));
     }
 
     #[test]

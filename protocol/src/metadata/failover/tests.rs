@@ -4,7 +4,7 @@ use super::*;
 use crate::ids::LeaderEpoch;
 use crate::limits::FAILOVER_QUIET_MS;
 use crate::metadata::record::{Assignment, Fact, PartitionsCreated};
-use crate::metadata::recovery::{SilentRival, is_across_recovery, next_incarnation};
+use crate::metadata::recovery::{Absentees, SilentRival, is_across_recovery, next_incarnation};
 use crate::metadata::snapshot;
 use crate::testing::{FactGen, applied};
 use uuid::Uuid;
@@ -178,6 +178,14 @@ fn a_failover_that_would_overrule_a_silent_rival_has_to_be_forced() {
     assert_eq!(doubts(vec![]), []);
     assert_eq!(doubts(vec![theirs]), [Doubt::Rival(SilentRival::Mergeable(theirs))]);
     assert_eq!(doubts(vec![ours + 1, theirs]), [Doubt::Rival(SilentRival::SameEpochs(ours + 1))]);
+}
+
+#[test]
+fn a_failover_has_to_be_forced_while_nodes_that_were_left_behind_could_run_a_rival() {
+    let mut nodes = dc2();
+    log(&mut nodes[1]).absentees = ["controller 9", "broker 3"].map(str::to_owned).to_vec();
+    let doubts = judge(&dc(1), &nodes, false).expect("dc1 is silent").doubts;
+    assert_eq!(doubts, [Doubt::PossibleRival(Absentees(vec!["controller 9".to_owned()]))], "broker 3 answers");
 }
 
 fn survivor() -> MetadataImage {

@@ -6,7 +6,7 @@
 use crate::ids::Millis;
 use crate::limits::FAILOVER_QUIET_MS;
 use crate::locality::DataCentre;
-use crate::metadata::recovery::{SilentRival, are_rivals, follows};
+use crate::metadata::recovery::{Absentees, SilentRival, are_rivals, follows};
 use std::cmp::Reverse;
 use uuid::Uuid;
 
@@ -43,6 +43,8 @@ pub struct Log {
     pub failed_over_from: Option<DataCentre>,
     /// The rival incarnations that it has heard of.
     pub rivals: Vec<u64>,
+    /// The names of the nodes of earlier incarnations that have not joined its own.
+    pub absentees: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,6 +86,8 @@ pub enum Doubt {
     MayHaveBegun(u32),
     #[error(transparent)]
     Rival(SilentRival),
+    #[error(transparent)]
+    PossibleRival(Absentees),
 }
 
 /// Why there is no failover.
@@ -154,7 +158,10 @@ pub fn judge(lost: &DataCentre, nodes: &[Surveyed], overrule: bool) -> Result<Pl
     }
     let mut doubts = doubts(&survivors, log);
     let heard = survivors.iter().flat_map(|(_, _, log)| log.rivals.iter().copied());
-    doubts.extend(SilentRival::among(heard, source.incarnation).filter(|_| !overrules).map(Doubt::Rival));
+    let known = SilentRival::among(heard, source.incarnation).map(Doubt::Rival);
+    let possible =
+        Absentees::among(&log.absentees, |name| nodes.iter().any(|node| node.name == name && node.incarnation > 0));
+    doubts.extend(known.or(possible.map(Doubt::PossibleRival)).filter(|_| !overrules));
     Ok(Plan { survivors: survivors.iter().map(|(index, ..)| *index).collect(), founder, doubts, overrules })
 }
 
