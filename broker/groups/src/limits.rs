@@ -66,9 +66,5 @@ pub const NEW_MEMBER_JOIN_TIMEOUT_MS: u64 = 300_000;
 /// Offsets that one step looks at to find expired ones. The rest waits for the next step, so that requests get their turn.
 pub const EXPIRY_STEP: usize = 20_000;
 
-/// Bytes of records about members that a coordinator gives to the last cut of a switchover: those of several hundred members, and few
-/// enough that all coordinators together fit one message. The members of further groups join again.
-pub const CARRIED_MEMBER_BYTES_MAX: usize = 128 * 1024;
-
 /// Highest generation or epoch of a group that is taken from another cluster. It leaves room for a billion rebalances.
 pub const CARRIED_EPOCH_MAX: i32 = i32::MAX / 2;

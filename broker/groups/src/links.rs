@@ -133,12 +133,17 @@ fn read_members(group: &str, records: &[Record]) -> Option<Vec<Change>> {
 }
 
 impl Group {
-    /// The records with which another coordinator can go on serving its members. A classic group has none during a rebalance, since its
-    /// members would give up the ids that are in the log.
+    /// The records with which another coordinator can go on serving its members.
     pub(crate) fn carried_members(&self, id: &str) -> Vec<Record> {
-        let is_rebalancing = self.classic.as_ref().is_some_and(|group| group.phase != ClassicGroupState::Stable);
-        if self.is_empty() || is_rebalancing {
+        if self.is_empty() {
             return Vec::new();
+        }
+        if let Some(classic) = self.classic.as_ref().filter(|group| group.phase != ClassicGroupState::Stable) {
+            return classic
+                .unfinished_rebalance()
+                .map(|value| Change::ClassicGroup(Some(value)).record(id))
+                .into_iter()
+                .collect();
         }
         self.member_changes().iter().map(|change| change.record(id)).collect()
     }

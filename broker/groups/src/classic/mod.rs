@@ -26,6 +26,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The protocol type of consumers. Other applications, such as Connect, use groups with types of their own.
 pub(crate) const CONSUMER: &str = "consumer";
 
+/// The id of the member that stands for an unfinished rebalance. Those of clients end in a UUID.
+const REBALANCE_MEMBER: &str = "rebalance";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ClassicGroupState {
     Empty,
@@ -190,7 +193,36 @@ impl ClassicGroup {
 
     /// Writes the group into the log.
     pub(crate) fn save(&mut self, step: &mut Step<'_>) {
-        let protocol = self.protocol.clone().unwrap_or_default();
+        let saved = self.value(self.protocol.as_deref());
+        step.record(&Change::ClassicGroup(Some(saved.clone())));
+        self.saved = Some(saved);
+    }
+
+    /// The record from which another coordinator begins this rebalance again, in the present generation, so that the members can still
+    /// commit. None if no member has had a generation yet.
+    ///
+    /// Kafka's record has no phase. So it gets one more member, whose session ends at once, also after the log was replayed.
+    pub(crate) fn unfinished_rebalance(&self) -> Option<GroupMetadataValue> {
+        let is_common = |name: &String| {
+            self.members.values().all(|member| member.protocols.iter().any(|(offered, _)| offered == name))
+        };
+        let protocol = self.protocol.clone().filter(is_common).or_else(|| self.select_protocol())?;
+        let mut value = self.value(Some(&protocol));
+        // A new member has nothing to commit, and may not know its id.
+        value.members.retain(|member| !self.members[&member.member_id].is_new);
+        let (member_id, model) = (REBALANCE_MEMBER.to_owned(), value.members.first()?.clone());
+        let assignment = Bytes::new();
+        value.members.push(MemberMetadata {
+            member_id,
+            group_instance_id: None,
+            session_timeout: 0,
+            assignment,
+            ..model
+        });
+        Some(value)
+    }
+
+    fn value(&self, protocol: Option<&str>) -> GroupMetadataValue {
         let member = |(id, member): (&String, &Member)| MemberMetadata {
             member_id: id.clone(),
             group_instance_id: member.instance.clone(),
@@ -198,19 +230,17 @@ impl ClassicGroup {
             client_host: member.client_host.clone(),
             rebalance_timeout: member.rebalance_timeout_ms,
             session_timeout: member.session_timeout_ms,
-            subscription: member.metadata(&protocol),
+            subscription: member.metadata(protocol.unwrap_or_default()),
             assignment: member.assignment.clone(),
         };
-        let saved = GroupMetadataValue {
+        GroupMetadataValue {
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             generation: self.generation,
-            protocol: self.protocol.clone(),
+            protocol: protocol.map(str::to_owned),
             leader: self.leader.clone(),
             current_state_timestamp: self.since,
             members: self.members.iter().map(member).collect(),
-        };
-        step.record(&Change::ClassicGroup(Some(saved.clone())));
-        self.saved = Some(saved);
+        }
     }
 
     fn enter(&mut self, phase: ClassicGroupState, now: Now) {

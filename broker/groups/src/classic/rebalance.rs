@@ -132,9 +132,13 @@ impl ClassicGroup {
     /// Removes a member from the group. Its pending requests fail with `UNKNOWN_MEMBER_ID`, so that a client that is
     /// still alive rejoins.
     pub(super) fn remove(&mut self, step: &mut Step<'_>, member_id: &str) {
+        self.remove_with(step, member_id, KafkaError::UnknownMemberId);
+    }
+
+    fn remove_with(&mut self, step: &mut Step<'_>, member_id: &str, error: KafkaError) {
         self.pending.remove(member_id);
         let Some(member) = self.members.remove(member_id) else { return };
-        let error_code = KafkaError::UnknownMemberId.code();
+        let error_code = error.code();
         if let Some(id) = member.joining {
             step.reply_now(id, Response::Join(JoinGroupResponse { error_code, ..JoinGroupResponse::default() }));
         }
@@ -146,11 +150,11 @@ impl ClassicGroup {
         }
     }
 
-    /// Removes all members, and those that are about to join.
+    /// Removes all members, and those that are about to join. Those that wait keep their ids, which the owner of the link may know.
     pub(crate) fn dismiss(&mut self, step: &mut Step<'_>) {
         self.pending.clear();
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
-            self.remove(step, &id);
+            self.remove_with(step, &id, KafkaError::NotCoordinator);
         }
         if self.phase != ClassicGroupState::Empty {
             self.sync_deadline = None;

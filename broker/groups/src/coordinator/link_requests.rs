@@ -3,7 +3,7 @@
 use super::Coordinator;
 use crate::backup::Changes;
 use crate::group::Group;
-use crate::limits::{BATCH_BYTES, CARRIED_MEMBER_BYTES_MAX};
+use crate::limits::{BATCH_BYTES, GROUP_BYTES_MAX};
 use crate::links::{GroupOffsets, GroupState, Import, LinkRefusal, LinkRequest, LinkResponse};
 use crate::requests::{Effect, Now, Record, RequestId, Response};
 use crate::topics::Topics;
@@ -35,13 +35,13 @@ impl Coordinator {
     }
 
     fn report(&self, patterns: &Patterns, topics: &dyn Topics) -> BTreeMap<String, GroupState> {
-        let (mut groups, mut room) = (BTreeMap::new(), CARRIED_MEMBER_BYTES_MAX);
+        let mut groups = BTreeMap::new();
         for (id, group) in self.matching(patterns) {
             let is_closed = self.settings.links.of_group(id).is_some_and(|link| link.state == LinkState::Closed);
             let mut members = if is_closed { group.carried_members(id) } else { Vec::new() };
-            match room.checked_sub(members.iter().map(size).sum()) {
-                Some(left) => room = left,
-                None => members.clear(),
+            // An import writes them in one batch.
+            if members.iter().map(size).sum::<usize>() > GROUP_BYTES_MAX {
+                members.clear();
             }
             groups.insert(id.clone(), GroupState { offsets: group.committed(topics), members });
         }

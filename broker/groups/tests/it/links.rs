@@ -100,11 +100,10 @@ fn members_of_either_protocol_are_removed_and_can_join_again_once_the_link_opens
     let (ids, generation) = world.classic_members(2);
     let joining = world.send(3, Request::Join(join("", None)));
     world.link(LinkState::Closed);
-    assert!(world.cut("g")["g"].members.is_empty(), "a rebalance is not carried");
     world.link(LinkState::Mirroring);
     world.pass(0);
     let refused = world.answer::<JoinGroupResponse>(joining).map(|response| response.error_code);
-    assert_eq!(refused, Some(KafkaError::UnknownMemberId.code()));
+    assert_eq!(refused, Some(KafkaError::NotCoordinator.code()));
     world.link(LinkState::Owning);
     world.fail_over();
     assert_eq!(world.state(), "Empty");
@@ -229,6 +228,41 @@ fn members_keep_their_partitions_across_a_switchover() {
     let before = (member.epoch, member.reads.clone());
     member.beat(&mut mirror);
     assert_eq!((member.epoch, member.reads), before);
+}
+
+#[test]
+fn a_rebalance_goes_on_after_a_switchover_and_its_members_can_still_commit() {
+    for (has_joined, is_replayed) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut owner = World::new();
+        let (ids, mut generation) = owner.classic_members(3);
+        owner.send(3, Request::Leave(leave(&ids[2], None)));
+        owner.send(5, Request::Join(join(&ids[0], None)));
+        // Either the next generation begins, or a member comes that does not learn its id.
+        owner.send(3, Request::Join(join(if has_joined { &ids[1] } else { "" }, None)));
+        generation += i32::from(has_joined);
+        let (mut mirror, _) = handed_over(&mut owner);
+        mirror.link(LinkState::Owning);
+        if is_replayed {
+            mirror.fail_over();
+        }
+        mirror.pass(0);
+        assert_eq!(mirror.beat(&ids[1], generation, None), KafkaError::RebalanceInProgress.code());
+        assert_eq!(mirror.commit(8, commit(&ids[1], generation, 0, 4)), 0);
+        assert_eq!(mirror.rejoin(&ids[..2]), generation + 1, "nobody else is waited for");
+    }
+}
+
+#[test]
+fn a_large_group_keeps_its_partitions_across_a_switchover() {
+    static ASSIGNMENT: [u8; 1 << 20] = [0; 1 << 20];
+    let mut owner = World::new();
+    let (ids, generation) = owner.classic_members(1);
+    owner.send(5, Request::Join(join(&ids[0], None)));
+    owner.send(5, Request::Sync(sync(&ids[0], generation + 1, &[(&ids[0], &ASSIGNMENT)])));
+    let (mut mirror, _) = handed_over(&mut owner);
+    mirror.link(LinkState::Owning);
+    let synced: SyncGroupResponse = mirror.ask(5, Request::Sync(sync(&ids[0], generation + 1, &[])));
+    assert_eq!((synced.error_code, synced.assignment.len()), (0, ASSIGNMENT.len()));
 }
 
 #[test]
