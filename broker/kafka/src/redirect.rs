@@ -88,6 +88,9 @@ impl Redirect {
         if key == FindCoordinatorRequest::KEY {
             return self.find_coordinator(service, caller, frame, group_lookup).await;
         }
+        if key == OffsetCommitRequest::KEY {
+            return self.commit(service, caller, frame).await;
+        }
         if let Some((header, using, subject)) = subject(key, frame)? {
             let caller = Caller { client_id: header.client_id, ..caller };
             if let Some(link) = link_of(service, &caller, &subject) {
@@ -95,6 +98,15 @@ impl Redirect {
             }
         }
         Ok(None)
+    }
+
+    async fn commit(&self, service: &Service, caller: Caller, frame: &Bytes) -> Result<Option<Vec<Bytes>>, Closed> {
+        let (header, request) = table::read::<OffsetCommitRequest>(frame.clone())?;
+        let caller = Caller { client_id: header.client_id, ..caller };
+        let Some(link) = link_of(service, &caller, &Subject::Group(request.group_id.clone())) else { return Ok(None) };
+        let response = responses::commit(&self.steer(service, link, &caller, Use::Write).await, request);
+        Ok(response
+            .map(|response| frame::response::<OffsetCommitRequest>(header.version, header.correlation_id, &response)))
     }
 
     async fn metadata(&self, service: &Service, caller: Caller, frame: &Bytes) -> Result<Option<Vec<Bytes>>, Closed> {
@@ -201,7 +213,6 @@ fn subject(key: i16, frame: &Bytes) -> Result<Option<(RequestHeader, Use, Subjec
         SyncGroupRequest, Write, |request| Group(request.group_id);
         HeartbeatRequest, Write, |request| Group(request.group_id);
         ConsumerGroupHeartbeatRequest, Write, |request| Group(request.group_id);
-        OffsetCommitRequest, Write, |request| Group(request.group_id);
         TxnOffsetCommitRequest, Write, |request| Group(request.group_id);
         InitProducerIdRequest, Write, |request| TransactionalId(request.transactional_id.unwrap_or_default());
         AddPartitionsToTxnRequest, Write, |request| TransactionalId(request.v3_and_below_transactional_id);

@@ -157,6 +157,23 @@ pub(super) fn produce(caller: &Caller, link: &Link, course: &Course, request: &P
     ProduceResponse { responses, node_endpoints: brokers.into_values().map(endpoint).collect(), ..Default::default() }
 }
 
+/// Refuses a reset of offsets for good if its client is not going to be sent to the owner. After the coordinator's `NOT_COORDINATOR`, it
+/// would come back until it times out.
+pub(super) fn commit(course: &Course, request: OffsetCommitRequest) -> Option<OffsetCommitResponse> {
+    if *course != Course::Refuse || !request.member_id.is_empty() {
+        return None;
+    }
+    let partition = |partition: &OffsetCommitRequestPartition| OffsetCommitResponsePartition {
+        partition_index: partition.partition_index,
+        error_code: KafkaError::PolicyViolation.code(),
+    };
+    let refused = |topic: OffsetCommitRequestTopic| {
+        let partitions = topic.partitions.iter().map(partition).collect();
+        OffsetCommitResponseTopic { name: topic.name, topic_id: topic.topic_id, partitions }
+    };
+    Some(OffsetCommitResponse { topics: request.topics.into_iter().map(refused).collect(), ..Default::default() })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -207,6 +224,20 @@ mod tests {
         };
         assert_eq!(found(names::OFFSETS_TOPIC), Some((COORDINATOR_ALIAS + 2, "west-2".to_owned())));
         assert_eq!(found(names::TRANSACTIONS_TOPIC), Some((COORDINATOR_ALIAS + 1, "west-1".to_owned())));
+    }
+
+    #[test]
+    fn a_reset_gets_a_final_error_unless_its_client_can_still_reach_an_owner() {
+        let error = |course, member_id: &str| {
+            let topics = vec![OffsetCommitRequestTopic { partitions: vec![Default::default()], ..Default::default() }];
+            let request = OffsetCommitRequest { member_id: member_id.to_owned(), topics, ..Default::default() };
+            commit(&course, request).map(|response| response.topics[0].partitions[0].error_code)
+        };
+        assert_eq!(error(Course::Refuse, ""), Some(KafkaError::PolicyViolation.code()));
+        assert_eq!(
+            [error(Course::Refuse, "m"), error(Course::Hold, ""), error(Course::Away(Arc::default()), "")],
+            [None; 3]
+        );
     }
 
     #[test]
