@@ -345,6 +345,7 @@ fn new_handles(
         damage: Arc::default(),
         token_keys_error: Arc::default(),
         links: Default::default(),
+        stored_links: Default::default(),
         backup: Default::default(),
         data_dir: config.data_dir.as_path().into(),
         stop: CancellationToken::new(),

@@ -1,9 +1,12 @@
 //! Handles to the parts of a running broker that its background tasks use.
 
 use arc_swap::ArcSwapOption;
+use protocol::ids::LinkId;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use transport::tls::Credentials;
 
@@ -17,6 +20,9 @@ use broker_engine::metadata::images::Images;
 use broker_engine::time::lease_cell::LeaseCell;
 use broker_engine::time::wall_clock::WallClock;
 use broker_engine::vitals::Monitor;
+
+/// For each link, whether the copy of the metadata on disk has it. A link is absent until the broker has tried to store it.
+pub type StoredLinks = watch::Sender<BTreeMap<LinkId, bool>>;
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -37,6 +43,7 @@ pub struct Handles {
     pub damage: Arc<KnownDamage>,
     /// How the cluster links are doing, if this broker coordinates them. Heartbeats report it.
     pub links: LinkReports,
+    pub stored_links: StoredLinks,
     /// How the backup and a restore are doing, if this broker is the archivist. Heartbeats report it.
     pub backup: BackupReports,
     pub data_dir: Arc<Path>,

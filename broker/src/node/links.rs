@@ -35,6 +35,7 @@ pub(super) fn start(
         groups: groups.clone(),
         transactions: transactions.clone(),
         disk: handles.disk.clone(),
+        stored_links: handles.stored_links.clone(),
         remotes,
         mirrors,
     };

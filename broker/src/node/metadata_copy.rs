@@ -3,13 +3,14 @@
 //! Invariant: older metadata never replaces the copy. If the controllers have gone back, the copy stays under another name.
 
 use log::data_dir::DataDir;
-use protocol::ids::{BatchNo, BrokerId, Millis};
+use protocol::ids::{BatchNo, BrokerId, LinkId, Millis};
 use protocol::metadata::broker_copy::{BrokerCopy, FILE_NAME};
 use protocol::metadata::image::MetadataImage;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::timeout;
 use transport::clock;
 use transport::machine::{SpawnError, Worker};
 
@@ -25,15 +26,22 @@ fn position(image: &MetadataImage) -> Position {
     (image.cluster.incarnation, image.batch_no)
 }
 
+fn links_of(image: &MetadataImage) -> BTreeSet<LinkId> {
+    image.links.iter().map(|link| link.id).collect()
+}
+
 struct CopyFile {
     data: Arc<DataDir>,
     /// Of the copy on disk, and whether that says when it was complete.
     stored: (Position, bool),
+    /// The links in it.
+    links: BTreeSet<LinkId>,
 }
 
 /// The thread writes a last copy at `handles.stop`, and ends.
 pub(super) fn start(handles: &Handles, data: Arc<DataDir>, lease_ms: Millis) -> Result<Worker, SpawnError> {
     let (images, lease, stop) = (handles.images.clone(), handles.lease.clone(), handles.stop.clone());
+    let (stored_links, mut applied) = (handles.stored_links.clone(), images.subscribe());
     let running = async move {
         let (broker, mut complete_at_ms) = (BrokerId(data.identity().node_id), None);
         let mut file = CopyFile::open(data);
@@ -43,11 +51,8 @@ pub(super) fn start(handles: &Handles, data: Arc<DataDir>, lease_ms: Millis) -> 
             let wall_ms = u64::try_from(clock::wall_ms()).unwrap_or(0);
             let confirmed = complete_ms_ago(lease.now(), lease_ms).map(|ago| wall_ms.saturating_sub(ago));
             complete_at_ms = confirmed.or(complete_at_ms);
-            let pause_ms = match file.update(&BrokerCopy {
-                broker,
-                complete_at_ms,
-                image: MetadataImage::clone(&images.load()),
-            }) {
+            let copy = BrokerCopy { broker, complete_at_ms, image: MetadataImage::clone(&images.load()) };
+            let pause_ms = match file.update(&copy) {
                 Ok(bytes) => (bytes * 1_000 / METADATA_COPY_BYTES_PER_SECOND).max(METADATA_COPY_PAUSE_MS),
                 Err(error) => {
                     tracing::warn!(%error, "the copy of the metadata on disk cannot be brought up to date");
@@ -57,7 +62,12 @@ pub(super) fn start(handles: &Handles, data: Arc<DataDir>, lease_ms: Millis) -> 
             if is_last {
                 return;
             }
-            stop.run_until_cancelled(sleep(Duration::from_millis(pause_ms))).await;
+            let tried = links_of(&copy.image);
+            stored_links.send_replace(file.has_links(&tried));
+            // A new link ends the pause, because its bound is promised only once it is on disk.
+            let has_new_link =
+                async { applied.wait_for(|_| !links_of(&images.load()).is_subset(&tried)).await.is_ok() };
+            stop.run_until_cancelled(timeout(Duration::from_millis(pause_ms), has_new_link)).await;
         }
     };
     Worker::start("metadata-copy", move || Ok::<_, SpawnError>(running))
@@ -70,11 +80,18 @@ fn read(data: &DataDir, name: &str) -> io::Result<BrokerCopy> {
 
 impl CopyFile {
     fn open(data: Arc<DataDir>) -> Self {
-        let stored = read(&data, FILE_NAME).map(|copy| (position(&copy.image), copy.complete_at_ms.is_some()));
+        let copy = read(&data, FILE_NAME);
+        let links = copy.as_ref().map(|copy| links_of(&copy.image)).unwrap_or_default();
+        let stored = copy.map(|copy| (position(&copy.image), copy.complete_at_ms.is_some()));
         if let Some(error) = stored.as_ref().err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
             tracing::warn!(%error, "the copy of the metadata on disk cannot be read, and is going to be replaced");
         }
-        Self { data, stored: stored.unwrap_or_default() }
+        Self { data, stored: stored.unwrap_or_default(), links }
+    }
+
+    /// For the links on disk and those that were `tried`, whether each is on disk.
+    fn has_links(&self, tried: &BTreeSet<LinkId>) -> BTreeMap<LinkId, bool> {
+        self.links.union(tried).map(|link| (*link, self.links.contains(link))).collect()
     }
 
     /// Returns how many bytes it has written.
@@ -87,7 +104,7 @@ impl CopyFile {
             let kept = root.join(format!("{FILE_NAME}-{incarnation}-{batch}"));
             storage.rename(&root.join(FILE_NAME), &kept)?;
             tracing::error!(kept = %kept.display(), "the controllers have older metadata than this broker had");
-            self.stored = Default::default();
+            (self.stored, self.links) = Default::default();
         }
         if new <= self.stored {
             return Ok(0);
@@ -105,7 +122,7 @@ impl CopyFile {
         file.sync()?;
         storage.rename(&temporary, &root.join(FILE_NAME))?;
         storage.sync_dir(root)?;
-        self.stored = new;
+        (self.stored, self.links) = (new, links_of(&copy.image));
         Ok(bytes.len() as u64)
     }
 }

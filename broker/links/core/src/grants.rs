@@ -7,7 +7,7 @@ use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, Millis, TopicId, TopicPartit
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::pb::link::v1::Directory;
 use protocol::rpc::pb::links::v1::{Grant, PartialCut, broker_request::Request};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::context::Cx;
 use crate::effects::{JobId, Now};
@@ -64,6 +64,8 @@ pub(crate) struct Grants {
     pub(crate) partial_cut: Option<PartialCut>,
     throttles: Division,
     brokers: BTreeMap<BrokerId, Recipient>,
+    /// The brokers that have said that the link is in the metadata on their disks.
+    aware: BTreeSet<BrokerId>,
 }
 
 impl Grants {
@@ -96,6 +98,11 @@ impl Grants {
         let has =
             |id: BrokerId| self.brokers.get(&id).and_then(|recipient| recipient.has).map(|content| content.ownership);
         image.brokers.iter().all(|broker| broker.is_fenced() || has(broker.id) == Some(self.content.ownership))
+    }
+
+    /// The brokers that may not have the link on disk, including those that are down.
+    pub(crate) fn unaware(&self, image: &MetadataImage) -> impl Iterator<Item = BrokerId> {
+        image.brokers.iter().map(|broker| broker.id).filter(|id| !self.aware.contains(id))
     }
 
     pub(crate) fn advance(&mut self, cx: &mut Cx, ownership: Ownership) {
@@ -150,8 +157,11 @@ impl Grants {
     }
 
     pub(crate) fn done(&mut self, job: JobId, answer: &mut Answer, now: Now) {
-        for recipient in self.brokers.values_mut() {
+        for (broker, recipient) in &mut self.brokers {
             let Some((_, content)) = recipient.job.take_if(|(id, _)| *id == job) else { continue };
+            if matches!(answer, Some(Ok(response)) if !response.is_link_unstored) {
+                self.aware.insert(*broker);
+            }
             recipient.has_failed = !matches!(answer.take(), Some(Ok(_)));
             recipient.has = (!recipient.has_failed).then_some(content);
             let pause = match (recipient.has_failed, recipient.process.1) {

@@ -29,6 +29,7 @@ mod orders;
 mod orphans;
 mod own_names;
 mod owner;
+mod owner_history;
 mod partial_cuts;
 mod peer;
 mod probe;
@@ -258,6 +259,7 @@ impl Run {
         self.deleted_copies.advance(cx, shared, role);
         let ownership = role.ownership(cx, shared);
         shared.grants.advance(cx, ownership);
+        lost_creation::note_disks(cx, shared);
         let is_guarded = !claims(cx.link.state) || own_names::is_after_failover(shared, cx.link);
         let newer_terms = shared.peer.newer_terms(cx.link).filter(|_| is_guarded).cloned();
         shared.peer.own_names.advance(cx, newer_terms);

@@ -7,7 +7,7 @@ use protocol::metadata::links::{Patterns, Terms};
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::ConfigEntry;
-use protocol::rpc::pb::cuts::v1::{CommittedOffset, GroupOffsets, TransactionalId};
+use protocol::rpc::pb::cuts::v1::{CommittedOffset, GroupOffsets, MemberRecord, TransactionalId};
 use protocol::rpc::pb::links::v1::SwitchReport;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,16 +56,27 @@ pub(crate) struct Memo {
     /// The owner's incarnation at its last whole cut.
     #[prost(uint64, optional, tag = "14")]
     pub(crate) cut_incarnation: Option<u64>,
+    /// Every broker here has had the link on disk. Those that are added later get it with their first metadata.
+    #[prost(bool, tag = "15")]
+    pub(crate) is_on_all_disks: bool,
+    /// The owner's brokers that may not have it there, as last heard.
+    #[prost(uint32, repeated, tag = "16")]
+    pub(crate) unaware_at_owner: Vec<u32>,
     #[prost(message, optional, tag = "20")]
     pub(crate) fence_wait: Option<FenceWait>,
     #[prost(message, repeated, tag = "30")]
     pub(crate) watched: Vec<Watched>,
-    /// Compacted topics that the link has brought back from an old copy, and has yet to copy anew.
+    /// Topics whose logs may have other records than the source under the same leader epochs.
     #[prost(bytes = "bytes", repeated, tag = "31")]
     pub(crate) unproven: Vec<Bytes>,
-    /// Compacted copies that the link has deleted itself, and so can trust if the source restores them.
+    /// Copies that the link has deleted itself, and so can trust if the source restores them.
     #[prost(bytes = "bytes", repeated, tag = "32")]
     pub(crate) own_deletions: Vec<Bytes>,
+    #[prost(message, optional, tag = "60")]
+    pub(crate) owner_history: Option<OwnerHistory>,
+    /// Those of `unproven` that no comparison can prove any more.
+    #[prost(bytes = "bytes", repeated, tag = "61")]
+    pub(crate) unprovable: Vec<Bytes>,
 }
 
 /// What the source had forgotten of a compacted topic when the mirror last looked for missed tombstones.
@@ -78,6 +89,22 @@ pub(crate) struct Watched {
     /// A hash of the offsets of all its partitions.
     #[prost(uint64, tag = "3")]
     pub(crate) forgotten: u64,
+}
+
+/// How far a mirror has seen its owner's metadata.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct OwnerHistory {
+    #[prost(uint64, tag = "1")]
+    pub(crate) turn: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) incarnation: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) batch_no: u64,
+    /// The tenure that has written that batch, and then some earlier ones.
+    #[prost(fixed64, repeated, tag = "4")]
+    pub(crate) tenures: Vec<u64>,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub(crate) whole_restore: Bytes,
 }
 
 /// For how long a mirror has stored no cut after this one.
@@ -364,6 +391,8 @@ pub(crate) struct StoredCut {
     pub(crate) head: Head,
     pub(crate) topics: BTreeMap<TopicId, CutTopic>,
     pub(crate) groups: BTreeMap<String, Vec<CommittedOffset>>,
+    /// Only in the last cut of a switchover, at the mirror.
+    pub(crate) members: BTreeMap<String, Vec<MemberRecord>>,
     pub(crate) transactional_ids: BTreeMap<String, Bytes>,
     /// Topics that existed, and that the cut leaves out.
     pub(crate) incomplete: BTreeSet<TopicId>,
@@ -454,6 +483,13 @@ impl StoredCut {
                 parts.insert(name(b'g', group.as_bytes(), piece), Part { group: Some(offsets), ..Part::default() });
             }
         }
+        for (group, records) in &self.members {
+            for (piece, record) in (0..).zip(records) {
+                let members =
+                    GroupOffsets { group: group.clone(), members: vec![record.clone()], ..GroupOffsets::default() };
+                parts.insert(name(b'm', group.as_bytes(), piece), Part { group: Some(members), ..Part::default() });
+            }
+        }
         for (id, value) in &self.transactional_ids {
             let transactional_id = Some(TransactionalId { id: id.clone(), record_value: value.clone() });
             parts.insert(name(b'x', id.as_bytes(), 0), Part { transactional_id, ..Part::default() });
@@ -483,6 +519,9 @@ impl StoredCut {
                 (topic.rewinds, topic.held_since) = (part.rewinds, part.held_since);
             }
             if let Some(group) = part.group {
+                if !group.members.is_empty() {
+                    cut.members.entry(group.group.clone()).or_default().extend(group.members);
+                }
                 cut.groups.entry(group.group).or_default().extend(group.offsets);
             }
             cut.incomplete.extend(id_in(&part.incomplete_topic));

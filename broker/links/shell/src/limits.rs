@@ -16,6 +16,8 @@ pub const LOG_WORK_PATIENCE_MS: Millis = 25_000;
 pub const COMMAND_PATIENCE_MS: Millis = 10_000;
 /// How long a broker waits for the image that the coordinator has, ms: the metadata feed is hardly ever further behind.
 pub const IMAGE_PATIENCE_MS: Millis = 2_000;
+/// How long the answer to a grant waits until a new link is on disk, ms: two syncs, and well within [`BROKER_PATIENCE_MS`].
+pub const STORING_PATIENCE_MS: Millis = 1_000;
 /// Time between two reports for health and metrics, ms: links make one round in that time.
 pub const REPORT_INTERVAL_MS: Millis = 1_000;
 

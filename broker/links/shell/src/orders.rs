@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use transport::clock;
 
-use crate::limits::IMAGE_PATIENCE_MS;
+use crate::limits::{IMAGE_PATIENCE_MS, STORING_PATIENCE_MS};
 use crate::lists::abridge_response;
 use crate::parts::{Links, Parts};
 use broker_requests::{cuts, link_imports, link_names, link_partitions};
@@ -42,10 +42,14 @@ impl Links {
         match order {
             Request::Cut(step) => {
                 self.note_cut_time(link, &step);
-                response.cut = Some(cuts::answer(context, groups, transactions, step).await?);
+                let cut = response.cut.insert(cuts::answer(context, groups, transactions, step).await?);
+                links::limit_members(&mut cut.groups);
             }
             Request::Survey(survey) => return Ok(self.survey(link, survey, response).await),
-            Request::Grant(grant) => self.take_grant(&image, link, grant).await,
+            Request::Grant(grant) => {
+                self.take_grant(&image, link, grant).await;
+                response.is_link_unstored = image.links.get(link).is_none() || !self.has_stored(link).await;
+            }
             Request::FindEnds(wanted) => response.ends = link_partitions::find_ends(context, *me, &wanted).await?,
             Request::FindNames(wanted) => response.found_name = link_names::find(groups, transactions, wanted).await?,
             Request::Trim(trim) => link_partitions::trim(context, *me, &trim).await?,
@@ -90,6 +94,13 @@ impl Links {
         }
         mirrors.add_to(link, &mut survey);
         BrokerResponse { survey: Some(survey), ..response }
+    }
+
+    /// Waits for the first attempt to store a new link, so that its first cut usually finds it on all disks.
+    async fn has_stored(&self, link: LinkId) -> bool {
+        let mut stored = self.parts.stored_links.subscribe();
+        let tried = stored.wait_for(|stored| stored.contains_key(&link));
+        matches!(timeout(Duration::from_millis(STORING_PATIENCE_MS), tried).await, Ok(Ok(stored)) if stored[&link])
     }
 
     async fn take_grant(&self, image: &MetadataImage, link: LinkId, grant: Grant) {

@@ -10,6 +10,7 @@ use crate::lists::KnownLists;
 use crate::steering::Steering;
 use broker_coordinators::Coordinators;
 use broker_engine::disk::room::DiskRoom;
+use broker_membership::handles::StoredLinks;
 use broker_mirror::Mirrors;
 use broker_remote::Remotes;
 use broker_requests::Context;
@@ -28,6 +29,7 @@ pub struct Parts {
     pub groups: Coordinators,
     pub transactions: Transactions,
     pub disk: Arc<DiskRoom>,
+    pub stored_links: StoredLinks,
     pub remotes: Remotes,
     pub mirrors: Mirrors,
 }

@@ -17,6 +17,7 @@ use protocol::rpc::pb::links::v1::coordinator_response::Response;
 use std::collections::BTreeMap;
 
 use super::late_imports;
+use super::lost_creation;
 use super::orphans;
 use super::owner::{Taken, judge};
 use super::partial_cuts;
@@ -28,7 +29,7 @@ use crate::effects::{JobId, Now, RequestId};
 use crate::exchange::{Incoming, check_identity};
 use crate::limits::{CUT_PATIENCE_MS, SYNC_HOLD_MS};
 use crate::survey::Answer;
-use crate::{inspect, pending};
+use crate::{inspect, limit_members, pending};
 
 /// A Sync that has not been answered yet.
 #[derive(Debug)]
@@ -272,11 +273,14 @@ fn answer(cx: &mut Cx, shared: &Shared, role: &mut Role, held: Held) {
     let (image, link, request) = (cx.image, cx.link, &held.incoming.request);
     let identity = Some(inspect::identity(image));
     let mut response = SyncResponse { identity, link: Some(link.into()), ..SyncResponse::default() };
+    response.batch_no = image.batch_no.0;
     match held.cut {
         Some(Ok(Taken { mut cut, checked, history, newest_topic_ms, not_last })) => {
             response.is_last_cut = not_last.is_none();
+            limit_members(&mut cut.groups);
             if !response.is_last_cut {
                 cut.transactional_ids.clear();
+                cut.groups.iter_mut().for_each(|group| group.members.clear());
             }
             if let Role::Owner(owner) = role {
                 owner.last = response.is_last_cut.then_some(checked);
@@ -291,6 +295,7 @@ fn answer(cx: &mut Cx, shared: &Shared, role: &mut Role, held: Held) {
         let replaced = orphans::replaceable(cx, request.orphans.iter());
         response.replaced_orphans = replaced.iter().map(|topic| topic.topic_id.clone()).collect();
         response.refuses_nobody = image.access.authorizer.is_open && !link.access.suspended.is_open;
+        response.unaware_brokers = lost_creation::unaware_brokers(cx, shared);
         response.directory = Some(owner.directory(cx));
         if held.incoming.theirs.state.copies() {
             let catalog = owner.catalog(cx, &held.incoming);

@@ -16,7 +16,7 @@ use super::problems::first_of;
 use super::role::Role;
 use super::shared::Shared;
 use super::switches::add_outcomes;
-use super::{deleted_copies, is_kafka, partial_cuts};
+use super::{deleted_copies, is_kafka, lost_creation, partial_cuts};
 use crate::catalog::findings::shown;
 use crate::context::{Cx, Out, name_of, seconds, topics_of};
 use crate::effects::{JobId, RequestId};
@@ -206,6 +206,7 @@ pub(super) fn assess(
             report.warnings.push("no cut has been stored under the bound, so more than that may be lost".to_owned());
         }
     }
+    report.warnings.extend(lost_creation::doubt_of_bound(&shared.memo));
     let wait_ms = fence_ends.saturating_sub(cx.now.mono);
     if options.uses_cut && shared.memo.fence_ms > 0 && wait_ms > 0 {
         let bound = seconds(shared.memo.fence_ms);

@@ -13,6 +13,7 @@ use protocol::rpc::pb::cuts::v1::{Cut, PartitionEnd, TopicEnds};
 use protocol::rpc::pb::link::v1::{Orphan, PeerResponse, SyncRequest, SyncResponse, peer_request};
 use protocol::rpc::pb::links::v1::SwitchKind;
 
+use super::lost_creation;
 use super::peer::note_peer_record;
 use super::role::Role;
 use super::shared::Shared;
@@ -70,7 +71,7 @@ impl Caller {
             }
             request.surplus = orphans::surplus(cx, shared);
             request.is_new = is_new(cx, shared);
-            request.catalog_hash = mirror.following.catalog.as_ref().map_or(0, |catalog| catalog.hash);
+            mirror.following.describe_catalog(cx, &mut request);
             request.confirmed = confirmation(shared);
             request.rpo_ms = shared.confirmed.map(|asked| asked.age(cx.now));
             let switch = shared.switches.running(SwitchKind::Switchover).filter(|_| is_taking_over);
@@ -130,14 +131,7 @@ impl Caller {
             return;
         }
         shared.peer.orphans = orphans::verdicts(&call.orphans, &response.replaced_orphans);
-        shared.peer.refuses_nobody = response.refuses_nobody;
-        if let Some(directory) = response.directory.take() {
-            let topics = directory.topics.iter();
-            let counts = topics.filter_map(|topic| Some((topic_id(&topic.topic_id).ok()?, topic.partitions.len())));
-            shared.peer.partition_counts = Some(counts.collect());
-            shared.peer.topic_names = directory.topics.iter().map(|topic| topic.name.clone()).collect();
-            shared.grants.set_directory(directory);
-        }
+        note_owner(cx, shared, &mut response);
         if let Some(mirror) = role.mirror_mut().filter(|_| link.state.copies()) {
             // A broker that has missed a partial cut may still believe in an older bound.
             let is_whole = response.cut.as_ref().is_some_and(|cut| cut.inexact.is_none());
@@ -168,6 +162,19 @@ impl Caller {
 
     pub(super) fn set_timers(&self, cx: &mut Cx) {
         cx.wake_at(self.next_at);
+    }
+}
+
+/// Takes what the owner says about its brokers and topics.
+fn note_owner(cx: &mut Cx, shared: &mut Shared, response: &mut SyncResponse) {
+    lost_creation::note_owner(cx, shared, &response.unaware_brokers);
+    shared.peer.refuses_nobody = response.refuses_nobody;
+    if let Some(directory) = response.directory.take() {
+        let topics = directory.topics.iter();
+        let counts = topics.filter_map(|topic| Some((topic_id(&topic.topic_id).ok()?, topic.partitions.len())));
+        shared.peer.partition_counts = Some(counts.collect());
+        shared.peer.topic_names = directory.topics.iter().map(|topic| topic.name.clone()).collect();
+        shared.grants.set_directory(directory);
     }
 }
 

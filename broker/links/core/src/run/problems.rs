@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use super::describe::{cut_age_ms, lag};
 use super::following::topics_left_out;
 use super::late_imports;
+use super::lost_creation;
 use super::mirror::Mirror;
 use super::role::Role;
 use super::shared::Shared;
@@ -270,6 +271,14 @@ fn of_lag(shared: &Shared, role: &Role, faults: &Faults, list: &mut List, image:
     if let Some(rpo_ms) = cut_age_ms(shared, image, link, now).filter(|rpo_ms| is_known && *rpo_ms > RPO_PROBLEM_MS) {
         let cure = "remove the link's other problems; if there are none, raise its throttle or the network's bandwidth";
         list.add("link-rpo", false, format!("a failover would lose the last {}{why}{partly}", seconds(rpo_ms)), cure);
+    }
+    if let Some(why) = lost_creation::doubt_of_bound(&shared.memo).filter(|_| link.state.copies()) {
+        list.add(
+            "link-bound-unsure",
+            false,
+            why,
+            "start that broker, make room on its disk, or remove it if it stays off",
+        );
     }
     let is_bound = link.is_mirrored || (link.state.copies() && shared.memo.is_fence_sure);
     if let Some(bound) = link.terms.max_lag_ms.filter(|_| is_bound && is_known) {

@@ -147,6 +147,7 @@ fn a_cut_with_every_kind_of_part_and_the_removal_of_one() {
         head,
         topics: [(id(1), CutTopic { ends: vec![5, 300], epochs: Vec::new(), rewinds: 6, held_since: None })].into(),
         groups: [("a".to_owned(), vec![offset])].into(),
+        members: [].into(),
         transactional_ids: [("b".to_owned(), bytes("07"))].into(),
         incomplete: [id(1)].into(),
         deleted: [id(1)].into(),
@@ -263,4 +264,19 @@ fn a_memo_with_a_watched_topic() {
 fn a_head_with_a_rewound_topic() {
     let head = Head { rewound_topics: vec![bytes("T")], ..Head::default() };
     check(key(Kind::Head, link(), &[]), head, record("03 L", "01 a20110T"));
+}
+
+#[test]
+fn a_memo_of_the_brokers_that_have_stored_the_link() {
+    let memo = Memo { is_on_all_disks: true, unaware_at_owner: vec![3], ..Memo::default() };
+    check(key(Kind::Memo, link(), &[]), memo, record("01 L", "01 7801 82010103"));
+}
+
+#[test]
+fn the_members_in_a_last_cut() {
+    let member = protocol::rpc::pb::cuts::v1::MemberRecord { key: bytes("07"), value: bytes("08") };
+    let cut = StoredCut { members: [("a".to_owned(), vec![member])].into(), ..StoredCut::default() };
+    let (name, part) = cut.parts().pop_first().unwrap();
+    assert_eq!(name, bytes("6d 61 00000000"));
+    assert_eq!(prost::Message::encode_to_vec(&part.group.unwrap()), bytes("0a0161 1a06 0a0107 120108"));
 }

@@ -294,6 +294,29 @@ fn the_mirror_repeats_a_creation_that_its_owner_has_lost() {
 }
 
 #[test]
+fn the_bound_is_not_promised_until_every_broker_of_the_owner_has_stored_the_link() {
+    for is_stored in [false, true] {
+        let mut world = World::new();
+        world.sites[0].is_link_unstored = true;
+        world.create(&Terms { max_lag_ms: Some(5_000), ..terms() }).unwrap();
+        world.run(4_000);
+        assert!(reported(&mut world, 1, "link-bound-unsure").contains("has not stored the link"));
+        world.sites[0].is_link_unstored = !is_stored;
+        world.run(4_000);
+        // The next coordinators hear nothing more of it.
+        world.sites[0].is_link_unstored = true;
+        world.restart(0);
+        world.run(4_000);
+        world.is_disconnected = true;
+        world.restart(1);
+        world.switch(1, Failover).unwrap();
+        world.run_until(10_000, |world| world.takes_writes(1));
+        let warnings = world.last_switch(1).warnings;
+        assert_eq!(warnings.iter().any(|warning| warning.contains("has not stored the link")), !is_stored);
+    }
+}
+
+#[test]
 fn a_former_owner_that_has_lost_the_whole_link_is_fenced() {
     let mut world = World::linked(&terms());
     world.is_disconnected = true;

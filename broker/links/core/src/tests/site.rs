@@ -75,6 +75,7 @@ pub(super) struct Site {
     pub(super) offline: BTreeSet<TopicPartition>,
     pub(super) is_short_of_room: bool,
     pub(super) is_owner_open: bool,
+    pub(super) is_link_unstored: bool,
     pub(super) refuses_holds: bool,
     pub(super) refuses_links: bool,
     pub(super) refuses_rewinds: bool,
@@ -117,6 +118,7 @@ impl Site {
             offline: BTreeSet::new(),
             is_short_of_room: false,
             is_owner_open: false,
+            is_link_unstored: false,
             refuses_holds: false,
             refuses_links: false,
             refuses_rewinds: false,
@@ -292,6 +294,7 @@ impl Site {
             Request::Grant(grant) => {
                 self.gate.grant(link, &grant);
                 self.is_owner_open = grant.is_owner_open;
+                response.is_link_unstored = self.is_link_unstored;
             }
             Request::FindEnds(search) => {
                 response.ends =

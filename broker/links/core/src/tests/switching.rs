@@ -955,3 +955,17 @@ fn a_switchover_carries_the_members_of_a_group_that_has_committed_nothing() {
     world.run_until(2_000, |world| world.takes_writes(1));
     assert!(matches!(&world.sites[1].groups[..], [only] if only.members.len() == 1));
 }
+
+#[test]
+fn the_members_of_a_switchover_outlast_a_change_of_either_coordinator() {
+    let prepare = || {
+        let mut world = World::linked(&terms());
+        (world.is_producing, world.sites[0].groups[0].members) = (false, vec![Default::default()]);
+        world
+    };
+    let switch = |world: &mut World| {
+        command(world, 1, Switchover);
+        world.run_until(5_000, |world| world.takes_writes(1));
+    };
+    with_every_crash(prepare, switch, |world| assert_eq!(world.sites[1].groups[0].members.len(), 1));
+}
