@@ -255,6 +255,7 @@ export interface BackupStatus {
   archivist: number | null;
   newest_cut: Cut | null;
   complete_cut: Cut | null;
+  partial?: PartialCut;
   rpo_seconds: number | null;
   topic_count: number;
   partition_count: number;
@@ -381,4 +382,11 @@ export interface EventList {
   events: { number: number; at_ms: number; last_ms: number; level: "info" | "warning"; kind: string; count: number; subject: string; reason: string }[];
   /** Events of these kinds up to these times have made room for newer ones. */
   dropped: { kind: string; until_ms: number }[];
+}
+
+/** A cut that is complete for everything but some topics. */
+export interface PartialCut {
+  cut: Cut;
+  rpo_seconds: number;
+  except_topics: string[];
 }

@@ -28,6 +28,8 @@ pub enum Moment {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Topics {
     All,
+    /// A cut need not have these.
+    Except(BTreeSet<String>),
     /// Empty if no records are wanted.
     Named(Vec<String>),
 }
@@ -201,7 +203,13 @@ fn no_topic(state: &State, name: &str) -> ArchiveError {
 fn live_ids<'a>(catalog: &pb::Catalog, topics: &'a Topics) -> Result<BTreeSet<TopicId>, &'a str> {
     let live = catalog.topics.iter().filter(|topic| topic.last_live_cut.is_none());
     let named = live.filter_map(|topic| Some((topic.name.as_str(), topic_id(&topic.id)?)));
-    let Topics::Named(names) = topics else { return Ok(named.map(|(_, id)| id).collect()) };
+    let names = match topics {
+        Topics::All => return Ok(named.map(|(_, id)| id).collect()),
+        Topics::Except(names) => {
+            return Ok(named.filter(|(name, _)| !names.contains(*name)).map(|(_, id)| id).collect());
+        }
+        Topics::Named(names) => names,
+    };
     let ids: BTreeMap<&str, TopicId> = named.collect();
     names.iter().map(|name| ids.get(name.as_str()).copied().ok_or(name.as_str())).collect()
 }

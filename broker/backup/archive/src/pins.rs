@@ -127,6 +127,11 @@ impl Archive {
         self.create_if_absent(&name, &object).await.map(drop)
     }
 
+    /// Whether the cut has left the window, and no pin names it.
+    pub async fn has_expired(&self, cut: u64) -> Result<bool> {
+        Ok(cut < self.floor().await? && self.pins().await?.iter().all(|pinned| pinned.pin.cut != cut))
+    }
+
     /// Also true for a pin that is damaged or lost.
     pub async fn has_pin(&self, name: &str) -> Result<bool> {
         Ok(self.pin_names().await?.iter().any(|known| known == name))

@@ -23,6 +23,7 @@ use crate::limits::{
     SHAPE_ATTEMPTS, STALL_MS, WASTED_BYTES_MAX,
 };
 use crate::notes::Notes;
+use crate::pin::explain;
 use crate::share::{Led, Share};
 use crate::source::{Source, extents, reload};
 use crate::target::{Append, Shape, Target};
@@ -42,7 +43,10 @@ pub async fn fill(source: &Source, target: &dyn Target, share: &Share, notes: &N
             bytes: 0,
             has_committed: false,
         };
-        let error = pass.run(source, share).await.err();
+        let error = match pass.run(source, share).await {
+            Ok(()) => None,
+            Err(error) => Some(explain(source, &share.restore, error).await),
+        };
         notes.with(restore, |notes| notes.error = error);
         pause_ms = if pass.has_committed { BACKOFF_MS_MIN } else { (2 * pause_ms).min(BACKOFF_MS_MAX) };
         if !unfilled(share, notes).is_empty() {

@@ -76,3 +76,5 @@ pub const PIN_MS: Millis = 7 * 86_400_000;
 pub const PIN_RENEWAL_MS: Millis = 86_400_000;
 /// A plan warns of retention once the cut is older than `retention.ms` divided by this.
 pub const RETENTION_WARNING_DIVISOR: u64 = 100;
+/// Topics that a plan suggests for `--except`. The text may be that of an error, which has to fit into the headers of a response.
+pub const EXCEPT_SUGGESTED_MAX: usize = 20;

@@ -13,6 +13,7 @@ pub(crate) async fn pin(archive: &Archive, restore: &Restore) -> Result<Option<S
     let pin = Pin { name: format!("restore-{}", restore.id), cut: restore.cut, lasts_ms: PIN_MS };
     match archive.pin(&pin).await {
         Ok(()) => Ok(None),
+        Err(ArchiveError::Refused(_)) if has_lasting_pin(archive, restore.cut).await => Ok(None),
         Err(ArchiveError::Refused(why)) => Ok(Some(format!(
             "the cut is not pinned, so do not run `seawall backup expire` before the restore has ended: {why}"
         ))),
@@ -25,6 +26,25 @@ pub(crate) async fn pin(archive: &Archive, restore: &Restore) -> Result<Option<S
         }
         Err(error) => Err(error.into()),
     }
+}
+
+async fn has_lasting_pin(archive: &Archive, cut: u64) -> bool {
+    archive.pins().await.is_ok_and(|pins| pins.iter().any(|one| one.pin.cut == cut && one.pin.lasts_ms == 0))
+}
+
+/// Names the cause if objects are missing because the restore could not pin its cut.
+pub(crate) async fn explain(source: &Source, restore: &Restore, error: ApiError) -> ApiError {
+    if error.code == ErrorCode::BackupDamaged
+        && let Ok(archive) = source.open(restore.history).await
+        && archive.has_expired(restore.cut).await == Ok(true)
+    {
+        let text = format!(
+            "cut {} was not pinned, and `seawall backup expire` has given it up: {}",
+            restore.cut, error.message
+        );
+        return ApiError::new(ErrorCode::NotInBackup, text);
+    }
+    error
 }
 
 /// Writes one further pin for each day of the restore, however often it is called.

@@ -9,6 +9,7 @@
 mod choice;
 mod configs;
 mod draft;
+mod except;
 mod fitting;
 mod groups;
 mod readers;

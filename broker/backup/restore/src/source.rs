@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::goal::{Extent, Goal};
+use crate::pin::explain;
 
 /// A store, and all that is needed to open its histories. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -39,8 +40,11 @@ pub(crate) async fn reload(
 /// Carries out [`crate::Job::Load`].
 pub async fn load_goal(source: &Source, restore: &Restore, topics: &BTreeSet<TopicId>) -> Result<Goal, ApiError> {
     let archive = source.open(restore.history).await?;
-    let chosen = reload(&archive, restore, topics).await?;
-    goal(&archive, &chosen).await
+    let loading = async { goal(&archive, &reload(&archive, restore, topics).await?).await };
+    match loading.await {
+        Ok(goal) => Ok(goal),
+        Err(error) => Err(explain(source, restore, error).await),
+    }
 }
 
 pub(crate) async fn goal(archive: &Archive, chosen: &Chosen) -> Result<Goal, ApiError> {

@@ -34,7 +34,7 @@ Exit codes: 0 done, 3 the backup is damaged or the restore is stuck, 4 not in th
 or damaged records were left out";
 
 /// The options that describe a restore.
-const CHOICES: [&str; 17] = [
+const CHOICES: [&str; 18] = [
     "store",
     "history",
     "at",
@@ -42,6 +42,7 @@ const CHOICES: [&str; 17] = [
     "pin",
     "topics",
     "new_names",
+    "except",
     "groups",
     "users",
     "acls",
@@ -71,6 +72,9 @@ pub struct Arguments {
     /// Give the topic another name; one for each --topic, in the same order
     #[arg(long = "as", value_parser = NonEmpty::new(), value_delimiter = ',', value_name = "NAME")]
     new_names: Vec<String>,
+    /// Restore the whole cluster without this topic, from a cut that may lack its records; can be repeated
+    #[arg(long, value_parser = NonEmpty::new(), value_delimiter = ',', value_name = "NAME")]
+    except: Vec<String>,
     /// Restore the offsets of these groups; with --topic, of no others; can be repeated
     #[arg(long = "group", value_parser = NonEmpty::new(), value_name = "PATTERN")]
     groups: Vec<String>,
@@ -139,6 +143,7 @@ impl Arguments {
             history: self.history.unwrap_or_default(),
             moment: self.moment.moment(),
             topics: topics.collect(),
+            except_topics: self.except,
             groups: self.groups,
             acls: self.acls,
             users: self.users,
@@ -167,6 +172,9 @@ pub(super) async fn run(arguments: Arguments, context: &Context) -> Result<Exit,
     let request = arguments.request()?;
     let admin = patient_admin(context)?;
     let plan = Restore::new(&admin.restore_backup(request.clone()).await?, false);
+    if plan.topics.iter().any(|topic| request.except_topics.contains(&topic.name)) {
+        return Err(Failure::new(Exit::Other, "the broker does not know --except").advise("upgrade the cluster first"));
+    }
     if plan.changes_nothing() {
         return context.done(&plan, || format!("{}\nnothing was changed", text::plan(&plan)));
     }

@@ -52,6 +52,10 @@ pub(super) fn status(view: &BackupStatus) -> String {
             ("uploading", format!("{}/s", size(view.bytes_per_second))),
             ("archivist", id(view.archivist)),
         ]);
+        if let Some(partial) = &view.partial {
+            let (rpo, topics) = (seconds(Some(partial.rpo_seconds)), partial.except_topics.join(","));
+            lines.push(("partial RPO", format!("{rpo}, in cut {}, except {topics}", partial.cut.number)));
+        }
         let yielded = "no longer waits for the backup, because a disk is filling up";
         lines.extend((!backup.holds_back).then(|| ("retention", yielded.to_owned())));
     }

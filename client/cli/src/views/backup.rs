@@ -116,6 +116,14 @@ pub struct BackupPin {
     pub cut: Cut,
 }
 
+/// A cut that is complete for everything but some topics.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct PartialCut {
+    pub cut: Cut,
+    pub rpo_seconds: f64,
+    pub except_topics: Vec<String>,
+}
+
 /// `backup status`.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct BackupStatus {
@@ -128,6 +136,9 @@ pub struct BackupStatus {
     pub complete_cut: Option<Cut>,
     /// The age of the complete cut.
     pub rpo_seconds: Option<f64>,
+    /// Present while some topics keep newer cuts from being complete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partial: Option<PartialCut>,
     /// Every object that a kept cut needs was written or read back within this time.
     pub unread_seconds: Option<u64>,
     pub topic_count: u32,
@@ -160,6 +171,11 @@ impl From<&wire_backup::DescribeBackupResponse> for BackupStatus {
             newest_cut: answer.newest.as_ref().map(Cut::from),
             complete_cut: answer.complete.as_ref().map(Cut::from),
             rpo_seconds: answer.rpo_ms.map(seconds),
+            partial: answer.partial.as_ref().map(|partial| PartialCut {
+                cut: Cut::from(&partial.cut.unwrap_or_default()),
+                rpo_seconds: seconds(partial.rpo_ms),
+                except_topics: partial.except_topics.clone(),
+            }),
             unread_seconds: answer.unread_ms.map(|ms| ms.div_ceil(1_000)),
             topic_count: answer.topics,
             partition_count: answer.partitions,

@@ -2,7 +2,7 @@
 //!
 //! It never guesses between histories: either the request names one, or the cluster's own has what is wanted, or only one has.
 
-use archive::{Archive, Chosen, Moment, Topics, Wanted};
+use archive::{Archive, ArchiveError, Chosen, Moment, Topics, Wanted};
 use protocol::cluster_id::kafka_form;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{HistoryId, TopicId};
@@ -14,6 +14,7 @@ use protocol::rpc::pb::backup::v1::restore_backup_request::Moment as Asked;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::draft::Draft;
+use super::except;
 use super::request::{creates_topics, is_whole, new_name, under_way};
 use crate::cluster::about;
 use crate::limits::{EARLIER_MS_SHOWN, HISTORIES_SEARCHED_MAX, LATER_CUTS_SHOWN};
@@ -61,10 +62,14 @@ pub(super) async fn find(
             draft.report.warn(&format!("history {} is the backup of another cluster, {writer}", archive.id()));
         }
     }
-    if running.is_none() {
-        let warning = earlier_than_asked(&archive, &chosen, request).await?;
-        warning.iter().for_each(|warning| draft.report.warn(warning));
+    if running.is_none()
+        && let Some(warning) = earlier_than_asked(&archive, &chosen, request).await?
+    {
+        draft.report.warn(&warning);
+        let advice = except::advice(&archive, request, wanted(request, None), chosen.state.head().number).await;
+        advice.iter().for_each(|advice| draft.report.warn(advice));
     }
+    except::report(&mut draft.report, &chosen, request);
     chosen.warnings.iter().for_each(|warning| draft.report.warn(warning));
     Ok(Found { archive, chosen, names, is_own })
 }
@@ -144,7 +149,13 @@ async fn choose(
 ) -> Result<(Archive, Chosen), ApiError> {
     let archive = source.open(history).await?;
     let wanted = wanted(request, pending);
-    let chosen = archive.choose(&wanted).await?;
+    let mut outcome = archive.choose(&wanted).await;
+    if let Err(ArchiveError::NotInBackup(why)) = &mut outcome
+        && let Some(advice) = except::advice(&archive, request, wanted, 0).await
+    {
+        *why = format!("{why}. But {advice}");
+    }
+    let chosen = outcome?;
     expect_named(&chosen, request)?;
     Ok((archive, chosen))
 }
@@ -157,7 +168,11 @@ fn wanted(request: &RestoreBackupRequest, pending: Option<u64>) -> Wanted {
         None => pending.map_or(Moment::Latest, Moment::Cut),
     };
     let named = request.topics.iter().map(|choice| choice.name.clone()).collect();
-    let topics = if is_whole(request) { Topics::All } else { Topics::Named(named) };
+    let topics = if is_whole(request) {
+        Topics::Except(request.except_topics.iter().cloned().collect())
+    } else {
+        Topics::Named(named)
+    };
     Wanted { moment, topics, groups: creates_topics(request) || !request.groups.is_empty(), inexact: request.inexact }
 }
 

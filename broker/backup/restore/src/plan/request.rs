@@ -38,6 +38,7 @@ fn invalid(field: &str, value: impl std::fmt::Display, limit: &str) -> ApiError 
 pub(super) fn check(request: &RestoreBackupRequest) -> Result<(), ApiError> {
     let counts = [
         ("topics", request.topics.len(), TOPIC_CHOICES_MAX),
+        ("except_topics", request.except_topics.len(), TOPIC_CHOICES_MAX),
         ("groups", request.groups.len(), CHOICES_MAX),
         ("users", request.users.len(), CHOICES_MAX),
         ("configs", request.configs.len(), CHOICES_MAX),
@@ -45,6 +46,10 @@ pub(super) fn check(request: &RestoreBackupRequest) -> Result<(), ApiError> {
     if let Some((field, count, limit)) = counts.into_iter().find(|(_, count, limit)| count > limit) {
         return Err(invalid(field, count, &format!("at most {limit}")));
     }
+    if let Some(name) = request.except_topics.first().filter(|_| !is_whole(request)) {
+        return Err(invalid("except_topics", name, "none, unless the whole cluster is restored"));
+    }
+    request.except_topics.iter().try_for_each(|name| names::check_form(name))?;
     let lists = [("groups", &request.groups), ("users", &request.users)];
     if let Some((field, _)) = lists.into_iter().find(|(_, list)| list.iter().any(String::is_empty)) {
         return Err(invalid(field, "an empty name", "names, and prefixes that end in *"));

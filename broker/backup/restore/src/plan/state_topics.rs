@@ -19,7 +19,7 @@ pub(super) fn warn(draft: &mut Draft<'_>, found: &Found) {
         |id| !found.names.contains_key(&id) && draft.image.topics.get(id).is_none_or(|here| !here.is_live());
     let may_lack_records = !found.chosen.is_exact
         || !state.catalog().left_out_topics.is_empty()
-        || (!draft.is_whole && state.live_topics().any(|(id, _)| is_missing(id)));
+        || state.live_topics().any(|(id, _)| !found.chosen.topics.contains(&id) && is_missing(id));
     for (id, topic) in state.live_topics() {
         let order = CutOrder::of(&topic.name, then, |key| {
             let mut configs = topic.configs.iter().chain(&topic.inherited);

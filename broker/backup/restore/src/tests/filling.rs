@@ -1,6 +1,8 @@
 //! What leaders append.
 
-use archive::testing::{batch, partition};
+use archive::Expiry;
+use archive::store::StoreError;
+use archive::testing::{Fault, Op, batch, block_on, partition};
 use bytes::Bytes;
 use protocol::batch::{self as batches, BatchInfo, Limits, Origin};
 use protocol::error::{ApiError, ErrorCode};
@@ -182,4 +184,24 @@ fn a_log_is_trimmed_to_a_start_within_a_batch_of_a_sealed_stretch() {
     assert!(world.fill());
     let log = world.logs.log(at);
     assert_eq!((log.start, log.bytes), (15, world.scribe.batches(at, 10..30)));
+}
+
+#[test]
+fn a_cut_that_could_not_be_pinned_and_expires_fills_nothing_and_the_cause_is_named() {
+    let mut world = rounds(2);
+    let denied = || Fault::Before(StoreError::Refused("read only".to_owned()));
+    world.scribe.store.set_faults(move |op, _| matches!(op, Op::Create).then(denied));
+    world.restore(&whole()).unwrap();
+    world.scribe.store.set_faults(|_, _| None);
+    world.scribe.remove_topic(1);
+    (0..5).for_each(|_| _ = world.scribe.cut(true));
+    let expiry = Expiry { keep_ms: 1, is_dry_run: false, lock_until_ms: None };
+    block_on(world.scribe.archive.expire(&expiry, &|_| {})).unwrap();
+    assert!(!world.fill());
+    assert_eq!(filled(&world), [false, false]);
+    let share = world.share();
+    let of_overseer = block_on(crate::load_goal(&world.source, &share.restore, &share.topics)).unwrap_err();
+    for error in [survey(&world).error.unwrap().into(), of_overseer] {
+        assert!(error.code == ErrorCode::NotInBackup && error.message.contains("cut 2 was not pinned"), "{error}");
+    }
 }

@@ -7,7 +7,7 @@ use protocol::cluster_id::kafka_form;
 use protocol::error::ErrorCode;
 use protocol::metadata::backup::Backup;
 use protocol::metadata::record::{ConfigResource, Fact};
-use protocol::rpc::pb::archive::v1::History;
+use protocol::rpc::pb::archive::v1::{History, Pin, Position};
 use protocol::rpc::pb::backup::v1::RestoreBackupRequest;
 use protocol::rpc::pb::backup::v1::restore_backup_request::Moment;
 
@@ -169,6 +169,11 @@ fn the_cut_is_pinned_or_the_operator_is_told() {
     let denied = || Fault::Before(StoreError::Refused("read only".to_owned()));
     world.scribe.store.set_faults(move |op, _| matches!(op, Op::Create).then(denied));
     assert!(warns(&world.restore(&whole()).unwrap(), "not pinned"));
+
+    let world = backed_up(3);
+    block_on(world.scribe.archive.pin(&Pin { name: "kept".to_owned(), cut: 2, lasts_ms: 0 })).unwrap();
+    world.scribe.store.set_faults(move |op, _| matches!(op, Op::Create).then(denied));
+    assert!(!warns(&world.restore(&whole()).unwrap(), "not pinned"));
 }
 
 #[test]
@@ -239,4 +244,27 @@ fn a_cluster_avoids_the_producer_ids_that_the_backed_up_one_had_from_others() {
     world.round();
     world.restore(&whole()).unwrap();
     assert_eq!(world.image().cluster.producer_prefix(), cluster.producer_prefix());
+}
+
+#[test]
+fn a_whole_restore_takes_the_newest_cut_if_the_operator_gives_up_the_topic_that_holds_it_up() {
+    for has_complete_cut in [false, true] {
+        let mut world = if has_complete_cut { backed_up(3) } else { World::new(3) };
+        world.scribe.create_topic(2, "huge", 1);
+        world.scribe.row(partition(2, 0)).end = Some(Position { offset: 100, epoch: Some(0) });
+        world.back_up_settings(&[("num.partitions", "6")]);
+        [1, 2].into_iter().for_each(|topic| world.scribe.commit("billing", partition(topic, 0), 4));
+        let newest = (0..20).map(|_| world.round()).max();
+        match world.plan(&whole()).map(|plan| plan.response()) {
+            Ok(plan) => assert!(plan.cut.unwrap().number == 2 && warns(&plan, "--except huge"), "{plan:?}"),
+            Err(error) => assert!(!has_complete_cut && error.message.ends_with("--except huge"), "{error}"),
+        }
+        let request = RestoreBackupRequest { except_topics: vec!["huge".to_owned(), "hgue".to_owned()], ..whole() };
+        assert_eq!(world.refusal(&RestoreBackupRequest { acls: true, ..request.clone() }).field, "except_topics");
+        let done = world.restore(&request).unwrap();
+        assert!(done.is_whole && done.is_exact && warns(&done, "transactions: huge") && warns(&done, "not have: hgue"));
+        assert_eq!((done.cut.map(|cut| cut.number), done.topics.len(), done.topics[0].groups), (newest, 1, 1));
+        assert_eq!(world.image().configs.get(ConfigResource::Cluster, "num.partitions"), Some("6"));
+        assert!(world.restore(&request).unwrap().is_continued && world.fill());
+    }
 }
