@@ -84,6 +84,9 @@ pub const TERMS_KEPT: usize = 64;
 /// Tenures of active controllers that the image keeps, for the same purpose. Each takes 16 bytes.
 pub const TENURES_KEPT: usize = 256;
 
+/// Anchors of the backup that the image keeps: 17 hours at one a minute. A store that goes back further gets everything anew.
+pub const ANCHORS_KEPT: usize = 1_024;
+
 /// ACLs about reading a deleted topic that the image keeps. So many fit into a chunk of a snapshot, however long their names are.
 pub const FORMER_READERS_MAX: usize = 256;
 

@@ -22,6 +22,7 @@ pub(super) fn find_work(draft: &mut Draft<MetadataImage>, sessions: &mut Session
     fencing::fence_expired(work);
     standing::update(work);
     backup::appoint(work);
+    backup::anchor(work);
     backup::yielding::yield_for_room(work);
     backup::yielding::resume(work);
     if !(eviction::demote(work) && elections::elect_leaderless(work) && moves::finish(work)) {

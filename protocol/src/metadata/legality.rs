@@ -73,7 +73,7 @@ impl MetadataImage {
             }
             Fact::UncleanElection(f) => self.check_unclean(f),
             Fact::GroupConfigChanged(f) => self.check_group_config(f),
-            Fact::DataCentreLost(_) | Fact::EventRecorded(_) | Fact::TenureBegan(_) => Ok(()),
+            Fact::DataCentreLost(_) | Fact::EventRecorded(_) | Fact::TenureBegan(_) | Fact::BackupAnchored(_) => Ok(()),
             Fact::DataCentreReturned(dc) => ensure(self.cluster.loss_of(dc).is_some(), || format!("{dc} is not lost")),
             Fact::TopicFollowsGoal(f) => self.live_topic(f.topic).map(drop),
             Fact::AccessChanged(f) => self.access.check(f),

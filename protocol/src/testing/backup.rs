@@ -3,7 +3,7 @@
 use super::FactGen;
 use crate::ids::{HistoryId, LeaderEpoch, RestoreId, TopicId};
 use crate::limits::LINK_EPOCH_GAP;
-use crate::metadata::backup::{Backup, Restore, Tenure, Term};
+use crate::metadata::backup::{Anchor, Backup, Restore, Tenure, Term};
 use crate::metadata::brokers::Broker;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::record::{Fact, RestoreEnded, RestoredLog, TopicRestoring};
@@ -17,7 +17,14 @@ impl FactGen {
                 let store = "far".to_owned();
                 Some(Fact::BackupSet(Backup { store, history, is_encrypted: true, is_running, holds_back }))
             }
-            1 if self.rng.one_in(3) => Some(Fact::TenureBegan(Tenure { id: self.rng.bits(), after: image.batch_no })),
+            1 if self.rng.one_in(3) => {
+                let (id, after) = (self.rng.bits(), image.batch_no);
+                Some(if id.is_multiple_of(2) {
+                    Fact::TenureBegan(Tenure { id, after })
+                } else {
+                    Fact::BackupAnchored(Anchor { id, after })
+                })
+            }
             1 => {
                 let active: Vec<&Broker> = image.brokers.iter().filter(|broker| broker.is_active()).collect();
                 let broker = self.rng.pick(&active)?;

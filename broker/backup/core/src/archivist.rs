@@ -11,11 +11,13 @@
 //!   * A round begins after the cut before is written, unless the store is away (`backlog`). A cut is encoded once, however often it has to be sent.
 //!   * It writes nothing without its broker's lease, so a disconnected archivist leaves the history to its successor.
 
+mod anchors;
 mod backlog;
 mod census;
 mod checks;
 mod inventory;
 mod orders;
+mod partial;
 mod reviews;
 mod rounds;
 mod seals;
@@ -44,6 +46,7 @@ use crate::leader::Tuning;
 use crate::limits::{RELOAD_MS_MAX, RETRY_MS};
 use crate::offsets::Known;
 use crate::review::Review;
+use anchors::Anchors;
 use backlog::Backlog;
 use checks::{Checks, Depth};
 use orders::Peer;
@@ -102,6 +105,7 @@ struct Work {
     entries: Entries,
     known: Known,
     backlog: Backlog,
+    anchors: Anchors,
     /// The image whose catalog the state has.
     catalogued: Option<BatchNo>,
     /// When the history was loaded, and its `elapsed_ms` then.
@@ -317,6 +321,7 @@ impl Archivist {
             state,
             ..Work::default()
         };
+        self.load_anchor();
         self.step = Step::Idle;
     }
 
@@ -343,7 +348,7 @@ impl Archivist {
     /// epochs for other records. A recovery loses batches too, but leaves their epochs behind.
     fn has_parted_from(&self, author: pb::Author, cut: u64) -> bool {
         let tenures = self.image.backup.tenure_of(BatchNo(author.batch_no)).zip(author.tenure_id);
-        let has_other_batch = tenures.is_some_and(|(ours, theirs)| ours != theirs);
+        let has_other_batch = tenures.is_some_and(|(ours, theirs)| ours != theirs) || self.lacks_anchor(author);
         // Machines that were copied with their memory go on in the same term.
         let is_twin = author.term_id == self.term.id && self.own_upto.is_some_and(|upto| upto < cut);
         is_twin || (has_other_batch && author.incarnation == self.image.cluster.incarnation)

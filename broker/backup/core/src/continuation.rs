@@ -8,6 +8,8 @@ use protocol::extract::{Extract, Position};
 use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::archivist::v1::{Restart, RestartCause, Rewound};
 
+use crate::digest::{self, Comparison};
+
 /// What to look for in the log before [`restart`] can decide.
 pub(crate) fn checks(copy: &pb::Copy) -> Vec<Position> {
     [copy.stored, copy.horizon, copy.sealed].map(|position| position.unwrap_or_default().into()).to_vec()
@@ -51,6 +53,22 @@ pub(crate) fn restart(copy: &pb::Copy, log: &Extract) -> Option<Restart> {
     Some(Restart { cause: cause.into(), keeps_index, log_start: log.log_start, forgotten: log.forgotten })
 }
 
+/// Like [`restart`], if the log does not have the copy's unanchored batches as they were uploaded.
+pub(crate) fn restart_unanchored(copy: &pb::Copy, log: &Extract, comparison: Comparison) -> Option<Restart> {
+    let mut lacking = log.clone();
+    for (position, agrees) in checks(copy).iter().zip(&mut lacking.agrees) {
+        *agrees &= position.offset <= comparison.copy.base.max(log.log_start);
+    }
+    // The index may depend on records beyond it, if those are anchored and the log has them.
+    let is_safe = |horizon: &pb::Position| horizon.offset <= comparison.copy.base && log.agrees.get(1) == Some(&true);
+    let horizon = copy.horizon.filter(|horizon| !is_safe(horizon));
+    let mut found = restart(&pb::Copy { horizon, ..copy.clone() }, &lacking)?;
+    if comparison.is_inconclusive() {
+        found.cause = restart(copy, log).unwrap_or_default().cause;
+    }
+    Some(found)
+}
+
 /// Whether batches from `offset` on may follow those of a copy that began when the log had forgotten up to `forgotten`.
 ///
 /// A log that has forgotten more lacks tombstones for values in the copy. One that has forgotten less still has values whose tombstones
@@ -66,10 +84,12 @@ pub(crate) fn is_same_log(first: &Extract, later: &Extract) -> bool {
 
 /// The copy after a restart, without its generation.
 pub(crate) fn restarted(copy: &pb::Copy, restart: &Restart) -> pb::Copy {
+    let sealed = archive::tail_base(copy);
     match restart.keeps_index {
         true => pb::Copy {
             stored: copy.sealed,
             fingerprint: None,
+            unanchored: copy.unanchored.filter(|all| all.base < sealed).map(|all| digest::unknown(all.base, sealed)),
             tail_since: 0,
             tail_bytes: 0,
             tail_began_ms: 0,

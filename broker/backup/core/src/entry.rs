@@ -14,6 +14,7 @@ use protocol::rpc::pb::archivist::v1::{PartitionUploaded, Restart, RestartCause,
 use std::mem;
 
 use crate::continuation::{add_prefixes, empty, later, restarted};
+use crate::digest;
 
 #[derive(Debug, Default)]
 pub(crate) struct Entry {
@@ -27,6 +28,10 @@ pub(crate) struct Entry {
     pub(crate) rewinds: u32,
     /// Whether a leader has confirmed the copy to this archivist. A loaded cut does not prove it: a clone may have written it.
     pub(crate) is_checked: bool,
+    /// What leaders have read of the offsets that are unanchored in a loaded copy. None once that is settled.
+    pub(crate) compared: Option<pb::Digest>,
+    /// Of what was uploaded since the next anchor was asked for. None if that does not cover the copy.
+    anchoring: Option<pb::Digest>,
     /// The copy is of a topic that was created no later than this, since 1970.
     created_by_ms: u64,
     /// The topic was purged and created again with its id, and no leader has compared its log with the copy since.
@@ -88,7 +93,27 @@ impl Entry {
     pub(crate) fn loaded(row: &pb::Row, time_ms: u64) -> Self {
         let pb::Row { start, leader_epoch, rewinds, .. } = *row;
         let (end, copy) = (row.end.unwrap_or_default(), row.copy.clone().unwrap_or_default());
-        Self { start, end, copy, leader_epoch, rewinds, created_by_ms: time_ms, ..Self::default() }
+        let compared = copy.unanchored.map(|unanchored| digest::empty(unanchored.base));
+        Self { start, end, copy, leader_epoch, rewinds, compared, created_by_ms: time_ms, ..Self::default() }
+    }
+
+    /// Has the whole copy uploaded again, once its partition has a leader.
+    pub(crate) fn lose_anchor(&mut self) {
+        let (first, end) = (self.copy.first, stored_offset(&self.copy));
+        self.copy.unanchored = (first < end).then(|| digest::unknown(first, end));
+        self.compared = self.copy.unanchored;
+    }
+
+    /// Returns whether the next anchor will cover anything new.
+    pub(crate) fn await_anchor(&mut self) -> bool {
+        self.anchoring = self.copy.unanchored.filter(|_| self.compared.is_none()).map(|all| digest::empty(all.end));
+        self.anchoring.is_some()
+    }
+
+    pub(crate) fn anchored(&mut self) {
+        if let Some(later) = self.anchoring.take() {
+            self.copy.unanchored = (later.base < later.end).then_some(later);
+        }
     }
 
     /// A link or a whole restore can give a new topic the id of a purged one. Its logs and leader epochs begin again.
@@ -137,6 +162,13 @@ impl Entry {
 
     /// Takes what a leader has reported about the copy that had this mark.
     pub(crate) fn take(&mut self, mark: Mark, report: PartitionUploaded, partition: &Partition) -> Taken {
+        if let Some(further) = report.compared {
+            if mark != self.mark() || self.compared.is_none_or(|known| further.end <= known.end) {
+                return Taken::Nothing;
+            }
+            self.compared = Some(further);
+            return Taken::Progress;
+        }
         let has_compared = report.error.is_none() || report.restart.is_some() || !report.places.is_empty();
         if !has_compared || !self.is_report_current(mark, &report) {
             return Taken::Nothing;
@@ -156,11 +188,14 @@ impl Entry {
         let was_current = self.is_checked && (self.leader_epoch, self.rewinds) == (report.leader_epoch, report.rewinds);
         (self.is_checked, self.leader_epoch, self.rewinds) = (true, report.leader_epoch, report.rewinds);
         (self.log_bytes, self.log_deduplicated, self.is_created_again) = (report.log_bytes, report.deduplicated, false);
+        self.compared = None;
         let Some(last) = report.places.last() else {
             return if was_current { Taken::Nothing } else { Taken::Progress };
         };
         self.copy.stored = Some(pb::Position { offset: last.end, epoch: Some(last.epoch) });
         self.copy.fingerprint = report.fingerprint;
+        self.copy.unanchored = self.copy.unanchored.into_iter().chain(report.digest).reduce(digest::joined);
+        self.anchoring = self.anchoring.zip(report.digest).map(|(so_far, next)| digest::joined(so_far, next));
         add_prefixes(&mut self.copy.producer_prefixes, report.producer_prefixes);
         self.copy.horizon = later(self.copy.horizon, report.horizon);
         self.copy.tail_bytes += report.places.iter().map(|place| u64::from(place.length)).sum::<u64>();
@@ -174,6 +209,7 @@ impl Entry {
     fn restart(&mut self, restart: &Restart) {
         self.copy = restarted(&self.copy, restart);
         (self.places, self.reusable) = (Vec::new(), Vec::new());
+        (self.compared, self.anchoring) = (None, None);
         (self.is_new, self.restarts) = (true, self.restarts.wrapping_add(1));
     }
 

@@ -86,14 +86,14 @@ impl Leader<'_> {
     }
 
     /// Reads from the logs, and charges the throttle. The caller has waited for it.
-    pub(crate) async fn read(self, requests: Vec<ExtractRequest>) -> Vec<Result<Extract, ApiError>> {
-        let answers = self.logs.extract(requests, self.throttle.room(self.tuning.read_bytes)).await;
+    pub(crate) async fn read(self, requests: Vec<ExtractRequest>, room: usize) -> Vec<Result<Extract, ApiError>> {
+        let answers = self.logs.extract(requests, self.throttle.room(room)).await;
         self.throttle.charge(answers.iter().flatten().map(|answer| answer.batches.len()).sum(), self.now());
         answers
     }
 
     pub(crate) async fn read_one(self, request: ExtractRequest) -> Result<Extract, ApiError> {
-        let answer = self.read(vec![request]).await.pop();
+        let answer = self.read(vec![request], self.tuning.read_bytes).await.pop();
         answer.unwrap_or_else(|| Err(ApiError::new(ErrorCode::Internal, "a read of the log has had no answer")))
     }
 }

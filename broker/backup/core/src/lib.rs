@@ -13,6 +13,7 @@ mod archivist;
 mod catalog;
 mod check;
 mod continuation;
+mod digest;
 mod ends;
 mod entry;
 mod jobs;
@@ -21,6 +22,7 @@ pub mod limits;
 mod lost_start;
 mod mirrored_offsets;
 mod offsets;
+mod pace;
 mod review;
 mod seal;
 #[cfg(test)]

@@ -18,6 +18,14 @@ pub const THROTTLED_READS_PER_SECOND: u64 = 8;
 
 /// An upload begins no read after this time, ms, so that its answer usually comes before [`CUT_WAIT_MS`] is over.
 pub const UPLOAD_MS: u32 = 3_000;
+/// A round's upload is spread over this share of the interval, in percent, or of the default one if that is shorter. The RPO grows by as much.
+pub const SPREAD_PERCENT: u64 = 30;
+/// It is never slowed below this many bytes in a millisecond, since a small upload disturbs nobody.
+pub const SPREAD_BYTES_PER_MS_MIN: u64 = 8 * 1024;
+/// Most that it reads between two pauses, bytes. Reading and encrypting that takes less time than a write.
+pub const SPREAD_READ_BYTES: usize = 128 * 1024;
+/// It takes reads of the full size while it is this late, ms: more than the timers of a busy machine are.
+pub const SPREAD_SLACK_MS: Millis = 50;
 /// Most partitions in one upload. Order and answer then have about 15 MB each, and the others follow at once.
 pub const UPLOAD_PARTITIONS_MAX: usize = 100_000;
 /// Most places in an answer, in a seal's order, or waiting for a cut. Each takes about 70 bytes of a message.
@@ -45,6 +53,11 @@ pub const RETRY_MS: Millis = 500;
 pub const RELOAD_MS_MAX: Millis = 30_000;
 /// Every broker is told all its keeps this often, ms, in case one has not reached a replica.
 pub const ALL_KEEPS_MS: Millis = 60_000;
+
+/// New uploads are anchored in the metadata this often, ms. Each anchor takes a batch, and a new archivist has the later uploads read again.
+pub const ANCHOR_MS: Millis = 60_000;
+/// They are also anchored once they have this many bytes, which the leaders read in a few seconds.
+pub const ANCHOR_BYTES: u64 = 1024 * 1024 * 1024;
 
 /// Seals that run on a broker at once. Each has one pack in memory.
 pub const SEALS_RUNNING_MAX: usize = 4;

@@ -1,5 +1,6 @@
 //! Tests that write a backup of made-up logs into a store in memory, and read it back as a restore would.
 
+mod anchors;
 mod checks;
 mod history;
 mod leaders;

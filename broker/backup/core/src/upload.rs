@@ -6,6 +6,7 @@
 //! * Invariants: the answer names only places that are stored, in order and without a gap, all read within one leadership. At most
 //!   [`PACKS_IN_MEMORY`] packs exist at a time, whatever the backlog.
 
+use archive::limits::BLOCK_BYTES;
 use archive::{ArchiveError, PackWriter};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -19,33 +20,41 @@ use protocol::metadata::cluster::ClusterImage;
 use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::archivist::v1::{PartitionUpload, PartitionUploaded, Rewound, Upload, Uploaded};
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::mem;
 use std::task::{Context, Poll};
 
 use crate::continuation::{
-    add_prefixes, checks, has_other_batch, heed_rewind, horizon_of, is_same_log, later, restart, restarted,
-    shows_deletions,
+    add_prefixes, checks, has_other_batch, heed_rewind, horizon_of, is_same_log, later, restart, restart_unanchored,
+    restarted, shows_deletions,
 };
+use crate::digest::{self, Comparison};
 use crate::leader::Leader;
-use crate::limits::{ERRORS_EXPLAINED_MAX, PACKS_IN_MEMORY, PLACES_MAX, READ_PARTITIONS_MAX};
+use crate::limits::{ERRORS_EXPLAINED_MAX, PACKS_IN_MEMORY, PLACES_MAX, READ_PARTITIONS_MAX, SPREAD_READ_BYTES};
+use crate::pace::Pace;
 
 /// Carries out an order. Partitions that it has not come to in time are left out of the answer.
 pub async fn upload(leader: Leader<'_>, request: Upload) -> Uploaded {
     let mut parts: Vec<_> = request.partitions.into_iter().filter_map(Part::new).collect();
     parts.sort_by_key(|part| part.upto.saturating_sub(part.read_to));
-    let deadline = leader.now().saturating_add(request.within_ms.into());
+    let began_at = leader.now();
+    let deadline = began_at.saturating_add(request.within_ms.into());
+    compare(leader, &mut parts, deadline - u64::from(request.within_ms / 2)).await;
+    let offsets = parts.iter().map(|part| part.upto.saturating_sub(part.read_to)).fold(0, u64::saturating_add);
+    let pace = Pace::new(began_at, request.spread_ms.into(), offsets);
     let mut run =
-        Run { leader, round: request.round, deadline, parts, shared: None, places: 0, writes: Writes::default() };
+        Run { leader, round: request.round, deadline, pace, parts, shared: None, places: 0, writes: Writes::default() };
     let packed = run.pack_all().await;
     run.writes.until_fewer_than(1).await;
     let Run { mut parts, writes, .. } = run;
     for (index, place) in writes.stored {
-        let Part { report, copy, read_to, fingerprint, .. } = &mut parts[index];
+        let Part { report, copy, read_to, fingerprint, digests, .. } = &mut parts[index];
         let stored = report.places.last().map_or(archive::stored_offset(copy), |last| last.end);
         assert_eq!(place.base, stored, "uploaded places continue the copy without a gap");
         report.fingerprint = fingerprint.filter(|_| place.end == *read_to);
+        report.digest = digests.get(digests.partition_point(|digest| digest.end < place.end)).copied();
         report.places.push(place);
     }
     let mut partitions: Vec<_> = parts.into_iter().filter(Part::has_news).map(|part| part.report).collect();
@@ -54,6 +63,41 @@ pub async fn upload(leader: Leader<'_>, request: Upload) -> Uploaded {
     }
     let failure = writes.failure.or(packed.err());
     Uploaded { partitions, store_error: failure.map(|failure| ApiError::from(failure).into()) }
+}
+
+/// Reads the offsets that are unanchored in loaded copies. Nothing of that goes to the store, so the throttle does not apply.
+async fn compare(leader: Leader<'_>, parts: &mut [Part], deadline: Millis) {
+    let mut waiting: VecDeque<&mut Part> = parts.iter_mut().filter(|part| part.is_comparing()).collect();
+    let max_bytes = leader.tuning.read_bytes;
+    while !waiting.is_empty() && leader.now() < deadline {
+        let group: Vec<_> = waiting.drain(..READ_PARTITIONS_MAX.min(waiting.len())).collect();
+        let mut requests = Vec::new();
+        for part in &group {
+            let (from, upto) = part.comparison.map_or((0, 0), |both| (both.log.end, both.copy.end));
+            requests.push(ExtractRequest {
+                at: part.at,
+                from,
+                upto,
+                max_bytes,
+                checks: Vec::new(),
+                with_aborted: false,
+            });
+        }
+        let answers = leader.logs.extract(requests, max_bytes).await;
+        let had_room = answers.iter().flatten().all(|log| log.batches.is_empty());
+        for (part, answer) in group.into_iter().zip(answers) {
+            match (answer, &mut part.comparison) {
+                (Ok(log), Some(comparison)) => comparison.take(&log, had_room),
+                (answer, _) => part.report.error = answer.err().map(Into::into),
+            }
+            if part.is_comparing() && part.report.error.is_none() {
+                waiting.push_back(part);
+            }
+        }
+    }
+    for part in parts {
+        part.report.compared = part.comparison.map(|comparison| comparison.log);
+    }
 }
 
 /// One partition of the order.
@@ -67,6 +111,9 @@ struct Part {
     /// In any other leader epoch, the first read is of the copy's last batch.
     compared_in: Option<u32>,
     rewound: Option<Rewound>,
+    comparison: Option<Comparison>,
+    /// Of all that was read, after each read. A pack has whole reads.
+    digests: Vec<pb::Digest>,
     read_to: u64,
     /// Of the batch before `read_to`, once one has been read.
     fingerprint: Option<u32>,
@@ -79,10 +126,11 @@ struct Part {
 
 impl Part {
     fn new(order: PartitionUpload) -> Option<Self> {
-        let PartitionUpload { topic_id: id, partition, copy, upto, compared_in, rewound } = order;
+        let PartitionUpload { topic_id: id, partition, copy, upto, compared_in, rewound, compared } = order;
         let at = TopicPartition { topic: topic_id(&id).ok()?, partition };
         let copy = copy?;
         let read_to = copy.stored?.offset;
+        let comparison = copy.unanchored.zip(compared).map(|(copy, log)| Comparison { copy, log });
         let report = PartitionUploaded { topic_id: id, partition, ..Default::default() };
         Some(Self {
             at,
@@ -91,6 +139,8 @@ impl Part {
             checked: None,
             compared_in,
             rewound,
+            comparison,
+            digests: Vec::new(),
             read_to,
             fingerprint: None,
             held: Vec::new(),
@@ -100,7 +150,11 @@ impl Part {
     }
 
     fn has_news(&self) -> bool {
-        self.checked.is_some() || self.report.error.is_some()
+        self.checked.is_some() || self.report.error.is_some() || self.report.compared.is_some()
+    }
+
+    fn is_comparing(&self) -> bool {
+        self.comparison.is_some_and(|comparison| !comparison.is_done())
     }
 
     fn held_bytes(&self) -> usize {
@@ -157,7 +211,11 @@ impl Part {
             let report = &mut self.report;
             (report.leader_epoch, report.rewinds, report.log_bytes) = (log.leader_epoch.0, log.rewinds, log.log_bytes);
             // A replica that has copied a compacted log knows only what that one had forgotten.
-            (report.deduplicated, report.restart) = (log.deduplicated.max(log.forgotten), restart(&self.copy, &log));
+            (report.deduplicated, report.compared) = (log.deduplicated.max(log.forgotten), None);
+            report.restart = match self.comparison.filter(Comparison::differs) {
+                Some(comparison) => restart_unanchored(&self.copy, &log, comparison),
+                None => restart(&self.copy, &log),
+            };
             self.checked = Some(log);
             if let Some(restart) = self.report.restart {
                 self.copy = restarted(&self.copy, &restart);
@@ -176,6 +234,8 @@ impl Part {
                 &mut self.report.producer_prefixes,
                 headers.filter_map(|header| ClusterImage::prefix_of(header.producer_id)),
             );
+            let so_far = self.digests.last().copied().unwrap_or(digest::empty(self.read_to));
+            self.digests.push(digest::extended(so_far, &batches));
             self.held.push((self.read_to, batches));
             (self.read_to, self.report.horizon) = (end, later(self.report.horizon, horizon));
         }
@@ -247,6 +307,7 @@ struct Run<'a> {
     leader: Leader<'a>,
     round: u64,
     deadline: Millis,
+    pace: Pace,
     /// Those with the fewest records first.
     parts: Vec<Part>,
     shared: Option<Pack>,
@@ -272,7 +333,8 @@ impl Run<'_> {
     /// Reads every partition until it ends or turns out to be busy. Returns the busy ones, which have had one turn.
     async fn pack_small(&mut self) -> Result<VecDeque<usize>, ArchiveError> {
         let own_bytes = self.leader.tuning.own_bytes;
-        let (mut waiting, mut busy) = ((0..self.parts.len()).collect::<VecDeque<_>>(), VecDeque::new());
+        let ready = (0..self.parts.len()).filter(|index| !self.parts[*index].is_comparing());
+        let (mut waiting, mut busy) = (ready.collect::<VecDeque<_>>(), VecDeque::new());
         let mut count = READ_PARTITIONS_MAX;
         while !waiting.is_empty() && self.may_read().await {
             let group: Vec<_> = waiting.drain(..count.min(waiting.len())).collect();
@@ -301,10 +363,10 @@ impl Run<'_> {
         Ok(busy)
     }
 
-    /// Waits for the throttle. False: the upload has to end.
+    /// Waits for the throttle and the pace. False: the upload has to end.
     async fn may_read(&mut self) -> bool {
         let now = self.leader.now();
-        let wait_ms = self.leader.throttle.wait_ms(now);
+        let wait_ms = self.leader.throttle.wait_ms(now).max(self.pace.wait_ms(now));
         if self.writes.failure.is_some() || self.places >= PLACES_MAX || now.saturating_add(wait_ms) >= self.deadline {
             return false;
         }
@@ -317,10 +379,14 @@ impl Run<'_> {
     /// Reads once from each of these partitions. Returns how many have come further.
     async fn read(&mut self, group: &[usize], max_bytes: usize) -> usize {
         let requests = group.iter().map(|index| self.parts[*index].request(max_bytes)).collect();
-        let answers = self.writes.during(Box::pin(self.leader.read(requests))).await;
+        let room = self.pace.room(self.leader.tuning.read_bytes, self.leader.now());
+        let answers = self.writes.during(Box::pin(self.leader.read(requests, room))).await;
         let mut served = 0;
         for (index, answer) in group.iter().zip(answers) {
-            served += usize::from(self.parts[*index].take(answer));
+            let part = &mut self.parts[*index];
+            let (from, bytes) = (part.read_to, answer.as_ref().map_or(0, |log| log.batches.len()));
+            served += usize::from(part.take(answer));
+            self.pace.count(part.read_to.saturating_sub(from), bytes);
         }
         if served == 0 {
             // There was room, so these logs have nothing to give.
@@ -356,12 +422,17 @@ impl Run<'_> {
         let tuning = self.leader.tuning;
         let mut pack = self.begin_pack().await;
         let size = self.writes.stored_bytes.max(2 * tuning.read_bytes).min(tuning.pack_bytes);
+        let place_bytes = (BLOCK_BYTES - SPREAD_READ_BYTES).min(tuning.read_bytes / 2);
         self.parts[index].report.has_own_packs = true;
         self.add(&mut pack, index)?;
         while pack.writer.len() < size && !self.parts[index].has_ended && self.may_read().await {
-            self.read(&[index], tuning.read_bytes.min(size - pack.writer.len())).await;
-            self.add(&mut pack, index)?;
+            let left = size.saturating_sub(pack.writer.len() + self.parts[index].held_bytes());
+            self.read(&[index], tuning.read_bytes.min(left)).await;
+            if self.parts[index].held_bytes() >= place_bytes.min(size - pack.writer.len()) {
+                self.add(&mut pack, index)?;
+            }
         }
+        self.add(&mut pack, index)?;
         self.write(pack);
         Ok(())
     }
@@ -372,8 +443,14 @@ impl Run<'_> {
     }
 
     fn add(&mut self, pack: &mut Pack, index: usize) -> Result<(), ArchiveError> {
-        let part = &mut self.parts[index];
-        for (base, batches) in mem::take(&mut part.held) {
+        let (part, joined_bytes) = (&mut self.parts[index], BLOCK_BYTES.min(self.leader.tuning.read_bytes));
+        let mut held = mem::take(&mut part.held).into_iter().peekable();
+        while let Some((base, first)) = held.next() {
+            // Small reads are joined, since each place takes room in a cut.
+            let mut batches = Cow::Borrowed(&first[..]);
+            while let Some((_, next)) = held.next_if(|(_, next)| batches.len() + next.len() <= joined_bytes) {
+                batches.to_mut().extend_from_slice(&next);
+            }
             let places = pack.writer.add(part.at, &batches, base)?;
             self.places += places.len();
             pack.places.extend(places.into_iter().map(|place| (index, place)));

@@ -71,7 +71,10 @@ impl Backups {
             }
             image = newest;
             if now.mono >= report_at {
-                reporter.report(&self.described(archivist.as_ref(), false));
+                reporter.report(
+                    &self.described(archivist.as_ref(), false),
+                    archivist.as_ref().and_then(Archivist::wanted_anchor),
+                );
                 report_at = now.mono + REPORT_INTERVAL_MS;
             }
             let wake_at =

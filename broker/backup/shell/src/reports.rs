@@ -43,7 +43,7 @@ impl<'a> Reporter<'a> {
         Self { term, reports, metrics, logged: BTreeSet::new() }
     }
 
-    pub(crate) fn report(&mut self, described: &DescribeBackupResponse) {
+    pub(crate) fn report(&mut self, described: &DescribeBackupResponse, anchor: Option<u64>) {
         let of_restore = running_restore(described).into_iter().flat_map(|restore| &restore.problems);
         let problems: Vec<_> = described.problems.iter().chain(of_restore).cloned().collect();
         for problem in problems.iter().filter(|problem| !self.logged.contains(&problem.kind)) {
@@ -55,6 +55,7 @@ impl<'a> Reporter<'a> {
             rpo_ms: described.rpo_ms,
             link_lag_ms: described.link_lag_ms,
             unread_ms: described.unread_ms,
+            anchor,
             problems,
         }));
         *self.metrics.lock() = gauges(described);

@@ -374,3 +374,16 @@ fn each_active_controller_marks_its_first_batch_and_a_clone_does_so_differently(
     });
     assert!(original[0] == clone[0] && original[1] != clone[1]);
 }
+
+#[test]
+fn an_anchor_is_written_once() {
+    let mut world = backed_up();
+    let from = archivist(&world);
+    for _ in 0..2 {
+        let report = wire::BackupReport { term: term(&world).number, anchor: Some(7), ..Default::default() };
+        world.sessions.on_backup_report(&world.image, from, report, world.mono);
+        world.work();
+        assert!(world.image.backup.has_anchor(7));
+        assert_eq!(world.image.backup.anchors.len(), 1);
+    }
+}

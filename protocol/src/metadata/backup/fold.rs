@@ -3,9 +3,9 @@
 //! A topic that is being restored is live and in no link. It stops being restored only together with all others of its restore: they
 //! open, or they are discarded. One fact does that, since facts for each topic might not fit a batch.
 
-use super::{Backup, Restore, RestoreState, Tenure, Term};
+use super::{Anchor, Backup, Restore, RestoreState, Tenure, Term};
 use crate::ids::{TopicId, TopicPartition};
-use crate::limits::{TENURES_KEPT, TERMS_KEPT};
+use crate::limits::{ANCHORS_KEPT, TENURES_KEPT, TERMS_KEPT};
 use crate::metadata::delta::Delta;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::links::{Rewind, RewindTo};
@@ -36,6 +36,14 @@ impl MetadataImage {
             self.backup.tenures.remove(0);
         }
         self.backup.tenures.push(tenure);
+        delta.backup = true;
+    }
+
+    pub(in crate::metadata) fn fold_anchor(&mut self, anchor: Anchor, delta: &mut Delta) {
+        if self.backup.anchors.len() >= ANCHORS_KEPT {
+            self.backup.anchors.remove(0);
+        }
+        self.backup.anchors.push(anchor);
         delta.backup = true;
     }
 

@@ -1,8 +1,8 @@
 //! The part of a snapshot that is about backup and restore. It follows the links, and is absent from a cluster that has had neither.
 
-use super::{Backup, BackupImage, Restore, Tenure, Term};
+use super::{Anchor, Backup, BackupImage, Restore, Tenure, Term};
 use crate::ids::TopicId;
-use crate::limits::{TENURES_KEPT, TERMS_KEPT};
+use crate::limits::{ANCHORS_KEPT, TENURES_KEPT, TERMS_KEPT};
 use crate::metadata::image::MetadataImage;
 use crate::metadata::legality::{Verdict, ensure};
 
@@ -29,6 +29,12 @@ impl BackupImage {
     pub(in crate::metadata) fn restore_tenure(&mut self, tenure: Tenure) -> Verdict {
         ensure(self.tenures.len() < TENURES_KEPT, || format!("more than {TENURES_KEPT} tenures"))?;
         self.tenures.push(tenure);
+        Ok(())
+    }
+
+    pub(in crate::metadata) fn restore_anchor(&mut self, anchor: Anchor) -> Verdict {
+        ensure(self.anchors.len() < ANCHORS_KEPT, || format!("more than {ANCHORS_KEPT} anchors"))?;
+        self.anchors.push(anchor);
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! Stored types of backup and restore, for batches and snapshots. They are frozen: a change needs a new type.
 
 use super::{Stores, stored_enums, stored_structs};
-use crate::metadata::backup::{Backup, Restore, RestoreState, RestoringRestored, Tenure, Term};
+use crate::metadata::backup::{Anchor, Backup, Restore, RestoreState, RestoringRestored, Tenure, Term};
 use crate::metadata::record::{RestoreEnded, RestoredLog, TopicRestoring};
 use uuid::Uuid;
 
@@ -11,6 +11,8 @@ stored_structs! {
     struct TermV1 for Term { number: u64, id: u64, broker: u32, broker_epoch: u64, takes_over: bool }
 
     struct TenureV1 for Tenure { id: u64, after: u64 }
+
+    struct AnchorV1 for Anchor { id: u64, after: u64 }
 
     struct RestoreV1 for Restore {
         id: Uuid,

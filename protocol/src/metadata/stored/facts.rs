@@ -2,7 +2,7 @@
 //! needs a new type and a new version.
 
 use super::access::AccessChangeV1;
-use super::backup::{BackupV1, RestoreEndedV1, RestoreV1, TenureV1, TermV1, TopicRestoringV1};
+use super::backup::{AnchorV1, BackupV1, RestoreEndedV1, RestoreV1, TenureV1, TermV1, TopicRestoringV1};
 use super::links::{
     ConfigChosenV1, EpochsRaisedV1, LinkRemovedV1, LinkV1, LinkV2, PartitionsRewoundV1, PartitionsWaitingV1,
     ProducerPrefixChosenV1, TopicLinkedV1,
@@ -65,6 +65,7 @@ kinds! { pub Fact, values need feature_of_value;
     39 EventRecorded [1: EventV1, Events];
     40 ConfigChosen [1: ConfigChosenV1, LinkInventory];
     41 TenureBegan [1: TenureV1, Tenures];
+    42 BackupAnchored [1: AnchorV1, Tenures];
 }
 
 fn feature_of_value(fact: &Fact) -> Option<Feature> {

@@ -5,6 +5,7 @@
 
 use protocol::error::ApiError;
 use protocol::ids::{BrokerEpoch, BrokerId, Millis, TopicId, TopicPartition};
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::outline::Outline;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
@@ -35,16 +36,16 @@ pub(super) struct Peer {
 }
 
 impl Archivist {
-    /// After a cut was taken.
-    pub(super) fn order_uploads(&mut self) {
+    /// After a cut was taken. A broker that is still busy with earlier records does not spread these.
+    pub(super) fn order_uploads(&mut self, spread_ms: u32) {
         let running = self.image.brokers.iter().filter(|broker| !broker.is_fenced());
         for to in running.map(|broker| broker.id).collect::<Vec<_>>() {
             self.work.peers.entry(to).or_default().has_new_ends = true;
-            self.order_upload(to);
+            self.order_upload(to, spread_ms);
         }
     }
 
-    fn order_upload(&mut self, to: BrokerId) {
+    fn order_upload(&mut self, to: BrokerId, spread_ms: u32) {
         let (image, work) = (&self.image, &mut self.work);
         let peer = work.peers.entry(to).or_default();
         if peer.is_uploading || work.waiting_places >= PLACES_MAX {
@@ -76,6 +77,7 @@ impl Archivist {
                     copy,
                     upto,
                     compared_in: is_current.then_some(entry.leader_epoch),
+                    compared: entry.compared,
                     rewound: entry.rewound(image.links.foreign_log(at).rewind),
                 });
                 marks.insert(at, entry.mark());
@@ -92,7 +94,7 @@ impl Archivist {
         let round = work.head.number + 1;
         self.ask(
             to,
-            Request::Upload(Upload { round, within_ms: UPLOAD_MS, partitions }),
+            Request::Upload(Upload { round, within_ms: UPLOAD_MS, partitions, spread_ms }),
             Asked::Upload { to, round, marks },
         );
     }
@@ -124,7 +126,7 @@ impl Archivist {
             None => peer.trouble = None,
         }
         if has_progress || peer.has_new_ends {
-            self.order_upload(from);
+            self.order_upload(from, 0);
         }
         self.draft_once_uploaded(now);
     }
@@ -133,7 +135,7 @@ impl Archivist {
     fn take_report(
         &mut self,
         marks: &BTreeMap<TopicPartition, Mark>,
-        report: PartitionUploaded,
+        mut report: PartitionUploaded,
     ) -> Result<bool, String> {
         let Ok(topic) = topic_id(&report.topic_id) else { return Ok(false) };
         let at = TopicPartition { topic, partition: report.partition };
@@ -150,6 +152,8 @@ impl Archivist {
         if report.error.is_none() {
             entry.reported_ms = self.work.head.elapsed_ms;
         }
+        // Without anchors, a digest would come to cover the whole log.
+        report.digest = report.digest.filter(|_| self.image.cluster.allows(Feature::Tenures));
         let places = report.places.len();
         match entry.take(*mark, report, state) {
             Taken::Progress => {

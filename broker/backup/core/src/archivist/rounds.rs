@@ -24,7 +24,7 @@ use super::status::Age;
 use super::{Archivist, Asked, Now, Step};
 use crate::catalog::catalog;
 use crate::jobs::{Job, StoreJob};
-use crate::limits::{CUT_WAIT_MS, FULL_AFTER_SIZES, HURRIED_INTERVAL_MS, RETRY_MS};
+use crate::limits::{CUT_WAIT_MS, FULL_AFTER_SIZES, HURRIED_INTERVAL_MS, RETRY_MS, SPREAD_PERCENT};
 use crate::{ends, mirrored_offsets, offsets};
 
 /// A cut that is not drafted yet.
@@ -210,9 +210,12 @@ impl Archivist {
         }
         // No new cut is taken until the queue is written, and later cuts can complete these.
         let wait_ms = if round.was_queued { 0 } else { CUT_WAIT_MS };
+        let interval_ms = self.image.backup_settings().interval_ms.min(HURRIED_INTERVAL_MS);
+        let is_urgent = round.was_queued || self.was_hurried || !self.has_written;
+        let spread_ms = if is_urgent { 0 } else { (interval_ms * SPREAD_PERCENT / 100).saturating_sub(round.took_ms) };
         (self.step, self.wake_at) = (Step::Uploading(Box::new(round)), Some(now.mono + wait_ms));
         self.begin_repairs();
-        self.order_uploads();
+        self.order_uploads(spread_ms as u32);
         self.draft_once_uploaded(now);
     }
 
@@ -230,13 +233,15 @@ impl Archivist {
 
     pub(super) fn draft_cut(&mut self, now: Now) {
         let Step::Uploading(round) = mem::take(&mut self.step) else { return };
-        let Round { image, began_at, link_lag_ms, time_ms, took_ms, was_queued, inexact, groups, .. } = *round;
+        let Round { image, began_at, link_lag_ms, time_ms, took_ms, was_queued, mut inexact, groups, .. } = *round;
         let age = Age { ms: 0, at: began_at, link_lag_ms, took_ms };
         let (number, elapsed_ms) = (self.work.head.number + 1, self.elapsed_ms(now));
         let is_full = self.is_full_due(elapsed_ms);
         let knows_previous = self.work.state.head().number == self.work.head.number;
         assert!(is_full || knows_previous, "a cut lists only changes if the state of the cut before is known");
         assert!(now.has_lease, "a cut is drafted only under the broker's lease");
+        self.adopt_anchor();
+        self.doubt_uncompared(&mut inexact);
         let topics = self.rows((number, elapsed_ms), is_full, now);
         let catalog = self.changed_catalog(&image);
         let (work, complete) = (&self.work, self.status.newest_complete);
@@ -256,6 +261,7 @@ impl Archivist {
                 incarnation: image.cluster.incarnation,
                 batch_no: self.image.batch_no.0,
                 tenure_id: self.image.backup.tenure_of(self.image.batch_no),
+                anchor: work.anchors.current,
             }),
             previous: if number == 1 { Bytes::new() } else { Bytes::copy_from_slice(&work.hash) },
             full: if is_full { number } else { work.head.full },
@@ -337,6 +343,7 @@ impl Archivist {
         if cut.full == cut.number {
             (work.full_at_ms, work.needs_full) = (cut.elapsed_ms, false);
         }
+        self.ask_for_anchor(&cut);
         self.order_seals();
         self.send_keeps(now.mono);
         Ok(())

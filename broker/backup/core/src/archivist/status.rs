@@ -8,9 +8,10 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{Millis, TopicId, TopicPartition};
 use protocol::rpc::pb::admin::v1::{BackupProblem, BackupReport};
 use protocol::rpc::pb::archive::v1 as pb;
-use protocol::rpc::pb::backup::v1::{CutLabel, DescribeBackupResponse, TopicBackup};
+use protocol::rpc::pb::backup::v1::{CutLabel, DescribeBackupResponse, PartialCut, TopicBackup};
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::partial::Partial;
 use super::{Archivist, Now, Step, named};
 use crate::limits::{
     BEHIND_MS, CHECK_TROUBLE_MS, FAR_BEHIND_MS, FIRST_CUT_MS, SEAL_TROUBLE_MS, STORE_TROUBLE_MS, UNREAD_MS,
@@ -85,6 +86,7 @@ pub(super) struct Status {
     due: Option<Age>,
     /// Exact cuts that later ones may still complete, oldest first.
     watched: Vec<(Completion, Age)>,
+    partial: Partial,
     /// The figures of the newest cut.
     figures: DescribeBackupResponse,
     /// When a cut last had new records.
@@ -108,6 +110,7 @@ impl Status {
     }
 
     pub(super) fn forget_cuts(&mut self) {
+        self.partial = Partial::default();
         (self.age, self.watched, self.figures) = (None, Vec::new(), DescribeBackupResponse::default());
     }
 
@@ -166,6 +169,7 @@ impl Status {
         self.store_trouble = None;
         self.watched.iter_mut().for_each(|(completion, _)| completion.apply(cut));
         self.watch(state, age);
+        self.partial.written(cut, state, age);
         let places = cut.topics.iter().flat_map(|topic| &topic.rows).flat_map(|row| &row.places);
         let bytes: u64 = places.map(|place| u64::from(place.length)).sum();
         self.figures.bytes_per_second = bytes.saturating_mul(1_000) / span_ms.max(1);
@@ -228,6 +232,7 @@ impl Archivist {
             rpo_ms,
             link_lag_ms: self.status.link_lag_ms(),
             unread_ms: self.status.unread_ms(now),
+            anchor: self.wanted_anchor(),
             problems: self.problems(now.mono).into_iter().chain(self.unread_problem(now)).collect(),
         }
     }
@@ -244,8 +249,14 @@ impl Archivist {
             unread_ms,
             problems,
             topic_status,
+            partial: self.partial(now.mono),
             ..self.status.figures.clone()
         }
+    }
+
+    fn partial(&self, now: Millis) -> Option<PartialCut> {
+        let least = self.status.damaged_before.max(self.status.newest_complete.number + 1);
+        self.status.partial.describe(least, |age| age.now(now)).filter(|_| !self.lacks_key())
     }
 
     fn topic_status(&self) -> Vec<TopicBackup> {
@@ -388,9 +399,13 @@ impl Archivist {
                 ("its latest cuts cannot be completed".to_owned(), "`seawall backup status --topics` shows each topic")
             }
         };
+        let rest = self.partial(now).map_or_else(String::new, |PartialCut { rpo_ms, except_topics, .. }| {
+            let (count, seconds) = (except_topics.len(), rpo_ms / 1_000);
+            format!("; without the {count} topic(s) that `seawall backup status` names, the RPO is {seconds} s")
+        });
         // The first copy of a large cluster takes hours, and nothing is wrong with that.
         let is_first_copy = status.age.is_none() && is_moving && lag > 0;
-        Some(problem("backup-behind", late_ms >= FAR_BEHIND_MS && !is_first_copy, format!("{what}: {why}"), cure))
+        Some(problem("backup-behind", late_ms >= FAR_BEHIND_MS && !is_first_copy, format!("{what}: {why}{rest}"), cure))
     }
 
     /// Whether the call to the store that the round waits for has failed, or takes far too long.

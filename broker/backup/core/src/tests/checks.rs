@@ -133,6 +133,14 @@ fn damage_to_an_older_cut_that_cannot_be_mended_is_reported_until_the_object_is_
     let kinds = ["/pack", "/index", "/catalog", "/cut"].map(|kind| names(&backed_up().0, kind));
     for name in kinds.iter().flatten() {
         let (mut world, mut running) = pinned();
+        if name.contains("/catalog") {
+            // The newest cut must not need it: its repair would wait for the stand-ins.
+            world.configure(ConfigResource::Cluster, "num.partitions", "2");
+            let last = world.newest_cut();
+            while block_on(world.archive.read_cut(world.newest_cut())).unwrap().cut.full <= last {
+                world.round(&mut running);
+            }
+        }
         let sound = world.store.get(name).unwrap();
         let full = || Fault::Before(StoreError::Refused("no room".to_owned()));
         world.store.set_faults(move |op, name| (op == Op::Create && name.contains("/stand-ins/")).then(full));

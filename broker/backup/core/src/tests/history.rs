@@ -3,11 +3,12 @@
 use archive::store::StoreError;
 use archive::testing::{Fault, Op, block_on};
 use archive::{Moment, Topics, Wanted};
-use protocol::ids::LinkId;
+use protocol::ids::{BrokerId, LinkId};
 use protocol::metadata::backup::Tenure;
 use protocol::metadata::links::{Link, Patterns, Rewind, RewindTo, Terms};
 use protocol::metadata::record::{
-    ConfigResource, Fact, LinkRemoved, PartitionsRewound, RewoundPartition, TopicDeleted, TopicLinked, TopicPurged,
+    Assignment, ConfigResource, Fact, LinkRemoved, PartitionsCreated, PartitionsRewound, RewoundPartition,
+    TopicCreated, TopicDeleted, TopicLinked, TopicPurged,
 };
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
 
@@ -367,4 +368,28 @@ fn an_archivist_that_was_copied_with_its_memory_does_not_continue_the_cuts_of_it
     world.run(&mut Running { archivist, jobs: Default::default() }, 0);
     world.round(&mut running);
     assert!(world.halted(&running).contains("cut 2 was written by another cluster"));
+}
+
+#[test]
+fn a_topic_that_holds_up_the_backup_is_named_with_the_rpo_of_all_else() {
+    let (mut world, mut running) = begun();
+    let (topic, name) = (archive::testing::partition(2, 0).topic, "quiet".to_owned());
+    world.fold(Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 1, created_ms: 0 }));
+    let (replicas, leader) = (vec![BrokerId(1)], Some(BrokerId(1)));
+    let assignments = vec![Assignment { leader, isr: replicas.clone(), replicas, ..Assignment::default() }];
+    world.fold(Fact::PartitionsCreated(PartitionsCreated { topic, first: 0, assignments }));
+    world.logs.0.entry(archive::testing::partition(2, 0)).or_default();
+    world.produce(0, 10);
+    world.log(0).damaged_below = 50;
+    world.run(&mut running, 20 * INTERVAL_MS);
+    let described = running.archivist.describe(false, world.now);
+    let partial = described.partial.unwrap();
+    assert_eq!((described.rpo_ms, partial.rpo_ms), (Some(20 * INTERVAL_MS), INTERVAL_MS));
+    assert!(described.problems[0].message.ends_with("the RPO is 5 s"), "{:?}", described.problems);
+    let (moment, topics) =
+        (Moment::Cut(partial.cut.unwrap().number), Topics::Except(partial.except_topics.into_iter().collect()));
+    block_on(world.archive.choose(&Wanted { moment, topics, groups: true, inexact: false })).unwrap();
+    world.log(0).damaged_below = 0;
+    world.round(&mut running);
+    assert_eq!(running.archivist.describe(false, world.now).partial, None);
 }

@@ -9,7 +9,8 @@ use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::archivist::v1::{PartitionUpload, PartitionUploaded, RestartCause, Seal, Upload, Uploaded};
 
 use super::world::{SMALL, World, at};
-use crate::continuation::{empty, restart};
+use crate::continuation::{empty, restart, restart_unanchored};
+use crate::digest::{self, Comparison};
 use crate::limits::PACKS_IN_MEMORY;
 use crate::{Throttle, seal, upload};
 
@@ -19,6 +20,10 @@ fn position(offset: u64) -> Option<pb::Position> {
 
 /// Uploads every log from its beginning.
 fn upload_all(world: &World, throttle: &Throttle) -> Uploaded {
+    upload_over(world, throttle, 0)
+}
+
+fn upload_over(world: &World, throttle: &Throttle, spread_ms: u32) -> Uploaded {
     let partitions = world.logs.0.iter().map(|(at, log)| PartitionUpload {
         topic_id: topic_id_bytes(at.topic),
         partition: at.partition,
@@ -26,7 +31,10 @@ fn upload_all(world: &World, throttle: &Throttle) -> Uploaded {
         upto: log.end(),
         ..Default::default()
     });
-    block_on(upload(world.leader(throttle), Upload { round: 1, within_ms: 3_000, partitions: partitions.collect() }))
+    block_on(upload(
+        world.leader(throttle),
+        Upload { round: 1, within_ms: 3_000, partitions: partitions.collect(), spread_ms },
+    ))
 }
 
 /// Where the places end. They have no gap.
@@ -129,6 +137,17 @@ fn an_index_outlasts_lost_records_only_if_it_does_not_depend_on_them() {
     assert!(!keeps_index(0, [false, true, false]));
 }
 
+#[test]
+fn an_index_outlasts_a_failed_comparison_if_all_that_it_depends_on_is_anchored() {
+    let keeps_index = |base: u64| {
+        let (index, unknown) = (Some(pb::ObjectRef::default()), digest::unknown(base, 60));
+        let copy = pb::Copy { stored: position(60), horizon: position(45), index, sealed: position(40), ..empty(0) };
+        let log = Extract { agrees: vec![true; 3], ..Extract::default() };
+        restart_unanchored(&copy, &log, Comparison { copy: unknown, log: unknown }).unwrap().keeps_index
+    };
+    assert_eq!([39, 44, 45].map(keeps_index), [false, false, true]);
+}
+
 fn order(copy: pb::Copy, reusable: Vec<pb::Place>) -> Seal {
     Seal { round: 2, topic_id: topic_id_bytes(at(0).topic), partition: 0, copy: Some(copy), reusable, is_anew: false }
 }
@@ -166,4 +185,13 @@ fn a_seal_replaces_the_earlier_stretches_if_the_log_has_forgotten_tombstones_for
     };
     assert_eq!(sealed_with(40), (1, 40, false));
     assert_eq!(sealed_with(70), (0, 0, true));
+}
+
+#[test]
+fn an_upload_that_is_spread_pauses_between_small_reads_and_still_makes_large_places() {
+    let mut world = World::new(1, crate::Tuning::default());
+    world.produce(0, 50_000);
+    let report = upload_over(&world, &Throttle::default(), 300).partitions.remove(0);
+    assert!((280..=300).contains(&world.archive.host().now_ms()));
+    assert!(reached(&report) == 50_000 && report.places.len() <= 6, "{:?}", report.places);
 }

@@ -21,6 +21,7 @@ fn tables(partitions: u32) -> (World, Running) {
     (0..partitions).for_each(|number| world.produce(number, 40));
     let mut running = world.appoint();
     world.run(&mut running, WITHIN_MS);
+    world.record_anchor(&running);
     (world, running)
 }
 
@@ -43,6 +44,7 @@ fn an_idle_partition_is_rewritten_once_after_a_compaction() {
     let (index, mut running) = (world.copy(0).index, world.appoint());
     world.run(&mut running, 2 * PERIOD_MS);
     assert_eq!(world.copy(0).index, index, "a new archivist knows that nothing was removed since");
+    assert_eq!(world.problems(&running), [""; 0]);
 }
 
 #[test]
@@ -52,6 +54,7 @@ fn a_busy_partition_is_rewritten_once_in_each_period_under_changing_archivists()
     for offset in 1..4 * PERIOD_MS / INTERVAL_MS {
         world.produce(0, 1);
         compact_below(&mut world, offset);
+        world.record_anchor(&running);
         world.round(&mut running);
         if offset % 20 == 0 {
             running = world.appoint();

@@ -32,6 +32,8 @@ fn every_cut_restores_its_own_records_through_seals_retention_and_new_archivists
             world.log(0).start = world.copy(0).stored.unwrap().offset - 5;
         }
         if step % 10 == 0 {
+            // Records that are deleted before they are anchored could not be compared.
+            world.anchor_all(&mut running);
             world.elect(0, false);
             running = world.appoint();
         } else {

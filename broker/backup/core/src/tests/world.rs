@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::extract::{Extract, ExtractRequest, Position};
 use protocol::ids::{BrokerEpoch, BrokerId, HistoryId, LeaderEpoch, Millis, TopicPartition};
-use protocol::metadata::backup::{Backup, Term};
+use protocol::metadata::backup::{Anchor, Backup, Term};
 use protocol::metadata::draft::Fold;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::*;
@@ -232,6 +232,21 @@ impl World {
         running
     }
 
+    /// Does what the controller does if the archivist asks for an anchor.
+    pub(super) fn record_anchor(&mut self, running: &Running) {
+        if let Some(id) = running.archivist.wanted_anchor().filter(|id| !self.image.backup.has_anchor(*id)) {
+            self.fold(Fact::BackupAnchored(Anchor { id, after: self.image.batch_no }));
+        }
+    }
+
+    /// Runs until everything that is uploaded is anchored.
+    pub(super) fn anchor_all(&mut self, running: &mut Running) {
+        for _ in 0..2 + crate::limits::ANCHOR_MS / INTERVAL_MS {
+            self.record_anchor(running);
+            self.round(running);
+        }
+    }
+
     pub(super) fn round(&mut self, running: &mut Running) {
         self.run(running, INTERVAL_MS);
     }
@@ -295,7 +310,7 @@ impl World {
     }
 
     pub(super) fn ends(&self, me: BrokerId) -> CutResponse {
-        let partitions = self.image.topics.led_by(me).map(|at| {
+        let end = |at: TopicPartition| {
             let log = &self.logs.0[&at];
             let (last_epoch, leader_epoch) = (log.epochs.last().copied(), log.leader_epoch);
             let (partition, high_watermark, log_start) = (at.partition, log.end(), log.start);
@@ -309,8 +324,12 @@ impl World {
                 plain_from: log.open_from.is_none().then_some(log.plain_from),
                 forgotten: None,
             }
-        });
-        let topics = vec![TopicEnds { topic_id: topic_id_bytes(at(0).topic), partitions: partitions.collect() }];
+        };
+        let mut ids: Vec<_> = self.logs.0.keys().map(|at| at.topic).collect();
+        ids.dedup();
+        let led = |id| self.image.topics.led_by(me).filter(|at| at.topic == id).map(end).collect();
+        let topics =
+            ids.into_iter().map(|id| TopicEnds { topic_id: topic_id_bytes(id), partitions: led(id) }).collect();
         let extent = Extent::of_backup(&self.image).fingerprint();
         CutResponse { batch_no: self.image.batch_no.0, topics, extent, ..Default::default() }
     }

@@ -2,7 +2,7 @@
 
 use super::topic;
 use crate::ids::{BatchNo, BrokerEpoch, BrokerId, HistoryId, LeaderEpoch, RestoreId, TopicId};
-use crate::metadata::backup::{Backup, Restore, RestoreState, RestoringRestored, Tenure, Term};
+use crate::metadata::backup::{Anchor, Backup, Restore, RestoreState, RestoringRestored, Tenure, Term};
 use crate::metadata::links::Patterns;
 use crate::metadata::record::{Fact, RestoreEnded, RestoredLog, TopicRestoring};
 use crate::metadata::snapshot::Restored;
@@ -13,6 +13,7 @@ const RESTORE: RestoreId = RestoreId(Uuid::from_u128(0x4e5));
 const SOURCE: TopicId = TopicId(Uuid::from_u128(0x50c));
 const TERM: Term =
     Term { number: 300, id: u64::MAX - 1, broker: BrokerId(7), broker_epoch: BrokerEpoch(70_000), takes_over: true };
+pub(super) const ANCHOR: Anchor = Anchor { id: u64::MAX - 2, after: BatchNo(70_000) };
 pub(super) const TENURE: Tenure = Tenure { id: u64::MAX - 2, after: BatchNo(70_000) };
 
 fn backup() -> Backup {
