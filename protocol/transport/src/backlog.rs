@@ -40,6 +40,8 @@ struct Ledger {
     orphans: u64,
     /// Calls that a quota holds back.
     throttled: usize,
+    /// A quota has caused this backlog. That stays so between its delays, until the backlog is gone.
+    is_over_quota: bool,
     held: Held,
     /// The connection, while it is not read.
     paused: Option<Waker>,
@@ -68,11 +70,17 @@ impl Tally {
 impl Ledger {
     /// What the connection has to hold of the budget.
     fn charge(&self) -> usize {
-        if self.throttled > 0 {
-            return 0;
-        }
         let unread = self.received.sum.saturating_sub(self.read.sum) + self.orphans * u64::from(l::STREAM_WINDOW_BYTES);
         (unread.min(l::CONNECTION_WINDOW_BYTES.into()) as usize).saturating_sub(l::BACKLOG_FREE_BYTES)
+    }
+
+    /// Takes or gives back what the charge has changed by. False if there is no room. A backlog that a quota causes can last, so it
+    /// leaves half of the budget to others.
+    fn settle(&mut self) -> bool {
+        let (charge, budget) = (self.charge(), self.held.budget());
+        self.is_over_quota = self.throttled > 0 || (self.is_over_quota && charge > 0);
+        let more = charge.saturating_sub(self.held.bytes());
+        (!self.is_over_quota || more == 0 || budget.free() >= more + budget.bytes() / 2) && self.held.resize(charge)
     }
 }
 
@@ -101,6 +109,7 @@ impl Backlog {
             readers: BTreeMap::new(),
             orphans: 0,
             throttled: 0,
+            is_over_quota: false,
             held: budget.try_take(0).expect("nothing is always free"),
             paused: None,
         })))
@@ -129,8 +138,7 @@ impl Backlog {
     fn change(&self, change: impl FnOnce(&mut Ledger)) {
         let mut ledger = self.0.lock();
         change(&mut ledger);
-        let charge = ledger.charge();
-        if ledger.held.resize(charge)
+        if ledger.settle()
             && let Some(connection) = ledger.paused.take()
         {
             drop(ledger);
@@ -141,16 +149,19 @@ impl Backlog {
     /// Ready when the connection may be read. Fails if that takes too long.
     pub(super) fn poll_room(&self, pause: &mut Option<Pause>, cx: &mut Context<'_>) -> Poll<Result<(), ApiError>> {
         let mut ledger = self.0.lock();
-        let charge = ledger.charge();
-        if ledger.held.resize(charge) {
+        if ledger.settle() {
             (*pause, ledger.paused) = (None, None);
             return Poll::Ready(Ok(()));
         }
         ledger.paused = Some(cx.waker().clone());
         let (now, interval) = (Instant::now(), Duration::from_millis(l::STALL_CHECK_MS));
         let pause = pause.get_or_insert_with(|| Pause { since: now, next_check: Box::pin(sleep(interval)) });
+        // Its calls are not stuck: they read again when the quota lets them.
+        if ledger.throttled > 0 {
+            pause.since = now;
+        }
         if now - pause.since >= Duration::from_millis(l::BACKLOG_PAUSE_MS_MAX) {
-            return Poll::Ready(Err(ledger.held.budget().refusal(charge)));
+            return Poll::Ready(Err(ledger.held.budget().refusal(ledger.charge())));
         }
         loop {
             ready!(pause.next_check.as_mut().poll(cx));
@@ -173,7 +184,7 @@ impl Backlog {
     }
 }
 
-/// Exempts a connection from the budget until it is dropped.
+/// Lasts as long as a quota delays a call.
 pub(super) struct Throttled(Backlog);
 
 impl Drop for Throttled {
@@ -341,16 +352,25 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_throttled_connection_is_read_and_takes_nothing_from_others() {
-        let budget = budget(2 * MIB);
-        let mut line = Line::new(&budget).await;
-        let _call = line.call(12 * MIB).await;
-        let throttled = line.backlog.throttled();
-        simulated_pause().await;
-        assert_eq!((line.received(), budget.free()), (12 * MIB, 2 * MIB));
-        line.call(100).await.0.collect().await.expect("other calls pass");
-        drop(throttled);
-        assert!(line.backlog.0.lock().charge() > 10 * MIB);
+    async fn throttled_connections_share_half_of_the_budget_and_lose_nothing() {
+        let (budget, mut all) = (budget(32 * MIB), Vec::new());
+        for _ in 0..4 {
+            let mut line = Line::new(&budget).await;
+            let throttled = line.backlog.throttled();
+            all.push((line.call(12 * MIB).await, line));
+            drop(throttled);
+            simulated_pause().await;
+        }
+        let received: usize = all.iter().map(|(_, line)| line.received()).sum();
+        assert!(budget.free() >= 16 * MIB && received <= 16 * MIB + 4 * 2 * l::BACKLOG_FREE_BYTES, "{received}");
+        all[0].1.call(100).await.0.collect().await.expect("other calls pass while there is room");
+        let mut other = Line::new(&budget).await;
+        let _call = other.call(12 * MIB).await;
+        assert_eq!(other.received(), 12 * MIB);
+        for ((body, _open, _response), line) in all.into_iter().rev() {
+            assert_eq!(body.collect().await.expect("all comes").to_bytes().len(), 12 * MIB);
+            assert!(!line.backlog.0.lock().is_over_quota);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -42,10 +42,9 @@ impl Peer {
         self.handle.record(Progress::Answered);
     }
 
-    /// Waits out a quota's delay. The requests that pile up meanwhile are bounded only by the connection's window: if it were not
-    /// read, its pings and other calls would be throttled too.
+    /// Waits out a quota's delay. The requests that pile up meanwhile get only a part of the budget for unread ones.
     pub async fn throttled(&self, delay: impl Future<Output = ()>) {
-        let _exempt = self.backlog.as_ref().map(Backlog::throttled);
+        let _throttled = self.backlog.as_ref().map(Backlog::throttled);
         delay.await;
     }
 
