@@ -4,8 +4,8 @@
 //! from one that all brokers share. A wrong or missing report can delay a decision, but never makes one unsafe.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use crate::ids::{BrokerId, Millis};
-use std::collections::BTreeMap;
+use crate::ids::{BrokerId, Millis, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How well a broker's disk, shards and replication work. The default describes a broker that is well, or that does not report.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,6 +25,17 @@ pub struct Vitals {
     /// The brokers that this one should replicate with, as leader or as follower, but has not heard from, each with the length of the
     /// silence.
     pub unreachable: BTreeMap<BrokerId, Millis>,
+    /// A controller has found its links slow, and they have passed no test since.
+    pub has_slow_links: bool,
+}
+
+/// What the active controller asks of a broker that gives way because of slow links.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SlowLinkOrder {
+    /// The partitions in which it takes no records with `acks=0` or `acks=1`, so that a follower can catch up and take over.
+    pub draining: BTreeSet<TopicPartition>,
+    /// The bytes per second that it has to get to each of these brokers before it leads again. None: it is too early for that.
+    pub test: Option<BTreeMap<BrokerId, u64>>,
 }
 
 /// The size and traffic of one replica.

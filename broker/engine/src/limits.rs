@@ -163,6 +163,14 @@ pub const PEER_SILENCE_MS: Millis = 2 * PEER_PROBE_MS;
 /// Least time between two searches for the brokers that share a partition with this one, ms. A search may have to look
 /// at all of its partitions.
 pub const PEERS_SEARCH_MS: Millis = 2_000;
+/// A round of a test of slow links sends the traffic of this time, ms. One that fails delays a heartbeat by about twice as much.
+pub(crate) const LINK_TEST_ROUND_MS: Millis = 250;
+/// Rounds at the full rate, so that a short burst allowance does not pass for bandwidth.
+pub(crate) const LINK_TEST_FULL_ROUNDS: u32 = 8;
+/// Its probes in flight to each broker: as many pushes as the window of a stream holds.
+pub(crate) const LINK_TEST_PROBES: u64 = 16;
+/// Time between two such tests, ms. Each fills the links for a few seconds at most.
+pub(crate) const LINK_TEST_PAUSE_MS: Millis = 60_000;
 /// A broker closes its connections once a shard has made no progress for this long, ms. By then its leaderships have
 /// moved, and it knows whether its peers hang too.
 pub const STUCK_MS: Millis = 3_000;
@@ -186,6 +194,10 @@ pub const LOAD_RATE_STEP: (u64, u64) = (10, 256);
 pub const STORE_RETRY_MS: u64 = 1_000;
 /// Pause before a failed deletion of removed partitions is tried again, ms: it only costs disk space.
 pub const REMOVAL_RETRY_MS: u64 = 10_000;
+/// How long a shard purges partitions before it serves the others again, ms.
+pub const PURGE_TURN_MS: u64 = 10;
+/// The pause between two such turns, ms. It is short because a crash leaves the logs that still wait as strays.
+pub const PURGE_PAUSE_MS: u64 = 5;
 /// How far the wall clock may be ahead of the retention clock before a warning is logged, ms. The retention clock
 /// catches up with smaller jumps within minutes.
 pub const RETENTION_UNBELIEVED_WARN_MS: i64 = 60_000;
@@ -246,6 +258,24 @@ pub(crate) const PACE_LASTS_MS: Millis = 1_000;
 pub(crate) const PACE_US_PER_MIB_MIN: u64 = 1_000;
 /// The most that this time grows to. It leaves them 31 MiB a second for each shard, which costs a few percent of a core.
 pub(crate) const PACE_US_PER_MIB_MAX: u64 = 32_000;
+/// A reader is catching up if it would need more than this many further answers to reach the end of a partition.
+pub(crate) const CATCH_UP_ANSWERS: u64 = 4;
+/// It gives way only while it has read this many times as many records as were written meanwhile, so that it does catch up.
+pub(crate) const CATCH_UP_GAIN: i128 = 2;
+/// Longest time for which one fetch gives way, ms: as long as clients let it wait for records by default.
+pub(crate) const CATCH_UP_WAIT_MS_MAX: u64 = 500;
+/// A reader is forgotten after this long without an answer that leaves it behind, ms. One that is so slow need not give way.
+pub(crate) const CATCH_UP_FORGOTTEN_MS: u64 = 5_000;
+/// Partitions that are remembered for all such readers together, in about 10 MB. Further ones make nobody wait.
+pub(crate) const CATCH_UP_PARTITIONS_MAX: usize = 100_000;
+/// The least that such a reader may get of a partition in one answer, bytes. A write waits about 0.1 ms behind it.
+pub(crate) const CATCH_UP_PIECE_BYTES: u64 = 128 << 10;
+/// A mirror gives way only while the partitions of a fetch lag by more than this, bytes, so that a burst of writes adds nothing to its RPO.
+pub(crate) const MIRROR_BACKLOG_BYTES: u128 = 64 << 20;
+/// Compaction takes this many times as long for a MiB as such readers, because it looks at every record. That leaves it 7 MiB a second.
+pub(crate) const COMPACTION_COST_FACTOR: u64 = 4;
+/// It may always read this many times as fast as compacted logs are written. With the default dirty ratio it reads each byte three times.
+pub(crate) const COMPACTION_GAIN: u64 = 8;
 
 /// Time between two steps of the disk's counter, in ms. A snapshot that is older is recognised. Each step takes two syncs.
 pub const DISK_COUNTER_STEP_MS: u64 = 5_000;

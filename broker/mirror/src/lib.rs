@@ -6,6 +6,7 @@
 #![allow(missing_docs)]
 
 mod exchange;
+mod giving_way;
 pub mod limits;
 mod local;
 mod mirrors;

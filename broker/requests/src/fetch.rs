@@ -131,12 +131,12 @@ pub async fn fetch_again(
     quiet: &mut QuietPartitions,
 ) -> Result<Fetched, ApiError> {
     caller.expect_client()?;
-    let Fetch { max_wait_ms, min_bytes, max_bytes, exceeding, partitions: wanted } = request;
+    let Fetch { max_wait_ms, min_bytes, max_bytes, exceeding, partitions: mut wanted } = request;
     let _room = room_for_partitions(wanted.len()).await?;
     let mut found_at = None;
     let deadline = Instant::now() + Duration::from_millis(max_wait_ms.min(limits::FETCH_WAIT_MS_MAX));
-    let (min_bytes, max_bytes) = (min_bytes.max(1), max_bytes.clamp(1, limits::FETCH_BYTES_MAX));
-    catch_up::give_way(context, caller, &wanted).await;
+    let min_bytes = if catch_up::give_way(context, caller, &mut wanted).await { 1 } else { min_bytes.max(1) };
+    let max_bytes = max_bytes.clamp(1, limits::FETCH_BYTES_MAX);
     let unknown_until = unknown_topics_deadline();
     let (mut least, mut most, mut reads) = (limits::FETCH_BYTES_LEAST, max_bytes, 0);
     // Wait for unknown partitions before reading any, so that the lease of one answer cannot expire while the request

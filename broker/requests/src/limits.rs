@@ -191,13 +191,3 @@ pub const SCHEMA_CONTEXT_BYTES_MAX: usize = 1_024;
 
 /// An answer with fewer bytes of records costs too little to make its reader give way.
 pub(crate) const CATCH_UP_BYTES_MIN: usize = 64 * 1024;
-/// A reader is catching up if it would need more than this many further answers to reach the end of a partition.
-pub(crate) const CATCH_UP_ANSWERS: u64 = 4;
-/// It gives way only while it has read this many times as many records as were written meanwhile, so that it does catch up.
-pub(crate) const CATCH_UP_GAIN: i128 = 2;
-/// Longest time for which one fetch gives way, ms: as long as clients let it wait for records by default.
-pub(crate) const CATCH_UP_WAIT_MS_MAX: u64 = 500;
-/// A reader is forgotten after this long without an answer that leaves it behind, ms. One that is so slow need not give way.
-pub(crate) const CATCH_UP_FORGOTTEN_MS: u64 = 5_000;
-/// Partitions that are remembered for all such readers together, in about 10 MB. Further ones make nobody wait.
-pub(crate) const CATCH_UP_PARTITIONS_MAX: usize = 100_000;

@@ -68,6 +68,10 @@ pub const STALLS_MAX: usize = 4_096;
 /// By this time a leader has reported the size at which a busy log stopped growing. It measures every 2 s, and reports when the rate has
 /// fallen by a tenth, which takes up to three measurements.
 pub const STALL_SIZE_KNOWN_MS: Millis = 10_000;
+/// A stalled log that was not seen at rest within this time counts as growing. The rate of one at rest is reported every few seconds.
+pub const STALL_REST_KNOWN_MS: Millis = 30_000;
+/// Partitions that a slow leader drains at one time. Every answer to its heartbeats names them.
+pub const DRAINING_PARTITIONS_MAX: usize = 1_000;
 /// How long the first brokers of a cluster that starts as a whole wait for the others, before those count as gone.
 pub const CLUSTER_START_MS: Millis = 10_000;
 /// A degraded rule asks for at least this many replicas, unless the full rule asks for fewer. One disk is never enough.

@@ -39,7 +39,9 @@ impl Context {
 
     /// The active controller's answer, with findings about the broker.
     fn active_answer(&self, broker: BrokerId, seq: u64, answer: HeartbeatAnswer) -> HeartbeatResponse {
+        let slow_links = self.decider.sessions().lock().slow_link_order(broker).map(lifecycle_wire::slow_link_order);
         HeartbeatResponse {
+            slow_links,
             max_inter_dc_rtt_ms: self.health.rtt_ms(self.timers.rtt_ms),
             findings: self.health.of_broker(broker),
             ..active_answer(seq, answer)

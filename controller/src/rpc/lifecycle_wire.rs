@@ -10,7 +10,7 @@ use protocol::metadata::record::NamedListener;
 use protocol::rpc::convert;
 use protocol::rpc::pb::common::v1::{NodeReport, UnreachableBroker};
 use protocol::rpc::pb::lifecycle::v1 as wire;
-use protocol::vitals::{Load, Vitals};
+use protocol::vitals::{Load, SlowLinkOrder, Vitals};
 
 type Converted<T> = Result<T, ApiError>;
 
@@ -98,8 +98,20 @@ pub(crate) fn vitals(report: &NodeReport) -> Converted<Vitals> {
         disk_free_bytes: report.disk_free_bytes,
         disk_total_bytes: report.disk_total_bytes,
         is_disk_full: report.disk_full,
+        has_slow_links: report.has_slow_links,
         unreachable: report.unreachable.iter().map(silence).collect::<Converted<_>>()?,
     })
+}
+
+pub(crate) fn slow_link_order(order: &SlowLinkOrder) -> wire::SlowLinkOrder {
+    let partition = |at: &TopicPartition| wire::DrainingPartition {
+        topic_id: convert::topic_id_bytes(at.topic),
+        partition: at.partition,
+    };
+    let test = order.test.as_ref().map(|rates| wire::LinkTest {
+        rates: rates.iter().map(|(id, rate)| wire::LinkRate { broker_id: id.0, bytes_per_second: *rate }).collect(),
+    });
+    wire::SlowLinkOrder { draining: order.draining.iter().map(partition).collect(), test }
 }
 
 pub(crate) fn loads(topics: &[wire::TopicLoads]) -> Converted<Vec<(TopicPartition, Load)>> {

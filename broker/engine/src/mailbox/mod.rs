@@ -3,6 +3,7 @@
 pub mod answer;
 pub mod message;
 pub mod pace;
+pub mod paced_readers;
 pub mod repair;
 pub mod room;
 pub mod survey;

@@ -11,6 +11,7 @@ mod images;
 mod lending;
 mod loads;
 mod partitions;
+mod purges;
 mod repair;
 mod rewinds;
 #[cfg(test)]
@@ -40,7 +41,7 @@ use crate::partition::notices::Notice;
 use crate::partition::{FoundOffset, OffsetQuestion, Opened, Partition, flushed_too_late};
 use broker_replica::RoleName;
 use broker_replica::effect::ProduceOutcome;
-use broker_replica::input::{FollowerLog, Input, IsrOutcome, Produce, RequestId, ToFollower};
+use broker_replica::input::{Acks, FollowerLog, Input, IsrOutcome, Produce, RequestId, ToFollower};
 use broker_replica::lease::Now;
 use broker_replica::read::{FetchQuery, ReadRefusal, WireState};
 use broker_replica::transactions::{OpenTransaction, Ruling};
@@ -49,12 +50,17 @@ use damage::Damaged;
 use lending::Deferred;
 use loads::LoadRound;
 use partitions::Partitions;
+use purges::Purges;
 use rewinds::Rewinds;
 
 /// What a shard needs done around it, besides what its partitions do.
 pub trait CoreIo: PartitionIo {
     /// Takes room on the disk for so many bytes of records. False: there is none.
     fn take_room(&mut self, at: TopicPartition, need: Need, bytes: usize) -> bool;
+    /// Whether the leader has to let a follower catch up, so that it can hand the partition over.
+    fn is_draining(&self, _at: TopicPartition) -> bool {
+        false
+    }
     /// Gives back room that was taken and not used.
     fn give_back_room(&mut self, bytes: usize);
     /// Whether so many flushes wait that idle logs should not add theirs.
@@ -132,6 +138,7 @@ pub struct ShardCore<Io> {
     housekeeping: Housekeeping,
     compactions: Compactions,
     rewinds: Rewinds,
+    purges: Purges,
     /// Partitions that another thread has, and what waits for them.
     lent: BTreeMap<TopicPartition, Vec<Deferred>>,
     damaged: Damaged,
@@ -186,6 +193,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             },
             compactions: Compactions::default(),
             rewinds: Rewinds::default(),
+            purges: Purges::default(),
             lent: BTreeMap::new(),
             damaged: Damaged::default(),
             kept: BTreeMap::new(),
@@ -330,6 +338,13 @@ impl<Io: CoreIo> ShardCore<Io> {
         };
         let (bytes, end) = (batch.len(), partition.log().end_offset());
         let leads = matches!(partition.replica().role(), RoleName::Leader(_));
+        if leads
+            && request.acks != Acks::All
+            && self.io.is_draining(at)
+            && !partition.replica().has_stored(&request, now)
+        {
+            return partition.refuse(&request, ErrorCode::NotEnoughReplicas, now, &mut self.io);
+        }
         let taken = leads && self.io.take_room(at, Need::of_produced(&request), bytes);
         if leads && !taken && !partition.replica().has_stored(&request, now) {
             return partition.refuse(&request, ErrorCode::DiskFull, now, &mut self.io);
@@ -487,6 +502,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             self.step(at, Input::Tick, now);
         }
         self.rewind_some(now);
+        self.purge_some(now);
         let touched = std::mem::take(&mut self.touched);
         for at in &touched {
             let Some(partition) = self.partitions.get_mut(at) else { continue };
@@ -512,7 +528,8 @@ impl<Io: CoreIo> ShardCore<Io> {
         let delay = if self.partitions.is_empty() { limits::EMPTY_SHARD_DELAY_MS } else { 0 };
         let housekeeping = self.housekeeping.next.saturating_add(delay);
         let rewind = self.rewinds.next_deadline().unwrap_or(Millis::MAX);
-        self.deadlines.first().map_or(Millis::MAX, |(due, _)| *due).min(housekeeping).min(rewind)
+        let purge = self.purges.next_deadline();
+        self.deadlines.first().map_or(Millis::MAX, |(due, _)| *due).min(housekeeping).min(rewind).min(purge)
     }
 
     fn forget_deadline(&mut self, at: TopicPartition) {
@@ -629,6 +646,7 @@ impl<Io: CoreIo> ShardCore<Io> {
 
     /// Closes every partition. True: all of them cleanly.
     pub fn close(&mut self) -> bool {
+        self.purge_before_closing();
         let mut clean = !self.has_lent();
         if let Err(error) = self.data.journal().write_back_all() {
             tracing::error!(%error, "the flush journal could not be written back");

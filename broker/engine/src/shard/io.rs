@@ -133,6 +133,7 @@ impl ShardIo {
     }
 
     pub(super) fn new(services: Services, shard: ShardSender) -> Self {
+        services.compactor.give_way_to(shard.pace.clone());
         Self {
             progress: services.vitals.shards.add(),
             observed: BTreeSet::new(),
@@ -241,6 +242,10 @@ impl ShardIo {
         let error = match code {
             ErrorCode::DiskFull => {
                 let why = "its leader has no disk space, quota or file descriptor left for new records";
+                ApiError::new(code, format!("partition {at}: {why}"))
+            }
+            ErrorCode::NotEnoughReplicas if self.is_draining(at) => {
+                let why = "its leader has slow links, and takes no records until a follower has caught up";
                 ApiError::new(code, format!("partition {at}: {why}"))
             }
             ErrorCode::TopicRestoring => {
@@ -488,6 +493,10 @@ impl CoreIo for ShardIo {
         disk.take(need, bytes) || (self.is_coordinated(at) && disk.take(Need::Coordination, bytes))
     }
 
+    fn is_draining(&self, at: TopicPartition) -> bool {
+        self.services.vitals.is_draining(at)
+    }
+
     fn give_back_room(&mut self, bytes: usize) {
         self.services.disk.give_back(bytes);
     }
@@ -531,6 +540,9 @@ impl CoreIo for ShardIo {
 
     fn report_load(&mut self, at: TopicPartition, load: Option<Load>) {
         self.services.vitals.loads.set(at, load);
+        let is_compacted = || self.image.topic_config(at.topic).compaction.is_some();
+        let rate = load.map(|load| load.in_bytes_per_second).filter(|rate| *rate > 0 && is_compacted());
+        self.services.compactor.set_written(at, rate);
     }
 
     fn report_observers(&mut self, at: TopicPartition, observers: Vec<(BrokerId, Millis)>) {

@@ -31,11 +31,13 @@ impl Sample {
 }
 
 impl Shard {
-    /// Called for each write. Internal topics do not count, or a consumer would give way to its own commits.
+    /// Called for each write. Internal topics do not count, or a consumer would give way to its own commits. Nor do
+    /// mirror topics, or a mirror would give way to itself.
     pub(super) fn measure_strain(&mut self, at: TopicPartition, now: Millis) {
         if now < self.strain.at + STRAIN_SAMPLE_MS
             || machine::simulated().is_some()
             || self.core.image().topics.get(at.topic).is_none_or(|topic| topic.is_internal())
+            || self.core.image().links.of_topic(at.topic).is_some_and(|link| link.state.copies())
         {
             return;
         }

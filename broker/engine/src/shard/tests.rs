@@ -7,8 +7,10 @@ use log::resource_usage::ResourceUsage;
 use log::storage::memory::MemStorage;
 use log::storage::reserve::Reserve;
 use protocol::batch::{self, BatchBuilder, Compression, Limits, Origin};
+use protocol::error::ErrorCode;
 use protocol::extract::ExtractRequest;
 use protocol::ids::{BrokerEpoch, BrokerId, TopicPartition};
+use protocol::vitals::SlowLinkOrder;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::{Semaphore, oneshot};
@@ -66,8 +68,12 @@ pub(super) fn services(data: &Arc<DataDir>) -> Services {
 
 /// Runs a shard on this thread. It leads three partitions of topic 10, with one batch each.
 async fn start(disk: &MemStorage) -> ShardSender {
+    start_with(disk, Arc::default()).await
+}
+
+async fn start_with(disk: &MemStorage, vitals: Arc<Monitor>) -> ShardSender {
     let (data, (sender, queues), mut image) = (data_dir(disk), ShardSender::new(), brokers());
-    let services = services(&data);
+    let services = Services { vitals, ..services(&data) };
     services.disk.measure(&data, &ResourceUsage::default());
     services.lease.set(Lease { valid_from: 0, valid_until: u64::MAX / 2, grace_until: u64::MAX / 2 });
     let core = CoreParts { shard: (0, 1), me: BrokerId(1), data, recovered: BTreeMap::new(), slots: Arc::default() };
@@ -76,22 +82,21 @@ async fn start(disk: &MemStorage) -> ShardSender {
     sender.control(Control::Registered(BrokerEpoch(1)));
     Shards::new(vec![sender.clone()]).take_image(&Arc::new(image), &Arc::default()).await;
     for partition in 0..3 {
-        append(&sender, at(10, partition)).await;
+        append(&sender, at(10, partition), Acks::All).await.expect("it leads");
     }
     sender
 }
 
-async fn append(shard: &ShardSender, at: TopicPartition) {
+async fn append(shard: &ShardSender, at: TopicPartition, acks: Acks) -> Result<u64, ErrorCode> {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.push(0, None, Some(&[7; 1_000]), &[]).expect("a small record");
     let batch = Bytes::from(builder.build().expect("a small batch"));
     let info = batch::check(&batch, &Limits::default(), Origin::Client).expect("a good batch");
     let budget = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("nobody else has it");
     let ((reply, answer), deadline) = (ProduceReply::single(), u64::MAX / 2);
-    let append =
-        Append { at, acks: Acks::All, deadline, leader_epoch: None, info, batch, transaction: None, budget, reply };
+    let append = Append { at, acks, deadline, leader_epoch: None, info, batch, transaction: None, budget, reply };
     shard.request(Request::Append(append)).await;
-    answer.await.expect("the shard runs").base_offset.expect("it leads");
+    answer.await.expect("the shard runs").base_offset.map_err(|error| error.code)
 }
 
 fn assert_only_others_waited(disk: &MemStorage, times: usize) {
@@ -139,4 +144,17 @@ async fn a_backup_of_old_records_does_not_make_the_shard_wait() {
         (requests, room) = (extracted.left, extracted.room);
     }
     assert_only_others_waited(&disk, 3);
+}
+
+#[tokio::test]
+async fn only_a_partition_that_is_being_drained_refuses_records_that_wait_for_no_follower() {
+    let vitals = Arc::new(Monitor::default());
+    let shard = start_with(&MemStorage::new(), vitals.clone()).await;
+    vitals.take_order(Some(SlowLinkOrder { draining: [at(10, 0)].into(), test: None }));
+    for acks in [Acks::None, Acks::Leader] {
+        assert_eq!(append(&shard, at(10, 0), acks).await, Err(ErrorCode::NotEnoughReplicas));
+    }
+    assert_eq!(append(&shard, at(10, 1), Acks::Leader).await, Ok(1));
+    vitals.take_order(None);
+    assert_eq!(append(&shard, at(10, 0), Acks::Leader).await, Ok(1));
 }

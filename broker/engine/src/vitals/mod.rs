@@ -7,10 +7,12 @@ pub mod load;
 pub mod meter;
 pub mod progress;
 
-use arc_swap::ArcSwap;
-use protocol::vitals::Vitals;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use protocol::ids::{BrokerId, TopicPartition};
+use protocol::vitals::{SlowLinkOrder, Vitals};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::watch;
 
 use load::LoadTable;
@@ -28,6 +30,9 @@ pub struct Monitor {
     disk_counter: AtomicU64,
     latest: ArcSwap<Vitals>,
     stuck: watch::Sender<bool>,
+    order: ArcSwapOption<SlowLinkOrder>,
+    /// It outlasts the order, because a new controller learns of the verdict only from this.
+    has_slow_links: AtomicBool,
 }
 
 impl Monitor {
@@ -54,8 +59,27 @@ impl Monitor {
         self.stuck.subscribe()
     }
 
+    /// Takes what the active controller has answered to a heartbeat.
+    pub fn take_order(&self, order: Option<SlowLinkOrder>) {
+        self.has_slow_links.fetch_or(order.as_ref().is_some_and(|order| order.test.is_none()), Ordering::Relaxed);
+        self.order.store(order.map(Arc::new));
+    }
+
+    pub(crate) fn is_draining(&self, at: TopicPartition) -> bool {
+        self.order.load().as_ref().is_some_and(|order| order.draining.contains(&at))
+    }
+
+    /// The rates of the test that the links have yet to pass, once it is due.
+    pub(crate) fn due_test(&self) -> Option<BTreeMap<BrokerId, u64>> {
+        self.order.load_full().filter(|_| self.has_slow_links.load(Ordering::Relaxed))?.test.clone()
+    }
+
+    pub(crate) fn test_passed(&self) {
+        self.has_slow_links.store(false, Ordering::Relaxed);
+    }
+
     pub(crate) fn publish(&self, vitals: Vitals, is_stuck: bool) {
-        self.latest.store(Arc::new(vitals));
+        self.latest.store(Arc::new(Vitals { has_slow_links: self.has_slow_links.load(Ordering::Relaxed), ..vitals }));
         self.stuck.send_if_modified(|known| std::mem::replace(known, is_stuck) != is_stuck);
     }
 }

@@ -3,6 +3,7 @@
 //! It must keep running when the disk does not. So it does no disk I/O, and it does not log, because the log may be a
 //! file on that disk.
 
+mod link_test;
 mod peers;
 mod stuck;
 
@@ -55,6 +56,7 @@ impl Watchdog {
             tick.tick().await;
             let now = clock::now();
             let answers = probes.answers(now);
+            probes.test_links(&self.monitor);
             let sample = Sample { disk: self.monitor.disk.read(), shards: self.monitor.shards.read(), answers };
             let vitals = meter.measure(now, &sample);
             // A shard that is only busy will come back to its connections.

@@ -19,8 +19,12 @@ use transport::channel::{Channel, Dialer, Traffic};
 use transport::limits::DATA_REQUEST_BYTES_MAX;
 use transport::tls::ExpectedPeer;
 
-use crate::limits::{PEER_PADDING_BYTES, PEER_PATIENCE_MS, PEER_PROBE_MS, PEER_PROBES_PER_PADDING, PEERS_SEARCH_MS};
+use super::link_test;
+use crate::limits::{
+    LINK_TEST_PAUSE_MS, PEER_PADDING_BYTES, PEER_PATIENCE_MS, PEER_PROBE_MS, PEER_PROBES_PER_PADDING, PEERS_SEARCH_MS,
+};
 use crate::metadata::images::Images;
+use crate::vitals::Monitor;
 
 /// Keeps a task running for each peer.
 pub(super) struct Probes {
@@ -31,12 +35,33 @@ pub(super) struct Probes {
     searched: (BatchNo, Millis),
     /// The number of each peer's answers, and its task, which ends when it is dropped.
     running: BTreeMap<BrokerId, (Arc<AtomicU64>, JoinSet<()>)>,
+    /// A test of the links, and the pause after it.
+    testing: JoinSet<()>,
 }
 
 impl Probes {
     pub(super) fn new(me: BrokerId, images: Arc<Images>, dialer: Dialer) -> Self {
         let prober = Prober { me, images, dialer };
-        Self { prober, sharing: BTreeSet::new(), searched: (BatchNo(0), 0), running: BTreeMap::new() }
+        Self {
+            prober,
+            sharing: BTreeSet::new(),
+            searched: (BatchNo(0), 0),
+            running: BTreeMap::new(),
+            testing: JoinSet::new(),
+        }
+    }
+
+    /// Starts a test of the links if one is due.
+    pub(super) fn test_links(&mut self, monitor: &Arc<Monitor>) {
+        self.testing.try_join_next();
+        let Some(rates) = monitor.due_test().filter(|_| self.testing.is_empty()) else { return };
+        let (prober, monitor) = (self.prober.clone(), monitor.clone());
+        self.testing.spawn(async move {
+            if link_test::run(rates, |peer, channel, padding| prober.probe(peer, channel, padding)).await.is_some() {
+                monitor.test_passed();
+            }
+            tokio::time::sleep(Duration::from_millis(LINK_TEST_PAUSE_MS)).await;
+        });
     }
 
     /// Follows the image, and returns how many probes each peer has answered. Fenced brokers are no peers.

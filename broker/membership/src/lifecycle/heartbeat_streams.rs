@@ -4,10 +4,11 @@
 //! look alive when it may not be.
 
 use protocol::error::ErrorCode;
-use protocol::ids::{BatchNo, ControllerId};
+use protocol::ids::{BatchNo, BrokerId, ControllerId, TopicPartition};
 use protocol::metadata::record::Endpoint;
-use protocol::rpc::convert::from_status;
+use protocol::rpc::convert::{from_status, topic_id};
 use protocol::rpc::pb::lifecycle::v1 as wire;
+use protocol::vitals::SlowLinkOrder;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,6 +114,9 @@ impl Stream {
                                 let votes = controllers.is_voter(&self.endpoint);
                                 self.parts.handles.wall.heard(self.number, votes, answer.wall_clock_ms, last.1);
                             }
+                            if answer.active && answer.error_code == 0 {
+                                self.parts.handles.vitals.take_order(answer.slow_links.take().map(slow_link_order));
+                            }
                             let findings = std::mem::take(&mut answer.findings);
                             self.events.send(Event::Answer(read(self.number, &answer), findings)).await.ok();
                             continue;
@@ -134,6 +138,15 @@ impl Stream {
             }
         }
     }
+}
+
+fn slow_link_order(order: wire::SlowLinkOrder) -> SlowLinkOrder {
+    let at = |named: &wire::DrainingPartition| {
+        Some(TopicPartition { topic: topic_id(&named.topic_id).ok()?, partition: named.partition })
+    };
+    let rate = |rate: &wire::LinkRate| (BrokerId(rate.broker_id), rate.bytes_per_second);
+    let test = order.test.map(|test| test.rates.iter().map(rate).collect());
+    SlowLinkOrder { draining: order.draining.iter().filter_map(at).collect(), test }
 }
 
 fn read(number: ControllerId, answer: &wire::HeartbeatResponse) -> HeartbeatAnswer {

@@ -260,6 +260,7 @@ impl LifecycleTask {
             compaction: self.parts.handles.damage.of_compaction(&self.parts.handles.images.load()),
             disk_stall_ms: vitals.disk_stall_ms,
             sync_ms: vitals.sync_ms,
+            has_slow_links: vitals.has_slow_links,
             shard_stall_ms: vitals.shard_stall_ms,
             unreachable: vitals.unreachable.iter().take(limits::UNREACHABLE_REPORTED_MAX).map(unreachable).collect(),
         }

@@ -1,39 +1,61 @@
 //! Makes readers that catch up give way to writes, at the pace that strained shards ask for.
 //!
 //! An answer is paid for by the fetch that continues it. So no records are held while a reader waits, and the time that it takes by itself
-//! counts towards the wait. A reader is a connection; the broker's own reads never wait.
+//! counts towards the wait. A reader is a connection, or all those of a mirror's broker; the broker's own reads never wait.
 
 use kafka::messages::LINK_SOFTWARE;
 use protocol::error::ApiError;
+use std::net::SocketAddr;
 use transport::clock;
 
 use super::FetchPartition;
 use crate::limits::CATCH_UP_BYTES_MIN;
-use crate::paced_readers::Step;
 use crate::quotas::hold;
 use crate::{Caller, Context};
 use broker_engine::mailbox::answer::{Batches, PartitionAnswer};
+use broker_engine::mailbox::paced_readers::{Step, mirror_gives_way};
 use broker_engine::partition::end_of;
 
 type Wanted = Result<FetchPartition, Box<ApiError>>;
 
-/// Waits for the reader's turn, if this fetch continues an answer that has left it far behind.
-pub(super) async fn give_way(context: &Context, caller: &Caller, wanted: &[Wanted]) {
+fn is_mirror(caller: &Caller) -> bool {
+    caller.client_id.as_deref() == Some(LINK_SOFTWARE)
+}
+
+fn reader(caller: &Caller) -> Option<SocketAddr> {
+    caller.address.map(|address| if is_mirror(caller) { SocketAddr::new(address.ip(), 0) } else { address })
+}
+
+/// Waits for the reader's turn, if this fetch continues an answer that has left it far behind. True if it has also lowered the limit of
+/// a partition, so that the answer may stay below the reader's minimum although there are more records.
+pub(super) async fn give_way(context: &Context, caller: &Caller, wanted: &mut [Wanted]) -> bool {
     let now = clock::now();
-    let Some(address) = caller.address.filter(|_| context.shards.catch_up_us_per_mib(now) > 0) else { return };
-    let positions = wanted.iter().flatten().map(|wanted| (wanted.at, wanted.query.offset));
-    let wait_ms = context.catching_up.0.lock().wait_ms(address, positions, now);
+    let us_per_mib = context.shards.catch_up_us_per_mib(now);
+    let Some(address) = reader(caller).filter(|_| us_per_mib > 0) else { return false };
+    let (position, mut is_lowered) = (|wanted: &FetchPartition| (wanted.at, wanted.query.offset), false);
+    let wait_ms = if is_mirror(caller) {
+        context.catching_up.0.lock().mirror_wait_ms(address, wanted.iter().flatten().map(position), now)
+    } else {
+        let readers = context.catching_up.0.lock();
+        for wanted in wanted.iter_mut().flatten() {
+            let piece = readers.piece_bytes(address, position(wanted), us_per_mib, now);
+            if let Some(piece) = piece.filter(|piece| *piece < wanted.max_bytes) {
+                (wanted.max_bytes, is_lowered) = (piece, true);
+            }
+        }
+        readers.wait_ms(address, wanted.iter().flatten().map(position), now)
+    };
     hold(wait_ms).await;
+    is_lowered
 }
 
 /// Counts an answer that is about to be sent.
 pub(super) fn count(context: &Context, caller: &Caller, wanted: &[Wanted], answers: &[PartitionAnswer<Batches>]) {
     let bytes: usize = answers.iter().map(PartitionAnswer::record_bytes).sum();
-    let Some(address) = caller.address.filter(|_| bytes >= CATCH_UP_BYTES_MIN) else { return };
+    let Some(address) = reader(caller).filter(|_| bytes >= CATCH_UP_BYTES_MIN) else { return };
     let now = clock::now();
     let cost_us = (bytes as u64 * context.shards.catch_up_us_per_mib(now)) >> 20;
-    // Delaying a mirror would add to its RPO, and under a link's bound it would stop the very writes that it gives way to.
-    if cost_us == 0 || caller.client_id.as_deref() == Some(LINK_SOFTWARE) {
+    if cost_us == 0 {
         return;
     }
     let steps = wanted.iter().zip(answers).filter_map(|(wanted, answer)| {
@@ -43,7 +65,9 @@ pub(super) fn count(context: &Context, caller: &Caller, wanted: &[Wanted], answe
         Some((*at, Step { read: next.saturating_sub(query.offset), next, end }))
     });
     let steps: Vec<_> = steps.collect();
-    if steps.iter().any(|(_, step)| step.is_far_behind()) {
+    let Some((at, _)) = steps.iter().find(|(_, step)| step.is_far_behind()) else { return };
+    let image = context.images.load();
+    if !is_mirror(caller) || image.links.of_topic(at.topic).is_some_and(|link| mirror_gives_way(link, &steps, bytes)) {
         context.catching_up.0.lock().answered(address, &steps, cost_us, now);
     }
 }
@@ -82,6 +106,7 @@ mod tests {
             tokio::spawn(async move {
                 while let Some(Request::Read(read)) = queues.requests.recv().await {
                     let answers = read.answers(|wanted, _| {
+                        assert_eq!(wanted.max_bytes < 1 << 20, waits && wanted.query.offset == 2);
                         let mut builder = BatchBuilder::new(Compression::None);
                         builder.push(0, None, Some(&vec![7; CATCH_UP_BYTES_MIN]), &[]).expect("it fits");
                         let mut batch = builder.build().expect("not empty");
@@ -106,7 +131,7 @@ mod tests {
                 let partitions = vec![Ok(FetchPartition { at: at(10, 0), query, max_bytes })];
                 let request =
                     Fetch { max_wait_ms: 0, min_bytes: 1, max_bytes, exceeding: Exceeding::First, partitions };
-                fetch(&context, &caller, request).await.expect("it is legal");
+                assert!(fetch(&context, &caller, request).await.expect("it is legal").partitions[0].outcome.is_ok());
             }
             assert_eq!(!begun.elapsed().is_zero(), waits, "{is_strained}, {end}, {client_id}");
         }

@@ -25,7 +25,10 @@ fn describe(cause: &Cause) -> (&'static str, String, &'static str) {
         ),
         Cause::SlowLinks { peers, .. } => (
             "slow links to other brokers",
-            format!("broker {} could not keep up with partitions that were led there", broker_list(peers)),
+            match peers.as_slice() {
+                [] => "its followers could not keep up under an earlier active controller".to_owned(),
+                peers => format!("broker {} could not keep up with partitions that were led there", broker_list(peers)),
+            },
             "compare the bandwidth out of this broker and its data centre with the traffic",
         ),
         Cause::FullDisk => ("a full disk", "it refused records from producers".to_owned(), "free space on its disk"),
@@ -66,11 +69,14 @@ fn finding(image: &MetadataImage, unwell: &Unwell) -> Option<Finding> {
             cost: match image.topics.led_count(id) {
                 0 => "other brokers lead its partitions, under the same durability rules".to_owned(),
                 count => {
-                    format!("it still leads {} that no other broker can take over yet", counted(count, "partition"))
+                    format!(
+                        "it still leads {} that no other broker can take over yet, and may refuse acks=1 too until a follower has caught up",
+                        counted(count, "partition")
+                    )
                 }
             },
             next: format!(
-                "{next}. It leads again {} s after the lag has ended, repaired or not; `seawall broker demote {id}` prevents that",
+                "{next}. It leads again {} s after the lag has ended, if its links pass a test, or after a restart; `seawall broker demote {id}` prevents that",
                 retry_ms / 1_000
             ),
             ..Finding::of(Kind::BrokerUnwell, &name, &format!("in {site} has {trouble}"))

@@ -32,6 +32,8 @@ pub(in crate::decide) struct Scene {
     pub(in crate::decide) cuts: BTreeMap<(u32, u32), u64>,
     pub(in crate::decide) sync_ms: BTreeMap<u32, u64>,
     pub(in crate::decide) full: BTreeSet<u32>,
+    /// Brokers that report that their links have yet to pass a test.
+    pub(in crate::decide) untested: BTreeSet<u32>,
 }
 
 impl Scene {
@@ -51,6 +53,7 @@ impl Scene {
             cuts: BTreeMap::new(),
             sync_ms: BTreeMap::new(),
             full: BTreeSet::new(),
+            untested: BTreeSet::new(),
         };
         scene.pass(5_000);
         scene
@@ -129,6 +132,7 @@ impl Scene {
             disk_stall_ms: self.hangs.get(&id).map_or(0, |since| now - since),
             sync_ms: self.sync_ms.get(&id).copied().unwrap_or(2),
             is_disk_full: self.full.contains(&id),
+            has_slow_links: self.untested.contains(&id),
             unreachable: silences.map(|((_, to), since)| (b(*to), now - since)).collect(),
             ..Vitals::default()
         }

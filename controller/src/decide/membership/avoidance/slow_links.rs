@@ -1,17 +1,21 @@
 //! Finds the leaders that reach their followers, but send so slowly that they have to drop them from the ISR.
 //!
 //! Such a broker is treated as if it were demoted. It stays in its ISRs and no rule is degraded, so a wrong verdict costs one change of
-//! leaders. Once it leads nothing, nothing shows whether its links have recovered. So it is tried again after a time that doubles.
+//! leaders. After a time that doubles, it tests its links with the traffic that it would lead. It reports the verdict until they pass, so
+//! the next controller knows of it too.
 
 use super::stalls::Stalls;
 use super::{Cause, Reports, Unwell, delay};
+use crate::decide::leaders::leader_preference::area_rank;
 use crate::decide::limits::{
-    RELAPSE_WINDOW_MS, SLOW_LINK_CHECK_MS, SLOW_LINK_DOUBLINGS_MAX, SLOW_LINK_GAP_MS, SLOW_LINK_HOLD_MS,
-    SLOW_LINK_WAIT_FACTOR, SLOW_SYNC_MS,
+    DRAINING_PARTITIONS_MAX, RELAPSE_WINDOW_MS, SLOW_LINK_CHECK_MS, SLOW_LINK_DOUBLINGS_MAX, SLOW_LINK_GAP_MS,
+    SLOW_LINK_HOLD_MS, SLOW_LINK_WAIT_FACTOR, SLOW_SYNC_MS,
 };
+use crate::decide::lookup::live;
 use crate::decide::sessions::Sessions;
 use protocol::ids::{BrokerEpoch, BrokerId, Millis, PartitionEpoch, TopicPartition};
 use protocol::metadata::image::MetadataImage;
+use protocol::vitals::SlowLinkOrder;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A broker whose followers have not kept up.
@@ -32,6 +36,10 @@ impl Suspect {
         SLOW_LINK_HOLD_MS << self.verdicts.saturating_sub(1).min(SLOW_LINK_DOUBLINGS_MAX)
     }
 
+    fn is_held(&self, now: Millis) -> bool {
+        now.saturating_sub(self.seen_at) < self.hold_ms()
+    }
+
     fn is_recent(&self, now: Millis) -> bool {
         now.saturating_sub(self.seen_at) < SLOW_LINK_GAP_MS
     }
@@ -44,12 +52,14 @@ pub(in crate::decide) struct SlowLinks {
     /// The stalled partitions whose slow or demoted leader gives way to the ELR.
     pub(in crate::decide) to_relieve: BTreeMap<TopicPartition, PartitionEpoch>,
     suspects: BTreeMap<BrokerId, Suspect>,
+    orders: BTreeMap<BrokerId, SlowLinkOrder>,
     check_at: Millis,
 }
 
 impl SlowLinks {
     pub(super) fn take_over(&mut self, image: &MetadataImage, now: Millis) {
         (self.stalls, self.check_at) = (Stalls::inherited(image, now), 0);
+        self.orders.clear();
     }
 
     pub(super) fn update(
@@ -65,11 +75,7 @@ impl SlowLinks {
         }
         self.check_at = now + SLOW_LINK_CHECK_MS;
         self.stalls.update(image, sessions, now);
-        self.suspects.retain(|id, suspect| {
-            let calm_ms = now.saturating_sub(suspect.seen_at);
-            suspect.gives_way &= calm_ms < suspect.hold_ms();
-            calm_ms < RELAPSE_WINDOW_MS && image.brokers.get(*id).is_some_and(|broker| broker.epoch == suspect.epoch)
-        });
+        self.follow_verdicts(image, reports, now);
         let mut due = Vec::new();
         for (id, followers) in senders_at_fault(image, reports, &self.stalls) {
             let suspect = self.suspects.entry(id).or_default();
@@ -86,6 +92,28 @@ impl SlowLinks {
             let leader = image.topics.partition(*at).and_then(|partition| partition.leader);
             leader.is_some_and(|leader| slow.contains(&leader) || image.is_demoted(leader))
         });
+        let order = |id: BrokerId| {
+            let test = (!self.suspects[&id].is_held(now)).then(|| traffic_as_leader(image, sessions, id));
+            (id, SlowLinkOrder { test, ..SlowLinkOrder::default() })
+        };
+        self.orders = slow.iter().copied().map(order).collect();
+        for (leader, at) in self.stalls.drain(image, &slow, now) {
+            let draining = &mut self.orders.entry(leader).or_default().draining;
+            draining.extend((draining.len() < DRAINING_PARTITIONS_MAX).then_some(at));
+        }
+    }
+
+    /// Ends the verdicts whose time is up and whose links have passed, and takes on those of earlier controllers.
+    fn follow_verdicts(&mut self, image: &MetadataImage, reports: &Reports<'_>, now: Millis) {
+        self.suspects.retain(|id, suspect| {
+            suspect.gives_way &= suspect.is_held(now) || reports.get(id).is_some_and(|r| r.vitals.has_slow_links);
+            let matters = suspect.gives_way || now.saturating_sub(suspect.seen_at) < RELAPSE_WINDOW_MS;
+            matters && image.brokers.get(*id).is_some_and(|broker| broker.epoch == suspect.epoch)
+        });
+        for (id, report) in reports.iter().filter(|(_, report)| report.vitals.has_slow_links) {
+            let inherited = || Suspect { epoch: report.broker.epoch, seen_at: now, verdicts: 1, ..Suspect::default() };
+            self.suspects.entry(*id).or_insert_with(inherited).gives_way = true;
+        }
     }
 
     /// The brokers that are `due` give way, unless leaders in another failure domain have the same trouble.
@@ -117,6 +145,34 @@ impl SlowLinks {
             hold_ms: None,
         })
     }
+}
+
+impl Sessions {
+    /// What a broker has to do because its links are slow, if they are.
+    pub(crate) fn slow_link_order(&self, broker: BrokerId) -> Option<&SlowLinkOrder> {
+        self.watch.cases.slow_links.orders.get(&broker)
+    }
+}
+
+/// The bytes per second that a broker would send to each follower if it had its leaderships back. Its own loads would not do, because its
+/// links have held the producers back. Followers that lag behind the present leader would fail a test through their own fault.
+fn traffic_as_leader(image: &MetadataImage, sessions: &Sessions, broker: BrokerId) -> BTreeMap<BrokerId, u64> {
+    let mut rates = BTreeMap::<_, u64>::new();
+    for at in image.topics.replicas_on(broker) {
+        let Some((topic, partition)) = live(image, at) else { continue };
+        let load = partition.leader.and_then(|leader| sessions.loads().get(&leader)?.get(&at));
+        let Some(load) = load.filter(|load| load.in_bytes_per_second > 0) else { continue };
+        let areas = image.leader_areas(topic.id);
+        // Its own demotion does not count: that may be meant to last only until the test is passed.
+        let rank = |b: &BrokerId| (*b != broker && image.is_demoted(*b), area_rank(image, &areas, *b));
+        if partition.replicas.iter().copied().min_by_key(rank) == Some(broker) {
+            for follower in partition.isr.iter().filter(|b| **b != broker) {
+                let rate = rates.entry(*follower).or_default();
+                *rate = rate.saturating_add(load.in_bytes_per_second);
+            }
+        }
+    }
+    rates
 }
 
 /// The brokers that best explain the stalls, each with the followers that lag.

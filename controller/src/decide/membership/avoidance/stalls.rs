@@ -4,10 +4,10 @@
 //! a partition qualifies only if its leader's loads show that the log has stopped growing. What it took with `acks=1` until then, and has not
 //! sent, is lost as in any change of leaders.
 
-use crate::decide::limits::{STALL_SIZE_KNOWN_MS, STALLS_MAX};
+use crate::decide::limits::{STALL_REST_KNOWN_MS, STALL_SIZE_KNOWN_MS, STALLS_MAX};
 use crate::decide::lookup::live;
 use crate::decide::sessions::Sessions;
-use protocol::ids::{LeaderEpoch, Millis, PartitionEpoch, TopicPartition};
+use protocol::ids::{BrokerId, LeaderEpoch, Millis, PartitionEpoch, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::PartitionsChanged;
 use protocol::metadata::topics::Partition;
@@ -90,6 +90,26 @@ impl Stalls {
 
     pub(super) fn partitions<'a>(&self, image: &'a MetadataImage) -> impl Iterator<Item = &'a Partition> {
         self.0.keys().filter_map(|at| image.topics.partition(*at))
+    }
+
+    /// The partitions whose `slow` leaders have to stop taking records, because only a follower that catches up can take over. They are
+    /// closed to the ELR first, or the refusals would make them look as if they were at rest.
+    pub(super) fn drain(
+        &mut self,
+        image: &MetadataImage,
+        slow: &BTreeSet<BrokerId>,
+        now: Millis,
+    ) -> Vec<(BrokerId, TopicPartition)> {
+        let is_better = |b: &BrokerId| image.brokers.is_active(*b) && !slow.contains(b) && !image.is_demoted(*b);
+        let draining = self.0.iter_mut().filter_map(|(at, stall)| {
+            let partition = image.topics.partition(*at)?;
+            let leader = partition.leader.filter(|b| slow.contains(b) && partition.elr.iter().any(is_better))?;
+            if stall.growth == Growth::Unknown && now.saturating_sub(stall.since) >= STALL_REST_KNOWN_MS {
+                stall.growth = Growth::Continued;
+            }
+            (stall.growth == Growth::Continued).then_some((leader, *at))
+        });
+        draining.collect()
     }
 
     /// The partitions that the ELR may take over, each with the state for which that holds.

@@ -172,3 +172,48 @@ fn a_demoted_leader_gives_way_to_the_elr_and_the_command_says_so() {
     assert_eq!(produce(&mut scene, &[at], 2), 1);
     assert!(scene.takes_writes(at));
 }
+
+#[test]
+fn links_that_fail_their_test_are_not_tried_with_real_writes_under_any_controller() {
+    let (mut scene, at) = first_of_three_is_slow();
+    let test = |scene: &Scene| scene.world.sessions.slow_link_order(b(1)).map(|order| order.test.clone());
+    assert_eq!((produce(&mut scene, &[at], 8), test(&scene)), (1, Some(None)));
+    scene.untested.insert(1);
+    assert_eq!(produce(&mut scene, &[at], 200), 0);
+    scene.change_controller();
+    assert_eq!((produce(&mut scene, &[at], 200), scene.avoided()), (0, vec![1]));
+    report(&mut scene, at, 1_000, 7_000);
+    scene.pass(1_000);
+    assert_eq!(test(&scene), Some(Some([(b(2), 7_000), (b(3), 7_000)].into())));
+    scene.slow.clear();
+    scene.untested.clear();
+    assert_eq!((produce(&mut scene, &[at], 60), scene.roles(at).0, test(&scene)), (1, Some(1), None));
+}
+
+#[test]
+fn a_slow_leader_drains_a_growing_log_and_no_election_discards_its_records() {
+    // A large log is reported too seldom to show its growth.
+    for growth in [1 << 20, 0] {
+        let (mut scene, at) = first_of_three_is_slow();
+        let drains =
+            |scene: &Scene| scene.world.sessions.slow_link_order(b(1)).is_some_and(|it| it.draining.contains(&at));
+        scene.world.set_isr(at, &[1]);
+        for step in 0..4 {
+            report(&mut scene, at, 1_000 + step * growth, 50_000);
+            scene.pass(8_000);
+            assert_eq!(drains(&scene), scene.world.sessions.open_to_elr().is_empty());
+        }
+        assert_eq!((produce(&mut scene, &[at], 20), drains(&scene)), (0, true));
+        scene.slow.clear();
+        assert_eq!((produce(&mut scene, &[at], 2), drains(&scene)), (1, false));
+    }
+}
+
+#[test]
+fn a_demotion_does_not_spare_slow_links_their_test() {
+    let (mut scene, at) = first_of_three_is_slow();
+    scene.untested.insert(1);
+    scene.set(ResourceBroker, "1", "leadership", "demoted");
+    produce(&mut scene, &[at], 130);
+    assert_eq!(scene.world.sessions.slow_link_order(b(1)).and_then(|order| Some(order.test.as_ref()?.len())), Some(2));
+}
