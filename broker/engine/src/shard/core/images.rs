@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering;
 
 use super::{CoreIo, Deferred, ShardCore};
 use crate::fatal::Fatal;
+use crate::limits::PURGE_TURN_MS;
 use crate::mailbox::owner;
 use crate::metadata::feed::Change;
 use crate::metadata::reconcile::{Local, Me, Op, Scope, plan};
@@ -35,6 +36,7 @@ impl<Io: CoreIo> ShardCore<Io> {
     pub fn take_image(&mut self, image: Arc<MetadataImage>, change: &Change, now: Now) {
         let is_same_version = image.cluster.metadata_version == self.image.cluster.metadata_version;
         self.image = image;
+        self.purge_returned_topics(now);
         let scope = if self.planned && is_same_version { Scope::Touched(&change.delta) } else { Scope::Everything };
         self.plan(scope, &change.purged, now);
     }
@@ -63,34 +65,47 @@ impl<Io: CoreIo> ShardCore<Io> {
         }
         let mut waiting = Vec::new();
         for op in ops {
-            let (at, removal) = (subject(&op), removal(&op));
-            // Read the clock again: earlier operations may have taken seconds of disk work, and a new leader counts its
-            // followers as caught up at this time.
-            let now = self.io.time_after(now);
-            self.io.progressed();
-            if let Some(local) = removal.filter(|_| self.lent.contains_key(&at)) {
-                self.withdraw(at, now);
-                self.local.insert(at, local);
-                self.unpurged.extend(purged.get(&at.topic));
-                self.postponed = true;
+            if self.purges.contains(subject(&op)) {
                 continue;
             }
-            let Err(error) = self.carry_out(op, epoch, now) else { continue };
-            let Some(shortage) = error.shortage() else {
-                return self.io.fatal(Fatal::Disk(format!("{at}: {error}")));
-            };
+            // Read the clock again: earlier operations may have taken seconds of disk work, and a new leader counts its
+            // followers as caught up at this time.
+            let later = self.io.time_after(now);
+            match op {
+                // A topic that the image still has was discarded for want of room. If that took longer, more would be discarded.
+                Op::Purge(at) if later.at >= now.at + PURGE_TURN_MS && image.topics.get(at.topic).is_none() => {
+                    self.purge_later(at, later);
+                }
+                op => match self.attempt(op, epoch, later) {
+                    Ok(shortage) => waiting.extend(shortage),
+                    Err(fatal) => return self.io.fatal(fatal),
+                },
+            }
+        }
+        complain(&waiting, is_logged);
+    }
+
+    /// Carries the operation out, or leaves it to the next plan. Returns the shortage that has prevented it, if any.
+    pub(super) fn attempt(&mut self, op: Op, epoch: BrokerEpoch, now: Now) -> Result<Option<Shortage>, Fatal> {
+        let (at, removal, is_purge) = (subject(&op), removal(&op), matches!(op, Op::Purge(_)));
+        self.io.progressed();
+        let shortage = if let Some(local) = removal.filter(|_| self.lent.contains_key(&at)) {
+            self.withdraw(at, now);
+            self.local.insert(at, local);
+            None
+        } else {
+            let Err(error) = self.carry_out(op, epoch, now) else { return Ok(None) };
+            let shortage = error.shortage().ok_or_else(|| Fatal::Disk(format!("{at}: {error}")))?;
             tracing::debug!(partition = %at, %error, "the partition waits");
-            waiting.push(shortage);
             if let Some(local) = removal {
                 // The partition has left the shard but its data is still on disk, so keep it for the next plan.
                 self.local.entry(at).or_insert(local);
-                self.unpurged.extend(purged.get(&at.topic));
             }
-        }
-        if let Some((partitions, shortage, advice)) = complaint(&waiting, is_logged) {
-            tracing::error!(partitions, %shortage, "partitions wait and are tried again: {advice}");
-        }
-        self.postponed |= !waiting.is_empty();
+            Some(shortage)
+        };
+        self.unpurged.extend(is_purge.then_some(at.topic));
+        self.postponed = true;
+        Ok(shortage)
     }
 
     pub(super) fn carry_out(&mut self, op: Op, epoch: BrokerEpoch, now: Now) -> Result<(), LogError> {
@@ -277,6 +292,12 @@ impl<Io: CoreIo> ShardCore<Io> {
             self.io.report_observers(at, Vec::new());
         }
         (self.recovered.remove(&at), running)
+    }
+}
+
+pub(super) fn complain(waiting: &[Shortage], is_logged: bool) {
+    if let Some((partitions, shortage, advice)) = complaint(waiting, is_logged) {
+        tracing::error!(partitions, %shortage, "partitions wait and are tried again: {advice}");
     }
 }
 

@@ -252,6 +252,47 @@ fn a_purge_that_comes_with_the_first_image_deletes_the_data() {
     assert_eq!(strays.len(), 0, "nothing is kept for an operator: {strays:?}");
 }
 
+/// A shard on a slow disk that has just learned of the purge of three partitions of topic 12, each with a record.
+fn purging_slowly() -> Core {
+    let mut core = core(&MemStorage::new());
+    for partition in 0..3 {
+        write(&core, at(12, partition));
+        core.carry_out(Op::Open(at(12, partition)), EPOCH, NOW).expect("a sound disk");
+    }
+    core.io.disk_ms = limits::PURGE_TURN_MS;
+    let change = Change { purged: BTreeSet::from([at(12, 0).topic]), ..Change::default() };
+    core.take_image(Arc::new(image()), &change, NOW);
+    core
+}
+
+#[test]
+fn a_slow_purge_leaves_turns_to_other_partitions_and_ends_before_the_shard_closes() {
+    let mut core = purging_slowly();
+    let removed = |core: &Core| core.data.removed().expect("lists").len();
+    assert_eq!((removed(&core), end(&core, at(10, 0))), (0, Some(0)));
+    let due = Now { at: core.purges.next_deadline(), ..NOW };
+    assert!(core.next_deadline() <= due.at);
+    for _ in 0..2 {
+        core.finish_turn(due);
+        core.plan_everything(due);
+        assert_eq!(removed(&core), 1);
+    }
+    assert!(core.close());
+    assert_eq!((removed(&core), core.data.strays().expect("lists").len()), (3, 0));
+}
+
+#[test]
+fn a_topic_that_returns_during_its_purge_is_empty() {
+    let (mut core, mut image) = (purging_slowly(), image());
+    let (topic, name) = (at(12, 0).topic, "copy".to_owned());
+    image.fold(&Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 1, created_ms: 0 }));
+    let assignments = vec![Assignment { replicas: vec![ME], leader: None, isr: vec![ME], ..Assignment::default() }];
+    image.fold(&Fact::PartitionsCreated(PartitionsCreated { topic, first: 0, assignments }));
+    core.take_image(Arc::new(image), &Change::default(), NOW);
+    core.plan_everything(NOW);
+    assert_eq!((end(&core, at(12, 0)), core.purges.next_deadline()), (Some(0), Millis::MAX));
+}
+
 #[test]
 fn a_partition_that_is_created_again_is_empty_while_its_old_data_are_being_deleted() {
     let mut core = core(&MemStorage::new());
