@@ -167,8 +167,22 @@ pub fn full_rule(image: &MetadataImage, topic: &Topic, partition: &Partition) ->
 }
 
 /// The widest failure after which the partition still has every acknowledged record and takes writes, if all its replicas were in sync
-/// before. Replicas that a move is adding do not count yet, and observers never do.
+/// before. Observers never count.
+///
+/// A replica that a move is adding cannot raise the result, but it can lower it once it is in the ISR. If the move has weakened the rule,
+/// the newcomer and an old replica in the same site may be the only ones with a record.
 pub fn survived(image: &MetadataImage, topic: &Topic, partition: &Partition) -> Option<Goal> {
+    let before = survived_before_move(image, topic, partition);
+    if partition.adding.is_empty() {
+        return before;
+    }
+    let mut replicas = partition.before_move();
+    replicas.extend(partition.adding.iter().filter(|broker| partition.isr.contains(broker)));
+    let joined = Partition { replicas, adding: Vec::new(), removing: Vec::new(), ..partition.clone() };
+    before.min(survived_before_move(image, topic, &joined))
+}
+
+fn survived_before_move(image: &MetadataImage, topic: &Topic, partition: &Partition) -> Option<Goal> {
     let (rule, replicas) = (full_rule(image, topic, partition), partition.before_move());
     let localities = image.localities(&replicas);
     let may_lower_replicas = image.config_value(ConfigResource::Topic(topic.id), DC_LOSS_POLICY) == Some("degrade");

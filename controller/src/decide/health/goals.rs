@@ -82,19 +82,6 @@ fn listed(names: &mut [&str]) -> String {
     some_of(&shown, names.len())
 }
 
-/// A replica that a move is adding counts for the rule once it is in the ISR. If the move has weakened that rule, the newcomer and an old
-/// replica in the same site may be the only ones with a record.
-fn survived_now(image: &MetadataImage, topic: &Topic, partition: &Partition) -> Option<Goal> {
-    let before = goals::survived(image, topic, partition);
-    if partition.adding.is_empty() {
-        return before;
-    }
-    let mut replicas = partition.before_move();
-    replicas.extend(partition.adding.iter().filter(|broker| partition.isr.contains(broker)));
-    let joined = Partition { replicas, adding: Vec::new(), removing: Vec::new(), ..partition.clone() };
-    before.min(goals::survived(image, topic, &joined))
-}
-
 /// Whether some partition has fewer copies in an area than the topic wants observers there.
 fn lacks_observers(image: &MetadataImage, topic: &Topic) -> bool {
     image.wanted_observers(topic.id).into_iter().any(|(area, count)| {
@@ -113,7 +100,7 @@ impl Cluster<'_> {
         let (image, resource) = (self.image, ConfigResource::Topic(topic.id));
         let setting = image.config_value(resource, SURVIVE)?;
         let goal = goals::named(setting).or(self.widest)?;
-        let mut short = topic.partitions.iter().filter(|p| survived_now(image, topic, p) < Some(goal));
+        let mut short = topic.partitions.iter().filter(|p| goals::survived(image, topic, p) < Some(goal));
         if setting == "none" {
             let is_exempt = image.configs.get(resource, SURVIVE).is_some();
             return (!is_exempt && short.next().is_some()).then_some((Kind::NoGoal, goal, Cause::NoGoal));

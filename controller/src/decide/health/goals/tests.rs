@@ -88,6 +88,6 @@ fn a_move_falls_short_once_a_newcomer_and_its_neighbour_can_commit_alone() {
         (Goal::DataCentre, &[1, 2, 3, 5], Goal::DataCentre),
     ] {
         (moving.protection.spread, moving.isr) = (spread, bs(isr));
-        assert_eq!(survived_now(&world.image, topic, &moving), Some(survived), "{moving:?}");
+        assert_eq!(goals::survived(&world.image, topic, &moving), Some(survived), "{moving:?}");
     }
 }
