@@ -51,9 +51,9 @@ pub struct Context {
     pub schema_ids: SchemaIds,
 }
 
-/// What this broker has read of `schema.topic` as its leader, for each of the registry's contexts.
+/// What this broker has read of `schema.topic` as its leader, for each of the registry's contexts. The flag marks scans of the whole log.
 #[derive(Debug, Clone, Default)]
-pub struct SchemaIds(pub(crate) Arc<Mutex<BTreeMap<String, Scan>>>);
+pub struct SchemaIds(pub(crate) Arc<Mutex<BTreeMap<(bool, String), Scan>>>);
 
 /// Parses the per-partition parts of a request. An invalid part gets its own error, and does not fail the whole
 /// request.

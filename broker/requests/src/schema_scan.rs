@@ -12,7 +12,7 @@ use protocol::ids::{BrokerId, LeaderEpoch, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::recovery::epoch_floor;
 use serde::Deserialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::limits::{
     RECOMPRESSED_BYTES_MAX, SCHEMA_CONTEXT_BYTES_MAX, SCHEMA_CONTEXTS_MAX, SCHEMA_FORMAT_RECORDS, SCHEMA_ID_GAP,
@@ -25,7 +25,7 @@ const SUBJECT: &str = "_seawall_skipped_ids_";
 /// The beginning of 2026, in seconds since 1970.
 const CLOCK_ORIGIN: i64 = 1_767_225_600;
 
-/// One leadership of a `schema.topic` that may have lost records.
+/// One leadership of `schema.topic`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Term {
     pub(crate) at: TopicPartition,
@@ -43,8 +43,26 @@ impl Term {
         // Older releases began new partitions below the floor of their incarnation.
         let recovered = Some(epoch_floor(image.cluster.incarnation)).filter(|floor| *floor <= epoch);
         let whole_from = Some(image.links.foreign_log(at).own_from).max(partition.unclean_epoch).max(recovered)?;
-        (whole_from.0 > 0).then_some(Self { at, leader: partition.leader?, epoch, whole_from })
+        Some(Self { at, leader: partition.leader?, epoch, whole_from })
     }
+
+    pub(crate) fn may_have_lost(&self) -> bool {
+        self.whole_from.0 > 0
+    }
+
+    /// The same as a leader after the next loss would see it, for which no skip record of this log counts.
+    pub(crate) fn after_next_loss(self) -> Self {
+        Self { whole_from: LeaderEpoch(u32::MAX), ..self }
+    }
+}
+
+fn seconds(ms: i64) -> i64 {
+    (ms / 1_000 - CLOCK_ORIGIN).max(0)
+}
+
+/// How far a skip at this time goes for the sake of an id, given with the timestamp of its record.
+fn reach((id, written_ms): (i32, i64), now_ms: i64) -> i64 {
+    seconds(now_ms).max(i64::from(id) + SCHEMA_ID_GAP + (seconds(now_ms) - seconds(written_ms)).max(0))
 }
 
 #[derive(Deserialize)]
@@ -106,6 +124,24 @@ pub(crate) fn prefixes(batch: &Bytes) -> Result<BTreeSet<String>, ApiError> {
     Ok(found)
 }
 
+/// The highest id of a batch in each context, where a skip would not cover it if the whole log were lost.
+pub(crate) fn high_ids(batch: &Bytes, now_ms: i64) -> Result<BTreeMap<String, i32>, ApiError> {
+    let high = || {
+        let schemas = records(batch).filter_map(|record| parse(&record)).filter_map(|(key, id)| Some((key, id?)));
+        schemas.filter(|(_, id)| i64::from(*id) >= reach((0, 0), now_ms))
+    };
+    let mut found = BTreeMap::new();
+    if high().next().is_some() {
+        // This bounds the number and length of the contexts.
+        prefixes(batch)?;
+        for (key, id) in high() {
+            let highest = found.entry(key.split_subject().0.to_owned()).or_insert(id);
+            *highest = id.max(*highest);
+        }
+    }
+    Ok(found)
+}
+
 /// A deleted schema with this id. Its text is unique, since registries give equal schemas one id.
 pub(crate) fn skip_record(prefix: &str, id: i32, now_ms: i64) -> Result<Bytes, BatchError> {
     let subject = serde_json::Value::from(format!("{prefix}{SUBJECT}{id}"));
@@ -140,6 +176,11 @@ pub(crate) struct Scan {
     found: Found,
     /// The highest id before the skip record, and the timestamp of its record.
     highest: (i32, i64),
+    /// The same for the last id that a skip would not have covered: a skip record's, or one that was imported unchecked. Ordinary
+    /// schemas do not move it, so it does not matter how many of them are lost.
+    anchor: (i32, i64),
+    /// An id that a skip at this time covers is no anchor, however old the timestamp that its producer has given it.
+    pub(crate) covered_at_ms: i64,
     /// Only in the scan of the default context: the prefixes of the others that had schemas before the loss.
     pub(crate) contexts: BTreeSet<String>,
 }
@@ -152,6 +193,8 @@ impl Scan {
             next: 0,
             found: Found::Others(0),
             highest: (0, 0),
+            anchor: (0, 0),
+            covered_at_ms: 0,
             contexts: BTreeSet::new(),
         }
     }
@@ -187,7 +230,12 @@ impl Scan {
             (Some((key, Some(id))), _) if is_since_loss && is_skip_record(&key) => {
                 Found::SkipRecord { id, at_ms: record.timestamp }
             }
-            (Some((_, id)), _) => {
+            (Some((key, id)), _) => {
+                let is_new_skip = is_skip_record(&key) && id > Some(self.highest.0);
+                let beyond = id.filter(|id| {
+                    is_new_skip || i64::from(*id) >= reach(self.anchor, record.timestamp.max(self.covered_at_ms))
+                });
+                self.anchor = beyond.map_or(self.anchor, |id| (id, record.timestamp));
                 self.highest = id.map_or(self.highest, |id| self.highest.max((id, record.timestamp)));
                 Found::Registry
             }
@@ -222,10 +270,21 @@ impl Scan {
 
     /// The skip record's id. It rises with every second, also where ids are ahead of the clock, so two restores of one cut differ.
     pub(crate) fn next_id(&self, now_ms: i64) -> Option<i32> {
-        let seconds = |ms: i64| (ms / 1_000 - CLOCK_ORIGIN).max(0);
-        let ((highest, written_ms), now) = (self.highest, seconds(now_ms));
-        let id = now.max(i64::from(highest) + SCHEMA_ID_GAP + (now - seconds(written_ms)).max(0));
+        let id = reach(self.highest, now_ms).max(reach(self.anchor, now_ms));
         i32::try_from(id).ok().filter(|_| id + SCHEMA_ID_GAP < i64::from(i32::MAX))
+    }
+
+    /// Refuses an id that would be given out again if it were lost. The scan is one of [`Term::after_next_loss`].
+    pub(crate) fn check_covered(&self, id: i32, now_ms: i64) -> Result<(), ApiError> {
+        let end = reach(self.anchor, now_ms);
+        if i64::from(id) < end || id <= self.highest.0 || self.is_of_others() {
+            return Ok(());
+        }
+        let limit = format!(
+            "below {end}, up to which a failover or a restore would skip the ids of lost schemas; to import higher ones, make \
+             schema.topic empty meanwhile"
+        );
+        Err(ApiError::bad(ErrorCode::UnsupportedBatch, "schema id", id, limit))
     }
 
     pub(crate) fn give_up(&mut self) {
@@ -339,9 +398,22 @@ mod tests {
     fn two_restores_of_one_cut_go_on_from_different_ids() {
         let ids =
             |highest| [0, NOW, NOW + 60_000].map(|now| read(&[(0, schema(highest)), (0, schema(1))]).next_id(now));
-        assert_eq!(ids(7), [10_007, 1_000_000, 1_000_060].map(Some));
+        assert_eq!(ids(7), [10_007, 1_010_000, 1_010_060].map(Some));
         assert_eq!(ids(5_000_000), [5_010_000, 5_010_000, 5_010_060].map(Some));
         assert_eq!(ids(i32::MAX - 5), [None; 3]);
+    }
+
+    #[test]
+    fn an_id_is_taken_only_if_the_skip_after_its_loss_would_cover_it() {
+        let skip = skip_record("", 1_010_000, NOW).expect("it is small");
+        for (kept, end) in [(schema(7), 1_010_000), (skip, 1_020_000), (schema(5_000_000), 5_010_000)] {
+            let log = [(0, kept), (0, schema(end - 2))];
+            assert_eq!(read(&log[..1]).next_id(NOW), Some(end));
+            assert_eq!([end - 1, end].map(|id| read(&log).check_covered(id, NOW).is_ok()), [true, false]);
+            assert!(read(&log).check_covered(end, NOW + 1_000).is_ok());
+        }
+        let looked_at = [1_009_999, 1_010_000].map(|id| high_ids(&schema(id), NOW).map(|ids| ids.len()));
+        assert_eq!(looked_at, [Ok(0), Ok(1)]);
     }
 
     #[test]

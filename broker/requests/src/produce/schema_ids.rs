@@ -8,6 +8,7 @@ use bytes::Bytes;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, TopicPartition};
 use protocol::metadata::image::MetadataImage;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -32,7 +33,7 @@ pub async fn watch(me: BrokerId, context: Context, stop: CancellationToken) {
     let mut applied = context.images.subscribe();
     loop {
         let image = context.images.load();
-        let term = Term::of(&image).filter(|term| term.leader == me);
+        let term = Term::of(&image).filter(|term| term.leader == me && term.may_have_lost());
         let outcome = match term {
             Some(term) => settle_all(&context, &image, term).await,
             None => Ok(()),
@@ -56,7 +57,8 @@ async fn settle_all(context: &Context, image: &MetadataImage, term: Term) -> Res
     Ok(())
 }
 
-/// Holds a checked batch for `schema.topic` until ids are skipped, and refuses it if it has one of them.
+/// Holds a checked batch for `schema.topic` until ids are skipped, and refuses it if it has one of them, or one that the next skip
+/// would not cover.
 pub(crate) async fn admit(
     context: &Context,
     image: &MetadataImage,
@@ -64,6 +66,27 @@ pub(crate) async fn admit(
     batch: Bytes,
 ) -> Result<(), ApiError> {
     let Some(term) = Term::of(image).filter(|term| term.at == at) else { return Ok(()) };
+    if term.may_have_lost() {
+        refuse_skipped(context, image, term, batch.clone()).await?;
+    }
+    let now_ms = context.wall.time().ms;
+    for (prefix, id) in decode(context, move || schema_scan::high_ids(&batch, now_ms)).await?? {
+        let read_all = async {
+            let mut known = context.schema_ids.0.lock().await;
+            let scan = scan_of(&mut known, term.after_next_loss(), &prefix);
+            // Further records only raise the limit.
+            if scan.check_covered(id, now_ms).is_err() {
+                scan.covered_at_ms = now_ms;
+                read_on(context, scan).await?;
+            }
+            Ok(scan.clone())
+        };
+        while_writable(context, image, term, read_all).await?.check_covered(id, now_ms)?;
+    }
+    Ok(())
+}
+
+async fn refuse_skipped(context: &Context, image: &MetadataImage, term: Term, batch: Bytes) -> Result<(), ApiError> {
     let mut scan = settle(context, image, (term, ""), false).await?;
     if scan.is_of_others() {
         return Ok(());
@@ -92,12 +115,22 @@ async fn decode<T: Send + 'static>(
     machine::blocking(work).await.map_err(|_| stopping())
 }
 
-/// Returns once the log has its skip record, or needs none. Producers retry after every error, except at a mirror.
+/// Returns once the log has its skip record, or needs none.
 async fn settle(
     context: &Context,
     image: &MetadataImage,
     (term, prefix): (Term, &str),
     is_registry: bool,
+) -> Result<Scan, ApiError> {
+    while_writable(context, image, term, skip(context, image, (term, prefix), is_registry)).await
+}
+
+/// Works on the log for a limited time. Producers retry after every error, except at a mirror.
+async fn while_writable(
+    context: &Context,
+    image: &MetadataImage,
+    term: Term,
+    work: impl Future<Output = Result<Scan, ApiError>>,
 ) -> Result<Scan, ApiError> {
     let link = image.links.of_topic(term.at.topic);
     let closure = link
@@ -107,8 +140,7 @@ async fn settle(
         let text = format!("topic {topic} belongs to link {}, which is {state} and takes no writes now", link.name);
         return Err(ApiError::new(code, text));
     }
-    let skipped =
-        timeout(Duration::from_millis(SCHEMA_SKIP_MS), skip(context, image, (term, prefix), is_registry)).await;
+    let skipped = timeout(Duration::from_millis(SCHEMA_SKIP_MS), work).await;
     let late = |_| Err(ApiError::new(ErrorCode::Timeout, format!("that takes more than {SCHEMA_SKIP_MS} ms")));
     skipped.unwrap_or_else(late).map_err(|error| {
         let code = match error.code {
@@ -120,6 +152,16 @@ async fn settle(
     })
 }
 
+/// Each context has two scans: up to the skip record since the last loss, and of the whole log.
+fn scan_of<'a>(known: &'a mut BTreeMap<(bool, String), Scan>, term: Term, prefix: &str) -> &'a mut Scan {
+    let key = (term == term.after_next_loss(), prefix.to_owned());
+    known.retain(|(is_whole, _), scan| *is_whole != key.0 || scan.term == term);
+    if known.len() > 2 * SCHEMA_CONTEXTS_MAX && !known.contains_key(&key) {
+        known.pop_last();
+    }
+    known.entry(key).or_insert_with(|| Scan::new(term, prefix))
+}
+
 async fn skip(
     context: &Context,
     image: &MetadataImage,
@@ -127,11 +169,7 @@ async fn skip(
     is_registry: bool,
 ) -> Result<Scan, ApiError> {
     let mut known = context.schema_ids.0.lock().await;
-    known.retain(|_, scan| scan.term == term);
-    if known.len() > SCHEMA_CONTEXTS_MAX && !known.contains_key(prefix) {
-        known.pop_last();
-    }
-    let scan = known.entry(prefix.to_owned()).or_insert_with(|| Scan::new(term, prefix));
+    let scan = scan_of(&mut known, term, prefix);
     read_on(context, scan).await?;
     if !scan.needs_skip_record(is_registry) {
         return Ok(scan.clone());
