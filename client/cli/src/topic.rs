@@ -140,6 +140,9 @@ pub struct Restore {
     /// Accept readers who could not read the topic when it was deleted; needs the right to change ACLs
     #[arg(long)]
     allow_wider_access: bool,
+    /// Accept that a link's copy of the topic may lack the last records before the deletion
+    #[arg(long)]
+    allow_incomplete_copy: bool,
 }
 
 #[derive(Debug, Args)]
@@ -455,10 +458,10 @@ fn date(ms: u64) -> String {
 }
 
 async fn restore(arguments: Restore, context: &Context) -> Result<Exit, Failure> {
-    let Restore { topic, new_name, allow_wider_access } = arguments;
-    let admin = context.admin()?;
-    let view =
-        TopicRestoration::from(&admin.restore_topic_with(&topic, new_name.as_deref(), allow_wider_access).await?);
+    let Restore { topic, new_name, allow_wider_access, allow_incomplete_copy } = arguments;
+    let (admin, new_name) = (context.admin()?, new_name.unwrap_or_default());
+    let request = wire::RestoreTopicRequest { topic, new_name, allow_wider_access, allow_incomplete_copy };
+    let view = TopicRestoration::from(&admin.restore_topic_as_asked(&request).await?);
     let name = &view.name;
     if view.unproved.is_empty() {
         await_leaders(&admin, name, "restored", LEADERS_WAIT_MS).await?;

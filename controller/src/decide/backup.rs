@@ -14,7 +14,7 @@ use super::resources::upgrade;
 use super::sessions::Sessions;
 use super::{Decide, Deciding, position};
 use protocol::error::{ApiError, ErrorCode};
-use protocol::metadata::backup::{Backup, Tenure, Term};
+use protocol::metadata::backup::{Anchor, Backup, Tenure, Term};
 use protocol::metadata::batch::chain;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::draft::Draft;
@@ -90,6 +90,16 @@ fn stop(draft: &mut Draft<MetadataImage>) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// Records the anchor that the archivist has asked for.
+pub(super) fn anchor(work: &mut Work<'_>) {
+    let (image, Some(id)) = (work.draft.state(), work.sessions.backup.report().anchor) else { return };
+    let is_wanted = image.backup.running().is_some() && image.cluster.allows(Feature::Tenures);
+    if is_wanted && !image.backup.has_anchor(id) && !work.budget.is_spent() {
+        let after = image.batch_no;
+        work.push(Fact::BackupAnchored(Anchor { id, after }));
+    }
+}
+
 /// Begins a term if an archivist is needed and the last one is fenced, stopping or gone.
 pub(super) fn appoint(work: &mut Work<'_>) {
     let image = work.draft.state();
@@ -105,10 +115,11 @@ pub(super) fn appoint(work: &mut Work<'_>) {
 }
 
 /// Marks the first batch of this controller, so that an archivist can tell whether a cut knows batches that this cluster has never had.
-/// It causes no batch by itself, and fits into the room that every batch leaves free.
+/// A mirror asks the same about what it has seen. It causes no batch by itself, and fits into the room that every batch leaves free.
 pub(super) fn begin_tenure(draft: &mut Draft<MetadataImage>, sessions: &Sessions, now: Now) {
     let image = draft.state();
-    let is_needed = image.backup.backup.is_some() && image.cluster.allows(Feature::Tenures);
+    let is_needed =
+        (image.backup.backup.is_some() || !image.links.is_empty()) && image.cluster.allows(Feature::Tenures);
     let has_begun = image.backup.tenures.last().is_some_and(|last| last.after >= sessions.base);
     if is_needed && !has_begun && !draft.facts().is_empty() {
         let tenure = Tenure { id: chain(image.chain_hash, &clocks(now)), after: image.batch_no };

@@ -48,6 +48,16 @@ pub struct Term {
     pub takes_over: bool,
 }
 
+/// Stands for a cut of the backup. A cluster that has it was not copied before that cut was written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct Anchor {
+    /// It follows from the cut's hash.
+    pub id: u64,
+    /// The batch before its own.
+    pub after: BatchNo,
+}
+
 /// The batches that one active controller writes. A cluster that starts from copies of another one's disks begins its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
@@ -100,8 +110,10 @@ pub struct BackupImage {
     pub backup: Option<Backup>,
     /// The latest terms, oldest first.
     pub terms: Vec<Term>,
-    /// The latest tenures, oldest first. A cluster that has never had a backup has none.
+    /// The latest tenures, oldest first. A cluster that has never had a backup or a link has none.
     pub tenures: Vec<Tenure>,
+    /// The latest anchors, oldest first.
+    pub anchors: Vec<Anchor>,
     /// The one under way, or the last one that ended.
     pub restore: Option<Restore>,
     /// The topics of the restore under way, each with the id that it has in the backup. They serve no client.
@@ -125,6 +137,10 @@ impl BackupImage {
     /// The id of the tenure that has written this batch, or would write it. None if the batch is older than all that are kept.
     pub fn tenure_of(&self, batch: BatchNo) -> Option<u64> {
         self.tenures.iter().rfind(|tenure| tenure.after < batch).map(|tenure| tenure.id)
+    }
+
+    pub fn has_anchor(&self, id: u64) -> bool {
+        self.anchors.iter().any(|anchor| anchor.id == id)
     }
 
     pub fn is_restoring(&self, topic: TopicId) -> bool {

@@ -127,6 +127,9 @@ pub const LEASE_GRACE_LOWERED_FROM: &str = "lease.grace.lowered.from.ms";
 /// Whether Kafka clients create topics by asking for them.
 pub const AUTO_CREATE_TOPICS: &str = "auto.create.topics.enable";
 
+/// Whether a mirror takes a topic that Apache Kafka no longer knows for a deleted one.
+pub const FOLLOW_KAFKA_DELETIONS: &str = "link.follow.kafka.deletions";
+
 /// Whether clients need permissions.
 pub const AUTHORIZATION: &str = "authorization.enable";
 /// Users who may do everything.
@@ -273,6 +276,10 @@ pub const SCHEMA: &[Definition] = &[
         .doc("The topic of a schema registry. After a restore, a failover or an unclean election it gets a placeholder, so \
          that the ids of lost schemas are not given out again")
         .needs(Feature::CutOrder),
+    cluster(FOLLOW_KAFKA_DELETIONS, BOOLEAN, "false")
+        .doc("Whether a mirror deletes its copy of a topic that Apache Kafka no longer knows. Kafka does not tell a deleted \
+         topic from one that it has lost")
+        .needs(Feature::KafkaDeletions),
     broker("replica.lag.max.ms", range(100, 600_000), "5000")
         .doc("A follower that has not caught up with its leader for this long is removed from the in-sync replicas"),
     broker("retention.check.interval.ms", range(100, 3_600_000), "60000").doc("How often a broker looks for segments that retention can delete"),

@@ -79,6 +79,7 @@ impl MetadataImage {
             Fact::BackupSet(f) => self.fold_backup(f, delta),
             Fact::TermBegan(f) => self.fold_term(*f, delta),
             Fact::TenureBegan(f) => self.fold_tenure(*f, delta),
+            Fact::BackupAnchored(f) => self.fold_anchor(*f, delta),
             Fact::RestoreBegan(f) => self.fold_restore(f, delta),
             Fact::TopicRestoring(f) => self.fold_restoring(f, delta),
             Fact::RestoreEnded(f) => self.fold_restore_end(f, delta),
@@ -96,6 +97,7 @@ impl MetadataImage {
     pub(super) fn fold_deletion(&mut self, fact: &TopicDeleted, delta: &mut Delta) {
         self.touch_topic(fact.topic, delta);
         self.keep_readers(fact.topic);
+        self.mark_if_copy(fact.topic);
         self.fold_membership(fact.topic, None, delta);
         self.topics.delete(fact.topic, fact.at_ms);
     }

@@ -16,6 +16,7 @@ pub mod brokers;
 pub mod cluster;
 mod config_values;
 pub mod configs;
+pub mod deleted_copies;
 pub mod delta;
 pub mod draft;
 pub mod durability;

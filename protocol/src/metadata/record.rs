@@ -3,7 +3,7 @@
 //! The effect of a stored fact never changes. A new effect needs a new field or a new kind, which is written only once `metadata.version`
 //! allows it. Facts group partitions by topic, so that one partition takes at most 32 bytes.
 
-use super::backup::{Backup, Restore, Tenure, Term};
+use super::backup::{Anchor, Backup, Restore, Tenure, Term};
 pub use super::envelope::{Envelope, FactError, FactTooNew, Format};
 use super::events::Event;
 use super::features::Feature;
@@ -105,8 +105,10 @@ pub enum Fact {
     EventRecorded(Event),
     /// An operator has set a config of a linked topic, perhaps to the value that it had. The link now leaves it alone.
     ConfigChosen(ConfigChosen),
-    /// This is the first batch of an active controller in a cluster with a backup.
+    /// This is the first batch of an active controller in a cluster with a backup or a link.
     TenureBegan(Tenure),
+    /// The archivist has written a cut with new records. It says so only now and then.
+    BackupAnchored(Anchor),
 }
 
 impl Fact {

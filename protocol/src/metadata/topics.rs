@@ -165,6 +165,8 @@ pub struct TopicsImage {
     pub(super) unclean: RedBlackTreeMapSync<TopicPartition, UncleanElection>,
     /// Of the deleted topics that not everybody could read.
     pub(super) readers: RedBlackTreeMapSync<TopicId, FormerReaders>,
+    /// The deleted topics that another cluster owned.
+    pub(super) copies: RedBlackTreeSetSync<TopicId>,
     pub(super) outlines: Outlines,
 }
 
@@ -338,8 +340,8 @@ impl TopicsImage {
 
     /// What a snapshot has to store: the topics, and the latest unclean elections. The indexes are rebuilt from the topics.
     pub(super) fn stored_parts(&self) -> (impl Iterator<Item = &Topic>, impl Iterator<Item = &UncleanElection>) {
-        // A snapshot takes `readers` as they are.
-        let Self { topics, unclean, readers: _, names: _, live: _, deleted: _, outlines: _ } = self;
+        // A snapshot takes `readers` and `copies` as they are.
+        let Self { topics, unclean, readers: _, copies: _, names: _, live: _, deleted: _, outlines: _ } = self;
         (topics.values(), unclean.values())
     }
 
@@ -428,6 +430,7 @@ impl TopicsImage {
         (entry.state, entry.name) = (TopicState::Live, name.to_owned());
         self.deleted.remove_mut(&topic);
         self.readers.remove_mut(&topic);
+        self.copies.remove_mut(&topic);
         self.restore_topic(entry);
         for old in &partitions {
             let mut new = changed(old, &PartitionChange { leader: LeaderChange::Nobody, ..Default::default() });
@@ -460,6 +463,7 @@ impl TopicsImage {
         self.outlines.remove(topic);
         self.deleted.remove_mut(&topic);
         self.readers.remove_mut(&topic);
+        self.copies.remove_mut(&topic);
     }
 }
 

@@ -77,6 +77,8 @@ pub const COMMANDS_MAX: usize = 16;
 pub const PARTITIONS_PER_COMMAND: usize = 2_000;
 /// Size from which an import takes no further partition of an internal topic, bytes.
 pub const IMPORT_BYTES: usize = 1 << 20;
+/// Bytes of records about members in the last cut of a switchover: half of a message, and about 100,000 members.
+pub const CUT_MEMBER_BYTES_MAX: usize = 32 << 20;
 
 /// Time without a confirmed cut after which retention and compaction go on, ms: a day of records fits most disks.
 pub const HOLD_BACK_MS: u64 = 86_400_000;
@@ -138,6 +140,10 @@ pub const CONFIGS_PER_COMMAND: usize = 500;
 pub const HELD_TOPICS_NAMED_MAX: usize = 8;
 /// Deleted topics that an owner goes on naming to its mirror after they are purged. Each adds to every catalog and stored cut.
 pub const DELETED_TOPICS_MAX: usize = 1_000;
+/// The same until the mirror has followed. They then take 0.7 MB of a catalog.
+pub const UNHEARD_DELETIONS_MAX: usize = 20_000;
+/// Tenures of the owner's controllers that a mirror stores. No coordinator that still answers has missed that many.
+pub const OWNER_TENURES_MAX: usize = 16;
 /// Things that the report about a recovery names. All of them are in one record.
 pub const RECOVERY_LOSSES_MAX: usize = 100;
 /// Time for which `link describe` at an owner waits for the present ends of the logs, ms. Then the lag counts as unknown.

@@ -17,6 +17,8 @@ pub(super) struct Contents {
     /// Offsets that both logs have, after the last batch that is the same.
     open: Range<u64>,
     has_matched: bool,
+    /// The last batch could not be compared, so an equal one before it proves less.
+    pub(super) lacks_last: bool,
     /// Whether the logs differ at the end of `open`.
     differs: bool,
     /// Where the epochs jump, highest first.
@@ -43,7 +45,16 @@ pub(super) fn jumps(epochs: &EpochTable, shared: &Range<u64>) -> Vec<u64> {
 
 impl Contents {
     pub(super) fn new(shared: Range<u64>, jumps: Vec<u64>) -> Self {
-        Self { open: shared, has_matched: false, differs: false, jumps, spare: SPARE_SAMPLES_MAX, ours: None, room: 0 }
+        Self {
+            lacks_last: shared.is_empty(),
+            open: shared,
+            has_matched: false,
+            differs: false,
+            jumps,
+            spare: SPARE_SAMPLES_MAX,
+            ours: None,
+            room: 0,
+        }
     }
 
     fn next_jump(&self) -> Option<u64> {
@@ -102,6 +113,7 @@ impl Contents {
             self.jumps.retain(|jump| *jump >= passed.end);
             self.jumps.extend(has_spare.then_some(passed.end));
         } else {
+            self.lacks_last = true;
             self.open.end = if has_spare { passed.start } else { self.open.start };
         }
     }

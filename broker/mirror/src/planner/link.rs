@@ -6,6 +6,7 @@
 
 use protocol::error::ApiError;
 use protocol::ids::{LinkId, Millis, TopicId, TopicPartition};
+use protocol::metadata::links::PeerKind;
 use protocol::rpc::pb::links::v1::CopyState;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ use super::assignment::{Assignment, Led, Origin};
 use super::jobs::{Draft, Jobs, Part, Pending};
 use super::messages::{Effect, Leader, Shape};
 use super::rates::{Meter, Throttle};
-use super::search::{Compared, Search};
+use super::search::{Compared, Search, Verdict};
 use super::source::Source;
 use super::stream::Stream;
 use crate::limits::{BACKOFF_MS_MAX, BACKOFF_MS_MIN, FAILURES_REPORTED, LEADERS_REFRESH_MS, RECHECK_MS};
@@ -28,6 +29,8 @@ pub struct Status {
     pub peer_high_watermark: Option<u64>,
     pub peer_log_start: Option<u64>,
     pub diverges_at: Option<u64>,
+    /// Some agreement has been found without the last batch. What was copied since does not make up for that.
+    pub is_unproven: bool,
     pub detail: String,
 }
 
@@ -52,6 +55,8 @@ pub(super) struct Partition {
     /// It was part of a response that was too large to be read, so it shares no request until it makes progress.
     pub(super) goes_alone: bool,
     pub(super) compared: Option<Compared>,
+    /// A divergence that no equal last batch has refuted since.
+    known_divergence: Option<u64>,
     pub(super) status: Status,
 }
 
@@ -122,6 +127,7 @@ impl LinkCopy {
                     diverging_since: None,
                     goes_alone: false,
                     compared: None,
+                    known_divergence: None,
                     status: Status::default(),
                 }
             });
@@ -148,6 +154,27 @@ impl LinkCopy {
             self.polls.remove(&leader.broker);
         }
         Some(partition)
+    }
+
+    /// Weighs a verdict against earlier ones. A source that has lost records can write others under the same epochs, and compact them.
+    pub(super) fn weigh(&mut self, part: Part, verdict: Verdict) -> Verdict {
+        // Kafka's gaps can look like a divergence until its next batch is there.
+        let is_seawall = self.origin.kind == PeerKind::Seawall;
+        let Some(partition) = self.current(part) else { return verdict };
+        let Phase::Comparing(search) = &partition.phase else { return verdict };
+        let may_be_deposed = partition.leader.map(|leader| leader.epoch) < search.tip().epoch;
+        match (&verdict, search.lacks_last_batch().map(|lacks| lacks && !search.tip().is_empty)) {
+            (Verdict::Diverged(offset), _) if is_seawall && !may_be_deposed => {
+                partition.known_divergence = Some(*offset)
+            }
+            (Verdict::Agrees, Some(false)) => partition.known_divergence = None,
+            (Verdict::Agrees, Some(true)) => partition.status.is_unproven = true,
+            _ => {}
+        }
+        match (verdict, partition.known_divergence) {
+            (Verdict::Agrees, Some(offset)) => Verdict::Diverged(offset),
+            (verdict, _) => verdict,
+        }
     }
 
     /// Ends a partition's attempt. The caller decides when the next begins.

@@ -248,10 +248,13 @@ impl Parts<'_> {
             Ok(quotas) => catalog.quotas = quotas,
             Err(why) => catalog.quotas_missing = why,
         }
-        // The hash only has to tell one catalog from the next.
-        let mut hasher = FnvHasher::default();
-        hasher.write(&catalog.encode_to_vec());
-        catalog.hash = hasher.finish().max(1);
-        catalog
+        hashed(catalog)
     }
+}
+
+/// The hash only has to tell one catalog from the next.
+pub(super) fn hashed(catalog: Catalog) -> Catalog {
+    let mut hasher = FnvHasher::default();
+    hasher.write(&catalog.encode_to_vec());
+    Catalog { hash: hasher.finish().max(1), ..catalog }
 }

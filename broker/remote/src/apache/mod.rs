@@ -83,7 +83,8 @@ impl Kafka {
                     Err(why) => response.no_cut = why,
                 }
             }
-            response.catalog = (request.catalog_hash != survey.catalog.hash).then(|| survey.catalog.clone());
+            let catalog = survey.catalog_with_deletions(pool, &request.unlisted_topics).await;
+            response.catalog = (request.catalog_hash != catalog.hash).then(|| catalog.into_owned());
             return Ok(response);
         }
     }

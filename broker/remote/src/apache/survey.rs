@@ -6,16 +6,21 @@ use super::catalog::{self, Configs, Parts};
 use super::layout::{self, Absent, Groups, Layout};
 use crate::errors::refused;
 use crate::pool::Pool;
+use bytes::Bytes;
+use kafka::error::KafkaError;
 use kafka::frame::Request;
 use kafka::messages::{DescribeClientQuotasRequest, ListGroupsRequest, MetadataRequest};
 use protocol::error::ApiError;
 use protocol::ids::Millis;
 use protocol::metadata::links::Terms;
 use protocol::metadata::record::Endpoint;
+use protocol::rpc::convert::uuid_bytes;
 use protocol::rpc::pb::admin::v1::ConfigEntry;
 use protocol::rpc::pb::link::v1::Catalog;
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use transport::clock;
+use uuid::Uuid;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
@@ -86,6 +91,21 @@ impl Survey {
             Parts { layout: &layout, configs: &configs, group_configs: &group_configs, authorization, acls, quotas };
         let catalog = parts.catalog();
         Ok(Self { at, terms: terms.clone(), informant, layout, absent, configs, groups, group_configs, catalog })
+    }
+
+    /// The catalog, in which those of these topics are deleted whose ids Kafka denies. It has another error for one that an ACL hides.
+    pub(super) async fn catalog_with_deletions(&self, pool: &Pool, unlisted: &[Bytes]) -> Cow<'_, Catalog> {
+        let mut ids: BTreeSet<Uuid> = unlisted.iter().filter_map(|id| Uuid::from_slice(id).ok()).collect();
+        ids.retain(|id| !self.layout.topics.contains_key(id));
+        let question = (!ids.is_empty()).then(|| layout::by_id(ids.iter()));
+        let answer = if_any(pool, &self.informant, question).await;
+        let denied = answer.topics.iter().filter(|topic| topic.error_code == KafkaError::UnknownTopicId.code());
+        let denied: BTreeSet<Uuid> = denied.map(|topic| topic.topic_id).collect();
+        if denied.is_empty() || answer.cluster_id.as_ref() != Some(&self.layout.cluster_id) {
+            return Cow::Borrowed(&self.catalog);
+        }
+        let deleted_topics = ids.intersection(&denied).copied().map(uuid_bytes).collect();
+        Cow::Owned(catalog::hashed(Catalog { deleted_topics, ..self.catalog.clone() }))
     }
 }
 

@@ -216,3 +216,19 @@ async fn a_check_blocks_on_topics_that_cannot_be_read_and_says_what_it_could_not
         assert!(gaps.contains(&(kind, subject, false)), "{kind} {subject}: {gaps:?}");
     }
 }
+
+#[tokio::test]
+async fn a_topic_counts_as_deleted_only_if_the_mirror_asks_and_kafka_denies_its_id() {
+    let (mock, remotes) = kafka().await;
+    let catalog = async |unlisted_topics| {
+        let request = SyncRequest { unlisted_topics, wants_cut: false, ..request("taking-over") };
+        sync(&remotes, request).await.catalog.expect("the request has no hash")
+    };
+    let old = vec![catalog(Vec::new()).await.topics[0].topic_id.clone()];
+    change_orders(&mock, |topic| topic.is_hidden = true);
+    assert!(catalog(old.clone()).await.deleted_topics.is_empty());
+    change_orders(&mock, |topic| (topic.is_hidden, topic.id) = (false, 777));
+    let (unasked, asked) = (catalog(Vec::new()).await, catalog(old.clone()).await);
+    assert!(unasked.deleted_topics.is_empty() && unasked.hash != asked.hash);
+    assert_eq!(asked.deleted_topics, old);
+}

@@ -189,9 +189,20 @@ impl Admin {
             topic: topic.to_owned(),
             new_name: new_name.unwrap_or_default().to_owned(),
             allow_wider_access,
+            allow_incomplete_copy: false,
         };
+        self.restore_topic_as_asked(&request).await
+    }
+
+    /// Like [`Admin::restore_topic`], with all options. A link's copy is refused unless `allow_incomplete_copy` accepts that it may lack
+    /// the last records.
+    pub async fn restore_topic_as_asked(
+        &self,
+        request: &pb::RestoreTopicRequest,
+    ) -> Result<pb::RestoreTopicResponse, Error> {
+        let (topic, new_name) = (&request.topic, Some(request.new_name.as_str()).filter(|name| !name.is_empty()));
         let mut attempts = Attempts::default();
-        match self.execute("restore topic", request, &mut attempts).await {
+        match self.execute("restore topic", request.clone(), &mut attempts).await {
             Err(error) if error.code() == Some(ErrorCode::UnknownTopic) && attempts.maybe_done => {
                 self.restored_before(topic, new_name).await.ok_or(error)
             }

@@ -538,3 +538,18 @@ fn a_deleted_copy_is_purged_only_when_its_time_is_over_and_the_link_lets_it_go()
         assert!(!is_kept_after(&mut world, release));
     }
 }
+
+#[test]
+fn a_deleted_copy_is_restored_only_if_the_operator_accepts_that_it_may_be_incomplete() {
+    let mut world = mirror();
+    assert!(!world.image.backup.tenures.is_empty(), "a cluster with a link has tenures");
+    change(&mut world, Change::DeleteMirror(wire::DeleteMirror { topic_id: topic_id_bytes(AT.topic) }));
+    for next in [to(LinkState::Stopping, 2), to(LinkState::Owning, 2), Change::Remove(wire::RemoveLink {})] {
+        change(&mut world, next);
+        assert_eq!(world.refused(execute(restore("shop.orders", "rescued"))).code, ErrorCode::RefusedBySafetyRule);
+    }
+    let accepting = wire::RestoreTopicRequest { allow_incomplete_copy: true, ..restore("shop.orders", "") };
+    world.execute(accepting).expect("restored");
+    world.execute(wire::DeleteTopicRequest { name: "shop.orders".to_owned() }).expect("deleted");
+    world.execute(restore("shop.orders", "")).expect("this time it was the cluster's own");
+}

@@ -39,6 +39,12 @@ impl Decide for wire::RestoreTopicRequest {
         if !self.allow_wider_access {
             image.check_former_readers(id, &name)?;
         }
+        if image.is_deleted_copy(id) && !self.allow_incomplete_copy {
+            guards::check_name(image, &name)?;
+            let limit = "a topic that this cluster owned; this one is a link's copy, and lacks whatever had not arrived when the other \
+                 cluster deleted it. Restore it there, or accept that with --allow-incomplete-copy";
+            return Err(ApiError::bad(ErrorCode::RefusedBySafetyRule, "topic", &self.topic, limit));
+        }
         restore(on, id, &name)?;
         guards::join(on.draft, id, &name)?;
         let partitions = on.draft.state().topics.get(id).into_iter().flat_map(|t| t.partitions.iter());

@@ -47,7 +47,8 @@ fn no_mistake_at_the_source_destroys_the_copy() {
     east.produce("shop.orders", 500..505);
     assert_eq!(pair.await_equal("shop.orders"), 5);
     await_deleted();
-    west.run("topic restore shop.orders --as rescued");
+    assert!(west.try_run("topic restore shop.orders --as rescued").is_err_and(|said| said.contains("a link's copy")));
+    west.run("topic restore shop.orders --as rescued --allow-incomplete-copy");
     assert_eq!(west.consume_all("rescued"), numbers(0..110));
     west.await_sound("mirroring");
 }

@@ -2,10 +2,11 @@
 //!
 //! A fact that no image can contain is refused, even if the checksums of the stream were right.
 
-use super::super::backup::{Backup, BackupImage, Restore, RestoringRestored, Tenure, Term};
+use super::super::backup::{Anchor, Backup, BackupImage, Restore, RestoringRestored, Tenure, Term};
 use super::super::brokers::{Broker, BrokersImage};
 use super::super::cluster::ClusterImage;
 use super::super::configs::{self, AUTHORIZATION_KEYS};
+use super::super::deleted_copies::DeletedCopy;
 use super::super::events::Event;
 use super::super::former_readers::FormerReaders;
 use super::super::image::MetadataImage;
@@ -79,6 +80,10 @@ pub enum Restored {
     TenureRestored(Tenure),
     /// Who could read a deleted topic.
     ReadersRestored(FormerReaders),
+    /// A deleted topic that another cluster owned.
+    CopyRestored(DeletedCopy),
+    /// One of the latest anchors of the backup.
+    AnchorRestored(Anchor),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -189,7 +194,7 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
         .chain(configs)
         .chain(unclean.cloned().map(Restored::UncleanRestored))
         .chain(access.changes().map(Restored::AccessRestored))
-        .chain(image.topics.readers.values().cloned().map(Restored::ReadersRestored))
+        .chain(of_deleted_topics(image))
         .chain(listeners)
         .chain(group_configs.facts().map(Restored::GroupConfigRestored))
         .chain(links.map(Restored::LinkRestored))
@@ -201,13 +206,19 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
         .chain(events.iter().cloned().map(Restored::EventRestored))
 }
 
+fn of_deleted_topics(image: &MetadataImage) -> impl Iterator<Item = Restored> {
+    let copies = image.topics.copies.iter().map(|topic| Restored::CopyRestored(DeletedCopy { topic: *topic }));
+    image.topics.readers.values().cloned().map(Restored::ReadersRestored).chain(copies)
+}
+
 fn of_backup(image: &BackupImage) -> impl Iterator<Item = Restored> {
-    let BackupImage { backup, terms, tenures, restore, restoring } = image;
+    let BackupImage { backup, terms, tenures, anchors, restore, restoring } = image;
     let topics = restoring.iter().map(|(topic, source)| RestoringRestored { topic: *topic, source: *source });
     let backup = backup.iter().cloned().map(Restored::BackupRestored);
     backup
         .chain(terms.iter().copied().map(Restored::TermRestored))
         .chain(tenures.iter().copied().map(Restored::TenureRestored))
+        .chain(anchors.iter().copied().map(Restored::AnchorRestored))
         .chain(restore.iter().cloned().map(Restored::RestoreRestored))
         .chain(topics.map(Restored::RestoringRestored))
 }
@@ -306,7 +317,9 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
         Restored::BackupRestored(f) => image.backup.restore_backup(f),
         Restored::TermRestored(f) => image.backup.restore_term(f),
         Restored::TenureRestored(f) => image.backup.restore_tenure(f),
+        Restored::AnchorRestored(f) => image.backup.restore_anchor(f),
         Restored::ReadersRestored(f) => image.restore_readers(f),
+        Restored::CopyRestored(f) => image.restore_copy(f),
         Restored::RestoreRestored(f) => image.backup.restore_restore(f),
         Restored::RestoringRestored(f) => image.restore_restoring(f),
         Restored::EventRestored(f) => restore_event(image, f),

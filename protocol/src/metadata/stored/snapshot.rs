@@ -4,7 +4,7 @@
 //! The kinds begin at 1001, so that none can be mistaken for a fact of a batch.
 
 use super::access::{AccessChangeV1, FormerReadersV1};
-use super::backup::{BackupV1, RestoreV1, RestoringRestoredV1, TenureV1, TermV1};
+use super::backup::{AnchorV1, BackupV1, RestoreV1, RestoringRestoredV1, TenureV1, TermV1};
 use super::links::{
     ConfigChosenV1, ForeignLogRestoredV1, ForeignLogRestoredV2, LinkV1, LinkV2, ProducerPrefixChosenV1, TopicLinkedV1,
 };
@@ -16,6 +16,7 @@ use super::shared::{
 use super::{Stores, stored_enums, stored_structs};
 use crate::metadata::brokers::{Broker, BrokerState};
 use crate::metadata::cluster::ClusterImage;
+use crate::metadata::deleted_copies::DeletedCopy;
 use crate::metadata::envelope::kinds;
 use crate::metadata::features::Feature;
 use crate::metadata::snapshot::{
@@ -56,6 +57,8 @@ kinds! { pub Restored, values need feature_of_value;
     1027 AncestorsRestored [1: AncestorsRestoredV1, Ancestors];
     1028 TenureRestored [1: TenureV1, Tenures];
     1029 ReadersRestored [1: FormerReadersV1, FormerReaders];
+    1030 CopyRestored [1: DeletedCopyV1, KeptCopies];
+    1031 AnchorRestored [1: AnchorV1, Tenures];
 }
 
 fn feature_of_value(fact: &Restored) -> Option<Feature> {
@@ -67,6 +70,8 @@ fn feature_of_value(fact: &Restored) -> Option<Feature> {
 
 stored_structs! {
     struct SnapshotBeganV1 for SnapshotBegan { batch_no: u64, chain_hash: u64 }
+
+    struct DeletedCopyV1 for DeletedCopy { topic: Uuid }
 
     struct SnapshotEndedV1 for SnapshotEnded { records: u64, image_hash: u64 }
 

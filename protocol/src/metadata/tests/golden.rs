@@ -5,6 +5,7 @@ use crate::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, To
 use crate::locality::{DataCentre, Locality};
 use crate::metadata::brokers::{Broker, BrokerState, BrokerView};
 use crate::metadata::cluster::ClusterImage;
+use crate::metadata::deleted_copies::DeletedCopy;
 use crate::metadata::envelope::{Envelope, FactError};
 use crate::metadata::events::Event;
 use crate::metadata::former_readers::FormerReaders;
@@ -139,6 +140,7 @@ fn facts() -> Vec<Fact> {
     .chain(links::facts())
     .chain(backup::facts())
     .chain([Fact::EventRecorded(event()), Fact::ConfigChosen(links::chosen()), Fact::TenureBegan(backup::TENURE)])
+    .chain([Fact::BackupAnchored(backup::ANCHOR)])
     .collect()
 }
 
@@ -281,6 +283,7 @@ fn restored() -> Vec<Restored> {
     .chain([Restored::EventRestored(event()), Restored::ChoiceRestored(links::chosen())])
     .chain([Restored::AncestorsRestored(AncestorsRestored { incarnations: vec![300] })])
     .chain([Restored::TenureRestored(backup::TENURE), Restored::ReadersRestored(former_readers())])
+    .chain([Restored::CopyRestored(DeletedCopy { topic: topic() }), Restored::AnchorRestored(backup::ANCHOR)])
     .collect()
 }
 
@@ -383,7 +386,7 @@ fn an_unknown_kind_halts_with_a_message_that_says_so() {
         assert!(text.contains("must be upgraded"), "{text}");
     }
     let error = Restored::from_envelope(&Fact::TopicPurged(TopicPurged { topic: topic() }).to_envelope());
-    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_029, .. })), "{error:?}");
+    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_031, .. })), "{error:?}");
 }
 
 #[test]

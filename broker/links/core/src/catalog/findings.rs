@@ -87,7 +87,7 @@ impl Kind {
             }
             Self::UnusableTopic => "Remove the cause, or exclude the topic from the link",
             Self::MissingTopic => {
-                "If the source still has it, give the link's login its rights back. Otherwise exclude the topic from the link; the copy stays"
+                "If the source still has it, give the link's login its rights back. Otherwise exclude the topic from the link; the copy stays. A mirror of Kafka deletes such copies under link.follow.kafka.deletions=true"
             }
             Self::TopicConfig | Self::GroupConfig => "Change the config at the source, or go on without it",
             Self::Acl | Self::OutsideAcl => "If it is needed here, add it with `seawall acl`",

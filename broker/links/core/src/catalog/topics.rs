@@ -1,7 +1,7 @@
 //! The difference between the topics of a catalog and those of the mirror.
 //!
-//! A mirror topic is deleted only if the source names its id as deleted, which Kafka never does. Mere absence deletes
-//! nothing, because a lost ACL or lost metadata look the same. A topic outside the link is never touched.
+//! A mirror topic is deleted only if the source names its id as deleted, which for Kafka takes `link.follow.kafka.deletions`. Mere
+//! absence deletes nothing, because a lost ACL or lost metadata look the same. A topic outside the link is never touched.
 
 use super::configs::{self, Round, Waits, own_configs};
 use super::findings::{Findings, Kind};

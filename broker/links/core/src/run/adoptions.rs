@@ -1,45 +1,42 @@
-//! Keeps a link from trusting a compacted log that it has not written itself.
+//! Keeps a link from trusting a log that may have other records than the source's under the same leader epochs.
 //!
-//! A link brings back a deleted topic with the id of one at the source. That log may come from a restore or another link, and have other
-//! records under the same leader epochs. The fetchers find that by comparing batches, but compaction can leave none to compare, and can
-//! have removed tombstones that the log never got.
+//! That is a deleted topic which the link brings back, since it may come from a restore or another link; and every topic once the owner's
+//! logs were replaced. The fetchers find a difference by comparing batches, but compaction can leave none to compare, and can have removed
+//! tombstones that the log never got.
 //!
-//! Invariant: such a topic is marked as *unproven* before it is brought back, and joins no cut until it has been emptied.
+//! Invariant: such a topic is marked as *unproven*, and is in no new cut until its last batches were found equal or it has been emptied.
 
 use bytes::Bytes;
-use protocol::ids::{TopicId, TopicPartition};
+use protocol::ids::{Millis, TopicId, TopicPartition};
 use protocol::metadata::features::Feature;
-use protocol::rpc::convert::topic_id;
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::change_link_request::Change;
-use protocol::rpc::pb::link::v1::Catalog;
 use protocol::rpc::pb::links::v1::CopyState;
-use std::cell::LazyCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::shared::Shared;
-use super::tombstones::{copy_anew, is_ordered, tombstone_ms, tombstone_ms_at_source};
-use crate::context::Cx;
+use super::tombstones::{copy_anew, is_ordered, tombstone_ms};
+use crate::context::{Cx, numbered};
 use crate::limits::{DELETED_TOPICS_MAX, PARTITIONS_PER_COMMAND};
 use crate::pending::Pending;
+use crate::stored::Memo;
 
 /// Call before these changes go to the controller.
-pub(super) fn note_changes(cx: &mut Cx, shared: &mut Shared, catalog: &Catalog, changes: &[Change]) {
-    let (image, at_source) = (cx.image, LazyCell::new(|| tombstone_ms_at_source(catalog)));
+pub(super) fn note_changes(cx: &mut Cx, shared: &mut Shared, changes: &[Change]) {
+    let image = cx.image;
     let topic = |id: &Bytes| image.topics.get(topic_id(id).ok()?);
     let is_deleted = |id: &Bytes| topic(id).is_some_and(|topic| !topic.is_live() && topic.is_restorable());
-    let is_compacted =
-        |id: &Bytes| topic(id).is_some_and(|it| tombstone_ms(image, it.id).is_some() || at_source.contains_key(&it.id));
     let mut own: BTreeSet<_> = shared.memo.own_deletions.iter().filter(|id| is_deleted(id)).cloned().collect();
     let mut unproven: BTreeSet<_> = shared.memo.unproven.iter().filter(|id| topic(id).is_some()).cloned().collect();
     for change in changes {
         match change {
-            Change::DeleteMirror(old) if is_compacted(&old.topic_id) && own.len() < DELETED_TOPICS_MAX => {
+            Change::DeleteMirror(old) if own.len() < DELETED_TOPICS_MAX => {
                 let is_sound = topic(&old.topic_id).is_some_and(|topic| !is_ordered(shared, topic.id));
                 own.extend(is_sound.then(|| old.topic_id.clone()));
             }
             Change::MirrorTopic(new) if is_deleted(&new.topic_id) && !own.contains(&new.topic_id) => {
                 // A coordinator of an older release would drop both lists.
-                let is_marked = image.cluster.allows(Feature::DistinctEpochs) && is_compacted(&new.topic_id);
+                let is_marked = image.cluster.allows(Feature::DistinctEpochs);
                 unproven.extend(is_marked.then(|| new.topic_id.clone()));
             }
             _ => {}
@@ -51,29 +48,70 @@ pub(super) fn note_changes(cx: &mut Cx, shared: &mut Shared, catalog: &Catalog, 
     }
 }
 
-/// Whether a topic has records that are going to be set aside.
-pub(super) fn is_to_be_replaced(shared: &Shared, topic: TopicId) -> bool {
-    shared.memo.unproven.iter().any(|id| *id == topic.0.as_bytes()[..]) || is_ordered(shared, topic)
+/// Marks all topics of the link. The deleted ones are marked if they come back.
+pub(super) fn distrust_all(cx: &Cx, memo: &mut Memo) {
+    memo.own_deletions.clear();
+    memo.unproven.extend(cx.image.links.topics_of(cx.link.id).map(topic_id_bytes));
+    memo.unproven.sort();
+    memo.unproven.dedup();
 }
 
-/// Orders new copies of the unproven topics. One that has visibly diverged waits for the operator's resync, like any other.
-pub(super) fn replace_unproven(cx: &mut Cx, shared: &mut Shared, newest: &Pending) {
+fn is_unproven(shared: &Shared, topic: TopicId) -> bool {
+    shared.memo.unproven.binary_search_by(|id| id[..].cmp(&topic.0.as_bytes()[..])).is_ok()
+}
+
+/// Whether a topic has records that may be set aside.
+pub(super) fn is_to_be_replaced(shared: &Shared, topic: TopicId) -> bool {
+    is_unproven(shared, topic) || is_ordered(shared, topic)
+}
+
+/// Trusts the unproven logs whose last batches are equal, unless they are compacted, and orders new copies of the others.
+pub(super) fn settle_unproven(
+    cx: &mut Cx,
+    shared: &mut Shared,
+    newest: &Pending,
+    compacted_at_source: &BTreeMap<TopicId, Millis>,
+) {
+    if shared.memo.unproven.is_empty() && shared.memo.unprovable.is_empty() {
+        return;
+    }
     let image = cx.image;
+    // While a log has diverged, or may yet turn out to, the operator can still prefer this cluster's records, and fail over.
+    let mut states = newest.iter().filter_map(|(at, _)| Some(shared.surveys.seen.get(at)?.state));
+    let is_undecided = states.any(|state| matches!(state, CopyState::Diverged | CopyState::Unspecified));
+    let mut unprovable: BTreeSet<Bytes> = shared.memo.unprovable.iter().cloned().collect();
     for marked in shared.memo.unproven.clone() {
-        // All orders are in one record.
-        if shared.memo.recopies.len() >= PARTITIONS_PER_COMMAND {
-            return;
-        }
         let id = topic_id(&marked).ok().filter(|id| image.links.of_topic(*id).is_some_and(|of| of.id == cx.link.id));
         let Some(topic) = id.and_then(|id| image.topics.get(id)) else { continue };
-        let Some(partitions) = agreeing_logs(shared, newest, topic.id) else { continue };
+        // This is stored, because the next leader would compare a batch that has been copied since.
+        for (at, _) in numbered(topic) {
+            if shared.surveys.seen.get(at).is_some_and(|log| log.copy.is_unproven) && !unprovable.contains(&key_of(at))
+            {
+                unprovable.insert(if unprovable.len() < PARTITIONS_PER_COMMAND { key_of(at) } else { marked.clone() });
+            }
+        }
+        if tombstone_ms(image, topic.id).is_some() || compacted_at_source.contains_key(&topic.id) {
+            unprovable.insert(marked.clone());
+        }
+        let Some(mut partitions) = agreeing_logs(shared, newest, topic.id) else { continue };
+        partitions.retain(|at| unprovable.contains(&marked) || unprovable.contains(&key_of(*at)));
+        // All orders are in one record.
+        if !partitions.is_empty() && (is_undecided || shared.memo.recopies.len() >= PARTITIONS_PER_COMMAND) {
+            continue;
+        }
         shared.memo.unproven.retain(|other| *other != marked);
-        if partitions.is_empty() {
-            shared.save_memo(cx);
-        } else {
+        if !partitions.is_empty() {
             copy_anew(cx, shared, topic, &partitions, "its old copy cannot be shown to have the source's records");
         }
     }
+    unprovable.retain(|key| shared.memo.unproven.iter().any(|id| key.starts_with(id)));
+    shared.memo.unprovable = Vec::from_iter(unprovable);
+    shared.save_memo(cx);
+}
+
+/// How `Memo::unprovable` names one partition. The id alone stands for the whole topic.
+fn key_of(at: TopicPartition) -> Bytes {
+    [&at.topic.0.as_bytes()[..], &at.partition.to_be_bytes()[..]].concat().into()
 }
 
 /// The partitions of a topic that have records. None until all of those agree with the source.

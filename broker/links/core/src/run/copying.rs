@@ -7,7 +7,7 @@ use protocol::ids::{Millis, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
-use protocol::rpc::pb::cuts::v1::{CommittedOffset, GroupOffsets, MemberRecord, PartitionEnd};
+use protocol::rpc::pb::cuts::v1::{CommittedOffset, GroupOffsets, PartitionEnd};
 use protocol::rpc::pb::link::v1::SyncResponse;
 use protocol::rpc::pb::links::v1::{CopyState, SwitchKind};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use super::fence::{Fence, enforces, trust_bound};
 use super::following::Following;
 use super::shared::Shared;
 use super::tombstones::{note_catch_ups, tombstone_ms_at_source};
-use super::{adoptions, is_kafka, partial_cuts, recovery_losses};
+use super::{adoptions, is_kafka, owner_history, partial_cuts, recovery_losses};
 use crate::context::{Cx, Moment, Trouble, name_of, shortened, topics_of};
 use crate::effects::Now;
 use crate::limits::{JOIN_LAG_MS, JOIN_SHARE, PARTIAL_CUTS_AFTER_MS, ROUND_MS, STANDSTILL_MS};
@@ -40,8 +40,6 @@ pub(super) struct Copying {
     targets: BTreeMap<TopicId, (Moment, Vec<u64>)>,
     /// The offsets of the stored cut have not been imported.
     pub(super) must_import: bool,
-    /// The members of the groups in the stored cut. They are not stored with it: if they are lost, they join again.
-    members: BTreeMap<String, Vec<MemberRecord>>,
     /// In a switchover from Kafka: since when nothing has moved there, and what moved last.
     pub(super) standstill: Option<Millis>,
     pub(super) moved: Option<String>,
@@ -88,6 +86,7 @@ pub(super) fn to_store(image: &MetadataImage, cut: &Pending, has: impl Fn(&Topic
         head: cut.head.clone(),
         topics: cut.topics.iter().filter(|(id, _)| has(id)).map(topic).collect(),
         groups: cut.groups.clone(),
+        members: BTreeMap::new(),
         transactional_ids: cut.transactional_ids.clone(),
         incomplete: cut.topics.keys().filter(|id| !has(id)).copied().collect(),
         deleted: cut.deleted.iter().filter(|id| !cut.topics.contains_key(*id)).copied().collect(),
@@ -121,6 +120,11 @@ impl Copying {
             self.tombstone_ms = tombstone_ms_at_source(catalog);
         }
         let deleted = following.received(cx, response.catalog, &theirs.unwrap_or(link).terms);
+        if following.catalog.as_ref().is_some_and(|catalog| owner_history::note(cx, shared, catalog, response.batch_no))
+        {
+            self.queue = Queue::default();
+            shared.surveys.restart();
+        }
         if let Some(stored) = &mut shared.cut
             && note_older_topics(following, stored)
         {
@@ -241,6 +245,7 @@ impl Copying {
         let Some((reached, topics, held)) = whole.or(partial) else { return };
         let link = cx.link;
         let mut cut = to_store(cx.image, &reached, |topic| topics.contains(topic));
+        cut.members.clone_from(&reached.members);
         carry_over_absent_topics(cx, shared, following, &reached, &mut cut);
         if let Some((held, stored)) = held.as_ref().zip(shared.cut.as_ref()) {
             partial_cuts::hold_back(cx, stored, &reached, held, &mut cut);
@@ -259,7 +264,6 @@ impl Copying {
             shared.peer.must_confirm = is_bound || cx.now.mono < reached.asked.mono + ROUND_MS / 2;
         }
         (shared.cut, fence.from, self.must_import) = (Some(cut), cx.now.mono, true);
-        self.members.clone_from(&reached.members);
         self.queue.drop_through(&reached);
         if held.is_none() {
             trust_bound(cx, shared, &reached);
@@ -294,13 +298,12 @@ impl Copying {
                     .is_some_and(|log| has_reached(log, end, same_until) && is_compared(log.state))
             };
             let is_linked = cx.image.links.of_topic(*topic).is_some_and(|of| of.id == cx.link.id);
-            let is_new = shared.cut.as_ref().is_none_or(|stored| !stored.topics.contains_key(topic));
-            let is_void = is_new && adoptions::is_to_be_replaced(shared, *topic);
+            let is_void = adoptions::is_to_be_replaced(shared, *topic);
             match ends.iter().find(|end| !is_linked || is_behind(end)).or(ends.first().filter(|_| is_void)) {
                 None => _ = reached.topics.insert(*topic),
                 Some(end) if owed.contains(topic) || self.is_required(cx, shared, following, cut, *topic) => {
                     let stuck = ends.iter().find(|end| is_behind(end) && is_stuck(shared, place(end)));
-                    let stuck = stuck.or(owed.contains(topic).then_some(end));
+                    let stuck = stuck.or((is_void || owed.contains(topic)).then_some(end));
                     let Some(stuck) = stuck.filter(|_| is_linked && cut.ties.is_some()) else {
                         return Err(why_behind(shared, cx.image, place(end), end));
                     };
@@ -324,7 +327,7 @@ impl Copying {
         let lag_max = link.terms.max_lag_ms.map_or(JOIN_LAG_MS, |bound| bound / JOIN_SHARE);
         let is_near = self.current_at.get(&id).is_some_and(|at| at.until(Moment::at(cut.asked.mono)) <= lag_max);
         cut.head.is_last
-            || is_near
+            || (is_near && !adoptions::is_to_be_replaced(shared, id))
             || shared.cut.as_ref().map_or(link.terms.max_lag_ms.is_none(), |old| old.covers(topic))
     }
 
@@ -346,7 +349,7 @@ impl Copying {
         let groups = cut.groups.iter().filter(|(group, _)| cx.link.terms.groups.matches(group));
         // Before a failover, the owner may have opened again and got other members.
         let members =
-            (cut.head.is_last && shared.switches.running(SwitchKind::Failover).is_none()).then_some(&self.members);
+            (cut.head.is_last && shared.switches.running(SwitchKind::Failover).is_none()).then_some(&cut.members);
         let of_group = |(group, offsets): (&String, &Vec<CommittedOffset>)| GroupOffsets {
             group: group.clone(),
             offsets: offsets.iter().filter_map(within).collect(),

@@ -89,14 +89,25 @@ pub(super) fn warning(cx: &Cx, catalog: Option<&Catalog>, kind: SwitchKind) -> O
     }
     let cure = match kind {
         SwitchKind::Switchover => "if you need it, restore it at the owner before the switch",
-        _ => "if the source has restored it since, restore it here within delete.grace.ms, and before the resync",
+        _ => {
+            "if the source has restored it since, restore it here within delete.grace.ms, and before the resync, with --allow-incomplete-copy"
+        }
     };
     Some(format!("topic {} stays deleted, and its copy may lack the last records; {cure}", names(&topics)?))
 }
 
+/// The copies that were discarded to make room, and that the owner may restore. It may have done so unheard, so no RPO holds for them.
+pub(super) fn discarded_topics<'a>(image: &'a MetadataImage, link: &Link, catalog: Option<&Catalog>) -> Vec<&'a Topic> {
+    let topics = kept(image, link, |topic| !topic.is_restorable());
+    match catalog {
+        Some(catalog) => split(topics, catalog).0,
+        None => topics,
+    }
+}
+
 /// The problem of a mirror that has given up the records of such topics.
 pub(super) fn discarded(image: &MetadataImage, link: &Link, catalog: Option<&Catalog>) -> Option<String> {
-    let names = names(&split(kept(image, link, |topic| !topic.is_restorable()), catalog?).0)?;
+    let names = names(&discarded_topics(image, link, Some(catalog?)))?;
     Some(format!(
         "the copy of the deleted topic {names} was discarded to make room, and the owner can still restore it"
     ))

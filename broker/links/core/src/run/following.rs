@@ -3,20 +3,22 @@
 //! Invariant: a catalog is followed only once the link's record suspends the rights that go beyond it, so no topic appears before that.
 
 use protocol::ids::{BatchNo, TopicId};
+use protocol::metadata::configs::FOLLOW_KAFKA_DELETIONS;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkAccess, LinkState, Terms};
-use protocol::rpc::convert::topic_id;
+use protocol::metadata::record::ConfigResource;
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::LinkProblem;
-use protocol::rpc::pb::link::v1::Catalog;
+use protocol::rpc::pb::link::v1::{Catalog, SyncRequest};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::shared::Shared;
-use super::{inventory, recovery_losses};
+use super::{inventory, is_kafka, recovery_losses};
 use crate::catalog::{Follower, selects_more, suspension, without_own_topics};
 use crate::context::{Cx, topics_of};
 use crate::lane::Lane;
-use crate::limits::FOLLOWS_MAX;
+use crate::limits::{DELETED_TOPICS_MAX, FOLLOWS_MAX};
 use crate::stored::StoredCut;
 
 /// What a comparison of rights depends on, apart from the catalog.
@@ -53,6 +55,17 @@ pub(super) struct Following {
 impl Following {
     pub(super) fn load(cx: &Cx) -> Self {
         Self { follower: inventory::load(cx), ..Self::default() }
+    }
+
+    /// Tells the owner which catalog this is, and asks Kafka about the topics that it lacks.
+    pub(super) fn describe_catalog(&self, cx: &Cx, request: &mut SyncRequest) {
+        let Some(catalog) = &self.catalog else { return };
+        (request.catalog_hash, request.is_applying_catalog) = (catalog.hash, !self.is_catalog_applied);
+        if is_kafka(cx.link) && cx.image.config_value(ConfigResource::Cluster, FOLLOW_KAFKA_DELETIONS) == Some("true") {
+            let listed: BTreeSet<_> = catalog.topics.iter().map(|topic| &topic.topic_id).collect();
+            let all = cx.image.links.topics_of(cx.link.id).map(topic_id_bytes);
+            request.unlisted_topics = all.filter(|id| !listed.contains(id)).take(DELETED_TOPICS_MAX).collect();
+        }
     }
 
     /// Takes an answer of the owner, which has a catalog only if that has changed. Returns the topics that are deleted in either cluster.
@@ -139,7 +152,7 @@ impl Following {
             inventory::save(cx, &mut self.follower, catalog);
         }
         recovery_losses::note_changes(cx, shared, catalog, &followed.changes);
-        super::adoptions::note_changes(cx, shared, catalog, &followed.changes);
+        super::adoptions::note_changes(cx, shared, &followed.changes);
         (self.problems, self.delayed) = (followed.problems, followed.delayed);
         let was_applied = std::mem::replace(&mut self.is_catalog_applied, followed.changes.is_empty());
         self.must_follow_acls &= !self.is_catalog_applied;

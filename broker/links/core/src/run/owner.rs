@@ -16,13 +16,13 @@ use super::inventory::{self, Inheriting};
 use super::opening::OfflinePartitions;
 use super::shared::Shared;
 use super::switches::{add_ends, new_switch};
-use super::witness;
+use super::{owner_history, witness};
 use crate::catalog;
 use crate::catalog::Reader;
 use crate::context::{Cx, Moment, Trouble, mix, name_of, partitions_of, topics_of};
 use crate::effects::Now;
 use crate::exchange::Incoming;
-use crate::limits::{POLL_MS, RECENT_CUTS_MAX, RETRY_MS};
+use crate::limits::{DELETED_TOPICS_MAX, POLL_MS, RECENT_CUTS_MAX, RETRY_MS};
 use crate::pending::Pending;
 use crate::stored::Switch;
 
@@ -99,6 +99,7 @@ impl Owner {
             inventory::amend(cx, &mut catalog);
             catalog.purged_topics = witness::purged_topics(cx);
             catalog.deleted_topics.extend_from_slice(&catalog.purged_topics);
+            owner_history::add_to(&mut catalog, cx.image);
             catalog::set_hash(&mut catalog);
             (made_for, catalog)
         };
@@ -114,7 +115,15 @@ impl Owner {
     /// Notes which catalog the mirror has.
     pub(super) fn note_catalog(&mut self, cx: &mut Cx, incoming: &Incoming) {
         let follows = incoming.theirs.state == LinkState::Mirroring && !incoming.theirs.terms.is_paused;
-        if !self.is_followed && follows && self.catalog(cx, incoming).hash == incoming.request.catalog_hash {
+        if !follows || self.catalog(cx, incoming).hash != incoming.request.catalog_hash {
+            return;
+        }
+        if !incoming.request.is_applying_catalog && self.catalog(cx, incoming).purged_topics.len() > DELETED_TOPICS_MAX
+        {
+            witness::forget_old_purges(cx);
+            self.catalog = None;
+        }
+        if !self.is_followed {
             inventory::forget_rights(cx);
             (self.is_followed, self.catalog) = (true, None);
         }

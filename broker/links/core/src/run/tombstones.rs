@@ -141,7 +141,7 @@ impl Watches {
     pub(super) fn find_missed(&mut self, cx: &mut Cx, shared: &mut Shared, copying: &Copying, newest: &Pending) {
         let (image, link, is_held) = (cx.image, cx.link, source_holds_back(shared));
         self.load(cx, shared, newest);
-        adoptions::replace_unproven(cx, shared, newest);
+        adoptions::settle_unproven(cx, shared, newest, &copying.tombstone_ms);
         for topic in topics_of(image, link.id) {
             let Some(ends) = newest.topics.get(&topic.id) else { continue };
             let is_ordered = is_ordered(shared, topic.id);
@@ -241,7 +241,7 @@ pub(super) fn deleted_keys(cx: &Cx, shared: &Shared) -> Vec<String> {
     let waiting = waiting.next().map(|first| {
         let names = first_of(&first.name, 1 + waiting.count());
         format!(
-            "the compacted topic {names} has yet to be copied anew, and may have other keys and values than its source"
+            "topic {names} has yet to be copied anew or compared, and may have other keys and values than its source"
         )
     });
     losses.map(|loss| loss.message.clone()).chain(waiting).collect()
@@ -317,7 +317,8 @@ pub(super) fn copy_anew(cx: &mut Cx, shared: &mut Shared, topic: &Topic, partiti
     shared.memo.recopies.extend(partitions.iter().map(recopy));
     shared.memo.catch_ups.retain(|noted| noted.topic_id != topic_id);
     shared.memo.catch_ups.push(CatchUp { topic_id, wall: cx.now.wall, is_recopy: true });
-    shared.note_loss(cx, topic.id, format!("the compacted topic {name} is copied anew: {why}"), false);
+    let kind = if tombstone_ms(cx.image, topic.id).is_some() { "the compacted topic" } else { "topic" };
+    shared.note_loss(cx, topic.id, format!("{kind} {name} is copied anew: {why}"), false);
 }
 
 /// Call before `next` replaces the stored cut, whose time is all that the next coordinator would know about a topic's lag.

@@ -19,7 +19,7 @@ use super::repairs::wait;
 use super::{claims, is_kafka, lost_rewinds};
 use crate::context::{Cx, numbered, topics_of};
 use crate::lane::Lane;
-use crate::limits::DELETED_TOPICS_MAX;
+use crate::limits::{DELETED_TOPICS_MAX, UNHEARD_DELETIONS_MAX};
 use crate::store::{Kind, key};
 use crate::stored::{Memo, Switch, Witness, WitnessedTopic};
 
@@ -75,7 +75,8 @@ pub(crate) fn note(cx: &mut Cx) {
     deleted.sort_by_key(|(_, row)| row.deleted_wall);
     let had_opened = old.turn == link.turn && old.has_opened;
     let live = topics_of(image, link.id).map(|topic| (topic.id, row_of(cx, topic, had_opened)));
-    let rows = deleted.into_iter().rev().take(DELETED_TOPICS_MAX).chain(live);
+    let most = if is_kafka(link) { DELETED_TOPICS_MAX } else { UNHEARD_DELETIONS_MAX };
+    let rows = deleted.into_iter().rev().take(most).chain(live);
     let rows: BTreeMap<_, _> = rows.map(|(id, row)| (topic_id_bytes(id), row)).collect();
     cx.store.replace_all(cx.out, (Kind::WitnessedTopic, link.id), &rows);
     lost_rewinds::note_image(cx);
@@ -137,12 +138,25 @@ pub(super) fn awaits_failover(cx: &Cx, at: TopicPartition) -> bool {
     row.is_some_and(|row| row.waiting.binary_search(&at.partition).is_ok())
 }
 
-/// The ids of the link's topics that were deleted here, and that the image has forgotten.
+/// The link's topics that were deleted here, and that the image has forgotten.
+fn purged(cx: &Cx) -> Vec<(TopicId, WitnessedTopic)> {
+    let mut rows = stored_topics(cx);
+    rows.retain(|(id, row)| row.deleted_wall.is_some() && !row.is_lost && cx.image.topics.get(*id).is_none());
+    rows
+}
+
 pub(super) fn purged_topics(cx: &Cx) -> Vec<Bytes> {
-    let purged = stored_topics(cx)
-        .into_iter()
-        .filter(|(id, row)| row.deleted_wall.is_some() && !row.is_lost && cx.image.topics.get(*id).is_none());
-    purged.map(|(id, _)| topic_id_bytes(id)).collect()
+    purged(cx).into_iter().map(|(id, _)| topic_id_bytes(id)).collect()
+}
+
+/// Call once the mirror has followed all deletions. The latest stay, in case a recovery there brings the topics back.
+pub(super) fn forget_old_purges(cx: &mut Cx) {
+    let mut rows = purged(cx);
+    rows.sort_by_key(|(_, row)| row.deleted_wall);
+    for (id, _) in rows.into_iter().rev().skip(DELETED_TOPICS_MAX) {
+        let key = topic_key(cx, id);
+        cx.store.remove(cx.out, &key);
+    }
 }
 
 /// Whether a topic has been in the link here, even if it was purged or a recovery has lost it.

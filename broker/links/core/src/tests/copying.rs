@@ -1,7 +1,8 @@
 //! Creating, altering and deleting links, the rounds of a mirror, and what both ends report.
 
 use protocol::error::ErrorCode;
-use protocol::ids::{LinkId, TopicPartition};
+use protocol::ids::{BatchNo, LinkId, TopicPartition};
+use protocol::metadata::backup::{Restore, Tenure};
 use protocol::metadata::links::LinkState::{Mirroring, Owning};
 use protocol::metadata::links::{Link, Terms};
 use protocol::metadata::record::{ConfigResource, Fact, TopicLinked};
@@ -644,4 +645,83 @@ fn a_compacted_copy_that_the_link_has_deleted_itself_comes_back_as_it_was() {
     world.run(8_000);
     assert!(is_linked(&world) && rewinds(&world) == 0);
     world.assert_healthy();
+}
+
+#[test]
+fn an_old_copy_whose_last_batch_cannot_be_compared_is_replaced_whatever_its_config() {
+    let mut world = with_old_copy("delete");
+    world.unproven.insert(orders(0));
+    world.create(&terms()).unwrap();
+    world.run(8_000);
+    assert_eq!(world.sites[1].set_aside, world.sites[0].log(orders(0)).end());
+    assert_eq!(world.sites[1].logs, world.sites[0].logs);
+}
+
+/// The owner gets another active controller, whose metadata lacks so many batches.
+fn begin_tenure(world: &mut World, id: u64, lost: u64) {
+    let owner = &mut world.sites[0].cluster;
+    owner.apply(Fact::TenureBegan(Tenure { id, after: BatchNo(owner.image.batch_no.0 - lost) }));
+}
+
+fn with_tenure(mut world: World) -> World {
+    begin_tenure(&mut world, 1, 0);
+    world.sites[0].cluster.set(ConfigResource::Cluster, "replica.lag.max.ms", "6000");
+    world.run(3_000);
+    world
+}
+
+#[test]
+fn what_cannot_be_compared_is_copied_anew_once_the_owner_lacks_metadata_that_the_mirror_has_seen() {
+    for (is_compacted, is_unproven, lost, expected) in
+        [(true, true, 0, 0), (true, false, 1, 1), (false, true, 1, 1), (false, false, 1, 0)]
+    {
+        let mut world = with_tenure(if is_compacted { compacted(false) } else { World::linked(&terms()) });
+        world.unproven.extend(is_unproven.then_some(orders(0)));
+        world.restart(1);
+        begin_tenure(&mut world, 2, lost);
+        world.run(8_000);
+        assert_eq!((rewinds(&world), has(&mut world, 1, "link-overtaken")), (expected, expected == 1));
+        assert!(world.describe(1).rpo_ms.is_some_and(|rpo_ms| rpo_ms < 3_000));
+    }
+}
+
+#[test]
+fn a_restore_of_the_whole_owner_counts_as_a_replacement_of_its_logs() {
+    for is_whole in [false, true] {
+        let mut world = with_tenure(compacted(false));
+        world.sites[0].cluster.apply(Fact::RestoreBegan(Restore { is_whole, ..Restore::default() }));
+        world.run(8_000);
+        assert_eq!(rewinds(&world) == 1, is_whole);
+    }
+}
+
+#[test]
+fn no_copy_of_a_replaced_owner_is_given_up_while_another_topic_has_diverged() {
+    let mut world = World::linked(&terms());
+    world.unproven.insert(orders(0));
+    let link = world.sites[0].link().map(|link| link.id);
+    world.sites[0].cluster.create(id(2), "shop.stock");
+    world.sites[0].cluster.apply(Fact::TopicLinked(TopicLinked { topic: id(2), link }));
+    let mut world = with_tenure(world);
+    let only_here = world.sites[1].log(orders(0));
+    world.sites[1].logs.insert(TopicPartition { topic: id(2), partition: 0 }, only_here);
+    begin_tenure(&mut world, 2, 1);
+    world.run(8_000);
+    assert!(has(&mut world, 1, "link-diverged") && world.sites[1].set_aside == 0);
+    assert!(failover_warns(&mut world, "may have other keys and values"));
+    // Its next leader finds the last batch equal.
+    world.unproven.clear();
+    world.restart(1);
+    world.run(3_000);
+    world.switch(1, SwitchKind::Resync).unwrap();
+    world.run(8_000);
+    assert_eq!((rewinds(&world), world.states()), (1, [Some(Owning), Some(Mirroring)]));
+}
+
+#[test]
+fn an_owner_that_has_forgotten_the_tenure_counts_as_replaced() {
+    let mut world = with_tenure(compacted(false));
+    (2..).take(protocol::limits::TENURES_KEPT).for_each(|id| begin_tenure(&mut world, id, 0));
+    world.run(8_000);
+    assert_eq!(rewinds(&world), 1);
 }

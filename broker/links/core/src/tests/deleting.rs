@@ -1,11 +1,13 @@
 //! For how long a mirror keeps a topic that its owner has deleted. Its own `delete.grace.ms` is over from the start.
 
+use protocol::metadata::configs::FOLLOW_KAFKA_DELETIONS;
 use protocol::metadata::record::{ConfigResource, Fact, TopicDiscarded, TopicLinked};
-use protocol::rpc::convert::topic_id_bytes;
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::links::v1::SwitchKind::{Failover, Resync, Switchover};
 
 use super::world::{World, orders, terms};
 use crate::catalog::testing::id;
+use crate::limits::DELETED_TOPICS_MAX;
 
 fn deleted() -> World {
     let mut world = World::linked(&terms());
@@ -97,4 +99,61 @@ fn the_former_owner_keeps_and_reports_the_records_that_a_restored_copy_lacks() {
     world.switch(0, Resync).unwrap();
     world.run(3_000);
     assert_eq!(world.last_switch(0).rewound_records, written - copied);
+}
+
+#[test]
+fn no_rpo_is_stated_for_a_discarded_copy_that_the_owner_may_have_restored() {
+    let mut world = deleted();
+    assert!(world.describe(1).rpo_ms.is_some());
+    world.sites[1].cluster.apply(Fact::TopicDiscarded(TopicDiscarded { topic: id(1) }));
+    assert_eq!(world.describe(1).rpo_ms, None);
+    restore_unheard(&mut world);
+    world.switch(1, Failover).unwrap();
+    world.run(5_000);
+    let report = world.last_switch(1);
+    let is_named =
+        report.warnings.iter().any(|it| it.contains("neither an RPO nor a bound holds for topic shop.orders"));
+    assert!(is_named && report.rpo_ms.is_none(), "{report:?}");
+}
+
+#[test]
+fn an_owner_forgets_old_purges_only_once_its_mirror_has_followed_them() {
+    let mut world = World::linked(&terms());
+    (world.is_producing, world.refuses_calls) = (false, true);
+    world.run(2_000);
+    let others = (1..=DELETED_TOPICS_MAX as u128 + 500).map(|number| topic_id(&number.to_be_bytes()).unwrap());
+    let (others, owner): (Vec<_>, _) = (others.collect(), &mut world.sites[0].cluster);
+    owner.delete(id(1));
+    for topic in others.iter().copied() {
+        owner.create(topic, &format!("shop.{topic}"));
+        owner.apply(Fact::TopicLinked(TopicLinked { topic, link: Some(owner.link().id) }));
+    }
+    world.run(1_000);
+    others.iter().for_each(|topic| world.sites[0].cluster.delete(*topic));
+    world.sites[0].purge(&others.into_iter().chain([id(1)]).map(topic_id_bytes).collect::<Vec<_>>());
+    world.run(1_000);
+    world.refuses_calls = false;
+    world.run(8_000);
+    assert!(world.sites[1].cluster.image.topics.get(id(1)).is_none());
+    assert!(world.sites[0].coordinator.snapshot(None, usize::MAX).len() < DELETED_TOPICS_MAX + 100);
+}
+
+#[test]
+fn a_topic_that_is_deleted_in_kafka_stays_until_the_operator_lets_deletions_follow() {
+    let mut world = World::new();
+    (world.is_kafka, world.is_producing) = (true, false);
+    world.sites[0].cluster.create(id(2), "shop.stock");
+    world.create(&terms()).unwrap();
+    world.run(3_000);
+    let copy = |world: &World| world.sites[1].cluster.image.topics.by_name("shop.stock").map(|topic| topic.id);
+    world.sites[0].cluster.delete(id(2));
+    world.sites[0].cluster.create(id(3), "shop.stock");
+    world.run(5_000);
+    assert_eq!(copy(&world), Some(id(2)));
+    world.sites[1].cluster.set(ConfigResource::Cluster, FOLLOW_KAFKA_DELETIONS, "true");
+    world.run_until(5_000, |world| copy(world) == Some(id(3)));
+    world.sites[0].cluster.delete(id(3));
+    world.run(6_000);
+    assert_eq!(copy(&world), None);
+    world.switch(1, Switchover).unwrap();
 }

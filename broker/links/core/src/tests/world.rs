@@ -69,6 +69,8 @@ pub(super) struct World {
     pub(super) judges_offers: bool,
     /// Partitions that are compared, but not copied.
     pub(super) stalled: BTreeSet<TopicPartition>,
+    /// Partitions whose last batch the fetchers cannot compare.
+    pub(super) unproven: BTreeSet<TopicPartition>,
     /// A site's coordinator crashes instead of the effect with this number.
     pub(super) crash: Option<(usize, usize)>,
     /// The transactions that were committed, with their site and time.
@@ -97,6 +99,7 @@ impl World {
             orders_cuts: true,
             judges_offers: true,
             stalled: BTreeSet::new(),
+            unproven: BTreeSet::new(),
             crash: None,
             committed: Vec::new(),
             has_had_two_writers: false,
@@ -250,7 +253,9 @@ impl World {
         self.topics_before.clone_from(&request.topics_before);
         let (id, source) = (self.next(), &self.sites[0]);
         let terms = links::link(request.link.as_ref().unwrap()).unwrap().terms;
-        let catalog = catalog::of_image(&source.cluster.image, &terms, None, &OVER_TLS);
+        let mut catalog = catalog::of_image(&source.cluster.image, &terms, None, &OVER_TLS);
+        catalog.deleted_topics.retain(|id| request.unlisted_topics.contains(id));
+        catalog::set_hash(&mut catalog);
         let cut =
             Cut { id, topics: source.ends(&[orders(0), orders(1)]), groups: source.groups.clone(), ..Cut::default() };
         SyncResponse {
@@ -327,6 +332,7 @@ impl World {
                 peer_high_watermark: Some(theirs.end()),
                 peer_log_start: Some(theirs.start),
                 diverges_at,
+                is_unproven: self.unproven.contains(&at),
                 peer_leader_epoch,
                 ..PartitionSurvey::default()
             };
