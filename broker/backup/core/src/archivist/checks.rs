@@ -174,6 +174,8 @@ impl Pass {
             let is_cut = matches!(object, Some(Object::Cut(_)));
             match object.and_then(|object| needed(state, object)) {
                 Some(object) => return Some((object, false)),
+                // A full cut has come since the pass began. With short rounds that happens every time, and no catalog would be read.
+                None if is_cut && self.catalog.is_none() => self.cuts = state.head().number..state.head().number + 1,
                 None if is_cut => self.cuts = 0..0,
                 None => {}
             }

@@ -65,6 +65,22 @@ fn the_newest_cut_can_be_restored_again_after_any_object_was_removed_or_damaged(
 }
 
 #[test]
+fn each_pass_reads_the_catalog_although_its_cuts_are_superseded_during_the_pause() {
+    let mut world = World::new(1, Tuning { full_after_ms: 1, ..Tuning::default() });
+    let mut running = world.appoint();
+    world.run(&mut running, CHECK_PAUSE_MS);
+    let (asked, was_asked) = std::sync::mpsc::channel();
+    world.store.set_faults(move |op, name| {
+        asked.send(op != Op::Create && name.contains("/catalog")).ok();
+        None
+    });
+    for pass in 0..8 {
+        world.run(&mut running, CHECK_PAUSE_MS * 3 / 2);
+        assert_ne!(was_asked.try_iter().filter(|is_catalog| *is_catalog).count(), 0, "pass {pass}");
+    }
+}
+
+#[test]
 fn there_is_no_rpo_from_the_discovery_until_the_repair_and_only_that_partition_begins_again() {
     let (mut world, mut running) = backed_up();
     let other = world.copy(1);
