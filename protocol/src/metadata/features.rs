@@ -80,6 +80,7 @@ features! {
     9 KeptCopies "A mirror keeps a deleted topic for as long as its owner can restore it";
     9 Tenures "Telling the backup's cuts from those of a clone by the metadata";
     9 FormerReaders "Keeping the readers of deleted topics";
+    9 KafkaDeletions "Following the deletion of topics in Apache Kafka";
 }
 
 /// Lowest `metadata.version` that this build supports.
