@@ -6,7 +6,9 @@
 use super::buggify::Point;
 use super::linked::outside::Outbound;
 use super::network::Site;
+use super::sometimes::Sometimes;
 use super::told::Told;
+use super::twists::Twist;
 use super::wire::{Answer, Ask, Event, Heard, ToBroker};
 use super::world::World;
 use broker_replica::input::Acks;
@@ -17,6 +19,9 @@ use std::collections::BTreeMap;
 
 /// Attempts at one write.
 const TRIES: u32 = 4;
+
+/// So many of the largest records are just within `max.message.bytes`.
+const FITTING_RECORDS: u64 = 350;
 /// How long a client waits before it believes that no answer comes, beyond the request's own deadline, ms.
 const SILENCE_MS: Millis = 400;
 
@@ -104,7 +109,7 @@ impl World {
         if self.clients[number].write.is_none() {
             let Some(at) = self.pick(number) else { return Ok(()) };
             let is_long = Point::LongBatches.is_on(self.plan.buggify) && self.rng.chance(3);
-            let count = self.rng.between(1, if is_long { 40 } else { 3 });
+            let count = self.huge_batch().unwrap_or_else(|| self.rng.between(1, if is_long { 40 } else { 3 }));
             let values = (0..count).map(|i| self.values + i).collect();
             self.values += count;
             let (none, leader) = self.plan.load.acks_0_and_1;
@@ -201,6 +206,20 @@ impl World {
             return Some(*self.rng.one_of(&ids));
         }
         self.clients[number].believed.get(&at).and_then(|(leader, _)| *leader)
+    }
+
+    /// Draws whether the next batch is a huge one, and if so its number of records.
+    pub(super) fn huge_batch(&mut self) -> Option<u64> {
+        (self.twists(Twist::HugeBatches, 1) && self.rng.chance(30)).then(|| self.rng.between(41, FITTING_RECORDS))
+    }
+
+    /// Whether a split separates a broker from the member of a group or the producer with this number.
+    pub(super) fn is_apart(&mut self, application: u64, broker: BrokerId) -> bool {
+        let site = self.site_of(usize::try_from(application).unwrap_or(0));
+        let is_apart = self.plan.twists.contains(&Twist::ApplicationsAreSplit)
+            && !self.net.connects(site, self.net.broker(broker), self.now);
+        self.laws.tally.saw_if(is_apart, Sometimes::ApplicationSplitOff);
+        is_apart
     }
 
     fn site_of(&self, client: usize) -> Site {

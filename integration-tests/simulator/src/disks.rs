@@ -7,6 +7,7 @@ use super::laws::Rule;
 use super::node::Snapshot;
 use super::sometimes::Sometimes;
 use super::told::{Told, Who};
+use super::twists::Twist;
 use super::wire::Event;
 use super::world::{World, uuid};
 use crate::random::Random;
@@ -15,7 +16,7 @@ use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::topics::Partition;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -29,7 +30,7 @@ const SECTOR: u64 = 512;
 const COMMAND_TAKES_MS: Millis = 10_000;
 
 /// The position of the first batch in a segment file, behind the segment's header and end marks.
-const FIRST_BATCH_AT: u64 = 4_096;
+pub(super) const FIRST_BATCH_AT: u64 = 4_096;
 
 impl World {
     pub(super) fn hurt_disk(&mut self, fault: Fault, id: BrokerId) -> Result<bool, String> {
@@ -58,6 +59,8 @@ impl World {
                 self.after(until, Event::DiskWell(id));
                 Ok(true)
             }
+            Fault::Damage if self.twists(Twist::AnyFileDamaged, 70) => self.damage_any_file(id),
+            Fault::Damage if self.twists(Twist::LastWriteDamaged, 70) => self.damage_last_write(id),
             Fault::Damage | Fault::MisdirectedWrite => self.damage(fault, id),
             Fault::DiskReplaced => self.replace(id),
             _ => self.set_back(id),
@@ -69,7 +72,8 @@ impl World {
     /// same boot.
     fn sicken(&mut self, fault: Fault, id: BrokerId) -> bool {
         let is_of_files = fault == Fault::WriteError && Point::FileCallsFail.is_on(self.plan.buggify);
-        let skip = self.rng.below(if is_of_files { 6 } else { 20 });
+        let is_of_opens = fault == Fault::WriteError && self.twists(Twist::OpensFail, 70);
+        let skip = self.rng.below(if is_of_files || is_of_opens { 6 } else { 20 });
         let bit = self.rng.number();
         let well = |n: &&mut super::node::Node| n.process.is_some() && n.full_until == 0;
         let Some(node) = self.nodes.get_mut(&id).filter(well) else { return false };
@@ -78,6 +82,7 @@ impl World {
         node.armed = Some((fault, sprung.clone()));
         node.disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
             let meant = match fault {
+                _ if is_of_opens => matches!(call.op, Op::Open | Op::List),
                 _ if is_of_files => call.op.changes_disk() && !matches!(call.op, Op::Write | Op::Sync),
                 Fault::WriteError => call.op == Op::Write,
                 Fault::ReadError | Fault::ReadFlip => call.op == Op::Read,
@@ -148,7 +153,8 @@ impl World {
 
     /// No room for anything that grows a partition's log. Counted once something was refused.
     fn fill(&mut self, id: BrokerId) {
-        let lasts = self.rng.between(200, 6_000);
+        let is_long = self.twists(Twist::DisksStayFull, 70);
+        let lasts = self.rng.between(200, if is_long { 40_000 } else { 6_000 });
         let (said, now) = (self.rng.chance(50), self.now);
         let Some(node) = self.nodes.get_mut(&id).filter(|n| n.full_until == 0) else { return };
         let Some(process) = node.process.as_mut() else { return };
@@ -163,6 +169,7 @@ impl World {
             let appends = call.op == Op::Write && call.position >= FIRST_BATCH_AT;
             let grows = appends || call.op == Op::Preallocate;
             let grows = grows && call.path.to_string_lossy().contains("partitions");
+
             sprung.fetch_or(grows, Ordering::Relaxed);
             grows.then(|| memory::Fault::Fail(io::ErrorKind::StorageFull.into()))
         })));
@@ -198,7 +205,7 @@ impl World {
     }
 
     /// The same for the partitions with these flush policies.
-    fn has_other_copies_of(&self, id: BrokerId, counts: impl Fn(FlushPolicy) -> bool) -> bool {
+    pub(super) fn has_other_copies_of(&self, id: BrokerId, counts: impl Fn(FlushPolicy) -> bool) -> bool {
         let is_other_hurt = self.nodes.values().any(|n| n.tainted && n.id != id) || self.misses_a_broker();
         if is_other_hurt || self.fewer_copies_are_on_their_way() {
             return false;
@@ -230,6 +237,7 @@ impl World {
             let waits = node.armed.as_ref().is_some_and(|(fault, _)| fault.is_of_reads());
             if whole && admitted && !waits && !node.latent && node.hurt_under != epoch && epoch.is_some() {
                 (node.tainted, node.is_from_snapshot) = (false, false);
+                node.torn.clear();
             }
         }
     }
@@ -239,7 +247,7 @@ impl World {
             self.laws.tally.sometimes(Sometimes::UnprotectedDiskHurt);
         }
         if let Some(node) = self.nodes.get_mut(&id) {
-            (node.tainted, node.was_tainted, node.is_from_snapshot) = (true, true, false);
+            node.tainted = true;
             node.hurt_under = node.process.as_ref().and_then(super::process::Process::epoch);
         }
     }
@@ -251,13 +259,14 @@ impl World {
         }
         self.taint(id);
         self.strike(id, true)?;
-        let directory = uuid(&mut self.rng);
-        let cluster = self.cluster;
-        let Some(node) = self.nodes.get_mut(&id) else { return Ok(false) };
-        node.format(cluster, directory);
-        (node.copy, node.latent) = (None, false);
-        self.laws.tally.wiped += 1;
+        self.format(id);
         Ok(true)
+    }
+
+    pub(super) fn format(&mut self, id: BrokerId) {
+        let (cluster, directory) = (self.cluster, uuid(&mut self.rng));
+        self.nodes.entry(id).and_modify(|node| node.format(cluster, directory));
+        self.laws.tally.wiped += 1;
     }
 
     /// Puts an earlier copy of the disk back, or takes copies of the disks that have none. Half of the time all brokers lose their
@@ -293,14 +302,14 @@ impl World {
         copy.crash(&mut || rng.chance(70));
         if let Some(node) = self.nodes.get_mut(&id) {
             (node.disk, node.copy, node.latent, node.armed) = (copy, None, false, None);
-            (node.remembered, node.is_from_snapshot) = (remembered, has_last_epoch);
+            (node.remembered, node.is_from_snapshot, node.may_not_start) = (remembered, has_last_epoch, false);
         }
         self.laws.tally.sometimes(Sometimes::OldDiskCameBack);
         Ok(true)
     }
 
-    /// Flips bits in a file of a partition, or overwrites sectors of it with those of another file. The fault is left out if
-    /// a start would truncate the log because of it: above the end mark, damage cannot be told from an unfinished write.
+    /// Flips bits in a file of a partition, or overwrites sectors of it with those of another file. Above the end mark, a start
+    /// cannot tell damage from an unfinished write, and only another replica shows the loss.
     fn damage(&mut self, fault: Fault, id: BrokerId) -> Result<bool, String> {
         if !self.may_hurt(id) {
             return Ok(false);
@@ -346,20 +355,47 @@ impl World {
                 bytes[usize::try_from(position).unwrap_or(0)] ^= 1 << bit;
             }
         }
+        self.store_damage(id, at, &path, bytes)
+    }
+
+    /// Flips the last bit of a log whose end mark does not cover that yet, and takes the broker's power.
+    fn damage_last_write(&mut self, id: BrokerId) -> Result<bool, String> {
+        let Some(process) = self.process(id) else { return Ok(false) };
+        let tear = |at: TopicPartition| {
+            let (last, tried) = (process.log_of(at)?.segments().pop()?, self.nodes[&id].disk.fork());
+            let path = process.dir_of(at).join(format!("{:020}.log", last.base));
+            tried.flip(&path, FIRST_BATCH_AT + last.bytes.checked_sub(1)?, 0).ok()?;
+            let bytes = tried.contents(&path).ok()?;
+            process.would_find(at, &tried).is_ok_and(|end| end < last.next).then_some((at, path, bytes))
+        };
+        let Some((at, path, bytes)) = self.quorum.image.topics.replicas_on(id).find_map(tear) else { return Ok(false) };
+        let is_stored = self.store_damage(id, at, &path, bytes)?;
+        if is_stored {
+            self.strike(id, true)?;
+        }
+        Ok(is_stored)
+    }
+
+    fn store_damage(&mut self, id: BrokerId, at: TopicPartition, path: &Path, bytes: Vec<u8>) -> Result<bool, String> {
+        let (Some(process), disk) = (self.process(id), self.nodes[&id].disk.clone()) else { return Ok(false) };
         let before = process.log_of(at).map_or(0, log::Log::end_offset);
         let tried = disk.fork();
-        let written = tried.damage(&path, bytes.clone());
-        if written.is_err() || process.would_find(at, &tried).is_ok_and(|end| end < before) {
+        let written = tried.damage(path, bytes.clone());
+        let is_torn = process.would_find(at, &tried).is_ok_and(|end| end < before);
+        let may_tear = self.plan.twists.contains(&Twist::LastWriteDamaged) && self.has_other_copies_of(id, |_| true);
+        if written.is_err() || (is_torn && !may_tear) {
             return Ok(false);
         }
-        if disk.contents(&path).is_ok_and(|now| now == bytes) || disk.damage(&path, bytes).is_err() {
+        if disk.contents(path).is_ok_and(|now| now == bytes) || disk.damage(path, bytes).is_err() {
             return Ok(false);
         }
         self.taint(id);
         if let Some(node) = self.nodes.get_mut(&id) {
             node.latent = true;
             node.damaged.insert(at);
+            node.torn.extend(is_torn.then_some(at));
         }
+        self.laws.tally.saw_if(is_torn, Sometimes::LastWriteDamaged);
         if self.rng.chance(60) {
             self.strike(id, false)?;
         }

@@ -49,6 +49,7 @@ pub(super) fn basic_plan(seed: u64) -> Plan {
         recovery_percent: 0,
         hopeless: false,
         buggify: Point::bits(Point::ALL.into_iter().filter(is_on)),
+        twists: [].into(),
         faults: faults(seed),
         net: network(&mut stream(seed, "network"), dcs),
         load: load(&mut stream(seed, "load")),

@@ -13,6 +13,7 @@ use controller::decide::limits::COMPARISON_WAIT_MS;
 use controller::decide::survival::foresight::{Forecast, Writes, foresee};
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::configs::BALANCE_PAUSED;
+use protocol::metadata::image::MetadataImage;
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::pb::admin::v1::ResourceKind;
 use std::collections::{BTreeMap, BTreeSet};
@@ -119,7 +120,7 @@ impl World {
         }
         let sessions = self.quorum.active_sessions(self.now).filter(|_| drill.fault.is_loss_of_site());
         let forecast = sessions.map(|(sessions, now)| foresee(&self.quorum.image, sessions, now, &area(dc)));
-        let promised = self.promised(drill.fault, victim, down);
+        let before = self.quorum.image.clone();
         let waiting =
             forecast.as_ref().zip(down).map(|(forecast, id)| self.may_wait_for(forecast, id)).unwrap_or_default();
         if let Some(node) = down.filter(|_| !waiting.is_empty()).and_then(|id| self.nodes.get_mut(&id)) {
@@ -132,6 +133,7 @@ impl World {
         }
         self.go(began + RESUMES_IN_MS)?;
         let mut writes = self.try_writes()?;
+        let promised = self.promised(&before, drill.fault, victim, down);
         let stopped: Vec<_> =
             promised.iter().filter(|at| writes.get(*at).is_some_and(|writes| !writes.go_on())).collect();
         let what = || format!("{drill:?} on broker {victim}: {stopped:?} take no writes; {}", self.unsettled());
@@ -162,16 +164,25 @@ impl World {
             .collect()
     }
 
-    /// The partitions that have enough replicas left, whichever side of a split the controllers give up.
-    fn promised(&self, fault: Fault, victim: BrokerId, down: Option<BrokerId>) -> Vec<TopicPartition> {
+    /// The partitions of the image from before a fault that have enough replicas left. After a split between sites, that is without the
+    /// site which the controllers have given up or, if there is none, without any one.
+    fn promised(
+        &self,
+        image: &MetadataImage,
+        fault: Fault,
+        victim: BrokerId,
+        down: Option<BrokerId>,
+    ) -> Vec<TopicPartition> {
         let losses: Vec<Vec<BrokerId>> = match fault {
             Fault::LeaderIsolated | Fault::HangingDisk => vec![vec![victim]],
+            Fault::SitesSplit | Fault::SitesSplitOneWay if !self.quorum.image.cluster.lost_dcs.is_empty() => {
+                vec![self.nodes.keys().copied().filter(|id| self.quorum.image.loss_around(*id).is_some()).collect()]
+            }
             Fault::SitesSplit | Fault::SitesSplitOneWay => {
                 self.plan.brokers.iter().map(|dc| self.brokers_in(*dc)).collect()
             }
             _ => vec![self.brokers_in(self.net.dc(self.net.broker(victim)))],
         };
-        let image = &self.quorum.image;
         let survives = |at: TopicPartition, partition: &Partition, lost: &[BrokerId]| {
             let is_left = |id: &BrokerId| !lost.contains(id) && Some(*id) != down;
             let in_sync: Vec<_> = partition.isr.iter().copied().filter(is_left).collect();
@@ -187,7 +198,7 @@ impl World {
                 || (may_degrade(image, at.topic) && in_sync.len() >= rule.replicas);
             !in_sync.is_empty() && is_enough
         };
-        let partitions = self.partitions().into_iter();
+        let partitions = self.partitions().into_iter().filter_map(|(at, _)| Some((at, image.topics.partition(at)?)));
         partitions
             .filter(|(at, partition)| losses.iter().all(|lost| survives(*at, partition, lost)))
             .map(|(at, _)| at)
@@ -232,8 +243,7 @@ impl World {
         let is_helped = |(at, now): &(TopicPartition, Partition)| {
             let last = if repaired.contains(at) { Some(now) } else { fenced.and_then(|it| it.topics.partition(*at)) };
             let Some((foretold, last)) = images[0].topics.partition(*at).zip(last) else { return false };
-            let wanted: usize = image.wanted_observers(at.topic).iter().map(|(_, count)| count).sum();
-            let fills_gap = |id| foretold.observers.len() < wanted && now.observers.contains(&id);
+            let fills_gap = |id| fills_gap(image, *at, id, foretold, now);
             let is_new = |id| is_new_copy(id, foretold, if fills_gap(id) { now } else { last });
             let rest: Vec<_> = now.isr.iter().copied().filter(|id| !is_new(*id)).collect();
             let rule = Rule::of(image, *at);
@@ -279,10 +289,9 @@ impl World {
                 let Some((old, new)) = before.topics.partition(*at).zip(after.topics.partition(*at)) else { continue };
                 let what = || format!("{at} is copied while {site:?} are away: {old:?} to {new:?}");
                 // An observer that was missing anyway is not a reaction to the outage.
-                let wanted: usize = after.wanted_observers(at.topic).iter().map(|(_, count)| count).sum();
-                let fills_gap =
-                    new.observers.len() <= wanted && old.observers.iter().all(|b| new.observers.contains(b));
-                let is_fine = |host| old.hosts().any(|was| was == host) || (fills_gap && new.observers.contains(&host));
+                let keeps_all = old.observers.iter().all(|b| new.observers.contains(b));
+                let is_fine =
+                    |host| old.hosts().any(|was| was == host) || (keeps_all && fills_gap(after, *at, host, old, new));
                 holds(Law::OutageCopiesNothing, new.hosts().all(is_fine), what)?;
             }
             before = after;
@@ -292,6 +301,16 @@ impl World {
         }
         Ok(())
     }
+}
+
+/// Whether a broker is an observer in an area that had too few in the old state of a partition, and has not too many in the new one.
+fn fills_gap(image: &MetadataImage, at: TopicPartition, id: BrokerId, old: &Partition, new: &Partition) -> bool {
+    let is_gap = |(area, wanted): (&str, usize)| {
+        let is_there = |id: BrokerId| image.brokers.get(id).is_some_and(|broker| broker.locality.is_within(area));
+        let count = |state: &Partition| state.observers.iter().filter(|id| is_there(**id)).count();
+        is_there(id) && count(old) < wanted && count(new) <= wanted
+    };
+    new.observers.contains(&id) && image.wanted_observers(at.topic).into_iter().any(is_gap)
 }
 
 /// Whether a broker has been made a replica or an observer between two states of a partition, or was still copying for a move in the first.

@@ -1,12 +1,14 @@
 //! How a run ends: faults stop, everything heals, and the logs of all replicas are compared.
 
 use super::laws::{Law, Rule, holds, setting};
+use super::plan::{LEDGER, LOOSE, TABLE};
 use super::process::Process;
 use super::sometimes::Sometimes;
 use super::wire::Event;
 use super::world::World;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::metadata::topics::{Partition, Topic};
 use std::collections::BTreeSet;
 
@@ -27,10 +29,10 @@ impl World {
         self.settle_workers()?;
         self.settling_writes = false;
         let end = self.healed_at + plan.heal_ms;
-        while self.now < plan.until_ms || (!plan.hopeless && self.now < end && !self.is_settled()) {
+        while self.now < plan.until_ms || (self.now < end && !self.is_settled()) {
             self.go(self.now + 200)?;
         }
-        if !plan.hopeless && self.is_settled() {
+        if self.is_settled() {
             self.release_readers()?;
             self.empty_windows()?;
             self.write_everywhere()?;
@@ -38,13 +40,18 @@ impl World {
         }
         self.count_balanced();
         self.measures.end(self.now, &mut self.laws.tally);
-        if plan.hopeless { self.judge_hopeless() } else { self.judge() }
+        self.judge_lost()?;
+        self.laws.tally.saw_if(plan.hopeless && self.lost().is_empty(), Sometimes::HopelessRunHealed);
+        self.judge()
     }
 
     /// Checks that no transaction stays open at a leader, also where its marker was lost.
     fn release_readers(&mut self) -> Result<(), String> {
         let until = self.now + self.plan.heal_ms;
         while let Some((at, _)) = self.partitions().iter().find(|(at, state)| self.holds_readers(*at, state)) {
+            if self.has_lost_for_coordinators() {
+                break;
+            }
             holds(Law::TransactionsEnd, self.now < until, || format!("a transaction stays open in {at}"))?;
             self.go(self.now + 200)?;
         }
@@ -63,6 +70,7 @@ impl World {
         let until = self.now + WRITABLE_IN_MS;
         while self.now < until && !self.due.is_empty() {
             self.go(self.now + 100)?;
+            self.lost().iter().for_each(|(at, _)| _ = self.due.remove(at));
         }
         let left = std::mem::take(&mut self.due);
         let what = || format!("{left:?} took no write in {WRITABLE_IN_MS} ms; {}", self.unsettled());
@@ -83,7 +91,9 @@ impl World {
         }
         let unread = self.unread();
         let what = || format!("nobody reads {unread:?}; members:\n  {}", self.describe_members());
-        holds(Law::SilentMembersLeave, unread.is_empty(), what)?;
+        let offsets = self.quorum.image.topics.by_name(OFFSETS_TOPIC).map(|topic| topic.id);
+        let is_stuck = self.lost().iter().any(|(at, _)| Some(at.topic) == offsets);
+        holds(Law::SilentMembersLeave, unread.is_empty() || is_stuck, what)?;
         self.silence_members();
         let until = self.now + WRITABLE_IN_MS;
         while self.now < until && !self.is_settled() {
@@ -95,11 +105,13 @@ impl World {
     /// A process has ended cleanly, as it was asked to.
     pub(super) fn stopped(&mut self, id: BrokerId, released: bool) -> Result<(), String> {
         let is_doomed = self.process(id).is_some() && self.doom(id);
+        let is_killed = !is_doomed && self.process(id).is_some() && self.kill_midway(id).is_some();
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
         let Some(process) = node.process.take() else { return Ok(()) };
         let who = process.who();
         self.laws.tally.truncations += process.truncations();
         let clean = process.close();
+        self.laws.tally.saw_if(is_killed && !clean, Sometimes::KilledInStartOrStop);
         node.disk.kill_process();
         (node.frozen_until, node.wakes_at) = (0, Millis::MAX);
         self.trace.note(self.now, Some(id), format_args!("has stopped, released: {released}, cleanly: {clean}"));
@@ -117,13 +129,38 @@ impl World {
         Ok(())
     }
 
+    /// The partitions that have to heal.
     pub(super) fn partitions(&self) -> Vec<(TopicPartition, Partition)> {
+        self.live_partitions(false)
+    }
+
+    /// The partitions that have no sound copy left.
+    fn lost(&self) -> Vec<(TopicPartition, Partition)> {
+        self.live_partitions(true)
+    }
+
+    /// Whether one of those is needed by coordinators, for their own records or for markers.
+    pub(super) fn has_lost_for_coordinators(&self) -> bool {
+        let is_needed = |topic: &Topic| {
+            topic.is_internal() || [LEDGER, TABLE, LOOSE].iter().any(|name| topic.name.starts_with(name))
+        };
+        self.lost().iter().any(|(at, _)| self.quorum.image.topics.get(at.topic).is_some_and(is_needed))
+    }
+
+    fn live_partitions(&self, lost: bool) -> Vec<(TopicPartition, Partition)> {
         let live = self.quorum.image.topics.iter().filter(|t| t.is_live());
         let numbered = live.flat_map(|t| {
             let at = move |partition| TopicPartition { topic: t.id, partition };
             (0u32..).zip(t.partitions.iter()).map(move |(n, p)| (at(n), p.clone()))
         });
-        numbered.filter(|(at, p)| !self.is_for_operators(*at, p)).collect()
+        numbered.filter(|(at, p)| lost == (self.is_for_operators(*at, p) || self.is_destroyed(*at, p))).collect()
+    }
+
+    /// Whether a hopeless run has left a partition no member of its ISR or ELR with an undamaged log, and that shows.
+    fn is_destroyed(&self, at: TopicPartition, p: &Partition) -> bool {
+        let is_hit = |id: &BrokerId| self.nodes.get(id).is_none_or(|node| node.tainted && node.damaged.contains(&at));
+        let shows = |leader| self.process(leader).is_some_and(|process| process.is_damaged(at));
+        self.plan.hopeless && p.isr.iter().chain(&p.elr).all(is_hit) && p.leader.is_none_or(shows)
     }
 
     /// Whether only an operator can heal a partition. Disk faults do not spare the last copy of a topic that does not sync.
@@ -183,10 +220,10 @@ impl World {
         format!("lost: {lost:?}, avoided: {avoided:?}, brokers: {brokers:?}\n  {states}\n  {replicas}")
     }
 
-    /// The end of a run in which the last copy of a record may have been destroyed. A partition may be without a leader, and
-    /// a read may report damage. Otherwise the leader must have everything that was acknowledged.
-    fn judge_hopeless(&mut self) -> Result<(), String> {
-        for (at, partition) in &self.partitions() {
+    /// A partition without a sound copy may have no leader, and a read may report damage. Otherwise its leader must have everything
+    /// that was acknowledged.
+    fn judge_lost(&mut self) -> Result<(), String> {
+        for (at, partition) in &self.lost() {
             let Some(leader) = partition.leader else {
                 self.laws.tally.sometimes(Sometimes::LostAndKnown);
                 continue;
@@ -213,7 +250,9 @@ impl World {
             let found = node.and_then(|node| node.process.as_ref()).and_then(|process| process.partition(at));
             match found.map(|found| self.laws.compacted(*id, found)) {
                 // Injected damage that no read had met before. Reporting it is correct.
-                Some(Err(text)) if node.is_some_and(|node| node.tainted) && text.contains("damage") => {}
+                Some(Err(text))
+                    if node.is_some_and(|node| node.tainted && node.damaged.contains(&at))
+                        && text.contains("damage") => {}
                 Some(judged) => judged?,
                 None => return Err(format!("broker {id} does not run")),
             }
@@ -242,7 +281,8 @@ impl World {
                 start = start.max(process.partition(*at).map_or(0, |p| p.log().start_offset()));
                 match process.contents(*at) {
                     // Injected damage that no read had met before. Reporting it is correct.
-                    Err(text) if node.is_some_and(|n| n.tainted) && text.contains("damage") => {}
+                    Err(text)
+                        if node.is_some_and(|n| n.tainted && n.damaged.contains(at)) && text.contains("damage") => {}
                     contents => replicas.push((*id, contents?)),
                 }
             }
@@ -251,7 +291,7 @@ impl World {
             }
             self.laws.settled(*at, start, &replicas)?;
         }
-        self.laws.transactions.settled()?;
+        self.laws.transactions.settled(self.has_lost_for_coordinators())?;
         for node in self.nodes.values() {
             self.laws.tally.truncations += node.process.as_ref().map_or(0, Process::truncations);
             let Some(image) = node.process.as_ref().map(|p| p.image()) else { continue };

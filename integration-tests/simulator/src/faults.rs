@@ -6,6 +6,7 @@ use super::buggify::Point;
 use super::network::Site;
 use super::sometimes::Sometimes;
 use super::told::Told;
+use super::twists::Twist;
 use super::wire::{Event, ToBroker, ToController};
 use super::world::World;
 use protocol::ids::{BrokerId, Millis};
@@ -190,6 +191,9 @@ impl World {
 
     fn inflict(&mut self, fault: Fault, id: BrokerId) -> Result<bool, String> {
         match fault {
+            Fault::Kill | Fault::PowerFailure if self.twists(Twist::StrikesMidway, 70) => {
+                Ok(self.strike_midway(fault, id))
+            }
             Fault::Kill => self.strike(id, false),
             Fault::PowerFailure => self.strike(id, true),
             Fault::DcPowerFailure if self.strikes_small_site() => self.rack_power_failure(id),

@@ -13,6 +13,7 @@ use super::linked::{Side, add_link, add_topic_changes};
 use super::plan::{GroupPlan, LEDGER, Plan, Protocol, TABLE, TopicPlan};
 use super::sometimes::Sometimes;
 use super::tally::Tally;
+use super::twists::add_twists;
 use crate::random::Random;
 use protocol::ids::Millis;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
@@ -67,6 +68,8 @@ planted::listed! {
         TopicChanges,
         /// Clusters with a link or a backup also have failing disks, outages of sites and controllers, and any buggify point.
         CoreFaults,
+        /// A link or a backup has some of its rarer commands, applications and disasters.
+        Variations,
         /// Brokers scrub their logs, and mend damage from other replicas.
         Mending,
         /// Disks are damaged and replaced, and objects of a backup are damaged and lost.
@@ -119,6 +122,8 @@ planted::listed! {
         SiteFaults,
         /// Brokers answer heartbeats but are useless: they are isolated from the other brokers, or their disks hang.
         GreyFailures,
+        /// Some of the unusual faults, workloads and commands that [`super::Twist`] lists.
+        Twists,
     }
 }
 
@@ -132,7 +137,8 @@ impl Feature {
     /// The percentage of seeds that have it.
     fn percent(self) -> u64 {
         match self {
-            Self::SurvivalGoal => 60,
+            Self::SurvivalGoal | Self::Variations => 60,
+            Self::Twists => 35,
             Self::DeleteRecords | Self::Moves | Self::Administration | Self::Layout => 50,
             Self::Balancer | Self::SiteFaults | Self::GreyFailures | Self::MirrorBackup | Self::WholeRestore => 40,
             Self::LossPolicy | Self::Observers | Self::LeaderLocality | Self::Demotions => 25,
@@ -153,7 +159,7 @@ impl Feature {
     fn needs(self) -> &'static [Self] {
         match self {
             Self::MirrorBackup | Self::TopicChanges => &[Self::Link],
-            Self::CoreFaults => &[Self::Link, Self::Backup],
+            Self::CoreFaults | Self::Variations => &[Self::Link, Self::Backup],
             Self::WholeRestore | Self::Clone => &[Self::Backup, Self::MirrorBackup],
             _ => &[],
         }
@@ -163,7 +169,7 @@ impl Feature {
     fn is_core(self) -> Option<bool> {
         match self {
             Self::Link | Self::Backup | Self::MirrorBackup | Self::WholeRestore | Self::Clone => Some(false),
-            Self::TopicChanges | Self::CoreFaults => Some(false),
+            Self::TopicChanges | Self::CoreFaults | Self::Variations => Some(false),
             Self::Mending => None,
             Self::Damage | Self::Recoveries | Self::Moves | Self::Demotions | Self::LaggingControllers => None,
             _ => Some(true),
@@ -186,6 +192,7 @@ impl Feature {
             Self::Clone => saw(Sometimes::CloneNoticed),
             Self::TopicChanges => saw(Sometimes::LinkedTopicAdded) || saw(Sometimes::LinkedTopicGrown),
             Self::CoreFaults => CORE_FAULTS.iter().any(|(fault, _)| tally.faults.contains_key(fault.name())),
+            Self::Variations => super::linked::VARIED.iter().chain(super::backed::VARIED).copied().any(saw),
             Self::Mending => saw(Sometimes::DamageMended),
             Self::Damage => tally.wiped > 0 || saw(Sometimes::DamageFound) || saw(Sometimes::DamagedObjectFound),
             Self::Groups => saw(Sometimes::GroupRebalanced) && saw(Sometimes::OffsetCommitted),
@@ -202,7 +209,7 @@ impl Feature {
             Self::LateFlushes => saw(Sometimes::FlushReportedLate),
             Self::WeakenedFlushPolicy => saw(Sometimes::PowerFailureAfterWeakerPolicy),
             Self::LaggingControllers => saw(Sometimes::OlderSnapshotSent),
-            Self::Layout => tally.acked > 0,
+            Self::Layout | Self::Twists => tally.acked > 0,
             Self::Balancer => saw(Sometimes::BalancerMoved),
             Self::SurvivalGoal => saw(Sometimes::RuleSpansRacksOrSites),
             Self::LossPolicy => saw(Sometimes::SiteLost),
@@ -225,6 +232,10 @@ impl Feature {
             Self::Clone => plan.backups().for_each(|backup| backup.starts_clone = true),
             Self::Damage => plan.backups().for_each(|backup| backup.damages_objects = true),
             Self::TopicChanges => add_topic_changes(plan, &mut rng),
+            Self::Variations => {
+                super::linked::add_variations(plan);
+                super::backed::add_variations(plan);
+            }
             Self::CoreFaults => add_points(plan, &mut rng),
             Self::Groups => add_groups(plan, basic, &mut rng),
             Self::Transactions => {
@@ -276,6 +287,7 @@ impl Feature {
             Self::LeaderLocality => layouts::add_leader_locality(plan, &mut rng),
             Self::Demotions => plan.load.demotions_ms = Some(*rng.one_of(&[4_000, 10_000])),
             Self::GreyFailures => plan.vitals = true,
+            Self::Twists => add_twists(plan),
             Self::LateIsrChanges | Self::LaggingControllers | Self::SiteFaults | Self::Mending => {}
         }
     }

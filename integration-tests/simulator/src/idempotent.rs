@@ -58,7 +58,7 @@ impl World {
         let mut delay = 1;
         for (place, batch) in self.fill_window(at).into_iter().enumerate() {
             // The connection breaks.
-            if self.rng.chance(5) {
+            if self.rng.chance(5) || self.is_apart(0, to.id) {
                 break;
             }
             self.laws.observe(self.now, &Told::Asked { at, to: to.id, acks: Acks::All, values: &batch.values })?;
@@ -93,13 +93,15 @@ impl World {
     }
 
     fn fill_window(&mut self, at: TopicPartition) -> VecDeque<InTransaction> {
+        let mut huge = self.huge_batch();
         let window = self.idempotent.windows.entry(at).or_default();
         let wanted = if self.faults { self.rng.between(1, IN_FLIGHT_MAX) } else { 0 };
         for _ in window.batches.len() as u64..wanted {
-            let (producer, sequence, values) = ((PRODUCER_ID, window.epoch), window.sequence, vec![self.values]);
+            let (producer, sequence, count) = ((PRODUCER_ID, window.epoch), window.sequence, huge.take().unwrap_or(1));
+            let values: Vec<_> = (self.values..self.values + count).collect();
             self.laws.numbered(&values);
             window.batches.push_back(InTransaction { producer, sequence, values, confirmation: None });
-            (window.sequence, self.values) = (sequence + 1, self.values + 1);
+            (window.sequence, self.values) = (sequence + i32::try_from(count).unwrap_or(0), self.values + count);
         }
         window.batches.clone()
     }

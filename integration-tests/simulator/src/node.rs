@@ -110,12 +110,14 @@ pub(super) struct Node {
     pub(super) counter: Option<DiskCounter>,
     pub(super) counted_at: Millis,
     pub(super) copy: Option<Snapshot>,
-    /// It is tainted only because a snapshot of its last registration was put back.
+    /// It is tainted because a snapshot of its last registration was put back.
     pub(super) is_from_snapshot: bool,
     /// It may lack what it acknowledged, until it has caught up: no other disk may be hurt.
     pub(super) tainted: bool,
-    /// It was tainted at some time.
-    pub(super) was_tainted: bool,
+    /// The partitions whose last write a start may take for an unfinished one, because of damage.
+    pub(super) torn: BTreeSet<TopicPartition>,
+    /// A file outside the partitions was damaged, so a start may refuse the disk.
+    pub(super) may_not_start: bool,
     /// There is damage on it that perhaps nobody ever reads.
     pub(super) latent: bool,
     /// The registration under which that happened.
@@ -150,7 +152,8 @@ impl Node {
             copy: None,
             is_from_snapshot: false,
             tainted: false,
-            was_tainted: false,
+            torn: BTreeSet::new(),
+            may_not_start: false,
             latent: false,
             hurt_under: None,
         };
@@ -177,6 +180,8 @@ impl Node {
     pub(super) fn format(&mut self, cluster: Uuid, directory: Uuid) {
         (self.disk, self.directory, self.damaged) = (MemStorage::new(), directory, BTreeSet::new());
         self.remembered = Arc::default();
+        (self.copy, self.torn) = (None, BTreeSet::new());
+        (self.latent, self.is_from_snapshot, self.may_not_start) = (false, false, false);
         self.armed = None;
         let storage: Arc<dyn Storage> = Arc::new(self.disk.clone());
         let identity = Identity { cluster_id: cluster, node_id: self.id.0, role: Role::Broker, directory };

@@ -5,6 +5,7 @@ use super::buggify::Point;
 use super::faults::Fault;
 use super::laws::{Law, Rule, holds};
 use super::sometimes::Sometimes;
+use super::twists::Twist;
 use super::wire::{Event, Origin, ToController};
 use super::world::{World, uuid};
 use crate::plan::{LEDGER, MAIN, TABLE, TopicPlan};
@@ -28,6 +29,9 @@ const DELETE_GRACE_MS: Millis = 3_000;
 
 /// How often retention runs in the simulation, ms: a run takes about a minute.
 const RETENTION_INTERVAL_MS: Millis = 5_000;
+
+/// What is added to the name of a topic that is restored under another one.
+const RENAMED: &str = "-renamed";
 
 impl World {
     /// Sends an admin command that needs neither an id nor a seed.
@@ -118,6 +122,16 @@ impl World {
         for topic in missing {
             let was_it = |t: &&Topic| t.name == topic.name && t.is_restorable();
             let deleted = self.quorum.image.topics.deleted().find(was_it).map(|t| t.id);
+            if self.deleted.contains(&topic.name)
+                && !topic.name.ends_with(RENAMED)
+                && self.twists(Twist::TopicsRenamed, 90)
+            {
+                if let Some(id) = deleted.filter(|_| self.rng.chance(30)) {
+                    let new_name = format!("{}{RENAMED}", topic.name);
+                    self.operate(wire::RestoreTopicRequest { topic: id.to_string(), new_name, ..Default::default() });
+                }
+                continue;
+            }
             if let Some(id) = deleted
                 && self.rng.chance(50)
             {
@@ -135,6 +149,7 @@ impl World {
     pub(super) fn operator(&mut self) -> Result<(), String> {
         self.after(1_000, Event::Operator);
         self.want_topics();
+        self.adopt_renamed_topics();
         self.untaint();
         self.scrub();
         self.balance();
@@ -144,6 +159,9 @@ impl World {
             return self.recover_unclean();
         }
         self.weaken_flush_policies();
+        if self.twists(Twist::PoliciesChange, 20) {
+            self.change_policy();
+        }
         if self.is_time_for(self.plan.load.moves_ms) {
             match self.rng.below(4) {
                 0 | 1 => self.request_move(),
@@ -185,6 +203,33 @@ impl World {
             self.fewer_asked_at = Some(self.now);
         }
         is_safe
+    }
+
+    /// A topic that was restored under another name has to meet what was planned for the old one.
+    fn adopt_renamed_topics(&mut self) {
+        for mut topic in self.plan.topics.clone() {
+            topic.name.push_str(RENAMED);
+            if self.quorum.image.topics.by_name(&topic.name).is_some() && !self.plan.has_topic(&topic.name) {
+                self.laws.tally.sometimes(Sometimes::TopicRenamed);
+                self.plan.topics.push(topic);
+            }
+        }
+    }
+
+    fn change_policy(&mut self) {
+        let name = self.rng.one_of(&self.plan.topics).name.clone();
+        let (key, values) = match name.as_str() {
+            TABLE => ("cleanup.policy", ["delete", "compact", "compact,delete"]),
+            name if name == LEDGER || name.starts_with("__") => return,
+            _ => ("flush.policy", ["sync", "os", "interval"]),
+        };
+        // From now on the topic may need an unclean election.
+        if let Some(topic) = self.plan.topics.iter_mut().find(|topic| topic.name == name && name != TABLE) {
+            topic.configs.insert(key.to_owned(), "os".to_owned());
+        }
+        let value = *self.rng.one_of(&values);
+        self.laws.tally.sometimes(Sometimes::PolicyChanged);
+        self.set_on_topic(&name, key, value.to_owned());
     }
 
     fn change_goal(&mut self) {
@@ -288,7 +333,7 @@ impl World {
                     holds(Law::EverythingHeals, able.is_none(), what)?;
                     // A synced partition has to heal by itself, unless no member may have kept its disk. A new one that needs only
                     // one copy can be placed on a disk that is lost already.
-                    let was_hurt = p.hosts().any(|id| self.nodes.get(&id).is_none_or(|node| node.was_tainted));
+                    let was_hurt = self.laws.has_lost_a_disk(at) || p.electable().any(|id| self.gone.contains(&id));
                     let may_be_lost = was_hurt && (self.plan.hopeless || Rule::of(image, at).replicas == 1);
                     if strict && !may_be_lost {
                         continue;

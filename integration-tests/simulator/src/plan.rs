@@ -8,10 +8,11 @@ use super::backed::BackupPlan;
 use super::drills::DRILL_MS_MIN;
 use super::faults::Fault;
 use super::linked::LinkPlan;
+use super::twists::Twist;
 use protocol::ids::Millis;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::path::Path;
 
@@ -175,6 +176,8 @@ pub struct Plan {
     /// The buggify points that are on, one bit for each.
     #[serde(with = "super::buggify::by_name")]
     pub(super) buggify: u64,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) twists: BTreeSet<Twist>,
     /// The kinds of faults, with their relative frequencies.
     pub(super) faults: BTreeMap<Fault, u64>,
     /// The configs of the cluster.
@@ -267,10 +270,11 @@ impl Plan {
             within("load.transactions", self.load.transactions as u64, 0..=100)?;
         } else {
             let LoadPlan { producers, consumers, transactions, .. } = self.load;
-            let lengths = [transactions, self.groups.len(), self.drills.len()];
-            if (producers, consumers, lengths) != (0, 0, [0; 3]) {
+            let lengths = [transactions, self.groups.len(), self.drills.len(), self.twists.len()];
+            if (producers, consumers, lengths) != (0, 0, [0; 4]) {
                 return Err(
-                    "a plan with a link or a backup can have no clients in load, no groups and no drills".into()
+                    "a plan with a link or a backup can have no clients in load, no groups, no drills and no twists"
+                        .into(),
                 );
             }
         }

@@ -7,6 +7,7 @@ use super::counters::KnownDisks;
 use super::laws::at_risk_in_recovery;
 use super::sometimes::Sometimes;
 use super::told::Told;
+use super::twists::Twist;
 use super::world::World;
 use protocol::ids::BrokerId;
 use protocol::metadata::image::MetadataImage;
@@ -16,13 +17,23 @@ use protocol::metadata::topics::Partition;
 impl World {
     /// Draws whether the controllers are lost now, and if so recovers them. Returns whether that happened.
     pub(super) fn controllers_lost(&mut self) -> Result<bool, String> {
-        if !self.rng.chance(self.plan.recovery_percent) || self.outage.is_some() {
+        let is_hasty = self.twists(Twist::HastyRecoveries, 70);
+        // With two data centres, the operator answers an outage with a failover.
+        let waits = self.outage.is_some() && (!is_hasty || self.plan.needs_failover());
+        if !self.rng.chance(self.plan.recovery_percent) || waits {
             return Ok(false);
         }
         let running = self.nodes.values().filter_map(|node| node.process.as_ref());
         let images = running.map(|process| process.image()).filter(|image| comparable(image, &self.quorum.image));
-        let newest = images.max_by_key(|image| image.batch_no).filter(|image| !self.endangers_coordinators(image));
-        let Some(newest) = newest.cloned() else { return Ok(false) };
+        let best = images.clone().max_by_key(|image| image.batch_no);
+        let chosen = if is_hasty { images.min_by_key(|image| image.batch_no) } else { best };
+        let Some(newest) = chosen.filter(|image| !self.endangers_coordinators(image)).cloned() else {
+            return Ok(false);
+        };
+        self.laws
+            .tally
+            .saw_if(best.is_some_and(|best| best.batch_no > newest.batch_no), Sometimes::RecoveryPassedOverImage);
+        self.laws.tally.saw_if(self.outage.is_some(), Sometimes::RecoveryInOutage);
         let incarnation = next_incarnation(newest.cluster.incarnation, self.rng.number());
         let first = begin_again(&newest, incarnation, 3);
         let lost = self.quorum.committed().0 - newest.batch_no.0;

@@ -19,6 +19,9 @@ const FAILOVER_AFTER_MS: Millis = 4_000;
 /// For how long a TCP connection still delivers in one direction when the other is blocked, before it runs out of acknowledgements.
 const WINDOW_LASTS_MS: Millis = 1_000;
 
+/// Data centres from this number on are in a second region.
+pub(super) const OTHER_REGION: u32 = 10;
+
 /// A fault of a data centre, or of the route from it to another one.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Outage {
@@ -31,7 +34,7 @@ pub(super) struct Outage {
 
 /// The name of a data centre in localities and configs.
 pub(super) fn area(dc: u32) -> String {
-    format!("r/dc{dc}")
+    format!("{}/dc{dc}", if dc < OTHER_REGION { "r" } else { "s" })
 }
 
 impl World {

@@ -130,6 +130,23 @@ planted::listed! {
         DamageMended,
         /// The table of a compacted log was checked just after a compaction.
         TableCheckedInRun,
+        HopelessRunHealed,
+        HugeBatchAcknowledged,
+        StruckInTurn,
+        KilledInStartOrStop,
+        CallFailedInStart,
+        StartMisread,
+        LastWriteDamaged,
+        StoppedBrokerDamaged,
+        PolicyChanged,
+        TopicRenamed,
+        SecondOffsetCompared,
+        ProducerOvertookSuccessor,
+        FormerProducerWrote,
+        CommittedAfterManyRecoveries,
+        RecoveryPassedOverImage,
+        RecoveryInOutage,
+        ApplicationSplitOff,
         // From here on, they need a link.
         /// A batch was committed in the cluster that has not written it.
         BatchCopied,
@@ -216,6 +233,17 @@ planted::listed! {
         LinkedTopicDeleted,
         /// The operator failed over to a cut that lacked a topic.
         FailoverLeftTopicOut,
+        DeletionWaitedForMirror,
+        InputTrimmed,
+        OutputTrimmed,
+        ApplicationFoundOwner,
+        OwnerLostForGood,
+        TransactionsReadAtMirror,
+        OffsetReadAtMirror,
+        DeletedTopicSearched,
+        BoundChanged,
+        FencedOwnerFailedOver,
+        ConnectorLostOffsetWithRecord,
         // From here on, they need a backup. A cut is *read* when the laws restore its records and compare them.
         CutRead,
         /// An exact cut ended inside a transaction.
@@ -298,6 +326,17 @@ planted::listed! {
         QueuedCutWritten,
         /// An unclean election gave up committed records that the backup had.
         StoredRecordsGivenUp,
+        RestoredToTime,
+        RestoredToPin,
+        RestoreCancelled,
+        SecondRestoreRefused,
+        GroupsRestoredAlone,
+        AclsRestored,
+        CopyOfBackupRead,
+        CutWithNewKey,
+        DamagedObjectRead,
+        AddedPartitionBackedUp,
+        MirrorCutUnderLoad,
     }
 }
 

@@ -19,6 +19,7 @@ use super::sites::Outage;
 use super::sometimes::Sometimes;
 use super::told::{Told, Who};
 use super::trace::Trace;
+use super::twists::Twist;
 use super::vitals::Monitor;
 use super::wire::{Asks, CoordinatorsAnswers, Event, Heard, ToBroker, Wish};
 use super::workers::Workers;
@@ -128,13 +129,7 @@ impl World {
         let cluster = uuid(&mut rng);
         let mut clocks = plan.clocks.iter().map(|rate| Clock::new(*rate, rng.below(1_000_000))).collect::<Vec<_>>();
         let controllers = clocks.split_off(plan.brokers.len());
-        let mut laws = Laws::default();
-        // A lease runs longer on a clock that is slower, and no longer than that.
-        let slowest = plan.clocks.iter().take(plan.brokers.len()).min().copied().unwrap_or(1_000).min(1_000);
-        laws.lease_bound_ms = (timers.lease_ms * 1_000).div_ceil(slowest);
-        laws.is_linked = !plan.is_core();
-        laws.lease_ms = timers.lease_ms;
-        laws.transactions.are_on = plan.load.transactions > 0;
+        let mut laws = laws_of(&plan, timers);
         let mut quorum = Quorum::new(timers, &controllers, plan.buggify);
         let formed = ClusterFormed { cluster_id: cluster, incarnation: 1, metadata_version: METADATA_VERSION_MAX };
         quorum.seed(vec![Fact::ClusterFormed(formed)], &mut laws);
@@ -319,7 +314,7 @@ impl World {
         node.life += 1;
         node.failing = false;
         node.monitor = Monitor::default();
-        // A flipped bit above the end mark cannot be told from an unfinished write, so a start is spared that fault.
+        // A start has faults of its own.
         if node.armed.as_ref().is_some_and(|(fault, _)| *fault == super::faults::Fault::ReadFlip) {
             node.unhook();
         }
@@ -331,14 +326,10 @@ impl World {
             clock: node.clock,
             buggify,
             is_linked: self.outside.is_some(),
+            keeps_last_writes: !self.plan.twists.is_empty(),
         };
-        let (sound, disk, remembered) = (!node.tainted, node.disk.clone(), node.remembered.clone());
-        while self.doom(id) {
-            let has_failed = Process::start(setup, &disk, remembered.clone()).is_err();
-            self.laws.tally.saw_if(has_failed, Sometimes::PowerFailedInStart);
-            self.cut_power(Who { id, life: setup.life })?;
-        }
-        let mut process = Process::start(setup, &disk, remembered)?;
+        let mut process = self.start_process(setup)?;
+        let sound = !self.nodes[&id].tainted;
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
         node.load_counter(self.now);
         process.rejoining = Rejoining::new(node.topics_to_rejoin.take());
@@ -394,7 +385,7 @@ impl World {
         process.links.is_short_of_room = self.outside.as_ref().is_some_and(|outside| outside.short_until > now);
         process.take(message, now, &mut self.laws)?;
         self.laws.after(now, id, &self.nodes)?;
-        self.carry_out_turn(id, life)
+        if self.was_struck_midway(id)? { Ok(()) } else { self.carry_out_turn(id, life) }
     }
 
     /// Carries out what a process has asked for in its turn.
@@ -534,6 +525,20 @@ impl World {
         self.after(QUORUM_TURN_MS, Event::Quorum);
         self.ask_for_health()
     }
+}
+
+fn laws_of(plan: &Plan, timers: Timers) -> Laws {
+    let mut laws = Laws::default();
+    // A lease runs longer on a clock that is slower, and no longer than that.
+    let slowest = plan.clocks.iter().take(plan.brokers.len()).min().copied().unwrap_or(1_000).min(1_000);
+    laws.lease_bound_ms = (timers.lease_ms * 1_000).div_ceil(slowest);
+    laws.is_linked = !plan.is_core();
+    laws.lease_ms = timers.lease_ms;
+    laws.transactions.are_on = plan.load.transactions > 0;
+    if plan.twists.contains(&Twist::EveryFlushTried) {
+        laws.try_all_power_cuts();
+    }
+    laws
 }
 
 /// Whether a message is a follower's acknowledgement.

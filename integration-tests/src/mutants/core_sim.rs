@@ -88,7 +88,8 @@ const BUGS: &[Bug] = &[
 ];
 
 /// Features that make a run slower or its checks weaker. A hunt has them only if its bug needs them.
-const ONLY_IF_NEEDED: [Feature; 17] = [
+const ONLY_IF_NEEDED: [Feature; 18] = [
+    Feature::Twists,
     Feature::Mending,
     Feature::Link,
     Feature::Backup,

@@ -4,6 +4,7 @@
 
 use super::cluster::Backed;
 use super::laws::{COPIER, PIPELINE};
+use super::offsets::commit_offset;
 use super::tasks::Port;
 use crate::linked::{is_linked, partitions_in};
 use crate::plan::{INPUT, LEDGER, TABLE};
@@ -14,7 +15,6 @@ use crate::workers::worker::{News, Piece, Says, Worker};
 use archive::Host;
 use broker_replica::input::Acks;
 use broker_replica::read::FetchQuery;
-use kafka::messages::{OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use protocol::error::ErrorCode;
 use protocol::ids::{Millis, TopicPartition};
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
@@ -90,6 +90,11 @@ impl Application {
             Says::Group(..) => (None, OFFSETS_TOPIC),
             Says::Transactions(..) => (None, TRANSACTIONS_TOPIC),
         };
+        let values = match &says {
+            Says::Leader(_, Ask::Produce { values, .. }) => values.clone(),
+            Says::Leader(_, Ask::Append { batch, .. } | Ask::Idempotent { batch, .. }) => batch.values.clone(),
+            _ => Vec::new(),
+        };
         let leader = port.with(move |run| {
             let asked = run.any_broker()?;
             let image = run.process(asked)?.image();
@@ -115,7 +120,11 @@ impl Application {
                 ToBroker::AskTransactions(Box::new(Question { asks, call, name, client, request }))
             }
         });
-        heard.await.filter(|_| !is_lost)
+        let heard = heard.await;
+        if let (Some(at), &Some(Heard::Leader(Answer::Written { base }))) = (at, &heard) {
+            drop(port.with(move |run| run.laws.acknowledged.entry(at).or_default().extend((base..).zip(values))));
+        }
+        heard.filter(|_| !is_lost)
     }
 
     /// Waits until the topics exist, and returns the first partitions of the input and of the ledger.
@@ -256,16 +265,9 @@ async fn copy(application: Application) {
         let Some(Heard::Leader(Answer::Written { base })) = written.await else { continue };
         port.with(move |run| _ = run.laws.copied.insert(next, base + count)).await;
         position = next;
-        let partition = OffsetCommitRequestPartition { committed_offset: next.cast_signed(), ..Default::default() };
-        let topic =
-            OffsetCommitRequestTopic { topic_id: input.topic.0, partitions: vec![partition], ..Default::default() };
-        let request = OffsetCommitRequest {
-            group_id: application.name.clone(),
-            generation_id_or_member_epoch: -1,
-            topics: vec![topic],
-            ..Default::default()
-        };
-        application.say(Says::Group(10, groups::Request::Commit(request))).await;
+        if commit_offset(port, COPIER, input.topic, next.cast_signed()).await {
+            drop(port.with(move |run| run.laws.copier_at = Some(next)));
+        }
         application.got_on().await;
     }
 }

@@ -3,6 +3,7 @@
 //! Never: decides anything about the backup. Invariant: every request has one outcome, within a bounded time.
 
 use super::cluster::Backed;
+use super::offsets::{read_group, reset_group};
 use super::store::Remote;
 use super::tasks::Port;
 use crate::linked::outside::{LinkMessage, LinkRequest, LinkResponse, Return};
@@ -53,9 +54,9 @@ const SLOW_MS: Millis = 400;
 pub(super) struct Broker {
     pub(super) id: BrokerId,
     pub(super) port: Port,
-    pub(super) source: Source,
     pub(super) notes: Notes,
     pub(super) tuning: Tuning,
+    keys: Arc<Mutex<Arc<Keys>>>,
     archive: Arc<Mutex<Option<Archive>>>,
     throttle: Arc<Throttle>,
 }
@@ -66,7 +67,7 @@ impl std::fmt::Debug for Broker {
     }
 }
 
-fn unanswered(by: &str) -> ApiError {
+pub(super) fn unanswered(by: &str) -> ApiError {
     ApiError::new(ErrorCode::Timeout, format!("{by} has not answered"))
 }
 
@@ -81,8 +82,17 @@ pub(super) fn source(port: &Port, keys: Arc<Keys>) -> Source {
 impl Broker {
     pub(super) fn new(run: &Backed, process: &Process) -> Self {
         let port = run.tasks.port(Some(process));
-        let (source, id, tuning) = (source(&port, run.plan.keys()), process.who().id, run.plan.tuning);
-        Self { id, port, source, notes: Notes::default(), tuning, archive: Arc::default(), throttle: Arc::default() }
+        let (id, tuning) = (process.who().id, run.plan.tuning);
+        let keys = Arc::new(Mutex::new(run.keys_of(id)));
+        Self { id, port, keys, notes: Notes::default(), tuning, archive: Arc::default(), throttle: Arc::default() }
+    }
+
+    pub(super) fn source(&self) -> Source {
+        source(&self.port, self.keys.lock().clone())
+    }
+
+    pub(super) fn set_keys(&self, keys: Arc<Keys>) {
+        (*self.keys.lock(), *self.archive.lock()) = (keys, None);
     }
 
     pub(super) fn image(&self) -> BoxFuture<'static, Arc<MetadataImage>> {
@@ -107,9 +117,9 @@ impl Broker {
         if let Some(archive) = known.filter(|archive| archive.id() == history) {
             return Ok(archive);
         }
-        let Source { store, keys, host } = self.source.clone();
-        let archive = Archive::open(store, keys, host, history).await?;
-        *self.archive.lock() = Some(archive.clone());
+        let Source { store, keys, host } = self.source();
+        let archive = Archive::open(store, keys.clone(), host, history).await?;
+        *self.archive.lock() = (*self.keys.lock() == keys).then(|| archive.clone());
         Ok(archive)
     }
 
@@ -193,7 +203,16 @@ impl Broker {
                     imports::offsets_answered(at, self.ask_groups(at, question).await)?;
                 }
             }
-            other => unreachable!("no restore of this simulation asks for {other:?}"),
+            Request::ReadGroups(read) => {
+                for group in read.groups {
+                    response.groups_now.push(read_group(&self.port, group).await?);
+                }
+            }
+            Request::ResetOffsets(reset) => {
+                for group in reset.groups {
+                    reset_group(&self.port, group).await?;
+                }
+            }
         }
         Ok(response)
     }
@@ -288,6 +307,10 @@ impl restore::Target for Broker {
 type Reply = oneshot::Sender<Result<BrokerResponse, ApiError>>;
 
 impl Backed {
+    pub(super) fn keys_of(&self, id: BrokerId) -> Arc<Keys> {
+        self.plan.key_file(if self.operator.has_new_key.contains(&id) { &[1, 2] } else { &[1] })
+    }
+
     /// Sends something from one broker to another. If it is lost, it is dropped when the connection is found broken.
     fn send(&mut self, from: BrokerId, to: BrokerId, arrive: impl FnOnce(&mut Backed) + Send + 'static) {
         let net = &self.world.net;

@@ -112,7 +112,10 @@ impl Backed {
             return Ok(None);
         }
         let broker = self.world.step()?;
-        self.laws.look(&self.world, broker)?;
+        match broker.and_then(|id| self.world.nodes.get(&id)) {
+            Some(node) => node.disk.unhooked(|| self.laws.look(&self.world, broker))?,
+            None => self.laws.look(&self.world, None)?,
+        }
         self.world.health.stored_before.take().map_or(Ok(()), |before| self.laws.judge_rpo(before))?;
         for (delay, number, outcome) in std::mem::take(&mut self.world.commanded) {
             self.after(delay, move |run| drop(run.commands.remove(&number).map(|reply| reply.send(outcome))));

@@ -85,6 +85,16 @@ impl Backed {
         }
     }
 
+    /// A broker's key file has changed. It begins to fill its partitions again, as after any change of the store's settings.
+    pub(super) fn reload_keys(&mut self, id: BrokerId) {
+        let keys = self.keys_of(id);
+        let Some(duties) = self.duties.get_mut(&id) else { return };
+        duties.broker.set_keys(keys);
+        if let Some((_, task)) = duties.filling.0.take() {
+            self.tasks.end(task);
+        }
+    }
+
     /// The size of a broker's log of the topic that only retention keeps small. It stands for the whole disk.
     pub(super) fn disk_bytes(&self, id: BrokerId) -> u64 {
         let at = self.image().topics.by_name(EVENTS).map(|topic| TopicPartition { topic: topic.id, partition: 0 });
@@ -107,7 +117,7 @@ impl Backed {
 
 async fn fill(broker: Broker, share: Share) {
     broker.port.rest(0, broker.port.with(|run| run.plan.fill_delay_ms).await).await;
-    restore::fill(&broker.source, &broker, &share, &broker.notes).await;
+    restore::fill(&broker.source(), &broker, &share, &broker.notes).await;
 }
 
 /// Waits for a job to end, but not beyond the deadline or the next look at the image.
@@ -207,7 +217,7 @@ async fn overseers_job(broker: Broker, job: restore::Job) -> restore::Done {
             restore::Done::Command(id, broker.command(request.into()).await.map(response))
         }
         restore::Job::Load { id, restore, topics } => {
-            restore::Done::Loaded(id, restore::load_goal(&broker.source, &restore, &topics).await)
+            restore::Done::Loaded(id, restore::load_goal(&broker.source(), &restore, &topics).await)
         }
     }
 }

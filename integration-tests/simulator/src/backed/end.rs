@@ -49,6 +49,7 @@ impl Simulation {
         self.wait_for_backups(Law::CutsResume, |run| {
             (!run.image().backup.holds_back()).then(|| "retention does not wait for the backup".to_owned())
         })?;
+        self.judge_backed_logs()?;
         for run in self.clusters().filter_map(Cluster::backed) {
             run.remove_refused_pins();
             run.laws
@@ -82,9 +83,20 @@ impl Simulation {
             holds(Law::OutageStopsNoProducer, full.is_none(), || format!("the disk of {full:?} is full"))?;
         }
         self.backed(place).plan = plan;
+        self.wait_for_cuts_since(until)
+    }
+
+    pub(crate) fn wait_for_cuts_since(&mut self, since: Millis) -> Result<(), String> {
         self.wait_for_backups(Law::CutsResume, |run| {
-            (!run.laws.has_cut_since(until)).then(|| "no cut since the outage is complete".to_owned())
+            (!run.laws.has_cut_since(since)).then(|| format!("no cut since {since} ms is complete"))
         })
+    }
+
+    /// Nobody writes any more. All replicas have to catch up, and are then compared with what was acknowledged and restored.
+    pub(super) fn judge_backed_logs(&mut self) -> Result<(), String> {
+        self.wait_for_backups(Law::EverythingHeals, |run| run.offline_partition().or_else(|| run.lagging_replica()))?;
+        let mut all = self.clusters().filter_map(Cluster::backed);
+        all.try_for_each(|run| run.laws.judge_logs(&run.world).map_err(|text| run.world.trace.locate(text)))
     }
 
     pub(super) fn wait_for_backups(
@@ -104,15 +116,17 @@ impl Simulation {
 impl Backed {
     pub(crate) fn end_incidents(&mut self) {
         (self.bucket.away_until, self.operator.short_until, self.operator.paused_until) = (0, 0, 0);
+        self.bucket.damaged.clear();
     }
 
-    /// Flips a bit in an object or removes it, in a copy of the store, and lets the laws read that. Then the same for others.
+    /// Flips a bit in an object or removes it, in a copy of the store, and lets the laws read that. Then the same for others, first
+    /// one at a time, and then more and more at once.
     fn damage_objects(&mut self) -> Result<(), String> {
         if !std::mem::take(&mut self.plan.damages_objects) {
             return Ok(());
         }
         let (sound, damaged) = (self.bucket.objects.clone(), self.bucket.objects.duplicate());
-        for name in self.rng.shuffled(&sound.names()).into_iter().take(DAMAGED_OBJECTS) {
+        for (number, name) in self.rng.shuffled(&sound.names()).into_iter().take(DAMAGED_OBJECTS).enumerate() {
             let bytes = sound.get(&name).expect("it was listed");
             // Nothing shows that the newest cuts were removed.
             if self.rng.chance(70) || name.contains("cuts/") {
@@ -122,7 +136,9 @@ impl Backed {
             }
             self.laws.tally.fault("damaged object");
             self.laws.judge_damaged(damaged.clone(), self.plan.keys()).map_err(|text| format!("{text}: {name}"))?;
-            damaged.put(&name, bytes);
+            if number < DAMAGED_OBJECTS / 2 {
+                damaged.put(&name, bytes);
+            }
         }
         Ok(())
     }
@@ -143,6 +159,17 @@ impl Backed {
             self.image().topics.partition(at).is_some_and(|it| it.leader.is_some() && it.isr.len() == it.replicas.len())
         };
         partitions_in(self.image()).any(|(at, _)| !is_whole(at)).then(|| self.world.unsettled())
+    }
+
+    fn lagging_replica(&self) -> Option<String> {
+        partitions_in(self.image()).find_map(|(at, topic)| {
+            let replicas = topic.partition(at.partition)?.replicas.iter();
+            let ends: Vec<_> = replicas.map(|id| self.world.process(*id)?.ends(at)).collect();
+            let end = ends.iter().flatten().map(|(end, _)| *end).max().unwrap_or(0);
+            ends.iter()
+                .any(|it| *it != Some((end, end)))
+                .then(|| format!("{at} has the ends and high watermarks {ends:?}"))
+        })
     }
 
     fn idle_application(&self, since: Millis) -> Option<String> {

@@ -205,8 +205,7 @@ async fn elect_uncleanly(port: &Port) -> Option<()> {
 /// Deletes all or most records of a partition, and asks again while the backup lacks them, as a broker does.
 async fn delete_records(port: &Port, topics: &'static [&'static str]) -> Option<()> {
     let drawn = port.with(move |run| {
-        // The laws of links expect this topic to keep its start.
-        let name = Some(*run.rng.one_of(topics)).filter(|name| *name != LOOSE || run.world.plan.link.is_none())?;
+        let name = *run.rng.one_of(topics);
         let at: TopicPartition = run.first_partition(name)?;
         let (_, committed) = run.world.process(run.image().topics.partition(at)?.leader?)?.ends(at)?;
         Some((at, committed.saturating_sub(run.rng.below(3) * 4)))

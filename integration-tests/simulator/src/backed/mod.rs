@@ -11,11 +11,16 @@ mod duties;
 mod end;
 mod incidents;
 mod laws;
+mod offsets;
 mod operator;
 mod plan;
+mod restores;
 mod store;
 mod tasks;
+mod variations;
 mod whole_restore;
 
 pub(super) use cluster::Backed;
+pub(super) use offsets::{fetched_offset, offset_question};
 pub(super) use plan::{BackupPlan, add_backup};
+pub(super) use variations::{VARIED, add_variations};

@@ -1,29 +1,21 @@
-//! What the operator does with the backup: starts it, pins cuts, lets old ones expire, and restores topics under new names.
+//! What the operator does with the backup: starts it, pins cuts, and lets old ones expire.
 
-use super::brokers::{Broker, source};
+use super::brokers::source;
 use super::cluster::Backed;
 use super::incidents::incidents;
-use super::plan::SINGLE;
+use super::restores::restore_some;
 use super::tasks::Port;
-use crate::clock::wall;
+use super::variations::Variation;
 use crate::laws::{Law, holds};
-use crate::plan::{EVENTS, INPUT, LEDGER, LOOSE, TABLE};
 use archive::{Archive, Expiry, Host};
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
-use protocol::error::ApiError;
+use futures_util::future::{join, join_all};
 use protocol::ids::{BrokerId, Millis};
-use protocol::metadata::image::MetadataImage;
-use protocol::rpc::commands::{AdminCommand, AdminOutcome};
 use protocol::rpc::pb::admin::v1::change_backup_request::Change;
 use protocol::rpc::pb::admin::v1::{BackupReport, BeginBackup, ChangeBackupRequest};
 use protocol::rpc::pb::archive::v1::{History, Pin};
-use protocol::rpc::pb::archivist::v1::{BrokerRequest, BrokerResponse};
-use protocol::rpc::pb::backup::v1::restore_backup_request::Moment;
-use protocol::rpc::pb::backup::v1::{RestoreBackupRequest, RestoreProgress, TopicChoice};
-use restore::{Asker, Source};
-use std::sync::Arc;
+use protocol::rpc::pb::backup::v1::RestoreProgress;
+use restore::Source;
+use std::collections::BTreeSet;
 
 /// The name of the store in the brokers' configuration.
 pub(super) const STORE: &str = "far";
@@ -44,6 +36,7 @@ pub(super) struct Operator {
     pub(super) freezes_uploader_ms: Option<Millis>,
     /// A coordinator was killed during the hold of the next cut.
     pub(super) is_hold_broken: bool,
+    pub(super) has_new_key: BTreeSet<BrokerId>,
     /// Requests for restores that have no outcome yet.
     pub(super) restores_planned: usize,
     /// What the archivist and the overseer have said last.
@@ -74,11 +67,13 @@ impl Backed {
         }
     }
 
-    /// The archivist has made its report, which goes into its broker's heartbeats. Only a clone gives it a reason to halt.
+    /// The archivist has made its report, which goes into its broker's heartbeats. It may halt only for a clone, or for a
+    /// damaged object that it names.
     pub(super) fn reported(&mut self, by: BrokerId, report: BackupReport) {
         let is_present = self.image().backup.term().is_some_and(|term| term.number == report.term);
         if is_present {
             let halted = report.problems.iter().find(|problem| problem.kind == backup::HALTED);
+            let halted = halted.filter(|it| !self.bucket.found_damaged.iter().any(|name| it.message.contains(name)));
             self.check(holds(Law::CutsResume, halted.is_none() || self.laws.cuts.is_shared, || {
                 format!("the archivist has halted: {halted:?}")
             }));
@@ -86,48 +81,6 @@ impl Backed {
         }
         if let Some(node) = self.world.nodes.get_mut(&by) {
             node.monitor.backup.set_at(Some(report), node.clock.shows(self.world.now));
-        }
-    }
-
-    /// Has some broker plan and begin a restore, unless one is under way.
-    fn request_restore(&mut self, number: u64) -> Option<BoxFuture<'static, ()>> {
-        let newest = self.laws.cuts.newest()?.head().number;
-        let who = self.any_broker().filter(|_| self.world.faults && self.image().backup.running_restore().is_none())?;
-        let broker = self.duties.get(&who.id)?.broker.clone();
-        let choices: [&[&str]; 6] =
-            [&[INPUT, LEDGER], &[INPUT, LEDGER, TABLE], &[TABLE], &[EVENTS], &[LOOSE], &[SINGLE]];
-        let choice = |name: &&str| TopicChoice { name: (*name).to_owned(), new_name: format!("{name}-{number}") };
-        let earlier = Moment::Cut(newest.saturating_sub(self.rng.below(8)).max(1));
-        let request = RestoreBackupRequest {
-            store: STORE.to_owned(),
-            moment: self.rng.chance(60).then_some(earlier),
-            topics: self.rng.one_of(&choices).iter().map(choice).collect(),
-            execute: true,
-            ..Default::default()
-        };
-        Some(self.send_restore(broker, request))
-    }
-
-    /// The result is ready when the broker has answered, or has died.
-    pub(super) fn send_restore(&mut self, broker: Broker, request: RestoreBackupRequest) -> BoxFuture<'static, ()> {
-        let (asker, (reply, ended)) =
-            (Asker::anonymous(wall(self.world.now).unsigned_abs()), tokio::sync::oneshot::channel());
-        self.operator.restores_planned += 1;
-        self.tasks.spawn(&broker.port.clone(), async move {
-            let outcome = begin_restore(&broker, &asker, &request).await;
-            broker.port.with(move |run| run.note(format_args!("{request:?} has led to {outcome:?}"))).await;
-            reply.send(()).ok();
-        });
-        ended.map(drop).boxed()
-    }
-
-    /// Kills a leader of the restore that is under way.
-    pub(super) fn disturb_restore(&mut self) {
-        let topics = self.image().backup.restoring.keys().filter_map(|id| self.image().topics.get(*id));
-        let leaders: Vec<_> = topics.flat_map(|topic| topic.partitions.iter()).filter_map(|it| it.leader).collect();
-        if !leaders.is_empty() {
-            let leader = *self.rng.one_of(&leaders);
-            self.keep_down(leader, 0);
         }
     }
 }
@@ -142,17 +95,22 @@ async fn operate(port: Port) {
             break archive;
         }
     };
-    let (id, others) = (archive.id(), port.clone());
+    let (id, others, original) = (archive.id(), port.clone(), archive.clone());
     let started = port.with(move |run| {
         run.laws.cuts.open(run.bucket.objects.clone(), run.plan.keys(), id);
         run.operator.history = Some(history);
         run.keep_backup_running();
         run.tasks.spawn(&others, incidents(others.clone()));
         run.tasks.spawn(&others, restore_some(others.clone(), run.plan.restores));
+        run.start_variations(original);
     });
     started.await;
     if let Some(keep_ms) = plan.keep_ms {
-        futures_util::future::join(expire(&port, &archive, keep_ms), pin(&port, &archive)).await;
+        let mut expiries = vec![expire(&port, &archive, keep_ms)];
+        expiries.extend(plan.has(Variation::TwoExpiries).then(|| expire(&port, &archive, keep_ms)));
+        join(join_all(expiries), pin(&port, &archive)).await;
+    } else if plan.has(Variation::Restores) {
+        pin(&port, &archive).await;
     }
 }
 
@@ -189,54 +147,5 @@ async fn pin(port: &Port, archive: &Archive) {
         if archive.pin(&pin).await.is_ok() {
             port.with(move |run| _ = run.laws.cuts.pins.insert(pin.name, pin.cut)).await;
         }
-    }
-}
-
-async fn restore_some(port: Port, count: u64) {
-    for number in 0..count {
-        port.rest(if number == 0 { 6_000 } else { 1_000 }, 14_000).await;
-        let Some(ended) = port.with(move |run| run.request_restore(number)).await else { continue };
-        ended.await;
-        port.with(|run| run.operator.restores_planned -= 1).await;
-        if port.chance(60) {
-            port.rest(0, 500).await;
-            port.with(Backed::disturb_restore).await;
-        }
-    }
-}
-
-async fn begin_restore(broker: &Broker, asker: &Asker, request: &RestoreBackupRequest) -> Result<u64, ApiError> {
-    let cluster = Asked { broker: broker.clone(), image: Mutex::new(broker.image().await) };
-    let response = restore::plan(&broker.source, &cluster, asker, request).await?.execute(&cluster).await?;
-    Ok(response.cut.map_or(0, |cut| cut.number))
-}
-
-/// The cluster, as the broker that plans a restore sees it.
-struct Asked {
-    broker: Broker,
-    image: Mutex<Arc<MetadataImage>>,
-}
-
-impl restore::Cluster for Asked {
-    fn image(&self) -> Arc<MetadataImage> {
-        self.image.lock().clone()
-    }
-
-    fn command(&self, command: AdminCommand) -> BoxFuture<'_, Result<AdminOutcome, ApiError>> {
-        Box::pin(async move {
-            let outcome = self.broker.command(command).await;
-            let committed = self.broker.port.with(|run| run.image().batch_no.0).await;
-            let image = self.broker.image_with(committed).await?;
-            *self.image.lock() = image;
-            outcome
-        })
-    }
-
-    fn ask_broker(&self, to: BrokerId, request: BrokerRequest) -> BoxFuture<'_, Result<BrokerResponse, ApiError>> {
-        self.broker.ask(to, request).boxed()
-    }
-
-    fn expect_super_user(&self, _: &str) -> Result<(), ApiError> {
-        Ok(())
     }
 }

@@ -3,6 +3,7 @@
 //! Each part is drawn from a random stream of its own, and most plans lack most faults, so that the ones they have occur often.
 
 use super::incidents::Incident;
+use super::variations::Variation;
 use crate::buggify::Point;
 use crate::draw::{basic_plan, durable_topic, stream, topic};
 use crate::faults::Fault;
@@ -62,6 +63,8 @@ pub(crate) struct BackupPlan {
     pub(super) incidents: Vec<Incident>,
     /// The longest time between two of them.
     pub(super) incident_pause_ms: Millis,
+    #[serde(default)]
+    pub(super) variations: Vec<Variation>,
     /// The first has transactions whose epoch rises, the second the older kind, and so on.
     pub(super) pipelines: usize,
     /// The longest time between two batches of a producer or of the copier.
@@ -120,6 +123,7 @@ impl BackupPlan {
             pipelines: *rng.one_of(&[1, 2, 2]),
             pause_ms: *rng.one_of(&[200, 350]),
             pipeline_pause_ms: *rng.one_of(&[800, 1_600]),
+            variations: Vec::new(),
             damages_objects: false,
             starts_clone: false,
             restores_cluster: false,
@@ -146,8 +150,19 @@ impl BackupPlan {
         times.into_iter().try_for_each(|(field, ms, least)| within(field, ms, least..=HOUR_MS))
     }
 
+    pub(super) fn has(&self, variation: Variation) -> bool {
+        self.variations.contains(&variation)
+    }
+
+    /// Those of the operator and the laws. They encrypt with the first key, and can read what was written with the second.
     pub(super) fn keys(&self) -> Arc<Keys> {
-        if self.is_encrypted { archive::testing::keys(1) } else { Arc::new(Keys::none()) }
+        self.key_file(&[2, 1])
+    }
+
+    pub(super) fn key_file(&self, numbers: &[u8]) -> Arc<Keys> {
+        let lines: Vec<_> = numbers.iter().map(|number| Keys::new_line([*number; 32])).collect();
+        let keys = self.is_encrypted.then(|| Keys::parse(&lines.join("\n")).expect("a new line is a key"));
+        Arc::new(keys.unwrap_or_else(Keys::none))
     }
 }
 

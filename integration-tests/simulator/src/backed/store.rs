@@ -4,6 +4,7 @@
 
 use super::cluster::Backed;
 use super::tasks::Port;
+use super::variations::Variation;
 use crate::clock::wall;
 use crate::laws::Law;
 use crate::sometimes::Sometimes;
@@ -13,6 +14,7 @@ use archive::testing::{MemoryStore, block_on};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use protocol::ids::Millis;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -28,17 +30,38 @@ pub(super) struct Bucket {
     pub(super) away_until: Millis,
     /// How far the store's clock is ahead.
     pub(super) ahead_ms: u64,
+    /// How far it has been set back from there.
+    pub(super) behind_ms: u64,
+    /// What clients get instead of these objects, and how often they have.
+    pub(super) damaged: BTreeMap<String, Option<Bytes>>,
+    pub(super) damaged_reads: u64,
+    /// All objects that they have found damaged.
+    pub(super) found_damaged: BTreeSet<String>,
+    pub(super) is_full: bool,
+    /// How many bits have been flipped, and how many listings were stale.
+    pub(super) flips: u64,
     /// Whether a broker has created an object since the last cut, which no cut can name yet.
     has_unnamed: bool,
 }
 
 impl Bucket {
     pub(super) fn new() -> Self {
-        Self { objects: MemoryStore::new(), away_until: 0, ahead_ms: 0, has_unnamed: false }
+        Self {
+            objects: MemoryStore::new(),
+            away_until: 0,
+            ahead_ms: 0,
+            behind_ms: 0,
+            damaged: BTreeMap::new(),
+            damaged_reads: 0,
+            found_damaged: BTreeSet::new(),
+            is_full: false,
+            flips: 0,
+            has_unnamed: false,
+        }
     }
 
     pub(super) fn time(&self, now: Millis) -> u64 {
-        wall(now).unsigned_abs() + self.ahead_ms
+        wall(now).unsigned_abs() + self.ahead_ms - self.behind_ms
     }
 }
 
@@ -123,6 +146,7 @@ pub(super) fn flipped(run: &mut Backed, flips: bool, bytes: Bytes) -> Bytes {
     if !flips || bytes.is_empty() {
         return bytes;
     }
+    run.bucket.flips += 1;
     let (mut bytes, at) = (bytes.to_vec(), run.rng.below(bytes.len() as u64));
     bytes[usize::try_from(at).unwrap_or(0)] ^= 1 << run.rng.below(8);
     bytes.into()
@@ -132,6 +156,14 @@ impl Store for Remote {
     fn create<'a>(&'a self, name: &'a str, parts: Vec<Bytes>) -> Call<'a, ()> {
         let (name, who) = (name.to_owned(), self.0.who);
         self.call(move |run, _| {
+            if run.bucket.is_full && run.world.faults {
+                run.laws.tally.fault("store full");
+                return Err(StoreError::Refused("the store is full".to_owned()));
+            }
+            if run.bucket.damaged.get(&name) == Some(&None) {
+                run.bucket.damaged.remove(&name);
+                run.bucket.objects.remove(&name);
+            }
             let created = block_on(run.bucket.objects.create(&name, parts));
             run.created(who, &name, created.is_ok());
             created
@@ -142,6 +174,7 @@ impl Store for Remote {
         let name = name.to_owned();
         self.call(move |run, flips| {
             let bytes = block_on(run.bucket.objects.read(&name, max_bytes))?;
+            let bytes = run.damaged_object(&name)?.unwrap_or(bytes);
             Ok(flipped(run, flips, bytes))
         })
     }
@@ -149,19 +182,32 @@ impl Store for Remote {
     fn read_range<'a>(&'a self, name: &'a str, range: Range<u64>) -> Call<'a, Bytes> {
         let name = name.to_owned();
         self.call(move |run, flips| {
+            let from = usize::try_from(range.start).unwrap_or(usize::MAX);
             let bytes = block_on(run.bucket.objects.read_range(&name, range))?;
+            let damaged = run.damaged_object(&name)?.filter(|_| !bytes.is_empty());
+            let bytes = damaged.map(|whole| whole.slice(from..from + bytes.len())).unwrap_or(bytes);
             Ok(flipped(run, flips, bytes))
         })
     }
 
     fn describe<'a>(&'a self, name: &'a str) -> Call<'a, Entry> {
         let name = name.to_owned();
-        self.call(move |run, _| block_on(run.bucket.objects.describe(&name)))
+        self.call(move |run, _| run.damaged_object(&name).and_then(|_| block_on(run.bucket.objects.describe(&name))))
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> Call<'a, Listing> {
         let folder = folder.to_owned();
-        self.call(move |run, _| block_on(run.bucket.objects.list(&folder)))
+        self.call(move |run, _| {
+            let mut listing = block_on(run.bucket.objects.list(&folder))?;
+            listing.objects.retain(|entry| run.bucket.damaged.get(&entry.name) != Some(&None));
+            if run.world.faults && run.plan.has(Variation::StaleListings) && run.rng.chance(3) {
+                let newest = listing.objects.iter().map(|entry| entry.created_ms).max();
+                listing.objects.retain(|entry| Some(entry.created_ms) != newest);
+                run.bucket.flips += 1;
+                run.laws.tally.fault("store's listing stale");
+            }
+            Ok(listing)
+        })
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> Call<'a, ()> {
@@ -174,6 +220,7 @@ impl Store for Remote {
                 run.saw_if(run.bucket.has_unnamed, Sometimes::ExpiredDuringUpload);
                 run.saw_if(run.image().backup.running_restore().is_some(), Sometimes::ExpiredDuringRestore);
                 run.saw_if(run.bucket.ahead_ms > 0, Sometimes::ExpiredByWrongClock);
+                run.bucket.damaged.remove(&name);
                 run.laws.cuts.deleted.insert(name);
             }
             deleted
@@ -188,6 +235,15 @@ impl Store for Remote {
 }
 
 impl Backed {
+    /// None if the object is sound.
+    fn damaged_object(&mut self, name: &str) -> Result<Option<Bytes>, StoreError> {
+        let Some(found) = self.bucket.damaged.get(name).cloned() else { return Ok(None) };
+        self.bucket.damaged_reads += 1;
+        self.bucket.found_damaged.insert(name.to_owned());
+        self.laws.tally.sometimes(Sometimes::DamagedObjectRead);
+        found.map(Some).ok_or_else(|| StoreError::NotFound(name.to_owned()))
+    }
+
     /// Somebody has tried to create an object.
     fn created(&mut self, by: Option<Who>, name: &str, is_new: bool) {
         let is_cut = name.contains("cuts/");
@@ -201,6 +257,7 @@ impl Backed {
         let is_former = by.is_some_and(|who| Some(who.id) != archivist);
         self.saw_if(is_former, Sometimes::FormerArchivistOfferedCut);
         if is_new {
+            self.saw_if(by.is_some_and(|who| self.operator.has_new_key.contains(&who.id)), Sometimes::CutWithNewKey);
             let verdict = self.laws.cut_written(&mut self.world);
             self.check(verdict);
             let inexact = self.laws.cuts.newest().and_then(|state| state.head().inexact.as_ref());

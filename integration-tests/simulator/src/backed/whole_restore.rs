@@ -1,25 +1,23 @@
 //! A whole restore: all clusters are lost, and a complete cut of each backup is restored into an empty cluster that has the same kinds of
 //! faults. Every topic has to come back with the cut's records, and every group with its offset.
 
-use super::applications::Application;
 use super::cluster::Backed;
+use super::offsets::{commit_offset, fetch_offset};
 use super::operator::STORE;
 use super::tasks::Port;
+use super::variations::Variation;
 use crate::cluster::Cluster;
 use crate::draw::stream;
 use crate::laws::{Law, holds};
-use crate::plan::{INPUT, Plan};
+use crate::plan::Plan;
 use crate::simulation::Simulation;
 use crate::sometimes::Sometimes;
 use crate::trace::Trace;
-use crate::wire::Heard;
-use crate::workers::worker::Says;
 use crate::world::World;
-use kafka::messages::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-use protocol::ids::Millis;
+use protocol::ids::{Millis, TopicId};
 use protocol::metadata::backup::RestoreState;
-use protocol::rpc::pb::backup::v1::RestoreBackupRequest;
 use protocol::rpc::pb::backup::v1::restore_backup_request::Moment;
+use protocol::rpc::pb::backup::v1::{RestoreBackupRequest, TopicChoice};
 
 const LAW: Law = Law::RestoredTopicEqualsItsCut;
 /// When the faults of the new cluster begin and end, from its start. The restore begins with them.
@@ -43,7 +41,8 @@ impl Simulation {
             let is_done = run.laws.tally.seen.contains_key(&Sometimes::ClusterRestored);
             (!is_done).then(|| format!("the whole restore has not ended: {:?}", run.operator.restore_progress))
         })?;
-        self.wait_for_backups(LAW, |run| run.laws.hanging_transaction(&run.world))
+        self.wait_for_backups(LAW, |run| run.laws.hanging_transaction(&run.world))?;
+        self.judge_backed_logs()
     }
 }
 
@@ -58,33 +57,83 @@ impl Backed {
         world.begin();
         let mut run = Self::new(world, self.plan);
         (run.bucket, run.laws) = (self.bucket, self.laws.for_successor());
+        run.operator.has_new_key = self.operator.has_new_key;
         let (port, cut) = (run.tasks.port(None), *run.rng.one_of(&run.laws.cuts.restorable()?));
-        run.tasks.spawn(&port.clone(), restore(port, cut));
+        run.tasks.spawn(&port.clone(), restore(port, cut, run.plan.has(Variation::Parts)));
         Ok(run)
     }
 }
 
-/// Repeats the request until the restore is done, since the same request continues one that was interrupted.
-async fn restore(port: Port, cut: u64) {
+async fn restore(port: Port, cut: u64, is_in_parts: bool) {
     port.timer(FAULTS_MS.0).await;
-    let state = || port.with(|run| run.image().backup.restore.as_ref().map(|restore| restore.state));
-    while state().await != Some(RestoreState::Done) {
-        let asked = port.with(move |run| {
-            let (store, moment, who) = (STORE.to_owned(), Some(Moment::Cut(cut)), run.any_broker()?);
-            let request = RestoreBackupRequest { store, moment, execute: true, ..Default::default() };
-            Some(run.send_restore(run.duties.get(&who.id)?.broker.clone(), request))
-        });
-        if let Some(answered) = asked.await {
-            answered.await;
+    let (store, moment) = (STORE.to_owned(), Some(Moment::Cut(cut)));
+    let whole = RestoreBackupRequest { store, moment, execute: true, ..Default::default() };
+    if is_in_parts {
+        restore_parts(&port, cut, &whole).await;
+    } else {
+        restore_topics(&port, whole).await;
+    }
+    judge_offsets(&port, cut).await;
+    let judged = port.with(move |run| {
+        let verdict = run.laws.judge_restored_rules(&run.world.quorum.image, cut);
+        run.check(verdict);
+        run.laws.tally.sometimes(Sometimes::ClusterRestored);
+    });
+    judged.await;
+}
+
+/// Restores the topics in two parts. Then somebody resets the groups, and they are restored alone. The access rules come last.
+async fn restore_parts(port: &Port, cut: u64, whole: &RestoreBackupRequest) {
+    let names = port.with(move |run| run.rng.shuffled(&run.laws.topic_names(cut))).await;
+    let choices: Vec<_> = names.into_iter().map(|name| TopicChoice { name, new_name: String::new() }).collect();
+    for some in choices.chunks(choices.len().div_ceil(2)) {
+        restore_topics(port, RestoreBackupRequest { topics: some.to_vec(), ..whole.clone() }).await;
+    }
+    for (group, input) in judge_offsets(port, cut).await {
+        while !commit_offset(port, &group, input, 0).await {
+            port.timer(200).await;
         }
+        insist(port, RestoreBackupRequest { groups: vec![group], ..whole.clone() }).await;
+        port.with(|run| run.laws.tally.sometimes(Sometimes::GroupsRestoredAlone)).await;
+    }
+    insist(port, RestoreBackupRequest { acls: true, quotas: true, ..whole.clone() }).await;
+}
+
+/// Asks some broker. None: it has not succeeded.
+async fn ask(port: &Port, request: RestoreBackupRequest) -> Option<u64> {
+    let asked = port.with(move |run| {
+        let who = run.any_broker()?;
+        Some(run.send_restore(run.duties.get(&who.id)?.broker.clone(), request))
+    });
+    asked.await?.await?.ok()
+}
+
+async fn insist(port: &Port, request: RestoreBackupRequest) {
+    while ask(port, request.clone()).await.is_none() {
+        port.timer(500).await;
+    }
+}
+
+/// Repeats the request until its restore is done, since the same request continues one that was interrupted.
+async fn restore_topics(port: &Port, request: RestoreBackupRequest) {
+    let done =
+        || port.with(|run| Some(run.image().backup.restore.as_ref().filter(|it| it.state == RestoreState::Done)?.id));
+    let earlier = done().await;
+    while done().await.is_none_or(|id| Some(id) == earlier) {
+        ask(port, request.clone()).await;
         if port.chance(50) {
             port.with(Backed::disturb_restore).await;
         }
         port.rest(1_000, 4_000).await;
     }
+}
+
+/// Compares the groups' offsets with the cut. Returns each group with its input.
+async fn judge_offsets(port: &Port, cut: u64) -> Vec<(String, TopicId)> {
+    let mut groups = Vec::new();
     for (group, offset) in port.with(move |run| run.laws.input_offsets(cut)).await {
-        let found = loop {
-            match fetch_offset(&port, &group).await {
+        let (input, found) = loop {
+            match fetch_offset(port, &group).await {
                 Some(found) => break found,
                 None => port.timer(200).await,
             }
@@ -92,18 +141,7 @@ async fn restore(port: Port, cut: u64) {
         let what = || format!("{group} is at {found}, and at {offset} in cut {cut}");
         let verdict = holds(LAW, found == offset.cast_signed(), what);
         port.with(move |run| run.check(verdict)).await;
+        groups.push((group, input));
     }
-    port.with(|run| run.laws.tally.sometimes(Sometimes::ClusterRestored)).await;
-}
-
-/// A group's offset in the input. None: its coordinator has not answered.
-async fn fetch_offset(port: &Port, group: &str) -> Option<i64> {
-    let topic_id = port.with(|run| run.first_partition(INPUT)).await?.topic.0;
-    let topics = Some(vec![OffsetFetchRequestTopics { topic_id, partition_indexes: vec![0], ..Default::default() }]);
-    let asked = OffsetFetchRequestGroup { group_id: group.to_owned(), member_epoch: -1, topics, ..Default::default() };
-    let says = Says::Group(10, groups::Request::FetchOffsets(asked, true));
-    let heard = Application::new(port, group.to_owned()).say(says).await?;
-    let Heard::Group(Ok(groups::Response::FetchOffsets(response))) = heard else { return None };
-    let found = response.topics.first()?.partitions.first()?;
-    (response.error_code == 0 && found.error_code == 0).then_some(found.committed_offset)
+    groups
 }

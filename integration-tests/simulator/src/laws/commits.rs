@@ -3,6 +3,7 @@
 //! Owns: the images by number, when leaders were deposed, when brokers were called and last heard. Never: knows how a
 //! decision is made; it looks at the image before and after each fact.
 
+use super::causes::Causes;
 use super::law::{Law, holds};
 use super::rule::satisfied;
 use super::sites::degraded_by_policy;
@@ -33,7 +34,11 @@ pub(super) struct Commits {
     /// Brokers that a batch fences whose fate is open.
     fencing: BTreeSet<BrokerId>,
     /// Replicas that have reported their log in a leader epoch. If it has a leader, they have asked to leave the ISR and ELR.
-    reported: BTreeSet<(TopicPartition, LeaderEpoch, BrokerId)>,
+    /// Each has the log ends that it has named.
+    reported: BTreeMap<(TopicPartition, LeaderEpoch, BrokerId), BTreeSet<u64>>,
+    /// Those of them whose log is from before an epoch that is marked as unclean. They leave before they set it aside.
+    overruled: BTreeSet<(TopicPartition, LeaderEpoch, BrokerId)>,
+    pub(super) causes: Causes,
     /// Members to look at: a place was gained, or a restart was proved.
     pub(super) gained: Vec<(TopicPartition, BrokerId)>,
     pub(super) let_in: Vec<LetIn>,
@@ -163,19 +168,29 @@ impl Commits {
                         let ends_move = old.is_moving() && !new.is_moving();
                         let with_factor = ends_move.then(|| with_next_factor(batch, fact, at, after)).flatten();
                         let after = with_factor.as_ref().unwrap_or(after);
-                        elected(at, old, new)?;
-                        let has_left = |b| old.leader.is_some() && self.reported.contains(&(at, old.leader_epoch, b));
-                        eligible(at, old, new, before, after, has_left)?;
+                        elected(at, old, new, |b| self.reported.get(&(at, old.leader_epoch, b)))?;
+                        let has_left =
+                            |b| old.leader.is_some() && self.reported.contains_key(&(at, old.leader_epoch, b));
+                        let dropped = eligible(at, old, new, before, after, has_left)?;
+                        let needs_fault = |b: &BrokerId| {
+                            old.leader.is_none() || !self.overruled.contains(&(at, old.leader_epoch, *b))
+                        };
+                        self.causes.dropped.extend(dropped.into_iter().filter(needs_fault).map(|b| (at, b)));
                         moved(at, old, new, before, after)?;
                         degraded_by_policy(at, old, new, after)?;
                     }
-                    let joined = new.isr.iter().filter(|b| !old.isr.contains(b));
-                    self.gained.extend(joined.map(|b| (at, *b)));
+                    new.isr.iter().filter(|b| !old.isr.contains(b)).for_each(|b| self.joined(at, *b, after));
                 }
             }
             _ => {}
         }
         Ok(())
+    }
+
+    fn joined(&mut self, at: TopicPartition, id: BrokerId, image: &MetadataImage) {
+        self.gained.push((at, id));
+        let life = image.brokers.get(id).and_then(|broker| self.lives.get(&broker.process_id));
+        self.causes.joined_in.extend(life.map(|life| ((at, id), *life)));
     }
 
     /// Nobody is let in with a place from before.
@@ -222,7 +237,12 @@ impl Commits {
         }
         for (command, _) in decided {
             if let Command::ReportLogEnds(report) = command {
-                self.reported.extend(report.ends.iter().map(|end| (end.at, end.leader_epoch, report.broker)));
+                for end in &report.ends {
+                    let marked = self.image().and_then(|image| image.topics.partition(end.at)?.unclean_epoch);
+                    let is_overruled = end.last_epoch < marked.map(|epoch| epoch.0);
+                    self.overruled.extend(is_overruled.then_some((end.at, end.leader_epoch, report.broker)));
+                    self.reported.entry((end.at, end.leader_epoch, report.broker)).or_default().insert(end.log_end);
+                }
             }
         }
         let Some(image) = self.image() else { return Ok(()) };
@@ -249,15 +269,22 @@ impl Commits {
     }
 }
 
-fn elected(at: TopicPartition, old: &Partition, new: &Partition) -> Result<(), String> {
+fn elected<'a>(
+    at: TopicPartition,
+    old: &Partition,
+    new: &Partition,
+    reported: impl Fn(BrokerId) -> Option<&'a BTreeSet<u64>>,
+) -> Result<(), String> {
     let rises = new.leader_epoch >= old.leader_epoch && new.partition_epoch > old.partition_epoch;
     holds(Law::OneLeaderPerEpoch, rises, || format!("{at}: its epochs do not rise: {old:?} to {new:?}"))?;
     let Some(leader) = new.leader.filter(|_| new.leader_epoch > old.leader_epoch) else { return Ok(()) };
     let member = old.isr.contains(&leader) || old.elr.contains(&leader);
     let what = || format!("{at}: broker {leader} leads, from outside of ISR {:?} and ELR {:?}", old.isr, old.elr);
-    // Such a leader still has to hold everything acknowledged.
+    // Such a leader must have exposed a member's log as too short, and still has to hold everything acknowledged.
+    let mut members = old.isr.iter().chain(&old.elr).filter_map(|b| reported(*b)).flatten();
+    let exposes = reported(leader).and_then(BTreeSet::last).is_some_and(|own| members.any(|end| end < own));
     let is_marked = new.unclean_epoch == Some(new.leader_epoch);
-    holds(Law::ElectedFromMembers, member || is_marked, what)
+    holds(Law::ElectedFromMembers, member || (is_marked && exposes), what)
 }
 
 /// The image with the replication factor that the same batch gives a partition after `fact`, if it does. A move that changes the number of
@@ -295,6 +322,7 @@ fn moved(
     holds(Law::MovesKeepTheRule, kept, what)
 }
 
+/// Returns the members that are dropped while the ISR does not meet the rule.
 fn eligible(
     at: TopicPartition,
     old: &Partition,
@@ -302,13 +330,14 @@ fn eligible(
     before: &MetadataImage,
     after: &MetadataImage,
     has_left: impl Fn(BrokerId) -> bool,
-) -> Result<(), String> {
+) -> Result<Vec<BrokerId>, String> {
     if satisfied(after, at, &new.isr) {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let keeps = |b: &&BrokerId| new.isr.contains(b) || new.elr.contains(b);
     let restarted = |b: &&BrokerId| before.brokers.get(**b).is_none_or(|b| !b.proved);
     let lost = old.isr.iter().chain(&old.elr).find(|b| !keeps(b) && !restarted(b) && !has_left(**b));
     let what = || format!("{at}: broker {lost:?} is not eligible any more, and ISR {:?} does not suffice", new.isr);
-    holds(Law::EligibleStay, lost.is_none(), what)
+    holds(Law::EligibleStay, lost.is_none(), what)?;
+    Ok(old.isr.iter().chain(&old.elr).filter(|b| !keeps(b)).copied().collect())
 }

@@ -1,7 +1,7 @@
 //! Whom a leader counts, against what they really hold: as its high watermark rises, and as it asks for the ISR to grow.
 //!
 //! Owns: where each leader epoch began. Never: knows what positions a leader has noted; it opens the members' logs.
-//! Of a member that lives under another registration than the one counted nothing is said.
+//! A member that has died or gone on to another leader is judged by what it had under the registration and the leader that count it.
 
 use super::law::{Law, holds};
 use crate::node::Node;
@@ -10,6 +10,7 @@ use crate::told::Who;
 use broker_replica::RoleName;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
+use protocol::metadata::image::MetadataImage;
 use std::collections::BTreeMap;
 
 type Nodes = BTreeMap<BrokerId, Node>;
@@ -29,6 +30,8 @@ pub(super) struct Counted {
     /// Leaders whose high watermark has just risen.
     pub(super) risen: Vec<(Who, TopicPartition)>,
     pub(super) wanted: Vec<Wanted>,
+    /// The highest log end and durable end of each replica, by its registration and the leader epoch that it knew.
+    reached: BTreeMap<(TopicPartition, BrokerId, BrokerEpoch, LeaderEpoch), (u64, u64)>,
 }
 
 /// What a member has: log end and durable end. None: nothing can be said of it.
@@ -43,6 +46,23 @@ fn leader(nodes: &Nodes, who: Who) -> Option<&Process> {
 }
 
 impl Counted {
+    pub(super) fn note(&mut self, process: &Process, at: TopicPartition) {
+        let (Some(epoch), Some(log), Some(place)) =
+            (process.epoch(), process.log_of(at), process.image().topics.partition(at))
+        else {
+            return;
+        };
+        let reached = self.reached.entry((at, process.who().id, epoch, place.leader_epoch)).or_default();
+        *reached = (reached.0.max(log.end_offset()), reached.1.max(log.durable_end()));
+    }
+
+    /// The most that a replica can have confirmed to a leader with this image.
+    pub(super) fn confirmed(&self, known: &MetadataImage, at: TopicPartition, id: BrokerId) -> u64 {
+        let Some((broker, place)) = known.brokers.get(id).zip(known.topics.partition(at)) else { return 0 };
+        let (end, durable) = self.reached.get(&(at, id, broker.epoch, place.leader_epoch)).copied().unwrap_or_default();
+        if known.topic_config(at.topic).flush_policy == FlushPolicy::Sync { durable } else { end }
+    }
+
     /// A replica leads, and its log ends there.
     pub(super) fn leads(&mut self, at: TopicPartition, epoch: LeaderEpoch, id: BrokerId, end: u64) {
         self.begun.entry((at, epoch)).or_insert((id, end));
@@ -73,6 +93,11 @@ impl Counted {
             self.is_alone(process, at, place.leader_epoch, needed)?;
             let strict = process.image().topic_config(at.topic).flush_policy == FlushPolicy::Sync;
             for id in &place.isr {
+                let confirmed = self.confirmed(process.image(), at, *id);
+                let what = || {
+                    format!("{at}: broker {} commits {needed}, member {id} has confirmed at most {confirmed}", who.id)
+                };
+                holds(Law::WatermarkIsHeld, confirmed >= needed, what)?;
                 let Some(epoch) = process.image().brokers.get(*id).map(|b| b.epoch) else { continue };
                 let Some((end, durable, member)) = ends(nodes, *id, epoch, at) else { continue };
                 // Unknown to this leader, it was moved away and added again. The log that answered is gone with its place in the ISR.
@@ -102,6 +127,11 @@ impl Counted {
             let needed = partition.replica().high_watermark().max(begun);
             let strict = process.image().topic_config(at.topic).flush_policy == FlushPolicy::Sync;
             for (id, epoch) in isr.iter().filter(|(id, _)| !place.isr.contains(id)) {
+                let confirmed = self.confirmed(process.image(), at, *id);
+                let what = || {
+                    format!("{at}: broker {} asks for {id} at {needed}, who has confirmed at most {confirmed}", who.id)
+                };
+                holds(Law::GrowthIsEarned, confirmed >= needed, what)?;
                 let Some((end, durable, member)) = ends(nodes, *id, *epoch, at) else { continue };
                 // Who follows another leader by now may have cut what was never committed.
                 if member.image().topics.partition(at).is_none_or(|p| p.leader_epoch != leads) {

@@ -1,15 +1,17 @@
-//! The committed batches of one partition, each copied from the first log in which it was seen below the high watermark. Every
+//! The committed batches of one partition, each copied from the first log in which it was seen. Every
 //! other log, acknowledgement and read is compared with them.
 //!
 //! The history never forgets a batch. It skips what a log cannot read, because other laws deal with damage.
 
 use super::law::{Law, holds};
-use super::values::Values;
+use crate::disks::FIRST_BATCH_AT;
+use crate::node::Node;
+
 use crate::process::value_of;
 use bytes::Bytes;
-use log::Log;
+use log::{EpochStart, Log};
 use protocol::batch::{Header, Limits, batches, records};
-use protocol::ids::{Millis, TopicPartition};
+use protocol::ids::{BrokerId, Millis, TopicPartition};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
@@ -23,6 +25,10 @@ pub(super) struct History {
     pub(super) trimmed_to: u64,
     /// When a log was first seen to end at each offset.
     pub(super) reached_at: BTreeMap<u64, Millis>,
+    /// The batches that are not committed, by its leader epoch and first offset. A log may lose one in the turn in which it is committed.
+    written: BTreeMap<(u32, u64), (Header, Bytes)>,
+    /// The leader epochs of each replica when it was last seen.
+    epochs: BTreeMap<BrokerId, Vec<EpochStart>>,
 }
 
 impl History {
@@ -46,14 +52,16 @@ impl History {
         self.batches.range(offset..).map(|(_, batch)| batch)
     }
 
-    /// The newest timestamp of the records at these offsets. Markers are left out, because a broker's clock has dated them.
+    /// The time of the newest batch at these offsets, or None unless all are known. A marker that a broker's clock has dated in the
+    /// future counts from its arrival.
     pub(super) fn newest_in(&self, offsets: std::ops::Range<u64>) -> Option<i64> {
-        if self.end < offsets.end {
-            return self.reached_at.range(offsets.end..).map(|(_, at)| crate::clock::wall(*at)).min();
-        }
+        let arrival = |header: &Header| {
+            let reached = self.reached_at.range(header.next_offset()..).map(|(_, at)| crate::clock::wall(*at));
+            header.attributes.is_control().then(|| reached.min()).flatten().unwrap_or(i64::MAX)
+        };
         let headers = self.batches.range(..offsets.end).rev().filter_map(|(_, batch)| Header::parse(batch).ok());
         let within = headers.take_while(|header| header.next_offset() > offsets.start);
-        within.filter(|header| !header.attributes.is_control()).map(|header| header.max_timestamp).max()
+        within.map(|header| header.max_timestamp.min(arrival(&header))).max().filter(|_| offsets.end <= self.end)
     }
 
     /// Whether one committed batch begins at `base` and goes on past `offset`, which is not before it.
@@ -104,20 +112,27 @@ impl History {
         Ok(next)
     }
 
-    /// Takes in newly committed batches of a compacted log on a tainted disk, as far as they can be read. For other logs the
-    /// history waits for a sound replica, but here that one might only get what compaction has left.
-    pub(super) fn take_before_compaction(
-        &mut self,
-        log: &Log,
-        high_watermark: u64,
-        values: &mut Values,
-        at: TopicPartition,
-    ) -> Result<(), String> {
-        let mut fresh = Vec::new();
-        if self.is_compacted {
-            self.compare(log, self.end, high_watermark, true, &mut fresh)?;
+    /// Notes what a replica has appended, and takes in what it has committed, even if it can no longer read that. Returns those values.
+    pub(super) fn follow(&mut self, node: &Node, at: TopicPartition, log: &Log, high_watermark: u64) -> Vec<u64> {
+        let (epochs, mut fresh) = (log.epochs().entries(), Vec::new());
+        if let Some(last) = epochs.last() {
+            let noted = self.written.range((last.epoch, 0)..=(last.epoch, u64::MAX)).next_back();
+            let from =
+                noted.map_or(last.start, |(_, (header, _))| header.next_offset()).max(self.end).max(log.start_offset());
+            let appended = crate::linked::read(log, from, log.end_offset()).ok();
+            for (header, batch) in appended.or_else(|| from_files(node, at, log, from, last.epoch)).unwrap_or_default()
+            {
+                self.written.insert((last.epoch, header.base_offset), (header, batch));
+            }
         }
-        values.committed(at, &fresh)
+        let earlier = self.epochs.insert(node.id, epochs.to_vec()).unwrap_or_default();
+        while self.end < high_watermark {
+            let known = if self.end < log.start_offset() { &earlier[..] } else { epochs };
+            let epoch = known.iter().rfind(|epoch| epoch.start <= self.end);
+            let Some((header, batch)) = epoch.and_then(|it| self.written.remove(&(it.epoch, self.end))) else { break };
+            self.take(&header, &batch, &mut fresh);
+        }
+        fresh
     }
 
     /// Checks that the records which compaction has left in a batch are the committed ones.
@@ -139,4 +154,25 @@ impl History {
             fresh.push(value);
         }
     }
+}
+
+/// The batches of an epoch from an offset on, straight from the files. A log refuses to read even new batches if damage is next to them.
+fn from_files(node: &Node, at: TopicPartition, log: &Log, from: u64, epoch: u32) -> Option<Vec<(Header, Bytes)>> {
+    let (dir, mut stored) = (node.process.as_ref()?.dir_of(at), Vec::new());
+    for segment in log.segments().iter().filter(|segment| segment.next > from) {
+        let file = node.disk.contents(&dir.join(format!("{:020}.log", segment.base))).ok()?;
+        stored.extend(
+            file.into_iter().skip(usize::try_from(FIRST_BATCH_AT).ok()?).take(usize::try_from(segment.bytes).ok()?),
+        );
+    }
+    let stored = Bytes::from(stored);
+    (0..stored.len()).rev().filter(|start| stored[*start..].starts_with(&from.to_be_bytes())).find_map(|start| {
+        let rest = stored.slice(start..);
+        let found: Vec<_> = batches(&rest)
+            .map_while(Result::ok)
+            .map_while(|batch| Some((Header::parse(&batch).ok()?, batch)))
+            .collect();
+        (found.first()?.0.leader_epoch == Some(epoch) && found.last()?.0.next_offset() == log.end_offset())
+            .then_some(found)
+    })
 }

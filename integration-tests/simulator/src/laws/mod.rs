@@ -7,12 +7,14 @@
 //! * `commits`: the metadata log and every image
 //! * `replicas`, with `history` and `values`: logs, acknowledgements, reads, and what members of the ISR hold
 //! * `counted`: the replicas that a leader counts for its high watermark
+//! * `causes`: the faults that let a replica lose its eligibility
 //! * `alters`: requests to change the ISR
 //! * `rule` and `sites`: the durability rule, and what survives the loss of a data centre
 //! * `goals`: the survival goals, while health says "healthy"
 //! * `groups`, `transactions` and `tables`: consumer groups, transactions and compacted partitions
 
 mod alters;
+mod causes;
 mod commits;
 mod counted;
 mod goals;
@@ -47,7 +49,7 @@ use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::Fact;
 use protocol::rpc::pb::metadata::v1::{FeedBatch, FeedItem, feed_item::Item};
-use replicas::{Ack, Replicas};
+use replicas::{Ack, Replicas, Trials};
 pub(super) use rule::{Rule, may_degrade, setting};
 use std::collections::{BTreeMap, BTreeSet};
 pub(super) use tables::judge as judge_table;
@@ -69,8 +71,7 @@ pub(super) struct Laws {
     unclean_asked: BTreeSet<TopicPartition>,
     /// The topics that have had another flush policy than `sync`.
     unsynced: BTreeSet<TopicId>,
-    /// The brokers that have lost their power or had a faulty disk, and so may have lost what they had not synced.
-    forgetful: BTreeSet<BrokerId>,
+
     /// When the batch committed that ended a leader's epoch.
     deposed: BTreeMap<(TopicPartition, LeaderEpoch), Millis>,
     /// The newest leader epoch in which each producer has offered a batch, and its first sequence number there.
@@ -146,20 +147,19 @@ impl Laws {
             }
             Told::Answered { broker, fenced: false, .. } => self.commits.heard(now, broker),
             Told::Ended { who, power: true } => {
-                self.forgetful.insert(who.id);
+                self.commits.causes.struck_in.insert(who.id, who.life);
                 self.replicas.power_fails(who.id, &self.commits);
                 Ok(())
             }
             Told::Asked { values, .. } => {
                 self.values.asked(values);
+                self.transactions.sent(values, &mut self.tally);
                 Ok(())
             }
             Told::Refused { at, values, code, .. } => self.values.refused(at, values, code),
             Told::Written { who, at, acks: Acks::All, base, values, .. } => {
-                let is_numbered = self.transactions.has(values) || self.values.are_numbered(values);
-                let is_retry =
-                    is_numbered && self.values.were_asked_again(values) && base < self.replicas.committed_end(at);
-                self.replicas.acks.push(Ack { who, at, base, values: values.to_vec(), is_retry });
+                let is_repeated_marker = values.is_empty() && base < self.replicas.committed_end(at);
+                self.replicas.acks.push(Ack { who, at, base, values: values.to_vec(), is_repeated_marker });
                 self.acknowledged(at, base, values)
             }
             Told::Deleted { .. }
@@ -204,8 +204,10 @@ impl Laws {
                     && before.topics.partition(at).is_some_and(|old| !old.elr.is_empty())
                     && unclean.log_end >= self.replicas.acked_under_sync(at);
                 let is_by_policy = passes_over_member || after.topic_config(at.topic).flush_policy != FlushPolicy::Sync;
-                let has_cause =
-                    before.topics.partition(at).is_some_and(|old| old.hosts().any(|id| self.forgetful.contains(&id)));
+                let has_cause = before
+                    .topics
+                    .partition(at)
+                    .is_some_and(|old| old.hosts().any(|id| self.commits.causes.may_have_forgotten(at, id)));
                 let asked = self.unclean_asked.contains(&at) || (is_by_policy && has_cause);
                 let what = || format!("{at}: an unclean election that nobody asked for");
                 holds(Law::ElectedFromMembers, asked, what)?;
@@ -215,12 +217,17 @@ impl Laws {
             if let Fact::TopicDeleted(deleted) = fact {
                 self.groups.topic_deleted(deleted.topic);
                 self.transactions.deleted.insert(deleted.topic);
+                self.transactions.once_deleted.insert(deleted.topic);
             }
             if let Fact::TopicUndeleted(restored) = fact {
                 self.transactions.deleted.remove(&restored.topic);
             }
         }
         self.unclean_asked.retain(|at| after.topics.partition(*at).is_some_and(|state| state.leader.is_none()));
+        self.commits
+            .causes
+            .lost_with_disk
+            .retain(|at| after.topics.partition(*at).is_some_and(|state| state.leader.is_none()));
         if self.is_linked {
             super::linked::partitions_in(after).for_each(|(at, _)| self.give_up(at, 0));
         }
@@ -241,7 +248,16 @@ impl Laws {
 
     /// Tries a power cut on a sample of all flushes only. Each try copies the whole disk.
     pub(super) fn sample_power_cuts(&mut self) {
-        self.replicas.samples_all = true;
+        self.replicas.trials = Trials::Sample;
+    }
+
+    pub(super) fn try_all_power_cuts(&mut self) {
+        self.replicas.trials = Trials::All;
+    }
+
+    /// Whether a partition has no leader since its last member was dropped with a tainted disk.
+    pub(super) fn has_lost_a_disk(&self, at: TopicPartition) -> bool {
+        self.commits.causes.lost_with_disk.contains(&at)
     }
 
     /// Stops following a partition that may lose its records from this offset on. Earlier ones must still be there in the end.
@@ -305,7 +321,7 @@ impl Laws {
     pub(super) fn after(&mut self, now: Millis, id: BrokerId, nodes: &BTreeMap<BrokerId, Node>) -> Result<(), String> {
         let Some(node) = nodes.get(&id) else { return Ok(()) };
         stops_if_poisoned(node)?;
-        self.forgetful.extend((node.tainted || node.failing).then_some(id));
+        self.commits.causes.struck_in.extend((node.tainted || node.failing).then_some((id, node.life)));
         let quiet = node.disk.clone();
         quiet.unhooked(|| {
             for at in self.replicas.look(now, node, &mut self.values)? {
@@ -327,7 +343,7 @@ impl Laws {
         for at in &process.touched {
             if let Some((partition, history)) = process.partition(*at).zip(self.replicas.history(*at)) {
                 self.transactions.follow(now, *at, history, &mut self.tally)?;
-                self.transactions.look(process.who(), partition, self.replicas.committed_end(*at))?;
+                self.transactions.look(process.who(), partition)?;
             }
         }
         Ok(())
@@ -368,6 +384,10 @@ impl Laws {
             let has = process.map(|p| p.image().batch_no);
             let what = || format!("broker {id} is let in, its image is at {has:?}; batch {needed} called for it");
             holds(Law::UnfencedWhenFit, has.is_none_or(|has| has >= needed), what)?;
+        }
+        for (at, id) in std::mem::take(&mut self.commits.causes.dropped) {
+            let is_durable = !self.unsynced.contains(&at.topic) && self.replicas.committed_end(at) > 0;
+            nodes.get(&id).map_or(Ok(()), |node| self.commits.causes.judge_dropped(at, node, is_durable))?;
         }
         for (at, id) in std::mem::take(&mut self.commits.gained) {
             if let Some(node) = nodes.get(&id) {
@@ -421,6 +441,7 @@ impl Laws {
     /// An acknowledgement left the leader. No offset is acknowledged with two values.
     pub(super) fn acknowledged(&mut self, at: TopicPartition, base: u64, values: &[u64]) -> Result<(), String> {
         self.tally.acked += values.len() as u64;
+        self.tally.saw_if(values.len() > 200, Sometimes::HugeBatchAcknowledged);
         let partition = self.commits.image().and_then(|image| image.topics.partition(at));
         if partition.is_some_and(|partition| partition.protection.degraded.is_some()) {
             self.tally.sometimes(Sometimes::AckedWhileDegraded);

@@ -2,8 +2,8 @@
 //!
 //! This file keeps the history of each partition, how far each log was compared with it, what was acknowledged, and which
 //! records a machine must still have after a power cut. A partition is not checked after an unclean election.
-//! A tainted disk may lack any record until it has caught up. The exception is a replaced disk whose restart proof was
-//! accepted: the proof claims that it has the records. Likewise a disk from a snapshot must have them as soon as it leads.
+//! A tainted disk may lack records until its restart proof is accepted. If it is a snapshot, or its last write was damaged, the proof
+//! cannot show that, and it must have the records only when it leads.
 
 use super::commits::Commits;
 use super::counted::{Counted, Wanted};
@@ -23,7 +23,6 @@ use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
-use uuid::Uuid;
 
 /// How a replica stood when it was last looked at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,8 +51,8 @@ pub(super) struct Ack {
     pub(super) at: TopicPartition,
     pub(super) base: u64,
     pub(super) values: Vec<u64>,
-    /// It is for a batch that was committed before, which needs nobody any more.
-    pub(super) is_retry: bool,
+    /// It is for a marker that was committed before. No client hears of that.
+    pub(super) is_repeated_marker: bool,
 }
 
 #[derive(Debug, Default)]
@@ -62,11 +61,10 @@ pub(super) struct Replicas {
     /// Largest high watermark that any replica has had, those with tainted disks included.
     committed: BTreeMap<TopicPartition, u64>,
     seen: BTreeMap<(BrokerId, TopicPartition), Seen>,
-    /// The highest log end that each replica has had, in any life.
-    reached: BTreeMap<(BrokerId, TopicPartition), u64>,
+
     acked: BTreeMap<TopicPartition, Acked>,
     owed: BTreeMap<BrokerId, Vec<(TopicPartition, u64)>>,
-    homes: BTreeMap<BrokerId, Uuid>,
+
     /// What the last start of each broker found damaged or missing.
     wanting: BTreeMap<BrokerId, BTreeSet<TopicPartition>>,
     unclean: BTreeSet<TopicPartition>,
@@ -74,8 +72,17 @@ pub(super) struct Replicas {
     allowed: BTreeMap<TopicPartition, Allowed>,
     pub(super) acks: Vec<Ack>,
     counted: Counted,
-    /// Power cuts are tried on a sample of all flushes, also in logs that were cut.
-    pub(super) samples_all: bool,
+    pub(super) trials: Trials,
+}
+
+/// The flushes after which a power cut is tried.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Trials {
+    Sample,
+    /// A sample, and all of logs that were cut in this life.
+    #[default]
+    CutLogs,
+    All,
 }
 
 /// What may be removed from the head of a partition.
@@ -134,7 +141,7 @@ impl Replicas {
         self.histories.get(&at).filter(|_| !self.is_given_up(at))
     }
 
-    /// Where the committed records end. The history ends earlier while only tainted disks have the rest.
+    /// Where the committed records end.
     pub(super) fn committed_end(&self, at: TopicPartition) -> u64 {
         self.committed.get(&at).copied().unwrap_or(0)
     }
@@ -232,23 +239,25 @@ impl Replicas {
     ) -> Result<Vec<TopicPartition>, String> {
         let mut cut = Vec::new();
         let Some(process) = &node.process else { return Ok(cut) };
-        if !node.tainted {
-            self.homes.insert(node.id, process.directory());
-        }
+
         for at in &process.touched {
-            let reached = self.reached.entry((node.id, *at)).or_default();
-            *reached = process.log_of(*at).map_or(0, log::Log::end_offset).max(*reached);
+            self.counted.note(process, *at);
             if let Some(partition) = process.partition(*at).filter(|_| !self.unclean.contains(at)) {
                 let (durable, generation) =
                     self.seen.get(&(node.id, *at)).map_or((0, 0), |s| (s.durable, s.generation));
-                self.histories.entry(*at).or_default().reached_at.entry(partition.log().end_offset()).or_insert(now);
+                let history = self.histories.entry(*at).or_default();
+                history.reached_at.entry(partition.log().end_offset()).or_insert(now);
+                values.committed(
+                    *at,
+                    &history.follow(node, *at, partition.log(), partition.replica().high_watermark()),
+                )?;
                 if self.look_at(now, process, partition, node.tainted, values)? {
                     cut.push(*at);
                 }
                 // A truncation that fails halfway leaves the old end in memory. The process stops without telling it to anybody.
                 let is_half_cut = partition.log().is_poisoned() && partition.log().generation() != generation;
                 if !is_half_cut {
-                    survives(*at, node, process, durable, self.samples_all)?;
+                    survives(*at, node, process, durable, self.trials)?;
                 }
             } else if process.log_of(*at).is_none() && !placed(process, node.id, *at) {
                 // Its replica was moved away: what it had is no measure of what comes in its place.
@@ -310,7 +319,7 @@ impl Replicas {
             let most = allowed.asked.max(if allowed.by_retention { trimmed_before } else { before.start });
             let what = || format!("{at}: broker {id} dropped its head up to {start}, allowed is {most}");
             let is_due = start <= most || has_expired(time, process, partition, history, most);
-            holds(Law::TrimsAreCommitted, is_due || keeps_retention_bytes(process, partition, history), what)?;
+            holds(Law::TrimsAreCommitted, is_due || keeps_retention_bytes(process, at, start), what)?;
         }
         let committed = self.committed.entry(at).or_default();
         *committed = high_watermark.max(*committed);
@@ -320,9 +329,10 @@ impl Replicas {
             now.same = compared.map_err(|e| format!("{e}: {at} on broker {id}, below {high_watermark}"))?;
             judge_readable(id, at, log, now.same..high_watermark)?;
             values.committed(at, &fresh)?;
-        } else if tainted {
-            history.take_before_compaction(log, high_watermark, values, at)?;
         }
+        let what =
+            || format!("{at}: broker {id} commits {high_watermark}, and no log has had offset {}", history.end());
+        holds(Law::CommittedStays, history.end() >= high_watermark, what)?;
         self.seen.insert((id, at), now);
         Ok(before.is_some_and(|before| before.generation != generation))
     }
@@ -342,13 +352,13 @@ impl Replicas {
         let Some(topic) = process.image().topics.get(at.topic).filter(|_| !self.unclean.contains(&at)) else {
             return Ok(());
         };
-        if let Some(image) = commits.image().filter(|_| !ack.is_retry) {
+        if let Some(image) = commits.image().filter(|_| !ack.is_repeated_marker) {
             // A marker has an offset, but no value.
-            survives_a_site(at, end.max(base + 1), image, process.image(), nodes, &self.reached)?;
+            survives_a_site(at, end.max(base + 1), image, process.image(), nodes, &self.counted)?;
         }
         let isr = topic.partition(at.partition).map_or(&[][..], |p| &p.isr);
         let what = || format!("{at}: broker {} acknowledged {base}..{end}, its image has ISR {isr:?}", who.id);
-        holds(Law::AckNeedsTheRule, ack.is_retry || satisfied(process.image(), at, isr), what)?;
+        holds(Law::AckNeedsTheRule, ack.is_repeated_marker || satisfied(process.image(), at, isr), what)?;
         if node.is_some_and(|n| !n.tainted)
             && let Some(log) = process.log_of(at)
         {
@@ -391,10 +401,10 @@ impl Replicas {
         };
         let registered = image.brokers.get(id).filter(|b| Some(b.epoch) == process.epoch());
         let proved = registered.is_some_and(|b| b.proved);
-        let empty = self.homes.get(&id).is_some_and(|home| *home != process.directory());
+
         let is_live = image.topics.get(at.topic).is_some_and(protocol::metadata::topics::Topic::is_live);
         let leads = is_live && image.topics.partition(at).is_some_and(|p| p.leader == Some(id));
-        let is_trusted = proved && (empty || (node.is_from_snapshot && leads));
+        let is_trusted = proved && (leads || !(node.is_from_snapshot || node.torn.contains(&at)));
         // A log that the start itself found wanting, and set aside, proves nothing.
         if (node.tainted && !is_trusted) || (!proved && !process.is_whole(at)) {
             return Ok(());
@@ -460,13 +470,14 @@ fn may_commit(process: &Process, at: TopicPartition) -> bool {
     image.topics.partition(at).is_some_and(|p| satisfied(image, at, &p.isr))
 }
 
-/// Whether a log has a limit of its size, and the batches that were written from its start on still fill that.
-fn keeps_retention_bytes(process: &Process, partition: &Partition, history: &History) -> bool {
-    let (log, limit) = (partition.log(), process.image().topic_config(partition.at().topic).retention_bytes);
-    // Compaction may have made the log smaller in the same turn.
-    let written = history.batches_from(log.start_offset()).map(|batch| batch.len() as u64);
-    let compacted: u64 = if history.is_compacted { written.sum() } else { 0 };
-    limit.is_some_and(|limit| log.size_bytes() + compacted >= limit)
+/// Whether retention has trimmed a log to this start, and left it at least `retention.bytes`.
+fn keeps_retention_bytes(process: &Process, at: TopicPartition, start: u64) -> bool {
+    let limit = process.image().topic_config(at.topic).retention_bytes;
+    process
+        .retained
+        .get(&at)
+        .zip(limit)
+        .is_some_and(|((trimmed_to, bytes), limit)| *trimmed_to == start && *bytes >= limit)
 }
 
 /// Whether all batches between an offset and the start of a log are older than `retention.ms`.
@@ -475,9 +486,8 @@ fn has_expired(now: Millis, process: &Process, partition: &Partition, history: &
     // A broker that hears only one controller goes by its own clock. Otherwise it extrapolates theirs, at a rate that may be 4 % high.
     let clock = process.setup.clock;
     let time = if clock.wall_error == 0 { wall(now) } else { clock.wall(now).max(wall(now + now / 25)) };
-    limit.is_some_and(|ms| {
-        history.newest_in(from..partition.log().start_offset()) <= Some(time.saturating_sub_unsigned(ms))
-    })
+    let newest = history.newest_in(from..partition.log().start_offset());
+    limit.zip(newest).is_some_and(|(ms, newest)| newest <= time.saturating_sub_unsigned(ms))
 }
 
 /// A comparison on a sound disk has left out these offsets, which must not be because the log cannot be read.
@@ -491,12 +501,11 @@ fn placed(process: &Process, id: BrokerId, at: TopicPartition) -> bool {
     process.image().topics.partition(at).is_some_and(|p| p.hosts().any(|host| host == id))
 }
 
-/// What a log that was cut in this life calls durable is there after a power cut that keeps nothing else. Of other logs
-/// a sample is looked at.
-fn survives(at: TopicPartition, node: &Node, process: &Process, before: u64, samples_all: bool) -> Result<(), String> {
+/// What a log calls durable is there after a power cut that keeps nothing else.
+fn survives(at: TopicPartition, node: &Node, process: &Process, before: u64, trials: Trials) -> Result<(), String> {
     let Some(log) = process.log_of(at).filter(|_| !node.tainted) else { return Ok(()) };
-    let (durable, cut) = (log.durable_end(), log.generation() > 0 && !samples_all);
-    if durable <= before || !(cut || durable % 64 == 0) {
+    let (durable, cut) = (log.durable_end(), log.generation() > 0 && trials == Trials::CutLogs);
+    if durable <= before || !(trials == Trials::All || cut || durable % 64 == 0) {
         return Ok(());
     }
     let found = process.after_power_cut(at, &node.disk);

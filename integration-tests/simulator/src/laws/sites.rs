@@ -3,6 +3,7 @@
 //!
 //! Never: calls the product's placement or its ranking of placements.
 
+use super::counted::Counted;
 use super::law::{Law, holds};
 use super::rule::{Rule, may_degrade, setting};
 use crate::node::Node;
@@ -15,22 +16,23 @@ use protocol::metadata::topics::Partition;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Records below `end` have just been acknowledged. `image` is the controllers', which is what an operator is shown, and
-/// `known` is the leader's. `reached` has the highest log end that each replica has ever had.
+/// `known` is the leader's.
 pub(super) fn survives_a_site(
     at: TopicPartition,
     end: u64,
     image: &MetadataImage,
     known: &MetadataImage,
     nodes: &BTreeMap<BrokerId, Node>,
-    reached: &BTreeMap<(BrokerId, TopicPartition), u64>,
+    counted: &Counted,
 ) -> Result<(), String> {
     let Some(partition) = image.topics.partition(at).filter(|_| Rule::of(image, at).dcs >= 2) else { return Ok(()) };
     // A stricter setting applies once the leader has it. A rule that the controllers raise or restore by themselves is not excused,
     // because they do that only when the ISR satisfies it already.
     let (wanted, applied) = (image.topic_config(at.topic), known.topic_config(at.topic));
+    let is_degraded = known.topics.partition(at).is_some_and(|p| p.protection.degraded.is_some());
     let is_behind = applied.min_insync_replicas < wanted.min_insync_replicas.min(2)
         || applied.min_insync_dcs < wanted.min_insync_dcs
-        || (may_degrade(known, at.topic) && !may_degrade(image, at.topic));
+        || (is_degraded && may_degrade(known, at.topic) && !may_degrade(image, at.topic));
     if is_behind && Rule::of(known, at).dcs < 2 {
         return Ok(());
     }
@@ -40,11 +42,11 @@ pub(super) fn survives_a_site(
             || known.topics.partition(at).is_some_and(|p| p.isr.contains(id))
     };
     let may_hold = |id: &BrokerId| {
-        let process = nodes.get(id).filter(|node| !node.tainted).and_then(|node| node.process.as_ref());
+        let process = nodes.get(id).and_then(|node| node.process.as_ref());
         let has_them = process.and_then(|process| process.log_of(at)).is_some_and(|log| log.end_offset() >= end);
         // A member that has died or restarted since it confirmed the records may have lost them. Other laws say when it may.
         let epoch = known.brokers.get(*id).map(|broker| broker.epoch);
-        let had_them = reached.get(&(*id, at)).is_some_and(|reached| *reached >= end);
+        let had_them = counted.confirmed(known, at, *id) >= end;
         has_them || (had_them && was_counted(id) && process.is_none_or(|process| process.epoch() != epoch))
     };
     let holders: Vec<BrokerId> = partition.hosts().filter(may_hold).collect();

@@ -24,6 +24,10 @@ struct Fate {
     /// Since when somebody outside of the cluster can know that it is committed.
     committed_at: Option<Millis>,
     has_offset: bool,
+    /// The topic of its second offset.
+    second_topic: Option<TopicId>,
+    /// How many epochs had been granted when its producer got its own.
+    tenure: u64,
     values: Vec<(TopicPartition, u64)>,
 }
 
@@ -39,8 +43,7 @@ struct Open {
 struct Committed {
     /// History is known up to here.
     next: u64,
-    /// Some records below that were gone before the history could take them in.
-    has_gaps: bool,
+
     is_compacted: bool,
     /// By producer.
     open: BTreeMap<i64, Open>,
@@ -52,7 +55,7 @@ struct Committed {
     keys: BTreeMap<u64, (Bytes, bool)>,
     /// Values of transactions, each with the offset after its batch.
     stored: BTreeMap<u64, u64>,
-    /// The newest process with each transactional id, and its last value.
+    /// The newest tenure of each transactional id, and its last value.
     newest: BTreeMap<usize, (u64, u64)>,
 }
 
@@ -67,8 +70,11 @@ pub(crate) struct Transactions {
     partitions: BTreeMap<TopicPartition, Committed>,
     /// High watermarks and last stable offsets of replicas, by process and slot.
     stable: BTreeMap<(BrokerId, TopicPartition), (Who, u32, u64, u64)>,
-    /// Where the log of each replica ended when its process opened it.
-    opened_at: BTreeMap<(BrokerId, TopicPartition), u64>,
+    pub(super) once_deleted: BTreeSet<TopicId>,
+    /// The process that each answer to `InitProducerId` was for, in the order in which they left the coordinators.
+    grants: Vec<TransactionName>,
+    /// The values that were sent, and whether another process had taken over before the first attempt.
+    is_from_zombie: BTreeMap<u64, bool>,
 }
 
 impl Committed {
@@ -97,23 +103,59 @@ impl Committed {
     }
 
     /// Takes in a value of a transaction, in a batch that ends at `end`.
-    fn store(&mut self, name: TransactionName, value: u64, end: u64) -> Result<(), String> {
+    fn store(&mut self, name: TransactionName, tenure: u64, value: u64, end: u64) -> Result<(), String> {
         let newest = self.newest.entry(name.id).or_default();
-        let what = || format!("{name:?} writes {value} below {end} after process {}", newest.0);
-        holds(Law::ZombiesStayOut, name.worker >= newest.0, what)?;
+        let what = || format!("{name:?} writes {value} below {end} after tenure {}", newest.0);
+        holds(Law::ZombiesStayOut, tenure >= newest.0, what)?;
         let before = self.stored.insert(value, end);
-        let may_come = before.is_none() && *newest < (name.worker, value);
+        let may_come = before.is_none() && *newest < (tenure, value);
         let what = || format!("{value} of {name:?} is below {end}, and {newest:?} came before");
         holds(Law::StoredOnceInOrder, may_come, what)?;
-        *newest = (name.worker, value).max(*newest);
+        *newest = (tenure, value).max(*newest);
         Ok(())
     }
 }
 
 impl Transactions {
-    /// Whether these were written in transactions, or are markers, which have no values.
-    pub(super) fn has(&self, values: &[u64]) -> bool {
-        values.iter().all(|value| self.by_value.contains_key(value))
+    /// A coordinator tells a process its epoch.
+    pub(crate) fn granted(&mut self, to: TransactionName, tally: &mut Tally) {
+        tally.saw_if(self.holder(to.id) > Some(to.worker), Sometimes::ProducerOvertookSuccessor);
+        self.grants.push(to);
+    }
+
+    /// The process that was last given an epoch for a transactional id.
+    fn holder(&self, id: usize) -> Option<u64> {
+        self.grants.iter().rfind(|name| name.id == id).map(|name| name.worker)
+    }
+
+    pub(super) fn sent(&mut self, values: &[u64], tally: &mut Tally) {
+        let Some(name) = values.first().and_then(|value| self.by_value.get(value)) else { return };
+        let is_zombie = self.holder(name.id) != Some(name.worker);
+        tally.saw_if(is_zombie, Sometimes::FormerProducerWrote);
+        self.is_from_zombie.entry(values[0]).or_insert(is_zombie);
+    }
+
+    pub(crate) fn second_offset_taken(&mut self, name: TransactionName, topic: TopicId) {
+        self.all.entry(name).or_default().second_topic = Some(topic);
+    }
+
+    /// Checks that a group's second offset is a committed one, and has moved with the first unless its topic was deleted.
+    pub(crate) fn second_position(
+        &mut self,
+        now: Millis,
+        first: i64,
+        (topic, second): (TopicId, i64),
+        tally: &mut Tally,
+    ) -> Result<(), String> {
+        let sender = |offset: i64| self.all.iter().find(|(name, _)| Ok(name.number) == u64::try_from(offset));
+        let has_both = sender(first).is_some_and(|(_, fate)| fate.second_topic == Some(topic))
+            && !self.once_deleted.contains(&topic);
+        tally.saw_if(has_both, Sometimes::SecondOffsetCompared);
+        let what = || format!("a group is at {first} in one topic and at {second} in {topic}");
+        holds(Law::TransactionsAreWhole, first == second || !has_both, what)?;
+        sender(second)
+            .map(|(name, _)| *name)
+            .map_or(Ok(()), |name| self.decided(now, name, true, "its second offset counts"))
     }
 
     /// Records the events of transactions, and ignores all others.
@@ -121,6 +163,8 @@ impl Transactions {
         match *told {
             Told::TransactionWrites { transaction, at, values } => {
                 let fate = self.all.entry(transaction).or_default();
+                fate.tenure =
+                    self.grants.iter().rposition(|name| name.worker == transaction.worker).unwrap_or(0) as u64;
                 fate.values.extend(values.iter().map(|value| (at, *value)));
                 self.by_value.extend(values.iter().map(|value| (*value, transaction)));
                 Ok(())
@@ -183,12 +227,8 @@ impl Transactions {
         let aborted = fates.find(|(_, fate)| fate.outcome == Some(false) || !fate.is_commit_asked);
         let what = || format!("{at}: broker {} served records of {aborted:?}", who.id);
         holds(Law::ReadersGetTheCommitted, aborted.is_none(), what)?;
-        let Some(known) = self.partitions.get(&at).filter(|known| !known.has_gaps) else { return Ok(()) };
-        // The history lacks what only a tainted disk has committed so far, and there may be markers among that.
-        let is_ahead = |(_, _, high_watermark, _): &(Who, u32, u64, u64)| *high_watermark > known.next;
-        if range.end > known.next || self.stable.get(&(who.id, at)).is_some_and(is_ahead) {
-            return Ok(());
-        }
+        let Some(known) = self.partitions.get(&at) else { return Ok(()) };
+
         if known.is_compacted {
             let mut left_out = range.clone().filter(|offset| records.iter().all(|(served, _)| served != offset));
             let missing = left_out.find(|offset| known.is_latest_value(*offset));
@@ -230,12 +270,7 @@ impl Transactions {
         let mut ends = Vec::new();
         for batch in history.batches_from(known.next) {
             let Ok(header) = Header::parse(batch) else { continue };
-            let lacks_records = u64::from(header.record_count) < header.next_offset() - header.base_offset;
-            known.has_gaps |= header.base_offset > known.next || lacks_records;
-            if known.next < header.base_offset.min(history.trimmed_to) {
-                // Their markers may be among the batches that were deleted before the history saw them.
-                known.open.clear();
-            }
+
             known.next = header.next_offset();
             if header.attributes.is_control() {
                 known.readable.insert(header.base_offset, None);
@@ -263,7 +298,12 @@ impl Transactions {
                 let open = known.open.entry(header.producer_id).or_insert(Open { first, records: Vec::new() });
                 open.records.push((offset, value));
                 let Some(name) = self.by_value.get(&value) else { continue };
-                known.store(*name, value, header.next_offset()).map_err(|e| format!("{e}, in {at}"))?;
+                let what =
+                    || format!("{at}: {value} of {name:?} is stored, and was sent after its successor had begun");
+                holds(Law::ZombiesStayOut, self.is_from_zombie.get(&value) != Some(&true), what)?;
+                known
+                    .store(*name, self.all[name].tenure, value, header.next_offset())
+                    .map_err(|e| format!("{e}, in {at}"))?;
             }
         }
         for (open, commit) in ends {
@@ -285,26 +325,20 @@ impl Transactions {
     }
 
     /// Looks at the last stable offset of a replica.
-    pub(super) fn look(&mut self, who: Who, partition: &Partition, committed_end: u64) -> Result<(), String> {
+    pub(super) fn look(&mut self, who: Who, partition: &Partition) -> Result<(), String> {
         let (at, slot, replica) = (partition.at(), partition.instance().slot, partition.replica());
         let (high_watermark, found) = (replica.high_watermark(), replica.last_stable_offset());
         let before = self.stable.insert((who.id, at), (who, slot, high_watermark, found));
-        let opened_at = self.opened_at.entry((who.id, at)).or_default();
-        if before.is_none_or(|before| (before.0, before.1) != (who, slot)) {
-            *opened_at = replica.log_end();
-        }
-        let remembered_end = replica.log_end().min(*opened_at);
+
         // An empty log may begin anew a little lower.
         let before = before.filter(|before| (before.0, before.1) == (who, slot) && before.2 <= high_watermark);
         let before = before.map_or(0, |before| before.3);
         let what = || format!("{at}: the last stable offset of broker {} went from {before} to {found}", who.id);
         holds(Law::StableOffsetIsRight, found >= before, what)?;
-        let is_known = |known: &&Committed| known.next >= high_watermark && !known.has_gaps;
-        let Some(known) = self.partitions.get(&at).filter(is_known) else { return Ok(()) };
+
+        let Some(known) = self.partitions.get(&at) else { return Ok(()) };
         let (least, most) = known.stable(partition.log().start_offset(), high_watermark);
-        // A restarted replica remembers committed markers above its high watermark, which the history may still lack.
-        let may_know_more = known.next < committed_end.min(remembered_end);
-        let most = if may_know_more { high_watermark.max(most) } else { most };
+
         let what =
             || format!("{at}: the last stable offset of broker {} is {found}, right is {least} to {most}", who.id);
         holds(Law::StableOffsetIsRight, (least..=most).contains(&found), what)
@@ -321,14 +355,15 @@ impl Transactions {
     }
 
     /// Everything has healed and nobody writes any more.
-    pub(crate) fn settled(&self) -> Result<(), String> {
+    /// `is_stuck`: coordinators need a partition that has no sound copy.
+    pub(crate) fn settled(&self, is_stuck: bool) -> Result<(), String> {
         for (at, known) in self.live() {
             let what = || format!("{at}: nobody ends {:?}", known.open);
-            holds(Law::TransactionsEnd, known.open.is_empty(), what)?;
+            holds(Law::TransactionsEnd, is_stuck || known.open.is_empty(), what)?;
         }
         for (name, fate) in &self.all {
             for (at, value) in fate.values.iter().filter(|(at, _)| !self.deleted.contains(&at.topic)) {
-                let Some(known) = self.partitions.get(at).filter(|known| !known.has_gaps) else { continue };
+                let Some(known) = self.partitions.get(at) else { continue };
                 let (commit, stored) = (fate.outcome == Some(true), known.stored.contains_key(value));
                 let what = || format!("{at}: {value} of {name:?} is missing, and that is committed");
                 holds(Law::TransactionsAreWhole, stored || !commit, what)?;

@@ -31,15 +31,6 @@ impl Values {
         values.iter().for_each(|value| self.fates.entry(*value).or_default().is_numbered = true);
     }
 
-    pub(super) fn are_numbered(&self, values: &[u64]) -> bool {
-        values.iter().all(|value| self.fates.get(value).is_some_and(|fate| fate.is_numbered))
-    }
-
-    /// These were sent more than once.
-    pub(super) fn were_asked_again(&self, values: &[u64]) -> bool {
-        values.iter().all(|value| self.fates.get(value).is_some_and(|fate| fate.asked > 1))
-    }
-
     /// An attempt was refused.
     pub(super) fn refused(&mut self, at: TopicPartition, values: &[u64], code: ErrorCode) -> Result<(), String> {
         if code.effect() != Effect::None {

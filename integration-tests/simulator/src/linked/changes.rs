@@ -35,7 +35,11 @@ impl Pair {
         let deleted = topics.deleted().find(|topic| topic.name == LATE && topic.is_restorable()).map(|topic| topic.id);
         match (topics.by_name(LATE).is_some(), deleted) {
             (true, _) => owner.operate(DeleteTopicRequest { name: LATE.to_owned() }),
-            (false, Some(id)) => owner.operate(RestoreTopicRequest { topic: id.to_string(), ..Default::default() }),
+            (false, Some(id)) => owner.operate(RestoreTopicRequest {
+                topic: id.to_string(),
+                allow_incomplete_copy: true,
+                ..Default::default()
+            }),
             (false, None) => self.add_topic(),
         }
     }

@@ -5,6 +5,7 @@ use super::Side;
 use super::laws::{link_in, linked_partitions};
 use super::operator::OVERTAKEN;
 use super::pair::Pair;
+use super::variations::Variation;
 use crate::laws::Law;
 use crate::simulation::Simulation;
 use crate::sometimes::Sometimes;
@@ -12,19 +13,61 @@ use protocol::ids::{Millis, TopicPartition};
 use protocol::metadata::links::LinkState;
 use protocol::rpc::pb::admin::v1::LinkProblem;
 
+/// Longer than any run goes on.
+const FOR_GOOD_MS: Millis = 86_400_000;
+
+/// After this long, no writer that has been stopped still waits for an answer or for its turn.
+const WRITERS_END_MS: Millis = 2_500;
+
 impl Simulation {
     /// The roles have to settle, and applications have to get on. Then they stop, and both clusters have to end with the same logs.
     pub(crate) fn finish_link(&mut self) -> Result<(), String> {
         self.wait_for_link(Law::LinkComesToRest, Pair::unsettled_roles)?;
         let since = self.now;
         self.wait_for_link(Law::LinkComesToRest, |pair| pair.idle_application(since))?;
+        if let Some(pair) = self.link.as_ref().filter(|pair| pair.has(Variation::LargeFetches))
+            && pair.worlds[pair.laws.owner().other()].plan.backup.is_some()
+        {
+            self.wait_for_cuts_since(since)?;
+            self.tally.sometimes(Sometimes::MirrorCutUnderLoad);
+        }
         self.link.iter_mut().for_each(|pair| pair.is_quiet = true);
         self.wait_for_link(Law::FailoverKeepsTransactionsWhole, Pair::hanging_transaction)?;
         let since = self.now;
         self.wait_for_link(Law::LinkComesToRest, |pair| {
-            let unequal = || pair.unequal_topics().or_else(|| pair.unequal_logs());
+            let unequal = || pair.unequal_topics().or_else(|| pair.unequal_logs(&Side::BOTH));
             pair.unsettled_roles().or_else(unequal).or_else(|| pair.reported_problem(since))
         })?;
+        self.link.iter_mut().try_for_each(|pair| pair.laws.judge(&pair.worlds))?;
+        self.lose_owner_for_good()
+    }
+
+    /// The owner is lost under load, with its controllers. The mirror has to take over and to serve all applications without it.
+    fn lose_owner_for_good(&mut self) -> Result<(), String> {
+        let has_backup = self.plan.backups().next().is_some();
+        let Some(pair) = self.link.as_mut().filter(|it| it.has(Variation::RegionLoss) && !has_backup) else {
+            return Ok(());
+        };
+        let (lost, loaded_ms) = (pair.laws.owner(), pair.rng.between(3_000, 6_000));
+        self.go(self.now + WRITERS_END_MS)?;
+        self.link.iter_mut().for_each(Pair::start_writers);
+        self.go(self.now + loaded_ms)?;
+        if let Some(pair) = &mut self.link {
+            pair.note(format_args!("{lost} is lost for good"));
+            pair.has_faults = true;
+            pair.take_down(lost, FOR_GOOD_MS, true)?;
+            pair.fail_over(lost.other(), FOR_GOOD_MS);
+        }
+        self.wait_for_link(Law::LinkComesToRest, |it| {
+            (it.laws.owner() == lost).then(|| "no failover ends".to_owned())
+        })?;
+        self.link.iter_mut().for_each(Pair::end_incidents);
+        let since = self.now;
+        self.wait_for_link(Law::LinkComesToRest, |pair| pair.idle_application(since))?;
+        self.link.iter_mut().for_each(|pair| pair.is_quiet = true);
+        self.wait_for_link(Law::FailoverKeepsTransactionsWhole, Pair::hanging_transaction)?;
+        self.wait_for_link(Law::LinkComesToRest, |pair| pair.unequal_logs(&[lost.other()]))?;
+        self.tally.sometimes(Sometimes::OwnerLostForGood);
         self.link.iter_mut().try_for_each(|pair| pair.laws.judge(&pair.worlds))
     }
 
@@ -68,8 +111,8 @@ impl Pair {
         pipeline.or_else(|| self.laws.open_transaction(&self.worlds))
     }
 
-    fn unequal_logs(&self) -> Option<String> {
-        if let Some(side) = Side::BOTH.into_iter().find(|side| !self.worlds[*side].is_healed()) {
+    fn unequal_logs(&self, sides: &[Side]) -> Option<String> {
+        if let Some(side) = sides.iter().copied().find(|side| !self.worlds[*side].is_healed()) {
             return Some(format!("{side} has not healed: {}", self.worlds[side].unsettled()));
         }
         let ends = |side: Side, at: TopicPartition| -> Vec<Option<(u64, u64)>> {
@@ -77,9 +120,9 @@ impl Pair {
             let Some(partition) = world.quorum.image.topics.partition(at) else { return vec![None] };
             partition.hosts().map(|id| world.process(id)?.ends(at)).collect()
         };
-        linked_partitions(&self.worlds[Side::East].quorum.image).find_map(|(at, topic)| {
-            let all = Side::BOTH.map(|side| ends(side, at));
-            let end = all[Side::East].first().copied().flatten().map_or(0, |(end, _)| end);
+        linked_partitions(&self.worlds[sides[0]].quorum.image).find_map(|(at, topic)| {
+            let all: Vec<_> = sides.iter().map(|side| ends(*side, at)).collect();
+            let end = all[0].first().copied().flatten().map_or(0, |(end, _)| end);
             let are_level = all.iter().flatten().all(|ends| *ends == Some((end, end)));
             (!are_level).then(|| format!("{}/{} has the ends and high watermarks {all:?}", topic.name, at.partition))
         })
@@ -96,6 +139,12 @@ impl Pair {
                 said.problems.iter().all(is_true) && said.lag_records.is_none_or(|lag| lag == 0)
             })
         };
-        Side::BOTH.into_iter().find(|side| !is_well(side)).map(|side| format!("{side} reports a problem or a lag"))
+        Side::BOTH.into_iter().find_map(|side| {
+            let mut problems = self.operator.described[side].iter().flat_map(|(_, said)| &said.problems);
+            match self.laws.overtaken[side].filter(|_| !problems.any(|problem| problem.kind == OVERTAKEN)) {
+                Some(at) => Some(format!("{side} does not report that {at} was overtaken")),
+                None => (!is_well(&side)).then(|| format!("{side} reports a problem or a lag")),
+            }
+        })
     }
 }

@@ -13,12 +13,15 @@ mod pair;
 mod pipelines;
 mod plan;
 mod producers;
+mod reader;
+mod variations;
 mod wan;
 
 pub(super) use laws::logs::read;
 pub(super) use laws::partitions_in;
 pub(super) use pair::Pair;
 pub(super) use plan::{FAULTS, LinkPlan, POINTS, add_link, add_topic_changes, is_linked};
+pub(super) use variations::{VARIED, add_variations, is_drawn};
 
 /// One of the two clusters. The topics are created in the east, and the west begins as the mirror.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

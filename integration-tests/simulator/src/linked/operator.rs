@@ -8,10 +8,11 @@ use super::laws::{link_in, linked_partitions};
 use super::outside::{LinkMessage, LinkOutcome, LinkRequest, LinkResponse, Return};
 use super::pair::{Pair, PairEvent};
 use super::pipelines::PREFIX;
-use super::plan::{Incident, LATE, SCRATCH, TOMBSTONES_MS, is_linked};
+use super::plan::{Incident, LATE, POSITIONS, SCRATCH, TOMBSTONES_MS, is_linked};
+use super::variations::Variation;
 use crate::plan::{EVENTS, INPUT, LEDGER, TABLE};
 use crate::sometimes::Sometimes;
-use crate::wire::{Ask, Event, ToBroker};
+use crate::wire::Event;
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::links::LinkState;
 use protocol::metadata::names::LINKS_TOPIC;
@@ -83,7 +84,7 @@ pub(super) struct Operator {
 
 /// Whether the cut leaves out only topics that no pipeline uses, and nothing else keeps the failover from being atomic.
 fn covers_pipelines(report: &SwitchReport) -> bool {
-    let is_used = |text: &str| [INPUT, LEDGER, TABLE].iter().any(|name| text.contains(name));
+    let is_used = |text: &str| [INPUT, LEDGER, TABLE, POSITIONS].iter().any(|name| text.contains(name));
     let mut reasons = report.warnings.iter().filter(|warning| warning.contains(NOT_ATOMIC));
     reasons.all(|reason| reason.contains(LEAVES_OUT) && !is_used(reason))
         && !report.outcomes.iter().any(|outcome| outcome.is_incomplete && is_used(&outcome.topic))
@@ -119,20 +120,28 @@ impl Pair {
             self.create();
             return Ok(());
         }
+        if self.has_faults && self.has(Variation::Terms) && self.rng.chance(15) {
+            self.change_terms();
+        }
+        let is_late = self.has_faults && self.has(Variation::LateResyncs);
+        let trims = self.has_faults && self.has(Variation::Trims);
+        if trims && self.rng.chance(20) {
+            self.trim_any();
+        }
         for side in Side::BOTH {
             let is_paused = link_in(&self.worlds[side].quorum.image).is_some_and(|link| link.terms.is_paused);
             if is_paused && self.now >= self.operator.resumes_at && self.rng.chance(60) {
                 self.set_paused(side, false);
-            } else if self.state(side) == Some(LinkState::Fenced) && self.rng.chance(60) {
+            } else if self.state(side) == Some(LinkState::Fenced) && self.rng.chance(if is_late { 8 } else { 60 }) {
                 self.switch(side, SwitchKind::Resync, false);
             } else if !self.has_faults || self.rng.chance(30) {
                 let request =
-                    DescribeLinksRequest { name: NAME.to_owned(), with_partitions: true, with_cut_offsets: false };
+                    DescribeLinksRequest { name: NAME.to_owned(), with_partitions: true, with_cut_offsets: trims };
                 self.command(side, Request::Describe(request), Asked::Describe);
             }
         }
         let is_mirrored = self.state(self.laws.owner().other()).is_some_and(LinkState::copies);
-        if !is_mirrored || self.operator.next_incident_at == 0 {
+        if !(is_mirrored || is_late) || self.operator.next_incident_at == 0 {
             self.pause_incidents(0);
         }
         self.operator.switches_over.take_if(|(_, until)| !self.has_faults || self.now > *until);
@@ -140,7 +149,11 @@ impl Pair {
             self.switch(self.laws.owner().other(), SwitchKind::Switchover, false);
             return Ok(());
         }
-        if self.has_faults && self.now >= self.operator.next_incident_at { self.incident() } else { Ok(()) }
+        // Only the east creates the planned topics, so it has to stay the owner until they exist.
+        let east = &self.worlds[Side::East];
+        let mut planned = east.plan.topics.iter().filter(|topic| is_linked(&topic.name));
+        let is_ready = planned.all(|topic| east.quorum.image.topics.by_name(&topic.name).is_some());
+        if is_ready && self.has_faults && self.now >= self.operator.next_incident_at { self.incident() } else { Ok(()) }
     }
 
     fn create(&mut self) {
@@ -172,6 +185,19 @@ impl Pair {
             _ => Asked::Command,
         };
         self.command(side, Request::Switch(request), asked);
+    }
+
+    fn change_terms(&mut self) {
+        let request = AlterLinkRequest {
+            name: NAME.to_owned(),
+            max_lag_ms: self.plan.max_lag_ms.map(|most| *self.rng.one_of(&[most.min(5_000), most])),
+            throttle: Some(*self.rng.one_of(&[0, 1 << 17, 1 << 20])),
+            redirects: Some(self.rng.chance(50)),
+            ..Default::default()
+        };
+        let side = *self.rng.one_of(&Side::BOTH);
+        self.note(format_args!("the operator asks {side} for {request:?}"));
+        self.command(side, Request::Alter(request), Asked::Command);
     }
 
     fn set_paused(&mut self, side: Side, is_paused: bool) {
@@ -217,6 +243,8 @@ impl Pair {
                 let may_overlap = report.warnings.iter().any(|warning| warning.contains(STILL_WRITES));
                 let is_safe = match self.plan.max_lag_ms {
                     Some(_) => report.is_atomic && !may_overlap,
+                    // A fenced owner has no cut. Its logs are its own, with whole transactions.
+                    None if self.has(Variation::LateResyncs) && self.state(side) == Some(LinkState::Fenced) => true,
                     None => report.is_atomic || covers_pipelines(&report),
                 };
                 if is_safe && self.has_faults && self.operator.fails_over == Some(side) {
@@ -250,6 +278,9 @@ impl Pair {
         let is_overtaken = |said: &LinkDescription| said.problems.iter().any(|problem| problem.kind == OVERTAKEN);
         let was_overtaken = self.operator.described[side].as_ref().is_some_and(|(_, known)| is_overtaken(known));
         self.laws.tally.saw_if(is_overtaken(&description) && !was_overtaken, Sometimes::OvertakingReported);
+        if let Some(cut) = &description.cut_offsets {
+            self.trim_input(cut);
+        }
         let mut partitions = description.topic_status.iter().flat_map(|topic| &topic.partitions);
         let has_diverged = partitions.any(|partition| partition.state() == CopyState::Diverged);
         self.operator.described[side] = Some((self.now, description));
@@ -263,6 +294,10 @@ impl Pair {
         use LinkState::{Mirroring, Owning, Resyncing, Stopping};
         let (tally, other) = (&mut self.laws.tally, link_in(&self.worlds[side.other()].quorum.image));
         tally.saw_if((was, is) == (Some(Mirroring), Resyncing), Sometimes::DivergedMirrorResynced);
+        tally.saw_if(
+            was == Some(LinkState::Fenced) && matches!(is, Stopping | Owning),
+            Sometimes::FencedOwnerFailedOver,
+        );
         if (was, is) == (Some(Stopping), Owning) {
             let runs = self.worlds[side.other()].nodes.values().any(|node| node.process.is_some());
             let is_behind_split = runs && other.is_some_and(|link| link.state == Owning) && self.wan.is_split(self.now);
@@ -365,7 +400,7 @@ impl Pair {
         self.pause_incidents(lasts);
     }
 
-    fn fail_over(&mut self, side: Side, within: Millis) {
+    pub(super) fn fail_over(&mut self, side: Side, within: Millis) {
         self.operator.fails_over = Some(side);
         let hesitates = self.rng.between(1, 1_500);
         self.after(hesitates, PairEvent::Operator(Action::ConsiderFailover(side, self.now + within)));
@@ -382,9 +417,12 @@ impl Pair {
         self.take_down(side, lasts, power)
     }
 
-    fn take_down(&mut self, side: Side, lasts: Millis, power: bool) -> Result<(), String> {
+    pub(super) fn take_down(&mut self, side: Side, lasts: Millis, power: bool) -> Result<(), String> {
         self.laws.tally.fault("whole cluster down");
         self.pause_incidents(lasts);
+        if self.has(Variation::RegionLoss) {
+            self.stop_controllers(side, lasts);
+        }
         let ids: Vec<BrokerId> = self.worlds[side].nodes.keys().copied().collect();
         ids.into_iter().try_for_each(|id| self.keep_down(side, id, lasts, power))
     }
@@ -400,11 +438,7 @@ impl Pair {
     fn delete_records(&mut self, side: Side) {
         let image = self.worlds[side].quorum.image.clone();
         for (at, _) in linked_partitions(&image).filter(|(_, topic)| topic.name == EVENTS) {
-            let leader = image.topics.partition(at).and_then(|partition| self.worlds[side].process(partition.leader?));
-            if let Some(to) = leader.map(|process| process.who()) {
-                let ask = Ask::Delete { before: None, patience: 2_000 };
-                self.worlds[side].to_broker(to.id, to.life, 2, ToBroker::Ask { op: 0, at, ask });
-            }
+            self.trim(side, at, |committed| committed);
         }
     }
 }

@@ -7,6 +7,8 @@ use super::outside::{LinkMessage, Outbound, Return};
 use super::pipelines::Pipeline;
 use super::plan::LinkPlan;
 use super::producers::Producer;
+use super::reader::Wanted;
+use super::variations::Variation;
 use super::wan::Wan;
 use crate::cluster::Cluster;
 use crate::plan::Plan;
@@ -22,10 +24,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long an application waits for an answer.
 const PATIENCE_MS: Millis = 1_600;
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Application {
     Producer(usize),
     Pipeline(usize),
+    Reader,
 }
 
 /// What is due outside of the clusters.
@@ -59,6 +62,9 @@ pub(crate) struct Pair {
     pub(super) is_quiet: bool,
     pub(super) producers: Vec<Producer>,
     pub(super) pipelines: BTreeMap<usize, Pipeline>,
+    pub(super) reader: Option<Wanted>,
+    /// The latest turn of an owner that each application has called.
+    pub(super) turns: BTreeMap<Application, u64>,
     /// The ids that each cluster has given to producers, without its prefix.
     pub(super) producer_ids: [BTreeSet<i64>; 2],
     pub(super) operator: Operator,
@@ -87,6 +93,8 @@ impl Pair {
             is_quiet: false,
             producers: (0..plan.producers + 2).map(Producer::new).collect(),
             pipelines: BTreeMap::new(),
+            reader: None,
+            turns: BTreeMap::new(),
             producer_ids: Default::default(),
             operator: Operator::default(),
             queue: BTreeMap::new(),
@@ -97,12 +105,21 @@ impl Pair {
             images: Default::default(),
             plan,
         };
-        let (producers, pipelines) = (0..pair.producers.len(), 0..pair.plan.pipelines);
-        for application in producers.map(Application::Producer).chain(pipelines.map(Application::Pipeline)) {
-            pair.after(1_200, PairEvent::Turn(application));
+        pair.start_writers();
+        if pair.has(Variation::Reader) {
+            pair.after(1_200, PairEvent::Turn(Application::Reader));
         }
         pair.after(pair.plan.link_at_ms, PairEvent::Operator(Action::Look));
         pair
+    }
+
+    pub(super) fn start_writers(&mut self) {
+        self.is_quiet = false;
+        self.pipelines.values_mut().for_each(|pipeline| pipeline.has_stopped = false);
+        let (producers, pipelines) = (0..self.producers.len(), 0..self.plan.pipelines);
+        for application in producers.map(Application::Producer).chain(pipelines.map(Application::Pipeline)) {
+            self.after(1_200, PairEvent::Turn(application));
+        }
     }
 
     pub(super) fn after(&mut self, delay: Millis, event: PairEvent) {
@@ -125,10 +142,14 @@ impl Pair {
 
     /// Shows the laws what an event in a cluster has changed.
     pub(crate) fn observe(&mut self, side: Side, broker: Option<BrokerId>) -> Result<(), String> {
+        let varied = (self.has(Variation::SparedMirror), self.has(Variation::LargeFetches));
+        if let Some(process) = broker.and_then(|id| self.worlds[side].nodes.get_mut(&id)?.process.as_mut()) {
+            (process.links.spares_mirror, process.links.serves_large_fetches) = varied;
+        }
         let [east, west] = &mut self.worlds;
         let (here, there) = if side == Side::East { (east, west) } else { (west, east) };
         if let Some((backed, process)) = there.backed().zip(broker.and_then(|id| here.process(id))) {
-            backed.laws.look_at_peer(process, self.now)?;
+            here.nodes[&process.who().id].disk.unhooked(|| backed.laws.look_at_peer(process, self.now))?;
         }
         let world = &self.worlds[side];
         if world.quorum.image.batch_no != self.images[side].batch_no {
@@ -138,7 +159,10 @@ impl Pair {
             self.count_topic_changes(side, &before);
         }
         let world = &mut self.worlds[side];
-        broker.into_iter().try_for_each(|id| self.laws.look(side, world, id))?;
+        match broker.and_then(|id| world.nodes.get(&id)) {
+            Some(node) => node.disk.unhooked(|| self.laws.look(side, world, node.id))?,
+            None => self.laws.look_at_disks(world),
+        }
         if let Some((before, covered)) = world.health.mirrored_before.take() {
             self.laws.judge_rpo(&world.quorum.image, before, &covered)?;
         }
@@ -217,6 +241,7 @@ impl Pair {
         match event {
             PairEvent::Turn(Application::Producer(number)) => self.produce(number),
             PairEvent::Turn(Application::Pipeline(number)) => self.pipe(number),
+            PairEvent::Turn(Application::Reader) => self.read(),
             PairEvent::Operator(action) => return self.operate(action),
             PairEvent::Hears(number, heard) => {
                 let Some(Call { application, side, .. }) = self.calls.get(&number) else { return Ok(()) };
@@ -232,6 +257,7 @@ impl Pair {
                     self.trace.line(self.now, None, &format!("{application:?} hears for call {number}: {heard:?}"));
                 }
                 return match (application, heard.map(|heard| *heard)) {
+                    (Application::Reader, heard) => self.reader_hears(heard),
                     (Application::Pipeline(number), heard) => self.pipeline_hears(number, heard),
                     (Application::Producer(number), Some(Heard::Leader(answer))) => {
                         self.producer_hears(number, Some(answer))
@@ -263,7 +289,12 @@ impl Pair {
         if let Some(outside) = &mut world.outside {
             outside.waited_for.insert(number);
         }
-        let Some(to) = to.and_then(|id| world.process(id)).map(|process| process.who()) else {
+        let process = to.and_then(|id| world.process(id));
+        if let Some(link) = process.and_then(|it| link_in(it.image())).filter(|link| link.state.takes_writes()) {
+            let known = self.turns.entry(application).or_default();
+            *known = link.turn.max(*known);
+        }
+        let Some(to) = process.map(|process| process.who()) else {
             return self.after(30, PairEvent::Hears(number, None));
         };
         world.to_broker(to.id, to.life, self.rng.between(1, 6), message);
@@ -286,9 +317,13 @@ impl Pair {
         find(self.worlds[side].process(asked)?.image())
     }
 
-    /// The cluster that an application uses next: with this chance in percent, the one that has opened last.
-    pub(super) fn followed(&mut self, side: Side, percent: u64) -> Side {
-        if side != self.laws.owner() && self.rng.chance(percent) { side.other() } else { side }
+    /// The cluster that an application uses next: with this chance in percent, the one that it takes for the owner.
+    pub(super) fn followed(&mut self, application: Application, side: Side, percent: u64) -> Side {
+        let moves = match self.has(Variation::OwnerSearch) {
+            true => self.rng.chance(percent) && self.hears_of_new_owner(application, side),
+            false => side != self.laws.owner() && self.rng.chance(percent),
+        };
+        if moves { side.other() } else { side }
     }
 
     /// Values for a batch that nobody has written yet.

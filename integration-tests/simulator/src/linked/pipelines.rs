@@ -65,7 +65,7 @@ impl Pair {
     /// A pipeline sends its next request. Now and then it dies instead, and starts again.
     pub(super) fn pipe(&mut self, number: usize) {
         let (application, known) = (Application::Pipeline(number), self.pipelines.remove(&number));
-        let side = self.followed(known.as_ref().map_or(Side::East, |pipeline| pipeline.side), 3);
+        let side = self.followed(application, known.as_ref().map_or(Side::East, |pipeline| pipeline.side), 3);
         let known = known.filter(|_| !(self.has_faults && self.rng.below(300) == 0));
         let Some(mut pipeline) = known.or_else(|| self.new_pipeline(number, side)) else {
             return self.after(500, PairEvent::Turn(application));
@@ -77,9 +77,9 @@ impl Pair {
         match says.filter(|_| !pipeline.reads) {
             Some(says) => {
                 if pipeline.worker.step == Step::End && pipeline.worker.commits {
-                    self.laws.commit_asked(pipeline.worker.name.number);
+                    self.laws.commit_asked(side, pipeline.worker.name.number);
                 }
-                self.say(number, (side, pipeline.worker.id.clone()), says);
+                self.say(application, (side, pipeline.worker.id.clone()), says);
             }
             None if self.is_quiet => pipeline.has_stopped = true,
             None => {
@@ -88,7 +88,7 @@ impl Pair {
                 let query =
                     FetchQuery { offset, leader_epoch: None, last_fetched_epoch: None, from_replica, stable_only };
                 let says = Says::Leader(pipeline.input, Ask::Read { query, max_bytes: 8_192 });
-                self.say(number, (side, String::new()), says);
+                self.say(application, (side, String::new()), says);
             }
         }
         self.pipelines.insert(number, pipeline);
@@ -98,7 +98,7 @@ impl Pair {
         self.state(side).is_some_and(|state| !state.owns())
     }
 
-    fn say(&mut self, number: usize, (side, name): (Side, String), says: Says) {
+    pub(super) fn say(&mut self, application: Application, (side, name): (Side, String), says: Says) {
         let to = self.ask_around(side, |image| {
             let at = match &says {
                 Says::Leader(at, _) => *at,
@@ -107,6 +107,7 @@ impl Pair {
             };
             image.topics.partition(at)?.leader
         });
+        let number = if let Application::Pipeline(number) = application { number } else { self.plan.pipelines };
         let asks = Asks::Worker(number as u64);
         let client = |version| groups::Client {
             id: format!("{PREFIX}{number}"),
@@ -114,7 +115,7 @@ impl Pair {
             viewer: groups::Viewer::default(),
             version,
         };
-        self.call(Application::Pipeline(number), (side, to), |call| match says {
+        self.call(application, (side, to), |call| match says {
             Says::Leader(at, ask) => ToBroker::Ask { op: call, at, ask },
             Says::Group(version, request) => {
                 ToBroker::AskGroup(Box::new(Question { asks, call, name, client: client(version), request }))
@@ -140,7 +141,8 @@ impl Pair {
             (false, heard) => {
                 match pipeline.worker.hear(heard, now, &mut self.rng) {
                     // A real pipeline asks once it has joined its group, which a mirror does not allow.
-                    News::Position(_) if pipeline.asked_a_mirror || self.is_mirror(side) => {
+                    News::Position(offset) if pipeline.asked_a_mirror || self.is_mirror(side) => {
+                        self.laws.judge_offset(side, pipeline.input, offset)?;
                         pipeline.worker.acts_at = now + 1
                     }
                     News::Position(offset) => {
@@ -149,7 +151,7 @@ impl Pair {
                     }
                     News::Ended => {
                         if pipeline.worker.commits {
-                            self.laws.commit_acknowledged(side, pipeline.worker.name.number, pipeline.asked_at, now);
+                            self.laws.commit_acknowledged(side, pipeline.worker.name.number, pipeline.asked_at, now)?;
                             (pipeline.position, pipeline.committed_at) = (pipeline.next_position, now);
                         }
                         pipeline.reads = !pipeline.worker.pauses(self.rng.chance(10));
@@ -161,7 +163,8 @@ impl Pair {
             }
         }
         if has_failed {
-            (pipeline.side, pause) = (self.followed(side, 50), self.rng.between(20, 200));
+            (pipeline.side, pause) =
+                (self.followed(Application::Pipeline(number), side, 50), self.rng.between(20, 200));
         } else if self.has_faults && self.rng.below(200) == 0 {
             pause = self.rng.between(300, 5_000);
         }

@@ -3,6 +3,7 @@
 //! Each part is drawn from a random stream of its own, and most plans lack most faults, so that the ones they have occur often.
 
 use super::Side;
+use super::variations::Variation;
 use crate::backed::BackupPlan;
 use crate::buggify::Point;
 use crate::draw::{durable_topic, stream, topic};
@@ -21,6 +22,8 @@ pub(super) const TOMBSTONES_MS: Millis = links::limits::RECOPY_LAG_MS_MIN;
 pub(super) const LATE: &str = "late";
 /// The linked topic with one replica, which no transaction ties to the others.
 pub(super) const SCRATCH: &str = "scratch";
+/// The offsets of the source connector.
+pub(super) const POSITIONS: &str = "positions";
 /// When the first fault strikes. The topics exist by then.
 const FAULTS_FROM_MS: Millis = 5_000;
 
@@ -150,6 +153,8 @@ pub(crate) struct LinkPlan {
     pub(super) pipelines: usize,
     /// The longest time between two batches of a producer, or two transactions of a pipeline.
     pub(super) pause_ms: Millis,
+    #[serde(default)]
+    pub(super) variations: Vec<Variation>,
     /// The kinds of incidents, with their relative frequencies.
     pub(super) incidents: BTreeMap<Incident, u64>,
     pub(super) wan: WanPlan,
@@ -158,7 +163,7 @@ pub(crate) struct LinkPlan {
 
 /// Whether the link copies the topic of this name. Such topics are created in the east, and all others in both clusters.
 pub(crate) fn is_linked(topic: &str) -> bool {
-    [INPUT, LEDGER, EVENTS, TABLE, LOOSE, LATE, SCRATCH].contains(&topic)
+    [INPUT, LEDGER, EVENTS, TABLE, LOOSE, LATE, SCRATCH, POSITIONS].contains(&topic)
 }
 
 /// Replaces the cluster, topics and load of a basic plan by those of a link.
@@ -202,6 +207,7 @@ pub(crate) fn add_link(plan: &mut Plan) {
         producers: *rng.one_of(&[1, 2, 3]),
         pipelines: *rng.one_of(&[1, 2, 3]),
         pause_ms: *rng.one_of(&[200, 400]),
+        variations: Vec::new(),
         incidents,
         wan,
         west: ClusterPlan::of(&mut stream(seed, "west"), is_calm),

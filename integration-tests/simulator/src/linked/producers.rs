@@ -6,8 +6,10 @@
 use super::Side;
 use super::laws::{link_in, linked_partitions};
 use super::pair::{Application, Pair, PairEvent};
+use super::plan::POSITIONS;
+use super::variations::Variation;
 use crate::laws::{Law, holds};
-use crate::plan::LEDGER;
+use crate::plan::{INPUT, LEDGER};
 use crate::sometimes::Sometimes;
 use crate::wire::{Answer, Ask, InTransaction, ToBroker};
 use protocol::error::ErrorCode;
@@ -17,8 +19,13 @@ use std::collections::BTreeMap;
 /// How long a leader may take for a batch.
 const PATIENCE_MS: Millis = 1_200;
 
+/// The producer that may be a source connector.
+const CONNECTOR: usize = 2;
+
 #[derive(Debug)]
 pub(super) struct Producer {
+    /// For a connector: the owner that it works for, and the input whose offset it writes next.
+    connected: ((Side, usize), Option<u64>),
     side: Side,
     follows: bool,
     id: Option<i64>,
@@ -32,7 +39,15 @@ impl Producer {
     /// The first two stay in their clusters.
     pub(super) fn new(number: usize) -> Self {
         let side = if number == 1 { Side::West } else { Side::East };
-        Self { side, follows: number >= 2, id: None, sequences: BTreeMap::new(), batch: None, written_at: 0 }
+        Self {
+            connected: ((side, 0), None),
+            side,
+            follows: number >= 2,
+            id: None,
+            sequences: BTreeMap::new(),
+            batch: None,
+            written_at: 0,
+        }
     }
 
     /// Whether its writes have to succeed while this cluster is the owner.
@@ -48,7 +63,10 @@ impl Pair {
             return;
         }
         if self.producers[number].follows {
-            self.producers[number].side = self.followed(self.producers[number].side, 5);
+            self.producers[number].side = self.followed(Application::Producer(number), self.producers[number].side, 5);
+        }
+        if number == CONNECTOR && self.has(Variation::Connector) && self.prepare_connector().is_none() {
+            return self.after(100, PairEvent::Turn(Application::Producer(number)));
         }
         self.prepare_batch(number);
         let Producer { side, id, sequences, batch, .. } = &self.producers[number];
@@ -60,6 +78,28 @@ impl Pair {
         let to = self.ask_around(side, |image| image.topics.partition(at)?.leader);
         let ask = Ask::Idempotent { batch, patience: PATIENCE_MS };
         self.call(Application::Producer(number), (side, to), |op| ToBroker::Ask { op, at, ask });
+    }
+
+    /// The connector writes input and offsets in turns, and starts anew under each owner. None: its topics do not exist yet.
+    fn prepare_connector(&mut self) -> Option<()> {
+        let topics = &self.worlds[Side::East].quorum.image.topics;
+        let (input, positions, values) = (topics.by_name(INPUT)?.id, topics.by_name(POSITIONS)?.id, self.new_values());
+        let connector = &mut self.producers[CONNECTOR];
+        let owner = self.laws.era_of(connector.side);
+        if connector.connected.0 != owner {
+            // Its last batch may still reach the new owner, which knows nothing of the record.
+            let unanswered = connector.batch.take().filter(|_| connector.connected.0.0 == connector.side);
+            unanswered.into_iter().for_each(|(_, values)| _ = self.laws.connected.remove(&values[0]));
+            (connector.connected, connector.id) = ((owner, None), None);
+        }
+        if connector.batch.is_none() {
+            let written = connector.connected.1.take();
+            self.laws.connected.extend(written.map(|record| (values[0], record)));
+            connector.connected.1 = written.is_none().then_some(values[0]);
+            let topic = if written.is_some() { positions } else { input };
+            connector.batch = Some((TopicPartition { topic, partition: 0 }, values));
+        }
+        Some(())
     }
 
     fn prepare_batch(&mut self, number: usize) {
@@ -126,7 +166,7 @@ impl Pair {
             _ => {}
         }
         if self.producers[number].follows {
-            self.producers[number].side = self.followed(side, 50);
+            self.producers[number].side = self.followed(Application::Producer(number), side, 50);
         }
         Ok(())
     }

@@ -137,7 +137,7 @@ impl World {
         let asks = Asks::Member(number);
         self.after(patience, Event::MemberHears { caller: Caller { asks, call, taken_at: 0 }, answer: None });
         let lost = self.faults && self.rng.below(1_000) < self.plan.net.loss;
-        if let Some((id, life)) = to.filter(|_| !lost) {
+        if let Some((id, life)) = to.filter(|(id, _)| !lost && !self.is_apart(number, *id)) {
             let slow = if Point::SlowClients.is_on(self.plan.buggify) { 60 } else { 6 };
             let delay = self.rng.between(1, slow);
             let client = groups::Client {

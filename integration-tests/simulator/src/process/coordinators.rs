@@ -147,7 +147,7 @@ impl Coordinator for transactions::Coordinator {
     fn begin_job(process: &mut Process, whose: Whose, job: TransactionJob, _: Millis) -> Option<TransactionJobDone> {
         match job {
             TransactionJob::ProducerIds => Some(TransactionJobDone::ProducerIds(process.producer_ids())),
-            TransactionJob::Report(_) => None,
+            TransactionJob::Report(_) => Some(TransactionJobDone::Reported),
             TransactionJob::Mark(marks) => {
                 if let Some(hosted) = process.hosted::<Self>(whose.at, whose.number) {
                     hosted.jobs.markers.add(marks);
@@ -186,7 +186,7 @@ impl Process {
 
     /// Producer ids that nobody has or had.
     fn producer_ids(&mut self) -> std::ops::Range<i64> {
-        if let Some(first) = self.first_prefixed_id() {
+        if let Some(first) = self.epoch().and_then(|epoch| self.image().cluster.first_producer_id(epoch)) {
             self.given_ids += PRODUCER_IDS;
             return first + self.given_ids - PRODUCER_IDS..first + self.given_ids;
         }

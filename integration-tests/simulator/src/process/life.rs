@@ -201,7 +201,8 @@ impl Process {
         let starts: Vec<_> = self.core.partitions().map(|p| (p.at(), p.log().start_offset())).collect();
         self.core.run_housekeeping(moment);
         for (at, start) in starts {
-            if self.core.partition(at).is_some_and(|p| p.log().start_offset() > start) {
+            if let Some(log) = self.core.partition(at).map(|p| p.log()).filter(|log| log.start_offset() > start) {
+                self.retained.insert(at, (log.start_offset(), log.size_bytes()));
                 self.seen.push(Sometimes::RetentionRan);
             }
             if !self.core.io.credits {

@@ -26,7 +26,7 @@ use super::sometimes::Sometimes;
 use super::told::{Told, Who};
 use super::wire::{Answer, Attempt, Question, ToBroker, Wish};
 use broker_engine::disk::checkpoints::Checkpoints;
-use broker_engine::disk::recovery::recover;
+use broker_engine::disk::recovery::{recover, recover_keeping};
 use broker_engine::disk::registry_writer::key;
 use broker_engine::disk::restart_state::RestartState;
 use broker_engine::mailbox::repair::RepairOrder;
@@ -78,6 +78,8 @@ pub(super) struct Setup {
     pub(super) buggify: u64,
     /// The cluster is one of two with a link, or has a backup. Its applications are outside of it.
     pub(super) is_linked: bool,
+    /// A start keeps the last writes that it cannot read.
+    pub(super) keeps_last_writes: bool,
 }
 
 /// Where the feed of this process comes from.
@@ -133,6 +135,8 @@ pub(super) struct Process {
     truncations: u64,
     /// Segments and truncations of each log, as last seen.
     shapes: BTreeMap<TopicPartition, (usize, u64)>,
+    /// The start and the size of each log just after retention last trimmed it.
+    pub(super) retained: BTreeMap<TopicPartition, (u64, u64)>,
     /// Partitions that the present turn touched.
     pub(super) touched: BTreeSet<TopicPartition>,
     /// Flushes begun in this turn; the world says when they run.
@@ -161,6 +165,7 @@ impl Process {
         let mut restart_state = broker_engine::disk::recovery::read_restart_state(&data).map_err(|e| text(&e))?;
         let mut registry = Registry::open(data.storage(), &data.registry_dir()).map_err(|e| text(&e))?;
         let set_aside = registry.iter().filter(|(_, entry)| entry.set_aside).map(|(key, _)| *key).collect();
+        let recover = if setup.keeps_last_writes { recover_keeping } else { recover };
         let found = recover(&data, &mut registry, &*remembered, 1).map_err(|e| text(&e))?;
         restart_state.found = found.found;
         let mut seen = Vec::new();
@@ -209,6 +214,7 @@ impl Process {
             full: false,
             truncations: 0,
             shapes: BTreeMap::new(),
+            retained: BTreeMap::new(),
             touched: BTreeSet::new(),
             started: Vec::new(),
             finished: Vec::new(),

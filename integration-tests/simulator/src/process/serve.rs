@@ -7,6 +7,7 @@ use crate::buggify::Point;
 use crate::clock::wall;
 use crate::laws::Laws;
 use crate::outbox::Out;
+use crate::plan::TABLE;
 use crate::sometimes::Sometimes;
 use crate::told::Told;
 use crate::wire::{Answer, Ask, InTransaction};
@@ -152,6 +153,10 @@ impl Process {
                 let needed = partition.and_then(|partition| partition.replica().confirmation(producer, bumps_epoch));
                 self.answers.push((op, needed.map_or_else(Answer::Refused, Answer::Confirmation)));
             }
+            Ask::Delete { before, .. } if self.waits_for_mirror(at, before) => {
+                self.seen.push(Sometimes::DeletionWaitedForMirror);
+                self.answers.push((op, Answer::Refused(ErrorCode::LagBoundReached)));
+            }
             Ask::Delete { before, patience } => self.delete(Asker::Client(op), at, before, patience, now, laws)?,
             Ask::Read { query, max_bytes } => {
                 let (read, known) = self.core.read(at, &query, max_bytes, moment);
@@ -166,20 +171,22 @@ impl Process {
                     Err(refusal) => self.refuse_read(op, refusal),
                 }
             }
-            Ask::Offset { latest, epoch } => {
-                let question = if latest { OffsetQuestion::Latest } else { OffsetQuestion::Earliest };
-                let (found, known) = self.core.offset_for(at, question, epoch, moment);
-                match found {
-                    Ok(Some(FoundOffset { offset, .. })) => {
-                        let made = if latest { Made::Latest(offset) } else { Made::Earliest(offset) };
-                        self.leave_later(op, at, made, known, moment);
-                    }
-                    Ok(None) => self.answers.push((op, Answer::Refused(ErrorCode::OffsetNotAvailable))),
-                    Err(refusal) => self.refuse_read(op, refusal),
-                }
-            }
+            Ask::Offset { latest, epoch } => self.find_offset(op, at, latest, epoch, moment),
         }
         Ok(())
+    }
+
+    fn find_offset(&mut self, op: u64, at: TopicPartition, latest: bool, epoch: Option<LeaderEpoch>, moment: Now) {
+        let question = if latest { OffsetQuestion::Latest } else { OffsetQuestion::Earliest };
+        let (found, known) = self.core.offset_for(at, question, epoch, moment);
+        match found {
+            Ok(Some(FoundOffset { offset, .. })) => {
+                let made = if latest { Made::Latest(offset) } else { Made::Earliest(offset) };
+                self.leave_later(op, at, made, known, moment);
+            }
+            Ok(None) => self.answers.push((op, Answer::Refused(ErrorCode::OffsetNotAvailable))),
+            Err(refusal) => self.refuse_read(op, refusal),
+        }
     }
 
     fn show_offer(&self, at: TopicPartition, ask: &Ask, laws: &mut Laws) {
@@ -264,8 +271,10 @@ impl Process {
         let config = self.image().topic_config(at.topic);
         let first = values.first().filter(|_| self.is(Point::CompressedBatches));
         let mut builder = BatchBuilder::new(first.map_or(Compression::None, |first| compression(*first)));
+        let is_table =
+            !self.setup.is_linked && self.image().topics.get(at.topic).is_some_and(|it| it.name.starts_with(TABLE));
         for value in values {
-            if config.compaction.is_some() {
+            if is_table || config.compaction.is_some() {
                 push_keyed(&mut builder, *value, now);
                 continue;
             }

@@ -4,19 +4,21 @@
 //! Each producer has one request in flight. Where a broker may have forwarded a request, it can arrive after the producer has
 //! given up on it.
 
+mod offsets;
 pub(super) mod worker;
 
 use super::buggify::Point;
 use super::laws::{Law, holds};
 use super::linked::outside::Outbound;
-use super::plan::{LEDGER, TABLE};
+use super::plan::{LEDGER, LOOSE, TABLE};
 use super::process::{OLD_PRODUCER, partition_of_name};
 use super::sometimes::Sometimes;
 use super::told::{Told, TransactionName};
+use super::twists::Twist;
 use super::wire::{Ask, Asks, Event, Heard, Question, ToBroker};
 use super::world::World;
 use broker_replica::input::Acks;
-use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use std::collections::{BTreeMap, VecDeque};
 use transactions::Partition;
@@ -41,6 +43,8 @@ pub(super) struct Workers {
     are_silent: bool,
     /// Questions to leaders, with who has asked.
     asked: BTreeMap<u64, u64>,
+    /// The calls that concern a second offset, with its topic.
+    second_topics: BTreeMap<u64, TopicId>,
     /// How many transactions of each id were committed.
     committed: BTreeMap<usize, u64>,
 }
@@ -65,7 +69,12 @@ impl World {
             let newest = self.work.all.values().filter(|worker| worker.name.id == id && !worker.is_replaced);
             let newest = newest.map(|worker| worker.name.worker).next();
             match newest {
-                None => self.begin_worker(id),
+                None => {
+                    self.begin_worker(id);
+                    if self.twists(Twist::ProducersRace, 70) {
+                        self.begin_worker(id);
+                    }
+                }
                 Some(worker) if self.faults && self.rng.chance(12) => self.disturb_worker(id, worker),
                 Some(_) => {}
             }
@@ -78,8 +87,10 @@ impl World {
             return;
         };
         let reads = (topic.name.clone(), topic.id.0);
-        // A predecessor that has no epoch yet is ended: it could get a later epoch than its successor, and fence that one.
-        self.work.all.retain(|_, worker| worker.name.id != id || worker.step != Step::Begin);
+        // A predecessor that has no epoch yet can get a later one than its successor, and fence that one.
+        if !self.twists(Twist::ProducersRace, 100) {
+            self.work.all.retain(|_, worker| worker.name.id != id || worker.step != Step::Begin);
+        }
         for worker in self.work.all.values_mut().filter(|worker| worker.name.id == id) {
             worker.is_replaced = true;
         }
@@ -150,7 +161,9 @@ impl World {
         }
         self.after(PATIENCE_MS, Event::WorkerHears { worker: number, call, answer: None });
         let is_lost = self.faults && self.rng.below(1_000) < self.plan.net.loss;
-        let Some((broker, life)) = to.filter(|_| !is_lost) else { return Ok(()) };
+        let Some((broker, life)) = to.filter(|(broker, _)| !is_lost && !self.is_apart(number, *broker)) else {
+            return Ok(());
+        };
         let slow = if Point::SlowClients.is_on(self.plan.buggify) { 60 } else { 6 };
         let delay = if is_late { self.rng.between(500, 5_000) } else { self.rng.between(1, slow) };
         let asks = if is_late { Asks::Nobody } else { Asks::Worker(number) };
@@ -169,7 +182,8 @@ impl World {
                 }
                 ToBroker::Ask { op: call, at, ask }
             }
-            Says::Group(version, request) => {
+            Says::Group(version, mut request) => {
+                self.add_second_offset(call, &mut request);
                 ToBroker::AskGroup(Box::new(Question { asks, call, name: id, client: client(version), request }))
             }
             Says::Transactions(version, request) => {
@@ -206,6 +220,11 @@ impl World {
         if self.outside.is_some() {
             return self.send_out(Outbound::Application(call, heard));
         }
+        if let Heard::Transactions(Ok(transactions::Response::InitProducerId(granted))) = &heard
+            && let Some(name) = self.work.all.get(&worker).map(|worker| worker.name).filter(|_| granted.error_code == 0)
+        {
+            self.laws.transactions.granted(name, &mut self.laws.tally);
+        }
         if self.faults && self.rng.below(1_000) < self.plan.net.loss {
             return;
         }
@@ -225,8 +244,21 @@ impl World {
         let Some(worker) = self.work.all.get_mut(&number) else { return Ok(()) };
         let Some(call) = worker.call.take_if(|open| open.number == call) else { return Ok(()) };
         let (name, asked_at) = (worker.name, call.asked_at);
-        let news = worker.hear(answer.map(|answer| *answer), now, &mut self.rng);
+        let mut answer = answer.map(|answer| *answer);
+        let second = self
+            .work
+            .second_topics
+            .remove(&call.number)
+            .and_then(|topic| offsets::take_second(topic, answer.as_mut()?));
+        let news = worker.hear(answer, now, &mut self.rng);
         let (commit, has_ended) = (worker.commits, worker.has_ended);
+        match (news, second) {
+            (News::OffsetTaken, Some((topic, _))) => self.laws.transactions.second_offset_taken(name, topic),
+            (News::Position(first), Some(second)) => {
+                self.laws.transactions.second_position(now, first, second, &mut self.laws.tally)?
+            }
+            _ => {}
+        }
         match news {
             News::Nothing => {}
             News::OffsetTaken => self.laws.observe(now, &Told::TransactionOffset { transaction: name })?,
@@ -238,6 +270,8 @@ impl World {
                 self.laws.observe(now, &Told::TransactionEnded { transaction: name, commit })?;
                 let what = if commit { Sometimes::TransactionCommitted } else { Sometimes::TransactionAborted };
                 self.laws.tally.sometimes(what);
+                let is_late = self.laws.tally.seen.get(&Sometimes::ControllersRecovered) > Some(&13);
+                self.laws.tally.saw_if(commit && is_late, Sometimes::CommittedAfterManyRecoveries);
                 *self.work.committed.entry(name.id).or_default() += u64::from(commit);
                 self.worker_goes_on(number)?;
             }
@@ -245,6 +279,12 @@ impl World {
         }
         if has_ended {
             self.work.all.remove(&number);
+        }
+        let writes = self.work.all.get(&number).is_some_and(|worker| matches!(worker.step, Step::Write(_)));
+        if writes && self.twists(Twist::ProducersRace, 10) {
+            let wakes = now + self.rng.between(100, 3_000);
+            self.work.all.entry(number).and_modify(|worker| worker.acts_at = wakes);
+            self.begin_worker(name.id);
         }
         let speaks = self.work.all.get(&number).is_some_and(|worker| worker.call.is_none() && worker.acts_at <= now);
         if speaks { self.worker_speaks(number) } else { Ok(()) }
@@ -267,18 +307,20 @@ impl World {
             self.work.all.remove(&number);
             return Ok(());
         }
+        let (mut huge, is_loose) = (self.huge_batch(), self.twists(Twist::UnsyncedTransactions, 70));
         let Some(ledger) = self.quorum.image.topics.by_name(LEDGER) else {
             if let Some(worker) = self.work.all.get_mut(&number) {
                 (worker.step, worker.acts_at) = (Step::Position, self.now + MISSING_TOPIC_PAUSE_MS);
             }
             return Ok(());
         };
-        let table = self.quorum.image.topics.by_name(TABLE);
+        let table = self.quorum.image.topics.by_name(if is_loose { LOOSE } else { TABLE });
         let mut pieces = VecDeque::new();
         for _ in 0..self.rng.between(1, 3) {
             let topic = table.filter(|_| self.rng.chance(40)).unwrap_or(ledger);
             let partition = u32::try_from(self.rng.below(topic.partitions.len() as u64)).unwrap_or(0);
-            let values: Vec<u64> = (0..self.rng.between(1, 3)).map(|i| self.values + i).collect();
+            let count = huge.take().unwrap_or_else(|| self.rng.between(1, 3));
+            let values: Vec<u64> = (0..count).map(|i| self.values + i).collect();
             self.values += values.len() as u64;
             let at = TopicPartition { topic: topic.id, partition };
             pieces.push_back(Piece::Batch { at, topic: topic.name.clone(), values });
@@ -305,11 +347,7 @@ impl World {
         if self.plan.load.transactions == 0 {
             return Ok(());
         }
-        if self.plan.hopeless {
-            // A partition that the producers need may be lost for good.
-            self.work.are_silent = true;
-            return Ok(());
-        }
+
         let (before, until) = (self.work.committed.clone(), self.now + WORKS_IN_MS);
         let idle = |world: &Self| {
             let gets_on = |id: &usize| world.work.committed.get(id) > before.get(id);
@@ -319,13 +357,13 @@ impl World {
             self.go(self.now + 100)?;
         }
         let what = || format!("producer {:?} does not get on: {:#?}", idle(self), self.work.all);
-        holds(Law::TransactionsEnd, idle(self).is_none(), what)?;
+        holds(Law::TransactionsEnd, idle(self).is_none() || self.has_lost_for_coordinators(), what)?;
         self.work.are_silent = true;
         let until = self.now + WORKS_IN_MS;
         while self.now < until && !(self.work.all.is_empty() && self.laws.transactions.open().is_empty()) {
             self.go(self.now + 100)?;
         }
         let what = || format!("open in {:?}, producers {:#?}", self.laws.transactions.open(), self.work.all);
-        holds(Law::TransactionsEnd, self.laws.transactions.open().is_empty(), what)
+        holds(Law::TransactionsEnd, self.laws.transactions.open().is_empty() || self.has_lost_for_coordinators(), what)
     }
 }

@@ -1,10 +1,12 @@
 //! The cuts in the store. Each is noted when it is written, and is read later as a restore would, by the product's readers but without
 //! faults.
 
-use super::BackupLaws;
 use super::contents::compare;
+use super::exactness::offsets_in;
+use super::{BackupLaws, COPIER};
 use crate::clock::wall;
 use crate::laws::{Law, holds};
+use crate::plan::INPUT;
 use crate::sometimes::Sometimes;
 use crate::world::World;
 use archive::testing::{MemoryStore, TestHost, block_on};
@@ -31,6 +33,8 @@ pub(in crate::backed) struct Cuts {
     complete: BTreeSet<u64>,
     /// How far each partition was committed when the newest cut was written, and before it began.
     pub(super) committed: [BTreeMap<TopicPartition, u64>; 2],
+    /// The same for the copier's offset.
+    copier_at: [Option<u64>; 2],
     /// A clone writes to the same history, or has done so.
     pub(in crate::backed) is_shared: bool,
     /// The cuts that it has written.
@@ -94,6 +98,16 @@ impl Cuts {
         };
         self.latest = Some((self.written.len(), number));
         Ok(&self.get(number).expect("every cut is noted when it is written").0)
+    }
+
+    /// The cut that a restore would take now, from a store without faults.
+    pub(in crate::backed) fn usable(&self, wanted: &Wanted) -> Option<u64> {
+        Some(block_on(self.archive.as_ref()?.choose(wanted)).ok()?.state.head().number)
+    }
+
+    pub(in crate::backed) fn has_expired(&self, cut: u64) -> bool {
+        let floor = self.archive.as_ref().and_then(|archive| self.floor(archive).ok());
+        Some(cut) < floor && !self.pins.values().any(|pinned| *pinned == cut)
     }
 
     /// The latest time at which a cut may have been written. One of a clone came before the cluster's next own.
@@ -171,6 +185,8 @@ impl BackupLaws {
             self.note_mirror();
         };
         self.judge_freshness(&state)?;
+        self.judge_copier(&state)?;
+        self.judge_settings(&state)?;
         let head = state.head();
         for (at, row) in state.rows() {
             let deleted_to = self.histories.get(at).map_or(0, |history| history.deleted_to);
@@ -219,6 +235,46 @@ impl BackupLaws {
         Ok(())
     }
 
+    /// The same for the offset of the group without transactions.
+    fn judge_copier(&mut self, state: &State) -> Result<(), String> {
+        let (head, [when_written, when_begun]) = (state.head(), &mut self.cuts.copier_at);
+        let before = std::mem::replace(when_written, self.copier_at);
+        if !head.was_queued {
+            *when_begun = before;
+        }
+        let has_groups = head.inexact.as_ref().is_none_or(|inexact| !inexact.groups);
+        let input = self.image.topics.by_name(INPUT).filter(|topic| has_groups && is_exact_for(state, topic.id));
+        let Some(input) = input else { return Ok(()) };
+        let found = offsets_in(state, TopicPartition { topic: input.id, partition: 0 }).get(COPIER).copied();
+        let what = || format!("cut {} has the copier at {found:?}, and began after {when_begun:?}", head.number);
+        holds(Law::ExactCutsAreConsistent, found >= *when_begun, what)
+    }
+
+    /// A copy that has reported no damage has to verify, and to give back the cut that its newest one calls complete.
+    pub(in crate::backed) fn judge_copy(
+        &mut self,
+        world: &World,
+        store: Arc<MemoryStore>,
+        keys: Arc<Keys>,
+        newest: u64,
+    ) -> Result<(), String> {
+        let (Some(original), Some((state, _))) = (self.cuts.archive.clone(), self.cuts.get(newest)) else {
+            return Ok(());
+        };
+        let (complete, broken) = (state.head().complete, |error| self.cuts.broken("the history", &error));
+        let copy = block_on(Archive::open(store, keys, TestHost::new(0), original.id())).map_err(broken)?;
+        let damage = block_on(copy.verify(false, &|_| {})).map_err(broken)?.damage;
+        holds(Law::CutsRestoreTheirEnds, damage.is_empty(), || format!("verify finds {damage:?}"))?;
+        if complete < self.cuts.floor(&copy)?.max(1) {
+            return Ok(());
+        }
+        self.tally.sometimes(Sometimes::CopyOfBackupRead);
+        self.cuts.archive = Some(copy);
+        let verdict = self.read(world, Moment::Cut(complete));
+        self.cuts.archive = Some(original);
+        verdict
+    }
+
     /// Restores every partition for which a cut is complete, and compares it with what was committed at its end.
     fn read(&mut self, world: &World, moment: Moment) -> Result<(), String> {
         let Some(archive) = self.cuts.archive.clone() else { return Ok(()) };
@@ -262,6 +318,7 @@ impl BackupLaws {
             let is_sealed =
                 chosen.state.row(at).and_then(|row| row.copy.as_ref()).is_some_and(|copy| copy.index.is_some());
             self.tally.sometimes(Sometimes::CutRead);
+            self.tally.saw_if(world.plan.link.is_none() && at.partition > 1, Sometimes::AddedPartitionBackedUp);
             self.tally.saw_if(is_lost, Sometimes::LostRecordsRead);
             self.tally.saw_if(!is_live, Sometimes::DeletedTopicRead);
             self.tally.saw_if(is_sealed, Sometimes::SealedCutRead);
@@ -271,7 +328,7 @@ impl BackupLaws {
         Ok(())
     }
 
-    /// With one object damaged, the newest complete cut has to give the same records. Or it cannot be read, and `verify` reports damage.
+    /// With objects damaged, the newest complete cut has to give the same records. Or it cannot be read, and `verify` reports damage.
     pub(in crate::backed) fn judge_damaged(&mut self, store: Arc<MemoryStore>, keys: Arc<Keys>) -> Result<(), String> {
         let (Some(sound), Some(&number)) = (&self.cuts.archive, self.cuts.complete.last()) else { return Ok(()) };
         let wanted = Wanted { moment: Moment::Cut(number), topics: Topics::All, groups: true, inexact: false };

@@ -7,8 +7,10 @@ mod contents;
 mod cuts;
 mod exactness;
 mod history;
+mod logs;
 mod restores;
 mod rpo;
+mod settings;
 
 use crate::laws::{Law, holds};
 use crate::linked::partitions_in;
@@ -26,7 +28,7 @@ use protocol::extract::Position;
 use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
 use protocol::metadata::backup::RestoreState;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::LinkState;
+use protocol::metadata::links::{LinkState, RewindTo};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// What the names of the pipelines' groups and transactional ids begin with.
@@ -62,6 +64,13 @@ pub(crate) struct BackupLaws {
     pub(super) transactions: Vec<Transaction>,
     /// For each offset that the copier commits, up to where it had written its output.
     pub(super) copied: BTreeMap<u64, u64>,
+    /// The copier's last acknowledged offset.
+    pub(super) copier_at: Option<u64>,
+    /// The offsets and values that applications have written.
+    pub(super) acknowledged: BTreeMap<TopicPartition, Vec<(u64, u64)>>,
+    /// Below these offsets, records may have gone without the backup.
+    released: BTreeMap<TopicPartition, u64>,
+    images: settings::Images,
     pub(crate) tally: Tally,
     /// When some disk last had little room.
     pub(super) pressed_at: Option<Millis>,
@@ -132,6 +141,7 @@ impl BackupLaws {
             self.committed(world, &before)?;
         }
         let Some(process) = broker.and_then(|id| world.process(id)).filter(|_| !self.is_copy) else { return Ok(()) };
+        self.images.note(process.shard().image());
         for partition in process.touched.iter().filter_map(|at| process.partition(*at)) {
             let (at, image) = (partition.at(), process.image());
             let Some(history) = self.history(image, at) else { continue };
@@ -144,6 +154,7 @@ impl BackupLaws {
                 self.timeline.note(&self.image, at, high_watermark, world.now);
             }
             self.judge_removals(process, partition)?;
+            self.judge_extent(process, partition)?;
         }
         Ok(())
     }
@@ -170,6 +181,7 @@ impl BackupLaws {
     fn committed(&mut self, world: &World, before: &MetadataImage) -> Result<(), String> {
         let after = &world.quorum.image.backup;
         self.note_mirror();
+        self.images.note(&self.image);
         self.timeline.follow(before, &self.image);
         // A mirror is backed up only as far as its link's cut, and may be rewound.
         self.cuts.committed.iter_mut().for_each(|ends| ends.retain(|at, _| !is_mirror(&self.image, at.topic)));
@@ -196,8 +208,34 @@ impl BackupLaws {
             Some((was, is)) if is.id == was.id && is.state == RestoreState::Done => {
                 self.restore_has_ended(world, before, was.cut)
             }
+            Some((was, is)) if is.id == was.id && is.state != RestoreState::Running => {
+                self.tally.sometimes(Sometimes::RestoreCancelled);
+                let mut topics = before.backup.restoring.keys().filter_map(|id| self.image.topics.get(*id));
+                let left = topics.find(|topic| topic.is_live() || topic.is_restorable()).map(|topic| &topic.name);
+                holds(Law::RestoredTopicEqualsItsCut, left.is_none(), || format!("a cancelled restore leaves {left:?}"))
+            }
             _ => Ok(()),
         }
+    }
+
+    /// In any role, and across restarts and truncations, a replica has removed nothing beyond what some cut has stored.
+    fn judge_extent(&mut self, process: &Process, partition: &Partition) -> Result<(), String> {
+        let (at, image) = (partition.at(), process.image());
+        let Some(now) = self.removed.get(&(process.who().id, at)) else { return Ok(()) };
+        let (removed, released) = (now.start.max(now.compacted), self.released.entry(at).or_default());
+        if !image.backup.holds_back() {
+            *released = partition.log().end_offset().max(*released);
+        }
+        if let Some(RewindTo::Empty(start)) = image.links.foreign_log(at).rewind.map(|rewind| rewind.to) {
+            *released = start.max(*released);
+        }
+        if let Some((restore, topic)) = image.backup.running_restore().zip(image.backup.restoring.get(&at.topic)) {
+            let row = self.cuts.get(restore.cut).and_then(|(cut, _)| span(cut, TopicPartition { topic: *topic, ..at }));
+            *released = row.map_or(0, |(start, _)| start).max(*released);
+        }
+        let stored = self.cuts.stored.get(&at).and_then(|ends| ends.values().max().copied()).unwrap_or(0);
+        let what = || format!("{at} has {now:?}; cuts have stored up to {stored}, and {released} was released");
+        holds(Law::NothingUnstoredIsDeleted, removed <= stored.max(*released), what)
     }
 
     /// A follower deletes what its leader has deleted, which may have had another image. It compacts by itself.

@@ -11,6 +11,7 @@ use crate::linked::read;
 use crate::plan::INPUT;
 use crate::sometimes::Sometimes;
 use crate::world::World;
+use archive::{Moment, Wanted};
 use protocol::extract::Position;
 use protocol::ids::{BrokerId, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
@@ -22,8 +23,8 @@ const LAW: Law = Law::RestoredTopicEqualsItsCut;
 /// Where a restored partition has come from.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Origin {
-    at: TopicPartition,
-    cut: u64,
+    pub(super) at: TopicPartition,
+    pub(super) cut: u64,
 }
 
 impl BackupLaws {
@@ -56,6 +57,27 @@ impl BackupLaws {
         holds(LAW, then == now, || format!("cut {cut} has {then:?}, and its whole restore {now:?}"))
     }
 
+    /// Whether a restore may take this cut.
+    pub(in crate::backed) fn is_wanted(&mut self, cut: u64, wanted: &Wanted) -> bool {
+        match &wanted.moment {
+            Moment::Latest => true,
+            Moment::Cut(number) => *number == cut,
+            Moment::Time(ms) => {
+                self.tally.sometimes(Sometimes::RestoredToTime);
+                self.cuts.get(cut).is_some_and(|(state, _)| state.head().time_ms <= *ms)
+            }
+            Moment::Pin(name) => {
+                self.tally.sometimes(Sometimes::RestoredToPin);
+                self.cuts.pins.get(name) == Some(&cut)
+            }
+        }
+    }
+
+    pub(in crate::backed) fn topic_names(&self, cut: u64) -> Vec<String> {
+        let topics = self.cuts.get(cut).into_iter().flat_map(|(state, _)| state.live_topics());
+        topics.map(|(_, topic)| topic.name.clone()).collect()
+    }
+
     /// The offset of each group in the input, as a restore of this cut has to commit it.
     pub(in crate::backed) fn input_offsets(&self, cut: u64) -> Vec<(String, u64)> {
         let (state, _) = self.cuts.get(cut).expect("only a cut that was written is restored");
@@ -81,7 +103,7 @@ impl BackupLaws {
             return Err(format!("the log has {first}..{last}, and the cut {start}..{}", end.offset));
         }
         let history = self.histories.get(&origin.at).ok_or("no broker has had the partition")?;
-        compare(history, (start, end), read(log, start, last)?, &mut self.tally)
+        compare(history, (start, end), world.nodes[&id].disk.unhooked(|| read(log, start, last))?, &mut self.tally)
     }
 
     /// Nobody commits offsets in a restored topic, so the newest cut shows what the restore has committed.
@@ -109,7 +131,7 @@ impl BackupLaws {
         Ok(())
     }
 
-    fn law_of_writes(&self, at: TopicPartition) -> Law {
+    pub(super) fn law_of_writes(&self, at: TopicPartition) -> Law {
         if self.restored.contains_key(&at) { LAW } else { Law::StoredOnceInOrder }
     }
 

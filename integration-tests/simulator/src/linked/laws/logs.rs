@@ -56,6 +56,8 @@ pub(super) struct Tree {
     cursors: BTreeMap<(Side, BrokerId), Cursor>,
     /// Below these offsets, each cluster may have passed batches that were deleted or compacted before it could copy them.
     skipped_to: [u64; 2],
+    /// The highest high watermark that each cluster has had.
+    pub(super) highest: [u64; 2],
     /// By leader epoch, where the log of a leader ended when its disk stopped it. It cannot show what it wrote in that turn, nor the
     /// batch at that end, which went to the followers before its append failed.
     pub(super) last_turns: BTreeMap<(Side, u32), u64>,
@@ -137,8 +139,14 @@ impl Tree {
             cursor.next = header.next_offset();
         }
         let high_watermark = partition.replica().high_watermark();
+        self.highest[side] = self.highest[side].max(high_watermark);
         self.skipped_to[side] = self.skipped_to[side].max(if self.is_compacted { high_watermark } else { start });
         while let Some(number) = cursor.uncommitted.pop_front_if(|n| self.end_of(*n) <= high_watermark) {
+            self.commit(side, number, tally);
+        }
+        // The batches before the last segment of a damaged log are known only by their epochs.
+        let last = high_watermark.checked_sub(1).filter(|last| is_damaged && *last >= start);
+        if let Some(number) = last.and_then(|last| self.covering(log.epochs().epoch_at(last)?, last)) {
             self.commit(side, number, tally);
         }
         self.cursors.insert((side, who.id), cursor);
@@ -248,6 +256,34 @@ impl Tree {
     pub(super) fn tip(&self, side: Side, broker: BrokerId) -> Option<usize> {
         let cursor = self.cursors.get(&(side, broker))?;
         self.ending_at(cursor.next, cursor.last)
+    }
+
+    /// It changes whenever a replica's log may have lost batches at its end.
+    pub(super) fn generation(&self, side: Side, broker: BrokerId) -> Option<(Who, u32, u64)> {
+        self.cursors.get(&(side, broker)).map(|cursor| cursor.of)
+    }
+
+    /// Where the longest log of a cluster ended when it was last seen.
+    pub(super) fn longest_log(&self, side: Side) -> u64 {
+        self.cursors.iter().filter(|((of, _), _)| *of == side).map(|(_, cursor)| cursor.next).max().unwrap_or(0)
+    }
+
+    /// The history that ends with this batch, as far as a cluster has committed it, first batch first.
+    pub(super) fn committed_up_to(&self, side: Side, last: usize) -> Vec<&Written> {
+        let all = self.back_from(Some(last)).map(|number| &self.batches[number]);
+        let mut committed: Vec<_> = all.filter(|batch| batch.is_committed[side]).collect();
+        committed.reverse();
+        committed
+    }
+
+    /// The most bytes that any history has had from this offset on.
+    pub(super) fn most_bytes_from(&self, start: u64) -> u64 {
+        let mut sums: Vec<u64> = Vec::new();
+        for batch in &self.batches {
+            let own = if batch.header.next_offset() > start { batch.bytes.len() as u64 } else { 0 };
+            sums.push(own + batch.parent.map_or(0, |parent| sums[parent]));
+        }
+        sums.into_iter().max().unwrap_or(0)
     }
 
     /// The batch that has these values from `base` on, and that this cluster has committed.

@@ -5,6 +5,9 @@
 //! * `owners`: who may acknowledge writes, and what may be lost
 //! * `rewinds`: what has to be kept aside
 //! * `rpo`: what the mirror has when an RPO is stated
+//! * `trims`: where logs may start
+//! * `reads`: what consumers get
+//! * `survivors`: which failover has lost a write
 //! * `outcome`: transactions and pipelines, checked at the end
 //!
 //! The laws of a single cluster go on checking its metadata, its leaders and its internal topics.
@@ -12,8 +15,11 @@
 pub(super) mod logs;
 mod outcome;
 mod owners;
+mod reads;
 mod rewinds;
 mod rpo;
+mod survivors;
+mod trims;
 
 use super::Side;
 use super::outside::LinkRequest;
@@ -34,6 +40,7 @@ use protocol::metadata::links::{Link, LinkState, RewindTo};
 use protocol::metadata::names::{LINKS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::metadata::topics::Topic;
 use protocol::rpc::pb::link::v1::{PeerRequest, peer_request};
+pub(super) use reads::Reading;
 use rewinds::Rewinds;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,9 +56,17 @@ pub(super) struct LinkLaws {
     is_failover_asked: [bool; 2],
     /// It has stopped copying on that command, and not because the other cluster had handed the link over.
     is_failing_over: [bool; 2],
-    /// The link has stopped holding compaction back at some time.
-    has_let_go: bool,
-    /// Partitions that a failover has rewound since then, with the number of batches that had been written.
+    /// The value of the input that each offset of the connector stands for.
+    pub(super) connected: BTreeMap<u64, u64>,
+    survivors: survivors::Survivors,
+    trimmed: BTreeMap<TopicPartition, trims::Trimmed>,
+    /// A partition that was overtaken while this cluster was the mirror.
+    pub(super) overtaken: [Option<TopicPartition>; 2],
+    /// Commits that were last sent to a former owner: the era, whether it was a retry, and the law that forbids it to write.
+    forbidden_commits: BTreeMap<u64, (usize, bool, String)>,
+    /// How many batches had been written when a replica last ran while the link did not hold compaction back.
+    unheld: BTreeMap<TopicPartition, usize>,
+    /// The same as of the last failover that has rewound each partition.
     rewound_unheld: BTreeMap<TopicPartition, usize>,
     /// Partitions without syncs that have had an unclean election in either cluster, which may lose any record.
     pub(super) unclean: BTreeSet<TopicPartition>,
@@ -93,7 +108,12 @@ impl LinkLaws {
             acknowledged: BTreeMap::new(),
             is_failover_asked: [false; 2],
             is_failing_over: [false; 2],
-            has_let_go: false,
+            connected: BTreeMap::new(),
+            survivors: Default::default(),
+            trimmed: BTreeMap::new(),
+            overtaken: [None; 2],
+            forbidden_commits: BTreeMap::new(),
+            unheld: BTreeMap::new(),
             rewound_unheld: BTreeMap::new(),
             unclean: BTreeSet::new(),
             tally: Tally::default(),
@@ -103,6 +123,11 @@ impl LinkLaws {
     /// The cluster that has opened last.
     pub(super) fn owner(&self) -> Side {
         self.owners.owner()
+    }
+
+    /// The era in which this cluster has last been the owner.
+    pub(super) fn era_of(&self, side: Side) -> (Side, usize) {
+        (side, self.owners.promise(side, 0, 0).era)
     }
 
     /// A broker sends this to the other cluster.
@@ -128,6 +153,10 @@ impl LinkLaws {
         self.owners.has_started_after_failover(side)
     }
 
+    pub(super) fn look_at_disks(&mut self, world: &World) {
+        world.nodes.values().for_each(|node| self.rewinds.look_at_disk(node));
+    }
+
     /// A broker has had its turn: looks at the logs that it has touched.
     pub(super) fn look(&mut self, side: Side, world: &World, id: BrokerId) -> Result<(), String> {
         let Some(process) = world.process(id) else { return Ok(()) };
@@ -140,6 +169,11 @@ impl LinkLaws {
             }
             let looked = tree.look((side, process.who()), partition, node.damaged.contains(at), &mut self.tally);
             looked.map_err(|text| format!("{text}: {at} on broker {id}"))?;
+            if link_in(process.image()).is_some_and(|link| !link.holds_back) {
+                self.unheld.insert(*at, tree.batches.len());
+            }
+            self.judge_start(side, world, process, partition)?;
+            self.note_survivors(side, world, process, partition);
             // A replica that was moved away before the order deletes its log. Its successor keeps the records.
             let image = &world.quorum.image;
             let is_host = image.topics.partition(*at).is_some_and(|state| state.hosts().any(|host| host == id));
@@ -171,13 +205,16 @@ impl LinkLaws {
             self.owners.opened(side, world.now, is_failover);
             self.tally.sometimes(if is_failover { Sometimes::Failover } else { Sometimes::Switchover });
         }
-        self.has_let_go |= link_in(after).is_some_and(|link| !link.holds_back);
         let revision = |image| link_in(image).map(|link| link.terms.revision);
         self.tally.saw_if(was.is_some() && revision(before) != revision(after), Sometimes::TermsChanged);
+        let bound = |image| link_in(image).map(|link| link.terms.max_lag_ms);
+        self.tally.saw_if(was.is_some() && bound(before) != bound(after), Sometimes::BoundChanged);
         self.count_steps(world, before, (was, is));
         if side != self.owner() {
             let discarded = after.topics.deleted().filter(|topic| !topic.is_restorable());
             discarded.for_each(|topic| self.owners.copy_discarded(topic.id));
+        } else {
+            self.survivors.committed(before, after, world.now);
         }
         for (at, topic) in linked_partitions(after) {
             self.trees.entry(at).or_default().is_compacted |= after.topic_config(at.topic).compaction.is_some();
@@ -193,13 +230,16 @@ impl LinkLaws {
             }
             let Some(rewind) = new.rewind.filter(|_| new.rewind != old.rewind) else { continue };
             self.count_rewind(side, at, rewind.to, was);
-            if self.has_let_go && was == Some(LinkState::Stopping) {
-                self.rewound_unheld.insert(at, self.trees[&at].batches.len());
+            if let RewindTo::Empty(start) = rewind.to {
+                self.note_overtaking(side, world, at, start);
+            }
+            if was == Some(LinkState::Stopping) {
+                self.rewound_unheld.extend(self.unheld.get(&at).map(|count| (at, *count)));
             }
             let hosts = topic.partition(at.partition).into_iter().flat_map(|partition| partition.hosts());
             for node in hosts.filter_map(|id| world.nodes.get(&id)) {
                 self.rewinds.ordered(side, node, at, &mut self.tally);
-                self.rewinds.look(side, node, at, rewind)?;
+                node.disk.unhooked(|| self.rewinds.look(side, node, at, rewind))?;
             }
         }
         Ok(())
@@ -264,25 +304,46 @@ impl LinkLaws {
         self.transactions.begin(number, transaction);
     }
 
-    pub(super) fn commit_asked(&mut self, number: u64) {
-        self.transactions.asked_to_commit.insert(number);
+    pub(super) fn commit_asked(&mut self, side: Side, number: u64) {
+        let is_retry = !self.transactions.asked_to_commit.insert(number);
+        match self.owners.may_write(side) {
+            Ok(()) => self.forbidden_commits.remove(&number),
+            Err(text) => {
+                let is_retry = self.forbidden_commits.get(&number).map_or(is_retry, |(_, was_retry, _)| *was_retry);
+                let text = format!("{text}: the commit of transaction {number}");
+                self.forbidden_commits.insert(number, (self.owners.era(), is_retry, text))
+            }
+        };
     }
 
     /// A pipeline has heard that its transaction is committed, in answer to a request that it sent at `asked_at`.
-    pub(super) fn commit_acknowledged(&mut self, side: Side, number: u64, asked_at: Millis, now: Millis) {
+    pub(super) fn commit_acknowledged(
+        &mut self,
+        side: Side,
+        number: u64,
+        asked_at: Millis,
+        now: Millis,
+    ) -> Result<(), String> {
         self.tally.sometimes(Sometimes::TransactionCommitted);
         self.transactions.acknowledged.insert(number, self.owners.promise(side, asked_at, now));
+        match self.forbidden_commits.get(&number) {
+            Some((era, ..)) if *era != self.owners.era() => _ = self.forbidden_commits.remove(&number),
+            Some((_, false, text)) => return Err(text.clone()),
+            // A former owner may repeat an earlier decision, if that survives.
+            _ => {}
+        }
+        Ok(())
     }
 
     /// A cluster has told a pipeline its group's offset in this partition.
     pub(super) fn position(&self, side: Side, world: &World, at: TopicPartition, offset: u64) -> Result<(), String> {
         let running = world.nodes.values().filter_map(|node| node.process.as_ref()?.ends(at));
         let leader = world.quorum.image.topics.partition(at).and_then(|partition| partition.leader);
-        // Replicas that are behind say nothing about what the cluster has.
-        if leader.and_then(|leader| world.process(leader)?.ends(at)).is_none() {
-            return Ok(());
-        }
-        let end = running.map(|(end, _)| end).max().unwrap_or_default();
+        // Without a leader, the replicas that run may all be behind.
+        let end = match leader.and_then(|leader| world.process(leader)?.ends(at)) {
+            Some(_) => running.map(|(end, _)| end).max().unwrap_or_default(),
+            None => self.trees.get(&at).map_or(0, |tree| tree.longest_log(side)),
+        };
         let what = || format!("a group is at offset {offset} of {at}, and the logs of {side} end at {end}");
         holds(Law::OffsetsMatchTheOutput, offset <= end, what)
     }
@@ -324,13 +385,23 @@ impl LinkLaws {
             }
             let promised = self.acknowledged.range((at, 0)..(at, usize::MAX)).filter(|_| !self.unclean.contains(&at));
             for ((_, number), promise) in promised.filter(|((_, number), _)| !history.contains(number)) {
-                lost.push((*promise, format!("{:?} in {at}", tree.batches[*number].values)));
+                lost.push(self.lost_batch((at, *number), *promise));
             }
         }
         self.tally.saw_if(!lost.is_empty(), Sometimes::AcknowledgedRecordsLost);
+        for (offset, input) in self.connected.iter().filter(|(_, input)| !surviving.visible.contains(*input)) {
+            let what = || format!("the connector's offset {offset} has survived, and its record {input} has not");
+            holds(Law::OffsetsMatchTheOutput, !surviving.visible.contains(offset), what)?;
+            self.tally.sometimes(Sometimes::ConnectorLostOffsetWithRecord);
+        }
         let whole = self.transactions.judge_wholeness(&surviving)?;
         self.transactions.judge_pipelines(&whole, &input)?;
-        lost.extend(self.transactions.lost(&whole, &mut self.tally));
+        let is_lost = |number: &u64| self.transactions.acknowledged.contains_key(number) && !whole.contains(number);
+        if let Some((_, (.., text))) = self.forbidden_commits.iter().find(|(number, _)| is_lost(number)) {
+            return Err(text.clone());
+        }
+        lost.extend(self.transactions.lost(&whole, &self.last_eras()?, &mut self.tally));
+        lost.extend(self.lost_with_topics(&worlds[self.owner()].quorum.image));
         self.owners.judge_losses(&lost)?;
         for loss in &lost {
             self.tally.saw_if(self.owners.judge_by_rpo(loss)?, Sometimes::LossWithinRpo);
@@ -349,17 +420,12 @@ impl LinkLaws {
         history: &BTreeSet<usize>,
     ) -> Result<(), String> {
         let (tree, image) = (&self.trees[&at], &worlds[side].quorum.image);
-        let config = image.topic_config(at.topic);
-        let is_trimmed = config.retention_bytes.is_some();
         for id in image.topics.partition(at).into_iter().flat_map(|partition| partition.hosts()) {
             let Some(partition) = worlds[side].process(id).and_then(|process| process.partition(at)) else { continue };
             let (log, tip) = (partition.log(), tree.tip(side, id));
             let is_empty = log.start_offset() == log.end_offset();
             let what = || format!("{at}: broker {id} of {side} ends with another history than the owner's leader");
             holds(Law::MirrorIsAPrefix, is_empty || tip.as_ref() == history.last(), what)?;
-            let what = || format!("{at}: the log of broker {id} of {side} begins at {}", log.start_offset());
-            let was_asked = worlds.iter().any(|world| log.start_offset() <= world.laws.deletion_asked(at));
-            holds(Law::MirrorIsAPrefix, is_trimmed || was_asked, what)?;
             if tree.is_compacted && !worlds[side].nodes[&id].damaged.contains(&at) {
                 // A rewind cannot bring back a value that compaction has removed for the sake of a rewound record.
                 let unheld = self.rewound_unheld.get(&at).copied().unwrap_or(0);

@@ -33,7 +33,7 @@ pub(super) struct Transactions {
 #[derive(Debug, Default)]
 pub(super) struct Surviving {
     /// Values outside of transactions, and in committed ones.
-    visible: BTreeSet<u64>,
+    pub(super) visible: BTreeSet<u64>,
 }
 
 impl Surviving {
@@ -97,16 +97,22 @@ impl Transactions {
         Ok(())
     }
 
-    /// The acknowledged commits that have not survived.
-    pub(super) fn lost(&self, whole: &BTreeSet<u64>, tally: &mut Tally) -> Vec<(Promise, String)> {
+    /// The acknowledged commits that have not survived, each with the last era that had one of its values.
+    pub(super) fn lost(
+        &self,
+        whole: &BTreeSet<u64>,
+        eras: &BTreeMap<u64, usize>,
+        tally: &mut Tally,
+    ) -> Vec<(Promise, String)> {
         let mut lost = Vec::new();
         for (number, promise) in self.acknowledged.iter().filter(|(number, _)| !whole.contains(*number)) {
-            let Transaction { pipeline, inputs, .. } = &self.all[number];
+            let (Transaction { pipeline, inputs, values }, mut promise) = (&self.all[number], *promise);
+            promise.era = values.iter().filter_map(|value| eras.get(value).copied()).fold(promise.era, usize::max);
             let repeats = |other: &Transaction| {
                 other.pipeline == *pipeline && other.inputs.iter().any(|input| inputs.contains(input))
             };
             tally.saw_if(whole.iter().any(|other| repeats(&self.all[other])), Sometimes::PipelineRepeatedLostWork);
-            lost.push((*promise, format!("the commit of transaction {number}")));
+            lost.push((promise, format!("the commit of transaction {number}")));
         }
         lost
     }

@@ -28,6 +28,8 @@ pub(super) struct Rewinds {
     owed: BTreeMap<(Uuid, TopicPartition, u32), Vec<Name>>,
     /// How many rewinds were ordered since each replica last ran.
     missed: BTreeMap<(Side, BrokerId, TopicPartition), u32>,
+    /// The data directories of which there is a snapshot.
+    with_snapshot: BTreeSet<Uuid>,
 }
 
 fn names(header: &Header, batch: &Bytes) -> Vec<Name> {
@@ -35,6 +37,15 @@ fn names(header: &Header, batch: &Bytes) -> Vec<Name> {
 }
 
 impl Rewinds {
+    /// A snapshot that is put back takes the strays with it, like a new disk.
+    pub(super) fn look_at_disk(&mut self, node: &Node) {
+        if node.copy.is_some() {
+            self.with_snapshot.insert(node.directory);
+        } else if self.with_snapshot.remove(&node.directory) {
+            self.owed.retain(|(directory, ..), _| *directory != node.directory);
+        }
+    }
+
     /// The controllers have ordered a rewind of a replica on this machine.
     pub(super) fn ordered(&mut self, side: Side, node: &Node, at: TopicPartition, tally: &mut Tally) {
         if node.process.is_none() {

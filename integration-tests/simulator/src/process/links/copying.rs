@@ -10,9 +10,10 @@ use crate::linked::outside::{LinkOut, LinkOutcome, LinkRequest, LinkResponse, Re
 use broker_engine::partition::OffsetQuestion;
 use broker_engine::partition::foreign::ForeignAppend;
 use broker_mirror::planner::{
-    Answer, Append, Ask, Done, Effect, Fetch, Fetched, JobId, Leader, Outcome, Planner, Shape, Wanted,
+    Answer, Append, Ask, Done, Effect, Fetch, Fetched, Inherit, JobId, Leader, Outcome, Planner, Shape, Wanted,
 };
 use broker_replica::LogShape;
+use broker_replica::input::Inheritance;
 use broker_replica::read::{FetchQuery, ReadRefusal};
 use log::epochs::EpochEnd;
 use protocol::error::{ApiError, ErrorCode};
@@ -23,6 +24,8 @@ pub(crate) use broker_mirror::planner::{Done as CopyResponse, Question as CopyRe
 
 /// The most that a response has of one partition. It is little, so that the partitions of a transaction arrive at different times.
 const PARTITION_BYTES: usize = 8_192;
+/// The same where the mirror has to keep up with the load.
+const LARGE_PARTITION_BYTES: usize = 1 << 20;
 
 /// How long a leader may take to commit foreign batches.
 const APPEND_MS: Millis = 5_000;
@@ -83,6 +86,10 @@ impl Process {
                     let done =
                         self.extract(&[request], room, now).remove(0).map_or_else(refused, |log| Done::sampled(&log));
                     self.links.copying.done(id, done, moment.at);
+                }
+                Effect::Inherit(Inherit { id, at, leader_epoch, start, batches }) => {
+                    let id = self.enter_append(Asker::Copy(id), at);
+                    self.core.inherit(at, Inheritance { id, leader_epoch, start, batches }, moment);
                 }
                 Effect::Append(Append { id, at, leader_epoch, from, batches, infos, .. }) => {
                     let (id, deadline) = (self.enter_append(Asker::Copy(id), at), moment.at + APPEND_MS);
@@ -163,7 +170,12 @@ impl Process {
         if self.now(now).at < until && partitions.values().all(is_empty) {
             return self.links.copying.polls.push((from, fetch, until));
         }
-        self.links.respond(from, Ok(LinkResponse::Copy(Done::Fetched(Fetched { partitions, ..Default::default() }))));
+        let deleted = fetch.partitions.iter().filter(|wanted| wanted.wants_deleted_batches()).filter_map(|wanted| {
+            let replica = self.core.partition(wanted.at)?.replica();
+            Some((wanted.at, replica.batches_for_mirror(LeaderEpoch(wanted.leader_epoch), wanted.offset)?))
+        });
+        let fetched = Fetched { partitions, deleted: deleted.collect(), ..Default::default() };
+        self.links.respond(from, Ok(LinkResponse::Copy(Done::Fetched(fetched))));
     }
 
     fn read_for_link(&mut self, wanted: &Wanted, now: Millis) -> Answer {
@@ -174,7 +186,8 @@ impl Process {
             from_replica: true,
             stable_only: false,
         };
-        let (read, known) = self.core.read(wanted.at, &query, PARTITION_BYTES, self.now(now));
+        let max_bytes = if self.links.serves_large_fetches { LARGE_PARTITION_BYTES } else { PARTITION_BYTES };
+        let (read, known) = self.core.read(wanted.at, &query, max_bytes, self.now(now));
         let outcome = match read {
             Ok(records) => Outcome::Records(records),
             Err(ReadRefusal::Diverged { epoch, end }) => {

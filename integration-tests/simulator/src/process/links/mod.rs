@@ -21,7 +21,7 @@ use links::catalog::Reader;
 use links::{Done, Gate, Job, JobId, inspect};
 use orders::Orders;
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::{LeaderEpoch, Millis};
+use protocol::ids::{LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::LINKS_TOPIC;
 use protocol::rpc::pb::admin::v1::ChangeLinkRequest;
@@ -83,6 +83,9 @@ pub(crate) struct LinkShell {
     pub(crate) reporting: reports::Reporting,
     /// What the broker says about its disk.
     pub(crate) is_short_of_room: bool,
+    /// As the link's plan says.
+    pub(crate) spares_mirror: bool,
+    pub(crate) serves_large_fetches: bool,
     /// To be sent in this turn.
     pub(crate) out: Vec<LinkOut>,
 }
@@ -206,6 +209,12 @@ impl Process {
 
     pub(super) fn with_permits(&self, request: transactions::Request) -> transactions::Request {
         with_permits(self.image(), request, |link| self.links.gate.permits(link))
+    }
+
+    /// Whether a deletion of records is refused because the mirror lacks them.
+    pub(super) fn waits_for_mirror(&self, at: TopicPartition, before: Option<u64>) -> bool {
+        let link = self.image().links.of_topic(at.topic).filter(|link| self.links.spares_mirror && link.holds_back);
+        self.core.partition(at).zip(link).is_some_and(|(it, link)| it.expect_mirrored(link, before).is_err())
     }
 
     /// When the work for links wants its next turn, on this node's clock.

@@ -1,0 +1,61 @@
+//! The logs at the end of a run: every replica has what was acknowledged and what was restored. A link's laws judge its own topics.
+
+use super::BackupLaws;
+use super::contents::compare;
+use super::cuts::span;
+use crate::linked::{is_linked, partitions_in, read};
+use crate::world::World;
+use bytes::Bytes;
+use log::Log;
+use protocol::batch::Header;
+use protocol::extract::Position;
+use protocol::ids::TopicPartition;
+use std::collections::BTreeSet;
+
+impl BackupLaws {
+    pub(in crate::backed) fn judge_logs(&mut self, world: &World) -> Result<(), String> {
+        let image = &world.quorum.image;
+        for (at, topic) in partitions_in(image).filter(|(_, it)| world.plan.link.is_none() || !is_linked(&it.name)) {
+            let partition = topic.partition(at.partition).filter(|_| image.topics.last_unclean(at).is_none());
+            for id in
+                partition.into_iter().flat_map(|it| &it.replicas).filter(|id| !world.nodes[*id].damaged.contains(&at))
+            {
+                let Some(log) = world.process(*id).and_then(|process| process.log_of(at)) else { continue };
+                let judged = self.judge_log(at, log);
+                judged.map_err(|how| {
+                    self.law_of_writes(at).broken(format!("{} ({at}) on broker {id}: {how}", topic.name))
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    fn judge_log(&mut self, at: TopicPartition, log: &Log) -> Result<(), String> {
+        let (start, offset) = (log.start_offset(), log.end_offset());
+        let found = read(log, start, offset)?;
+        let Some(history) = self.histories.get(&at).filter(|_| !self.is_copy) else {
+            return self.judge_origin(at, start, found);
+        };
+        let end = Position { offset, epoch: offset.checked_sub(1).and_then(|last| log.epochs().epoch_at(last)) };
+        compare(history, (start, end), found, &mut self.tally)?;
+        let written = history.before(end);
+        let records: BTreeSet<_> = written.iter().flat_map(|it| &it.records).map(|it| (it.offset, it.value)).collect();
+        let mut acknowledged = self.acknowledged.get(&at).into_iter().flatten();
+        if let Some((offset, value)) = acknowledged.find(|it| it.0 >= start && !records.contains(*it)) {
+            return Err(format!("{value} was acknowledged at offset {offset}, and is not there"));
+        }
+        // Later writes may have replaced restored values in the log, but not in its history.
+        let written = written.iter().map(|batch| (batch.header, batch.bytes.clone())).collect();
+        self.judge_origin(at, start, written)
+    }
+
+    /// Compares the batches of a restored partition with its cut, from the start of its log on.
+    fn judge_origin(&mut self, at: TopicPartition, start: u64, mut found: Vec<(Header, Bytes)>) -> Result<(), String> {
+        let Some(origin) = self.restored.get(&at) else { return Ok(()) };
+        let row = self.cuts.get(origin.cut).and_then(|(state, _)| span(state, origin.at));
+        let ((first, end), history) = row.zip(self.histories.get(&origin.at)).ok_or("the cut has no row")?;
+        found.retain(|(header, _)| header.base_offset < end.offset);
+        compare(history, (start.max(first), end), found, &mut self.tally)
+            .map_err(|how| format!("{how}; from {origin:?}"))
+    }
+}

@@ -1,0 +1,186 @@
+//! The rarer commands and faults of a backup. Each is drawn by itself, and changes no run that lacks it.
+
+use super::cluster::Backed;
+use super::incidents::Incident;
+use super::store::flipped;
+use super::tasks::Port;
+use crate::faults::Fault;
+use crate::linked::is_drawn;
+use crate::plan::{LEDGER, Plan};
+use crate::sometimes::Sometimes;
+use archive::testing::MemoryStore;
+use archive::{Archive, ArchiveError};
+use protocol::rpc::pb::admin::v1 as wire;
+use serde::{Deserialize, Serialize};
+
+planted::listed! {
+    /// Something that a backup may have.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum Variation {
+        /// Restores name times and pins, are cancelled, and are asked for while another runs.
+        Restores,
+        /// A lost cluster is restored in parts: topics under their old names, and then groups and access rules.
+        Parts,
+        /// Without a link, the operator changes configs, ACLs and quotas, and adds partitions.
+        Changes,
+        /// The brokers get a second key, one after the other.
+        NewKey,
+        /// A second expiry runs beside the first.
+        TwoExpiries,
+        /// The operator keeps copying the backup to another store.
+        Copy,
+        /// Objects are damaged or missing until the faults end.
+        DamagedObjects,
+        /// The store's clock goes back and forth by hours, also during restores.
+        StoreClock,
+        /// For some seconds at a time, the store takes no new object.
+        FullStore,
+        /// Now and then, a listing lacks the newest object.
+        StaleListings,
+    }
+}
+
+/// The events which show that a variation did its work.
+pub(crate) const VARIED: &[Sometimes] = &[
+    Sometimes::RestoredToTime,
+    Sometimes::GroupsRestoredAlone,
+    Sometimes::AddedPartitionBackedUp,
+    Sometimes::CutWithNewKey,
+    Sometimes::CopyOfBackupRead,
+    Sometimes::DamagedObjectRead,
+];
+
+const DAY_MS: u64 = 86_400_000;
+
+pub(crate) fn add_variations(plan: &mut Plan) {
+    let seed = plan.seed;
+    for backup in plan.backups() {
+        backup.variations = Variation::ALL.into_iter().filter(|it| is_drawn(seed, it)).collect();
+        backup.is_encrypted |= backup.has(Variation::NewKey);
+        backup.restores += u64::from(backup.has(Variation::Restores));
+    }
+    if plan.link.is_none() && is_drawn(seed, "sites") {
+        plan.brokers = (0..3).cycle().take(plan.brokers.len()).collect();
+        (plan.controllers, plan.net.far_ms) = (vec![0, 1, 2], 4);
+        plan.faults.extend([(Fault::SiteKilled, 3), (Fault::SiteIsolated, 3)]);
+    }
+}
+
+impl Backed {
+    pub(super) fn start_variations(&mut self, archive: Archive) {
+        for variation in self.plan.variations.clone() {
+            match variation {
+                Variation::Changes if self.world.plan.link.is_none() => self.repeat(Self::change_metadata),
+                Variation::NewKey => self.hand_out_key(),
+                Variation::DamagedObjects => self.repeat(Self::damage_object),
+                Variation::StoreClock => self.repeat(|run| {
+                    run.bucket.behind_ms = run.rng.below(DAY_MS);
+                    run.laws.tally.fault("store's clock jumped");
+                }),
+                Variation::FullStore => self.repeat(|run| run.bucket.is_full = run.rng.chance(25)),
+                Variation::Copy => {
+                    let port = self.tasks.port(None);
+                    self.tasks.spawn(&port.clone(), copy(port, archive.clone()));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Does something every few seconds, until the faults end.
+    fn repeat(&mut self, action: fn(&mut Self)) {
+        let pause = self.rng.between(500, 6_000);
+        self.after(pause, move |run| {
+            if run.world.faults {
+                action(run);
+                run.repeat(action);
+            }
+        });
+    }
+
+    fn change_metadata(&mut self) {
+        let (number, user) = (self.rng.between(500_000, 900_000), format!("user-{}", self.rng.below(3)));
+        let acl = wire::Acl {
+            resource: "group".to_owned(),
+            pattern: "literal".to_owned(),
+            name: number.to_string(),
+            principal: format!("User:{user}"),
+            host: "*".to_owned(),
+            operation: "read".to_owned(),
+            effect: "allow".to_owned(),
+        };
+        match self.rng.below(5) {
+            0 => self.world.set(wire::ResourceKind::ResourceTopic, LEDGER, "max.message.bytes", number.to_string()),
+            1 => {
+                let (topic, total) = (LEDGER.to_owned(), *self.rng.one_of(&[3, 4]));
+                self.world.operate(wire::CreatePartitionsRequest { topic, total, ..Default::default() });
+            }
+            2 => {
+                let entity = Some(wire::QuotaEntity { user: Some(user), ..Default::default() });
+                let set = vec![wire::Quota { entity, kind: "producer_byte_rate".to_owned(), value: number as f64 }];
+                self.world.operate(wire::AlterQuotasRequest { set, ..Default::default() });
+            }
+            _ => {
+                let remove = vec![wire::AclFilter { principal: acl.principal.clone(), ..Default::default() }];
+                self.world.operate(wire::AlterAclsRequest { add: vec![acl], remove, validate_only: false });
+            }
+        }
+    }
+
+    fn hand_out_key(&mut self) {
+        let first = self.rng.between(3_000, 9_000);
+        for id in self.world.nodes.keys().copied().collect::<Vec<_>>() {
+            let delay = first + self.rng.below(3_000);
+            self.after(delay, move |run| {
+                run.note(format_args!("broker {id} gets a new key"));
+                run.operator.has_new_key.insert(id);
+                run.reload_keys(id);
+            });
+        }
+    }
+
+    /// Only the store's clients see the damage, so the laws notice whatever those delete or write wrongly because of it.
+    fn damage_object(&mut self) {
+        let Some(name) = self.rng.shuffled(&self.bucket.objects.names()).pop() else { return };
+        // A take-over begins a new chain after a damaged cut, which the laws would take for a fork of the sound one.
+        if name.contains("/cuts/") && self.plan.incidents.contains(&Incident::TakeOver) {
+            return;
+        }
+        // Nothing shows that a cut, a floor or the pin of a restore was removed.
+        let is_named = ["/packs/", "/indexes/", "/catalogs/"].iter().any(|folder| name.contains(folder));
+        let bytes = self.bucket.objects.get(&name).filter(|_| !is_named || self.rng.chance(50));
+        let bytes = bytes.map(|bytes| flipped(self, true, bytes));
+        self.note(format_args!("{name} is {}", if bytes.is_some() { "damaged" } else { "missing" }));
+        self.bucket.damaged.insert(name, bytes);
+    }
+}
+
+/// Follows the backup until the faults end. It begins anew if the source has expired beyond the copy, or has given it damage.
+async fn copy(port: Port, archive: Archive) {
+    loop {
+        let store = MemoryStore::new();
+        let mut copier = archive.copier(store.clone());
+        loop {
+            port.rest(1_000, 5_000).await;
+            let (true, reads) = port.with(|run| (run.world.faults, run.bucket.damaged_reads)).await else { return };
+            let (outcome, store) = (copier.catch_up(&|_| {}).await, store.clone());
+            let goes_on = port.with(move |run| {
+                run.note(format_args!("copying has led to {outcome:?}"));
+                match outcome {
+                    Err(error) => !matches!(error, ArchiveError::Conflict(_)) && run.bucket.damaged_reads == reads,
+                    Ok(copied) => {
+                        if let Some(newest) = copied.newest.filter(|_| copied.damage.is_empty()) {
+                            let verdict = run.laws.judge_copy(&run.world, store, run.plan.keys(), newest);
+                            run.check(verdict.map_err(|text| format!("{text}, in the copy of the backup")));
+                        }
+                        copied.damage.is_empty()
+                    }
+                }
+            });
+            if !goes_on.await {
+                break;
+            }
+        }
+    }
+}

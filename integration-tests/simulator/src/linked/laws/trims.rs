@@ -1,0 +1,62 @@
+//! Where logs may start. Only retention and requests remove records, and a mirror that this overtakes has to report it.
+
+use super::{LinkLaws, link_in};
+use crate::laws::{Law, holds};
+use crate::linked::Side;
+use crate::plan::{INPUT, LEDGER, TABLE};
+use crate::process::Process;
+use crate::sometimes::Sometimes;
+use crate::world::World;
+use broker_engine::partition::Partition;
+use protocol::ids::TopicPartition;
+
+/// What has been removed from a partition, in either cluster.
+#[derive(Debug, Default)]
+pub(super) struct Trimmed {
+    start: u64,
+    asked: u64,
+}
+
+impl LinkLaws {
+    /// A replica has had its turn.
+    pub(super) fn judge_start(
+        &mut self,
+        side: Side,
+        world: &World,
+        process: &Process,
+        partition: &Partition,
+    ) -> Result<(), String> {
+        let (at, start, image) = (partition.at(), partition.log().start_offset(), process.image());
+        let (tree, known, asked) =
+            (&self.trees[&at], self.trimmed.entry(at).or_default(), world.laws.deletion_asked(at));
+        if asked > known.asked.max(known.start) {
+            let link = link_in(image).filter(|_| process.links.spares_mirror);
+            let waits = link.is_some_and(|it| it.is_mirrored && it.holds_back && !it.terms.is_paused);
+            let copied = tree.highest[side.other()];
+            let what = || format!("{at}: the records before {asked} are deleted, and the mirror has got to {copied}");
+            holds(Law::MirrorIsAPrefix, !waits || asked <= copied, what)?;
+            let name = image.topics.get(at.topic).map_or("", |topic| &topic.name);
+            self.tally.saw_if(name == INPUT, Sometimes::InputTrimmed);
+            self.tally.saw_if([LEDGER, TABLE].contains(&name), Sometimes::OutputTrimmed);
+        }
+        known.asked = known.asked.max(asked);
+        if start > known.start.max(known.asked) {
+            let (limit, kept) = (image.topic_config(at.topic).retention_bytes, tree.most_bytes_from(start));
+            let what = || format!("{at} starts at {start}, which leaves {kept} bytes; retention.bytes is {limit:?}");
+            holds(Law::TrimsAreCommitted, limit.is_some_and(|limit| kept >= limit), what)?;
+        }
+        known.start = known.start.max(start);
+        Ok(())
+    }
+
+    /// The controllers order a mirror's log to begin anew at `start`. It was overtaken if it has records, and they end earlier.
+    pub(super) fn note_overtaking(&mut self, side: Side, world: &World, at: TopicPartition, start: u64) {
+        let in_sync = world.quorum.image.topics.partition(at).into_iter().flat_map(|partition| &partition.isr);
+        let replicas: Vec<_> = in_sync.filter_map(|id| world.process(*id)?.partition(at)).collect();
+        let is_behind =
+            |it: &&Partition| it.log().start_offset() < it.replica().high_watermark() && it.log().end_offset() < start;
+        if !replicas.is_empty() && replicas.iter().all(is_behind) {
+            self.overtaken[side] = Some(at);
+        }
+    }
+}

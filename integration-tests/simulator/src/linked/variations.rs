@@ -1,0 +1,131 @@
+//! The rarer commands, applications and disasters of a link. Each is drawn by itself, and changes no run that lacks it.
+
+use super::Side;
+use super::laws::{link_in, linked_partitions};
+use super::pair::{Application, Pair};
+use super::plan::POSITIONS;
+use crate::draw::{durable_topic, stream};
+use crate::faults::Fault;
+use crate::plan::{INPUT, Plan};
+use crate::sometimes::Sometimes;
+use crate::wire::{Ask, ToBroker};
+use protocol::ids::{Millis, TopicPartition};
+use protocol::metadata::links::Link;
+use protocol::metadata::record::ConfigResource;
+use protocol::rpc::convert::topic_id_bytes;
+use protocol::rpc::pb::links::v1::CutOffsets;
+use serde::{Deserialize, Serialize};
+
+planted::listed! {
+    /// Something that a link may have.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum Variation {
+        /// The operator deletes records of any topic, and the input that the pipelines have read.
+        Trims,
+        /// The owner refuses to delete what its mirror lacks.
+        SparedMirror,
+        /// Applications find the owner by the turns that brokers tell them.
+        OwnerSearch,
+        /// A consumer reads transactions and offsets from any broker of either cluster.
+        Reader,
+        /// A cluster that goes down takes its controllers with it. Without a backup, the last owner is lost for good.
+        RegionLoss,
+        /// Fetches are so large that a mirror keeps up, and its backup has to complete a cut under load.
+        LargeFetches,
+        /// The operator throttles and redirects the link in either cluster, and moves its bound, up to that of the plan.
+        Terms,
+        /// One producer is a source connector: after each batch of input it writes to a topic with `cut.order=before`.
+        Connector,
+        /// The operator is slow to resync, and incidents do not wait for that. So failovers are also aimed at fenced owners.
+        LateResyncs,
+    }
+}
+
+/// The events which show that a variation did its work.
+pub(crate) const VARIED: &[Sometimes] = &[
+    Sometimes::OutputTrimmed,
+    Sometimes::DeletionWaitedForMirror,
+    Sometimes::ApplicationFoundOwner,
+    Sometimes::TransactionsReadAtMirror,
+    Sometimes::OwnerLostForGood,
+    Sometimes::MirrorCutUnderLoad,
+];
+
+/// Whether a seed has a variation, of a link or of a backup.
+pub(crate) fn is_drawn(seed: u64, variation: impl std::fmt::Debug) -> bool {
+    stream(seed, &format!("variation {variation:?}")).chance(40)
+}
+
+/// The faults of disks also strike a cluster that has only a backup.
+pub(crate) fn add_variations(plan: &mut Plan) {
+    let seed = plan.seed;
+    if let Some(link) = &mut plan.link {
+        link.variations = Variation::ALL.into_iter().filter(|it| is_drawn(seed, it)).collect();
+        if link.variations.contains(&Variation::Connector) {
+            plan.topics.push(durable_topic(POSITIONS, 1).with(&[("cut.order", "before")]));
+        }
+    }
+    let added = [(Fault::ReadError, 5), (Fault::ReadFlip, 5), (Fault::OldDisk, 20)];
+    for faults in plan.link.iter_mut().map(|link| &mut link.west.faults).chain([&mut plan.faults]) {
+        faults.extend(added.into_iter().filter(|(fault, _)| is_drawn(seed, fault)));
+    }
+}
+
+impl Pair {
+    pub(super) fn has(&self, variation: Variation) -> bool {
+        self.plan.variations.contains(&variation)
+    }
+
+    /// Asks the leader to delete records, and does not wait for its answer. `before` gets the high watermark.
+    pub(super) fn trim(&mut self, side: Side, at: TopicPartition, before: impl FnOnce(u64) -> u64) -> Option<()> {
+        let world = &mut self.worlds[side];
+        let leader = world.process(world.quorum.image.topics.partition(at)?.leader?)?;
+        let (to, ask) = (leader.who(), Ask::Delete { before: Some(before(leader.ends(at)?.1)), patience: 2_000 });
+        world.to_broker(to.id, to.life, 2, ToBroker::Ask { op: 0, at, ask });
+        Some(())
+    }
+
+    /// Deletes all or most records of a partition that no pipeline reads.
+    pub(super) fn trim_any(&mut self) {
+        let owner = self.laws.owner();
+        let image = &self.worlds[owner].quorum.image;
+        let policy = |topic| image.config_value(ConfigResource::Topic(topic), "cleanup.policy");
+        let all = linked_partitions(image).filter(|(at, it)| it.name != INPUT && policy(at.topic) != Some("compact"));
+        let all: Vec<_> = all.map(|(at, _)| at).collect();
+        if let Some(at) = self.rng.shuffled(&all).pop() {
+            let kept = *self.rng.one_of(&[0, 5, 20, 60]);
+            self.trim(owner, at, |committed| committed.saturating_sub(kept));
+        }
+    }
+
+    /// Deletes the input that every pipeline has read by the mirror's cut. A failover needs none of it.
+    pub(super) fn trim_input(&mut self, cut: &CutOffsets) -> Option<()> {
+        let owner = self.laws.owner();
+        let topic = self.worlds[owner].quorum.image.topics.by_name(INPUT)?.id;
+        let offsets = cut.groups.iter().flat_map(|group| &group.offsets);
+        let read: Vec<_> = offsets.filter(|it| it.topic_id == topic_id_bytes(topic)).map(|it| it.offset).collect();
+        let before = read.iter().min().filter(|_| read.len() == self.plan.pipelines)?.unsigned_abs();
+        self.trim(owner, TopicPartition { topic, partition: 0 }, |_| before)
+    }
+
+    /// Whether some broker of the other cluster calls that the owner, in a later turn than the application has heard of from an owner.
+    pub(super) fn hears_of_new_owner(&mut self, application: Application, side: Side) -> bool {
+        let asked = self.any_broker(side.other()).and_then(|id| self.worlds[side.other()].process(id));
+        let link = asked.and_then(|process| link_in(process.image())).filter(|link| link.state.takes_writes());
+        let known = self.turns.entry(application).or_default();
+        let Some(Link { turn, .. }) = link.filter(|link| link.turn > *known) else { return false };
+        *known = *turn;
+        self.laws.tally.sometimes(Sometimes::ApplicationFoundOwner);
+        true
+    }
+
+    /// No controller of this cluster runs for so long. One that is frozen already keeps its time, because messages are queued for it.
+    pub(super) fn stop_controllers(&mut self, side: Side, lasts: Millis) {
+        let (now, world) = (self.now, &mut self.worlds[side]);
+        let awake = world.quorum.members.iter_mut().filter(|member| member.frozen_until <= now);
+        awake.for_each(|member| member.frozen_until = now + lasts);
+        world.depose();
+        self.laws.tally.fault("all controllers down");
+    }
+}

@@ -1,0 +1,107 @@
+//! Twists: unusual faults, workloads and commands of core runs. Each is on or off for a whole run.
+//!
+//! A twist that is off draws no random number, so a new one leaves the runs of stored plans as they are.
+
+use super::buggify::Point;
+use super::draw::{stream, topic};
+use super::faults::Fault;
+use super::plan::{LOOSE, Plan};
+use super::sites::{OTHER_REGION, area};
+use serde::{Deserialize, Serialize};
+
+/// The chance of each twist in a plan that has any, in percent.
+const PERCENT: u64 = 15;
+
+planted::listed! {
+    /// A twist. In a plan file its name is in kebab case.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum Twist {
+        /// Batches of all producers have hundreds of records, and can come close to `max.message.bytes`.
+        HugeBatches,
+        /// Kills and power failures strike between two calls to the disk.
+        StrikesMidway,
+        /// Calls that open a file or list a directory fail, and so does any call during a start.
+        OpensFail,
+        /// A read returns a flipped bit during a start.
+        StartsMisread,
+        /// Damage may look like an unfinished write.
+        LastWriteDamaged,
+        /// Any file of a stopped broker is damaged, shortened or removed.
+        AnyFileDamaged,
+        /// Disks are full for up to 40 s.
+        DisksStayFull,
+        /// Synced topics change `flush.policy`, and the compacted one `cleanup.policy`.
+        PoliciesChange,
+        /// Deleted topics stay missing for a while, or are restored under another name.
+        TopicsRenamed,
+        /// The laws try a power failure after every flush.
+        EveryFlushTried,
+        /// Transactions also write to a topic without syncs.
+        UnsyncedTransactions,
+        /// Transactions commit a second offset, of a topic that operators delete.
+        SecondOffsets,
+        /// A producer that waits for its epoch races with its successor, and one that is about to write is replaced.
+        ProducersRace,
+        /// The controllers are recovered more than 13 times.
+        ManyRecoveries,
+        /// A recovery may pass over the newest image, and happen during an outage.
+        HastyRecoveries,
+        /// Members of groups and producers with ids run on the brokers' machines, and share their splits.
+        ApplicationsAreSplit,
+        /// One data centre is in another region, and the round trip is not 20 ms.
+        TwoRegions,
+    }
+}
+
+impl Twist {
+    /// Gives a plan what the twist needs.
+    fn prepare(self, plan: &mut Plan) {
+        let mut add = |fault| *plan.faults.entry(fault).or_default() += 20;
+        match self {
+            Self::StrikesMidway => add(Fault::PowerFailure),
+            Self::OpensFail => add(Fault::WriteError),
+            Self::AnyFileDamaged => add(Fault::Damage),
+            Self::LastWriteDamaged => {
+                add(Fault::Damage);
+                // The journal would have a second copy.
+                plan.buggify |= Point::NoJournal.bit();
+            }
+            Self::DisksStayFull => add(Fault::FullDisk),
+            Self::ApplicationsAreSplit => add(Fault::Isolated),
+            Self::TopicsRenamed | Self::SecondOffsets => plan.load.admin_ms = Some(3_000),
+            Self::UnsyncedTransactions => plan.topics.push(topic(LOOSE, 1, 3, "os", 2)),
+            Self::ManyRecoveries => {
+                (plan.recovery_percent, plan.fault_pause_ms, plan.faults_until_ms) = (80, (3_000, 7_000), 120_000);
+            }
+            Self::HastyRecoveries => plan.recovery_percent = plan.recovery_percent.max(25),
+            Self::TwoRegions => {
+                plan.brokers
+                    .iter_mut()
+                    .chain(&mut plan.controllers)
+                    .filter(|dc| **dc == 1)
+                    .for_each(|dc| *dc = OTHER_REGION);
+                plan.configs.values_mut().for_each(|value| *value = value.replace(&area(1), &area(OTHER_REGION)));
+                plan.rtt_ms = *stream(plan.seed, "round trip").one_of(&[15, 30, 40]);
+                plan.net.far_ms = plan.rtt_ms / 2;
+            }
+            _ => {}
+        }
+        // These strike only disks whose partitions all have other copies.
+        if matches!(self, Self::OpensFail | Self::StartsMisread | Self::LastWriteDamaged | Self::AnyFileDamaged) {
+            for topic in plan.topics.iter_mut().filter(|topic| topic.replicas > 0) {
+                topic.replicas = 3;
+                topic.configs.insert("min.insync.replicas".to_owned(), "2".to_owned());
+            }
+        }
+    }
+}
+
+pub(super) fn add_twists(plan: &mut Plan) {
+    for twist in Twist::ALL {
+        if stream(plan.seed, &format!("twist {twist:?}")).chance(PERCENT) {
+            plan.twists.insert(twist);
+            twist.prepare(plan);
+        }
+    }
+}
