@@ -155,6 +155,13 @@ fn is_in_cut(shared: &Shared, options: Options, topic: &Topic) -> bool {
     options.uses_cut && shared.cut.as_ref().is_some_and(|cut| cut.covers(topic))
 }
 
+/// A cut covers a younger partition as an empty one. That ends if the source has deleted records of it before they were copied.
+fn has_skipped_start(cx: &Cx, shared: &Shared, at: TopicPartition) -> bool {
+    let rewind = cx.image.links.foreign_log(at).rewind;
+    rewind.is_some_and(|rewind| matches!(rewind.to, RewindTo::Empty(1..)))
+        && shared.cut.as_ref().is_some_and(|cut| cut.end(at).is_none())
+}
+
 /// Takes the owner's record at a mirror. A failover has to know of a gap in holding back until a cut from after it is stored.
 pub(super) fn note_holding(cx: &mut Cx, theirs: &Link) {
     let is_held = cx.link.holds_back && theirs.holds_back;
@@ -201,7 +208,7 @@ fn plan(
             let mut outcome = PartitionOutcome {
                 topic: topic.name.clone(),
                 partition: at.partition,
-                is_incomplete: !is_in_cut,
+                is_incomplete: !is_in_cut || has_skipped_start(cx, shared, at),
                 ..PartitionOutcome::default()
             };
             // The search counts only if it was in the log that the survey has seen.

@@ -275,6 +275,24 @@ pub(super) fn commit_to(world: &mut World, at: TopicPartition) {
 }
 
 #[test]
+fn a_failover_is_not_atomic_if_a_topic_that_is_younger_than_the_cut_was_overtaken() {
+    let (mut world, at) = (World::linked(&terms()), TopicPartition { topic: id(2), partition: 0 });
+    world.stalled.insert(orders(1));
+    world.run(1_500);
+    let (topic, link) = (at.topic, world.sites[0].link().map(|link| link.id));
+    world.sites[0].cluster.create(topic, "shop.new");
+    world.sites[0].cluster.apply(Fact::TopicLinked(TopicLinked { topic, link }));
+    commit_to(&mut world, at);
+    world.sites[0].logs.get_mut(&at).unwrap().trim(u64::MAX);
+    world.run_until(5_000, |world| world.sites[1].logs.get(&at).is_some_and(|log| log.start > 0));
+    (world.is_disconnected, world.is_producing) = (true, false);
+    world.switch(1, Failover).unwrap();
+    world.run_until(2_000, |world| world.takes_writes(1));
+    let report = world.last_switch(1);
+    assert!(!report.is_atomic && report.warnings.iter().any(|warning| warning.contains("shop.new")), "{report:?}");
+}
+
+#[test]
 fn a_restored_topic_is_not_taken_for_one_that_is_younger_than_the_cut() {
     for was_mirrored in [true, false] {
         let (mut world, at) = (World::new(), TopicPartition { topic: id(2), partition: 0 });
