@@ -133,6 +133,11 @@ impl EpochTable {
         unbroken(self.past.iter().chain(&self.entries), end)
     }
 
+    /// Like [`Self::end_offset_for`], but also finds the epochs of deleted records.
+    pub fn end_in_history(&self, epoch: u32, log_end: u64) -> EpochEnd {
+        EpochTable { entries: self.history_below(log_end), past: Vec::new() }.end_offset_for(epoch, log_end)
+    }
+
     /// The first offset that is known to have `epoch` or a later one, even if it was deleted.
     pub fn start_of(&self, epoch: u32) -> Option<u64> {
         let find = |all: &[EpochStart]| all.get(all.partition_point(|e| e.epoch < epoch)).map(|e| e.start);

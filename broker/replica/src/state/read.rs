@@ -142,6 +142,9 @@ impl Replica {
     fn divergence(&self, query: &FetchQuery) -> Option<EpochEnd> {
         let (log, epoch) = (&self.own.log, query.last_fetched_epoch?.0);
         let ours = log.epochs.divergence(Some(epoch), query.offset, log.end)?;
+        // The logs may have parted among records that are deleted here. A resync counts its losses from there.
+        let deleted = ours.epoch.is_none().then(|| log.epochs.end_in_history(epoch, log.end));
+        let ours = deleted.filter(|deleted| deleted.end < query.offset && deleted.end <= ours.end).unwrap_or(ours);
         // An epoch that this log skips belongs to another history, even if the log is longer than what the client has
         // read.
         (ours.end < query.offset || ours.epoch.is_some_and(|known| known < epoch)).then_some(ours)

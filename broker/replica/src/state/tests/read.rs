@@ -105,6 +105,22 @@ fn requests_with_an_older_or_newer_leader_epoch_are_refused() {
 }
 
 #[test]
+fn a_divergence_is_found_in_epochs_whose_records_are_deleted() {
+    let mut log = Rig::log(&[(0, 10, 1), (10, 13, 3), (13, 30, 4)]);
+    log.start = 15;
+    log.epochs.trim_head(15);
+    let mut rig = Rig::over(log, 30);
+    rig.assign(PartitionView { leader_epoch: LeaderEpoch(5), ..view() });
+    let fetch = |offset| {
+        rig.replica.fetch(&FetchQuery { last_fetched_epoch: Some(LeaderEpoch(1)), ..query(offset) }, rig.moment())
+    };
+    for offset in [11, 13, 20] {
+        assert_eq!(fetch(offset), Err(ReadRefusal::Diverged { epoch: Some(LeaderEpoch(1)), end: 10 }), "{offset}");
+    }
+    assert_eq!(fetch(10), code(ErrorCode::OffsetOutOfRange));
+}
+
+#[test]
 fn a_reader_with_another_history_is_told_where_it_differs() {
     let rig = new_leader();
     let ask = |offset, epoch| FetchQuery { last_fetched_epoch: Some(LeaderEpoch(epoch)), ..query(offset) };
