@@ -66,6 +66,8 @@ pub(crate) struct Seen {
     logs: BTreeMap<TopicId, Vec<Option<Log>>>,
     /// The topics with a partition that cannot be copied. Nobody needs to search the others for one.
     pub(crate) faulty: BTreeSet<TopicId>,
+    /// The topics with a rewind that a leader has made, and that the image does not show yet.
+    pub(crate) rewound: BTreeSet<TopicId>,
     pub(crate) partitions: u64,
     pub(crate) bytes_per_second: u64,
     pub(crate) copy_error: Option<(BrokerId, ApiError)>,
@@ -96,6 +98,8 @@ impl Seen {
                         let is_settled = end.is_settled && response.batch_no >= state_batch;
                         logs[end.partition as usize] = Some(Log { end, is_settled, state: copy.state(), copy });
                         seen.partitions += 1;
+                    } else if leadership.is_some_and(|(.., rewinds)| rewinds < copy.rewinds) {
+                        seen.rewound.insert(known.id);
                     }
                 }
             }

@@ -6,9 +6,10 @@ use protocol::metadata::features::Feature;
 use protocol::metadata::links::{Link, RewindTo};
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::topic_id;
-use protocol::rpc::pb::links::v1::{FindEnds, FoundEnd, PartitionOutcome, broker_request::Request};
+use protocol::rpc::pb::links::v1::{CopyState, FindEnds, FoundEnd, PartitionOutcome, broker_request::Request};
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::copying::rewinds;
 use super::is_kafka;
 use super::lost_rewinds::end_after_recovery;
 use super::shared::Shared;
@@ -162,6 +163,20 @@ fn has_skipped_start(cx: &Cx, shared: &Shared, at: TopicPartition) -> bool {
         && shared.cut.as_ref().is_some_and(|cut| cut.end(at).is_none())
 }
 
+/// Whether the stored cut still has a topic that has been rewound since, or is about to be. Only a dry run can meet that: a failover
+/// waits for the rewinds that were ordered, and takes their topics out of the cut.
+fn is_leaving_cut(cx: &Cx, shared: &Shared, seen: &Seen, topic: &Topic) -> bool {
+    let stored = shared.cut.as_ref().and_then(|cut| cut.topics.get(&topic.id));
+    let is_due = |at| {
+        let is_ordered = shared.ordered_rewinds.contains(&at);
+        let may_be_ordered = is_ordered || shared.peer.is_present(cx.now);
+        seen.get(at).map_or(is_ordered, |log| log.state == CopyState::Overtaken && may_be_ordered)
+    };
+    stored.is_some_and(|stored| rewinds(cx.image, topic.id, stored.ends.len()) != stored.rewinds)
+        || seen.rewound.contains(&topic.id)
+        || numbered(topic).any(|(at, _)| is_due(at))
+}
+
 /// Takes the owner's record at a mirror. A failover has to know of a gap in holding back until a cut from after it is stored.
 pub(super) fn note_holding(cx: &mut Cx, theirs: &Link) {
     let is_held = cx.link.holds_back && theirs.holds_back;
@@ -197,6 +212,7 @@ fn plan(
 ) -> Plan {
     let (image, mut plan) = (cx.image, Plan::default());
     for topic in topics_of(image, cx.link.id) {
+        let is_leaving = !options.needs_settled && is_leaving_cut(cx, shared, seen, topic);
         let is_in_cut = is_in_cut(shared, options, topic);
         let is_exact = match image.cut_order(topic) {
             CutOrder::Before => true,
@@ -208,7 +224,7 @@ fn plan(
             let mut outcome = PartitionOutcome {
                 topic: topic.name.clone(),
                 partition: at.partition,
-                is_incomplete: !is_in_cut || has_skipped_start(cx, shared, at),
+                is_incomplete: !is_in_cut || is_leaving || has_skipped_start(cx, shared, at),
                 ..PartitionOutcome::default()
             };
             // The search counts only if it was in the log that the survey has seen.

@@ -129,6 +129,10 @@ impl Repairs {
         let has_diverged = !outcomes.is_empty();
         lost_rewinds::note_tails(cx, shared, &diverged);
         shared.switches.report(cx, SwitchKind::Resync, outcomes);
+        shared
+            .ordered_rewinds
+            .retain(|at| shared.surveys.seen.get(*at).is_none() && image.topics.partition(*at).is_some());
+        shared.ordered_rewinds.extend(rewinds.iter().map(|(at, _)| *at));
         let mut changes = rewind(image, &rewinds);
         changes.extend(wait(&released, false));
         if link.state == LinkState::Resyncing {

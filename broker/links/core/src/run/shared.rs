@@ -6,6 +6,7 @@ use protocol::metadata::links::{Link, LinkState};
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::admin::v1::{RemoveLink, change_link_request::Change};
 use protocol::rpc::pb::links::v1::CopyState;
+use std::collections::BTreeSet;
 
 use super::fence::widen_fence;
 use super::peer::Peer;
@@ -46,6 +47,8 @@ pub(super) struct Shared {
     pub(super) record_lane: Lane,
     pub(super) last_set: Option<Link>,
     pub(super) partition_lane: Lane,
+    /// The partitions that no survey has seen since their rewind was ordered. A command can take effect although it has timed out.
+    pub(super) ordered_rewinds: BTreeSet<TopicPartition>,
     pub(super) surveys: Surveys,
     pub(super) grants: Grants,
     pub(super) peer: Peer,

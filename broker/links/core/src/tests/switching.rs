@@ -293,6 +293,20 @@ fn a_failover_is_not_atomic_if_a_topic_that_is_younger_than_the_cut_was_overtake
 }
 
 #[test]
+fn no_dry_run_is_atomic_once_an_overtaken_log_has_been_ordered_to_begin_anew() {
+    let mut world = World::linked(&terms());
+    world.stalled.extend([orders(0), orders(1)]);
+    world.run(1_500);
+    commit_to(&mut world, orders(0));
+    world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(u64::MAX);
+    world.stalled.remove(&orders(0));
+    world.run_until(5_000, |world| world.sites[1].cluster.image.links.foreign_log(orders(0)).rewinds() > 0);
+    let request = SwitchLinkRequest { kind: Failover.into(), dry_run: true, ..Default::default() };
+    let planned = world.switch_with(1, request).unwrap();
+    assert!(!planned.is_atomic, "{planned:?}");
+}
+
+#[test]
 fn a_restored_topic_is_not_taken_for_one_that_is_younger_than_the_cut() {
     for was_mirrored in [true, false] {
         let (mut world, at) = (World::new(), TopicPartition { topic: id(2), partition: 0 });
