@@ -119,7 +119,7 @@ impl ProduceMethod {
                         }
                         let Ok(in_flight) = Arc::clone(&slots).acquire_owned().await else { return };
                         let reply = ProduceReply { to: Arc::clone(&replies), tag: message.correlation, in_flight };
-                        match self.admit(&caller, &peer, message).await {
+                        match self.admit(&caller, &peer, &transactional_id, message).await {
                             Ok(request) if transactional_id.is_empty() => {
                                 let bytes = request.batch.len();
                                 let producing = produce::produce(&self.data.context, &caller, request, reply);
@@ -150,7 +150,13 @@ impl ProduceMethod {
     }
 
     /// Reads a request, unless its client is far beyond its quota, or has to write to the owner of a link.
-    async fn admit(&self, caller: &Caller, peer: &Peer, message: ProduceRequest) -> Result<Produce, ApiError> {
+    async fn admit(
+        &self,
+        caller: &Caller,
+        peer: &Peer,
+        transactional_id: &str,
+        message: ProduceRequest,
+    ) -> Result<Produce, ApiError> {
         let Context { quota_usage, images, .. } = &self.data.context;
         if let Err(exceeded) = quota_usage.admit_records(&images.load(), caller) {
             // Delay the refusal, because the client resends the records as soon as it gets it.
@@ -159,6 +165,10 @@ impl ProduceMethod {
         }
         let request = translate::produce(message, self.data.cluster_id)?;
         self.links.admit(caller, Named::Topic(request.at.topic), Use::Write).await?;
+        if !transactional_id.is_empty() && images.load().links.of_topic(request.at.topic).is_none() {
+            // Otherwise the client would retry until its timeout, and not learn that its coordinator has moved.
+            self.links.admit(caller, Named::TransactionalId(transactional_id), Use::Write).await?;
+        }
         Ok(request)
     }
 

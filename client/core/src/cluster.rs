@@ -1,13 +1,15 @@
-//! What producers, consumers and admins have in common: connections to the nodes, and the routing data, which a background task
-//! keeps up to date. A refresh always starts after it was requested, so its answer is never older than the request. If a node does
-//! not answer, the refresh moves on to another one. [`crate::routing`] says when it may move on to another cluster.
+//! What producers, consumers and admins have in common: connections to the nodes, and the routing data. A background task for each
+//! cluster keeps that up to date, so a silent cluster delays no other. A refresh always starts after it was requested, so its answer is
+//! never older than the request. If a node does not answer, the refresh moves on to another one. [`crate::routes`] decides which
+//! cluster serves which topic.
 
 use crate::clock::Clock;
 use crate::config::ClientConfig;
 use crate::error::Error;
 use crate::limits;
 use crate::nodes::{Node, Nodes};
-use crate::routing::{Routing, RoutingError, TopicInfo};
+use crate::routes::{ClusterNo, FIRST, Routes};
+use crate::routing::{Routing, RoutingError, TopicInfo, cluster_of};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::{Mutex, RwLock};
@@ -21,11 +23,12 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
+use uuid::Uuid;
 
 /// Applications filter their logs by this name, so it follows the public crate `client`.
 const LOG_TARGET: &str = "client::cluster";
 
-/// A shared handle. The background task ends with the last clone.
+/// A shared handle. The background tasks end with the last clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Cluster(Arc<ClusterInner>);
 
@@ -34,25 +37,36 @@ struct ClusterInner {
     config: ClientConfig,
     nodes: Nodes,
     clock: Clock,
-    routing: RwLock<Arc<Routing>>,
+    routes: RwLock<Arc<Routes>>,
     /// Topics whose routing is fetched, and when each was last looked up.
     topics: Mutex<BTreeMap<String, Millis>>,
-    /// The owner that a mirror has named, until the next refresh has asked it.
-    redirect: Mutex<Option<Owner>>,
-    /// The topic that kept the client from following the last such hint.
-    local_topic: Mutex<Option<String>>,
-    /// The same for a topic whose link leads to a third cluster.
-    topic_of_other_link: Mutex<Option<String>>,
+    /// The owners that mirrors have named, while they are being asked.
+    redirects: Mutex<BTreeSet<(Uuid, Refused)>>,
     /// When nodes last failed to answer.
     failed: Mutex<BTreeMap<Endpoint, Millis>>,
     /// Counts up, so that requests are spread over the nodes.
     round_robin: AtomicUsize,
     /// Counts the requests for a refresh, and so numbers them.
     refreshes_requested: AtomicU64,
-    wake: Arc<Notify>,
-    refreshed: watch::Sender<Refresh>,
+    /// One for each cluster of the routes.
+    refreshers: Mutex<Vec<Arc<Refresher>>>,
     /// Number of changes of the routing.
     changes: watch::Sender<u64>,
+}
+
+/// What a mirror has refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Refused {
+    Topic,
+    /// A group or a transactional id.
+    Coordination,
+}
+
+/// The handle of the task that refreshes one cluster's routing.
+#[derive(Debug)]
+struct Refresher {
+    wake: Notify,
+    refreshed: watch::Sender<Refresh>,
 }
 
 #[derive(Debug, Clone)]
@@ -65,37 +79,46 @@ struct Refresh {
 impl Cluster {
     /// Must be called inside a tokio runtime. Sends nothing yet.
     pub(crate) fn new(config: ClientConfig) -> Self {
-        Self::with_routing(config, Routing::default())
+        Self::with_routes(config, Routes::new())
     }
 
     /// The same for a client that stays with the first cluster that answers.
     pub(crate) fn stationary(config: ClientConfig) -> Self {
-        Self::with_routing(config, Routing::stationary())
+        Self::with_routes(config, Routes::stationary())
     }
 
-    fn with_routing(config: ClientConfig, routing: Routing) -> Self {
+    fn with_routes(config: ClientConfig, routes: Routes) -> Self {
         let shared = Arc::new(ClusterInner {
             nodes: Nodes::new(config.connects(), config.connect_timeout_ms),
             config,
             clock: Clock::new(),
-            routing: RwLock::new(Arc::new(routing)),
+            routes: RwLock::new(Arc::new(routes)),
             topics: Mutex::default(),
-            redirect: Mutex::default(),
-            local_topic: Mutex::default(),
-            topic_of_other_link: Mutex::default(),
+            redirects: Mutex::default(),
             failed: Mutex::default(),
             round_robin: AtomicUsize::new(transport::machine::random() as usize % 1_000),
             refreshes_requested: AtomicU64::new(0),
-            wake: Arc::new(Notify::new()),
-            refreshed: watch::channel(Refresh { number: 0, outcome: Ok(()) }).0,
+            refreshers: Mutex::default(),
             changes: watch::channel(0).0,
         });
-        tokio::spawn(refresh_routing_loop(
-            Arc::downgrade(&shared),
-            shared.wake.clone(),
-            shared.config.metadata_max_age_ms,
-        ));
-        Self(shared)
+        let cluster = Self(shared);
+        cluster.start_refreshers(1);
+        cluster
+    }
+
+    fn start_refreshers(&self, clusters: usize) {
+        let mut refreshers = self.0.refreshers.lock();
+        for number in refreshers.len()..clusters {
+            let refreshed = watch::channel(Refresh { number: 0, outcome: Ok(()) }).0;
+            let refresher = Arc::new(Refresher { wake: Notify::new(), refreshed });
+            refreshers.push(refresher.clone());
+            tokio::spawn(refresh_routing_loop(
+                Arc::downgrade(&self.0),
+                number,
+                refresher,
+                self.0.config.metadata_max_age_ms,
+            ));
+        }
     }
 
     pub(crate) fn config(&self) -> &ClientConfig {
@@ -110,24 +133,49 @@ impl Cluster {
         &self.0.nodes
     }
 
+    pub(crate) fn routes(&self) -> Arc<Routes> {
+        self.0.routes.read().clone()
+    }
+
+    /// The routing of the main cluster, which is an admin's only one.
     pub(crate) fn routing(&self) -> Arc<Routing> {
-        self.0.routing.read().clone()
+        let routes = self.0.routes.read();
+        routes.cluster(routes.main()).clone()
+    }
+
+    /// Copies the routes only if a reader holds them. That matters when a broker dies and hints arrive for thousands of partitions.
+    pub(crate) fn edit_routes<T>(&self, edit: impl FnOnce(&mut Routes) -> T) -> T {
+        edit(Arc::make_mut(&mut self.0.routes.write()))
     }
 
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.0.changes.subscribe()
     }
 
+    /// Asks for a refresh of the clusters that are in use.
     pub(crate) fn refresh_soon(&self) {
-        self.0.refreshes_requested.fetch_add(1, Ordering::AcqRel);
-        self.0.wake.notify_one();
+        let routes = self.routes();
+        self.request_refresh(|cluster| routes.is_in_use(cluster));
     }
 
-    /// Asks for a refresh and waits for it. It includes all topics that [`Cluster::topic`] was called for.
+    /// Returns the number of the request.
+    fn request_refresh(&self, is_wanted: impl Fn(ClusterNo) -> bool) -> u64 {
+        let number = self.0.refreshes_requested.fetch_add(1, Ordering::AcqRel) + 1;
+        for (_, refresher) in self.0.refreshers.lock().iter().enumerate().filter(|(cluster, _)| is_wanted(*cluster)) {
+            refresher.wake.notify_one();
+        }
+        number
+    }
+
+    /// Asks for a refresh and waits for that of the main cluster. It includes all topics that [`Cluster::topic`] was called for.
     pub(crate) async fn refresh(&self) -> Result<(), Error> {
-        let wanted = self.0.refreshes_requested.fetch_add(1, Ordering::AcqRel) + 1;
-        self.0.wake.notify_one();
-        let mut refreshed = self.0.refreshed.subscribe();
+        let main = self.routes().main();
+        self.refresh_all(main).await
+    }
+
+    async fn refresh_all(&self, awaited: ClusterNo) -> Result<(), Error> {
+        let wanted = self.request_refresh(|_| true);
+        let mut refreshed = self.0.refreshers.lock()[awaited].refreshed.subscribe();
         let refresh = refreshed.wait_for(|refresh| refresh.number >= wanted).await.map_err(|_| Error::Closed)?;
         refresh.outcome.clone()
     }
@@ -140,11 +188,19 @@ impl Cluster {
         let mut attempt = 0_u32;
         let mut dice = crate::retry::Dice::new(transport::machine::random());
         loop {
-            if let Some(topic) = self.routing().topic(name) {
-                return Ok(topic.clone());
+            let place = self.routes().place(name);
+            let outcome = tokio::select! {
+                biased;
+                Some(topic) = self.once_known(name) => return Ok(topic),
+                outcome = self.refresh_all(place) => outcome,
+            };
+            if self.routes().may_have_namesake(name) {
+                // Which topic is meant must not depend on whether the client has used a linked one before it.
+                let was_led_away = self.0.config.bootstrap.iter().all(|address| self.routing().is_stranger(address));
+                let prefers_first = was_led_away && self.refresh_all(FIRST).await.is_ok();
+                self.edit_routes(|routes| routes.choose_namesake(name, prefers_first));
             }
-            let outcome = self.refresh().await;
-            if let Some(topic) = self.routing().topic(name) {
+            if let Some(topic) = self.routes().topic(name) {
                 return Ok(topic.clone());
             }
             attempt += 1;
@@ -154,6 +210,12 @@ impl Cluster {
             match self.0.config.backoff.next(attempt, self.0.clock.now(), start + timeout_ms, &mut dice) {
                 crate::retry::Retry::At(at) if retriable => tokio::time::sleep_until(self.0.clock.instant(at)).await,
                 _ => {
+                    if error.code() == Some(ErrorCode::UnknownTopic) {
+                        self.edit_routes(|routes| routes.look_elsewhere(name));
+                    }
+                    if let Some(topic) = self.routes().topic(name) {
+                        return Ok(topic.clone());
+                    }
                     self.0.topics.lock().remove(name);
                     return Err(error);
                 }
@@ -161,11 +223,22 @@ impl Cluster {
         }
     }
 
+    /// Waits until the answer of any cluster has made a topic known.
+    async fn once_known(&self, name: &str) -> Option<Arc<TopicInfo>> {
+        let mut changes = self.changes();
+        loop {
+            if let Some(topic) = self.routes().topic(name) {
+                return Some(topic.clone());
+            }
+            changes.changed().await.ok()?;
+        }
+    }
+
     /// Stops fetching the routing of the topics that [`Cluster::topic`] has not been called for in this time.
     pub(crate) fn forget_topics(&self, idle_ms: u64) {
         let (now, mut topics) = (self.0.clock.now(), self.0.topics.lock());
         topics.retain(|_, used| now.saturating_sub(*used) < idle_ms);
-        Arc::make_mut(&mut self.0.routing.write()).keep_topics(|name| topics.contains_key(name));
+        self.edit_routes(|routes| routes.keep_topics(|name| topics.contains_key(name)));
     }
 
     /// Takes a partition's leader from the hint of a refusal. Without a useful hint it asks for a refresh.
@@ -173,11 +246,7 @@ impl Cluster {
         let known = hint.filter(|h| h.node_id != 0).and_then(|h| Some((h, h.leader_epoch?)));
         if let Some((hint, epoch)) = known {
             let address = (!hint.host.is_empty()).then(|| Endpoint { host: hint.host.clone(), port: hint.port });
-            // `make_mut` copies the routing only if a reader holds it. That matters when a broker dies and hints arrive for
-            // thousands of partitions.
-            let mut routing = self.0.routing.write();
-            if Arc::make_mut(&mut routing).follow(topic, partition, hint.node_id, address, epoch) {
-                drop(routing);
+            if self.edit_routes(|routes| routes.follow(topic, partition, hint.node_id, address, epoch)) {
                 self.0.changes.send_modify(|n| *n += 1);
                 return;
             }
@@ -185,29 +254,21 @@ impl Cluster {
         self.refresh_soon();
     }
 
-    /// If a mirror's refusal names the owner of its link, sets out for that cluster and returns an error that is retried. Other errors
-    /// stay as they are, and so do all errors of a stationary client. The refusal is final once it is known that the client cannot move.
-    pub(crate) fn redirected(&self, error: ApiError) -> ApiError {
-        let Some(owner) = Owner::named_by(&error).filter(|_| !self.routing().is_stationary()) else { return error };
-        if self.routing().cluster_id() != Some(owner.cluster) {
-            *self.0.redirect.lock() = Some(owner);
+    /// If a mirror's refusal names the owner of its link, asks that cluster what it owns, and returns an error that is retried. Other
+    /// errors stay as they are, and so do all errors of a stationary client.
+    pub(crate) fn redirected(&self, error: ApiError, refused: Refused) -> ApiError {
+        let Some(owner) = Owner::named_by(&error).filter(|_| !self.routes().is_stationary()) else { return error };
+        if self.0.redirects.lock().insert((owner.cluster, refused)) {
+            // The owner's claim is compared with the mirror's, which may have changed too.
             self.refresh_soon();
-            let local = self.0.local_topic.lock().clone();
-            if let Some(topic) = local.filter(|topic| self.routing().is_unlinked(topic)) {
-                let message = format!(
-                    "{}; this client cannot move to the owner, because it also uses topic {topic}, which is in no link",
-                    error.message
-                );
-                return ApiError { message, hint: None, ..error };
-            }
-            // This is retried, so that the client goes on once the link is switched back.
-            if let Some(topic) = self.0.topic_of_other_link.lock().as_deref() {
-                let message = format!(
-                    "{}; this client cannot move to the owner, because it also uses topic {topic}, which is linked with a third cluster",
-                    error.message
-                );
-                return ApiError { code: ErrorCode::LinkClosed, message, hint: None, ..error };
-            }
+            let cluster = self.clone();
+            tokio::spawn(async move {
+                if let Err(error) = cluster.ask_owner(&owner, refused).await {
+                    tracing::debug!(target: LOG_TARGET, %error, "cannot follow a mirror to the owner of its link");
+                }
+                tokio::time::sleep(Duration::from_millis(limits::REFRESH_PAUSE_MS)).await;
+                cluster.0.redirects.lock().remove(&(owner.cluster, refused));
+            });
         }
         ApiError { code: ErrorCode::LinkClosed, hint: None, ..error }
     }
@@ -215,7 +276,10 @@ impl Cluster {
     /// All nodes that can be asked, most likely to answer first: known brokers, then bootstrap addresses, then fenced brokers; those
     /// that failed are last.
     pub(crate) fn candidates(&self) -> Vec<Node> {
-        let routing = self.routing();
+        self.candidates_of(&self.routing())
+    }
+
+    pub(crate) fn candidates_of(&self, routing: &Routing) -> Vec<Node> {
         let mut known: Vec<&Endpoint> = routing.brokers().values().filter(|b| !b.fenced).map(|b| &b.address).collect();
         let round_robin = self.0.round_robin.fetch_add(1, Ordering::Relaxed);
         let first = round_robin % known.len().max(1);
@@ -257,73 +321,67 @@ impl Cluster {
         Duration::from_millis(limits::ROUTING_TIMEOUT_MS.min(self.0.config.request_timeout_ms))
     }
 
-    /// The address and answer of the owner that a mirror has named, if there is one and it answers. If not, the mirror will name one again.
-    async fn ask_owner(&self, request: &RoutingRequest) -> Option<(String, RoutingResponse)> {
-        let owner = self.0.redirect.lock().take()?;
-        let node = self.0.nodes.node(&owner.broker).ok()?;
-        let address = node.address();
-        match node.routing(request.clone(), self.routing_timeout()).await {
-            Ok(answer) if answer.cluster_id[..] == owner.cluster.as_bytes()[..] => return Some((address, answer)),
-            Ok(_) => tracing::debug!(target: LOG_TARGET, address, "this is not the owner that the mirror has named"),
-            Err(error) => tracing::debug!(target: LOG_TARGET, address, %error, "the owner of the link does not answer"),
-        }
-        None
+    fn routing_request(&self) -> RoutingRequest {
+        RoutingRequest { topics: self.0.topics.lock().keys().cloned().collect(), all: false }
     }
 
-    /// The first answer that can be used. Bootstrap addresses may include those of a mirror, which must not win a race against a slow owner.
-    async fn ask_for_routing(&self, request: RoutingRequest) -> Result<(String, RoutingResponse), Error> {
-        let known = self.routing();
-        let Some(own) = known.own_cluster_first() else { return self.ask_admitted(known, request).await };
-        match self.ask_admitted(Arc::new(own), request.clone()).await {
-            Err(Error::OtherCluster { .. }) => self.ask_admitted(known, request).await,
-            outcome => outcome,
+    /// Fetches the routing of the owner that a mirror has named. If that fails, the mirror will name one again.
+    async fn ask_owner(&self, owner: &Owner, refused: Refused) -> Result<(), Error> {
+        if self.routing().cluster_id().is_none() {
+            // Topics outside the link are in the cluster of the bootstrap addresses.
+            self.refresh().await?;
         }
+        let (expected, nodes) = (Some(owner.cluster), self.0.nodes.node(&owner.broker).into_iter().collect());
+        let (node, answer) = self.ask_for_routing(nodes, expected, None).await?;
+        self.learn(node, answer, refused == Refused::Coordination)
     }
 
-    async fn ask_admitted(
+    /// The first answer of the expected cluster, or of one that has taken over topics of `routes`. Bootstrap addresses may include those
+    /// of a mirror, which must not win a race against a slow owner.
+    async fn ask_for_routing(
         &self,
-        known: Arc<Routing>,
-        request: RoutingRequest,
+        nodes: Vec<Node>,
+        expected: Option<Uuid>,
+        routes: Option<Arc<Routes>>,
     ) -> Result<(String, RoutingResponse), Error> {
         let call = |node: Node, request, within| -> BoxFuture<'static, Result<RoutingResponse, ApiError>> {
-            let (known, answer) = (known.clone(), node.routing(request, within));
+            let (routes, answer) = (routes.clone(), node.routing(request, within));
             Box::pin(async move {
                 let answer = answer.await?;
-                match known.admit(&answer) {
-                    Err(RoutingError::OtherCluster { expected, found }) => {
+                let is_takeover = || routes.as_ref().is_some_and(|routes| routes.is_takeover(&answer));
+                match expected.zip(cluster_of(&answer).ok()) {
+                    Some((expected, found)) if found != expected && !is_takeover() => {
                         Err(ApiError::bad(ErrorCode::WrongCluster, "cluster_id", found, expected))
                     }
                     _ => Ok(answer),
                 }
             })
         };
-        self.ask_any(request, call).await
+        self.ask_among(nodes, self.routing_request(), call).await
     }
 
-    /// Whether the client can take all its topics to the owner that has sent this answer. Notes the one that it cannot.
-    fn can_follow(&self, answer: &RoutingResponse) -> bool {
-        let (routing, mut local) = (self.routing(), self.0.local_topic.lock());
-        *local = routing.local_topic(answer).map(str::to_owned);
-        let other = routing.topic_of_other_link(answer);
-        *self.0.topic_of_other_link.lock() = other.map(str::to_owned);
-        local.is_none() && other.is_none() && !routing.is_former_owner(answer)
-    }
-
-    async fn fetch_routing(&self) -> Result<(), Error> {
-        let topics: Vec<String> = self.0.topics.lock().keys().cloned().collect();
-        let request = RoutingRequest { topics, all: false };
-        let of_owner = self.ask_owner(&request).await.filter(|(_, answer)| self.can_follow(answer));
-        let is_redirected = of_owner.is_some();
-        let (node, answer) = match of_owner {
-            Some(answer) => answer,
-            None => self.ask_for_routing(request).await?,
+    async fn fetch_routing(&self, cluster: ClusterNo) -> Result<(), Error> {
+        let routes = self.routes();
+        let routing = routes.cluster(cluster);
+        let ask = |admits_takeover: bool| {
+            self.ask_for_routing(
+                self.candidates_of(routing),
+                routing.cluster_id(),
+                admits_takeover.then(|| routes.clone()),
+            )
         };
-        let mut routing = self.0.routing.write();
-        let mut next = Routing::clone(&routing);
-        if is_redirected {
-            next.leave_for_owner(&answer);
-        }
-        next.apply(answer).map_err(|error| match error {
+        let (node, answer) = match ask(!routes.asks_main_first()).await {
+            Err(Error::OtherCluster { .. }) if routes.asks_main_first() => ask(true).await?,
+            outcome => outcome?,
+        };
+        self.learn(node, answer, false)
+    }
+
+    /// `has_coordinator`: a mirror has sent the client's group or transactional id to the cluster of this answer.
+    fn learn(&self, node: String, answer: RoutingResponse, has_coordinator: bool) -> Result<(), Error> {
+        let mut routes = self.0.routes.write();
+        let mut next = Routes::clone(&routes);
+        let cluster = next.apply(answer).map_err(|error| match error {
             RoutingError::OtherCluster { expected, found } => {
                 Error::OtherCluster { node: node.clone(), expected: expected.to_string(), found: found.to_string() }
             }
@@ -331,12 +389,16 @@ impl Cluster {
                 Error::Malformed { request: "routing", node: node.clone(), what: what.to_owned() }
             }
         })?;
-        if routing.cluster_id().is_some_and(|before| Some(before) != next.cluster_id()) {
-            tracing::info!(target: LOG_TARGET, node, "the client has moved to the cluster that owns the link of its topics");
+        if has_coordinator {
+            next.move_coordinator(cluster);
         }
-        let changed = !next.agrees_with(&routing);
-        *routing = Arc::new(next);
-        drop(routing);
+        if next.is_in_use(cluster) && !routes.is_in_use(cluster) {
+            tracing::info!(target: LOG_TARGET, node, "the client follows a link to the cluster that owns it");
+        }
+        self.start_refreshers(next.cluster_count());
+        let changed = !next.agrees_with(&routes);
+        *routes = Arc::new(next);
+        drop(routes);
         if changed {
             self.0.changes.send_modify(|n| *n += 1);
         }
@@ -350,8 +412,18 @@ impl Cluster {
         request: Q,
         call: impl Fn(Node, Q, Duration) -> BoxFuture<'static, Result<A, ApiError>>,
     ) -> Result<(String, A), Error> {
+        self.ask_among(self.candidates(), request, call).await
+    }
+
+    /// The same with these nodes.
+    pub(crate) async fn ask_among<Q: Clone, A>(
+        &self,
+        nodes: Vec<Node>,
+        request: Q,
+        call: impl Fn(Node, Q, Duration) -> BoxFuture<'static, Result<A, ApiError>>,
+    ) -> Result<(String, A), Error> {
         let start = self.0.clock.now();
-        let mut waiting = self.candidates().into_iter();
+        let mut waiting = nodes.into_iter();
         let asked: Vec<String> = waiting.as_slice().iter().map(Node::address).collect();
         if asked.is_empty() {
             return Err(self.no_candidates_error("connect"));
@@ -401,27 +473,26 @@ impl Cluster {
 
 impl Drop for ClusterInner {
     fn drop(&mut self) {
-        self.wake.notify_one();
+        self.refreshers.get_mut().iter().for_each(|refresher| refresher.wake.notify_one());
     }
 }
 
-/// Refreshes the routing when asked to, and when it is old. Ends with the last [`Cluster`].
-async fn refresh_routing_loop(shared: Weak<ClusterInner>, wake: Arc<Notify>, max_age_ms: u64) {
+/// Refreshes one cluster's routing when asked to, and when it is old. Ends with the last [`Cluster`].
+async fn refresh_routing_loop(shared: Weak<ClusterInner>, of: ClusterNo, refresher: Arc<Refresher>, max_age_ms: u64) {
     loop {
-        let aged = tokio::time::timeout(Duration::from_millis(max_age_ms), wake.notified()).await.is_err();
-        let Some(shared) = shared.upgrade() else { return };
+        let aged = tokio::time::timeout(Duration::from_millis(max_age_ms), refresher.wake.notified()).await.is_err();
+        let Some(cluster) = shared.upgrade().map(Cluster) else { return };
         // A client without topics still has to keep up with the turns of its cluster's links.
-        let follows_turns = shared.routing.read().own_cluster_first().is_some();
-        if aged && !follows_turns && shared.topics.lock().is_empty() {
+        let is_idle = !cluster.routes().asks_main_first() && cluster.0.topics.lock().is_empty();
+        if aged && (is_idle || !cluster.routes().is_in_use(of)) {
             continue;
         }
-        let cluster = Cluster(shared);
         let number = cluster.0.refreshes_requested.load(Ordering::Acquire);
-        let outcome = cluster.fetch_routing().await;
+        let outcome = cluster.fetch_routing(of).await;
         if let Err(error) = &outcome {
             tracing::debug!(target: LOG_TARGET, %error, "cannot refresh the routing");
         }
-        cluster.0.refreshed.send_replace(Refresh { number, outcome });
+        refresher.refreshed.send_replace(Refresh { number, outcome });
         drop(cluster);
         tokio::time::sleep(Duration::from_millis(limits::REFRESH_PAUSE_MS)).await;
     }

@@ -1,7 +1,7 @@
 //! Finds the broker that coordinates a consumer group or a transactional id, and remembers it. Any broker can be asked: one that is
 //! not the coordinator refuses the request and names the right one.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Refused};
 use crate::limits::{COORDINATOR_HINTS_MAX, COORDINATOR_TIMEOUT_MS};
 use crate::nodes::Node;
 use parking_lot::Mutex;
@@ -53,7 +53,7 @@ impl Coordinator {
     /// Turns a mirror's refusal into one that is retried, if the mirror names the owner, or was asked only because it is among the
     /// bootstrap addresses and the client's own cluster is silent.
     fn unless_misdirected(&self, asked: &Endpoint, error: ApiError) -> ApiError {
-        let error = self.cluster.redirected(error);
+        let error = self.cluster.redirected(error, Refused::Coordination);
         if error.code == ErrorCode::ReadOnlyMirror && self.cluster.routing().is_stranger(asked) {
             return ApiError { code: ErrorCode::NotReachable, ..error };
         }
@@ -62,8 +62,8 @@ impl Coordinator {
 
     /// The coordinator, or any broker if it is not known.
     fn node(&self) -> Result<Node, ApiError> {
-        let known = self.known.lock().clone();
-        match known.filter(|address| !self.cluster.routing().has_left(address)) {
+        let (routes, known) = (self.cluster.routes(), self.known.lock().clone());
+        match known.filter(|address| !routes.is_outside(routes.main(), address)) {
             Some(address) => self.cluster.nodes().node(&address),
             None => {
                 let any = self.cluster.candidates().into_iter().next();

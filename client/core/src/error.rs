@@ -75,6 +75,12 @@ pub enum Error {
     /// A node belongs to another cluster than the nodes before it.
     #[error("{node} belongs to cluster {found}, expected {expected}; check the bootstrap addresses")]
     OtherCluster { node: String, expected: String, found: String },
+    /// A link has put a transactional id or a group into another cluster than some of its topics.
+    #[error(
+        "{kind} {name} is in cluster {cluster}, but these topics are in another: {}; put them into one link with it, or give them another {kind}",
+        topics.join(", ")
+    )]
+    SpansClusters { kind: &'static str, name: String, cluster: Uuid, topics: Vec<String> },
     /// A node's answer does not follow the protocol.
     #[error("{node} sent an invalid answer to {request}: {what}")]
     Malformed { request: &'static str, node: String, what: String },

@@ -1,7 +1,7 @@
 //! The client library: [`Producer`], [`Consumer`] and [`Admin`]. Applications use it through the crate `seawall-client`, which
 //! re-exports everything except [`nodes`], and has the examples.
 //!
-//! `routing`, `retry`, `consumer::{positions, membership, progress}` and `producer::{accumulator, partitioner, sequences, verdict}` decide
+//! `routes`, `routing`, `retry`, `consumer::{positions, membership, progress}` and `producer::{accumulator, partitioner, sequences, verdict}` decide
 //! and are pure. Only `nodes` speaks gRPC.
 
 pub mod admin;
@@ -15,6 +15,7 @@ pub mod limits;
 pub mod nodes;
 pub mod producer;
 pub mod retry;
+mod routes;
 pub mod routing;
 
 pub use admin::{Admin, NewTopic};

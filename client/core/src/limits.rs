@@ -62,6 +62,9 @@ pub const METADATA_MAX_AGE_MS: u64 = 60_000;
 /// Least time between two routing refreshes, in ms: many partitions fail at once when a broker dies.
 pub const REFRESH_PAUSE_MS: u64 = 10;
 
+/// Clusters to which links can lead one producer or consumer, including its first. Each costs a task and a copy of the routing.
+pub const CLUSTERS_MAX: usize = 64;
+
 /// Longest wait for one node's routing answer, in ms; the answer comes from memory.
 pub const ROUTING_TIMEOUT_MS: u64 = 2_000;
 
@@ -99,7 +102,7 @@ pub const PARTITION_FETCH_BYTES: usize = 1024 * 1024;
 /// Default of `queued.max.bytes`: fetched bytes that wait for the application, all partitions together.
 pub const QUEUED_MAX_BYTES: usize = 32 * 1024 * 1024;
 
-/// Concurrent fetch requests to one broker. Further partitions wait for the next request.
+/// Concurrent fetch requests to one broker, for the topics of one link or of none. Further partitions wait for the next request.
 pub const FETCHES_PER_BROKER: usize = 4;
 
 /// Largest `fetch.max.bytes`: together with the largest batch, an answer fits

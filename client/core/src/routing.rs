@@ -1,11 +1,6 @@
-//! What the client knows about the cluster: brokers with their addresses, topics, and the leader of each partition.
+//! What the client knows about one cluster: brokers with their addresses, topics, and the leader of each partition.
 //! Brokers lag behind each other for moments after a change, so an older answer never replaces newer knowledge: a
 //! partition's leader epoch never falls while the topic id stays. Pure.
-//!
-//! A client uses one cluster at a time. It moves to another only along a cluster link, and only with all of its topics: when its own
-//! cluster sends it there, or when the other one owns the same topic ids in a later turn. It then begins anew, because broker ids,
-//! epochs and batch numbers of one cluster mean nothing in the other. An admin is stationary: it never moves, and neither do the readers and
-//! writers that share its routing.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use bytes::Bytes;
@@ -14,7 +9,7 @@ use protocol::cluster_id;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::record::Endpoint;
 use protocol::rpc::pb::data::v1 as pb;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -53,21 +48,28 @@ pub struct TopicInfo {
     pub max_message_bytes: usize,
     /// Number of the metadata batch that this comes from.
     as_of: u64,
-    claim: Claim,
-    /// The id of its link, or nothing.
-    link: Bytes,
+    pub(crate) claim: Claim,
+    /// The id of its link. It is empty without one, and from brokers of release 0.3.
+    pub(crate) link: Bytes,
 }
 
 /// A cluster's claim to a topic of a link. The higher one wins. The default stands for a topic without a link.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Claim {
-    turn: u64,
-    is_owner: bool,
+pub(crate) struct Claim {
+    pub(crate) turn: u64,
+    pub(crate) is_owner: bool,
+}
+
+/// A cluster's end of a link.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct LinkEnd {
+    pub(crate) claim: Claim,
+    pub(crate) peer: Option<Uuid>,
 }
 
 impl Claim {
     /// The claim of the cluster that a link begins with.
-    const FIRST_OWNER: Self = Self { turn: 1, is_owner: true };
+    pub(crate) const FIRST_OWNER: Self = Self { turn: 1, is_owner: true };
 
     fn of(topic: &pb::RoutingTopic) -> Self {
         Self { turn: topic.link_turn, is_owner: topic.link_turn > 0 && !topic.is_mirror }
@@ -116,24 +118,11 @@ pub struct Routing {
     batch_no: u64,
     brokers: BTreeMap<u32, BrokerInfo>,
     topics: BTreeMap<String, Arc<TopicInfo>>,
-    /// The cluster's claim to each of its links, by the link's id.
-    links: BTreeMap<Bytes, Claim>,
-    /// The brokers of the cluster that the client has left. Their late answers must not lead it back.
-    left: BTreeSet<Endpoint>,
-    /// It stays with the first cluster that answers.
-    is_stationary: bool,
+    /// By the id of the link.
+    pub(crate) links: BTreeMap<Bytes, LinkEnd>,
 }
 
 impl Routing {
-    /// The routing of a client that never moves to another cluster.
-    pub(crate) fn stationary() -> Self {
-        Self { is_stationary: true, ..Self::default() }
-    }
-
-    pub(crate) fn is_stationary(&self) -> bool {
-        self.is_stationary
-    }
-
     /// The cluster's id, once known.
     pub fn cluster_id(&self) -> Option<Uuid> {
         self.cluster
@@ -185,113 +174,16 @@ impl Routing {
             && self.topics.iter().all(|(name, topic)| other.topics.get(name).is_some_and(|o| same(topic, o)))
     }
 
-    /// Whether this is the address of a broker in the cluster that the client has left for the owner of a link.
-    pub(crate) fn has_left(&self, address: &Endpoint) -> bool {
-        self.left.contains(address)
-    }
-
     /// Whether this address is known not to be that of a broker in the cluster.
     pub(crate) fn is_stranger(&self, address: &Endpoint) -> bool {
         self.cluster.is_some() && self.brokers.values().all(|broker| broker.address != *address)
     }
 
-    /// Each known topic, and the same topic in an answer.
-    fn paired<'a>(
-        &'a self,
-        answer: &'a pb::RoutingResponse,
-    ) -> impl Iterator<Item = (&'a TopicInfo, Option<&'a pb::RoutingTopic>)> {
-        let by_id: BTreeMap<&[u8], _> = answer.topics.iter().map(|topic| (&topic.topic_id[..], topic)).collect();
-        self.topics.values().map(move |known| (&**known, by_id.get(&known.id.as_bytes()[..]).copied()))
-    }
-
-    /// Whether the cluster that has sent this answer has taken over all known topics. A client that knows none yet, such as a producer
-    /// that has only begun a transaction, judges by the topics that it has asked for.
-    fn is_taken_over(&self, answer: &pb::RoutingResponse) -> bool {
-        let beats = |theirs: &pb::RoutingTopic, known: Claim| {
-            let claim = Claim::of(theirs);
-            claim.is_owner && claim > known
-        };
-        if self.topics.is_empty() {
-            let is_taken = |theirs| self.own_claim(answer, theirs).is_some_and(|ours| beats(theirs, ours));
-            return !answer.topics.is_empty() && answer.topics.iter().all(is_taken);
-        }
-        self.paired(answer).all(|(known, theirs)| theirs.is_some_and(|theirs| beats(theirs, known.claim)))
-    }
-
-    /// The claim of the client's cluster to a topic that the client knows only from another cluster's answer. None: the topic's link
-    /// joins two other clusters.
-    fn own_claim(&self, answer: &pb::RoutingResponse, theirs: &pb::RoutingTopic) -> Option<Claim> {
-        if let Some(known) = self.links.get(&theirs.link_id) {
-            // The first owner has taken nothing over, so only a mirror's redirect leads to it.
-            return Some(Claim::FIRST_OWNER.max(*known));
-        }
-        // The link is newer than the client's last answer, or one of the clusters runs release 0.3, which names no links.
-        let link = answer.links.iter().find(|link| link.id == theirs.link_id);
-        link.is_none_or(|link| cluster_id::parse(&link.peer_cluster).ok() == self.cluster).then_some(Claim::FIRST_OWNER)
-    }
-
-    /// The cluster that an answer comes from. Errors: it is another one, which has not taken over the client's topics.
-    pub(crate) fn admit(&self, answer: &pb::RoutingResponse) -> Result<Uuid, RoutingError> {
-        let found =
-            Uuid::from_slice(&answer.cluster_id).map_err(|_| RoutingError::Malformed("cluster id is not a uuid"))?;
-        let Some(expected) = self.cluster.filter(|expected| *expected != found) else { return Ok(found) };
-        if !self.is_stationary && self.is_taken_over(answer) {
-            return Ok(found);
-        }
-        Err(RoutingError::OtherCluster { expected, found })
-    }
-
-    /// Forgets the cluster in favour of the one that has sent this answer, because a mirror has named that as its owner. It stays if
-    /// it has a topic that is in no link: in the other cluster, that name would stand for another topic.
-    pub(crate) fn leave_for_owner(&mut self, answer: &pb::RoutingResponse) {
-        let is_other = self.cluster.is_some_and(|cluster| cluster.as_bytes()[..] != answer.cluster_id[..]);
-        if is_other && self.local_topic(answer).is_none() && !self.is_stationary {
-            self.leave();
-        }
-    }
-
-    /// A known topic that is in no link, and that the cluster of this answer lacks.
-    pub(crate) fn local_topic(&self, answer: &pb::RoutingResponse) -> Option<&str> {
-        let mut topics = self.topic_names().zip(self.paired(answer));
-        topics.find(|(name, (_, theirs))| theirs.is_none() && self.is_unlinked(name)).map(|(name, _)| name)
-    }
-
-    /// A known topic whose link leads to a third cluster. In the cluster of this answer, its name would stand for another topic.
-    pub(crate) fn topic_of_other_link(&self, answer: &pb::RoutingResponse) -> Option<&str> {
-        // Release 0.3 names no links.
-        let lacks =
-            |id: &Bytes| !id.is_empty() && !answer.links.is_empty() && answer.links.iter().all(|link| link.id != id);
-        let mut topics = self.topic_names().zip(self.paired(answer));
-        topics.find(|(_, (known, theirs))| theirs.is_none() && lacks(&known.link)).map(|(name, _)| name)
-    }
-
-    /// Whether the cluster of this answer claims one of its topics in a turn that the client knows to be over.
-    pub(crate) fn is_former_owner(&self, answer: &pb::RoutingResponse) -> bool {
-        let mut owned = answer.topics.iter().filter(|theirs| Claim::of(theirs).is_owner);
-        owned.any(|theirs| self.links.get(&theirs.link_id).is_some_and(|known| theirs.link_turn < known.turn))
-    }
-
-    pub(crate) fn is_unlinked(&self, topic: &str) -> bool {
-        self.topics.get(topic).is_some_and(|known| known.claim.turn == 0)
-    }
-
-    /// A routing that admits only the present cluster, if that has to be asked before any other. Without a known topic the turn
-    /// to compare with may be old or missing, so a former owner that is cut off could pass for the new one.
-    pub(crate) fn own_cluster_first(&self) -> Option<Self> {
-        let knows_no_turn = self.cluster.is_some() && self.topics.is_empty() && !self.is_stationary;
-        knows_no_turn.then(|| Self { is_stationary: true, ..self.clone() })
-    }
-
-    fn leave(&mut self) {
-        let left = self.brokers.values().map(|broker| broker.address.clone()).collect();
-        *self = Self { left, ..Self::default() };
-    }
-
     /// Merges an answer into the routing, except for the parts that are older than what is known.
     pub fn apply(&mut self, answer: pb::RoutingResponse) -> Result<(), RoutingError> {
-        let cluster = self.admit(&answer)?;
-        if self.cluster.is_some_and(|known| known != cluster) {
-            self.leave();
+        let cluster = cluster_of(&answer)?;
+        if let Some(expected) = self.cluster.filter(|known| *known != cluster) {
+            return Err(RoutingError::OtherCluster { expected, found: cluster });
         }
         if answer.incarnation < self.incarnation {
             return Ok(());
@@ -310,15 +202,17 @@ impl Routing {
         }
         if newer {
             self.batch_no = answer.batch_no;
-            let claim = |link: pb::RoutingLink| (link.id, Claim { turn: link.turn, is_owner: !link.is_mirror });
-            self.links = answer.links.into_iter().map(claim).collect();
+            let end = |link: pb::RoutingLink| {
+                let claim = Claim { turn: link.turn, is_owner: !link.is_mirror };
+                (link.id, LinkEnd { claim, peer: cluster_id::parse(&link.peer_cluster).ok() })
+            };
+            self.links = answer.links.into_iter().map(end).collect();
         }
         Ok(())
     }
 
     fn update_broker(&mut self, broker: pb::RoutingBroker, newer: bool) {
         let Some(address) = broker.client.and_then(|e| Endpoint::try_from(e).ok()) else { return };
-        self.left.remove(&address);
         let info = BrokerInfo { address, locality: broker.locality, fenced: broker.fenced };
         if newer {
             self.brokers.insert(broker.id, info);
@@ -362,9 +256,6 @@ impl Routing {
 
     /// Applies the leader hint of a refusal: this broker leads the partition in that epoch. Returns whether the routing changed.
     pub fn follow(&mut self, topic: &str, partition: u32, broker: u32, address: Option<Endpoint>, epoch: u32) -> bool {
-        if address.as_ref().is_some_and(|address| self.has_left(address)) {
-            return false;
-        }
         let Some(known) = self.topics.get_mut(topic) else { return false };
         let Some(state) = known.partitions.get(partition as usize) else { return false };
         let better = epoch > state.epoch || (epoch == state.epoch && state.leader.is_none());
@@ -384,6 +275,10 @@ impl Routing {
         }
         true
     }
+}
+
+pub(crate) fn cluster_of(answer: &pb::RoutingResponse) -> Result<Uuid, RoutingError> {
+    Uuid::from_slice(&answer.cluster_id).map_err(|_| RoutingError::Malformed("cluster id is not a uuid"))
 }
 
 /// Keeps what is `known` of a partition if its epoch is higher, if the epochs are equal and the answer is not `newer`, or if the

@@ -4,7 +4,7 @@ use super::RustFile;
 use super::source::word_positions;
 
 /// Pure folders and files. The `mod.rs` or `lib.rs` of a folder, or the single file, has the attribute [`DENY`].
-pub const PURE: [&str; 21] = [
+pub const PURE: [&str; 22] = [
     "protocol/src/batch",
     "protocol/src/metadata",
     "protocol/src/timers.rs",
@@ -22,6 +22,7 @@ pub const PURE: [&str; 21] = [
     "broker/replica/src",
     "broker/membership/src/lifecycle/state.rs",
     "broker/engine/src/metadata/reconcile.rs",
+    "client/core/src/routes.rs",
     "client/core/src/routing.rs",
     "client/core/src/retry.rs",
     "client/core/src/producer/accumulator.rs",

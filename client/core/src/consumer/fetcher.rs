@@ -6,11 +6,12 @@ use super::aborted::Aborted;
 use super::group::GroupState;
 use super::positions::{After, Ask, Key, Marks, Positions, Work};
 use super::record::{ConsumerRecord, Skipped, Start};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Refused};
 use crate::config::ConsumerConfig;
 use crate::error::Error;
 use crate::limits;
 use crate::nodes::Node;
+use crate::routes::{ClusterNo, Routes};
 use crate::routing::{Leader, Routing};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -71,9 +72,9 @@ impl State {
     }
 
     /// Reads partitions that were added to `whole_topics` from their first record, unless the application has assigned them itself.
-    pub(super) fn add_new_partitions(&mut self, routing: &Routing) {
+    pub(super) fn add_new_partitions(&mut self, routes: &Routes) {
         for (topic, known) in &mut self.whole_topics {
-            let Some(info) = routing.topic(topic) else { continue };
+            let Some(info) = routes.topic(topic) else { continue };
             let count = info.partitions.len() as u32;
             for partition in *known..count {
                 if self.positions.begin(Key { topic: topic.clone(), partition }, Start::Earliest) {
@@ -96,14 +97,23 @@ pub(super) enum Answer {
     Failed(ApiError, Option<Marks>),
 }
 
-/// A broker's id, and its answer for each partition of a request.
-type BrokerResponse = (u32, Vec<(Work, Answer)>);
+/// What the partitions of one request have in common.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Source {
+    cluster: ClusterNo,
+    broker: u32,
+    /// A mirror redirects a request as a whole, which must not hold up topics outside its link.
+    link: Bytes,
+}
+
+/// A broker's answer for each partition of a request.
+type BrokerResponse = (Source, Vec<(Work, Answer)>);
 
 pub(super) struct Fetcher {
     shared: Arc<ConsumerInner>,
     calls: FuturesUnordered<BoxFuture<'static, BrokerResponse>>,
-    /// Number of unanswered requests by broker.
-    unanswered: BTreeMap<u32, usize>,
+    /// Number of unanswered requests.
+    unanswered: BTreeMap<Source, usize>,
 }
 
 impl Fetcher {
@@ -132,19 +142,19 @@ impl Fetcher {
         }
     }
 
-    /// Sends requests for all partitions that are due, one for each broker and kind.
+    /// Sends requests for all partitions that are due, one for each source and kind.
     fn start(&mut self, now: u64) {
         let cluster = self.shared.cluster.clone();
-        let routing = cluster.routing();
-        let mut offsets: BTreeMap<u32, Vec<Routed>> = BTreeMap::new();
-        let mut fetches: BTreeMap<u32, Vec<Routed>> = BTreeMap::new();
+        let routes = cluster.routes();
+        let mut offsets: BTreeMap<Source, Vec<Routed>> = BTreeMap::new();
+        let mut fetches: BTreeMap<Source, Vec<Routed>> = BTreeMap::new();
         let mut waker = None;
         let mut state = self.shared.state.lock();
-        state.add_new_partitions(&routing);
+        state.add_new_partitions(&routes);
         for work in state.positions.work(now) {
-            let Some(leader) = routing.leader(&work.key.topic, work.key.partition) else {
+            let Some(leader) = routes.leader(&work.key.topic, work.key.partition) else {
                 // A new topic of this name may lack the partition, which then never gets a leader.
-                if routing.topic(&work.key.topic).is_some_and(|topic| state.positions.stop_if_replaced(&work, topic.id))
+                if routes.topic(&work.key.topic).is_some_and(|topic| state.positions.stop_if_replaced(&work, topic.id))
                 {
                     waker = state.waker.take().or(waker);
                 } else {
@@ -153,7 +163,9 @@ impl Fetcher {
                 }
                 continue;
             };
-            if self.unanswered.get(&leader.broker).is_some_and(|n| *n >= limits::FETCHES_PER_BROKER) {
+            let link = routes.topic(&work.key.topic).map(|topic| topic.link.clone()).unwrap_or_default();
+            let source = Source { cluster: routes.place(&work.key.topic), broker: leader.broker, link };
+            if self.unanswered.get(&source).is_some_and(|n| *n >= limits::FETCHES_PER_BROKER) {
                 continue;
             }
             if !state.positions.asked(&work, leader.topic_id) {
@@ -162,25 +174,25 @@ impl Fetcher {
                 continue;
             }
             let group = if matches!(work.ask, Ask::Offset(_)) { &mut offsets } else { &mut fetches };
-            group.entry(leader.broker).or_default().push((work, leader));
+            group.entry(source).or_default().push((work, leader));
         }
         drop(state);
         waker.into_iter().for_each(Waker::wake);
-        for (broker, work) in offsets {
+        for (source, work) in offsets {
             // The end of a leader that has been replaced would make the consumer start too early.
             let committed_only = self.shared.config.committed_only;
             let options = pb::ListOffsetsRequest { committed_only, current_only: true, ..Default::default() };
-            self.call(broker, list_offsets(cluster.clone(), work, options));
+            self.call(source, list_offsets(cluster.clone(), work, options));
         }
-        for (broker, work) in fetches {
-            let request = self.fetch_request(&routing, &work);
-            self.call(broker, fetch(cluster.clone(), work, request));
+        for (source, work) in fetches {
+            let request = self.fetch_request(routes.cluster(source.cluster), &work);
+            self.call(source, fetch(cluster.clone(), work, request));
         }
     }
 
-    fn call(&mut self, broker: u32, answers: impl Future<Output = Vec<(Work, Answer)>> + Send + 'static) {
-        *self.unanswered.entry(broker).or_default() += 1;
-        self.calls.push(Box::pin(async move { (broker, answers.await) }));
+    fn call(&mut self, source: Source, answers: impl Future<Output = Vec<(Work, Answer)>> + Send + 'static) {
+        *self.unanswered.entry(source.clone()).or_default() += 1;
+        self.calls.push(Box::pin(async move { (source, answers.await) }));
     }
 
     fn fetch_request(&self, routing: &Routing, work: &[Routed]) -> pb::FetchRequest {
@@ -206,12 +218,12 @@ impl Fetcher {
         }
     }
 
-    fn finish(&mut self, (broker, answers): BrokerResponse) {
-        if let Some(count) = self.unanswered.get_mut(&broker) {
+    fn finish(&mut self, (source, answers): BrokerResponse) {
+        if let Some(count) = self.unanswered.get_mut(&source) {
             *count = count.saturating_sub(1);
         }
         let now = self.shared.cluster.clock().now();
-        let node = format!("broker {broker}");
+        let node = format!("broker {}", source.broker);
         let mut state = self.shared.state.lock();
         for (work, answer) in answers {
             match answer {
@@ -253,10 +265,11 @@ async fn unless_replaced<T>(
         return answer;
     }
     loop {
-        let moved = |routing: &Routing| {
-            work.iter().any(|(w, l)| routing.moved_on(&w.key.topic, l.topic_id, w.key.partition, l.epoch))
+        let moved = |routes: &Routes| {
+            work.iter()
+                .any(|(w, l)| routes.of(&w.key.topic).moved_on(&w.key.topic, l.topic_id, w.key.partition, l.epoch))
         };
-        if moved(&cluster.routing()) {
+        if moved(&cluster.routes()) {
             return Err(ApiError::new(ErrorCode::Timeout, "no answer, and there is a newer leader"));
         }
         cluster.refresh_soon();
@@ -287,14 +300,14 @@ async fn ask<P, F: Future<Output = Result<Vec<P>, ApiError>>>(
     let mut found: BTreeMap<_, _> = match outcome {
         Ok(partitions) => partitions.into_iter().map(read).collect(),
         Err(error) => {
-            let error = cluster.redirected(error);
+            let error = cluster.redirected(error, Refused::Topic);
             return work.into_iter().map(|(work, _)| (work, Answer::Failed(error.clone(), None))).collect();
         }
     };
     let missing = "the answer does not contain this partition";
     let answer = |(work, leader): Routed| {
         let answer = match found.remove(&(uuid_bytes(leader.topic_id), work.key.partition)) {
-            Some(Answer::Failed(error, marks)) => Answer::Failed(cluster.redirected(error), marks),
+            Some(Answer::Failed(error, marks)) => Answer::Failed(cluster.redirected(error, Refused::Topic), marks),
             Some(answer) => answer,
             None => Answer::Failed(ApiError::new(ErrorCode::OperationNotAttempted, missing), None),
         };
@@ -362,11 +375,11 @@ pub(super) fn by_leader(
     partitions: &[u32],
     start: Start,
 ) -> (BTreeMap<u32, Vec<Routed>>, Vec<u32>) {
-    let routing = cluster.routing();
+    let routes = cluster.routes();
     let (mut groups, mut without) = (BTreeMap::<u32, Vec<Routed>>::new(), Vec::new());
     for partition in partitions {
         let key = Key { topic: topic.clone(), partition: *partition };
-        match routing.leader(topic, *partition) {
+        match routes.leader(topic, *partition) {
             Some(leader) => {
                 let work = Work { key, generation: 0, ask: Ask::Offset(start) };
                 groups.entry(leader.broker).or_default().push((work, leader));
@@ -385,13 +398,13 @@ mod tests {
 
     #[test]
     fn a_new_partition_that_the_application_has_assigned_keeps_its_position() {
-        let mut routing = Routing::default();
-        routing.apply(answer(1, &[(1, 1); 4])).expect("well formed");
+        let mut routes = Routes::new();
+        routes.apply(answer(1, &[(1, 1); 4])).expect("well formed");
         let key = |partition| Key { topic: "t".into(), partition };
         let (positions, whole_topics) = (Positions::new(settings(), 1), [("t".into(), 2)].into());
         let mut state = State { positions, whole_topics, group: GroupState::default(), waker: None, closed: false };
         state.positions.seek(key(2), Start::Offset(100));
-        state.add_new_partitions(&routing);
+        state.add_new_partitions(&routes);
         assert_eq!(state.positions.position(&key(2)), Some(100));
         assert_eq!(state.positions.keys().cloned().collect::<Vec<_>>(), [key(2), key(3)], "the other one is added");
     }

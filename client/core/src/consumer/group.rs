@@ -13,6 +13,7 @@ use crate::error::{Effect, Error};
 use crate::limits::{COMMITTED_REPORTED_MS, COMMITTED_TOGETHER, IDLE_MS, INSTANCE_PATIENCE_MS};
 use crate::nodes::Node;
 use crate::retry::{Dice, Retry};
+use crate::routes::ClusterNo;
 use futures_util::future::{BoxFuture, join_all};
 use protocol::error::{ApiError, ErrorCode, Next};
 use protocol::ids::Millis;
@@ -38,6 +39,15 @@ pub enum Topics {
     Named(Vec<String>),
     /// Those whose whole name matches this regular expression (RE2), also if they are created later.
     Matching(String),
+}
+
+impl Topics {
+    fn names(&self) -> &[String] {
+        match self {
+            Self::Named(names) => names,
+            Self::Matching(_) => &[],
+        }
+    }
 }
 
 impl From<&str> for Topics {
@@ -122,6 +132,7 @@ pub(super) struct Group {
 /// `request.timeout.ms`. If another member has the instance id, it tries for at least [`INSTANCE_PATIENCE_MS`].
 pub(super) async fn join(shared: &Arc<ConsumerInner>, topics: Topics, name: &str) -> Result<(), Error> {
     let config = &shared.config;
+    shared.cluster.edit_routes(|routes| routes.group_topics = topics.names().iter().cloned().collect());
     let group = Arc::new(Group {
         name: name.to_owned(),
         topics,
@@ -151,6 +162,7 @@ pub(super) async fn join(shared: &Arc<ConsumerInner>, topics: Topics, name: &str
         change: None,
         rewinding: None,
         commit: None,
+        looked_up_in: 0,
     };
     let task = tokio::spawn(task.run());
     shared.state.lock().group.joined = Some(Joined { group, task });
@@ -334,6 +346,7 @@ impl Group {
     ) -> Result<Vec<StartingPoint>, ApiError> {
         let (clock, config) = (shared.cluster.clock(), shared.cluster.config());
         let names: BTreeSet<Arc<str>> = parts.iter().map(|part| part.key.topic.clone()).collect();
+        shared.cluster.edit_routes(|routes| routes.group_topics.extend(names.iter().map(|name| name.to_string())));
         let leaders = names.iter().map(|name| shared.cluster.topic(name, config.request_timeout_ms));
         let known = join_all(leaders).await;
         let known: BTreeSet<&Arc<str>> =
@@ -441,6 +454,8 @@ struct Task {
     /// Fetches the committed offsets of the partitions that are being rewound.
     rewinding: Option<BoxFuture<'static, Result<Vec<StartingPoint>, ApiError>>>,
     commit: Option<BoxFuture<'static, ()>>,
+    /// The cluster in which the group was when its topics were last looked up.
+    looked_up_in: ClusterNo,
 }
 
 impl Task {
@@ -631,11 +646,26 @@ impl Task {
         }
     }
 
+    /// Fails if a link has taken the group away from some of its topics. Its coordinator would leave them out without a word.
+    fn check_clusters(&mut self) -> Result<(), Error> {
+        let routes = self.shared.cluster.routes();
+        if std::mem::replace(&mut self.looked_up_in, routes.main()) != routes.main() {
+            // The next check then also covers the topics that this member was never assigned.
+            let (cluster, group) = (self.shared.cluster.clone(), self.group.clone());
+            tokio::spawn(async move {
+                let within_ms = cluster.config().request_timeout_ms;
+                join_all(group.topics.names().iter().map(|name| cluster.topic(name, within_ms))).await;
+            });
+        }
+        routes.check_group(&self.group.name)
+    }
+
     /// Fails if the membership cannot continue.
     fn on_heartbeat_response(&mut self, response: Result<HeartbeatResponse, ApiError>) -> Result<(), Error> {
         let now = self.shared.cluster.clock().now();
         let error = match response {
             Ok(HeartbeatResponse { epoch, interval_ms, assignment }) => {
+                self.check_clusters()?;
                 self.group.epoch.store(epoch, Ordering::Release);
                 self.membership.answered(now, epoch, interval_ms, assignment);
                 if let Some((accepted, _)) = self.joining.take() {

@@ -484,6 +484,17 @@ impl<T> Accumulator<T> {
         }
     }
 
+    /// Gives a partition this producer id instead of the common one, unless it has one already. Returns false if it needs one, and
+    /// none is given.
+    pub(super) fn identify_partition(&mut self, key: Key, producer: Option<ProducerEpoch>) -> bool {
+        let has_choice = matches!(self.identity, Identity::Known(_)) && !self.settings.in_transactions;
+        let Some(queue) = self.queues.get_mut(&key).filter(|_| has_choice) else { return true };
+        if let Some(producer) = producer {
+            queue.window.begin_as(producer);
+        }
+        queue.window.position().is_some()
+    }
+
     /// The partition has begun a new producer epoch: batches that wait to be sent again will get new numbers, in the order of their age.
     fn renumber(&mut self, key: Key) {
         let Some(queue) = self.queues.get_mut(&key) else { return };

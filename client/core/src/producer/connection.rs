@@ -4,7 +4,7 @@
 use super::accumulator::{Batch, Key};
 use super::delivery::{Receipt, Ticket};
 use super::verdict::AttemptEnd;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Refused};
 use crate::config::Acks;
 use crate::limits;
 use crate::nodes::ProduceStream;
@@ -26,7 +26,7 @@ use uuid::Uuid;
 pub(super) struct Outgoing {
     pub(super) batch: Batch<Ticket>,
     pub(super) topic: Arc<str>,
-    /// The leader's cluster. The client may have moved to another one by the time that the batch is sent.
+    /// The leader's cluster. The topic may have moved to another one by the time that the batch is sent.
     pub(super) cluster_id: Option<Uuid>,
     pub(super) topic_id: Uuid,
     pub(super) epoch: u32,
@@ -70,6 +70,14 @@ impl Connection {
                 }
             }
         }
+    }
+
+    /// If a mirror refuses a batch for a topic that is in no link, it is the transactional id that has moved.
+    fn redirected(&self, error: ApiError, topic: &str) -> ApiError {
+        let is_unlinked = self.cluster.routes().topic(topic).is_some_and(|topic| topic.claim.turn == 0);
+        let refused =
+            if is_unlinked && !self.transactional_id.is_empty() { Refused::Coordination } else { Refused::Topic };
+        self.cluster.redirected(error, refused)
     }
 
     fn unsent(&self, out: Outgoing, cause: &str) {
@@ -199,7 +207,7 @@ impl<'a> Session<'a> {
         let Some(pending) = self.take_pending(answer.correlation) else {
             // The attempt was given up, or acks=0. An error means that the routing may be old.
             if let Some(error) = answer.error {
-                self.connection.cluster.redirected(error.into());
+                self.connection.cluster.redirected(error.into(), Refused::Topic);
                 self.connection.cluster.refresh_soon();
             }
             return;
@@ -210,7 +218,7 @@ impl<'a> Session<'a> {
                 let (leader_epoch, broker) = answer.state.map(|state| (state.leader_epoch, state.node_id)).unzip();
                 AttemptEnd::Written(Receipt { base_offset, leader_epoch, broker })
             }
-            Some(error) => AttemptEnd::Refused(self.connection.cluster.redirected(error)),
+            Some(error) => AttemptEnd::Refused(self.connection.redirected(error, &pending.out.topic)),
         };
         self.connection.end(pending.out, end);
     }
@@ -218,8 +226,10 @@ impl<'a> Session<'a> {
     /// Ends attempts that waited too long, or whose partition has a newer leader. Returns a reason to give up the stream, if any.
     fn check(&mut self) -> Option<String> {
         let now = self.connection.cluster.clock().now();
-        let routing = self.connection.cluster.routing();
-        let moved = |out: &Outgoing| routing.moved_on(&out.topic, out.topic_id, out.batch.key.partition, out.epoch);
+        let routes = self.connection.cluster.routes();
+        let moved = |out: &Outgoing| {
+            routes.of(&out.topic).moved_on(&out.topic, out.topic_id, out.batch.key.partition, out.epoch)
+        };
         let (leaving, waiting): (VecDeque<_>, _) =
             self.waiting.drain(..).partition(|out| out.batch.progress.deadline <= now || moved(out));
         self.waiting = waiting;

@@ -1,4 +1,7 @@
 //! Gets the id of an idempotent producer from any broker. [`super::sequences`] explains how it is used.
+//!
+//! Only clusters that are linked with each other are sure to give out different ids. So a producer that knows several clusters begins
+//! each partition with an id of that partition's cluster. The partition keeps it when it follows its link, so that retries are recognised.
 
 use super::sender::ProducerInner;
 use super::sequences::ProducerEpoch;
@@ -6,6 +9,7 @@ use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::nodes::Node;
 use crate::retry::Dice;
+use crate::routes::ClusterNo;
 use futures_util::future::BoxFuture;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::rpc::pb::data::v1::InitProducerRequest;
@@ -16,13 +20,16 @@ use transport::machine::random;
 /// Applications filter their logs by this name, so it follows the public crate `client`.
 const LOG_TARGET: &str = "client::producer::identity";
 
-/// Asks until a broker answers or the producer is closed.
-pub(super) async fn identify(shared: Arc<ProducerInner>) {
+/// Asks until a broker answers or the producer is closed. Without a cluster, it gets the common id.
+pub(super) async fn identify(shared: Arc<ProducerInner>, of: Option<ClusterNo>) {
     let mut dice = Dice::new(random());
     for attempt in 1.. {
-        match new_id(&shared.cluster).await {
+        match new_id(&shared.cluster, of).await {
             Ok(producer) => {
-                shared.state.lock().batches.identify(producer);
+                match of {
+                    Some(cluster) => _ = shared.state.lock().ids.insert(cluster, producer),
+                    None => shared.state.lock().batches.identify(producer),
+                }
                 return shared.wake.notify_one();
             }
             Err(error) => tracing::debug!(target: LOG_TARGET, %error, "no producer id yet"),
@@ -36,8 +43,12 @@ pub(super) async fn identify(shared: Arc<ProducerInner>) {
 }
 
 /// `None` if some brokers of the cluster are too old to support idempotent producers.
-async fn new_id(cluster: &Cluster) -> Result<Option<ProducerEpoch>, Error> {
-    let (_, producer) = cluster.ask_any(InitProducerRequest {}, ask).await?;
+async fn new_id(cluster: &Cluster, of: Option<ClusterNo>) -> Result<Option<ProducerEpoch>, Error> {
+    let routes = cluster.routes();
+    let routing = routes.cluster(of.unwrap_or(routes.main()));
+    let mut nodes = cluster.candidates_of(routing);
+    nodes.retain(|node| of.is_none() || !routing.is_stranger(node.endpoint()));
+    let (_, producer) = cluster.ask_among(nodes, InitProducerRequest {}, ask).await?;
     Ok(producer)
 }
 

@@ -102,7 +102,13 @@ impl Producer {
         let shared = Arc::new(ProducerInner {
             cluster,
             config,
-            state: Mutex::new(State { batches, topics: Topics::default(), closed: false, failure: None }),
+            state: Mutex::new(State {
+                batches,
+                topics: Topics::default(),
+                ids: Default::default(),
+                closed: false,
+                failure: None,
+            }),
             wake: Notify::new(),
             progress: Notify::new(),
             on_batch,

@@ -7,13 +7,15 @@ use super::connection::{Connection, Ended, Outgoing};
 use super::delivery::Ticket;
 use super::identity::identify;
 use super::partitioner::{Failing, Sticky};
+use super::sequences::ProducerEpoch;
 use super::verdict::{AttemptEnd, Verdict, judge, size_limit};
 use crate::cluster::Cluster;
 use crate::config::ProducerConfig;
 use crate::error::{Effect, Error};
 use crate::limits;
 use crate::retry::Dice;
-use crate::routing::{PartitionInfo, Routing, TopicInfo};
+use crate::routes::{ClusterNo, Routes};
+use crate::routing::{PartitionInfo, TopicInfo};
 use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode, Next};
 use protocol::ids::Millis;
@@ -67,9 +69,27 @@ impl ProducerInner {
 pub(super) struct State {
     pub(super) batches: Accumulator<Ticket>,
     pub(super) topics: Topics,
+    /// The producer id of each cluster, once the producer knows several. None: it has been asked for.
+    pub(super) ids: BTreeMap<ClusterNo, Option<ProducerEpoch>>,
     pub(super) closed: bool,
     /// Why the first batch of the open transaction failed.
     pub(super) failure: Option<Error>,
+}
+
+/// A batch is settled and its failure noted under one lock. A commit that came in between would succeed without its records.
+impl State {
+    fn settle_failed(&mut self, batch: &Batch<Ticket>, error: &Error) {
+        self.batches.settle(batch);
+        self.failure.get_or_insert_with(|| error.clone());
+    }
+
+    fn expire(&mut self, now: Millis) -> Vec<Batch<Ticket>> {
+        let gone = self.batches.expire(now);
+        if let Some(first) = gone.first() {
+            self.failure.get_or_insert_with(|| first.progress.timeout(now));
+        }
+        gone
+    }
 }
 
 /// The topics that records were sent to. A topic's number is its place in `slots`.
@@ -104,9 +124,9 @@ impl Topics {
         }
     }
 
-    pub(super) fn renew(&mut self, routing: &Routing) {
+    pub(super) fn renew(&mut self, routes: &Routes) {
         for slot in &mut self.slots {
-            slot.info = routing.topic(&slot.name).cloned();
+            slot.info = routes.topic(&slot.name).cloned();
         }
     }
 
@@ -140,8 +160,8 @@ pub(super) struct Sender {
     ended: mpsc::UnboundedSender<Ended>,
     /// By id of the batch.
     unanswered: BTreeMap<u64, Unanswered>,
-    /// The routing by which blocked partitions were last checked.
-    routing: Arc<Routing>,
+    /// The routes by which blocked partitions were last checked.
+    routes: Arc<Routes>,
     dice: Dice,
 }
 
@@ -151,9 +171,9 @@ impl Sender {
         let (ended, mut ends) = mpsc::unbounded_channel();
         let mut changes = shared.cluster.changes();
         let dice = Dice::new(random());
-        let routing = shared.cluster.routing();
+        let routes = shared.cluster.routes();
         let (connections, unanswered) = (BTreeMap::new(), BTreeMap::new());
-        let mut sender = Self { shared, connections, ended, unanswered, routing, dice };
+        let mut sender = Self { shared, connections, ended, unanswered, routes, dice };
         let clock = sender.shared.cluster.clock();
         loop {
             let now = clock.now();
@@ -170,7 +190,9 @@ impl Sender {
                 return sender.abandon();
             }
             if asks_for_id {
-                tokio::spawn(identify(sender.shared.clone()));
+                // A partition that has used up the epochs of its id must not get that id again.
+                sender.shared.state.lock().ids.retain(|_, id| id.is_none());
+                tokio::spawn(identify(sender.shared.clone(), None));
             }
             let wait = clock.instant(next.unwrap_or(now + limits::IDLE_MS));
             tokio::select! {
@@ -191,19 +213,19 @@ impl Sender {
     /// Sends waiting batches at once to partitions whose leader changed. Not to all partitions: one changed leader must not send
     /// thousands of batches to brokers that have just refused them.
     fn routing_changed(&mut self) {
-        let routing = self.shared.cluster.routing();
-        let before = std::mem::replace(&mut self.routing, routing.clone());
+        let routes = self.shared.cluster.routes();
+        let before = std::mem::replace(&mut self.routes, routes.clone());
         let mut state = self.shared.state.lock();
         let State { batches, topics, .. } = &mut *state;
-        topics.renew(&routing);
+        topics.renew(&routes);
         batches.unblock(|key| {
             let name = topics.name(key.topic);
-            routing.leader(&name, key.partition) != before.leader(&name, key.partition)
+            routes.leader(&name, key.partition) != before.leader(&name, key.partition)
         });
     }
 
     fn expire(&mut self, now: Millis) {
-        let gone = self.shared.state.lock().batches.expire(now);
+        let gone = self.shared.state.lock().expire(now);
         let any = !gone.is_empty();
         for mut batch in gone {
             let error = batch.progress.timeout(now);
@@ -219,30 +241,67 @@ impl Sender {
         if ready.is_empty() {
             return;
         }
-        let routing = self.shared.cluster.routing();
+        let routes = self.shared.cluster.routes();
         for key in ready {
             let topic = self.shared.state.lock().topics.name(key.topic);
-            let Some(info) = routing.topic(&topic) else {
+            let Some(info) = routes.topic(&topic) else {
                 self.refuse_unknown(key, topic);
                 continue;
             };
-            let Some(leader) = routing.leader(&topic, key.partition) else {
+            let id = &self.shared.config.transactional_id;
+            if !id.is_empty()
+                && let Err(error) = routes.check_transaction(id, [&*topic])
+            {
+                self.give_up(key, error);
+                self.shared.cluster.refresh_soon();
+                continue;
+            }
+            let Some(leader) = routes.leader(&topic, key.partition) else {
                 self.shared.state.lock().batches.block(key, now + limits::LEADERLESS_PAUSE_MS);
                 self.failed(key, now);
                 self.shared.cluster.refresh_soon();
                 continue;
             };
+            let cluster = routes.place(&topic);
+            if routes.cluster_count() > 1 && !self.identify_in(cluster, key, leader.topic_id) {
+                self.shared.state.lock().batches.block(key, now + limits::LEADERLESS_PAUSE_MS);
+                self.shared.cluster.refresh_soon();
+                continue;
+            }
             let Some(mut batch) = self.take(key, Some(leader.topic_id)) else { continue };
             batch.limit(info.max_message_bytes);
             let out = Outgoing {
                 batch,
                 topic,
-                cluster_id: routing.cluster_id(),
+                cluster_id: routes.cluster(cluster).cluster_id(),
                 topic_id: leader.topic_id,
                 epoch: leader.epoch,
             };
             self.hand_over((leader.broker, leader.address), out);
         }
+    }
+
+    /// Gives a partition the producer id of its cluster, if it needs one. Returns false while that is being asked for.
+    fn identify_in(&self, cluster: ClusterNo, key: Key, topic: Uuid) -> bool {
+        let mut state = self.shared.state.lock();
+        let known = state.ids.get(&cluster).copied();
+        state.batches.enter(key, topic);
+        let is_identified = state.batches.identify_partition(key, known.flatten());
+        if !is_identified && known.is_none() {
+            state.ids.insert(cluster, None);
+            tokio::spawn(identify(self.shared.clone(), Some(cluster)));
+        }
+        is_identified
+    }
+
+    /// Fails the next batch of a partition without sending it.
+    fn give_up(&mut self, key: Key, error: Error) {
+        let Some(mut batch) = self.take(key, None) else { return };
+        self.unanswered.remove(&batch.id);
+        let effect = if batch.progress.maybe_written { Effect::Unknown } else { Effect::NotWritten };
+        self.shared.state.lock().settle_failed(&batch, &error);
+        self.report_failure(&mut batch, effect, error);
+        self.shared.progress.notify_waiters();
     }
 
     /// Takes the next batch of a partition, for the topic with this id.
@@ -356,7 +415,7 @@ impl Sender {
                 batch.ticket.written(receipt);
             }
             Verdict::Failed { effect, error } => {
-                shared.state.lock().batches.settle(&batch);
+                shared.state.lock().settle_failed(&batch, &error);
                 self.report_failure(&mut batch, effect, error);
             }
         }

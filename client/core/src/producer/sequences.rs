@@ -61,6 +61,11 @@ impl Window {
         self.position.producer.map(|_| self.position)
     }
 
+    /// Chooses the producer of a partition that has none yet.
+    pub(super) fn begin_as(&mut self, producer: ProducerEpoch) {
+        self.position.producer.get_or_insert(producer);
+    }
+
     /// Whether a batch may be sent while `unanswered` others are in flight. `most` is the limit of batches in flight, and
     /// `is_again` says that this is a retry.
     pub fn has_room(&self, unanswered: usize, is_again: bool, most: usize) -> bool {

@@ -39,7 +39,8 @@ pub enum TransactionError {
     /// producer.
     #[error("another producer has begun with transactional.id {0}, so this one has to end")]
     Fenced(String),
-    /// Nothing was begun, and trying again does not help: an option is wrong, or brokers refuse.
+    /// Nothing has taken effect, and trying again does not help: an option is wrong, brokers refuse, or the transaction would
+    /// [span two clusters](Error::SpansClusters).
     #[error(transparent)]
     Refused(Error),
 }
@@ -196,9 +197,17 @@ impl TransactionManager {
         }
         match self.bump_epoch(&mut state, deadline).await {
             Err(fenced @ TransactionError::Fenced(_)) => fenced,
+            Ok(_) if self.spans_clusters(&cause).await => TransactionError::Refused(cause),
             // Even if the abort failed, only this producer could commit the transaction, and it will not.
             _ => TransactionError::Aborted(cause),
         }
+    }
+
+    /// Whether this is an [`Error::SpansClusters`] that still holds. The coordinator or the topics may have followed meanwhile.
+    async fn spans_clusters(&self, cause: &Error) -> bool {
+        let Error::SpansClusters { topics, .. } = cause else { return false };
+        self.cluster.refresh().await.is_ok()
+            && self.cluster.routes().check_transaction(&self.id, topics.iter().map(String::as_str)).is_err()
     }
 
     /// Commits the open transaction.

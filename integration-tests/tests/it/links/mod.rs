@@ -4,6 +4,7 @@ mod changes;
 mod copying;
 mod failover;
 mod following;
+mod mixed_clients;
 mod rebuilding;
 mod setup;
 mod switchover;

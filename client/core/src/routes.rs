@@ -1,0 +1,303 @@
+//! Decides in which cluster the client uses each topic. Pure.
+//!
+//! State: a [`Routing`] for each cluster, because broker ids, epochs and batch numbers of one mean nothing in another; the place of
+//! each topic; and the *main* cluster, which has the client's coordinator and in which new names are looked up. Invariants:
+//!
+//! * A topic moves only along its link, and only to an owner with a higher claim. So a late answer never leads it back.
+//! * A topic that is in no link stays, even while it is deleted. In another cluster its name would stand for another topic.
+//! * The main cluster changes only when the coordinator is redirected, or the last of the topics that it follows has left.
+//! * An admin is stationary: it knows one cluster, and so do the readers and writers that share its routes.
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+use crate::error::Error;
+use crate::limits::CLUSTERS_MAX;
+use crate::routing::{Claim, Leader, Routing, RoutingError, TopicInfo, cluster_of};
+use bytes::Bytes;
+use protocol::metadata::record::Endpoint;
+use protocol::rpc::pb::data::v1::RoutingResponse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// Numbers the clusters in the order in which the client has met them.
+pub(crate) type ClusterNo = usize;
+
+/// The cluster that has answered at a bootstrap address.
+pub(crate) const FIRST: ClusterNo = 0;
+
+/// Where a topic is used, and what was last known of it there.
+#[derive(Debug, Clone)]
+struct Place {
+    cluster: ClusterNo,
+    id: Uuid,
+    link: Bytes,
+    /// The claim that another cluster has to beat. It outlives the link, of whose end a former owner may not have heard.
+    claim: Claim,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Routes {
+    /// Never empty. The first one has no id until a cluster has answered.
+    clusters: Vec<Arc<Routing>>,
+    places: BTreeMap<String, Place>,
+    main: ClusterNo,
+    /// The topics of the client's group. The main cluster follows these or, without a group, all topics.
+    pub(crate) group_topics: BTreeSet<String>,
+    is_stationary: bool,
+}
+
+impl Routes {
+    pub(crate) fn new() -> Self {
+        let (places, group_topics) = Default::default();
+        Self { clusters: vec![Arc::default()], places, main: FIRST, group_topics, is_stationary: false }
+    }
+
+    /// The routes of a client that stays with the first cluster that answers.
+    pub(crate) fn stationary() -> Self {
+        Self { is_stationary: true, ..Self::new() }
+    }
+
+    pub(crate) fn is_stationary(&self) -> bool {
+        self.is_stationary
+    }
+
+    pub(crate) fn cluster_count(&self) -> usize {
+        self.clusters.len()
+    }
+
+    pub(crate) fn main(&self) -> ClusterNo {
+        self.main
+    }
+
+    pub(crate) fn cluster(&self, number: ClusterNo) -> &Arc<Routing> {
+        &self.clusters[number]
+    }
+
+    /// The cluster in which a topic is used, or would be looked up.
+    pub(crate) fn place(&self, topic: &str) -> ClusterNo {
+        self.places.get(topic).map_or(self.main, |place| place.cluster)
+    }
+
+    /// The routing of that cluster.
+    pub(crate) fn of(&self, topic: &str) -> &Routing {
+        &self.clusters[self.place(topic)]
+    }
+
+    pub(crate) fn topic(&self, name: &str) -> Option<&Arc<TopicInfo>> {
+        self.clusters[self.places.get(name)?.cluster].topic(name)
+    }
+
+    pub(crate) fn leader(&self, topic: &str, partition: u32) -> Option<Leader> {
+        self.of(topic).leader(topic, partition)
+    }
+
+    pub(crate) fn is_in_use(&self, cluster: ClusterNo) -> bool {
+        cluster == self.main || self.places.values().any(|place| place.cluster == cluster)
+    }
+
+    /// Whether this is the address of a broker in another cluster than the given one.
+    pub(crate) fn is_outside(&self, cluster: ClusterNo, address: &Endpoint) -> bool {
+        self.clusters[cluster].is_stranger(address) && self.clusters.iter().any(|other| !other.is_stranger(address))
+    }
+
+    /// Whether the main cluster has to be asked before any other. Without a known topic the turn to compare with may be old or
+    /// missing, so a former owner that is cut off could pass for the new one.
+    pub(crate) fn asks_main_first(&self) -> bool {
+        self.clusters[self.main].cluster_id().is_some() && self.places.is_empty() && !self.is_stationary
+    }
+
+    pub(crate) fn keep_topics(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.places.retain(|name, _| is_kept(name));
+        self.clusters.iter_mut().for_each(|routing| Arc::make_mut(routing).keep_topics(&is_kept));
+    }
+
+    /// As [`Routing::follow`]. A late hint from the cluster that the topic has left changes nothing.
+    pub(crate) fn follow(
+        &mut self,
+        topic: &str,
+        partition: u32,
+        broker: u32,
+        address: Option<Endpoint>,
+        epoch: u32,
+    ) -> bool {
+        let cluster = self.place(topic);
+        !address.as_ref().is_some_and(|address| self.is_outside(cluster, address))
+            && Arc::make_mut(&mut self.clusters[cluster]).follow(topic, partition, broker, address, epoch)
+    }
+
+    /// Whether the cluster of this answer has taken over some of the topics that it was asked for.
+    pub(crate) fn is_takeover(&self, answer: &RoutingResponse) -> bool {
+        let mut theirs = Routing::default();
+        !self.is_stationary
+            && theirs.apply(answer.clone()).is_ok()
+            && theirs.topic_names().any(|name| self.winning_claim(&theirs, name).is_some())
+    }
+
+    /// The claim by which a cluster takes a topic from another one.
+    fn winning_claim(&self, theirs: &Routing, name: &str) -> Option<Claim> {
+        let (ours, place) = (self.of(name), self.places.get(name));
+        if ours.cluster_id() == theirs.cluster_id() {
+            return None;
+        }
+        // Release 0.3 names no links.
+        let is_with_us = |link: &Bytes| {
+            ours.links.contains_key(link) || theirs.links.get(link).is_none_or(|end| end.peer == ours.cluster_id())
+        };
+        let (claim, to_beat) = match (place, theirs.topic(name)) {
+            (Some(place), Some(topic)) => {
+                let is_same_link = !place.link.is_empty() && topic.link == place.link;
+                (is_same_link || (topic.id == place.id && is_with_us(&topic.link)))
+                    .then_some((topic.claim, place.claim))?
+            }
+            // A failover has lost the topic, or the new owner has deleted it.
+            (Some(place), None) => (theirs.links.get(&place.link)?.claim, place.claim),
+            (None, Some(topic)) if is_with_us(&topic.link) && !self.is_over(&topic.link, topic.claim) => {
+                // The first owner has taken nothing over.
+                let known = ours.links.get(&topic.link).map(|end| end.claim).unwrap_or_default();
+                (topic.claim, known.max(Claim::FIRST_OWNER))
+            }
+            (None, _) => return None,
+        };
+        (claim.is_owner && claim > to_beat).then_some(claim)
+    }
+
+    /// Whether this is the claim of an owner whose turn is known to be over.
+    fn is_over(&self, link: &Bytes, claim: Claim) -> bool {
+        let mut ends = self.clusters.iter().filter_map(|routing| routing.links.get(link));
+        claim.is_owner && ends.any(|end| end.claim.turn > claim.turn)
+    }
+
+    /// Merges the answer of any cluster, and moves the topics that it has taken over. Returns that cluster.
+    pub(crate) fn apply(&mut self, answer: RoutingResponse) -> Result<ClusterNo, RoutingError> {
+        let number = self.number_of(cluster_of(&answer)?);
+        let names: Vec<String> = answer.topics.iter().map(|topic| topic.name.clone()).collect();
+        let mut theirs = self.clusters.get(number).map(|known| Routing::clone(known)).unwrap_or_default();
+        theirs.apply(answer)?;
+        let theirs = Arc::new(theirs);
+        self.clusters.resize_with(self.clusters.len().max(number + 1), Arc::default);
+        self.clusters[number] = theirs.clone();
+        let was_held = self.places.is_empty() || self.has_followed_topics(self.main);
+        for name in names {
+            if let Some(claim) = self.winning_claim(&theirs, &name) {
+                if let Some(place) = self.places.get_mut(&name) {
+                    (place.cluster, place.claim) = (number, claim);
+                }
+                self.settle(&name, number);
+            } else if self.place(&name) == number && !self.may_have_namesake(&name) {
+                self.settle(&name, number);
+            }
+        }
+        if was_held && !self.has_followed_topics(self.main) && self.has_followed_topics(number) {
+            self.main = number;
+        }
+        Ok(number)
+    }
+
+    /// The number of a known cluster, or the next one. If the client takes no further cluster it is the main one, which refuses the answer.
+    fn number_of(&self, id: Uuid) -> ClusterNo {
+        let known = self.clusters.iter().position(|routing| routing.cluster_id().is_none_or(|known| known == id));
+        let is_full = self.is_stationary || self.clusters.len() == CLUSTERS_MAX;
+        known.unwrap_or(if is_full { self.main } else { self.clusters.len() })
+    }
+
+    fn has_followed_topics(&self, cluster: ClusterNo) -> bool {
+        let is_followed = |name| self.group_topics.is_empty() || self.group_topics.contains(name);
+        self.places.iter().any(|(name, place)| place.cluster == cluster && is_followed(name))
+    }
+
+    /// Uses a topic in this cluster, if it is there. A former owner gets no topic that the client has not used yet.
+    fn settle(&mut self, name: &str, cluster: ClusterNo) {
+        let Some(topic) = self.clusters[cluster].topic(name) else { return };
+        let before = self.places.get(name).map(|place| place.claim.turn);
+        if before.is_none() && self.is_over(&topic.link, topic.claim) {
+            return;
+        }
+        let unlinked = before.map_or(Claim::FIRST_OWNER, |turn| Claim { turn, is_owner: true });
+        let claim = if topic.claim.turn == 0 { unlinked } else { topic.claim };
+        self.places.insert(name.to_owned(), Place { cluster, id: topic.id, link: topic.link.clone(), claim });
+    }
+
+    /// Whether a new name is that of a topic in no link, in a cluster to which the client has moved. The first cluster may have another
+    /// topic of that name. A group's topics are always those of its coordinator.
+    pub(crate) fn may_have_namesake(&self, name: &str) -> bool {
+        self.main != FIRST
+            && !self.places.contains_key(name)
+            && !self.group_topics.contains(name)
+            && self.clusters[self.main].topic(name).is_some_and(|topic| topic.claim.turn == 0)
+    }
+
+    /// Chooses between such topics. One with the same id in both clusters has moved along a link that was deleted since.
+    pub(crate) fn choose_namesake(&mut self, name: &str, prefers_first: bool) {
+        if self.may_have_namesake(name) {
+            let [first, main] =
+                [FIRST, self.main].map(|cluster| self.clusters[cluster].topic(name).map(|topic| topic.id));
+            self.settle(name, if prefers_first && first.is_some() && first != main { FIRST } else { self.main });
+        }
+    }
+
+    /// The main cluster has no topic of this new name. Takes that of the first other cluster that has one, unless that is the copy of
+    /// a topic which the main cluster has deleted.
+    pub(crate) fn look_elsewhere(&mut self, name: &str) {
+        let links = &self.clusters[self.main].links;
+        let is_own = |topic: &Arc<TopicInfo>| topic.claim.is_owner || !links.contains_key(&topic.link);
+        let found = self.clusters.iter().position(|routing| routing.topic(name).is_some_and(is_own));
+        if let Some(cluster) = found.filter(|_| !self.places.contains_key(name)) {
+            self.settle(name, cluster);
+        }
+    }
+
+    /// A mirror has sent the client's group or transactional id to this cluster. It goes unless that is known to own nothing any more.
+    pub(crate) fn move_coordinator(&mut self, to: ClusterNo) {
+        let links = &self.clusters[to].links;
+        if links.is_empty() || links.iter().any(|(id, end)| end.claim.is_owner && !self.is_over(id, end.claim)) {
+            self.main = to;
+        }
+    }
+
+    /// Whether both lead to the same brokers.
+    pub(crate) fn agrees_with(&self, other: &Self) -> bool {
+        self.clusters.iter().zip(&other.clusters).all(|(ours, theirs)| ours.agrees_with(theirs))
+            && self.places.len() == other.places.len()
+            && self.places.iter().all(|(name, place)| other.place(name) == place.cluster)
+    }
+
+    /// Refuses a transaction with topics outside the cluster of its coordinator.
+    pub(crate) fn check_transaction<'a>(
+        &self,
+        id: &str,
+        topics: impl IntoIterator<Item = &'a str>,
+    ) -> Result<(), Error> {
+        self.check_in_main("transactional id", id, topics)
+    }
+
+    /// Refuses a group with topics of which its coordinator's cluster has no copy, so that it can neither assign nor commit them.
+    pub(crate) fn check_group(&self, group: &str) -> Result<(), Error> {
+        let main = &self.clusters[self.main];
+        let is_copied = |name: &str, topic: &TopicInfo| {
+            main.links.contains_key(&topic.link) || main.topic(name).is_some_and(|copy| copy.id == topic.id)
+        };
+        let topics = self.group_topics.iter().map(String::as_str);
+        self.check_in_main(
+            "group",
+            group,
+            topics.filter(|name| self.topic(name).is_some_and(|topic| !is_copied(name, topic))),
+        )
+    }
+
+    fn check_in_main<'a>(
+        &self,
+        kind: &'static str,
+        name: &str,
+        topics: impl IntoIterator<Item = &'a str>,
+    ) -> Result<(), Error> {
+        let outside = topics.into_iter().filter(|topic| self.place(topic) != self.main);
+        let topics: Vec<String> = outside.map(str::to_owned).collect();
+        match self.clusters[self.main].cluster_id().filter(|_| !topics.is_empty()) {
+            Some(cluster) => Err(Error::SpansClusters { kind, name: name.to_owned(), cluster, topics }),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

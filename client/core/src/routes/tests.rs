@@ -1,0 +1,226 @@
+//! Each topic follows its own link, and nothing else.
+
+use super::*;
+use crate::routing::tests::answer;
+use protocol::rpc::pb::data::v1::{RoutingLink, RoutingTopic};
+
+const EAST: u128 = 1;
+const WEST: u128 = 2;
+const THIRD: u128 = 3;
+
+/// A cluster's answer. Its brokers have the same ids as all others, and its id as their host.
+#[derive(Clone)]
+struct Said(RoutingResponse);
+
+fn id(number: u128) -> Bytes {
+    Uuid::from_u128(number).as_bytes().to_vec().into()
+}
+
+fn from(cluster: u128) -> Said {
+    let mut said = RoutingResponse { cluster_id: id(cluster), topics: Vec::new(), ..answer(50 / cluster as u64, &[]) };
+    said.brokers.iter_mut().flat_map(|broker| &mut broker.client).for_each(|at| at.host = cluster.to_string());
+    Said(said)
+}
+
+impl Said {
+    fn owns(self, link: &'static str, turn: u64, peer: u128) -> Self {
+        self.link(link, turn, false, peer)
+    }
+
+    fn mirrors(self, link: &'static str, turn: u64, peer: u128) -> Self {
+        self.link(link, turn, true, peer)
+    }
+
+    fn link(mut self, id: &'static str, turn: u64, is_mirror: bool, peer: u128) -> Self {
+        self.0.links.push(RoutingLink {
+            id: id.into(),
+            turn,
+            is_mirror,
+            peer_cluster: Uuid::from_u128(peer).to_string(),
+        });
+        self
+    }
+
+    /// A topic in the link that was named last, if any.
+    fn topic(mut self, name: &str, number: u128) -> Self {
+        let RoutingLink { id: link_id, turn: link_turn, is_mirror, .. } =
+            self.0.links.last().cloned().unwrap_or_default();
+        let plain = answer(1, &[(2, 1)]).topics.remove(0);
+        self.0.topics.push(RoutingTopic {
+            name: name.into(),
+            topic_id: id(number),
+            link_id,
+            link_turn,
+            is_mirror,
+            ..plain
+        });
+        self
+    }
+
+    fn lacks(mut self, name: &str) -> Self {
+        self.0.topics.push(RoutingTopic { name: name.into(), error: Some(Default::default()), ..Default::default() });
+        self
+    }
+
+    /// As release 0.3 says it.
+    fn without_links(mut self) -> Self {
+        self.0.links.clear();
+        self.0.topics.iter_mut().for_each(|topic| topic.link_id.clear());
+        self
+    }
+}
+
+fn hear(routes: &mut Routes, said: Said) {
+    routes.apply(said.0).expect("well formed");
+}
+
+fn knowing<const N: usize>(answers: [Said; N]) -> Routes {
+    let mut routes = Routes::new();
+    answers.into_iter().for_each(|said| hear(&mut routes, said));
+    routes
+}
+
+fn used_in(routes: &Routes, topic: &str) -> u128 {
+    routes.leader(topic, 0).expect("a leader").address.host.parse().expect("a cluster")
+}
+
+/// East has `local`, and west has taken over `t`. West also has a `local` of its own.
+fn split() -> Routes {
+    knowing([
+        from(EAST).topic("local", 8).owns("dr", 1, WEST).topic("t", 7),
+        from(WEST).topic("local", 9).owns("dr", 2, EAST).topic("t", 7),
+    ])
+}
+
+#[test]
+fn a_topic_that_is_in_no_link_stays_even_while_it_is_deleted() {
+    let mut routes = split();
+    assert_eq!((used_in(&routes, "local"), used_in(&routes, "t"), routes.main()), (EAST, WEST, 0));
+    hear(&mut routes, from(EAST).lacks("local"));
+    routes.move_coordinator(1);
+    hear(&mut routes, from(WEST).topic("local", 9));
+    routes.look_elsewhere("local");
+    assert_eq!(routes.topic("local"), None);
+}
+
+#[test]
+fn a_topic_moves_to_the_owner_of_a_later_turn_and_never_back_to_the_old_one() {
+    for release in [std::convert::identity::<Said>, Said::without_links] {
+        let east = release(from(EAST).owns("dr", 1, WEST).topic("t", 7));
+        let west = |turn, is_mirror| release(from(WEST).link("dr", turn, is_mirror, EAST).topic("t", 7));
+        let mut routes = knowing([east.clone()]);
+        for refused in [from(WEST).topic("t", 7), west(1, true), west(2, true), west(1, false)] {
+            assert!(!routes.is_takeover(&refused.0));
+        }
+        hear(&mut routes, west(2, false));
+        hear(&mut routes, east);
+        assert!(!routes.follow("t", 0, 2, Some(Endpoint { host: EAST.to_string(), port: 9002 }), 10), "a late hint");
+        assert_eq!((used_in(&routes, "t"), routes.main(), routes.is_in_use(0)), (WEST, 1, false));
+    }
+}
+
+#[test]
+fn topics_of_links_with_different_owners_come_to_rest() {
+    let east = from(EAST).owns("out", 1, WEST).topic("a", 7).mirrors("in", 1, WEST).topic("b", 8);
+    let west = from(WEST).mirrors("out", 1, EAST).topic("a", 7).owns("in", 1, EAST).topic("b", 8);
+    let mut routes = knowing([east.clone()]);
+    for said in [&west, &east, &west, &east] {
+        hear(&mut routes, said.clone());
+        assert_eq!((used_in(&routes, "a"), used_in(&routes, "b"), routes.main()), (EAST, WEST, 0));
+    }
+}
+
+#[test]
+fn a_topic_that_is_linked_with_a_third_cluster_follows_only_that_link() {
+    let mut routes = knowing([
+        from(EAST).owns("dr", 1, WEST).topic("t", 7).topic("lost", 6).owns("far", 1, THIRD).topic("u", 8),
+        from(WEST).owns("dr", 2, EAST).topic("t", 7).lacks("lost").owns("other", 9, THIRD).topic("u", 8),
+    ]);
+    assert_eq!((used_in(&routes, "u"), routes.topic("lost")), (EAST, None));
+    hear(&mut routes, from(THIRD).lacks("t").owns("far", 2, EAST).topic("u", 8));
+    assert_eq!((used_in(&routes, "t"), used_in(&routes, "u")), (WEST, THIRD));
+}
+
+#[test]
+fn a_former_owner_gets_neither_a_new_topic_nor_one_whose_link_was_deleted() {
+    let mut routes = split();
+    let former = from(EAST).owns("dr", 1, WEST).topic("t", 7).topic("new", 5);
+    hear(&mut routes, former.clone());
+    routes.look_elsewhere("new");
+    assert_eq!(routes.topic("new"), None);
+    hear(&mut routes, from(WEST).owns("dr", 2, EAST).topic("new", 5));
+    hear(&mut routes, from(WEST).topic("t", 7).topic("new", 5));
+    hear(&mut routes, former);
+    assert_eq!((used_in(&routes, "t"), used_in(&routes, "new")), (WEST, WEST));
+}
+
+#[test]
+fn a_client_that_knows_no_topic_follows_neither_a_former_owner_nor_the_owner_of_another_clusters_link() {
+    let mut routes = knowing([from(EAST).owns("dr", 3, WEST)]);
+    let admits = |turn, link, with| routes.is_takeover(&from(WEST).owns(link, turn, with).topic("t", 7).0);
+    assert!(!admits(2, "dr", EAST), "a former owner that is cut off");
+    assert!(!admits(9, "other", THIRD), "only the topic's name is the same");
+    assert!(admits(2, "new", EAST) && !admits(1, "new", EAST), "a link that was created after the last answer");
+    assert!(admits(4, "dr", EAST) && !routes.is_takeover(&from(WEST).owns("dr", 4, EAST).0));
+    assert!(routes.asks_main_first());
+    hear(&mut routes, from(WEST).owns("dr", 4, EAST).topic("t", 7).without_links());
+    assert_eq!((used_in(&routes, "t"), routes.main(), routes.asks_main_first()), (WEST, 1, false));
+}
+
+#[test]
+fn a_client_of_a_mirror_follows_a_takeover_but_no_owner_whose_turn_is_over() {
+    for (known, claimed, is_takeover, main) in [(1, 1, false, 1), (3, 2, false, 0), (3, 3, true, 1)] {
+        let mut routes = knowing([from(WEST).mirrors("dr", known, EAST)]);
+        let owner = from(EAST).owns("dr", claimed, WEST).topic("t", 7);
+        assert_eq!(routes.is_takeover(&owner.0), is_takeover);
+        hear(&mut routes, owner);
+        routes.move_coordinator(1);
+        assert_eq!(routes.main(), main);
+    }
+}
+
+#[test]
+fn a_new_name_is_found_in_a_cluster_that_the_client_has_left() {
+    let mut routes = split();
+    routes.move_coordinator(1);
+    hear(&mut routes, from(EAST).topic("late", 4).mirrors("dr", 2, WEST).topic("deleted", 3));
+    assert_eq!(routes.topic("late"), None, "the main cluster goes first");
+    routes.look_elsewhere("late");
+    routes.look_elsewhere("deleted");
+    assert_eq!((used_in(&routes, "late"), routes.topic("deleted")), (EAST, None));
+}
+
+#[test]
+fn a_client_that_has_moved_on_still_means_the_local_topic_of_its_first_cluster() {
+    for (id_in_east, prefers_first, expected) in [(4, true, EAST), (4, false, WEST), (5, true, WEST)] {
+        let mut routes = split();
+        routes.move_coordinator(1);
+        hear(&mut routes, from(WEST).topic("late", 5));
+        hear(&mut routes, from(EAST).topic("late", id_in_east));
+        assert_eq!(routes.topic("late"), None);
+        routes.choose_namesake("late", prefers_first);
+        assert_eq!(used_in(&routes, "late"), expected);
+    }
+}
+
+#[test]
+fn a_transaction_needs_its_topics_at_its_coordinator_and_a_group_at_least_their_copies() {
+    let outside = |checked| match checked {
+        Err(Error::SpansClusters { topics, .. }) => topics,
+        _ => Vec::new(),
+    };
+    let mut routes = split();
+    routes.group_topics = ["t", "local"].map(str::to_owned).into();
+    assert_eq!(outside(routes.check_transaction("id", ["t", "local"])), ["t"]);
+    assert!(routes.check_group("g").is_ok());
+    routes.move_coordinator(1);
+    assert_eq!(outside(routes.check_transaction("id", ["t", "local"])), ["local"]);
+    assert_eq!(outside(routes.check_group("g")), ["local"]);
+}
+
+#[test]
+fn the_clusters_of_a_client_are_bounded() {
+    for (mut routes, most) in [(Routes::stationary(), 1), (Routes::new(), CLUSTERS_MAX)] {
+        assert_eq!((1..100).filter(|cluster| routes.apply(from(*cluster).0).is_ok()).count(), most);
+    }
+}

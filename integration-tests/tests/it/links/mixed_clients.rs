@@ -1,0 +1,114 @@
+//! One client uses topics of a link and topics outside it.
+
+use super::{linked, numbers};
+use client::{Consumer, ConsumerConfig, Error, Producer, ProducerConfig, ProducerRecord, Start, TransactionError};
+use integration_tests::kit::{Pair, runtime};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const TOPICS: [&str; 2] = ["shop.orders", "stock"];
+
+/// Both clusters also have a topic `stock` of their own.
+fn with_namesakes() -> Pair {
+    let pair = linked("--redirect");
+    for region in pair.both() {
+        region.run("topic create stock --partitions 1");
+    }
+    pair
+}
+
+async fn in_time<T>(work: impl Future<Output = T>) -> T {
+    tokio::time::timeout(Duration::from_secs(60), work).await.expect("the client goes on")
+}
+
+#[test]
+fn each_topic_of_a_client_is_used_where_it_is_owned() {
+    let (pair, runtime) = (with_namesakes(), runtime());
+    let Pair { east, west, .. } = &pair;
+    let (producer, mut consumer) = runtime.block_on(async {
+        let consumer = Consumer::new(ConsumerConfig::new(&east.bootstrap()).expect("an address"));
+        consumer.assign("shop.orders", None, Start::Offset(50)).await.expect("it exists");
+        consumer.assign("stock", None, Start::Earliest).await.expect("it exists");
+        (Producer::new(ProducerConfig::new(&east.bootstrap()).expect("an address")), consumer)
+    });
+    let pass = |consumer: &mut Consumer, topics: &[&str], number: u32| {
+        runtime.block_on(in_time(async {
+            for topic in topics {
+                let partition = Some(if *topic == "stock" { 0 } else { number % 2 });
+                let record = ProducerRecord { partition, ..ProducerRecord::new(*topic, number.to_string()) };
+                producer.send(record).await.expect("it is taken").await.expect("it is written");
+                let read = consumer.recv().await.expect("it is read");
+                assert_eq!((&*read.topic, read.value), (*topic, Some(number.to_string().into())));
+            }
+        }));
+    };
+    pass(&mut consumer, &TOPICS, 100);
+    for (owner, number) in [(west, 101), (east, 102), (west, 103)] {
+        owner.await_caught_up(1);
+        owner.switch_over();
+        pass(&mut consumer, &TOPICS, number);
+    }
+    runtime.block_on(in_time(async {
+        let restarted = Producer::new(ProducerConfig::new(&east.bootstrap()).expect("an address"));
+        for topic in TOPICS {
+            restarted
+                .send(ProducerRecord::new(topic, "104".to_owned()))
+                .await
+                .expect("it is taken")
+                .await
+                .expect("it is written");
+            assert_eq!(&*consumer.recv().await.expect("it is read").topic, topic);
+        }
+    }));
+    assert_eq!((east.consume_all("stock"), west.consume_all("stock")), (numbers(100..105), Vec::new()));
+    east.kill_all();
+    pass(&mut consumer, &["shop.orders"], 105);
+    assert_eq!(west.consume_all("shop.orders"), numbers(0..106));
+}
+
+async fn commit(producer: &mut Producer, topics: &[&str]) -> Result<(), TransactionError> {
+    loop {
+        let transaction = producer.transaction().await?;
+        for topic in topics {
+            transaction.send(ProducerRecord::new(*topic, "1".to_owned())).await.expect("it is taken");
+        }
+        match transaction.commit().await {
+            Err(TransactionError::Aborted(_)) => {}
+            outcome => return outcome,
+        }
+    }
+}
+
+async fn member(bootstrap: &str) -> Consumer {
+    let consumer = Consumer::new(ConsumerConfig::new(bootstrap).expect("an address"));
+    consumer.subscribe(TOPICS, "shop.billing").await.expect("it joins");
+    consumer
+}
+
+#[test]
+fn a_transaction_or_a_group_that_would_span_two_clusters_is_told_which_topics_are_left_behind() {
+    let (pair, runtime) = (with_namesakes(), runtime());
+    let bootstrap = pair.east.bootstrap();
+    let (mut producer, mut consumer) = runtime.block_on(in_time(async {
+        let config = ProducerConfig::new(&bootstrap).expect("an address").set("transactional.id", "shop.till");
+        let (mut producer, mut consumer) = (Producer::new(config.expect("a name")), member(&bootstrap).await);
+        commit(&mut producer, &TOPICS).await.expect("both are here");
+        let mut read = BTreeSet::new();
+        while read.len() < TOPICS.len() {
+            read.insert(consumer.recv().await.expect("both are here").topic);
+        }
+        (producer, consumer)
+    }));
+    pair.west.switch_over();
+    let names_stock = |error: &Error| matches!(error, Error::SpansClusters { topics, .. } if *topics == ["stock"]);
+    runtime.block_on(in_time(async {
+        let refused = commit(&mut producer, &["stock"]).await;
+        assert!(matches!(&refused, Err(TransactionError::Refused(error)) if names_stock(error)), "{refused:?}");
+        commit(&mut producer, &["shop.orders"]).await.expect("it has moved with the transactional id");
+        loop {
+            if let Err(error) = consumer.recv().await {
+                return assert!(names_stock(&error), "{error}");
+            }
+        }
+    }));
+}
