@@ -8,16 +8,17 @@
 //!   a compaction has met no batch of that.
 //! * Records of aborted transactions go.
 //! * A batch whose records cannot be read stays as it is. It may have any key, so tombstones behind it stay as well.
+//! * So does one that would grow too large without its outdated records. The log then counts as compacted only up to there, or the next
+//!   compaction would not know that they are outdated, and remove their tombstones.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::collections::BTreeSet;
 
-use protocol::batch::{self, Header, Limits};
+use protocol::batch::{self, BatchError, Header, Limits};
 
 use super::CompactionRules;
 use super::offset_map::OffsetMap;
 use super::transactions::{Transactions, is_commit};
-use crate::limits::COMPACTION_KEY_BYTES_MAX;
 
 /// The result of indexing the keys of one batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +33,8 @@ pub(super) enum IndexOutcome {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum BatchRetention {
     Retain,
+    /// The batch stays although it has outdated records.
+    Postpone,
     /// The batch is replaced by these bytes.
     Rewrite(Vec<u8>),
     Delete,
@@ -59,7 +62,7 @@ pub(super) struct Cleaner {
     markers: Vec<u64>,
     /// Offset after the last tombstone or marker that was removed.
     forgotten: u64,
-    /// Offset of the first batch with unknown keys.
+    /// Offset of the first batch that could not be read, or not be written again.
     unreadable: Option<u64>,
 }
 
@@ -67,7 +70,7 @@ impl Cleaner {
     /// A cleaner for the records below `upto`. Earlier compactions have reached `from`.
     pub(super) fn new(rules: CompactionRules, from: u64, upto: u64, max_batch_bytes: usize) -> Cleaner {
         Cleaner {
-            limits: Limits { max_batch_bytes, max_decompressed_bytes: COMPACTION_KEY_BYTES_MAX },
+            limits: Limits { max_batch_bytes, ..Limits::default() },
             latest: OffsetMap::new(from, upto.saturating_sub(from), rules.keys_bytes),
             rules,
             from,
@@ -104,7 +107,7 @@ impl Cleaner {
         }
         let (from, mut full) = (self.from, None);
         // If the keys cannot be read, filtering keeps the batch unchanged.
-        batch::keys(batch, &self.limits, |record| {
+        batch::keys(batch, |record| {
             if let Some(key) = record.key.filter(|_| record.offset >= from && full.is_none())
                 && !self.latest.insert(key, record.offset)
             {
@@ -119,7 +122,7 @@ impl Cleaner {
 
     /// Feeds a batch to `to`, which tracks how transactions ended. Returns false if no further batches are needed.
     pub(super) fn read_transaction(&self, to: &mut Transactions, header: &Header, batch: &[u8]) -> bool {
-        header.next_offset() <= self.from || (header.base_offset < self.upto && to.read(header, batch, &self.limits))
+        header.next_offset() <= self.from || (header.base_offset < self.upto && to.read(header, batch))
     }
 
     /// Supplies the transactions found below `end`. Compaction stops at the first transaction that has no marker in
@@ -153,11 +156,13 @@ impl Cleaner {
             }
         }
         let (upto, expired, mut forgotten) = (self.upto, self.is_expired(header), self.forgotten);
+        let mut needs_horizon = false;
         let stays = |record: batch::RecordKey<'_>| match record.key {
             _ if record.offset >= upto => true,
             Some(key) => {
                 let is_latest = self.latest.latest(key).is_none_or(|latest| latest <= record.offset);
                 let is_forgotten = is_latest && expired && record.is_tombstone;
+                needs_horizon |= is_latest && record.is_tombstone && !header.attributes.has_delete_horizon();
                 if is_forgotten {
                     forgotten = forgotten.max(record.offset + 1);
                 }
@@ -168,12 +173,22 @@ impl Cleaner {
         match batch::compact(batch, &self.limits, Some(self.horizon()), stays) {
             Ok(compacted) => {
                 self.forgotten = forgotten;
+                if needs_horizon && compacted == batch::Compacted::Whole {
+                    // It has no room for a horizon. That keeps only its own tombstones.
+                    self.unreadable.get_or_insert(header.base_offset);
+                }
                 compacted.into()
             }
-            Err(_) => {
-                self.seen.unknown_keys = true;
-                self.unreadable.get_or_insert(header.base_offset);
-                BatchRetention::Retain
+            Err(error) => {
+                if !std::mem::replace(&mut self.seen.unknown_keys, true) {
+                    // This matters more than an earlier batch without a horizon.
+                    self.unreadable = Some(header.base_offset);
+                }
+                if matches!(error, BatchError::TooLarge { .. }) {
+                    BatchRetention::Postpone
+                } else {
+                    BatchRetention::Retain
+                }
             }
         }
     }
@@ -183,7 +198,7 @@ impl Cleaner {
         if header.record_count == 0 {
             return BatchRetention::Delete;
         }
-        if has_batches || is_commit(batch, &self.limits).is_none() {
+        if has_batches || is_commit(batch).is_none() {
             return BatchRetention::Retain;
         }
         if self.is_expired(header) {
@@ -223,7 +238,7 @@ impl Cleaner {
         self.markers.clear();
     }
 
-    /// Offset of the first batch whose keys could not be read.
+    /// Offset of the first batch that could not be read, or not be written again.
     pub(super) fn unreadable(&self) -> Option<u64> {
         self.unreadable
     }

@@ -112,6 +112,6 @@ pub struct Switched {
     pub markers: Vec<u64>,
     /// All tombstones and markers that this compaction has removed so far were below this offset.
     pub forgotten: u64,
-    /// The first batch that this compaction could not read. That batch is kept, and so are all tombstones after it.
+    /// The first batch that this compaction could not read, or not write again. That batch is kept, and so are all tombstones after it.
     pub unreadable: Option<u64>,
 }

@@ -78,6 +78,10 @@ impl Output {
     pub(super) fn take(&mut self, header: &Header, batch: &[u8], retention: BatchRetention) -> Result<(), LogError> {
         match retention {
             BatchRetention::Retain => self.add(header, batch),
+            BatchRetention::Postpone => {
+                self.upto = self.upto.min(header.base_offset);
+                self.add(header, batch)
+            }
             BatchRetention::Rewrite(batch) => self.add(&Header::parse(&batch).map_err(LogError::Batch)?, &batch),
             BatchRetention::Delete if header.leader_epoch != self.index.epoch() => self.add_gap(header),
             BatchRetention::Delete => {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::batch::{self, Header, Limits};
+use protocol::batch::{self, Header};
 
 use crate::limits::COMPACTION_ABORTED_MAX;
 
@@ -14,9 +14,9 @@ const COMMIT: [u8; 2] = [0, 1];
 
 /// Whether a control batch is a commit marker (true) or an abort marker (false). `None` if it is another kind of
 /// control batch, or has lost its record.
-pub(super) fn is_commit(control: &[u8], limits: &Limits) -> Option<bool> {
+pub(super) fn is_commit(control: &[u8]) -> Option<bool> {
     let mut kind = None;
-    let read = batch::keys(control, limits, |record| {
+    let read = batch::keys(control, |record| {
         kind = record.key.and_then(|key| key.get(2..4)).and_then(|kind| <[u8; 2]>::try_from(kind).ok());
     });
     match kind.filter(|_| read.is_ok())? {
@@ -38,7 +38,7 @@ pub(super) struct Transactions {
 impl Transactions {
     /// Processes the next batch. Returns false, and ignores the batch, if the limit on tracked aborted transactions is
     /// reached.
-    pub(super) fn read(&mut self, header: &Header, batch: &[u8], limits: &Limits) -> bool {
+    pub(super) fn read(&mut self, header: &Header, batch: &[u8]) -> bool {
         let producer = header.producer_id;
         if !header.attributes.is_control() {
             if header.attributes.is_transactional() {
@@ -46,7 +46,7 @@ impl Transactions {
             }
             return true;
         }
-        let Some(is_commit) = is_commit(batch, limits) else { return true };
+        let Some(is_commit) = is_commit(batch) else { return true };
         if !is_commit && self.open.contains_key(&producer) && self.aborted.len() >= COMPACTION_ABORTED_MAX {
             return false;
         }

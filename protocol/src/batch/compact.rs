@@ -2,9 +2,10 @@
 //! offset, timestamp and contents.
 //!
 //! The batch keeps its offsets, leader epoch and sequence numbers however few records are left, as in Kafka: they say
-//! where the log goes on, and how far its producer has come.
+//! where the log goes on, and how far its producer has come. Nor is it ever split, because replicas, mirrors and backups compact
+//! at different times, and continue each other's logs where a batch ends.
 
-use std::io::BufWriter;
+use std::io::{BufWriter, Write};
 
 use super::check::set_max_timestamp;
 use super::header::{Attributes, CODEC, DELETE_HORIZON, Header};
@@ -18,7 +19,7 @@ use super::{BatchError, Limits};
 pub struct RecordKey<'a> {
     /// The record's offset in the partition.
     pub offset: u64,
-    /// Its key, which may be null.
+    /// Its key, which may be null. Beyond [`WHOLE_KEY_BYTES_MAX`](super::limits::WHOLE_KEY_BYTES_MAX), a hash stands for the rest.
     pub key: Option<&'a [u8]>,
     /// Whether its value is null, which deletes the key.
     pub is_tombstone: bool,
@@ -36,24 +37,25 @@ pub enum Compacted {
 }
 
 /// Calls `look` with the key of every record in a batch whose checksum has been verified. One that cannot be decompressed has none.
-pub fn keys(batch: &[u8], limits: &Limits, mut look: impl FnMut(RecordKey<'_>)) -> Result<(), BatchError> {
-    let (header, mut records) = RecordStream::open_checked(batch, limits)?;
+pub fn keys(batch: &[u8], mut look: impl FnMut(RecordKey<'_>)) -> Result<(), BatchError> {
+    let (header, mut records) = RecordStream::open_checked(batch)?;
     (0..header.record_count).try_for_each(|_| records.next_record().map(|(key, _)| look(key)))?;
     records.finish()
 }
 
-/// Takes out all records for which `stays` returns false. `limits` are for each decompressed key, and for the new batch, which is
-/// compressed like the old one.
+/// Takes out all records for which `stays` returns false. The new batch is compressed like the old one, or more tightly if it
+/// would otherwise exceed `limits`.
 ///
 /// `horizon` (ms) is the time until which tombstones and control records have to stay. It is written into the batch if
-/// some are left and it has no such time yet, unless it is impossibly far from the timestamp of a record.
+/// some are left and it has no such time yet, unless it is impossibly far from the timestamp of a record. That lengthens
+/// the records' timestamps, so it is also left out while the batch has no room for it.
 pub fn compact(
     batch: &[u8],
     limits: &Limits,
     horizon: Option<i64>,
     mut stays: impl FnMut(RecordKey<'_>) -> bool,
 ) -> Result<Compacted, BatchError> {
-    let (header, mut records) = RecordStream::open(batch, limits)?;
+    let (header, mut records) = RecordStream::open(batch)?;
     let mut kept = Vec::new();
     let (mut count, mut expires) = (0, header.attributes.is_control());
     let (mut oldest, mut newest) = (i64::MAX, i64::MIN);
@@ -73,7 +75,13 @@ pub fn compact(
     }
     let is_possible = |to: &i64| oldest.checked_sub(*to).is_some() && newest.checked_sub(*to).is_some();
     let horizon = horizon.filter(|_| expires && !header.attributes.has_delete_horizon()).filter(is_possible);
-    if count == header.record_count && horizon.is_none() {
+    let max_timestamp = if header.attributes.is_log_append_time() { header.max_timestamp } else { newest };
+    let smaller = Header { max_timestamp, record_count: count, ..header };
+    match horizon.map(|horizon| rewrite(batch, with_horizon(&smaller, horizon), &kept, limits)) {
+        None | Some(Err(BatchError::TooLarge { .. })) => {}
+        Some(rewritten) => return rewritten.map(Compacted::Part),
+    }
+    if count == header.record_count {
         if header.attributes.is_log_append_time() || header.max_timestamp == newest {
             return Ok(Compacted::Whole);
         }
@@ -82,30 +90,34 @@ pub fn compact(
         set_max_timestamp(&mut corrected, newest);
         return Ok(Compacted::Part(corrected));
     }
-    let max_timestamp = if header.attributes.is_log_append_time() { header.max_timestamp } else { newest };
-    let header = Header { max_timestamp, record_count: count, ..with_horizon(&header, horizon) };
-    rewrite(batch, header, &kept, limits).map(Compacted::Part)
+    rewrite(batch, smaller, &kept, limits).map(Compacted::Part)
 }
 
-fn with_horizon(header: &Header, horizon: Option<i64>) -> Header {
-    let Some(base_timestamp) = horizon else { return *header };
+fn with_horizon(header: &Header, base_timestamp: i64) -> Header {
     Header { attributes: Attributes(header.attributes.0 | DELETE_HORIZON), base_timestamp, ..*header }
 }
 
 /// A batch with a new header, and those records of `batch` that are `kept`.
 fn rewrite(batch: &[u8], header: Header, kept: &[bool], limits: &Limits) -> Result<Vec<u8>, BatchError> {
-    let ((_, mut records), codec) = (RecordStream::open(batch, limits)?, header.attributes.compression()?);
-    let body = codec.compress_written(|encoder| {
+    let (old_codec, limit) = (header.attributes.compression()?, limits.max_batch_bytes);
+    let write = |encoder: &mut dyn Write| {
+        let (_, mut records) = RecordStream::open(batch)?;
         let (mut out, mut scratch) = (BufWriter::with_capacity(DECOMPRESSION_STEP_BYTES, encoder), Vec::new());
         for stays in kept {
-            let (_, timestamp) = records.next_record()?;
+            let timestamp = records.next_head()?.timestamp;
             if *stays {
                 records.copy(timestamp - header.base_timestamp, &mut scratch, &mut out)?;
             }
         }
-        out.into_inner().map(drop).map_err(|error| codec.failed(error))
-    })?;
-    let (size, limit) = (Header::LEN + body.len(), limits.max_batch_bytes);
+        out.into_inner().map(drop).map_err(|error| old_codec.failed(error))
+    };
+    let usual = Some(old_codec.compress_written(write)?).filter(|body| Header::LEN + body.len() <= limit);
+    let (codec, body) = match usual {
+        Some(body) => (old_codec, body),
+        None => old_codec.compress_tightly(write)?,
+    };
+    let header = Header { attributes: Attributes((header.attributes.0 & !CODEC) | u16::from(codec.code())), ..header };
+    let size = Header::LEN + body.len();
     if size > limit { Err(BatchError::TooLarge { size, limit }) } else { Ok(assemble(header, &body).0) }
 }
 

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 
 use bytes::{Buf, Bytes};
 
-use super::limits::{ZSTD_LEVEL, ZSTD_WINDOW_BYTES_MAX, ZSTD_WINDOW_LOG_MAX};
+use super::limits::{ZSTD_LEVEL, ZSTD_TIGHT_LEVEL, ZSTD_WINDOW_BYTES_MAX, ZSTD_WINDOW_LOG_MAX};
 use super::{BatchError, lz4, snappy};
 
 /// How the records of a batch are compressed, in order of the codes.
@@ -91,6 +91,25 @@ impl Compression {
                 out.finish().map_err(|e| self.failed(e))
             }
         }
+    }
+
+    /// Like [`Self::compress_written`], but slow and tight. Returns the codec too: zstd stays, and all others become gzip, which every
+    /// client can read.
+    pub(super) fn compress_tightly(
+        self,
+        write: impl FnOnce(&mut dyn Write) -> Result<(), BatchError>,
+    ) -> Result<(Self, Vec<u8>), BatchError> {
+        let failed = |error: std::io::Error| self.failed(error);
+        if self != Compression::Zstd {
+            let mut out = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
+            write(&mut out)?;
+            return Ok((Compression::Gzip, out.finish().map_err(failed)?));
+        }
+        let mut out = zstd::stream::Encoder::new(Vec::new(), ZSTD_TIGHT_LEVEL).map_err(failed)?;
+        out.long_distance_matching(true).map_err(failed)?;
+        out.window_log(ZSTD_WINDOW_BYTES_MAX.ilog2()).map_err(failed)?;
+        write(&mut out)?;
+        Ok((self, out.finish().map_err(failed)?))
     }
 
     /// As [`Self::decoder`], but refuses what Kafka's clients cannot read. A block of more than `most` bytes that has to be decompressed at

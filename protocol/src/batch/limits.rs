@@ -22,6 +22,12 @@ pub const ZSTD_WINDOW_LOG_MAX: u32 = 31;
 /// zstd level of the batches that are built here: the default of the library.
 pub const ZSTD_LEVEL: i32 = 3;
 
+/// zstd level for a compacted batch that is otherwise too large. Higher ones are several times slower.
+pub const ZSTD_TIGHT_LEVEL: i32 = 15;
+
+/// Longest key that compaction holds as a whole, bytes. It hashes the rest of a longer one while that is decompressed.
+pub const WHOLE_KEY_BYTES_MAX: usize = 64 * 1024;
+
 /// Bytes that are decompressed at a time.
 pub const DECOMPRESSION_STEP_BYTES: usize = 64 * 1024;
 

@@ -1,6 +1,7 @@
-//! The records of a batch for compaction, decompressed while they are read. A large value is never in memory as a whole.
+//! The records of a batch for compaction, decompressed while they are read. A large key or value is never in memory as a whole.
 
 use std::borrow::Cow;
+use std::hash::{DefaultHasher, Hasher};
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
@@ -8,9 +9,9 @@ use bytes::Bytes;
 use super::body::{LENGTH_BYTES_MAX, length_at};
 use super::compact::RecordKey;
 use super::header::Header;
-use super::limits::{DECOMPRESSION_STEP_BYTES, DEFAULT_MAX_BATCH_BYTES};
+use super::limits::{DECOMPRESSION_STEP_BYTES, DEFAULT_MAX_BATCH_BYTES, WHOLE_KEY_BYTES_MAX};
 use super::varint::{len_i64, put_i64, take_i32, take_i64};
-use super::{BatchError, Compression, Limits};
+use super::{BatchError, Compression};
 
 pub(super) struct RecordStream<'a> {
     header: Header,
@@ -23,13 +24,23 @@ pub(super) struct RecordStream<'a> {
     /// Bytes of the current record from `at` on. They follow its timestamp.
     left: usize,
     attributes: u8,
-    key_bytes_max: usize,
+    /// What stands for the last key that was too long to hold.
+    short_form: Vec<u8>,
     index: u32,
     last_delta: Option<u32>,
 }
 
+/// The fields of a record before its key.
+pub(super) struct Head {
+    offset: u64,
+    pub(super) timestamp: i64,
+    /// Where the key begins, counted from the end of the timestamp.
+    key_from: usize,
+    key_len: Option<usize>,
+}
+
 impl<'a> RecordStream<'a> {
-    pub(super) fn open(batch: &'a [u8], limits: &Limits) -> Result<(Header, Self), BatchError> {
+    pub(super) fn open(batch: &'a [u8]) -> Result<(Header, Self), BatchError> {
         let header = Header::parse(batch)?;
         header.check_len(batch.len())?;
         let (stored, codec) = (&batch[Header::LEN..], header.attributes.compression()?);
@@ -37,10 +48,10 @@ impl<'a> RecordStream<'a> {
             Compression::None => (None, Cow::Borrowed(stored)),
             codec => (codec.decoder(Bytes::copy_from_slice(stored))?, Cow::default()),
         };
-        let (key_bytes_max, last_delta) = (limits.max_decompressed_bytes, None);
+        let (short_form, last_delta) = (Vec::new(), None);
         Ok((
             header,
-            Self { header, codec, source, held, at: 0, left: 0, attributes: 0, key_bytes_max, index: 0, last_delta },
+            Self { header, codec, source, held, at: 0, left: 0, attributes: 0, short_form, index: 0, last_delta },
         ))
     }
 
@@ -56,8 +67,8 @@ impl<'a> RecordStream<'a> {
         Ok(&self.held[self.at..])
     }
 
-    /// The key and the timestamp of the next record.
-    pub(super) fn next_record(&mut self) -> Result<(RecordKey<'_>, i64), BatchError> {
+    /// Goes to the next record, which can then be copied.
+    pub(super) fn next_head(&mut self) -> Result<Head, BatchError> {
         self.pass(&mut io::sink())?;
         let index = self.index;
         let wrong = |what| BatchError::Record { index, what };
@@ -75,23 +86,57 @@ impl<'a> RecordStream<'a> {
         if self.last_delta.is_some_and(|last| delta <= last) || delta > self.header.last_offset_delta {
             return Err(wrong("offset delta out of order or past the batch"));
         }
-        if key_len > Some(self.key_bytes_max) {
-            return Err(wrong("key is too long"));
+        if key_len > Some(len - passed - key_from) {
+            return Err(wrong("bad key length"));
         }
         let (offset, left) = (self.header.base_offset + u64::from(delta), len - passed);
         (self.at, self.left, self.attributes) = (self.at + from + passed, left, attributes);
         (self.index, self.last_delta) = (index + 1, Some(delta));
+        Ok(Head { offset, timestamp, key_from, key_len })
+    }
 
-        let key_to = key_from + key_len.unwrap_or(0);
-        let needed = left.min(key_to + LENGTH_BYTES_MAX);
-        let fields = self.fill(needed)?.get(..needed).ok_or_else(cut_off)?;
+    /// The key and the timestamp of the next record, which cannot be copied afterwards.
+    pub(super) fn next_record(&mut self) -> Result<(RecordKey<'_>, i64), BatchError> {
+        let index = self.index;
+        let wrong = |what| BatchError::Record { index, what };
+        let Head { offset, timestamp, key_from, key_len } = self.next_head()?;
+        let long = key_len.filter(|len| *len > WHOLE_KEY_BYTES_MAX);
+        let key_to = match long {
+            Some(len) => self.shorten_key(key_from, len).map(|()| 0)?,
+            None => key_from + key_len.unwrap_or(0),
+        };
+        let (left, needed) = (self.left, self.left.min(key_to + LENGTH_BYTES_MAX));
+        self.fill(needed)?;
+        let fields = self.held[self.at..].get(..needed).ok_or(wrong("length is cut off or past the end"))?;
         let mut value = fields.get(key_to..).ok_or(wrong("bad key length"))?;
         let value_len = usize::try_from(take_i32(&mut value).ok_or(wrong("bad value length"))?).ok();
         if value_len > Some(left - needed + value.len()) {
             return Err(wrong("bad value length"));
         }
-        let key = key_len.map(|_| &fields[key_from..key_to]);
+        let key = if long.is_some() { Some(&self.short_form[..]) } else { key_len.map(|_| &fields[key_from..key_to]) };
         Ok((RecordKey { offset, key, is_tombstone: value_len.is_none() }, timestamp))
+    }
+
+    /// Passes a long key, and keeps its beginning and 128 bits of a hash of the rest. That is longer than any key that is held whole.
+    fn shorten_key(&mut self, from: usize, len: usize) -> Result<(), BatchError> {
+        self.short_form = self.take(from + WHOLE_KEY_BYTES_MAX)?[from..].to_vec();
+        let mut hashers = [DefaultHasher::new(), DefaultHasher::new()];
+        hashers[1].write_u8(1);
+        for done in (WHOLE_KEY_BYTES_MAX..len).step_by(DECOMPRESSION_STEP_BYTES) {
+            let part = self.take(DECOMPRESSION_STEP_BYTES.min(len - done))?;
+            hashers.iter_mut().for_each(|hasher| hasher.write(part));
+        }
+        self.short_form.extend(hashers.iter().flat_map(|hasher| hasher.finish().to_le_bytes()));
+        Ok(())
+    }
+
+    /// The next bytes of the current record, whose length must cover them.
+    fn take(&mut self, len: usize) -> Result<&[u8], BatchError> {
+        if self.fill(len)?.len() < len {
+            return Err(BatchError::Record { index: self.index - 1, what: "length is cut off or past the end" });
+        }
+        (self.at, self.left) = (self.at + len, self.left - len);
+        Ok(&self.held[self.at - len..self.at])
     }
 
     /// Writes the current record with this timestamp delta. `scratch` saves an allocation.
@@ -129,9 +174,9 @@ impl<'a> RecordStream<'a> {
     }
 
     /// Like `open`, but fails unless all of the batch can be decompressed. Only a large one is decompressed twice for that.
-    pub(super) fn open_checked(batch: &'a [u8], limits: &Limits) -> Result<(Header, Self), BatchError> {
-        let (header, mut records) = Self::open(batch, limits)?;
+    pub(super) fn open_checked(batch: &'a [u8]) -> Result<(Header, Self), BatchError> {
+        let (header, mut records) = Self::open(batch)?;
         records.fill(DEFAULT_MAX_BATCH_BYTES)?;
-        if records.drain()? > 0 { Self::open(batch, limits) } else { Ok((header, Self { source: None, ..records })) }
+        if records.drain()? > 0 { Self::open(batch) } else { Ok((header, Self { source: None, ..records })) }
     }
 }

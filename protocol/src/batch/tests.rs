@@ -630,9 +630,9 @@ fn compaction_corrects_the_largest_timestamp_of_a_batch_that_stays() {
 }
 
 #[test]
-fn compaction_limits_only_the_size_of_a_key() {
+fn compaction_limits_the_size_of_neither_keys_nor_values() {
     let (key, value) = (vec![1; 150_000], vec![2; 500_000]);
-    let limits = Limits { max_batch_bytes: 4 << 20, max_decompressed_bytes: key.len() };
+    let limits = Limits { max_batch_bytes: 4 << 20, max_decompressed_bytes: 1 };
     let all = |batch: Vec<u8>| -> Vec<_> {
         let found = records(&batch.into(), &Limits::with_max_batch_bytes(4 << 20)).expect("a batch");
         found.map(|stored| stored.expect("a record")).map(|stored| (stored.offset, stored.record)).collect()
@@ -652,7 +652,6 @@ fn compaction_limits_only_the_size_of_a_key() {
             expected.retain(|(offset, _)| *offset != gone);
             assert!(all(part) == expected, "{codec:?} without {gone}");
         }
-        assert!(keys(&batch, &Limits { max_decompressed_bytes: key.len() - 1, ..limits }, |_| {}).is_err());
     }
 }
 
@@ -661,7 +660,50 @@ fn a_batch_whose_stream_breaks_late_has_no_keys() {
     let mut builder = BatchBuilder::new(Compression::Gzip);
     (0..4).for_each(|_| builder.push(0, Some(b"k"), Some(&vec![0; 500_000]), &[]).expect("it fits"));
     let (mut batch, mut found) = (builder.build().expect("not empty"), 0);
-    assert_eq!((keys(&batch, &Limits::default(), |_| found += 1), found), (Ok(()), 4));
+    assert_eq!((keys(&batch, |_| found += 1), found), (Ok(()), 4));
     *batch.last_mut().expect("not empty") ^= 1;
-    assert_eq!((keys(&batch, &Limits::default(), |_| found += 1).is_err(), found), (true, 4));
+    assert_eq!((keys(&batch, |_| found += 1).is_err(), found), (true, 4));
+}
+
+#[test]
+fn a_long_key_has_one_short_form_in_every_codec_which_no_other_key_has() {
+    let most = super::limits::WHOLE_KEY_BYTES_MAX;
+    let all = [vec![1; most], vec![1; most + 1], vec![1; 3 * most], [vec![1; 3 * most - 1], vec![2]].concat()];
+    let mut found = std::collections::BTreeSet::new();
+    for codec in Compression::ALL {
+        let mut builder = BatchBuilder::new(codec);
+        all.iter().for_each(|key| builder.push(0, Some(key), None, &[]).expect("it fits"));
+        keys(&builder.build().expect("not empty"), |record| {
+            assert!(record.is_tombstone);
+            found.extend(record.key.map(<[u8]>::to_vec));
+        })
+        .expect("a sound batch");
+    }
+    assert!(found.len() == all.len() && found.iter().all(|key| key.len() <= most + 16));
+}
+
+#[test]
+fn a_batch_that_would_outgrow_its_limit_is_compressed_more_tightly_or_does_without_a_horizon() {
+    let compacted = |codec, tombstones: u32, slack: isize| {
+        let mut builder = BatchBuilder::new(codec);
+        (0..tombstones)
+            .for_each(|key| builder.push(0, Some(format!("key-{}", key * key).as_bytes()), None, &[]).expect("small"));
+        let batch = builder.build().expect("not empty");
+        let with = |limits| compact(&batch, &limits, Some(1 << 40), |_| true).expect("a sound batch");
+        let Compacted::Part(usual) = with(Limits::default()) else { panic!("it gets a horizon") };
+        with(Limits::with_max_batch_bytes(usual.len().saturating_add_signed(slack)))
+    };
+    for (codec, tight) in [
+        (Compression::None, Compression::Gzip),
+        (Compression::Lz4, Compression::Gzip),
+        (Compression::Zstd, Compression::Zstd),
+    ] {
+        for (slack, expected) in [(0, codec), (-1, tight)] {
+            let Compacted::Part(part) = compacted(codec, 5_000, slack) else { panic!("{codec:?} is not rewritten") };
+            let attributes = Header::parse(&part).expect("a batch").attributes;
+            assert_eq!((attributes.compression(), attributes.has_delete_horizon()), (Ok(expected), true));
+            assert_eq!(records(&part.into(), &Limits::default()).expect("a batch").flatten().count(), 5_000);
+        }
+    }
+    assert_eq!(compacted(Compression::None, 1, -1), Compacted::Whole);
 }

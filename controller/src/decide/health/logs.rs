@@ -38,8 +38,8 @@ impl LogNotice {
                 format!("check the disk, and ask the producers; what was left is in {}/*.torn on that broker", self.directory),
             )),
             Reported::BatchSkipped => (Kind::CompactionIncomplete, "cannot compact a batch", (
-                "it cannot be decoded, or a key or the rewritten batch would be too large",
-                "its records stay readable even if their keys are deleted, and all tombstones after it stay too",
+                "it cannot be decoded, or would exceed 100 MiB when it is compressed again",
+                "its records can stay readable even if their keys are deleted, and so can all tombstones from there on; compaction may fall behind",
                 "write the keys that you need again, set retention.ms=-1, retention.bytes=-1 and cleanup.policy=compact,delete, and delete the records up to the end of that batch".to_owned(),
             )),
             Reported::ValuesLost => (Kind::CompactedValuesLost, "has led a compacted log that may lack values", (

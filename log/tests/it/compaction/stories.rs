@@ -689,3 +689,30 @@ fn a_compacted_log_is_inspected_without_what_was_replaced() {
     let report = report.expect("it is read");
     assert_eq!((seen, report.damage, report.segments.len()), (expected, None, 2));
 }
+
+/// A lower limit stands in for a producer that compresses better than compaction can.
+#[test]
+fn a_deleted_key_does_not_come_back_from_a_batch_that_cannot_be_written_again() {
+    let append = |log: &mut Log, keys: std::ops::Range<u8>, value: Option<&[u8]>| {
+        let mut builder = BatchBuilder::new(Compression::None);
+        keys.for_each(|key| builder.push(0, Some(&[key]), value, &[]).expect("a small record"));
+        let (mut batch, base) = (builder.build().expect("not empty"), log.end_offset());
+        batch::stamp(&mut batch, base, 1);
+        log.append(base, &batch).expect("append");
+        finalize_segment(log);
+    };
+    let disk = disk();
+    append(&mut open(&disk, tiny()).0, 0..3, Some(&Vec::from_iter(0..200)));
+    let (mut log, _) = open(&disk, LogConfig { max_batch_bytes: 200, ..tiny() });
+    append(&mut log, 0..1, None);
+    let thrice = |log: &mut Log| {
+        for _ in 0..3 {
+            append(log, 9..10, Some(b"other"));
+            compact(log, eager(0)).expect("a sound disk");
+        }
+        offsets(log)
+    };
+    assert_eq!(thrice(&mut log), [0, 1, 2, 3, 6], "the tombstone stays");
+    append(&mut log, 1..3, Some(b"new"));
+    assert_eq!(thrice(&mut log), [7, 8, 11]);
+}
