@@ -10,6 +10,7 @@ use kafka::messages::{
     SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use parking_lot::Mutex;
+use protocol::ids::Millis;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,6 +43,7 @@ use broker_requests::logins::LoginPolicy;
 pub(crate) struct Client {
     service: Service,
     peer: Peer,
+    connected: Millis,
     login: LoginState,
     muted: Muted,
     redirect: Redirect,
@@ -74,7 +76,8 @@ impl Client {
         let login = LoginState::new(service.logins.clone(), policy, &peer);
         let slots = Arc::new(Semaphore::new(limits::KAFKA_PRODUCE_IN_FLIGHT));
         let (redirect, lookups) = (Redirect::new(reconnect), Mutex::default());
-        Self { service, peer, login, muted: Muted::default(), redirect, stranded, lookups, caller, slots }
+        let connected = service.context.lease.now().at;
+        Self { service, peer, connected, login, muted: Muted::default(), redirect, stranded, lookups, caller, slots }
     }
 
     /// Builds the caller for a request. Fails if the request needs a login that the client lacks or that has ended.
@@ -177,7 +180,7 @@ impl Requests for Client {
     /// An error in a response would not do, because librdkafka would ask this broker again.
     fn is_for_another_broker(&self, frame: &Frame) -> bool {
         (frame.has_key(FindCoordinatorRequest::KEY) || frame.has_key(MetadataRequest::KEY))
-            && self.service.is_left_behind()
+            && self.service.turns_lookups_away(self.connected)
     }
 
     async fn produce(&self, frame: Frame) -> Result<Producing, Closed> {

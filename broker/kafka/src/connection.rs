@@ -159,7 +159,7 @@ async fn receive<S: AsyncRead>(
     stranded: &Stranded,
 ) -> Result<(), Closed> {
     let (mut frames, turn) = (Frames::new(reader), Arc::new(Semaphore::new(1)));
-    // A producer with acks=0 would not learn which of its requests were left unread, so it is never made to reconnect.
+    // A producer with acks=0 would not learn which of its requests were left unread, so it is not told to reconnect.
     let mut retries = true;
     loop {
         may_end.store(retries, Ordering::Relaxed);
@@ -184,7 +184,8 @@ async fn receive<S: AsyncRead>(
             frames.turn.spend(answers);
             continue;
         }
-        if retries && requests.is_for_another_broker(&frame) {
+        // Such a broker has no lease, so it would refuse the records with acks=0 that are left unread.
+        if requests.is_for_another_broker(&frame) {
             return Err(Closed::LeftBehind);
         }
         let frame = frame.alone();
@@ -446,14 +447,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_producer_that_gets_no_responses_is_not_sent_to_another_broker() {
+    async fn a_producer_that_gets_no_responses_is_sent_to_another_broker_too() {
         let quick = Some(Arc::new(Semaphore::new(1)));
         let fake = Fake { is_left_behind: true, is_unanswered: true, quick, ..Fake::default() };
         let story = async |mut client: DuplexStream| {
             client.write_all(&[produce(1), heartbeat(2)].concat()).await.expect("it is open");
-            assert_eq!(answered(&mut client).await, Some(2));
+            assert_eq!(answered(&mut client).await, None);
         };
-        serve_client(&fake, &CancellationToken::new(), story).await.expect("the client ends it");
+        assert!(matches!(serve_client(&fake, &CancellationToken::new(), story).await, Err(Closed::LeftBehind)));
     }
 
     /// Like `serve_client`, for a client that is told to reconnect from the start.

@@ -1,10 +1,14 @@
-//! Sends clients away from a coordinator that may have been replaced without knowing it, because it hears no controller.
+//! Sends clients away from a broker that hears no controller, and so may not know that leaders and coordinators were replaced.
 //!
-//! Such a coordinator cannot append, and says that it is loading. A client that keeps its connections would wait for it for ever.
+//! Its coordinators cannot append, and say that they are loading. A client that keeps its connections would wait for them for ever.
+//!
+//! A broker that reaches no other one with a lease cannot tell whether the cluster goes on without it, or has lost its controllers. Its
+//! clients may reach more than it does. So it closes their connections now and then, and answers those who come back.
 
 use kafka::error::KafkaError;
+use protocol::ids::Millis;
 
-use crate::limits::COORDINATOR_UNLEASED_MS;
+use crate::limits::{COORDINATOR_UNLEASED_MS, DOUBTFUL_LOOKUPS_MS};
 use crate::service::Service;
 use broker_replica::lease::{Lease, Now};
 use broker_requests::scout::Survey;
@@ -15,9 +19,11 @@ impl Service {
         for_client(error, self.context.lease.now())
     }
 
-    /// Whether the cluster goes on without this broker, which would therefore name former leaders and coordinators.
-    pub(crate) fn is_left_behind(&self) -> bool {
-        is_left_behind(self.context.lease.now(), &self.admin.scout.latest())
+    /// Whether a client that has connected at this time should ask another broker for leaders and coordinators.
+    pub(crate) fn turns_lookups_away(&self, connected: Millis) -> bool {
+        let (now, survey) = (self.context.lease.now(), self.admin.scout.latest());
+        let peers = self.context.images.load().brokers.iter().filter(|broker| broker.id != self.me).count();
+        is_left_behind(now, &survey) || should_try_others(now, &survey, peers, connected)
     }
 }
 
@@ -28,6 +34,14 @@ fn may_be_deposed(now: Now) -> bool {
 
 fn is_left_behind(now: Now, survey: &Survey) -> bool {
     may_be_deposed(now) && survey.leased_peer(now).is_some()
+}
+
+/// `peers` includes the fenced brokers. No survey asks those, and they may have come back.
+fn should_try_others(now: Now, survey: &Survey, peers: usize, connected: Millis) -> bool {
+    let misses_peer = || survey.brokers.values().filter(|(_, lease)| lease.is_some()).count() < peers;
+    // A fenced broker makes no surveys, and has no lease whose end would show that it was cut off since.
+    let is_in_doubt = now.lease == Lease::NONE || (may_be_deposed(now) && misses_peer());
+    peers > 0 && is_in_doubt && now.at.saturating_sub(connected) >= DOUBTFUL_LOOKUPS_MS
 }
 
 /// To Kafka clients both errors leave the outcome of a request open, but NOT_COORDINATOR makes them look up the coordinator again.
@@ -59,6 +73,19 @@ mod tests {
         assert!(!is_left_behind(at(9_000), &survey(8_000, false)), "the controllers are gone for everybody");
         assert!(!is_left_behind(at(9_000), &survey(500, true)), "that was before this outage");
         assert!(!is_left_behind(at(3_000), &survey(2_000, true)), "its own lease may be about to follow");
+    }
+
+    #[test]
+    fn a_broker_that_may_be_cut_off_answers_lookups_only_on_new_connections() {
+        let survey = |answer| Survey { brokers: [(BrokerId(2), answer)].into(), ..Survey::default() };
+        let (silent, unleased) =
+            (survey((Contact::Silent, None)), survey((Contact::Answers, Some(PingResponse::default()))));
+        let late = at(DOUBTFUL_LOOKUPS_MS);
+        assert!(should_try_others(late, &silent, 1, 0) && !should_try_others(late, &silent, 1, 1));
+        assert!(!should_try_others(late, &unleased, 1, 0), "the controllers are gone for everybody");
+        assert!(should_try_others(late, &unleased, 2, 0), "one was fenced");
+        assert!(!should_try_others(Now { lease: Lease { valid_until: late.at, ..late.lease }, ..late }, &silent, 1, 0));
+        assert!(should_try_others(Now { lease: Lease::NONE, ..late }, &Survey::default(), 1, 0));
     }
 
     #[test]

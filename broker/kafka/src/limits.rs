@@ -6,6 +6,9 @@ pub const DELETE_RECORDS_MS_MIN: u64 = 1_000;
 /// Time without a lease after which a coordinator that cannot answer tells clients to look it up again, ms. It outlasts a change of
 /// controller, during which waiting is the better choice.
 pub const COORDINATOR_UNLEASED_MS: u64 = 5_000;
+/// Age of a connection after which a broker that may be cut off closes it at a lookup, ms. A client that has no other broker needs
+/// much less to connect again, log in and ask.
+pub const DOUBTFUL_LOOKUPS_MS: u64 = 10_000;
 /// Moves of replicas in one command: the controller decides on them within one batch.
 pub const MOVES_PER_COMMAND: usize = 1_000;
 /// Partitions in one page of a description of topics, as in Kafka.
