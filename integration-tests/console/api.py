@@ -41,7 +41,7 @@ def change_topics(cluster: Cluster, console: Console, perform: Perform, name: st
 
     perform("topic.trim", {"topic": name, "partition": "1", "before": "1"})
     perform("topic.delete", {"topic": name})
-    perform("topic.restore", {"topic": name, "new_name": f"{name}-again"})
+    perform("topic.restore", {"topic": name, "new_name": f"{name}-again", "allow_incomplete_copy": "true"})
     equal([record["offset"] for record in console.records(f"{name}-again")], [1])
 
 

@@ -95,7 +95,7 @@ export type ActionId =
   | "topic.set-replicas" // topic replicas
   | "topic.trim" // topic partition before
   | "topic.delete" // topic
-  | "topic.restore" // topic (the name or id of a deleted one) new_name
+  | "topic.restore" // topic (the name or id of a deleted one) new_name allow_incomplete_copy
   | "record.produce" // topic key value headers partition tombstone
   | "group.reset" // group to shift_by topics
   | "group.delete" // group
@@ -198,6 +198,8 @@ export interface Link {
   group_count: number;
   lag_records: number | null;
   rpo_seconds: number | null;
+  /** The RPO of the other topics, while some are held back or not in the cut. */
+  partial_rpo_seconds?: number;
   peer_silent_seconds: number | null;
   bytes_per_second: number;
   topics: LinkTopic[];

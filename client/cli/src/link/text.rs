@@ -50,8 +50,10 @@ pub(super) fn describe(link: &Link) -> String {
         ("redirect", if end.redirect { "on".to_owned() } else { off() }),
         ("lag", link.lag_records.map_or_else(|| "unknown".to_owned(), |records| counted(records, "record"))),
         ("RPO", seconds(link.rpo_seconds)),
-        ("copying", format!("{}/s", size(link.bytes_per_second))),
     ];
+    let partial = |rpo| format!("{}, except for what is held back or not in the cut", seconds(Some(rpo)));
+    lines.extend(link.partial_rpo_seconds.map(|rpo| ("partial RPO", partial(rpo))));
+    lines.push(("copying", format!("{}/s", size(link.bytes_per_second))));
     lines.extend(link.last_switch.as_ref().map(|switch| ("last switch", last_switch(switch))));
     lines.extend(link.accepted_access.iter().map(|right| ("accepted access", right.clone())));
     let warnings = link.last_switch.iter().flat_map(|switch| &switch.warnings);

@@ -117,6 +117,9 @@ pub struct Link {
     pub lag_records: Option<u64>,
     /// The age of the last cut that the mirror has stored.
     pub rpo_seconds: Option<f64>,
+    /// The RPO of the other topics, while some are held back or not in the cut.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partial_rpo_seconds: Option<f64>,
     /// Since the last word from the other cluster.
     pub peer_silent_seconds: Option<f64>,
     pub bytes_per_second: u64,
@@ -149,6 +152,7 @@ impl From<&wire_links::LinkDescription> for Link {
             group_count: link.groups,
             lag_records: link.lag_records,
             rpo_seconds: link.rpo_ms.map(seconds),
+            partial_rpo_seconds: link.partial_rpo_ms.map(seconds),
             peer_silent_seconds: link.silent_ms.map(seconds),
             bytes_per_second: link.bytes_per_second,
             topics: each(&link.topic_status),

@@ -1,7 +1,7 @@
 //! The actions that create, change, trim, delete and restore topics.
 
 use super::command::Command;
-use super::form::Control::{Lines, Number, Text};
+use super::form::Control::{Flag, Lines, Number, Text};
 use super::form::Field;
 use super::plan::{Action, Plan, Planned, Request};
 use crate::error::{ApiError, Kind};
@@ -33,6 +33,8 @@ pub(super) fn actions() -> Vec<Action> {
     let partition = Field::required(Number, "partition", "Partition");
     let before = Field::required(Text, "before", "Before offset").help("An offset, or end for all records.");
     let new_name = Field::optional(Text, "new_name", "New name").help("Needed if another topic has the old one.");
+    let incomplete = Field::optional(Flag, "allow_incomplete_copy", "Allow an incomplete copy")
+        .help("A link's copy may lack the last records before the deletion.");
     vec![
         Action::new("topic.create", "Create topic", new, |request| Box::pin(create(request))),
         Action::new("topic.configure", "Change configs", [topic(), configs(), unset], |request| {
@@ -44,7 +46,9 @@ pub(super) fn actions() -> Vec<Action> {
         }),
         Action::new("topic.trim", "Trim partition", [topic(), partition, before], |request| Box::pin(trim(request))),
         Action::new("topic.delete", "Delete topic", [topic()], |request| Box::pin(delete(request))),
-        Action::new("topic.restore", "Restore topic", [topic(), new_name], |request| Box::pin(restore(request))),
+        Action::new("topic.restore", "Restore topic", [topic(), new_name, incomplete], |request| {
+            Box::pin(restore(request))
+        }),
     ]
 }
 
@@ -184,9 +188,14 @@ async fn restore(Request { admin, input }: Request) -> Planned {
     let missing = || ApiError::new(Kind::NotFound, format!("no deleted topic {topic} can be restored"));
     let name = &found.ok_or_else(missing)?.name;
     let renamed = new_name.as_ref().map(|new_name| format!(", as {new_name}")).unwrap_or_default();
-    let summary = format!("This restores topic {name} with its records, offsets and configs{renamed}.");
-    Plan::new(summary, Command::new("topic restore").argument(&topic).options("as", &new_name)).then(async move {
-        let TopicRestoration { name, unproved, .. } = (&admin.restore_topic(&topic, new_name.as_deref()).await?).into();
+    let allow_incomplete_copy = input.flag("allow_incomplete_copy");
+    let risk = if allow_incomplete_copy { " If it is a link's copy, it may lack its last records." } else { "" };
+    let summary = format!("This restores topic {name} with its records, offsets and configs{renamed}.{risk}");
+    let command = Command::new("topic restore").argument(&topic).options("as", &new_name);
+    let new_name = new_name.unwrap_or_default();
+    let request = wire::RestoreTopicRequest { topic, new_name, allow_incomplete_copy, ..Default::default() };
+    Plan::new(summary, command.flag("allow-incomplete-copy", allow_incomplete_copy)).then(async move {
+        let TopicRestoration { name, unproved, .. } = (&admin.restore_topic_as_asked(&request).await?).into();
         if !unproved.is_empty() {
             let without = counted(unproved.len(), "partition");
             return Ok(format!(

@@ -3,7 +3,7 @@
 import { h } from "../core/dom.js";
 import { byteRate, bytes, count, duration, seconds, time, timeZone } from "../core/format.js";
 import { Poll, SELDOM_MS } from "../core/poll.js";
-import { badge, card, command, facts, findings, heading, link, loaded, prose, stateBadge, tiles } from "../parts/blocks.js";
+import { badge, card, command, facts, findings, heading, link, loaded, notice, prose, stateBadge, tiles } from "../parts/blocks.js";
 import { figures, Table } from "../parts/table.js";
 
 /** @import { BackupStatus, BackupWindow, RestoreProgress } from "../../../types/api-records.js" */
@@ -37,6 +37,7 @@ export function backupPage(signal) {
         ["RPO", seconds(backup.rpo_seconds)], ["Lag in records", count(backup.lag_records)], ["Stored", bytes(backup.stored_bytes)],
         ["Upload", byteRate(backup.bytes_per_second)], ["Topics", count(backup.topic_count)], ["Groups", count(backup.group_count)],
       ]),
+      backup.partial && notice("info", `Partial RPO: ${seconds(backup.partial.rpo_seconds)}, except for ${backup.partial.except_topics.join(", ")}.`),
       backup.problems.length > 0 && card("Problems", {}, findings(backup.problems)),
       restore,
       card("Window", { beside: h("span.muted", null, `Times are in ${timeZone()}.`) },

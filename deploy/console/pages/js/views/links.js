@@ -80,6 +80,7 @@ export function linkPage(name, signal) {
         ["Lag in records", count(row.lag_records)], ["RPO", seconds(row.rpo_seconds)], ["Traffic", byteRate(row.bytes_per_second)],
         ["Topics", count(row.topic_count)], ["Partitions", count(row.partition_count)], ["Groups", count(row.group_count)],
       ]),
+      row.partial_rpo_seconds !== undefined && notice("info", `Partial RPO: ${seconds(row.partial_rpo_seconds)}, except for what is held back or not in the cut.`),
       row.problems.length > 0 && card("Problems", {}, findings(row.problems)),
       row.delayed.map((change) => notice("info", prose(change))),
       h("div.columns", null, settings(row), row.last_switch && lastSwitch(row.last_switch)),
