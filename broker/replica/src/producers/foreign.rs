@@ -63,8 +63,7 @@ impl Producers {
     }
 
     /// Forgets the batches below `end`, and the producers that have no others. Those of a restored topic may still be running, and
-    /// number their batches for it from 0, so a new batch could pass for a retry. Their epochs only rise, so what is known of their
-    /// transactions refuses nothing.
+    /// number their batches for it from 0, so a new batch could pass for a retry. Their transactions stay known for reports.
     pub(crate) fn forget_below(&mut self, end: u64) {
         self.known.retain(|_, producer| {
             let had_batches = !producer.batches.is_empty();

@@ -13,6 +13,9 @@ use protocol::ids::LeaderEpoch;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+/// The coordinator epoch of a marker that aborts a restored transaction. No coordinator has it.
+const RESTORED_ABORT: i32 = -1;
+
 /// Ends a producer's transaction in this partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marker {
@@ -193,11 +196,15 @@ pub struct Transactions {
     /// The highest end offset among the last markers of evicted producers.
     forgotten: u64,
     aborted: AbortedIndex,
+    /// The batches below this offset came from a backup. From `metadata.version` 9 on, a replica sets it when it is made the leader.
+    #[serde(skip)]
+    pub(crate) restored_end: u64,
 }
 
 /// The state derived from the log.
 impl Transactions {
-    /// A batch was appended, or is found in the log when that is opened. Call it for each, in order.
+    /// A batch was appended, or is found in the log when that is opened. Call it for each, in order. Between two transactions, the
+    /// epoch falls if another producer has got the id of a restored one.
     pub fn appended(&mut self, step: TransactionStep, base: u64, end: u64) {
         match step {
             TransactionStep::Records { producer, epoch } => {
@@ -207,7 +214,6 @@ impl Transactions {
                 }
                 let first = before.and_then(|known| known.open).unwrap_or(base);
                 self.unstable.insert(first);
-                let epoch = before.map_or(epoch, |known| known.epoch.max(epoch));
                 let (last, epoch_stayed) = before.map_or((None, false), |known| (known.last, known.epoch_stayed));
                 self.change(end, producer, Known { epoch, open: Some(first), last, epoch_stayed }, None);
             }
@@ -217,7 +223,8 @@ impl Transactions {
                 if let Some(first) = ended.filter(|_| !marker.commit) {
                     self.aborted.add(AbortedTransaction { first, producer: marker.producer, marker: base });
                 }
-                let epoch = before.map_or(marker.epoch, |known| known.epoch.max(marker.epoch));
+                let epoch =
+                    before.filter(|_| ended.is_some()).map_or(marker.epoch, |known| known.epoch.max(marker.epoch));
                 let last = Some(StoredMarker { marker, base, end });
                 self.change(end, marker.producer, Known { epoch, open: None, last, epoch_stayed: false }, ended);
             }
@@ -377,8 +384,24 @@ impl Transactions {
             return Vec::new();
         }
         let open = self.producers().filter(|(_, known)| known.open.is_some_and(|first| first < foreign_end));
-        open.map(|(producer, known)| Marker { producer, epoch: known.epoch, coordinator_epoch: 0, commit: false })
-            .collect()
+        let abort = |(producer, known): (i64, &Known)| {
+            let coordinator_epoch = if known.open < Some(self.restored_end) { RESTORED_ABORT } else { 0 };
+            Marker { producer, epoch: known.epoch, coordinator_epoch, commit: false }
+        };
+        open.map(abort).collect()
+    }
+
+    /// A producer's last marker, unless that has ended a restored transaction.
+    fn unrestored_marker(&self, known: &Known) -> Option<StoredMarker> {
+        let is_restored =
+            |last: &StoredMarker| last.end <= self.restored_end || last.marker.coordinator_epoch == RESTORED_ABORT;
+        known.last.filter(|last| self.restored_end == 0 || !is_restored(last))
+    }
+
+    /// Whether a producer with this epoch has been replaced. Restored transactions replace nobody, since their ids may be given out again.
+    fn is_fenced(&self, known: &Known, epoch: i16) -> bool {
+        epoch < known.epoch
+            && (self.restored_end == 0 || known.open.is_some() || self.unrestored_marker(known).is_some())
     }
 
     /// Forgets the open transactions that begin below the log start and have no record left. `is_deleted` says that of a producer.
@@ -440,7 +463,7 @@ impl Transactions {
         };
         let known = self.known.get(&producer);
         match known {
-            Some(known) if epoch < known.epoch => return Some(ErrorCode::InvalidProducerEpoch),
+            Some(known) if self.is_fenced(known, epoch) => return Some(ErrorCode::InvalidProducerEpoch),
             Some(known) if known.open.is_some() && epoch == known.epoch => return None,
             // If an earlier transaction is still open, its marker was lost, as in an unclean election: the coordinator
             // confirms no new one until the previous one has ended everywhere. The leader ends it first (`orphan_before`).
@@ -455,7 +478,7 @@ impl Transactions {
         let may_have_ended = match known.and_then(|known| Some((known.last?, known.epoch_stayed))) {
             Some((last, epoch_stayed)) => {
                 let has_its_epoch = !confirmation.bumps_epoch || epoch_stayed && last.marker.epoch == epoch;
-                last.end > confirmation.log_end && has_its_epoch
+                last.end > confirmation.log_end && (has_its_epoch || epoch < last.marker.epoch)
             }
             None => self.forgotten > confirmation.log_end,
         };
@@ -469,7 +492,7 @@ impl Transactions {
     /// committed.
     pub(crate) fn judge_marker(&self, marker: &Marker, bumps_epoch: bool, uncommitted: u64) -> Verdict {
         let Some(known) = self.known.get(&marker.producer) else { return Verdict::Append };
-        if let Some(StoredMarker { marker: last, base, end }) = known.last {
+        if let Some(StoredMarker { marker: last, base, end }) = self.unrestored_marker(known) {
             if marker.coordinator_epoch < last.coordinator_epoch {
                 return Verdict::Refuse(ErrorCode::StaleCoordinator);
             }
@@ -482,7 +505,7 @@ impl Transactions {
             }
         }
         let is_late =
-            marker.epoch < known.epoch || (bumps_epoch && marker.epoch == known.epoch && known.open.is_some());
+            self.is_fenced(known, marker.epoch) || (bumps_epoch && marker.epoch == known.epoch && known.open.is_some());
         if is_late { Verdict::Refuse(ErrorCode::InvalidProducerEpoch) } else { Verdict::Append }
     }
 }

@@ -41,6 +41,11 @@ impl Replica {
         // transactions are deleted.
         if matches!(wanted, Wanted::Lead) && !view.foreign.is_restoring {
             self.own.forget_restored_producers();
+            // A replica of release 0.3 never lets a producer's epoch fall, and would refuse the marker if it came to lead.
+            if view.config.replaces_markers {
+                self.own.producers.transactions_mut().restored_end =
+                    self.own.end_below(view.foreign.log.restored_below);
+            }
         }
         self.own.log.policy.want(view.config.flush_policy, self.own.log.end);
         match wanted {

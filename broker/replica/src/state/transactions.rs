@@ -80,7 +80,8 @@ impl Replica {
     /// That of the marker before a producer's open transaction.
     fn coordinator_epoch(&self, producer: i64) -> i32 {
         let open = self.own.producers.transactions().open_of(producer);
-        open.and_then(|(_, known)| known.marker_after(self.own.foreign_end())).map_or(0, |last| last.coordinator_epoch)
+        open.and_then(|(_, known)| known.marker_after(self.own.foreign_end()))
+            .map_or(0, |last| last.coordinator_epoch.max(0))
     }
 
     /// A cluster that has lost its link to a failover still ends its own transactions.

@@ -473,3 +473,28 @@ fn a_log_is_plain_only_after_the_committed_marker_of_its_last_transaction() {
     transactions.committed(9);
     assert_eq!(transactions.plain_from(), Some(6));
 }
+
+#[test]
+fn restored_transactions_neither_fence_nor_end_those_of_a_producer_with_the_same_id() {
+    for was_open in [false, true] {
+        let (mut log, mut transactions, leader) = (Log::default(), Transactions::default(), LeaderEpoch(1));
+        let marker = Marker { producer: 7, epoch: 5, coordinator_epoch: 0, commit: false };
+        let last =
+            if was_open { TransactionStep::Records { producer: 7, epoch: 5 } } else { TransactionStep::End(marker) };
+        transactions.restored_end = log.append(&mut transactions, last, 1);
+        for abort in transactions.foreign_aborts(1) {
+            assert_eq!(transactions.judge_marker(&abort, false, 1), Verdict::Append);
+            log.append(&mut transactions, TransactionStep::End(abort), 1);
+        }
+        assert_eq!(transactions.judge_marker(&Marker { epoch: 1, ..marker }, true, 9), Verdict::Append);
+        let batch = |confirmation| request(TransactionBatch::Records { producer: 7, epoch: 4, confirmation });
+        let asked = transactions.confirmation((7, 4), true, leader, log.end());
+        assert_eq!(transactions.refusal(&batch(None), leader), Some(ErrorCode::UnconfirmedTransaction));
+        assert_eq!(transactions.refusal(&batch(asked), leader), None);
+        log.append(&mut transactions, TransactionStep::Records { producer: 7, epoch: 4 }, 1);
+        assert_eq!(log.derived().refusal(&batch(None), leader), None, "a follower has the new epoch too");
+        assert_eq!(transactions.judge_marker(&marker, true, 9), Verdict::Append, "it is no retry");
+        log.append(&mut transactions, TransactionStep::End(marker), 1);
+        assert_eq!(transactions.refusal(&batch(asked), leader), Some(ErrorCode::InvalidProducerEpoch));
+    }
+}
