@@ -14,9 +14,7 @@ pub(crate) async fn pin(archive: &Archive, restore: &Restore) -> Result<Option<S
     match archive.pin(&pin).await {
         Ok(()) => Ok(None),
         Err(ArchiveError::Refused(_)) if has_lasting_pin(archive, restore.cut).await => Ok(None),
-        Err(ArchiveError::Refused(why)) => Ok(Some(format!(
-            "the cut is not pinned, so do not run `seawall backup expire` before the restore has ended: {why}"
-        ))),
+        Err(ArchiveError::Refused(why)) => Ok(Some(unpinned(archive, restore.cut, &why).await)),
         // Its objects may all be there, and this restore reports those that are not.
         Err(ArchiveError::NotInBackup(why)) if restore.skips_damaged => {
             Ok(Some(format!("the cut is not pinned: {why}")))
@@ -26,6 +24,25 @@ pub(crate) async fn pin(archive: &Archive, restore: &Restore) -> Result<Option<S
         }
         Err(error) => Err(error.into()),
     }
+}
+
+/// Says which expiry would give the cut up, and how whoever may run that can prevent it.
+async fn unpinned(archive: &Archive, cut: u64, why: &str) -> String {
+    let window = age_seconds(archive, cut).await.map_or_else(String::new, |age| {
+        format!(", or give it a --keep of at least {age} s plus the time that the restore takes")
+    });
+    format!(
+        "the cut is not pinned: {why}. Before `seawall backup expire` runs, run `seawall backup pin-cut NAME --cut {cut} \
+         --history {}` with its store options{window}",
+        archive.id()
+    )
+}
+
+/// How long the backup has run since this cut.
+async fn age_seconds(archive: &Archive, cut: u64) -> Option<u64> {
+    let newest = archive.newest_cut().await.ok()??;
+    let newest_ms = archive.read_cut(newest).await.ok()?.cut.elapsed_ms;
+    Some(newest_ms.saturating_sub(archive.read_cut_or_spare(cut).await.ok()?.cut.elapsed_ms).div_ceil(1_000))
 }
 
 async fn has_lasting_pin(archive: &Archive, cut: u64) -> bool {

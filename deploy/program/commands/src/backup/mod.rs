@@ -1,5 +1,5 @@
 //! The commands of `seawall backup` that need no cluster: they read the store themselves. `place` finds it, `inspect` has `list` and
-//! `verify`, `upkeep` has `expire`, `unpin` and `copy`, and `dump` and `keygen` have a file each.
+//! `verify`, `upkeep` has `expire`, `pin-cut`, `unpin` and `copy`, and `dump` and `keygen` have a file each.
 
 mod dump;
 mod inspect;
@@ -26,6 +26,8 @@ pub(crate) enum Tool {
     Dump(dump::Arguments),
     /// Delete what no cut in the window and no pinned cut needs; needs no cluster
     Expire(upkeep::Expire),
+    /// Keep an earlier cut from expiring, such as that of a restore whose brokers may only read; needs no cluster
+    PinCut(upkeep::PinCut),
     /// Let a pinned cut expire again; needs no cluster
     Unpin(upkeep::Unpin),
     /// Copy a backup to another store; needs no cluster
@@ -40,6 +42,7 @@ pub(crate) fn run(tool: &Tool, format: Format) -> Result<Exit, Failure> {
         Tool::Verify(arguments) => Box::pin(inspect::verify(arguments, out)),
         Tool::Dump(arguments) => Box::pin(dump::run(arguments, out)),
         Tool::Expire(arguments) => Box::pin(upkeep::expire(arguments, out)),
+        Tool::PinCut(arguments) => Box::pin(upkeep::pin_cut(arguments, out)),
         Tool::Unpin(arguments) => Box::pin(upkeep::unpin(arguments, out)),
         Tool::Copy(arguments) => Box::pin(upkeep::copy(arguments, out)),
     };

@@ -1,4 +1,4 @@
-//! `seawall backup expire`, `unpin` and `copy`: the commands that change a store. Each may be interrupted, and repeated.
+//! `seawall backup expire`, `pin-cut`, `unpin` and `copy`: the commands that change a store. Each may be interrupted, and repeated.
 
 use super::inspect::{cut_json, cut_text};
 use super::place::{Finding, Findings, Source, Target, history, listed};
@@ -9,6 +9,7 @@ use clap::Args;
 use client::cli::views::backup::time;
 use client::cli::{Exit, Failure, Output, StatusLine, confirm, counted, facts, size};
 use protocol::ids::HistoryId;
+use protocol::rpc::pb::archive::v1::Pin;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -41,6 +42,17 @@ pub(crate) struct Expire {
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
+    #[command(flatten)]
+    source: Source,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PinCut {
+    /// The name of the pin
+    name: String,
+    /// The number of the cut
+    #[arg(long, value_name = "NUMBER")]
+    cut: u64,
     #[command(flatten)]
     source: Source,
 }
@@ -126,6 +138,18 @@ async fn expire_one(opened: &Opened, id: HistoryId, expiry: &Expiry) -> Result<F
     lines.extend(expired.refusal.as_ref().map(|why| ("REFUSED", format!("{}: {why}", amount_text(expired.refused)))));
     lines.extend(expired.warnings.iter().map(|warning| ("warning", warning.clone())));
     Ok(Finding { json, text: facts(&lines), exit: if expired.refusal.is_some() { Exit::Partial } else { Exit::Ok } })
+}
+
+pub(super) async fn pin_cut(PinCut { name, cut, source }: &PinCut, out: Output) -> Result<Exit, Failure> {
+    let opened = source.open_to_delete()?;
+    let histories = source.histories(&opened).await?;
+    let [id] = histories[..] else {
+        let text = format!("the store has several histories: {}", listed(&histories));
+        return Err(Failure::new(Exit::Usage, text).advise("use --history"));
+    };
+    history(&opened, id).await?.pin(&Pin { name: name.clone(), cut: *cut, lasts_ms: 0 }).await.map_err(failed)?;
+    let json = json!({ "pinned": name, "cut": cut, "history": id.to_string() });
+    out.print(&json, || format!("cut {cut} is pinned as {name}")).map(|()| Exit::Ok)
 }
 
 pub(super) async fn unpin(Unpin { name, source }: &Unpin, out: Output) -> Result<Exit, Failure> {
