@@ -45,6 +45,10 @@ def each_object(place: Site, store: Store, records: Records) -> int:
             what, count = f"{file.relative_to(store.path)} is {way}", count + 1
             if dumped.returncode == 0:
                 expect(f"the dump when {what}", sorted(dumped.stdout.split()), sorted(f"{at[0]}/{at[1]}" for at in records))
+            if "maps" in file.parts:
+                is_told = way == "removed" or file.name in found.stdout
+                expect(f"the exit codes and the warning when {what}", (found.returncode, dumped.returncode, is_told), (0, 0, True))
+                continue
             # Nothing names a witness, a stand-in or the newest cut. An upload that no cut has taken is not needed, and nor is its stand-in.
             is_unnamed = way == "removed" and (file == newest or {"witnesses", "stand-ins"} & set(file.parts))
             may_be_untaken = {"packs", "indexes"} & set(file.parts) or file.name.split("_")[0] in untaken

@@ -5,6 +5,7 @@ use crate::history::{Archive, Fetched, decode};
 use crate::limits::{CALLS_IN_FLIGHT, OBJECT_BYTES_MAX};
 use crate::listing::{Lister, Order};
 use crate::names::Kind;
+use crate::rows::follows;
 use crate::state::State;
 use crate::store::StoreError;
 use crate::{messages, pb, spare};
@@ -215,6 +216,11 @@ pub(crate) struct Chain {
 }
 
 impl Chain {
+    /// Expects the first cut to follow one with this hash.
+    pub(crate) fn after(self, previous: Option<CutHash>) -> Chain {
+        Chain { previous, ..self }
+    }
+
     pub(crate) async fn next_link(&mut self) -> Result<Option<Link>> {
         let Some(fetched) = self.ahead.next().await else { return Ok(None) };
         let (number, fetched) = (self.next, tolerate(fetched)?);
@@ -235,8 +241,7 @@ impl Chain {
             self.next = last_missing + u64::from(!has_spare);
             self.ahead = self.archive.fetch_cuts(self.next, self.last);
         }
-        let is_fork =
-            cut.as_ref().ok().zip(self.previous).is_some_and(|(stored, hash)| stored.cut.previous[..] != hash);
+        let is_fork = cut.as_ref().ok().zip(self.previous).is_some_and(|(stored, hash)| !follows(&stored.cut, &hash));
         let fork = is_fork.then(|| {
             let reason = format!("it does not follow the cut {} that the store has", number - 1);
             ArchiveError::damaged(&self.archive.names().cut(number), reason)

@@ -19,6 +19,7 @@ use futures_util::stream::{BoxStream, StreamExt};
 use protocol::ids::TopicPartition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// What one pass has done.
@@ -53,6 +54,8 @@ pub struct Copier {
     pins: BTreeSet<String>,
     /// Whether the copy has had the history's first object. If that is gone, the copy may be on a share that is unmounted.
     has_begun: bool,
+    /// The maps up to this cut are copied.
+    mapped: u64,
 }
 
 impl fmt::Debug for Copier {
@@ -70,7 +73,7 @@ struct Position {
 impl Archive {
     pub fn copier(&self, to: Arc<dyn Store>) -> Copier {
         let stores = Stores { from: self.clone(), to: self.in_store(to) };
-        Copier { stores, position: None, pins: BTreeSet::new(), has_begun: false }
+        Copier { stores, position: None, pins: BTreeSet::new(), has_begun: false, mapped: 0 }
     }
 }
 
@@ -116,6 +119,10 @@ impl Copier {
                 copied.add(stores.copy_object(&name).await?);
                 self.pins.insert(name);
             }
+        }
+        if self.mapped < position.walk.mapped {
+            stores.copy_maps(self.mapped + 1..=position.walk.mapped, &mut copied).await?;
+            self.mapped = position.walk.mapped;
         }
         copied.newest = Some(position.next - 1);
         self.position = Some(position);
@@ -263,6 +270,26 @@ impl Stores {
             last = *link.numbers.end();
         }
         Ok(Some(last))
+    }
+
+    /// Copies the maps that end at these cuts. They are not checked, since nothing depends on them.
+    async fn copy_maps(&self, cuts: RangeInclusive<u64>, copied: &mut Copied) -> Result<()> {
+        for map in self.from.list_maps(cuts).await? {
+            let name = &map.entry.name;
+            if self.is_copied(name).await? || !self.to.is_present(map.round).await? {
+                continue;
+            }
+            let object = match self.from.read_object(name, OBJECT_BYTES_MAX).await {
+                Ok(object) => object,
+                Err(error @ ArchiveError::Unreachable(_)) => return Err(error),
+                // `verify` warns that the copy lacks it.
+                Err(_) => continue,
+            };
+            if self.to.create_if_absent(name, &object).await? {
+                copied.copied.count(object.len() as u64);
+            }
+        }
+        Ok(())
     }
 
     /// Copies the packs, indexes and catalogs that the steps name.

@@ -71,6 +71,7 @@ impl Needed {
     fn contains(&self, kind: Kind, object: &Listed) -> bool {
         let is_named = match kind {
             Kind::Cut | Kind::StandIn if object.id.is_empty() => self.cuts.contains(&object.round),
+            Kind::Map => self.cuts.contains(&object.round),
             _ => self.objects.contains(&key(object.round, &object.id)),
         };
         is_named || object.round >= self.from_round || object.round < self.below_round
@@ -147,14 +148,15 @@ impl Archive {
         let oldest = self.first_readable_cut(floor..=newest.number).await?.map(|stored| label(&stored.cut));
         let mut expired =
             Expired { floor, oldest, warnings: std::mem::take(&mut needed.warnings), ..Expired::default() };
-        for (passes_done, kind) in (0..).zip(Kind::ALL) {
+        let kinds: Vec<Kind> = Kind::ESSENTIAL.into_iter().chain((newest.mapped > 0).then_some(Kind::Map)).collect();
+        let passes = kinds.len() as u64;
+        for (passes_done, kind) in (0..).zip(kinds) {
             let mut lister = Lister::new(self, kind, 0..=u64::MAX, Order::OldestFirst);
             while let Some(objects) = lister.next_folder().await? {
                 let round = objects.last().map_or(0, |object| object.round.min(newest.number));
                 let judged: Vec<_> =
                     objects.into_iter().map(|object| (needed.contains(kind, &object), object.entry)).collect();
                 self.sweep(&judged, expiry, &mut expired).await?;
-                let passes = Kind::ALL.len() as u64;
                 let done = (newest.number / passes).saturating_mul(passes_done) + round / passes;
                 progress(expired.deleted.progress(done, newest.number));
             }

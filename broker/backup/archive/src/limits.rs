@@ -89,3 +89,18 @@ pub const STAND_INS_MAX: u32 = 4;
 /// Cuts between a damaged pack and the newest cut in which its records are looked for, each half as far from the pack as the one before.
 /// In a window of two weeks, the last one is five hours after it. As many pinned cuts follow.
 pub const MENDING_PROBES: u32 = 6;
+
+/// Most cuts in a map. A restore reads up to this many cuts after the last map.
+pub const MAP_CUTS_MAX: u64 = 256;
+
+/// A map ends with the cut that gives it this many places. Its writer has them in memory, at about 70 bytes each.
+pub const MAP_PLACES: usize = 200_000;
+
+/// Most places that a reader takes from one map. The last cut may have added several times [`MAP_PLACES`].
+pub const MAP_PLACES_MAX: usize = 2_000_000;
+
+/// A section of a map is closed at this size before compression, bytes. Fetching less would hardly be faster.
+pub const MAP_SECTION_BYTES: usize = 64 * 1024;
+
+/// Maps are read side by side up to this size of their wanted sections, bytes. Decoded, those take ten times as much.
+pub const MAP_READ_AHEAD_BYTES: u64 = 1024 * 1024;

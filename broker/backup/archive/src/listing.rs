@@ -59,7 +59,7 @@ impl Archive {
     /// that are not stand-ins.
     pub async fn count_objects(&self, folder: u64) -> Result<(Vec<u32>, BTreeSet<ShortName>)> {
         let (mut counts, mut names) = (vec![0; FOLDER_ROUNDS as usize], BTreeSet::new());
-        for kind in Kind::ALL {
+        for kind in Kind::ESSENTIAL {
             for entry in self.list(&self.names().folder_of(kind, folder * FOLDER_ROUNDS)).await?.objects {
                 if let Some((round, id)) = self.names().parse(kind, &entry.name) {
                     counts[(round % FOLDER_ROUNDS) as usize] += 1;

@@ -26,6 +26,7 @@ const fn item<T>(fields: &'static [(u32, Shape)]) -> Shape {
 }
 
 const PLACE: Shape = item::<pb::Place>(&[]);
+const MAPPED_PLACE: Shape = item::<pb::MappedPlace>(&[]);
 const CONFIG: Shape = item::<admin::ConfigEntry>(&[]);
 const ROW: Shape = item::<pb::Row>(&[(7, PLACE), (8, PLACE)]);
 const OFFSET: Shape = item::<cuts::CommittedOffset>(&[]);
@@ -207,6 +208,28 @@ impl Stored for pb::PackContents {
                 check_within("the position of a place", place.position, end, OBJECT_BYTES_MAX as u64)?;
                 end = place.position + u64::from(place.length);
             }
+        }
+        Ok(())
+    }
+}
+
+impl Stored for pb::MapTable {
+    const FIELDS: &'static [(u32, Shape)] = &[(4, item::<pb::MapHeading>(&[]))];
+
+    fn check(&self) -> Result<(), String> {
+        self.sections.iter().try_for_each(|section| check_id("the id of a topic", &section.topic_id))?;
+        let bytes = self.sections.iter().map(|section| u64::from(section.length)).sum();
+        check_within("the length of the sections", bytes, 0, OBJECT_BYTES_MAX as u64)
+    }
+}
+
+impl Stored for pb::MapSection {
+    const FIELDS: &'static [(u32, Shape)] = &[(1, Shape(size_of::<pb::MapRow>(), &[(3, MAPPED_PLACE)]))];
+
+    fn check(&self) -> Result<(), String> {
+        for row in &self.rows {
+            check_id("the id of a topic", &row.topic_id)?;
+            row.places.iter().try_for_each(|one| check_place(one.place.as_ref().ok_or("a place is absent")?))?;
         }
         Ok(())
     }

@@ -13,10 +13,13 @@ pub(crate) enum Kind {
     Pack,
     /// It has the round and the id of the object that it stands in for.
     StandIn,
+    /// It has the round of its last cut, and its id begins with the number of its first.
+    Map,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Kind; 5] = [Kind::Cut, Kind::Catalog, Kind::Index, Kind::Pack, Kind::StandIn];
+    /// Those that a restore may depend on.
+    pub(crate) const ESSENTIAL: [Kind; 5] = [Kind::Cut, Kind::Catalog, Kind::Index, Kind::Pack, Kind::StandIn];
 }
 
 /// What a stand-in is for.
@@ -91,6 +94,7 @@ impl Names {
             Kind::Index => "indexes",
             Kind::Pack => "packs",
             Kind::StandIn => "stand-ins",
+            Kind::Map => "maps",
         };
         format!("{}/{folder}", self.0)
     }

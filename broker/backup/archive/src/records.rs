@@ -1,10 +1,9 @@
 //! Reads the batches of a chosen cut: first the sealed stretches, a few partitions in turns, and then the tails, cut by cut.
 //!
 //! The parts of a partition come in order and leave no offset out. What cannot be read is an error, or is named as skipped. Memory is bounded
-//! by the reads in flight, one cut and an index for each partition whose turn it is. Batches are decrypted where they arrive, and checked once.
+//! by the reads in flight, one cut or map, and an index for each partition whose turn it is. Batches are decrypted where they arrive, and checked once.
 
 use crate::calls::concurrently;
-use crate::chain::Chain;
 use crate::choose::Chosen;
 use crate::error::{ArchiveError, Result, tolerate};
 use crate::history::Archive;
@@ -12,6 +11,7 @@ use crate::limits::{CALLS_IN_FLIGHT, READ_BYTES, READ_HOLE_BYTES_MAX};
 use crate::names::Kind;
 use crate::pack::{bytes_of, open_place};
 use crate::pb;
+use crate::route::Route;
 use crate::rows::{copy_of, tail_base};
 use crate::tails::{Cursor, Need, Tails};
 use bytes::{Buf, Bytes, BytesMut};
@@ -156,7 +156,7 @@ struct Planner {
     waiting: VecDeque<Lane>,
     lanes: Vec<Lane>,
     tails: Tails,
-    cuts: Chain,
+    route: Route,
     ready: VecDeque<Read>,
 }
 
@@ -182,8 +182,8 @@ impl Planner {
             }
             tails.want(at, row, cut, offsets);
         }
-        let cuts = archive.chain(tails.since().unwrap_or(chosen.through + 1)..=chosen.through);
-        Ok(Planner { archive: archive.clone(), waiting, lanes: Vec::new(), tails, cuts, ready: merge(lost) })
+        let route = Route::new(archive, &tails, chosen.through, chosen.state.head().mapped);
+        Ok(Planner { archive: archive.clone(), waiting, lanes: Vec::new(), tails, route, ready: merge(lost) })
     }
 
     async fn step(mut self) -> Option<(Result<Read>, Planner)> {
@@ -197,7 +197,7 @@ impl Planner {
             let planned = if !self.lanes.is_empty() || !self.waiting.is_empty() {
                 self.plan_turn().await
             } else if !self.tails.is_done() {
-                self.plan_cut().await
+                self.plan_tails().await
             } else {
                 return None;
             };
@@ -219,19 +219,9 @@ impl Planner {
         Ok(())
     }
 
-    async fn plan_cut(&mut self) -> Result<()> {
-        let Some(link) = self.cuts.next_link().await? else {
-            self.ready = merge(self.tails.finish());
-            return Ok(());
-        };
-        // Either side of a fork may be the foreign one, and the earlier side has been used. So it cannot be skipped.
-        if let Some(fork) = link.fork {
-            return Err(fork);
-        }
-        match &link.cut {
-            Ok(stored) => self.ready = merge(by_pack(self.tails.advance(&stored.cut))),
-            Err(damage) => self.tails.skip(&link.numbers, damage).await?,
-        }
+    async fn plan_tails(&mut self) -> Result<()> {
+        let cuts = self.route.step(&mut self.tails).await?;
+        self.ready = cuts.into_iter().map(by_pack).flat_map(merge).collect();
         Ok(())
     }
 }

@@ -29,6 +29,13 @@ pub fn time_text(ms: u64) -> String {
     humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms.min(LATEST_MS))).to_string()
 }
 
+/// Whether a cut may come after one with this hash. A take-over that could not read the cut before names zeroes. It uses nothing of
+/// earlier cuts, so it still fits when that one has been put back.
+pub(crate) fn follows(cut: &pb::Cut, hash: &[u8; 32]) -> bool {
+    let begins_anew = || cut.full == cut.number && rows_of(cut).all(|(_, row)| copy_of(row).generation == cut.number);
+    cut.previous[..] == *hash || (cut.previous[..] == [0; 32] && begins_anew())
+}
+
 pub(crate) fn copy_of(row: &pb::Row) -> &pb::Copy {
     static EMPTY: LazyLock<pb::Copy> = LazyLock::new(pb::Copy::default);
     row.copy.as_ref().unwrap_or(LazyLock::force(&EMPTY))

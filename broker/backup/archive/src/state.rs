@@ -5,7 +5,7 @@
 
 use crate::error::{ArchiveError, Result};
 use crate::pb;
-use crate::rows::{Approach, Standing, copy_of, rows_of, span_of, tail_base, topic_id};
+use crate::rows::{Approach, Standing, copy_of, follows, rows_of, span_of, tail_base, topic_id};
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::rpc::pb::cuts::v1::GroupOffsets;
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,7 +118,7 @@ impl State {
         let (last, is_full) = (self.head.number, cut.full == cut.number);
         let fits = match last {
             0 => is_full,
-            _ => cut.number == last + 1 && cut.previous[..] == self.hash && (is_full || cut.full == self.head.full),
+            _ => cut.number == last + 1 && follows(cut, &self.hash) && (is_full || cut.full == self.head.full),
         };
         if fits {
             return Ok(());

@@ -15,7 +15,7 @@ use crate::rows::{copy_of, rows_of, stored_offset, tail_base};
 use futures_util::future::FutureExt;
 use futures_util::stream::{BoxStream, StreamExt};
 use protocol::ids::TopicPartition;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
 
 /// Offsets of a partition, and where they are. The error says why that is unknown.
@@ -107,6 +107,10 @@ impl Tails {
         self.tails.values().map(|tail| tail.since).min()
     }
 
+    pub(crate) fn partitions(&self) -> BTreeSet<TopicPartition> {
+        self.tails.keys().copied().collect()
+    }
+
     pub(crate) fn is_done(&self) -> bool {
         self.tails.is_empty()
     }
@@ -129,6 +133,25 @@ impl Tails {
                 spare.retain(|place| place.end > stored_offset(copy));
             }
             tail.cursor.pass(&row.places, stored_offset(copy), &self.cause, &mut needs);
+            if tail.cursor.rest.is_empty() {
+                self.tails.remove(&at);
+            }
+        }
+        needs
+    }
+
+    /// The same for a cut as a map has it.
+    pub(crate) fn advance_mapped(
+        &mut self,
+        places: Vec<(TopicPartition, pb::MappedPlace)>,
+        oldest_round: u64,
+    ) -> Vec<Need> {
+        self.unsearched = self.unsearched.max(oldest_round);
+        let mut needs = Vec::new();
+        for (at, pb::MappedPlace { cut, generation, place }) in places {
+            let tail = self.tails.get_mut(&at).filter(|tail| cut >= tail.since && generation == tail.generation);
+            let Some(tail) = tail else { continue };
+            tail.cursor.pass(place.as_slice(), 0, &self.cause, &mut needs);
             if tail.cursor.rest.is_empty() {
                 self.tails.remove(&at);
             }

@@ -33,6 +33,8 @@ pub struct Verified {
     pub damage: Vec<Damage>,
     /// Findings that are not listed, because there are too many.
     pub omitted: u64,
+    /// About maps, whose loss costs only time.
+    pub warnings: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -93,7 +95,14 @@ impl Archive {
             return Err(ArchiveError::Conflict("cuts have expired while they were verified; verify again".to_owned()));
         }
         let Findings { listed: damage, omitted, .. } = findings;
-        Ok(Verified { oldest, newest, cuts, objects: checked.objects, bytes: checked.bytes, damage, omitted })
+        let warnings = match newest {
+            Some(newest) => self
+                .map_warnings(newest.number)
+                .await
+                .unwrap_or_else(|error| vec![format!("the maps cannot be checked: {error}")]),
+            None => Vec::new(),
+        };
+        Ok(Verified { oldest, newest, cuts, objects: checked.objects, bytes: checked.bytes, damage, omitted, warnings })
     }
 }
 

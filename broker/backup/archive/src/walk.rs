@@ -115,6 +115,8 @@ pub(crate) struct Walk {
     unread: VecDeque<Sealed>,
     /// The cut that follows those indexes.
     held: Option<Step>,
+    /// The last cut that is in a map, according to those that were visited.
+    pub(crate) mapped: u64,
 }
 
 impl Archive {
@@ -174,6 +176,7 @@ impl Walk {
             newest,
             unread,
             held: None,
+            mapped: 0,
         })
     }
 
@@ -213,6 +216,7 @@ impl Walk {
                 return Err(ArchiveError::Unreachable(text));
             }
             Ok(stored) => {
+                self.mapped = self.mapped.max(stored.cut.mapped);
                 needs = self.tails.advance(&stored.cut);
                 if !is_past {
                     self.tails.open();

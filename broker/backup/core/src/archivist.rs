@@ -3,7 +3,7 @@
 //! * State: the fold of the cuts that are written, an [`Entry`] for each partition with what has come since, and the step of the round.
 //! * Inputs: images, the results of its jobs, and the time.
 //! * Effects: jobs. A round takes a cut, orders uploads and writes the cut (`rounds`). Seals (`seals`) and keeps (`orders`) follow from
-//!   the written cut. Beside the rounds it reads back what is stored (`checks`, `reviews`, `census`).
+//!   the written cut. Beside the rounds it reads back what is stored (`checks`, `reviews`, `census`), and writes `maps`.
 //! * Invariants:
 //!   * It continues only a cut of its own cluster, and only with the next number, which one writer can create. If another has been
 //!     faster, it forgets all that is in no cut, and loads the history again. So there is one chain.
@@ -16,6 +16,7 @@ mod backlog;
 mod census;
 mod checks;
 mod inventory;
+mod maps;
 mod orders;
 mod partial;
 mod reviews;
@@ -45,10 +46,12 @@ use crate::jobs::{Done, Job, JobId, Loaded, StoreDone, StoreJob};
 use crate::leader::Tuning;
 use crate::limits::{RELOAD_MS_MAX, RETRY_MS};
 use crate::offsets::Known;
+use crate::proven::KnownAnchors;
 use crate::review::Review;
 use anchors::Anchors;
 use backlog::Backlog;
 use checks::{Checks, Depth};
+use maps::Maps;
 use orders::Peer;
 use reviews::Cause;
 pub use reviews::{MENDING, PIN_DAMAGED, WINDOW_DAMAGED};
@@ -91,6 +94,7 @@ enum Asked {
     Keep(BrokerId),
     Check { depth: Depth, object: Box<Object>, is_suspect: bool },
     Review { depth: Depth, review: Review, cause: Cause },
+    Map { is_check: bool },
 }
 
 /// The state that builds on the loaded cut. It is discarded if the store turns out to have another newest cut.
@@ -116,6 +120,7 @@ struct Work {
     /// The next cut is full and has a new catalog, so that it needs no earlier cut or catalog.
     needs_catalog: bool,
     checks: Checks,
+    maps: Maps,
     /// Places that are stored, and in no cut yet.
     waiting_places: usize,
     seals: BTreeMap<TopicPartition, Sealing>,
@@ -218,6 +223,10 @@ impl Archivist {
                 Ok(StoreDone::Reviewed(reviewed)) => self.reviewed(depth, (review, cause), reviewed, now),
                 _ => self.review_failed(depth, (review, cause), now),
             },
+            (Some(Asked::Map { is_check }), Done::Store(_, answer)) => match answer {
+                Ok(StoreDone::Mapped(mapped)) => self.mapped(is_check, mapped, now),
+                _ => self.map_failed(now),
+            },
             (Some(Asked::Links), Done::Links(_, answer)) => self.links_answered(answer.ok(), now),
             (Some(Asked::Store), Done::Store(_, Ok(done))) => self.stored(done, now),
             (Some(Asked::Store), Done::Store(_, Err(error))) => self.store_failed(error, now),
@@ -237,9 +246,10 @@ impl Archivist {
             return;
         }
         let job = match &self.step {
-            Step::Loading => {
-                StoreJob::Load { taking_over: (self.term.takes_over && !self.has_written).then_some(self.term.id) }
-            }
+            Step::Loading => StoreJob::Load {
+                taking_over: (self.term.takes_over && !self.has_written).then_some(self.term.id),
+                anchors: KnownAnchors::of(&self.image),
+            },
             Step::Writing(draft) => draft.next_job(&self.work.message),
             Step::Idle => return self.begin_round(now),
             Step::Uploading(_) => return self.draft_cut(now),
@@ -264,9 +274,14 @@ impl Archivist {
                 self.load_again();
             }
             (StoreDone::Taken, _) => self.load_after(self.work.head.number),
-            (StoreDone::Catalog(_) | StoreDone::Encoded(_) | StoreDone::Checked(_) | StoreDone::Reviewed(_), _) => {
-                self.load_again()
-            }
+            (
+                StoreDone::Catalog(_)
+                | StoreDone::Encoded(_)
+                | StoreDone::Checked(_)
+                | StoreDone::Reviewed(_)
+                | StoreDone::Mapped(_),
+                _,
+            ) => self.load_again(),
         }
         self.advance(now);
     }
@@ -299,7 +314,7 @@ impl Archivist {
         (self.step, self.work) = (Step::Loading, Work::default());
     }
 
-    fn resume_from(&mut self, Loaded { head, hash, message, state }: Loaded, now: Now) {
+    fn resume_from(&mut self, Loaded { head, hash, message, state, anchored }: Loaded, now: Now) {
         if let Some(reason) =
             head.author.filter(|_| state.is_some()).and_then(|author| self.refusal(author, head.number))
         {
@@ -315,13 +330,14 @@ impl Archivist {
             loaded: (now.mono, head.elapsed_ms),
             full_at_ms: head.elapsed_ms.saturating_sub(since_full_ms),
             checks: Checks::new(now.mono, &head),
+            maps: Maps::new(&head, self.tuning.map_cuts),
             head,
             hash,
             message,
             state,
             ..Work::default()
         };
-        self.load_anchor();
+        self.load_anchor(anchored.as_ref());
         self.step = Step::Idle;
     }
 

@@ -9,6 +9,7 @@ use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::archivist::v1::{Restart, RestartCause, Rewound};
 
 use crate::digest::{self, Comparison};
+use crate::proven::is_anchored;
 
 /// What to look for in the log before [`restart`] can decide.
 pub(crate) fn checks(copy: &pb::Copy) -> Vec<Position> {
@@ -55,12 +56,14 @@ pub(crate) fn restart(copy: &pb::Copy, log: &Extract) -> Option<Restart> {
 
 /// Like [`restart`], if the log does not have the copy's unanchored batches as they were uploaded.
 pub(crate) fn restart_unanchored(copy: &pb::Copy, log: &Extract, comparison: Comparison) -> Option<Restart> {
-    let mut lacking = log.clone();
+    let (mut lacking, is_anchored) = (log.clone(), is_anchored(copy, copy.index.as_ref()));
+    let proven = comparison.copy.base.max(if is_anchored { archive::tail_base(copy) } else { 0 });
     for (position, agrees) in checks(copy).iter().zip(&mut lacking.agrees) {
-        *agrees &= position.offset <= comparison.copy.base.max(log.log_start);
+        *agrees &= position.offset <= proven.max(log.log_start);
     }
     // The index may depend on records beyond it, if those are anchored and the log has them.
-    let is_safe = |horizon: &pb::Position| horizon.offset <= comparison.copy.base && log.agrees.get(1) == Some(&true);
+    let is_safe =
+        |horizon: &pb::Position| (is_anchored || horizon.offset <= proven) && log.agrees.get(1) == Some(&true);
     let horizon = copy.horizon.filter(|horizon| !is_safe(horizon));
     let mut found = restart(&pb::Copy { horizon, ..copy.clone() }, &lacking)?;
     if comparison.is_inconclusive() {

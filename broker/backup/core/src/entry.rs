@@ -15,6 +15,7 @@ use std::mem;
 
 use crate::continuation::{add_prefixes, empty, later, restarted};
 use crate::digest;
+use crate::proven::go_back;
 
 #[derive(Debug, Default)]
 pub(crate) struct Entry {
@@ -32,6 +33,8 @@ pub(crate) struct Entry {
     pub(crate) compared: Option<pb::Digest>,
     /// Of what was uploaded since the next anchor was asked for. None if that does not cover the copy.
     anchoring: Option<pb::Digest>,
+    /// The round of the copy's index at that time.
+    anchoring_index: u64,
     /// The copy is of a topic that was created no later than this, since 1970.
     created_by_ms: u64,
     /// The topic was purged and created again with its id, and no leader has compared its log with the copy since.
@@ -97,22 +100,33 @@ impl Entry {
         Self { start, end, copy, leader_epoch, rewinds, compared, created_by_ms: time_ms, ..Self::default() }
     }
 
-    /// Has the whole copy uploaded again, once its partition has a leader.
-    pub(crate) fn lose_anchor(&mut self) {
-        let (first, end) = (self.copy.first, stored_offset(&self.copy));
-        self.copy.unanchored = (first < end).then(|| digest::unknown(first, end));
-        self.compared = self.copy.unanchored;
+    /// Goes back to an earlier anchor, under which the copy was `then`. Without one, nothing of it is proven.
+    pub(crate) fn lose_anchor(&mut self, then: Option<&pb::Copy>) {
+        let (copy, end) = (&self.copy, stored_offset(&self.copy));
+        let unanchored = match then.filter(|then| then.generation == copy.generation) {
+            Some(then) => {
+                let (base, sum) = (stored_offset(then), copy.sum.wrapping_sub(then.sum));
+                let later = pb::Digest { base, end, sum, is_altered: true, is_unknown: false };
+                then.unanchored.map_or(later, |earlier| digest::joined(earlier, later))
+            }
+            None => digest::unknown(copy.first, end),
+        };
+        self.copy.anchored_index = then.map_or(0, |then| then.anchored_index);
+        self.copy.unanchored = (unanchored.base < end).then_some(unanchored);
+        self.compared = self.copy.unanchored.map(|all| digest::empty(all.base));
     }
 
     /// Returns whether the next anchor will cover anything new.
     pub(crate) fn await_anchor(&mut self) -> bool {
         self.anchoring = self.copy.unanchored.filter(|_| self.compared.is_none()).map(|all| digest::empty(all.end));
+        self.anchoring_index = self.copy.index.as_ref().map_or(0, |index| index.round);
         self.anchoring.is_some()
     }
 
     pub(crate) fn anchored(&mut self) {
         if let Some(later) = self.anchoring.take() {
             self.copy.unanchored = (later.base < later.end).then_some(later);
+            self.copy.anchored_index = self.anchoring_index;
         }
     }
 
@@ -183,6 +197,13 @@ impl Entry {
             }
         }
         if let Some(restart) = &report.restart {
+            if let Some(seal) = report.earlier_seal.filter(|_| restart.keeps_index) {
+                // Retention has passed all stretches since the order, so they may have expired.
+                if self.copy.index.is_none() {
+                    return Taken::Nothing;
+                }
+                go_back(&mut self.copy, seal);
+            }
             self.restart(restart);
         }
         let was_current = self.is_checked && (self.leader_epoch, self.rewinds) == (report.leader_epoch, report.rewinds);
@@ -194,6 +215,7 @@ impl Entry {
         };
         self.copy.stored = Some(pb::Position { offset: last.end, epoch: Some(last.epoch) });
         self.copy.fingerprint = report.fingerprint;
+        self.copy.sum = self.copy.sum.wrapping_add(report.digest.unwrap_or_default().sum);
         self.copy.unanchored = self.copy.unanchored.into_iter().chain(report.digest).reduce(digest::joined);
         self.anchoring = self.anchoring.zip(report.digest).map(|(so_far, next)| digest::joined(so_far, next));
         add_prefixes(&mut self.copy.producer_prefixes, report.producer_prefixes);

@@ -2,16 +2,18 @@
 //!
 //! Invariant: whoever runs it gives it exactly one [`Done`] for each [`Job`], within a bounded time.
 
-use archive::{Archive, CutHash, CutOutcome, EncodedCut, State};
+use archive::{Archive, CutHash, CutOutcome, EncodedCut, Mapped, State};
 use bytes::Bytes;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::BrokerId;
 use protocol::rpc::pb::archive::v1::{Catalog, Cut, ObjectRef};
 use protocol::rpc::pb::archivist::v1::{BrokerRequest, BrokerResponse};
 use protocol::rpc::pb::links::v1::DescribeLinksResponse;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::check::{self, Check, Checked};
+use crate::proven::KnownAnchors;
 use crate::review::{self, Attempt, Reviewed};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,6 +51,7 @@ pub enum StoreJob {
     /// `taking_over`: the id of a term that needs only the head of the newest cut, unless it has written that itself.
     Load {
         taking_over: Option<u64>,
+        anchors: KnownAnchors,
     },
     WriteCatalog {
         round: u64,
@@ -59,6 +62,7 @@ pub enum StoreJob {
     Write(EncodedCut),
     Check(Box<Check>),
     Review(Attempt),
+    Map(RangeInclusive<u64>),
 }
 
 #[derive(Debug)]
@@ -73,6 +77,7 @@ pub enum StoreDone {
     GoneBack,
     Checked(Box<Checked>),
     Reviewed(Reviewed),
+    Mapped(Mapped),
 }
 
 /// Where the history stands.
@@ -85,6 +90,8 @@ pub struct Loaded {
     pub(crate) message: Bytes,
     /// None after a take-over.
     pub(crate) state: Option<State>,
+    /// If a recovery has lost the newest cut's anchor: as of the last cut whose anchor is left.
+    pub(crate) anchored: Option<State>,
 }
 
 pub async fn run_store_job(archive: &Archive, job: StoreJob) -> Result<StoreDone, ApiError> {
@@ -100,8 +107,11 @@ fn history_gone(archive: &Archive) -> ApiError {
 
 async fn attempt(archive: &Archive, job: StoreJob) -> Result<StoreDone, ApiError> {
     Ok(match job {
-        StoreJob::Load { taking_over } => {
+        StoreJob::Load { taking_over, anchors } => {
             let mut loaded = load(archive, taking_over).await?;
+            if loaded.state.is_some() {
+                loaded.anchored = anchors.before_loss(archive, &loaded.head).await?;
+            }
             // Release 0.3 has read nothing back.
             loaded.head.read_back_ms = loaded.head.read_back_ms.max(archive.history().began_ms);
             StoreDone::Loaded(Box::new(loaded))
@@ -110,6 +120,7 @@ async fn attempt(archive: &Archive, job: StoreJob) -> Result<StoreDone, ApiError
         StoreJob::Encode(cut, before) => StoreDone::Encoded(archive.encode_cut(&cut, &before)?),
         StoreJob::Check(order) => StoreDone::Checked(Box::new(check::run(archive, *order).await?)),
         StoreJob::Review(order) => StoreDone::Reviewed(review::run(archive, &order).await?),
+        StoreJob::Map(cuts) => StoreDone::Mapped(archive.map_cuts(cuts).await?),
         StoreJob::Write(cut) => write(archive, &cut).await?,
     })
 }
@@ -141,10 +152,16 @@ async fn load(archive: &Archive, taking_over: Option<u64>) -> Result<Loaded, Api
         };
         if cut.author.is_none_or(|author| author.term_id != term_id) {
             let head = Cut { number, topics: Vec::new(), groups: Vec::new(), ..cut };
-            return Ok(Loaded { head, hash, message, state: None });
+            return Ok(Loaded { head, hash, message, state: None, anchored: None });
         }
     }
     let newest = archive.read_cut(number).await?;
     let state = archive.state_at(&newest).await?;
-    Ok(Loaded { head: state.head().clone(), hash: state.hash(), message: newest.message, state: Some(state) })
+    Ok(Loaded {
+        head: state.head().clone(),
+        hash: state.hash(),
+        message: newest.message,
+        state: Some(state),
+        anchored: None,
+    })
 }

@@ -1,13 +1,14 @@
 //! What uploads and seals need of the broker that they run on.
 
 use archive::Archive;
+use archive::limits::MAP_CUTS_MAX;
 use futures_util::future::BoxFuture;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::extract::{Extract, ExtractRequest};
 use protocol::ids::Millis;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use crate::limits::{FULL_AFTER_MS, OWN_PACK_BYTES, PACK_BYTES, READ_BYTES, THROTTLED_READS_PER_SECOND};
+use crate::limits::{ANCHOR_MS, FULL_AFTER_MS, OWN_PACK_BYTES, PACK_BYTES, READ_BYTES, THROTTLED_READS_PER_SECOND};
 
 /// The logs that a broker leads.
 pub trait Logs: Send + Sync {
@@ -26,11 +27,20 @@ pub struct Tuning {
     pub own_bytes: usize,
     pub read_bytes: usize,
     pub full_after_ms: Millis,
+    pub map_cuts: u64,
+    pub anchor_ms: Millis,
 }
 
 impl Default for Tuning {
     fn default() -> Self {
-        Self { pack_bytes: PACK_BYTES, own_bytes: OWN_PACK_BYTES, read_bytes: READ_BYTES, full_after_ms: FULL_AFTER_MS }
+        Self {
+            pack_bytes: PACK_BYTES,
+            own_bytes: OWN_PACK_BYTES,
+            read_bytes: READ_BYTES,
+            full_after_ms: FULL_AFTER_MS,
+            map_cuts: MAP_CUTS_MAX,
+            anchor_ms: ANCHOR_MS,
+        }
     }
 }
 

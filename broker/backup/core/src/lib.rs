@@ -23,6 +23,7 @@ mod lost_start;
 mod mirrored_offsets;
 mod offsets;
 mod pace;
+mod proven;
 mod review;
 mod seal;
 #[cfg(test)]

@@ -110,3 +110,8 @@ pub const FINDINGS_MAX: usize = 256;
 pub const FINDING_PAUSE_MS: Millis = 1_000;
 /// A backup that has not been read back in full for this long is reported, ms. The default rate downloads 2.7 TB in that time.
 pub const UNREAD_MS: Millis = 30 * 24 * 60 * 60 * 1_000;
+
+/// Pause after each pass over the maps, ms. Their loss costs only time, so they leave most of the rate to the records.
+pub const MAP_PASS_PAUSE_MS: Millis = 6 * 60 * 60 * 1_000;
+/// Pause after a map could not be written, ms. Each attempt downloads its cuts again.
+pub const MAP_RETRY_MS: Millis = 60_000;

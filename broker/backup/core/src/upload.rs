@@ -6,11 +6,11 @@
 //! * Invariants: the answer names only places that are stored, in order and without a gap, all read within one leadership. At most
 //!   [`PACKS_IN_MEMORY`] packs exist at a time, whatever the backlog.
 
-use archive::limits::BLOCK_BYTES;
+use archive::limits::{BLOCK_BYTES, CALLS_IN_FLIGHT};
 use archive::{ArchiveError, PackWriter};
 use bytes::Bytes;
 use futures_util::StreamExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::FuturesOrdered;
 use protocol::batch::{self, Sample};
 use protocol::error::{ApiError, ErrorCode};
@@ -34,6 +34,7 @@ use crate::digest::{self, Comparison};
 use crate::leader::Leader;
 use crate::limits::{ERRORS_EXPLAINED_MAX, PACKS_IN_MEMORY, PLACES_MAX, READ_PARTITIONS_MAX, SPREAD_READ_BYTES};
 use crate::pace::Pace;
+use crate::proven::{earlier_seal, go_back};
 
 /// Carries out an order. Partitions that it has not come to in time are left out of the answer.
 pub async fn upload(leader: Leader<'_>, request: Upload) -> Uploaded {
@@ -42,6 +43,7 @@ pub async fn upload(leader: Leader<'_>, request: Upload) -> Uploaded {
     let began_at = leader.now();
     let deadline = began_at.saturating_add(request.within_ms.into());
     compare(leader, &mut parts, deadline - u64::from(request.within_ms / 2)).await;
+    go_back_to_proven(leader, &mut parts, deadline - u64::from(request.within_ms / 4)).await;
     let offsets = parts.iter().map(|part| part.upto.saturating_sub(part.read_to)).fold(0, u64::saturating_add);
     let pace = Pace::new(began_at, request.spread_ms.into(), offsets);
     let mut run =
@@ -100,6 +102,20 @@ async fn compare(leader: Leader<'_>, parts: &mut [Part], deadline: Millis) {
     }
 }
 
+/// Gives up the unproven stretches of copies that differ from their logs. Those that it does not come to wait for the next order.
+async fn go_back_to_proven(leader: Leader<'_>, parts: &mut [Part], deadline: Millis) {
+    let mut differing = Vec::new();
+    for part in parts {
+        if let Some(comparison) = part.comparison.filter(|both| both.is_done() && both.differs()) {
+            part.is_postponed = true;
+            differing.push(part.keep_proven(leader, comparison.copy.base));
+        }
+    }
+    while !differing.is_empty() && leader.now() < deadline {
+        join_all(differing.split_off(differing.len().saturating_sub(CALLS_IN_FLIGHT))).await;
+    }
+}
+
 /// One partition of the order.
 struct Part {
     at: TopicPartition,
@@ -112,6 +128,8 @@ struct Part {
     compared_in: Option<u32>,
     rewound: Option<Rewound>,
     comparison: Option<Comparison>,
+    /// It differs from the log, and a later order has to find out how much of it stays.
+    is_postponed: bool,
     /// Of all that was read, after each read. A pack has whole reads.
     digests: Vec<pb::Digest>,
     read_to: u64,
@@ -140,6 +158,7 @@ impl Part {
             compared_in,
             rewound,
             comparison,
+            is_postponed: false,
             digests: Vec::new(),
             read_to,
             fingerprint: None,
@@ -149,12 +168,23 @@ impl Part {
         })
     }
 
+    /// It stays postponed while the store does not answer.
+    async fn keep_proven(&mut self, leader: Leader<'_>, offset: u64) {
+        let found = earlier_seal(leader.archive, &self.copy, offset).await;
+        self.report.error = found.clone().err().map(|error| ApiError::from(error).into());
+        let Ok(found) = found else { return };
+        if let Some(seal) = found.clone() {
+            go_back(&mut self.copy, seal);
+        }
+        (self.is_postponed, self.report.earlier_seal) = (false, found);
+    }
+
     fn has_news(&self) -> bool {
         self.checked.is_some() || self.report.error.is_some() || self.report.compared.is_some()
     }
 
     fn is_comparing(&self) -> bool {
-        self.comparison.is_some_and(|comparison| !comparison.is_done())
+        self.is_postponed || self.comparison.is_some_and(|comparison| !comparison.is_done())
     }
 
     fn held_bytes(&self) -> usize {

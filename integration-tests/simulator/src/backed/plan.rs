@@ -36,6 +36,18 @@ struct TuningFields {
     own_bytes: usize,
     read_bytes: usize,
     full_after_ms: Millis,
+    #[serde(default = "usual_map_cuts")]
+    map_cuts: u64,
+    #[serde(default = "usual_anchor_ms")]
+    anchor_ms: Millis,
+}
+
+fn usual_anchor_ms() -> Millis {
+    Tuning::default().anchor_ms
+}
+
+fn usual_map_cuts() -> u64 {
+    Tuning::default().map_cuts
 }
 
 /// The backup of one cluster.
@@ -100,6 +112,7 @@ impl BackupPlan {
             own_bytes: *rng.one_of(&[2_048, 16_384]),
             read_bytes: *rng.one_of(&[1_024, 16_384]),
             full_after_ms: *rng.one_of(&[5_000, 20_000]),
+            ..Tuning::default()
         };
         Self {
             start_at_ms: *rng.one_of(&[1_500, 1_500, 1_500, 6_000, 12_000]),
@@ -134,12 +147,14 @@ impl BackupPlan {
     pub(crate) fn validate(&self) -> Result<(), String> {
         within("store_delay_ms", self.store_delay_ms, 1..=1_000)?;
         within("pipelines", self.pipelines as u64, 0..=100)?;
+        within("map_cuts", self.tuning.map_cuts, 1..=usual_map_cuts())?;
         let Tuning { pack_bytes, own_bytes, read_bytes, .. } = self.tuning;
         for bytes in [pack_bytes, own_bytes, read_bytes] {
             within("a size in tuning", bytes as u64, 1_024..=1 << 30)?;
         }
         let times = [
             ("start_at_ms", self.start_at_ms, 0),
+            ("anchor_ms", self.tuning.anchor_ms, 1),
             ("outage_ms", self.outage_ms, 0),
             ("keep_ms", self.keep_ms.unwrap_or(0), 0),
             ("fill_delay_ms", self.fill_delay_ms, 0),

@@ -143,7 +143,6 @@ impl Backed {
     /// Only the store's clients see the damage, so the laws notice whatever those delete or write wrongly because of it.
     fn damage_object(&mut self) {
         let Some(name) = self.rng.shuffled(&self.bucket.objects.names()).pop() else { return };
-        // A take-over begins a new chain after a damaged cut, which the laws would take for a fork of the sound one.
         if name.contains("/cuts/") && self.plan.incidents.contains(&Incident::TakeOver) {
             return;
         }

@@ -48,6 +48,7 @@ struct Inner {
     objects: BTreeMap<String, Object>,
     now_ms: u64,
     calls: BTreeMap<Op, u64>,
+    bytes_read: u64,
     faults: Option<Faults>,
     /// That of the present call.
     fault: Option<Fault>,
@@ -63,7 +64,8 @@ impl Inner {
         self.objects.insert(name.to_owned(), Object { bytes, created_ms: self.now_ms, locked_until_ms: 0 });
     }
 
-    fn deliver(&self, bytes: Bytes) -> Bytes {
+    fn deliver(&mut self, bytes: Bytes) -> Bytes {
+        self.bytes_read += bytes.len() as u64;
         if self.fault != Some(Fault::Flip) || bytes.is_empty() {
             return bytes;
         }
@@ -128,6 +130,10 @@ impl MemoryStore {
 
     pub fn calls(&self, op: Op) -> u64 {
         self.inner().calls.get(&op).copied().unwrap_or(0)
+    }
+
+    pub fn bytes_read(&self) -> u64 {
+        self.inner().bytes_read
     }
 
     /// `faults` is asked about each call, and must not use the store.

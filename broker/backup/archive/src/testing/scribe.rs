@@ -45,6 +45,7 @@ pub struct Scribe {
     logs: BTreeMap<TopicPartition, Log>,
     groups: BTreeMap<String, GroupOffsets>,
     pending: Vec<Completion>,
+    mapped: u64,
 }
 
 impl Scribe {
@@ -64,6 +65,7 @@ impl Scribe {
             logs: BTreeMap::new(),
             groups: BTreeMap::new(),
             pending: Vec::new(),
+            mapped: 0,
         }
     }
 
@@ -169,6 +171,12 @@ impl Scribe {
         number
     }
 
+    /// Writes a map of the cuts since the last one.
+    pub fn map(&mut self) {
+        let mapped = block_on(self.archive.map_cuts(self.mapped + 1..=self.state.head().number));
+        self.mapped = mapped.expect("the store takes a map").upto;
+    }
+
     /// All batches that were produced.
     pub fn log(&self, at: TopicPartition) -> Vec<u8> {
         self.batches(at, 0..u64::MAX)
@@ -200,6 +208,7 @@ impl Scribe {
             full: if is_full { number } else { head.full },
             oldest_round: head.oldest_round.max((number + 1).saturating_sub(self.open_rounds)),
             inexact: self.inexact.take(),
+            mapped: self.mapped,
             topics,
             groups: groups.cloned().collect(),
             ..head.clone()

@@ -5,6 +5,7 @@ mod copying;
 mod damage;
 mod expiry;
 mod format;
+mod maps;
 mod mending;
 mod reading;
 

@@ -5,6 +5,7 @@
 //!
 //! Invariant: a loaded copy is continued only after a leader has found the same digest in its log.
 
+use archive::State;
 use protocol::metadata::batch::chain;
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::archive::v1 as pb;
@@ -12,7 +13,7 @@ use protocol::rpc::pb::cuts::v1::Inexact;
 
 use super::{Archivist, named};
 use crate::entry::Entry;
-use crate::limits::{ANCHOR_BYTES, ANCHOR_MS};
+use crate::limits::ANCHOR_BYTES;
 
 #[derive(Debug, Default)]
 pub(super) struct Anchors {
@@ -37,13 +38,16 @@ impl Archivist {
         !is_older && author.anchor.is_some_and(|id| !backup.has_anchor(id))
     }
 
-    /// After the history was loaded. If a recovery has lost the anchor, or the cut is very old, nothing vouches for any record.
-    pub(super) fn load_anchor(&mut self) {
+    /// After the history was loaded. If the image lacks its anchor, that of the `earlier` state takes its place.
+    pub(super) fn load_anchor(&mut self, earlier: Option<&State>) {
         let work = &mut self.work;
-        let named = work.state.head().author.and_then(|author| author.anchor);
-        let current = named.filter(|id| self.image.backup.has_anchor(*id));
-        if current != named {
-            work.entries.values_mut().for_each(Entry::lose_anchor);
+        let anchor_of = |state: &State| state.head().author?.anchor;
+        let mut current = anchor_of(&work.state);
+        if current.is_some_and(|id| !self.image.backup.has_anchor(id)) {
+            current = earlier.and_then(anchor_of);
+            for (at, entry) in &mut work.entries {
+                entry.lose_anchor(earlier.and_then(|state| state.row(*at)?.copy.as_ref()));
+            }
         }
         work.anchors = Anchors { current, due_ms: work.head.elapsed_ms, ..Anchors::default() };
     }
@@ -54,7 +58,8 @@ impl Archivist {
         let places = cut.topics.iter().flat_map(|topic| &topic.rows).flat_map(|row| &row.places);
         anchors.bytes += places.map(|place| u64::from(place.length)).sum::<u64>();
         // The periods go on from term to term, however short those are.
-        let is_due = cut.elapsed_ms / ANCHOR_MS > anchors.due_ms / ANCHOR_MS || anchors.bytes >= ANCHOR_BYTES;
+        let period_ms = self.tuning.anchor_ms;
+        let is_due = cut.elapsed_ms / period_ms > anchors.due_ms / period_ms || anchors.bytes >= ANCHOR_BYTES;
         if !is_due || anchors.wanted.is_some() {
             return;
         }

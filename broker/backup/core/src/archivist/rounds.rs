@@ -273,6 +273,7 @@ impl Archivist {
             damaged_before: self.status.damaged_before.min(number + 1),
             damaged_rounds: self.damaged_rounds(),
             lost_rounds: self.lost_rounds(),
+            mapped: work.maps.mapped,
             read_back_ms: self.status.read_back_ms.unwrap_or(0),
             was_queued,
             inexact,
@@ -346,6 +347,7 @@ impl Archivist {
         self.ask_for_anchor(&cut);
         self.order_seals();
         self.send_keeps(now.mono);
+        self.order_map(&cut, now);
         Ok(())
     }
 }

@@ -1,9 +1,11 @@
 //! Clones that were copied with their memory: they have the same terms, tenures and leader epochs as their originals.
 
-use archive::testing::block_on;
+use archive::store::StoreError;
+use archive::testing::{Fault, block_on};
 use futures_util::future::BoxFuture;
 use protocol::error::ApiError;
 use protocol::extract::{Extract, ExtractRequest};
+use protocol::metadata::record::ConfigResource;
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::archivist::v1::{PartitionUpload, Upload};
 
@@ -75,6 +77,51 @@ fn a_copy_is_neither_exact_nor_anchored_until_it_is_compared() {
     clone.log(0).damaged_below = 0;
     let stopped = clone.appoint();
     clone.halted(&stopped);
+}
+
+#[test]
+fn after_a_recovery_that_has_lost_anchors_only_the_later_uploads_are_compared() {
+    for differs in [false, true] {
+        let (mut world, mut running, _) = parted();
+        for _ in 0..2 {
+            world.produce(0, 5);
+            world.anchor_all(&mut running);
+        }
+        assert_eq!((world.copy(0).unanchored, world.image.backup.anchors.len()), (None, 3));
+        world.image.backup.anchors.truncate(1);
+        world.image.cluster.incarnation += 1 << 40;
+        if differs {
+            world.log(0).others = 86..87;
+        } else {
+            world.log(0).damaged_below = 40;
+        }
+        let running = world.appoint();
+        assert_eq!((world.problems(&running).len(), world.copy(0).generation > 1), (0, differs));
+        world.assert_backed_up();
+    }
+}
+
+#[test]
+fn a_copy_that_was_sealed_since_the_anchor_keeps_its_earlier_stretches() {
+    let mut world = World::new(1, SMALL);
+    world.configure(ConfigResource::Cluster, "backup.seal.bytes", "8192");
+    world.produce(0, 150);
+    let mut running = world.appoint();
+    world.anchor_all(&mut running);
+    let anchored = world.copy(0).index;
+    world.produce(0, 150);
+    (0..3).for_each(|_| world.round(&mut running));
+    assert_eq!(archive::tail_base(&world.copy(0)), 300);
+    world.log(0).epochs.truncate(200);
+    world.elect(0, true);
+    world.log(0).damaged_below = 150;
+    let away = || Fault::Before(StoreError::Unreachable("no answer".to_owned()));
+    world.store.set_faults(move |_, name| name.contains("/indexes/").then(away));
+    let mut running = world.appoint();
+    world.store.set_faults(|_, _| None);
+    world.round(&mut running);
+    assert!(anchored.is_some() && world.copy(0).index == anchored);
+    world.assert_backed_up();
 }
 
 struct SlowLogs<'a>(&'a World);

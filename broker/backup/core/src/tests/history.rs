@@ -393,3 +393,31 @@ fn a_topic_that_holds_up_the_backup_is_named_with_the_rpo_of_all_else() {
     world.round(&mut running);
     assert_eq!(running.archivist.describe(false, world.now).partial, None);
 }
+
+#[test]
+fn a_take_over_after_a_damaged_cut_is_no_fork_when_that_cut_is_put_back() {
+    let (mut world, _) = begun();
+    let name = world.store.names().into_iter().find(|name| name.contains("/cuts/")).unwrap();
+    let intact = world.store.get(&name).unwrap();
+    world.store.put(&name, intact.slice(1..));
+    let mut running = world.begin_term(true);
+    world.run(&mut running, 0);
+    world.store.put(&name, intact);
+    assert_eq!(world.newest_cut(), 2);
+    world.assert_backed_up();
+}
+
+#[test]
+fn cuts_are_mapped_and_a_lost_map_is_written_again() {
+    let mut world = World::new(1, Tuning { map_cuts: 8, ..SMALL });
+    world.produce(0, 3);
+    let mut running = world.appoint();
+    let maps = |world: &World| Vec::from_iter(world.store.names().into_iter().filter(|name| name.contains("/maps/")));
+    world.run(&mut running, 17 * INTERVAL_MS);
+    assert_eq!(maps(&world).len(), 2);
+    world.store.remove(&maps(&world)[1]);
+    let mut running = world.appoint();
+    world.run(&mut running, 3 * INTERVAL_MS);
+    assert_eq!(maps(&world).len(), 2);
+    world.assert_backed_up();
+}

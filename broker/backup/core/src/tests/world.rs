@@ -26,7 +26,14 @@ use crate::{Archivist, Done, Job, Leader, Logs, Now, Throttle, Tuning, run_store
 
 pub(super) const INTERVAL_MS: Millis = 5_000;
 /// A batch of one record has about 80 bytes.
-pub(super) const SMALL: Tuning = Tuning { pack_bytes: 2_048, own_bytes: 1_024, read_bytes: 512, full_after_ms: 60_000 };
+pub(super) const SMALL: Tuning = Tuning {
+    pack_bytes: 2_048,
+    own_bytes: 1_024,
+    read_bytes: 512,
+    full_after_ms: 60_000,
+    map_cuts: archive::limits::MAP_CUTS_MAX,
+    anchor_ms: crate::limits::ANCHOR_MS,
+};
 
 pub(super) fn at(number: u32) -> TopicPartition {
     partition(1, number)
@@ -323,6 +330,7 @@ impl World {
                 is_settled: true,
                 plain_from: log.open_from.is_none().then_some(log.plain_from),
                 forgotten: None,
+                compacted_to: 0,
             }
         };
         let mut ids: Vec<_> = self.logs.0.keys().map(|at| at.topic).collect();

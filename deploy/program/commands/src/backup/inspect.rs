@@ -172,6 +172,7 @@ async fn check(opened: &Opened, id: HistoryId, arguments: &Verify) -> Result<Fin
         "bytes": found.bytes,
         "damage": found.damage.iter().map(damage_json).collect::<Value>(),
         "omitted_damage": found.omitted,
+        "warnings": found.warnings,
     });
     let (cuts, objects) = (counted(found.cuts, "cut"), counted(found.objects, "object"));
     let mut text = facts(&[
@@ -180,6 +181,7 @@ async fn check(opened: &Opened, id: HistoryId, arguments: &Verify) -> Result<Fin
         ("checked", format!("{cuts}, {objects}, {}", size(found.bytes))),
         ("result", verdict),
     ]);
+    text.extend(found.warnings.iter().map(|warning| format!("\nwarning: {warning}\n")));
     text.extend(found.damage.iter().map(damage_text));
     text.extend((found.omitted > 0).then(|| format!("\nand {} more\n", found.omitted)));
     Ok(Finding { json, text, exit })
