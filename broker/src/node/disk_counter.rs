@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use transport::machine::{SpawnError, Worker};
 
+use super::StartError;
 use broker_engine::disk::counter::DiskCounter;
 use broker_engine::limits::DISK_COUNTER_STEP_MS;
 use broker_membership::handles::Handles;
@@ -18,9 +19,9 @@ pub(super) fn start(
     me: BrokerId,
     storage: Arc<dyn Storage>,
     registered: watch::Receiver<Option<BrokerEpoch>>,
-) -> Result<Worker, SpawnError> {
+) -> Result<Worker, StartError> {
     let (images, vitals, stop) = (handles.images.clone(), handles.vitals.clone(), handles.stop.clone());
-    let mut counter = DiskCounter::load(storage, &handles.data_dir);
+    let mut counter = DiskCounter::load(storage, &handles.data_dir)?;
     vitals.set_disk_counter(counter.value());
     let running = async move {
         let mut is_failing = false;
@@ -35,5 +36,5 @@ pub(super) fn start(
             is_failing = stored.is_err();
         }
     };
-    Worker::start("disk-counter", move || Ok::<_, SpawnError>(running))
+    Ok(Worker::start("disk-counter", move || Ok::<_, SpawnError>(running))?)
 }

@@ -73,7 +73,10 @@ impl KnownDisks {
 impl Node {
     /// A process has started.
     pub(super) fn load_counter(&mut self, now: Millis) {
-        self.counter = Some(DiskCounter::load(Arc::new(self.disk.clone()), Path::new(ROOT)));
+        let load = || DiskCounter::load(Arc::new(self.disk.clone()), Path::new(ROOT));
+        // A broker would have to be started again.
+        let counter = load().or_else(|_| self.disk.unhooked(load));
+        self.counter = Some(counter.expect("only a fault makes a read fail"));
         self.counted_at = self.clock.shows(now);
     }
 
@@ -100,11 +103,7 @@ impl World {
         known.counters.expose(register, counter);
         let is_exposed = register.previous_epoch.is_none();
         self.laws.tally.saw_if(is_exposed, Sometimes::OldDiskRecognised);
-        // Damage to the file leaves no counter, and that does not make a disk old.
-        let is_only_damaged =
-            counter == 0 && self.nodes.get(&id).is_some_and(|node| node.may_not_start && !node.is_from_snapshot);
-        let is_right =
-            if is_exposed { is_tainted } else { is_only_damaged || !has_newer(&known.heard, (id, claimed, counter)) };
+        let is_right = if is_exposed { is_tainted } else { !has_newer(&known.heard, (id, claimed, counter)) };
         let what = || format!("broker {id} claims epoch {claimed} with counter {counter}; taken for old: {is_exposed}");
         holds(Law::OldDisksAreRecognised, is_right, what)
     }

@@ -273,6 +273,7 @@ fn a_snapshot_of_the_only_replica_leads_only_on_command_even_after_a_power_failu
     cluster.kill_all();
     cluster.delete_data(old);
     damage::copy(&snapshot, &cluster.data_dir(old));
+    std::fs::write(cluster.data_dir(old).join("disk-counter"), "damaged").expect("a sound disk");
     cluster.start_all();
     cluster.run_soon("partition elect events/0 --unclean --yes");
     assert!(cluster.run_or("explain partition events/0", &[0, 3]).contains("above offset 100 may be lost"));
