@@ -1,8 +1,8 @@
 //! Elects a leader by comparing logs, when all candidates have restarted (docs/design.md, "Restarts").
 //!
 //! Any of them may run on an old copy of its disk, so the longest log of two or more members wins. Replicas that are away are waited
-//! for, but never for ever. If a better log may still exist then, the leader epoch is marked as unclean, so that the other replicas keep
-//! and report whatever they have to cut.
+//! for, but only briefly if a leader would be of any use. If a better log may still exist then, the leader epoch is marked as unclean, so
+//! that the other replicas keep and report whatever they have to cut.
 
 use super::electorate::Electorate;
 use super::unclean::reported;
@@ -13,11 +13,12 @@ use crate::decide::membership::fencing::is_alive;
 use crate::decide::membership::replaced_disks::has_own_disk;
 use crate::decide::sessions::Sessions;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
-use protocol::metadata::configs::FlushPolicy;
+use protocol::metadata::configs::{BROKER_GONE, FlushPolicy, Placement};
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::{LossCause, PartitionChange, RecoveryState};
+use protocol::metadata::names::TRANSACTIONS_TOPIC;
+use protocol::metadata::record::{ConfigResource, LossCause, PartitionChange, RecoveryState};
 use protocol::metadata::recovery::{epoch_floor, is_across_recovery};
-use protocol::metadata::topics::Partition;
+use protocol::metadata::topics::{Partition, changed};
 
 /// The best election that the reports so far allow.
 pub(crate) struct Outcome {
@@ -25,7 +26,7 @@ pub(crate) struct Outcome {
     pub(crate) change: PartitionChange,
     /// Replicas that may have a better log, and are silent or not active.
     pub(crate) missing: Vec<BrokerId>,
-    /// How much longer they are waited for.
+    /// How much longer they are waited for. The maximum stands for no limit.
     pub(crate) wait_ms: Millis,
 }
 
@@ -81,18 +82,17 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
         let limit = if is_starting(silent) { COMPARISON_WAIT_MS } else { COMPARISON_WAIT_MS_MIN };
         deadline = deadline.max(Some(agreed_at + patience(&silent).min(limit)));
     }
-    let wait_ms = deadline.map_or(0, |deadline| deadline.saturating_sub(now.mono));
-
     let mut change = electorate.install(at.partition, old, leader)?;
+    let mut wait_ms = deadline.map_or(0, |deadline| deadline.saturating_sub(now.mono));
+    if topic.name == TRANSACTIONS_TOPIC && !has_witness && electorate.rule(&changed(old, &change)).min_replicas > 1 {
+        wait_ms = wait_ms.max(logs.coordinator_wait_ms(sessions, now, member, at, &missing));
+    }
     let may_diverge = has_witness && !witnesses().any(|(_, end)| continues(&own, end));
-    // Others may have lost unsynced records just after the topic had returned to `sync`, and a snapshot would hide that.
-    let may_hide_loss = !has_witness
-        && image.topic_config(at.topic).flush_policy == FlushPolicy::Sync
-        && logs.ends.iter().any(|(b, end)| !end.damaged && sessions.unconfirmed.has_failed_proof(*b, at));
     // A site that was given up has nothing to add if a survivor has only restarted itself, or has records from after the failover.
     let is_current = agreeing().chain([member]).any(|b| sessions.unconfirmed.vouches_for_disk(image, b))
         || best.last_epoch.is_some_and(|last| !is_across_recovery(LeaderEpoch(last), old.leader_epoch));
     let may_be_refuted = old.electable().any(|b| may_refute(&b) && !(is_current && logs.is_given_up(b)));
+    let may_hide_loss = !has_witness && logs.has_lost_unsynced(sessions, at);
     if leader != member || may_diverge || may_hide_loss || may_be_refuted || !rivals.is_empty() {
         change.recovery = Some(RecoveryState::Recovering);
     }
@@ -141,12 +141,12 @@ impl Outcome {
     /// For operators: why the election has not happened yet. None if it is due.
     pub(crate) fn why_waiting(&self) -> Option<String> {
         let missing: Vec<_> = self.missing.iter().map(|b| format!("broker {b}")).collect();
+        let limit = if self.wait_ms == Millis::MAX { String::new() } else { format!(" up to {} ms", self.wait_ms) };
         (self.wait_ms > 0).then(|| {
             format!(
-                "broker {} may have restarted from an old copy of its disk, so its election waits up to {} ms to compare its log with \
+                "broker {} may have restarted from an old copy of its disk, so its election waits{limit} to compare its log with \
                  that of {}; `seawall partition elect --unclean --now` ends the wait",
                 self.leader,
-                self.wait_ms,
                 missing.join(" or ")
             )
         })
@@ -189,6 +189,41 @@ impl Logs<'_> {
         let continues = member.log_end == 0 || (end.last_epoch == member.last_epoch && end.log_start < end.log_end);
         let is_current = end.last_epoch >= self.old.unclean_epoch.map(|epoch| epoch.0);
         continues && is_current && !end.damaged && end.log_end > member.log_end && end.log_start >= member.log_start
+    }
+
+    /// Whether a replica may have lost unsynced records just after the topic had returned to `sync`. A snapshot would hide that.
+    fn has_lost_unsynced(&self, sessions: &Sessions, at: TopicPartition) -> bool {
+        self.image.topic_config(at.topic).flush_policy == FlushPolicy::Sync
+            && self.ends.iter().any(|(b, end)| !end.damaged && sessions.unconfirmed.has_failed_proof(*b, at))
+    }
+
+    /// How much longer a member waits before it coordinates transactions, if its rule needs a second replica. It can decide nothing without
+    /// one, and would tear transactions if it were an old copy. So the wait begins only once there is one, or one could be made.
+    fn coordinator_wait_ms(
+        &self,
+        sessions: &Sessions,
+        now: Now,
+        member: BrokerId,
+        at: TopicPartition,
+        missing: &[BrokerId],
+    ) -> Millis {
+        let image = self.image;
+        let awaited = || missing.iter().copied().filter(|b| !is_left_behind(image, *b));
+        let is_arriving = |b: BrokerId| is_starting(image, sessions, now, b) || image.brokers.is_active(b);
+        let Some(patience) = awaited().map(|b| self.patience(sessions, b, is_arriving(b))).max() else { return 0 };
+        let gone_ms: Millis = match awaited().any(|b| image.placement(b) == Placement::Drain) {
+            true => 0,
+            false => image.config_number(ConfigResource::Cluster, BROKER_GONE).unwrap_or(0),
+        };
+        let since = sessions.unconfirmed.waits_since(member, at).unwrap_or(now.mono);
+        let others = image.brokers.iter().filter(|other| other.id != member && other.is_active());
+        let is_host = |b: BrokerId| self.old.hosts().any(|host| host == b);
+        let waits =
+            others.filter(|other| is_host(other.id) || image.placement(other.id) == Placement::Open).map(|other| {
+                let usable_at = if is_host(other.id) { 0 } else { since + gone_ms };
+                patience.saturating_sub(sessions.active_for(other, now.mono)).max(usable_at.saturating_sub(now.mono))
+            });
+        waits.min().unwrap_or(Millis::MAX)
     }
 
     /// For how long a replica that may have a better log is waited for.

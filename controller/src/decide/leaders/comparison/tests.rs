@@ -409,3 +409,46 @@ fn a_retired_member_of_a_leaderless_partition_leaves_the_elr_and_is_never_electe
     world.pass(2 * COMPARISON_WAIT_MS_MAX, &[1]);
     assert_eq!((elected(&world, at), world.partition(at).elr.clone()), (None, vec![b(2), b(3)]));
 }
+
+/// Broker 1 has been back alone for longer than any other topic waits. Broker 3 had left the ISR.
+fn lone_coordinator(brokers: usize, min_isr: &str) -> (World, TopicPartition) {
+    let mut world = World::at(&vec!["eu/dc1/r1"; brokers]);
+    let assignments = vec![wire::Assignment { replicas: vec![1, 2, 3] }];
+    let request = create(TRANSACTIONS_TOPIC, 0, 0, &[("min.insync.replicas", min_isr)]);
+    world.run(create_as(9, wire::CreateTopicRequest { assignments, ..request })).expect("created");
+    let at = TopicPartition { topic: topic_id(9), partition: 0 };
+    world.set_isr(at, &[1, 2]);
+    world.kill(&[1, 2, 3]);
+    come_back(&mut world, at, 1, 100);
+    world.pass(2 * COMPARISON_WAIT_MS_MAX, &[1, 4][..brokers - 2]);
+    (world, at)
+}
+
+#[test]
+fn a_lone_coordinator_begins_its_wait_for_a_longer_log_only_when_a_second_replica_is_back() {
+    let (mut world, at) = lone_coordinator(3, "2");
+    restart(&mut world, at, 3);
+    world.pass(2_000, &[1, 3]);
+    world.report_end(at, 3, 50);
+    world.pass(COMPARISON_WAIT_MS / 2, &[1, 3]);
+    assert_eq!(elected(&world, at), None);
+    come_back(&mut world, at, 2, 200);
+    assert_eq!(elected(&world, at), Some((2, false)));
+}
+
+#[test]
+fn a_lone_coordinator_is_elected_if_it_can_write_or_get_a_second_replica() {
+    let (world, at) = lone_coordinator(3, "1");
+    assert_eq!(elected(&world, at), Some((1, true)));
+
+    let (mut world, at) = lone_coordinator(3, "2");
+    come_back(&mut world, at, 3, 50);
+    world.pass(COMPARISON_WAIT_MS + 2_000, &[1, 3]);
+    assert_eq!(elected(&world, at), Some((1, true)));
+
+    let (mut world, at) = lone_coordinator(4, "2");
+    assert_eq!(elected(&world, at), None);
+    world.execute(configs(wire::ResourceKind::ResourceCluster, "", &[(BROKER_GONE, "200000")], &[])).expect("set");
+    world.pass(2_000, &[1, 4]);
+    assert_eq!(elected(&world, at), Some((1, true)));
+}
