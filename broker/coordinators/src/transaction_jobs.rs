@@ -29,8 +29,8 @@ pub trait Cluster: Send + Sync + 'static {
     /// Allocates producer ids that have never been used.
     fn producer_ids(&self) -> Result<Range<i64>, ApiError>;
 
-    /// Has health report this, and waits until the report is durable.
-    fn report(&self, doubt: String) -> impl Future<Output = ()> + Send;
+    /// Has health report these, and waits until the reports are durable.
+    fn report(&self, doubts: Vec<String>) -> impl Future<Output = ()> + Send;
 
     /// Has a broker write markers, and waits until they are committed.
     fn write_markers(
@@ -49,7 +49,10 @@ pub(crate) struct TransactionJobs<C> {
     began: Instant,
     markers: Markers,
     calls: FuturesUnordered<BoxFuture<'static, Answered>>,
-    reports: FuturesUnordered<BoxFuture<'static, ()>>,
+    /// Reports that wait for those under way, and are then stored together.
+    unreported: Vec<String>,
+    /// At most one, which returns how many reports it has stored.
+    reports: FuturesUnordered<BoxFuture<'static, usize>>,
     wants_producer_ids: bool,
     done: VecDeque<TransactionJobDone>,
 }
@@ -63,6 +66,7 @@ impl<C: Cluster> TransactionJobs<C> {
             began: Instant::now(),
             markers: Markers::new(epoch),
             calls: FuturesUnordered::new(),
+            unreported: Vec::new(),
             reports: FuturesUnordered::new(),
             wants_producer_ids: false,
             done: VecDeque::new(),
@@ -86,6 +90,17 @@ impl<C: Cluster> TransactionJobs<C> {
         }
     }
 
+    fn report(&mut self) {
+        if self.reports.is_empty() && !self.unreported.is_empty() {
+            let (cluster, doubts) = (Arc::clone(&self.cluster), std::mem::take(&mut self.unreported));
+            self.reports.push(Box::pin(async move {
+                let count = doubts.len();
+                cluster.report(doubts).await;
+                count
+            }));
+        }
+    }
+
     fn pause(&self) -> Duration {
         let ids_due = self.wants_producer_ids.then_some(PRODUCER_IDS_RETRY_MS);
         let markers_due = self.markers.due().map(|due| due.saturating_sub(self.now()));
@@ -99,16 +114,14 @@ impl<C: Cluster> Jobs<Coordinator> for TransactionJobs<C> {
         match job {
             TransactionJob::ProducerIds => self.wants_producer_ids = true,
             TransactionJob::Mark(marks) => self.markers.add(marks),
-            TransactionJob::Report(doubt) => {
-                let cluster = Arc::clone(&self.cluster);
-                self.reports.push(Box::pin(async move { cluster.report(doubt.to_string()).await }));
-            }
+            TransactionJob::Report(doubt) => self.unreported.push(doubt.to_string()),
         }
     }
 
     fn end(&mut self) {
         self.markers.end();
         self.calls.clear();
+        self.unreported.clear();
         self.reports.clear();
         self.done.clear();
         self.wants_producer_ids = false;
@@ -123,6 +136,7 @@ impl<C: Cluster> Jobs<Coordinator> for TransactionJobs<C> {
                 return TransactionJobDone::ProducerIds(ids);
             }
             self.send();
+            self.report();
             if let Some(done) = self.done.pop_front() {
                 return done;
             }
@@ -132,7 +146,7 @@ impl<C: Cluster> Jobs<Coordinator> for TransactionJobs<C> {
                     let now = self.now();
                     self.done.extend(self.markers.answered(call, outcome, now));
                 }
-                Some(()) = self.reports.next() => return TransactionJobDone::Reported,
+                Some(count) = self.reports.next() => self.done.extend((0..count).map(|_| TransactionJobDone::Reported)),
                 Ok(()) = self.applied.changed(), if self.markers.are_waiting() => {}
                 () = sleep(pause) => {}
             }

@@ -1,5 +1,6 @@
 //! Keeps the reports of transactions that may not have ended as their applications believe, for heartbeats to tell health. Each is one
-//! line in a file of its own. They are not in a coordinator's log, because that is what may have lost records.
+//! line, and those that come together share a file and its syncs. They are not in a coordinator's log, because that is what may have lost
+//! records.
 
 use log::LogError;
 use log::data_dir::DataDir;
@@ -7,6 +8,7 @@ use log::storage::{Storage, create_dir_durably, read_up_to};
 use protocol::batch::{self, Header, Limits, StoredRecord};
 use protocol::ids::TopicPartition;
 use protocol::rpc::pb::common::v1::{SetAside, TransactionsInDoubt};
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -19,10 +21,10 @@ use crate::limits::{DOUBT_EXAMPLE_BYTES, DOUBT_RETRY_MS, DOUBTS_MAX, SET_ASIDE_E
 use broker_engine::partition::set_aside::acknowledged_dir;
 
 const DIRECTORY: &str = "transactions-in-doubt";
-/// A name is `TIME-HASH` and one of these.
+/// A name is `TIME-LINES-HASH` and one of these. The hash is that of the first line without its details.
 const REPORTED: &str = ".txt";
 const DISMISSED: &str = ".dismissed";
-/// The report that is being written.
+/// The file that is being written.
 const UNFINISHED: &str = "new";
 
 /// The reports in a data directory. Cheap to clone. All writers have to be clones of one.
@@ -33,8 +35,17 @@ pub struct Doubts {
     /// Where acknowledged records are set aside.
     aside: PathBuf,
     writing: Arc<Mutex<()>>,
-    /// Reports that come in numbers queue here first, so that a refused client waits for at most one of them.
+    /// Reports that come in numbers queue here first, so that a refused client waits for at most one file of them.
     backlog: Arc<Mutex<()>>,
+}
+
+fn lines_in(name: &str) -> usize {
+    name.split('-').nth(1).and_then(|lines| lines.parse().ok()).unwrap_or(1)
+}
+
+/// What follows the last hyphen in the name of a file that begins with this report.
+fn ending(text: &str) -> String {
+    format!("{:016x}{REPORTED}", BuildHasherDefault::<DefaultHasher>::default().hash_one(text))
 }
 
 impl Doubts {
@@ -54,39 +65,70 @@ impl Doubts {
     /// The same with details that follow the text. A repetition may have other ones, and the first stay.
     pub async fn report_with(&self, text: String, details: String) -> bool {
         tracing::warn!(report = text, details, "a transaction is in doubt");
+        self.try_storing(vec![text], details).await
+    }
+
+    async fn try_storing(&self, texts: Vec<String>, details: String) -> bool {
         let (doubts, writing) = (self.clone(), Arc::clone(&self.writing).lock_owned().await);
         let store = move || {
             let _writing = writing;
-            let stored = doubts.store(&text, &details, clock::wall_ms(), DOUBTS_MAX);
+            let stored = doubts.store(&texts, &details, clock::wall_ms(), DOUBTS_MAX);
             stored.inspect_err(|error| tracing::warn!(%error, "the report of a transaction cannot be stored"))
         };
         matches!(machine::blocking(store).await, Ok(Ok(())))
     }
 
-    /// Tries until the report is durable.
-    pub async fn report_eventually(&self, text: String) {
+    /// Tries until all these reports are durable.
+    pub async fn report_eventually(&self, texts: Vec<String>) {
         let _turn = self.backlog.lock().await;
-        while !self.report(text.clone()).await {
-            tokio::time::sleep(Duration::from_millis(DOUBT_RETRY_MS)).await;
+        texts.iter().for_each(|text| tracing::warn!(report = text, "a transaction is in doubt"));
+        for texts in texts.chunks(DOUBTS_MAX) {
+            while !self.try_storing(texts.to_vec(), String::new()).await {
+                tokio::time::sleep(Duration::from_millis(DOUBT_RETRY_MS)).await;
+            }
         }
     }
 
-    fn store(&self, text: &str, details: &str, wall_ms: i64, most: usize) -> io::Result<()> {
+    /// Only a single text may have `details`. Removes the files that have none of the newest `most` reports.
+    fn store(&self, texts: &[String], details: &str, wall_ms: i64, most: usize) -> io::Result<()> {
         let (storage, unfinished) = (&*self.storage, self.dir.join(UNFINISHED));
-        let ending = format!("-{:016x}{REPORTED}", BuildHasherDefault::<DefaultHasher>::default().hash_one(text));
-        let kept = [self.names(DISMISSED)?, self.names(REPORTED)?].concat();
-        if !kept.iter().any(|name| name.ends_with(&ending)) {
+        let (dismissed, reported) = (self.names(DISMISSED)?, self.names(REPORTED)?);
+        let mut known = self.endings(&reported);
+        let new: Vec<&str> = texts.iter().map(String::as_str).filter(|text| known.insert(ending(text))).collect();
+        if let Some(first) = new.first() {
             create_dir_durably(storage, &self.dir)?;
             if storage.exists(&unfinished)? {
                 storage.remove(&unfinished)?;
             }
             let file = storage.create(&unfinished)?;
-            file.write_at(0, format!("{text}{details}\n").as_bytes())?;
+            file.write_at(0, format!("{}{details}\n", new.join("\n")).as_bytes())?;
             file.sync()?;
-            storage.rename(&unfinished, &self.dir.join(format!("{wall_ms:013}{ending}")))?;
-            kept.iter().rev().skip(most - 1).try_for_each(|name| storage.remove(&self.dir.join(name)))?;
+            storage.rename(&unfinished, &self.dir.join(format!("{wall_ms:013}-{}-{}", new.len(), ending(first))))?;
+            let mut kept = new.len();
+            for name in dismissed.iter().chain(&reported).rev() {
+                if kept >= most {
+                    storage.remove(&self.dir.join(name))?;
+                }
+                kept += lines_in(name);
+            }
         }
         storage.sync_dir(&self.dir)
+    }
+
+    /// The [`ending`] of each report in these files. One that cannot be read is merely stored again.
+    fn endings(&self, names: &[String]) -> BTreeSet<String> {
+        let shared = names.iter().filter(|name| lines_in(name) > 1);
+        let lines = shared.flat_map(|name| self.lines(name, usize::MAX).unwrap_or_default());
+        let first = names.iter().filter_map(|name| Some(name.rsplit_once('-')?.1.to_owned()));
+        lines.map(|line| ending(&line)).chain(first).collect()
+    }
+
+    /// The lines in the first `most` bytes of a file. Only the first one may be cut short.
+    fn lines(&self, name: &str, most: usize) -> io::Result<Vec<String>> {
+        let file = self.storage.open(&self.dir.join(name))?;
+        let bytes = read_up_to(&*file, 0, most.min(usize::try_from(file.len()?).unwrap_or(most)))?;
+        let text = String::from_utf8_lossy(&bytes);
+        Ok(text.rsplit_once('\n').map_or(&*text, |(whole, _)| whole).lines().map(str::to_owned).collect())
     }
 
     /// Oldest first.
@@ -135,17 +177,16 @@ impl Doubts {
             return Ok(aside);
         }
         let read = |name: &String| {
-            let file = self.storage.open(&self.dir.join(name));
-            match file.and_then(|file| read_up_to(&*file, 0, DOUBT_EXAMPLE_BYTES)) {
-                Ok(bytes) => String::from_utf8_lossy(&bytes).trim_end().to_owned(),
-                Err(error) => format!("failed to read {name} ({error})"),
-            }
+            self.lines(name, DOUBT_EXAMPLE_BYTES)
+                .unwrap_or_else(|error| vec![format!("failed to read {name} ({error})")])
         };
-        let overflow = (names.len() >= DOUBTS_MAX).then(|| format!("kept only the last {DOUBTS_MAX} reports"));
+        let count: usize = names.iter().map(|name| lines_in(name)).sum();
+        let overflow = (count >= DOUBTS_MAX)
+            .then(|| format!("reached the limit of {DOUBTS_MAX} reports, so older ones may be gone"));
         let in_doubt = Some(TransactionsInDoubt {
-            count: names.len() as u64,
+            count: count as u64,
             directory: self.dir.display().to_string(),
-            examples: overflow.into_iter().chain(names.iter().rev().take(SET_ASIDE_EXAMPLES).map(read)).collect(),
+            examples: overflow.into_iter().chain(names.iter().rev().flat_map(read).take(SET_ASIDE_EXAMPLES)).collect(),
         });
         Ok(Some(SetAside { in_doubt, ..aside.unwrap_or_default() }))
     }
@@ -195,14 +236,27 @@ mod tests {
         };
         assert_eq!(reported(), None);
         for (wall_ms, text) in (7..).zip(["a", "b", "c", "d", "c", "e"]) {
-            doubts.store(text, if wall_ms == 11 { " again" } else { "" }, wall_ms, 4).expect("room");
+            doubts.store(&[text.to_owned()], if wall_ms == 11 { " again" } else { "" }, wall_ms, 4).expect("room");
         }
         assert_eq!(reported(), Some((4, "edc".to_owned())));
         doubts.storage.create(&doubts.dir.join(UNFINISHED)).expect("room");
         doubts.dismiss().expect("a sound disk");
         assert_eq!(reported(), None);
-        doubts.store("e", "", 1, 4).expect("room");
+        doubts.store(&["e".to_owned()], "", 1, 4).expect("room");
         assert_eq!(reported(), Some((1, "e".to_owned())));
         assert_eq!(doubts.names("").expect("a sound disk").len(), 4);
+    }
+
+    #[tokio::test]
+    async fn reports_that_come_together_share_one_durable_file_and_are_not_repeated() {
+        let disk = MemStorage::new();
+        let doubts = Doubts::new(Arc::new(disk.clone()), "/doubts".into(), "/aside".into());
+        for ids in [0..1_000, 7..8, 500..1_500] {
+            doubts.report_eventually(ids.map(|id: u32| id.to_string()).collect()).await;
+        }
+        disk.crash(&mut || false);
+        let found = doubts.added_to(None).expect("a sound disk").and_then(|aside| aside.in_doubt).expect("reports");
+        assert_eq!((found.count, found.examples.len()), (1_500, SET_ASIDE_EXAMPLES));
+        assert_eq!(doubts.names("").expect("a sound disk").len(), 2);
     }
 }

@@ -32,8 +32,8 @@ impl Cluster for TransactionCluster {
         self.context.producer_ids.take(&self.context.images.load().cluster, PRODUCER_IDS_TAKEN)
     }
 
-    async fn report(&self, doubt: String) {
-        self.transactions.doubts.report_eventually(doubt).await;
+    async fn report(&self, doubts: Vec<String>) {
+        self.transactions.doubts.report_eventually(doubts).await;
     }
 
     async fn write_markers(

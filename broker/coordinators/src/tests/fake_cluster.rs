@@ -52,8 +52,8 @@ impl Cluster for FakeCluster {
         Ok(first..first + 1_000)
     }
 
-    async fn report(&self, doubt: String) {
-        panic!("no record is lost here, but the coordinator has {doubt}");
+    async fn report(&self, doubts: Vec<String>) {
+        panic!("no record is lost here, but the coordinator has {doubts:?}");
     }
 
     async fn write_markers(

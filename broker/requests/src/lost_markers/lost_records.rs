@@ -27,9 +27,8 @@ pub(super) async fn watch(context: &Context, doubts: &Doubts) {
         for tail in tails {
             if read.insert(tail.clone()) {
                 let disk = doubts.clone();
-                for report in machine::blocking(move || reports_of(&disk, &tail)).await.unwrap_or_default() {
-                    doubts.report_eventually(report).await;
-                }
+                let reports = machine::blocking(move || reports_of(&disk, &tail)).await.unwrap_or_default();
+                doubts.report_eventually(reports).await;
             }
         }
     }
