@@ -49,9 +49,7 @@ pub fn recover(
     checkpoints: &dyn Checkpoints,
     threads: usize,
 ) -> Result<Recovered, LogError> {
-    let page_cache = PageCache { data, is_doubted: Mutex::new(false) };
-    let recovered = recover_all(&page_cache, registry, checkpoints, threads, false);
-    recovered.inspect_err(|error| page_cache.doubt_after(error))
+    PageCache::watch(data, |page_cache| recover_all(page_cache, registry, checkpoints, threads, false))
 }
 
 /// Like [`recover`], but keeps the unreadable last writes that may have been acknowledged, among the strays.
@@ -61,16 +59,15 @@ pub fn recover_keeping(
     checkpoints: &dyn Checkpoints,
     threads: usize,
 ) -> Result<Recovered, LogError> {
-    let page_cache = PageCache { data, is_doubted: Mutex::new(false) };
     // With the page cache intact, a write that cannot be read was never finished.
     let keeps = !read_restart_state(data)?.same_boot;
-    let recovered = recover_all(&page_cache, registry, checkpoints, threads, keeps).and_then(|recovered| {
+    PageCache::watch(data, |page_cache| {
+        let recovered = recover_all(page_cache, registry, checkpoints, threads, keeps)?;
         let complete = recovered.found.iter().filter(|(_, found)| found.whole && found.policy == FlushPolicy::Sync);
         let logs = complete.map(|(at, _)| (*at, &recovered.partitions[at])).collect();
-        last_writes::unless_fatal(last_writes::name_offsets(data, &logs))?;
+        last_writes::name_offsets(data, &logs)?;
         Ok(recovered)
-    });
-    recovered.inspect_err(|error| page_cache.doubt_after(error))
+    })
 }
 
 /// Whether later starts during this boot may rely on the page cache.
@@ -79,7 +76,13 @@ struct PageCache<'a> {
     is_doubted: Mutex<bool>,
 }
 
-impl PageCache<'_> {
+impl<'a> PageCache<'a> {
+    /// Runs a recovery, and doubts the page cache if the disk fails in it.
+    fn watch(data: &'a DataDir, run: impl FnOnce(&Self) -> Result<Recovered, LogError>) -> Result<Recovered, LogError> {
+        let page_cache = Self { data, is_doubted: Mutex::new(false) };
+        run(&page_cache).inspect_err(|error| page_cache.doubt_after(error))
+    }
+
     /// Stops later starts from relying on the page cache, by removing the stored boot id. Durable on return.
     fn doubt(&self) -> Result<(), LogError> {
         let mut is_doubted = self.is_doubted.lock();

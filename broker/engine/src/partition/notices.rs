@@ -75,7 +75,8 @@ fn kind_of(name: &str, at: TopicPartition, image: &MetadataImage) -> Kind {
 
 /// The [last writes](super::last_writes) that were recently lost.
 pub fn of_last_writes(data: &DataDir, wall_ms: i64) -> Result<Vec<Notice>, LogError> {
-    let names = names(data, dismissed_dir(data))?;
+    // On a full disk, they may not have reached the kept tails.
+    let names = [names(data, data.strays_dir())?, names(data, dismissed_dir(data))?].concat();
     let recent = names.iter().filter(|name| name.ends_with(TORN) && Label::of(name).is_recent(wall_ms));
     let notice = |(at, offsets)| Notice { kind: Kind::LastWrite, at, offsets: describe(&offsets) };
     Ok(recent.filter_map(|name| parse(name)).map(notice).collect())

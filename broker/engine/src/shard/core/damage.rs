@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{CoreIo, ShardCore};
 use crate::fatal::Fatal;
+use crate::limits::DISK_COORDINATION_FLOOR_BYTES;
 use crate::mailbox::owner;
 use crate::partition::damaged_logs::{self, DamagedLog};
 use crate::partition::last_writes::LastWrite;
@@ -60,6 +61,10 @@ impl<Io: CoreIo> ShardCore<Io> {
     }
 
     fn replace(&mut self, at: TopicPartition, now: Now) {
+        // The new name may need room, and the log cannot be put back if that fails. Its copy would have to wait anyway.
+        if self.data.free_space().is_ok_and(|free| free < DISK_COORDINATION_FLOOR_BYTES) {
+            return;
+        }
         if let (_, Some(partition)) = self.take_out(at, now) {
             partition.discard();
         }
@@ -87,7 +92,7 @@ impl<Io: CoreIo> ShardCore<Io> {
                 (damaged_logs::list(&self.data, strays, is_mine)?, writes)
             }
         };
-        let mut waiting = Vec::new();
+        let (mut waiting, writes) = (Vec::new(), self.judge_last_writes(writes)?);
         for log in logs {
             match self.is_missed(&log) {
                 Some(is_reported) => log.settle(&self.data, is_reported)?,
@@ -95,19 +100,25 @@ impl<Io: CoreIo> ShardCore<Io> {
             }
             self.io.progressed();
         }
-        self.damaged.unjudged = Some((waiting, self.judge_last_writes(writes)?));
+        self.damaged.unjudged = Some((waiting, writes));
         Ok(())
     }
 
-    /// Returns those that still wait for an election.
+    /// Returns those that still wait for an election, or for room.
     fn judge_last_writes(&self, writes: Vec<LastWrite>) -> Result<Vec<LastWrite>, LogError> {
         let mut waiting = Vec::new();
-        for write in writes {
+        for mut write in writes {
             let state = self.image.topics.partition(write.at);
-            match state.map(|state| state.leader.filter(|leader| self.image.brokers.is_active(*leader))) {
-                Some(None) => waiting.push(write),
-                Some(Some(leader)) if leader == self.me => write.settle(&self.data, Label::today(self.io.wall_ms()))?,
-                _ => write.settle(&self.data, Label::None)?,
+            let leader = state.map(|state| state.leader.filter(|leader| self.image.brokers.is_active(*leader)));
+            write.label = write.label.or_else(|| match leader {
+                Some(None) => None,
+                Some(Some(leader)) if leader == self.me => Some(Label::today(self.io.wall_ms())),
+                _ => Some(Label::None),
+            });
+            match write.label.map(|label| write.settle(&self.data, label)) {
+                Some(Ok(())) => {}
+                Some(Err(error)) if error.shortage().is_none() => return Err(error),
+                _ => waiting.push(write),
             }
             self.io.progressed();
         }

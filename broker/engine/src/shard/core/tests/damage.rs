@@ -204,8 +204,9 @@ impl Checkpoints for Witness {
     fn remember(&self, _: &[(TopicPartition, Checkpoint)]) {}
 }
 
-/// Loses the offsets 4 and 5 in a power failure, and starts twice. The power fails after each start, too.
-fn after_lost_write(disk: &MemStorage, witness: Witness) -> Core {
+/// Loses the offsets 4 and 5 in a power failure, and starts twice. The power fails after each start, too. Before that, one start
+/// fails for each of the `refused` calls.
+fn after_lost_write(disk: &MemStorage, witness: Witness, refused: &[DiskOp]) -> Core {
     let data = data(disk).with_journal(log::JournalConfig { file_bytes: 8 << 10, least_jobs: 1, range_bytes: 1_500 });
     assert!(data.journal().replay().expect("a sound disk").is_none());
     let (mut log, _) = data.open_partition(at(10, 0).topic.0, 0, LogConfig::default()).expect("a new log");
@@ -231,6 +232,14 @@ fn after_lost_write(disk: &MemStorage, witness: Witness) -> Core {
     }
     let expected = Expected { cluster_id: None, node_id: ME.0, role: Role::Broker };
     let open = || DataDir::open(Arc::new(disk.clone()), Path::new("/data"), &expected).expect("formatted");
+    for op in refused {
+        let data = open();
+        let mut registry = Registry::open(data.storage(), &data.registry_dir()).expect("formatted");
+        disk.set_free_space(0);
+        refuse_among_strays(disk, *op);
+        assert!(recover_keeping(&data, &mut registry, &witness, 1).is_err_and(|error| error.shortage().is_some()));
+        disk.set_hook(None);
+    }
     for _ in 0..2 {
         let data = open();
         let mut registry = Registry::open(data.storage(), &data.registry_dir()).expect("formatted");
@@ -250,7 +259,7 @@ fn a_damaged_last_write_is_kept_and_reported_unless_another_replica_takes_over()
     for witness in [Witness::Segment, Witness::Journal, Witness::HighWatermark] {
         for (leader, expected) in [(1, Some("offsets 4 to 5")), (2, None)] {
             let disk = MemStorage::new();
-            let mut core = after_lost_write(&disk, witness);
+            let mut core = after_lost_write(&disk, witness, &[]);
             take(&mut core, image());
             change(&mut core, elect(leader));
             tick(&mut core);
@@ -258,6 +267,29 @@ fn a_damaged_last_write_is_kept_and_reported_unless_another_replica_takes_over()
             assert!(notices.iter().map(|notice| &notice.offsets[..]).eq(expected), "{witness:?}: {notices:?}");
             let kept = places(&disk, &set_aside::dismissed_dir(&core.data), "second");
             assert_eq!(kept.is_empty(), witness == Witness::HighWatermark, "{witness:?}");
+        }
+    }
+}
+
+fn refuse_among_strays(disk: &MemStorage, op: DiskOp) {
+    disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
+        let is_refused = call.op == op && call.path.starts_with("/data/strays");
+        is_refused.then(|| Fault::Fail(std::io::ErrorKind::StorageFull.into()))
+    })));
+}
+
+#[test]
+fn a_full_disk_hides_no_damaged_last_write_even_if_its_broker_hands_the_leadership_over() {
+    for witness in [Witness::Segment, Witness::Journal, Witness::HighWatermark] {
+        let disk = MemStorage::new();
+        let mut core = after_lost_write(&disk, witness, &[DiskOp::Create, DiskOp::Rename]);
+        refuse_among_strays(&disk, DiskOp::CreateDir);
+        take(&mut core, image());
+        for leader in [1, 2] {
+            change(&mut core, elect(leader));
+            tick(&mut core);
+            let notices = of_last_writes(&core.data, core.io.wall_ms()).expect("lists");
+            assert_eq!(notices.first().map(|notice| &notice.offsets[..]), Some("offsets 4 to 5"), "{witness:?}");
         }
     }
 }
