@@ -127,7 +127,7 @@ impl StateFile {
         let file = self.storage.create(&temporary).map_err(LogError::room("create", &temporary, len))?;
         file.write_at(0, &bytes).map_err(LogError::room("write", &temporary, len))?;
         file.sync().map_err(LogError::io("sync", &temporary))?;
-        self.storage.rename(&temporary, &self.path).map_err(LogError::io("rename", &self.path))?;
+        self.storage.rename(&temporary, &self.path).map_err(LogError::room("rename", &self.path, 0))?;
         self.sync_parent()
     }
 

@@ -341,10 +341,10 @@ pub(crate) fn write_index(storage: &dyn Storage, dir: &Path, index: &SegmentInde
     let temporary = path.with_extension("index.tmp");
     let remove = || remove_if_exists(storage, &temporary).map_err(LogError::io("remove", &temporary));
     remove()?;
-    match storage.create(&temporary).and_then(|file| file.write_at(0, &index.encode())) {
+    let written = storage.create(&temporary).and_then(|file| file.write_at(0, &index.encode()));
+    match written.and_then(|()| storage.rename(&temporary, &path)) {
         Err(e) if Shortage::of(&e).is_some() => remove(),
-        Err(e) => Err(LogError::io("write", &temporary)(e)),
-        Ok(()) => storage.rename(&temporary, &path).map_err(LogError::io("rename", &path)),
+        other => other.map_err(LogError::io("write", &path)),
     }
 }
 

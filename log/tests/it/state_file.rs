@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use log::storage::Storage;
-use log::storage::memory::{Call, Fault, MemStorage};
+use log::storage::memory::{Call, Fault, MemStorage, Op};
 use log::{Damage, LogError, StateFile};
 
 use crate::common::*;
@@ -104,4 +104,14 @@ fn a_leftover_of_an_unfinished_store_is_ignored() {
     assert_eq!(vote(&disk).load().expect("load"), Some(b"kept".to_vec()));
     vote(&disk).store(b"next").expect("a leftover is no obstacle");
     assert_eq!(vote(&disk).load().expect("load"), Some(b"next".to_vec()));
+}
+
+#[test]
+fn a_record_whose_new_name_finds_no_room_leaves_the_old_one_and_stops_nothing() {
+    let disk = disk();
+    vote(&disk).store(b"one").expect("store");
+    let full = |call: &Call<'_>| (call.op == Op::Rename).then(|| Fault::Fail(std::io::ErrorKind::StorageFull.into()));
+    disk.set_hook(Some(Box::new(full)));
+    assert!(matches!(vote(&disk).store(b"two"), Err(LogError::DiskFull { .. })));
+    assert_eq!(vote(&disk).load().expect("load"), Some(b"one".to_vec()));
 }
