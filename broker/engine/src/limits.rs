@@ -194,6 +194,10 @@ pub const LOAD_RATE_STEP: (u64, u64) = (10, 256);
 pub const STORE_RETRY_MS: u64 = 1_000;
 /// Pause before a failed deletion of removed partitions is tried again, ms: it only costs disk space.
 pub const REMOVAL_RETRY_MS: u64 = 10_000;
+/// Files of removed partitions that are deleted between two syncs: those of about four small logs.
+pub const REMOVAL_SLICE_FILES: usize = 16;
+/// The longest pause after such a slice, ms. A broker that stops waits for it.
+pub const REMOVAL_PAUSE_MS_MAX: u64 = 1_000;
 /// How long a shard purges partitions before it serves the others again, ms.
 pub const PURGE_TURN_MS: u64 = 10;
 /// The pause between two such turns, ms. It is short because a crash leaves the logs that still wait as strays.
@@ -238,7 +242,7 @@ pub const REPAIR_PATIENCE_MS: u64 = 30_000;
 pub const DAMAGE_FORGOTTEN_MS: u64 = 10 * 60_000;
 /// Damaged places that a broker remembers as unmended. A disk with more is failing as a whole.
 pub const UNMENDED_MAX: usize = 1_000;
-/// Most that one read for a damaged replica returns, bytes, unless a single batch is larger. It may keep the shard waiting for the disk.
+/// Most that one read for a damaged replica returns, bytes, unless a single batch is larger.
 pub const REPAIR_READ_BYTES: usize = 256 * 1024;
 
 /// Foreign batches of up to this size, in bytes, have their timestamps checked at once. Handing them to another thread would take longer.
@@ -279,3 +283,24 @@ pub(crate) const COMPACTION_GAIN: u64 = 8;
 
 /// Time between two steps of the disk's counter, in ms. A snapshot that is older is recognised. Each step takes two syncs.
 pub const DISK_COUNTER_STEP_MS: u64 = 5_000;
+
+/// The largest push of batches that a topic takes by default, bytes. It arrives in one frame, and so does a list of producers.
+pub(crate) const ORDINARY_PUSH_BYTES: usize = transport::limits::FRAME_BYTES_MAX as usize;
+/// Least time between two reports that more of a larger one has arrived, ms: half of the lowest `replica.lag.max.ms`.
+pub(crate) const ARRIVAL_REPORT_MS: Millis = 50;
+/// Memory for what a broker sends to replicas that catch up, and as much for what its own receive, bytes: 28 streams with full credit.
+pub const REPLICA_BUDGET_BYTES: usize = 256 << 20;
+/// What each stream may have under way for them without a share of that, bytes. With ordinary batches, no replica ever stands still.
+pub const REPLICA_FREE_BYTES: usize = 1_280 << 10;
+/// How long a stream sends under one share, ms. Asking for the next costs a round trip.
+pub const REPLICA_TURN_MS: Millis = 2_000;
+/// Its turn ends early once it has had no use for the share for this long, ms: longer than a read from the disk takes.
+pub(crate) const REPLICA_IDLE_MS: Millis = 100;
+/// A stream loses its share if no further MiB arrives for this long, ms. A connection that is dead has usually ended by then.
+pub const REPLICA_STALL_MS: Millis = 30_000;
+/// Memory for each batch in a list of producers, bytes.
+pub(crate) const DELETED_BATCH_BYTES: usize = 48;
+/// Links are tested with the highest traffic of this time, ms: a week, so that a quiet weekend does not let them pass.
+pub const LINK_PEAK_KEPT_MS: Millis = 7 * 86_400_000;
+/// Failed tests after which the padding leaves room for what the followers get from other leaders. Dips in that have had their chance by then.
+pub(crate) const LINK_FULL_TESTS: u32 = 10;

@@ -91,7 +91,7 @@ impl DataDir {
     pub fn set_aside_as(&self, topic: Uuid, partition: u32, aside: &Path, name: &str) -> Result<PathBuf, LogError> {
         let (from, to) = (self.partition_dir(topic, partition), aside.join(name));
         self.journal.release(&from)?;
-        self.storage.rename(&from, &to).map_err(LogError::io("rename", &from))?;
+        self.storage.rename(&from, &to).map_err(LogError::room("rename", &from, 0))?;
         for dir in [aside, self.root.join(PARTITIONS).as_path()] {
             self.storage.sync_dir(dir).map_err(LogError::io("sync of directory", dir))?;
         }
@@ -163,6 +163,14 @@ impl DataDir {
         let dir = self.root.join(REMOVED);
         let entries = if_exists(self.storage.list(&dir)).map_err(LogError::read(&dir))?;
         Ok(entries.into_iter().flatten().map(|e| dir.join(e.name)).collect())
+    }
+
+    /// Waits until the file system has committed the deletions so far. `unfinished` is the directory at which they have stopped.
+    pub fn sync_removed(&self, unfinished: &Path) -> Result<(), LogError> {
+        for dir in [unfinished, self.root.join(REMOVED).as_path()] {
+            if_exists(self.storage.try_sync_dir(dir)).map_err(LogError::opening("sync of directory", dir))?;
+        }
+        Ok(())
     }
 
     /// Deletes one of the directories listed by [`DataDir::removed`], file by file for as long as `go_on` returns true.

@@ -1,18 +1,22 @@
 //! A thread that deletes the data of partitions that were moved away or purged. It also prepares dropped segment files
 //! for new segments (`log::spares`). Shards move such directories into the folder `removed/`, which is the queue:
 //! whatever is in it gets deleted, by this process or the next. A deletion that fails is tried again.
+//!
+//! A file system frees and discards blocks in its next commit, for which every sync waits. So the thread syncs after a few files, and then
+//! leaves the disk alone for as long as that has taken.
 
 use log::LogError;
 use log::data_dir::DataDir;
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use transport::machine::{self, SpawnError, Worker};
 
 use crate::fatal::{Fatal, Halt};
-use crate::limits::REMOVAL_RETRY_MS;
+use crate::limits::{DISK_FLOOR_BYTES, REMOVAL_PAUSE_MS_MAX, REMOVAL_RETRY_MS, REMOVAL_SLICE_FILES};
 
 /// Wakes the remover. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -38,26 +42,10 @@ impl Remover {
 async fn work(data: Arc<DataDir>, mut woken: Receiver<()>, halt: Halt) {
     loop {
         machine::pause().await;
-        let found = data.removed().and_then(|found| {
-            if !found.is_empty() {
-                data.sync_partition_names()?;
-            }
-            Ok(found)
-        });
-        if let Err(error) = &found
-            && error.is_fatal()
-        {
-            return halt.halt(&Fatal::Disk(error.to_string()));
-        }
-        let deleted = delete(&data, found, &|| !woken.is_closed());
-        if let Err(error) = data.spares().prepare()
-            && error.shortage().is_none()
-        {
-            return halt.halt(&Fatal::Disk(error.to_string()));
-        }
-        let asked_to_end = match deleted {
-            Ok(()) => woken.recv().await.is_none(),
-            Err(error) => {
+        let asked_to_end = match delete_all(&data, &woken).await {
+            Err(error) => return halt.halt(&Fatal::Disk(error.to_string())),
+            Ok(None) => woken.recv().await.is_none(),
+            Ok(Some(error)) => {
                 tracing::warn!(%error, "removed data could not be deleted yet");
                 let again = timeout(Duration::from_millis(REMOVAL_RETRY_MS), woken.recv()).await;
                 again.is_ok_and(|wake| wake.is_none())
@@ -69,13 +57,45 @@ async fn work(data: Arc<DataDir>, mut woken: Receiver<()>, halt: Halt) {
     }
 }
 
-/// Deletes what it can, and returns the last error.
-fn delete(data: &DataDir, found: Result<Vec<PathBuf>, LogError>, go_on: &dyn Fn() -> bool) -> Result<(), LogError> {
-    let mut outcome = Ok(());
-    for dir in found? {
-        outcome = data.delete_removed(&dir, go_on).and(outcome);
+/// Deletes what it can, and returns the last failure that calls for another attempt. After an error the process must stop.
+async fn delete_all(data: &DataDir, woken: &Receiver<()>) -> Result<Option<LogError>, LogError> {
+    let found = data.removed().and_then(|found| {
+        if !found.is_empty() {
+            data.sync_partition_names()?;
+        }
+        Ok(found)
+    });
+    let (mut left, mut failure) = match found {
+        Ok(found) => (found, None),
+        Err(error) if error.is_fatal() => return Err(error),
+        Err(error) => (Vec::new(), Some(error)),
+    };
+    let unless_short = |error: LogError| if error.shortage().is_some() { Ok(()) } else { Err(error) };
+    loop {
+        let began = Instant::now();
+        failure = delete_slice(data, &mut left, &|| !woken.is_closed()).or(failure);
+        data.spares().prepare().or_else(unless_short)?;
+        let Some(next) = left.last().filter(|_| !woken.is_closed()) else { return Ok(failure) };
+        data.sync_removed(next).or_else(unless_short)?;
+        // Records may be waiting for the room.
+        if data.free_space().is_ok_and(|free| free > 2 * DISK_FLOOR_BYTES) {
+            sleep(began.elapsed().min(Duration::from_millis(REMOVAL_PAUSE_MS_MAX))).await;
+        }
     }
-    outcome
+}
+
+/// Deletes a few files, takes the directories that are gone or have failed off the list, and returns the last error.
+fn delete_slice(data: &DataDir, left: &mut Vec<PathBuf>, go_on: &dyn Fn() -> bool) -> Option<LogError> {
+    let (asked, mut failure) = (Cell::new(0), None);
+    let may_delete = || asked.replace(asked.get() + 1) < REMOVAL_SLICE_FILES && go_on();
+    while let Some(dir) = left.last() {
+        failure = data.delete_removed(dir, &may_delete).err().or(failure);
+        if asked.get() > REMOVAL_SLICE_FILES {
+            break;
+        }
+        left.pop();
+    }
+    failure
 }
 
 #[cfg(test)]
@@ -162,5 +182,25 @@ mod tests {
         assert!(thread.join().await);
         assert!(matches!(fatals.lock().as_slice(), [Fatal::Disk(_)]));
         assert_eq!(data.removed().expect("lists").len(), 1);
+    }
+
+    #[tokio::test]
+    async fn no_sync_has_to_free_more_than_a_slice_of_files() {
+        let (disk, unsynced) = (MemStorage::new(), Mutex::new(0));
+        let data = data_dir(&disk);
+        (0..40).for_each(|n| remove(&data, n));
+        let large = data.removed().expect("lists").remove(20);
+        for n in 0..40 {
+            data.storage().create(&large.join(n.to_string())).expect("room");
+        }
+        disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
+            let mut unsynced = unsynced.lock();
+            *unsynced = if call.op == Op::SyncDir { 0 } else { *unsynced + usize::from(call.op == Op::Remove) };
+            assert!(*unsynced <= REMOVAL_SLICE_FILES);
+            None
+        })));
+        let (_wakes, woken) = channel(1);
+        assert!(matches!(delete_all(&data, &woken).await, Ok(None)));
+        assert!(data.removed().expect("lists").is_empty());
     }
 }
