@@ -13,6 +13,8 @@ use crate::limits::{MEMBER_ANSWER_DEADLINE, MEMBER_POLL_INTERVAL};
 use crate::quorum::{Member, VoterId};
 use crate::rpc::Context;
 use crate::rpc::derived::CachedScan;
+use crate::succession::absentees::absentees;
+use crate::succession::voter_wire;
 use parking_lot::Mutex;
 use protocol::error::ApiError;
 use protocol::ids::{BrokerEpoch, BrokerId, ControllerId, Millis};
@@ -172,6 +174,7 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
     let fatal = status.verdicts.iter().filter(|v| !v.continues && status.verdicts.len() > 1);
     context.health.links.lock().expect(image.links.iter(), now);
     let links = context.health.links.lock().clone();
+    let voters: Vec<_> = status.voters.iter().map(|voter| voter_wire(voter.voter, &voter.node)).collect();
     Reports {
         timers: context.timers,
         wall_ms: clock::wall(),
@@ -181,6 +184,7 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
             voters: status.verdicts.iter().map(|verdict| (verdict.dc.clone(), verdict.voters)).collect(),
             failed_over_from: context.succession.failed_over_from(),
             rivals: context.succession.rivals(now),
+            absentees: absentees(image, &context.succession.lineage().unwrap_or_default(), &voters),
         },
         stuck_repairs: context.balancer.stuck(),
         critical_data_centres: fatal.map(|verdict| (verdict.dc.clone(), verdict.text.clone())).collect(),

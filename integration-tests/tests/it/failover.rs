@@ -61,6 +61,7 @@ fn a_secured_cluster_fails_over_in_both_directions_and_loses_no_record() {
     assert_eq!(cluster.consume("events"), (0..1_100).collect());
     let health = await_finding(&cluster, 2, "controllers-missing");
     assert!(!health.contains("unconfirmed-election"), "{health}");
+    assert!(health.contains("failover-needs-force"), "{health}");
     let events = cluster.run("events");
     assert!(
         events.contains("data centre local/dc1: `seawall dc failover`") && events.contains("rule-degraded"),

@@ -118,6 +118,7 @@ kinds! {
     BrokerDemoted = "broker-demoted", Note;
     NoSpareController = "no-spare-controller", Note;
     FailoverNeedsOperator = "failover-needs-operator", Note;
+    FailoverNeedsForce = "failover-needs-force", Note;
     VotersInOneCentre = "voters-in-one-data-centre", Note;
     CertificateShortLived = "certificate-short-lived", Note;
     BackupStopped = "backup-stopped", Note;

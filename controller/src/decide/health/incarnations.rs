@@ -3,6 +3,7 @@
 
 use super::finding::{Finding, Kind};
 use super::reports::Reports;
+use crate::decide::limits::HEALTH_NAMED_MAX;
 use crate::decide::text::some_of;
 use protocol::ids::BrokerId;
 use protocol::locality::DataCentre;
@@ -18,6 +19,8 @@ pub(crate) struct Incarnations {
     pub(crate) failed_over_from: Option<String>,
     /// Rival incarnations, with the addresses at which they were heard of.
     pub(crate) rivals: BTreeMap<u64, Vec<String>>,
+    /// The nodes that the last failover or recovery has left behind.
+    pub(crate) absentees: Vec<String>,
 }
 
 /// Records that a broker has removed from its logs, and kept in files.
@@ -40,6 +43,7 @@ pub(crate) struct SetAside {
 pub(super) fn findings(image: &MetadataImage, reports: &Reports, found: &mut Vec<Finding>) {
     let known = &reports.incarnations;
     found.extend(known.rivals.iter().map(|(theirs, addresses)| rival(image, known, *theirs, addresses)));
+    found.extend(left_behind(&known.absentees));
     for (&broker, report) in &reports.brokers {
         let noticed: Vec<_> = report.condition.log_notices.iter().map(|notice| notice.finding(broker)).collect();
         // An older release sends only the number of records.
@@ -75,6 +79,21 @@ fn rival(image: &MetadataImage, known: &Incarnations, theirs: u64, addresses: &[
         next,
         ..Finding::new(Kind::RivalIncarnation, "the cluster is split: it was recovered twice")
     }
+}
+
+fn left_behind(absentees: &[String]) -> Option<Finding> {
+    let named = &absentees[..absentees.len().min(HEALTH_NAMED_MAX)];
+    (!named.is_empty()).then(|| Finding {
+        why: format!(
+            "they have not joined since, and may run a rival incarnation: {}",
+            some_of(named, absentees.len())
+        ),
+        next_loss:
+            "while they are silent, `seawall dc failover` needs --force, and `seawall quorum recover` needs --overrule"
+                .to_owned(),
+        next: "start them; if they will stay off, remove those brokers and replace those controllers".to_owned(),
+        ..Finding::new(Kind::FailoverNeedsForce, "a failover or a recovery has left nodes behind")
+    })
 }
 
 impl SetAside {
@@ -259,5 +278,12 @@ mod tests {
         assert!(found[0].next.contains("--lost eu/west --overrule"), "{found:?}");
         assert!(found[1].why.ends_with("up to 9 in orders/0 and 2 more"), "{found:?}");
         assert!(found[1].next.contains("`seawall log dump --records /d`"), "{found:?}");
+    }
+
+    #[test]
+    fn nodes_that_were_left_behind_are_named_before_the_next_failover_needs_force() {
+        let found = found(&[1, 1, 1], |_, reports| reports.incarnations.absentees = vec!["broker 7".to_owned()]);
+        assert_eq!(kinds(&found), [Kind::FailoverNeedsForce]);
+        assert!(found[0].why.ends_with("broker 7"), "{found:?}");
     }
 }
