@@ -67,8 +67,12 @@ impl CutStep {
         let holder = (!scope.holder.is_empty()).then(|| uuid("holder", &scope.holder)).transpose()?.map(LinkId);
         let link = holder.map(|holder| (holder, Extent::of(image, holder)));
         let step = request.step();
+        let awaited = holder.and_then(|holder| image.links.get(holder)).map(|link| &link.awaited);
         let led = match step {
-            wire::Step::Hold | wire::Step::Release => led_by(image, TRANSACTIONS_TOPIC, me),
+            wire::Step::Hold | wire::Step::Release => led_by(image, TRANSACTIONS_TOPIC, me)
+                .into_iter()
+                .filter(|(at, _)| !awaited.is_some_and(|awaited| awaited.has(TRANSACTIONS_TOPIC, at.partition)))
+                .collect(),
             // One that a failover awaits has older offsets than the records, so it still counts as down.
             wire::Step::Offsets => led_by(image, OFFSETS_TOPIC, me)
                 .into_iter()

@@ -9,6 +9,8 @@
 //!   earlier [`CutOrder`], and counts only if its leader cannot have had a successor.
 //!
 //! A cut for the backup, or one that may be partial, goes through all steps whatever fails, and `inexact` then works out what it lacks.
+//!
+//! A link's cut is whole without the coordinators that the link awaits, since they serve nothing of it. The caller adds their groups.
 
 mod inexact;
 
@@ -18,6 +20,7 @@ use protocol::metadata::batch::chain;
 use protocol::metadata::configs::cut_order::CutOrder;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::AwaitedCoordinators;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::metadata::record::ConfigResource;
 use protocol::metadata::topics::Topic;
@@ -52,6 +55,7 @@ type Epochs = BTreeMap<u32, u32>;
 pub struct Cutter {
     scope: Scope,
     extent: Extent,
+    awaited: AwaitedCoordinators,
     fingerprint: u64,
     began_at: Millis,
     transaction_brokers: BTreeSet<BrokerId>,
@@ -86,17 +90,17 @@ impl Cutter {
         let is_for_backup = scope.holder.is_empty();
         let transactions = image.topics.by_name(TRANSACTIONS_TOPIC);
         let offsets = image.topics.by_name(OFFSETS_TOPIC).filter(|_| is_for_backup || !scope.groups.is_empty());
-        let extent = if is_for_backup {
-            Extent::of_backup(image)
+        let (extent, awaited) = if is_for_backup {
+            (Extent::of_backup(image), AwaitedCoordinators::default())
         } else {
             let holder = LinkId(uuid("holder", &scope.holder).map_err(CutError::BadScope)?);
-            image.links.get(holder).ok_or(CutError::UnknownHolder(holder))?;
+            let awaited = image.links.get(holder).ok_or(CutError::UnknownHolder(holder))?.awaited.clone();
             let extent = Extent::of(image, holder);
             if !scope.may_be_partial {
                 let topics = extent.topics().filter_map(|(id, _)| image.topics.get(id));
-                expect_leaders(image, topics.chain(transactions).chain(offsets))?;
+                expect_leaders(image, topics.chain(transactions).chain(offsets), &awaited)?;
             }
-            extent
+            (extent, awaited)
         };
         let running = image.brokers.iter().filter(|broker| !broker.is_fenced());
         let all_brokers: BTreeSet<_> = running.map(|broker| broker.id).collect();
@@ -111,6 +115,7 @@ impl Cutter {
             scope,
             fingerprint: extent.fingerprint(),
             extent,
+            awaited,
             began_at: now_ms,
             transaction_brokers: &leaders(transactions) & &all_brokers,
             group_brokers: &leaders(offsets) & &all_brokers,
@@ -291,11 +296,13 @@ impl Cutter {
         let coordinated = std::mem::take(&mut self.coordinated);
         match self.step {
             Step::Hold => {
-                expect_all(TRANSACTIONS_TOPIC, self.extent.transaction_partitions, |at| coordinated.contains_key(&at))?;
+                self.expect_all(TRANSACTIONS_TOPIC, self.extent.transaction_partitions, |at| {
+                    coordinated.contains_key(&at)
+                })?;
                 self.held = coordinated;
             }
             Step::Offsets => {
-                expect_all(OFFSETS_TOPIC, self.extent.offset_partitions, |at| coordinated.contains_key(&at))?;
+                self.expect_all(OFFSETS_TOPIC, self.extent.offset_partitions, |at| coordinated.contains_key(&at))?;
             }
             Step::Ends => {
                 for (topic, partitions) in self.extent.topics().filter(|(topic, _)| self.is_reading(*topic)) {
@@ -307,12 +314,17 @@ impl Cutter {
             }
             Step::Release | Step::Unspecified => {
                 let has_held = |at: u32| coordinated.get(&at) == self.held.get(&at);
-                return expect_all(TRANSACTIONS_TOPIC, self.extent.transaction_partitions, has_held);
+                return self.expect_all(TRANSACTIONS_TOPIC, self.extent.transaction_partitions, has_held);
             }
         }
         // Only the coordinators know whether they still hold. This spares the remaining steps, and gives a clearer reason.
         let is_late = !self.held.is_empty() && now_ms.saturating_sub(self.began_at) > Millis::from(HOLD_MS);
         if is_late { Err(CutError::TooSlow) } else { Ok(()) }
+    }
+
+    fn expect_all(&self, topic: &str, partitions: u32, is_covered: impl Fn(u32) -> bool) -> Result<(), CutError> {
+        let missing = (0..partitions).find(|at| !is_covered(*at) && !self.awaited.has(topic, *at));
+        missing.map_or(Ok(()), |partition| Err(not_covered(topic, partition)))
     }
 
     fn outcome(&mut self, image: &MetadataImage) -> Result<Cut, CutError> {
@@ -326,7 +338,7 @@ impl Cutter {
                 self.extent = newer;
             }
             let has_groups = self.scope.holder.is_empty() || !self.scope.groups.is_empty();
-            exactness.judge(&mut cut, (&self.extent, has_groups), image, |topic, count| {
+            exactness.judge(&mut cut, (&self.extent, has_groups), &self.awaited, image, |topic, count| {
                 self.first_without_end(topic, count)
             });
         }
@@ -365,24 +377,24 @@ fn leaders(topic: Option<&Topic>) -> BTreeSet<BrokerId> {
 }
 
 /// A cut that cannot succeed would hold commits for nothing.
-fn expect_leaders<'a>(image: &MetadataImage, topics: impl Iterator<Item = &'a Topic>) -> Result<(), CutError> {
+fn expect_leaders<'a>(
+    image: &MetadataImage,
+    topics: impl Iterator<Item = &'a Topic>,
+    awaited: &AwaitedCoordinators,
+) -> Result<(), CutError> {
     let runs = |leader: &Option<BrokerId>| {
         leader.and_then(|id| image.brokers.get(id)).is_some_and(|broker| !broker.is_fenced())
     };
     let topics = topics.filter(|topic| !image.outline(topic.id).leaders.iter().all(runs));
     let partitions = topics.flat_map(|topic| (0..).zip(topic.partitions.iter()).map(move |at| (topic, at)));
-    let mut leaderless = partitions.filter(|(_, (_, partition))| !runs(&partition.leader));
+    let mut leaderless = partitions
+        .filter(|(topic, (number, partition))| !runs(&partition.leader) && !awaited.has(&topic.name, *number));
     match leaderless.next() {
         Some((topic, (partition, _))) => {
             Err(CutError::NoLeader { topic: topic.name.clone(), partition, others: leaderless.count() })
         }
         None => Ok(()),
     }
-}
-
-fn expect_all(topic: &str, partitions: u32, is_covered: impl Fn(u32) -> bool) -> Result<(), CutError> {
-    let missing = (0..partitions).find(|partition| !is_covered(*partition));
-    missing.map_or(Ok(()), |partition| Err(not_covered(topic, partition)))
 }
 
 fn not_covered(topic: &str, partition: u32) -> CutError {

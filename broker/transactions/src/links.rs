@@ -1,7 +1,8 @@
 //! What cluster links mean for one transaction. It belongs to the link of its transactional id, and to those of its topics and groups.
 //!
 //! * While a link drains, no transaction joins it, so the number of its open ones only falls. They are aborted after [`DRAIN_MS`].
-//! * Where a link takes no writes, its ids do not change, no transaction joins it, and open ones are aborted.
+//! * Where a link takes no writes, its ids do not change, no transaction joins it, and open ones are aborted. The same holds in a
+//!   coordinator that the link awaits, so that its cuts need no hold there.
 //! * A commit is decided only while this broker may write to each link of the transaction.
 
 use crate::answer::{PendingRequest, SENT_BY_BROKERS_SINCE};
@@ -102,7 +103,7 @@ impl Transaction {
             }
             Request::AddPartitions(request) => {
                 let reach = links.reach_of_request(&request.topics);
-                let is_refused = is_stale || links.of_transaction(id, &reach).into_iter().any(is_closed);
+                let is_refused = links.of_transaction(id, &reach).iter().any(|link| link.imports_id(id));
                 // A partition's leader would go on looking for the coordinator. This makes it answer its producer.
                 if is_refused && pending.version >= SENT_BY_BROKERS_SINCE {
                     return Some(KafkaError::ConcurrentTransactions);
@@ -126,10 +127,7 @@ impl Transaction {
         if let Some(metadata) = self.metadata.as_mut().filter(|metadata| metadata.state == TransactionState::Ongoing) {
             let links = step.links.of_transaction(step.transactional_id, &step.links.reach_of(metadata));
             let states: Vec<LinkState> = links.iter().map(|link| link.state).collect();
-            let of_id = step.links.all.of_transactional_id(step.transactional_id);
-            if states.iter().any(|state| !state.takes_writes())
-                || of_id.is_some_and(|link| link.imports_id(step.transactional_id))
-            {
+            if links.iter().any(|link| link.imports_id(step.transactional_id)) {
                 self.abort_at = Some(step.now.mono);
             } else if !states.contains(&LinkState::Draining) {
                 self.abort_at = None;

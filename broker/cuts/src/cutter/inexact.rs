@@ -10,6 +10,7 @@
 
 use protocol::ids::{BrokerId, TopicId};
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::AwaitedCoordinators;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, coordinator_index};
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::cuts::v1::{Coordinated, Cut, CutResponse, Inexact, Step};
@@ -104,19 +105,22 @@ impl Exactness {
         mut self,
         cut: &mut Cut,
         (extent, covers_groups): (&Extent, bool),
+        awaited: &AwaitedCoordinators,
         image: &MetadataImage,
         first_without_end: impl Fn(TopicId, u32) -> Option<u32>,
     ) {
         let epoch = |of: &Coordinators, partition: u32| of.get(&partition).copied().flatten().map(|it| it.leader_epoch);
         let has_held = |at: u32| epoch(&self.held, at).is_some_and(|held| epoch(&self.released, at) == Some(held));
-        if let Some(partition) = (0..extent.transaction_partitions).find(|at| !has_held(*at)) {
+        let needed = |topic: &'static str, count: u32| (0..count).filter(move |at| !awaited.has(topic, *at));
+        if let Some(partition) = needed(TRANSACTIONS_TOPIC, extent.transaction_partitions).find(|at| !has_held(*at)) {
             cut.lacks_only_hold = !self.is_everything;
             self.is_everything = true;
             self.note_missing(image, TRANSACTIONS_TOPIC, partition);
         }
         self.has_groups &= covers_groups;
         if covers_groups
-            && let Some(partition) = (0..extent.offset_partitions).find(|at| epoch(&self.reported, *at).is_none())
+            && let Some(partition) =
+                needed(OFFSETS_TOPIC, extent.offset_partitions).find(|at| epoch(&self.reported, *at).is_none())
         {
             self.has_groups = true;
             self.note_missing(image, OFFSETS_TOPIC, partition);

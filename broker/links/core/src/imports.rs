@@ -90,9 +90,9 @@ impl<T: Item + Default> Imports<T> {
         self.want(items);
     }
 
-    /// For each partition, whether it may differ from what is wanted. None while the topic does not exist.
-    pub(crate) fn inexact(&self) -> Option<Vec<bool>> {
-        self.unsorted.is_none().then(|| self.slots.iter().map(|slot| !slot.has_items).collect())
+    /// For each partition, whether it has yet to confirm what is wanted. None while the topic does not exist.
+    pub(crate) fn silent(&self) -> Option<Vec<bool>> {
+        self.unsorted.is_none().then(|| self.slots.iter().map(|slot| !slot.is_stored).collect())
     }
 
     /// What the partitions are told.

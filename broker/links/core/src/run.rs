@@ -23,6 +23,7 @@ mod inventory;
 mod late_imports;
 pub(crate) mod lost_creation;
 mod lost_rewinds;
+mod marks;
 mod mirror;
 mod opening;
 mod orders;

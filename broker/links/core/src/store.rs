@@ -11,6 +11,7 @@ use prost::Message;
 use protocol::ids::LinkId;
 use protocol::rpc::links::{link_id, link_id_bytes};
 use protocol::rpc::pb::admin::v1::{AwaitedCoordinators, PartitionRewind, RestoreEpochs};
+use protocol::rpc::pb::link::v1::Mark;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
@@ -47,10 +48,11 @@ pub(crate) enum Kind {
     /// A time until which compaction may have gone on without regard to the cuts, in ms since 1970.
     UnheldUntil = 14,
     Tails = 15,
+    Mark = 16,
 }
 
 /// In the order in which they are removed: a head goes before its parts.
-const OF_A_LINK: [Kind; 14] = [
+const OF_A_LINK: [Kind; 15] = [
     Kind::Memo,
     Kind::Switch,
     Kind::Head,
@@ -65,6 +67,7 @@ const OF_A_LINK: [Kind; 14] = [
     Kind::LostByOwner,
     Kind::UnheldUntil,
     Kind::Tails,
+    Kind::Mark,
 ];
 
 pub(crate) fn key(kind: Kind, link: LinkId, name: &[u8]) -> Bytes {
@@ -128,6 +131,7 @@ impl Store {
             () if is(Kind::LostByOwner) => decode::<u64>(value).map(drop),
             () if is(Kind::UnheldUntil) => decode::<i64>(value).map(drop),
             () if is(Kind::Tails) => decode::<Tails>(value).map(drop),
+            () if is(Kind::Mark) => decode::<Mark>(value).map(drop),
             () => Err(format!("no key of {} bytes begins with {:?}", record.key.len(), record.key.first())),
         }
     }

@@ -193,6 +193,9 @@ pub(crate) struct Tail {
     pub(crate) from: u64,
     #[prost(uint32, tag = "3")]
     pub(crate) last_epoch: u32,
+    /// The records that earlier rewinds of the same resync have set aside.
+    #[prost(uint64, tag = "4")]
+    pub(crate) earlier_records: u64,
 }
 
 /// A compacted topic has left the stored cut, or is about to.

@@ -12,7 +12,7 @@ use super::batches::{Run, Stop};
 use super::jobs::{Jobs, Part, Pending, Request};
 use super::link::{LinkCopy, Phase};
 use super::messages::{Answer, Append, Effect, Fetched, Inherit, JobId, Lane, Outcome};
-use super::search::{Compared, Verdict};
+use super::search::{Compared, Fork, Verdict};
 use super::stream::Stream;
 use crate::limits::{BACKOFF_MS_MAX, DOUBT_MS, SOURCE_THROTTLE_MS_MAX};
 
@@ -182,8 +182,8 @@ impl LinkCopy {
             Verdict::Agrees if self.origin.copies => self.inherit_and_copy(part, broker, jobs),
             Verdict::Agrees => self.conclude(at, CopyState::Agrees, None, jobs, now),
             Verdict::Overtaken => self.conclude(at, CopyState::Overtaken, None, jobs, now),
-            Verdict::Diverged(offset) if self.confirm_divergence(part, now) => {
-                self.conclude(at, CopyState::Diverged, Some(offset), jobs, now);
+            Verdict::Diverged(fork) if self.confirm_divergence(part, now) => {
+                self.conclude(at, CopyState::Diverged, Some(fork), jobs, now);
             }
             Verdict::Diverged(_) => {
                 if let Some(partition) = self.rest(at, now + BACKOFF_MS_MAX, jobs) {
@@ -204,12 +204,13 @@ impl LinkCopy {
             || now >= *partition.diverging_since.get_or_insert(now) + DOUBT_MS
     }
 
-    fn conclude(&mut self, at: TopicPartition, state: CopyState, offset: Option<u64>, jobs: &mut Jobs, now: Millis) {
+    fn conclude(&mut self, at: TopicPartition, state: CopyState, fork: Option<Fork>, jobs: &mut Jobs, now: Millis) {
         self.stop(at, state, "", jobs, now);
         if let Some(partition) = self.partitions.get_mut(&at) {
             partition.status.peer_leader_epoch = partition.leader.map(|leader| leader.epoch);
-            (partition.status.diverges_at, partition.failures) = (offset, 0);
-            partition.diverging_since = partition.diverging_since.filter(|_| offset.is_some());
+            partition.status.diverges_at = fork.map(|fork| if let Fork::At(offset) = fork { offset } else { 0 });
+            (partition.status.is_fork_unknown, partition.failures) = (fork == Some(Fork::Unknown), 0);
+            partition.diverging_since = partition.diverging_since.filter(|_| fork.is_some());
         }
     }
 
@@ -320,10 +321,11 @@ impl LinkCopy {
             ),
             Stop::Invalid(why) => (CopyState::Failed, format!("the source's log cannot be copied {why}")),
             // No copy ends inside a batch, so the logs differ although no sample could show it.
-            Stop::Straddles(base) => {
+            Stop::Straddles => {
                 let leader_epoch = partition.leader.map(|leader| leader.epoch);
-                partition.compared = Some(Compared { leader_epoch, upto: stream.tip.end, difference: Some(base) });
-                return self.conclude(at, CopyState::Diverged, Some(base), jobs, now);
+                partition.compared =
+                    Some(Compared { leader_epoch, upto: stream.tip.end, difference: Some(Fork::Unknown) });
+                return self.conclude(at, CopyState::Diverged, Some(Fork::Unknown), jobs, now);
             }
         };
         self.stop(at, state, &detail, jobs, now);

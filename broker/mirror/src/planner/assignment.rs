@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assignment {
     pub origin: Origin,
+    /// A resync has to count what only this cluster has. So a log has diverged unless the source shows that it has had its records.
+    pub counts_losses: bool,
     /// This broker's share of the link's throttle, in bytes per second.
     pub throttle: Option<u64>,
     pub partitions: BTreeMap<TopicPartition, Led>,
@@ -64,7 +66,8 @@ fn without_partitions(link: &Link) -> Option<Assignment> {
     is_active.then(|| {
         let (peer, cluster) = (link.peer.clone(), link.peer_cluster.clone());
         let origin = Origin { peer, cluster, kind: link.peer_kind, turn: link.turn, copies };
-        Assignment { origin, throttle: link.terms.throttle, partitions: BTreeMap::new() }
+        let counts_losses = matches!(link.state, LinkState::Fenced | LinkState::Resyncing);
+        Assignment { origin, counts_losses, throttle: link.terms.throttle, partitions: BTreeMap::new() }
     })
 }
 

@@ -29,8 +29,8 @@ pub(super) enum Stop {
     Margin(u32),
     /// Seawall cannot store it, for this reason.
     Invalid(String),
-    /// It begins at this offset, inside the local log, and ends beyond it.
-    Straddles(u64),
+    /// It begins inside the local log, and ends beyond it.
+    Straddles,
 }
 
 /// The end of the local log, including appends that are under way.
@@ -98,7 +98,7 @@ impl Run {
             if first.record_count == 0 {
                 self.shorten_first(&first, tip);
             } else if !tip.is_empty {
-                self.truncate(0, Stop::Straddles(first.base_offset));
+                self.truncate(0, Stop::Straddles);
             }
         }
         self.fill_in_epochs(tip.epoch.unwrap_or(0));

@@ -14,7 +14,7 @@ use super::assignment::{Assignment, Led, Origin};
 use super::jobs::{Draft, Jobs, Part, Pending};
 use super::messages::{Effect, Leader, Shape};
 use super::rates::{Meter, Throttle};
-use super::search::{Compared, Search, Verdict};
+use super::search::{Compared, Fork, Search, Verdict};
 use super::source::Source;
 use super::stream::Stream;
 use crate::limits::{BACKOFF_MS_MAX, BACKOFF_MS_MIN, FAILURES_REPORTED, LEADERS_REFRESH_MS, RECHECK_MS};
@@ -29,6 +29,8 @@ pub struct Status {
     pub peer_high_watermark: Option<u64>,
     pub peer_log_start: Option<u64>,
     pub diverges_at: Option<u64>,
+    /// Nothing shows where the logs part, so `diverges_at` is 0.
+    pub is_fork_unknown: bool,
     /// Some agreement has been found without the last batch. What was copied since does not make up for that.
     pub is_unproven: bool,
     pub detail: String,
@@ -36,7 +38,7 @@ pub struct Status {
 
 impl Status {
     pub(super) fn set(&mut self, state: CopyState, detail: impl Into<String>) {
-        (self.state, self.detail, self.diverges_at) = (state, detail.into(), None);
+        (self.state, self.detail, self.diverges_at, self.is_fork_unknown) = (state, detail.into(), None, false);
     }
 }
 
@@ -56,7 +58,7 @@ pub(super) struct Partition {
     pub(super) goes_alone: bool,
     pub(super) compared: Option<Compared>,
     /// A divergence that no equal last batch has refuted since.
-    known_divergence: Option<u64>,
+    known_divergence: Option<Fork>,
     pub(super) status: Status,
 }
 
@@ -84,6 +86,7 @@ pub(super) struct Discovery {
 pub(super) struct LinkCopy {
     pub(super) id: LinkId,
     pub(super) origin: Origin,
+    counts_losses: bool,
     pub(super) partitions: BTreeMap<TopicPartition, Partition>,
     pub(super) sources: BTreeMap<u32, Source>,
     /// The last poll of each source broker, until one of its partitions gets an answer or ends its attempt.
@@ -104,11 +107,24 @@ impl LinkCopy {
     pub(super) fn new(id: LinkId, origin: Origin, now: Millis) -> Self {
         let discovery = Discovery { refresh_at: now + LEADERS_REFRESH_MS, ..Discovery::default() };
         let (partitions, sources, polls, resting, throttle, meter) = Default::default();
-        Self { id, origin, partitions, sources, polls, resting, discovery, throttle, meter, error: None }
+        Self {
+            id,
+            origin,
+            counts_losses: false,
+            partitions,
+            sources,
+            polls,
+            resting,
+            discovery,
+            throttle,
+            meter,
+            error: None,
+        }
     }
 
     pub(super) fn assign(&mut self, assignment: &Assignment, jobs: &mut Jobs, now: Millis) {
         self.throttle.set(assignment.throttle, now);
+        self.counts_losses = assignment.counts_losses;
         let changed = self.partitions.iter().filter(|(at, old)| assignment.partitions.get(at) != Some(&old.led));
         for at in changed.map(|(at, _)| *at).collect::<Vec<_>>() {
             self.halt(at, jobs);
@@ -164,15 +180,13 @@ impl LinkCopy {
         let Phase::Comparing(search) = &partition.phase else { return verdict };
         let may_be_deposed = partition.leader.map(|leader| leader.epoch) < search.tip().epoch;
         match (&verdict, search.lacks_last_batch().map(|lacks| lacks && !search.tip().is_empty)) {
-            (Verdict::Diverged(offset), _) if is_seawall && !may_be_deposed => {
-                partition.known_divergence = Some(*offset)
-            }
+            (Verdict::Diverged(fork), _) if is_seawall && !may_be_deposed => partition.known_divergence = Some(*fork),
             (Verdict::Agrees, Some(false)) => partition.known_divergence = None,
             (Verdict::Agrees, Some(true)) => partition.status.is_unproven = true,
             _ => {}
         }
         match (verdict, partition.known_divergence) {
-            (Verdict::Agrees, Some(offset)) => Verdict::Diverged(offset),
+            (Verdict::Agrees, Some(fork)) => Verdict::Diverged(fork),
             (verdict, _) => verdict,
         }
     }
@@ -300,12 +314,12 @@ impl LinkCopy {
     }
 
     pub(super) fn shape_read(&mut self, part: Part, shape: Shape, jobs: &mut Jobs, now: Millis) {
-        let kind = self.origin.kind;
+        let (kind, counts_losses) = (self.origin.kind, self.counts_losses);
         let Some(partition) = self.current(part) else { return };
         let Some(leader) = partition.leader.filter(|_| shape.leader_epoch == partition.led.leader_epoch) else {
             return self.retry(part.at, "the leader epoch here is changing", jobs, now);
         };
-        partition.phase = Phase::Comparing(Search::new(shape, kind, leader.epoch, partition.compared));
+        partition.phase = Phase::Comparing(Search::new(shape, kind, leader.epoch, partition.compared, counts_losses));
         self.sources.entry(leader.broker).or_default().to_compare.insert(part.at);
     }
 }

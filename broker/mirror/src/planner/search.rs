@@ -2,6 +2,9 @@
 //!
 //! A follower truncates after each answer and asks again. This search only moves `offset` down, until the source
 //! accepts the epoch of the record before it. Then the [`Contents`] below that offset are compared.
+//!
+//! A source also accepts an epoch that it has forgotten with its records. So at or below its log start, a divergence counts only if the
+//! source has named the epoch before it. Otherwise it is [`Fork::Unknown`].
 
 use broker_engine::mailbox::message::StoredBatch;
 use log::epochs::EpochEnd;
@@ -14,6 +17,9 @@ use super::contents::{Contents, jumps};
 use super::messages::Shape;
 use crate::limits::{FETCH_BYTES_MAX, SEARCH_STEPS_MAX};
 
+/// No log reaches this offset, so a Seawall source answers a fetch from it with the end of the reader's epoch.
+const BEYOND_ANY_END: u64 = i64::MAX.unsigned_abs();
+
 #[derive(Debug)]
 pub(super) struct Search {
     log: Shape,
@@ -25,12 +31,31 @@ pub(super) struct Search {
     /// has to confirm it for the id.
     claimed_start: Option<u64>,
     steps: u32,
+    proof: Proof,
+    /// See [`super::Assignment::counts_losses`].
+    counts_losses: bool,
     /// Present once the source has accepted the epochs below `offset`.
     contents: Option<Contents>,
     earlier: Option<Compared>,
     tail: Tail,
     /// What the log has to inherit if it agrees.
     pub(super) deleted: Vec<StoredBatch>,
+}
+
+/// Whether the source has said that it has, or has had, our epoch before `offset` up to there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Proof {
+    Missing,
+    Asked,
+    Given,
+}
+
+/// Where two logs part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fork {
+    At(u64),
+    /// No record here is known to be the source's.
+    Unknown,
 }
 
 /// What is known of the offsets from which on only the epochs differ. Kafka's compaction can remove the first batches of an epoch. The
@@ -50,7 +75,7 @@ pub(super) struct Compared {
     /// The source's leader epoch. None: there was an error since, after which the source may have another log.
     pub(super) leader_epoch: Option<u32>,
     pub(super) upto: u64,
-    pub(super) difference: Option<u64>,
+    pub(super) difference: Option<Fork>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,7 +88,7 @@ pub(super) enum Verdict {
     Sample(u64),
     /// The local log is a prefix of what the source has committed.
     Agrees,
-    Diverged(u64),
+    Diverged(Fork),
     /// The source's log starts after the end of ours.
     Overtaken,
     /// The source cannot tell at the moment, for this reason.
@@ -71,7 +96,13 @@ pub(super) enum Verdict {
 }
 
 impl Search {
-    pub(super) fn new(log: Shape, kind: PeerKind, leader_epoch: u32, earlier: Option<Compared>) -> Self {
+    pub(super) fn new(
+        log: Shape,
+        kind: PeerKind,
+        leader_epoch: u32,
+        earlier: Option<Compared>,
+        counts_losses: bool,
+    ) -> Self {
         let (offset, tail) = (log.end, Tail::Unseen);
         Self {
             offset,
@@ -80,6 +111,8 @@ impl Search {
             leader_epoch,
             claimed_start: None,
             steps: 0,
+            proof: Proof::Missing,
+            counts_losses,
             contents: None,
             earlier,
             tail,
@@ -101,7 +134,8 @@ impl Search {
         if let Some(offset) = self.contents.as_ref().and_then(Contents::next_offset) {
             return (offset, None);
         }
-        self.claimed_start.map_or((self.offset, self.epoch_before(self.offset)), |start| (start, None))
+        let offset = if self.proof == Proof::Asked { BEYOND_ANY_END } else { self.offset };
+        self.claimed_start.map_or((offset, self.epoch_before(self.offset)), |start| (start, None))
     }
 
     pub(super) fn start_found(&mut self, start: u64) {
@@ -116,18 +150,35 @@ impl Search {
         if self.claimed_start.take().is_some() {
             return self.explain_refusal(start, high_watermark);
         }
-        if self.offset < self.log.end {
-            // Kafka forgets epochs with their records, and then accepts any older epoch at its log start.
-            if self.kind == PeerKind::Kafka && self.offset == start {
-                return Verdict::Diverged(self.offset.min(self.log.start));
-            }
-        } else if high_watermark < self.log.end {
+        if let Some(verdict) = self.without_proof(start) {
+            return verdict;
+        }
+        if self.offset == self.log.end && high_watermark < self.log.end {
             let end = self.log.end;
             return Verdict::Unknown(format!(
                 "the source's high watermark {high_watermark} is below the log end {end}"
             ));
         }
         self.compare_contents(start.max(self.log.start)..self.offset.min(high_watermark))
+    }
+
+    /// What follows if a source that starts here may have forgotten the epoch before `offset`, and that matters.
+    fn without_proof(&mut self, start: u64) -> Option<Verdict> {
+        let has_diverged = self.offset < self.log.end;
+        let matters = has_diverged || (self.counts_losses && self.log.start < self.log.end);
+        match (self.kind, self.proof) {
+            (_, Proof::Asked) => Some(self.contradiction()),
+            _ if !matters || self.offset > start => None,
+            // Kafka names any older epoch that it is asked about.
+            (PeerKind::Kafka, _) => {
+                has_diverged.then_some(Verdict::Diverged(if self.offset == 0 { Fork::At(0) } else { Fork::Unknown }))
+            }
+            (PeerKind::Seawall, Proof::Missing) if self.epoch_before(self.offset).is_some() => {
+                self.proof = Proof::Asked;
+                Some(Verdict::AskAgain)
+            }
+            (PeerKind::Seawall, _) => None,
+        }
     }
 
     fn compare_contents(&mut self, shared: Range<u64>) -> Verdict {
@@ -157,7 +208,7 @@ impl Search {
                 self.tail = Tail::EmptyHere;
                 return Verdict::AskAgain;
             }
-            return Verdict::Diverged(self.offset);
+            return Verdict::Diverged(Fork::At(self.offset));
         }
         self.sample(|contents| contents.take_ours(ours, high_watermark))
     }
@@ -172,7 +223,7 @@ impl Search {
                     Verdict::Agrees
                 }
                 _ if theirs.is_none() && is_rationed => Verdict::AskAgain,
-                _ => Verdict::Diverged(self.offset),
+                _ => Verdict::Diverged(Fork::At(self.offset)),
             };
         }
         self.sample(
@@ -186,18 +237,20 @@ impl Search {
         if let Some(offset) = contents.next_offset() {
             return if contents.has_ours() { Verdict::AskAgain } else { Verdict::Sample(offset) };
         }
-        let difference = contents.difference(&self.log.epochs);
+        let difference = contents.difference(&self.log.epochs).map(Fork::At);
         self.earlier = Some(Compared { leader_epoch: Some(self.leader_epoch), upto: self.offset, difference });
         self.verdict(difference)
     }
 
-    fn verdict(&mut self, difference: Option<u64>) -> Verdict {
+    fn verdict(&mut self, difference: Option<Fork>) -> Verdict {
         if difference.is_none() && self.kind == PeerKind::Kafka && (self.log.start..self.log.end).contains(&self.offset)
         {
             self.tail = Tail::AskedHere;
             return Verdict::Sample(self.offset);
         }
-        difference.or((self.offset < self.log.end).then_some(self.offset)).map_or(Verdict::Agrees, Verdict::Diverged)
+        difference
+            .or((self.offset < self.log.end).then_some(Fork::At(self.offset)))
+            .map_or(Verdict::Agrees, Verdict::Diverged)
     }
 
     /// Whether the last batch that both logs share could not be compared. None: this search has compared no contents.
@@ -211,7 +264,13 @@ impl Search {
     }
 
     pub(super) fn diverged(&mut self, theirs: EpochEnd) -> Verdict {
-        self.step_down(self.log.epochs.truncation_point(theirs, self.offset))
+        let to = self.log.epochs.truncation_point(theirs, self.offset);
+        let is_shared = theirs.epoch.is_some() && theirs.epoch == self.epoch_before(to);
+        match std::mem::replace(&mut self.proof, if is_shared { Proof::Given } else { Proof::Missing }) {
+            Proof::Asked if theirs.epoch.is_none() => Verdict::Diverged(Fork::Unknown),
+            Proof::Asked if is_shared && to == self.offset => Verdict::AskAgain,
+            _ => self.step_down(to),
+        }
     }
 
     pub(super) fn out_of_range(&mut self, log_start: Option<u64>, high_watermark: Option<u64>) -> Verdict {
@@ -227,14 +286,16 @@ impl Search {
     fn explain_refusal(&mut self, start: u64, high_watermark: u64) -> Verdict {
         let offset = self.offset;
         if offset < start {
-            return if offset == self.log.end { Verdict::Overtaken } else { Verdict::Diverged(offset) };
+            let if_proven =
+                if offset == self.log.end { Verdict::Overtaken } else { Verdict::Diverged(Fork::At(offset)) };
+            return self.without_proof(start).unwrap_or(if_proven);
         }
         match self.epoch_before(offset) {
             // Kafka has no other answer for an epoch above all of its own.
             Some(epoch) if epoch > self.leader_epoch => {
                 self.step_down(self.log.epochs.end_offset_for(self.leader_epoch, offset).end)
             }
-            None if high_watermark < offset => Verdict::Diverged(high_watermark),
+            None if high_watermark < offset => Verdict::Diverged(Fork::At(high_watermark)),
             _ => Verdict::Unknown(format!(
                 "the source calls offset {offset} out of range, but its log has offsets {start} to {high_watermark}"
             )),
@@ -243,13 +304,14 @@ impl Search {
 
     fn step_down(&mut self, to: u64) -> Verdict {
         if to >= self.offset || self.claimed_start.is_some() || self.sample_bytes().is_some() || !self.use_step() {
-            return Verdict::Unknown(format!(
-                "the source's answers about offset {} contradict each other",
-                self.offset
-            ));
+            return self.contradiction();
         }
         self.offset = to;
         Verdict::AskAgain
+    }
+
+    fn contradiction(&self) -> Verdict {
+        Verdict::Unknown(format!("the source's answers about offset {} contradict each other", self.offset))
     }
 
     fn use_step(&mut self) -> bool {

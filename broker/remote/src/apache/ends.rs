@@ -139,6 +139,7 @@ impl Answers {
                     is_settled: is_stable && at(&self.log_ends).is_none_or(|end| end == high_watermark),
                     plain_from: None,
                     forgotten: None,
+                    compacted_to: 0,
                 });
             }
             topics.push(TopicEnds { topic_id: uuid_bytes(*id), partitions });

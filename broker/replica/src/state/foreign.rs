@@ -44,6 +44,8 @@ pub struct CommittedEnd {
     pub plain_from: Option<u64>,
     /// Compaction may have removed tombstones and markers below this offset.
     pub forgotten: u64,
+    /// It may have removed any records below this offset.
+    pub compacted_to: u64,
     /// The number of the last rewind of this log.
     pub rewinds: u32,
 }
@@ -141,6 +143,7 @@ impl Replica {
             is_settled: leadership.rule_satisfied && leadership.isr.maximal().all(ends_there),
             plain_from: own.producers.transactions().plain_from(),
             forgotten: own.log.forgotten,
+            compacted_to: own.log.basis.end.max(own.log.forgotten),
             rewinds: own.log.provenance.rewinds,
         })
     }

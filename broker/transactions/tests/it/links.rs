@@ -327,3 +327,21 @@ fn a_coordinator_that_was_down_in_the_failover_acknowledges_no_commit_from_its_s
     world.link(link(LinkState::Owning, "t"));
     assert!(world.end(3, producer, true).is_err());
 }
+
+#[test]
+fn an_awaited_coordinator_has_no_transaction_in_the_link_even_for_an_id_outside_of_it() {
+    let mut awaiting = link(LinkState::Owning, "others");
+    awaiting.awaited.transactions = vec![true];
+    let (mut world, producer) = World::in_transaction(3);
+    world.link(awaiting.clone());
+    world.write_markers();
+    assert!(world.end(3, producer, true).is_err(), "an open one is aborted");
+
+    let (mut world, producer) = World::in_transaction(3);
+    assert_eq!(world.end(3, producer, true), Ok(producer));
+    world.write_markers();
+    world.link(awaiting);
+    assert_eq!(world.add(3, producer, 0), KafkaError::NotCoordinator.code());
+    world.link(link(LinkState::Owning, "others"));
+    assert_eq!(world.add(3, producer, 0), 0);
+}

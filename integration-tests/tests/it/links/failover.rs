@@ -188,7 +188,40 @@ fn a_failover_opens_without_a_coordinator_whose_group_goes_on_from_the_cut_when_
     assert!(report.contains("was down in the failover"), "{report}");
     west.produce("shop.orders", 100..110);
     west.await_finding("link-partitions-waiting");
+
+    east.start_all();
+    east.await_finding("link-fenced");
+    east.run_soon("link resync dr --yes");
+    assert_eq!(east.await_caught_up(1)["group_count"], 2, "the cuts do not wait for the coordinator");
     west.start_nodes(&[coordinator]);
     assert_eq!(west.run(&consume("shop.billing", 40)), lines(70..110));
     assert_eq!(west.run(&consume("shop.audit", 100)), lines(10..110));
+}
+
+#[test]
+fn a_resync_counts_all_lost_records_after_the_new_owner_has_deleted_where_the_logs_part() {
+    let pair = Pair::start(program(), 1);
+    let Pair { east, west, .. } = &pair;
+    east.run("topic create shop.orders --partitions 3");
+    for partition in ["0", "1", "2"] {
+        east.produce_lines("shop.orders", &lines(0..50), &["--partition", partition]);
+    }
+    // West never learns the epoch of this partition.
+    east.run("topic trim shop.orders --partition 0 --before end --yes");
+    west.run(CREATE);
+    west.await_caught_up(1);
+    pair.cut();
+    west.run("link failover dr --yes");
+    for partition in ["0", "1"] {
+        east.produce_lines("shop.orders", &lines(900..903), &["--partition", partition]);
+    }
+    for partition in ["0", "1", "2"] {
+        west.produce_lines("shop.orders", &lines(50..60), &["--partition", partition]);
+        west.run(&format!("topic trim shop.orders --partition {partition} --before 58 --yes"));
+    }
+    pair.heal();
+    east.await_finding("link-fenced");
+    let report = east.json("link resync dr --yes");
+    assert!(report["rewound_records"] == 6 && report.to_string().contains("of shop.orders/0 it has had"), "{report}");
+    assert_eq!(pair.await_equal("shop.orders"), 6);
 }

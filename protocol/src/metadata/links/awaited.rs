@@ -1,7 +1,7 @@
 //! The coordinators that a failover has gone on without. They serve nothing of the link until they have their share of the cut.
 
 use super::{Link, LinksImage};
-use crate::metadata::names::coordinator_index;
+use crate::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, coordinator_index};
 
 /// For each partition of the internal topics, whether it is awaited. A list in which none is awaited is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,6 +24,16 @@ impl AwaitedCoordinators {
         self.groups.is_empty() && self.transactions.is_empty()
     }
 
+    /// Whether this partition of the topic with this name is awaited.
+    pub fn has(&self, topic: &str, partition: u32) -> bool {
+        (topic == OFFSETS_TOPIC && has(&self.groups, partition as usize))
+            || (topic == TRANSACTIONS_TOPIC && has(&self.transactions, partition as usize))
+    }
+
+    pub fn has_group(&self, group: &str) -> bool {
+        has_name(&self.groups, group)
+    }
+
     /// The partitions for which `rule` holds, given whether each of the two awaits them.
     #[must_use]
     pub fn combine(&self, other: &Self, rule: fn(bool, bool) -> bool) -> Self {
@@ -42,7 +52,7 @@ impl Link {
         !self.state.takes_writes() || has_name(&self.awaited.groups, group)
     }
 
-    /// Whether only imports may change this transactional id of the link.
+    /// Whether the coordinator of this transactional id serves nothing of the link. Only imports change the link's own ids then.
     pub fn imports_id(&self, id: &str) -> bool {
         !self.state.takes_writes() || has_name(&self.awaited.transactions, id)
     }

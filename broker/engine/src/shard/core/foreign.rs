@@ -141,5 +141,6 @@ pub(super) fn partition_end(at: TopicPartition, committed: &CommittedEnd) -> Par
         is_settled,
         plain_from: committed.plain_from,
         forgotten: Some(committed.forgotten),
+        compacted_to: committed.compacted_to,
     }
 }

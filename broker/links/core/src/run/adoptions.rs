@@ -11,6 +11,7 @@ use protocol::ids::{Millis, TopicId, TopicPartition};
 use protocol::metadata::features::Feature;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::change_link_request::Change;
+use protocol::rpc::pb::cuts::v1::PartitionEnd;
 use protocol::rpc::pb::links::v1::CopyState;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +21,7 @@ use crate::context::{Cx, numbered};
 use crate::limits::{DELETED_TOPICS_MAX, PARTITIONS_PER_COMMAND};
 use crate::pending::Pending;
 use crate::stored::Memo;
+use crate::survey::Log;
 
 /// Call before these changes go to the controller.
 pub(super) fn note_changes(cx: &mut Cx, shared: &mut Shared, changes: &[Change]) {
@@ -85,8 +87,8 @@ pub(super) fn settle_unproven(
         let Some(topic) = id.and_then(|id| image.topics.get(id)) else { continue };
         // This is stored, because the next leader would compare a batch that has been copied since.
         for (at, _) in numbered(topic) {
-            if shared.surveys.seen.get(at).is_some_and(|log| log.copy.is_unproven) && !unprovable.contains(&key_of(at))
-            {
+            let lacks_proof = |log: &Log| log.copy.is_unproven || has_met_compaction(log, newest.end(at));
+            if shared.surveys.seen.get(at).is_some_and(lacks_proof) && !unprovable.contains(&key_of(at)) {
                 unprovable.insert(if unprovable.len() < PARTITIONS_PER_COMMAND { key_of(at) } else { marked.clone() });
             }
         }
@@ -107,6 +109,11 @@ pub(super) fn settle_unproven(
     unprovable.retain(|key| shared.memo.unproven.iter().any(|id| key.starts_with(id)));
     shared.memo.unprovable = Vec::from_iter(unprovable);
     shared.save_memo(cx);
+}
+
+/// Whether either cluster has compacted offsets that this log has. An earlier leader may then have copied on without a comparison.
+fn has_met_compaction(log: &Log, theirs: Option<&PartitionEnd>) -> bool {
+    theirs.into_iter().chain([&log.end]).any(|end| end.compacted_to > log.end.log_start)
 }
 
 /// How `Memo::unprovable` names one partition. The id alone stands for the whole topic.

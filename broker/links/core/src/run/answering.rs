@@ -104,6 +104,7 @@ impl Responder {
             && shared.peer.is_mirror(link)
         {
             shared.peer.called_at = Some(cx.now.mono);
+            owner.has_discarded_copy = held.incoming.request.has_discarded_copy;
             let id = confirmed.as_ref().map(|(id, _)| *id);
             if let Some((id, ends)) = confirmed {
                 owner.confirm(cx, shared, (id, partial), ends, held.incoming.request.rpo_ms.unwrap_or(0));
@@ -175,9 +176,6 @@ impl Responder {
             let reason = format!("the failover has yet to rewind {}", name_of(image, at));
             return self.cut_ended(cx, shared, role, for_request, Err(reason));
         }
-        if let Some(reason) = late_imports::summary(&link.awaited) {
-            return self.cut_ended(cx, shared, role, for_request, Err(reason));
-        }
         let transactional_ids =
             if link.state == LinkState::Closed { link.terms.transactional_ids.0.clone() } else { Vec::new() };
         let scope = Scope {
@@ -238,6 +236,7 @@ impl Responder {
         if step == cx.link.step {
             let taken = outcome
                 .map_err(|error| error.to_string())
+                .and_then(|cut| late_imports::complete(cx, shared, cut))
                 .and_then(|cut| judge(cx, shared, cut, began, newest_topic_ms));
             self.cut_ended(cx, shared, role, for_request, taken);
         }
@@ -274,6 +273,12 @@ fn answer(cx: &mut Cx, shared: &Shared, role: &mut Role, held: Held) {
     let identity = Some(inspect::identity(image));
     let mut response = SyncResponse { identity, link: Some(link.into()), ..SyncResponse::default() };
     response.batch_no = image.batch_no.0;
+    if let Role::Owner(owner) = role
+        && held.incoming.theirs.turn <= link.turn
+    {
+        let cut = held.cut.iter().flatten().next().map(|taken| &taken.checked);
+        owner.marks.answer(cx, shared, request, cut, &mut response);
+    }
     match held.cut {
         Some(Ok(Taken { mut cut, checked, history, newest_topic_ms, not_last })) => {
             response.is_last_cut = not_last.is_none();

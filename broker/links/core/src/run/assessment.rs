@@ -178,7 +178,7 @@ pub(super) fn assess(
         let unknown = cut.incomplete.iter().find(|id| catalog.is_none() && cx.image.topics.get(**id).is_none());
         let left_out = left_out.or_else(|| unknown.map(ToString::to_string));
         torn.extend(left_out.map(|topic| format!("the cut leaves out topic {topic}, which has not caught up")));
-        state_rpo(cx, shared, catalog, report);
+        state_rpo(cx, shared, catalog, &plan.leaving, report);
         report.warnings.extend(partial_cuts::summary(shared, link, cx.now));
         report.groups = cut.groups.len() as u64;
     }

@@ -17,7 +17,7 @@ use super::lost_creation;
 use super::peer::note_peer_record;
 use super::role::Role;
 use super::shared::Shared;
-use super::{claims, is_kafka, orphans, partial_cuts};
+use super::{claims, deleted_copies, is_kafka, marks, orphans, partial_cuts};
 use crate::context::{Cx, is_refusal, shortened, topics_of};
 use crate::effects::{JobId, Now};
 use crate::exchange::{Synced, synced};
@@ -73,6 +73,8 @@ impl Caller {
             request.is_new = is_new(cx, shared);
             mirror.following.describe_catalog(cx, &mut request);
             request.confirmed = confirmation(shared);
+            request.mark = marks::shown(cx);
+            request.has_discarded_copy = !deleted_copies::discarded_topics(cx.image, link, role.catalog()).is_empty();
             request.rpo_ms = shared.confirmed.map(|asked| asked.age(cx.now));
             let switch = shared.switches.running(SwitchKind::Switchover).filter(|_| is_taking_over);
             request.switchover = switch.map_or(0, |switch| switch.report.id);

@@ -16,7 +16,7 @@ use super::fence::{Fence, enforces, trust_bound};
 use super::following::Following;
 use super::shared::Shared;
 use super::tombstones::{note_catch_ups, tombstone_ms_at_source};
-use super::{adoptions, is_kafka, owner_history, partial_cuts, recovery_losses};
+use super::{adoptions, is_kafka, marks, owner_history, partial_cuts, recovery_losses};
 use crate::context::{Cx, Moment, Trouble, name_of, shortened, topics_of};
 use crate::effects::Now;
 use crate::limits::{JOIN_LAG_MS, JOIN_SHARE, PARTIAL_CUTS_AFTER_MS, ROUND_MS, STANDSTILL_MS};
@@ -119,8 +119,10 @@ impl Copying {
         if let Some(catalog) = &response.catalog {
             self.tombstone_ms = tombstone_ms_at_source(catalog);
         }
+        let was_set_back = marks::note(cx, shared, &response);
         let deleted = following.received(cx, response.catalog, &theirs.unwrap_or(link).terms);
         if following.catalog.as_ref().is_some_and(|catalog| owner_history::note(cx, shared, catalog, response.batch_no))
+            || was_set_back
         {
             self.queue = Queue::default();
             shared.surveys.restart();
@@ -130,7 +132,8 @@ impl Copying {
         {
             cx.store.write_cut(cx.out, link.id, stored);
         }
-        let Some(asked) = asked else { return };
+        // No mark stands for the cut of an owner that was set back.
+        let Some(asked) = asked.filter(|_| !was_set_back) else { return };
         let read = |cut| {
             Pending::new(cut, asked, &link.terms, theirs.map_or(&link.terms, |theirs| &theirs.terms))
                 .map_err(|error| format!("its cut is unsound: {}", error.message))

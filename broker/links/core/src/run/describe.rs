@@ -71,6 +71,9 @@ impl Status<'_> {
             Role::Owner(owner) => (owner.knows_rpo, !owner.has_uncovered_topic(self.shared, image, link)),
             role => (self.shared.has_timed_cut, uncovered_topics(self.shared, role.catalog(), image, link).is_empty()),
         };
+        let advance =
+            self.shared.cut.as_ref().filter(|_| link.state.copies()).and_then(|cut| cut.head.advance.as_ref());
+        let advance_age_ms = advance.map(|advance| since_wall(advance.asked_wall, now));
         let has_outcomes = request.with_partitions || !request.name.is_empty();
         LinkDescription {
             link: Some(link.into()),
@@ -84,6 +87,7 @@ impl Status<'_> {
             // An estimate is good enough for an alert, but not for a link that looks well.
             rpo_ms: cut_age_ms.filter(|_| covers_all && (is_timed || !problems.is_empty())),
             cut_age_ms,
+            partial_rpo_ms: advance_age_ms.or(cut_age_ms.filter(|_| !covers_all && is_timed)),
             silent_ms: self.shared.peer.heard_at.map(|at| now.mono.saturating_sub(at)),
             bytes_per_second: self.shared.surveys.seen.bytes_per_second,
             topic_status,
@@ -195,10 +199,17 @@ fn uncovered_topics(shared: &Shared, catalog: Option<&Catalog>, image: &Metadata
 }
 
 /// States a failover's RPO, or says for which topics there is none.
-pub(super) fn state_rpo(cx: &Cx, shared: &Shared, catalog: Option<&Catalog>, report: &mut SwitchReport) {
+pub(super) fn state_rpo(
+    cx: &Cx,
+    shared: &Shared,
+    catalog: Option<&Catalog>,
+    leaving: &[String],
+    report: &mut SwitchReport,
+) {
     let has_topics = shared.cut.as_ref().is_some_and(|cut| !cut.omits_all_topics());
     let age = shared.confirmed.filter(|_| has_topics).map(|asked| asked.age(cx.now));
-    let uncovered = uncovered_topics(shared, catalog, cx.image, cx.link);
+    let mut uncovered = uncovered_topics(shared, catalog, cx.image, cx.link);
+    uncovered.extend_from_slice(leaving);
     report.rpo_ms = age.filter(|_| uncovered.is_empty());
     if let Some(first) = uncovered.first() {
         let others = age.map_or(String::new(), |age| format!("; the other topics lose at most {}", seconds(age)));

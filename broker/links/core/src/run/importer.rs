@@ -26,9 +26,9 @@ impl Importer {
         self.is_forgetting = false;
     }
 
-    /// For each coordinator, whether it may differ from what is wanted.
-    pub(super) fn inexact(&self) -> Option<AwaitedCoordinators> {
-        Some(AwaitedCoordinators { groups: self.offsets.inexact()?, transactions: self.transactional_ids.inexact()? })
+    /// For each coordinator, whether it has yet to confirm what is wanted.
+    pub(super) fn silent(&self) -> Option<AwaitedCoordinators> {
+        Some(AwaitedCoordinators { groups: self.offsets.silent()?, transactions: self.transactional_ids.silent()? })
     }
 
     pub(super) fn done(&mut self, job: JobId, answer: &Answer, now: Now) {

@@ -11,6 +11,7 @@ use protocol::metadata::features::Feature;
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::admin::v1::{PartitionRewind, RestoreEpochs, change_link_request::Change};
+use protocol::rpc::pb::links::v1::PartitionOutcome;
 use std::collections::BTreeMap;
 
 use super::shared::Shared;
@@ -66,19 +67,31 @@ impl Tail {
     }
 }
 
-/// Call this before a resync rewinds these partitions.
-pub(super) fn note_tails(cx: &mut Cx, shared: &Shared, partitions: &[TopicPartition]) {
+/// Call this before a resync rewinds these partitions. It adds their earlier rewinds to their outcomes, unless one is only repeated.
+pub(super) fn note_tails(
+    cx: &mut Cx,
+    shared: &Shared,
+    partitions: &[TopicPartition],
+    outcomes: &mut [PartitionOutcome],
+) {
     if partitions.is_empty() || !cx.image.cluster.allows(Feature::LinkRecovery) {
         return;
     }
     let mut rows: BTreeMap<_, Tails> = cx.store.named(Kind::Tails, cx.link.id).into_iter().collect();
-    for (at, log) in partitions.iter().filter_map(|at| Some((*at, shared.surveys.seen.get(*at)?))) {
+    let reported = shared.switches.latest.iter().flat_map(|switch| &switch.report.outcomes);
+    let counted: BTreeMap<_, _> = reported.map(|of| ((of.topic.clone(), of.partition), of.rewound_records)).collect();
+    for (at, outcome) in partitions.iter().copied().zip(outcomes) {
+        let Some(log) = shared.surveys.seen.get(at) else { continue };
         let Some(last_epoch) = log.end.last_epoch else { continue };
         let number = cx.image.links.foreign_log(at).rewinds() + 1;
         let tails = &mut rows.entry(name_of_row(at)).or_default().tails;
+        let so_far = counted.get(&(outcome.topic.clone(), at.partition)).copied().unwrap_or(0);
+        let repeated = tails.iter().find(|tail| tail.number == number);
+        let earlier_records = repeated.map_or(so_far, |tail| tail.earlier_records.min(so_far));
+        outcome.rewound_records += earlier_records;
         tails.retain(|tail| tail.number < number);
         // A partition that the owner lacks goes as a whole.
-        tails.push(Tail { number, from: log.copy.diverges_at.unwrap_or(0), last_epoch });
+        tails.push(Tail { number, from: log.copy.diverges_at.unwrap_or(0), last_epoch, earlier_records });
         tails.drain(..tails.len().saturating_sub(TAILS_MAX));
     }
     cx.store.replace_all(cx.out, (Kind::Tails, cx.link.id), &rows);

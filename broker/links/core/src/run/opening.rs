@@ -23,7 +23,7 @@ use super::problems::first_of;
 use super::repairs::{rewind, wait};
 use super::shared::Shared;
 use super::switches::add_outcomes;
-use super::{late_imports, lost_rewinds, witness};
+use super::{is_kafka, late_imports, lost_rewinds, witness};
 use crate::context::{Cx, name_of, partitions_of};
 use crate::effects::Now;
 use crate::limits::{OFFLINE_PATIENCE_MS, POLL_MS, ROUND_MS};
@@ -144,6 +144,9 @@ impl Opening {
             importer.transactional_ids.want_anew(ids.collect());
             // The mirror of the first turn has never been the owner.
             self.has_stale_ids = !is_switchover && shared.memo.forgotten_turn.max(1) + 1 < cx.link.turn;
+        } else if !is_switchover && !is_kafka(cx.link) && cx.image.cluster.allows(Feature::LateImports) {
+            // This finds the coordinators that are down. Cuts can do without them only if they are awaited.
+            importer.transactional_ids.want_anew(Vec::new());
         }
         (self.is_importing, self.waits_for) = (true, None);
         self.patience_until = cx.now.mono + OFFLINE_PATIENCE_MS;
@@ -167,8 +170,10 @@ impl Opening {
     /// The coordinators that a failover has to await after it has opened. None if it need not, or cannot.
     pub(super) fn left_behind(&self, cx: &Cx, shared: &Shared, importer: &Importer) -> Option<AwaitedCoordinators> {
         shared.switches.running(SwitchKind::Failover).filter(|_| cx.image.cluster.allows(Feature::LateImports))?;
-        self.risk(importer)?;
-        Some(cx.link.awaited.combine(&importer.inexact()?, |was_awaited, is_inexact| was_awaited || is_inexact))
+        let awaited = cx.link.awaited.combine(&importer.silent()?, |was_awaited, is_silent| was_awaited || is_silent);
+        // Kafka never becomes a mirror, so no cut has to do without them.
+        let is_needed = !is_kafka(cx.link) || self.risk(importer).is_some();
+        (is_needed && !awaited.is_empty()).then_some(awaited)
     }
 
     /// What it costs to open without the coordinators that have not stored the cut's offsets, or have not forgotten stale transactional
@@ -187,12 +192,12 @@ impl Opening {
     }
 
     pub(super) fn note_unimported(&self, cx: &mut Cx, shared: &mut Shared, importer: &Importer) {
-        if importer.offsets.is_exact() && importer.transactional_ids.is_exact() {
-            return;
-        }
         if let Some(warning) = self.left_behind(cx, shared, importer).as_ref().and_then(late_imports::summary) {
             late_imports::keep_offsets(cx, shared, importer);
             return shared.switches.warn(cx, warning);
+        }
+        if importer.offsets.is_exact() && importer.transactional_ids.is_exact() {
+            return;
         }
         let why = importer
             .offsets

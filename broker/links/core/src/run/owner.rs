@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::copying::to_store;
 use super::following::deleted_topics;
 use super::inventory::{self, Inheriting};
+use super::marks::Marks;
 use super::opening::OfflinePartitions;
 use super::shared::Shared;
 use super::switches::{add_ends, new_switch};
@@ -60,6 +61,9 @@ pub(super) struct Owner {
     recent_cuts: VecDeque<RecentCut>,
     /// The mirror has confirmed one of them. Until then the RPO is an estimate, which may be too low.
     pub(super) knows_rpo: bool,
+    /// The mirror has given up the records of a deleted topic that can be restored here.
+    pub(super) has_discarded_copy: bool,
+    pub(super) marks: Marks,
     /// Of the latest cut under the present record.
     pub(super) open_transactions: Option<u64>,
     pub(super) not_last: Option<String>,
@@ -86,8 +90,8 @@ impl Owner {
     /// Whether the confirmed cut leaves out a topic that has records from before it.
     pub(super) fn has_uncovered_topic(&self, shared: &Shared, image: &MetadataImage, link: &Link) -> bool {
         let mut absent = topics_of(image, link.id).filter(|topic| !shared.grants.keep().contains_key(&topic.id));
-        shared.confirmed.is_some()
-            && absent.any(|topic| self.newest_topic_ms.is_none_or(|newest| topic.created_ms <= newest))
+        let has_older = absent.any(|topic| self.newest_topic_ms.is_none_or(|newest| topic.created_ms <= newest));
+        self.has_discarded_copy || (shared.confirmed.is_some() && has_older)
     }
 
     pub(super) fn catalog(&mut self, cx: &Cx, incoming: &Incoming) -> &Catalog {
@@ -210,7 +214,7 @@ impl Owner {
             shared.switches.begin(cx, switch);
             if link.peer.is_empty() {
                 shared.switches.end(cx, Some("the source has no peer for this cluster".to_owned()));
-            } else if self.offline.waiting.is_some() {
+            } else if self.offline.waiting.is_some() || !link.awaited.is_empty() {
                 shared.switches.end(cx, Some("partitions of the source still wait for an earlier failover".to_owned()));
             }
         }

@@ -53,6 +53,8 @@ pub(super) struct Plan {
     pub(super) ends: BTreeMap<TopicPartition, u64>,
     /// A partition that has lost records of the cut.
     pub(super) short: Option<TopicPartition>,
+    /// In a dry run: the topics that a rewind is taking out of the cut.
+    pub(super) leaving: Vec<String>,
 }
 
 /// Repeats passes, one at a time.
@@ -168,9 +170,9 @@ fn has_skipped_start(cx: &Cx, shared: &Shared, at: TopicPartition) -> bool {
 fn is_leaving_cut(cx: &Cx, shared: &Shared, seen: &Seen, topic: &Topic) -> bool {
     let stored = shared.cut.as_ref().and_then(|cut| cut.topics.get(&topic.id));
     let is_due = |at| {
-        let is_ordered = shared.ordered_rewinds.contains(&at);
-        let may_be_ordered = is_ordered || shared.peer.is_present(cx.now);
-        seen.get(at).map_or(is_ordered, |log| log.state == CopyState::Overtaken && may_be_ordered)
+        let is_ordered = shared.ordered_rewinds.get(&at) > Some(&cx.image.links.foreign_log(at).rewinds());
+        let is_overtaken = seen.get(at).is_some_and(|log| log.state == CopyState::Overtaken);
+        is_ordered || (is_overtaken && shared.peer.is_present(cx.now))
     };
     stored.is_some_and(|stored| rewinds(cx.image, topic.id, stored.ends.len()) != stored.rewinds)
         || seen.rewound.contains(&topic.id)
@@ -214,6 +216,7 @@ fn plan(
     for topic in topics_of(image, cx.link.id) {
         let is_leaving = !options.needs_settled && is_leaving_cut(cx, shared, seen, topic);
         let is_in_cut = is_in_cut(shared, options, topic);
+        plan.leaving.extend((is_leaving && is_in_cut).then(|| topic.name.clone()));
         let is_exact = match image.cut_order(topic) {
             CutOrder::Before => true,
             CutOrder::Normal => options.is_at_cut,

@@ -65,10 +65,10 @@ impl Faults {
             for (at, log) in numbered(topic).filter_map(|(at, _)| Some((at, shared.surveys.seen.get(at)?))) {
                 let name = || name_of(image, at);
                 match log.state {
-                    CopyState::Diverged => {
-                        let from = log.copy.diverges_at.unwrap_or(0);
-                        note(0, &|| format!("{} has diverged from the source at offset {from}", name()));
-                    }
+                    CopyState::Diverged => match log.copy.diverges_at.filter(|_| !log.copy.is_fork_unknown) {
+                        Some(from) => note(0, &|| format!("{} has diverged from the source at offset {from}", name())),
+                        None => note(0, &|| format!("{} has diverged from the source at an unknown offset", name())),
+                    },
                     CopyState::Missing => match shared.surplus(at) {
                         None => note(1, &|| format!("the source does not have {}, or hides it", name())),
                         // It contradicts nothing, and the other cluster is asked to add it.
@@ -157,6 +157,10 @@ pub(super) fn problems(
             false => "bring its replicas back; it then follows by itself",
         };
         list.add("link-partitions-waiting", true, message, cure);
+    }
+    if role.owner().is_some_and(|owner| owner.has_discarded_copy) {
+        let message = "the mirror has discarded its copy of a deleted topic that can be restored here";
+        list.add("link-incomplete", false, message, "`seawall link describe {}` at the mirror names it");
     }
     of_losses(shared, &mut list, image, now);
     for alike in faults.state_topics.chunk_by(|one, other| one.what == other.what) {
@@ -347,7 +351,7 @@ fn of_state(shared: &Shared, role: &Role, list: &mut List, image: &MetadataImage
             let mut cure = "remove the cause; the switch then goes on by itself".to_owned();
             if let Role::Mirror(mirror) = role
                 && mirror.opening.is_importing
-                && (!image.cluster.allows(Feature::LateImports) || mirror.importer.inexact().is_none())
+                && (!image.cluster.allows(Feature::LateImports) || mirror.importer.silent().is_none())
                 && shared.switches.running(SwitchKind::Failover).is_some()
                 && let Some(loss) = mirror.opening.risk(&mirror.importer)
             {

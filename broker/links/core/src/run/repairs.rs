@@ -14,6 +14,7 @@ use protocol::rpc::pb::links::v1::{CopyState, PartitionOutcome, SwitchKind, Trim
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::copying::Copying;
+use super::problems::first_of;
 use super::shared::Shared;
 use super::tombstones::{Watches, tombstone_ms};
 use super::{lost_rewinds, orphans};
@@ -127,12 +128,12 @@ impl Repairs {
             shared.note_loss(cx, topic, format!("the source has deleted {lost} before they were copied{also}"), warns);
         }
         let has_diverged = !outcomes.is_empty();
-        lost_rewinds::note_tails(cx, shared, &diverged);
+        lost_rewinds::note_tails(cx, shared, &diverged, &mut outcomes);
+        if let Some(warning) = upper_bound(image, shared, diverged.into_iter()) {
+            shared.switches.warn(cx, warning);
+        }
         shared.switches.report(cx, SwitchKind::Resync, outcomes);
-        shared
-            .ordered_rewinds
-            .retain(|at| shared.surveys.seen.get(*at).is_none() && image.topics.partition(*at).is_some());
-        shared.ordered_rewinds.extend(rewinds.iter().map(|(at, _)| *at));
+        note_ordered(image, shared, &rewinds);
         let mut changes = rewind(image, &rewinds);
         changes.extend(wait(&released, false));
         if link.state == LinkState::Resyncing {
@@ -221,6 +222,30 @@ impl Repairs {
     }
 }
 
+/// An order that has failed is forgotten once its log agrees with the source, and so gives no cause for another.
+fn note_ordered(image: &MetadataImage, shared: &mut Shared, rewinds: &[(TopicPartition, RewindTo)]) {
+    let next = |at: TopicPartition| image.links.foreign_log(at).rewinds() + 1;
+    shared.ordered_rewinds.retain(|at, number| {
+        let agrees = shared.surveys.seen.get(*at).is_some_and(|log| log.state == CopyState::Agrees);
+        *number == next(*at) && !agrees && image.topics.partition(*at).is_some()
+    });
+    shared.ordered_rewinds.extend(rewinds.iter().map(|(at, _)| (*at, next(*at))));
+}
+
+/// The warning of a resync that may count too many lost records in some of these partitions.
+pub(super) fn upper_bound(
+    image: &MetadataImage,
+    shared: &Shared,
+    partitions: impl Iterator<Item = TopicPartition>,
+) -> Option<String> {
+    let is_unknown = |log: &Log| log.copy.is_fork_unknown && records(log) > 0;
+    let mut unknown = partitions.filter(|at| shared.surveys.seen.get(*at).is_some_and(is_unknown));
+    let names = first_of(&name_of(image, unknown.next()?), 1 + unknown.count());
+    Some(format!(
+        "the owner can no longer show which records of {names} it has had, so all are set aside; their count is an upper bound of the loss"
+    ))
+}
+
 /// Where the source's log starts, or lower.
 fn source_start(newest: Option<&Pending>, at: TopicPartition, log: &Log) -> u64 {
     let in_cut = || Some(newest?.end(at)?.log_start);
@@ -250,7 +275,7 @@ pub(super) fn resync_of(
         shared.switches.running(SwitchKind::Resync).map_or(cx.link.state.copies(), |switch| switch.uses_cut);
     let is_below_cut = was_mirror && shared.cut.as_ref().and_then(|cut| cut.end(at)).is_none_or(|end| from < end);
     let may_lack_values = (is_below_cut || !cx.link.holds_back) && tombstone_ms(cx.image, topic.id).is_some();
-    let (to, end, rewound_records) = if may_lack_values || from < log.end.log_start {
+    let (to, end, rewound_records) = if may_lack_values || log.copy.is_fork_unknown || from < log.end.log_start {
         let start = source_start(newest, at, log);
         (RewindTo::Empty(start), start, records(log))
     } else {

@@ -6,7 +6,7 @@ use protocol::metadata::links::{Link, LinkState};
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::admin::v1::{RemoveLink, change_link_request::Change};
 use protocol::rpc::pb::links::v1::CopyState;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use super::fence::widen_fence;
 use super::peer::Peer;
@@ -47,8 +47,8 @@ pub(super) struct Shared {
     pub(super) record_lane: Lane,
     pub(super) last_set: Option<Link>,
     pub(super) partition_lane: Lane,
-    /// The partitions that no survey has seen since their rewind was ordered. A command can take effect although it has timed out.
-    pub(super) ordered_rewinds: BTreeSet<TopicPartition>,
+    /// The numbers of the rewinds that were ordered under the present record. A command can take effect although it has timed out.
+    pub(super) ordered_rewinds: BTreeMap<TopicPartition, u32>,
     pub(super) surveys: Surveys,
     pub(super) grants: Grants,
     pub(super) peer: Peer,
@@ -70,6 +70,7 @@ impl Shared {
     pub(super) fn record_changed(&mut self, cx: &Cx, old: &Link) {
         let (link, now) = (cx.link, cx.now);
         self.peer.is_urgent = true;
+        self.ordered_rewinds.clear();
         if old.holds_back {
             self.unheld_since = now.mono;
         }

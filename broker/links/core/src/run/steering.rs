@@ -34,8 +34,12 @@ pub(super) fn steer(cx: &mut Cx, shared: &mut Shared, role: &Role) {
     };
     // A change that keeps being refused does not delay another one.
     if shared.last_set.as_ref() != Some(&next) || shared.record_lane.is_ready(cx) {
-        if next.awaited != cx.link.awaited || cx.link.state == LinkState::Stopping {
+        if cx.link.state == LinkState::Stopping {
             witness::note_awaited(cx, &next.awaited);
+        } else if next.awaited != cx.link.awaited {
+            // A release that an earlier coordinator has ordered may still take effect.
+            let left = witness::awaited(cx).combine(&next.awaited, |noted, stays| noted && stays);
+            witness::note_awaited(cx, &left);
         }
         if next.state == LinkState::Owning
             && let Role::Mirror(mirror) = role

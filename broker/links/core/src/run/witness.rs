@@ -116,7 +116,8 @@ pub(super) fn note_awaited(cx: &mut Cx, awaited: &AwaitedCoordinators) {
     }
 }
 
-fn awaited(cx: &Cx) -> AwaitedCoordinators {
+/// The coordinators for whose release no command has been given.
+pub(super) fn awaited(cx: &Cx) -> AwaitedCoordinators {
     let key = key(Kind::WitnessedCoordinators, cx.link.id, &[]);
     cx.store.get::<wire::AwaitedCoordinators>(&key).unwrap_or_default().into()
 }

@@ -16,11 +16,13 @@ use protocol::rpc::pb::links::v1::{DescribeLinksRequest, coordinator_response::R
 use protocol::rpc::pb::links::v1::{SwitchLinkRequest, SwitchReport};
 
 use super::site::Entry;
+use super::switching::with_every_crash;
 use super::world::{World, orders, terms};
 use crate::catalog::testing::{id, patterns};
 use crate::inspect;
 use crate::limits::{LOSS_SHOWN_MS, RECOPY_PAUSE_MS};
 use crate::state_topics::offsets_in_other_links;
+use crate::store::Kind;
 
 fn delete(world: &mut World, site: usize, force: bool) -> Result<(), ErrorCode> {
     world
@@ -724,4 +726,71 @@ fn an_owner_that_has_forgotten_the_tenure_counts_as_replaced() {
     (2..).take(protocol::limits::TENURES_KEPT).for_each(|id| begin_tenure(&mut world, id, 0));
     world.run(8_000);
     assert_eq!(rewinds(&world), 1);
+}
+
+/// The owner's `__links` goes back by some seconds. Its metadata is the same, and no comparison of logs finds a difference.
+fn set_back(mut world: World) -> World {
+    let snapshot = world.sites[0].records.clone();
+    world.run(3_000);
+    world.sites[0].records = snapshot;
+    world.restart(0);
+    world
+}
+
+#[test]
+fn an_owner_that_was_set_back_is_noticed_whichever_answer_is_lost() {
+    let notice = |world: &mut World| _ = world.run_until(10_000, |world| rewinds(world) > 0);
+    with_every_crash(
+        || set_back(compacted(false)),
+        notice,
+        |world| {
+            world.run(8_000);
+            assert!(rewinds(world) == 1 && world.describe(1).rpo_ms.is_some_and(|rpo_ms| rpo_ms < 3_000));
+        },
+    );
+}
+
+#[test]
+fn a_setback_is_noticed_although_there_were_no_cuts_since_the_snapshot() {
+    let mut world = compacted(false);
+    world.sites[0].offline.insert(orders(1));
+    world.run(3_000);
+    let mut world = set_back(world);
+    world.sites[0].offline.clear();
+    world.run_until(10_000, |world| rewinds(world) == 1);
+}
+
+#[test]
+fn a_log_that_was_once_compacted_is_copied_anew_after_a_setback_whatever_its_leader_has_found() {
+    for compacted_to in [[0, 0], [5, 0], [0, 5]] {
+        let mut world = set_back(World::linked(&terms()));
+        (0..2).for_each(|site| world.sites[site].compacted_to = compacted_to[site]);
+        world.run(8_000);
+        assert_eq!(rewinds(&world) == 0, compacted_to == [0, 0]);
+    }
+}
+
+#[test]
+fn a_change_of_coordinator_is_no_setback_and_an_idle_link_writes_no_marks() {
+    with_every_crash(
+        || compacted(false),
+        |world| world.run(1_200),
+        |world| {
+            world.is_producing = false;
+            world.run(4_000);
+            let before = [0, 1].map(|site| world.sites[site].records.len());
+            world.run(4_000);
+            let mut written = (0..2).flat_map(|site| &world.sites[site].records[before[site]..]);
+            assert!(rewinds(world) == 0 && written.all(|record| record.key[0] != Kind::Mark as u8));
+        },
+    );
+}
+
+#[test]
+fn marks_that_a_recovery_has_lost_are_no_setback() {
+    let mut world = set_back(compacted(false));
+    world.sites[0].cluster.image.cluster.incarnation += 1;
+    world.restart(0);
+    world.run(8_000);
+    assert_eq!(rewinds(&world), 0);
 }

@@ -74,6 +74,7 @@ fn a_copy_that_was_discarded_for_room_is_reported_while_the_owner_can_restore_it
     world.sites[1].cluster.apply(Fact::TopicDiscarded(TopicDiscarded { topic: id(1) }));
     world.run(5_000);
     assert!(world.describe(1).problems[0].message.contains("shop.orders was discarded"));
+    assert_eq!((world.describe(0).rpo_ms, world.problems(0)), (None, vec!["link-incomplete".to_owned()]));
     world.sites[0].purge(&[topic_id_bytes(id(1))]);
     world.run(4_000);
     world.assert_healthy();

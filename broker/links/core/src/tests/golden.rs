@@ -8,6 +8,7 @@ use protocol::metadata::record::{Fact, GroupConfigChanged};
 use protocol::rpc::access::quota_key;
 use protocol::rpc::pb::admin::v1::{ConfigEntry, Quota, QuotaEntity};
 use protocol::rpc::pb::cuts::v1::CommittedOffset;
+use protocol::rpc::pb::link::v1::Mark;
 use protocol::rpc::pb::links::v1::{PartitionOutcome, SwitchKind, SwitchReport};
 use std::fmt::Debug;
 
@@ -106,6 +107,12 @@ fn a_switch() {
     check(key(Kind::Switch, link(), &[]), switch, record("02 L", value));
     let at_cut = Switch { report: SwitchReport { is_at_cut: true, ..Default::default() }, ..Default::default() };
     check(key(Kind::Switch, link(), &[]), at_cut, record("02 L", "01 0a03 900101"));
+}
+
+#[test]
+fn a_mark() {
+    let mark = Mark { number: 1, token: 2, turn: 3, incarnation: 4, unclean_epoch: Some(5) };
+    check(key(Kind::Mark, link(), b"own"), mark, record("10 L 6f776e", "01 0801 110200000000000000 1803 2004 2805"));
 }
 
 #[test]
@@ -245,8 +252,8 @@ fn the_rows_that_outlast_a_recovery() {
     );
     check(key(Kind::LostByOwner, link(), b"m"), 2_u64, record("0d L 6d", "01 0802"));
     check(key(Kind::UnheldUntil, link(), &[]), 3_i64, record("0e L", "01 0803"));
-    let tails = vec![crate::stored::Tail { number: 1, from: 2, last_epoch: 3 }];
-    let golden = record("0f L T 00000001", "01 0a06 0801 1002 1803");
+    let tails = vec![crate::stored::Tail { number: 1, from: 2, last_epoch: 3, earlier_records: 4 }];
+    let golden = record("0f L T 00000001", "01 0a08 0801 1002 1803 2004");
     check(key(Kind::Tails, link(), &bytes("T 00000001")), crate::stored::Tails { tails }, golden);
 }
 

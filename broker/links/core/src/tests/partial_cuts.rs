@@ -133,6 +133,7 @@ fn health_reports_partial_cuts_until_the_topic_is_back() {
     let mut world = with_offline_topic(&terms(), 0);
     world.run(20_000);
     assert!((0..2).all(|site| world.problems(site).contains(&"link-no-cut".to_owned())));
+    assert!(world.describe(1).partial_rpo_ms.is_some_and(|rpo_ms| rpo_ms < 2_000));
     world.sites[0].offline.clear();
     world.run(5_000);
     world.assert_healthy();

@@ -126,3 +126,36 @@ fn a_failover_in_the_middle_of_a_resync_needs_keep_all() {
     world.run_until(5_000, |world| world.takes_writes(0));
     assert!(!world.last_switch(0).is_atomic);
 }
+
+#[test]
+fn a_resync_that_cannot_tell_where_the_logs_part_counts_the_whole_log_and_says_so() {
+    let mut world = fenced();
+    let end = world.sites[0].log(orders(0)).end();
+    world.is_producing = true;
+    world.run_until(10_000, |world| world.sites[1].log(orders(0)).end() > end);
+    world.sites[1].logs.get_mut(&orders(0)).unwrap().trim(end - 1);
+    world.run(3_000);
+    let request = SwitchLinkRequest { kind: Resync.into(), dry_run: true, ..Default::default() };
+    let planned = world.switch_with(0, request).unwrap();
+    resync(&mut world);
+    for report in [planned, world.last_switch(0)] {
+        assert_eq!((report.outcomes[0].rewound_records, report.rewound_records), (end, world.sites[0].set_aside));
+        assert!(matches!(&report.warnings[..], [only] if only.contains("upper bound")), "{report:?}");
+    }
+}
+
+#[test]
+fn a_second_rewind_of_a_log_adds_to_the_count_and_a_repeated_order_does_not() {
+    let mut world = fenced();
+    world.sites[0].offline.insert(orders(1));
+    world.switch(0, Resync).unwrap();
+    world.run(3_000);
+    let first = world.sites[0].set_aside;
+    world.sites[1].logs.get_mut(&orders(0)).unwrap().entries.pop();
+    for refuses in [true, false] {
+        world.sites[0].refuses_rewinds = refuses;
+        world.restart(0);
+        world.run(5_000);
+    }
+    assert_eq!((world.last_switch(0).rewound_records, world.sites[0].set_aside), (first + 1, first + 1));
+}

@@ -86,6 +86,7 @@ pub(super) struct Site {
     pub(super) ties: Ties,
     /// Below which offset the first partition of each topic has forgotten tombstones. None: the leaders do not say.
     pub(super) forgotten: Option<u64>,
+    pub(super) compacted_to: u64,
 }
 
 fn offsets_in(topics: &[TopicOffsets]) -> Vec<(TopicPartition, u64)> {
@@ -126,6 +127,7 @@ impl Site {
             is_transaction_log_down: false,
             unmarked_topics: Vec::new(),
             forgotten: None,
+            compacted_to: 0,
             ties: Ties { span_ms: u64::MAX, ..Ties::default() },
         }
     }
@@ -180,6 +182,7 @@ impl Site {
             leader_epoch: self.leader_epoch(at),
             is_settled: true,
             forgotten: self.forgotten.map(|below| if at.partition == 0 { below } else { 0 }),
+            compacted_to: self.compacted_to,
             plain_from: Some(
                 log.and_then(|log| Some(log.start + 1 + log.entries.iter().rposition(|it| it.is_commit)? as u64))
                     .unwrap_or(0),
@@ -322,14 +325,20 @@ impl Site {
             Request::ImportTransactions(_) if self.is_transaction_log_down => {
                 return Err(ApiError::new(ErrorCode::CoordinatorLoading, "it is loading"));
             }
-            Request::ImportTransactions(import) => self.transactional_ids = import.ids,
+            Request::ImportTransactions(import) => {
+                self.transactional_ids.retain(|old| self.cluster.image.links.of_transactional_id(&old.id).is_none());
+                self.transactional_ids.extend(import.ids);
+            }
         }
         Ok(response)
     }
 
     fn cut(&self, step: &CutRequest) -> CutResponse {
         let coordinators = vec![Coordinated { partition: 0, leader_epoch: 0, version: 0 }];
+        let topic = if step.step() == Step::Offsets { OFFSETS_TOPIC } else { TRANSACTIONS_TOPIC };
+        let is_awaited = self.link().is_some_and(|link| link.awaited.has(topic, 0));
         match step.step() {
+            Step::Hold | Step::Offsets | Step::Release if is_awaited => CutResponse::default(),
             Step::Hold if self.refuses_holds => CutResponse::default(),
             Step::Hold => {
                 let is_wanted = step.scope.as_ref().is_some_and(|scope| !scope.transactional_ids.is_empty());

@@ -467,7 +467,9 @@ fn a_failover_goes_on_without_a_coordinator_that_has_the_offsets_of_the_cut() {
     world.run_until(2_000, |world| world.takes_writes(1));
     assert_whole(&world);
     let report = world.last_switch(1);
-    assert!(report.is_atomic && !report.warnings.iter().any(|warning| warning.contains("offsets")), "{report:?}");
+    let about: Vec<_> = report.warnings.iter().filter(|warning| warning.contains("offsets")).collect();
+    let only_names_it = matches!(about[..], [only] if only.starts_with("__consumer_offsets/0 was down"));
+    assert!(report.is_atomic && only_names_it, "{report:?}");
 }
 
 #[test]
@@ -1000,4 +1002,62 @@ fn the_members_of_a_switchover_outlast_a_change_of_either_coordinator() {
         world.run_until(5_000, |world| world.takes_writes(1));
     };
     with_every_crash(prepare, switch, |world| assert_eq!(world.sites[1].groups[0].members.len(), 1));
+}
+
+#[test]
+fn cuts_are_whole_without_the_coordinators_that_were_down_in_the_failover() {
+    // In the second, the coordinator has had the cut's offsets before it failed.
+    for mut world in [with_older_offsets(), torn(&terms())] {
+        (world.sites[1].unwritable, world.sites[1].is_transaction_log_down) = (Some(0), true);
+        world.switch(1, Failover).unwrap();
+        world.run_until(4_000, |world| world.takes_writes(1));
+        let offset = 2 * world.sites[1].log(orders(0)).committed().len() as i64;
+        world.is_disconnected = false;
+        world.run_until(12_000, |world| world.sites[0].state() == Some(Fenced));
+        world.restart(1);
+        world.run(2_500);
+        world.switch(0, Resync).unwrap();
+        world.is_producing = true;
+        world.run(10_000);
+        assert!(is_group_awaited(&world) && world.describe(0).rpo_ms.is_some_and(|rpo_ms| rpo_ms < 2_000));
+        world.switch(0, Switchover).unwrap();
+        world.run(2_000);
+        assert!(world.last_switch(0).failure.contains("earlier failover"));
+        (world.is_disconnected, world.is_producing) = (true, false);
+        world.switch(0, Failover).unwrap();
+        world.run(2_000);
+        assert_eq!((world.last_switch(0).is_atomic, world.sites[0].offset()), (true, Some(offset)));
+    }
+}
+
+#[test]
+fn no_cut_leaves_out_a_coordinator_that_may_have_been_released() {
+    let mut world = with_older_offsets();
+    world.switch(1, Failover).unwrap();
+    world.run(3_000);
+    world.is_disconnected = false;
+    world.run(14_000);
+    world.switch(0, Resync).unwrap();
+    world.run(4_000);
+    world.sites[1].unwritable = None;
+    for is_pending in [true, false] {
+        world.sites[1].refuses_links = is_pending;
+        world.run(5_000);
+        assert_eq!(world.describe(0).rpo_ms.unwrap() > 3_000, is_pending);
+    }
+}
+
+#[test]
+fn a_dry_run_reckons_with_a_rewind_that_has_timed_out_also_when_the_owner_is_gone() {
+    let mut world = World::linked(&terms());
+    world.stalled.insert(orders(0));
+    world.run(1_500);
+    world.sites[1].refuses_rewinds = true;
+    world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(u64::MAX);
+    world.run(3_000);
+    world.is_disconnected = true;
+    world.run(5_000);
+    let request = SwitchLinkRequest { kind: Failover.into(), dry_run: true, ..Default::default() };
+    let planned = world.switch_with(1, request).unwrap();
+    assert_eq!((planned.is_atomic, planned.rpo_ms), (false, None));
 }

@@ -316,8 +316,10 @@ impl World {
             let peer_leader_epoch = Some(self.sites[1 - site].leader_epoch(at));
             let theirs: Log = self.sites[1 - site].log(at);
             let ours = self.sites[site].logs.entry(at).or_default();
-            let diverges_at =
-                (ours.start.max(theirs.start)..ours.end()).find(|offset| ours.get(*offset) != theirs.get(*offset));
+            let first = ours.start.max(theirs.start);
+            let differs_at = (first..ours.end()).find(|offset| ours.get(*offset) != theirs.get(*offset));
+            let is_fork_unknown = differs_at == Some(first) && first > ours.start;
+            let diverges_at = if is_fork_unknown { Some(0) } else { differs_at };
             let found = match diverges_at {
                 Some(_) => CopyState::Diverged,
                 None if theirs.start > ours.end() => CopyState::Overtaken,
@@ -332,6 +334,7 @@ impl World {
                 peer_high_watermark: Some(theirs.end()),
                 peer_log_start: Some(theirs.start),
                 diverges_at,
+                is_fork_unknown,
                 is_unproven: self.unproven.contains(&at),
                 peer_leader_epoch,
                 ..PartitionSurvey::default()

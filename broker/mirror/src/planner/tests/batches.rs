@@ -70,7 +70,7 @@ fn a_truncated_batch_and_what_overlaps_the_log_are_dropped() {
 fn only_an_empty_batch_may_reach_across_the_log_end() {
     assert_eq!(places(&continued([batch::gap(0, 10, 2), stamped(1, 10, 2)].concat(), 4)), [(4, 10, Some(2))]);
     let run = continued(stamped(10, 0, 2), 4);
-    assert_eq!((run.infos.len(), run.stop), (0, Some(Stop::Straddles(0))));
+    assert_eq!((run.infos.len(), run.stop), (0, Some(Stop::Straddles)));
 }
 
 #[test]

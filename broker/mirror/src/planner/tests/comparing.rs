@@ -230,8 +230,8 @@ fn other_records_under_the_same_epoch_are_found_exactly() {
 fn a_difference_is_found_although_the_source_has_deleted_or_compacted_its_beginning() {
     let mut theirs = continued(&[(30, 2, 10)]);
     (0..2).for_each(|_| theirs.compact(101));
-    // From 111 on the logs share no record, and ours ends inside the source's first batch.
-    for (start, records, fork) in [(102, 10, 100), (108, 10, 100), (111, 11, 110)] {
+    // From 111 on the logs share no record, and ours ends inside the source's first batch. Nothing shows where they part then.
+    for (start, records, fork) in [(102, 10, 100), (108, 10, 100), (111, 11, 0)] {
         theirs.start = start;
         let mut world = linked(PeerKind::Seawall, continued(&[(records, 1, 11)]).copy(), theirs.clone());
         world.run_until(RECHECK_MS, |world| world.status(0).state == CopyState::Diverged);
@@ -313,4 +313,41 @@ fn a_divergence_is_not_forgotten_when_the_source_writes_on_and_compacts_the_diff
     world.source(0).remove(5..8);
     world.run(3 * RECHECK_MS);
     assert_eq!((world.status(0).diverges_at, world.copied_bytes()), (Some(5), 0));
+}
+
+#[test]
+fn a_divergence_is_exact_or_unknown_whatever_the_source_has_deleted_or_forgotten() {
+    let cases: [(&[(u32, usize)], u64); 5] = [
+        (&[(1, 6)], 6),
+        (&[(1, 8)], 6),
+        (&[(1, 14)], 6),
+        // Unclean elections here have replaced records that the source has had.
+        (&[(1, 3), (2, 2)], 3),
+        (&[(0, 4), (2, 9)], 0),
+    ];
+    for (history, fork) in cases {
+        for (start, forgets) in (0..16).flat_map(|start| [(start, false), (start, true)]) {
+            let (ours, mut theirs) = (log(history), log(&[(1, 6), (7, 2), (8, 3), (9, 9)]));
+            theirs.start = start;
+            if forgets {
+                theirs.forget_past();
+            }
+            let mut world = linked(PeerKind::Seawall, ours.copy(), theirs);
+            world.counts_losses = true;
+            world.assign();
+            let kept = verdict(&mut world).1.unwrap_or(ours.end);
+            let is_unknown = world.status(0).is_fork_unknown;
+            let case = format!("{history:?} from {start}, forgets: {forgets}");
+            assert_eq!(kept, if is_unknown { 0 } else { fork }, "{case}");
+            assert!(!is_unknown || (forgets && (start >= 6 || fork == 0)), "{case}");
+        }
+    }
+}
+
+#[test]
+fn an_ordinary_mirror_needs_no_resync_if_a_source_without_its_past_has_overtaken_it() {
+    let mut theirs = log(&[(1, 6), (2, 9)]);
+    theirs.start = 10;
+    theirs.forget_past();
+    assert_eq!(verdict(&mut linked(PeerKind::Seawall, log(&[(1, 4)]).copy(), theirs)), (CopyState::Overtaken, None));
 }

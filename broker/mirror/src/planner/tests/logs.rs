@@ -67,6 +67,14 @@ impl SourceLog {
         self.batches.retain(|stored| !offsets.contains(&stored.base));
     }
 
+    /// Forgets the epochs of its deleted records, as a log has that began at its start.
+    pub(super) fn forget_past(&mut self) {
+        self.epochs = EpochTable::new();
+        for stored in self.batches.iter().filter(|stored| stored.end > self.start) {
+            self.epochs.assign(stored.epoch, stored.base);
+        }
+    }
+
     pub(super) fn batch_count(&self) -> usize {
         self.batches.len()
     }
@@ -103,7 +111,10 @@ impl SourceLog {
             let mut trimmed = self.epochs.clone();
             trimmed.trim_head(self.start);
             let ours = match kind {
-                PeerKind::Seawall => Some(trimmed.end_offset_for(epoch, self.end)),
+                PeerKind::Seawall => {
+                    let past = trimmed.end_in_history(epoch, self.end);
+                    Some(if past.end < wanted.offset { past } else { trimmed.end_offset_for(epoch, self.end) })
+                }
                 PeerKind::Kafka => self.kafka_epoch_end(epoch).filter(|_| wanted.offset >= self.start),
             };
             let Some(ours) = ours else { return Some(Outcome::OutOfRange) };

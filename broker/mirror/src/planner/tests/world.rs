@@ -72,6 +72,7 @@ pub(super) struct World {
     pub(super) now: Millis,
     pub(super) planner: Planner,
     pub(super) origin: Origin,
+    pub(super) counts_losses: bool,
     pub(super) throttle: Option<u64>,
     pub(super) sources: BTreeMap<TopicPartition, SourceLog>,
     pub(super) locals: BTreeMap<TopicPartition, LocalLog>,
@@ -103,6 +104,7 @@ impl World {
             planner: Planner::default(),
             origin: Origin { peer: "east".into(), cluster: "c".into(), kind, turn: 1, copies: true },
             throttle: None,
+            counts_losses: false,
             sources: BTreeMap::new(),
             locals: BTreeMap::new(),
             deleted: Vec::new(),
@@ -141,7 +143,12 @@ impl World {
     /// Tells the planner what a new image would.
     pub(super) fn assign(&mut self) {
         let partitions = self.locals.iter().map(|(at, local)| (*at, local.led)).collect();
-        let assignment = Assignment { origin: self.origin.clone(), throttle: self.throttle, partitions };
+        let assignment = Assignment {
+            origin: self.origin.clone(),
+            counts_losses: self.counts_losses,
+            throttle: self.throttle,
+            partitions,
+        };
         let assignments = (!self.locals.is_empty()).then_some((LINK, assignment));
         self.planner.assign(&assignments.into_iter().collect(), self.now);
         self.has_input = true;
