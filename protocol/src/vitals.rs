@@ -34,8 +34,10 @@ pub struct Vitals {
 pub struct SlowLinkOrder {
     /// The partitions in which it takes no records with `acks=0` or `acks=1`, so that a follower can catch up and take over.
     pub draining: BTreeSet<TopicPartition>,
-    /// The bytes per second that it has to get to each of these brokers before it leads again. None: it is too early for that.
-    pub test: Option<BTreeMap<BrokerId, u64>>,
+    /// The bytes per second that it would now have to send to each follower if it had its leaderships.
+    pub traffic: BTreeMap<BrokerId, u64>,
+    /// It has waited long enough, and leads again once its links pass a test.
+    pub is_test_due: bool,
 }
 
 /// The size and traffic of one replica.

@@ -108,10 +108,12 @@ pub(crate) fn slow_link_order(order: &SlowLinkOrder) -> wire::SlowLinkOrder {
         topic_id: convert::topic_id_bytes(at.topic),
         partition: at.partition,
     };
-    let test = order.test.as_ref().map(|rates| wire::LinkTest {
-        rates: rates.iter().map(|(id, rate)| wire::LinkRate { broker_id: id.0, bytes_per_second: *rate }).collect(),
-    });
-    wire::SlowLinkOrder { draining: order.draining.iter().map(partition).collect(), test }
+    let traffic = order.traffic.iter().map(|(id, rate)| wire::LinkRate { broker_id: id.0, bytes_per_second: *rate });
+    wire::SlowLinkOrder {
+        draining: order.draining.iter().map(partition).collect(),
+        traffic: traffic.collect(),
+        is_test_due: order.is_test_due,
+    }
 }
 
 pub(crate) fn loads(topics: &[wire::TopicLoads]) -> Converted<Vec<(TopicPartition, Load)>> {

@@ -3,18 +3,22 @@
 //!
 //! No lock here is ever held during I/O, so a thread that hangs on the disk cannot hold up a heartbeat.
 
+mod link_trial;
 pub mod load;
 pub mod meter;
 pub mod progress;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use protocol::ids::{BrokerId, TopicPartition};
+use parking_lot::Mutex;
+use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::vitals::{SlowLinkOrder, Vitals};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
+use transport::clock;
 
+use link_trial::LinkTrial;
 use load::LoadTable;
 use progress::Threads;
 
@@ -32,7 +36,7 @@ pub struct Monitor {
     stuck: watch::Sender<bool>,
     order: ArcSwapOption<SlowLinkOrder>,
     /// It outlasts the order, because a new controller learns of the verdict only from this.
-    has_slow_links: AtomicBool,
+    pub(crate) link_trial: Mutex<LinkTrial>,
 }
 
 impl Monitor {
@@ -61,7 +65,9 @@ impl Monitor {
 
     /// Takes what the active controller has answered to a heartbeat.
     pub fn take_order(&self, order: Option<SlowLinkOrder>) {
-        self.has_slow_links.fetch_or(order.as_ref().is_some_and(|order| order.test.is_none()), Ordering::Relaxed);
+        if let Some(order) = &order {
+            self.link_trial.lock().take_order(order, clock::now());
+        }
         self.order.store(order.map(Arc::new));
     }
 
@@ -70,16 +76,13 @@ impl Monitor {
     }
 
     /// The rates of the test that the links have yet to pass, once it is due.
-    pub(crate) fn due_test(&self) -> Option<BTreeMap<BrokerId, u64>> {
-        self.order.load_full().filter(|_| self.has_slow_links.load(Ordering::Relaxed))?.test.clone()
-    }
-
-    pub(crate) fn test_passed(&self) {
-        self.has_slow_links.store(false, Ordering::Relaxed);
+    pub(crate) fn due_test(&self, now: Millis) -> Option<BTreeMap<BrokerId, u64>> {
+        let order = self.order.load_full()?;
+        self.link_trial.lock().due_test(&order, now)
     }
 
     pub(crate) fn publish(&self, vitals: Vitals, is_stuck: bool) {
-        self.latest.store(Arc::new(Vitals { has_slow_links: self.has_slow_links.load(Ordering::Relaxed), ..vitals }));
+        self.latest.store(Arc::new(Vitals { has_slow_links: self.link_trial.lock().has_slow_links(), ..vitals }));
         self.stuck.send_if_modified(|known| std::mem::replace(known, is_stuck) != is_stuck);
     }
 }

@@ -10,11 +10,11 @@ use tokio::time::{Instant, timeout};
 
 use crate::limits::{LINK_TEST_FULL_ROUNDS, LINK_TEST_PROBES, LINK_TEST_ROUND_MS, PEER_PADDING_BYTES, PUSH_BYTES};
 
-/// None unless they do. `probe` sends so many bytes over a connection or a new one, and returns that once they have arrived.
+/// None if a broker cannot be reached. `probe` sends so many bytes over a connection or a new one, and returns that once they have arrived.
 pub(super) async fn run<C: Clone, F: Future<Output = Option<C>>>(
     rates: BTreeMap<BrokerId, u64>,
     probe: impl Fn(BrokerId, Option<C>, usize) -> F,
-) -> Option<()> {
+) -> Option<bool> {
     let (mut links, mut round_trip) = (Vec::new(), Duration::ZERO);
     for (peer, rate) in rates {
         let (channel, began) = (probe(peer, None, 0).await?, Instant::now());
@@ -32,9 +32,11 @@ pub(super) async fn run<C: Clone, F: Future<Output = Option<C>>>(
             let share = (bytes_at(*rate) >> doublings.saturating_sub(round)) / LINK_TEST_PROBES;
             sending.extend((0..LINK_TEST_PROBES).map(|_| send(&probe, *peer, channel.clone(), share)));
         }
-        timeout(length + round_trip, join_all(sending)).await.ok()?.into_iter().collect::<Option<()>>()?;
+        if !timeout(length + round_trip, join_all(sending)).await.is_ok_and(|sent| sent.iter().all(Option::is_some)) {
+            return Some(false);
+        }
     }
-    Some(())
+    Some(true)
 }
 
 async fn send<C, F: Future<Output = Option<C>>>(
@@ -72,7 +74,7 @@ mod tests {
                 }
             };
             let rates = [(BrokerId(2), 10_000_000), (BrokerId(3), 10_000_000)].into();
-            assert_eq!(run(rates, way_out).await.is_some(), passes, "{bytes_per_second}");
+            assert_eq!(run(rates, way_out).await, Some(passes), "{bytes_per_second}");
             assert!(busy_until.get() < Instant::now() + Duration::from_millis(2 * LINK_TEST_ROUND_MS));
         }
     }
@@ -83,12 +85,12 @@ mod tests {
         let after = |order| {
             monitor.take_order(order);
             monitor.publish(Vitals::default(), false);
-            (monitor.latest().has_slow_links, monitor.due_test().is_some())
+            (monitor.latest().has_slow_links, monitor.due_test(0).is_some())
         };
-        let test = Some(SlowLinkOrder { test: Some(BTreeMap::new()), ..SlowLinkOrder::default() });
+        let test = Some(SlowLinkOrder { is_test_due: true, ..SlowLinkOrder::default() });
         let orders = [None, Some(SlowLinkOrder::default()), None, test.clone()];
         assert_eq!(orders.map(after), [(false, false), (true, false), (true, false), (true, true)]);
-        monitor.test_passed();
+        monitor.link_trial.lock().tested(true, 0);
         assert_eq!(after(test), (false, false));
     }
 }

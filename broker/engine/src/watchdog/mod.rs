@@ -56,7 +56,7 @@ impl Watchdog {
             tick.tick().await;
             let now = clock::now();
             let answers = probes.answers(now);
-            probes.test_links(&self.monitor);
+            probes.test_links(&self.monitor, now);
             let sample = Sample { disk: self.monitor.disk.read(), shards: self.monitor.shards.read(), answers };
             let vitals = meter.measure(now, &sample);
             // A shard that is only busy will come back to its connections.

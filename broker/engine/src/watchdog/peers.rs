@@ -52,13 +52,14 @@ impl Probes {
     }
 
     /// Starts a test of the links if one is due.
-    pub(super) fn test_links(&mut self, monitor: &Arc<Monitor>) {
+    pub(super) fn test_links(&mut self, monitor: &Arc<Monitor>, now: Millis) {
         self.testing.try_join_next();
-        let Some(rates) = monitor.due_test().filter(|_| self.testing.is_empty()) else { return };
+        let Some(rates) = monitor.due_test(now).filter(|_| self.testing.is_empty()) else { return };
         let (prober, monitor) = (self.prober.clone(), monitor.clone());
         self.testing.spawn(async move {
-            if link_test::run(rates, |peer, channel, padding| prober.probe(peer, channel, padding)).await.is_some() {
-                monitor.test_passed();
+            let outcome = link_test::run(rates, |peer, channel, padding| prober.probe(peer, channel, padding)).await;
+            if let Some(has_passed) = outcome {
+                monitor.link_trial.lock().tested(has_passed, now);
             }
             tokio::time::sleep(Duration::from_millis(LINK_TEST_PAUSE_MS)).await;
         });
@@ -118,6 +119,7 @@ impl Prober {
                 broker_epoch: image.brokers.get(self.me)?.epoch.0,
                 leader_id: peer.0,
                 credit_bytes: 0,
+                has_account: false,
                 padding: vec![0; padding].into(),
             };
             (image.brokers.get(peer)?.internal.clone(), hello)

@@ -145,8 +145,8 @@ fn slow_link_order(order: wire::SlowLinkOrder) -> SlowLinkOrder {
         Some(TopicPartition { topic: topic_id(&named.topic_id).ok()?, partition: named.partition })
     };
     let rate = |rate: &wire::LinkRate| (BrokerId(rate.broker_id), rate.bytes_per_second);
-    let test = order.test.map(|test| test.rates.iter().map(rate).collect());
-    SlowLinkOrder { draining: order.draining.iter().filter_map(at).collect(), test }
+    let (traffic, is_test_due) = (order.traffic.iter().map(rate).collect(), order.is_test_due);
+    SlowLinkOrder { draining: order.draining.iter().filter_map(at).collect(), traffic, is_test_due }
 }
 
 fn read(number: ControllerId, answer: &wire::HeartbeatResponse) -> HeartbeatAnswer {

@@ -76,7 +76,7 @@ fn finding(image: &MetadataImage, unwell: &Unwell) -> Option<Finding> {
                 }
             },
             next: format!(
-                "{next}. It leads again {} s after the lag has ended, if its links pass a test, or after a restart; `seawall broker demote {id}` prevents that",
+                "{next}. It leads again {} s after the lag has ended, if its links pass a test. `seawall broker demote {id}` prevents that, and promoting it afterwards skips the test",
                 retry_ms / 1_000
             ),
             ..Finding::of(Kind::BrokerUnwell, &name, &format!("in {site} has {trouble}"))

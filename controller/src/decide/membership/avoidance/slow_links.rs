@@ -1,7 +1,7 @@
 //! Finds the leaders that reach their followers, but send so slowly that they have to drop them from the ISR.
 //!
 //! Such a broker is treated as if it were demoted. It stays in its ISRs and no rule is degraded, so a wrong verdict costs one change of
-//! leaders. After a time that doubles, it tests its links with the traffic that it would lead. It reports the verdict until they pass, so
+//! leaders. After a time that doubles, it tests its links with the most traffic that it would have led. It reports the verdict until they pass, so
 //! the next controller knows of it too.
 
 use super::stalls::Stalls;
@@ -93,8 +93,9 @@ impl SlowLinks {
             leader.is_some_and(|leader| slow.contains(&leader) || image.is_demoted(leader))
         });
         let order = |id: BrokerId| {
-            let test = (!self.suspects[&id].is_held(now)).then(|| traffic_as_leader(image, sessions, id));
-            (id, SlowLinkOrder { test, ..SlowLinkOrder::default() })
+            let is_test_due = !self.suspects[&id].is_held(now);
+            let traffic = traffic_as_leader(image, sessions, id, is_test_due);
+            (id, SlowLinkOrder { traffic, is_test_due, ..SlowLinkOrder::default() })
         };
         self.orders = slow.iter().copied().map(order).collect();
         for (leader, at) in self.stalls.drain(image, &slow, now) {
@@ -156,19 +157,25 @@ impl Sessions {
 
 /// The bytes per second that a broker would send to each follower if it had its leaderships back. Its own loads would not do, because its
 /// links have held the producers back. Followers that lag behind the present leader would fail a test through their own fault.
-fn traffic_as_leader(image: &MetadataImage, sessions: &Sessions, broker: BrokerId) -> BTreeMap<BrokerId, u64> {
+fn traffic_as_leader(
+    image: &MetadataImage,
+    sessions: &Sessions,
+    broker: BrokerId,
+    is_for_test: bool,
+) -> BTreeMap<BrokerId, u64> {
     let mut rates = BTreeMap::<_, u64>::new();
     for at in image.topics.replicas_on(broker) {
         let Some((topic, partition)) = live(image, at) else { continue };
         let load = partition.leader.and_then(|leader| sessions.loads().get(&leader)?.get(&at));
-        let Some(load) = load.filter(|load| load.in_bytes_per_second > 0) else { continue };
         let areas = image.leader_areas(topic.id);
         // Its own demotion does not count: that may be meant to last only until the test is passed.
         let rank = |b: &BrokerId| (*b != broker && image.is_demoted(*b), area_rank(image, &areas, *b));
         if partition.replicas.iter().copied().min_by_key(rank) == Some(broker) {
-            for follower in partition.isr.iter().filter(|b| **b != broker) {
-                let rate = rates.entry(*follower).or_default();
-                *rate = rate.saturating_add(load.in_bytes_per_second);
+            for follower in
+                partition.electable().filter(|b| *b != broker && (!is_for_test || partition.isr.contains(b)))
+            {
+                let rate = rates.entry(follower).or_default();
+                *rate = rate.saturating_add(load.map_or(0, |load| load.in_bytes_per_second));
             }
         }
     }

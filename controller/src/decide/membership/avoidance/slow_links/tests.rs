@@ -176,7 +176,9 @@ fn a_demoted_leader_gives_way_to_the_elr_and_the_command_says_so() {
 #[test]
 fn links_that_fail_their_test_are_not_tried_with_real_writes_under_any_controller() {
     let (mut scene, at) = first_of_three_is_slow();
-    let test = |scene: &Scene| scene.world.sessions.slow_link_order(b(1)).map(|order| order.test.clone());
+    let test = |scene: &Scene| {
+        scene.world.sessions.slow_link_order(b(1)).map(|order| order.is_test_due.then(|| order.traffic.clone()))
+    };
     assert_eq!((produce(&mut scene, &[at], 8), test(&scene)), (1, Some(None)));
     scene.untested.insert(1);
     assert_eq!(produce(&mut scene, &[at], 200), 0);
@@ -215,5 +217,21 @@ fn a_demotion_does_not_spare_slow_links_their_test() {
     scene.untested.insert(1);
     scene.set(ResourceBroker, "1", "leadership", "demoted");
     produce(&mut scene, &[at], 130);
-    assert_eq!(scene.world.sessions.slow_link_order(b(1)).and_then(|order| Some(order.test.as_ref()?.len())), Some(2));
+    assert_eq!(
+        scene.world.sessions.slow_link_order(b(1)).and_then(|order| order.is_test_due.then_some(order.traffic.len())),
+        Some(2)
+    );
+}
+
+#[test]
+fn a_slow_broker_learns_its_traffic_from_the_verdict_on_and_its_followers_also_in_a_quiet_hour() {
+    let (mut scene, at) = first_of_three_is_slow();
+    produce(&mut scene, &[at], 8);
+    scene.untested.insert(1);
+    for (rate, ms, is_due) in [(7_000, 1_000, false), (0, 130_000, true)] {
+        report(&mut scene, at, 1_000, rate);
+        scene.pass(ms);
+        let order = scene.world.sessions.slow_link_order(b(1)).expect("it gives way").clone();
+        assert_eq!((order.traffic, order.is_test_due), ([(b(2), rate), (b(3), rate)].into(), is_due));
+    }
 }
