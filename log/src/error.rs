@@ -43,6 +43,9 @@ pub enum LogError {
     /// Space, quota or file descriptors have run out. The log is as before.
     #[error("{shortage} for {wanted} more bytes in {}", path.display())]
     DiskFull { shortage: Shortage, path: PathBuf, wanted: u64 },
+    /// Only within [`crate::Attempts::run`], which returns the remedy.
+    #[error("the read would wait for the disk")]
+    Cold,
     #[error("offset {offset} is below the log start {start}")]
     BelowStart { offset: u64, start: u64 },
     #[error("offset {offset} is above the log end {end}")]

@@ -30,6 +30,7 @@ pub mod storage;
 
 pub use compaction::{Compaction, CompactionPlan, CompactionRules, Progress, Switched};
 pub use engine::Log;
+pub use engine::attempt::Attempts;
 pub use engine::config::{LogConfig, Verify};
 pub use engine::flush::{FlushJob, Flushed};
 pub use engine::head::{Dropped, HeadDropped, HeadJob};

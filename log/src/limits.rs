@@ -118,6 +118,22 @@ pub const MAX_LOADED_INDEXES: usize = 4;
 /// Bytes that a prefetch reads at a time, into a buffer that it then discards. Small enough to stay in the processor's cache.
 pub const PREFETCH_CHUNK_BYTES: usize = 128 * 1024;
 
+/// Prefetches for one read, after which it waits for the disk itself. A search by time needs two to six.
+pub const PREFETCHES_PER_READ: usize = 64;
+
+/// Most bytes that a prefetch reads ahead for a scan: a fraction of a second on any disk.
+pub const PREFETCH_AHEAD_BYTES_MAX: u64 = 8 * 1024 * 1024;
+
+/// If the file system cannot tell what is in the page cache, so many bytes at the end of a file that is being written count as cached.
+/// Readers that keep up are a few batches behind at most.
+pub const WRITTEN_TAIL_BYTES: u64 = 4 * 1024 * 1024;
+
+/// A file's name counts as cached for this long after its last use, ms. The kernel evicts the names that were used longest ago.
+pub const RECENT_NAME_MS: u64 = 30_000;
+
+/// Such names that are remembered, in about 3 MB. Forgetting one costs a prefetch.
+pub const RECENT_NAMES_MAX: usize = 16_384;
+
 /// Distance in bytes between the pages of a file that are tested for being in the page cache. The kernel reads ahead and evicts in runs
 /// of about this size or more, and a test of each page would cost more than the read.
 pub const CACHE_PROBE_BYTES: usize = 128 * 1024;
@@ -145,9 +161,6 @@ pub const COMPACTION_FREE_SHARE: usize = 8;
 
 /// Leader epochs of deleted records that a log remembers, at 16 bytes each. Only epochs with records count, so this lasts for years.
 pub const PAST_EPOCHS_MAX: usize = 256;
-
-/// Longest key that compaction holds in memory, bytes. A batch with a longer one stays as it is.
-pub const COMPACTION_KEY_BYTES_MAX: usize = 100 * 1024 * 1024;
 
 /// Most aborted transactions that a compaction tracks, at about 50 bytes each. Once the limit is reached, the rest of
 /// the log waits for the next compaction.

@@ -5,6 +5,7 @@
 //! The chain hash continues too, unless compaction wrote one of the two segments.
 
 mod append;
+pub(crate) mod attempt;
 mod close;
 mod compact;
 pub(crate) mod config;

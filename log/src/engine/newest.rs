@@ -8,7 +8,7 @@ use protocol::batch::{self, Header, Limits};
 
 use super::Log;
 use super::read::{Opened, retry_read};
-use crate::error::{Damage, LogError};
+use crate::error::LogError;
 use crate::limits::SEARCH_DECOMPRESSED_BYTES_MAX;
 
 impl Log {
@@ -35,14 +35,14 @@ impl Log {
             let is_whole = segment.base >= self.start && segment.next <= upto;
             newest = newest.max(match is_whole {
                 true => segment.max_timestamp,
-                false => self.newest_time_in(&self.segment_at(segment.base)?, upto)?,
+                false => self.newest_time_in(&self.segment_to_search(segment.base)?, upto)?,
             });
         }
         Ok(newest)
     }
 
     /// Like `newest_time`, within one segment that overlaps `start..upto`.
-    fn newest_time_in(&self, segment: &Opened, upto: u64) -> Result<i64, Damage> {
+    fn newest_time_in(&self, segment: &Opened, upto: u64) -> Result<i64, LogError> {
         let index = &segment.index;
         if self.has_times_in_records(index.base) {
             return self.newest_time_by_records(segment, upto);
@@ -66,7 +66,7 @@ impl Log {
     }
 
     /// Like `newest_time_in`, for a segment whose batch headers have untrustworthy timestamps.
-    fn newest_time_by_records(&self, segment: &Opened, upto: u64) -> Result<i64, Damage> {
+    fn newest_time_by_records(&self, segment: &Opened, upto: u64) -> Result<i64, LogError> {
         let (mut index_intervals, mut newest) = (self.index_intervals(segment), i64::MIN);
         index_intervals.retain(|stretch| stretch.entry.offset < upto);
         index_intervals.sort_by_key(|stretch| std::cmp::Reverse(stretch.newest_at_most));

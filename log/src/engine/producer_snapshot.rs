@@ -83,6 +83,7 @@ impl Log {
     }
 
     fn load(&self, path: &Path) -> Result<Option<Vec<u8>>, LogError> {
+        self.expect_small_file(path)?;
         let Some(file) = if_exists(self.storage.open(path)).map_err(LogError::read(path))? else { return Ok(None) };
         let read = |len: u64| read_up_to(&*file, 0, len.min(MAX_STATE_FILE_BYTES) as usize);
         Ok(Some(file.len().and_then(read).unwrap_or_default()))

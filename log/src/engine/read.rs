@@ -36,8 +36,8 @@ pub struct LimitedRead {
 /// A segment that is open for reading.
 pub(super) struct Opened {
     pub(super) index: Arc<SegmentIndex>,
-    file: Arc<dyn StorageFile>,
-    path: PathBuf,
+    pub(super) file: Arc<dyn StorageFile>,
+    pub(super) path: PathBuf,
     pub(super) identity: Identity,
 }
 
@@ -169,7 +169,8 @@ impl Log {
         if from >= upto {
             return Ok(LimitedRead::default());
         }
-        retry_read(|| self.read_segment(&self.segment_at(from)?, &Bounds { from, upto, max_bytes, first_max }))
+        let bounds = Bounds { from, upto, max_bytes, first_max };
+        retry_read(|| self.read_segment(&self.segment_to_read(from, max_bytes, upto)?, &bounds))
     }
 
     /// Reads at least one batch for a replica that is damaged. That may need deleted batches too, which this returns as long as their
@@ -377,7 +378,7 @@ impl Log {
             }
         };
         while next < upto {
-            next = self.segment_headers(&self.segment_at(next)?, next, usize::MAX, &mut visit_below)?;
+            next = self.segment_headers(&self.segment_to_search(next)?, next, usize::MAX, &mut visit_below)?;
         }
         Ok(())
     }
@@ -390,17 +391,17 @@ impl Log {
         if from >= self.end {
             return Ok(from);
         }
-        Ok(self.segment_headers(&self.segment_at(from)?, from, most.max(1), &mut visit)?)
+        self.segment_headers(&self.segment_to_search(from)?, from, most.max(1), &mut visit)
     }
 
-    /// Returns the offset after the segment, or after `most` batches.
+    /// Returns the offset after the segment, or after `most` batches, or where an attempt has to pause.
     fn segment_headers(
         &self,
         segment: &Opened,
         from: u64,
         mut most: usize,
         visit: &mut dyn FnMut(&Header, &[u8]),
-    ) -> Result<u64, Damage> {
+    ) -> Result<u64, LogError> {
         let entry = segment.index.floor(from);
         let entry = entry.expect("an offset below the log end lies in a segment with batches");
         let mut cursor = Cursor::new(&segment.index, entry);
@@ -408,11 +409,18 @@ impl Log {
         while cursor.next < segment.index.next {
             if most == 0 {
                 let next = cursor.next;
-                return self.confirm(segment, &mut cursor, &[]).map(|()| next);
+                self.confirm(segment, &mut cursor, &[])?;
+                return Ok(next);
             }
             let mut rest = held.get((cursor.position - held_at) as usize..).unwrap_or_default();
             if rest.len() < Header::LEN {
                 let left = segment.index.end.saturating_sub(cursor.position) as usize;
+                // Confirming the chain hash may read another interval.
+                let ahead = (HEADERS_READ_BYTES as u64 + self.config.index_interval_bytes).min(left as u64);
+                match self.expect_bytes(segment, cursor.position..cursor.position + ahead) {
+                    Err(_) if cursor.confirmed == cursor.position && cursor.next > from => return Ok(cursor.next),
+                    other => other?,
+                }
                 (held, held_at) = (segment.read(cursor.position, HEADERS_READ_BYTES.min(left))?, cursor.position);
                 rest = &held;
             }
@@ -467,14 +475,14 @@ impl Log {
         let active = self.active.iter().map(|active| (active.index.base, active.index.mark(false)));
         let may_have = |(_, mark): &(u64, EndMark)| mark.times.newest(mark.max_timestamp) >= timestamp;
         for (base, _) in frozen.chain(active).filter(may_have) {
-            if let Some(found) = self.search_time(&self.segment_at(base)?, timestamp)? {
+            if let Some(found) = self.search_time(&self.segment_to_search(base)?, timestamp)? {
                 return Ok(Some(found));
             }
         }
         Ok(None)
     }
 
-    fn search_time(&self, segment: &Opened, timestamp: i64) -> Result<Option<(u64, i64)>, Damage> {
+    fn search_time(&self, segment: &Opened, timestamp: i64) -> Result<Option<(u64, i64)>, LogError> {
         let limits = Limits { max_decompressed_bytes: SEARCH_DECOMPRESSED_BYTES_MAX, ..Limits::default() };
         let find = |bytes: &[u8]| batch::find_time(&Bytes::copy_from_slice(bytes), self.start, timestamp, &limits);
         if self.has_times_in_records(segment.index.base) {
@@ -516,8 +524,10 @@ impl Log {
         from: &Entry,
         end: ChainPoint,
         mut look: impl FnMut(&Header, &[u8]) -> Option<T>,
-    ) -> Result<Option<T>, Damage> {
+    ) -> Result<Option<T>, LogError> {
         let index = &segment.index;
+        let read_to = end.position.saturating_add(self.config.index_interval_bytes).min(index.end);
+        self.expect_bytes(segment, from.position..read_to)?;
         let (mut at, mut cursor) = (index.before(from), Cursor::new(index, from));
         let mut walker = segment.walker(end.position);
         loop {
@@ -525,7 +535,7 @@ impl Log {
             let (header, bytes) = match found {
                 Ok(found) => found,
                 Err(Stop::Limit) => return Ok(None),
-                Err(stop) => return Err(segment.damage(at.end, format!("{stop:?}"))),
+                Err(stop) => return Err(segment.damage(at.end, format!("{stop:?}")).into()),
             };
             cursor.step(segment, &header)?;
             if let Some(found) = look(&header, bytes) {

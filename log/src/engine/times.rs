@@ -15,9 +15,10 @@ use protocol::batch::{self, Header, Limits};
 
 use super::Log;
 use super::read::{Opened, retry_read};
-use crate::error::{Damage, LogError};
+use crate::error::LogError;
 use crate::limits::{
-    CHECKED_SEGMENTS_KEPT, SEARCH_DECOMPRESSED_BYTES_MAX, TIMES_CHECK_FIRST_BYTES, TIMES_CHECK_OPENING_BYTES,
+    CHECKED_SEGMENTS_KEPT, SEARCH_DECOMPRESSED_BYTES_MAX, SEGMENT_HEADER_BYTES, TIMES_CHECK_FIRST_BYTES,
+    TIMES_CHECK_OPENING_BYTES,
 };
 use crate::segment::{ChainPoint, Dates, EndMark, Entry, Identity, Times};
 
@@ -166,14 +167,16 @@ impl Log {
                     (false, false) => left = TIMES_CHECK_FIRST_BYTES,
                 }
             }
-            self.times_checks.has_begun = true;
-            let segment = self.segment_at(base)?;
+            let segment = self.segment_to_search(base)?;
+            // The result goes into the header.
+            self.expect_bytes(&segment, 0..SEGMENT_HEADER_BYTES)?;
             let (generation, identity) = (self.generation, segment.identity);
+            self.times_checks.running.take_if(|check| (check.generation, check.identity) != (generation, identity));
+            let from = self.times_checks.running.as_ref().map_or(base, |check| check.found.next);
+            let (more, read) = retry_read(|| self.compare_times(&segment, from, left))?;
+            self.times_checks.has_begun = true;
             let begun = self.times_checks.running.take();
-            let begun = begun.filter(|check| (check.generation, check.identity) == (generation, identity));
             let mut check = begun.unwrap_or_else(|| TimesCheck { generation, identity, found: Found::nothing(base) });
-            let from = check.found.next;
-            let (more, read) = retry_read(|| Ok(self.compare_times(&segment, from, left)?))?;
             left = left.saturating_sub(read + TIMES_CHECK_OPENING_BYTES);
             check.found.next = more.next;
             check.found.newest.extend(more.newest);
@@ -262,7 +265,7 @@ impl Log {
 
     /// Compares about `bytes` of records with their headers, starting at the index entry for offset `from`. Returns the
     /// findings and the number of bytes read.
-    fn compare_times(&self, segment: &Opened, from: u64, bytes: u64) -> Result<(Found, u64), Damage> {
+    fn compare_times(&self, segment: &Opened, from: u64, bytes: u64) -> Result<(Found, u64), LogError> {
         let (index, mut found, mut read) = (&segment.index, Found::nothing(from), 0);
         while found.next < index.next && read < bytes {
             let entry = index.floor(found.next).expect("a segment with records has an index entry at its base");

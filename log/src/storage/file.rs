@@ -8,7 +8,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 
@@ -16,14 +16,16 @@ use rustix::buffer::spare_capacity;
 use rustix::fs::{self, FallocateFlags, FlockOperation, Mode, OFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 
+use super::recent_names::RecentNames;
 use super::{DirEntry, Shortage, Storage, StorageFile, StorageLock, if_exists, write_zeros};
-use crate::limits::{CACHE_PROBE_BYTES, DESCRIPTOR_PAUSE_MS, DESCRIPTOR_TRIES};
+use crate::limits::{CACHE_PROBE_BYTES, DESCRIPTOR_PAUSE_MS, DESCRIPTOR_TRIES, WRITTEN_TAIL_BYTES};
 
 /// Storage on the real file system, confined to one root directory.
 #[derive(Debug, Clone)]
 pub struct FileStorage {
     root: PathBuf,
     kept: Arc<ReserveDescriptor>,
+    recent: Arc<RecentNames>,
 }
 
 /// An open file. Its descriptor can be closed while the file is idle, but only if everything is synced, because
@@ -35,6 +37,8 @@ struct RealFile {
     /// Calls that changed the file, and how many of them the last sync covers.
     changes: AtomicU64,
     synced: AtomicU64,
+    /// How far it has been written since it was last idle.
+    written_to: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -55,13 +59,15 @@ fn created(file: &OwnedFd) -> Option<(i64, u32)> {
 #[derive(Debug, Default)]
 struct ReserveDescriptor(Mutex<Option<OwnedFd>>);
 
+/// The type of tmpfs, which has no disk.
+const TMPFS: fs::FsWord = 0x0102_1994;
 const OWNER_FILE: Mode = Mode::from_raw_mode(0o600);
 const OWNER_DIR: Mode = Mode::from_raw_mode(0o700);
 
 impl FileStorage {
     /// Storage below `root`, an absolute path without `..`. Creates nothing.
     pub fn new(root: impl Into<PathBuf>) -> FileStorage {
-        FileStorage { root: root.into(), kept: Arc::default() }
+        FileStorage { root: root.into(), kept: Arc::default(), recent: Arc::default() }
     }
 
     fn inside<'a>(&self, path: &'a Path) -> io::Result<&'a Path> {
@@ -78,6 +84,7 @@ impl FileStorage {
     fn open_with(&self, path: &Path, extra: OFlags) -> io::Result<OwnedFd> {
         let flags = OFlags::RDWR | OFlags::CLOEXEC | OFlags::NOFOLLOW | extra;
         let file = retry(|| Ok(fs::open(self.inside(path)?, flags, OWNER_FILE)?))?;
+        self.recent.used(path, Instant::now());
         // Saves a write of the inode at the first read after each write. Refused for files of another user, which does
         // no harm.
         fs::fcntl_setfl(&file, OFlags::NOATIME).ok();
@@ -106,8 +113,7 @@ impl FileStorage {
     }
 
     fn file(&self, fd: OwnedFd) -> Arc<dyn StorageFile> {
-        let (handle, changes, synced) = (RwLock::new(Handle::Open(fd)), AtomicU64::new(0), AtomicU64::new(0));
-        Arc::new(RealFile { storage: self.clone(), handle, changes, synced })
+        Arc::new(RealFile::new(self.clone(), fd))
     }
 }
 
@@ -164,6 +170,16 @@ fn retry<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
 }
 
 impl RealFile {
+    fn new(storage: FileStorage, fd: OwnedFd) -> Self {
+        let [changes, synced, written_to] = [0; 3].map(AtomicU64::new);
+        Self { storage, handle: RwLock::new(Handle::Open(fd)), changes, synced, written_to }
+    }
+
+    fn is_in_written_tail(&self, range: &Range<u64>) -> bool {
+        let end = self.written_to.load(Ordering::Relaxed);
+        end.saturating_sub(WRITTEN_TAIL_BYTES) <= range.start && range.end <= end
+    }
+
     fn with<T>(&self, call: impl FnOnce(&OwnedFd) -> io::Result<T>) -> io::Result<T> {
         loop {
             let handle = self.handle.read();
@@ -184,7 +200,9 @@ impl RealFile {
     /// Writes zeros from `now`, the end of the file, up to `len`. If there is no room for all of them, the file keeps
     /// its length.
     fn fill(&self, now: u64, len: u64) -> io::Result<()> {
+        let written_to = self.written_to.load(Ordering::Relaxed);
         let written = write_zeros(self, now, len);
+        self.written_to.store(written_to, Ordering::Relaxed);
         if written.is_err() {
             self.set_len(now)?;
         }
@@ -258,6 +276,10 @@ impl Storage for FileStorage {
         Ok(stat.f_blocks.saturating_sub(reserved).saturating_mul(stat.f_frsize))
     }
 
+    fn is_name_cached(&self, path: &Path) -> bool {
+        self.recent.has(path, Instant::now())
+    }
+
     fn exists(&self, path: &Path) -> io::Result<bool> {
         let found = fs::lstat(self.inside(path)?).map_err(io::Error::from);
         Ok(if_exists(found)?.is_some())
@@ -275,6 +297,7 @@ impl StorageFile for RealFile {
             bytes = &bytes[written..];
             position += written as u64;
         }
+        self.written_to.fetch_max(position, Ordering::Relaxed);
         Ok(())
     }
 
@@ -322,13 +345,20 @@ impl StorageFile for RealFile {
     }
 
     fn is_cached(&self, range: Range<u64>) -> bool {
-        // File systems that cannot tell, such as tmpfs, answer with another error.
-        let would_wait = |fd: &OwnedFd, at: u64| {
-            let read = rustix::io::preadv2(fd, &mut [io::IoSliceMut::new(&mut [0])], at, ReadWriteFlags::NOWAIT);
-            read == Err(Errno::AGAIN)
-        };
+        if matches!(&*self.handle.read(), Handle::Closed { path, .. } if !self.storage.is_name_cached(path)) {
+            return false;
+        }
         let mut probed = range.clone().step_by(CACHE_PROBE_BYTES).chain(range.clone().next_back());
-        self.with(|fd| Ok(!probed.any(|at| would_wait(fd, at)))).unwrap_or(true)
+        let is_cached = self.with(|fd| {
+            let probe = |at| rustix::io::preadv2(fd, &mut [io::IoSliceMut::new(&mut [0])], at, ReadWriteFlags::NOWAIT);
+            Ok(match probed.find_map(|at| probe(at).err()) {
+                None => true,
+                Some(Errno::AGAIN) => false,
+                // The file system cannot tell.
+                Some(_) => self.is_in_written_tail(&range) || fs::fstatfs(fd)?.f_type == TMPFS,
+            })
+        });
+        is_cached.unwrap_or(true)
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -343,6 +373,7 @@ impl StorageFile for RealFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
+        self.written_to.fetch_min(len, Ordering::Relaxed);
         self.change(|fd| retry(|| Ok(fs::ftruncate(fd, len)?)))
     }
 
@@ -373,6 +404,8 @@ impl StorageFile for RealFile {
         if let Ok(stat) = fs::fstat(fd) {
             let (device, inode, created) = (stat.st_dev, stat.st_ino, created(fd));
             *handle = Handle::Closed { path: path.to_owned(), device, inode, created };
+            self.written_to.store(0, Ordering::Relaxed);
+            self.storage.recent.used(path, Instant::now());
         }
     }
 
@@ -401,8 +434,7 @@ mod tests {
         let temp = tempfile::tempdir().expect("temporary directory");
         let storage = FileStorage::new(temp.path());
         let fd = storage.open_with(&temp.path().join("file"), OFlags::CREATE | OFlags::EXCL).expect("create");
-        let handle = RwLock::new(Handle::Open(fd));
-        let file = RealFile { storage, handle, changes: AtomicU64::new(0), synced: AtomicU64::new(0) };
+        let file = RealFile::new(storage, fd);
         file.write_at(0, b"kept").expect("write");
         let len = 3 * crate::limits::SCAN_CHUNK_BYTES as u64 + 7;
         file.fill(4, len).expect("there is room");
@@ -412,6 +444,20 @@ mod tests {
         let mut head = [1; 6];
         file.read_at(0, &mut head).expect("read");
         assert_eq!(&head, b"kept\0\0");
+    }
+
+    #[test]
+    fn only_the_end_of_a_file_that_is_being_written_is_presumed_to_be_cached() {
+        let temp = tempfile::tempdir().expect("temporary directory");
+        let (storage, path, end) = (FileStorage::new(temp.path()), temp.path().join("file"), 2 * WRITTEN_TAIL_BYTES);
+        let file = RealFile::new(storage.clone(), storage.open_with(&path, OFlags::CREATE).expect("create"));
+        let presumed = || [10..20, end - 100..end].map(|range| file.is_in_written_tail(&range));
+        file.write_parts_at(end - 2, &[b"a", b"b"]).expect("write");
+        file.write_at(0, b"mark").expect("write");
+        assert_eq!(presumed(), [false, true]);
+        file.sync().expect("sync");
+        file.close_idle(&path);
+        assert_eq!(presumed(), [false, false]);
     }
 
     #[test]

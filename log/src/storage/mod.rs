@@ -9,6 +9,7 @@ pub mod memory;
 mod namespace;
 #[cfg(feature = "power-loss")]
 pub mod power_loss;
+mod recent_names;
 pub mod reserve;
 mod shortage;
 
@@ -73,6 +74,11 @@ pub trait Storage: Send + Sync + Debug {
         Ok(0)
     }
 
+    /// Whether opening this file would probably succeed or fail without waiting for the disk.
+    fn is_name_cached(&self, _path: &Path) -> bool {
+        true
+    }
+
     /// Whether there is a file or directory of that name.
     fn exists(&self, path: &Path) -> io::Result<bool> {
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
@@ -108,7 +114,7 @@ pub trait StorageFile: Send + Sync + Debug {
         out.truncate(got);
         Ok(out)
     }
-    /// Whether these bytes can probably be read without waiting for the disk. True if that is not known.
+    /// Whether these bytes can probably be read without waiting for the disk. That includes reopening an idle file.
     fn is_cached(&self, _range: Range<u64>) -> bool {
         true
     }

@@ -157,6 +157,7 @@ impl Storage for ReservedStorage {
         free_space(path: &Path) -> io::Result<u64>;
         total_space(path: &Path) -> io::Result<u64>;
         exists(path: &Path) -> io::Result<bool>;
+        is_name_cached(path: &Path) -> bool;
     }
 }
 

@@ -1,7 +1,7 @@
 //! Prefetches: after one, the read does not wait for the disk, and a late one does no harm.
 
 use log::storage::memory::MemStorage;
-use log::{Log, LogConfig};
+use log::{Attempts, HeaderTimes, Log, LogConfig, LogError, TimesChecked};
 
 use crate::common::*;
 
@@ -53,4 +53,59 @@ fn an_index_that_a_late_prefetch_loads_is_not_used_for_another_segment() {
     disk.damage(&index_file, old_index).expect("the file exists");
     late.run();
     assert_eq!(read_all(&log).len() as u64, 1 + (log.end_offset() - 1) / 2);
+}
+
+/// Empties the page cache, and repeats a read until it needs no further prefetch.
+fn without_waiting<T>(disk: &MemStorage, mut read: impl FnMut() -> Result<T, LogError>) -> T {
+    let mut attempts = Attempts::default();
+    disk.evict();
+    loop {
+        let waits = disk.waiting_readers().len();
+        let (outcome, missed) = attempts.run(&mut read);
+        assert_eq!(disk.waiting_readers().len(), waits, "{attempts:?}");
+        let Some(prefetch) = missed else { return outcome.expect("a sound log") };
+        // A scan may have had all that it needs before it paused.
+        assert!(matches!(outcome, Ok(_) | Err(LogError::Cold)));
+        prefetch.run();
+    }
+}
+
+#[test]
+fn searches_scans_and_pages_give_the_same_answers_without_waiting_for_the_disk() {
+    let (disk, mut dice) = (disk(), Dice(3));
+    let mut log = written(&disk, &mut dice);
+    log.store_snapshot_page("aborted-0", b"page").expect("store");
+    assert_eq!(without_waiting(&disk, || log.load_snapshot_page("aborted-0")), Some(b"page".to_vec()));
+    for upto in 1..log.end_offset() {
+        let newest = without_waiting(&disk, || log.newest_record(upto));
+        assert_eq!(newest, log.newest_record(upto).expect("a sound log"));
+        let (_, time) = newest.expect("there are records");
+        assert_eq!(without_waiting(&disk, || log.offset_for_time(time)), newest);
+        let scan = || {
+            let mut count = 0;
+            log.headers_and_controls(upto - 1..upto + 1, |_, _| count += 1).map(|()| count)
+        };
+        assert_eq!(without_waiting(&disk, scan), 2);
+    }
+}
+
+#[test]
+fn a_check_of_timestamps_keeps_its_progress_over_prefetches() {
+    let (disk, mut dice) = (disk(), Dice(4));
+    let mut log = written(&disk, &mut dice);
+    log.expect_times(HeaderTimes::Unchecked);
+    for salt in 0..100 {
+        log.append(log.end_offset(), &batch(log.end_offset(), 1, 1, 1_000, salt)).expect("append");
+    }
+    log.sync().expect("sync");
+    let steps = (0..100).position(|_| without_waiting(&disk, || log.check_times(5_000, 0)) == TimesChecked::All);
+    assert!(steps > Some(5), "{steps:?}");
+}
+
+#[test]
+fn a_search_ends_although_its_prefetches_bring_nothing() {
+    let (disk, mut dice) = (disk(), Dice(5));
+    let (log, mut attempts) = (written(&disk, &mut dice), Attempts::default());
+    disk.evict();
+    assert_eq!([(); 3].map(|()| attempts.run(|| log.offset_for_time(i64::MIN + 1)).0.is_ok()), [false, false, true]);
 }

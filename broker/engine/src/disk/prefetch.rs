@@ -34,10 +34,10 @@ impl Default for Prefetches {
 impl Prefetches {
     /// Runs the prefetch, and then hands the work back to the shard. It does so even if the disk does not answer: the shard then hangs
     /// in its own read, which makes the broker report its disk and hand over its partitions.
-    pub(crate) fn start(&self, prefetch: Prefetch, work: Prefetched, shard: ShardSender) {
+    pub(crate) fn start(&self, prefetch: Prefetch, mut work: Prefetched, shard: ShardSender) {
         let is_clients = !matches!(work, Prefetched::Push { .. });
         let turns = match work {
-            Prefetched::Read(..) | Prefetched::Extract(_) => self.for_clients.clone(),
+            Prefetched::Reading(..) | Prefetched::Repair(_) => self.for_clients.clone(),
             Prefetched::Push { is_committed: true, .. } => self.for_copies.clone(),
             Prefetched::Push { is_committed: false, .. } => self.for_commits.clone(),
         };
@@ -49,8 +49,12 @@ impl Prefetches {
                 return;
             }
             // A timeout frees the turn although the thread goes on, so that reads that hang cannot stop followers unnoticed.
-            if let Some(_turn) = turn {
-                timeout(PATIENCE, machine::blocking(move || prefetch.run())).await.ok();
+            let has_run = match turn {
+                Some(_turn) => timeout(PATIENCE, machine::blocking(move || prefetch.run())).await.is_ok(),
+                None => false,
+            };
+            if !has_run && let Prefetched::Reading(_, attempts) = &mut work {
+                attempts.give_up();
             }
             shard.request(Request::Prefetched(Box::new(work))).await;
         });

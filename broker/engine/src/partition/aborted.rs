@@ -102,8 +102,8 @@ pub(super) fn load(log: &mut Log, at: TopicPartition, page: &AbortedPage) -> Res
     {
         return Ok(all);
     }
-    tracing::warn!(partition = %at, page = page.number, "aborted transactions are derived from the log again");
     let found = derive(log, page)?;
+    tracing::warn!(partition = %at, page = page.number, "aborted transactions are derived from the log again");
     match store(log, at, page, found.clone()) {
         Ok(()) | Err(LogError::DiskFull { .. }) => Ok(found),
         Err(error) => Err(error),

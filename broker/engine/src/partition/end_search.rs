@@ -58,15 +58,16 @@ impl Partition {
             if !transactions.may_have_markers_from(search.from.min(upto)) {
                 return Ok(Some(found(self, upto, upto, &transactions.open_below(upto))));
             }
-            let (next, open) = self.open_before(search.from.min(upto)).map_err(|e| self.read_failed(e, now, out))?;
-            search.walk = Some(Walk { leader_epoch, upto, next, open });
+            let before = unless_cold(self.open_before(search.from.min(upto)));
+            let before = before.map_err(|error| self.read_failed(error, now, out))?;
+            search.walk = before.map(|(next, open)| Walk { leader_epoch, upto, next, open });
             return Ok(None);
         };
         if walk.leader_epoch != leader_epoch {
             return Err(ErrorCode::FencedLeaderEpoch);
         }
-        let end = self.walk_on(walk, search.from).map_err(|error| self.read_failed(error, now, out))?;
-        Ok(end.map(|end| found(self, end, walk.upto, &walk.open)))
+        let end = unless_cold(self.walk_on(walk, search.from)).map_err(|error| self.read_failed(error, now, out))?;
+        Ok(end.flatten().map(|end| found(self, end, walk.upto, &walk.open)))
     }
 
     /// Reads some more headers. Returns the end once it is known.
@@ -83,6 +84,11 @@ impl Partition {
         })?;
         Ok(commit.or((walk.next >= upto).then_some(upto)))
     }
+}
+
+/// None: the step is repeated after a prefetch. Headers that it then sees again leave the same transactions open.
+fn unless_cold<T>(step: Result<T, LogError>) -> Result<Option<T>, LogError> {
+    if matches!(step, Err(LogError::Cold)) { Ok(None) } else { step.map(Some) }
 }
 
 fn found(of: &Partition, end: u64, high_watermark: u64, open: &BTreeSet<i64>) -> FoundEnd {

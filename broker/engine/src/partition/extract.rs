@@ -6,7 +6,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use bytes::Bytes;
-use log::{LogError, Prefetch};
+use log::LogError;
 use protocol::batch::{self, Header};
 use protocol::error::ErrorCode;
 use protocol::extract::{Extract, ExtractRequest, Position};
@@ -48,12 +48,6 @@ impl Partition {
         let extract = self.extract_committed(request, *room, &committed).map_err(|e| self.read_failed(e, now, out))?;
         room.take(extract.batches.len());
         Ok(extract)
-    }
-
-    /// The work that keeps [`Partition::extract`] from waiting for the disk, if it would.
-    pub(crate) fn prefetch_extract(&self, request: &ExtractRequest, room: ExtractRoom) -> Option<Prefetch> {
-        let most = Some(request.max_bytes.min(room.bytes)).filter(|most| *most > 0)?;
-        self.prefetch(request.from, most, request.upto)
     }
 
     fn extract_committed(

@@ -1,7 +1,7 @@
 //! What clients read from a partition, as far as the replica permits.
 
 use bytes::Bytes;
-use log::{HeaderTimes, LimitedRead, Log, LogError, Prefetch, TimesChecked};
+use log::{HeaderTimes, LimitedRead, Log, LogError, TimesChecked};
 use protocol::batch::Header;
 use protocol::error::ErrorCode;
 use protocol::ids::LeaderEpoch;
@@ -96,11 +96,6 @@ impl Partition {
         end_of(batches).is_some_and(|end| self.log.header_times(from..end) == HeaderTimes::Right)
     }
 
-    /// The work that keeps a read of committed records from waiting for the disk, if it would.
-    pub(crate) fn prefetch(&self, from: u64, max_bytes: usize, upto: u64) -> Option<Prefetch> {
-        self.log.prefetch(from, max_bytes, upto.min(self.replica.high_watermark()))
-    }
-
     /// Checks about `bytes` more of the timestamps that an older release has stored, if this replica would answer a
     /// search by time.
     pub(crate) fn check_times(
@@ -192,6 +187,8 @@ impl Partition {
     pub(super) fn read_failed(&mut self, error: LogError, now: Now, out: &mut dyn PartitionIo) -> ErrorCode {
         match error {
             LogError::BelowStart { .. } | LogError::AboveEnd { .. } => ErrorCode::OffsetOutOfRange,
+            // The shard discards this answer, and asks again after a prefetch.
+            LogError::Cold => ErrorCode::Overloaded,
             LogError::Damaged(damage) => {
                 tracing::error!(partition = %self.at, %damage, "a read found damage");
                 if !self.awaits_repair(&damage, now, out) {

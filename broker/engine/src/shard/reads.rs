@@ -1,41 +1,67 @@
-//! A shard's reads of records for clients and for the backup. One that would wait for the disk is put aside until a prefetch has
-//! brought the bytes into memory, and the shard serves others meanwhile.
+//! A shard's reads and searches for clients, links, repairs and the backup. One that would wait for the disk is put aside until a
+//! prefetch has brought the bytes into memory, and the shard serves others meanwhile.
 
-use log::{LimitedRead, Prefetch};
+use log::{Attempts, LimitedRead, Prefetch, TimesChecked};
+use protocol::error::{ApiError, ErrorCode};
+use tokio::sync::oneshot;
 
 use super::run::Shard;
+use crate::limits;
 use crate::mailbox::answer::{Batches, PartitionAnswer};
-use crate::mailbox::message::{ExtractOrder, Extracted, PartitionRead, Prefetched, Read};
+use crate::mailbox::message::{
+    ExtractOrder, Extracted, ListOffset, PartitionRead, Prefetched, Read, Reading, SearchProgress, UNCHECKED_TIMES,
+};
+use crate::mailbox::repair::RepairOrder;
 use crate::mailbox::room::Room;
+use crate::partition::FoundOffset;
+use crate::partition::end_search::EndSearch;
 
 impl Shard {
     pub(super) fn read(&mut self, read: Read) {
         let answers = Vec::with_capacity(read.partitions.len());
-        self.read_on(read, answers, false);
+        self.begin(Reading::Records(read, answers));
+    }
+
+    pub(super) fn begin(&mut self, reading: Reading) {
+        self.attempt(reading, Attempts::default());
     }
 
     pub(super) fn prefetched(&mut self, work: Prefetched) {
         match work {
-            Prefetched::Read(read, answers) => self.read_on(read, answers, true),
-            Prefetched::Extract(order) => self.extract(order),
+            Prefetched::Reading(reading, attempts) => self.attempt(reading, attempts),
+            Prefetched::Repair(order) => _ = self.core.on_repair_order(*order),
             Prefetched::Push { to, .. } => self.core.prefetched(to),
         }
     }
 
-    fn read_on(&mut self, read: Read, mut answers: Vec<PartitionAnswer<Batches>>, mut is_prefetched: bool) {
-        let outcome = read.go_on(&mut answers, |wanted, room| {
-            let needed = if std::mem::take(&mut is_prefetched) { None } else { self.prefetch(wanted, room) };
-            needed.map_or_else(|| Ok(self.read_partition(wanted, room, &read)), Err)
-        });
-        match outcome {
-            Ok(()) => drop(read.reply.send(answers)),
-            Err(prefetch) => self.core.io.after_prefetch(prefetch, Prefetched::Read(read, answers)),
+    fn attempt(&mut self, reading: Reading, mut attempts: Attempts) {
+        match reading {
+            Reading::Records(read, answers) => self.read_on(read, answers, attempts),
+            Reading::Extract(order) => self.extract(order, attempts),
+            Reading::Ends(searches, reply) => self.find_ends(searches, reply, attempts),
+            Reading::Offset(list) => match attempts.run(|| self.list_offset(&list)) {
+                (answer, None) => _ = list.reply.send(answer),
+                (_, Some(prefetch)) => self.put_aside(prefetch, Reading::Offset(list), attempts),
+            },
         }
     }
 
-    fn prefetch(&self, wanted: &PartitionRead, room: &Room) -> Option<Prefetch> {
-        let most = Some(wanted.max_bytes.min(room.bytes)).filter(|most| *most > 0)?;
-        self.core.partition(wanted.at)?.prefetch(wanted.query.offset, most, u64::MAX)
+    fn put_aside(&self, prefetch: Prefetch, reading: Reading, attempts: Attempts) {
+        self.core.io.after_prefetch(prefetch, Prefetched::Reading(reading, attempts));
+    }
+
+    fn read_on(&mut self, read: Read, mut answers: Vec<PartitionAnswer<Batches>>, mut attempts: Attempts) {
+        let outcome = read.go_on(&mut answers, |wanted, room| {
+            let (answer, missed) = attempts.run(|| self.read_partition(wanted, room, &read));
+            if missed.is_none() {
+                attempts = Attempts::default();
+            }
+            missed.map_or(Ok(answer), Err)
+        });
+        match outcome {
+            Ok(()) => drop(read.reply.send(answers)),
+            Err(prefetch) => self.put_aside(prefetch, Reading::Records(read, answers), attempts),
+        }
     }
 
     fn read_partition(&mut self, wanted: &PartitionRead, room: &Room, read: &Read) -> PartitionAnswer<Batches> {
@@ -65,19 +91,66 @@ impl Shard {
         PartitionAnswer { outcome, state: Some(state), lease: now.lease }
     }
 
-    pub(super) fn extract_when_cached(&mut self, order: ExtractOrder) {
-        match order.requests.first().and_then(|first| self.core.prefetch_extract(first, order.room)) {
-            Some(prefetch) => self.core.io.after_prefetch(prefetch, Prefetched::Extract(order)),
-            None => self.extract(order),
-        }
+    fn list_offset(&mut self, list: &ListOffset) -> PartitionAnswer<Option<FoundOffset>> {
+        let ListOffset { at, question, leader_epoch, has_time, .. } = *list;
+        let now = self.now();
+        // A request may name thousands of partitions, so once its time is up, read almost nothing more for each.
+        let step = (question, if has_time { limits::TIMES_CHECK_STEP_BYTES } else { 0 });
+        let may_answer = |checked| checked == TimesChecked::All || (checked == TimesChecked::Partly && !has_time);
+        let (outcome, known) = match question.is_search().then(|| self.core.check_times(at, step, leader_epoch, now)) {
+            Some((Err(refusal), known)) => (Err(self.core.io.read_refusal(at, refusal)), known),
+            Some((Ok(checked), known)) if !may_answer(checked) => {
+                let text = format!("the timestamps that are stored in partition {at} are being checked: ask again");
+                let error = ApiError::new(ErrorCode::OffsetNotAvailable, text);
+                (Err(ApiError { field: UNCHECKED_TIMES.to_owned(), ..error }), known)
+            }
+            _ => {
+                let (found, known) = self.core.offset_for(at, question, leader_epoch, now);
+                (found.map_err(|refusal| self.core.io.read_refusal(at, refusal)), known)
+            }
+        };
+        let state = self.core.io.state(known, now.lease);
+        PartitionAnswer { outcome, state: Some(state), lease: now.lease }
     }
 
-    fn extract(&mut self, order: ExtractOrder) {
-        let ExtractOrder { mut requests, mut room, reply } = order;
-        let answers = self.core.extract(&requests, &mut room, self.now());
+    fn extract(&mut self, mut order: ExtractOrder, mut attempts: Attempts) {
+        // An attempt that waits for the disk does so for one partition only.
+        let count = order.requests.len().min(if attempts.are_spent() { 1 } else { usize::MAX });
+        let now = self.now();
+        let (answers, missed) = attempts.run(|| self.core.extract(&order.requests[..count], &mut order.room, now));
+        if let Some(prefetch) = missed.filter(|_| answers.is_empty()) {
+            return self.put_aside(prefetch, Reading::Extract(order), attempts);
+        }
+        let ExtractOrder { mut requests, room, reply } = order;
         let answered = requests.drain(..answers.len()).zip(answers);
         let explained = answered.map(|(asked, answer)| answer.map_err(|code| self.core.io.refusal(asked.at, code)));
         let answers = explained.collect();
         reply.send(Extracted { answers, left: requests, room }).ok();
+    }
+
+    fn find_ends(
+        &mut self,
+        mut searches: Vec<EndSearch>,
+        reply: oneshot::Sender<Result<SearchProgress, ApiError>>,
+        mut attempts: Attempts,
+    ) {
+        let now = self.now();
+        match attempts.run(|| self.core.find_ends(&mut searches, now)) {
+            (Ok(found), Some(prefetch)) if found.is_empty() && !attempts.are_spent() => {
+                self.put_aside(prefetch, Reading::Ends(searches, reply), attempts);
+            }
+            (Ok(found), _) => _ = reply.send(Ok(SearchProgress { found, left: searches })),
+            (Err((at, code)), _) => _ = reply.send(Err(self.core.io.refusal(at, code))),
+        }
+    }
+
+    pub(super) fn repair(&mut self, order: Box<RepairOrder>) {
+        if let RepairOrder::Read(at, offsets, _) = &*order
+            && let Some(partition) = self.core.partition(*at)
+            && let Some(prefetch) = partition.log().prefetch(offsets.start, limits::REPAIR_READ_BYTES, offsets.end)
+        {
+            return self.core.io.after_prefetch(prefetch, Prefetched::Repair(order));
+        }
+        self.core.on_repair_order(*order);
     }
 }

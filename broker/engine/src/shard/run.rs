@@ -1,8 +1,6 @@
 //! A shard's event loop: receives messages, passes them to the partitions, sends their answers, and sleeps until the
 //! next deadline.
 
-use log::TimesChecked;
-use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::Millis;
 use std::pin::Pin;
 use std::time::Duration;
@@ -14,10 +12,9 @@ use super::core::{CoreParts, ShardCore};
 use super::io::{Open, Services, ShardIo};
 use super::strain::Sample;
 use crate::limits;
-use crate::mailbox::answer::PartitionAnswer;
 use crate::mailbox::message::{
-    Append, BackupOrder, Confirm, Control, DeleteRecords, DescribedReplica, LinkOrder, ListOffset, Mirror,
-    ProducersOrder, Request, SearchProgress, UNCHECKED_TIMES,
+    Append, BackupOrder, Confirm, Control, DeleteRecords, DescribedReplica, LinkOrder, Mirror, ProducersOrder, Reading,
+    Request,
 };
 use crate::mailbox::{ShardQueues, ShardSender};
 use crate::partition::foreign::ForeignAppend;
@@ -187,7 +184,7 @@ impl Shard {
             Request::Append(append) => self.append(append),
             Request::Read(read) => self.read(read),
             Request::Prefetched(work) => self.prefetched(*work),
-            Request::ListOffset(list) => self.list_offset(list),
+            Request::ListOffset(list) => self.begin(Reading::Offset(list)),
             Request::CheckLeader { at, shown_epoch, reply } => {
                 let id = self.core.io.enter(Open::LeaderCheck(reply));
                 self.core.check_leader(at, id, shown_epoch, self.now());
@@ -224,7 +221,7 @@ impl Shard {
                 reply.send(self.core.log_shape(at).map_err(|code| self.core.io.refusal(at, code))).ok();
             }
             Request::Link(order) => self.on_link_order(order),
-            Request::Repair(order) => _ = self.core.on_repair_order(*order),
+            Request::Repair(order) => self.repair(order),
             Request::Backup(order) => self.on_backup_order(order),
             Request::FromFollower { stream, event } => self.from_follower(&stream, event),
             Request::FromLeader { leader, event } => self.from_leader(leader, event),
@@ -278,11 +275,7 @@ impl Shard {
             LinkOrder::Survey { link, reply } => {
                 reply.send(self.core.led_logs(link, now)).ok();
             }
-            LinkOrder::FindEnds { mut searches, reply } => {
-                let found = self.core.find_ends(&mut searches, now);
-                let progress = found.map(|found| SearchProgress { found, left: searches });
-                reply.send(progress.map_err(|(at, code)| self.core.io.refusal(at, code))).ok();
-            }
+            LinkOrder::FindEnds { searches, reply } => self.begin(Reading::Ends(searches, reply)),
             LinkOrder::Keep { holder, offsets } => self.core.keep(holder, &offsets),
             LinkOrder::Trim { before, reply } => {
                 let trimmed = self.core.trim(&before, now);
@@ -294,7 +287,7 @@ impl Shard {
     fn on_backup_order(&mut self, order: BackupOrder) {
         let now = self.now();
         match order {
-            BackupOrder::Extract(order) => self.extract_when_cached(order),
+            BackupOrder::Extract(order) => self.begin(Reading::Extract(order)),
             BackupOrder::Keep { history, stored } => self.core.keep_stored(history, &stored),
             BackupOrder::Ends { which, reply } => {
                 reply.send(self.core.ends(which, now)).ok();
@@ -313,28 +306,6 @@ impl Shard {
             None => Err(self.core.why_absent(at)),
         };
         reply.send(needed.map_err(|code| self.core.io.refusal(at, code))).ok();
-    }
-
-    fn list_offset(&mut self, list: ListOffset) {
-        let ListOffset { at, question, leader_epoch, has_time, reply } = list;
-        let now = self.now();
-        // A request may name thousands of partitions, so once its time is up, read almost nothing more for each.
-        let step = (question, if has_time { limits::TIMES_CHECK_STEP_BYTES } else { 0 });
-        let may_answer = |checked| checked == TimesChecked::All || (checked == TimesChecked::Partly && !has_time);
-        let (outcome, known) = match question.is_search().then(|| self.core.check_times(at, step, leader_epoch, now)) {
-            Some((Err(refusal), known)) => (Err(self.core.io.read_refusal(at, refusal)), known),
-            Some((Ok(checked), known)) if !may_answer(checked) => {
-                let text = format!("the timestamps that are stored in partition {at} are being checked: ask again");
-                let error = ApiError::new(ErrorCode::OffsetNotAvailable, text);
-                (Err(ApiError { field: UNCHECKED_TIMES.to_owned(), ..error }), known)
-            }
-            _ => {
-                let (found, known) = self.core.offset_for(at, question, leader_epoch, now);
-                (found.map_err(|refusal| self.core.io.read_refusal(at, refusal)), known)
-            }
-        };
-        let state = self.core.io.state(known, now.lease);
-        reply.send(PartitionAnswer { outcome, state: Some(state), lease: now.lease }).ok();
     }
 
     fn delete_records(&mut self, delete: DeleteRecords) {

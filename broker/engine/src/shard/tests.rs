@@ -26,9 +26,12 @@ use crate::disk::registry_writer::RegistryWriter;
 use crate::disk::removal::Remover;
 use crate::disk::room::DiskRoom;
 use crate::fatal::Halt;
-use crate::mailbox::message::{Append, BackupOrder, Control, ExtractOrder, PartitionRead, ProduceReply, Read, Request};
+use crate::mailbox::message::{
+    Append, BackupOrder, Control, ExtractOrder, ListOffset, PartitionRead, ProduceReply, Read, Request,
+};
 use crate::mailbox::room::{Exceeding, Room};
 use crate::mailbox::{ShardSender, Shards};
+use crate::partition::OffsetQuestion;
 use crate::partition::extract::ExtractRoom;
 use crate::testing::{at, brokers, create};
 use crate::tests::data_dir;
@@ -123,6 +126,21 @@ async fn a_consumer_of_old_records_does_not_make_the_shard_wait_and_gets_no_more
 }
 
 #[tokio::test]
+async fn a_search_by_time_does_not_make_the_shard_wait() {
+    let disk = MemStorage::new();
+    let shard = start(&disk).await;
+    for question in [OffsetQuestion::Time(0), OffsetQuestion::MaxTimestamp] {
+        disk.evict();
+        let (reply, answer) = oneshot::channel();
+        let list = ListOffset { at: at(10, 0), question, leader_epoch: None, has_time: true, reply };
+        shard.request(Request::ListOffset(list)).await;
+        let found = answer.await.expect("the shard runs").outcome.expect("it leads");
+        assert_eq!(found.map(|found| found.offset), Some(0));
+        assert_only_others_waited(&disk, 1);
+    }
+}
+
+#[tokio::test]
 async fn a_backup_of_old_records_does_not_make_the_shard_wait() {
     let disk = MemStorage::new();
     let shard = start(&disk).await;
@@ -150,7 +168,7 @@ async fn a_backup_of_old_records_does_not_make_the_shard_wait() {
 async fn only_a_partition_that_is_being_drained_refuses_records_that_wait_for_no_follower() {
     let vitals = Arc::new(Monitor::default());
     let shard = start_with(&MemStorage::new(), vitals.clone()).await;
-    vitals.take_order(Some(SlowLinkOrder { draining: [at(10, 0)].into(), test: None }));
+    vitals.take_order(Some(SlowLinkOrder { draining: [at(10, 0)].into(), ..SlowLinkOrder::default() }));
     for acks in [Acks::None, Acks::Leader] {
         assert_eq!(append(&shard, at(10, 0), acks).await, Err(ErrorCode::NotEnoughReplicas));
     }

@@ -1,6 +1,6 @@
 //! What a shard does for the backup and for a restore: it reads committed batches, holds back deletions, and reports where its logs end.
 
-use log::Prefetch;
+use log::Attempts;
 use protocol::error::ErrorCode;
 use protocol::extract::{Extract, ExtractRequest, Position};
 use protocol::ids::{HistoryId, TopicPartition};
@@ -18,8 +18,8 @@ use broker_replica::RoleName;
 use broker_replica::lease::Now;
 
 impl<Io: CoreIo> ShardCore<Io> {
-    /// Answers the first of these requests, at least one. The others have to be sent again, so that producers get their turn.
-    /// It stops before a request that would wait for the disk.
+    /// Answers the first of these requests. The others have to be sent again, so that producers get their turn.
+    /// In an attempt, it stops before a request that would wait for the disk.
     pub fn extract(
         &mut self,
         requests: &[ExtractRequest],
@@ -28,9 +28,6 @@ impl<Io: CoreIo> ShardCore<Io> {
     ) -> Vec<Result<Extract, ErrorCode>> {
         let (mut answers, mut bytes) = (Vec::new(), 0);
         for request in requests.iter().take(EXTRACT_STEP_PARTITIONS) {
-            if !answers.is_empty() && self.io.can_prefetch() && self.prefetch_extract(request, *room).is_some() {
-                break;
-            }
             self.io.progressed();
             let answer = match self.partitions.get_mut(&request.at) {
                 Some(partition) => partition.extract(request, room, now, &mut self.io),
@@ -40,6 +37,9 @@ impl<Io: CoreIo> ShardCore<Io> {
             if !answer.as_ref().is_ok_and(|extract| extract.batches.is_empty()) {
                 self.touched.insert(request.at);
             }
+            if Attempts::has_missed() {
+                break;
+            }
             bytes += answer.as_ref().map_or(0, |extract| extract.batches.len());
             answers.push(answer);
             if bytes >= EXTRACT_STEP_BYTES {
@@ -47,11 +47,6 @@ impl<Io: CoreIo> ShardCore<Io> {
             }
         }
         answers
-    }
-
-    /// The work that keeps the answer to a request from waiting for the disk, if it would.
-    pub(crate) fn prefetch_extract(&self, request: &ExtractRequest, room: ExtractRoom) -> Option<Prefetch> {
-        self.partition(request.at)?.prefetch_extract(request, room)
     }
 
     /// This history of the backup has the records before these positions. Partitions that are not here are skipped.

@@ -117,6 +117,10 @@ impl Storage for Hangable<dyn Storage> {
     fn exists(&self, path: &Path) -> io::Result<bool> {
         self.real.exists(path)
     }
+
+    fn is_name_cached(&self, path: &Path) -> bool {
+        self.real.is_name_cached(path)
+    }
 }
 
 impl StorageFile for Hangable<dyn StorageFile> {
