@@ -20,6 +20,7 @@ use transport::peer::Guard;
 use broker_engine::mailbox::Shards;
 use broker_engine::metadata::images::Images;
 use broker_engine::replication::leader::{FollowerStream, check_hello};
+use broker_engine::replication::memory::Account;
 use broker_engine::shard::follower_reader::FollowerReader;
 
 #[derive(Debug, Clone)]
@@ -29,12 +30,13 @@ pub struct ReplicationService {
     shards: Shards,
     guard: Guard,
     numbers: Arc<AtomicU64>,
+    sending: Arc<Account>,
 }
 
 impl ReplicationService {
     /// Serves partitions of these shards to brokers that the guard lets in.
     pub fn new(me: BrokerId, images: Arc<Images>, shards: Shards, guard: Guard) -> Self {
-        Self { me, images, shards, guard, numbers: Arc::default() }
+        Self { me, images, shards, guard, numbers: Arc::default(), sending: Arc::default() }
     }
 
     async fn hello(&self, incoming: &mut Messages<wire::FollowerMessage>) -> Result<wire::Hello, ApiError> {
@@ -63,10 +65,11 @@ impl Method for ReplicationService {
         let image = self.images.load();
         let (broker, epoch) = check_hello(&hello, self.me, &image).map_err(status)?;
         let number = self.numbers.fetch_add(1, Ordering::Relaxed);
-        let stream = Arc::new(FollowerStream::new(number, broker, epoch, hello.credit_bytes));
+        let mut stream = FollowerStream::new(number, broker, epoch, hello.credit_bytes);
+        stream.has_account = hello.has_account;
         stream.welcome(self.me, image.brokers.get(self.me).map(|b| b.epoch).unwrap_or_default());
         let messages = stream.outbox.clone().messages().map(Ok);
-        tokio::spawn(FollowerReader::new(stream, self.shards.clone()).run(incoming));
+        tokio::spawn(FollowerReader::new(Arc::new(stream), self.shards, self.sending).run(incoming));
         Ok(Box::pin(messages))
     }
 }

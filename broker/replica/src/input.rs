@@ -366,6 +366,15 @@ pub enum Input {
     },
     /// To a leader: a follower reports its position.
     Ack(FollowerLog),
+    /// To a leader: a follower has received another piece of a large batch, of this partition or of one that is ahead on its stream.
+    Arriving {
+        /// The follower.
+        follower: BrokerId,
+        /// Its subscription.
+        subscription: SubscriptionId,
+        /// For how long that batch has been arriving.
+        ms: Millis,
+    },
     /// To a leader: the next batch for a follower has been deleted or is damaged. The subscription ends.
     PumpFailed {
         /// The follower.

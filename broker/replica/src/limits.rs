@@ -25,6 +25,10 @@ pub const REFUSED_FOLLOWER_PAUSE_MS_MAX: Millis = 5_000;
 /// The same while the ISR does not satisfy the durability rule, ms. Writes then wait for the follower anyway.
 pub const NEEDED_FOLLOWER_PAUSE_MS_MAX: Millis = 500;
 
+/// A follower that keeps receiving large batches may lag for this many times `replica.lag.max.ms`. By default that is a minute:
+/// enough for the largest batch at 14 Mbit/s, and half of the time after which producers give up.
+pub const LARGE_BATCH_LAG_FACTOR: u64 = 12;
+
 /// An observer that lacks more records than this when it first subscribes to a leader is throttled like a new one. It
 /// was probably still on its first copy when the leader changed.
 pub const OBSERVER_BACKLOG_RECORDS_MIN: u64 = 100_000;

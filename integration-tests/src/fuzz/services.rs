@@ -423,7 +423,7 @@ pub(super) fn replication() -> Vec<Vec<u8>> {
         ..Default::default()
     };
     let ack = replication::Ack { subscription: 1, leader_epoch, log_end: 6, durable_end: 6, ..Default::default() };
-    let acks = replication::Acks { acks: vec![ack], credit_bytes: 9 };
+    let acks = replication::Acks { acks: vec![ack], credit_bytes: 9, ..Default::default() };
     let from = |message| replication::FollowerMessage { message: Some(message) };
     let mut leader = vec![0];
     leader.extend(joined(&[

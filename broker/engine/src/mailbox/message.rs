@@ -4,7 +4,7 @@
 //! few at a time, such as one flush for each partition.
 
 use bytes::Bytes;
-use log::{Compaction, Flushed, LogError};
+use log::{Attempts, Compaction, Flushed, LogError};
 use parking_lot::Mutex;
 use protocol::batch::{BatchInfo, Violation};
 use protocol::error::ApiError;
@@ -359,25 +359,33 @@ impl Read {
     }
 }
 
-/// Work that has waited for a prefetch. Its next read does not ask for another one, so it gets on even if memory is scarce.
+/// Work that has waited for a prefetch. It does not ask for the same bytes again, so it gets on even if memory is scarce.
 #[derive(Debug)]
 pub enum Prefetched {
-    /// With the answers that it had before.
-    Read(Read, Vec<PartitionAnswer<Batches>>),
+    Reading(Reading, Attempts),
+    Repair(Box<super::repair::RepairOrder>),
+    Push { to: Subscription, is_committed: bool },
+}
+
+/// A request that is attempted until all that it reads is in memory.
+#[derive(Debug)]
+pub enum Reading {
+    /// With the answers that it has so far.
+    Records(Read, Vec<PartitionAnswer<Batches>>),
     Extract(ExtractOrder),
-    Push {
-        to: Subscription,
-        is_committed: bool,
-    },
+    Offset(ListOffset),
+    Ends(Vec<EndSearch>, oneshot::Sender<Result<SearchProgress, ApiError>>),
 }
 
 impl Prefetched {
     /// Whether it is known that nobody waits for the outcome any more.
     pub(crate) fn is_abandoned(&self) -> bool {
         match self {
-            Self::Read(read, _) => read.reply.is_closed(),
-            Self::Extract(order) => order.reply.is_closed(),
-            Self::Push { .. } => false,
+            Self::Reading(Reading::Records(read, _), _) => read.reply.is_closed(),
+            Self::Reading(Reading::Extract(order), _) => order.reply.is_closed(),
+            Self::Reading(Reading::Offset(list), _) => list.reply.is_closed(),
+            Self::Reading(Reading::Ends(_, reply), _) => reply.is_closed(),
+            Self::Repair(_) | Self::Push { .. } => false,
         }
     }
 }
@@ -416,12 +424,14 @@ pub struct DescribedReplica {
 }
 
 /// Events from a follower's stream, for the shard that owns the partition. `Credit` is sent when exhausted credit is
-/// refilled.
+/// refilled, or there is room again for replicas that catch up.
 #[derive(Debug)]
 pub enum FollowerEvent {
     Subscribe { at: TopicPartition, subscribe: FollowerLog },
     Unsubscribe(SubscriptionId),
     Acks(Vec<FollowerLog>),
+    // More has come of a large push of live traffic, which began so many ms ago.
+    Arriving(Millis),
     Credit,
     Closed,
 }
@@ -432,6 +442,8 @@ pub enum LeaderEvent {
     Up(Arc<LeaderStream>),
     /// The leader says something about a subscription.
     Said(SubscriptionId, Said),
+    /// What it has said last has used this much credit without any batches.
+    Charged(usize),
     /// The stream has ended. A new one is opened as long as there are subscriptions.
     Down(Arc<LeaderStream>),
 }

@@ -126,6 +126,13 @@ pub trait PartitionIo {
     fn copied(&mut self, to: Subscription, bytes: usize);
     /// Sends batches or positions to a follower.
     fn push(&mut self, to: Subscription, push: PushedBatches);
+    /// Claims memory for the next push, which goes to a replica that catches up. After false,
+    /// [`super::Partition::flush_and_push`] is called again once there is some.
+    fn claim(&mut self, _to: Subscription, _bytes: usize) -> bool {
+        true
+    }
+    /// Gives back a claim that no push has used.
+    fn release_claim(&mut self) {}
     /// The budget for batches that are kept for followers. None: there is no limit.
     fn kept_budget(&self) -> Option<&transport::budget::Budget> {
         None

@@ -5,7 +5,7 @@
 //! exactly once.
 
 use bytes::Bytes;
-use log::{HeaderTimes, LogError};
+use log::{HeaderTimes, LimitedRead, LogError};
 use protocol::batch::{self, Header, Parts};
 use protocol::ids::BrokerId;
 use std::collections::VecDeque;
@@ -26,6 +26,8 @@ struct Pump {
     /// High watermark and log start that were sent last.
     positions: Option<(Option<u64>, u64)>,
     flow: Flow,
+    /// The size of the next batch if it is known to exceed an ordinary push, otherwise 0.
+    withheld: usize,
 }
 
 /// Whether the log can be read for a follower.
@@ -39,6 +41,14 @@ enum Flow {
     Prefetching,
     /// It has done so. The next read does not ask again, so the follower gets on even if memory is scarce.
     Prefetched,
+}
+
+/// What comes next for a follower.
+enum Found {
+    /// With the offset after them.
+    Batches(u64, Parts),
+    /// A batch of this size.
+    TooLarge(usize),
 }
 
 #[derive(Debug)]
@@ -73,7 +83,8 @@ impl Pumps {
     }
 
     pub(super) fn start(&mut self, follower: BrokerId, subscription: SubscriptionId, from: u64) {
-        self.pumps.insert((follower, subscription), Pump { next: from, positions: None, flow: Flow::Free });
+        self.pumps
+            .insert((follower, subscription), Pump { next: from, positions: None, flow: Flow::Free, withheld: 0 });
     }
 
     pub(super) fn stop(&mut self, follower: BrokerId, subscription: SubscriptionId) {
@@ -203,6 +214,7 @@ impl Partition {
         let keys: Vec<_> = self.pumps.pumps.keys().copied().collect();
         for key in keys {
             self.pump_one(key, now, out);
+            out.release_claim();
             if self.dead {
                 return;
             }
@@ -224,15 +236,20 @@ impl Partition {
                 return;
             }
             let copying = self.replica.is_copying(follower);
-            if !out.may_push(to) || (copying && !out.may_copy(to, now.at)) {
+            let Some(room) = self.room_for(to, pump, out) else { return };
+            if copying && !out.may_copy(to, now.at) {
                 return;
             }
             if pump.flow == Flow::Free && self.starts_prefetch(to, pump.next, out) {
                 self.pumps.pumps.insert(key, Pump { flow: Flow::Prefetching, ..pump });
                 return;
             }
-            let (end, batches) = match self.batches_from(pump.next) {
-                Ok(found) => found,
+            let (end, batches) = match self.batches_from(pump.next, room) {
+                Ok(Found::Batches(end, batches)) => (end, batches),
+                Ok(Found::TooLarge(withheld)) => {
+                    self.pumps.pumps.insert(key, Pump { withheld, flow: Flow::Free, ..pump });
+                    continue;
+                }
                 Err(LogError::BelowStart { .. }) => {
                     return self.step(Input::PumpFailed { follower, subscription, damaged: false }, now, out);
                 }
@@ -256,12 +273,24 @@ impl Partition {
             let mut push = self.push_out(pump.next, batches);
             push.notes.times = self.log.header_times(pump.next..end);
             let positions = Some((push.high_watermark, push.log_start));
-            self.pumps.pumps.insert(key, Pump { next: end, positions, flow: Flow::Free });
+            self.pumps.pumps.insert(key, Pump { next: end, positions, flow: Flow::Free, withheld: 0 });
             if copying {
                 out.copied(to, push.batches.len());
             }
             out.push(to, push);
         }
+    }
+
+    /// The size that the next push may have, if there may be one. No write waits for committed records, so those wait for memory.
+    fn room_for(&self, to: Subscription, pump: Pump, out: &mut dyn PartitionIo) -> Option<usize> {
+        if !out.may_push(to) {
+            return None;
+        }
+        if pump.next >= self.replica.high_watermark() || self.pumps.kept_at(pump.next).is_some() {
+            return Some(usize::MAX);
+        }
+        let bytes = pump.withheld.max(limits::ORDINARY_PUSH_BYTES);
+        out.claim(to, bytes).then_some(bytes)
     }
 
     /// Starts a prefetch if the batches from this offset on are neither kept nor in the page cache.
@@ -289,17 +318,21 @@ impl Partition {
         }
     }
 
-    fn batches_from(&self, from: u64) -> Result<(u64, Parts), LogError> {
-        if let Some(kept) = self.pumps.kept_at(from) {
-            return Ok(kept);
+    fn batches_from(&self, from: u64, room: usize) -> Result<Found, LogError> {
+        if let Some((end, kept)) = self.pumps.kept_at(from) {
+            return Ok(Found::Batches(end, kept));
         }
         let end = self.log.end_offset();
-        let bytes = self.log.read(from, limits::PUSH_BYTES, end, true)?;
-        if let Some(rest) = rest_of_gap(&bytes, from) {
-            return Ok(rest);
+        let LimitedRead { batches: bytes, withheld } = self.log.read_limited(from, limits::PUSH_BYTES, end, room)?;
+        if bytes.is_empty() && room < usize::MAX {
+            // Without a size, the header is damaged. Only a read that may take any batch reports that.
+            return if withheld > 0 { Ok(Found::TooLarge(withheld)) } else { self.batches_from(from, usize::MAX) };
+        }
+        if let Some((end, rest)) = rest_of_gap(&bytes, from) {
+            return Ok(Found::Batches(end, rest));
         }
         let next = super::read::end_of(&bytes).unwrap_or(end);
-        Ok((next, bytes.into()))
+        Ok(Found::Batches(next, bytes.into()))
     }
 }
 

@@ -59,6 +59,8 @@ struct Queue {
     permit: Option<Permit>,
     /// None: the partition has to read without them.
     prefetches: Option<Vec<(Subscription, Prefetch, bool)>>,
+    /// The largest claim that succeeds. None: all do.
+    memory: Option<usize>,
 }
 
 impl PartitionIo for Queue {
@@ -89,6 +91,9 @@ impl PartitionIo for Queue {
     fn copied(&mut self, _: Subscription, _: usize) {}
     fn push(&mut self, to: Subscription, push: PushedBatches) {
         self.sent.push_back(Sent::Push(to, push));
+    }
+    fn claim(&mut self, _: Subscription, bytes: usize) -> bool {
+        self.memory.is_none_or(|most| bytes <= most)
     }
     fn can_prefetch(&self) -> bool {
         self.prefetches.is_some()

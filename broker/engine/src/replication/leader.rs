@@ -8,9 +8,10 @@ use protocol::metadata::image::MetadataImage;
 use protocol::rpc::convert::{broker_id, check_cluster};
 use protocol::rpc::pb::replication::v1::{self as wire, leader_message};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use transport::limits::PRODUCE_MESSAGE_BYTES_MAX;
 
+use super::catch_up::Window;
 use super::outbox::{MergedAdvances, Outbox};
 use super::wire as convert;
 use crate::limits;
@@ -24,7 +25,12 @@ pub struct FollowerStream {
     pub broker: BrokerId,
     pub broker_epoch: BrokerEpoch,
     pub outbox: Arc<Outbox<MergedAdvances>>,
+    /// Whether the follower keeps an account of its memory. Releases up to 0.3 do not.
+    pub has_account: bool,
+    pub(crate) window: Arc<Window>,
     credit: AtomicI64,
+    /// All credit that was ever used.
+    spent: AtomicU64,
     /// Subscriptions that shards have ended and the reader has not removed yet. Bounded by the open ones.
     ended: Mutex<Vec<SubscriptionId>>,
 }
@@ -38,7 +44,10 @@ impl FollowerStream {
             broker,
             broker_epoch,
             outbox: Arc::default(),
+            has_account: false,
+            window: Arc::default(),
             credit: AtomicI64::new(credit),
+            spent: AtomicU64::new(0),
             ended: Mutex::default(),
         }
     }
@@ -58,15 +67,49 @@ impl FollowerStream {
 
     /// Sends batches. Their positions supersede any position update that is still waiting.
     pub fn push(&self, to: SubscriptionId, push: &PushedBatches) {
-        let bytes = i64::try_from(push.batches.len()).unwrap_or(i64::MAX);
-        self.credit.fetch_sub(bytes, Ordering::Relaxed);
+        self.spend(push.batches.len());
         self.outbox.push_over(convert::push_message(to, push), |merged| merged.overtaken(to.0));
+    }
+
+    fn spend(&self, bytes: usize) {
+        self.credit.fetch_sub(i64::try_from(bytes).unwrap_or(i64::MAX), Ordering::Relaxed);
+        self.spent.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Charges the last push to the window, until its credit comes back.
+    pub(crate) fn charge(&self, bytes: usize) {
+        self.window.sent(bytes, self.spent.load(Ordering::Relaxed));
+    }
+
+    /// Asks the follower to set so much memory aside. False: it cannot.
+    pub(super) fn reserve(&self, bytes: usize) -> bool {
+        if self.has_account {
+            self.outbox.push(leader_message::Message::Reserve(wire::Reserve { bytes: bytes as u64 }).into());
+        }
+        self.has_account
+    }
+
+    /// Keeps the follower from taking the stream for stalled.
+    pub(super) fn keep_reserved(&self) {
+        if self.has_account {
+            self.outbox.push(leader_message::Message::Charge(wire::Charge { bytes: 0 }).into());
+        }
+    }
+
+    fn push_deleted(&self, to: SubscriptionId, push: &PushedBatches) {
+        self.push(to, push);
+        let bytes = push.deleted.batches.len() * limits::DELETED_BATCH_BYTES;
+        if self.has_account && bytes > 0 {
+            self.spend(bytes);
+            self.outbox.push(leader_message::Message::Charge(wire::Charge { bytes: bytes as u64 }).into());
+            self.charge(bytes);
+        }
     }
 
     /// Queues a position update without batches. It is dropped if a push overtakes it. A list of deleted batches goes at once.
     pub fn advance(&self, to: SubscriptionId, push: &PushedBatches, now: Millis) {
         if !push.deleted.is_empty() {
-            return self.push(to, push);
+            return self.push_deleted(to, push);
         }
         self.outbox.merge(|merged| merged.advance(convert::advance_message(to, push), now));
     }
@@ -82,6 +125,7 @@ impl FollowerStream {
 
     /// Adds credit that the follower has returned. True if credit was exhausted, so partitions may be waiting for it.
     pub(crate) fn give_back(&self, bytes: u64) -> bool {
+        self.window.returned(bytes);
         // The cap must allow for the largest batch, pushed when hardly any credit was left. Credit cut off here is lost
         // for good.
         let outstanding_max = limits::CREDIT_BYTES_MAX + PRODUCE_MESSAGE_BYTES_MAX as u64;

@@ -29,6 +29,7 @@ pub trait Merged: Default + Send + 'static {
 pub struct MergedAcks {
     acks: BTreeMap<u64, wire::Ack>,
     credit: u64,
+    arriving_ms: Millis,
 }
 
 impl MergedAcks {
@@ -38,21 +39,24 @@ impl MergedAcks {
     pub(crate) fn credit(&mut self, bytes: u64) {
         self.credit += bytes;
     }
+    pub(crate) fn arriving(&mut self, ms: Millis) {
+        self.arriving_ms = ms;
+    }
 }
 
 impl Merged for MergedAcks {
     type Message = wire::FollowerMessage;
 
     fn is_due(&self) -> bool {
-        !self.acks.is_empty() || self.credit >= limits::CREDIT_BYTES_WITHHELD
+        !self.acks.is_empty() || self.credit >= limits::CREDIT_BYTES_WITHHELD || self.arriving_ms > 0
     }
 
     fn take(&mut self) -> Option<Self::Message> {
-        if self.acks.is_empty() && self.credit == 0 {
+        if self.acks.is_empty() && self.credit == 0 && self.arriving_ms == 0 {
             return None;
         }
-        let acks = std::mem::take(&mut self.acks).into_values().collect();
-        let acks = wire::Acks { acks, credit_bytes: std::mem::take(&mut self.credit) };
+        let Self { acks, credit: credit_bytes, arriving_ms } = std::mem::take(self);
+        let acks = wire::Acks { acks: acks.into_values().collect(), credit_bytes, arriving_ms, is_reserved: false };
         Some(wire::FollowerMessage { message: Some(wire::follower_message::Message::Acks(acks)) })
     }
 }

@@ -210,7 +210,7 @@ pub enum Said {
 pub fn from_leader(says: SplitLeaderMessage) -> Option<(SubscriptionId, Said)> {
     let SplitLeaderMessage { message, rest } = says;
     let (subscription, answer) = match message {
-        Message::Welcome(_) => return None,
+        Message::Welcome(_) | Message::Reserve(_) | Message::Charge(_) => return None,
         Message::Push(m) => return Some((SubscriptionId(m.subscription), Said::Push(push(m, rest)))),
         Message::Advance(m) if m.ping > 0 => {
             (m.subscription, ToFollower::Ping { leader_epoch: LeaderEpoch(m.leader_epoch), number: m.ping })

@@ -7,12 +7,16 @@ use protocol::rpc::pb::replication::v1::follower_message::Message;
 use protocol::rpc::pb::replication::v1::{self as wire};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
 use transport::bulk::Messages;
 
 use crate::limits;
-use crate::mailbox::Shards;
 use crate::mailbox::message::{FollowerEvent, Request};
+use crate::mailbox::{ShardSender, Shards};
+use crate::replication::catch_up::take_turns;
 use crate::replication::leader::FollowerStream;
+use crate::replication::memory::Account;
 use crate::replication::wire as convert;
 use broker_replica::input::{FollowerLog, SubscriptionId};
 
@@ -25,11 +29,21 @@ pub struct FollowerReader {
     subscriptions: BTreeMap<u64, usize>,
     /// Shards that have or had subscriptions of this stream.
     involved: BTreeSet<usize>,
+    sending: Arc<Account>,
+    /// They look after the stream's window from its first subscription on.
+    tasks: JoinSet<()>,
 }
 
 impl FollowerReader {
-    pub fn new(stream: Arc<FollowerStream>, shards: Shards) -> Self {
-        Self { stream, shards, subscriptions: BTreeMap::new(), involved: BTreeSet::new() }
+    pub fn new(stream: Arc<FollowerStream>, shards: Shards, sending: Arc<Account>) -> Self {
+        Self {
+            stream,
+            shards,
+            subscriptions: BTreeMap::new(),
+            involved: BTreeSet::new(),
+            sending,
+            tasks: JoinSet::new(),
+        }
     }
 
     pub async fn run(mut self, mut incoming: Messages<wire::FollowerMessage>) {
@@ -82,9 +96,15 @@ impl FollowerReader {
             let limit = limits::SUBSCRIPTIONS_PER_STREAM;
             return Err(ApiError::bad(ErrorCode::Overloaded, "subscriptions", limit + 1, limit));
         }
+        if self.tasks.is_empty() {
+            self.tasks.spawn(take_turns(self.stream.clone(), self.sending.clone()));
+        }
         let shard = self.shards.index_of(at);
         self.subscriptions.insert(message.subscription, shard);
-        self.involved.insert(shard);
+        if self.involved.insert(shard) {
+            let room = self.stream.window.room.subscribe();
+            self.tasks.spawn(announce_room(room, self.stream.clone(), self.shards.at(shard).clone()));
+        }
         let subscribe = convert::subscribe(&message, self.stream.broker, self.stream.broker_epoch);
         self.tell(shard, FollowerEvent::Subscribe { at, subscribe }).await;
         Ok(())
@@ -92,6 +112,14 @@ impl FollowerReader {
 
     async fn acks(&mut self, acks: wire::Acks) {
         let refilled = self.stream.give_back(acks.credit_bytes);
+        if acks.is_reserved {
+            self.stream.window.reserved.notify_one();
+        }
+        if acks.arriving_ms > 0 && self.stream.window.arriving() {
+            for shard in &self.involved {
+                self.tell(*shard, FollowerEvent::Arriving(acks.arriving_ms)).await;
+            }
+        }
         let mut by_shard: BTreeMap<usize, Vec<FollowerLog>> = BTreeMap::new();
         for ack in acks.acks {
             if let Some(shard) = self.subscriptions.get(&ack.subscription) {
@@ -105,5 +133,11 @@ impl FollowerReader {
         for shard in self.involved.iter().copied().filter(|_| refilled).collect::<Vec<_>>() {
             self.tell(shard, FollowerEvent::Credit).await;
         }
+    }
+}
+
+async fn announce_room(mut room: watch::Receiver<()>, stream: Arc<FollowerStream>, shard: ShardSender) {
+    while room.changed().await.is_ok() {
+        shard.request(Request::FromFollower { stream: stream.clone(), event: FollowerEvent::Credit }).await;
     }
 }

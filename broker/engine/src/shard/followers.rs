@@ -8,12 +8,14 @@ use std::sync::Arc;
 
 use crate::partition::io::Subscription;
 use crate::replication::leader::FollowerStream;
-use broker_replica::input::{SubscriptionId, ToFollower};
+use broker_replica::input::{FollowerLog, SubscriptionId, ToFollower};
 
 #[derive(Debug, Default)]
 pub(super) struct Followers {
     streams: BTreeMap<Subscription, Arc<FollowerStream>>,
     on_stream: BTreeMap<(u64, SubscriptionId), Subscription>,
+    /// Those that the replica has not seen yet, because there is no room for the list of producers in its answer.
+    pub(super) postponed: BTreeMap<Subscription, FollowerLog>,
 }
 
 impl Followers {
@@ -28,6 +30,7 @@ impl Followers {
     }
 
     pub(super) fn unfollow(&mut self, to: Subscription) {
+        self.postponed.remove(&to);
         if let Some(stream) = self.streams.remove(&to) {
             self.on_stream.remove(&(stream.id, to.number));
             stream.ended(to.number);

@@ -42,6 +42,7 @@ use crate::partition::io::{
     IsrProposal, Need, PartitionInstance, PartitionIo, PushedBatches, RegistryEntry, Subscription,
 };
 use crate::partition::notices::Notice;
+use crate::replication::catch_up::Claim;
 use crate::replication::copy_throttle::{CopyLanes, CopyRates, CopyThrottle};
 use crate::replication::leader::FollowerStream;
 use crate::replication::memory::ReplicationMemory;
@@ -82,6 +83,7 @@ pub(super) struct ShardIo {
     checkpoint_at: Millis,
     copy_rates: CopyRates,
     pub(super) copy_turns: CopyLanes,
+    claim: Option<Claim>,
     /// Streams with position updates that wait to piggyback on a batch.
     advancing: BTreeMap<u64, Arc<FollowerStream>>,
     advances_due: Option<Millis>,
@@ -155,6 +157,7 @@ impl ShardIo {
             checkpoint_at: 0,
             copy_rates: CopyRates::default(),
             copy_turns: CopyLanes::default(),
+            claim: None,
             advancing: BTreeMap::new(),
             advances_due: None,
             advance_pause: limits::ADVANCE_DELAY_MS,
@@ -166,6 +169,9 @@ impl ShardIo {
     pub(super) fn take_image(&mut self, image: Arc<MetadataImage>) {
         self.copy_rates = CopyRates::default();
         self.services.compactor.set_rate(image.compaction_rate(self.services.me));
+        if self.image.is_demoted(self.services.me) && !image.is_demoted(self.services.me) {
+            self.services.vitals.link_trial.lock().waive();
+        }
         self.image = image;
     }
 
@@ -379,6 +385,19 @@ impl PartitionIo for ShardIo {
         }
         self.metrics.replicated_out.increment(push.batches.len() as u64);
         stream.push(to.number, &push);
+        if let Some(_claim) = self.claim.take() {
+            stream.charge(push.batches.len());
+        }
+    }
+
+    fn claim(&mut self, to: Subscription, bytes: usize) -> bool {
+        self.release_claim();
+        self.claim = self.followers.stream(&to).and_then(|stream| stream.window.claim(bytes));
+        self.claim.is_some()
+    }
+
+    fn release_claim(&mut self) {
+        self.claim = None;
     }
 
     fn repair(&mut self, at: TopicPartition, damage: &log::Damage) -> bool {

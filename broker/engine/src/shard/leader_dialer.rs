@@ -2,16 +2,19 @@
 //!
 //! Invariant: the shard gets `Up` before the first message of a stream and `Down` after the last.
 
+use futures_util::StreamExt;
 use protocol::ids::{BrokerEpoch, BrokerId};
 use protocol::metadata::record::Endpoint;
 use protocol::rpc::convert::from_status;
 use protocol::rpc::pb::replication::v1::{self as wire, follower_message, leader_message};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use transport::bulk::{self, Messages, REPLICATE, SplitLeaderMessage};
 use transport::channel::{Dialer, Traffic};
+use transport::clock;
 use transport::limits::PRODUCE_MESSAGE_BYTES_MAX;
 use transport::tls::ExpectedPeer;
 
@@ -20,7 +23,9 @@ use crate::limits;
 use crate::mailbox::ShardSender;
 use crate::mailbox::message::{LeaderEvent, Request};
 use crate::metadata::images::Images;
+use crate::replication::arrival::Arrival;
 use crate::replication::follower::LeaderStream;
+use crate::replication::memory::ReplicationMemory;
 use crate::replication::wire as convert;
 
 /// Keeps one stream to one leader for one shard.
@@ -32,6 +37,7 @@ pub(crate) struct LeaderDialer {
     pub(crate) images: Arc<Images>,
     pub(crate) dialer: Dialer,
     pub(crate) shard: ShardSender,
+    pub(crate) memory: Arc<ReplicationMemory>,
 }
 
 impl LeaderDialer {
@@ -74,16 +80,29 @@ impl LeaderDialer {
         };
         *stood = Some(stream.clone());
         self.images.lost_leaders.found(self.leader);
-        self.tell(LeaderEvent::Up(stream)).await;
+        self.tell(LeaderEvent::Up(stream.clone())).await;
+        // A task waits for the memory, because live traffic has to be read meanwhile.
+        let mut share = JoinSet::new();
         loop {
-            match incoming.message().await {
-                Ok(Some(says)) => {
+            let says = match next_message(&mut incoming, &stream).await {
+                Ok(says) => says,
+                Err(why) => return why,
+            };
+            match says.message {
+                leader_message::Message::Reserve(wire::Reserve { bytes }) => {
+                    share.shutdown().await;
+                    if bytes > 0 {
+                        share.spawn(stream.clone().reserve(self.memory.clone(), self.leader, bytes as usize));
+                    }
+                }
+                leader_message::Message::Charge(wire::Charge { bytes }) => {
+                    self.tell(LeaderEvent::Charged(PRODUCE_MESSAGE_BYTES_MAX.min(bytes as usize))).await;
+                }
+                _ => {
                     if let Some((subscription, said)) = convert::from_leader(says) {
                         self.tell(LeaderEvent::Said(subscription, said)).await;
                     }
                 }
-                Ok(None) => break "the leader ended it".to_owned(),
-                Err(status) => break from_status(&status).to_string(),
             }
         }
     }
@@ -97,6 +116,7 @@ impl LeaderDialer {
             broker_epoch: self.my_epoch.0,
             leader_id: self.leader.0,
             credit_bytes: limits::CREDIT_BYTES,
+            has_account: true,
             padding: bytes::Bytes::new(),
         };
         Some((leader.internal.clone(), leader.epoch, hello))
@@ -135,4 +155,20 @@ impl LeaderDialer {
             Err(_) => Err("the leader did not welcome in time".into()),
         }
     }
+}
+
+/// The next message, or why there is none. Tells the leader how a large one is getting on.
+async fn next_message(
+    incoming: &mut Messages<SplitLeaderMessage>,
+    stream: &LeaderStream,
+) -> Result<SplitLeaderMessage, String> {
+    let mut arrival = Arrival::default();
+    let next = std::future::poll_fn(|cx| {
+        let next = incoming.poll_next_unpin(cx);
+        if let Some(ms) = incoming.incomplete().and_then(|part| arrival.report(part, clock::now)) {
+            stream.arriving(ms);
+        }
+        next
+    });
+    next.await.ok_or("the leader ended it")?.map_err(|status| from_status(&status).to_string())
 }

@@ -4,14 +4,15 @@
 //! Invariant: pushed batches are checked before a replica gets them, and their credit is always returned.
 
 use protocol::error::ErrorCode;
-use protocol::ids::BrokerId;
+use protocol::ids::{BrokerId, Millis};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::io::Services;
 use super::run::Shard;
+use crate::limits::ORDINARY_PUSH_BYTES;
 use crate::mailbox::message::{FollowerEvent, LeaderEvent};
-use crate::partition::io::{PushedBatches, Subscription};
+use crate::partition::io::{PartitionIo, PushedBatches, Subscription};
 use crate::replication::leader::FollowerStream;
 use crate::replication::wire::{self, Said};
 use crate::shard::leader_dialer::LeaderDialer;
@@ -24,7 +25,12 @@ impl Shard {
             FollowerEvent::Subscribe { at, subscribe } => {
                 let to = Subscription { at, follower: stream.broker, number: subscribe.subscription };
                 self.core.io.followers.follow(to, stream.clone());
-                self.core.receive(at, Input::Subscribe(subscribe), VecDeque::new(), now);
+                if self.core.partition(at).is_some_and(|it| it.replica().catches_up_on_producers(&subscribe)) {
+                    self.core.io.followers.postponed.insert(to, subscribe);
+                    self.subscribe_if_room(to);
+                } else {
+                    self.core.receive(at, Input::Subscribe(subscribe), VecDeque::new(), now);
+                }
             }
             FollowerEvent::Unsubscribe(number) => {
                 if let Some(to) = self.core.io.followers.subscription(stream.id, number) {
@@ -38,8 +44,10 @@ impl Shard {
                     }
                 }
             }
+            FollowerEvent::Arriving(ms) => self.arriving(stream, ms),
             FollowerEvent::Credit => {
                 for to in self.subscriptions_on(stream) {
+                    self.subscribe_if_room(to);
                     self.core.touch(to.at);
                 }
             }
@@ -47,6 +55,29 @@ impl Shard {
                 for to in self.subscriptions_on(stream) {
                     self.unsubscribed(to);
                 }
+            }
+        }
+    }
+
+    /// Hands a postponed subscription to its replica, to which it looks as if the network had delayed it.
+    fn subscribe_if_room(&mut self, to: Subscription) {
+        let io = &mut self.core.io;
+        if io.followers.postponed.contains_key(&to)
+            && io.may_push(to)
+            && io.claim(to, ORDINARY_PUSH_BYTES)
+            && let Some(subscribe) = io.followers.postponed.remove(&to)
+        {
+            self.core.receive(to.at, Input::Subscribe(subscribe), VecDeque::new(), self.now());
+            self.core.io.release_claim();
+        }
+    }
+
+    /// All partitions on the stream wait behind a large push.
+    fn arriving(&mut self, stream: &FollowerStream, ms: Millis) {
+        let now = self.now();
+        for Subscription { at, follower, number } in self.subscriptions_on(stream) {
+            if self.core.partition(at).is_some_and(|it| it.replica().high_watermark() < it.log().end_offset()) {
+                self.core.step(at, Input::Arriving { follower, subscription: number, ms }, now);
             }
         }
     }
@@ -66,6 +97,7 @@ impl Shard {
             LeaderEvent::Up(stream) => self.core.io.leaders.up(leader, stream),
             LeaderEvent::Said(subscription, Said::Input(input)) => self.leader_says(leader, subscription, input),
             LeaderEvent::Said(subscription, Said::Push(push)) => self.pushed(leader, subscription, push),
+            LeaderEvent::Charged(bytes) => self.core.io.leaders.credit(leader, bytes),
             LeaderEvent::Down(stream) => {
                 let now = self.now();
                 for (at, subscription) in self.core.io.leaders.down(leader, &stream) {
@@ -107,9 +139,10 @@ impl Shard {
         let Some(my_epoch) = self.core.epoch() else { return };
         let io = &mut self.core.io;
         for (leader, stop) in io.leaders.to_dial() {
-            let Services { me, images, dialer, .. } = &io.services;
+            let Services { me, images, dialer, replication_memory, .. } = &io.services;
             let (images, dialer, shard) = (images.clone(), dialer.clone(), io.shard.clone());
-            let dialer = LeaderDialer { leader, me: *me, my_epoch, images, dialer, shard };
+            let dialer =
+                LeaderDialer { leader, me: *me, my_epoch, images, dialer, shard, memory: replication_memory.clone() };
             tokio::spawn(dialer.run(stop));
         }
     }

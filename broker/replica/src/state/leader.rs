@@ -421,7 +421,7 @@ impl Leadership {
     /// When a member has to leave if it makes no progress; None while it is caught up.
     fn leaves_at(&self, follower: &Follower, own: &Own) -> Option<Millis> {
         let behind = !follower.is_caught_up(self.synced_only(), own.log.end);
-        behind.then(|| follower.caught_up_at.saturating_add(self.view.config.lag_max_ms))
+        behind.then(|| follower.lags_at(self.view.config.lag_max_ms))
     }
 
     fn may_join(&self, id: BrokerId, follower: &Follower, own: &Own) -> bool {
@@ -442,6 +442,12 @@ impl Leadership {
             Input::Subscribe(subscribe) => self.subscribe(&subscribe, own, now, effects),
             Input::Ack(ack) if ack.leader_epoch == self.epoch() => {
                 self.positions.acknowledge(&ack, self.synced_only(), own.log.end, now.at);
+            }
+            // A follower that copies each batch quickly and still lags has too much traffic, and waiting would not help it.
+            Input::Arriving { follower, subscription, ms }
+                if ms >= self.view.config.lag_max_ms / 2 && self.isr.committed().contains(&follower) =>
+            {
+                self.positions.receiving(follower, subscription, own.log.end, now.at);
             }
             Input::Unsubscribed { follower, subscription } => {
                 self.end_subscription(follower, subscription, None, effects);
@@ -507,6 +513,19 @@ impl Leadership {
             _ => false,
         });
         if !truncates_first && self.must_copy_anew(s, own) { self.copy_anew(own) } else { answer }
+    }
+
+    /// See [`super::Replica::catches_up_on_producers`].
+    pub(super) fn catches_up_on_producers(&self, s: &FollowerLog, own: &Own) -> bool {
+        if self.subscription_refusal(s, own.id.me).is_some() || self.isr.maximal().any(|id| id == s.follower) {
+            return false;
+        }
+        let inherits = match self.compare(s, own) {
+            ToFollower::BeginAt { .. } | ToFollower::CopyAnew { .. } => true,
+            ToFollower::Started { from, .. } => from == own.log.start && own.foreign.has_foreign_epochs(),
+            _ => false,
+        };
+        inherits && !own.producers.batches_below(own.log.start).is_empty()
     }
 
     /// Where this log continues the follower's, if it does.

@@ -3,7 +3,7 @@
 //! earlier process nor a late message can vouch for records.
 
 use crate::input::{FollowerLog, SubscriptionId};
-use crate::limits::OBSERVER_BACKLOG_RECORDS_MIN;
+use crate::limits::{LARGE_BATCH_LAG_FACTOR, OBSERVER_BACKLOG_RECORDS_MIN};
 use crate::small_map::SmallMap;
 use protocol::ids::{BrokerEpoch, BrokerId, Millis};
 use protocol::metadata::configs::FlushPolicy;
@@ -28,6 +28,12 @@ pub(super) struct Follower {
     /// Its newest subscription. Older ones are late messages.
     newest: Option<(BrokerEpoch, SubscriptionId)>,
     pub(super) caught_up_at: Millis,
+    /// When it last received a piece of a batch that takes long to copy.
+    receiving_at: Millis,
+    /// When it last did that, or got on with the records that were written meanwhile.
+    excused_at: Millis,
+    /// When it was last caught up before its present run of such batches.
+    excused_from: Millis,
     /// The leader's log end at an earlier time. Once the follower reaches it, it was caught up at that time.
     goal: Option<(u64, Millis)>,
     /// Set if the follower started from an empty log under this leadership. All tombstones that the leader has
@@ -40,7 +46,17 @@ pub(super) struct Follower {
 
 impl Follower {
     fn new(now: Millis) -> Self {
-        Self { reported: None, newest: None, caught_up_at: now, goal: None, copied: None, backlog_end: None }
+        Self {
+            reported: None,
+            newest: None,
+            caught_up_at: now,
+            receiving_at: 0,
+            excused_at: 0,
+            excused_from: 0,
+            goal: None,
+            copied: None,
+            backlog_end: None,
+        }
     }
 
     /// Whether it began with an empty log or far behind, and still lacks records that the leader had then.
@@ -50,6 +66,12 @@ impl Follower {
 
     pub(super) fn is_caught_up(&self, synced_only: bool, leader_end: u64) -> bool {
         self.reported.is_some_and(|reported| reported.position(synced_only) >= leader_end)
+    }
+
+    /// When it has lagged for too long, unless it makes progress.
+    pub(super) fn lags_at(&self, lag_max_ms: Millis) -> Millis {
+        let latest = self.excused_from.saturating_add(lag_max_ms.saturating_mul(LARGE_BATCH_LAG_FACTOR));
+        self.excused_at.saturating_add(lag_max_ms).min(latest).max(self.caught_up_at.saturating_add(lag_max_ms))
     }
 
     fn progressed(&mut self, synced_only: bool, leader_end: u64, now: Millis) {
@@ -155,9 +177,25 @@ impl Positions {
         if !(same && possible) {
             return false;
         }
+        let has_moved = ack.position(synced_only) > reported.position(synced_only);
         *reported = *ack;
+        if has_moved && follower.caught_up_at < follower.receiving_at {
+            follower.excused_at = now;
+        }
         follower.progressed(synced_only, leader_end, now);
         true
+    }
+
+    /// Counts a piece of a large batch as progress, unless the follower has all records and only fails to sync them.
+    pub(super) fn receiving(&mut self, id: BrokerId, subscription: SubscriptionId, leader_end: u64, now: Millis) {
+        if let Some(follower) = self.followers.get_mut(&id)
+            && follower.reported.is_some_and(|it| it.subscription == subscription && it.log_end < leader_end)
+        {
+            if follower.caught_up_at >= follower.receiving_at {
+                follower.excused_from = follower.caught_up_at;
+            }
+            (follower.receiving_at, follower.excused_at) = (now, now);
+        }
     }
 
     /// The lowest log end among the subscribed followers.
@@ -229,6 +267,29 @@ mod tests {
             positions.acknowledge(&ack, true, 100, 1);
             assert_eq!(position(&positions, true), Some(expected), "{what}");
         }
+    }
+
+    #[test]
+    fn a_follower_gets_time_for_what_was_written_during_a_large_batch_and_for_nothing_later() {
+        let mut positions = subscribed();
+        positions.receiving(TWO, SubscriptionId(1), 200, 19);
+        let lags_at = |(end, now): (u64, Millis)| {
+            positions.acknowledge(&log(7, 1, end, end), true, 10 * now, now);
+            positions.get(TWO).map(|follower| follower.lags_at(5))
+        };
+        let acks = [(100, 20), (150, 24), (150, 25), (200, 28), (210, 32)];
+        assert_eq!(acks.map(lags_at), [25, 29, 29, 33, 33].map(Some));
+    }
+
+    #[test]
+    fn a_follower_that_stays_some_large_batches_behind_is_not_excused_for_ever() {
+        let mut positions = subscribed();
+        let lags = (4..1_000_u64).step_by(4).find(|now| {
+            positions.receiving(TWO, SubscriptionId(1), now + 120, *now);
+            positions.acknowledge(&log(7, 1, now + 100, now + 100), true, now + 120, *now);
+            positions.get(TWO).is_some_and(|follower| follower.lags_at(5) <= *now)
+        });
+        assert_eq!(lags, Some(5 * LARGE_BATCH_LAG_FACTOR));
     }
 
     #[test]

@@ -14,6 +14,7 @@
 use super::follower::Following;
 use super::leader::{Leadership, epoch_refusal};
 use super::{Replica, Role};
+use crate::input::FollowerLog;
 use crate::lease::{Guard, Now};
 use log::epochs::EpochEnd;
 use protocol::error::ErrorCode;
@@ -203,6 +204,11 @@ impl Replica {
     pub fn is_copying(&self, follower: BrokerId) -> bool {
         let Role::Leader(leadership) = &self.role else { return false };
         leadership.is_copying(follower) || leadership.is_new_observer(follower)
+    }
+
+    /// Whether this subscription comes from outside the ISR, and would be answered with the producers of deleted batches.
+    pub fn catches_up_on_producers(&self, subscribe: &FollowerLog) -> bool {
+        matches!(&self.role, Role::Leader(leadership) if leadership.catches_up_on_producers(subscribe, &self.own))
     }
 
     /// What all answers and pushes say about this replica.

@@ -41,6 +41,11 @@ impl<M: Readable> Messages<M> {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await.transpose()
     }
 
+    /// The bytes that have come of an incomplete message, and its length.
+    pub fn incomplete(&self) -> Option<(usize, usize)> {
+        self.length.map(|length| (self.received.len(), length))
+    }
+
     /// Takes the next message if all of it has come.
     fn take(&mut self) -> Result<Option<M>, Status> {
         if self.length.is_none() && self.received.len() >= HEAD {

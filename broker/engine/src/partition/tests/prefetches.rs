@@ -38,3 +38,35 @@ fn a_prefetch_that_a_commit_waits_for_says_so() {
     let asked = trio.with(1, |_, _, out| out.prefetches.take()).expect("set above");
     assert!(matches!(asked[..], [(Subscription { follower: BrokerId(2), .. }, _, false)]), "{asked:?}");
 }
+
+#[test]
+fn a_follower_waits_for_memory_for_each_committed_batch_and_no_write_does() {
+    let mut trio = Trio::new();
+    for node in trio.nodes.values_mut() {
+        node.partition.log.reconfigure(LogConfig { max_batch_bytes: 4 << 20, ..config() });
+        node.out.memory = Some(0);
+    }
+    trio.cut_off.extend([BrokerId(2), BrokerId(3)]);
+    trio.commit(|view| {
+        view.isr.remove(&BrokerId(3));
+        view.config.max_batch_bytes = 4 << 20;
+    });
+    trio.produce(1, "small", 1, Acks::All);
+    let limits = protocol::batch::Limits::with_max_batch_bytes(4 << 20);
+    let (mut large, value) = (BatchBuilder::with_limits(Compression::None, limits), vec![7; 3 << 20]);
+    large.push(1_000, None, Some(&value), &[]).expect("within the limit");
+    trio.produce_batch(1, large.build().expect("not empty").into(), Acks::All);
+    trio.settle();
+    for id in [2, 3] {
+        trio.cut_off.remove(&BrokerId(id));
+        trio.lead(1);
+        trio.settle();
+        assert_eq!(trio.nodes[&BrokerId(1)].partition.replica().high_watermark(), 2);
+    }
+    let end_with = |memory| {
+        trio.with(1, |_, _, out| out.memory = Some(memory));
+        trio.settle();
+        trio.nodes[&BrokerId(3)].partition.log().end_offset()
+    };
+    assert_eq!([0, 2 << 20, 4 << 20].map(end_with), [0, 1, 2]);
+}

@@ -4,7 +4,9 @@ use super::harness::*;
 use crate::RecoveredLog;
 use crate::effect::Effect;
 use crate::input::{Acks, Input, IsrOutcome, SubscriptionId, ToFollower};
-use crate::limits::{ISR_RETRY_PAUSE_MS, NEEDED_FOLLOWER_PAUSE_MS_MAX, REFUSED_FOLLOWER_PAUSE_MS_MAX};
+use crate::limits::{
+    ISR_RETRY_PAUSE_MS, LARGE_BATCH_LAG_FACTOR, NEEDED_FOLLOWER_PAUSE_MS_MAX, REFUSED_FOLLOWER_PAUSE_MS_MAX,
+};
 use crate::view::{Member, PartitionView};
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, PartitionEpoch};
@@ -36,6 +38,29 @@ fn a_member_leaves_after_the_lag_time_and_the_time_begins_with_the_batch_it_lack
     assert_eq!(proposed(&rig.wait(LAG - 1)), None, "the idle minute before does not count");
     assert_eq!(proposed(&rig.wait(1)), Some((1, vec![ME, TWO])));
     assert_eq!(proposed(&rig.wait(60_000)), None, "one change in flight");
+}
+
+#[test]
+fn pieces_of_a_large_batch_keep_a_member_for_a_limited_time_and_commit_nothing() {
+    let cases = [
+        ("it trickles for ever", 1, LAG, Millis::MAX, LARGE_BATCH_LAG_FACTOR * LAG),
+        ("the pieces stop", 1, LAG, 2 * LAG, 3 * LAG),
+        ("each batch is quick", 1, LAG / 2 - 1, Millis::MAX, LAG),
+        ("another subscription", 2, LAG, Millis::MAX, LAG),
+    ];
+    for (what, number, ms, until, expected) in cases {
+        let mut rig = three();
+        rig.produce(Acks::All, 1);
+        rig.flushed(1);
+        rig.acked(TWO, 1, 1);
+        let began = rig.now;
+        while proposed(&rig.wait(LAG / 5)).is_none() && rig.now - began <= expected {
+            if rig.now - began <= until {
+                rig.step(Input::Arriving { follower: THREE, subscription: SubscriptionId(number), ms });
+            }
+        }
+        assert_eq!((rig.now - began, rig.replica.high_watermark()), (expected, 0), "{what}");
+    }
 }
 
 #[test]

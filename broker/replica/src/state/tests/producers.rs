@@ -279,3 +279,14 @@ fn a_retry_waits_until_the_isr_meets_a_stricter_rule() {
     let all = PartitionView { partition_epoch: PartitionEpoch(4), isr: view().isr, ..two };
     assert_eq!(written(&rig.assign(all)), [(2, 0)]);
 }
+
+#[test]
+fn only_a_follower_outside_the_isr_that_is_sent_producers_has_to_wait_for_memory() {
+    let mut rig = three();
+    send(&mut rig, batch(0, 0, 3));
+    commit(&mut rig, 3);
+    rig.step(Input::Retain { upto: 3 });
+    rig.assign(PartitionView { isr: [ME, TWO].into(), partition_epoch: PartitionEpoch(9), ..view() });
+    let waits = |(id, end)| rig.replica.catches_up_on_producers(&rig.ack(id, 2, end, end));
+    assert_eq!([(THREE, 0), (THREE, 3), (TWO, 0)].map(waits), [true, false, false]);
+}
