@@ -276,6 +276,7 @@ impl Logs {
                 is_settled: true,
                 plain_from: None,
                 forgotten: None,
+                compacted_to: 0,
             };
             TopicEnds { topic_id: convert::topic_id_bytes(at.topic), partitions: vec![end] }
         };
