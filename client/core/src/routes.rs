@@ -129,7 +129,7 @@ impl Routes {
     pub(crate) fn is_takeover(&self, answer: &RoutingResponse) -> bool {
         let mut theirs = Routing::default();
         !self.is_stationary
-            && theirs.apply(answer.clone()).is_ok()
+            && theirs.update(answer.clone()).is_ok()
             && theirs.topic_names().any(|name| self.winning_claim(&theirs, name).is_some())
     }
 
@@ -172,7 +172,7 @@ impl Routes {
         let number = self.number_of(cluster_of(&answer)?);
         let names: Vec<String> = answer.topics.iter().map(|topic| topic.name.clone()).collect();
         let mut theirs = self.clusters.get(number).map(|known| Routing::clone(known)).unwrap_or_default();
-        theirs.apply(answer)?;
+        theirs.update(answer)?;
         let theirs = Arc::new(theirs);
         self.clusters.resize_with(self.clusters.len().max(number + 1), Arc::default);
         self.clusters[number] = theirs.clone();

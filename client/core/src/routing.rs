@@ -9,7 +9,7 @@ use protocol::cluster_id;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::record::Endpoint;
 use protocol::rpc::pb::data::v1 as pb;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -120,6 +120,8 @@ pub struct Routing {
     topics: BTreeMap<String, Arc<TopicInfo>>,
     /// By the id of the link.
     pub(crate) links: BTreeMap<Bytes, LinkEnd>,
+    /// The brokers of the cluster that [`Self::apply`] has left. Their late hints are ignored.
+    left: BTreeSet<Endpoint>,
 }
 
 impl Routing {
@@ -179,8 +181,30 @@ impl Routing {
         self.cluster.is_some() && self.brokers.values().all(|broker| broker.address != *address)
     }
 
-    /// Merges an answer into the routing, except for the parts that are older than what is known.
+    /// Merges an answer into the routing, except for the parts that are older than what is known. The answer of another cluster
+    /// replaces the routing if that cluster has taken over all known topics through a link, and is refused otherwise.
     pub fn apply(&mut self, answer: pb::RoutingResponse) -> Result<(), RoutingError> {
+        let cluster = cluster_of(&answer)?;
+        if self.cluster.is_some_and(|known| known != cluster) && self.is_taken_over(&answer) {
+            let left = self.brokers.values().map(|broker| broker.address.clone()).collect();
+            *self = Self { left, ..Self::default() };
+        }
+        self.update(answer)
+    }
+
+    /// Whether the cluster that has sent this answer has taken over all known topics or, if none is known, all in the answer.
+    fn is_taken_over(&self, answer: &pb::RoutingResponse) -> bool {
+        let claims: BTreeMap<&[u8], _> = answer.topics.iter().map(|t| (&t.topic_id[..], Claim::of(t))).collect();
+        let beats = |theirs: &Claim, known: Claim| theirs.is_owner && *theirs > known;
+        if self.topics.is_empty() {
+            return !claims.is_empty() && claims.values().all(|theirs| beats(theirs, Claim::FIRST_OWNER));
+        }
+        let mut known = self.topics.values();
+        known.all(|topic| claims.get(&topic.id.as_bytes()[..]).is_some_and(|theirs| beats(theirs, topic.claim)))
+    }
+
+    /// Like [`Self::apply`], but refuses the answers of all other clusters.
+    pub(crate) fn update(&mut self, answer: pb::RoutingResponse) -> Result<(), RoutingError> {
         let cluster = cluster_of(&answer)?;
         if let Some(expected) = self.cluster.filter(|known| *known != cluster) {
             return Err(RoutingError::OtherCluster { expected, found: cluster });
@@ -213,6 +237,7 @@ impl Routing {
 
     fn update_broker(&mut self, broker: pb::RoutingBroker, newer: bool) {
         let Some(address) = broker.client.and_then(|e| Endpoint::try_from(e).ok()) else { return };
+        self.left.remove(&address);
         let info = BrokerInfo { address, locality: broker.locality, fenced: broker.fenced };
         if newer {
             self.brokers.insert(broker.id, info);
@@ -256,6 +281,9 @@ impl Routing {
 
     /// Applies the leader hint of a refusal: this broker leads the partition in that epoch. Returns whether the routing changed.
     pub fn follow(&mut self, topic: &str, partition: u32, broker: u32, address: Option<Endpoint>, epoch: u32) -> bool {
+        if address.as_ref().is_some_and(|address| self.left.contains(address)) {
+            return false;
+        }
         let Some(known) = self.topics.get_mut(topic) else { return false };
         let Some(state) = known.partitions.get(partition as usize) else { return false };
         let better = epoch > state.epoch || (epoch == state.epoch && state.leader.is_none());

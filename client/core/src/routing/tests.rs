@@ -136,3 +136,64 @@ proptest! {
         }
     }
 }
+
+fn of_peer(link_turn: u64, is_mirror: bool) -> pb::RoutingResponse {
+    let mut answer = answer(1, &[(2, 1)]);
+    answer.cluster_id = Uuid::from_u128(2).as_bytes().to_vec().into();
+    for broker in &mut answer.brokers {
+        broker.client = Some(WireEndpoint { host: "peer".into(), port: 9000 + broker.id });
+    }
+    (answer.topics[0].link_turn, answer.topics[0].is_mirror) = (link_turn, is_mirror);
+    answer
+}
+
+fn of_owner(link_turn: u64) -> pb::RoutingResponse {
+    let mut answer = answer(50, &[(1, 9)]);
+    answer.topics[0].link_turn = link_turn;
+    answer
+}
+
+fn knowing(answer: pb::RoutingResponse) -> Routing {
+    let mut routing = Routing::default();
+    routing.apply(answer).expect("well formed");
+    routing
+}
+
+#[test]
+fn a_client_moves_to_the_owner_of_a_later_turn_and_never_back_to_the_old_one() {
+    let mut routing = knowing(of_owner(1));
+    for refused in [of_peer(0, false), of_peer(1, true), of_peer(2, true), of_peer(1, false)] {
+        assert!(matches!(routing.apply(refused), Err(RoutingError::OtherCluster { .. })));
+    }
+    routing.apply(of_peer(2, false)).expect("it has taken over");
+    let leader = routing.leader("t", 0).expect("a leader");
+    assert_eq!((leader.address.host.as_str(), leader.broker, leader.epoch), ("peer", 2, 1));
+    assert!(matches!(routing.apply(of_owner(1)), Err(RoutingError::OtherCluster { .. })));
+    let late_hint = Endpoint { host: "h".into(), port: 9002 };
+    assert!(!routing.follow("t", 0, 2, Some(late_hint), 10));
+    assert_eq!(routing.leader("t", 0), Some(leader));
+}
+
+#[test]
+fn a_client_that_knows_no_topic_yet_moves_to_a_cluster_that_has_taken_over_those_it_asks_for() {
+    let without_topics = |answer| pb::RoutingResponse { topics: Vec::new(), ..answer };
+    let mut routing = knowing(without_topics(of_owner(1)));
+    for refused in [without_topics(of_peer(2, false)), of_peer(0, false), of_peer(1, false), of_peer(2, true)] {
+        assert!(matches!(routing.apply(refused), Err(RoutingError::OtherCluster { .. })));
+    }
+    routing.apply(of_peer(2, false)).expect("it has taken over");
+    assert_eq!(routing.leader("t", 0).expect("a leader").address.host, "peer");
+}
+
+#[test]
+fn a_client_does_not_take_a_topic_that_is_in_no_link_to_another_cluster() {
+    let with_local = |mut answer: pb::RoutingResponse, id: u128| {
+        let topic_id = Uuid::from_u128(id).as_bytes().to_vec().into();
+        answer.topics.push(pb::RoutingTopic { name: "local".into(), topic_id, ..Default::default() });
+        answer
+    };
+    let mut routing = knowing(with_local(of_owner(1), 8));
+    let theirs = with_local(of_peer(2, false), 9);
+    assert!(matches!(routing.apply(theirs), Err(RoutingError::OtherCluster { .. })));
+    assert_eq!(routing.cluster_id(), Some(CLUSTER));
+}
