@@ -83,6 +83,13 @@ impl State {
         self.failure.get_or_insert_with(|| error.clone());
     }
 
+    fn drain(&mut self) -> Vec<Batch<Ticket>> {
+        if self.batches.used() > 0 {
+            self.failure.get_or_insert(Error::Closed);
+        }
+        self.batches.drain()
+    }
+
     fn expire(&mut self, now: Millis) -> Vec<Batch<Ticket>> {
         let gone = self.batches.expire(now);
         if let Some(first) = gone.first() {
@@ -422,11 +429,7 @@ impl Sender {
     }
 
     fn report_failure(&self, batch: &mut Batch<Ticket>, effect: Effect, error: Error) {
-        let topic = {
-            let mut state = self.shared.state.lock();
-            state.failure.get_or_insert_with(|| error.clone());
-            state.topics.name(batch.key.topic)
-        };
+        let topic = self.shared.state.lock().topics.name(batch.key.topic);
         tracing::debug!(target: LOG_TARGET, topic = %topic, partition = batch.key.partition, records = batch.records, %error, "the batch failed");
         let attempts = batch.progress.attempts;
         self.report(batch.key, batch.records, attempts, Err((effect, &error)));
@@ -443,7 +446,7 @@ impl Sender {
     /// The producer is closed: waiting batches were not written, unless an earlier attempt may have been; the outcome of unanswered
     /// ones is unknown.
     fn abandon(mut self) {
-        let waiting = self.shared.state.lock().batches.drain();
+        let waiting = self.shared.state.lock().drain();
         for mut batch in waiting {
             let effect = if batch.progress.maybe_written { Effect::Unknown } else { Effect::NotWritten };
             self.report_failure(&mut batch, effect, Error::Closed);
@@ -455,3 +458,6 @@ impl Sender {
         self.shared.progress.notify_waiters();
     }
 }
+
+#[cfg(test)]
+mod tests;
