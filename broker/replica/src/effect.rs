@@ -97,7 +97,7 @@ pub enum Effect {
     /// Save the flush policy in the registry. Answered by `PolicySaved`.
     SavePolicy(FlushPolicy),
     /// Record in the registry that the log's directory exists. Under `sync` it is requested after the first flush, and
-    /// otherwise before the first append. Answered by `DirectorySaved`.
+    /// otherwise after the first append. Answered by `DirectorySaved`.
     SaveDirectory,
     /// Remove the end of the log. Answered by `Truncated` or `TruncationFailed`.
     Truncate {

@@ -182,8 +182,9 @@ impl OwnLog {
             effects.push(Effect::SavePolicy(policy));
         }
         // Under `sync` the directory has to be on disk first. If the power failed with only the registry's entry written, the
-        // next start would take the log for lost, and could not prove it.
-        let may_save = self.durable_end > 0 || self.policy.wanted() != FlushPolicy::Sync;
+        // next start would take the log for lost, and could not prove it. Under any policy it has to exist, and a full disk
+        // can refuse the write that would create it.
+        let may_save = self.durable_end > 0 || (self.end > 0 && self.policy.wanted() != FlushPolicy::Sync);
         if self.directory == Directory::Unsaved && may_save {
             self.directory = Directory::Saving;
             effects.push(Effect::SaveDirectory);
@@ -200,6 +201,18 @@ mod tests {
         log.policy.want(FlushPolicy::Sync, 0);
         log.appended(&[BatchSpan { base: 0, end, epoch: LeaderEpoch(1), sequence: None, transaction: None }]);
         log
+    }
+
+    #[test]
+    fn a_log_without_syncs_is_not_registered_before_its_first_write_has_succeeded() {
+        let mut log = OwnLog::recovered(RecoveredLog::empty());
+        log.policy.want(FlushPolicy::Os, 0);
+        let mut effects = Vec::new();
+        log.request_saves(true, &mut effects);
+        assert!(!effects.contains(&Effect::SaveDirectory), "{effects:?}");
+        log.appended(&[BatchSpan { base: 0, end: 1, epoch: LeaderEpoch(1), sequence: None, transaction: None }]);
+        log.request_saves(false, &mut effects);
+        assert!(effects.contains(&Effect::SaveDirectory), "{effects:?}");
     }
 
     #[test]
