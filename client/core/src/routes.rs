@@ -40,6 +40,8 @@ pub(crate) struct Routes {
     /// Never empty. The first one has no id until a cluster has answered.
     clusters: Vec<Arc<Routing>>,
     places: BTreeMap<String, Place>,
+    /// The latest turn that was heard of each link. It outlives the link, like the claim of a place.
+    turns: BTreeMap<Bytes, u64>,
     main: ClusterNo,
     /// The topics of the client's group. The main cluster follows these or, without a group, all topics.
     pub(crate) group_topics: BTreeSet<String>,
@@ -48,8 +50,8 @@ pub(crate) struct Routes {
 
 impl Routes {
     pub(crate) fn new() -> Self {
-        let (places, group_topics) = Default::default();
-        Self { clusters: vec![Arc::default()], places, main: FIRST, group_topics, is_stationary: false }
+        let (places, turns, group_topics) = Default::default();
+        Self { clusters: vec![Arc::default()], places, turns, main: FIRST, group_topics, is_stationary: false }
     }
 
     /// The routes of a client that stays with the first cluster that answers.
@@ -144,6 +146,7 @@ impl Routes {
             ours.links.contains_key(link) || theirs.links.get(link).is_none_or(|end| end.peer == ours.cluster_id())
         };
         let (claim, to_beat) = match (place, theirs.topic(name)) {
+            (_, Some(topic)) if self.is_over(&topic.link, topic.claim) => return None,
             (Some(place), Some(topic)) => {
                 let is_same_link = !place.link.is_empty() && topic.link == place.link;
                 (is_same_link || (topic.id == place.id && is_with_us(&topic.link)))
@@ -151,7 +154,7 @@ impl Routes {
             }
             // A failover has lost the topic, or the new owner has deleted it.
             (Some(place), None) => (theirs.links.get(&place.link)?.claim, place.claim),
-            (None, Some(topic)) if is_with_us(&topic.link) && !self.is_over(&topic.link, topic.claim) => {
+            (None, Some(topic)) if is_with_us(&topic.link) => {
                 // The first owner has taken nothing over.
                 let known = ours.links.get(&topic.link).map(|end| end.claim).unwrap_or_default();
                 (topic.claim, known.max(Claim::FIRST_OWNER))
@@ -163,8 +166,7 @@ impl Routes {
 
     /// Whether this is the claim of an owner whose turn is known to be over.
     fn is_over(&self, link: &Bytes, claim: Claim) -> bool {
-        let mut ends = self.clusters.iter().filter_map(|routing| routing.links.get(link));
-        claim.is_owner && ends.any(|end| end.claim.turn > claim.turn)
+        claim.is_owner && self.turns.get(link).is_some_and(|latest| *latest > claim.turn)
     }
 
     /// Merges the answer of any cluster, and moves the topics that it has taken over. Returns that cluster.
@@ -173,6 +175,10 @@ impl Routes {
         let names: Vec<String> = answer.topics.iter().map(|topic| topic.name.clone()).collect();
         let mut theirs = self.clusters.get(number).map(|known| Routing::clone(known)).unwrap_or_default();
         theirs.update(answer)?;
+        for (link, end) in &theirs.links {
+            let latest = self.turns.entry(link.clone()).or_default();
+            *latest = end.claim.turn.max(*latest);
+        }
         let theirs = Arc::new(theirs);
         self.clusters.resize_with(self.clusters.len().max(number + 1), Arc::default);
         self.clusters[number] = theirs.clone();
@@ -202,7 +208,10 @@ impl Routes {
 
     fn has_followed_topics(&self, cluster: ClusterNo) -> bool {
         let is_followed = |name| self.group_topics.is_empty() || self.group_topics.contains(name);
-        self.places.iter().any(|(name, place)| place.cluster == cluster && is_followed(name))
+        let is_deleted_local = |name: &str, place: &Place| place.link.is_empty() && self.topic(name).is_none();
+        self.places
+            .iter()
+            .any(|(name, place)| place.cluster == cluster && is_followed(name) && !is_deleted_local(name, place))
     }
 
     /// Uses a topic in this cluster, if it is there. A former owner gets no topic that the client has not used yet.
@@ -235,12 +244,14 @@ impl Routes {
         }
     }
 
-    /// The main cluster has no topic of this new name. Takes that of the first other cluster that has one, unless that is the copy of
-    /// a topic which the main cluster has deleted.
+    /// The main cluster has no topic of this new name. Takes that of the first other cluster that has one, unless that may be the copy
+    /// of a topic which the main cluster has deleted. Once their link is gone, nothing tells such a copy from a local topic.
     pub(crate) fn look_elsewhere(&mut self, name: &str) {
         let links = &self.clusters[self.main].links;
-        let is_own = |topic: &Arc<TopicInfo>| topic.claim.is_owner || !links.contains_key(&topic.link);
-        let found = self.clusters.iter().position(|routing| routing.topic(name).is_some_and(is_own));
+        let found = self.clusters.iter().position(|routing| {
+            let is_linked = links.values().any(|end| end.peer == routing.cluster_id());
+            routing.topic(name).is_some_and(|topic| topic.claim.is_owner || (topic.claim.turn == 0 && is_linked))
+        });
         if let Some(cluster) = found.filter(|_| !self.places.contains_key(name)) {
             self.settle(name, cluster);
         }

@@ -224,3 +224,35 @@ fn the_clusters_of_a_client_are_bounded() {
         assert_eq!((1..100).filter(|cluster| routes.apply(from(*cluster).0).is_ok()).count(), most);
     }
 }
+
+#[test]
+fn a_former_owner_gets_no_topic_that_is_first_used_after_the_link_was_deleted() {
+    let (owner, former) = (from(EAST).topic("new", 5), from(WEST).owns("dr", 2, EAST).topic("new", 5));
+    for answers in [[&owner, &former], [&former, &owner]] {
+        let mut routes = split();
+        hear(&mut routes, from(EAST).owns("dr", 3, WEST).topic("t", 7));
+        hear(&mut routes, from(EAST).topic("t", 7));
+        answers.into_iter().for_each(|said| hear(&mut routes, said.clone()));
+        assert_eq!(used_in(&routes, "new"), EAST);
+    }
+}
+
+#[test]
+fn a_deleted_local_topic_does_not_hold_the_coordinator_back() {
+    let routes = knowing([
+        from(EAST).topic("local", 8).owns("dr", 1, WEST).topic("t", 7),
+        from(EAST).lacks("local").owns("dr", 1, WEST).topic("t", 7),
+        from(WEST).lacks("local").owns("dr", 2, EAST).topic("t", 7),
+    ]);
+    assert!(routes.check_transaction("id", ["t"]).is_ok());
+}
+
+#[test]
+fn the_copy_that_a_deleted_link_has_left_behind_does_not_stand_in_for_a_deleted_topic() {
+    let mut routes = split();
+    routes.move_coordinator(1);
+    hear(&mut routes, from(WEST).lacks("deleted"));
+    hear(&mut routes, from(EAST).topic("deleted", 3));
+    routes.look_elsewhere("deleted");
+    assert_eq!(routes.topic("deleted"), None);
+}
