@@ -39,9 +39,15 @@ struct State {
     /// The largest one that was refused since the last turn began.
     wanted: Option<usize>,
     has_sent: bool,
+    /// The turn is for a push that exceeds the free part, and none such has been sent in it.
+    awaits_large: bool,
 }
 
 impl State {
+    fn is_idle(&self) -> bool {
+        self.used <= REPLICA_FREE_BYTES && !self.has_sent && !self.awaits_large
+    }
+
     fn fits(&self, bytes: usize) -> bool {
         self.used + bytes <= REPLICA_FREE_BYTES + self.share
     }
@@ -74,6 +80,7 @@ impl Window {
     pub(super) fn sent(&self, bytes: usize, spent: u64) {
         self.change(|state| {
             state.pushes.push_back((bytes, spent));
+            state.awaits_large &= bytes <= REPLICA_FREE_BYTES;
             (state.used, state.has_sent) = (state.used + bytes, true);
         });
     }
@@ -119,12 +126,14 @@ impl Window {
     }
 
     async fn use_share(&self, share: usize) {
+        // A batch that cannot go without a share may first have to wait for the throttle, so its turn does not end before it has gone.
+        self.state.lock().awaits_large = share > CREDIT_BYTES as usize + REPLICA_FREE_BYTES;
         // All that wait ask again, so the next turn knows of those for which this share is too small.
         self.change(|state| (state.share, state.wanted, state.waiting) = (share, None, Some(0)));
         for _ in 0..REPLICA_TURN_MS / REPLICA_IDLE_MS {
             self.state.lock().has_sent = false;
             sleep(Duration::from_millis(REPLICA_IDLE_MS)).await;
-            if !self.needs_share() && !self.state.lock().has_sent {
+            if self.state.lock().is_idle() {
                 break;
             }
         }
@@ -188,6 +197,11 @@ mod tests {
         })
     }
 
+    /// Lets time pass on the paused clock.
+    async fn simulated_pause(ms: u64) {
+        sleep(Duration::from_millis(ms)).await;
+    }
+
     /// Does what a shard does. Returns how long it had to wait, or None if that is more than an hour.
     async fn send(window: &Arc<Window>, bytes: usize, spent: usize) -> Option<u64> {
         let (began, mut room) = (Instant::now(), window.room.subscribe());
@@ -218,6 +232,14 @@ mod tests {
         other.returned(HUGE as u64);
         waiting.reserved.notify_one();
         assert!(send(&waiting, HUGE, HUGE).await.is_some_and(|ms| ms <= 2 * REPLICA_IDLE_MS));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_share_for_a_large_batch_lasts_while_that_waits_for_the_throttle() {
+        let [window] = windows([false]);
+        assert!(window.claim(HUGE).is_none());
+        simulated_pause(REPLICA_TURN_MS / 2).await;
+        assert!(window.claim(HUGE).is_some());
     }
 
     #[test]
