@@ -129,7 +129,10 @@ impl Partition {
         now: Now,
         out: &mut dyn PartitionIo,
     ) -> Result<Vec<AbortedTransaction>, ReadRefusal> {
-        self.find_aborted(batches).map_err(|error| ReadRefusal::Code(self.read_failed(error, now, out)))
+        let aborted =
+            self.find_aborted(batches).map_err(|error| ReadRefusal::Code(self.read_failed(error, now, out)))?;
+        self.load.count_read(batches.len());
+        Ok(aborted)
     }
 
     /// The aborted transactions that overlap a range of offsets, in the order of their first offsets.

@@ -87,7 +87,10 @@ impl Partition {
             return Ok(LimitedRead::default());
         }
         let read = self.log.read_limited(query.offset, max_bytes, upto, first_max);
-        self.load.count_read(read.as_ref().map_or(0, |read| read.batches.len()));
+        // A read of stable records may yet have to be repeated, so `aborted_among` counts it.
+        if !query.stable_only {
+            self.load.count_read(read.as_ref().map_or(0, |read| read.batches.len()));
+        }
         read.map_err(|error| ReadRefusal::Code(self.read_failed(error, now, out)))
     }
 
