@@ -61,10 +61,12 @@ impl Archive {
                 tails.want(*at, row, newest, span_of(row));
             }
         }
-        let (mut intact, mut damaged) = (Vec::new(), Vec::new());
+        let (floor, mut intact, mut damaged) = (self.floor().await?, Vec::new(), Vec::new());
         for listed in self.list_maps(1..=newest).await? {
             match self.check_map(&listed).await {
                 Ok(()) => intact.push(cuts_of(&listed).into_inner()),
+                // An expiry deletes cuts before their maps, and release 0.3 deletes no maps.
+                Err(error) if listed.round < floor && error.is_missing() => {}
                 Err(error) => damaged.push((listed.round, error)),
             }
         }

@@ -3,6 +3,7 @@
 //! It only reads. What it cannot find counts as unproven, and is uploaded again.
 
 use archive::{Archive, ArchiveError, State, tail_base};
+use protocol::limits::ANCHORS_KEPT;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::recovery::follows;
 use protocol::rpc::pb::archive::v1 as pb;
@@ -41,12 +42,14 @@ impl KnownAnchors {
         if !is_recovered || !self.lack_that_of(head) {
             return Ok(None);
         }
-        // The steps begin small, because the image also lacks the anchors of very old cuts.
+        // No step passes all the anchors that are kept, because the image also lacks the anchors of very old cuts.
         let (mut kept, mut lost, mut step) = (0, head.number, 1_u64);
         while kept + 1 < lost {
             let probe = lost - step.min((lost - kept) / 2);
             match if_readable(archive, archive.read_cut_or_spare(probe).await).await? {
-                Some(stored) if self.lack_that_of(&stored.cut) => (lost, step) = (probe, step.saturating_mul(2)),
+                Some(stored) if self.lack_that_of(&stored.cut) => {
+                    (lost, step) = (probe, (2 * step).min(ANCHORS_KEPT as u64))
+                }
                 _ => kept = probe,
             }
         }

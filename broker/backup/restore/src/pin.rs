@@ -33,7 +33,7 @@ async fn unpinned(archive: &Archive, cut: u64, why: &str) -> String {
     });
     format!(
         "the cut is not pinned: {why}. Before `seawall backup expire` runs, run `seawall backup pin-cut NAME --cut {cut} \
-         --history {}` with its store options{window}",
+         --history {}` with its store options{window}. Such a pin lasts until `seawall backup unpin`",
         archive.id()
     )
 }
