@@ -237,7 +237,7 @@ fn any_failing_call_that_changes_the_disk_poisons_the_log() {
                 // reported.
                 let any = |ops: &[Op]| ops.iter().any(|o| *o as u64 == op);
                 let full = any(&[Op::Preallocate]) && kind == io::ErrorKind::StorageFull;
-                let no_room = any(&[Op::Create, Op::Write]) && kind == io::ErrorKind::StorageFull;
+                let no_room = any(&[Op::Create, Op::Write, Op::Rename]) && kind == io::ErrorKind::StorageFull;
                 match &result {
                     Ok(()) => assert!(no_room || any(&[Op::Open, Op::Read, Op::Len]), "{context}"),
                     Err(LogError::DiskFull { .. }) => {
