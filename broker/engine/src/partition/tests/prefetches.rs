@@ -50,6 +50,8 @@ fn a_follower_waits_for_memory_for_each_committed_batch_and_no_write_does() {
     trio.commit(|view| {
         view.isr.remove(&BrokerId(3));
         view.config.max_batch_bytes = 4 << 20;
+        // In the same epoch, the leader would take it back at once, because it lacks nothing yet.
+        view.leader_epoch = view.leader_epoch.next();
     });
     trio.produce(1, "small", 1, Acks::All);
     let limits = protocol::batch::Limits::with_max_batch_bytes(4 << 20);
