@@ -774,21 +774,24 @@ fn everything_can_be_deleted_on_a_full_disk() {
 }
 
 #[test]
-fn a_deletion_that_has_to_keep_the_last_segment_is_refused_and_can_be_repeated() {
+fn a_deletion_that_has_to_keep_the_last_segment_has_an_unknown_outcome_and_can_be_repeated() {
     let mut trio = filled();
     let full =
         |call: &Call<'_>| (call.op == Op::Preallocate).then(|| Fault::Fail(std::io::ErrorKind::StorageFull.into()));
     trio.nodes.values().for_each(|node| node.storage.set_hook(Some(Box::new(full))));
-    let deadline = trio.now.at + 10_000;
-    let delete = |id| Input::DeleteRecords { id: RequestId(id), before: Some(40), deadline };
-    trio.with(1, |p, now, out| p.step(delete(100), now, out));
-    trio.settle();
-    assert_eq!(trio.nodes[&BrokerId(1)].out.deletes, [Err(ErrorCode::DiskFull)]);
+    let delete = |id, now: Now| Input::DeleteRecords { id: RequestId(id), before: Some(40), deadline: now.at + 100 };
+    for id in [99, 100] {
+        trio.with(1, |p, now, out| p.step(delete(id, now), now, out));
+        trio.settle();
+        trio.wait(101);
+    }
+    let outcomes = [Err(ErrorCode::Timeout), Err(ErrorCode::DiskFull)];
+    assert_eq!(trio.nodes[&BrokerId(1)].out.deletes, outcomes, "only the one that has deleted nothing is refused");
     let log = &trio.nodes[&BrokerId(1)].partition.log;
     assert_eq!((log.segments().len(), log.segments()[0].base), (1, log.start_offset()), "the others are gone");
 
     trio.nodes.values().for_each(|node| node.storage.set_hook(None));
-    trio.with(1, |p, now, out| p.step(delete(101), now, out));
+    trio.with(1, |p, now, out| p.step(delete(101, now), now, out));
     trio.settle();
     assert_eq!(trio.nodes[&BrokerId(1)].out.deletes.last(), Some(&Ok(40)));
     assert!(trio.nodes.values().all(|node| node.partition.log.size_bytes() == 0));

@@ -367,12 +367,14 @@ impl Replica {
                 following.truncation_failed(now, effects);
             }
             (LogOp::AdvanceStart { to, delete }, Input::StartAdvanced { start }, role) => {
+                let is_untouched = start <= own.log.start;
                 own.log.start_advanced(start);
                 own.high_watermark.advance(own.log.start);
                 effects.push(own.moved());
                 match (role, delete) {
                     (Role::Follower(following), _) => following.start_advanced(to, own, now, effects),
-                    (Role::Leader(_), Some(delete)) if start < to => {
+                    // A refusal says that nothing was deleted. One that is half done waits for a repetition, or times out.
+                    (Role::Leader(_), Some(delete)) if start < to && is_untouched => {
                         effects.push(Effect::DeleteReply { id: delete.id, outcome: Err(ErrorCode::DiskFull) });
                     }
                     (Role::Leader(leadership), Some(delete)) => leadership.deletes.push(delete),
