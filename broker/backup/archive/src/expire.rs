@@ -148,7 +148,7 @@ impl Archive {
         let oldest = self.first_readable_cut(floor..=newest.number).await?.map(|stored| label(&stored.cut));
         let mut expired =
             Expired { floor, oldest, warnings: std::mem::take(&mut needed.warnings), ..Expired::default() };
-        let kinds: Vec<Kind> = Kind::ESSENTIAL.into_iter().chain((newest.mapped > 0).then_some(Kind::Map)).collect();
+        let kinds: Vec<Kind> = Kind::ESSENTIAL.into_iter().chain([Kind::Map]).collect();
         let passes = kinds.len() as u64;
         for (passes_done, kind) in (0..).zip(kinds) {
             let mut lister = Lister::new(self, kind, 0..=u64::MAX, Order::OldestFirst);

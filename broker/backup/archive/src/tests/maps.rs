@@ -106,6 +106,32 @@ fn maps_are_copied_and_expire_with_their_cuts() {
 }
 
 #[test]
+fn maps_expire_although_the_newest_cut_knows_of_none() {
+    // As after a cut of release 0.3.
+    let story = Story::long(31);
+    let archive = &story.scribe.archive;
+    for cuts in [1..=3, 28..=30] {
+        block_on(archive.map_cuts(cuts)).unwrap();
+    }
+    let before = story.names("/maps/");
+    expire(archive, 3_000).unwrap();
+    assert_eq!(story.names("/maps/"), before[1..]);
+}
+
+#[test]
+fn a_map_without_its_last_cut_is_reported_only_within_the_window() {
+    let story = mapped();
+    let (store, archive) = story.fork();
+    expire(&archive, 3_000).unwrap();
+    // As an expiry of release 0.3 leaves them.
+    story.names("/maps/").iter().for_each(|name| store.put(name, story.scribe.store.get(name).unwrap()));
+    assert_eq!(warnings(&archive), [""; 0]);
+    store.remove(&archive.names().cut(27));
+    let said = block_on(archive.map_warnings(31)).unwrap();
+    assert!(said[0].starts_with("the map up to cut 27 cannot be used"), "{said:?}");
+}
+
+#[test]
 fn the_golden_map_is_read() {
     let (mut story, at) = (Story::new(true), partition(1, 0));
     story.round(&[at], true);
