@@ -2,6 +2,7 @@
 //!
 //! * A cut leaves the window only if it is too old both by the store's clock and by the time that archivists have run, counted back from the
 //!   newest complete cut. So neither a wrong clock nor a stopped backup shortens the window, and nothing that a broker writes does.
+//! * The pin of a restore also lapses only by both clocks.
 //! * The floor is written before anything is deleted, and the pins are read after that. An interrupted expiry leaves only garbage.
 //! * Objects of rounds that a future cut may still name stay, so it cannot race with an upload.
 //! * If it cannot tell what a damaged or missing object needs, everything up to that object's round stays.
@@ -128,12 +129,12 @@ impl Archive {
             self.write_floor(floor).await?;
         }
         let mut needed = Needed { warnings: self.witness_pins(expiry).await?, ..Needed::default() };
-        let (mut small, mut pinned) = self.judge_small_objects(floor, newest.number).await?;
+        let (mut small, mut pinned) = self.judge_small_objects(floor, &newest).await?;
         if new_floor.is_some() {
             needed.from_round = floor.min(newest.oldest_round);
             self.find_needed(floor..=newest.number, Some(floor), &mut needed).await?;
             // The pin of a restore has no witness, so only another listing can show that the first has left one out.
-            pinned.extend(self.judge_small_objects(floor, newest.number).await?.1);
+            pinned.extend(self.judge_small_objects(floor, &newest).await?.1);
             for cut in pinned.into_iter().take_while(|cut| *cut < floor) {
                 let (cuts, damage) = self.cuts_of_pin(cut, newest.number).await?;
                 if let Some(damage) = damage {
@@ -212,9 +213,10 @@ impl Archive {
     }
 
     /// Pins, witnesses and floors, each with whether it stays, and the cuts that are pinned.
-    async fn judge_small_objects(&self, floor: u64, newest: u64) -> Result<(Vec<(bool, Entry)>, BTreeSet<u64>)> {
+    async fn judge_small_objects(&self, floor: u64, newest: &pb::Cut) -> Result<(Vec<(bool, Entry)>, BTreeSet<u64>)> {
         // The store tells no time but that of its objects.
-        let now_ms = if newest > 0 { self.describe(&self.names().cut(newest)).await?.created_ms } else { 0 };
+        let now_ms =
+            if newest.number > 0 { self.describe(&self.names().cut(newest.number)).await?.created_ms } else { 0 };
         let (mut judged, mut cuts) = (Vec::new(), BTreeSet::new());
         for pinning in self.pinnings().await? {
             cuts.extend(pinning.lasting_cuts());
@@ -227,7 +229,9 @@ impl Archive {
                 (Err(damage), _) if !is_witnessed => return Err(damage),
                 _ => continue,
             };
-            let is_in_force = pin.lasts_ms == 0 || now_ms.saturating_sub(pinned.created_ms) <= pin.lasts_ms;
+            let is_in_force = pin.lasts_ms == 0
+                || now_ms.saturating_sub(pinned.created_ms) <= pin.lasts_ms
+                || self.is_recent(&pin, pinned.created_ms, newest).await?;
             if is_in_force {
                 cuts.insert(pin.cut);
             }
@@ -241,6 +245,21 @@ impl Archive {
         }
         judged.extend(self.floors().await?.into_iter().map(|(cut, entry)| (cut >= floor, entry)));
         Ok((judged, cuts))
+    }
+
+    /// Whether a cut from before the pin shows that archivists have not yet run for as long as that lasts.
+    async fn is_recent(&self, pin: &pb::Pin, pinned_ms: u64, newest: &pb::Cut) -> Result<bool> {
+        let (mut low, mut first_recent) = (pin.cut, newest.number);
+        while low < first_recent {
+            let middle = low + (first_recent - low) / 2;
+            match self.readable_cut(middle).await?.map(|stored| stored.cut) {
+                Some(cut) if newest.elapsed_ms.saturating_sub(cut.elapsed_ms) <= pin.lasts_ms => {
+                    first_recent = cut.number
+                }
+                _ => low = middle + 1,
+            }
+        }
+        Ok(first_recent <= pin.cut || self.describe(&self.names().cut(first_recent)).await?.created_ms <= pinned_ms)
     }
 
     /// Ends early at a cut after which nothing is named that was ordered up to the floor.

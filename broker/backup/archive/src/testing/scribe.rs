@@ -40,6 +40,9 @@ pub struct Scribe {
     pub inexact: Option<Inexact>,
     /// For how many rounds cuts say that uploads may still be under way.
     pub open_rounds: u64,
+    /// Added to the time that archivists have run, and to the store's clock.
+    pub extra_elapsed_ms: u64,
+    pub store_ahead_ms: u64,
     /// The spare that the next cut will have. None: there are neither spares nor stand-ins, as in release 0.3.
     pub spare: Option<Bytes>,
     logs: BTreeMap<TopicPartition, Log>,
@@ -61,6 +64,8 @@ impl Scribe {
             state: State::default(),
             inexact: None,
             open_rounds: 0,
+            extra_elapsed_ms: 0,
+            store_ahead_ms: 0,
             spare: None,
             logs: BTreeMap::new(),
             groups: BTreeMap::new(),
@@ -165,7 +170,7 @@ impl Scribe {
         self.pending.retain(|completion| completion.cut().number > cut.complete);
         let encoded = self.archive.encode_cut(&cut, self.spare.as_deref().unwrap_or_default()).expect("a valid cut");
         self.spare = self.spare.take().map(|_| encoded.message.clone());
-        self.store.set_time(cut.time_ms);
+        self.store.set_time(cut.time_ms + self.store_ahead_ms);
         assert_eq!(block_on(self.archive.write_cut(&encoded)), Ok(CutOutcome::Written));
         self.state.apply(&cut, encoded.hash, encoded.size, Some(catalog)).expect("the next cut");
         number
@@ -203,7 +208,7 @@ impl Scribe {
         pb::Cut {
             number,
             time_ms: number * 1000,
-            elapsed_ms: number * 1000,
+            elapsed_ms: number * 1000 + self.extra_elapsed_ms,
             previous: if number == 1 { Bytes::new() } else { Bytes::copy_from_slice(&self.state.hash()) },
             full: if is_full { number } else { head.full },
             oldest_round: head.oldest_round.max((number + 1).saturating_sub(self.open_rounds)),

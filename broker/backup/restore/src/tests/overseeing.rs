@@ -211,20 +211,15 @@ fn after_a_recovery_a_restore_is_cancelled_only_if_no_client_has_written_to_its_
 #[test]
 fn a_restore_that_takes_weeks_keeps_its_cut_through_daily_expiries() {
     let Overseen { mut world, overseer, .. } = Overseen::new();
-    let (store, expiry) = (world.scribe.store.clone(), Expiry { keep_ms: 1, is_dry_run: false, lock_until_ms: None });
+    let expiry = Expiry { keep_ms: 1, is_dry_run: false, lock_until_ms: None };
     (0..2).for_each(|number| world.scribe.seal(partition(1, number)));
     for now_ms in (1..=20).map(|day| day * PIN_RENEWAL_MS) {
+        (world.scribe.extra_elapsed_ms, world.scribe.store_ahead_ms) = (now_ms, now_ms);
         world.scribe.cut(true);
-        // The store's time is that of its newest cut.
-        let newest = store.names().into_iter().rfind(|name| name.contains("/cuts/")).unwrap();
-        let bytes = store.get(&newest).unwrap();
-        store.remove(&newest);
-        store.set_time(now_ms);
-        store.put(&newest, bytes);
         block_on(renew_pin(&world.source, overseer.restore(), now_ms)).unwrap();
         block_on(world.scribe.archive.expire(&expiry, &|_| {})).unwrap();
     }
-    assert_eq!(block_on(world.scribe.archive.pins()).unwrap().len(), 8, "the earlier ones have lapsed");
+    assert_eq!(block_on(world.scribe.archive.pins()).unwrap().len(), 7, "the earlier ones have lapsed");
     assert!(world.fill());
 }
 
