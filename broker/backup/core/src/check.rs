@@ -126,18 +126,18 @@ pub(crate) async fn expect_history(archive: &Archive) -> Result<(), ArchiveError
     archive.is_present(0).await?.then_some(()).ok_or_else(gone)
 }
 
-/// Lists the catalog of a cut, and the packs and newest indexes that its rows need.
-pub(crate) fn additions(mut stored: StoredCut) -> Checked {
+/// Lists the catalog of a cut, the newest indexes that its rows need, and all its packs. A place below the log start may complete an
+/// earlier cut.
+pub(crate) fn additions(stored: StoredCut) -> Checked {
     let number = stored.cut.number;
     let mut named = Vec::from_iter(stored.cut.catalog.map(|catalog| Object::Catalog(catalog, number)));
-    for of in &mut stored.cut.topics {
+    for of in &stored.cut.topics {
         let Ok(topic) = topic_id(&of.topic_id) else { continue };
-        for row in &mut of.rows {
+        for row in &of.rows {
             let Some(copy) = &row.copy else { continue };
             let (at, end) = (TopicPartition { topic, partition: row.partition }, tail_base(copy));
             let index = copy.index.clone().filter(|_| end > row.start);
             named.extend(index.map(|index| Object::Index { stretch: Stretch { at, index, end }, is_newest: false }));
-            row.places.retain(|place| place.end > row.start.max(end));
         }
     }
     named.extend(packs(places_of(stored.cut.topics), &Namer::Cut(number)));

@@ -1,13 +1,14 @@
 //! The archivist finds what the store has lost or damaged, and uploads it again.
 
 use archive::store::StoreError;
-use archive::testing::{Fault, Op, block_on};
+use archive::testing::{Fault, Op, Scribe, block_on};
 use archive::{Expiry, Moment};
 use protocol::metadata::record::ConfigResource;
 use protocol::rpc::pb::archive::v1::Pin;
 
 use super::world::{Running, World, at};
 use crate::Tuning;
+use crate::check::{Object, additions};
 use crate::limits::{CHECK_PAUSE_MS, CHECK_TROUBLE_MS, REVIEW_PAUSE_MS, UNREAD_MS};
 
 /// Long enough for both passes to come round, and for the repair.
@@ -168,6 +169,19 @@ fn damage_to_an_older_cut_that_cannot_be_mended_is_reported_until_the_object_is_
         world.run(&mut running, PATIENCE_MS);
         assert_eq!(world.problems(&running), [""; 0], "{name}");
     }
+}
+
+#[test]
+fn a_pack_that_only_completes_an_earlier_cut_is_reviewed() {
+    let mut scribe = Scribe::new(false);
+    scribe.create_topic(1, "orders", 1);
+    scribe.produce(at(0), 3);
+    scribe.cut(true);
+    scribe.upload();
+    scribe.row(at(0)).start = 3;
+    let later = scribe.cut(false);
+    let named = additions(block_on(scribe.archive.read_cut(later)).unwrap()).named;
+    assert!(named.iter().any(|object| matches!(object, Object::Pack { .. })), "{named:?}");
 }
 
 #[test]
