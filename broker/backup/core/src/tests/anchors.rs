@@ -1,17 +1,21 @@
 //! Clones that were copied with their memory: they have the same terms, tenures and leader epochs as their originals.
 
 use archive::store::StoreError;
-use archive::testing::{Fault, block_on};
+use archive::testing::{Fault, Scribe, block_on};
 use futures_util::future::BoxFuture;
 use protocol::error::ApiError;
 use protocol::extract::{Extract, ExtractRequest};
+use protocol::limits::ANCHORS_KEPT;
+use protocol::metadata::backup::Anchor;
 use protocol::metadata::record::ConfigResource;
 use protocol::rpc::convert::topic_id_bytes;
+use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::archivist::v1::{PartitionUpload, Upload};
 
 use super::world::{Running, SMALL, World, at};
 use crate::entry::{Entry, Taken};
 use crate::limits::ANCHOR_MS;
+use crate::proven::KnownAnchors;
 use crate::{Leader, Logs, Throttle, upload};
 
 /// Lets the archivist ask for an anchor, and does what the controller does.
@@ -99,6 +103,26 @@ fn after_a_recovery_that_has_lost_anchors_only_the_later_uploads_are_compared() 
         assert_eq!((world.problems(&running).len(), world.copy(0).generation > 1), (0, differs));
         world.assert_backed_up();
     }
+}
+
+#[test]
+fn the_search_for_the_last_known_anchor_does_not_step_over_all_that_are_kept() {
+    let (mut scribe, mut image, kept) = (Scribe::new(false), World::new(1, SMALL).image, ANCHORS_KEPT as u64);
+    scribe.cut(true);
+    let cut = |number: u64| {
+        let author = Some(pb::Author { incarnation: 1, anchor: Some(number), ..Default::default() });
+        pb::Cut { number, full: number, author, ..scribe.state.head().clone() }
+    };
+    // Steps that kept doubling would go from cut `2 * kept + 21` to cut `kept + 11`.
+    let (newest, last_known) = (4 * kept + 20, 2 * kept + 15);
+    for number in 2..=newest {
+        block_on(scribe.archive.write_cut(&scribe.archive.encode_cut(&cut(number), &[]).unwrap())).unwrap();
+    }
+    image.backup.anchors =
+        (last_known + 1 - kept..=last_known).map(|id| Anchor { id, after: image.batch_no }).collect();
+    image.cluster.incarnation += 1 << 40;
+    let found = block_on(KnownAnchors::of(&image).before_loss(&scribe.archive, &cut(newest))).unwrap();
+    assert_eq!(found.map(|state| state.head().number), Some(last_known));
 }
 
 #[test]
