@@ -44,6 +44,18 @@ async fn deleting_a_topic_succeeds_if_only_the_answer_was_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_of_records_that_is_refused_after_a_timeout_has_an_unknown_outcome() {
+    let fake = Fake::start(1).await;
+    fake.topic("t", 1);
+    let refusal = Fault::Refuse(ErrorCode::RefusedBySafetyRule);
+    fake.world.lock().admin_faults.extend([Fault::Refuse(ErrorCode::Timeout), refusal, refusal]);
+    for expected in [Effect::Unknown, Effect::NotWritten] {
+        let error = admin(&fake).delete_records("t", 0, None).await.unwrap_err();
+        assert_eq!(error.effect(), expected, "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn if_a_retry_is_refused_the_outcome_of_the_first_attempt_stays_unknown() {
     let fake = Fake::start(2).await;
     fake.topic("t", 4);

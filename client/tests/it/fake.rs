@@ -505,6 +505,9 @@ impl data::data_server::Data for Node {
         &self,
         request: Request<data::DeleteRecordsRequest>,
     ) -> Result<Response<data::DeleteRecordsResponse>, Status> {
+        if let Some(Fault::Refuse(code)) = self.scripted_admin() {
+            return Err(ApiError::new(code, "scripted").into());
+        }
         let asked = request.into_inner();
         let mut world = self.fake.world.lock();
         let answer = match world.led(self.id, &asked.topic_id, asked.partition, -1) {

@@ -127,7 +127,7 @@ impl Admin {
         }
     }
 
-    /// Sends a request to the leader of a partition until it is done, refused for good, or time is up.
+    /// Sends a command to the leader of a partition until it is done, refused for good, or time is up.
     pub(super) async fn at_leader<A, F: Future<Output = Result<A, ApiError>>>(
         &self,
         what: &'static str,
@@ -156,7 +156,7 @@ impl Admin {
                     match call(node.clone(), left).await {
                         Ok(answer) => return Ok(answer),
                         Err(error) if error.code.next() == Next::GiveUp => {
-                            return Err(refused(what, node.address(), error));
+                            return Err(attempts.final_error(refused(what, node.address(), error)));
                         }
                         Err(error) => {
                             attempts.failed(&error, &node);
