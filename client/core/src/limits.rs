@@ -65,6 +65,9 @@ pub const REFRESH_PAUSE_MS: u64 = 10;
 /// Clusters to which links can lead one producer or consumer, including its first. Each costs a task and a copy of the routing.
 pub const CLUSTERS_MAX: usize = 64;
 
+/// Deleted links whose last turn one producer or consumer remembers, to recognise a former owner that has not heard of the deletion.
+pub const DELETED_LINKS_MAX: usize = 1_024;
+
 /// Longest wait for one node's routing answer, in ms; the answer comes from memory.
 pub const ROUTING_TIMEOUT_MS: u64 = 2_000;
 

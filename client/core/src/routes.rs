@@ -10,7 +10,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use crate::error::Error;
-use crate::limits::CLUSTERS_MAX;
+use crate::limits::{CLUSTERS_MAX, DELETED_LINKS_MAX};
 use crate::routing::{Claim, Leader, Routing, RoutingError, TopicInfo, cluster_of};
 use bytes::Bytes;
 use protocol::metadata::record::Endpoint;
@@ -175,13 +175,10 @@ impl Routes {
         let names: Vec<String> = answer.topics.iter().map(|topic| topic.name.clone()).collect();
         let mut theirs = self.clusters.get(number).map(|known| Routing::clone(known)).unwrap_or_default();
         theirs.update(answer)?;
-        for (link, end) in &theirs.links {
-            let latest = self.turns.entry(link.clone()).or_default();
-            *latest = end.claim.turn.max(*latest);
-        }
         let theirs = Arc::new(theirs);
         self.clusters.resize_with(self.clusters.len().max(number + 1), Arc::default);
         self.clusters[number] = theirs.clone();
+        self.note_turns(&theirs);
         let was_held = self.places.is_empty() || self.has_followed_topics(self.main);
         for name in names {
             if let Some(claim) = self.winning_claim(&theirs, &name) {
@@ -197,6 +194,19 @@ impl Routes {
             self.main = number;
         }
         Ok(number)
+    }
+
+    fn note_turns(&mut self, routing: &Routing) {
+        for (link, end) in &routing.links {
+            let latest = self.turns.entry(Bytes::copy_from_slice(link)).or_default();
+            *latest = end.claim.turn.max(*latest);
+        }
+        let mut deleted = 0;
+        self.turns.retain(|link, _| {
+            let exists = self.clusters.iter().any(|routing| routing.links.contains_key(link));
+            deleted += usize::from(!exists);
+            exists || deleted <= DELETED_LINKS_MAX
+        });
     }
 
     /// The number of a known cluster, or the next one. If the client takes no further cluster it is the main one, which refuses the answer.
@@ -245,16 +255,27 @@ impl Routes {
     }
 
     /// The main cluster has no topic of this new name. Takes that of the first other cluster that has one, unless that may be the copy
-    /// of a topic which the main cluster has deleted. Once their link is gone, nothing tells such a copy from a local topic.
+    /// of a topic which the main cluster has deleted. Once their link is gone, nothing tells such a copy from a local topic. So a
+    /// local topic is taken only from the first cluster, where the client would have found it before it moved on.
     pub(crate) fn look_elsewhere(&mut self, name: &str) {
-        let links = &self.clusters[self.main].links;
-        let found = self.clusters.iter().position(|routing| {
-            let is_linked = links.values().any(|end| end.peer == routing.cluster_id());
-            routing.topic(name).is_some_and(|topic| topic.claim.is_owner || (topic.claim.turn == 0 && is_linked))
+        let has_local_topics = |cluster| cluster == FIRST && self.has_kept_its_links(FIRST);
+        let found = (0..self.clusters.len()).find(|&cluster| {
+            let claim = self.clusters[cluster].topic(name).map(|topic| topic.claim);
+            claim.is_some_and(|claim| claim.is_owner || (claim.turn == 0 && has_local_topics(cluster)))
         });
         if let Some(cluster) = found.filter(|_| !self.places.contains_key(name)) {
             self.settle(name, cluster);
         }
+    }
+
+    /// Whether a cluster is still linked with the main one, and has left none of the links that the client has heard of.
+    fn has_kept_its_links(&self, cluster: ClusterNo) -> bool {
+        let ours = &self.clusters[cluster];
+        let joins_others = |link: &Bytes| {
+            self.clusters.iter().filter_map(|routing| routing.links.get(link)).any(|end| end.peer != ours.cluster_id())
+        };
+        self.clusters[self.main].links.values().any(|end| end.peer == ours.cluster_id())
+            && self.turns.keys().all(|link| ours.links.contains_key(link) || joins_others(link))
     }
 
     /// A mirror has sent the client's group or transactional id to this cluster. It goes unless that is known to own nothing any more.

@@ -256,3 +256,33 @@ fn the_copy_that_a_deleted_link_has_left_behind_does_not_stand_in_for_a_deleted_
     routes.look_elsewhere("deleted");
     assert_eq!(routes.topic("deleted"), None);
 }
+
+#[test]
+fn nor_does_that_copy_while_a_link_is_left_in_either_cluster() {
+    let second_link = (from(WEST).owns("second", 1, EAST), from(EAST).topic("deleted", 3).mirrors("second", 1, WEST));
+    let deleted_by_force = (from(WEST).owns("dr", 2, EAST), from(EAST).topic("deleted", 3));
+    for (west, east) in [second_link, deleted_by_force] {
+        let mut routes = split();
+        routes.move_coordinator(1);
+        hear(&mut routes, west.lacks("deleted"));
+        hear(&mut routes, east);
+        routes.look_elsewhere("deleted");
+        assert_eq!(routes.topic("deleted"), None);
+    }
+}
+
+#[test]
+fn a_new_name_is_not_that_of_a_local_topic_where_only_a_link_has_led_the_client() {
+    let mut routes = split();
+    hear(&mut routes, from(WEST).topic("abandoned", 3).owns("dr", 2, EAST));
+    routes.look_elsewhere("abandoned");
+    assert_eq!(routes.topic("abandoned"), None);
+}
+
+#[test]
+fn the_memory_of_deleted_links_is_bounded_and_never_costs_an_existing_one() {
+    let mut routes = split();
+    routes.turns.extend((0..2 * DELETED_LINKS_MAX).map(|number| (id(number as u128), 1)));
+    hear(&mut routes, from(EAST).owns("dr", 1, WEST));
+    assert_eq!((routes.turns.len(), routes.turns[&Bytes::from("dr")]), (DELETED_LINKS_MAX + 1, 2));
+}
