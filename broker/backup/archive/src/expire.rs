@@ -129,12 +129,12 @@ impl Archive {
             self.write_floor(floor).await?;
         }
         let mut needed = Needed { warnings: self.witness_pins(expiry).await?, ..Needed::default() };
-        let (mut small, mut pinned) = self.judge_small_objects(floor, &newest).await?;
+        let (mut small, mut pinned) = self.judge_small_objects(floor, &newest, &mut needed).await?;
         if new_floor.is_some() {
             needed.from_round = floor.min(newest.oldest_round);
             self.find_needed(floor..=newest.number, Some(floor), &mut needed).await?;
             // The pin of a restore has no witness, so only another listing can show that the first has left one out.
-            pinned.extend(self.judge_small_objects(floor, &newest).await?.1);
+            pinned.extend(self.judge_small_objects(floor, &newest, &mut needed).await?.1);
             for cut in pinned.into_iter().take_while(|cut| *cut < floor) {
                 let (cuts, damage) = self.cuts_of_pin(cut, newest.number).await?;
                 if let Some(damage) = damage {
@@ -213,7 +213,12 @@ impl Archive {
     }
 
     /// Pins, witnesses and floors, each with whether it stays, and the cuts that are pinned.
-    async fn judge_small_objects(&self, floor: u64, newest: &pb::Cut) -> Result<(Vec<(bool, Entry)>, BTreeSet<u64>)> {
+    async fn judge_small_objects(
+        &self,
+        floor: u64,
+        newest: &pb::Cut,
+        needed: &mut Needed,
+    ) -> Result<(Vec<(bool, Entry)>, BTreeSet<u64>)> {
         // The store tells no time but that of its objects.
         let now_ms =
             if newest.number > 0 { self.describe(&self.names().cut(newest.number)).await?.created_ms } else { 0 };
@@ -229,11 +234,15 @@ impl Archive {
                 (Err(damage), _) if !is_witnessed => return Err(damage),
                 _ => continue,
             };
+            let before =
+                if pin.lasts_ms > 0 { self.cut_before(&pin, pinned.created_ms, newest.number).await? } else { None };
             let is_in_force = pin.lasts_ms == 0
                 || now_ms.saturating_sub(pinned.created_ms) <= pin.lasts_ms
-                || self.is_recent(&pin, pinned.created_ms, newest).await?;
+                || before.as_ref().is_some_and(|cut| newest.elapsed_ms.saturating_sub(cut.elapsed_ms) <= pin.lasts_ms);
             if is_in_force {
                 cuts.insert(pin.cut);
+                // The next expiry has to date the pin too.
+                needed.cuts.extend(before.map(|cut| cut.number));
             }
             // A pin that lapses by itself is not locked, so that it can be deleted then.
             if pin.lasts_ms == 0 || !is_in_force {
@@ -247,19 +256,23 @@ impl Archive {
         Ok((judged, cuts))
     }
 
-    /// Whether a cut from before the pin shows that archivists have not yet run for as long as that lasts.
-    async fn is_recent(&self, pin: &pb::Pin, pinned_ms: u64, newest: &pb::Cut) -> Result<bool> {
-        let (mut low, mut first_recent) = (pin.cut, newest.number);
-        while low < first_recent {
-            let middle = low + (first_recent - low) / 2;
-            match self.readable_cut(middle).await?.map(|stored| stored.cut) {
-                Some(cut) if newest.elapsed_ms.saturating_sub(cut.elapsed_ms) <= pin.lasts_ms => {
-                    first_recent = cut.number
-                }
-                _ => low = middle + 1,
+    /// The last cut that the store took before a pin. It tells how long archivists had run by then.
+    async fn cut_before(&self, pin: &pb::Pin, pinned_ms: u64, newest: u64) -> Result<Option<pb::Cut>> {
+        let mut before = tolerate(self.read_cut_or_spare(pin.cut).await)?.ok();
+        let (mut low, mut high) = (pin.cut, newest);
+        while low < high {
+            let middle = high - (high - low) / 2;
+            let Some(probe) = self.readable_cut(middle).await?.filter(|stored| stored.cut.number > low) else {
+                low = middle;
+                continue;
+            };
+            if self.describe(&self.names().cut(probe.cut.number)).await?.created_ms <= pinned_ms {
+                (low, before) = (middle, Some(probe));
+            } else {
+                high = probe.cut.number - 1;
             }
         }
-        Ok(first_recent <= pin.cut || self.describe(&self.names().cut(first_recent)).await?.created_ms <= pinned_ms)
+        Ok(before.map(|stored| stored.cut))
     }
 
     /// Ends early at a cut after which nothing is named that was ordered up to the floor.

@@ -130,20 +130,21 @@ fn a_pin_has_one_cut_and_may_lapse() {
 
 #[test]
 fn a_pin_does_not_lapse_because_the_clock_of_the_store_jumps_ahead() {
-    // In the first case the pinned cut is itself older than the pin lasts. In the second, the window passes the time of the pin.
-    for (lasts_ms, later_cuts) in [(12_000, 5), (60_000, 30)] {
-        let mut story = Story::long(30);
-        let archive = story.scribe.archive.clone();
-        story.pin("restore", 3, lasts_ms);
-        story.scribe.store_ahead_ms = 1 << 40;
-        story.go_on(later_cuts);
-        assert!(expire(&archive, KEEP_MS).unwrap().floor > 20);
+    let mut story = Story::long(40);
+    let archive = story.scribe.archive.clone();
+    // The cut is already older than the pin lasts, and the window passes the time of the pin before the clock jumps.
+    story.pin("restore", 3, 35_000);
+    story.go_on(25);
+    for ahead_ms in [0, 1 << 40, 1 << 41] {
+        story.scribe.store_ahead_ms = ahead_ms;
+        story.go_on(3);
+        assert!(expire(&archive, KEEP_MS).unwrap().floor > 50);
         story.assert_restores(&archive, [3]);
-        story.scribe.extra_elapsed_ms = lasts_ms;
-        story.go_on(1);
-        expire(&archive, KEEP_MS).unwrap();
-        assert!(story.names("/pins/").is_empty());
     }
+    story.go_on(2);
+    expire(&archive, KEEP_MS).unwrap();
+    assert!(story.names("/pins/").is_empty());
+    assert_eq!(block_on(archive.is_present(40)), Ok(false));
 }
 
 #[test]
