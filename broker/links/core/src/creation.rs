@@ -214,7 +214,7 @@ fn judge(
         terms,
         turn: 1,
         holds_back: true,
-        access: suspension::initial(image, request.allow_wider_access),
+        access: suspension::of_new_mirror(image, suspension::initial(image, request.allow_wider_access)),
         ..Link::default()
     };
     Ok(Some(Stage::Setting(set(out, &link)?, Created::Mirror(id, response))))

@@ -310,6 +310,17 @@ fn what_the_controller_has_suspended_stays_so_while_kafka_lists_no_acls_or_topic
 }
 
 #[test]
+fn a_new_mirror_suspends_its_wide_acls_if_its_first_catalog_has_no_acls() {
+    let (source, mut mirror) = permissive_pair();
+    mirror.add_acls(&["allow eve read topic *"]);
+    let access = suspension::of_new_mirror(&mirror.image, suspension::initial(&mirror.image, false));
+    let link = Link { access, ..mirror.link() };
+    let silent = pb::Catalog { acls: Vec::new(), acls_missing: "no answer".to_owned(), ..source.catalog() };
+    let decided = suspension::decide(&mirror.image, &link, &silent, &link.terms);
+    assert_eq!(decided.suspended.acls, [acl("allow eve read topic *")]);
+}
+
+#[test]
 fn what_the_controller_has_suspended_for_a_removed_acl_counts_again_once_that_is_back() {
     let cases =
         [("allow ann read topic shop.a", &[][..]), ("deny eve read topic shop.a", &["allow * read topic shop.a"])];

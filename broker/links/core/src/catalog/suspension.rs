@@ -28,6 +28,12 @@ pub(crate) fn initial(image: &MetadataImage, allows_wider_access: bool) -> LinkA
     }
 }
 
+/// The access with which a cluster begins to copy. Until the first comparison, the owner is taken to refuse what this cluster does.
+pub(crate) fn of_new_mirror(image: &MetadataImage, mut access: LinkAccess) -> LinkAccess {
+    access.suspended.is_open |= access.is_guarded && !image.access.authorizer.is_open;
+    access
+}
+
 /// Those of the rights that the cluster has.
 fn present(rights: &WiderRights, here: &Authorizer) -> WiderRights {
     WiderRights {
@@ -81,12 +87,14 @@ pub(crate) fn decide(image: &MetadataImage, link: &Link, catalog: &Catalog, thei
         return next;
     }
     let terms = without_own_topics(image, &link.terms);
+    // A new mirror is guarded from the start, and gets its first topic only after a comparison.
+    let is_first = !link.access.suspended.is_open || image.links.topics_of(link.id).next().is_none();
     let is_doubtful = |acl: &Acl| {
         if is_complete {
             return unlisted.iter().any(|name| acls::is_about(acl, ResourceType::Topic, name));
         }
         // Without an earlier comparison, it can only tell which ACLs are too wide to be copies.
-        !link.access.suspended.is_open && acls::narrow(&terms, acl).0 != acls::Fit::Inside
+        is_first && acls::narrow(&terms, acl).0 != acls::Fit::Inside
     };
     let mut doubtful = Comparison::new(image, &terms, catalog, &mut Findings::default()).own_permissions();
     doubtful.retain(|acl| is_doubtful(acl) && !next.accepted.has_acl(acl));

@@ -66,9 +66,9 @@ fn next_state(cx: &Cx, shared: &Shared, role: &Role) -> Option<Link> {
     if link.state == LinkState::Fenced && state.copies() {
         next.access.awaits_acls = next.access.is_guarded && !shared.peer.refuses_nobody;
     }
-    // Until the first comparison, the new owner is taken to refuse what this cluster does.
-    next.access.suspended.is_open |=
-        !link.state.copies() && state.copies() && next.access.is_guarded && !cx.image.access.authorizer.is_open;
+    if !link.state.copies() && state.copies() {
+        next.access = suspension::of_new_mirror(cx.image, next.access);
+    }
     // As the owner, this cluster would take the terms that it has refused as the mirror.
     if let Some(refused) =
         shared.peer.newer_terms(link).filter(|_| claims(state) && !shared.peer.own_names.allow_terms())

@@ -147,6 +147,16 @@ fn acls_follow_without_a_change_of_the_link_also_while_it_is_paused() {
 }
 
 #[test]
+fn a_new_mirror_is_guarded_before_it_has_the_owners_catalog() {
+    let mut world = World::new();
+    (0..2).for_each(|site| enforce(&mut world, site, "true"));
+    world.create(&terms()).unwrap();
+    assert_eq!(world.sites[1].cluster.link().step, 1, "no comparison has changed the link");
+    enforce(&mut world, 1, "false");
+    assert!(readers(&world).is_empty());
+}
+
+#[test]
 fn a_former_owner_is_guarded_before_it_has_the_new_owners_catalog() {
     let mut world = secured();
     world.switch(1, SwitchKind::Switchover).unwrap();
