@@ -11,6 +11,7 @@ use protocol::metadata::links::{AwaitedCoordinators, Link, LinkState};
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::{self as wire, change_link_request::Change};
+use protocol::rpc::pb::links::v1::SwitchKind;
 use std::collections::BTreeMap;
 
 use super::copying::rewinds;
@@ -168,6 +169,7 @@ pub(super) fn has_had(cx: &Cx, topic: TopicId) -> bool {
 /// Reports what a recovery has lost of a link, and makes a lost switch again. Returns whether the link may run.
 pub(crate) fn roll_forward(cx: &mut Cx, lane: &mut Lane) -> bool {
     let witness = stored(cx).filter(|witness| witness.incarnation != cx.image.cluster.incarnation);
+    let witness = witness.map(|witness| with_ordered_failover(cx, witness));
     if witness.is_none() && !cx.link.is_unchecked {
         return true;
     }
@@ -191,6 +193,16 @@ pub(crate) fn roll_forward(cx: &mut Cx, lane: &mut Lane) -> bool {
     }
     lane.set_timers(cx);
     false
+}
+
+/// A failover counts as begun once it is stored. If the link ran as a fenced one first, it would drop its cut and the wait for the bound.
+fn with_ordered_failover(cx: &Cx, witness: Witness) -> Witness {
+    match cx.store.get::<Switch>(&key(Kind::Switch, cx.link.id, &[])).map(|switch| switch.report) {
+        Some(report) if report.kind() == SwitchKind::Failover && !report.has_ended && report.turn > witness.turn => {
+            Witness { turn: report.turn, claims: true, is_fenced: false, ..witness }
+        }
+        _ => witness,
+    }
 }
 
 /// Deletes a link again if that opens nothing. Otherwise a failover may be lost too, whose rewinds are forgotten, so it only reports.

@@ -88,6 +88,23 @@ fn a_former_owner_that_has_lost_its_switchover_is_fenced_without_a_word_from_its
 }
 
 #[test]
+fn a_failover_that_was_only_ordered_keeps_its_cut_if_the_switchover_before_it_is_lost() {
+    let mut world = World::linked(&terms());
+    let survivor = image(&world, 0);
+    world.switch(1, Switchover).unwrap();
+    world.run(6_000);
+    (world.is_disconnected, world.is_producing, world.sites[0].refuses_links) = (true, false, true);
+    world.switch(0, Failover).unwrap();
+    world.run(100);
+    assert_eq!(world.sites[0].state(), Some(Mirroring));
+    recover(&mut world, 0, survivor);
+    world.sites[0].refuses_links = false;
+    world.run(6_000);
+    let report = world.last_switch(0);
+    assert!(world.takes_writes(0) && report.is_atomic, "{report:?}");
+}
+
+#[test]
 fn an_owner_that_has_lost_a_switch_and_the_one_back_gets_its_turn_again() {
     let mut world = World::linked(&terms());
     let survivor = image(&world, 0);
