@@ -41,12 +41,11 @@ pub struct RestartState {
 }
 
 impl RestartState {
-    /// The previous epoch to claim when registering: the one under which this broker was last unfenced, if the data
-    /// directory has stored it, and otherwise the last stored one.
+    /// The previous epoch to claim when registering: the last stored one, unless the image does not show it as unfenced. The claim of
+    /// that registration is then repeated. It is later than the image's epoch if a recovery has lost registrations.
     pub fn claim(&self, last_unfenced: Option<BrokerEpoch>) -> BrokerEpoch {
-        let last = last_unfenced.map(|e| e.0);
-        match self.earlier {
-            Some(earlier) if last == Some(earlier) => BrokerEpoch(earlier),
+        match self.earlier.zip(last_unfenced) {
+            Some((earlier, last)) if last.0 == earlier || last.0 < self.epoch => BrokerEpoch(earlier),
             _ => BrokerEpoch(self.epoch),
         }
     }
@@ -137,5 +136,6 @@ mod tests {
         assert_eq!(state.claim(Some(BrokerEpoch(6))), BrokerEpoch(6));
         assert_eq!(state.claim(Some(BrokerEpoch(7))), BrokerEpoch(6), "an old copy of the disk: not admissible");
         assert_eq!(state.claim(None), BrokerEpoch(6));
+        assert_eq!(state.claim(Some(BrokerEpoch(3))), BrokerEpoch(5), "a recovery has lost both");
     }
 }

@@ -11,6 +11,7 @@ use crate::decide::sessions::{RestartProof, Sessions};
 use crate::decide::{lookup, position};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerEpoch, Millis};
+use protocol::limits::RECOVERY_GAP;
 use protocol::metadata::brokers::{Broker, BrokerState};
 use protocol::metadata::draft::Draft;
 use protocol::metadata::features::Feature;
@@ -57,7 +58,9 @@ pub(crate) fn register(
         draft.push(Fact::BrokerFenced(BrokerRef { broker: old.id, epoch: old.epoch }));
     }
     let epoch = BrokerEpoch(draft.state().cluster.last_broker_epoch.0 + 1);
-    let proof_admissible = known.as_ref().is_some_and(|old| admits_proof(old, command));
+    let proof_admissible = known
+        .as_ref()
+        .is_some_and(|old| admits_proof(old, command) || has_lost_registration(draft.state(), old, command));
     draft.push(Fact::BrokerRegistered(BrokerRegistered {
         broker: command.broker,
         epoch,
@@ -87,6 +90,17 @@ fn admits_proof(old: &Broker, command: &Register) -> bool {
     same_directory(old, command)
         && old.last_unfenced_epoch.is_some()
         && command.previous_epoch == old.last_unfenced_epoch
+}
+
+/// Whether the disk holds a later registration than the image, which a recovery of the controllers has lost. It may prove its logs too.
+/// Otherwise the brokers that ran until the end would lose their places, and one that had been down would lead with fewer records.
+fn has_lost_registration(image: &MetadataImage, old: &Broker, command: &Register) -> bool {
+    let Some((unfenced, claimed)) = old.last_unfenced_epoch.zip(command.previous_epoch) else { return false };
+    // Only a recovery makes the epochs jump so far. The earlier incarnation has used a part of its gap.
+    let skipped = image.cluster.last_broker_epoch.0.saturating_sub(claimed.0);
+    let is_before_recovery = image.cluster.lineage().next().is_some() && skipped >= u64::from(RECOVERY_GAP / 2);
+    let was_accepted = old.proof_admissible || old.epoch == unfenced;
+    same_directory(old, command) && was_accepted && claimed > unfenced && is_before_recovery
 }
 
 fn same_directory(old: &Broker, command: &Register) -> bool {

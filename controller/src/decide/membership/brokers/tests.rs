@@ -7,6 +7,7 @@ use crate::decide::sessions::HeartbeatDecision;
 use crate::decide::tests::world::{World, assert_names, b, register, timers};
 use protocol::ids::TopicPartition;
 use protocol::metadata::record::METADATA_VERSION_MAX;
+use protocol::metadata::recovery::{begin_again, next_incarnation};
 use uuid::Uuid;
 
 fn may_stop(decision: &HeartbeatDecision) -> bool {
@@ -232,6 +233,20 @@ fn a_restart_proof_needs_the_same_directory_and_the_last_unfenced_epoch() {
         change(&mut command, unfenced);
         let reply = world.run(Command::Register(Box::new(command)));
         assert!(matches!(reply, Ok(Reply::Registered(r)) if r.proof_admissible == admitted), "{name}: {reply:?}");
+    }
+}
+
+#[test]
+fn a_disk_whose_registrations_a_recovery_has_lost_can_prove_its_logs_unless_it_was_refused() {
+    let mut world = World::of(3);
+    let (older, lost) = (BrokerEpoch(world.epoch(2).0 - 1), BrokerEpoch(world.epoch(3).0 + 5));
+    world.image = begin_again(&world.image, next_incarnation(1, 7), 3);
+    world.sessions = Sessions::new(timers());
+    world.sessions.takeover(&world.image, world.mono);
+    for (process, (claimed, admitted)) in (2..).zip([(lost, true), (lost, true), (older, false), (lost, false)]) {
+        let command = Register { previous_epoch: Some(claimed), ..world.registration(2, process) };
+        let reply = world.run(Command::Register(Box::new(command)));
+        assert!(matches!(reply, Ok(Reply::Registered(r)) if r.proof_admissible == admitted), "{process}: {reply:?}");
     }
 }
 
