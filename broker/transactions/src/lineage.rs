@@ -1,8 +1,8 @@
 //! What a transactional id remembers of its past, and what it does once the coordinator's log may have lost records.
 //!
 //! The lost records, or those of the other side of a split, may have given out further epochs of the producer id. So that id retires: it is
-//! replaced when its epoch would rise. This disturbs no client, and is done on mere suspicion. If records were given up, the coordinator
-//! may have forgotten partitions of the open transaction, and the producer is fenced as well.
+//! replaced when its epoch would rise. This disturbs no client, and is done on mere suspicion. If records were given up, or a recovery
+//! has gone on without a replica, the coordinator may have forgotten partitions, an abort or a newer producer. It then fences as well.
 //!
 //! Under `transaction.version` 1 a request does not say which transaction it means, and the coordinator may be several behind. So a producer
 //! id that is in doubt adds and commits nothing more under that version.
@@ -120,11 +120,14 @@ impl Lineage {
         }
         // An election is also doubtful if one broker has started late. Refusing commits then would cost applications more than it saves.
         let is_given_up = checked_in < epochs.given_up;
-        if is_given_up || is_recovered && epochs.lossless_since.is_none_or(|lossless| since < lossless) {
+        let is_lossy = is_recovered && epochs.lossless_since.is_none_or(|lossless| since < lossless);
+        if is_given_up || is_lossy {
             self.doubted = Some(current.id);
             self.unsettled = is_unsettled.then_some(current.id).or(self.unsettled);
         }
-        self.is_fenced |= is_given_up;
+        // After a recovery, the winner of such an election may long have been out of the ISR.
+        let is_unconfirmed = epochs.doubtful.is_some_and(|doubtful| is_across_recovery(since, doubtful));
+        self.is_fenced |= is_given_up || is_lossy && is_unconfirmed;
         is_doubtful && self.doubted != Some(current.id)
     }
 

@@ -59,12 +59,17 @@ fn image() -> MetadataImage {
     image
 }
 
-/// After an election of the coordinator that may have lost records, or that has given some up.
-fn elected(gives_up: bool) -> MetadataImage {
-    let (mut image, recovery) = (image(), Some(RecoveryState::Recovering));
-    let (leader, isr) = (LeaderChange::Broker(BrokerId(1)), Some(vec![BrokerId(1)]));
+fn elect_unconfirmed(image: &mut MetadataImage) {
+    let (leader, isr, recovery) =
+        (LeaderChange::Broker(BrokerId(1)), Some(vec![BrokerId(1)]), Some(RecoveryState::Recovering));
     let changes = vec![PartitionChange { leader, isr, recovery, ..PartitionChange::default() }];
     image.fold(&Fact::PartitionsChanged(PartitionsChanged { topic: STATE, changes }));
+}
+
+/// After an election of the coordinator that may have lost records, or that has given some up.
+fn elected(gives_up: bool) -> MetadataImage {
+    let mut image = image();
+    elect_unconfirmed(&mut image);
     if gives_up {
         image.fold(&Fact::UncleanElection(UncleanElection {
             topic: STATE,
@@ -228,6 +233,38 @@ fn under_version_1_a_coordinator_that_may_be_behind_commits_nothing_until_the_pr
         world.write_markers();
         let next = world.init(Some(producer)).expect("its client recovers by itself");
         assert_ne!(world.run(OLD, next, true).0, producer.0);
+    }
+}
+
+#[test]
+fn a_transaction_whose_abort_a_recovery_has_lost_cannot_commit() {
+    let mut after = recovered();
+    let changes = vec![PartitionChange { leader: LeaderChange::Nobody, ..PartitionChange::default() }];
+    after.fold(&Fact::PartitionsChanged(PartitionsChanged { topic: STATE, changes }));
+    let at = BrokerRef { broker: BrokerId(1), epoch: BrokerEpoch(1) };
+    after.fold(&Fact::BrokerUnfenced(at));
+    elect_unconfirmed(&mut after);
+    // The log has only the producer, or its transaction too.
+    for kept in [1, 2] {
+        let (mut world, producer) = World::with_lineage();
+        assert_eq!(world.add(NEW, producer, 0), 0);
+        world.pass(TIMEOUT_MS);
+        world.write_markers();
+        world.log.truncate(kept);
+        world.lead_in(&after);
+        let fenced = KafkaError::ProducerFenced.code();
+        assert_eq!((world.add(NEW, producer, 1), world.end(NEW, producer, true)), (fenced, Err(fenced)));
+        assert_eq!(world.init(Some(producer)), Err(fenced));
+    }
+}
+
+#[test]
+fn a_recovery_that_has_compared_all_logs_costs_no_producer_of_version_2_its_commit() {
+    for after in [recovered(), begin_again(&elected(false), next_incarnation(1, 7), 3)] {
+        let (mut world, producer) = World::with_lineage();
+        assert_eq!(world.add(NEW, producer, 0), 0);
+        world.lead_in(&after);
+        assert!(world.end(NEW, producer, true).is_ok());
     }
 }
 

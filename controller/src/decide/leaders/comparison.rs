@@ -14,6 +14,7 @@ use crate::decide::membership::replaced_disks::has_own_disk;
 use crate::decide::sessions::Sessions;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::configs::{BROKER_GONE, FlushPolicy, Placement};
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::TRANSACTIONS_TOPIC;
 use protocol::metadata::record::{ConfigResource, LossCause, PartitionChange, RecoveryState};
@@ -92,7 +93,8 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     let is_current = agreeing().chain([member]).any(|b| sessions.unconfirmed.vouches_for_disk(image, b))
         || best.last_epoch.is_some_and(|last| !is_across_recovery(LeaderEpoch(last), old.leader_epoch));
     let may_be_refuted = old.electable().any(|b| may_refute(&b) && !(is_current && logs.is_given_up(b)));
-    let may_hide_loss = !has_witness && logs.has_lost_unsynced(sessions, at);
+    let may_hide_loss = (!has_witness && logs.has_lost_unsynced(sessions, at))
+        || (topic.name == TRANSACTIONS_TOPIC && logs.may_predate_lost_isr(&best));
     if leader != member || may_diverge || may_hide_loss || may_be_refuted || !rivals.is_empty() {
         change.recovery = Some(RecoveryState::Recovering);
     }
@@ -195,6 +197,16 @@ impl Logs<'_> {
     fn has_lost_unsynced(&self, sessions: &Sessions, at: TopicPartition) -> bool {
         self.image.topic_config(at.topic).flush_policy == FlushPolicy::Sync
             && self.ends.iter().any(|(b, end)| !end.damaged && sessions.unconfirmed.has_failed_proof(*b, at))
+    }
+
+    /// Whether the `best` log may have left the ISR in changes that a recovery has lost. A replica that is silent may have gone on without
+    /// it, and so may an empty one, before it was moved or lost its disk. A coordinator learns that only from a marked epoch.
+    fn may_predate_lost_isr(&self, best: &ReportedEnd) -> bool {
+        let (cluster, Some(last)) = (&self.image.cluster, best.last_epoch.map(LeaderEpoch)) else { return false };
+        cluster.allows(Feature::TransactionOutcomes)
+            && is_across_recovery(last, self.old.leader_epoch)
+            && cluster.lossless_since.is_none_or(|since| last < since)
+            && self.old.electable().any(|b| self.end(b).is_none_or(|end| end.log_end == 0))
     }
 
     /// How much longer a member waits before it coordinates transactions, if its rule needs a second replica. It can decide nothing without

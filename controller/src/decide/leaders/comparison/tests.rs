@@ -425,6 +425,23 @@ fn lone_coordinator(brokers: usize, min_isr: &str) -> (World, TopicPartition) {
 }
 
 #[test]
+fn after_a_recovery_an_empty_replica_makes_the_election_of_a_coordinator_unconfirmed() {
+    for (log_end, is_marked) in [(50, false), (0, true)] {
+        let mut world = World::at(&["eu/dc1/r1"; 3]);
+        let assignments = vec![wire::Assignment { replicas: vec![1, 2, 3] }];
+        let request = create(TRANSACTIONS_TOPIC, 0, 0, &[("min.insync.replicas", "2")]);
+        world.run(create_as(9, wire::CreateTopicRequest { assignments, ..request })).expect("created");
+        let at = TopicPartition { topic: topic_id(9), partition: 0 };
+        world.kill(&[1, 2, 3]);
+        world.image = begin_again(&world.image, next_incarnation(1, 7), 3);
+        world.sessions = Sessions::new(timers());
+        world.sessions.takeover(&world.image, world.mono);
+        [(1, 100), (2, 200), (3, log_end)].into_iter().for_each(|(id, end)| come_back(&mut world, at, id, end));
+        assert_eq!(elected(&world, at), Some((2, is_marked)));
+    }
+}
+
+#[test]
 fn a_lone_coordinator_begins_its_wait_for_a_longer_log_only_when_a_second_replica_is_back() {
     let (mut world, at) = lone_coordinator(3, "2");
     restart(&mut world, at, 3);
