@@ -116,7 +116,7 @@ impl Reader {
         let may_skip = may_skip || self.identity.is_none_or(|identity| identity.compacted.is_some());
         let is_within = match self.mark.filter(|mark| position < mark.end) {
             Some(mark) => header.next_offset() <= mark.next && header.leader_epoch <= mark.epoch,
-            None => header.next_offset() <= self.next_base,
+            None => header.next_offset() <= self.next_base && self.mark.is_none_or(|it| it.next <= header.base_offset),
         };
         let is_next = header.base_offset == reached.offset || (may_skip && header.base_offset > reached.offset);
         is_within && is_next && header.leader_epoch >= reached.epoch.or(Some(0))

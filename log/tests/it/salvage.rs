@@ -112,6 +112,17 @@ fn records_whose_marker_is_lost_do_not_end_with_the_next_transaction() {
 }
 
 #[test]
+fn a_last_write_whose_offset_is_erased_does_not_take_the_place_of_lost_records() {
+    let written = numbered();
+    let (disk, files) = stored(&written[..1]);
+    let mut bytes = written[..2].concat();
+    bytes[..written[0].len() + 8].fill(0);
+    disk.open(&files[0]).and_then(|file| file.write_at(SEGMENT_HEADER_BYTES, &bytes)).expect("it exists");
+    let (found, kept) = salvaged(&disk);
+    assert!(kept.is_empty() && !found.is_end_known, "{found:?}");
+}
+
+#[test]
 fn a_batch_inside_a_damaged_record_is_not_taken() {
     let written = [of_producer(0, 7, false, &batch(0, 1, 1, 10, 9)), batch(1, 1, 1, 10, 7)];
     let (disk, files) = stored(&written);
