@@ -11,7 +11,7 @@ use protocol::batch::{self, Header, Limits, Origin};
 
 use crate::error::LogError;
 use crate::limits::{PAGE_BYTES, SCAN_CHUNK_BYTES, SEGMENT_HEADER_BYTES};
-use crate::segment::{EndMark, Identity, Salt, chain_next, identity_of, marks_of};
+use crate::segment::{EndMark, Identity, Salt, chain_next, chain_words, find_flipped, identity_of, marks_of};
 use crate::storage::{Storage, StorageFile, read_up_to};
 
 /// The offset after the last batch that was taken, and its epoch.
@@ -37,6 +37,8 @@ pub(super) struct Reader {
     pub(super) has_torn_end: bool,
     salt: Salt,
     chain: u64,
+    /// The position of a batch that only the chain hash shows to be damaged.
+    flipped_at: Option<u64>,
     /// The base offset of the next file.
     next_base: u64,
     position: u64,
@@ -70,6 +72,7 @@ impl Reader {
             salt: identity.map_or(Salt::NONE, |identity| identity.salt),
             chain: identity.map_or(0, |identity| identity.chain),
             has_torn_end: false,
+            flipped_at: None,
             next_base,
             position: SEGMENT_HEADER_BYTES,
             len: mark.filter(|mark| mark.finalized).map_or(len, |mark| mark.end.min(len)),
@@ -79,6 +82,19 @@ impl Reader {
             reader.find_salt(base);
         }
         Ok(reader)
+    }
+
+    /// Reads ahead for a flipped bit in an offset or an epoch. Its batch might still fit between its neighbours, or discredit one of them.
+    pub(super) fn find_flipped_header(&mut self) {
+        let Some(mark) = self.mark else { return };
+        let (mut position, mut positions, mut words) = (self.position, Vec::new(), Vec::new());
+        while position < mark.end {
+            let Some(header) = self.header_at(position) else { return };
+            positions.push(position);
+            words.push(chain_words(&header));
+            position += header.total_len() as u64;
+        }
+        self.flipped_at = find_flipped(self.chain, &words, mark.chain).map(|batch| positions[batch]);
     }
 
     fn find_salt(&mut self, base: u64) {
@@ -99,6 +115,9 @@ impl Reader {
     }
 
     fn header_at(&mut self, position: u64) -> Option<Header> {
+        if self.flipped_at == Some(position) {
+            return None;
+        }
         let mut front: [u8; Header::LEN] = *self.bytes(position, Header::LEN).first_chunk()?;
         self.salt.combine(&mut front);
         Header::parse(&front).ok().filter(|header| header.total_len() <= MAX_BATCH_BYTES_CEILING)

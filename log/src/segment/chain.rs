@@ -10,9 +10,25 @@ pub(crate) fn chain_seed(start: u64) -> u64 {
 /// The chain hash after a batch. The hash covers the batch's checksum and the fields that the checksum omits (offset,
 /// length and epoch), so it detects a valid batch in the wrong place.
 pub(crate) fn chain_next(chain: u64, header: &Header) -> u64 {
+    chain_words(header).into_iter().fold(chain, mix)
+}
+
+/// What the hash takes of a batch: its offset, its length and checksum, and its epoch.
+pub(crate) fn chain_words(header: &Header) -> [u64; 3] {
     let epoch = header.leader_epoch.map_or(u64::MAX, u64::from);
-    let words = [header.base_offset, (u64::from(header.batch_length) << 32) | u64::from(header.crc), epoch];
-    words.into_iter().fold(chain, mix)
+    [header.base_offset, (u64::from(header.batch_length) << 32) | u64::from(header.crc), epoch]
+}
+
+/// Which batch has one flipped bit in its words, if that explains why the hash does not lead from `first` to `last`.
+pub(crate) fn find_flipped(first: u64, batches: &[[u64; 3]], last: u64) -> Option<usize> {
+    let words = batches.as_flattened();
+    let (mut found, mut wanted) = (words.iter().copied().fold(first, mix), last);
+    // Undone from the end, the two hashes differ by just the flipped bit at the damaged word.
+    let flipped = words.iter().rposition(|word| {
+        (found, wanted) = (unmix(found, *word), unmix(wanted, *word));
+        (found ^ wanted).is_power_of_two()
+    });
+    flipped.map(|word| word / 3)
 }
 
 /// One step of the hash. It is a bijection of the state for a fixed word and of the word for a fixed state, so changing

@@ -73,6 +73,15 @@ fn a_flipped_bit_costs_its_batch_and_a_bad_sector_those_that_it_touches() {
 }
 
 #[test]
+fn a_flipped_epoch_costs_its_own_batch_and_not_the_one_before() {
+    let written = numbered();
+    let (disk, files) = stored(&written);
+    disk.flip(&files[0], SEGMENT_HEADER_BYTES + written[0].len() as u64 + 15, 0).expect("it exists");
+    assert_eq!(salvaged(&disk).1, [&written[..1], &written[2..]].concat());
+    assert_eq!(missing(&disk, &written), 1);
+}
+
+#[test]
 fn missing_files_are_reported_and_deleted_records_stay_deleted() {
     let written = numbered();
     let (sound, files) = stored(&written);
