@@ -8,6 +8,7 @@ use crate::decide::text::{counted, some_of};
 use protocol::ids::Millis;
 use protocol::metadata::configs::cut_order::{CutOrder, LOST_SCHEMAS};
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::names::TRANSACTIONS_TOPIC;
 use protocol::metadata::topics::Topic;
 use std::collections::BTreeSet;
 
@@ -66,11 +67,15 @@ pub(super) fn unconfirmed(image: &MetadataImage, wall_ms: Millis) -> Option<Find
     let has_lost = |topic: &Topic| {
         topics.contains(topic.name.as_str()) || (!names_all && !image.outline(topic.id).unclean.is_empty())
     };
+    let may_fence =
+        image.cluster.lineage().next().is_some() && image.topics.by_name(TRANSACTIONS_TOPIC).is_some_and(has_lost);
+    let producers =
+        if may_fence { "; after a recovery, also restart the transactional producers that were fenced" } else { "" };
     Some(Finding {
         why: format!("the leader had restarted, and no other replica could confirm its log: {}", some_of(&named, count)),
         cost: "if a broker was restored from a snapshot, records that were acknowledged after the snapshot may be missing".to_owned()
             + &cost_for_applications(image, has_lost),
-        next: "nothing, unless one was; then start the other brokers, which report the records that they have to set aside".to_owned(),
+        next: "nothing, unless one was; then start the other brokers, which report the records that they have to set aside".to_owned() + producers,
         ..Finding::new(Kind::UnconfirmedElection, format!("{} in the last day", counted(count, "unconfirmed election")))
     })
 }
