@@ -37,8 +37,8 @@ pub(super) struct Reader {
     pub(super) has_torn_end: bool,
     salt: Salt,
     chain: u64,
-    /// The position of a batch that only the chain hash shows to be damaged.
-    flipped_at: Option<u64>,
+    /// The position and length of a batch that only the chain hash shows to be damaged.
+    flipped: Option<(u64, u64)>,
     /// The base offset of the next file.
     next_base: u64,
     position: u64,
@@ -72,7 +72,7 @@ impl Reader {
             salt: identity.map_or(Salt::NONE, |identity| identity.salt),
             chain: identity.map_or(0, |identity| identity.chain),
             has_torn_end: false,
-            flipped_at: None,
+            flipped: None,
             next_base,
             position: SEGMENT_HEADER_BYTES,
             len: mark.filter(|mark| mark.finalized).map_or(len, |mark| mark.end.min(len)),
@@ -87,14 +87,29 @@ impl Reader {
     /// Reads ahead for a flipped bit in an offset or an epoch. Its batch might still fit between its neighbours, or discredit one of them.
     pub(super) fn find_flipped_header(&mut self) {
         let Some(mark) = self.mark else { return };
-        let (mut position, mut positions, mut words) = (self.position, Vec::new(), Vec::new());
-        while position < mark.end {
-            let Some(header) = self.header_at(position) else { return };
-            positions.push(position);
-            words.push(chain_words(&header));
-            position += header.total_len() as u64;
+        let first = self.chain;
+        if self.headers(mark.end).fold(first, |chain, (_, header)| chain_next(chain, &header)) == mark.chain {
+            return;
         }
-        self.flipped_at = find_flipped(self.chain, &words, mark.chain).map(|batch| positions[batch]);
+        let words: Vec<_> = self.headers(mark.end).map(|(_, header)| chain_words(&header)).collect();
+        let flipped = find_flipped(first, &words, mark.chain).and_then(|batch| self.headers(mark.end).nth(batch));
+        self.flipped = flipped.map(|(position, header)| (position, header.total_len() as u64));
+    }
+
+    /// The headers from the position to `end` or to the first unreadable one, each with its position.
+    fn headers(&mut self, end: u64) -> impl Iterator<Item = (u64, Header)> + '_ {
+        let mut next = self.position;
+        std::iter::from_fn(move || {
+            let position = Some(next).filter(|next| *next < end)?;
+            let header = self.header_at(position)?;
+            next += header.total_len() as u64;
+            Some((position, header))
+        })
+    }
+
+    /// The length of the batch at this position, if it has the flipped bit.
+    fn flipped_len(&self, position: u64) -> Option<u64> {
+        self.flipped.filter(|(at, _)| *at == position).map(|(_, len)| len)
     }
 
     fn find_salt(&mut self, base: u64) {
@@ -115,7 +130,7 @@ impl Reader {
     }
 
     fn header_at(&mut self, position: u64) -> Option<Header> {
-        if self.flipped_at == Some(position) {
+        if self.flipped_len(position).is_some() {
             return None;
         }
         let mut front: [u8; Header::LEN] = *self.bytes(position, Header::LEN).first_chunk()?;
@@ -161,8 +176,9 @@ impl Reader {
         // A batch is known to begin at the position, unless the search for one is under way.
         let (mut follows_damage, mut is_searching) = (false, false);
         while self.position < self.len {
-            let header = self.header_at(self.position);
-            let mut skipped = None;
+            // What was skipped had an offset too. Zeros over the front of a batch must not make it the log's first.
+            let header = self.header_at(self.position).filter(|it| !follows_damage || it.base_offset > reached.offset);
+            let mut skipped = self.flipped_len(self.position);
             if let Some(header) = header.filter(|header| self.fits(header, self.position, reached, follows_damage)) {
                 let (is_continued, is_contradicted) = self.judge_by_successor(&header, reached);
                 let is_in_place = is_continued || !(is_searching || is_contradicted);

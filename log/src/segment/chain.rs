@@ -19,7 +19,7 @@ pub(crate) fn chain_words(header: &Header) -> [u64; 3] {
     [header.base_offset, (u64::from(header.batch_length) << 32) | u64::from(header.crc), epoch]
 }
 
-/// Which batch has one flipped bit in its words, if that explains why the hash does not lead from `first` to `last`.
+/// Which batch has one flipped bit in its offset or epoch, if that explains why the hash does not lead from `first` to `last`.
 pub(crate) fn find_flipped(first: u64, batches: &[[u64; 3]], last: u64) -> Option<usize> {
     let words = batches.as_flattened();
     let (mut found, mut wanted) = (words.iter().copied().fold(first, mix), last);
@@ -28,7 +28,7 @@ pub(crate) fn find_flipped(first: u64, batches: &[[u64; 3]], last: u64) -> Optio
         (found, wanted) = (unmix(found, *word), unmix(wanted, *word));
         (found ^ wanted).is_power_of_two()
     });
-    flipped.map(|word| word / 3)
+    flipped.filter(|word| word % 3 != 1).map(|word| word / 3)
 }
 
 /// One step of the hash. It is a bijection of the state for a fixed word and of the word for a fixed state, so changing
