@@ -111,10 +111,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<(String, Options), S
     if let Some(both) = forced.intersection(without).next() {
         return Err(format!("{} is both needed by --with and given with --without", both.name()));
     }
-    match with.iter().find_map(|one| Some((one, with.iter().find(|other| !one.goes_with(**other))?))) {
-        Some((one, other)) => Err(format!("no run can have both {} and {}", one.name(), other.name())),
-        None => Ok((if prints_plan { "plan".to_owned() } else { verb }, options)),
-    }
+    Ok((if prints_plan { "plan".to_owned() } else { verb }, options))
 }
 
 fn feature(name: &str) -> Result<Feature, String> {
@@ -327,7 +324,7 @@ mod tests {
             ("reach --scene z", "no scene"),
             ("--q 1", "--q"),
             ("--with z", "known: link, backup"),
-            ("links --with groups", "both link and groups"),
+            ("links --with groups --without mixed", "mixed is both"),
             ("--with clone --without backup", "backup is both"),
             ("--with moves --without moves", "both"),
         ] {

@@ -86,7 +86,8 @@ impl World {
         let Some(process) = self.nodes.get(&whom).and_then(|n| n.process.as_ref()) else { return };
         let client = &mut self.clients[number];
         client.believed.clear();
-        for topic in process.image().topics.iter().filter(|t| t.is_live() && !t.is_internal()) {
+        let topics = process.image().topics.iter().filter(|t| t.is_live() && !t.is_internal());
+        for topic in topics.filter(|topic| self.plan.is_for_plain_clients(&topic.name)) {
             for (partition, p) in (0u32..).zip(topic.partitions.iter()) {
                 client.believed.insert(TopicPartition { topic: topic.id, partition }, (p.leader, p.leader_epoch));
             }
@@ -175,7 +176,9 @@ impl World {
                 let before = offset + if greedy { self.rng.below(4) } else { 0 };
                 Ask::Delete { before: Some(before), patience: 2_000 }
             }
-            Some(_) if self.rng.chance(2) => Ask::Offset { latest: self.rng.chance(50), epoch },
+            Some(_) if self.rng.chance(2) || self.twists(Twist::EndsChecked, 40) => {
+                Ask::Offset { latest: self.rng.chance(50), epoch }
+            }
             Some(offset) => {
                 let max_bytes = if Point::ShortReads.is_on(self.plan.buggify) { 1 } else { 16_384 };
                 let last_fetched_epoch = cursor.last;
@@ -276,7 +279,7 @@ impl World {
 
     /// A broker answered: the answer travels, and may be lost.
     pub(super) fn answered(&mut self, op: u64, answer: Answer) {
-        if self.outside.is_some() {
+        if self.outside.is_some() && op < super::mixed::CLIENT_NUMBERS {
             return self.send_out(Outbound::Application(op, Heard::Leader(answer)));
         }
         if let Some(worker) = self.worker_who_asked(op) {

@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 pub(super) const SICK: &str = "this call fails by the plan";
 
 /// The size of a sector in bytes.
-const SECTOR: u64 = 512;
+pub(super) const SECTOR: u64 = 512;
 
 /// How long a command may take to reach the image, ms. A frozen controller may hold it, or its batch may commit late.
 const COMMAND_TAKES_MS: Millis = 10_000;
@@ -116,7 +116,7 @@ impl World {
     /// Draws whether the power fails in the start or the stop that follows. If so, the disk takes only some more calls, and
     /// [`Self::cut_power`] has to follow.
     pub(super) fn doom(&mut self, id: BrokerId) -> bool {
-        let is_on = self.faults && self.plan.is_core() && Point::PowerFailsMidway.is_on(self.plan.buggify);
+        let is_on = self.faults && self.plan.has_plain_clients() && Point::PowerFailsMidway.is_on(self.plan.buggify);
         if !is_on || !self.rng.chance(30) {
             return false;
         }
@@ -151,19 +151,26 @@ impl World {
         }
     }
 
-    /// No room for anything that grows a partition's log. Counted once something was refused.
+    /// No room for anything that grows a partition's log or, if the broker has its reserve, for anything at all.
     fn fill(&mut self, id: BrokerId) {
         let is_long = self.twists(Twist::DisksStayFull, 70);
         let lasts = self.rng.between(200, if is_long { 40_000 } else { 6_000 });
         let (said, now) = (self.rng.chance(50), self.now);
         let Some(node) = self.nodes.get_mut(&id).filter(|n| n.full_until == 0) else { return };
         let Some(process) = node.process.as_mut() else { return };
-        node.failing = true;
-        let sprung = Arc::new(AtomicBool::new(false));
-        node.armed = Some((Fault::FullDisk, sprung.clone()));
         node.full_until = now + lasts;
         // The watcher of free space has noticed, or not yet.
         process.full = said;
+        // This disk refuses only to grow, so the broker has no reason to stop.
+        if process.holds_reserve() {
+            node.is_squeezed = self.rng.chance(50);
+            node.disk.set_capacity(Some(node.disk.used()));
+            self.struck(Fault::FullDisk);
+            return self.after(lasts, Event::DiskWell(id));
+        }
+        node.failing = true;
+        let sprung = Arc::new(AtomicBool::new(false));
+        node.armed = Some((Fault::FullDisk, sprung.clone()));
         node.disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
             // What was not reserved beforehand is refused as it is written.
             let appends = call.op == Op::Write && call.position >= FIRST_BATCH_AT;
@@ -181,7 +188,8 @@ impl World {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         node.flush_ms = 0;
         if all || (node.full_until != 0 && node.full_until <= now) {
-            node.full_until = 0;
+            (node.full_until, node.is_squeezed) = (0, false);
+            node.disk.set_capacity(None);
             node.unhook();
             if let Some(process) = node.process.as_mut() {
                 process.full = false;
@@ -238,6 +246,9 @@ impl World {
             if whole && admitted && !waits && !node.latent && node.hurt_under != epoch && epoch.is_some() {
                 (node.tainted, node.is_from_snapshot) = (false, false);
                 node.torn.clear();
+                if image.topics.deleted_replicas_on(node.id).next().is_none() {
+                    self.destroyed.remove(&node.id);
+                }
             }
         }
     }
@@ -300,6 +311,7 @@ impl World {
         }
         let rng = &mut self.rng;
         copy.crash(&mut || rng.chance(70));
+        copy.set_capacity(None);
         if let Some(node) = self.nodes.get_mut(&id) {
             (node.disk, node.copy, node.latent, node.armed) = (copy, None, false, None);
             (node.remembered, node.is_from_snapshot, node.may_not_start) = (remembered, has_last_epoch, false);
@@ -329,7 +341,7 @@ impl World {
         let at = *self.rng.one_of(&places);
         let mut files = disk.files_below(&process.dir_of(at)).unwrap_or_default();
         files.retain(|path| disk.contents(path).is_ok_and(|bytes| !bytes.is_empty()));
-        if !self.plan.is_core() {
+        if !self.plan.has_plain_clients() {
             files.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
             files.sort();
             files.pop();
@@ -369,6 +381,7 @@ impl World {
             process.would_find(at, &tried).is_ok_and(|end| end < last.next).then_some((at, path, bytes))
         };
         let Some((at, path, bytes)) = self.quorum.image.topics.replicas_on(id).find_map(tear) else { return Ok(false) };
+        self.try_last_write(id, at, &path, bytes.clone())?;
         let is_stored = self.store_damage(id, at, &path, bytes)?;
         if is_stored {
             self.strike(id, true)?;
@@ -402,11 +415,10 @@ impl World {
         Ok(true)
     }
 
-    /// The laws of links and backups read each batch from its leader's last segment, and expect every log to be copied in the end. So
-    /// in their runs, damage hits only earlier segments of topics that sync.
+    /// With a link or a backup, damage hits last segments and topics without syncs only in mixed runs. The others always come to rest.
     fn may_damage(&self, at: TopicPartition, log: &log::Log) -> bool {
         let syncs = self.quorum.image.topic_config(at.topic).flush_policy == FlushPolicy::Sync;
-        self.plan.is_core() || (syncs && log.segments().len() > 1)
+        self.plan.has_plain_clients() || (syncs && log.segments().len() > 1)
     }
 
     /// No flush of this disk ends until then.

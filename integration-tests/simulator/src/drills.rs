@@ -8,6 +8,7 @@ use super::laws::{Law, Rule, holds, may_degrade};
 use super::plan::Drill;
 use super::sites::area;
 use super::sometimes::Sometimes;
+use super::twists::Twist;
 use super::world::World;
 use controller::decide::limits::COMPARISON_WAIT_MS;
 use controller::decide::survival::foresight::{Forecast, Writes, foresee};
@@ -25,17 +26,19 @@ const RESUMES_IN_MS: Millis = 15_000;
 const PROBES_MS: Millis = 4_000;
 /// The shortest drill.
 pub(super) const DRILL_MS_MIN: Millis = RESUMES_IN_MS + PROBES_MS + 1_000;
+/// How long groups and transactions may take after that: a session, a rebalance and a transaction may each have to time out.
+pub(super) const APPLICATIONS_RESUME_IN_MS: Millis = 30_000;
 /// How long a broker has been down when the data centre is lost.
 const DOWN_BEFORE_MS: Millis = 6_000;
 /// Leaders that have not moved for this long, while no broker was avoided, are not about to return to their preferred brokers.
 const LEADERS_REST_MS: Millis = 45_000;
 
 impl World {
-    /// Runs the plan's drills. Damage that nobody has read yet could strike as a second fault, so such a run has none.
+    /// Runs the plan's drills.
     pub(super) fn drills(&mut self) -> Result<(), String> {
         for drill in self.plan.drills.clone() {
             self.settling_writes = false;
-            if self.plan.hopeless || self.nodes.values().any(|node| node.latent) || !self.wait_until_calm()? {
+            if !self.is_ready_for_drill()? {
                 break;
             }
             self.trace.note(self.now, None, format_args!("drill: {drill:?}"));
@@ -48,6 +51,11 @@ impl World {
         }
         self.settling_writes = true;
         Ok(())
+    }
+
+    /// Damage that nobody has read yet could strike as a second fault, so such a run has no drill.
+    pub(super) fn is_ready_for_drill(&mut self) -> Result<bool, String> {
+        Ok(!self.plan.hopeless && self.nodes.values().all(|node| !node.latent) && self.wait_until_calm()?)
     }
 
     /// Returns whether the cluster became calm. If it did not, the end of the run says why.
@@ -151,8 +159,37 @@ impl World {
             self.judge_forecast(&forecast, &writes, &helped)?;
         }
         self.settling_writes = false;
+        self.await_applications(&promised, began + drill.lasts_ms)?;
         self.go(began + drill.lasts_ms)?;
         if drill.fault.is_loss_of_site() && down.is_none() { self.judge_copies(&site, first_image) } else { Ok(()) }
+    }
+
+    /// In a long drill, each transactional id has to commit, and groups have to read all partitions and commit, if their topics are
+    /// promised to take writes.
+    fn await_applications(&mut self, promised: &[TopicPartition], until: Millis) -> Result<(), String> {
+        let needed: Vec<_> = self.leaders().into_keys().filter(|at| self.is_for_coordinators(*at)).collect();
+        let can_work = !self.plan.twists.contains(&Twist::ApplicationsAreSplit) && !self.laws.transactions.are_excused;
+        if !(self.now + APPLICATIONS_RESUME_IN_MS <= until && can_work && needed.iter().all(|at| promised.contains(at)))
+        {
+            return Ok(());
+        }
+        let offsets = |world: &Self| world.laws.tally.seen.get(&Sometimes::OffsetCommitted).copied();
+        let (commits_before, offsets_before) = (self.work.committed.clone(), offsets(self));
+        loop {
+            let idle =
+                (0..self.plan.load.transactions).find(|id| self.work.committed.get(id) == commits_before.get(id));
+            let (unread, groups_commit) =
+                (self.unread(), self.plan.groups.is_empty() || offsets(self) > offsets_before);
+            if idle.is_none() && unread.is_empty() && groups_commit {
+                self.laws.tally.saw_if(self.plan.load.transactions > 0, Sometimes::ApplicationsGotOnInDrill);
+                return Ok(());
+            }
+            let what = || {
+                format!("idle id: {idle:?}, unread: {unread:?}, groups commit: {groups_commit}; {}", self.unsettled())
+            };
+            holds(Law::WritesResume, self.now + 200 < until, what)?;
+            self.go(self.now + 200)?;
+        }
     }
 
     /// The partitions that will only serve reads, and have this broker in their ELR. After a failover, their elections wait for it.
@@ -166,7 +203,7 @@ impl World {
 
     /// The partitions of the image from before a fault that have enough replicas left. After a split between sites, that is without the
     /// site which the controllers have given up or, if there is none, without any one.
-    fn promised(
+    pub(super) fn promised(
         &self,
         image: &MetadataImage,
         fault: Fault,
@@ -206,7 +243,7 @@ impl World {
     }
 
     /// What becomes of writes to each partition. Only coordinators write to internal topics, so those are judged by their ISR.
-    fn try_writes(&mut self) -> Result<BTreeMap<TopicPartition, Writes>, String> {
+    pub(super) fn try_writes(&mut self) -> Result<BTreeMap<TopicPartition, Writes>, String> {
         let is_internal =
             |world: &Self, at: TopicPartition| world.quorum.image.topics.get(at.topic).is_some_and(Topic::is_internal);
         self.due = self.leaders().into_keys().filter(|at| !is_internal(self, *at)).collect();

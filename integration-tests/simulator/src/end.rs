@@ -37,12 +37,17 @@ impl World {
             self.empty_windows()?;
             self.write_everywhere()?;
             self.settle_groups()?;
+            self.try_salvages()?;
+            self.rot();
+            self.repair_damage()?;
         }
         self.count_balanced();
         self.measures.end(self.now, &mut self.laws.tally);
         self.judge_lost()?;
         self.laws.tally.saw_if(plan.hopeless && self.lost().is_empty(), Sometimes::HopelessRunHealed);
-        self.judge()
+        self.judge()?;
+        self.nodes.values().try_for_each(|node| self.laws.judge_strays(node))?;
+        self.lose_for_good()
     }
 
     /// Checks that no transaction stays open at a leader, also where its marker was lost.
@@ -60,7 +65,8 @@ impl World {
 
     fn holds_readers(&self, at: TopicPartition, state: &Partition) -> bool {
         let led = state.leader.and_then(|id| self.process(id)?.partition(at));
-        led.is_some_and(|led| led.replica().last_stable_offset() < led.replica().high_watermark())
+        self.laws.transactions.are_judged_in(at)
+            && led.is_some_and(|led| led.replica().last_stable_offset() < led.replica().high_watermark())
     }
 
     /// Checks that every partition accepts a write, and waits until all replicas have it.
@@ -110,7 +116,7 @@ impl World {
         let Some(process) = node.process.take() else { return Ok(()) };
         let who = process.who();
         self.laws.tally.truncations += process.truncations();
-        let clean = process.close();
+        let clean = process.close(self.now);
         self.laws.tally.saw_if(is_killed && !clean, Sometimes::KilledInStartOrStop);
         node.disk.kill_process();
         (node.frozen_until, node.wakes_at) = (0, Millis::MAX);
@@ -135,16 +141,20 @@ impl World {
     }
 
     /// The partitions that have no sound copy left.
-    fn lost(&self) -> Vec<(TopicPartition, Partition)> {
+    pub(super) fn lost(&self) -> Vec<(TopicPartition, Partition)> {
         self.live_partitions(true)
     }
 
     /// Whether one of those is needed by coordinators, for their own records or for markers.
     pub(super) fn has_lost_for_coordinators(&self) -> bool {
+        self.lost().iter().any(|(at, _)| self.is_for_coordinators(*at))
+    }
+
+    pub(super) fn is_for_coordinators(&self, at: TopicPartition) -> bool {
         let is_needed = |topic: &Topic| {
             topic.is_internal() || [LEDGER, TABLE, LOOSE].iter().any(|name| topic.name.starts_with(name))
         };
-        self.lost().iter().any(|(at, _)| self.quorum.image.topics.get(at.topic).is_some_and(is_needed))
+        self.quorum.image.topics.get(at.topic).is_some_and(is_needed)
     }
 
     fn live_partitions(&self, lost: bool) -> Vec<(TopicPartition, Partition)> {
@@ -163,14 +173,16 @@ impl World {
         self.plan.hopeless && p.isr.iter().chain(&p.elr).all(is_hit) && p.leader.is_none_or(shows)
     }
 
-    /// Whether only an operator can heal a partition. Disk faults do not spare the last copy of a topic that does not sync.
+    /// Whether only an operator can heal a partition. Disk faults do not spare the last copy of a topic that does not sync, nor the one
+    /// that an unclean election or a recovery makes the last.
     /// If that copy is damaged, its leader serves what it can read, and the followers cannot copy past the damage.
     fn is_for_operators(&self, at: TopicPartition, p: &Partition) -> bool {
         let topic = self.quorum.image.topics.get(at.topic);
         let spared = topic.is_some_and(|t| self.plan.topics.iter().any(|plan| plan.name == t.name && plan.is_sync()));
+        let spared = spared && !self.was_any_destroyed(&p.replicas);
         let alone = p.leader.filter(|leader| p.isr == [*leader]);
         let process = alone.and_then(|leader| self.nodes.get(&leader)).and_then(|n| n.process.as_ref());
-        !spared && process.is_some_and(|process| process.is_damaged(at))
+        (!spared || self.laws.has_had_doubted_leader(at)) && process.is_some_and(|process| process.is_damaged(at))
     }
 
     /// Everybody is back, every partition is led and fully in sync, and nothing is on its way.
@@ -181,7 +193,14 @@ impl World {
             let Some(Some(first)) = ends.next() else { return false };
             first.0 == first.1 && ends.all(|e| e == Some(first))
         };
-        self.is_healed() && self.partitions().iter().all(level)
+        // What an unclean election has lost is known only once its winner leads.
+        let has_forked = |(at, p): &(TopicPartition, Partition)| {
+            let epoch = |leader| Some(self.process(leader)?.image().topics.partition(*at)?.leader_epoch);
+            !self.laws.is_in_doubt(*at) || p.leader.is_none_or(|leader| epoch(leader) == Some(p.leader_epoch))
+        };
+        self.is_healed()
+            && self.partitions().iter().chain(&self.lost()).all(has_forked)
+            && self.partitions().iter().all(level)
     }
 
     /// Everybody is back, and every partition is fully in sync, under its full rule and with its leader where it belongs.
@@ -222,7 +241,7 @@ impl World {
 
     /// A partition without a sound copy may have no leader, and a read may report damage. Otherwise its leader must have everything
     /// that was acknowledged.
-    fn judge_lost(&mut self) -> Result<(), String> {
+    pub(super) fn judge_lost(&mut self) -> Result<(), String> {
         for (at, partition) in &self.lost() {
             let Some(leader) = partition.leader else {
                 self.laws.tally.sometimes(Sometimes::LostAndKnown);
@@ -232,7 +251,7 @@ impl World {
             let Some(found) = process.partition(*at) else { continue };
             let start = found.log().start_offset();
             let judged = match process.contents(*at) {
-                Ok(_) if self.laws.is_compacted(*at) => self.laws.compacted(leader, found),
+                Ok(_) if self.laws.is_compacted(*at) => self.laws.compacted(leader, found).map(drop),
                 Ok(contents) => self.laws.settled(*at, start, &[(leader, contents)]),
                 Err(text) => Err(text),
             };
@@ -245,22 +264,26 @@ impl World {
     }
 
     fn judge_compacted(&self, at: TopicPartition, partition: &Partition) -> Result<(), String> {
+        let (mut tables, mut start) = (Vec::new(), 0);
         for id in &partition.hosts().collect::<Vec<_>>() {
             let node = self.nodes.get(id);
             let found = node.and_then(|node| node.process.as_ref()).and_then(|process| process.partition(at));
+            start = start.max(found.map_or(0, |found| found.log().start_offset()));
             match found.map(|found| self.laws.compacted(*id, found)) {
-                // Injected damage that no read had met before. Reporting it is correct.
+                // Injected damage for which there is no sound copy. Reporting it is correct.
                 Some(Err(text))
                     if node.is_some_and(|node| node.tainted && node.damaged.contains(&at))
                         && text.contains("damage") => {}
-                Some(judged) => judged?,
+                Some(table) => tables.push((*id, table?)),
                 None => return Err(format!("broker {id} does not run")),
             }
         }
-        Ok(())
+        tables.iter_mut().for_each(|(_, table)| table.retain(|_, (offset, _)| *offset >= start));
+        let differing = tables.windows(2).find(|pair| pair[0].1 != pair[1].1);
+        holds(Law::LatestValuesStay, differing.is_none(), || format!("{at}: these tables differ: {differing:?}"))
     }
 
-    fn judge(&mut self) -> Result<(), String> {
+    pub(super) fn judge(&mut self) -> Result<(), String> {
         if !self.is_settled() {
             return Err(Law::EverythingHeals.broken(format!(
                 "not healed after {} ms; {}",
@@ -280,7 +303,7 @@ impl World {
                 let process = process.ok_or_else(|| format!("broker {id} does not run"))?;
                 start = start.max(process.partition(*at).map_or(0, |p| p.log().start_offset()));
                 match process.contents(*at) {
-                    // Injected damage that no read had met before. Reporting it is correct.
+                    // Injected damage for which there is no sound copy. Reporting it is correct.
                     Err(text)
                         if node.is_some_and(|n| n.tainted && n.damaged.contains(at)) && text.contains("damage") => {}
                     contents => replicas.push((*id, contents?)),

@@ -538,7 +538,7 @@ impl World {
     /// Faults end: ways open, disks are well, and whoever is down starts.
     pub(super) fn heal(&mut self) -> Result<(), String> {
         self.count_felt();
-        self.end_outage()?;
+        self.end_outages(Millis::MAX)?;
         while self.add_broker() {}
         self.healed_at = self.now;
         self.net.heal();

@@ -1,8 +1,8 @@
 //! The features that a run may have on top of its basic plan: workloads, operators' commands, disasters, and circumstances
 //! that provoke a rare race.
 //!
-//! Each feature is drawn from a random stream of its own. A link and a backup bring their own applications and laws, and displace the
-//! features that need those of a core run. All other combinations occur. Features only change the plan.
+//! Each feature is drawn from a random stream of its own. A link and a backup bring their own applications and laws, and meet the
+//! features of core runs only if the run is mixed. Features only change the plan.
 
 use super::backed::add_backup;
 use super::buggify::Point;
@@ -70,6 +70,8 @@ planted::listed! {
         CoreFaults,
         /// A link or a backup has some of its rarer commands, applications and disasters.
         Variations,
+        /// Clusters with a link or a backup also have the plain clients and the features of core runs.
+        Mixed,
         /// Brokers scrub their logs, and mend damage from other replicas.
         Mending,
         /// Disks are damaged and replaced, and objects of a backup are damaged and lost.
@@ -143,7 +145,7 @@ impl Feature {
             Self::Balancer | Self::SiteFaults | Self::GreyFailures | Self::MirrorBackup | Self::WholeRestore => 40,
             Self::LossPolicy | Self::Observers | Self::LeaderLocality | Self::Demotions => 25,
             Self::Groups | Self::Retention | Self::TopicChanges | Self::CoreFaults => 30,
-            Self::Transactions | Self::Compaction | Self::Clone => 25,
+            Self::Transactions | Self::Compaction | Self::Clone | Self::Mixed => 25,
             Self::Recoveries | Self::Backup | Self::Damage => 15,
             Self::Link | Self::Mending => 10,
             Self::Hopeless
@@ -159,25 +161,25 @@ impl Feature {
     fn needs(self) -> &'static [Self] {
         match self {
             Self::MirrorBackup | Self::TopicChanges => &[Self::Link],
-            Self::CoreFaults | Self::Variations => &[Self::Link, Self::Backup],
+            Self::CoreFaults | Self::Variations | Self::Mixed => &[Self::Link, Self::Backup],
             Self::WholeRestore | Self::Clone => &[Self::Backup, Self::MirrorBackup],
             _ => &[],
         }
     }
 
-    /// Whether it occurs only in core runs, or never in them. None: in both.
+    /// Whether it belongs to core runs, or never occurs in them. None: it belongs to all runs.
     fn is_core(self) -> Option<bool> {
         match self {
             Self::Link | Self::Backup | Self::MirrorBackup | Self::WholeRestore | Self::Clone => Some(false),
-            Self::TopicChanges | Self::CoreFaults | Self::Variations => Some(false),
+            Self::TopicChanges | Self::CoreFaults | Self::Variations | Self::Mixed => Some(false),
             Self::Mending => None,
             Self::Damage | Self::Recoveries | Self::Moves | Self::Demotions | Self::LaggingControllers => None,
             _ => Some(true),
         }
     }
 
-    /// Whether one run can have both.
-    pub(super) fn goes_with(self, other: Self) -> bool {
+    /// Whether a run can have both without being mixed.
+    fn goes_with(self, other: Self) -> bool {
         self.is_core().zip(other.is_core()).is_none_or(|(one, other)| one == other)
     }
 
@@ -196,7 +198,8 @@ impl Feature {
             Self::Mending => saw(Sometimes::DamageMended),
             Self::Damage => tally.wiped > 0 || saw(Sometimes::DamageFound) || saw(Sometimes::DamagedObjectFound),
             Self::Groups => saw(Sometimes::GroupRebalanced) && saw(Sometimes::OffsetCommitted),
-            Self::Transactions => saw(Sometimes::TransactionCommitted),
+            Self::Mixed => saw(Sometimes::MixedRunEnded),
+            Self::Transactions => saw(Sometimes::TransactionCommitted) || saw(Sometimes::CutWithinTransaction),
             Self::Compaction => saw(Sometimes::SegmentCompacted),
             Self::Retention => saw(Sometimes::RetentionRan),
             Self::DeleteRecords => saw(Sometimes::RecordsDeleted),
@@ -237,7 +240,10 @@ impl Feature {
                 super::backed::add_variations(plan);
             }
             Self::CoreFaults => add_points(plan, &mut rng),
+            Self::Mixed => super::mixed::add_clients(plan),
             Self::Groups => add_groups(plan, basic, &mut rng),
+            // A link and a backup have their pipelines instead.
+            Self::Transactions if !plan.is_core() => {}
             Self::Transactions => {
                 (plan.load.transactions, plan.load.consumers, plan.faults_from_ms) = (3, 2, TOPICS_EXIST_MS);
                 for name in [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, LEDGER] {
@@ -245,21 +251,7 @@ impl Feature {
                 }
             }
             Self::Compaction => add_compaction(plan),
-            Self::Retention => {
-                for (place, topic) in plan.topics.iter_mut().take(basic).enumerate() {
-                    if place == 0 || rng.chance(60) {
-                        topic.configs.insert("retention.bytes".to_owned(), rng.between(16_384, 40_000).to_string());
-                    }
-                }
-                for name in [LEDGER, TABLE] {
-                    let mut rng = stream(plan.seed, &format!("retention of {name}"));
-                    if rng.chance(70) {
-                        set(plan, name, "retention.bytes", &rng.between(16_384, 40_000).to_string());
-                    }
-                }
-                add_retention_by_time(plan);
-                allow_trimming(plan);
-            }
+            Self::Retention => add_retention(plan, basic, &mut rng),
             Self::DeleteRecords => {
                 (plan.load.deletes, plan.load.consumers) = (true, plan.load.consumers.max(1));
                 allow_trimming(plan);
@@ -371,8 +363,25 @@ fn set(plan: &mut Plan, topic: &str, key: &str, value: &str) {
     }
 }
 
+fn add_retention(plan: &mut Plan, basic: usize, rng: &mut Random) {
+    for (place, topic) in plan.topics.iter_mut().take(basic).enumerate() {
+        if place == 0 || rng.chance(60) {
+            topic.configs.insert("retention.bytes".to_owned(), rng.between(16_384, 40_000).to_string());
+        }
+    }
+    for name in [LEDGER, TABLE] {
+        let mut rng = stream(plan.seed, &format!("retention of {name}"));
+        if rng.chance(70) && plan.may_expire(name) {
+            set(plan, name, "retention.bytes", &rng.between(16_384, 40_000).to_string());
+        }
+    }
+    add_retention_by_time(plan);
+    allow_trimming(plan);
+}
+
 fn add_retention_by_time(plan: &mut Plan) {
-    for topic in plan.topics.iter_mut().filter(|topic| !topic.name.starts_with("__")) {
+    let whole = plan.clone();
+    for topic in plan.topics.iter_mut().filter(|it| !it.name.starts_with("__") && whole.may_expire(&it.name)) {
         let mut rng = stream(plan.seed, &format!("retention time of {}", topic.name));
         if rng.chance(30) {
             topic.configs.insert("retention.ms".to_owned(), rng.between(3_000, 20_000).to_string());
@@ -433,8 +442,12 @@ impl Selection {
         };
         let mut features = self.with.clone();
         features.extend(self.with.iter().filter_map(|feature| lacks_basis(*feature, &self.with)));
+        if self.with.iter().any(|one| self.with.iter().any(|other| !one.goes_with(*other))) {
+            features.insert(Feature::Mixed);
+        }
         for feature in Feature::ALL.into_iter().filter(|feature| !self.without.contains(feature) && is_drawn(feature)) {
-            if lacks_basis(feature, &features).is_none() && features.iter().all(|other| other.goes_with(feature)) {
+            let fits = features.contains(&Feature::Mixed) || features.iter().all(|other| other.goes_with(feature));
+            if lacks_basis(feature, &features).is_none() && fits {
                 features.insert(feature);
             }
         }
@@ -449,6 +462,7 @@ impl Selection {
         for feature in self.features(seed) {
             feature.add_to(&mut plan, basic);
             feature.add_faults_to(&mut plan);
+            plan.link.iter_mut().for_each(|link| link.vary_for(feature));
         }
         plan
     }
@@ -476,14 +490,15 @@ impl Plan {
     }
 }
 
-/// For each pair of features that go together, the number of runs in which both did their work.
+/// For each pair of features, the number of runs in which both did their work.
 #[derive(Debug, Clone)]
 pub(super) struct Pairs(BTreeMap<(Feature, Feature), u64>);
 
 impl Pairs {
     pub(super) fn among(features: &[Feature]) -> Self {
         let pairs = features.iter().flat_map(|a| features.iter().map(move |b| (*a, *b)));
-        Self(pairs.filter(|(a, b)| a < b && a.goes_with(*b)).map(|pair| (pair, 0)).collect())
+        let mixes = features.contains(&Feature::Mixed);
+        Self(pairs.filter(|(a, b)| a < b && (mixes || a.goes_with(*b))).map(|pair| (pair, 0)).collect())
     }
 
     pub(super) fn missing(&self) -> Vec<(Feature, Feature)> {
@@ -506,7 +521,8 @@ impl Pairs {
         for feature in rng.shuffled(&Feature::ALL) {
             let lacks_partner =
                 chosen.iter().any(|other| missing.contains(&(feature.min(*other), feature.max(*other))));
-            if lacks_partner && chosen.len() < COMBINED_MAX && chosen.iter().all(|other| other.goes_with(feature)) {
+            let fits = !a.goes_with(b) || chosen.iter().all(|other| other.goes_with(feature));
+            if lacks_partner && chosen.len() < COMBINED_MAX && fits {
                 chosen.insert(feature);
             }
         }
@@ -536,16 +552,21 @@ mod tests {
         let drawn = |selection: Selection| (1..=SEEDS).map(|seed| selection.features(seed)).collect::<Vec<_>>();
         let (all, core) = (drawn(Selection::default()), drawn(Selection { without: BASES.into(), with: [].into() }));
         let based = drawn(Selection { with: BASES.into(), without: [].into() });
+        let mixed = drawn(Selection { with: [BASES[0], BASES[1], Feature::Mixed].into(), without: [].into() });
         for (a, b) in Pairs::among(&Feature::ALL).missing() {
-            let is_based = !(a.needs().is_empty() && b.needs().is_empty());
-            let drawn = if is_based {
+            let is_mixed = !a.goes_with(b);
+            let is_based = is_mixed || !(a.needs().is_empty() && b.needs().is_empty());
+            let drawn = if is_mixed {
+                &mixed
+            } else if is_based {
                 &based
             } else if BASES.contains(&a) {
                 &all
             } else {
                 &core
             };
-            let percent = |it: Feature| if is_based && BASES.contains(&it) { 100 } else { it.percent() };
+            let is_forced = |it: Feature| (is_based && BASES.contains(&it)) || (is_mixed && it == Feature::Mixed);
+            let percent = |it: Feature| if is_forced(it) { 100 } else { it.percent() };
             let found = drawn.iter().filter(|features| features.contains(&a) && features.contains(&b)).count() as u64;
             let expected = SEEDS * percent(a) * percent(b) / 10_000;
             let is_near = found.abs_diff(expected) <= 5 * expected.isqrt();

@@ -13,8 +13,7 @@ use protocol::metadata::names::LINKS_TOPIC;
 use std::sync::Arc;
 
 const ASKS_EVERY_MS: Millis = 500;
-/// The rate of the slowest clock that a plan may have, in thousandths. A bound or an RPO lasts that much longer on it.
-pub(super) const SLOWEST_CLOCK: Millis = 960;
+
 /// An age passes through several clocks, each of which counts whole milliseconds.
 const ROUNDING_MS: Millis = 5;
 /// How far two wall clocks may differ without being noticed. A successor takes the age of a cut from the wall clock.
@@ -57,6 +56,8 @@ pub(super) struct Health {
     pub(super) mirrored_before: Option<(Millis, Arc<[String]>)>,
     /// What was committed before this time can be restored.
     pub(super) stored_before: Option<Millis>,
+    /// The rate of the slowest clock of both linked clusters, in thousandths.
+    pub(super) slowest_clock: Option<u64>,
 }
 
 impl World {
@@ -89,6 +90,7 @@ impl World {
         let west = self.plan.link.as_ref().map(|link| &link.west.faults);
         let may_differ = west.into_iter().chain([&self.plan.faults]).any(|it| it.contains_key(&Fault::WallClockJump));
         let slack_ms = ROUNDING_MS + if may_differ { WALL_CLOCKS_DIFFER_MS } else { 0 };
-        stated_at.saturating_sub(rpo_ms.saturating_mul(1_000).div_ceil(SLOWEST_CLOCK) + slack_ms)
+        let slowest = self.health.slowest_clock.unwrap_or_else(|| self.plan.slowest_clock());
+        stated_at.saturating_sub(rpo_ms.saturating_mul(1_000).div_ceil(slowest) + slack_ms)
     }
 }

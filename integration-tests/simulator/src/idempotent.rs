@@ -10,6 +10,7 @@ use super::world::World;
 use broker_replica::input::Acks;
 use protocol::error::ErrorCode;
 use protocol::ids::TopicPartition;
+use protocol::metadata::features::Feature;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Kafka's `max.in.flight.requests.per.connection`.
@@ -54,7 +55,8 @@ impl World {
         self.read_answers()?;
         let pause = self.rng.between(100, 400);
         self.after(pause, Event::Idempotent);
-        let Some((at, to)) = self.any_leader() else { return Ok(()) };
+        let is_offered = self.quorum.image.cluster.allows(Feature::IdempotentProducers);
+        let Some((at, to)) = self.any_leader().filter(|_| is_offered) else { return Ok(()) };
         let mut delay = 1;
         for (place, batch) in self.fill_window(at).into_iter().enumerate() {
             // The connection breaks.
@@ -73,8 +75,7 @@ impl World {
     /// Checks that a healed cluster acknowledges the batches that are left.
     pub(super) fn empty_windows(&mut self) -> Result<(), String> {
         let until = self.now + self.plan.heal_ms;
-        let oldest = |world: &Self, at| Some((at, world.idempotent.windows.get(&at)?.batches.front()?.sequence));
-        while let Some((at, sequence)) = self.partitions().into_iter().find_map(|(at, _)| oldest(self, at)) {
+        while let Some((at, sequence)) = self.unanswered_batch() {
             holds(Law::EverythingHeals, self.now < until, || {
                 format!("{at} never takes the idempotent batch {sequence}")
             })?;
@@ -83,10 +84,17 @@ impl World {
         Ok(())
     }
 
+    /// A partition that has to take a batch yet, and the sequence number of that.
+    pub(super) fn unanswered_batch(&self) -> Option<(TopicPartition, i32)> {
+        let oldest = |at| Some((at, self.idempotent.windows.get(&at)?.batches.front()?.sequence));
+        self.partitions().into_iter().find_map(|(at, _)| oldest(at))
+    }
+
     /// The first partition of some topic with its leader, by the image of some broker.
     fn any_leader(&mut self) -> Option<(TopicPartition, Who)> {
         let ids: Vec<_> = self.nodes.keys().copied().collect();
-        let (asked, planned) = (*self.rng.one_of(&ids), self.rng.one_of(&self.plan.topics));
+        let topics = self.plan.plain_topics();
+        let (asked, planned) = (*self.rng.one_of(&ids), self.rng.one_of(&topics));
         let topic = self.process(asked)?.image().topics.by_name(&planned.name).filter(|topic| !topic.is_internal())?;
         let leader = self.process(topic.partition(0)?.leader?)?;
         Some((TopicPartition { topic: topic.id, partition: 0 }, leader.who()))
@@ -119,7 +127,7 @@ impl World {
                 }
                 Answer::Refused(ErrorCode::OutOfOrderSequence) if was_oldest => {
                     let what = || format!("{at} refuses {batch:?} as out of order");
-                    holds(Law::StoredOnceInOrder, self.laws.is_given_up(at), what)?;
+                    holds(Law::StoredOnceInOrder, self.laws.may_have_lost(at), what)?;
                     *window = Window { epoch: window.epoch + 1, ..Window::default() };
                 }
                 _ => {}

@@ -3,7 +3,7 @@
 //! Each of them is added to whatever cluster the plan has, so they also meet clusters that they do not suit.
 
 use super::draw::stream;
-use super::drills::DRILL_MS_MIN;
+use super::drills::{APPLICATIONS_RESUME_IN_MS, DRILL_MS_MIN};
 use super::faults::Fault;
 use super::plan::{Drill, Plan};
 use super::sites::area;
@@ -34,7 +34,11 @@ pub(super) fn add_layout(plan: &mut Plan, rng: &mut Random) {
     }
     let fault = *rng.one_of(&Fault::DRILLS);
     let one_broker_down = fault.is_loss_of_site() && rng.chance(40);
-    plan.drills.push(Drill { fault, lasts_ms: DRILL_MS_MIN, one_broker_down });
+    if plan.is_core() {
+        let is_long = fault != Fault::AllDisksSlow && stream(plan.seed, "long drill").chance(25);
+        let lasts_ms = DRILL_MS_MIN + if is_long { APPLICATIONS_RESUME_IN_MS } else { 0 };
+        plan.drills.push(Drill { fault, lasts_ms, one_broker_down });
+    }
 }
 
 pub(super) fn add_balancer(plan: &mut Plan, rng: &mut Random) {

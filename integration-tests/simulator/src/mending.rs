@@ -4,9 +4,14 @@
 //! Never: decides what is damaged, or which bytes a log may take.
 
 use super::buggify::Point;
+use super::disks::FIRST_BATCH_AT;
+use super::laws::{Law, holds};
 use super::sometimes::Sometimes;
+use super::twists::Twist;
+use super::wire::{Ask, ToBroker};
 use super::world::World;
 use broker_engine::partition::end_of;
+use broker_replica::read::FetchQuery;
 use log::{Flaw, Log, Patch};
 use protocol::ids::{BrokerId, TopicPartition};
 use std::ops::Range;
@@ -22,6 +27,66 @@ impl World {
             let patches = self.nodes[&id].damaged.iter().flat_map(|at| self.fetch_patches(id, *at)).collect();
             self.nodes.entry(id).and_modify(|node| node.monitor.patches = patches);
         }
+    }
+
+    /// Flips a bit in the oldest segment of a replica, while all other replicas are sound.
+    pub(super) fn rot(&mut self) {
+        if !self.plan.twists.contains(&Twist::BitsRot) {
+            return;
+        }
+        let partitions = self.partitions();
+        for (at, state) in self.rng.shuffled(&partitions) {
+            if state.isr.len() < 2 || state.isr.iter().any(|id| self.nodes.get(id).is_none_or(|node| node.tainted)) {
+                continue;
+            }
+            let id = *self.rng.one_of(&state.isr);
+            let Some(node) = self.nodes.get_mut(&id) else { continue };
+            let Some(process) = &node.process else { continue };
+            let segments = process.log_of(at).map(Log::segments).unwrap_or_default();
+            let [oldest, _, ..] = &segments[..] else { continue };
+            let path = process.dir_of(at).join(format!("{:020}.log", oldest.base));
+            if node.disk.flip(&path, FIRST_BATCH_AT + self.rng.below(oldest.bytes.max(1)), 0).is_ok() {
+                self.trace.note(self.now, Some(id), format_args!("a bit flips in {}", path.display()));
+                node.latent = true;
+                node.damaged.insert(at);
+                return self.taint(id);
+            }
+        }
+    }
+
+    /// In a healed cluster, reads the damage that is left, until each such replica is replaced by a copy of a sound one.
+    pub(super) fn repair_damage(&mut self) -> Result<(), String> {
+        let until = self.now + self.plan.heal_ms;
+        while let Some((id, at, offset)) = self.repairable_damage() {
+            let what = || format!("{at}: broker {id} stays damaged at {offset}; {}", self.unsettled());
+            holds(Law::EverythingHeals, self.now < until, what)?;
+            self.laws.tally.sometimes(Sometimes::LatentDamageRead);
+            self.nodes.values_mut().flat_map(|node| &mut node.process).for_each(|process| process.stop_mending());
+            let query = FetchQuery {
+                offset,
+                leader_epoch: None,
+                last_fetched_epoch: None,
+                from_replica: true,
+                stable_only: false,
+            };
+            self.next_op += 1;
+            let ask = ToBroker::Ask { op: self.next_op, at, ask: Ask::Read { query, max_bytes: 1 << 20 } };
+            self.to_broker(id, self.nodes[&id].life, 1, ask);
+            self.go(self.now + 2_000)?;
+            while self.now < until && !self.is_settled() {
+                self.go(self.now + 200)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A replica and an offset that it cannot read, while a member of the ISR can read everything.
+    fn repairable_damage(&self) -> Option<(BrokerId, TopicPartition, u64)> {
+        self.partitions().into_iter().find_map(|(at, state)| {
+            let mut hit = state.hosts().filter(|id| self.nodes.get(id).is_some_and(|node| node.damaged.contains(&at)));
+            let found = hit.find_map(|id| Some((id, at, self.read_log(id, at, first_unreadable)??)))?;
+            state.isr.iter().any(|id| self.read_log(*id, at, first_unreadable) == Some(None)).then_some(found)
+        })
     }
 
     fn write_patches(&mut self, id: BrokerId) {
@@ -50,6 +115,15 @@ impl World {
         let log = self.process(id)?.partition(at)?.log();
         Some(self.nodes[&id].disk.unhooked(|| read(log)))
     }
+}
+
+fn first_unreadable(log: &Log) -> Option<u64> {
+    let mut next = log.start_offset();
+    while next < log.end_offset() {
+        let Ok(bytes) = log.read(next, 1 << 20, log.end_offset(), true) else { return Some(next) };
+        next = end_of(&bytes)?;
+    }
+    None
 }
 
 fn flaws(log: &Log) -> Vec<Flaw> {

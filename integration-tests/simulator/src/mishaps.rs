@@ -10,11 +10,11 @@ use super::twists::Twist;
 use super::world::World;
 use log::storage::Storage;
 use log::storage::memory::{self, Call, MemStorage, Op};
-use protocol::ids::BrokerId;
+use protocol::ids::{BrokerId, TopicPartition};
 use std::io;
-use std::path::Path;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// Lets a disk take so many more changes, and none after them. Returns a flag that says when one was refused.
 ///
@@ -31,16 +31,27 @@ fn stop_changes(disk: &MemStorage, taken: u64, power: bool) -> Arc<AtomicBool> {
     flag
 }
 
-/// Makes one later call fail or, given a bit, one later read flip it. Returns a flag that says when that has happened.
-fn spoil_one(disk: &MemStorage, skip: u64, bit: Option<u64>) -> Arc<AtomicBool> {
-    let (calls, sprung) = (AtomicU64::new(0), Arc::new(AtomicBool::new(false)));
+/// Makes one later call fail or, given a bit, one later read flip it. Returns a cell that gets the path of that call.
+fn spoil_one(disk: &MemStorage, skip: u64, bit: Option<u64>) -> Arc<OnceLock<PathBuf>> {
+    let (calls, sprung) = (AtomicU64::new(0), Arc::new(OnceLock::new()));
     let flag = sprung.clone();
     disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
         let strikes = (bit.is_none() || call.op == Op::Read) && calls.fetch_add(1, Ordering::Relaxed) == skip;
-        sprung.fetch_or(strikes, Ordering::Relaxed);
+        if strikes {
+            sprung.get_or_init(|| call.path.to_owned());
+        }
         strikes.then(|| bit.map_or_else(|| memory::Fault::Fail(io::Error::other(SICK)), memory::Fault::Flip))
     })));
     flag
+}
+
+/// Whether a file is the last segment of a partition, or belongs to the journal.
+fn may_have_last_write(disk: &MemStorage, path: &Path, at: TopicPartition) -> bool {
+    let is_segment = |path: &Path| path.extension().is_some_and(|extension| extension == "log");
+    let dir = path.parent().filter(|dir| dir.ends_with(format!("{}-{}", at.topic, at.partition)));
+    let is_last =
+        |dir| disk.files_below(dir).unwrap_or_default().iter().all(|it| !is_segment(it) || it.as_path() <= path);
+    path.starts_with(Path::new(ROOT).join("journal")) || (is_segment(path) && dir.is_some_and(is_last))
 }
 
 impl World {
@@ -92,17 +103,24 @@ impl World {
             let sprung = spoil_one(&self.nodes[&id].disk, self.rng.below(if bit.is_some() { 60 } else { 200 }), bit);
             let started = start(self);
             self.nodes[&id].disk.set_hook(None);
-            if sprung.load(Ordering::Relaxed) {
-                self.spoiled_start(id, bit.is_some());
+            if let Some(path) = sprung.get() {
+                self.spoiled_start(id, path, bit.is_some());
             }
             match started {
-                Err(_) if sprung.load(Ordering::Relaxed) || self.nodes[&id].may_not_start => {
+                Err(_) if sprung.get().is_some() || self.nodes[&id].may_not_start || self.nodes[&id].is_squeezed => {
                     self.nodes[&id].disk.kill_process()
                 }
                 started => return started,
             }
         }
-        match start(self) {
+        let mut started = start(self);
+        if let Some(why) = started.as_ref().err().filter(|why| self.nodes[&id].is_squeezed && why.contains("space")) {
+            self.trace.note(self.now, Some(id), format_args!("gets room: {why}"));
+            self.nodes[&id].disk.kill_process();
+            self.disk_well(id, true);
+            started = start(self);
+        }
+        match started {
             Err(why) if self.nodes[&id].may_not_start => {
                 self.trace.note(self.now, Some(id), format_args!("gets a new disk: {why}"));
                 self.format(id);
@@ -112,13 +130,15 @@ impl World {
         }
     }
 
-    fn spoiled_start(&mut self, id: BrokerId, is_flip: bool) {
+    fn spoiled_start(&mut self, id: BrokerId, path: &Path, is_flip: bool) {
         let what = if is_flip { Sometimes::StartMisread } else { Sometimes::CallFailedInStart };
-        self.trace.note(self.now, Some(id), format_args!("{what:?}"));
+        self.trace.note(self.now, Some(id), format_args!("{what:?} in {}", path.display()));
         self.laws.tally.sometimes(what);
         self.taint(id);
         if let Some(node) = self.nodes.get_mut(&id).filter(|_| is_flip) {
-            node.torn.extend(self.quorum.image.topics.replicas_on(id));
+            let topics = &self.quorum.image.topics;
+            let hosted = topics.replicas_on(id).chain(topics.deleted_replicas_on(id));
+            node.torn.extend(hosted.filter(|at| may_have_last_write(&node.disk, path, *at)));
         }
     }
 
@@ -143,8 +163,8 @@ impl World {
             _ => ("flipped", node.disk.flip(&path, position, 0).map(drop)),
         };
         let topics = &self.quorum.image.topics;
-        node.torn.extend(topics.replicas_on(id).chain(topics.deleted_replicas_on(id)));
-        node.damaged.extend(&node.torn);
+        node.damaged.extend(topics.replicas_on(id).chain(topics.deleted_replicas_on(id)));
+        node.torn.extend(node.damaged.iter().filter(|at| may_have_last_write(&node.disk, &path, **at)));
         (node.latent, node.may_not_start) = (true, node.may_not_start || !is_of_log);
         self.trace.note(self.now, Some(id), format_args!("{} is {what} at {position}", path.display()));
         self.laws.tally.saw_if(done.is_ok(), Sometimes::StoppedBrokerDamaged);

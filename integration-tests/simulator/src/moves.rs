@@ -29,7 +29,7 @@ impl World {
         let numbers: Vec<u32> = (0..u32::try_from(topic.partitions.len()).unwrap_or(0)).collect();
         let partition = *self.rng.one_of(&numbers);
         let mut replicas = usize::from(topic.replication_factor);
-        if Point::SingleReplicaMoves.is_on(self.plan.buggify) && self.plan.is_core() && self.rng.chance(30) {
+        if Point::SingleReplicaMoves.is_on(self.plan.buggify) && self.plan.has_plain_clients() && self.rng.chance(30) {
             replicas = if replicas > 1 && self.risk_single_copy() { 1 } else { 2 };
         } else if replicas >= 2 && self.rng.chance(25) {
             replicas = *self.rng.one_of(&[(replicas - 1).max(2), replicas + 1]);

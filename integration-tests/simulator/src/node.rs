@@ -100,6 +100,8 @@ pub(super) struct Node {
     pub(super) down_until: Millis,
     /// No room for records until then.
     pub(super) full_until: Millis,
+    /// Meanwhile another program takes whatever the broker frees, its reserve too.
+    pub(super) is_squeezed: bool,
     /// High watermarks that processes here have remembered, newest last. No write of them is durable.
     pub(super) remembered: Arc<Remembered>,
     /// The fault that a call to the disk will meet, and whether it has.
@@ -143,6 +145,7 @@ impl Node {
             hangs_until: 0,
             down_until: 0,
             full_until: 0,
+            is_squeezed: false,
             topics_to_rejoin: None,
             remembered: Arc::default(),
             armed: None,
@@ -170,6 +173,12 @@ impl Node {
         Some(Snapshot { disk: self.disk.fork(), remembered, under, counter })
     }
 
+    pub(super) fn squeeze(&self) {
+        if self.is_squeezed {
+            self.disk.set_capacity(Some(self.disk.used()));
+        }
+    }
+
     /// Calls to the disk do what they should.
     pub(super) fn unhook(&mut self) {
         self.disk.set_hook(None);
@@ -182,7 +191,7 @@ impl Node {
         self.remembered = Arc::default();
         (self.copy, self.torn) = (None, BTreeSet::new());
         (self.latent, self.is_from_snapshot, self.may_not_start) = (false, false, false);
-        self.armed = None;
+        (self.armed, self.is_squeezed) = (None, false);
         let storage: Arc<dyn Storage> = Arc::new(self.disk.clone());
         let identity = Identity { cluster_id: cluster, node_id: self.id.0, role: Role::Broker, directory };
         DataDir::format(&storage, Path::new(ROOT), &identity).expect("an empty simulated disk can be formatted");

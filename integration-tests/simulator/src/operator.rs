@@ -148,6 +148,7 @@ impl World {
     /// What operators do once a second.
     pub(super) fn operator(&mut self) -> Result<(), String> {
         self.after(1_000, Event::Operator);
+        self.upgrade();
         self.want_topics();
         self.adopt_renamed_topics();
         self.untaint();
@@ -159,6 +160,9 @@ impl World {
             return self.recover_unclean();
         }
         self.weaken_flush_policies();
+        if self.twists(Twist::RashElections, 70) {
+            self.elect_rashly();
+        }
         if self.twists(Twist::PoliciesChange, 20) {
             self.change_policy();
         }
@@ -217,7 +221,7 @@ impl World {
     }
 
     fn change_policy(&mut self) {
-        let name = self.rng.one_of(&self.plan.topics).name.clone();
+        let name = self.rng.one_of(&self.plan.plain_topics()).name.clone();
         let (key, values) = match name.as_str() {
             TABLE => ("cleanup.policy", ["delete", "compact", "compact,delete"]),
             name if name == LEDGER || name.starts_with("__") => return,
@@ -244,7 +248,7 @@ impl World {
     }
 
     fn administer(&mut self) {
-        let plans = self.plan.topics.clone();
+        let plans = self.plan.plain_topics();
         let topic = self.rng.one_of(&plans).clone();
         match self.rng.below(7) {
             0 => {
@@ -309,6 +313,23 @@ impl World {
             && partition.hosts().all(|id| is_gone(id) || self.quorum.image.brokers.is_active(id))
     }
 
+    /// Makes any replica the leader of each partition that has none, whatever is lost by that.
+    fn elect_rashly(&mut self) {
+        for (at, state) in self.partitions().into_iter().filter(|(_, state)| state.leader.is_none()) {
+            let Some(topic) = self.quorum.image.topics.get(at.topic) else { continue };
+            let request = wire::ElectLeadersRequest {
+                topic: topic.name.clone(),
+                partition: at.partition.into(),
+                unclean: true,
+                now: true,
+                chosen: broker_wire(Some(*self.rng.one_of(&state.replicas))).into(),
+                ..Default::default()
+            };
+            self.laws.allow_unclean_election(at);
+            self.operate(request);
+        }
+    }
+
     /// Asks for unclean elections, some time after the faults. A partition of a topic that does not sync may have no replica
     /// left that is known to be complete. If it has one, the controllers must have elected that by now.
     fn recover_unclean(&mut self) -> Result<(), String> {
@@ -321,6 +342,11 @@ impl World {
             let strict = self.plan.topics.iter().any(|p| p.name == topic.name && p.is_sync());
             for (number, p) in (0u32..).zip(topic.partitions.iter()) {
                 let at = protocol::ids::TopicPartition { topic: topic.id, partition: number };
+                let strict = strict && !self.laws.is_in_doubt(at);
+                let is_wiped_out = self.was_any_destroyed(&p.electable().collect::<Vec<_>>())
+                    && self.laws.has_lost_a_disk(at)
+                    && p.elr.iter().all(|id| self.gone.contains(id));
+                let strict = strict && !is_wiped_out;
                 if p.leader.is_none() && (!strict || !self.laws.has_acked(at)) {
                     let able = |b: &&BrokerId| image.brokers.get(**b).is_some_and(|b| b.is_active() && b.proved);
                     let able = p.isr.iter().chain(&p.elr).find(able);

@@ -4,6 +4,7 @@ use broker_engine::fatal::Fatal;
 use broker_engine::partition::io::{
     IsrProposal, Need, PartitionInstance, PartitionIo, PushedBatches, RegistryEntry, Subscription,
 };
+use broker_engine::partition::{CutStep, Partition};
 use broker_engine::shard::core::CoreIo;
 use broker_engine::time::clocks::WallTime;
 use broker_replica::Checkpoint;
@@ -33,6 +34,7 @@ pub(super) enum Out {
     Moved(TopicPartition, Checkpoint),
     SetAside(TopicPartition),
     Removed(TopicPartition),
+    Lent(TopicPartition),
     Compact(PartitionInstance, Box<Compaction>),
     Fatal(String),
 }
@@ -50,6 +52,9 @@ pub(super) struct Outbox {
     pub(super) credits: bool,
     /// A scrubber mends the damage that reads find.
     pub(super) mends: bool,
+    pub(super) lends: bool,
+    /// The partitions that another thread has, each with the outcome of its step once that is taken.
+    pub(super) lent: BTreeMap<TopicPartition, (Box<Partition>, Option<CutStep>)>,
     /// What the coordinator of links has granted the process.
     pub(super) permits: BTreeMap<LinkId, Option<LinkPermit>>,
 }
@@ -63,6 +68,8 @@ impl Outbox {
             wall: WallTime::exactly(0),
             credits: true,
             mends: false,
+            lends: false,
+            lent: BTreeMap::new(),
             permits: BTreeMap::new(),
         }
     }
@@ -91,6 +98,15 @@ impl PartitionIo for Outbox {
 
     fn repair(&mut self, _: TopicPartition, _: &log::Damage) -> bool {
         self.mends
+    }
+
+    fn can_lend(&self) -> bool {
+        self.lends
+    }
+
+    fn lend(&mut self, partition: Box<Partition>) {
+        self.out.push(Out::Lent(partition.at()));
+        self.lent.insert(partition.at(), (partition, None));
     }
 
     fn wall_ms(&self) -> i64 {

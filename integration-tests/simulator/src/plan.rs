@@ -243,6 +243,11 @@ impl Plan {
         self.backup.iter_mut().chain(self.link.iter_mut().flat_map(|link| &mut link.west.backup))
     }
 
+    /// The rate of its slowest clock in thousandths, and at most 1,000. A bound or an RPO lasts that much longer on it.
+    pub(super) fn slowest_clock(&self) -> u64 {
+        self.clocks.iter().copied().fold(1_000, u64::min)
+    }
+
     pub(super) fn has_topic(&self, name: &str) -> bool {
         self.topics.iter().any(|topic| topic.name == name)
     }
@@ -263,20 +268,19 @@ impl Plan {
     fn validate(&self) -> Result<(), String> {
         self.validate_cluster()?;
         self.link.iter().try_for_each(|link| link.validate(self)).map_err(|error| format!("link: {error}"))?;
-        if self.is_core() {
+        if self.has_plain_clients() {
             within("load.pause_ms", self.load.pause_ms, 5..=DURATION_MAX_MS)?;
             within("load.producers", self.load.producers.into(), 1..=100)?;
             within("load.consumers", self.load.consumers.into(), 0..=100)?;
             within("load.transactions", self.load.transactions as u64, 0..=100)?;
-        } else {
-            let LoadPlan { producers, consumers, transactions, .. } = self.load;
-            let lengths = [transactions, self.groups.len(), self.drills.len(), self.twists.len()];
-            if (producers, consumers, lengths) != (0, 0, [0; 4]) {
-                return Err(
-                    "a plan with a link or a backup can have no clients in load, no groups, no drills and no twists"
-                        .into(),
-                );
-            }
+        } else if self.load.consumers > 0 || self.load.admin_ms.is_some() || self.groups.len() + self.twists.len() > 0 {
+            return Err("load.producers is 0, but consumers, admin_ms, groups and twists need one".into());
+        }
+        if self.is_mixed() {
+            within("the number of topics for plain clients", self.plain_topics().len() as u64, 1..=100)?;
+        }
+        if !self.is_core() && self.load.transactions + self.drills.len() > 0 {
+            return Err("a plan with a link or a backup can have neither load.transactions nor drills".into());
         }
         let for_groups = self.groups.iter().map(|_| OFFSETS_TOPIC);
         let for_transactions = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, LEDGER].into_iter();
@@ -303,7 +307,7 @@ impl Plan {
             }
         }
         within("the number of clocks", self.clocks.len() as u64, nodes..=nodes)?;
-        let is_slow = self.is_core() && self.clocks.iter().all(|rate| *rate <= 1_000);
+        let is_slow = self.clocks.iter().all(|rate| *rate <= 1_000);
         let slowest = if is_slow { SLOWEST_LEASE_CLOCK } else { 960 };
         self.clocks.iter().try_for_each(|rate| within("a rate in clocks", *rate, slowest..=1_040))?;
         within("rtt_ms", self.rtt_ms, 1..=1_000)?;
@@ -356,7 +360,7 @@ mod tests {
             ("link_at_ms = ", "link_at_ms = 99", "link: link_at_ms is"),
             ("store_delay_ms = ", "store_delay_ms = 999", "link: west: backup: store_delay_ms is"),
             ("name = \"input\"", "name = \"other\"", "topics lacks input"),
-            ("producers = 0", "producers = 1", "no clients in load"),
+            ("producers = 0", "producers = 1", "load.pause_ms is 0"),
             ("buggify = [", "buggify = [\"nothing\", ", "nothing"),
         ] {
             let error = Plan::from_toml(&text.replace(right, wrong)).expect_err(wrong);

@@ -1,7 +1,7 @@
 //! The loss of all controllers with their disks, after which an operator begins a new incarnation of the cluster from a
 //! broker's metadata.
 //!
-//! This file chooses moments at which the outcome can be judged, and restarts all nodes. The product makes the first image.
+//! This file chooses the image that survives, and restarts all nodes. The product makes the first image.
 
 use super::counters::KnownDisks;
 use super::laws::at_risk_in_recovery;
@@ -9,31 +9,87 @@ use super::sometimes::Sometimes;
 use super::told::Told;
 use super::twists::Twist;
 use super::world::World;
-use protocol::ids::BrokerId;
+use controller::decide::limits::COMPARISON_WAIT_MS;
+use protocol::ids::{BrokerEpoch, BrokerId, Millis};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::recovery::{begin_again, next_incarnation};
 use protocol::metadata::topics::Partition;
+
+/// The most batches that an old copy of the metadata lacks.
+const LOST_BATCHES_MAX: u64 = 30;
+
+/// How long brokers stay away that have failed together with the controllers. Elections do not wait for so long.
+const AWAY_MS: Millis = COMPARISON_WAIT_MS + 10_000;
 
 impl World {
     /// Draws whether the controllers are lost now, and if so recovers them. Returns whether that happened.
     pub(super) fn controllers_lost(&mut self) -> Result<bool, String> {
         let is_hasty = self.twists(Twist::HastyRecoveries, 70);
-        // With two data centres, the operator answers an outage with a failover.
-        let waits = self.outage.is_some() && (!is_hasty || self.plan.needs_failover());
+        let waits = !self.outages.is_empty() && !is_hasty;
         if !self.rng.chance(self.plan.recovery_percent) || waits {
             return Ok(false);
         }
-        let running = self.nodes.values().filter_map(|node| node.process.as_ref());
-        let images = running.map(|process| process.image()).filter(|image| comparable(image, &self.quorum.image));
-        let best = images.clone().max_by_key(|image| image.batch_no);
-        let chosen = if is_hasty { images.min_by_key(|image| image.batch_no) } else { best };
-        let Some(newest) = chosen.filter(|image| !self.endangers_coordinators(image)).cloned() else {
-            return Ok(false);
+        let survivor =
+            if self.twists(Twist::LossyRecoveries, 80) { self.old_copy() } else { self.running_copy(is_hasty) };
+        if let Some(survivor) = &survivor
+            && self.twists(Twist::LossyRecoveries, 50)
+        {
+            self.lose_complete_replicas(survivor)?;
+        }
+        self.recover_from(survivor)
+    }
+
+    /// Takes away the brokers with all records of some partition, so that one which has left its ISR since `survivor` can win.
+    fn lose_complete_replicas(&mut self, survivor: &MetadataImage) -> Result<(), String> {
+        let at_risk = at_risk_in_recovery(&self.quorum.image, survivor);
+        let complete: Vec<_> = at_risk.into_values().filter(|trusted| !trusted.is_empty()).collect();
+        for id in self.rng.shuffled(&complete).pop().unwrap_or_default() {
+            self.laws.tally.sometimes(Sometimes::RecoveryWithoutCompleteReplica);
+            self.hold_down(id, self.now + AWAY_MS)?;
+        }
+        Ok(())
+    }
+
+    /// Recovers the controllers from the oldest image that lacks only anchors and terms of the backup, leaders and in-sync replicas.
+    /// Returns whether that happened, which takes an anchor to lose.
+    pub(super) fn lose_anchors(&mut self) -> Result<bool, String> {
+        let newest = &self.quorum.image;
+        let fits = |image: &&MetadataImage| {
+            let mut amended = (*image).clone();
+            amended.backup.anchors.clone_from(&newest.backup.anchors);
+            amended.backup.terms.clone_from(&newest.backup.terms);
+            comparable(&amended, newest) && !self.endangers_coordinators(image)
         };
-        self.laws
-            .tally
-            .saw_if(best.is_some_and(|best| best.batch_no > newest.batch_no), Sometimes::RecoveryPassedOverImage);
-        self.laws.tally.saw_if(self.outage.is_some(), Sometimes::RecoveryInOutage);
+        let oldest = self.quorum.images.iter().rev().take_while(fits).last();
+        self.recover_from(
+            oldest.filter(|it| it.backup.anchors != newest.backup.anchors && self.outages.is_empty()).cloned(),
+        )
+    }
+
+    /// Recovers the controllers from an image that lacks steps of the link's switches, with their rewinds and configs. Returns whether
+    /// that happened.
+    pub(super) fn lose_switches(&mut self) -> Result<bool, String> {
+        let newest = &self.quorum.image;
+        let kept = |image: &MetadataImage| {
+            let link = image.links.iter().next().map(|it| (it.terms.clone(), it.access.suspended.acls.clone()));
+            (link, image.access.authorizer.fingerprint())
+        };
+        let fits = |image: &&MetadataImage| {
+            let mut amended = (*image).clone();
+            (amended.links, amended.configs) = (newest.links.clone(), newest.configs.clone());
+            kept(image) == kept(newest) && comparable(&amended, newest) && !self.endangers_coordinators(image)
+        };
+        let older = self.quorum.images.iter().rev().take_while(fits).filter(|image| image.links != newest.links);
+        let older: Vec<_> = older.filter(|_| self.outages.is_empty()).collect();
+        let survivor = self.rng.shuffled(&older).pop().cloned();
+        self.recover_from(survivor)
+    }
+
+    fn recover_from(&mut self, survivor: Option<MetadataImage>) -> Result<bool, String> {
+        let Some(newest) = survivor else { return Ok(false) };
+        let (tally, is_in_outage) = (&mut self.laws.tally, !self.outages.is_empty());
+        tally.saw_if(is_in_outage, Sometimes::RecoveryInOutage);
+        tally.saw_if(is_in_outage && self.plan.needs_failover(), Sometimes::RecoveryWithOneOfTwoSites);
         let incarnation = next_incarnation(newest.cluster.incarnation, self.rng.number());
         let first = begin_again(&newest, incarnation, 3);
         let lost = self.quorum.committed().0 - newest.batch_no.0;
@@ -50,7 +106,33 @@ impl World {
             self.restart_itself(id)?;
         }
         self.forget_controllers();
+        self.work.end_without_topics(&self.quorum.image);
         Ok(true)
+    }
+
+    /// The image of a running broker that lacks only changes of leaders and in-sync replicas.
+    fn running_copy(&mut self, is_hasty: bool) -> Option<MetadataImage> {
+        let running = self.nodes.values().filter_map(|node| node.process.as_ref());
+        let images = running.map(|process| process.image()).filter(|image| comparable(image, &self.quorum.image));
+        let best = images.clone().max_by_key(|image| image.batch_no)?;
+        let chosen = if is_hasty { images.min_by_key(|image| image.batch_no)? } else { best };
+        if self.endangers_coordinators(chosen) {
+            return None;
+        }
+        self.laws.tally.saw_if(best.batch_no > chosen.batch_no, Sometimes::RecoveryPassedOverImage);
+        Some(chosen.clone())
+    }
+
+    /// An earlier image of this incarnation, as a broker that was down has it on its disk.
+    fn old_copy(&mut self) -> Option<MetadataImage> {
+        let (newest, lacks) = (&self.quorum.image, usize::try_from(self.rng.between(1, LOST_BATCHES_MAX)).ok()?);
+        let from = self.quorum.images.len().saturating_sub(lacks + 1);
+        let old = self.quorum.images[from..].iter().find(|it| it.cluster.incarnation == newest.cluster.incarnation)?;
+        let (tally, now) = (&mut self.laws.tally, places(newest));
+        tally.saw_if(old.configs != newest.configs, Sometimes::RecoveryLostConfig);
+        tally.saw_if(registrations(old) != registrations(newest), Sometimes::RecoveryLostRegistration);
+        tally.saw_if(places(old).iter().any(|topic| !now.contains(topic)), Sometimes::RecoveryLostMoveOrDeletion);
+        Some(old.clone())
     }
 
     /// A broker has met a new incarnation of the cluster.
@@ -63,29 +145,61 @@ impl World {
         self.stopped(id, false)
     }
 
-    /// Whether a recovery from this image could lose records of coordinators, a link or a backup. The controllers are not lost at
-    /// such a moment, because the laws cannot tell what may be forgotten then.
+    /// Whether a recovery from this image could lose records of coordinators, a link or a backup. Only
+    /// [`Twist::LossyRecoveries`] does that.
     fn endangers_coordinators(&self, survivor: &MetadataImage) -> bool {
         let at_risk = at_risk_in_recovery(&self.quorum.image, survivor);
-        let mut topics = at_risk.iter().filter_map(|at| survivor.topics.get(at.topic));
+        let mut topics = at_risk.keys().filter_map(|at| survivor.topics.get(at.topic));
         topics.any(|topic| !self.plan.is_core() || topic.is_internal())
     }
 }
 
-/// Whether an image differs from the newest one only in leaders and in-sync replicas. Anything else that a recovery loses, an
-/// operator would have to create again, and a broker whose registration is lost cannot prove its restart.
+fn registrations(image: &MetadataImage) -> Vec<(BrokerId, BrokerEpoch, bool)> {
+    image.brokers.iter().map(|b| (b.id, b.epoch, b.proved)).collect()
+}
+
+fn places(image: &MetadataImage) -> Vec<(String, Vec<[Vec<BrokerId>; 4]>)> {
+    let of = |p: &Partition| [&p.replicas, &p.adding, &p.removing, &p.observers].map(Clone::clone);
+    image.topics.iter().map(|t| (format!("{} {:?}", t.id, t.state), t.partitions.iter().map(of).collect())).collect()
+}
+
+/// Whether an image differs from the newest one only in leaders and in-sync replicas.
 fn comparable(image: &MetadataImage, newest: &MetadataImage) -> bool {
-    let brokers = |image: &MetadataImage| image.brokers.iter().map(|b| (b.id, b.epoch, b.proved)).collect::<Vec<_>>();
-    let places = |image: &MetadataImage| -> Vec<(String, Vec<[Vec<BrokerId>; 4]>)> {
-        let of = |p: &Partition| [&p.replicas, &p.adding, &p.removing, &p.observers].map(Clone::clone);
-        image
-            .topics
-            .iter()
-            .map(|t| (format!("{} {:?}", t.id, t.state), t.partitions.iter().map(of).collect()))
-            .collect()
-    };
-    image.cluster.is_formed()
+    image.cluster.incarnation == newest.cluster.incarnation
         && (&image.configs, &image.links, &image.backup) == (&newest.configs, &newest.links, &newest.backup)
-        && brokers(image) == brokers(newest)
+        && registrations(image) == registrations(newest)
         && places(image) == places(newest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::draw::{basic_plan, durable_topic};
+    use crate::laws::Law;
+    use crate::plan::{MAIN, Plan};
+    use crate::trace::{Detail, Trace};
+    use broker_engine::partition::set_aside::dismiss;
+
+    #[test]
+    fn the_records_of_a_topic_that_a_recovery_has_lost_must_be_reported() {
+        let plan = Plan {
+            brokers: vec![0; 3],
+            controllers: vec![0; 3],
+            clocks: vec![1_000; 6],
+            buggify: 0,
+            faults_from_ms: 40_000,
+            topics: vec![durable_topic(MAIN, 1)],
+            ..basic_plan(1)
+        };
+        let mut world = World::new(plan, Trace::new("", Detail::None));
+        world.begin();
+        assert_eq!(world.go(8_000), Ok(()));
+        let survivor = world.quorum.images.iter().rfind(|image| image.topics.by_name(MAIN).is_none()).cloned();
+        assert_eq!((world.recover_from(survivor), world.go(18_000)), (Ok(true), Ok(())));
+        let node = &world.nodes[&BrokerId(1)];
+        assert_eq!(world.laws.judge_strays(node), Ok(()));
+        dismiss(node.process.as_ref().expect("it has restarted").data()).expect("its disk is sound");
+        let broken = world.laws.judge_strays(node).err().and_then(|text| Law::named_in(&text));
+        assert_eq!(broken, Some(Law::LostRecordsAreSetAside));
+    }
 }

@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// The seeds with which [`combine_features`] may try. They are beyond those that `.ci/run` runs.
-const SEEDS_FOR_PAIRS: Range<u64> = 1_000_001..1_000_201;
+const SEEDS_FOR_PAIRS: Range<u64> = 1_000_001..1_000_401;
 
 /// Where the plan for a seed comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]

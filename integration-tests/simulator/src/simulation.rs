@@ -7,6 +7,7 @@ use super::cluster::Cluster;
 use super::laws::Law;
 use super::linked::{Pair, Side};
 use super::plan::Plan;
+use super::sometimes::Sometimes;
 use super::tally::Tally;
 use super::trace::{Detail, Trace};
 use protocol::ids::Millis;
@@ -27,6 +28,8 @@ pub(super) struct Simulation {
     pub(super) unlinked: Vec<Cluster>,
     /// What has happened in clusters that no longer run.
     pub(super) tally: Tally,
+    /// A stage has not ended, and a partition that it needs has no sound copy.
+    is_stuck: bool,
 }
 
 /// Runs a plan to its end.
@@ -41,6 +44,8 @@ pub fn run(plan: Plan) -> Result<Tally, String> {
 pub(super) fn run_aloud(plan: Plan, detail: Detail) -> Result<Tally, String> {
     let mut run = Simulation::new(plan, detail);
     let outcome = run.run_until_healed().and_then(|()| run.start_clone()).and_then(|()| run.restore_clusters());
+    let outcome = if run.is_stuck { run.judge_stuck() } else { outcome };
+    run.tally.saw_if(run.is_stuck, Sometimes::LostAndKnown);
     outcome.map_err(|text| format!("seed {} at {} ms: {text}", run.plan.seed, run.now))?;
     run.shut_down();
     Ok(Tally { simulated_ms: run.now, ..run.tally })
@@ -50,7 +55,15 @@ impl Simulation {
     pub(super) fn new(plan: Plan, detail: Detail) -> Self {
         let link = plan.link.clone().map(|link| Pair::new(&plan, link, detail));
         let only = link.is_none().then(|| Cluster::start(plan.clone(), Trace::new("", detail)));
-        Self { plan, detail, now: 1, link, unlinked: only.into_iter().collect(), tally: Tally::default() }
+        Self {
+            plan,
+            detail,
+            now: 1,
+            link,
+            unlinked: only.into_iter().collect(),
+            tally: Tally::default(),
+            is_stuck: false,
+        }
     }
 
     /// The faults, the healing, and the verdict on what is left.
@@ -66,7 +79,9 @@ impl Simulation {
         // A mirror has no complete cut until it has caught up, and over a slow WAN it does that only once applications have stopped.
         self.finish_link()?;
         self.heal_backups()?;
-        self.finish_backups()
+        self.finish_backups()?;
+        self.finish_mixed()?;
+        self.end_link()
     }
 
     /// All clusters, those of the link first.
@@ -121,10 +136,12 @@ impl Simulation {
 
     /// Goes on until nothing is amiss any more. The law is broken if that takes too long.
     pub(super) fn wait_for(&mut self, law: Law, amiss: impl Fn(&mut Self) -> Option<String>) -> Result<(), String> {
-        let until = self.now + HEALS_IN_MS;
+        let patience_ms = if self.plan.is_mixed() { self.plan.heal_ms } else { HEALS_IN_MS };
+        let until = self.now + patience_ms;
         while let Some(what) = amiss(self) {
             if self.now >= until {
-                return Err(law.broken(format!("after {HEALS_IN_MS} ms, {what}")));
+                self.is_stuck = law != Law::MirrorGivesNoRight && self.lacks_last_copy();
+                return Err(law.broken(format!("after {patience_ms} ms, {what}")));
             }
             self.go(self.now + LOOK_MS)?;
         }

@@ -1,4 +1,4 @@
-//! Faults of whole data centres, and which controllers have a majority meanwhile. One outage goes on at a time.
+//! Faults of whole data centres, and which controllers have a majority meanwhile.
 //!
 //! With two data centres neither half has a majority. The operator then declares one of them lost, and the other goes on in a new
 //! incarnation. The lost half keeps running on its old metadata, if it runs at all, until the outage ends.
@@ -8,6 +8,7 @@ use super::faults::Fault;
 use super::network::Site;
 use super::sometimes::Sometimes;
 use super::told::Told;
+use super::twists::Twist;
 use super::wire::Event;
 use super::world::World;
 use protocol::ids::{BrokerId, Millis};
@@ -30,6 +31,7 @@ pub(super) struct Outage {
     until: Millis,
     /// When the operator will declare the data centre lost.
     failover_at: Option<Millis>,
+    has_failed_over: bool,
 }
 
 /// The name of a data centre in localities and configs.
@@ -47,14 +49,14 @@ impl World {
         self.plan.racks.get(self.net.broker(id).0).copied().unwrap_or(id.0)
     }
 
-    fn controllers_in(&self, dc: u32) -> Vec<usize> {
+    pub(super) fn controllers_in(&self, dc: u32) -> Vec<usize> {
         (0..self.quorum.members.len()).filter(|c| self.net.dc(self.net.controller(*c)) == dc).collect()
     }
 
     /// Whether a connection has stalled because one of its directions has been blocked for long. Shorter splits let messages through in the
     /// other direction, which is the harder case for safety.
     pub(super) fn has_stalled(&self, a: Site, b: Site) -> bool {
-        self.outage.is_some_and(|outage| outage.since + WINDOW_LASTS_MS <= self.now)
+        self.outages.iter().any(|outage| outage.since + WINDOW_LASTS_MS <= self.now)
             && !self.net.connects(a, b, self.now)
     }
 
@@ -76,21 +78,29 @@ impl World {
         }
     }
 
-    /// Begins an outage, unless one is going on or the cluster has one data centre only. Returns whether it counts as a fault already:
+    /// Begins an outage, unless another one rules it out or the cluster has one data centre only. Returns whether it counts as a fault already:
     /// a split counts once it has held up a message.
     pub(super) fn begin_outage(&mut self, fault: Fault, dc: u32, until: Millis) -> Result<bool, String> {
         let other_dcs: Vec<u32> = self.plan.first_brokers().iter().copied().filter(|other| *other != dc).collect();
-        if self.outage.is_some() || other_dcs.is_empty() {
+        let is_free = self.outages.is_empty()
+            || (self.twists(Twist::OutagesOverlap, 100) && self.outages.iter().all(|it| it.dc != dc));
+        if !is_free || other_dcs.is_empty() {
             return Ok(false);
         }
         let failover_at = Some(self.now + FAILOVER_AFTER_MS).filter(|at| *at < until && self.plan.needs_failover());
-        self.outage = Some(Outage { dc, since: self.now, until, failover_at });
+        self.laws.tally.saw_if(!self.outages.is_empty(), Sometimes::OutagesOverlapped);
+        self.outages.push(Outage { dc, since: self.now, until, failover_at, has_failed_over: false });
         failover_at.into_iter().chain([until]).for_each(|at| self.at(at, Event::Outage));
         self.laws.tally.sometimes(Sometimes::SiteOutage);
         self.trace.note(self.now, None, format_args!("{}: {} until {until}", fault.name(), area(dc)));
         let (here, mut there): (Vec<Site>, Vec<Site>) = self.net.sites().partition(|site| self.net.dc(*site) == dc);
         match fault {
-            Fault::SiteKilled => self.kill_site(dc, until)?,
+            Fault::SiteKilled => {
+                self.kill_site(dc, until)?;
+                if self.twists(Twist::SitesDestroyed, 60) {
+                    self.destroy_disks(dc);
+                }
+            }
             Fault::SiteFrozen => self.freeze_site(dc, until),
             Fault::SitesSplit | Fault::SitesSplitOneWay => {
                 let other = *self.rng.one_of(&other_dcs);
@@ -150,16 +160,16 @@ impl World {
         }
     }
 
-    /// Does what is due in the present outage.
+    /// Does what is due in the present outages. Nobody fails over to a data centre that has one itself.
     pub(super) fn outage_goes_on(&mut self) -> Result<(), String> {
-        match self.outage {
-            Some(Outage { until, .. }) if until <= self.now => self.end_outage(),
-            Some(outage) if outage.failover_at == Some(self.now) => {
-                self.outage = Some(Outage { failover_at: None, ..outage });
-                self.fail_over(outage.dc, outage.until)
-            }
-            _ => Ok(()),
+        self.end_outages(self.now)?;
+        let [outage] = &mut self.outages[..] else { return Ok(()) };
+        if outage.failover_at.take_if(|at| *at == self.now).is_none() {
+            return Ok(());
         }
+        outage.has_failed_over = true;
+        let Outage { dc, until, .. } = *outage;
+        self.fail_over(dc, until)
     }
 
     /// `seawall dc failover`. Every committed batch needed a controller of each half, so the survivors have them all.
@@ -189,12 +199,12 @@ impl World {
         Ok(())
     }
 
-    /// After a failover, the controllers of the lost data centre join again, and its brokers restart in the new incarnation.
-    pub(super) fn end_outage(&mut self) -> Result<(), String> {
-        let Some(Outage { dc, .. }) = self.outage.take() else { return Ok(()) };
-        if self.quorum.members.iter().all(|member| member.is_voter) {
-            return Ok(());
-        }
+    /// Ends the outages that last no longer than this. After a failover, the controllers of the lost data centre join again, and its
+    /// brokers restart in the new incarnation.
+    pub(super) fn end_outages(&mut self, by: Millis) -> Result<(), String> {
+        let returning = self.outages.iter().find(|outage| outage.until <= by && outage.has_failed_over).copied();
+        self.outages.retain(|outage| outage.until > by);
+        let Some(Outage { dc, .. }) = returning else { return Ok(()) };
         self.quorum.rejoin(self.timers);
         self.brokers_in(dc).into_iter().try_for_each(|id| self.restart_itself(id))
     }

@@ -9,6 +9,7 @@ use super::quorum::Answered;
 use super::sites::area;
 use super::sometimes::Sometimes;
 use super::told::Told;
+use super::twists::Twist;
 use super::wire::{Attempt, Event, MarkersAnswer, MarkersCall, Origin, ToBroker, ToController, Wish};
 use super::world::World;
 use broker_engine::partition::io::Subscription;
@@ -47,6 +48,11 @@ impl World {
                 let slow = if Point::SlowRegistry.is_on(self.plan.buggify) { 300 } else { 10 };
                 let delay = self.rng.between(1, slow);
                 self.to_broker(id, life, delay, ToBroker::Saved(replica, entry));
+            }
+            Out::Lent(at) => {
+                let most = *self.rng.one_of(&[5, 100, 1_500]);
+                let delay = self.rng.between(1, if self.faults { most } else { 5 });
+                self.to_broker(id, life, delay, ToBroker::Cut(at));
             }
             Out::Reply(..)
             | Out::DeleteReply(..)
@@ -233,7 +239,8 @@ impl World {
         let hurt = node.is_some_and(|n| n.tainted) && reason.contains("damage");
         let replaced = reason.contains("another process took this broker's place");
         // A new disk, while the process with the old one is still taken to be alive.
-        let other = node.is_some_and(|n| n.tainted) && reason.contains("DuplicateBroker");
+        let is_new = |n: &Node| self.quorum.image.brokers.get(id).is_some_and(|it| it.directories != [n.directory]);
+        let other = node.is_some_and(|n| n.tainted || is_new(n)) && reason.contains("DuplicateBroker");
         if !(failing || hurt || replaced || other) || reason.contains("below the high watermark") {
             return Err(Law::NobodyStops.broken(format!("broker {id} stopped: {reason}")));
         }
@@ -362,6 +369,7 @@ impl World {
             }
             ToController::Heartbeat { to, life, seq, heartbeat, report } => {
                 if let Some(report) = report {
+                    report.vitals.iter().for_each(|it| self.laws.troubles.hear(self.now, heartbeat.broker, it));
                     self.quorum.report(to, &heartbeat, *report, self.now);
                 }
                 self.heartbeat(to, life, seq, &heartbeat)
@@ -403,6 +411,14 @@ impl World {
             return self.to_broker(to.id, to.life, delay, ToBroker::MarkersWritten(Box::new(answer)));
         };
         let life = node.life;
+        if self.twists(Twist::LateMarkers, 20) {
+            self.laws.tally.sometimes(Sometimes::MarkerHeldUp);
+            let MarkersCall { from, at, coordinator, number, .. } = call;
+            let answer = MarkersAnswer { to: from, at, coordinator, number, outcome: Err(ErrorCode::Timeout) };
+            self.to_broker(from.id, from.life, delay, ToBroker::MarkersWritten(Box::new(answer)));
+            let later = delay + self.rng.between(1, 5_000);
+            return self.to_broker(to, life, later, ToBroker::WriteMarkers(Box::new(call)));
+        }
         // Where epochs rise, a marker may also come again at any time.
         let may_repeat = call.request.markers.iter().all(|marker| marker.transaction_version >= 2);
         if may_repeat && self.net.repeats(&mut self.rng) {

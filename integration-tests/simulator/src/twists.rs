@@ -51,6 +51,30 @@ planted::listed! {
         ApplicationsAreSplit,
         /// One data centre is in another region, and the round trip is not 20 ms.
         TwoRegions,
+        /// A recovery begins from an old copy of the metadata, and loses whatever has changed since.
+        LossyRecoveries,
+        /// During the faults, the operator elects uncleanly wherever a partition has no leader.
+        RashElections,
+        /// The cluster begins at an older `metadata.version`, which the operator raises in steps.
+        Upgrades,
+        /// Another program takes all free space of a disk, and sometimes that of the broker's reserve too.
+        DisksFillUp,
+        /// Another thread sets records aside and truncates the log, while the shard goes on.
+        PartitionsLent,
+        /// A leader checks that it has no successor before it tells a reader where its log ends.
+        EndsChecked,
+        /// Several data centres have outages at once.
+        OutagesOverlap,
+        /// A data centre that is killed comes back with empty disks.
+        SitesDestroyed,
+        /// In the end, a data centre or two brokers are lost for good, and nothing replaces them.
+        LostForGood,
+        /// After the healing, a bit flips in an old segment.
+        BitsRot,
+        /// A request for markers arrives seconds after its coordinator has given it up.
+        LateMarkers,
+        /// Producers give batches no timestamp, or one that is far in the past or the future.
+        WrongTimestamps,
     }
 }
 
@@ -67,8 +91,16 @@ impl Twist {
                 // The journal would have a second copy.
                 plan.buggify |= Point::NoJournal.bit();
             }
-            Self::DisksStayFull => add(Fault::FullDisk),
-            Self::ApplicationsAreSplit => add(Fault::Isolated),
+            Self::DisksStayFull | Self::DisksFillUp => add(Fault::FullDisk),
+            Self::RashElections => [Fault::Blackout, Fault::Isolated, Fault::Kill].into_iter().for_each(add),
+            Self::OutagesOverlap => [Fault::SiteKilled, Fault::SiteIsolated].into_iter().for_each(add),
+            Self::SitesDestroyed => add(Fault::SiteKilled),
+            Self::EndsChecked => plan.load.consumers = plan.load.consumers.max(2),
+            Self::LossyRecoveries => {
+                plan.recovery_percent = plan.recovery_percent.max(20);
+                (plan.load.admin_ms, plan.load.moves_ms) = (Some(3_000), Some(3_000));
+            }
+            Self::ApplicationsAreSplit | Self::PartitionsLent => add(Fault::Isolated),
             Self::TopicsRenamed | Self::SecondOffsets => plan.load.admin_ms = Some(3_000),
             Self::UnsyncedTransactions => plan.topics.push(topic(LOOSE, 1, 3, "os", 2)),
             Self::ManyRecoveries => {
@@ -98,7 +130,8 @@ impl Twist {
 }
 
 pub(super) fn add_twists(plan: &mut Plan) {
-    for twist in Twist::ALL {
+    let is_core = plan.is_core();
+    for twist in Twist::ALL.into_iter().filter(|twist| is_core || super::mixed::TWISTS.contains(twist)) {
         if stream(plan.seed, &format!("twist {twist:?}")).chance(PERCENT) {
             plan.twists.insert(twist);
             twist.prepare(plan);

@@ -84,8 +84,8 @@ pub(super) enum Answer {
     },
     /// How far the records go, and the epoch of the last batch. None: there are none.
     Records(Option<u64>, Option<LeaderEpoch>),
-    /// The records themselves, by offset. Applications get them in runs with a link.
-    Values(Vec<(u64, u64)>),
+    /// The records themselves, by offset, and how far they go. The applications of links and backups get this.
+    Values(Vec<(u64, u64)>, Option<u64>),
     Diverged(u64),
     Offset(u64),
     Confirmation(Option<Confirmation>),
@@ -182,6 +182,8 @@ pub(super) enum ToBroker {
         outcome: IsrOutcome,
     },
     RunFlush(u64),
+    /// The thread that has a lent partition takes its next step.
+    Cut(TopicPartition),
     /// A flush that is done is heard of.
     HearFlush(u64),
     Saved(PartitionInstance, RegistryEntry),
@@ -369,7 +371,7 @@ impl ToBroker {
             Self::Feed { .. } => 5,
             Self::Partition { .. } => 6,
             Self::IsrResult { .. } => 7,
-            Self::RunFlush(_) => 8,
+            Self::RunFlush(_) | Self::Cut(_) => 8,
             Self::Saved(..) => 9,
             Self::Ask { .. } => 10,
             Self::FeedBroke(..) => 11,

@@ -28,7 +28,7 @@ use broker_membership::lifecycle::rejoining::Rejoining;
 use broker_replica::input::Input;
 use protocol::error::ApiError;
 use protocol::ids::{BatchNo, BrokerId, Millis, TopicPartition};
-use protocol::metadata::record::{ClusterFormed, Fact, METADATA_VERSION_MAX};
+use protocol::metadata::record::{ClusterFormed, Fact};
 use protocol::rpc::commands::AdminOutcome;
 use protocol::timers::Timers;
 use std::cmp::Reverse;
@@ -108,10 +108,12 @@ pub(super) struct World {
     pub(super) spares: Vec<Node>,
     /// Brokers that are gone for good.
     pub(super) gone: BTreeSet<BrokerId>,
+    /// Brokers whose disks were destroyed with their data centre, until they have caught up.
+    pub(super) destroyed: BTreeSet<BrokerId>,
     /// The last plan of the balancer.
     pub(super) balancer: controller::decide::balance::Plan,
-    /// The fault of a whole data centre that is going on.
-    pub(super) outage: Option<Outage>,
+    /// The faults of whole data centres that are going on.
+    pub(super) outages: Vec<Outage>,
     /// When the last faults ended. `Millis::MAX` during a drill.
     pub(super) healed_at: Millis,
     /// What it exchanges with the other cluster, applications and the operator, in a run with a link or a backup.
@@ -131,7 +133,7 @@ impl World {
         let controllers = clocks.split_off(plan.brokers.len());
         let mut laws = laws_of(&plan, timers);
         let mut quorum = Quorum::new(timers, &controllers, plan.buggify);
-        let formed = ClusterFormed { cluster_id: cluster, incarnation: 1, metadata_version: METADATA_VERSION_MAX };
+        let formed = ClusterFormed { cluster_id: cluster, incarnation: 1, metadata_version: plan.first_version() };
         quorum.seed(vec![Fact::ClusterFormed(formed)], &mut laws);
         let ids = (1u32..).map(BrokerId).zip(clocks);
         let mut nodes: Vec<_> = ids.map(|(id, clock)| Node::new(id, cluster, uuid(&mut rng), clock)).collect();
@@ -140,6 +142,7 @@ impl World {
         let net = Network::new(plan.net.clone(), &plan.brokers, &plan.controllers);
         let (writers, readers) = (plan.load.producers, plan.load.consumers);
         let clients = (0..writers + readers).map(|n| Client::new(n >= writers)).collect();
+        let first_number = if plan.is_core() { 0 } else { super::mixed::CLIENT_NUMBERS };
         Self {
             outside: laws.is_linked.then(Outside::default),
             plan,
@@ -162,10 +165,10 @@ impl World {
             due: BTreeSet::new(),
             settling_writes: false,
             cluster,
-            values: 1,
+            values: first_number + 1,
             clients,
             ops: BTreeMap::new(),
-            next_op: 0,
+            next_op: first_number,
             members: Members::default(),
             work: Workers::default(),
             idempotent: Idempotent::default(),
@@ -177,8 +180,9 @@ impl World {
             slow_feeds: BTreeMap::new(),
             spares,
             gone: BTreeSet::new(),
+            destroyed: BTreeSet::new(),
             balancer: Default::default(),
-            outage: None,
+            outages: Vec::new(),
             healed_at: 0,
             commanded: Vec::new(),
             dying: None,
@@ -217,7 +221,7 @@ impl World {
         if self.plan.load.transactions > 0 {
             self.after(1_500, Event::Workers);
         }
-        if self.plan.is_core() && Point::PipelinedBatches.is_on(self.plan.buggify) {
+        if self.plan.has_plain_clients() && Point::PipelinedBatches.is_on(self.plan.buggify) {
             self.after(1_500, Event::Idempotent);
         }
         self.after(self.plan.faults_from_ms, Event::Nemesis);
@@ -327,6 +331,10 @@ impl World {
             buggify,
             is_linked: self.outside.is_some(),
             keeps_last_writes: !self.plan.twists.is_empty(),
+            has_reserve: self.plan.twists.contains(&Twist::DisksFillUp),
+            lends: self.plan.twists.contains(&Twist::PartitionsLent),
+            checks_ends: self.plan.twists.contains(&Twist::EndsChecked),
+            misdates: self.plan.twists.contains(&Twist::WrongTimestamps),
         };
         let mut process = self.start_process(setup)?;
         let sound = !self.nodes[&id].tainted;
@@ -351,7 +359,8 @@ impl World {
         let is_waited_for = self.is_waited_for(&message);
         let Some(node) = self.nodes.get_mut(&id).filter(|n| n.life == life) else { return Ok(()) };
         let Some(process) = node.process.as_mut() else { return Ok(()) };
-        let hangs_until = if matches!(message, ToBroker::RunFlush(_)) { node.hangs_until } else { 0 };
+        let hangs_until =
+            if matches!(message, ToBroker::RunFlush(_) | ToBroker::Cut(_)) { node.hangs_until } else { 0 };
         let wakes = node.frozen_until.max(hangs_until);
         if wakes > now {
             if node.frozen_until > now {
@@ -464,7 +473,7 @@ impl World {
             ToBroker::AskTransactions(question) => (question.asks, question.call),
             _ => return true,
         };
-        if let Some(outside) = &self.outside {
+        if let Some(outside) = self.outside.as_ref().filter(|_| !matches!(asks, Asks::Member(_))) {
             return outside.waited_for.contains(&call);
         }
         match asks {
@@ -498,6 +507,7 @@ impl World {
 
     fn quorum_turn(&mut self) -> Result<(), String> {
         self.count_felt();
+        self.nodes.values().for_each(Node::squeeze);
         self.find_majority();
         let answers = self.quorum.turn(self.now, &mut self.rng, &mut self.laws)?;
         self.laws.after_commits(self.now, &self.nodes)?;
@@ -534,7 +544,7 @@ fn laws_of(plan: &Plan, timers: Timers) -> Laws {
     laws.lease_bound_ms = (timers.lease_ms * 1_000).div_ceil(slowest);
     laws.is_linked = !plan.is_core();
     laws.lease_ms = timers.lease_ms;
-    laws.transactions.are_on = plan.load.transactions > 0;
+    laws.transactions.are_on = plan.load.transactions > 0 || laws.is_linked;
     if plan.twists.contains(&Twist::EveryFlushTried) {
         laws.try_all_power_cuts();
     }

@@ -5,10 +5,13 @@
 use super::cluster::Backed;
 use super::laws::{COPIER, PIPELINE};
 use super::offsets::commit_offset;
+use super::plan::SINGLE;
 use super::tasks::Port;
+use super::variations::Variation;
 use crate::linked::{is_linked, partitions_in};
-use crate::plan::{INPUT, LEDGER, TABLE};
+use crate::plan::{EVENTS, INPUT, LEDGER, LOOSE, TABLE};
 use crate::process::partition_of_name;
+use crate::sometimes::Sometimes;
 use crate::told::TransactionName;
 use crate::wire::{Answer, Ask, Asks, Heard, InTransaction, Question, ToBroker};
 use crate::workers::worker::{News, Piece, Says, Worker};
@@ -65,6 +68,10 @@ impl Backed {
         for (at, topic) in self.rng.shuffled(&outputs).into_iter().take(count) {
             let values = self.new_values();
             pieces.push_back(Piece::Batch { at, topic, values });
+        }
+        if self.plan.has(Variation::RiskyOutputs) {
+            let topic = (*self.rng.one_of(&[EVENTS, LOOSE, SINGLE])).to_owned();
+            pieces.extend(self.first_partition(&topic).map(|at| Piece::Batch { at, topic, values: self.new_values() }));
         }
         pieces.extend(next_position.map(|_| Piece::Offset));
         self.laws.transaction_begins(group, next_position, &pieces);
@@ -163,7 +170,7 @@ impl Application {
         let query =
             FetchQuery { offset, leader_epoch: None, last_fetched_epoch: None, from_replica: false, stable_only: true };
         match self.say(Says::Leader(input, Ask::Read { query, max_bytes: 8_192 })).await? {
-            Heard::Leader(Answer::Values(inputs)) => {
+            Heard::Leader(Answer::Values(inputs, _)) => {
                 Some(inputs.iter().take(INPUTS_MAX).next_back().map_or(offset, |(last, _)| last + 1))
             }
             _ => None,
@@ -174,7 +181,7 @@ impl Application {
 /// Writes to all partitions in turns, also to those of restored topics, and never gives a batch up.
 async fn produce(application: Application) {
     let port = &application.port;
-    let (mut id, mut partitions) = (None, BTreeMap::<TopicPartition, (i32, Option<Vec<u64>>)>::new());
+    let (mut id, mut partitions) = (None, BTreeMap::<TopicPartition, (i32, u64, Option<Vec<u64>>)>::new());
     application.begin().await;
     while application.goes_on().await {
         let drawn = port.with(move |run| {
@@ -185,20 +192,21 @@ async fn produce(application: Application) {
         });
         let Some((producer, at, new_values)) = drawn.await else { continue };
         id = Some(producer);
-        let (sequence, unanswered) = partitions.entry(at).or_default();
+        let (sequence, end, unanswered) = partitions.entry(at).or_default();
         let values = unanswered.get_or_insert(new_values).clone();
         let batch =
             InTransaction { producer: (producer, 0), sequence: *sequence, values: values.clone(), confirmation: None };
         match application.say(Says::Leader(at, Ask::Idempotent { batch, patience: LEADER_PATIENCE_MS })).await {
             Some(Heard::Leader(Answer::Written { base })) => {
                 (*sequence, *unanswered) = (*sequence + i32::try_from(values.len()).unwrap_or(0), None);
+                *end = base + values.len() as u64;
                 port.with(move |run| run.acknowledged(at, producer, base, &values)).await;
                 port.with(move |run| _ = run.failures.remove(&at)).await;
                 application.got_on().await;
             }
             Some(Heard::Leader(Answer::Refused(ErrorCode::OutOfOrderSequence))) => {
-                let sequence = *sequence;
-                port.with(move |run| run.refused_as_out_of_order(at, sequence)).await;
+                let (sequence, end) = (*sequence, *end);
+                port.with(move |run| run.refused_as_out_of_order(at, sequence, end)).await;
                 (id, partitions) = (None, BTreeMap::new());
             }
             _ => port.with(move |run| run.failures.entry(at).or_default().push(run.world.now)).await,
@@ -210,12 +218,22 @@ async fn produce(application: Application) {
 async fn pipe(application: Application, number: usize) {
     let (port, (input, _)) = (&application.port, application.begin().await);
     let name = TransactionName { number: 0, id: number, worker: 0 };
-    let mut worker =
-        Worker::new(name, application.name.clone(), number.is_multiple_of(2), (INPUT.to_owned(), input.topic.0));
+    let start =
+        || Worker::new(name, application.name.clone(), number.is_multiple_of(2), (INPUT.to_owned(), input.topic.0));
+    let mut worker = start();
     let (mut position, mut next_position, mut reads) = (0, None, false);
     loop {
         let group = application.name.clone();
-        let offsets = port.with(move |run| partition_of_name(run.image(), OFFSETS_TOPIC, &group)).await;
+        let looked = port.with(move |run| {
+            let dies = run.plan.has(Variation::PipelinesDie) && run.world.faults && run.rng.chance(1);
+            run.saw_if(dies, Sometimes::PipelineReplaced);
+            (partition_of_name(run.image(), OFFSETS_TOPIC, &group), dies)
+        });
+        let (offsets, dies) = looked.await;
+        if dies {
+            port.rest(0, 3_000).await;
+            (worker, reads) = (start(), false);
+        }
         let index = offsets.and_then(|at| i32::try_from(at.partition).ok()).unwrap_or_default();
         let says = worker.says(&transactions::Partition { topic: OFFSETS_TOPIC.to_owned(), topic_id: None, index });
         let Some(says) = says.filter(|_| !reads) else {

@@ -48,6 +48,8 @@ const LINKS_PATIENCE_MS: Millis = 2_000;
 const BROKEN_AFTER_MS: Millis = 2_000;
 /// The longest time that a slow request waits for its turn.
 const SLOW_MS: Millis = 400;
+/// A cut that has taken this long may have outlasted its hold, or the wait for the markers of a commit.
+const LATE_STEP_MS: Millis = 950;
 
 /// What the tasks of one broker process share.
 #[derive(Clone)]
@@ -99,8 +101,13 @@ impl Broker {
         self.port.here(|process, _| process.shard().image().clone())
     }
 
+    /// The image, once it has all that the controllers have committed by now.
+    pub(super) async fn newest_image(&self) -> Result<Arc<MetadataImage>, ApiError> {
+        self.image_with(self.port.with(|run| run.image().batch_no.0).await).await
+    }
+
     /// The image, once it has this batch.
-    pub(super) async fn image_with(&self, batch_no: u64) -> Result<Arc<MetadataImage>, ApiError> {
+    async fn image_with(&self, batch_no: u64) -> Result<Arc<MetadataImage>, ApiError> {
         let until = self.port.now_ms() + OWN_PATIENCE_MS;
         while self.port.now_ms() < until {
             let image = self.image().await;
@@ -123,8 +130,30 @@ impl Broker {
         Ok(archive)
     }
 
-    /// Gives up on a broker that is fenced, which may still carry the request out.
+    /// Also tells the laws of whatever may make a cut inexact.
     pub(super) async fn ask(&self, to: BrokerId, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
+        let (step, matters, compares) = match &request.request {
+            Some(Request::Cut(cut)) => (Some(cut.step()), true, false),
+            Some(Request::Upload(upload)) => (None, false, upload.partitions.iter().any(|it| it.compared.is_some())),
+            other => (None, !matches!(other, Some(Request::Seal(_) | Request::Keep(_))), false),
+        };
+        drop(self.port.with(move |run| {
+            if step == Some(Step::Hold) {
+                run.laws.troubles.held_at = run.world.now;
+            }
+        }));
+        let outcome = self.await_response(to, request).await;
+        let is_trouble = compares || (matters && outcome.is_err());
+        drop(self.port.with(move |run| {
+            let is_late = step.is_some() && run.world.now >= run.laws.troubles.held_at + LATE_STEP_MS;
+            run.laws.troubles.note_if(is_trouble || is_late, run.world.now);
+            run.saw_if(compares && !run.image().backup.anchors.is_empty(), Sometimes::ComparedSinceAnchor);
+        }));
+        outcome
+    }
+
+    /// Gives up on a broker that is fenced, which may still carry the request out.
+    async fn await_response(&self, to: BrokerId, request: BrokerRequest) -> Result<BrokerResponse, ApiError> {
         let (from, until) = (self.id, self.port.now_ms() + PATIENCE_MS);
         let gone = || ApiError::new(ErrorCode::NotReachable, format!("broker {to} is gone"));
         let mut response = self.port.ask(move |run, reply| run.carry_request((from, to), request, reply));
@@ -148,7 +177,11 @@ impl Broker {
             run.world.ask(from, command, Origin::Outside(from, number));
             run.after(OWN_PATIENCE_MS, move |run| drop(run.commands.remove(&number)));
         });
-        outcome.await.unwrap_or_else(|| Err(unanswered("the controller")))
+        let outcome = outcome.await.unwrap_or_else(|| Err(unanswered("the controller")));
+        let is_unheard =
+            outcome.as_ref().is_err_and(|it| matches!(it.code, ErrorCode::Timeout | ErrorCode::NotController));
+        drop(self.port.with(move |run| run.laws.troubles.note_if(is_unheard, run.world.now)));
+        outcome
     }
 
     pub(super) async fn describe_links(&self) -> Result<DescribeLinksResponse, ApiError> {

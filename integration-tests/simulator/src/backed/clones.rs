@@ -4,11 +4,17 @@
 //! have its own records. The copy is made by running the plan once more, which gives the same disks and metadata.
 
 use super::cluster::Backed;
+use super::plan::HOUR_MS;
+use super::variations::Variation;
 use crate::draw::stream;
 use crate::laws::Law;
 use crate::simulation::Simulation;
 use crate::sometimes::Sometimes;
 use crate::trace::{Detail, Trace};
+use protocol::ids::Millis;
+
+/// For how long both take writes before a late clone reaches the store, at least.
+const APART_MS: Millis = 5_000;
 
 impl Simulation {
     /// Clones one of the clusters whose plan asks for it.
@@ -25,16 +31,20 @@ impl Simulation {
         run.laws.cuts.open(run.bucket.objects.clone(), run.plan.keys(), history);
         (run.rng, run.world.rng) = (stream(rng.number(), "run"), stream(rng.number(), "world"));
         run.tasks.reseed(stream(rng.number(), "tasks"));
+        let is_late = run.plan.has(Variation::LateClone);
         for place in [clone, original] {
             let run = self.backed(place);
             (run.is_quiet, run.laws.cuts.is_shared) = (false, true);
             run.start_producers();
             // If the original was stopped for the copy, the clone may be the faster one.
-            if place == clone || rng.chance(50) {
+            if (place == clone && !is_late) || rng.chance(50) {
                 run.world.healed_at = run.world.now;
                 let brokers: Vec<_> = run.world.nodes.keys().copied().collect();
                 brokers.into_iter().try_for_each(|id| run.world.kill(id, false))?;
             }
+        }
+        if is_late {
+            self.admit_late(clone, original)?;
         }
         self.wait_for(Law::CutsResume, |all| {
             let is_noticed = all.backed(original).has_halted() || all.backed(clone).has_halted();
@@ -42,15 +52,32 @@ impl Simulation {
         })?;
         self.tally.sometimes(Sometimes::CloneNoticed);
         self.unlinked.pop().iter_mut().for_each(|clone| clone.report_to(&mut self.tally));
-        let since = self.now;
+        self.resume_cuts(original, self.now)?;
+        self.finish_backups()
+    }
+
+    /// Waits for a complete cut from after this time. The operator takes the history over if the original has halted.
+    fn resume_cuts(&mut self, original: usize, since: Millis) -> Result<(), String> {
         self.wait_for(Law::CutsResume, |all| {
             let run = all.backed(original);
             if run.has_halted() {
                 run.start_backup(true);
             }
             (!run.laws.has_cut_since(since)).then(|| format!("no cut follows the clone: {:?}", run.operator.report))
+        })
+    }
+
+    /// The clone lacks records of the newest cut when it reaches the store, so it has to halt.
+    fn admit_late(&mut self, clone: usize, original: usize) -> Result<(), String> {
+        let since = self.now + APART_MS;
+        self.backed(clone).bucket.away_until = since + HOUR_MS;
+        self.resume_cuts(original, since)?;
+        self.backed(clone).bucket.away_until = 0;
+        self.wait_for(Law::CutsResume, |all| {
+            (!all.backed(clone).has_halted()).then(|| "a clone that lacks records of the backup goes on".to_owned())
         })?;
-        self.finish_backups()
+        self.tally.sometimes(Sometimes::LateCloneHalted);
+        Ok(())
     }
 }
 

@@ -56,6 +56,7 @@ impl Backed {
     /// Lets every broker that runs begin and end its duties, now and again and again.
     pub(super) fn follow_images(&mut self) {
         self.after(LOOK_MS, Self::follow_images);
+        self.laws.troubles.look(&self.world);
         for id in self.world.nodes.keys().copied().collect::<Vec<_>>() {
             let (known, who) = (self.duties.remove(&id), self.world.process(id).map(|process| process.who()));
             if let Some(dead) = known.as_ref().and_then(|duties| duties.broker.port.who).filter(|old| Some(*old) != who)

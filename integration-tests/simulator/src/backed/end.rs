@@ -51,13 +51,14 @@ impl Simulation {
         })?;
         self.judge_backed_logs()?;
         for run in self.clusters().filter_map(Cluster::backed) {
-            run.remove_refused_pins();
+            run.refused_pins().iter().for_each(|object| run.bucket.objects.remove(object));
             run.laws
                 .judge(&run.world)
+                .and_then(|()| run.finish_copy())
                 .and_then(|()| run.damage_objects())
                 .map_err(|text| run.world.trace.locate(text))?;
         }
-        Ok(())
+        self.mend_backups()
     }
 
     /// The store is away. Applications have to get on, and no disk may fill up. Then the backup has to catch up with them.
@@ -144,14 +145,14 @@ impl Backed {
     }
 
     /// A pin of the operator that has lost the race with an expiry stays until it is removed, and `verify` rightly misses its cut.
-    fn remove_refused_pins(&self) {
-        for object in self.bucket.objects.names() {
+    pub(super) fn refused_pins(&self) -> Vec<String> {
+        let mut objects = self.bucket.objects.names();
+        objects.retain(|object| {
             let pin = object.split_once("/pins/").map(|(_, name)| name);
             let pin = pin.or_else(|| Some(object.split_once("/witnesses/")?.1.split_once('-')?.1));
-            if pin.is_some_and(|name| name.starts_with(PIN) && !self.laws.cuts.pins.contains_key(name)) {
-                self.bucket.objects.remove(&object);
-            }
-        }
+            pin.is_some_and(|name| name.starts_with(PIN) && !self.laws.cuts.pins.contains_key(name))
+        });
+        objects
     }
 
     fn offline_partition(&self) -> Option<String> {
@@ -172,7 +173,7 @@ impl Backed {
         })
     }
 
-    fn idle_application(&self, since: Millis) -> Option<String> {
+    pub(super) fn idle_application(&self, since: Millis) -> Option<String> {
         let idle = self.progress.iter().find(|(_, at)| **at <= since);
         idle.map(|(name, at)| format!("{name} has got nothing done since {at} ms"))
     }

@@ -47,7 +47,7 @@ planted::listed! {
         ShortRetention,
         /// The operator deletes a topic, which is then undeleted or created anew.
         DeleteTopic,
-        /// The archivist's wall clock, and perhaps the store's, are years off.
+        /// The archivist's wall clock and the store's are years off.
         WrongClocks,
     }
 }
@@ -103,10 +103,7 @@ impl Backed {
             Incident::WrongClocks => {
                 self.operator.wall_error_ms = *self.rng.one_of(&[-1, 1]) * YEARS_MS.cast_signed();
                 self.after(lasts, |run| run.operator.wall_error_ms = 0);
-                // The pin of a restore lasts for a time by that clock.
-                if self.operator.restores_planned == 0 && self.image().backup.running_restore().is_none() {
-                    self.bucket.ahead_ms += YEARS_MS;
-                }
+                self.bucket.ahead_ms += YEARS_MS;
             }
             Incident::UncleanElection | Incident::DeleteRecords => {}
         }

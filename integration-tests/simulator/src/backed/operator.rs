@@ -7,6 +7,7 @@ use super::restores::restore_some;
 use super::tasks::Port;
 use super::variations::Variation;
 use crate::laws::{Law, holds};
+use archive::testing::MemoryStore;
 use archive::{Archive, Expiry, Host};
 use futures_util::future::{join, join_all};
 use protocol::ids::{BrokerId, Millis};
@@ -16,6 +17,7 @@ use protocol::rpc::pb::archive::v1::{History, Pin};
 use protocol::rpc::pb::backup::v1::RestoreProgress;
 use restore::Source;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The name of the store in the brokers' configuration.
 pub(super) const STORE: &str = "far";
@@ -37,6 +39,8 @@ pub(super) struct Operator {
     /// A coordinator was killed during the hold of the next cut.
     pub(super) is_hold_broken: bool,
     pub(super) has_new_key: BTreeSet<BrokerId>,
+    /// The copy of the backup, as the faults have left it.
+    pub(super) copy: Option<Arc<MemoryStore>>,
     /// Requests for restores that have no outcome yet.
     pub(super) restores_planned: usize,
     /// What the archivist and the overseer have said last.

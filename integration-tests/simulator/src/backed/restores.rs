@@ -15,13 +15,15 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode, Next};
-use protocol::ids::BrokerId;
+use protocol::ids::{BrokerId, Millis};
+use protocol::metadata::configs::AUTHORIZATION;
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::commands::{AdminCommand, AdminOutcome};
 use protocol::rpc::pb::archivist::v1::{BrokerRequest, BrokerResponse};
 use protocol::rpc::pb::backup::v1::restore_backup_request::Moment;
 use protocol::rpc::pb::backup::v1::{RestoreBackupRequest, TopicChoice};
 use restore::Asker;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The number of the cut that a restore has taken.
@@ -34,7 +36,8 @@ struct Sent {
     usable: Option<u64>,
     /// Its broker's image.
     image: Arc<MetadataImage>,
-    bad_reads: u64,
+    to: BrokerId,
+    at: Millis,
     lacks_key: bool,
 }
 
@@ -61,7 +64,8 @@ impl Backed {
             usable: self.laws.cuts.usable(&wanted),
             wanted,
             image: self.process(who)?.shard().image().clone(),
-            bad_reads: self.bucket.flips + self.bucket.damaged_reads,
+            to: who.id,
+            at: self.world.now,
             lacks_key: self.plan.has(Variation::NewKey) && !self.operator.has_new_key.contains(&who.id),
         };
         Some((sent, self.send_restore(broker, request)))
@@ -84,6 +88,9 @@ impl Backed {
         let (asker, (reply, ended)) =
             (Asker::anonymous(wall(self.world.now).unsigned_abs()), tokio::sync::oneshot::channel());
         self.operator.restores_planned += 1;
+        // A link's operators change the ACLs at random, and switch authorization off.
+        let request =
+            RestoreBackupRequest { allow_wider_access: self.world.plan.configs.contains_key(AUTHORIZATION), ..request };
         self.tasks.spawn(&broker.port.clone(), async move {
             let outcome = begin_restore(&broker, &asker, &request).await;
             let text = format!("{request:?} has led to {outcome:?}");
@@ -94,7 +101,12 @@ impl Backed {
     }
 
     fn judge_answer(&mut self, sent: &Sent, outcome: &Outcome) -> Result<(), String> {
-        let was_misled = self.bucket.flips + self.bucket.damaged_reads != sent.bad_reads;
+        let names =
+            |id: BrokerId| outcome.as_ref().is_err_and(|error| error.message.starts_with(&format!("broker {id} ")));
+        let has_happened = |times: &BTreeMap<Option<BrokerId>, Millis>| {
+            times.iter().any(|(client, at)| *at >= sent.at && client.is_some_and(|id| id == sent.to || names(id)))
+        };
+        let was_misled = has_happened(&self.bucket.misled_at);
         let is_right = match outcome {
             Ok(cut) => self.laws.is_wanted(*cut, &sent.wanted) && (was_misled || Some(*cut) >= sent.usable),
             Err(error) => match error.code {
@@ -109,8 +121,9 @@ impl Backed {
                         || sent.image.backup.restore != self.image().backup.restore
                 }
                 ErrorCode::InvalidReplication => self.laws.has_lacked_broker_since(&sent.image),
-                ErrorCode::WrongBackupKey => sent.lacks_key,
-                code => code == ErrorCode::StoreUnreachable || code.next() != Next::GiveUp,
+                ErrorCode::WrongBackupKey => sent.lacks_key && !self.operator.has_new_key.is_empty(),
+                ErrorCode::StoreUnreachable => has_happened(&self.bucket.failed_at),
+                code => code.next() != Next::GiveUp && self.laws.troubles.any_since(sent.at),
             },
         };
         let what = || format!("a restore of {:?} leads to {outcome:?}; usable was cut {:?}", sent.wanted, sent.usable);
@@ -183,8 +196,9 @@ async fn restore_one(port: &Port, number: u64) -> Option<bool> {
     Some(judged.await)
 }
 
+/// Like a real broker, it plans only from the newest metadata.
 async fn begin_restore(broker: &Broker, asker: &Asker, request: &RestoreBackupRequest) -> Outcome {
-    let cluster = Asked { broker: broker.clone(), image: Mutex::new(broker.image().await) };
+    let cluster = Asked { broker: broker.clone(), image: Mutex::new(broker.newest_image().await?) };
     let response = restore::plan(&broker.source(), &cluster, asker, request).await?.execute(&cluster).await?;
     Ok(response.cut.map_or(0, |cut| cut.number))
 }
@@ -203,8 +217,7 @@ impl restore::Cluster for Asked {
     fn command(&self, command: AdminCommand) -> BoxFuture<'_, Result<AdminOutcome, ApiError>> {
         Box::pin(async move {
             let outcome = self.broker.command(command).await;
-            let committed = self.broker.port.with(|run| run.image().batch_no.0).await;
-            let image = self.broker.image_with(committed).await?;
+            let image = self.broker.newest_image().await?;
             *self.image.lock() = image;
             outcome
         })

@@ -13,7 +13,7 @@ use archive::store::{Call, Entry, Listing, Store, StoreError};
 use archive::testing::{MemoryStore, block_on};
 use bytes::Bytes;
 use futures_util::FutureExt;
-use protocol::ids::Millis;
+use protocol::ids::{BrokerId, Millis};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -40,6 +40,9 @@ pub(super) struct Bucket {
     pub(super) is_full: bool,
     /// How many bits have been flipped, and how many listings were stale.
     pub(super) flips: u64,
+    /// When each broker, or the operator, last got a wrong answer, and when none.
+    pub(super) misled_at: BTreeMap<Option<BrokerId>, Millis>,
+    pub(super) failed_at: BTreeMap<Option<BrokerId>, Millis>,
     /// Whether a broker has created an object since the last cut, which no cut can name yet.
     has_unnamed: bool,
 }
@@ -56,6 +59,8 @@ impl Bucket {
             found_damaged: BTreeSet::new(),
             is_full: false,
             flips: 0,
+            misled_at: BTreeMap::new(),
+            failed_at: BTreeMap::new(),
             has_unnamed: false,
         }
     }
@@ -111,11 +116,20 @@ impl Remote {
         &self,
         act: impl FnOnce(&mut Backed, bool) -> Result<T, StoreError> + Send + 'static,
     ) -> Call<'static, T> {
+        let client = self.0.who.map(|who| who.id);
         let answer = self.0.ask(move |run, reply| {
             let (fate, delay) = run.draw_fate();
+            if !matches!(fate, Fate::Answered | Fate::Flipped) {
+                run.bucket.failed_at.insert(client, run.world.now);
+            }
             let act = move |run: &mut Backed| {
                 run.bucket.objects.set_time(run.bucket.time(run.world.now));
-                act(run, fate == Fate::Flipped)
+                let wrong = run.bucket.flips + run.bucket.damaged_reads;
+                let outcome = act(run, fate == Fate::Flipped);
+                if run.bucket.flips + run.bucket.damaged_reads != wrong {
+                    run.bucket.misled_at.insert(client, run.world.now);
+                }
+                outcome
             };
             match fate {
                 Fate::Answered | Fate::Flipped => run.after(delay, move |run| {
@@ -182,6 +196,7 @@ impl Store for Remote {
     fn read_range<'a>(&'a self, name: &'a str, range: Range<u64>) -> Call<'a, Bytes> {
         let name = name.to_owned();
         self.call(move |run, flips| {
+            run.saw_if(name.contains("/maps/") && run.image().backup.running_restore().is_some(), Sometimes::MapRead);
             let from = usize::try_from(range.start).unwrap_or(usize::MAX);
             let bytes = block_on(run.bucket.objects.read_range(&name, range))?;
             let damaged = run.damaged_object(&name)?.filter(|_| !bytes.is_empty());

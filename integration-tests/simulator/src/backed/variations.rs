@@ -1,15 +1,14 @@
 //! The rarer commands and faults of a backup. Each is drawn by itself, and changes no run that lacks it.
 
 use super::cluster::Backed;
-use super::incidents::Incident;
+use super::copies::copy;
 use super::store::flipped;
-use super::tasks::Port;
 use crate::faults::Fault;
 use crate::linked::is_drawn;
 use crate::plan::{LEDGER, Plan};
 use crate::sometimes::Sometimes;
-use archive::testing::MemoryStore;
-use archive::{Archive, ArchiveError};
+use archive::Archive;
+use protocol::ids::BrokerId;
 use protocol::rpc::pb::admin::v1 as wire;
 use serde::{Deserialize, Serialize};
 
@@ -32,12 +31,26 @@ planted::listed! {
         Copy,
         /// Objects are damaged or missing until the faults end.
         DamagedObjects,
-        /// The store's clock goes back and forth by hours, also during restores.
+        /// The store's clock goes back and forth by hours. During a restore it also jumps ahead by more than the pin lasts.
         StoreClock,
         /// For some seconds at a time, the store takes no new object.
         FullStore,
         /// Now and then, a listing lacks the newest object.
         StaleListings,
+        /// A map is written after a few cuts, and an anchor after a few seconds.
+        MapsAndAnchors,
+        /// An anchor is written every second or two, and recoveries of the controllers lose some.
+        LostAnchors,
+        /// A clone reaches the store only after the original has stored further records, and may have been copied with its memory.
+        LateClone,
+        /// Once the cluster has healed, an object is damaged or lost for good.
+        LastingDamage,
+        /// Transactions also write to the topics that are deleted, have a retention limit, or elect uncleanly.
+        RiskyOutputs,
+        /// A pipeline's process dies at any step, and another takes over its transactional id.
+        PipelinesDie,
+        /// Applications go on in the cluster into which a lost one was restored.
+        SuccessorServes,
     }
 }
 
@@ -57,8 +70,17 @@ pub(crate) fn add_variations(plan: &mut Plan) {
     let seed = plan.seed;
     for backup in plan.backups() {
         backup.variations = Variation::ALL.into_iter().filter(|it| is_drawn(seed, it)).collect();
+        // Mending doubles the length of a run, and a clone would repeat it.
+        let has_time = !backup.starts_clone && is_drawn(seed, "mending");
+        backup.variations.retain(|it| has_time || *it != Variation::LastingDamage);
         backup.is_encrypted |= backup.has(Variation::NewKey);
         backup.restores += u64::from(backup.has(Variation::Restores));
+        if backup.has(Variation::MapsAndAnchors) {
+            (backup.tuning.map_cuts, backup.tuning.anchor_ms) = (3, 4_000);
+        }
+        if backup.has(Variation::LostAnchors) {
+            backup.tuning.anchor_ms = 1_500;
+        }
     }
     if plan.link.is_none() && is_drawn(seed, "sites") {
         plan.brokers = (0..3).cycle().take(plan.brokers.len()).collect();
@@ -73,9 +95,14 @@ impl Backed {
             match variation {
                 Variation::Changes if self.world.plan.link.is_none() => self.repeat(Self::change_metadata),
                 Variation::NewKey => self.hand_out_key(),
+                Variation::LostAnchors => self.repeat(Self::lose_anchors),
                 Variation::DamagedObjects => self.repeat(Self::damage_object),
                 Variation::StoreClock => self.repeat(|run| {
                     run.bucket.behind_ms = run.rng.below(DAY_MS);
+                    if run.image().backup.running_restore().is_some() {
+                        run.bucket.ahead_ms += 2 * restore::limits::PIN_MS;
+                        run.laws.tally.sometimes(Sometimes::StoreClockPassedPin);
+                    }
                     run.laws.tally.fault("store's clock jumped");
                 }),
                 Variation::FullStore => self.repeat(|run| run.bucket.is_full = run.rng.chance(25)),
@@ -128,9 +155,17 @@ impl Backed {
         }
     }
 
+    fn lose_anchors(&mut self) {
+        if self.rng.chance(50) {
+            let outcome = self.world.lose_anchors();
+            self.saw_if(outcome == Ok(true), Sometimes::RecoveryLostAnchor);
+            self.check(outcome.map(drop));
+        }
+    }
+
     fn hand_out_key(&mut self) {
         let first = self.rng.between(3_000, 9_000);
-        for id in self.world.nodes.keys().copied().collect::<Vec<_>>() {
+        for id in (1..).map(BrokerId).take(self.world.plan.brokers.len()) {
             let delay = first + self.rng.below(3_000);
             self.after(delay, move |run| {
                 run.note(format_args!("broker {id} gets a new key"));
@@ -143,43 +178,11 @@ impl Backed {
     /// Only the store's clients see the damage, so the laws notice whatever those delete or write wrongly because of it.
     fn damage_object(&mut self) {
         let Some(name) = self.rng.shuffled(&self.bucket.objects.names()).pop() else { return };
-        if name.contains("/cuts/") && self.plan.incidents.contains(&Incident::TakeOver) {
-            return;
-        }
         // Nothing shows that a cut, a floor or the pin of a restore was removed.
-        let is_named = ["/packs/", "/indexes/", "/catalogs/"].iter().any(|folder| name.contains(folder));
+        let is_named = ["/packs/", "/indexes/", "/catalogs/", "/maps/"].iter().any(|folder| name.contains(folder));
         let bytes = self.bucket.objects.get(&name).filter(|_| !is_named || self.rng.chance(50));
         let bytes = bytes.map(|bytes| flipped(self, true, bytes));
         self.note(format_args!("{name} is {}", if bytes.is_some() { "damaged" } else { "missing" }));
         self.bucket.damaged.insert(name, bytes);
-    }
-}
-
-/// Follows the backup until the faults end. It begins anew if the source has expired beyond the copy, or has given it damage.
-async fn copy(port: Port, archive: Archive) {
-    loop {
-        let store = MemoryStore::new();
-        let mut copier = archive.copier(store.clone());
-        loop {
-            port.rest(1_000, 5_000).await;
-            let (true, reads) = port.with(|run| (run.world.faults, run.bucket.damaged_reads)).await else { return };
-            let (outcome, store) = (copier.catch_up(&|_| {}).await, store.clone());
-            let goes_on = port.with(move |run| {
-                run.note(format_args!("copying has led to {outcome:?}"));
-                match outcome {
-                    Err(error) => !matches!(error, ArchiveError::Conflict(_)) && run.bucket.damaged_reads == reads,
-                    Ok(copied) => {
-                        if let Some(newest) = copied.newest.filter(|_| copied.damage.is_empty()) {
-                            let verdict = run.laws.judge_copy(&run.world, store, run.plan.keys(), newest);
-                            run.check(verdict.map_err(|text| format!("{text}, in the copy of the backup")));
-                        }
-                        copied.damage.is_empty()
-                    }
-                }
-            });
-            if !goes_on.await {
-                break;
-            }
-        }
     }
 }

@@ -9,7 +9,7 @@ use super::variations::Variation;
 use crate::cluster::Cluster;
 use crate::draw::stream;
 use crate::laws::{Law, holds};
-use crate::plan::Plan;
+use crate::plan::{INPUT, LEDGER, Plan};
 use crate::simulation::Simulation;
 use crate::sometimes::Sometimes;
 use crate::trace::Trace;
@@ -22,6 +22,8 @@ use protocol::rpc::pb::backup::v1::{RestoreBackupRequest, TopicChoice};
 const LAW: Law = Law::RestoredTopicEqualsItsCut;
 /// When the faults of the new cluster begin and end, from its start. The restore begins with them.
 const FAULTS_MS: (Millis, Millis) = (3_000, 10_000);
+/// How long applications run in it, at least.
+const SERVES_MS: Millis = 3_000;
 
 impl Simulation {
     pub(crate) fn restore_clusters(&mut self) -> Result<(), String> {
@@ -42,6 +44,25 @@ impl Simulation {
             (!is_done).then(|| format!("the whole restore has not ended: {:?}", run.operator.restore_progress))
         })?;
         self.wait_for_backups(LAW, |run| run.laws.hanging_transaction(&run.world))?;
+        self.judge_backed_logs()?;
+        self.backups(|plan| plan.has(Variation::SuccessorServes) && plan.pipelines > 0)
+            .into_iter()
+            .try_for_each(|place| self.serve(place))
+    }
+
+    /// Producers and pipelines with the old names have to get on in the restored topics, to lose no write in uncompacted ones, and to leave no transaction open.
+    fn serve(&mut self, place: usize) -> Result<(), String> {
+        let (since, run) = (self.now + SERVES_MS, self.backed(place));
+        if run.first_partition(INPUT).and(run.first_partition(LEDGER)).is_none() {
+            return Ok(());
+        }
+        run.start_applications();
+        self.go(since)?;
+        self.wait_for_backups(LAW, |run| run.idle_application(since))?;
+        self.backed(place).is_quiet = true;
+        self.wait_for_backups(LAW, |run| Some(format!("{} goes on", run.progress.keys().next()?)))?;
+        self.wait_for_backups(LAW, |run| run.laws.hanging_transaction(&run.world))?;
+        self.tally.sometimes(Sometimes::PipelineWentOnAfterRestore);
         self.judge_backed_logs()
     }
 }
@@ -52,6 +73,7 @@ impl Backed {
         let seed = stream(self.world.plan.seed, "successor").number();
         let mut plan = Plan { seed, link: None, faults_from_ms: FAULTS_MS.0, ..self.world.plan };
         plan.topics.retain(|topic| topic.name.starts_with("__"));
+        plan.remove_plain_clients();
         let mut world = World::new(plan, trace);
         world.now = self.world.now;
         world.begin();

@@ -8,12 +8,12 @@ use super::law::{Law, holds};
 use super::rule::satisfied;
 use super::sites::degraded_by_policy;
 use crate::told::Who;
-use controller::decide::command::{Command, Reply};
+use controller::decide::command::{Command, Reply, ReportedEnd};
 use protocol::error::ApiError;
 use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::batch::MetadataBatch;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::record::Fact;
+use protocol::metadata::record::{Fact, LossCause};
 use protocol::metadata::topics::Partition;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
@@ -36,12 +36,14 @@ pub(super) struct Commits {
     /// Replicas that have reported their log in a leader epoch. If it has a leader, they have asked to leave the ISR and ELR.
     /// Each has the log ends that it has named.
     reported: BTreeMap<(TopicPartition, LeaderEpoch, BrokerId), BTreeSet<u64>>,
-    /// Those of them whose log is from before an epoch that is marked as unclean. They leave before they set it aside.
-    overruled: BTreeSet<(TopicPartition, LeaderEpoch, BrokerId)>,
+    /// The last report of each.
+    last_report: BTreeMap<(TopicPartition, LeaderEpoch, BrokerId), ReportedEnd>,
     pub(super) causes: Causes,
     /// Members to look at: a place was gained, or a restart was proved.
     pub(super) gained: Vec<(TopicPartition, BrokerId)>,
     pub(super) let_in: Vec<LetIn>,
+    /// Marked elections, each with the only member that a failover has left.
+    pub(super) left_alone: Vec<(TopicPartition, LeaderEpoch, BrokerId)>,
     /// Brokers that were fenced, and the registration that ended with it.
     pub(super) fenced: Vec<(BrokerId, BrokerEpoch)>,
 }
@@ -131,6 +133,7 @@ impl Commits {
     ) -> Result<(), String> {
         match fact {
             Fact::BrokerRegistered(f) => {
+                self.causes.refused_in.extend((!f.proof_admissible).then_some((f.broker, f.epoch)));
                 self.called_at.insert(f.broker, number);
                 let old = before.brokers.get(f.broker).and_then(|b| self.lives.get(&b.process_id));
                 let new = self.lives.get(&f.process_id);
@@ -172,12 +175,11 @@ impl Commits {
                         let has_left =
                             |b| old.leader.is_some() && self.reported.contains_key(&(at, old.leader_epoch, b));
                         let dropped = eligible(at, old, new, before, after, has_left)?;
-                        let needs_fault = |b: &BrokerId| {
-                            old.leader.is_none() || !self.overruled.contains(&(at, old.leader_epoch, *b))
-                        };
-                        self.causes.dropped.extend(dropped.into_iter().filter(needs_fault).map(|b| (at, b)));
+                        let report = |b| old.leader.and(self.last_report.get(&(at, old.leader_epoch, b))).copied();
+                        self.causes.dropped.extend(dropped.into_iter().map(|b| (at, b, report(b))));
                         moved(at, old, new, before, after)?;
                         degraded_by_policy(at, old, new, after)?;
+                        self.left_alone.extend(lone_member(old, new, before).map(|id| (at, new.leader_epoch, id)));
                     }
                     new.isr.iter().filter(|b| !old.isr.contains(b)).for_each(|b| self.joined(at, *b, after));
                 }
@@ -189,6 +191,7 @@ impl Commits {
 
     fn joined(&mut self, at: TopicPartition, id: BrokerId, image: &MetadataImage) {
         self.gained.push((at, id));
+        self.causes.reinstated.remove(&(at, id));
         let life = image.brokers.get(id).and_then(|broker| self.lives.get(&broker.process_id));
         self.causes.joined_in.extend(life.map(|life| ((at, id), *life)));
     }
@@ -238,9 +241,7 @@ impl Commits {
         for (command, _) in decided {
             if let Command::ReportLogEnds(report) = command {
                 for end in &report.ends {
-                    let marked = self.image().and_then(|image| image.topics.partition(end.at)?.unclean_epoch);
-                    let is_overruled = end.last_epoch < marked.map(|epoch| epoch.0);
-                    self.overruled.extend(is_overruled.then_some((end.at, end.leader_epoch, report.broker)));
+                    self.last_report.insert((end.at, end.leader_epoch, report.broker), *end);
                     self.reported.entry((end.at, end.leader_epoch, report.broker)).or_default().insert(end.log_end);
                 }
             }
@@ -267,6 +268,14 @@ impl Commits {
         }
         Ok(())
     }
+}
+
+/// If this change is a marked election and a failover has given up all members but one, that one.
+fn lone_member(old: &Partition, new: &Partition, image: &MetadataImage) -> Option<BrokerId> {
+    let is_given_up = |id: &BrokerId| image.loss_around(*id).is_some_and(|loss| loss.cause == LossCause::Failover);
+    let (given_up, left): (Vec<_>, Vec<_>) = old.isr.iter().chain(&old.elr).copied().partition(is_given_up);
+    let is_marked = new.leader_epoch > old.leader_epoch && new.unclean_epoch == Some(new.leader_epoch);
+    (is_marked && !given_up.is_empty() && left.len() == 1).then(|| left[0])
 }
 
 fn elected<'a>(

@@ -64,7 +64,10 @@ impl Goals {
         // Nobody can know yet what a broker has lost that is away, or whose disk was hurt.
         let may_hold = |id: &BrokerId| {
             let end = world.process(*id).and_then(|process| process.log_of(at)).map_or(0, log::Log::end_offset);
-            self.away_since.contains_key(id) || world.nodes[id].tainted || end >= world.laws.replicas.acked_end(at)
+            self.away_since.contains_key(id)
+                || world.nodes[id].tainted
+                || world.laws.replicas.is_doubted(at, *id)
+                || end >= world.laws.replicas.acked_end(at)
         };
         holds(Law::HealthIsTrue, left.iter().any(may_hold), || without("acknowledged records are lost"))?;
         let rule = Rule::of(image, at);

@@ -45,6 +45,11 @@ impl Groups {
         self.deleted.insert(topic);
     }
 
+    /// Coordinators have lost records, and with them members, generations and offsets.
+    pub(super) fn forget(&mut self) {
+        *self = Self { deleted: std::mem::take(&mut self.deleted), ..Self::default() };
+    }
+
     /// Hears of what concerns it, and nothing else.
     pub(super) fn observe(&mut self, now: Millis, told: &Told<'_>, tally: &mut Tally) -> Result<(), String> {
         match *told {

@@ -1,18 +1,32 @@
 //! The committed batches of one partition, each copied from the first log in which it was seen. Every
 //! other log, acknowledgement and read is compared with them.
 //!
-//! The history never forgets a batch. It skips what a log cannot read, because other laws deal with damage.
+//! The history forgets batches only in a [fork](super::losses). It skips what a log cannot read, because other laws deal with damage.
 
 use super::law::{Law, holds};
 use crate::disks::FIRST_BATCH_AT;
 use crate::node::Node;
 
 use crate::process::value_of;
+use broker_engine::partition::Partition;
+use broker_replica::RoleName;
 use bytes::Bytes;
 use log::{EpochStart, Log};
 use protocol::batch::{Header, Limits, batches, records};
-use protocol::ids::{BrokerId, Millis, TopicPartition};
-use std::collections::BTreeMap;
+use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// From 2017 until long after any run, in ms since 1970.
+const PLAUSIBLE_TIMES: std::ops::Range<i64> = 1_483_228_800_000..2_000_000_000_000;
+
+/// Leaders may lack committed records, unless they are trusted.
+#[derive(Debug)]
+pub(super) struct Doubt {
+    pub(super) since: LeaderEpoch,
+    /// It ends with the commit of a record of this epoch or a later one.
+    pub(super) renewed_in: LeaderEpoch,
+    pub(super) trusted: BTreeSet<BrokerId>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct History {
@@ -29,6 +43,14 @@ pub(super) struct History {
     written: BTreeMap<(u32, u64), (Header, Bytes)>,
     /// The leader epochs of each replica when it was last seen.
     epochs: BTreeMap<BrokerId, Vec<EpochStart>>,
+    pub(super) doubt: Option<Doubt>,
+    /// The leader epoch of the last fork.
+    pub(super) fork: Option<LeaderEpoch>,
+    /// The committed batches that forks have removed.
+    pub(super) lost: Vec<Bytes>,
+    /// Their keys, each with the offset from which a record counts as written since.
+    pub(super) lost_keys: BTreeMap<Bytes, u64>,
+    pub(super) has_had_doubted_leader: bool,
 }
 
 impl History {
@@ -52,16 +74,21 @@ impl History {
         self.batches.range(offset..).map(|(_, batch)| batch)
     }
 
-    /// The time of the newest batch at these offsets, or None unless all are known. A marker that a broker's clock has dated in the
-    /// future counts from its arrival.
+    /// The time of the newest batch at these offsets, or None unless all are known. A batch that is dated in the future or before
+    /// 2017 counts from its arrival.
     pub(super) fn newest_in(&self, offsets: std::ops::Range<u64>) -> Option<i64> {
-        let arrival = |header: &Header| {
+        let time = |header: Header| {
             let reached = self.reached_at.range(header.next_offset()..).map(|(_, at)| crate::clock::wall(*at));
-            header.attributes.is_control().then(|| reached.min()).flatten().unwrap_or(i64::MAX)
+            let (arrival, stamp) = (reached.min().unwrap_or(i64::MAX), header.max_timestamp);
+            match header.attributes.is_control() {
+                true => stamp.min(arrival),
+                false if PLAUSIBLE_TIMES.contains(&stamp) => stamp,
+                false => arrival,
+            }
         };
         let headers = self.batches.range(..offsets.end).rev().filter_map(|(_, batch)| Header::parse(batch).ok());
         let within = headers.take_while(|header| header.next_offset() > offsets.start);
-        within.map(|header| header.max_timestamp.min(arrival(&header))).max().filter(|_| offsets.end <= self.end)
+        within.map(time).max().filter(|_| offsets.end <= self.end)
     }
 
     /// Whether one committed batch begins at `base` and goes on past `offset`, which is not before it.
@@ -135,6 +162,68 @@ impl History {
         fresh
     }
 
+    /// Up to where a log continues this history, by its leader epochs.
+    fn shared_with(&self, log: &Log) -> u64 {
+        let epochs = log.epochs().history_below(log.end_offset());
+        let is_shared = |header: &Header| {
+            header.next_offset() <= log.end_offset() && epoch_at(&epochs, header.last_offset()) == header.leader_epoch
+        };
+        let mut headers = self.batches.range(..log.end_offset()).rev().filter_map(|(_, it)| Header::parse(it).ok());
+        let unknown_below = epochs.first().map_or(log.end_offset(), |first| first.start).min(self.end);
+        headers.find(is_shared).map_or(unknown_below, |header| header.next_offset())
+    }
+
+    /// Whether a log has no record from after the last fork.
+    pub(super) fn predates_fork(&self, log: &Log) -> bool {
+        self.fork.is_some_and(|fork| log.epochs().last().is_none_or(|last| last.epoch < fork.0))
+    }
+
+    /// Whether a log that ends in this epoch may have records that a fork has removed.
+    pub(super) fn may_have_lost_from(&self, last_epoch: Option<u32>) -> bool {
+        !self.lost.is_empty() && last_epoch < self.fork.map(|fork| fork.0)
+    }
+
+    /// Whether a committed batch of this epoch or an earlier one is left, which no replica has deleted.
+    pub(super) fn retains_epoch(&self, epoch: u32) -> bool {
+        let first = self.batches_from(self.trimmed_to).next().and_then(|batch| Header::parse(batch).ok());
+        first.is_some_and(|header| header.leader_epoch <= Some(epoch))
+    }
+
+    /// Whether a replica still takes records for committed that a fork has removed.
+    pub(super) fn is_astray(&self, partition: &Partition) -> bool {
+        let (replica, log) = (partition.replica(), partition.log());
+        match (self.fork, replica.role()) {
+            (Some(fork), RoleName::Leader(epoch)) => epoch < fork,
+            _ => self.predates_fork(log) && self.shared_with(log) < replica.high_watermark(),
+        }
+    }
+
+    /// Goes on with what a new leader has, or with nothing. Returns the offset from which the history may have changed.
+    pub(super) fn fork(&mut self, epoch: LeaderEpoch, leader: Option<&Partition>) -> u64 {
+        let offset = leader.map_or(0, |leader| self.shared_with(leader.log()));
+        for (base, batch) in self.batches.split_off(&offset) {
+            // A later leader may have it again.
+            let header = Header::parse(&batch).expect("it was parsed when it was taken");
+            self.written.insert((header.leader_epoch.unwrap_or(0), base), (header, batch.clone()));
+            self.lost_keys.extend(super::tables::keys_in([&batch].into_iter()).into_iter().map(|key| (key, offset)));
+            self.lost.push(batch);
+        }
+        self.lost_keys.values_mut().for_each(|since| *since = offset.min(*since));
+        self.values.retain(|at, _| *at < offset);
+        (self.end, self.fork) = (offset, Some(epoch));
+        let Some(log) = leader.map(Partition::log) else { return offset };
+        let epochs = log.epochs().history_below(log.end_offset());
+        while self.end < log.start_offset() {
+            match epoch_at(&epochs, self.end).and_then(|epoch| self.written.remove(&(epoch, self.end))) {
+                Some((header, batch)) if header.next_offset() <= log.end_offset() => {
+                    self.take(&header, &batch, &mut Vec::new());
+                }
+                _ => self.end = log.start_offset(),
+            }
+        }
+        offset
+    }
+
     /// Checks that the records which compaction has left in a batch are the committed ones.
     fn compare_records(&self, batch: &Bytes) -> Result<(), String> {
         for stored in records(batch, &Limits::default()).into_iter().flatten().filter_map(Result::ok) {
@@ -148,16 +237,29 @@ impl History {
     fn take(&mut self, header: &Header, batch: &Bytes, fresh: &mut Vec<u64>) {
         self.batches.insert(header.base_offset, Bytes::copy_from_slice(batch));
         self.end = header.next_offset();
+        self.doubt.take_if(|doubt| header.leader_epoch >= Some(doubt.renewed_in.0));
+        // After a loss, leaders write markers that nobody has asked for.
+        let was_asked = !(header.attributes.is_control() && self.fork.is_some());
         for stored in records(batch, &Limits::default()).into_iter().flatten().filter_map(Result::ok) {
             let value = value_of(&stored.record).unwrap_or(u64::MAX);
             self.values.insert(stored.offset, value);
-            fresh.push(value);
+            fresh.extend(was_asked.then_some(value));
         }
     }
 }
 
+fn epoch_at(epochs: &[EpochStart], offset: u64) -> Option<u32> {
+    epochs.iter().rfind(|it| it.start <= offset).map(|it| it.epoch)
+}
+
 /// The batches of an epoch from an offset on, straight from the files. A log refuses to read even new batches if damage is next to them.
-fn from_files(node: &Node, at: TopicPartition, log: &Log, from: u64, epoch: u32) -> Option<Vec<(Header, Bytes)>> {
+pub(crate) fn from_files(
+    node: &Node,
+    at: TopicPartition,
+    log: &Log,
+    from: u64,
+    epoch: u32,
+) -> Option<Vec<(Header, Bytes)>> {
     let (dir, mut stored) = (node.process.as_ref()?.dir_of(at), Vec::new());
     for segment in log.segments().iter().filter(|segment| segment.next > from) {
         let file = node.disk.contents(&dir.join(format!("{:020}.log", segment.base))).ok()?;

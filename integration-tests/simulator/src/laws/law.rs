@@ -37,6 +37,12 @@ planted::listed! {
         WhatWasReadStays,
         /// What was once below a high watermark stays, acknowledged or not.
         CommittedStays,
+        /// A replica keeps the acknowledged records that an unclean election or a recovery has lost, durably and where health reports them.
+        LostRecordsAreSetAside,
+        /// A leader that has passed its check names no end below what was acknowledged before it was asked.
+        CheckedEndsAreCurrent,
+        /// Damage to the only copy costs the batches that it touches and transactions that are open there, and their offsets are named.
+        DamageCostsWhatItTouches,
         /// Only committed records are removed by retention or delete-records, and no more of them than was asked for.
         TrimsAreCommitted,
         /// A deposed leader acknowledges acks 0/1 and serves unflagged reads at most one lease after its deposing committed.
@@ -98,7 +104,7 @@ planted::listed! {
         AckedSurvivesASite,
         /// A leader never commits an offset that a later leader in another data centre gives to records of its own.
         OneSiteCommits,
-        /// A rule is degraded only as far as `dc.loss.policy` allows, and never from two copies to one.
+        /// A rule is degraded only if no replica works in some data centre, only as far as `dc.loss.policy` allows, and never from two copies to one.
         DegradedByPolicy,
         /// No move of the balancer lowers what a partition survives.
         BalancerKeepsSurvival,
@@ -129,6 +135,8 @@ planted::listed! {
         OldSourceTakesNoWrite,
         /// After the faults, applications get on, both clusters have the same logs, and the link reports no problem.
         LinkComesToRest,
+        /// A mirror gives nobody a right that no owner has given, or that the owner has taken away a while ago.
+        MirrorGivesNoRight,
         /// A cut that is complete for a partition restores what was committed at its end: of a compacted topic, the latest values.
         CutsRestoreTheirEnds,
         /// An exact cut has whole transactions, and no group in it is ahead of its input or its output.

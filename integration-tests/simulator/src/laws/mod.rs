@@ -7,9 +7,12 @@
 //! * `commits`: the metadata log and every image
 //! * `replicas`, with `history` and `values`: logs, acknowledgements, reads, and what members of the ISR hold
 //! * `counted`: the replicas that a leader counts for its high watermark
+//! * `foreign`: what members hold of partitions that a link or a restore fills
 //! * `causes`: the faults that let a replica lose its eligibility
+//! * `losses` and `strays`: what an unclean election or a recovery may lose, and that replicas set it aside
 //! * `alters`: requests to change the ISR
 //! * `rule` and `sites`: the durability rule, and what survives the loss of a data centre
+//! * `troubles`: what must have gone wrong before a rule is degraded
 //! * `goals`: the survival goals, while health says "healthy"
 //! * `groups`, `transactions` and `tables`: consumer groups, transactions and compacted partitions
 
@@ -17,18 +20,23 @@ mod alters;
 mod causes;
 mod commits;
 mod counted;
+mod foreign;
 mod goals;
 mod groups;
 mod history;
 mod law;
+mod losses;
 mod replicas;
 mod rule;
 mod sites;
+mod strays;
 mod tables;
 mod transactions;
+mod troubles;
 mod values;
 
 use self::groups::Groups;
+use super::faults::Fault;
 pub(super) use super::node::Node;
 use super::sometimes::Sometimes;
 use super::tally::Tally;
@@ -41,8 +49,10 @@ use broker_replica::input::Acks;
 use commits::Commits;
 use counted::Wanted;
 pub(super) use goals::Goals;
+pub(super) use history::from_files;
 pub use law::Law;
 pub(super) use law::holds;
+pub(super) use losses::at_risk_in_recovery;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicId, TopicPartition};
 use protocol::metadata::batch::MetadataBatch;
 use protocol::metadata::configs::FlushPolicy;
@@ -76,17 +86,22 @@ pub(super) struct Laws {
     deposed: BTreeMap<(TopicPartition, LeaderEpoch), Millis>,
     /// The newest leader epoch in which each producer has offered a batch, and its first sequence number there.
     first_offers: BTreeMap<(TopicPartition, (i64, i16)), (LeaderEpoch, i32)>,
+    /// Partitions that a recovery has lost below `metadata.version` 6. If they are added again, their epochs begin anew.
+    has_reused_epochs: BTreeSet<TopicPartition>,
     commits: Commits,
     replicas: Replicas,
+    foreign: foreign::Foreign,
     values: Values,
+    strays: strays::Strays,
     alters: Alters,
     balancer: sites::BalancerMoves,
+    pub(super) troubles: troubles::Troubles,
     groups: Groups,
     pub(super) transactions: Transactions,
     /// How long a lease lasts on the slowest broker's clock, ms.
     pub(super) lease_bound_ms: Millis,
     pub(super) lease_ms: Millis,
-    /// The cluster has a link, which may rewind the topics of applications. The laws of links check their records.
+    /// The cluster has a link or a backup, whose laws check the records of the partitions that they fill.
     pub(super) is_linked: bool,
     pub(super) tally: Tally,
 }
@@ -109,11 +124,6 @@ impl Laws {
     /// The idempotent producer has made a batch of these values.
     pub(super) fn numbered(&mut self, values: &[u64]) {
         self.values.numbered(values);
-    }
-
-    /// Whether a partition was allowed to lose acknowledged records.
-    pub(super) fn is_given_up(&self, at: TopicPartition) -> bool {
-        self.replicas.is_given_up(at)
     }
 
     /// Records one event, and checks the laws that it concerns.
@@ -157,10 +167,8 @@ impl Laws {
                 Ok(())
             }
             Told::Refused { at, values, code, .. } => self.values.refused(at, values, code),
-            Told::Written { who, at, acks: Acks::All, base, values, .. } => {
-                let is_repeated_marker = values.is_empty() && base < self.replicas.committed_end(at);
-                self.replicas.acks.push(Ack { who, at, base, values: values.to_vec(), is_repeated_marker });
-                self.acknowledged(at, base, values)
+            Told::Written { who, at, epoch, acks: Acks::All, base, values } => {
+                self.written(who, at, epoch, base, values)
             }
             Told::Deleted { .. }
             | Told::Written { .. }
@@ -211,8 +219,9 @@ impl Laws {
                 let asked = self.unclean_asked.contains(&at) || (is_by_policy && has_cause);
                 let what = || format!("{at}: an unclean election that nobody asked for");
                 holds(Law::ElectedFromMembers, asked, what)?;
-                let leader = after.topics.partition(at).and_then(|new| new.leader);
-                self.give_up(at, leader.map_or(0, |id| self.replicas.compared_to(id, at)).min(unclean.log_end));
+                let epoch = after.topics.partition(at).map(|new| new.leader_epoch).unwrap_or_default();
+                self.strays.elected_uncleanly.insert(at);
+                self.doubt(at, epoch, BTreeSet::new(), after);
             }
             if let Fact::TopicDeleted(deleted) = fact {
                 self.groups.topic_deleted(deleted.topic);
@@ -229,9 +238,11 @@ impl Laws {
             .lost_with_disk
             .retain(|at| after.topics.partition(*at).is_some_and(|state| state.leader.is_none()));
         if self.is_linked {
-            super::linked::partitions_in(after).for_each(|(at, _)| self.give_up(at, 0));
+            self.foreign.committed(before, after).into_iter().for_each(|at| self.give_up(at));
         }
         self.balancer.committed(before, after, &mut self.tally)?;
+        self.troubles.committed(now, before, after)?;
+        self.replicas.forget_former_members(after);
         self.replicas.retained(after);
         if batch.facts.iter().any(|fact| matches!(fact, Fact::ConfigSet(_) | Fact::ConfigUnset(_))) {
             self.replicas.configured(after);
@@ -260,26 +271,12 @@ impl Laws {
         self.commits.causes.lost_with_disk.contains(&at)
     }
 
-    /// Stops following a partition that may lose its records from this offset on. Earlier ones must still be there in the end.
-    fn give_up(&mut self, at: TopicPartition, from: u64) {
-        for known in [&mut self.acked, &mut self.read] {
-            known.entry(at).and_modify(|records| records.retain(|offset, _| *offset < from));
-        }
+    /// Stops following a partition.
+    fn give_up(&mut self, at: TopicPartition) {
+        self.acked.remove(&at);
+        self.read.remove(&at);
         self.replicas.give_up(at);
         self.transactions.give_up(at);
-    }
-
-    /// The controllers were recovered from the image `newest`. Only partitions at risk may lose records by that.
-    fn recovered_controllers(
-        &mut self,
-        now: Millis,
-        lost: &MetadataImage,
-        newest: &MetadataImage,
-        first: &MetadataImage,
-    ) {
-        at_risk_in_recovery(lost, newest).into_iter().for_each(|at| self.give_up(at, 0));
-        self.depose(now, lost, first);
-        self.commits.begin_again(first);
     }
 
     /// Checks an answer that a broker may give only while it leads, or for one lease after it was deposed.
@@ -308,7 +305,7 @@ impl Laws {
 
     /// Whether anything was ever acknowledged under acks=all in this partition and must be there.
     pub(super) fn has_acked(&self, at: TopicPartition) -> bool {
-        self.acked.get(&at).is_some_and(|records| !records.is_empty())
+        self.acked.get(&at).is_some_and(|records| !records.is_empty()) || self.foreign.has_records(at)
     }
 
     /// The batch that has just committed was decided by a controller that has been deposed since. It could not know which
@@ -321,7 +318,9 @@ impl Laws {
     pub(super) fn after(&mut self, now: Millis, id: BrokerId, nodes: &BTreeMap<BrokerId, Node>) -> Result<(), String> {
         let Some(node) = nodes.get(&id) else { return Ok(()) };
         stops_if_poisoned(node)?;
-        self.commits.causes.struck_in.extend((node.tainted || node.failing).then_some((id, node.life)));
+        let is_faulty = node.failing && !matches!(node.armed, Some((Fault::Kill, _)));
+        self.commits.causes.struck_in.extend((node.tainted || is_faulty).then_some((id, node.life)));
+        self.strays.look(node, nodes);
         let quiet = node.disk.clone();
         quiet.unhooked(|| {
             for at in self.replicas.look(now, node, &mut self.values)? {
@@ -329,6 +328,7 @@ impl Laws {
             }
             self.look_at_transactions(now, node)?;
             self.look_at_tables(node)?;
+            self.commits.image().map_or(Ok(()), |image| self.foreign.look(node, nodes, image, &mut self.tally))?;
             self.replicas.judge_counts(nodes)?;
             for ack in std::mem::take(&mut self.replicas.acks) {
                 self.replicas.acknowledged(&ack, nodes, &self.commits, &mut self.values)?;
@@ -340,8 +340,12 @@ impl Laws {
     /// What transactions have come to in the partitions that a broker has touched.
     fn look_at_transactions(&mut self, now: Millis, node: &Node) -> Result<(), String> {
         let Some(process) = node.process.as_ref().filter(|_| self.transactions.are_on) else { return Ok(()) };
+        self.note_unknown_outcomes(process);
         for at in &process.touched {
-            if let Some((partition, history)) = process.partition(*at).zip(self.replicas.history(*at)) {
+            if let Some((partition, history)) = process.partition(*at).zip(self.replicas.history(*at))
+                && self.transactions.are_judged_in(*at)
+                && !history.is_astray(partition)
+            {
                 self.transactions.follow(now, *at, history, &mut self.tally)?;
                 self.transactions.look(process.who(), partition)?;
             }
@@ -357,7 +361,7 @@ impl Laws {
         for partition in image.topics.in_sync_replicas_on(node.id).filter_map(|at| process.partition(at)) {
             let history =
                 self.replicas.history(partition.at()).filter(|it| it.is_compacted && !partition.log().is_poisoned());
-            if history.is_some_and(|history| history.end() == partition.replica().high_watermark()) {
+            if history.is_some_and(|it| it.end() == partition.replica().high_watermark() && !it.is_astray(partition)) {
                 self.compacted(node.id, partition)?;
                 self.tally.sometimes(Sometimes::TableCheckedInRun);
             }
@@ -368,6 +372,7 @@ impl Laws {
     /// A process has recovered its disk.
     pub(super) fn recovered(&mut self, id: BrokerId, nodes: &BTreeMap<BrokerId, Node>) -> Result<(), String> {
         let Some(node) = nodes.get(&id) else { return Ok(()) };
+        self.strays.started(node);
         node.disk.clone().unhooked(|| self.replicas.started(id, node, &self.commits))
     }
 
@@ -385,10 +390,15 @@ impl Laws {
             let what = || format!("broker {id} is let in, its image is at {has:?}; batch {needed} called for it");
             holds(Law::UnfencedWhenFit, has.is_none_or(|has| has >= needed), what)?;
         }
-        for (at, id) in std::mem::take(&mut self.commits.causes.dropped) {
+        self.strays.note_holders(nodes);
+        for (at, id, report) in std::mem::take(&mut self.commits.causes.dropped) {
+            if report.is_some_and(|report| self.has_to_reset(&report)) {
+                continue;
+            }
             let is_durable = !self.unsynced.contains(&at.topic) && self.replicas.committed_end(at) > 0;
             nodes.get(&id).map_or(Ok(()), |node| self.commits.causes.judge_dropped(at, node, is_durable))?;
         }
+        self.doubt_lone_snapshots(nodes);
         for (at, id) in std::mem::take(&mut self.commits.gained) {
             if let Some(node) = nodes.get(&id) {
                 let quiet = node.disk.clone();
@@ -396,6 +406,16 @@ impl Laws {
             }
         }
         Ok(())
+    }
+
+    /// A marked election may lose records if a failover has given up all members but a snapshot that has passed the restart proof.
+    fn doubt_lone_snapshots(&mut self, nodes: &BTreeMap<BrokerId, Node>) {
+        for (at, epoch, member) in std::mem::take(&mut self.commits.left_alone) {
+            let is_snapshot = nodes.get(&member).is_some_and(|node| node.is_from_snapshot);
+            if let Some(image) = self.commits.image().filter(|_| is_snapshot).cloned() {
+                self.doubt(at, epoch, BTreeSet::new(), &image);
+            }
+        }
     }
 
     /// Whatever image a node has, a batch with a fact that it does not know goes no further.
@@ -438,6 +458,25 @@ impl Laws {
         Err(Law::LeaseBound.broken(what))
     }
 
+    /// What a leader from before a fork acknowledges is lost with that fork.
+    fn written(
+        &mut self,
+        who: Who,
+        at: TopicPartition,
+        epoch: LeaderEpoch,
+        base: u64,
+        values: &[u64],
+    ) -> Result<(), String> {
+        if epoch < self.forked_in(at) {
+            self.transactions.forget_values(at, |value| values.contains(&value));
+            self.strays.lose(at, (base..).zip(values.iter().copied()).collect());
+            return Ok(());
+        }
+        let is_repeated_marker = values.is_empty() && base < self.replicas.committed_end(at);
+        self.replicas.acks.push(Ack { who, at, base, values: values.to_vec(), is_repeated_marker });
+        self.acknowledged(at, base, values)
+    }
+
     /// An acknowledgement left the leader. No offset is acknowledged with two values.
     pub(super) fn acknowledged(&mut self, at: TopicPartition, base: u64, values: &[u64]) -> Result<(), String> {
         self.tally.acked += values.len() as u64;
@@ -446,7 +485,7 @@ impl Laws {
         if partition.is_some_and(|partition| partition.protection.degraded.is_some()) {
             self.tally.sometimes(Sometimes::AckedWhileDegraded);
         }
-        if self.is_linked && self.replicas.is_given_up(at) {
+        if self.replicas.is_given_up(at) {
             return Ok(());
         }
         let known = self.acked.entry(at).or_default();
@@ -483,15 +522,13 @@ impl Laws {
         self.replicas.is_compacted(at)
     }
 
-    /// Judges what is left of a compacted log.
-    pub(super) fn compacted(&self, id: BrokerId, partition: &Partition) -> Result<(), String> {
+    /// Judges what is left of a compacted log, and returns its table.
+    pub(super) fn compacted(&self, id: BrokerId, partition: &Partition) -> Result<tables::Table, String> {
         let (at, high_watermark) = (partition.at(), partition.replica().high_watermark());
         match self.replicas.history(at) {
             // A new leader without followers may not know yet how much of its log is committed.
-            Some(history) => {
-                tables::judge(at, id, history.batches_from(0), &[], partition.log(), high_watermark.max(history.end()))
-            }
-            None => Ok(()),
+            Some(history) => tables::judge_history(at, id, history, partition.log(), high_watermark.max(history.end())),
+            None => Ok(tables::Table::new()),
         }
     }
 
@@ -520,7 +557,7 @@ impl Laws {
                 holds(Law::CommittedStays, found == Some(&value), what)?;
             }
         }
-        for pair in replicas.windows(2) {
+        for pair in replicas.windows(2).filter(|_| !self.has_reused_epochs.contains(&at)) {
             if pair[0].1 != pair[1].1 {
                 let what = format!("{at}: the logs of {} and {} differ", pair[0].0, pair[1].0);
                 return Err(Law::ReplicasAgree.broken(what));
@@ -537,23 +574,6 @@ fn stops_if_poisoned(node: &Node) -> Result<(), String> {
     let stops = process.wishes.iter().any(|wish| matches!(wish, Wish::Dead(_)));
     let what = || format!("broker {} goes on although a write to {poisoned:?} has failed", node.id);
     holds(Law::DurableSurvives, poisoned.is_none() || stops, what)
-}
-
-/// The partitions that may lose records if the controllers' image `lost` is replaced by the older `survivor`: those for which
-/// the survivor counts on a replica that has left the ISR and the ELR since.
-pub(super) fn at_risk_in_recovery(lost: &MetadataImage, survivor: &MetadataImage) -> Vec<TopicPartition> {
-    let mut at_risk = Vec::new();
-    for topic in survivor.topics.iter() {
-        for (partition, known) in (0_u32..).zip(topic.partitions.iter()) {
-            let at = TopicPartition { topic: topic.id, partition };
-            let latest = lost.topics.partition(at);
-            let stayed = |b: &BrokerId| latest.is_some_and(|p| p.isr.contains(b) || p.elr.contains(b));
-            if !known.isr.iter().chain(&known.elr).all(stayed) {
-                at_risk.push(at);
-            }
-        }
-    }
-    at_risk
 }
 
 /// A batch of one fact whose kind no build knows yet, as it would be stored: (base, [(kind, version, bytes)]).

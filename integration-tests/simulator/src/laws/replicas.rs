@@ -1,13 +1,13 @@
 //! Replicas and what is promised of them, seen from outside of their cores: logs are read as anybody could read them.
 //!
 //! This file keeps the history of each partition, how far each log was compared with it, what was acknowledged, and which
-//! records a machine must still have after a power cut. A partition is not checked after an unclean election.
+//! records a machine must still have after a power cut.
 //! A tainted disk may lack records until its restart proof is accepted. If it is a snapshot, or its last write was damaged, the proof
 //! cannot show that, and it must have the records only when it leads.
 
 use super::commits::Commits;
 use super::counted::{Counted, Wanted};
-use super::history::History;
+use super::history::{Doubt, History};
 use super::law::{Law, holds};
 use super::rule::satisfied;
 use super::sites::survives_a_site;
@@ -19,7 +19,7 @@ use crate::process::Process;
 use crate::told::Who;
 use broker_engine::partition::Partition;
 use broker_replica::RoleName;
-use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +35,7 @@ struct Seen {
     durable: u64,
     /// Its log was compared with history up to here.
     same: u64,
+    predates_fork: bool,
 }
 
 /// End of what was acknowledged under acks=all; and of what was while the topic said `sync`.
@@ -63,6 +64,8 @@ pub(super) struct Replicas {
     seen: BTreeMap<(BrokerId, TopicPartition), Seen>,
 
     acked: BTreeMap<TopicPartition, Acked>,
+    /// What each member had synced when its topic stopped syncing.
+    synced_before: BTreeMap<(TopicPartition, BrokerId), u64>,
     owed: BTreeMap<BrokerId, Vec<(TopicPartition, u64)>>,
 
     /// What the last start of each broker found damaged or missing.
@@ -100,9 +103,40 @@ impl Replicas {
         self.unclean.insert(at);
     }
 
-    /// Up to where a replica is known to have the committed records.
-    pub(super) fn compared_to(&self, id: BrokerId, at: TopicPartition) -> u64 {
-        self.seen.get(&(id, at)).filter(|_| !self.is_given_up(at)).map_or(0, |seen| seen.same)
+    /// From this epoch on, only these brokers need to have the committed records.
+    pub(super) fn doubt(&mut self, at: TopicPartition, since: LeaderEpoch, mut trusted: BTreeSet<BrokerId>) {
+        trusted.retain(|id| !self.is_doubted(at, *id));
+        for (id, owed) in &mut self.owed {
+            owed.retain(|(there, _)| *there != at || trusted.contains(id));
+        }
+        let doubt = &mut self.histories.entry(at).or_default().doubt;
+        *doubt = Some(Doubt { since: doubt.as_ref().map_or(since, |open| open.since), renewed_in: since, trusted });
+    }
+
+    pub(super) fn is_doubted(&self, at: TopicPartition, id: BrokerId) -> bool {
+        self.history(at).and_then(|it| it.doubt.as_ref()).is_some_and(|doubt| !doubt.trusted.contains(&id))
+    }
+
+    /// See [`History::fork`].
+    pub(super) fn fork(
+        &mut self,
+        at: TopicPartition,
+        epoch: LeaderEpoch,
+        leader: Option<(BrokerId, &Partition)>,
+    ) -> u64 {
+        let history = self.histories.entry(at).or_default();
+        let offset = history.fork(epoch, leader.map(|(_, partition)| partition));
+        if let Some((doubt, (id, _))) = history.doubt.as_mut().zip(leader) {
+            history.has_had_doubted_leader |= doubt.trusted.insert(id);
+        }
+        self.committed.insert(at, history.end());
+        self.acked.entry(at).and_modify(|it| (it.end, it.synced) = (it.end.min(offset), it.synced.min(offset)));
+        for (_, synced) in self.owed.values_mut().flatten().filter(|(there, _)| *there == at) {
+            *synced = offset.min(*synced);
+        }
+        self.synced_before.retain(|(there, _), _| *there != at);
+        self.seen.retain(|(_, there), _| *there != at);
+        offset
     }
 
     /// Whether a partition is not checked any more.
@@ -173,9 +207,23 @@ impl Replicas {
     pub(super) fn configured(&mut self, image: &MetadataImage) {
         for (at, acked) in &mut self.acked {
             if image.topic_config(at.topic).flush_policy != FlushPolicy::Sync {
-                acked.synced = 0;
+                let synced = std::mem::take(&mut acked.synced);
+                let members = image.topics.partition(*at).into_iter().flat_map(|it| it.isr.iter().chain(&it.elr));
+                self.synced_before.extend(members.filter(|_| synced > 0).map(|id| ((*at, *id), synced)));
             }
         }
+    }
+
+    /// A replica that leaves may return with a new copy.
+    pub(super) fn forget_former_members(&mut self, image: &MetadataImage) {
+        self.synced_before.retain(|(at, id), _| {
+            image.topics.partition(*at).is_some_and(|it| it.isr.contains(id) || it.elr.contains(id))
+        });
+    }
+
+    /// The end of what a member must have durably.
+    fn synced_by(&self, at: TopicPartition, id: BrokerId) -> u64 {
+        self.acked_under_sync(at).max(self.synced_before.get(&(at, id)).copied().unwrap_or(0))
     }
 
     /// Which partitions have a limit of their size or age.
@@ -198,9 +246,10 @@ impl Replicas {
     pub(super) fn power_fails(&mut self, id: BrokerId, commits: &Commits) {
         let Some(image) = commits.image() else { return };
         let member = |at: &TopicPartition| {
-            image.topics.partition(*at).is_some_and(|p| p.isr.contains(&id) || p.elr.contains(&id))
+            !self.is_doubted(*at, id)
+                && image.topics.partition(*at).is_some_and(|p| p.isr.contains(&id) || p.elr.contains(&id))
         };
-        let owes = |at: TopicPartition| Some((at, self.acked.get(&at)?.synced)).filter(|(_, synced)| *synced > 0);
+        let owes = |at: TopicPartition| Some((at, self.synced_by(at, id))).filter(|(_, synced)| *synced > 0);
         self.owed.insert(id, image.topics.replicas_on(id).filter(member).filter_map(owes).collect());
     }
 
@@ -246,6 +295,11 @@ impl Replicas {
                 let (durable, generation) =
                     self.seen.get(&(node.id, *at)).map_or((0, 0), |s| (s.durable, s.generation));
                 let history = self.histories.entry(*at).or_default();
+                if history.is_astray(partition) {
+                    history.follow(node, *at, partition.log(), 0);
+                    self.seen.remove(&(node.id, *at));
+                    continue;
+                }
                 history.reached_at.entry(partition.log().end_offset()).or_insert(now);
                 values.committed(
                     *at,
@@ -287,7 +341,8 @@ impl Replicas {
         let (slot, generation) = (partition.instance().slot, log.generation());
         let before = self.seen.get(&(id, at)).copied().filter(|s| (s.life, s.slot) == (who.life, slot));
         let same = before.map_or(start, |s| s.same.min(log.end_offset()).max(start));
-        let mut now = Seen { life: who.life, slot, generation, high_watermark, start, durable, same };
+        let predates_fork = self.history(at).is_some_and(|history| history.predates_fork(log));
+        let mut now = Seen { life: who.life, slot, generation, high_watermark, start, durable, same, predates_fork };
         if before.is_some_and(|before| before == now) {
             return Ok(false);
         }
@@ -302,8 +357,8 @@ impl Replicas {
             let led = matches!(partition.replica().role(), RoleName::Leader(_));
             let empty = before.start == from && start == log.end_offset() && start == to;
             let anew = empty && history.covers(to, from);
-            // A follower that missed tombstones which the leader has removed copies the whole log again.
-            let anew = (anew || history.is_compacted) && !led && generation > before.generation;
+            // A follower that missed tombstones which the leader has removed copies the whole log again. So may one from before a fork.
+            let anew = (anew || history.is_compacted || before.predates_fork) && !led && generation > before.generation;
             holds(Law::HighWatermarkRises, to >= from || anew, what)?;
             if to > from && matches!(partition.replica().role(), RoleName::Leader(_)) {
                 self.counted.risen.push((who, at));
@@ -396,7 +451,8 @@ impl Replicas {
     ) -> Result<(), String> {
         let (Some(image), Some(acked)) = (commits.image(), self.acked.get(&at).copied()) else { return Ok(()) };
         let member = image.topics.partition(at).is_some_and(|p| p.isr.contains(&id) || p.elr.contains(&id));
-        let Some(process) = node.process.as_ref().filter(|_| member && !self.unclean.contains(&at)) else {
+        let owes = member && !self.is_given_up(at) && !self.is_doubted(at, id);
+        let Some(process) = node.process.as_ref().filter(|_| owes) else {
             return Ok(());
         };
         let registered = image.brokers.get(id).filter(|b| Some(b.epoch) == process.epoch());
@@ -410,8 +466,8 @@ impl Replicas {
             return Ok(());
         }
         // What a policy left to the page cache may be gone until a proof says that it is not.
-        let end = if proved { acked.end } else { acked.synced };
-        self.has(at, node, process, end, acked.synced)
+        let synced = self.synced_by(at, id);
+        self.has(at, node, process, if proved { acked.end } else { synced }, synced)
     }
 
     fn has(

@@ -1,6 +1,7 @@
 //! The laws of compacted partitions, checked as by a consumer that reads a whole log with `read_committed` and keeps the
 //! latest value of each key. They do not say which records a replica should have removed.
 
+use super::history::History;
 use super::law::{Law, holds};
 use super::transactions::is_commit;
 use crate::process::value_of;
@@ -8,10 +9,10 @@ use bytes::Bytes;
 use log::Log;
 use protocol::batch::{Header, Limits, batches, records};
 use protocol::ids::{BrokerId, TopicPartition};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Offset and value by key.
-type Table = BTreeMap<Bytes, (u64, u64)>;
+pub(crate) type Table = BTreeMap<Bytes, (u64, u64)>;
 
 /// Key and value by offset. A tombstone has no value.
 type Records = BTreeMap<u64, (Bytes, Option<u64>)>;
@@ -64,9 +65,39 @@ pub(crate) fn judge<'a>(
     log: &Log,
     high_watermark: u64,
 ) -> Result<(), String> {
-    let (mut expected, mut found) = (Reader::default(), Reader::default());
+    let mut expected = Reader::default();
     committed.for_each(|batch| expected.read(batch));
-    let mut next = log.start_offset();
+    let found = table_of(at, id, log, high_watermark)?;
+    compare(at, id, expected.into_table(log.start_offset()), found, &keys_in(lost.iter().copied()))
+}
+
+/// The same for a history that may have forked. Compaction may have removed the older values of a lost record's key, so that key is
+/// compared only once it has been written again. Returns the log's table.
+pub(super) fn judge_history(
+    at: TopicPartition,
+    id: BrokerId,
+    history: &History,
+    log: &Log,
+    high_watermark: u64,
+) -> Result<Table, String> {
+    let (mut expected, mut lost) = (Reader::default(), keys_in(history.lost.iter()));
+    history.batches_from(0).for_each(|batch| expected.read(batch));
+    for (offset, (key, _)) in &expected.visible {
+        if history.lost_keys.get(key).is_some_and(|since| offset >= since) {
+            lost.remove(key);
+        }
+    }
+    let found = table_of(at, id, log, high_watermark)?;
+    compare(at, id, expected.into_table(log.start_offset()), found.clone(), &lost).map(|()| found)
+}
+
+pub(super) fn keys_in<'a>(batches: impl Iterator<Item = &'a Bytes>) -> BTreeSet<Bytes> {
+    let stored = batches.flat_map(|batch| records(batch, &Limits::default()).into_iter().flatten());
+    stored.filter_map(|it| it.ok()?.record.key).collect()
+}
+
+fn table_of(at: TopicPartition, id: BrokerId, log: &Log, high_watermark: u64) -> Result<Table, String> {
+    let (mut found, mut next) = (Reader::default(), log.start_offset());
     while next < high_watermark {
         let read = log.read(next, 1, high_watermark, true).map_err(|e| format!("{at}: {e}"))?;
         let batch = batches(&read).next().and_then(Result::ok);
@@ -74,7 +105,7 @@ pub(crate) fn judge<'a>(
         let what =
             || format!("{at}: broker {id} has nothing to read at {next}, its high watermark is {high_watermark}");
         let Some((batch, upto)) = batch.zip(upto).filter(|(_, upto)| *upto > next) else {
-            return holds(Law::EveryOffsetIsReadable, false, what);
+            return Err(Law::EveryOffsetIsReadable.broken(what()));
         };
         for offset in next + 1..upto {
             let same = log.read(offset, 1, high_watermark, true).map_err(|e| format!("{at}: {e}"))?;
@@ -84,13 +115,18 @@ pub(crate) fn judge<'a>(
         found.read(&batch);
         next = upto;
     }
-    let (mut expected, mut found) = (expected.into_table(log.start_offset()), found.into_table(log.start_offset()));
-    for batch in lost {
-        for key in records(batch, &Limits::default()).into_iter().flatten().filter_map(|it| it.ok()?.record.key) {
-            expected.remove(&key);
-            found.remove(&key);
-        }
-    }
+    Ok(found.into_table(log.start_offset()))
+}
+
+fn compare(
+    at: TopicPartition,
+    id: BrokerId,
+    mut expected: Table,
+    mut found: Table,
+    lost: &BTreeSet<Bytes>,
+) -> Result<(), String> {
+    expected.retain(|key, _| !lost.contains(key));
+    found.retain(|key, _| !lost.contains(key));
     for (key, expected) in &expected {
         let found = found.get(key);
         let what = || format!("{at}: {key:?} is {expected:?}, and broker {id} has {found:?}");

@@ -1,7 +1,7 @@
 //! The laws of transactions, checked against what is committed in the partitions and what the producers were told.
 //!
-//! They use neither the decisions of coordinators nor the producer state of replicas. Partitions that are allowed to lose
-//! records are checked only for reads of aborted ones.
+//! They use neither the decisions of coordinators nor the producer state of replicas. After a loss of records, a partition
+//! may abort a committed transaction only if its leader has reported that, and take records of a fenced producer only if they never commit.
 
 use super::history::History;
 use super::law::{Law, holds};
@@ -9,6 +9,7 @@ use crate::sometimes::Sometimes;
 use crate::tally::Tally;
 use crate::told::{Told, TransactionName, Who};
 use broker_engine::partition::Partition;
+use broker_engine::partition::unknown_outcomes::UnknownOutcome;
 use bytes::Bytes;
 use kafka::records::EndTransactionMarker;
 use protocol::batch::{Header, Limits, records};
@@ -75,6 +76,15 @@ pub(crate) struct Transactions {
     grants: Vec<TransactionName>,
     /// The values that were sent, and whether another process had taken over before the first attempt.
     is_from_zombie: BTreeMap<u64, bool>,
+    /// The aborts that leaders have reported because nobody knew the outcome.
+    pub(super) reported: Vec<UnknownOutcome>,
+    /// Partitions that may have lost markers before `metadata.version` let anybody write them again.
+    pub(super) unmarked: BTreeSet<TopicPartition>,
+    /// The same for the records of coordinators. Nothing is promised then.
+    pub(crate) are_excused: bool,
+    /// `__transaction_state` has lost committed records.
+    pub(crate) coordinators_went_back: bool,
+    tenures_before_loss: u64,
 }
 
 impl Committed {
@@ -97,9 +107,11 @@ impl Committed {
         !self.keys.range(offset + 1..).any(|(later, (other, _))| other == key && counts(later))
     }
 
-    fn note_keys(&mut self, batch: &Bytes) {
+    /// Compaction may have removed the values of `lost` keys.
+    fn note_keys(&mut self, batch: &Bytes, lost: &BTreeSet<Bytes>) {
         let stored = records(batch, &Limits::default()).into_iter().flatten().filter_map(Result::ok);
-        self.keys.extend(stored.filter_map(|it| Some((it.offset, (it.record.key?, it.record.value.is_some())))));
+        let keys = stored.filter_map(|it| Some((it.offset, (it.record.key?, it.record.value.is_some()))));
+        self.keys.extend(keys.filter(|(_, (key, _))| !lost.contains(key)));
     }
 
     /// Takes in a value of a transaction, in a batch that ends at `end`.
@@ -121,6 +133,16 @@ impl Transactions {
     pub(crate) fn granted(&mut self, to: TransactionName, tally: &mut Tally) {
         tally.saw_if(self.holder(to.id) > Some(to.worker), Sometimes::ProducerOvertookSuccessor);
         self.grants.push(to);
+    }
+
+    /// Some partition has lost committed records.
+    pub(super) fn records_lost(&mut self) {
+        self.tenures_before_loss = self.grants.len() as u64;
+    }
+
+    /// A partition or the coordinators may have lost the ends of transactions from the tenures below this one.
+    fn forgotten_below(&self, history: &History) -> u64 {
+        if self.coordinators_went_back || !history.lost.is_empty() { self.tenures_before_loss } else { 0 }
     }
 
     /// The process that was last given an epoch for a transactional id.
@@ -152,7 +174,7 @@ impl Transactions {
             && !self.once_deleted.contains(&topic);
         tally.saw_if(has_both, Sometimes::SecondOffsetCompared);
         let what = || format!("a group is at {first} in one topic and at {second} in {topic}");
-        holds(Law::TransactionsAreWhole, first == second || !has_both, what)?;
+        holds(Law::TransactionsAreWhole, first == second || !has_both || self.are_excused, what)?;
         sender(second)
             .map(|(name, _)| *name)
             .map_or(Ok(()), |name| self.decided(now, name, true, "its second offset counts"))
@@ -161,6 +183,7 @@ impl Transactions {
     /// Records the events of transactions, and ignores all others.
     pub(super) fn observe(&mut self, now: Millis, told: &Told<'_>) -> Result<(), String> {
         match *told {
+            _ if self.are_excused => Ok(()),
             Told::TransactionWrites { transaction, at, values } => {
                 let fate = self.all.entry(transaction).or_default();
                 fate.tenure =
@@ -191,7 +214,7 @@ impl Transactions {
         let fate = self.all.entry(name).or_default();
         let what = || format!("{name:?} ends with commit {commit}: {by}. Known before: {fate:?}");
         let may = fate.outcome.is_none_or(|outcome| outcome == commit) && (fate.is_commit_asked || !commit);
-        holds(Law::TransactionsAreWhole, may, what)?;
+        holds(Law::TransactionsAreWhole, may || self.are_excused, what)?;
         fate.outcome = Some(commit);
         if commit {
             fate.committed_at.get_or_insert(now);
@@ -215,6 +238,14 @@ impl Transactions {
         }
     }
 
+    /// No aborted record is read, even in a partition that has lost records and markers.
+    pub(super) fn judge_aborted(&self, who: Who, at: TopicPartition, records: &[(u64, u64)]) -> Result<(), String> {
+        let mut fates = records.iter().filter_map(|(_, value)| self.all.get_key_value(self.by_value.get(value)?));
+        let aborted = fates.find(|(_, fate)| fate.outcome == Some(false) || !fate.is_commit_asked);
+        let what = || format!("{at}: broker {} served records of {aborted:?}", who.id);
+        holds(Law::ReadersGetTheCommitted, aborted.is_none() || self.are_excused, what)
+    }
+
     fn read(
         &self,
         who: Who,
@@ -222,11 +253,7 @@ impl Transactions {
         range: std::ops::Range<u64>,
         records: &[(u64, u64)],
     ) -> Result<(), String> {
-        // This much holds even in a partition that has lost records and markers.
-        let mut fates = records.iter().filter_map(|(_, value)| self.all.get_key_value(self.by_value.get(value)?));
-        let aborted = fates.find(|(_, fate)| fate.outcome == Some(false) || !fate.is_commit_asked);
-        let what = || format!("{at}: broker {} served records of {aborted:?}", who.id);
-        holds(Law::ReadersGetTheCommitted, aborted.is_none(), what)?;
+        self.judge_aborted(who, at, records)?;
         let Some(known) = self.partitions.get(&at) else { return Ok(()) };
 
         if known.is_compacted {
@@ -262,12 +289,14 @@ impl Transactions {
         history: &History,
         tally: &mut Tally,
     ) -> Result<(), String> {
+        let forgotten_below = self.forgotten_below(history);
         let known = self.partitions.entry(at).or_default();
         if known.next >= history.end() {
             return Ok(());
         }
         known.is_compacted = history.is_compacted;
-        let mut ends = Vec::new();
+        let lost = super::tables::keys_in(history.lost.iter().filter(|_| known.next == 0));
+        let (mut ends, mut zombies) = (Vec::new(), BTreeSet::new());
         for batch in history.batches_from(known.next) {
             let Ok(header) = Header::parse(batch) else { continue };
 
@@ -278,11 +307,11 @@ impl Transactions {
                 let Some(open) = known.open.remove(&header.producer_id) else { continue };
                 known.ended.push((open.first, header.next_offset()));
                 known.readable.extend(open.records.iter().map(|(offset, value)| (*offset, commit.then_some(*value))));
-                ends.push((open, commit));
+                ends.push((header.producer_id, open, commit));
                 continue;
             }
             if known.is_compacted {
-                known.note_keys(batch);
+                known.note_keys(batch, &lost);
             }
             let stored = records(batch, &Limits::default()).into_iter().flatten().filter_map(Result::ok);
             let stored = stored.map(|stored| {
@@ -298,15 +327,41 @@ impl Transactions {
                 let open = known.open.entry(header.producer_id).or_insert(Open { first, records: Vec::new() });
                 open.records.push((offset, value));
                 let Some(name) = self.by_value.get(&value) else { continue };
+                let (tenure, is_zombie) = (self.all[name].tenure, self.is_from_zombie.get(&value) == Some(&true));
+                if tenure < forgotten_below && (is_zombie || known.newest.get(&name.id).is_some_and(|it| tenure < it.0))
+                {
+                    zombies.insert(*name);
+                    continue;
+                }
                 let what =
                     || format!("{at}: {value} of {name:?} is stored, and was sent after its successor had begun");
-                holds(Law::ZombiesStayOut, self.is_from_zombie.get(&value) != Some(&true), what)?;
-                known
-                    .store(*name, self.all[name].tenure, value, header.next_offset())
-                    .map_err(|e| format!("{e}, in {at}"))?;
+                holds(Law::ZombiesStayOut, !is_zombie, what)?;
+                known.store(*name, tenure, value, header.next_offset()).map_err(|e| format!("{e}, in {at}"))?;
             }
         }
-        for (open, commit) in ends {
+        zombies.into_iter().try_for_each(|name| self.decided(now, name, false, "its producer had a successor"))?;
+        self.judge_markers(now, at, history, ends, tally)
+    }
+
+    /// `ends` has the producer, the records and the outcome of each.
+    fn judge_markers(
+        &mut self,
+        now: Millis,
+        at: TopicPartition,
+        history: &History,
+        ends: Vec<(i64, Open, bool)>,
+        tally: &mut Tally,
+    ) -> Result<(), String> {
+        for (producer, open, commit) in ends {
+            let names_it = |it: &UnknownOutcome| {
+                let mut left = open.records.iter().filter(|(offset, _)| *offset >= history.trimmed_to);
+                (it.at, it.producer) == (at, producer) && left.all(|(offset, _)| it.offsets.contains(offset))
+            };
+            let mut writers = open.records.iter().filter_map(|(_, value)| self.by_value.get(value));
+            let may_be_forgotten = writers.all(|name| self.all[name].tenure < self.forgotten_below(history));
+            if !commit && may_be_forgotten && self.reported.iter().any(names_it) {
+                continue;
+            }
             if open.first < history.trimmed_to {
                 tally.sometimes(Sometimes::OpenTransactionTrimmed);
             }
@@ -347,11 +402,32 @@ impl Transactions {
     /// Stops checking a partition, and the records that transactions have written to it.
     pub(super) fn give_up(&mut self, at: TopicPartition) {
         self.partitions.remove(&at);
-        self.all.values_mut().for_each(|fate| fate.values.retain(|(there, _)| *there != at));
+        self.forget_values(at, |_| true);
+    }
+
+    /// Transactions may commit without these values.
+    pub(super) fn forget_values(&mut self, at: TopicPartition, is_lost: impl Fn(u64) -> bool) {
+        self.all.values_mut().for_each(|fate| fate.values.retain(|(there, value)| *there != at || !is_lost(*value)));
+    }
+
+    /// A partition's history has forked, and is taken in anew.
+    pub(super) fn forked(&mut self, at: TopicPartition) {
+        self.partitions.remove(&at);
+        self.stable.retain(|(_, there), _| *there != at);
+    }
+
+    /// Coordinators have lost records, so groups may lack the offsets that transactions have sent so far.
+    pub(super) fn forget_offsets(&mut self) {
+        self.all.values_mut().for_each(|fate| (fate.has_offset, fate.second_topic) = (false, None));
+    }
+
+    /// Whether transactions have to end in this partition, with their own outcomes.
+    pub(crate) fn are_judged_in(&self, at: TopicPartition) -> bool {
+        !self.are_excused && !self.unmarked.contains(&at)
     }
 
     fn live(&self) -> impl Iterator<Item = (&TopicPartition, &Committed)> {
-        self.partitions.iter().filter(|(at, _)| !self.deleted.contains(&at.topic))
+        self.partitions.iter().filter(|(at, _)| !self.deleted.contains(&at.topic) && self.are_judged_in(**at))
     }
 
     /// Everything has healed and nobody writes any more.
@@ -363,7 +439,7 @@ impl Transactions {
         }
         for (name, fate) in &self.all {
             for (at, value) in fate.values.iter().filter(|(at, _)| !self.deleted.contains(&at.topic)) {
-                let Some(known) = self.partitions.get(at) else { continue };
+                let Some(known) = self.partitions.get(at).filter(|_| self.are_judged_in(*at)) else { continue };
                 let (commit, stored) = (fate.outcome == Some(true), known.stored.contains_key(value));
                 let what = || format!("{at}: {value} of {name:?} is missing, and that is committed");
                 holds(Law::TransactionsAreWhole, stored || !commit, what)?;

@@ -31,6 +31,12 @@ impl Values {
         values.iter().for_each(|value| self.fates.entry(*value).or_default().is_numbered = true);
     }
 
+    /// A partition has lost records, and has these values left.
+    pub(super) fn forked(&mut self, at: TopicPartition, left: impl Iterator<Item = u64>) {
+        let numbered = left.filter(|value| self.fates.get(value).is_some_and(|fate| fate.is_numbered));
+        self.last_numbered.insert(at, numbered.max().unwrap_or(0));
+    }
+
     /// An attempt was refused.
     pub(super) fn refused(&mut self, at: TopicPartition, values: &[u64], code: ErrorCode) -> Result<(), String> {
         if code.effect() != Effect::None {

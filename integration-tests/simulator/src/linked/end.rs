@@ -2,16 +2,17 @@
 //! what has survived.
 
 use super::Side;
-use super::laws::{link_in, linked_partitions};
+use super::laws::{is_outside, link_in, linked_partitions};
 use super::operator::OVERTAKEN;
 use super::pair::Pair;
+use super::plan::{LATE, is_linked};
 use super::variations::Variation;
 use crate::laws::Law;
 use crate::simulation::Simulation;
 use crate::sometimes::Sometimes;
 use protocol::ids::{Millis, TopicPartition};
 use protocol::metadata::links::LinkState;
-use protocol::rpc::pb::admin::v1::LinkProblem;
+use protocol::rpc::pb::admin::v1::{LinkProblem, LinkTerms};
 
 /// Longer than any run goes on.
 const FOR_GOOD_MS: Millis = 86_400_000;
@@ -38,14 +39,57 @@ impl Simulation {
             let unequal = || pair.unequal_topics().or_else(|| pair.unequal_logs(&Side::BOTH));
             pair.unsettled_roles().or_else(unequal).or_else(|| pair.reported_problem(since))
         })?;
-        self.link.iter_mut().try_for_each(|pair| pair.laws.judge(&pair.worlds))?;
+        self.wait_for_link(Law::MirrorGivesNoRight, |it| it.laws.rights.wider(it.laws.owner().other(), Millis::MAX))?;
+        self.link.iter_mut().try_for_each(|pair| pair.laws.judge(&pair.worlds))
+    }
+
+    /// The verdict on a run that cannot come to rest, because a partition has no sound copy.
+    pub(crate) fn judge_stuck(&mut self) -> Result<(), String> {
+        self.clusters().try_for_each(|world| world.judge_lost())?;
+        self.link.iter().try_for_each(|pair| pair.laws.judge_sound_partitions(&pair.worlds))
+    }
+
+    /// The stages that follow once everything has been judged.
+    pub(crate) fn end_link(&mut self) -> Result<(), String> {
+        if self.plan.backups().next().is_some() {
+            return Ok(());
+        }
+        self.remove_link()?;
         self.lose_owner_for_good()
+    }
+
+    /// The link is deleted under load. The owner has to go on, and the copies have to stay read-only. Then a new link has to copy everything.
+    fn remove_link(&mut self) -> Result<(), String> {
+        if !self.link.as_ref().is_some_and(|pair| pair.has(Variation::Removal)) {
+            return Ok(());
+        }
+        self.go(self.now + WRITERS_END_MS)?;
+        self.link.iter_mut().for_each(Pair::start_writers);
+        self.go(self.now + WRITERS_END_MS)?;
+        self.link.iter_mut().for_each(Pair::begin_removal);
+        self.wait_for_link(Law::LinkComesToRest, |it| it.state(it.laws.owner()).map(|_| "the link stays".to_owned()))?;
+        let since = self.now;
+        self.wait_for_link(Law::LinkComesToRest, |pair| pair.idle_application(since))?;
+        self.link.iter_mut().for_each(|pair| pair.is_quiet = true);
+        self.wait_for_link(Law::FailoverKeepsTransactionsWhole, Pair::hanging_transaction)?;
+        self.wait_for_link(Law::LinkComesToRest, |pair| {
+            let mut copies = linked_partitions(&pair.worlds[pair.laws.owner().other()].quorum.image);
+            copies.next().map(|(_, topic)| format!("the copy of {} cannot be deleted", topic.name))
+        })?;
+        if let Some(pair) = &mut self.link {
+            pair.operator.removed.iter_mut().for_each(|(_, is_clearing)| *is_clearing = false);
+            pair.laws.link_removed();
+            pair.turns.clear();
+        }
+        self.go(self.now + WRITERS_END_MS)?;
+        self.link.iter_mut().for_each(Pair::start_writers);
+        self.tally.sometimes(Sometimes::LinkCreatedAgain);
+        self.finish_link()
     }
 
     /// The owner is lost under load, with its controllers. The mirror has to take over and to serve all applications without it.
     fn lose_owner_for_good(&mut self) -> Result<(), String> {
-        let has_backup = self.plan.backups().next().is_some();
-        let Some(pair) = self.link.as_mut().filter(|it| it.has(Variation::RegionLoss) && !has_backup) else {
+        let Some(pair) = self.link.as_mut().filter(|it| it.has(Variation::RegionLoss)) else {
             return Ok(());
         };
         let (lost, loaded_ms) = (pair.laws.owner(), pair.rng.between(3_000, 6_000));
@@ -86,6 +130,13 @@ impl Pair {
         self.wan.heal();
     }
 
+    fn begin_removal(&mut self) {
+        let link = link_in(&self.worlds[self.laws.owner()].quorum.image);
+        self.operator.removed = link.map(|link| (LinkTerms { revision: 0, ..LinkTerms::from(&link.terms) }, true));
+        // The east must not create its copies again.
+        self.worlds[Side::East].plan.topics.retain(|topic| !is_linked(&topic.name));
+    }
+
     fn unsettled_roles(&self) -> Option<String> {
         let owner = self.laws.owner();
         let [owning, mirroring] = [owner, owner.other()].map(|side| link_in(&self.worlds[side].quorum.image));
@@ -93,6 +144,8 @@ impl Pair {
             (owning.state, mirroring.state) == (LinkState::Owning, LinkState::Mirroring)
                 && owning.turn == mirroring.turn
                 && owning.is_mirrored
+                && owning.terms == mirroring.terms
+                && !self.worlds.iter().any(|world| is_outside(&world.quorum.image, LATE))
         });
         (!are_settled).then(|| format!("{owner} has {owning:?}, and the other cluster {mirroring:?}"))
     }
@@ -101,8 +154,10 @@ impl Pair {
         let mut producers = self.producers.iter().filter(|producer| producer.is_served_by(self.laws.owner()));
         let producer = producers.find(|producer| producer.written_at <= since);
         let pipeline = self.pipelines.values().find(|pipeline| pipeline.committed_at <= since);
-        let is_idle = producer.is_some() || pipeline.is_some();
-        is_idle.then(|| format!("these do not get on: {producer:?}, {pipeline:?}"))
+        let member = self.members.iter().find(|member| member.committed_at <= since);
+        let window = self.window.as_ref().filter(|window| window.written_at <= since);
+        let is_idle = producer.is_some() || pipeline.is_some() || member.is_some() || window.is_some();
+        is_idle.then(|| format!("these do not get on: {producer:?}, {pipeline:?}, {member:?}, {window:?}"))
     }
 
     fn hanging_transaction(&self) -> Option<String> {
@@ -132,7 +187,17 @@ impl Pair {
         let copied_anew =
             [Sometimes::LinkOvertaken, Sometimes::CompactedLogCopiedAnew, Sometimes::MirrorBeganAboveZero];
         let was_overtaken = copied_anew.iter().any(|event| self.laws.tally.seen.contains_key(event));
-        let is_true = |problem: &LinkProblem| was_overtaken && problem.kind == OVERTAKEN;
+        let was_recovered =
+            self.worlds.iter().any(|it| it.laws.tally.seen.contains_key(&Sometimes::ControllersRecovered));
+        let is_true = |problem: &LinkProblem| match problem.kind.as_str() {
+            OVERTAKEN => was_overtaken,
+            "link-recovered" => self.laws.tally.seen.contains_key(&Sometimes::RecoveryLostLinkChange),
+            // A mirror cannot tell the ACLs that were removed around a recovery from lost ones.
+            "link-owner-recovered" => {
+                was_recovered && self.has(Variation::Rights) && !problem.message.contains("offsets")
+            }
+            _ => false,
+        };
         let is_well = |side: &Side| {
             let recent = self.operator.described[*side].as_ref().filter(|(at, _)| *at > since);
             recent.is_some_and(|(_, said)| {

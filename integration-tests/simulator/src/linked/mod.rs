@@ -7,6 +7,7 @@
 mod changes;
 mod end;
 mod laws;
+mod members;
 mod operator;
 pub(super) mod outside;
 mod pair;
@@ -14,8 +15,11 @@ mod pipelines;
 mod plan;
 mod producers;
 mod reader;
+mod rights;
+mod terms;
 mod variations;
 mod wan;
+mod window;
 
 pub(super) use laws::logs::read;
 pub(super) use laws::partitions_in;

@@ -1,10 +1,11 @@
 //! The operator of a link, and the incidents that happen to whole clusters and to the WAN.
 //!
-//! The operator creates the link, resyncs an owner that is fenced and a mirror that has diverged, and fails over only after a dry run
-//! has promised whole transactions and the bound. Commands go to any broker, and may get no answer.
+//! The operator creates the link, resyncs an owner that is fenced and a mirror that has diverged, and usually fails over only after a dry
+//! run has promised whole transactions and the bound. Commands go to any broker, and may get no answer.
 
 use super::Side;
 use super::laws::{link_in, linked_partitions};
+use super::members::GROUP;
 use super::outside::{LinkMessage, LinkOutcome, LinkRequest, LinkResponse, Return};
 use super::pair::{Pair, PairEvent};
 use super::pipelines::PREFIX;
@@ -16,14 +17,14 @@ use crate::wire::Event;
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::links::LinkState;
 use protocol::metadata::names::LINKS_TOPIC;
-use protocol::rpc::pb::admin::v1::LinkTerms;
+use protocol::rpc::pb::admin::v1::{DeleteTopicRequest, LinkTerms};
 use protocol::rpc::pb::links::v1::coordinator_request::Request;
 use protocol::rpc::pb::links::v1::coordinator_response::Response;
 use protocol::rpc::pb::links::v1::*;
 use std::collections::BTreeMap;
 
 /// The link's name.
-const NAME: &str = "dr";
+pub(super) const NAME: &str = "dr";
 
 /// The problem by which a mirror reports that it has set a log aside and copied it anew. It stays for a day.
 pub(super) const OVERTAKEN: &str = "link-overtaken";
@@ -34,6 +35,8 @@ const STILL_WRITES: &str = "takes writes until it hears";
 /// From the warnings that a failover is not atomic, and that a topic is the reason.
 const NOT_ATOMIC: &str = "is not atomic";
 const LEAVES_OUT: &str = "the cut leaves out topic";
+/// From the warning about a topic that has not joined the cut.
+const NO_BOUND: &str = "neither an RPO nor a bound holds";
 
 /// From the warning that the cut is a partial one.
 const HOLDS_BACK: &str = "the RPO applies only to";
@@ -55,6 +58,8 @@ pub(super) enum Action {
     LoseOwner(Side),
     /// Deletes what the owner's topics allow.
     DeleteRecords(Side),
+    /// The controllers of a cluster are recovered from old metadata.
+    LoseSwitches(Side),
 }
 
 /// Why the operator has asked.
@@ -62,6 +67,7 @@ pub(super) enum Action {
 enum Asked {
     Command,
     Switchover,
+    Reopen,
     /// At this time.
     DryRun(Millis),
     Describe,
@@ -71,6 +77,8 @@ enum Asked {
 pub(super) struct Operator {
     asked: BTreeMap<u64, Asked>,
     last_call: u64,
+    /// The terms of the link that it has deleted, and whether it is still clearing up after that.
+    pub(super) removed: Option<(LinkTerms, bool)>,
     next_incident_at: Millis,
     /// The cluster that should fail over.
     fails_over: Option<Side>,
@@ -109,6 +117,7 @@ impl Pair {
             }
             Action::LoseOwner(side) => return self.lose_owner(side),
             Action::DeleteRecords(side) => self.delete_records(side),
+            Action::LoseSwitches(side) => return self.lose_switches(side),
         }
         Ok(())
     }
@@ -116,12 +125,24 @@ impl Pair {
     fn look(&mut self) -> Result<(), String> {
         let pause = self.rng.between(400, 1_200);
         self.after(pause, PairEvent::Operator(Action::Look));
-        if self.state(Side::West).is_none() {
+        if let Some((_, true)) = self.operator.removed {
+            self.remove();
+            return Ok(());
+        }
+        if self.state(self.laws.owner().other()).is_none() {
             self.create();
             return Ok(());
         }
-        if self.has_faults && self.has(Variation::Terms) && self.rng.chance(15) {
-            self.change_terms();
+        self.change_terms();
+        if self.has(Variation::Rights) {
+            self.change_rights();
+        }
+        if self.has(Variation::Reopening)
+            && self.wan.is_split(self.now)
+            && self.operator.fails_over.is_none()
+            && !self.laws.expects_failover()
+        {
+            self.switch(self.laws.owner(), SwitchKind::Reopen, false);
         }
         let is_late = self.has_faults && self.has(Variation::LateResyncs);
         let trims = self.has_faults && self.has(Variation::Trims);
@@ -156,48 +177,61 @@ impl Pair {
         if is_ready && self.has_faults && self.now >= self.operator.next_incident_at { self.incident() } else { Ok(()) }
     }
 
+    /// Deletes the link at the owner. Once the applications have stopped, it deletes the link at the mirror, and then the copies.
+    fn remove(&mut self) {
+        let (owner, mirror) = (self.laws.owner(), self.laws.owner().other());
+        let delete = |force| Request::Delete(DeleteLinkRequest { name: NAME.to_owned(), force });
+        if self.state(owner).is_some() {
+            self.order(owner, delete(false));
+        } else if self.state(mirror).is_none() {
+            let image = self.worlds[mirror].quorum.image.clone();
+            for (_, topic) in linked_partitions(&image).filter(|(at, _)| at.partition == 0) {
+                self.worlds[mirror].operate(DeleteTopicRequest { name: topic.name.clone() });
+            }
+        } else if self.is_quiet {
+            self.order(mirror, delete(true));
+        }
+    }
+
     fn create(&mut self) {
+        if self.has(Variation::Rights) && self.worlds.iter().any(|world| world.quorum.image.access.authorizer.is_open) {
+            return;
+        }
         let own = vec![format!("{PREFIX}*")];
         let names = self.worlds[Side::East].plan.topics.iter().map(|topic| topic.name.clone());
         let names = names.chain(self.plan.incidents.contains_key(&Incident::AddTopic).then(|| LATE.to_owned()));
         let terms = LinkTerms {
             topics: names.filter(|name| is_linked(name)).collect(),
-            groups: own.clone(),
+            groups: own.iter().cloned().chain(self.has(Variation::Members).then(|| GROUP.to_owned())).collect(),
             transactional_ids: own,
             max_lag_ms: self.plan.max_lag_ms.unwrap_or_default(),
             ..Default::default()
         };
+        let terms = self.operator.removed.clone().map_or(terms, |(terms, _)| terms);
         let (name, peer) = (NAME.to_owned(), crate::process::PEER.to_owned());
         self.note(format_args!("the operator creates the link"));
         let request =
             CreateLinkRequest { name, peer, terms: Some(terms), allow_same_producer_ids: true, ..Default::default() };
-        self.command(Side::West, Request::Create(request), Asked::Command);
+        self.command(self.laws.owner().other(), Request::Create(request), Asked::Command);
     }
 
     fn switch(&mut self, side: Side, kind: SwitchKind, dry_run: bool) {
         self.note(format_args!("the operator asks {side} for {kind:?}, dry run: {dry_run}"));
-        let at_cut = kind == SwitchKind::Failover && self.plan.fails_over_at_cut;
+        let at_cut = kind == SwitchKind::Failover && self.plan.fails_over_at_cut && self.has_faults;
         let request =
             SwitchLinkRequest { name: NAME.to_owned(), kind: kind.into(), dry_run, at_cut, ..Default::default() };
         let asked = match kind {
             _ if dry_run => Asked::DryRun(self.now),
             SwitchKind::Switchover => Asked::Switchover,
+            SwitchKind::Reopen => Asked::Reopen,
             _ => Asked::Command,
         };
         self.command(side, Request::Switch(request), asked);
     }
 
-    fn change_terms(&mut self) {
-        let request = AlterLinkRequest {
-            name: NAME.to_owned(),
-            max_lag_ms: self.plan.max_lag_ms.map(|most| *self.rng.one_of(&[most.min(5_000), most])),
-            throttle: Some(*self.rng.one_of(&[0, 1 << 17, 1 << 20])),
-            redirects: Some(self.rng.chance(50)),
-            ..Default::default()
-        };
-        let side = *self.rng.one_of(&Side::BOTH);
+    pub(super) fn order(&mut self, side: Side, request: Request) {
         self.note(format_args!("the operator asks {side} for {request:?}"));
-        self.command(side, Request::Alter(request), Asked::Command);
+        self.command(side, request, Asked::Command);
     }
 
     fn set_paused(&mut self, side: Side, is_paused: bool) {
@@ -241,23 +275,29 @@ impl Pair {
             (Asked::DryRun(asked_at), Response::Switch(SwitchLinkResponse { report: Some(report) })) => {
                 self.note(format_args!("{side} would fail over: atomic: {}, {:?}", report.is_atomic, report.warnings));
                 let may_overlap = report.warnings.iter().any(|warning| warning.contains(STILL_WRITES));
+                let is_fenced = self.laws.is_fenced_owner(side, &self.worlds[side].quorum.image);
                 let is_safe = match self.plan.max_lag_ms {
-                    Some(_) => report.is_atomic && !may_overlap,
                     // A fenced owner has no cut. Its logs are its own, with whole transactions.
-                    None if self.has(Variation::LateResyncs) && self.state(side) == Some(LinkState::Fenced) => true,
-                    None => report.is_atomic || covers_pipelines(&report),
+                    _ if self.has(Variation::LateResyncs) && is_fenced => true,
+                    Some(_) if !self.has(Variation::Bounds) => report.is_atomic && !may_overlap,
+                    _ => report.is_atomic || covers_pipelines(&report),
                 };
                 if is_safe && self.has_faults && self.operator.fails_over == Some(side) {
-                    if let Some(rpo_ms) = report.rpo_ms {
-                        self.laws.failover_foretold(self.worlds[side].start_of_rpo(asked_at, rpo_ms));
+                    let cut_at = report.rpo_ms.map(|rpo_ms| self.worlds[side].start_of_rpo(asked_at, rpo_ms));
+                    cut_at.into_iter().for_each(|before| self.laws.failover_foretold(before));
+                    let is_uncovered = report.warnings.iter().any(|warning| warning.contains(NO_BOUND));
+                    if !report.is_atomic || (is_uncovered && self.has(Variation::Patterns)) {
+                        self.laws.topics_left_out(&self.worlds[side.other()].quorum.image);
+                        self.laws.tally.saw_if(!may_overlap, Sometimes::BoundedFailoverLeftTopicOut);
                     }
                     let is_partial = report.warnings.iter().any(|warning| warning.contains(HOLDS_BACK));
                     self.laws.tally.saw_if(is_partial, Sometimes::FailoverToPartialCut);
                     self.laws.tally.saw_if(!report.is_atomic, Sometimes::FailoverLeftTopicOut);
-                    self.laws.failover_asked(side);
+                    self.laws.failover_asked(side, (!may_overlap).then_some(cut_at.unwrap_or(0)));
                     self.switch(side, SwitchKind::Failover, false);
                 }
             }
+            (Asked::Reopen, _) => self.laws.tally.sometimes(Sometimes::LinkReopened),
             (Asked::Switchover, _) => self.switchover_began(side),
             (_, Response::Describe(DescribeLinksResponse { mut links })) => {
                 links.pop().into_iter().for_each(|description| self.described(side, description));
@@ -283,10 +323,26 @@ impl Pair {
         }
         let mut partitions = description.topic_status.iter().flat_map(|topic| &topic.partitions);
         let has_diverged = partitions.any(|partition| partition.state() == CopyState::Diverged);
+        if description.problems.iter().any(|problem| problem.kind == "link-no-owner") {
+            self.choose_owner();
+        }
         self.operator.described[side] = Some((self.now, description));
         if has_diverged && self.state(side) == Some(LinkState::Mirroring) {
             self.switch(side, SwitchKind::Resync, false);
         }
+    }
+
+    /// A recovery has fenced one cluster in the middle of a switchover. The operator fails over in the other, or in the last owner.
+    fn choose_owner(&mut self) {
+        let owner = self.laws.owner();
+        let side = match [owner, owner.other()].map(|side| self.state(side)) {
+            _ if !self.laws.tally.seen.contains_key(&Sometimes::RecoveryLostLinkChange) => return,
+            [Some(LinkState::Fenced | LinkState::Mirroring), Some(LinkState::Fenced)] => owner,
+            [Some(LinkState::Fenced), Some(LinkState::Mirroring | LinkState::TakingOver)] => owner.other(),
+            _ => return,
+        };
+        self.laws.failover_asked(side, None);
+        self.switch(side, SwitchKind::Failover, false);
     }
 
     /// The controllers of a cluster have changed the link.
@@ -294,10 +350,13 @@ impl Pair {
         use LinkState::{Mirroring, Owning, Resyncing, Stopping};
         let (tally, other) = (&mut self.laws.tally, link_in(&self.worlds[side.other()].quorum.image));
         tally.saw_if((was, is) == (Some(Mirroring), Resyncing), Sometimes::DivergedMirrorResynced);
-        tally.saw_if(
-            was == Some(LinkState::Fenced) && matches!(is, Stopping | Owning),
-            Sometimes::FencedOwnerFailedOver,
-        );
+        if was == Some(LinkState::Fenced) && matches!(is, Stopping | Owning) {
+            tally.sometimes(Sometimes::FencedOwnerFailedOver);
+            tally.saw_if(
+                other.is_some_and(|it| it.terms.max_lag_ms.is_some()),
+                Sometimes::FencedOwnerFailedOverUnderBound,
+            );
+        }
         if (was, is) == (Some(Stopping), Owning) {
             let runs = self.worlds[side.other()].nodes.values().any(|node| node.process.is_some());
             let is_behind_split = runs && other.is_some_and(|link| link.state == Owning) && self.wan.is_split(self.now);
@@ -305,6 +364,11 @@ impl Pair {
         }
         if matches!(is, Stopping | Owning) {
             self.operator.fails_over.take_if(|failing| *failing == side);
+        }
+        if was.is_some_and(|was| was != is) && self.has(Variation::LostSwitches) && self.rng.chance(15) {
+            let longest = *self.rng.one_of(&[100, 1_000, 4_000]);
+            let delay = self.rng.between(1, longest);
+            self.after(delay, PairEvent::Operator(Action::LoseSwitches(side)));
         }
         if was != Some(is) && self.rng.chance(self.plan.crash_percent) {
             let side = if self.rng.chance(75) { side } else { side.other() };
@@ -350,6 +414,10 @@ impl Pair {
             }
             Incident::NeedlessFailover => self.fail_over(owner.other(), lasts),
             Incident::Split => self.split(lasts),
+            Incident::Blackout if self.has(Variation::Reopening) && any == owner => {
+                self.split(soon + lasts + 4_000);
+                return self.take_down(any, soon, true);
+            }
             Incident::Blackout => return self.take_down(any, soon, true),
             Incident::LongSleep => {
                 // It has to sleep through other incidents.

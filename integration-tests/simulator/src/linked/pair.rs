@@ -2,6 +2,7 @@
 
 use super::Side;
 use super::laws::{LinkLaws, link_in};
+use super::members::Member;
 use super::operator::{Action, Operator};
 use super::outside::{LinkMessage, Outbound, Return};
 use super::pipelines::Pipeline;
@@ -10,6 +11,7 @@ use super::producers::Producer;
 use super::reader::Wanted;
 use super::variations::Variation;
 use super::wan::Wan;
+use super::window::Window;
 use crate::cluster::Cluster;
 use crate::plan::Plan;
 use crate::random::Random;
@@ -29,6 +31,20 @@ pub(super) enum Application {
     Producer(usize),
     Pipeline(usize),
     Reader,
+    Member(usize),
+    Window,
+    /// One batch of the window, and how many were sent before it in its round.
+    InFlight {
+        sequence: i32,
+        place: u64,
+    },
+}
+
+impl Application {
+    /// How much longer its request and the answer take, so that neither overtakes an earlier one on its connection.
+    fn queued_ms(self) -> Millis {
+        if let Self::InFlight { place, .. } = self { 6 * place } else { 0 }
+    }
 }
 
 /// What is due outside of the clusters.
@@ -63,6 +79,8 @@ pub(crate) struct Pair {
     pub(super) producers: Vec<Producer>,
     pub(super) pipelines: BTreeMap<usize, Pipeline>,
     pub(super) reader: Option<Wanted>,
+    pub(super) members: Vec<Member>,
+    pub(super) window: Option<Window>,
     /// The latest turn of an owner that each application has called.
     pub(super) turns: BTreeMap<Application, u64>,
     /// The ids that each cluster has given to producers, without its prefix.
@@ -81,19 +99,24 @@ pub(crate) struct Pair {
 
 impl Pair {
     pub(crate) fn new(whole: &Plan, plan: LinkPlan, detail: Detail) -> Self {
-        let worlds = Side::BOTH.map(|side| Cluster::start(plan.cluster(whole, side), Trace::new(side.name(), detail)));
+        let mut worlds =
+            Side::BOTH.map(|side| Cluster::start(plan.cluster(whole, side), Trace::new(side.name(), detail)));
+        let slowest_clock = worlds[Side::East].plan.slowest_clock().min(worlds[Side::West].plan.slowest_clock());
+        worlds.iter_mut().for_each(|world| world.health.slowest_clock = Some(slowest_clock));
         let mut pair = Self {
             worlds,
             now: 1,
             rng: Random::new(whole.seed),
             wan: Wan::new(plan.wan.clone()),
-            laws: LinkLaws::new(plan.max_lag_ms),
+            laws: LinkLaws::new(slowest_clock),
             trace: Trace::new("", detail),
             has_faults: true,
             is_quiet: false,
             producers: (0..plan.producers + 2).map(Producer::new).collect(),
             pipelines: BTreeMap::new(),
             reader: None,
+            members: Vec::new(),
+            window: None,
             turns: BTreeMap::new(),
             producer_ids: Default::default(),
             operator: Operator::default(),
@@ -108,6 +131,12 @@ impl Pair {
         pair.start_writers();
         if pair.has(Variation::Reader) {
             pair.after(1_200, PairEvent::Turn(Application::Reader));
+        }
+        if pair.has(Variation::Members) {
+            pair.start_members();
+        }
+        if pair.has(Variation::Window) {
+            pair.start_window();
         }
         pair.after(pair.plan.link_at_ms, PairEvent::Operator(Action::Look));
         pair
@@ -149,12 +178,16 @@ impl Pair {
         let [east, west] = &mut self.worlds;
         let (here, there) = if side == Side::East { (east, west) } else { (west, east) };
         if let Some((backed, process)) = there.backed().zip(broker.and_then(|id| here.process(id))) {
-            here.nodes[&process.who().id].disk.unhooked(|| backed.laws.look_at_peer(process, self.now))?;
+            let node = &here.nodes[&process.who().id];
+            node.disk.unhooked(|| backed.laws.look_at_peer(node, process, self.now))?;
         }
         let world = &self.worlds[side];
         if world.quorum.image.batch_no != self.images[side].batch_no {
             let before = std::mem::replace(&mut self.images[side], world.quorum.image.clone());
             self.laws.committed(side, &self.worlds, &before)?;
+            if self.has(Variation::Rights) {
+                self.laws.rights.committed(side, &self.images[side], self.now, &mut self.laws.tally)?;
+            }
             self.tell_changes(side, &before);
             self.count_topic_changes(side, &before);
         }
@@ -165,6 +198,7 @@ impl Pair {
         }
         if let Some((before, covered)) = world.health.mirrored_before.take() {
             self.laws.judge_rpo(&world.quorum.image, before, &covered)?;
+            self.laws.rights.judge(side, before)?;
         }
         if world.nodes.values().all(|node| node.process.is_none()) {
             self.laws.is_down(side, &world.quorum.image);
@@ -183,8 +217,8 @@ impl Pair {
         let Some(link) = link_in(&after).filter(|link| link_in(before) != Some(*link)) else { return };
         let (state, turn) = (link.state.name(), link.turn);
         self.note(format_args!(
-            "{side} is {state} in turn {turn}, mirrored: {}, holds back: {}",
-            link.is_mirrored, link.holds_back
+            "{side} is {state} in turn {turn}, mirrored: {}, holds back: {}, unchecked: {}",
+            link.is_mirrored, link.holds_back, link.is_unchecked
         ));
         self.link_changed(side, link_in(before).map(|link| link.state), link.state);
     }
@@ -231,7 +265,7 @@ impl Pair {
             self.laws.acknowledged((*side, self.now), *at, *base, values)?;
         }
         if !(self.has_faults && self.rng.chance(1)) {
-            let delay = self.rng.between(1, 6);
+            let delay = self.rng.between(1, 6) + self.calls.get(&number).map_or(0, |call| call.application.queued_ms());
             self.after(delay, PairEvent::Hears(number, Some(Box::new(heard))));
         }
         Ok(())
@@ -242,6 +276,8 @@ impl Pair {
             PairEvent::Turn(Application::Producer(number)) => self.produce(number),
             PairEvent::Turn(Application::Pipeline(number)) => self.pipe(number),
             PairEvent::Turn(Application::Reader) => self.read(),
+            PairEvent::Turn(Application::Member(number)) => self.member_speaks(number),
+            PairEvent::Turn(Application::Window | Application::InFlight { .. }) => self.send_window(),
             PairEvent::Operator(action) => return self.operate(action),
             PairEvent::Hears(number, heard) => {
                 let Some(Call { application, side, .. }) = self.calls.get(&number) else { return Ok(()) };
@@ -258,6 +294,9 @@ impl Pair {
                 }
                 return match (application, heard.map(|heard| *heard)) {
                     (Application::Reader, heard) => self.reader_hears(heard),
+                    (Application::Member(number), heard) => self.member_hears(number, heard),
+                    (Application::InFlight { sequence, place }, heard) => self.window_hears(sequence, place, heard),
+                    (Application::Window, _) => unreachable!("each of its batches is a call of its own"),
                     (Application::Pipeline(number), heard) => self.pipeline_hears(number, heard),
                     (Application::Producer(number), Some(Heard::Leader(answer))) => {
                         self.producer_hears(number, Some(answer))
@@ -297,8 +336,20 @@ impl Pair {
         let Some(to) = process.map(|process| process.who()) else {
             return self.after(30, PairEvent::Hears(number, None));
         };
-        world.to_broker(to.id, to.life, self.rng.between(1, 6), message);
-        self.after(PATIENCE_MS, PairEvent::Hears(number, None));
+        world.to_broker(to.id, to.life, self.rng.between(1, 6) + application.queued_ms(), message);
+        let patience_ms = match application {
+            Application::Member(number) => self.members[number].client.patience_ms(),
+            _ => PATIENCE_MS,
+        };
+        self.after(patience_ms, PairEvent::Hears(number, None));
+    }
+
+    /// The window's connection is closed, so it hears no more answers on it.
+    pub(super) fn disconnect_window(&mut self) {
+        for (number, call) in self.calls.iter().filter(|(_, it)| matches!(it.application, Application::InFlight { .. }))
+        {
+            self.worlds[call.side].outside.iter_mut().for_each(|outside| _ = outside.waited_for.remove(number));
+        }
     }
 
     /// Some broker of a cluster that runs.

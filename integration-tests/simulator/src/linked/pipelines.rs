@@ -6,9 +6,12 @@
 use super::Side;
 use super::laws::{Transaction, linked_partitions};
 use super::pair::{Application, Pair, PairEvent};
+use super::variations::Variation;
 use crate::cluster::Cluster;
+use crate::laws::{Law, holds};
 use crate::plan::{INPUT, LEDGER, TABLE};
 use crate::process::partition_of_name;
+use crate::sometimes::Sometimes;
 use crate::told::TransactionName;
 use crate::wire::{Answer, Ask, Asks, Heard, Question, ToBroker};
 use crate::workers::worker::{News, Piece, Says, Step, Worker};
@@ -41,6 +44,8 @@ pub(super) struct Pipeline {
     pub(super) committed_at: Millis,
     /// It has ended its last transaction, and begins no other.
     pub(super) has_stopped: bool,
+    /// For a predecessor: the era in which the owner gave its successor an epoch, and its own transaction at that time.
+    replaced: Option<(usize, u64)>,
 }
 
 impl Pair {
@@ -59,7 +64,39 @@ impl Pair {
             asked_a_mirror: false,
             committed_at: 0,
             has_stopped: false,
+            replaced: None,
         })
+    }
+
+    /// Lets a pipeline run on under a higher number, while another one starts with its transactional id. Otherwise returns it.
+    fn may_replace(&mut self, number: usize, pipeline: Pipeline) -> Option<Pipeline> {
+        let aside = number + self.plan.pipelines;
+        let is_free =
+            self.has(Variation::Predecessors) && number < self.plan.pipelines && !self.pipelines.contains_key(&aside);
+        if !(is_free && self.has_faults && self.rng.chance(2)) {
+            return Some(pipeline);
+        }
+        self.pipelines.insert(aside, pipeline);
+        let pause = *self.rng.one_of(&[1, 100, 2_000, 6_000]);
+        self.after(pause, PairEvent::Turn(Application::Pipeline(aside)));
+        None
+    }
+
+    /// A pipeline has been given an epoch, which ends that of its predecessor.
+    fn has_begun(&mut self, number: usize, side: Side) {
+        if let Some(predecessor) = self.pipelines.get_mut(&(number + self.plan.pipelines)) {
+            predecessor.replaced = self.laws.era_if_owner(side).map(|era| (era, predecessor.worker.name.number));
+        }
+    }
+
+    fn has_committed(&mut self, pipeline: &mut Pipeline) -> Result<(), String> {
+        let (side, number) = (pipeline.side, pipeline.worker.name.number);
+        let is_zombie = pipeline.replaced.is_some_and(|(era, last)| {
+            number > last && self.laws.era_if_owner(side).is_some() && !self.laws.has_failed_over_since(era)
+        });
+        holds(Law::ZombiesStayOut, !is_zombie, || format!("this commits after its successor has begun: {pipeline:?}"))?;
+        (pipeline.position, pipeline.committed_at) = (pipeline.next_position, self.now);
+        self.laws.commit_acknowledged(side, number, pipeline.asked_at, self.now)
     }
 
     /// A pipeline sends its next request. Now and then it dies instead, and starts again.
@@ -67,6 +104,13 @@ impl Pair {
         let (application, known) = (Application::Pipeline(number), self.pipelines.remove(&number));
         let side = self.followed(application, known.as_ref().map_or(Side::East, |pipeline| pipeline.side), 3);
         let known = known.filter(|_| !(self.has_faults && self.rng.below(300) == 0));
+        let known = known.and_then(|pipeline| self.may_replace(number, pipeline));
+        // A predecessor does not start again.
+        if number >= self.plan.pipelines
+            && known.as_ref().is_none_or(|it| it.worker.step == Step::Begin || !self.has_faults)
+        {
+            return;
+        }
         let Some(mut pipeline) = known.or_else(|| self.new_pipeline(number, side)) else {
             return self.after(500, PairEvent::Turn(application));
         };
@@ -132,13 +176,14 @@ impl Pair {
         let (side, now) = (pipeline.side, self.now);
         let (mut pause, mut has_failed) = (1, false);
         match (pipeline.reads, heard) {
-            (true, Some(Heard::Leader(Answer::Values(inputs)))) => self.begin_transaction(&mut pipeline, inputs),
+            (true, Some(Heard::Leader(Answer::Values(inputs, _)))) => self.begin_transaction(&mut pipeline, inputs),
             (true, Some(Heard::Leader(Answer::Refused(ErrorCode::OffsetOutOfRange)))) => {
                 // It has read records that a failover has lost. It starts over, as a member that has lost its group does.
                 pipeline = self.new_pipeline(number, side).unwrap_or(pipeline);
             }
             (true, _) => has_failed = true,
             (false, heard) => {
+                let was_beginning = pipeline.worker.step == Step::Begin;
                 match pipeline.worker.hear(heard, now, &mut self.rng) {
                     // A real pipeline asks once it has joined its group, which a mirror does not allow.
                     News::Position(offset) if pipeline.asked_a_mirror || self.is_mirror(side) => {
@@ -151,13 +196,16 @@ impl Pair {
                     }
                     News::Ended => {
                         if pipeline.worker.commits {
-                            self.laws.commit_acknowledged(side, pipeline.worker.name.number, pipeline.asked_at, now)?;
-                            (pipeline.position, pipeline.committed_at) = (pipeline.next_position, now);
+                            self.has_committed(&mut pipeline)?;
                         }
                         pipeline.reads = !pipeline.worker.pauses(self.rng.chance(10));
                         pause = self.rng.between(20, self.plan.pause_ms);
                     }
-                    News::Nothing | News::OffsetTaken | News::Fenced => {}
+                    News::Fenced => self.laws.tally.saw_if(pipeline.replaced.is_some(), Sometimes::PredecessorFenced),
+                    News::Nothing if was_beginning && pipeline.worker.step == Step::Position => {
+                        self.has_begun(number, side)
+                    }
+                    News::Nothing | News::OffsetTaken => {}
                 }
                 has_failed = pipeline.worker.acts_at > now;
             }

@@ -123,7 +123,7 @@ pub(super) struct WanPlan {
 #[serde(deny_unknown_fields)]
 pub(crate) struct ClusterPlan {
     brokers: Vec<u32>,
-    clocks: Vec<u64>,
+    pub(super) clocks: Vec<u64>,
     pub(crate) fault_pause_ms: (Millis, Millis),
     #[serde(with = "crate::buggify::by_name")]
     pub(crate) buggify: u64,
@@ -238,6 +238,12 @@ impl LinkPlan {
         let mut plan = whole.with_seed(stream(whole.seed, side.name()).number());
         if side == Side::West {
             self.west.clone().apply_to(&mut plan);
+            if whole.is_mixed() {
+                // Goals, observers and spares were drawn for one layout.
+                (plan.brokers, plan.controllers) = (whole.brokers.clone(), whole.controllers.clone());
+                plan.clocks = self.west.clocks.iter().copied().cycle().take(whole.clocks.len()).collect();
+                plan.net.far_ms = whole.net.far_ms;
+            }
             plan.topics.retain(|topic| !is_linked(&topic.name));
         }
         plan

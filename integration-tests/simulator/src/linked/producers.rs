@@ -14,7 +14,7 @@ use crate::sometimes::Sometimes;
 use crate::wire::{Answer, Ask, InTransaction, ToBroker};
 use protocol::error::ErrorCode;
 use protocol::ids::{Millis, TopicPartition};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a leader may take for a batch.
 const PATIENCE_MS: Millis = 1_200;
@@ -30,6 +30,8 @@ pub(super) struct Producer {
     follows: bool,
     id: Option<i64>,
     sequences: BTreeMap<TopicPartition, i32>,
+    /// Where it has written under this id while the topic was outside the link. One cluster lacks those batches.
+    apart: BTreeSet<TopicPartition>,
     batch: Option<(TopicPartition, Vec<u64>)>,
     /// When a batch was last acknowledged.
     pub(super) written_at: Millis,
@@ -45,6 +47,7 @@ impl Producer {
             follows: number >= 2,
             id: None,
             sequences: BTreeMap::new(),
+            apart: BTreeSet::new(),
             batch: None,
             written_at: 0,
         }
@@ -121,10 +124,11 @@ impl Pair {
         if self.producers[number].id.is_none() {
             self.producers[number].id = self.new_producer_id(self.producers[number].side);
             self.producers[number].sequences.clear();
+            self.producers[number].apart.clear();
         }
     }
 
-    fn new_producer_id(&mut self, side: Side) -> Option<i64> {
+    pub(super) fn new_producer_id(&mut self, side: Side) -> Option<i64> {
         let broker = self.any_broker(side)?;
         let process = self.worlds[side].nodes.get_mut(&broker)?.process.as_mut()?;
         let (id, without_prefix) = process.prefixed_producer_id()?;
@@ -144,14 +148,15 @@ impl Pair {
             Some(Answer::Written { .. }) => {
                 if let Some((at, values)) = producer.batch.take() {
                     *producer.sequences.entry(at).or_default() += i32::try_from(values.len()).unwrap_or(0);
+                    producer.apart.extend(self.laws.is_apart(at.topic).then_some(at));
                 }
                 producer.written_at = self.now;
                 return Ok(());
             }
             Some(Answer::Refused(ErrorCode::OutOfOrderSequence)) => {
-                // That is fatal for a real producer. Only an unclean election may cause it.
+                // That is fatal for a real producer. Only an unclean election may cause it, or a topic that both clusters have written.
                 let (at, id) = (producer.batch.take().map(|(at, _)| at), producer.id.take());
-                let is_excused = at.is_some_and(|at| self.laws.unclean.contains(&at));
+                let is_excused = at.is_some_and(|at| self.laws.unclean.contains(&at) || producer.apart.contains(&at));
                 let what = || format!("producer {id:?} is told by {side} that its batch for {at:?} is out of order");
                 holds(Law::LinkComesToRest, is_excused, what)?;
             }

@@ -1,11 +1,11 @@
-//! A consumer that asks any broker of either cluster for committed records of the ledger, or for the offset of a pipeline's group.
+//! A consumer that asks any broker of either cluster for committed records of the output, or for the offset of a pipeline's group.
 
 use super::Side;
 use super::laws::{Reading, linked_partitions};
 use super::pair::{Application, Pair, PairEvent};
 use super::pipelines::PREFIX;
 use crate::backed::{fetched_offset, offset_question};
-use crate::plan::{INPUT, LEDGER};
+use crate::plan::{INPUT, LEDGER, TABLE};
 use crate::wire::{Answer, Ask, Heard, ToBroker};
 use crate::workers::worker::Says;
 use broker_replica::read::FetchQuery;
@@ -30,8 +30,8 @@ impl Pair {
     fn ask_for_records(&mut self, side: Side) -> Option<Wanted> {
         let broker = self.any_broker(side)?;
         let process = self.worlds[side].process(broker)?;
-        let ledger = linked_partitions(process.image()).filter(|(_, topic)| topic.name == LEDGER);
-        let at = self.rng.shuffled(&ledger.map(|(at, _)| at).collect::<Vec<_>>()).pop()?;
+        let output = linked_partitions(process.image()).filter(|(_, it)| [LEDGER, TABLE].contains(&it.name.as_str()));
+        let at = self.rng.shuffled(&output.map(|(at, _)| at).collect::<Vec<_>>()).pop()?;
         let log = process.log_of(at)?;
         let offset = self.rng.between(log.start_offset(), log.end_offset());
         let reading = self.laws.read_begins((side, broker), at, offset)?;
@@ -54,8 +54,8 @@ impl Pair {
         let pause = self.rng.between(20, 300);
         self.after(pause, PairEvent::Turn(Application::Reader));
         match self.reader.take().zip(heard) {
-            Some((Wanted::Records(reading), Heard::Leader(Answer::Values(records)))) => {
-                self.laws.judge_read(&reading, &records)
+            Some((Wanted::Records(reading), Heard::Leader(Answer::Values(records, Some(next))))) => {
+                self.laws.judge_read(&reading, &records, next)
             }
             Some((Wanted::Offset(side, at), heard)) => {
                 fetched_offset(heard).map_or(Ok(()), |offset| self.laws.judge_offset(side, at, offset))

@@ -3,10 +3,11 @@
 use super::Side;
 use super::laws::{link_in, linked_partitions};
 use super::pair::{Application, Pair};
-use super::plan::POSITIONS;
+use super::plan::{Incident, LinkPlan, POSITIONS};
 use crate::draw::{durable_topic, stream};
 use crate::faults::Fault;
-use crate::plan::{INPUT, Plan};
+use crate::features::Feature;
+use crate::plan::{INPUT, Plan, SLOWEST_LEASE_CLOCK};
 use crate::sometimes::Sometimes;
 use crate::wire::{Ask, ToBroker};
 use protocol::ids::{Millis, TopicPartition};
@@ -39,6 +40,24 @@ planted::listed! {
         Connector,
         /// The operator is slow to resync, and incidents do not wait for that. So failovers are also aimed at fenced owners.
         LateResyncs,
+        /// The operator adds and lifts the bound in either cluster, and fails over whether or not it holds.
+        Bounds,
+        /// A topic leaves the link and joins it again, and the patterns of groups and transactional ids change.
+        Patterns,
+        /// An owner restarts while the WAN is split, and the operator reopens it.
+        Reopening,
+        /// In the end, a link without a backup is deleted under load, and created again.
+        Removal,
+        /// Authorization is on, and ACLs change in both clusters.
+        Rights,
+        /// A linked group has members.
+        Members,
+        /// Pipelines run on beside their successors.
+        Predecessors,
+        /// A producer has up to five batches in flight.
+        Window,
+        /// Without a backup, the controllers are lost during or just after a switch, and recovered from metadata that lacks it.
+        LostSwitches,
     }
 }
 
@@ -57,13 +76,45 @@ pub(crate) fn is_drawn(seed: u64, variation: impl std::fmt::Debug) -> bool {
     stream(seed, &format!("variation {variation:?}")).chance(40)
 }
 
-/// The faults of disks also strike a cluster that has only a backup.
+impl LinkPlan {
+    /// Gives the linked topics their share of a feature of core runs.
+    pub(crate) fn vary_for(&mut self, feature: Feature) {
+        let variation = match feature {
+            Feature::Groups => Variation::Members,
+            Feature::Transactions => Variation::Predecessors,
+            Feature::DeleteRecords => Variation::Trims,
+            _ => return,
+        };
+        if !self.variations.contains(&variation) {
+            self.variations.push(variation);
+        }
+    }
+}
+
+/// Slow clocks and the faults of disks also strike a cluster that has only a backup.
 pub(crate) fn add_variations(plan: &mut Plan) {
     let seed = plan.seed;
     if let Some(link) = &mut plan.link {
         link.variations = Variation::ALL.into_iter().filter(|it| is_drawn(seed, it)).collect();
         if link.variations.contains(&Variation::Connector) {
             plan.topics.push(durable_topic(POSITIONS, 1).with(&[("cut.order", "before")]));
+        }
+        for (variation, incident) in
+            [(Variation::Patterns, Incident::AddTopic), (Variation::Reopening, Incident::Blackout)]
+        {
+            if link.variations.contains(&variation) {
+                *link.incidents.entry(incident).or_default() += 3;
+            }
+        }
+        if link.variations.contains(&Variation::Rights) {
+            super::rights::add_authorization(plan);
+        }
+    }
+    if is_drawn(seed, "slow clocks") {
+        let mut rng = stream(seed, "rates");
+        for clocks in plan.link.iter_mut().map(|link| &mut link.west.clocks).chain([&mut plan.clocks]) {
+            let percent = *rng.one_of(&[0, 50, 100]);
+            clocks.fill_with(|| if rng.chance(percent) { SLOWEST_LEASE_CLOCK } else { 1_000 });
         }
     }
     let added = [(Fault::ReadError, 5), (Fault::ReadFlip, 5), (Fault::OldDisk, 20)];
@@ -118,6 +169,17 @@ impl Pair {
         *known = *turn;
         self.laws.tally.sometimes(Sometimes::ApplicationFoundOwner);
         true
+    }
+
+    pub(super) fn lose_switches(&mut self, side: Side) -> Result<(), String> {
+        let turn = |pair: &Self| link_in(&pair.worlds[side].quorum.image).map(|link| link.turn);
+        let (before, has_backup) = (turn(self), self.worlds.iter().any(|world| world.plan.backup.is_some()));
+        if self.worlds[side].faults && !has_backup && self.worlds[side].lose_switches()? {
+            let has_lost_switch = turn(self) < before;
+            self.laws.tally.sometimes(Sometimes::RecoveryLostLinkChange);
+            self.laws.tally.saw_if(has_lost_switch, Sometimes::RecoveryLostSwitch);
+        }
+        Ok(())
     }
 
     /// No controller of this cluster runs for so long. One that is frozen already keeps its time, because messages are queued for it.

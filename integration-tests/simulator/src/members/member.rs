@@ -46,7 +46,7 @@ pub(super) struct Call {
 
 /// What an answer says about its membership and offsets.
 #[derive(Debug)]
-pub(super) enum News {
+pub(crate) enum News {
     Nothing,
     /// It is a member.
     Confirmed,

@@ -7,8 +7,10 @@
 mod classic;
 mod consumer;
 mod member;
+mod moving;
 
-pub(super) use member::Partition;
+pub(super) use member::{News, Partition};
+pub(super) use moving::MovingMember;
 
 use super::buggify::Point;
 use super::plan::GroupPlan;
@@ -17,7 +19,7 @@ use super::sometimes::Sometimes;
 use super::told::{MemberName, Told};
 use super::wire::{Asks, Caller, CoordinatorAnswer, Event, Question, ToBroker};
 use super::world::World;
-use member::{Call, Member, News, Purpose};
+use member::{Call, Member, Purpose};
 use protocol::ids::{BrokerId, LeaderEpoch};
 use protocol::metadata::names::OFFSETS_TOPIC;
 use std::collections::{BTreeMap, BTreeSet};

@@ -323,7 +323,8 @@ impl Process {
                 let is_first = self.core.partition(at).is_some_and(|partition| partition.log().end_offset() == 0);
                 // Only one coordinator may know a producer id, since all of them answer inquiries.
                 let is_home = partition_of_name(self.image(), D::TOPIC, OLD_PRODUCER) == Some(at);
-                let before = D::first_batch().filter(|_| is_first && is_home).map(|batch| (Asker::Nobody, batch));
+                let is_new = is_first && is_home && !laws.transactions.coordinators_went_back;
+                let before = D::first_batch().filter(|_| is_new).map(|batch| (Asker::Nobody, batch));
                 for (asker, batch) in before.into_iter().chain([(asker, batch)]) {
                     let values = values_of(&batch);
                     laws.observe(now, &Told::Asked { at, to: self.setup.id, acks: Acks::All, values: &values })?;

@@ -3,6 +3,7 @@
 use super::Process;
 use crate::buggify::Point;
 use crate::laws::{Law, Laws};
+use crate::outbox::Out;
 use crate::sometimes::Sometimes;
 use crate::told::Told;
 use crate::wire::Wish;
@@ -52,16 +53,6 @@ impl Process {
                     self.wishes.push(Wish::Dead(reason.to_string()));
                 }
             }
-        }
-    }
-
-    fn store_epoch(&mut self, epoch: BrokerEpoch, now: Millis) {
-        match broker_engine::disk::recovery::store_epoch(&self.data, epoch, self.claimed) {
-            Ok(()) => {
-                self.live(LifeInput::EpochStored, now);
-                self.core.register(epoch, self.now(now));
-            }
-            Err(error) => self.wishes.push(Wish::Dead(format!("broker state: {error}"))),
         }
     }
 
@@ -159,7 +150,7 @@ impl Process {
             self.seen.push(Sometimes::ReplicaRemoved);
         }
         match self.data.sync_partition_names() {
-            Ok(()) => _ = self.record(at, Event::Removed),
+            Ok(()) => self.record(at, Event::Removed),
             Err(error) => self.wishes.push(Wish::Dead(error.to_string())),
         }
     }
@@ -173,15 +164,30 @@ impl Process {
             found.iter().try_for_each(|dir| self.data.delete_removed(dir, &|| true))?;
             self.data.spares().prepare()
         });
-        if let Err(error) = deleted {
+        if let Some(error) = deleted.err().filter(|error| error.shortage().is_none()) {
             self.wishes.push(Wish::Dead(error.to_string()));
         }
     }
 
+    /// The thread that has a lent partition takes a step, or gives the partition back after one.
+    pub(super) fn cut(&mut self, at: TopicPartition, now: Millis) {
+        let Some((mut partition, step)) = self.core.io.lent.remove(&at) else { return };
+        self.seen.push(Sometimes::PartitionLent);
+        let (was_taken, step) = (step.is_some(), step.unwrap_or_else(|| partition.cut_some()));
+        if was_taken || partition.log().is_poisoned() {
+            return self.core.take_back(partition, step, self.now(now));
+        }
+        self.core.io.lent.insert(at, (partition, Some(step)));
+        self.core.io.out.push(Out::Lent(at));
+    }
+
     /// The end of a clean stop: every log closed, then the marker. True if all of it is on disk.
-    pub(crate) fn close(mut self) -> bool {
+    pub(crate) fn close(mut self, now: Millis) -> bool {
+        while let Some(at) = self.core.io.lent.keys().next().copied() {
+            self.cut(at, now);
+        }
         self.compactions.clear();
-        let clean = self.core.close();
+        let clean = self.core.close() && self.waiting.entries.is_empty();
         let marked = self.epoch().is_some_and(|epoch| clean && self.data.mark_clean_shutdown(epoch.0).is_ok());
         self.registry.close().is_ok() && marked
     }
@@ -204,6 +210,7 @@ impl Process {
             if let Some(log) = self.core.partition(at).map(|p| p.log()).filter(|log| log.start_offset() > start) {
                 self.retained.insert(at, (log.start_offset(), log.size_bytes()));
                 self.seen.push(Sometimes::RetentionRan);
+                self.seen.extend(self.setup.misdates.then_some(Sometimes::MisdatedLogTrimmed));
             }
             if !self.core.io.credits {
                 self.core.touch(at);

@@ -5,6 +5,7 @@ use super::serve::value_of;
 use crate::laws::Contents;
 use broker_engine::partition::{Partition, log_config};
 use broker_membership::lifecycle::state::Phase;
+use log::data_dir::DataDir;
 use log::storage::memory::MemStorage;
 use log::{Journal, JournalConfig, Log};
 use protocol::batch::{Header, Limits, batches, records};
@@ -63,7 +64,15 @@ impl Process {
 
     /// The log of a partition, if it runs or was recovered.
     pub(crate) fn log_of(&self, at: TopicPartition) -> Option<&Log> {
-        self.core.log_of(at)
+        self.core.log_of(at).or_else(|| Some(self.core.io.lent.get(&at)?.0.log()))
+    }
+
+    pub(crate) fn data(&self) -> &DataDir {
+        &self.data
+    }
+
+    pub(crate) fn holds_reserve(&self) -> bool {
+        self.reserve.is_held()
     }
 
     /// Where the log would end if power failed now and only what was synced remained.
@@ -80,6 +89,7 @@ impl Process {
 
     /// Where a start would find the log to end on this copy of the disk; `Err`: it would find damage.
     pub(crate) fn would_find(&self, at: TopicPartition, copy: &MemStorage) -> Result<u64, String> {
+        copy.set_capacity(None);
         let config = log_config(&self.image().topic_config(at.topic));
         let (storage, dir) = (Arc::new(copy.clone()), self.dir_of(at));
         // As a start does: the last of it may be in the flush journal only.

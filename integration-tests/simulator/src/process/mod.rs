@@ -8,6 +8,7 @@ mod life;
 mod links;
 mod look;
 mod markers;
+mod room;
 mod serve;
 
 pub(super) use self::backup::BackupOrder;
@@ -27,11 +28,10 @@ use super::told::{Told, Who};
 use super::wire::{Answer, Attempt, Question, ToBroker, Wish};
 use broker_engine::disk::checkpoints::Checkpoints;
 use broker_engine::disk::recovery::{recover, recover_keeping};
-use broker_engine::disk::registry_writer::key;
 use broker_engine::disk::restart_state::RestartState;
 use broker_engine::mailbox::repair::RepairOrder;
 use broker_engine::metadata::feed::FeedReader;
-use broker_engine::partition::io::{IsrProposal, PartitionInstance, RegistryEntry};
+use broker_engine::partition::io::{IsrProposal, PartitionInstance};
 use broker_engine::shard::core::{CoreParts, ShardCore};
 use broker_engine::time::clocks::{Clocks, WallTime};
 use broker_membership::lifecycle::rejoining::Rejoining;
@@ -44,6 +44,7 @@ use log::data_dir::{DataDir, Expected, Role};
 use log::registry::{Event, Registry};
 use log::storage::Storage;
 use log::storage::memory::MemStorage;
+use log::storage::reserve::{Reserve, ReservedStorage};
 use log::{Compaction, FlushJob, Flushed, JournalConfig, Progress, SparesConfig, make_durable};
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, Millis, TopicPartition};
@@ -64,6 +65,9 @@ const JOURNAL: JournalConfig = JournalConfig { file_bytes: 16 * 1024, least_jobs
 /// Every segment that is dropped is written over.
 const SPARES: SparesConfig = SparesConfig { bytes: 1 << 20, least_bytes: 1 };
 
+/// As much smaller than a broker's reserve as the logs are here.
+const RESERVE_BYTES: u64 = 2 << 20;
+
 /// A slow compaction takes several steps for each segment.
 const COMPACTION_STEP_BYTES: u64 = 4_096;
 
@@ -80,6 +84,13 @@ pub(super) struct Setup {
     pub(super) is_linked: bool,
     /// A start keeps the last writes that it cannot read.
     pub(super) keeps_last_writes: bool,
+    pub(super) has_reserve: bool,
+    /// The shard lends partitions to another thread.
+    pub(super) lends: bool,
+    /// Reads make leader checks.
+    pub(super) checks_ends: bool,
+    /// Some batches have wrong timestamps.
+    pub(super) misdates: bool,
 }
 
 /// Where the feed of this process comes from.
@@ -99,6 +110,8 @@ pub(super) struct Process {
     pub(super) setup: Setup,
     clocks: Clocks,
     data: Arc<DataDir>,
+    reserve: Arc<Reserve>,
+    waiting: room::Waiting,
     remembered: Arc<Remembered>,
     registry: Registry,
     restart_state: RestartState,
@@ -153,15 +166,25 @@ pub(super) struct Process {
     pub(super) seen: Vec<Sometimes>,
 }
 
+fn open_data(setup: Setup, disk: &MemStorage) -> Result<(Arc<DataDir>, Arc<Reserve>), String> {
+    let mut storage: Arc<dyn Storage> = Arc::new(disk.clone());
+    let reserve = Reserve::new(storage.clone(), Path::new(ROOT).join("reserve"), RESERVE_BYTES);
+    if setup.has_reserve {
+        // A broker starts without a reserve that it cannot read.
+        reserve.adopt().ok();
+        storage = Arc::new(ReservedStorage::new(storage, reserve.clone()));
+    }
+    let expected = Expected { cluster_id: None, node_id: setup.id.0, role: Role::Broker };
+    let data = DataDir::open(storage, Path::new(ROOT), &expected).map_err(|error| error.to_string())?;
+    Ok((Arc::new(data.with_journal(JOURNAL).with_spares(SPARES)), reserve))
+}
+
 impl Process {
     /// A start: locks and recovers the data directory, as a broker does before it opens a socket.
     pub(super) fn start(setup: Setup, disk: &MemStorage, remembered: Arc<Remembered>) -> Result<Self, String> {
         let id = setup.id;
         let text = |e: &dyn std::fmt::Display| Law::SoundDisksStart.broken(format!("broker {id} cannot start: {e}"));
-        let storage: Arc<dyn Storage> = Arc::new(disk.clone());
-        let expected = Expected { cluster_id: None, node_id: id.0, role: Role::Broker };
-        let data = DataDir::open(storage, Path::new(ROOT), &expected).map_err(|e| text(&e))?.with_journal(JOURNAL);
-        let data = Arc::new(data.with_spares(SPARES));
+        let (data, reserve) = open_data(setup, disk).map_err(|e| text(&e))?;
         let mut restart_state = broker_engine::disk::recovery::read_restart_state(&data).map_err(|e| text(&e))?;
         let mut registry = Registry::open(data.storage(), &data.registry_dir()).map_err(|e| text(&e))?;
         let set_aside = registry.iter().filter(|(_, entry)| entry.set_aside).map(|(key, _)| *key).collect();
@@ -182,6 +205,8 @@ impl Process {
             setup,
             clocks: Clocks::default(),
             data,
+            reserve,
+            waiting: room::Waiting::default(),
             remembered,
             registry,
             restart_state,
@@ -195,7 +220,7 @@ impl Process {
             feed: FeedState { source, ..FeedState::default() },
             core: ShardCore::new(
                 parts,
-                Outbox { mends: Point::DamageIsMended.is_on(setup.buggify), ..Outbox::new() },
+                Outbox { mends: Point::DamageIsMended.is_on(setup.buggify), lends: setup.lends, ..Outbox::new() },
                 0,
             ),
             requests: BTreeMap::new(),
@@ -249,12 +274,17 @@ impl Process {
         Now { at: self.setup.clock.shows(now), lease: self.lease }
     }
 
-    /// Takes one message and does everything that follows from it. `now` is the world's.
-    pub(super) fn take(&mut self, message: ToBroker, now: Millis, laws: &mut Laws) -> Result<(), String> {
+    fn begin_turn(&mut self, now: Millis) {
         self.touched.clear();
         let (wall, credits) = (self.wall(now), !self.is(Point::CreditsScarce));
+        self.full |= self.setup.has_reserve && !self.reserve.is_held();
         let io = &mut self.core.io;
         (io.full, io.wall, io.credits) = (self.full, wall, credits);
+    }
+
+    /// Takes one message and does everything that follows from it. `now` is the world's.
+    pub(super) fn take(&mut self, message: ToBroker, now: Millis, laws: &mut Laws) -> Result<(), String> {
+        self.begin_turn(now);
         match message {
             ToBroker::Wake => {
                 self.take_held(now, laws)?;
@@ -291,6 +321,7 @@ impl Process {
                 self.core.isr_result(instance, number, outcome, self.now(now));
             }
             ToBroker::RunFlush(number) => self.run_flush(number, now),
+            ToBroker::Cut(at) => self.cut(at, now),
             ToBroker::HearFlush(number) => {
                 if let Some((instance, flushed)) = self.flushed.remove(&number) {
                     self.core.flushed(instance, Ok(flushed), self.now(now));
@@ -351,6 +382,11 @@ impl Process {
         }
     }
 
+    /// The scrubber gives up, so a read that finds damage has its replica replaced.
+    pub(super) fn stop_mending(&mut self) {
+        self.core.io.mends = false;
+    }
+
     /// Writes a patch and syncs it. False: the log no longer takes it.
     pub(super) fn mend(&mut self, at: TopicPartition, patch: log::Patch) -> bool {
         let (reply, mut answer) = tokio::sync::oneshot::channel();
@@ -385,29 +421,11 @@ impl Process {
         self.core.compacted(instance, outcome, now);
     }
 
-    fn save(&mut self, instance: PartitionInstance, entry: RegistryEntry, now: Millis) {
-        let event = match entry {
-            RegistryEntry::Directory => Event::DirCreated,
-            RegistryEntry::Policy(policy) => Event::PolicySaved(policy),
-        };
-        if self.record(instance.at, event) {
-            self.core.saved(instance, entry, self.now(now));
-        }
-    }
-
-    /// Makes an event durable in the registry; false: the process dies of it.
-    fn record(&mut self, at: TopicPartition, event: Event) -> bool {
-        let recorded = self.registry.record(&[(key(at), event)]);
-        if let Err(error) = &recorded {
-            self.wishes.push(Wish::Dead(format!("registry: {error}")));
-        }
-        recorded.is_ok()
-    }
-
     /// Ends the turn: housekeeping if it is due, flushes and pushes start, answers leave if the lease still permits.
     fn end_turn(&mut self, now: Millis, laws: &mut Laws) -> Result<(), String> {
         let (moment, who) = (self.now(now), self.who());
         if moment.at >= self.housekeeping_at() {
+            self.look_for_room(now);
             self.run_housekeeping(moment);
         }
         for at in self.core.finish_turn(moment) {
@@ -419,6 +437,7 @@ impl Process {
             self.seen.extend((truncations > before.1).then_some(Sometimes::Truncation));
             self.truncations += truncations.saturating_sub(before.1);
             if let RoleName::Leader(epoch) = partition.replica().role() {
+                laws.follow_leader(who.id, partition, epoch)?;
                 laws.observe(now, &Told::Leads { who, at, epoch })?;
             }
         }
@@ -435,7 +454,7 @@ impl Process {
                 Out::Moved(at, checkpoint) => self.remembered.remember(&[(at, checkpoint)]),
                 Out::Alter(proposal) => alters.push(proposal),
                 Out::Report(at, report) => reports.push((at, report)),
-                Out::SetAside(at) => _ = self.record(at, Event::SetAside),
+                Out::SetAside(at) => self.record(at, Event::SetAside),
                 Out::Removed(at) => self.removed(at),
                 Out::Compact(instance, compaction) => self.compact(instance, *compaction, false, moment),
                 Out::Fatal(text) => self.wishes.push(Wish::Dead(text)),

@@ -58,8 +58,21 @@ pub(super) struct Request {
 
 #[derive(Debug)]
 enum What {
-    Produce { acks: Acks, epoch: LeaderEpoch, values: Vec<u64> },
-    Delete { epoch: LeaderEpoch },
+    Produce {
+        acks: Acks,
+        epoch: LeaderEpoch,
+        values: Vec<u64>,
+    },
+    Delete {
+        epoch: LeaderEpoch,
+    },
+    /// An answer that names the end of the log waits for a leader check. `acked`: how much was acknowledged before.
+    Check {
+        epoch: LeaderEpoch,
+        answer: Answer,
+        end: u64,
+        acked: u64,
+    },
 }
 
 /// An answer that has been made and has not left.
@@ -68,6 +81,8 @@ pub(super) struct Leaving {
     op: u64,
     at: TopicPartition,
     answer: PartitionAnswer<Made>,
+    /// See [`Laws::branch_of`].
+    branch: Option<LeaderEpoch>,
 }
 
 #[derive(Debug)]
@@ -102,6 +117,16 @@ fn padding(value: u64, is_large: bool, has_retention: bool) -> usize {
     }
 }
 
+/// The timestamp of the batch that begins with this value. Each mistake lasts long enough to fill segments.
+fn misdated(value: u64, now: Millis) -> i64 {
+    match value / KEYS_LAST % 4 {
+        0 => -1,
+        1 => wall(now) / 1_000,
+        2 => wall(now) * 1_000,
+        _ => wall(now),
+    }
+}
+
 /// The codec of the batch that begins with this value. Most have none, so that segments still fill.
 fn compression(value: u64) -> Compression {
     match value % 17 {
@@ -125,6 +150,7 @@ impl Process {
         self.touched.insert(at);
         let moment = self.now(now);
         self.show_offer(at, &ask, laws);
+        self.show_values(op, at, &ask, now, laws)?;
         match ask {
             Ask::Produce { acks, epoch, values, patience } => {
                 let batch = Batch { bytes: self.batch(at, &values, None, now), values, transaction: None };
@@ -158,35 +184,82 @@ impl Process {
                 self.answers.push((op, Answer::Refused(ErrorCode::LagBoundReached)));
             }
             Ask::Delete { before, patience } => self.delete(Asker::Client(op), at, before, patience, now, laws)?,
-            Ask::Read { query, max_bytes } => {
-                let (read, known) = self.core.read(at, &query, max_bytes, moment);
-                match read.and_then(|bytes| self.core.with_aborted(at, &query, bytes, moment)) {
-                    Ok(read) => {
-                        let role = self.core.partition(at).map(|partition| partition.replica().role());
-                        if matches!(role, Some(RoleName::Follower(..))) && !read.bytes.is_empty() {
-                            self.seen.push(Sometimes::FollowerRead);
-                        }
-                        self.leave_later(op, at, Made::Records(decoded(&read, &query)), known, moment);
-                    }
-                    Err(refusal) => self.refuse_read(op, refusal),
-                }
-            }
-            Ask::Offset { latest, epoch } => self.find_offset(op, at, latest, epoch, moment),
+            Ask::Read { query, max_bytes } => self.read(op, at, (&query, max_bytes), moment, laws),
+            Ask::Offset { latest, epoch } => self.find_offset(op, at, latest, epoch, moment, laws),
         }
         Ok(())
     }
 
-    fn find_offset(&mut self, op: u64, at: TopicPartition, latest: bool, epoch: Option<LeaderEpoch>, moment: Now) {
+    fn read(
+        &mut self,
+        op: u64,
+        at: TopicPartition,
+        (query, max_bytes): (&FetchQuery, usize),
+        moment: Now,
+        laws: &Laws,
+    ) {
+        let (read, known) = self.core.read(at, query, max_bytes, moment);
+        match read.and_then(|bytes| self.core.with_aborted(at, query, bytes, moment)) {
+            Ok(read) => {
+                let role = self.core.partition(at).map(|partition| partition.replica().role());
+                if matches!(role, Some(RoleName::Follower(..))) && !read.bytes.is_empty() {
+                    self.seen.push(Sometimes::FollowerRead);
+                }
+                self.leave_later(op, at, Made::Records(decoded(&read, query)), known, moment, laws);
+            }
+            Err(ReadRefusal::Code(code @ ErrorCode::OffsetOutOfRange))
+                if self.setup.checks_ends && query.offset > known.log_start =>
+            {
+                self.check_leader(op, at, Answer::Refused(code), query.offset - 1, moment, laws);
+            }
+            Err(refusal) => self.refuse_read(op, refusal),
+        }
+    }
+
+    fn check_leader(&mut self, op: u64, at: TopicPartition, answer: Answer, end: u64, moment: Now, laws: &Laws) {
+        let check = What::Check { epoch: self.leader_epoch(at), answer, end, acked: laws.acked_end(at) };
+        let id = self.enter(Asker::Client(op), check);
+        self.core.check_leader(at, id, None, moment);
+    }
+
+    fn find_offset(
+        &mut self,
+        op: u64,
+        at: TopicPartition,
+        latest: bool,
+        epoch: Option<LeaderEpoch>,
+        moment: Now,
+        laws: &Laws,
+    ) {
         let question = if latest { OffsetQuestion::Latest } else { OffsetQuestion::Earliest };
         let (found, known) = self.core.offset_for(at, question, epoch, moment);
         match found {
+            Ok(Some(FoundOffset { offset, .. })) if latest && self.setup.checks_ends => {
+                self.check_leader(op, at, Answer::Offset(offset), offset, moment, laws);
+            }
             Ok(Some(FoundOffset { offset, .. })) => {
                 let made = if latest { Made::Latest(offset) } else { Made::Earliest(offset) };
-                self.leave_later(op, at, made, known, moment);
+                self.leave_later(op, at, made, known, moment, laws);
             }
             Ok(None) => self.answers.push((op, Answer::Refused(ErrorCode::OffsetNotAvailable))),
             Err(refusal) => self.refuse_read(op, refusal),
         }
+    }
+
+    /// Whether an application of a link or a backup has made this call.
+    fn is_from_outside(&self, op: u64) -> bool {
+        self.setup.is_linked && op < crate::mixed::CLIENT_NUMBERS
+    }
+
+    /// Tells the laws what such an application has sent. Other clients do that themselves.
+    fn show_values(&self, op: u64, at: TopicPartition, ask: &Ask, now: Millis, laws: &mut Laws) -> Result<(), String> {
+        let values = match ask {
+            _ if !self.is_from_outside(op) => return Ok(()),
+            Ask::Produce { values, .. } => values,
+            Ask::Append { batch, .. } | Ask::Idempotent { batch, .. } => &batch.values,
+            _ => return Ok(()),
+        };
+        laws.observe(now, &Told::Asked { at, to: self.setup.id, acks: Acks::All, values })
     }
 
     fn show_offer(&self, at: TopicPartition, ask: &Ask, laws: &mut Laws) {
@@ -273,14 +346,15 @@ impl Process {
         let mut builder = BatchBuilder::new(first.map_or(Compression::None, |first| compression(*first)));
         let is_table =
             !self.setup.is_linked && self.image().topics.get(at.topic).is_some_and(|it| it.name.starts_with(TABLE));
+        let time = values.first().filter(|_| self.setup.misdates).map_or(wall(now), |first| misdated(*first, now));
         for value in values {
             if is_table || config.compaction.is_some() {
-                push_keyed(&mut builder, *value, now);
+                push_keyed(&mut builder, *value, time);
                 continue;
             }
             let mut bytes = value.to_be_bytes().to_vec();
             bytes.resize(8 + padding(*value, large, config.retention_bytes.is_some()), 0);
-            builder.push(wall(now), None, Some(&bytes), &[]).expect("a value of a few bytes fits a batch");
+            builder.push(time, None, Some(&bytes), &[]).expect("a value of a few bytes fits a batch");
         }
         if let Some((InTransaction { producer: (id, epoch), sequence, .. }, _)) = producer {
             builder.set_producer(*id, *epoch, *sequence);
@@ -301,10 +375,17 @@ impl Process {
         now: Millis,
         laws: &mut Laws,
     ) -> Result<(), String> {
-        let Some(Request { asker, what: What::Produce { acks, epoch, values } }) = self.requests.remove(&id) else {
-            return Ok(());
-        };
+        let Some(Request { asker, what }) = self.requests.remove(&id) else { return Ok(()) };
         let (who, outcome) = (self.who(), answer::produced(outcome, &self.now(now)));
+        if let What::Check { epoch, answer, end, acked } = what {
+            // The check stands in for the lease.
+            if outcome.is_ok() && matches!(answer, Answer::Offset(_)) && epoch >= laws.forked_in(at) {
+                laws.observe(now, &Told::Latest { who, at, epoch, flagged: true, offset: end })?;
+            }
+            self.answer(asker, outcome.map_or_else(Answer::Refused, |_| answer));
+            return outcome.map_or(Ok(()), |_| laws.end_checked(at, epoch, end, acked));
+        }
+        let What::Produce { acks, epoch, values } = what else { return Ok(()) };
         match asker {
             Asker::Coordinator(number) => self.appended(at, number, outcome, now),
             Asker::Marker(number) => self.marker_answered(number, at, outcome),
@@ -377,7 +458,7 @@ impl Process {
         self.answers.push((op, answer));
     }
 
-    fn leave_later(&mut self, op: u64, at: TopicPartition, made: Made, known: WireState, moment: Now) {
+    fn leave_later(&mut self, op: u64, at: TopicPartition, made: Made, known: WireState, moment: Now, laws: &Laws) {
         let state = ReplicaState {
             broker: self.setup.id,
             // A mirror shows clients another epoch than the one in which it serves them.
@@ -389,13 +470,14 @@ impl Process {
         };
         let answer = PartitionAnswer { outcome: Ok(made), state: Some(state), lease: moment.lease };
         self.next_leaving += 1;
-        self.leaving.insert(self.next_leaving, Leaving { op, at, answer });
+        let branch = self.core.partition(at).and_then(|partition| laws.branch_of(partition));
+        self.leaving.insert(self.next_leaving, Leaving { op, at, answer, branch });
         self.delayed.push(self.next_leaving);
     }
 
     /// An answer leaves: under the lease, under its grace flagged, else refused.
     pub(super) fn leave(&mut self, number: u64, now: Millis, laws: &mut Laws) -> Result<(), String> {
-        let Some(Leaving { op, at, mut answer }) = self.leaving.remove(&number) else { return Ok(()) };
+        let Some(Leaving { op, at, mut answer, branch }) = self.leaving.remove(&number) else { return Ok(()) };
         answer.check_lease(&self.now(now));
         let (who, state) = (self.who(), answer.state.expect("a replica has made it"));
         let made = match answer.outcome {
@@ -408,21 +490,26 @@ impl Process {
         };
         let (epoch, upto, flagged) = (state.leader_epoch, state.high_watermark, state.unleased);
         self.seen.push(if flagged { Sometimes::FlaggedRead } else { Sometimes::UnflaggedRead });
+        // An answer from a history that has been given up since may have lost records.
+        let is_judged = branch == Some(laws.forked_in(at));
+        let mut tell =
+            |told: &Told<'_>| if is_judged { laws.observe(now, told) } else { laws.observe_astray(now, told) };
         match made {
             Made::Records(Read { records, stable_from, next, last }) => {
-                laws.observe(now, &Told::Read { who, at, epoch, flagged, upto, records: &records })?;
+                tell(&Told::Read { who, at, epoch, flagged, upto, records: &records })?;
                 if let Some((from, next)) = stable_from.zip(next) {
-                    laws.observe(now, &Told::StableRead { who, at, from, next, records: &records })?;
+                    tell(&Told::StableRead { who, at, from, next, records: &records })?;
                 }
-                let answer = if self.setup.is_linked { Answer::Values(records) } else { Answer::Records(next, last) };
+                let answer =
+                    if self.is_from_outside(op) { Answer::Values(records, next) } else { Answer::Records(next, last) };
                 self.answers.push((op, answer));
             }
             Made::Latest(offset) => {
-                laws.observe(now, &Told::Latest { who, at, epoch, flagged, offset })?;
+                tell(&Told::Latest { who, at, epoch, flagged, offset })?;
                 self.answers.push((op, Answer::Offset(offset)));
             }
             Made::Earliest(offset) => {
-                laws.observe(now, &Told::Earliest { who, at, epoch, flagged, offset })?;
+                tell(&Told::Earliest { who, at, epoch, flagged, offset })?;
                 self.answers.push((op, Answer::Offset(offset)));
             }
         }
@@ -457,13 +544,13 @@ fn decoded(read: &Batches, query: &FetchQuery) -> Read {
 
 /// Adds a record for a compacted topic. One key is written all the time, the others only for a while. A third of the records
 /// are tombstones, so some keys end up deleted.
-fn push_keyed(builder: &mut BatchBuilder, value: u64, now: Millis) {
+fn push_keyed(builder: &mut BatchBuilder, value: u64, time: i64) {
     let is_hot = value.is_multiple_of(5);
     let key = if is_hot { "hot".to_owned() } else { format!("{} {}", value / KEYS_LAST, value % 7) };
     // The values are large, so that a few of them fill a segment.
     let content = (!value.is_multiple_of(3)).then(|| vec![b'x'; 1_500 + usize::try_from(value % 800).unwrap_or(0)]);
     let number = RecordHeader { key: "n".into(), value: Some(Bytes::copy_from_slice(&value.to_be_bytes())) };
-    let pushed = builder.push(wall(now), Some(key.as_bytes()), content.as_deref(), &[number]);
+    let pushed = builder.push(time, Some(key.as_bytes()), content.as_deref(), &[number]);
     pushed.expect("a value of a few bytes fits a batch");
 }
 

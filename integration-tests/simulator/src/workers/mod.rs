@@ -19,6 +19,8 @@ use super::wire::{Ask, Asks, Event, Heard, Question, ToBroker};
 use super::world::World;
 use broker_replica::input::Acks;
 use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
+use protocol::metadata::features::Feature;
+use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use std::collections::{BTreeMap, VecDeque};
 use transactions::Partition;
@@ -46,10 +48,15 @@ pub(super) struct Workers {
     /// The calls that concern a second offset, with its topic.
     second_topics: BTreeMap<u64, TopicId>,
     /// How many transactions of each id were committed.
-    committed: BTreeMap<usize, u64>,
+    pub(super) committed: BTreeMap<usize, u64>,
 }
 
 impl Workers {
+    /// Ends the producers whose input a recovery has lost.
+    pub(super) fn end_without_topics(&mut self, image: &MetadataImage) {
+        self.all.retain(|_, worker| image.topics.get(TopicId(worker.reads.1)).is_some());
+    }
+
     /// Whether somebody still waits for this call.
     pub(super) fn wait_for(&self, worker: u64, call: u64) -> bool {
         self.all.get(&worker).and_then(|worker| worker.call).is_some_and(|open| open.number == call)
@@ -82,6 +89,9 @@ impl World {
     }
 
     fn begin_worker(&mut self, id: usize) {
+        if !self.quorum.image.cluster.allows(Feature::Transactions) {
+            return;
+        }
         // A group has no position in a deleted topic, so the offsets are those of a topic that cannot be deleted.
         let Some(topic) = self.quorum.image.topics.by_name(OFFSETS_TOPIC).filter(|_| !self.work.are_silent) else {
             return;
@@ -357,7 +367,11 @@ impl World {
             self.go(self.now + 100)?;
         }
         let what = || format!("producer {:?} does not get on: {:#?}", idle(self), self.work.all);
-        holds(Law::TransactionsEnd, idle(self).is_none() || self.has_lost_for_coordinators(), what)?;
+        holds(
+            Law::TransactionsEnd,
+            idle(self).is_none() || self.has_lost_for_coordinators() || self.laws.transactions.are_excused,
+            what,
+        )?;
         self.work.are_silent = true;
         let until = self.now + WORKS_IN_MS;
         while self.now < until && !(self.work.all.is_empty() && self.laws.transactions.open().is_empty()) {

@@ -39,7 +39,7 @@ impl<Io: CoreIo> ShardCore<Io> {
     }
 
     /// Takes a partition back after one step.
-    pub(crate) fn take_back(&mut self, mut partition: Box<Partition>, step: CutStep, now: Now) {
+    pub fn take_back(&mut self, mut partition: Box<Partition>, step: CutStep, now: Now) {
         if partition.is_truncating() {
             return self.io.lend(partition);
         }

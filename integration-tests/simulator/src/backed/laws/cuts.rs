@@ -10,7 +10,7 @@ use crate::plan::INPUT;
 use crate::sometimes::Sometimes;
 use crate::world::World;
 use archive::testing::{MemoryStore, TestHost, block_on};
-use archive::{Archive, ArchiveError, Chosen, Keys, Moment, Part, State, Topics, Wanted};
+use archive::{Archive, ArchiveError, Chosen, Copied, Keys, Moment, Part, State, Topics, Wanted};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use protocol::batch::Header;
@@ -24,7 +24,7 @@ const YEAR_MS: u64 = 365 * 86_400_000;
 
 #[derive(Default)]
 pub(in crate::backed) struct Cuts {
-    archive: Option<Archive>,
+    pub(in crate::backed) archive: Option<Archive>,
     /// The state at each cut, and when it was written. That is 0 for those of a clone.
     pub(super) written: Vec<(State, Millis)>,
     /// For each partition and epoch, the highest offset that a cut has called stored.
@@ -187,6 +187,7 @@ impl BackupLaws {
         self.judge_freshness(&state)?;
         self.judge_copier(&state)?;
         self.judge_settings(&state)?;
+        self.judge_inexactness(&state, world.now)?;
         let head = state.head();
         for (at, row) in state.rows() {
             let deleted_to = self.histories.get(at).map_or(0, |history| history.deleted_to);
@@ -250,22 +251,30 @@ impl BackupLaws {
         holds(Law::ExactCutsAreConsistent, found >= *when_begun, what)
     }
 
-    /// A copy that has reported no damage has to verify, and to give back the cut that its newest one calls complete.
+    /// A copy that has reported no damage has to verify. The cut that its newest one calls complete has to give its records back,
+    /// unless `verify` finds damage that may hurt it.
     pub(in crate::backed) fn judge_copy(
         &mut self,
         world: &World,
         store: Arc<MemoryStore>,
         keys: Arc<Keys>,
-        newest: u64,
+        copied: &Copied,
     ) -> Result<(), String> {
-        let (Some(original), Some((state, _))) = (self.cuts.archive.clone(), self.cuts.get(newest)) else {
+        let (Some(original), Some((state, _))) = (self.cuts.archive.clone(), self.cuts.get(copied.newest.unwrap_or(0)))
+        else {
             return Ok(());
         };
         let (complete, broken) = (state.head().complete, |error| self.cuts.broken("the history", &error));
         let copy = block_on(Archive::open(store, keys, TestHost::new(0), original.id())).map_err(broken)?;
-        let damage = block_on(copy.verify(false, &|_| {})).map_err(broken)?.damage;
-        holds(Law::CutsRestoreTheirEnds, damage.is_empty(), || format!("verify finds {damage:?}"))?;
-        if complete < self.cuts.floor(&copy)?.max(1) {
+        let damage = block_on(copy.verify(!copied.damage.is_empty(), &|_| {})).map_err(broken)?.damage;
+        holds(Law::CutsRestoreTheirEnds, damage.is_empty() || !copied.damage.is_empty(), || {
+            format!("verify finds {damage:?}")
+        })?;
+        let is_hurt = damage
+            .iter()
+            .filter_map(|it| it.cuts)
+            .any(|(first, last)| (first.number..=last.number).contains(&complete));
+        if is_hurt || complete < self.cuts.floor(&copy)?.max(1) {
             return Ok(());
         }
         self.tally.sometimes(Sometimes::CopyOfBackupRead);
@@ -273,6 +282,21 @@ impl BackupLaws {
         let verdict = self.read(world, Moment::Cut(complete));
         self.cuts.archive = Some(original);
         verdict
+    }
+
+    /// Reads a backup in which the cluster has dealt with damage: all its cuts, or the newest complete one if records are lost.
+    pub(in crate::backed) fn judge_mended(
+        &mut self,
+        world: &World,
+        mended: Archive,
+        has_loss: bool,
+    ) -> Result<(), String> {
+        let last = self.cuts.complete.last().copied().unwrap_or(0);
+        let first = if has_loss { last } else { self.cuts.floor(&mended)? };
+        let original = self.cuts.archive.replace(mended);
+        let verdict = (first..=last).try_for_each(|number| self.read(world, Moment::Cut(number)));
+        self.cuts.archive = original;
+        verdict.map_err(|text| format!("{text}, after mending"))
     }
 
     /// Restores every partition for which a cut is complete, and compares it with what was committed at its end.

@@ -6,8 +6,9 @@
 use super::cuts::{is_exact_for, span};
 use super::history::committed;
 use super::{BackupLaws, COPIER};
+use crate::backed::plan::SINGLE;
 use crate::laws::{Law, holds};
-use crate::plan::{INPUT, LEDGER, TABLE};
+use crate::plan::{INPUT, LEDGER, LOOSE, TABLE};
 use crate::sometimes::Sometimes;
 use archive::State;
 use protocol::ids::TopicPartition;
@@ -32,9 +33,10 @@ fn end_of(state: &State, at: TopicPartition) -> u64 {
 impl BackupLaws {
     pub(super) fn judge_exact_cuts(&mut self, image: &MetadataImage) -> Result<(), String> {
         let ids = [INPUT, LEDGER, TABLE].map(|name| image.topics.by_name(name).map(|topic| topic.id));
-        let [Some(input), Some(ledger), table] = ids else { return Ok(()) };
-        let outputs: Vec<_> =
-            self.histories.iter().filter(|(at, _)| at.topic == ledger || Some(at.topic) == table).collect();
+        let [Some(input), Some(ledger), _] = ids else { return Ok(()) };
+        let [input, ledger] = [input, ledger].map(|topic| TopicPartition { topic, partition: 0 });
+        let written: BTreeSet<_> = self.transactions.iter().flat_map(|it| &it.parts).map(|(at, _)| *at).collect();
+        let outputs: Vec<_> = self.histories.iter().filter(|(at, _)| written.contains(*at)).collect();
         for (state, _) in self.cuts.written.iter().filter(|(it, _)| !self.cuts.of_clone.contains(&it.head().number)) {
             let inexact = state.head().inexact.clone().unwrap_or_default();
             let (mut visible, mut is_within) = (BTreeSet::new(), false);
@@ -45,7 +47,11 @@ impl BackupLaws {
                 visible.extend(committed(batches).into_iter().map(|record| record.value));
             }
             let positions = self.judge_transactions(state, &visible)?;
-            if !ids.iter().flatten().all(|topic| is_exact_for(state, *topic)) {
+            let is_exact = ids.iter().flatten().all(|topic| is_exact_for(state, *topic));
+            if !inexact.groups && !inexact.everything {
+                self.judge_groups(state, (input, ledger), &positions, is_exact)?;
+            }
+            if !is_exact {
                 continue;
             }
             let is_of_mirror = self.cuts.of_mirror.contains(&state.head().number);
@@ -53,10 +59,6 @@ impl BackupLaws {
             self.tally.saw_if(is_within, Sometimes::CutWithinTransaction);
             self.tally.saw_if(positions.len() > 1, Sometimes::CutWithBothTransactionVersions);
             self.tally.saw_if(!inexact.topic_ids.is_empty(), Sometimes::OnlyOfflineTopicInexact);
-            if !inexact.groups {
-                let first = |topic| TopicPartition { topic, partition: 0 };
-                self.judge_groups(state, (first(input), first(ledger)), &positions)?;
-            }
         }
         Ok(())
     }
@@ -65,8 +67,18 @@ impl BackupLaws {
     /// Returns how far those have read each group's input.
     fn judge_transactions(&self, state: &State, visible: &BTreeSet<u64>) -> Result<BTreeMap<String, u64>, String> {
         let mut positions = BTreeMap::new();
-        for transaction in &self.transactions {
-            let exact = || transaction.parts.iter().filter(|(at, _)| is_exact_for(state, at.topic));
+        for (number, transaction) in self.transactions.iter().enumerate() {
+            // The log that an unclean election has chosen lacked the part or its marker.
+            let is_given_up = |at: &TopicPartition, value: &u64| {
+                !visible.contains(value)
+                    && state.topic(at.topic).is_some_and(|topic| [LOOSE, SINGLE].contains(&topic.name.as_str()))
+                    && self.unclean.get(at).into_iter().flatten().any(|it| {
+                        state.head().number > it.cuts && number < it.transactions && end_of(state, *at) >= it.log_end
+                    })
+            };
+            let exact = || {
+                transaction.parts.iter().filter(|(at, value)| is_exact_for(state, at.topic) && !is_given_up(at, value))
+            };
             let count = exact().filter(|(_, value)| visible.contains(value)).count();
             let what = || format!("cut {} has committed {count} of the parts of {transaction:?}", state.head().number);
             holds(Law::ExactCutsAreConsistent, count == 0 || count == exact().count(), what)?;
@@ -76,19 +88,23 @@ impl BackupLaws {
         Ok(positions)
     }
 
+    /// `positions` are of all outputs only if `is_exact`.
     fn judge_groups(
         &self,
         state: &State,
         (input, output): (TopicPartition, TopicPartition),
         positions: &BTreeMap<String, u64>,
+        is_exact: bool,
     ) -> Result<(), String> {
         let (mut offsets, number) = (offsets_in(state, input), state.head().number);
-        for (group, offset) in &offsets {
+        for (group, offset) in offsets.iter().filter(|_| is_exact_for(state, input.topic)) {
             let what =
                 || format!("cut {number} has {group} at {offset}, and its input ends at {}", end_of(state, input));
             holds(Law::ExactCutsAreConsistent, *offset <= end_of(state, input), what)?;
         }
-        if let Some(written) = offsets.get(COPIER).and_then(|offset| self.copied.get(offset)) {
+        if let Some(written) = offsets.get(COPIER).and_then(|offset| self.copied.get(offset))
+            && is_exact_for(state, output.topic)
+        {
             let what = || {
                 format!(
                     "cut {number} ends at {} in the output, and the copier had written to {written}",
@@ -103,6 +119,7 @@ impl BackupLaws {
             .map(|(group, offset)| (*group, offset))
             .eq(positions.iter().map(|(group, at)| (group.as_str(), at)));
         let what = || format!("cut {number} has the offsets {offsets:?}, and the output of inputs up to {positions:?}");
-        holds(Law::ExactCutsAreConsistent, counts_once, what)
+        let repeats_nothing = positions.iter().all(|(group, at)| offsets.get(group.as_str()) >= Some(at));
+        holds(Law::ExactCutsAreConsistent, if is_exact { counts_once } else { repeats_nothing }, what)
     }
 }

@@ -3,11 +3,13 @@
 //!
 //! Nothing is ever forgotten here, so a history also has what retention, compaction and unclean elections have removed.
 
+use crate::laws::from_files;
 use crate::laws::is_commit;
 use crate::linked::read;
+use crate::node::Node;
 use crate::process::value_of;
+use broker_engine::partition::Partition;
 use bytes::Bytes;
-use log::Log;
 use protocol::batch::{Header, Limits, records};
 use protocol::extract::Position;
 use std::collections::BTreeMap;
@@ -72,7 +74,8 @@ impl History {
     }
 
     /// Reads what no other replica has shown yet.
-    pub(super) fn look(&mut self, log: &Log, high_watermark: u64) -> Result<(), String> {
+    pub(super) fn look(&mut self, node: &Node, partition: &Partition, high_watermark: u64) -> Result<(), String> {
+        let (at, log) = (partition.at(), partition.log());
         if log.is_poisoned() {
             return Ok(());
         }
@@ -88,7 +91,14 @@ impl History {
             });
             epoch.committed_to = epoch.committed_to.max(end.min(high_watermark));
             if epoch.end < end {
-                let found = read(log, epoch.end.max(log.start_offset()), end)?.into_iter();
+                let from = epoch.end.max(log.start_offset());
+                let found = match read(log, from, end) {
+                    Err(_) if node.damaged.contains(&at) => from_files(node, at, log, from, entry.epoch),
+                    found => Some(found?),
+                };
+                // Another replica has to show what damage hides here.
+                let Some(found) = found else { continue };
+                let found = found.into_iter().filter(|(header, _)| header.base_offset < end);
                 epoch.batches.extend(found.map(|(header, bytes)| Batch::new(header, Bytes::copy_from_slice(&bytes))));
                 epoch.end = end;
             }

@@ -3,6 +3,7 @@
 use super::BackupLaws;
 use super::contents::compare;
 use super::cuts::span;
+use super::history::Batch;
 use crate::linked::{is_linked, partitions_in, read};
 use crate::world::World;
 use bytes::Bytes;
@@ -34,19 +35,36 @@ impl BackupLaws {
         let (start, offset) = (log.start_offset(), log.end_offset());
         let found = read(log, start, offset)?;
         let Some(history) = self.histories.get(&at).filter(|_| !self.is_copy) else {
+            let origin = self.restored.get(&at).and_then(|origin| self.histories.get(&origin.at));
+            // Nothing records what compaction has removed for the sake of a successor's own writes.
+            if !self.acknowledged.is_empty() && origin.is_some_and(|history| history.is_compacted) {
+                return Ok(());
+            }
+            let batches: Vec<_> = found.iter().map(|(header, bytes)| Batch::new(*header, bytes.clone())).collect();
+            self.judge_acknowledged(at, start, &batches)?;
             return self.judge_origin(at, start, found);
         };
         let end = Position { offset, epoch: offset.checked_sub(1).and_then(|last| log.epochs().epoch_at(last)) };
         compare(history, (start, end), found, &mut self.tally)?;
         let written = history.before(end);
-        let records: BTreeSet<_> = written.iter().flat_map(|it| &it.records).map(|it| (it.offset, it.value)).collect();
-        let mut acknowledged = self.acknowledged.get(&at).into_iter().flatten();
-        if let Some((offset, value)) = acknowledged.find(|it| it.0 >= start && !records.contains(*it)) {
-            return Err(format!("{value} was acknowledged at offset {offset}, and is not there"));
-        }
+        self.judge_acknowledged(at, start, written.iter().copied())?;
         // Later writes may have replaced restored values in the log, but not in its history.
         let written = written.iter().map(|batch| (batch.header, batch.bytes.clone())).collect();
         self.judge_origin(at, start, written)
+    }
+
+    fn judge_acknowledged<'a>(
+        &self,
+        at: TopicPartition,
+        start: u64,
+        batches: impl IntoIterator<Item = &'a Batch>,
+    ) -> Result<(), String> {
+        let records: BTreeSet<_> =
+            batches.into_iter().flat_map(|it| &it.records).map(|it| (it.offset, it.value)).collect();
+        let lost = self.acknowledged.get(&at).into_iter().flatten().find(|it| it.0 >= start && !records.contains(*it));
+        lost.map_or(Ok(()), |(offset, value)| {
+            Err(format!("{value} was acknowledged at offset {offset}, and is not there"))
+        })
     }
 
     /// Compares the batches of a restored partition with its cut, from the start of its log on.

@@ -11,15 +11,18 @@ mod logs;
 mod restores;
 mod rpo;
 mod settings;
+mod troubles;
 
 use crate::laws::{Law, holds};
 use crate::linked::partitions_in;
+use crate::node::Node;
 use crate::process::Process;
 use crate::sometimes::Sometimes;
 use crate::tally::Tally;
 use crate::told::Who;
 use crate::workers::worker::Piece;
 use crate::world::World;
+use archive::LostRecords;
 use broker_engine::partition::Partition;
 use broker_replica::RoleName;
 use cuts::{Cuts, span};
@@ -48,6 +51,14 @@ pub(super) struct Transaction {
     pub(super) parts: Vec<(TopicPartition, u64)>,
 }
 
+/// An unclean election, with how many cuts were written and how many transactions begun by then.
+#[derive(Debug)]
+struct Election {
+    log_end: u64,
+    cuts: u64,
+    transactions: usize,
+}
+
 /// How far a replica had deleted and compacted, while it had this process, role and generation of its log.
 #[derive(Debug, Clone, Copy)]
 struct Removed {
@@ -71,6 +82,8 @@ pub(crate) struct BackupLaws {
     /// Below these offsets, records may have gone without the backup.
     released: BTreeMap<TopicPartition, u64>,
     images: settings::Images,
+    pub(super) troubles: troubles::Troubles,
+    unclean: BTreeMap<TopicPartition, Vec<Election>>,
     pub(crate) tally: Tally,
     /// When some disk last had little room.
     pub(super) pressed_at: Option<Millis>,
@@ -107,9 +120,9 @@ impl BackupLaws {
     }
 
     /// A broker of the link's other cluster has had its turn. A mirror may get its batches only after compaction, or never.
-    pub(crate) fn look_at_peer(&mut self, process: &Process, now: Millis) -> Result<(), String> {
+    pub(crate) fn look_at_peer(&mut self, node: &Node, process: &Process, now: Millis) -> Result<(), String> {
         for partition in process.touched.iter().filter_map(|at| process.partition(*at)) {
-            self.history(process.image(), partition.at()).map_or(Ok(()), |history| history.look(partition.log(), 0))?;
+            self.history(process.image(), partition.at()).map_or(Ok(()), |history| history.look(node, partition, 0))?;
             let (at, theirs) = (partition.at(), process.image());
             let links = theirs.links.of_topic(at.topic).zip(self.image.links.of_topic(at.topic));
             if !links.is_some_and(|(there, here)| there.state.owns() && here.state.copies() && there.turn == here.turn)
@@ -146,7 +159,7 @@ impl BackupLaws {
             let (at, image) = (partition.at(), process.image());
             let Some(history) = self.history(image, at) else { continue };
             let high_watermark = partition.replica().high_watermark();
-            history.look(partition.log(), high_watermark)?;
+            history.look(&world.nodes[&process.who().id], partition, high_watermark)?;
             history.deleted_to = history.deleted_to.max(partition.log().start_offset());
             if self.has_current_log(image, partition) {
                 let highest = self.committed_to.entry(at).or_default();
@@ -183,6 +196,17 @@ impl BackupLaws {
         self.note_mirror();
         self.images.note(&self.image);
         self.timeline.follow(before, &self.image);
+        self.troubles.note_if(self.image.backup.anchors == before.backup.anchors, world.now);
+        for (at, _) in partitions_in(&self.image) {
+            if let Some(new) =
+                self.image.topics.last_unclean(at).filter(|new| Some(*new) != before.topics.last_unclean(at))
+            {
+                let (cuts, transactions) = (self.cuts.written.len() as u64, self.transactions.len());
+                self.unclean.entry(at).or_default().push(Election { log_end: new.log_end, cuts, transactions });
+                let is_output = self.transactions.iter().flat_map(|it| &it.parts).any(|(output, _)| *output == at);
+                self.tally.saw_if(is_output, Sometimes::TransactionMetUncleanElection);
+            }
+        }
         // A mirror is backed up only as far as its link's cut, and may be rewound.
         self.cuts.committed.iter_mut().for_each(|ends| ends.retain(|at, _| !is_mirror(&self.image, at.topic)));
         self.committed_to.retain(|at, _| !is_mirror(&self.image, at.topic));
@@ -267,6 +291,15 @@ impl BackupLaws {
         let what =
             || format!("{at} has gone from {before:?} to {now:?} at {removed:?}, and the cuts have stored {stored:?}");
         holds(Law::NothingUnstoredIsDeleted, is_stored || !backup.holds_back, what)
+    }
+
+    /// Whether the cluster's logs may lack these records, or have them in another form.
+    pub(super) fn may_be_gone(&self, lost: &LostRecords) -> bool {
+        let (at, image) = (lost.at, &self.image);
+        self.histories.get(&at).is_none_or(|history| history.is_compacted || history.deleted_to > lost.offsets.start)
+            || self.unclean.contains_key(&at)
+            || image.links.foreign_log(at).rewinds() > u32::from(self.restored.contains_key(&at))
+            || image.topics.get(at.topic).is_none_or(|topic| !topic.is_live())
     }
 
     /// Whether some cut is complete that was taken after this time.

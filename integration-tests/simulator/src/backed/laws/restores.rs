@@ -171,10 +171,18 @@ impl Backed {
         }));
     }
 
-    /// That is fatal for a real producer. An unclean election may have lost the batch before.
-    pub(in crate::backed) fn refused_as_out_of_order(&mut self, at: TopicPartition, sequence: i32) {
-        let is_excused = self.image().topics.last_unclean(at).is_some()
-            && self.image().topic_config(at.topic).flush_policy != FlushPolicy::Sync;
+    /// That is fatal for a real producer. An unclean election may have lost the batch before, which ended at `acknowledged_to`.
+    pub(in crate::backed) fn refused_as_out_of_order(
+        &mut self,
+        at: TopicPartition,
+        sequence: i32,
+        acknowledged_to: u64,
+    ) {
+        // In a mixed run a synced topic may lose records too, and the core's laws judge whether it had the right to.
+        let may_lose =
+            self.world.plan.is_mixed() || self.image().topic_config(at.topic).flush_policy != FlushPolicy::Sync;
+        let is_excused =
+            may_lose && self.laws.unclean.get(&at).into_iter().flatten().any(|it| it.log_end < acknowledged_to);
         self.check(holds(self.laws.law_of_writes(at), is_excused, || {
             format!("{at} refuses a producer's batch {sequence} as out of order")
         }));

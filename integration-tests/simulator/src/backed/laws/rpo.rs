@@ -31,10 +31,13 @@ impl Timeline {
         let role = |image: &MetadataImage, at: TopicPartition| {
             image.links.of_topic(at.topic).map(|link| (link.state.owns(), link.state.copies()))
         };
-        self.0.retain(|at, _| {
-            is_backed_up(after, *at)
-                && before.topics.last_unclean(*at) == after.topics.last_unclean(*at)
-                && role(before, *at) == role(after, *at)
+        self.0.retain(|at, rises| {
+            if let Some(new) =
+                after.topics.last_unclean(*at).filter(|new| Some(*new) != before.topics.last_unclean(*at))
+            {
+                rises.retain(|(_, end)| *end <= new.log_end);
+            }
+            is_backed_up(after, *at) && role(before, *at) == role(after, *at)
         });
     }
 

@@ -4,8 +4,9 @@
 //!
 //! The tree never forgets a batch, so a history also has what retention and compaction have removed.
 
-use crate::laws::{Law, holds, is_commit};
+use crate::laws::{Law, from_files, holds, is_commit};
 use crate::linked::Side;
+use crate::node::Node;
 use crate::process::value_of;
 use crate::sometimes::Sometimes;
 use crate::tally::Tally;
@@ -61,6 +62,8 @@ pub(super) struct Tree {
     /// By leader epoch, where the log of a leader ended when its disk stopped it. It cannot show what it wrote in that turn, nor the
     /// batch at that end, which went to the followers before its append failed.
     pub(super) last_turns: BTreeMap<(Side, u32), u64>,
+    /// The newest epochs that each broker was told to lead, and that it has been seen to lead.
+    pub(super) led: BTreeMap<(Side, BrokerId), [u32; 2]>,
 }
 
 /// The batches of a log from an offset up to another.
@@ -79,6 +82,12 @@ pub(crate) fn read(log: &Log, mut next: u64, upto: u64) -> Result<Vec<(Header, B
         }
     }
     Ok(found)
+}
+
+/// Whether damage keeps a log from being read.
+pub(super) fn is_unreadable(node: &Node, partition: &Partition) -> bool {
+    let log = partition.log();
+    node.damaged.contains(&partition.at()) && read(log, log.start_offset(), log.end_offset()).is_err()
 }
 
 /// The records of a batch, as offsets and values.
@@ -106,10 +115,10 @@ impl Tree {
         &mut self,
         (side, who): (Side, Who),
         partition: &Partition,
-        is_damaged: bool,
+        node: &Node,
         tally: &mut Tally,
     ) -> Result<(), String> {
-        let log = partition.log();
+        let (log, is_damaged) = (partition.log(), node.damaged.contains(&partition.at()));
         // It refuses reads. Its process stops in this turn, and the next one shows the whole log.
         if log.is_poisoned() {
             return Ok(());
@@ -118,10 +127,12 @@ impl Tree {
             ((who, partition.instance().slot, log.generation()), log.start_offset(), log.end_offset());
         let known = self.cursors.remove(&(side, who.id));
         let known = known.filter(|cursor| cursor.of == of && (start..=end).contains(&cursor.next));
-        // Damage spares the last segment.
-        let next = if is_damaged { log.segments().last().map_or(start, |last| last.base.max(start)) } else { start };
-        let mut cursor = known.unwrap_or(Cursor { of, next, last: None, uncommitted: VecDeque::new() });
-        for (header, batch) in read(log, cursor.next, end)? {
+        let mut cursor = known.unwrap_or(Cursor { of, next: start, last: None, uncommitted: VecDeque::new() });
+        let found = match read(log, cursor.next, end) {
+            Err(_) if is_damaged => self.read_past_damage(node, partition, &mut cursor).unwrap_or_default(),
+            found => found?,
+        };
+        for (header, batch) in found {
             let epoch = header.leader_epoch.unwrap_or_default();
             let is_own = matches!(partition.replica().role(), RoleName::Leader(led) if led.0 == epoch);
             let is_from_last_turn = self.last_turns.get(&(side, epoch)).is_some_and(|end| header.base_offset <= *end);
@@ -144,13 +155,34 @@ impl Tree {
         while let Some(number) = cursor.uncommitted.pop_front_if(|n| self.end_of(*n) <= high_watermark) {
             self.commit(side, number, tally);
         }
-        // The batches before the last segment of a damaged log are known only by their epochs.
+        // The batches that a damaged log cannot read are known only by their epochs.
         let last = high_watermark.checked_sub(1).filter(|last| is_damaged && *last >= start);
         if let Some(number) = last.and_then(|last| self.covering(log.epochs().epoch_at(last)?, last)) {
             self.commit(side, number, tally);
         }
         self.cursors.insert((side, who.id), cursor);
         Ok(())
+    }
+
+    /// Goes on at the last segment. If that is damaged too, it skips the batches that are known already, and takes the others straight from the files.
+    fn read_past_damage(
+        &self,
+        node: &Node,
+        partition: &Partition,
+        cursor: &mut Cursor,
+    ) -> Option<Vec<(Header, Bytes)>> {
+        let log = partition.log();
+        let base = log.segments().last()?.base.max(cursor.next);
+        if let Ok(found) = read(log, base, log.end_offset()) {
+            (cursor.next, cursor.last) = (base, None);
+            return Some(found);
+        }
+        let newest = log.epochs().entries().last()?;
+        let known = self.named.range((newest.epoch, 0)..=(newest.epoch, u64::MAX)).next_back();
+        cursor.next =
+            known.map_or(newest.start, |(_, number)| self.end_of(*number)).clamp(log.start_offset(), log.end_offset());
+        cursor.last = cursor.next.checked_sub(1).and_then(|last| self.covering(log.epochs().epoch_at(last)?, last));
+        from_files(node, partition.at(), log, cursor.next, newest.epoch)
     }
 
     /// Whether a cluster has committed a batch, or the gap in its place.

@@ -3,6 +3,8 @@
 //!
 //! * `logs`: what each log may contain, checked after every turn of a broker
 //! * `owners`: who may acknowledge writes, and what may be lost
+//! * `bounds`: which bound a failover has to keep
+//! * `rights`: what a mirror may allow
 //! * `rewinds`: what has to be kept aside
 //! * `rpo`: what the mirror has when an RPO is stated
 //! * `trims`: where logs may start
@@ -12,29 +14,33 @@
 //!
 //! The laws of a single cluster go on checking its metadata, its leaders and its internal topics.
 
+mod bounds;
 pub(super) mod logs;
 mod outcome;
 mod owners;
 mod reads;
 mod rewinds;
+mod rights;
 mod rpo;
 mod survivors;
 mod trims;
 
 use super::Side;
 use super::outside::LinkRequest;
-use super::plan::is_linked;
+use super::plan::{LATE, is_linked};
 use crate::cluster::Cluster;
+use crate::health::links_coordinator;
 use crate::laws::{Law, holds, judge_table};
 use crate::plan::{INPUT, LEDGER, LOOSE, TABLE};
 use crate::sometimes::Sometimes;
 use crate::tally::Tally;
+use crate::twists::Twist;
 use crate::world::World;
 use logs::Tree;
 pub(super) use outcome::Transaction;
 use outcome::{Surviving, Transactions};
 use owners::{Owners, Promise};
-use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState, RewindTo};
 use protocol::metadata::names::{LINKS_TOPIC, TRANSACTIONS_TOPIC};
@@ -42,12 +48,20 @@ use protocol::metadata::topics::Topic;
 use protocol::rpc::pb::link::v1::{PeerRequest, peer_request};
 pub(super) use reads::Reading;
 use rewinds::Rewinds;
+pub(super) use rights::USERS;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug)]
 pub(super) struct LinkLaws {
     trees: BTreeMap<TopicPartition, Tree>,
     owners: Owners,
+    bounds: bounds::Bounds,
+    pub(super) rights: rights::Rights,
+    offsets: BTreeMap<TopicPartition, Vec<reads::Commit>>,
+    /// Values of the input that have to be stored in their order.
+    pub(super) in_order: BTreeSet<u64>,
+    /// The topics that have ever been outside the link in some cluster, and whether they are now.
+    apart: BTreeMap<TopicId, bool>,
     rewinds: Rewinds,
     transactions: Transactions,
     /// Acknowledged batches, by their place in the tree.
@@ -56,6 +70,8 @@ pub(super) struct LinkLaws {
     is_failover_asked: [bool; 2],
     /// It has stopped copying on that command, and not because the other cluster had handed the link over.
     is_failing_over: [bool; 2],
+    /// The states that each cluster has had in each turn.
+    reached: BTreeSet<(Side, u64, &'static str)>,
     /// The value of the input that each offset of the connector stands for.
     pub(super) connected: BTreeMap<u64, u64>,
     survivors: survivors::Survivors,
@@ -76,6 +92,12 @@ pub(super) struct LinkLaws {
 /// The run's only link.
 pub(super) fn link_in(image: &MetadataImage) -> Option<&Link> {
     image.links.iter().next()
+}
+
+/// Whether a cluster's link excludes a topic, or has not adopted the one of that name.
+pub(super) fn is_outside(image: &MetadataImage, name: &str) -> bool {
+    let is_own = image.topics.by_name(name).is_some_and(|topic| image.links.of_topic(topic.id).is_none());
+    link_in(image).is_some_and(|link| is_own || link.terms.excluded_topics.matches(name))
 }
 
 /// The partitions that applications use.
@@ -99,15 +121,21 @@ fn has_moved(before: &MetadataImage, after: &MetadataImage, name: &str) -> bool 
 }
 
 impl LinkLaws {
-    pub(super) fn new(bound_ms: Option<Millis>) -> Self {
+    pub(super) fn new(slowest_clock: u64) -> Self {
         Self {
             trees: BTreeMap::new(),
-            owners: Owners::new(bound_ms),
+            owners: Owners::new(slowest_clock),
+            bounds: Default::default(),
+            rights: Default::default(),
+            offsets: BTreeMap::new(),
+            in_order: BTreeSet::new(),
+            apart: BTreeMap::new(),
             rewinds: Rewinds::default(),
             transactions: Transactions::default(),
             acknowledged: BTreeMap::new(),
             is_failover_asked: [false; 2],
             is_failing_over: [false; 2],
+            reached: BTreeSet::new(),
             connected: BTreeMap::new(),
             survivors: Default::default(),
             trimmed: BTreeMap::new(),
@@ -137,7 +165,58 @@ impl LinkLaws {
         }
     }
 
-    pub(super) fn failover_asked(&mut self, side: Side) {
+    pub(super) fn era_if_owner(&self, side: Side) -> Option<usize> {
+        (side == self.owner()).then(|| self.owners.era())
+    }
+
+    pub(super) fn has_failed_over_since(&self, era: usize) -> bool {
+        !self.owners.keeps(era, Millis::MAX)
+    }
+
+    /// Whether the operator has asked for a failover that may still come.
+    pub(super) fn expects_failover(&self) -> bool {
+        self.is_failover_asked.contains(&true) || self.is_failing_over.contains(&true)
+    }
+
+    /// The operator fails over to a cut that has the pipelines' topics, but not all those in the owner's `image`.
+    pub(super) fn topics_left_out(&mut self, image: &MetadataImage) {
+        for (at, topic) in
+            linked_partitions(image).filter(|(_, it)| ![INPUT, LEDGER, TABLE].contains(&it.name.as_str()))
+        {
+            self.owners.may_be_left_out(at, topic.name == LATE);
+        }
+    }
+
+    /// The link has ended, and the copies are deleted with their strays.
+    pub(super) fn link_removed(&mut self) {
+        (self.rewinds, self.overtaken) = (Rewinds::default(), [None; 2]);
+        self.reached.clear();
+    }
+
+    /// While either cluster has a topic outside the link, no RPO covers it, and a change of the owner leaves its records behind.
+    fn follow_patterns(&mut self, worlds: &[Cluster; 2], has_switched: bool) {
+        let images = worlds.each_ref().map(|world| &world.quorum.image);
+        let is_apart = images.iter().any(|image| is_outside(image, LATE));
+        self.apart.values_mut().for_each(|is_now| *is_now = false);
+        for topic in images.iter().flat_map(|image| image.topics.iter()).filter(|it| is_apart && it.name == LATE) {
+            self.apart.insert(topic.id, true);
+            self.acknowledged.retain(|(at, _), _| at.topic != topic.id || !has_switched);
+            self.owners.copy_discarded(topic.id);
+            self.overtaken.iter_mut().for_each(|at| _ = at.take_if(|at| at.topic == topic.id));
+        }
+    }
+
+    /// A process may have been killed within its turn, so that nobody has seen its last batches.
+    fn was_killed(&mut self, side: Side, id: BrokerId) {
+        for tree in self.trees.values_mut() {
+            let epochs = tree.led.get(&(side, id)).into_iter().flatten();
+            tree.last_turns.extend(epochs.map(|epoch| ((side, *epoch), u64::MAX)));
+        }
+    }
+
+    /// `cut_at`: the time of the mirror's cut, if the dry run has promised the bound.
+    pub(super) fn failover_asked(&mut self, side: Side, cut_at: Option<Millis>) {
+        self.bounds.failover_asked(cut_at);
         self.is_failover_asked[side] = true;
     }
 
@@ -159,15 +238,32 @@ impl LinkLaws {
 
     /// A broker has had its turn: looks at the logs that it has touched.
     pub(super) fn look(&mut self, side: Side, world: &World, id: BrokerId) -> Result<(), String> {
-        let Some(process) = world.process(id) else { return Ok(()) };
         let node = &world.nodes[&id];
+        let Some(process) = &node.process else {
+            if node.failing && world.plan.twists.contains(&Twist::StrikesMidway) {
+                self.was_killed(side, id);
+            }
+            return Ok(());
+        };
+        if let Some(link) = link_in(process.image()).filter(|link| link.state.takes_writes()) {
+            self.bounds.known(side, link.terms.max_lag_ms, world.now);
+            if side != self.owner() && link.terms.max_lag_ms.is_none() {
+                self.owners.bound_lifted();
+            }
+            let own = process.image();
+            if own.rights_fingerprint() != world.quorum.image.rights_fingerprint() && links_coordinator(own) == Some(id)
+            {
+                self.rights.coordinator_lags(own, world.now);
+            }
+        }
         for at in &process.touched {
             let Some((tree, partition)) = self.trees.get_mut(at).zip(process.partition(*at)) else { continue };
             let led = process.image().topics.partition(*at).filter(|state| state.leader == Some(id));
+            led.iter().for_each(|led| tree.led.entry((side, id)).or_default()[1] = led.leader_epoch.0);
             if let Some(led) = led.filter(|_| world.dying.is_some() && node.failing) {
                 tree.last_turns.insert((side, led.leader_epoch.0), partition.log().end_offset());
             }
-            let looked = tree.look((side, process.who()), partition, node.damaged.contains(at), &mut self.tally);
+            let looked = tree.look((side, process.who()), partition, node, &mut self.tally);
             looked.map_err(|text| format!("{text}: {at} on broker {id}"))?;
             if link_in(process.image()).is_some_and(|link| !link.holds_back) {
                 self.unheld.insert(*at, tree.batches.len());
@@ -193,22 +289,9 @@ impl LinkLaws {
     ) -> Result<(), String> {
         let (world, after) = (&worlds[side], &worlds[side].quorum.image);
         let [was, is] = [before, after].map(|image| link_in(image).map(|link| link.state));
-        if is == Some(LinkState::Stopping) && was != is {
-            let is_handed_over = link_in(&worlds[side.other()].quorum.image).is_some_and(|link| link.state.copies());
-            self.is_failing_over[side] = std::mem::take(&mut self.is_failover_asked[side]) && !is_handed_over;
-            let was_switching = was == Some(LinkState::TakingOver);
-            self.tally.saw_if(self.is_failing_over[side] && was_switching, Sometimes::FailoverDuringSwitchover);
-        }
-        if is.is_some_and(LinkState::takes_writes) && side != self.owner() && !was.is_none_or(LinkState::owns) {
-            let is_failover = std::mem::take(&mut self.is_failing_over[side]);
-            self.trees.values_mut().for_each(|tree| tree.has_switched = true);
-            self.owners.opened(side, world.now, is_failover);
-            self.tally.sometimes(if is_failover { Sometimes::Failover } else { Sometimes::Switchover });
-        }
-        let revision = |image| link_in(image).map(|link| link.terms.revision);
-        self.tally.saw_if(was.is_some() && revision(before) != revision(after), Sometimes::TermsChanged);
-        let bound = |image| link_in(image).map(|link| link.terms.max_lag_ms);
-        self.tally.saw_if(was.is_some() && bound(before) != bound(after), Sometimes::BoundChanged);
+        let opens = self.follow_switches(side, worlds, was);
+        self.count_terms(before, after);
+        self.follow_patterns(worlds, opens);
         self.count_steps(world, before, (was, is));
         if side != self.owner() {
             let discarded = after.topics.deleted().filter(|topic| !topic.is_restorable());
@@ -217,7 +300,12 @@ impl LinkLaws {
             self.survivors.committed(before, after, world.now);
         }
         for (at, topic) in linked_partitions(after) {
-            self.trees.entry(at).or_default().is_compacted |= after.topic_config(at.topic).compaction.is_some();
+            let tree = self.trees.entry(at).or_default();
+            tree.is_compacted |= after.topic_config(at.topic).compaction.is_some();
+            if let Some((id, epoch)) = topic.partition(at.partition).and_then(|it| Some((it.leader?, it.leader_epoch)))
+            {
+                tree.led.entry((side, id)).or_default()[0] = epoch.0;
+            }
             self.owners.tied.extend([LEDGER, TABLE].contains(&topic.name.as_str()).then_some(at));
             self.unclean.extend((topic.name == LOOSE && after.topics.last_unclean(at).is_some()).then_some(at));
             let (old, new) = (before.links.foreign_log(at), after.links.foreign_log(at));
@@ -228,7 +316,7 @@ impl LinkLaws {
                     if side == self.owner() { Sometimes::SourceLeaderChanged } else { Sometimes::MirrorLeaderChanged };
                 self.tally.saw_if(leader(before) != leader(after), event);
             }
-            let Some(rewind) = new.rewind.filter(|_| new.rewind != old.rewind) else { continue };
+            let Some(rewind) = new.rewind.filter(|_| new.rewinds() > old.rewinds()) else { continue };
             self.count_rewind(side, at, rewind.to, was);
             if let RewindTo::Empty(start) = rewind.to {
                 self.note_overtaking(side, world, at, start);
@@ -243,6 +331,45 @@ impl LinkLaws {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether a cluster has become the owner. A step that it makes again after a recovery does not count.
+    fn follow_switches(&mut self, side: Side, worlds: &[Cluster; 2], was: Option<LinkState>) -> bool {
+        let Some(link) = link_in(&worlds[side].quorum.image) else { return false };
+        let is_new = self.reached.insert((side, link.turn, link.state.name()));
+        if is_new && link.state == LinkState::Stopping {
+            let other = link_in(&worlds[side.other()].quorum.image);
+            let was_set_back = |it: &Link| self.reached.iter().any(|(of, turn, _)| *of != side && *turn > it.turn);
+            let is_handed_over = other.is_some_and(|it| it.state.copies() && !was_set_back(it));
+            self.is_failing_over[side] = std::mem::take(&mut self.is_failover_asked[side]) && !is_handed_over;
+            let was_switching = was == Some(LinkState::TakingOver);
+            self.tally.saw_if(self.is_failing_over[side] && was_switching, Sometimes::FailoverDuringSwitchover);
+        }
+        let opens = is_new && link.state.takes_writes() && side != self.owner() && !was.is_none_or(LinkState::owns);
+        if opens {
+            let is_failover = std::mem::take(&mut self.is_failing_over[side]);
+            self.trees.values_mut().for_each(|tree| tree.has_switched = true);
+            self.owners.opened(side, worlds[side].now, is_failover, self.bounds.replaced(side.other()));
+            self.tally.sometimes(if is_failover { Sometimes::Failover } else { Sometimes::Switchover });
+        }
+        self.is_failing_over[side] &= !(is_new && link.state.takes_writes());
+        opens
+    }
+
+    /// Whether a cluster is fenced, and has only its own records. A recovery can also fence one that has been the mirror since.
+    pub(super) fn is_fenced_owner(&self, side: Side, image: &MetadataImage) -> bool {
+        let copying = [LinkState::Mirroring, LinkState::Resyncing].map(LinkState::name);
+        let has_copied = |turn| copying.iter().any(|state| self.reached.contains(&(side, turn, *state)));
+        link_in(image).is_some_and(|link| link.state == LinkState::Fenced && !has_copied(link.turn))
+    }
+
+    fn count_terms(&mut self, before: &MetadataImage, after: &MetadataImage) {
+        let Some((was, is)) = link_in(before).zip(link_in(after)) else { return };
+        let (old, new) = (was.terms.max_lag_ms, is.terms.max_lag_ms);
+        self.tally.saw_if(was.terms.revision != is.terms.revision, Sometimes::TermsChanged);
+        self.tally.saw_if(old != new, Sometimes::BoundChanged);
+        self.tally.saw_if(old.is_none() && new.is_some(), Sometimes::BoundAdded);
+        self.tally.saw_if(old.is_some() && new.is_none(), Sometimes::BoundLifted);
     }
 
     fn count_steps(
@@ -288,6 +415,12 @@ impl LinkLaws {
         base: u64,
         values: &[u64],
     ) -> Result<(), String> {
+        let is_apart = self.is_apart(at.topic);
+        self.tally.saw_if(!is_apart && self.apart.contains_key(&at.topic), Sometimes::TopicRejoinedLink);
+        // The operator deletes that copy.
+        if is_apart && side != self.owner() {
+            return Ok(());
+        }
         self.owners.may_write(side).map_err(|text| format!("{text}: {values:?} in {at}"))?;
         let tree = self.trees.entry(at).or_default();
         let Some(number) = tree.committed_with(side, base, values) else {
@@ -297,7 +430,14 @@ impl LinkLaws {
         self.tally.saw_if(side != self.owners.owner(), Sometimes::BothClustersWrote);
         self.tally.saw_if(tree.batches[number].writer != side, Sometimes::RetryStoredOnceAcrossSwitch);
         self.acknowledged.insert((at, number), self.owners.wrote(side, at, now));
+        if is_apart {
+            self.owners.forget(at.topic);
+        }
         Ok(())
+    }
+
+    pub(super) fn is_apart(&self, topic: TopicId) -> bool {
+        self.apart.get(&topic) == Some(&true)
     }
 
     pub(super) fn transaction_begins(&mut self, number: u64, transaction: Transaction) {
@@ -357,8 +497,8 @@ impl LinkLaws {
     /// Describes a transaction that is open at one of the owner's replicas, if there is any.
     pub(super) fn open_transaction(&self, worlds: &[Cluster; 2]) -> Option<String> {
         let mut replicas = worlds[self.owner()].nodes.values().flat_map(|node| {
-            let sound = self.trees.keys().filter(|at| !node.damaged.contains(at));
-            sound.filter_map(|at| node.process.as_ref()?.partition(*at))
+            let all = self.trees.keys().filter_map(|at| node.process.as_ref()?.partition(*at));
+            all.filter(|partition| !logs::is_unreadable(node, partition))
         });
         replicas.find_map(|partition| {
             let (at, replica) = (partition.at(), partition.replica());
@@ -383,10 +523,7 @@ impl LinkLaws {
             if topic.name == INPUT {
                 input = batches().flat_map(|batch| batch.values.iter().copied()).collect();
             }
-            let promised = self.acknowledged.range((at, 0)..(at, usize::MAX)).filter(|_| !self.unclean.contains(&at));
-            for ((_, number), promise) in promised.filter(|((_, number), _)| !history.contains(number)) {
-                lost.push(self.lost_batch((at, *number), *promise));
-            }
+            lost.extend(self.lost_from(at, &history));
         }
         self.tally.saw_if(!lost.is_empty(), Sometimes::AcknowledgedRecordsLost);
         for (offset, input) in self.connected.iter().filter(|(_, input)| !surviving.visible.contains(*input)) {
@@ -394,6 +531,7 @@ impl LinkLaws {
             holds(Law::OffsetsMatchTheOutput, !surviving.visible.contains(offset), what)?;
             self.tally.sometimes(Sometimes::ConnectorLostOffsetWithRecord);
         }
+        self.judge_order(&input)?;
         let whole = self.transactions.judge_wholeness(&surviving)?;
         self.transactions.judge_pipelines(&whole, &input)?;
         let is_lost = |number: &u64| self.transactions.acknowledged.contains_key(number) && !whole.contains(number);
@@ -411,6 +549,35 @@ impl LinkLaws {
         nodes.try_for_each(|(side, node)| self.rewinds.judge(side, node, &mut self.tally))
     }
 
+    /// The acknowledged batches that a history lacks.
+    fn lost_from(&self, at: TopicPartition, history: &BTreeSet<usize>) -> Vec<(Promise, String)> {
+        let promised = self.acknowledged.range((at, 0)..(at, usize::MAX)).filter(|_| !self.unclean.contains(&at));
+        let lost = promised.filter(|((_, number), _)| !history.contains(number));
+        lost.map(|(batch, promise)| self.lost_batch(*batch, *promise)).collect()
+    }
+
+    /// The link cannot come to rest. Checks the losses in those partitions of the owner that have a sound copy.
+    pub(super) fn judge_sound_partitions(&self, worlds: &[Cluster; 2]) -> Result<(), String> {
+        let mut lost = Vec::new();
+        for (at, _) in worlds[self.owner()].partitions() {
+            let Some(tree) = self.trees.get(&at) else { continue };
+            lost.extend(self.lost_from(at, &tree.back_from(self.tip(worlds, at)).collect()));
+        }
+        self.owners.judge_losses(&lost)?;
+        lost.iter().try_for_each(|loss| self.owners.judge_by_rpo(loss).map(drop))
+    }
+
+    fn judge_order(&self, input: &[(u64, u64)]) -> Result<(), String> {
+        let mut stored = BTreeSet::new();
+        for (offset, value) in input.iter().filter(|(_, value)| self.in_order.contains(value)) {
+            let is_right = !stored.insert(value) || stored.last() == Some(&value);
+            holds(Law::StoredOnceInOrder, is_right, || {
+                format!("the input has {value} at {offset}, after {:?}", stored.last())
+            })?;
+        }
+        Ok(())
+    }
+
     /// Checks that every replica in a cluster has the surviving history, apart from what it may remove.
     fn judge_replicas(
         &self,
@@ -426,7 +593,7 @@ impl LinkLaws {
             let is_empty = log.start_offset() == log.end_offset();
             let what = || format!("{at}: broker {id} of {side} ends with another history than the owner's leader");
             holds(Law::MirrorIsAPrefix, is_empty || tip.as_ref() == history.last(), what)?;
-            if tree.is_compacted && !worlds[side].nodes[&id].damaged.contains(&at) {
+            if tree.is_compacted && !logs::is_unreadable(&worlds[side].nodes[&id], partition) {
                 // A rewind cannot bring back a value that compaction has removed for the sake of a rewound record.
                 let unheld = self.rewound_unheld.get(&at).copied().unwrap_or(0);
                 let bytes = |number: usize| &tree.batches[number].bytes;

@@ -2,7 +2,6 @@
 //!
 //! The changes are taken from the controllers' images, and the times from the simulation's own clock.
 
-use crate::health::SLOWEST_CLOCK;
 use crate::laws::{Law, holds};
 use crate::linked::Side;
 use protocol::ids::{Millis, TopicId, TopicPartition};
@@ -14,6 +13,8 @@ struct Opening {
     side: Side,
     at: Millis,
     is_failover: bool,
+    /// The bound that this failover has to keep.
+    bound_ms: Option<Millis>,
     /// The last cut that its mirror has confirmed holds some topics back, so the bound runs for each set of tied topics.
     has_partial_cut: bool,
 }
@@ -32,7 +33,10 @@ pub(super) struct Promise {
 
 #[derive(Debug)]
 pub(super) struct Owners {
-    bound_ms: Option<Millis>,
+    /// In thousandths.
+    slowest_clock: u64,
+    /// By era, the topics that had not joined the cut when the operator failed over. Their bound had not begun.
+    left_out: BTreeSet<(usize, TopicId)>,
     /// The first is the creation of the topics.
     openings: Vec<Opening>,
     /// All brokers of the former owner have been down at once since the last opening.
@@ -46,10 +50,17 @@ pub(super) struct Owners {
 }
 
 impl Owners {
-    pub(super) fn new(bound_ms: Option<Millis>) -> Self {
+    pub(super) fn new(slowest_clock: u64) -> Self {
         Self {
-            bound_ms,
-            openings: vec![Opening { side: Side::East, at: 0, is_failover: false, has_partial_cut: false }],
+            slowest_clock,
+            left_out: BTreeSet::new(),
+            openings: vec![Opening {
+                side: Side::East,
+                at: 0,
+                is_failover: false,
+                bound_ms: None,
+                has_partial_cut: false,
+            }],
             has_restarted: false,
             tied: BTreeSet::new(),
             safe_before: BTreeMap::new(),
@@ -65,9 +76,32 @@ impl Owners {
         self.last().side
     }
 
-    pub(super) fn opened(&mut self, side: Side, at: Millis, is_failover: bool) {
-        self.openings.push(Opening { side, at, is_failover, has_partial_cut: false });
+    pub(super) fn opened(&mut self, side: Side, at: Millis, is_failover: bool, bound_ms: Option<Millis>) {
+        self.openings.push(Opening { side, at, is_failover, bound_ms, has_partial_cut: false });
         self.has_restarted = false;
+    }
+
+    /// The old owner has lost its bound before it has heard of the failover.
+    pub(super) fn bound_lifted(&mut self) {
+        self.openings.last_mut().into_iter().for_each(|last| last.bound_ms = None);
+    }
+
+    /// The cut of a failover may leave this partition out. `is_new`: its topic may have been restored since an RPO has covered it.
+    pub(super) fn may_be_left_out(&mut self, at: TopicPartition, is_new: bool) {
+        if is_new || !self.safe_before.contains_key(&(self.era(), Some(at))) {
+            self.left_out.insert((self.era(), at.topic));
+        }
+    }
+
+    /// A topic is outside the link, so no bound stops its writes.
+    pub(super) fn forget(&mut self, topic: TopicId) {
+        self.last_write.retain(|(_, at), _| at.topic != topic);
+    }
+
+    /// Whether every failover since an era had to keep a commit of this time.
+    pub(super) fn keeps(&self, era: usize, at: Millis) -> bool {
+        let is_safe = |era: usize| self.safe_before.get(&(era, None)).is_some_and(|before| at < *before);
+        (era..self.era()).all(|era| !self.openings[era + 1].is_failover || is_safe(era))
     }
 
     /// No broker of this cluster runs, and it knows that it has had a mirror.
@@ -88,7 +122,7 @@ impl Owners {
         }
         let what = || format!("{side} acknowledges a write, and {owner} has been the owner since {at} ms");
         holds(Law::SwitchoverLosesNothing, is_failover, what)?;
-        holds(Law::BoundHolds, self.bound_ms.is_none(), what)?;
+        holds(Law::BoundHolds, self.last().bound_ms.is_none(), what)?;
         holds(Law::OldSourceTakesNoWrite, !self.has_restarted, what)
     }
 
@@ -141,20 +175,26 @@ impl Owners {
                 it.at.filter(|at| self.openings[it.era].has_partial_cut && !self.tied.contains(at)).map(|at| at.topic),
             )
         };
+        let is_bound = |it: &Promise| it.at.is_none_or(|at| !self.left_out.contains(&(it.era, at.topic)));
         let mut first = BTreeMap::new();
         for (promise @ Promise { era, answered_at, .. }, name) in lost {
             let is_by_failover = self.openings.get(era + 1).is_some_and(|opening| opening.is_failover);
             let what = || format!("{name} was acknowledged at {answered_at} ms, and is lost without a failover");
             holds(Law::SwitchoverLosesNothing, is_by_failover, what)?;
-            let since = first.entry(window(promise)).or_insert(*answered_at);
-            *since = (*since).min(*answered_at);
+            if is_bound(promise) {
+                let since = first.entry(window(promise)).or_insert(*answered_at);
+                *since = (*since).min(*answered_at);
+            }
         }
-        let Some(bound_ms) = self.bound_ms else { return Ok(()) };
+
         for promise in lost.iter().map(|(promise, _)| promise).chain(self.last_write.values()) {
             let (Some(since), last) = (first.get(&window(promise)), promise.taken_at) else { continue };
+            let Some(bound_ms) = self.openings[promise.era + 1].bound_ms.filter(|_| is_bound(promise)) else {
+                continue;
+            };
             let what =
-                || format!("a failover lost what was acknowledged at {since} ms, and writes went on until {last} ms");
-            holds(Law::BoundHolds, last <= since + (bound_ms * 1_000).div_ceil(SLOWEST_CLOCK), what)?;
+                || format!("a failover under {bound_ms} ms lost a write of {since} ms, and then came {promise:?}");
+            holds(Law::BoundHolds, last <= since + (bound_ms * 1_000).div_ceil(self.slowest_clock), what)?;
         }
         Ok(())
     }
@@ -171,8 +211,8 @@ mod tests {
     #[test]
     fn an_old_owner_may_write_only_after_a_failover_without_a_bound_and_until_it_restarts() {
         let after = |bound_ms, is_failover| {
-            let mut owners = Owners::new(bound_ms);
-            owners.opened(Side::West, 100, is_failover);
+            let mut owners = Owners::new(1_000);
+            owners.opened(Side::West, 100, is_failover, bound_ms);
             owners
         };
         assert_eq!(broken(after(None, false).may_write(Side::East)), Some(Law::SwitchoverLosesNothing));
@@ -186,7 +226,7 @@ mod tests {
 
     #[test]
     fn a_failover_may_lose_only_what_is_newer_than_every_stated_rpo() {
-        let mut owners = Owners::new(None);
+        let mut owners = Owners::new(1_000);
         let lost = (owners.promise(Side::East, 2_000, 2_000), String::new());
         owners.rpo_stated(None, 2_000);
         assert_eq!(owners.judge_by_rpo(&lost), Ok(true));
@@ -197,11 +237,11 @@ mod tests {
 
     #[test]
     fn losses_need_a_failover_and_span_at_most_the_bound() {
-        let mut owners = Owners::new(Some(960));
+        let mut owners = Owners::new(960);
         let lost =
             |last| [2_000, last].map(|at| (Promise { era: 0, at: None, taken_at: at, answered_at: at }, String::new()));
         assert_eq!(broken(owners.judge_losses(&lost(2_000))), Some(Law::SwitchoverLosesNothing));
-        owners.opened(Side::West, 9_000, true);
+        owners.opened(Side::West, 9_000, true, Some(960));
         assert_eq!(owners.judge_losses(&lost(3_000)), Ok(()));
         assert_eq!(broken(owners.judge_losses(&lost(3_001))), Some(Law::BoundHolds));
     }

@@ -1,6 +1,8 @@
 //! Where logs may start. Only retention and requests remove records, and a mirror that this overtakes has to report it.
 
-use super::{LinkLaws, link_in};
+use super::LinkLaws;
+use super::logs::Tree;
+use crate::clock::wall;
 use crate::laws::{Law, holds};
 use crate::linked::Side;
 use crate::plan::{INPUT, LEDGER, TABLE};
@@ -8,13 +10,26 @@ use crate::process::Process;
 use crate::sometimes::Sometimes;
 use crate::world::World;
 use broker_engine::partition::Partition;
-use protocol::ids::TopicPartition;
+use protocol::ids::{Millis, TopicPartition};
 
 /// What has been removed from a partition, in either cluster.
 #[derive(Debug, Default)]
 pub(super) struct Trimmed {
     start: u64,
     asked: u64,
+}
+
+/// Whether the last records before the start of a log are older than `retention.ms`, in some history.
+fn has_expired(tree: &Tree, process: &Process, partition: &Partition, now: Millis) -> bool {
+    let limit = process.image().topic_config(partition.at().topic).retention_ms;
+    let Some(limit) = limit.filter(|ms| *ms <= crate::plan::DURATION_MAX_MS) else { return false };
+    // A broker goes by its own clock, or extrapolates the controllers' at a rate that may be 4 % high.
+    let (clock, start) = (process.setup.clock, partition.log().start_offset());
+    let time = if clock.wall_error == 0 { wall(now) } else { clock.wall(now).max(wall(now + now / 25)) };
+    (0..tree.batches.len()).filter(|last| tree.batches[*last].header.next_offset() == start).any(|last| {
+        let records = tree.back_from(Some(last)).map(|it| &tree.batches[it]).find(|it| it.commits.is_none());
+        records.is_none_or(|batch| batch.header.max_timestamp <= time.saturating_sub_unsigned(limit))
+    })
 }
 
 impl LinkLaws {
@@ -30,7 +45,7 @@ impl LinkLaws {
         let (tree, known, asked) =
             (&self.trees[&at], self.trimmed.entry(at).or_default(), world.laws.deletion_asked(at));
         if asked > known.asked.max(known.start) {
-            let link = link_in(image).filter(|_| process.links.spares_mirror);
+            let link = image.links.of_topic(at.topic).filter(|_| process.links.spares_mirror);
             let waits = link.is_some_and(|it| it.is_mirrored && it.holds_back && !it.terms.is_paused);
             let copied = tree.highest[side.other()];
             let what = || format!("{at}: the records before {asked} are deleted, and the mirror has got to {copied}");
@@ -43,7 +58,9 @@ impl LinkLaws {
         if start > known.start.max(known.asked) {
             let (limit, kept) = (image.topic_config(at.topic).retention_bytes, tree.most_bytes_from(start));
             let what = || format!("{at} starts at {start}, which leaves {kept} bytes; retention.bytes is {limit:?}");
-            holds(Law::TrimsAreCommitted, limit.is_some_and(|limit| kept >= limit), what)?;
+            let has_expired = has_expired(tree, process, partition, world.now);
+            self.tally.saw_if(has_expired, Sometimes::LinkedRecordsExpired);
+            holds(Law::TrimsAreCommitted, has_expired || limit.is_some_and(|limit| kept >= limit), what)?;
         }
         known.start = known.start.max(start);
         Ok(())

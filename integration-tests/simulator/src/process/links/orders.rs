@@ -6,6 +6,7 @@ use super::super::Process;
 use super::super::coordinators::Coordinator;
 use super::own_client;
 use crate::linked::outside::{LinkResponse, Return};
+use crate::sometimes::Sometimes;
 use crate::wire::{Asks, Caller, CoordinatorAnswer, TransactionsAnswer};
 use broker_coordinators::cut_step::{CutStep, Work};
 use broker_coordinators::imports::{self, Questions};
@@ -20,7 +21,9 @@ use protocol::rpc::convert::topic_id;
 use protocol::rpc::links::link_id;
 use protocol::rpc::pb::cuts::v1::{CutRequest, Step};
 use protocol::rpc::pb::links::v1::broker_request::Request;
-use protocol::rpc::pb::links::v1::{BrokerRequest, BrokerResponse, Grant, Survey, SurveyResponse, TopicOffsets};
+use protocol::rpc::pb::links::v1::{
+    BrokerRequest, BrokerResponse, FindNames, Grant, Survey, SurveyResponse, TopicOffsets,
+};
 use std::collections::BTreeMap;
 
 /// An order that has been accepted.
@@ -120,7 +123,7 @@ impl Process {
                     response.ends.extend(self.core.find_ends(&mut searches, self.now(now)).map_err(refusal)?);
                 }
             }
-            Request::FindNames(_) => unreachable!("no simulated link changes its groups or transactional ids"),
+            Request::FindNames(wanted) => self.find_names(&wanted)?,
             Request::Trim(trim) => self.core.trim(&offsets(&trim.before)?, self.now(now)).map_err(refusal)?,
             Request::ImportOffsets(import) => {
                 self.ask_all::<groups::Coordinator>(order, imports::offsets(&image, me, (link, epoch), import)?, now);
@@ -130,6 +133,17 @@ impl Process {
             }
         }
         Ok(response)
+    }
+
+    /// No application has a name that the operator adds to a link, so only a missing coordinator can keep terms from being taken.
+    fn find_names(&mut self, wanted: &FindNames) -> Result<(), ApiError> {
+        let has_groups = |number: &u32| self.groups.running.iter().any(|(at, ..)| at.partition == *number);
+        let has_ids = |number: &u32| self.transactions.running.iter().any(|(at, ..)| at.partition == *number);
+        if !(wanted.group_partitions.iter().all(has_groups) && wanted.transaction_partitions.iter().all(has_ids)) {
+            return Err(ApiError::new(ErrorCode::NotCoordinator, "a coordinator is not here"));
+        }
+        self.seen.push(Sometimes::OwnNamesSearched);
+        Ok(())
     }
 
     fn begin_step(&mut self, order: &mut Order, link: LinkId, cut: &CutRequest, now: Millis) -> Result<(), ApiError> {

@@ -1,0 +1,83 @@
+//! A cut may be inexact, and a restore may be put off, only if something has troubled the cluster meanwhile.
+
+use super::{BackupLaws, is_mirror};
+use crate::laws::{Law, holds};
+use crate::world::World;
+use archive::State;
+use protocol::ids::Millis;
+use protocol::rpc::convert::topic_id;
+
+/// How long leaders and coordinators may take to settle after a trouble.
+const SETTLES_IN_MS: Millis = 2_000;
+
+#[derive(Debug, Default)]
+pub(in crate::backed) struct Troubles {
+    last_at: Millis,
+    /// When the archivist last asked for a hold.
+    pub(in crate::backed) held_at: Millis,
+    /// When the newest cut was written, and the earliest time at which it may have begun.
+    cut_at: [Millis; 2],
+}
+
+impl Troubles {
+    /// The metadata has changed, a request has failed, or a hold has run out.
+    pub(in crate::backed) fn note_if(&mut self, is_trouble: bool, now: Millis) {
+        if is_trouble {
+            self.last_at = now;
+        }
+    }
+
+    /// Looks for a broker that cannot serve, and for a partition that lacks its leader or a replica.
+    pub(in crate::backed) fn look(&mut self, world: &World) {
+        let (image, now) = (&world.quorum.image, world.now);
+        let all_serve = world.nodes.values().all(|node| {
+            let process = node.process.as_ref().filter(|_| node.frozen_until <= now);
+            process.is_some_and(|it| it.lease_runs(now) && !it.full && it.shard().image().batch_no == image.batch_no)
+        });
+        let mut partitions = image.topics.iter().filter(|it| it.is_live()).flat_map(|topic| topic.partitions.iter());
+        self.note_if(!all_serve || partitions.any(|it| it.leader.is_none() || it.isr.len() < it.replicas.len()), now);
+    }
+
+    pub(in crate::backed) fn any_since(&self, since: Millis) -> bool {
+        since <= self.last_at + SETTLES_IN_MS
+    }
+}
+
+impl BackupLaws {
+    /// Mirrors and their groups also depend on the other cluster.
+    pub(super) fn judge_inexactness(&mut self, state: &State, now: Millis) -> Result<(), String> {
+        let (head, [written_at, begun_at]) = (state.head(), self.troubles.cut_at);
+        let since = if head.was_queued { begun_at } else { written_at };
+        self.troubles.cut_at = [now, since];
+        let Some(inexact) = head.inexact.as_ref().filter(|_| !self.troubles.any_since(since)) else { return Ok(()) };
+        let is_of_link = !inexact.everything
+            && self.image.topics.iter().any(|topic| is_mirror(&self.image, topic.id))
+            && inexact.topic_ids.iter().all(|id| topic_id(id).is_ok_and(|id| is_mirror(&self.image, id)));
+        let what = || {
+            format!(
+                "nothing has been amiss since {} ms, and cut {} has {inexact:?}",
+                self.troubles.last_at, head.number
+            )
+        };
+        holds(Law::CutsResume, is_of_link, what)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use archive::testing::Scribe;
+    use protocol::rpc::pb::cuts::v1::Inexact;
+
+    #[test]
+    fn a_cut_that_began_long_after_the_last_trouble_has_to_be_exact() {
+        let (mut scribe, mut laws) = (Scribe::new(false), BackupLaws::default());
+        laws.troubles.note_if(true, 1_000);
+        let verdicts = [3_000, 4_000, 5_000].map(|now| {
+            scribe.inexact = Some(Inexact { groups: true, ..Inexact::default() });
+            scribe.cut(false);
+            laws.judge_inexactness(&scribe.state, now).is_ok()
+        });
+        assert_eq!(verdicts, [true, true, false]);
+    }
+}

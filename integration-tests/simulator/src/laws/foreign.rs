@@ -1,0 +1,191 @@
+//! The durability of partitions that get batches from a link or a restore. Whatever a leader has committed, every member of the ISR
+//! and the ELR holds, until the controllers order a rewind.
+//!
+//! Never: compares records. Only the laws of links and backups know the histories that they come from.
+
+use super::law::{Law, holds};
+use super::rule::satisfied;
+use crate::node::Node;
+use crate::process::Process;
+use crate::sometimes::Sometimes;
+use crate::tally::Tally;
+use crate::told::Who;
+use broker_replica::RoleName;
+use protocol::ids::{BatchNo, BrokerId, TopicPartition};
+use protocol::metadata::configs::FlushPolicy;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::{ForeignLog, RewindTo};
+use std::collections::BTreeMap;
+
+/// A power failure is tried when a log's durable end reaches a multiple of this. Each try copies the whole disk.
+const TRIAL_EVERY: u64 = 64;
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Committed {
+    /// A broker with an older image may have records that were given up since.
+    since: BatchNo,
+    end: u64,
+    /// The same under `flush.policy=sync`.
+    synced: u64,
+}
+
+/// A replica after its last turn.
+#[derive(Debug, Clone, Copy)]
+struct Seen {
+    /// Its process, its role, and the generation of its log.
+    of: (Who, RoleName, u64),
+    high_watermark: u64,
+    durable: u64,
+    met_rule: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Foreign {
+    partitions: BTreeMap<TopicPartition, Committed>,
+    seen: BTreeMap<(TopicPartition, BrokerId), Seen>,
+}
+
+fn syncs(image: &MetadataImage, at: TopicPartition) -> bool {
+    image.topic_config(at.topic).flush_policy == FlushPolicy::Sync
+}
+
+impl Foreign {
+    /// The controllers have committed a batch. Returns the partitions that have ever been mirrored here, fenced or restored.
+    pub(super) fn committed(&mut self, before: &MetadataImage, after: &MetadataImage) -> Vec<TopicPartition> {
+        for topic in after.topics.iter() {
+            let is_copy = after.links.selecting(&topic.name).is_some_and(|link| !link.state.owns());
+            for at in (0..).take(topic.partitions.len()).map(|partition| TopicPartition { topic: topic.id, partition })
+            {
+                if is_copy
+                    || after.backup.is_restoring(topic.id)
+                    || after.links.foreign_log(at) != ForeignLog::default()
+                {
+                    self.partitions.entry(at).or_default();
+                }
+            }
+        }
+        for (at, known) in &mut self.partitions {
+            let [old, new] = [before, after].map(|image| image.links.foreign_log(*at).rewind);
+            let is_gone = after.topics.get(at.topic).is_none_or(|topic| !topic.is_live() && !topic.is_restorable());
+            let kept = match new.filter(|_| old != new).map(|rewind| rewind.to) {
+                _ if is_gone || before.topics.last_unclean(*at) != after.topics.last_unclean(*at) => Some(0),
+                Some(RewindTo::End(end)) => Some(end),
+                Some(RewindTo::Empty(_)) => Some(0),
+                None => None,
+            };
+            if let Some(kept) = kept {
+                *known = Committed { since: after.batch_no, end: known.end.min(kept), synced: known.synced.min(kept) };
+            }
+            if !syncs(after, *at) {
+                known.synced = 0;
+            }
+        }
+        self.partitions.keys().copied().collect()
+    }
+
+    pub(super) fn has_records(&self, at: TopicPartition) -> bool {
+        self.partitions.get(&at).is_some_and(|known| known.end > 0)
+    }
+
+    /// A broker has had its turn. `image` is the controllers'.
+    pub(super) fn look(
+        &mut self,
+        node: &Node,
+        nodes: &BTreeMap<BrokerId, Node>,
+        image: &MetadataImage,
+        tally: &mut Tally,
+    ) -> Result<(), String> {
+        let Some(process) = &node.process else { return Ok(()) };
+        for at in &process.touched {
+            if self.follow(node, process, *at, image)? {
+                tally.sometimes(Sometimes::CopyFoundDurable);
+                nodes.values().try_for_each(|node| self.member_holds(*at, node, image))?;
+            }
+            self.member_holds(*at, node, image)?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the replica leads, and has committed more.
+    fn follow(
+        &mut self,
+        node: &Node,
+        process: &Process,
+        at: TopicPartition,
+        image: &MetadataImage,
+    ) -> Result<bool, String> {
+        let own = process.image();
+        let known = self.partitions.get_mut(&at).filter(|known| own.batch_no >= known.since);
+        let Some((known, partition)) = known.zip(process.partition(at)) else { return Ok(false) };
+        let (id, log, replica) = (node.id, partition.log(), partition.replica());
+        let now = Seen {
+            of: (process.who(), replica.role(), log.generation()),
+            high_watermark: replica.high_watermark(),
+            durable: log.durable_end(),
+            met_rule: own.topics.partition(at).is_some_and(|state| satisfied(own, at, &state.isr)),
+        };
+        let Some(before) = self.seen.insert((at, id), now).filter(|before| before.of == now.of) else {
+            return Ok(false);
+        };
+        if now.durable > before.durable && now.durable.is_multiple_of(TRIAL_EVERY) && !node.tainted {
+            let found = process.after_power_cut(at, &node.disk);
+            let what = || format!("{at}: broker {id} has {now:?}; after a power failure: {found:?}");
+            holds(Law::DurableSurvives, found.as_ref().is_ok_and(|end| *end >= now.durable), what)?;
+        }
+        if !matches!(replica.role(), RoleName::Leader(_)) || now.high_watermark <= before.high_watermark {
+            return Ok(false);
+        }
+        let what = || format!("{at}: broker {id} goes from {before:?} to {now:?}");
+        holds(Law::AckNeedsTheRule, before.met_rule || now.met_rule, what)?;
+        known.end = known.end.max(now.high_watermark);
+        if syncs(own, at) && syncs(image, at) {
+            known.synced = known.synced.max(now.high_watermark);
+        }
+        Ok(true)
+    }
+
+    /// A member may lack records after a restart on the same terms as in any other partition.
+    fn member_holds(&self, at: TopicPartition, node: &Node, image: &MetadataImage) -> Result<(), String> {
+        let Some((known, process)) = self.partitions.get(&at).zip(node.process.as_ref()) else { return Ok(()) };
+        let (id, is_live) = (node.id, image.topics.get(at.topic).is_some_and(|topic| topic.is_live()));
+        let state = image.topics.partition(at).filter(|it| is_live && (it.isr.contains(&id) || it.elr.contains(&id)));
+        let Some(state) = state else { return Ok(()) };
+        let is_proved = image.brokers.get(id).is_some_and(|it| Some(it.epoch) == process.epoch() && it.proved);
+        let is_trusted = is_proved && (state.leader == Some(id) || !(node.is_from_snapshot || node.torn.contains(&at)));
+        if (node.tainted && !is_trusted) || (!is_proved && !process.is_whole(at)) {
+            return Ok(());
+        }
+        let (end, durable) = process.log_of(at).map_or((0, 0), |log| (log.end_offset(), log.durable_end()));
+        let what = || {
+            let foreign = image.links.foreign_log(at);
+            format!("{at}: broker {id} holds up to {end}, durably {durable}, of {known:?}; {foreign:?}, {state:?}")
+        };
+        holds(Law::MembersHoldTheAcked, (end >= known.end || !is_proved) && durable >= known.synced, what)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::INPUT;
+    use crate::simulation::Simulation;
+    use crate::trace::Detail;
+    use crate::{Feature, Selection};
+
+    #[test]
+    fn a_member_has_to_hold_what_is_committed_and_to_have_synced_it() {
+        let mut run = Simulation::new(Selection::only(&[Feature::Link]).plan(1), Detail::None);
+        run.go(run.plan.faults_from_ms - 1).unwrap();
+        let world = &*run.cluster(0);
+        let image = &world.quorum.image;
+        let at = TopicPartition { topic: image.topics.by_name(INPUT).unwrap().id, partition: 0 };
+        let node = &world.nodes[&image.topics.partition(at).unwrap().leader.unwrap()];
+        let log = node.process.as_ref().unwrap().log_of(at).unwrap();
+        let passes = [(0, 0), (1, 0), (0, 1)].map(|(missing, unsynced)| {
+            let (end, synced) = (log.end_offset() + missing, log.durable_end() + unsynced);
+            let partitions = [(at, Committed { end, synced, ..Committed::default() })].into();
+            Foreign { partitions, ..Foreign::default() }.member_holds(at, node, image).is_ok()
+        });
+        assert_eq!(passes, [true, false, false]);
+    }
+}
