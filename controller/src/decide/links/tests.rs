@@ -540,6 +540,21 @@ fn a_deleted_copy_is_purged_only_when_its_time_is_over_and_the_link_lets_it_go()
 }
 
 #[test]
+fn a_deleted_topic_is_not_purged_until_its_link_has_run_after_a_recovery() {
+    let mut world = linked(LinkState::Owning);
+    let at = world.topic("shop.returns", 1, 3, &[]);
+    world.delete("shop.returns");
+    world.image.mark_links_unchecked();
+    let at_once = configs(wire::ResourceKind::ResourceCluster, "", &[("delete.grace.ms", "0")], &[]);
+    world.execute(at_once).expect("it is a legal value");
+    world.pass(2_000, &[1, 2, 3]);
+    assert!(world.image.topics.get(at.topic).is_some());
+    change(&mut world, to(LinkState::Owning, 1));
+    world.pass(2_000, &[1, 2, 3]);
+    assert!(world.image.topics.get(at.topic).is_none());
+}
+
+#[test]
 fn a_deleted_copy_is_restored_only_if_the_operator_accepts_that_it_may_be_incomplete() {
     let mut world = mirror();
     assert!(!world.image.backup.tenures.is_empty(), "a cluster with a link has tenures");

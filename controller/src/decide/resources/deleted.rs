@@ -194,6 +194,9 @@ pub(crate) fn due(image: &MetadataImage, sessions: &mut Sessions, now: Now, kept
     let mut topics = sessions.clocks.deleted_for(image, grace, now);
     topics
         .retain(|id| image.topics.get(*id).and_then(|topic| image.link_keeping(topic)).map(|link| link.id) == kept_by);
+    // A link that has not run since a recovery would take a purged topic for one that the recovery has lost.
+    let is_unseen = |topic: &Topic| image.links.selecting(&topic.name).is_some_and(|link| link.is_unchecked);
+    topics.retain(|id| !image.topics.get(*id).is_some_and(is_unseen));
     topics
 }
 

@@ -178,6 +178,7 @@ pub(crate) fn roll_forward(cx: &mut Cx, lane: &mut Lane) -> bool {
         let mut changes = Vec::new();
         if let Some(witness) = &witness {
             note_losses(cx, witness);
+            note_deletions(cx);
             changes = [lost_rewinds::lost_epochs(cx), lost_waits(cx, witness)].concat();
         } else if cx.store.was_deleted(cx.link.id) && stored(cx).is_none() {
             // The witness goes only once a deletion has taken effect.
@@ -277,6 +278,16 @@ fn next_record(cx: &Cx, witness: &Witness) -> Option<Link> {
         state => (state, witness.turn),
     };
     Some(Link { state, turn, is_mirrored: false, ..link.clone() })
+}
+
+/// The controllers purge deleted topics as soon as the link is checked. Without this note, they would then count as lost.
+fn note_deletions(cx: &mut Cx) {
+    for (id, row) in stored_topics(cx) {
+        if row.deleted_wall.is_none() && cx.image.topics.get(id).is_some_and(|topic| !topic.is_live()) {
+            let key = topic_key(cx, id);
+            cx.store.put(cx.out, key, &WitnessedTopic { deleted_wall: Some(cx.now.wall), ..row });
+        }
+    }
 }
 
 fn note_losses(cx: &mut Cx, witness: &Witness) {

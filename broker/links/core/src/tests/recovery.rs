@@ -42,6 +42,23 @@ fn a_recovery_that_loses_nothing_is_not_reported() {
 }
 
 #[test]
+fn a_topic_that_is_deleted_after_a_recovery_and_purged_at_once_does_not_count_as_lost() {
+    let mut world = World::linked(&terms());
+    world.is_producing = false;
+    world.run(2_000);
+    world.sites[0].refuses_links = true;
+    world.sites[0].cluster.delete(id(1));
+    let survivor = image(&world, 0);
+    recover(&mut world, 0, survivor);
+    world.run(3_000);
+    world.sites[0].purge(&[protocol::rpc::convert::topic_id_bytes(id(1))]);
+    world.sites[0].refuses_links = false;
+    world.run_until(15_000, |world| world.sites[1].cluster.image.topics.by_name("shop.orders").is_none());
+    world.run(6_000);
+    world.assert_healthy();
+}
+
+#[test]
 fn a_lost_failover_is_made_again_and_takes_back_no_write_of_the_new_owner() {
     for (state, crash) in [Mirroring, Stopping].into_iter().flat_map(|state| (0..8).map(move |at| (state, at))) {
         let mut world = World::linked(&terms());
