@@ -191,6 +191,11 @@ impl Pair {
             self.worlds.iter().any(|it| it.laws.tally.seen.contains_key(&Sometimes::ControllersRecovered));
         let is_true = |problem: &LinkProblem| match problem.kind.as_str() {
             OVERTAKEN => was_overtaken,
+            // A broker that is gone for good cannot confirm that it has stored the link.
+            "link-bound-unsure" => {
+                let mut gone = self.worlds.iter().flat_map(|world| &world.gone);
+                gone.any(|id| problem.message.starts_with(&format!("broker {} of the owner has not stored", id.0)))
+            }
             "link-recovered" => self.laws.tally.seen.contains_key(&Sometimes::RecoveryLostLinkChange),
             // A mirror cannot tell the ACLs that were removed around a recovery from lost ones.
             "link-owner-recovered" => {
