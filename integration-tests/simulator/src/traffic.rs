@@ -404,7 +404,10 @@ impl World {
     /// A coordinator of transactions asks a broker for markers. A dead one refuses, a lost question is waited for.
     pub(super) fn ask_for_markers(&mut self, to: BrokerId, call: MarkersCall) {
         let (from, site) = (self.net.broker(call.from.id), self.net.broker(to));
-        let Some(delay) = self.net.send(from, site, self.now, &mut self.rng) else { return };
+        let Some(delay) = self.net.send(from, site, self.now, &mut self.rng) else {
+            self.marker_lost_at = Some(self.now);
+            return;
+        };
         let Some(node) = self.nodes.get(&to).filter(|node| node.process.is_some()) else {
             let MarkersCall { from: to, at, coordinator, number, .. } = call;
             let answer = MarkersAnswer { to, at, coordinator, number, outcome: Err(ErrorCode::NotReachable) };
@@ -413,6 +416,7 @@ impl World {
         let life = node.life;
         if self.twists(Twist::LateMarkers, 20) {
             self.laws.tally.sometimes(Sometimes::MarkerHeldUp);
+            self.marker_lost_at = Some(self.now);
             let MarkersCall { from, at, coordinator, number, .. } = call;
             let answer = MarkersAnswer { to: from, at, coordinator, number, outcome: Err(ErrorCode::Timeout) };
             self.to_broker(from.id, from.life, delay, ToBroker::MarkersWritten(Box::new(answer)));
@@ -433,6 +437,8 @@ impl World {
         let (from, site, to) = (self.net.broker(from), self.net.broker(answer.to.id), answer.to);
         if let Some(delay) = self.net.send(from, site, self.now, &mut self.rng) {
             self.to_broker(to.id, to.life, delay, ToBroker::MarkersWritten(Box::new(answer)));
+        } else {
+            self.marker_lost_at = Some(self.now);
         }
     }
 

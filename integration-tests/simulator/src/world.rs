@@ -108,6 +108,8 @@ pub(super) struct World {
     pub(super) spares: Vec<Node>,
     /// Brokers that are gone for good.
     pub(super) gone: BTreeSet<BrokerId>,
+    /// When the network last lost or held up a marker, or the answer to one.
+    pub(super) marker_lost_at: Option<Millis>,
     /// Brokers whose disks were destroyed with their data centre, until they have caught up.
     pub(super) destroyed: BTreeSet<BrokerId>,
     /// The last plan of the balancer.
@@ -180,6 +182,7 @@ impl World {
             slow_feeds: BTreeMap::new(),
             spares,
             gone: BTreeSet::new(),
+            marker_lost_at: None,
             destroyed: BTreeSet::new(),
             balancer: Default::default(),
             outages: Vec::new(),

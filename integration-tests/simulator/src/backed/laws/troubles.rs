@@ -4,6 +4,7 @@ use super::{BackupLaws, is_mirror};
 use crate::laws::{Law, holds};
 use crate::world::World;
 use archive::State;
+use broker_coordinators::limits::MARKERS_PATIENCE_MS;
 use protocol::ids::Millis;
 use protocol::rpc::convert::topic_id;
 
@@ -13,6 +14,7 @@ const SETTLES_IN_MS: Millis = 2_000;
 #[derive(Debug, Default)]
 pub(in crate::backed) struct Troubles {
     last_at: Millis,
+    marker_lost_at: Option<Millis>,
     /// When the archivist last asked for a hold.
     pub(in crate::backed) held_at: Millis,
     /// When the newest cut was written, and the earliest time at which it may have begun.
@@ -30,6 +32,7 @@ impl Troubles {
     /// Looks for a broker that cannot serve, and for a partition that lacks its leader or a replica.
     pub(in crate::backed) fn look(&mut self, world: &World) {
         let (image, now) = (&world.quorum.image, world.now);
+        self.marker_lost_at = world.marker_lost_at;
         let all_serve = world.nodes.values().all(|node| {
             let process = node.process.as_ref().filter(|_| node.frozen_until <= now);
             process.is_some_and(|it| it.lease_runs(now) && !it.full && it.shard().image().batch_no == image.batch_no)
@@ -53,13 +56,16 @@ impl BackupLaws {
         let is_of_link = !inexact.everything
             && self.image.topics.iter().any(|topic| is_mirror(&self.image, topic.id))
             && inexact.topic_ids.iter().all(|id| topic_id(id).is_ok_and(|id| is_mirror(&self.image, id)));
+        // The coordinator sends a lost marker again only once it has given up on the answer.
+        let awaits_marker = inexact.reason.contains("does not take the marker")
+            && self.troubles.marker_lost_at.is_some_and(|lost| since <= lost + MARKERS_PATIENCE_MS + SETTLES_IN_MS);
         let what = || {
             format!(
                 "nothing has been amiss since {} ms, and cut {} has {inexact:?}",
                 self.troubles.last_at, head.number
             )
         };
-        holds(Law::CutsResume, is_of_link, what)
+        holds(Law::CutsResume, is_of_link || awaits_marker, what)
     }
 }
 
