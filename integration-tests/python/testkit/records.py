@@ -126,6 +126,17 @@ def watermarks(consumer: Consumer, partition: TopicPartition, seconds: float) ->
     return wait_for(f"the offsets of {partition.topic}/{partition.partition}", seconds, ask)
 
 
+def committed_offsets(consumer: Consumer, seconds: float) -> list[TopicPartition]:
+    """Those of the assigned partitions. librdkafka gives up early if a heartbeat on the same connection times out."""
+    deadline = time.monotonic() + seconds
+    while True:
+        try:
+            return persistently(consumer.committed, consumer.assignment(), seconds)
+        except KafkaException as error:
+            if error.args[0].code() != KafkaError._TIMED_OUT or time.monotonic() >= deadline:
+                raise
+
+
 def send_offsets(producer: Producer, consumer: Consumer, seconds: float) -> None:
     offsets = consumer.position(consumer.assignment())
     persistently(producer.send_offsets_to_transaction, offsets, consumer.consumer_group_metadata(), seconds)
@@ -134,6 +145,6 @@ def send_offsets(producer: Producer, consumer: Consumer, seconds: float) -> None
 def abort_and_rewind(producer: Producer, consumer: Consumer, seconds: float) -> None:
     """Ends a pipeline's transaction, and goes back to where the last one has ended."""
     persistently(producer.abort_transaction, seconds)
-    for partition in persistently(consumer.committed, consumer.assignment(), seconds):
+    for partition in committed_offsets(consumer, seconds):
         partition.offset = partition.offset if partition.offset >= 0 else OFFSET_BEGINNING
         consumer.seek(partition)
