@@ -92,6 +92,10 @@ pub const JOINED_WRITE_BYTES: u64 = 64 * 1024;
 /// Bytes that are read at a time when a segment is scanned, and written at a time to fill a file with zeros.
 pub const SCAN_CHUNK_BYTES: usize = 1024 * 1024;
 
+/// Headers that a salvage holds while it walks a segment backwards. It remembers where each such stretch begins, so both take under 1 MiB
+/// even for 4 GiB of the smallest batches.
+pub const SALVAGE_STRETCH_BATCHES: usize = 4096;
+
 /// Read size when scanning only batch headers. One read covers a few dozen small batches, and wastes little on large
 /// ones.
 pub const HEADERS_READ_BYTES: usize = 16 * 1024;

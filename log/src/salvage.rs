@@ -149,7 +149,6 @@ impl<'a> DamagedFiles<'a> {
             }
             extend(&mut found.lost, reached.offset.max(start)..base);
             reached.offset = base;
-            reader.find_flipped_header();
             while let Some(intact) = reader.next_after(reached) {
                 let header = &intact.header;
                 if intact.follows_damage {

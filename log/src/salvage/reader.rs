@@ -10,8 +10,8 @@ use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
 use protocol::batch::{self, Header, Limits, Origin};
 
 use crate::error::LogError;
-use crate::limits::{PAGE_BYTES, SCAN_CHUNK_BYTES, SEGMENT_HEADER_BYTES};
-use crate::segment::{EndMark, Identity, Salt, chain_next, chain_words, find_flipped, identity_of, marks_of};
+use crate::limits::{PAGE_BYTES, SALVAGE_STRETCH_BATCHES, SCAN_CHUNK_BYTES, SEGMENT_HEADER_BYTES};
+use crate::segment::{EndMark, Identity, Mismatch, Salt, chain_next, identity_of, marks_of};
 use crate::storage::{Storage, StorageFile, read_up_to};
 
 /// The offset after the last batch that was taken, and its epoch.
@@ -38,7 +38,7 @@ pub(super) struct Reader {
     salt: Salt,
     chain: u64,
     /// The position and length of a batch that only the chain hash shows to be damaged.
-    flipped: Option<(u64, u64)>,
+    altered: Option<(u64, u64)>,
     /// The base offset of the next file.
     next_base: u64,
     position: u64,
@@ -72,7 +72,7 @@ impl Reader {
             salt: identity.map_or(Salt::NONE, |identity| identity.salt),
             chain: identity.map_or(0, |identity| identity.chain),
             has_torn_end: false,
-            flipped: None,
+            altered: None,
             next_base,
             position: SEGMENT_HEADER_BYTES,
             len: mark.filter(|mark| mark.finalized).map_or(len, |mark| mark.end.min(len)),
@@ -81,24 +81,35 @@ impl Reader {
         if identity.is_none() {
             reader.find_salt(base);
         }
+        reader.find_altered_header(base);
         Ok(reader)
     }
 
-    /// Reads ahead for a flipped bit in an offset or an epoch. Its batch might still fit between its neighbours, or discredit one of them.
-    pub(super) fn find_flipped_header(&mut self) {
+    /// Reads ahead for a damaged offset, or a flipped bit in an epoch. Its batch might still fit between its neighbours, or discredit one
+    /// of them.
+    fn find_altered_header(&mut self, base: u64) {
         let Some(mark) = self.mark else { return };
-        let first = self.chain;
-        if self.headers(mark.end).fold(first, |chain, (_, header)| chain_next(chain, &header)) == mark.chain {
+        let (mut found, mut stretches) = (self.chain, Vec::new());
+        for (number, (position, header)) in self.headers(self.position, mark.end).enumerate() {
+            found = chain_next(found, &header);
+            if number.is_multiple_of(SALVAGE_STRETCH_BATCHES) {
+                stretches.push(position);
+            }
+        }
+        if found == mark.chain {
             return;
         }
-        let words: Vec<_> = self.headers(mark.end).map(|(_, header)| chain_words(&header)).collect();
-        let flipped = find_flipped(first, &words, mark.chain).and_then(|batch| self.headers(mark.end).nth(batch));
-        self.flipped = flipped.map(|(position, header)| (position, header.total_len() as u64));
+        let (mut mismatch, offsets) = (Mismatch { found, wanted: mark.chain }, base..mark.next);
+        self.altered = stretches.into_iter().rev().find_map(|from| {
+            let stretch: Vec<_> = self.headers(from, mark.end).take(SALVAGE_STRETCH_BATCHES).collect();
+            let (position, header) = stretch.iter().rfind(|(_, header)| mismatch.undo(header, &offsets))?;
+            Some((*position, header.total_len() as u64))
+        });
     }
 
-    /// The headers from the position to `end` or to the first unreadable one, each with its position.
-    fn headers(&mut self, end: u64) -> impl Iterator<Item = (u64, Header)> + '_ {
-        let mut next = self.position;
+    /// The headers up to `end` or to the first unreadable one, each with its position.
+    fn headers(&mut self, from: u64, end: u64) -> impl Iterator<Item = (u64, Header)> + '_ {
+        let mut next = from;
         std::iter::from_fn(move || {
             let position = Some(next).filter(|next| *next < end)?;
             let header = self.header_at(position)?;
@@ -107,9 +118,9 @@ impl Reader {
         })
     }
 
-    /// The length of the batch at this position, if it has the flipped bit.
-    fn flipped_len(&self, position: u64) -> Option<u64> {
-        self.flipped.filter(|(at, _)| *at == position).map(|(_, len)| len)
+    /// The length of the batch at this position, if it has the altered header.
+    fn altered_len(&self, position: u64) -> Option<u64> {
+        self.altered.filter(|(at, _)| *at == position).map(|(_, len)| len)
     }
 
     fn find_salt(&mut self, base: u64) {
@@ -130,7 +141,7 @@ impl Reader {
     }
 
     fn header_at(&mut self, position: u64) -> Option<Header> {
-        if self.flipped_len(position).is_some() {
+        if self.altered_len(position).is_some() {
             return None;
         }
         let mut front: [u8; Header::LEN] = *self.bytes(position, Header::LEN).first_chunk()?;
@@ -162,6 +173,9 @@ impl Reader {
         if let Some(mark) = self.mark.filter(|mark| mark.end == end) {
             return (mark.next == header.next_offset(), false);
         }
+        if self.mark.is_some_and(|mark| mark.end <= self.position) && header.next_offset() == self.next_base {
+            return (true, false);
+        }
         let Some(next) = self.header_at(end) else {
             return (self.mark.is_none() && end == self.len, false);
         };
@@ -178,7 +192,7 @@ impl Reader {
         while self.position < self.len {
             // What was skipped had an offset too. Zeros over the front of a batch must not make it the log's first.
             let header = self.header_at(self.position).filter(|it| !follows_damage || it.base_offset > reached.offset);
-            let mut skipped = self.flipped_len(self.position);
+            let mut skipped = self.altered_len(self.position);
             if let Some(header) = header.filter(|header| self.fits(header, self.position, reached, follows_damage)) {
                 let (is_continued, is_contradicted) = self.judge_by_successor(&header, reached);
                 let is_in_place = is_continued || !(is_searching || is_contradicted);
@@ -190,15 +204,17 @@ impl Reader {
                 }
                 skipped = is_continued.then(|| header.total_len() as u64);
             }
-            // As for a start, the log ends with the first unfinished write above the end mark.
+            // As for a start, the log ends with the first unfinished write above the end mark, unless another segment shows that it goes on.
             if self.mark.is_some_and(|mark| self.position >= mark.end) {
                 let mut rest = (self.position..self.len).step_by(SCAN_CHUNK_BYTES);
                 self.has_torn_end =
                     follows_damage || rest.any(|at| self.bytes(at, SCAN_CHUNK_BYTES).iter().any(|byte| *byte != 0));
-                break;
+                if !self.has_torn_end || self.next_base == u64::MAX || reached.offset >= self.next_base {
+                    break;
+                }
             }
             self.position += skipped.unwrap_or(1);
-            is_searching = skipped.is_none() && self.mark.is_none_or(|mark| self.position < mark.end);
+            is_searching = skipped.is_none() && self.mark.is_none_or(|mark| self.position != mark.end);
             follows_damage = true;
         }
         None

@@ -1,5 +1,7 @@
 //! The chain hash: a running hash over the batches of a log. It detects accidental corruption, not tampering.
 
+use std::ops::Range;
+
 use protocol::batch::Header;
 
 /// Chain hash before the first batch of a log that begins at `start`.
@@ -14,21 +16,29 @@ pub(crate) fn chain_next(chain: u64, header: &Header) -> u64 {
 }
 
 /// What the hash takes of a batch: its offset, its length and checksum, and its epoch.
-pub(crate) fn chain_words(header: &Header) -> [u64; 3] {
+fn chain_words(header: &Header) -> [u64; 3] {
     let epoch = header.leader_epoch.map_or(u64::MAX, u64::from);
     [header.base_offset, (u64::from(header.batch_length) << 32) | u64::from(header.crc), epoch]
 }
 
-/// Which batch has one flipped bit in its offset or epoch, if that explains why the hash does not lead from `first` to `last`.
-pub(crate) fn find_flipped(first: u64, batches: &[[u64; 3]], last: u64) -> Option<usize> {
-    let words = batches.as_flattened();
-    let (mut found, mut wanted) = (words.iter().copied().fold(first, mix), last);
-    // Undone from the end, the two hashes differ by just the flipped bit at the damaged word.
-    let flipped = words.iter().rposition(|word| {
-        (found, wanted) = (unmix(found, *word), unmix(wanted, *word));
-        (found ^ wanted).is_power_of_two()
-    });
-    flipped.filter(|word| word % 3 != 1).map(|word| word / 3)
+/// The hash that some batches give, and the one that they should give.
+///
+/// Undone from the end, the two look unrelated until the damaged word. There they differ by just the damage.
+pub(crate) struct Mismatch {
+    pub(crate) found: u64,
+    pub(crate) wanted: u64,
+}
+
+impl Mismatch {
+    /// Undoes the last batch. Returns true if a flipped bit in its epoch explains the mismatch, or that it began at another of `offsets`.
+    pub(crate) fn undo(&mut self, header: &Header, offsets: &Range<u64>) -> bool {
+        let [offset, contents, epoch] = chain_words(header);
+        let [in_epoch, _, in_offset] = [epoch, contents, offset].map(|word| {
+            (self.found, self.wanted) = (unmix(self.found, word), unmix(self.wanted, word));
+            self.found ^ self.wanted
+        });
+        in_epoch.is_power_of_two() || offsets.contains(&(offset ^ in_offset))
+    }
 }
 
 /// One step of the hash. It is a bijection of the state for a fixed word and of the word for a fixed state, so changing

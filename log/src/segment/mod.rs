@@ -21,7 +21,7 @@ pub(crate) mod tail;
 mod times;
 pub(crate) mod walk;
 
-pub(crate) use chain::{chain_next, chain_seed, chain_words, find_flipped, mix};
+pub(crate) use chain::{Mismatch, chain_next, chain_seed, mix};
 pub(crate) use file::{SegmentFile, index_path, segment_base, segment_path};
 pub(crate) use header::{
     Compacted, Dates, EndMark, Identity, SegmentEnd, decode, encode, finalized_page, identity_of, marks_of, spare_page,

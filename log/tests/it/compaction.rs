@@ -15,7 +15,7 @@ use self::history::{History, Write};
 use crate::common::*;
 
 /// Removes tombstones as soon as possible.
-fn eager(now_ms: i64) -> CompactionRules {
+pub(crate) fn eager(now_ms: i64) -> CompactionRules {
     CompactionRules { now_ms, replicated: u64::MAX, keys_bytes: 1 << 16, ..CompactionRules::default() }
 }
 
@@ -36,7 +36,7 @@ fn finish(log: &mut Log, mut compaction: Compaction) -> Result<Vec<Switched>, Lo
     }
 }
 
-fn compact(log: &mut Log, rules: CompactionRules) -> Result<Vec<Switched>, LogError> {
+pub(crate) fn compact(log: &mut Log, rules: CompactionRules) -> Result<Vec<Switched>, LogError> {
     begin(log, rules)?.map_or(Ok(Vec::new()), |compaction| finish(log, compaction))
 }
 

@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use log::limits::SEGMENT_HEADER_BYTES;
+use log::epochs::EpochStart;
+use log::limits::{SALVAGE_STRETCH_BATCHES, SEGMENT_HEADER_BYTES};
 use log::salvage::{DamagedFiles, Salvage};
 use log::storage::Storage;
 use log::storage::memory::MemStorage;
@@ -11,6 +12,7 @@ use log::{Log, LogConfig, Verify};
 use protocol::batch::{BatchBuilder, Compression, Header, set_transactional, stamp};
 
 use crate::common::{batch, disk, log_dir, open, read_all, tiny};
+use crate::compaction::{compact, eager};
 
 fn stored(batches: &[Vec<u8>]) -> (MemStorage, Vec<PathBuf>) {
     let disk = disk();
@@ -79,6 +81,75 @@ fn a_flipped_epoch_costs_its_own_batch_and_not_the_one_before() {
     disk.flip(&files[0], SEGMENT_HEADER_BYTES + written[0].len() as u64 + 15, 0).expect("it exists");
     assert_eq!(salvaged(&disk).1, [&written[..1], &written[2..]].concat());
     assert_eq!(missing(&disk, &written), 1);
+}
+
+#[test]
+fn a_flipped_epoch_is_found_in_every_stretch_of_a_long_segment() {
+    let stretch = SALVAGE_STRETCH_BATCHES as u64;
+    let (sound, one) = (disk(), |base| batch(base, 1, 1, 1, 7));
+    let (mut log, _) = open(&sound, LogConfig::default());
+    (0..stretch + 3).for_each(|base| log.append(base, &one(base)).expect("append"));
+    log.close_clean().expect("close");
+    for damaged in [1, stretch - 1, stretch] {
+        let (disk, dir) = (sound.fork(), log_dir());
+        let epoch = SEGMENT_HEADER_BYTES + damaged * one(0).len() as u64 + 15;
+        disk.flip(&dir.join(format!("{:020}.log", 0)), epoch, 0).expect("it exists");
+        let storage: Arc<dyn Storage> = Arc::new(disk);
+        let found = DamagedFiles::open(&storage, &dir).expect("it exists").examine().expect("it can be listed");
+        assert_eq!(found.lost.into_iter().flatten().collect::<Vec<_>>(), [damaged]);
+    }
+}
+
+#[test]
+fn a_batch_of_a_compacted_segment_is_not_kept_at_a_zeroed_offset() {
+    let (sound, file) = (disk(), log_dir().join(format!("{:020}.log", 0)));
+    let (mut log, _) = open(&sound, tiny());
+    for (base, key) in (0..).zip([1, 1, 1, 1, 2, 2, 3, 3, 4, 4]) {
+        log.append(base, &batch(base, 1, 1, 20, key)).expect("append");
+    }
+    log.roll().expect("roll");
+    log.sync().expect("sync");
+    compact(&mut log, eager(0)).expect("a sound disk");
+    let written: Vec<_> =
+        read_all(&log).iter().map(|it| it.to_vec()).filter(|it| header(it).record_count > 0).collect();
+    assert!(written.iter().map(|batch| header(batch).base_offset).eq([3, 5, 7, 9]));
+    log.close_clean().expect("close");
+    let bytes = sound.open(&file).and_then(|file| file.read_new(0, 1 << 16)).expect("it exists");
+    for (number, batch) in written.iter().enumerate() {
+        let at = bytes.windows(batch.len()).position(|stored| stored == batch).expect("it is stored");
+        // The zeros cover only its offset, or all that is before it too.
+        for (from, touched) in [(at, 1), (SEGMENT_HEADER_BYTES as usize, number + 1)] {
+            let disk = sound.fork();
+            disk.open(&file).and_then(|file| file.write_at(from as u64, &vec![0; at + 8 - from])).expect("it exists");
+            assert_eq!(missing(&disk, &written), touched, "batch {number}, zeros from {from}");
+        }
+    }
+}
+
+#[test]
+fn a_flipped_epoch_does_not_make_a_batch_count_as_shared() {
+    let written = [batch(0, 4, 1, 10, 7), batch(1, 5, 1, 10, 7), batch(2, 5, 1, 10, 7)];
+    let (disk, files) = stored(&written);
+    disk.flip(&files[0], SEGMENT_HEADER_BYTES + written[0].len() as u64 + 15, 0).expect("it exists");
+    let (storage, dir): (Arc<dyn Storage>, _) = (Arc::new(disk), log_dir());
+    let unshared =
+        DamagedFiles::open(&storage, &dir).expect("it exists").unshared(&[EpochStart { epoch: 4, start: 0 }], 3);
+    assert_eq!(unshared.expect("it can be read"), (1..3, true));
+}
+
+#[test]
+fn damage_in_a_full_segment_that_is_not_finalized_costs_only_its_batch() {
+    let (written, sound) = (numbered(), disk());
+    let (mut log, _) = open(&sound, tiny());
+    written.iter().for_each(|batch| log.append(log.end_offset(), batch).expect("append"));
+    assert!(!log.segments()[0].finalized);
+    for number in 0..log.segments()[0].next / 2 {
+        let (disk, at) = (sound.fork(), SEGMENT_HEADER_BYTES + number * written[0].len() as u64);
+        disk.open(&log_dir().join(format!("{:020}.log", 0)))
+            .and_then(|file| file.write_at(at, &[0; 30]))
+            .expect("it exists");
+        assert_eq!(missing(&disk, &written), 1, "batch {number}");
+    }
 }
 
 #[test]
