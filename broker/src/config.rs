@@ -127,6 +127,8 @@ pub struct Config {
     pub source: Option<ConfigSource>,
     /// For a broker that has restarted itself: the only topics whose logs may be from an old copy of its disk. No key sets it.
     pub topics_to_rejoin: Option<BTreeSet<TopicId>>,
+    /// For such a broker: a hash of where it knew `__transaction_state` to be. Otherwise 0.
+    pub former_placement: u64,
 }
 
 impl Config {
@@ -163,6 +165,7 @@ impl Config {
             stores,
             source: None,
             topics_to_rejoin: None,
+            former_placement: 0,
         })
     }
 }

@@ -186,6 +186,11 @@ impl RunningBroker {
         self.tasks.rejoining.borrow().topics_left()
     }
 
+    /// The value of [`Config::former_placement`] for that start.
+    pub fn coordinator_placement(&self) -> u64 {
+        self.handles.images.load().coordinator_placement()
+    }
+
     /// Moves leaders away, closes every log and writes the clean-shutdown marker. False: the marker could not be
     /// written, and the next start may not be able to prove all partitions.
     pub async fn stop(self) -> bool {
@@ -312,7 +317,7 @@ impl Broker {
             registered,
             phase: watch::Sender::new(Phase::Recovering),
             findings: watch::Sender::new(Vec::new()),
-            rejoining: watch::Sender::new(Rejoining::new(config.topics_to_rejoin)),
+            rejoining: watch::Sender::new(Rejoining::new(config.topics_to_rejoin, config.former_placement)),
             resource_usage,
             halt,
         };

@@ -74,6 +74,7 @@ fn cluster() -> &'static (MetadataImage, Sessions) {
                 wants_unfence: true,
                 wants_shutdown: false,
                 is_rejoining: false,
+                former_placement: 0,
             };
             sessions.answer_heartbeat(&image, &heartbeat, NOW.mono, true);
             ask(&mut image, &mut sessions, Command::Heartbeat(heartbeat));

@@ -129,6 +129,8 @@ pub struct Heartbeat {
     pub wants_shutdown: bool,
     /// The broker may be eligible to lead a partition whose ISR it has not joined since it started.
     pub is_rejoining: bool,
+    /// The `coordinator_placement` of the broker's last image before it restarted itself. 0 after any other start.
+    pub former_placement: u64,
 }
 
 /// A leader's proposals for new ISRs.

@@ -77,6 +77,7 @@ pub(crate) fn heartbeat(request: &wire::HeartbeatRequest, stream: u64) -> Conver
         wants_unfence: request.wants_unfence,
         wants_shutdown: request.wants_shutdown,
         is_rejoining: request.is_rejoining,
+        former_placement: request.former_placement,
     })
 }
 

@@ -133,7 +133,7 @@ impl World {
         let (kept, rng) = (self.rng.between(0, 100), &mut self.rng);
         let Some(node) = self.nodes.get_mut(&who.id) else { return Ok(()) };
         node.disk.crash(&mut || rng.chance(kept));
-        node.topics_to_rejoin = None;
+        (node.topics_to_rejoin, node.former_placement) = (None, 0);
         self.trace.note(self.now, Some(who.id), format_args!("loses power midway"));
         self.struck(Fault::PowerFailure);
         self.laws.observe(self.now, &Told::Ended { who, power: true })

@@ -297,7 +297,7 @@ impl World {
 
     /// Kills a broker (or takes its power) and starts it again later.
     pub(super) fn strike(&mut self, id: BrokerId, power: bool) -> Result<bool, String> {
-        self.nodes.entry(id).and_modify(|node| node.topics_to_rejoin = None);
+        self.nodes.entry(id).and_modify(|node| (node.topics_to_rejoin, node.former_placement) = (None, 0));
         if self.nodes.get(&id).is_none_or(|n| n.process.is_none()) {
             return Ok(false);
         }

@@ -84,6 +84,7 @@ pub(super) struct Node {
     pub(super) process: Option<Process>,
     /// What a process that restarts itself passes on to the next.
     pub(super) topics_to_rejoin: Option<BTreeSet<TopicId>>,
+    pub(super) former_placement: u64,
     pub(super) following: Following,
     pub(super) monitor: Monitor,
     /// It does not run until then: what comes waits.
@@ -147,6 +148,7 @@ impl Node {
             full_until: 0,
             is_squeezed: false,
             topics_to_rejoin: None,
+            former_placement: 0,
             remembered: Arc::default(),
             armed: None,
             failing: false,

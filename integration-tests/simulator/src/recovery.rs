@@ -141,6 +141,7 @@ impl World {
             && let Some(process) = &node.process
         {
             node.topics_to_rejoin = process.rejoining.topics_left();
+            node.former_placement = process.image().coordinator_placement();
         }
         self.stopped(id, false)
     }

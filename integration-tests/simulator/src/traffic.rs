@@ -8,7 +8,7 @@ use super::outbox::Out;
 use super::quorum::Answered;
 use super::sites::area;
 use super::sometimes::Sometimes;
-use super::told::Told;
+use super::told::{Told, Who};
 use super::twists::Twist;
 use super::wire::{Attempt, Event, MarkersAnswer, MarkersCall, Origin, ToBroker, ToController, Wish};
 use super::world::World;
@@ -321,6 +321,7 @@ impl World {
     pub(super) fn beat(&mut self, id: BrokerId, life: u64, beat: broker_membership::lifecycle::state::Heartbeat) {
         let report = self.report(id).map(Box::new);
         let process = self.nodes.get_mut(&id).and_then(|node| node.process.as_mut());
+        let former_placement = process.as_ref().map_or(0, |process| process.rejoining.former_placement);
         let is_rejoining = process.is_none_or(|process| process.update_rejoining(beat.epoch));
         for to in (0..self.quorum.members.len()).filter(|to| beat.only.is_none_or(|only| only == number(*to))) {
             let (from, site) = (self.net.broker(id), self.net.controller(to));
@@ -334,6 +335,7 @@ impl World {
                 wants_unfence: beat.wants_unfence,
                 wants_shutdown: beat.wants_shutdown,
                 is_rejoining,
+                former_placement,
             };
             // A stream keeps its order.
             let arrives = self.beats.arrives((id, to), self.now + delay);
@@ -405,8 +407,7 @@ impl World {
     pub(super) fn ask_for_markers(&mut self, to: BrokerId, call: MarkersCall) {
         let (from, site) = (self.net.broker(call.from.id), self.net.broker(to));
         let Some(delay) = self.net.send(from, site, self.now, &mut self.rng) else {
-            self.marker_lost_at = Some(self.now);
-            return;
+            return self.stall_commits(call.from, (call.coordinator, call.number), Millis::MAX);
         };
         let Some(node) = self.nodes.get(&to).filter(|node| node.process.is_some()) else {
             let MarkersCall { from: to, at, coordinator, number, .. } = call;
@@ -416,7 +417,7 @@ impl World {
         let life = node.life;
         if self.twists(Twist::LateMarkers, 20) {
             self.laws.tally.sometimes(Sometimes::MarkerHeldUp);
-            self.marker_lost_at = Some(self.now);
+            self.stall_commits(call.from, (call.coordinator, call.number), delay);
             let MarkersCall { from, at, coordinator, number, .. } = call;
             let answer = MarkersAnswer { to: from, at, coordinator, number, outcome: Err(ErrorCode::Timeout) };
             self.to_broker(from.id, from.life, delay, ToBroker::MarkersWritten(Box::new(answer)));
@@ -438,7 +439,18 @@ impl World {
         if let Some(delay) = self.net.send(from, site, self.now, &mut self.rng) {
             self.to_broker(to.id, to.life, delay, ToBroker::MarkersWritten(Box::new(answer)));
         } else {
-            self.marker_lost_at = Some(self.now);
+            self.stall_commits(to, (answer.coordinator, answer.number), Millis::MAX);
+        }
+    }
+
+    /// Notes that a call for markers fails after `fails_in_ms`, unless its coordinator gives up earlier.
+    fn stall_commits(&mut self, who: Who, (coordinator, call): (u64, u64), fails_in_ms: Millis) {
+        let process = self.process(who.id).filter(|process| process.who() == who);
+        let awaiting = process.and_then(|process| process.commits_awaiting(coordinator, call, self.now));
+        let Some((topics, patience_ms)) = awaiting else { return };
+        for topic in topics {
+            let until = self.commits_stalled_until.entry(topic).or_default();
+            *until = (self.now + patience_ms.min(fails_in_ms)).max(*until);
         }
     }
 

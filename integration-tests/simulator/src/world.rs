@@ -108,8 +108,8 @@ pub(super) struct World {
     pub(super) spares: Vec<Node>,
     /// Brokers that are gone for good.
     pub(super) gone: BTreeSet<BrokerId>,
-    /// When the network last lost or held up a marker, or the answer to one.
-    pub(super) marker_lost_at: Option<Millis>,
+    /// By topic: until when a commit waits because the network has lost or held up a marker, or the answer to one.
+    pub(super) commits_stalled_until: BTreeMap<String, Millis>,
     /// Brokers whose disks were destroyed with their data centre, until they have caught up.
     pub(super) destroyed: BTreeSet<BrokerId>,
     /// The last plan of the balancer.
@@ -182,7 +182,7 @@ impl World {
             slow_feeds: BTreeMap::new(),
             spares,
             gone: BTreeSet::new(),
-            marker_lost_at: None,
+            commits_stalled_until: BTreeMap::new(),
             destroyed: BTreeSet::new(),
             balancer: Default::default(),
             outages: Vec::new(),
@@ -343,7 +343,7 @@ impl World {
         let sound = !self.nodes[&id].tainted;
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
         node.load_counter(self.now);
-        process.rejoining = Rejoining::new(node.topics_to_rejoin.take());
+        process.rejoining = Rejoining::new(node.topics_to_rejoin.take(), std::mem::take(&mut node.former_placement));
         let (who, wishes) = (process.who(), std::mem::take(&mut process.wishes));
         node.process = Some(process);
         node.wakes_at = Millis::MAX;

@@ -2,8 +2,9 @@
 
 use crate::operator::add_controller;
 use crate::program;
+use client::{Producer, ProducerConfig, ProducerRecord, TransactionError};
 use deploy::dev::layout::NodeName;
-use integration_tests::kit::{Options, TestCluster, eventually, stderr, stdout};
+use integration_tests::kit::{Options, TestCluster, eventually, runtime, stderr, stdout};
 use protocol::metadata::broker_copy::{BrokerCopy, FILE_NAME};
 use serde_json::Value;
 use std::process::Output;
@@ -16,6 +17,29 @@ fn parsed(output: &Output) -> Value {
 fn recover(cluster: &TestCluster, controller: NodeName) -> Output {
     let config = cluster.config_file(controller);
     cluster.cli(&["quorum", "recover", "--execute", "--config", &config, "--yes", "-o", "json"])
+}
+
+async fn commit_one(producer: &mut Producer) -> Result<(), TransactionError> {
+    let mut transaction = producer.transaction().await?;
+    transaction.send(ProducerRecord::new("events", "0")).await.expect("a small record");
+    transaction.commit().await
+}
+
+#[test]
+fn a_transactional_producer_goes_on_after_a_recovery_through_which_all_brokers_have_run() {
+    let (cluster, runtime) = (TestCluster::start(program(), &Options::default()), runtime());
+    cluster.run("topic create events --partitions 1 --replicas 3");
+    let config = ProducerConfig::new(&cluster.bootstrap()).expect("addresses of brokers");
+    let mut producer = runtime.block_on(async { Producer::new(config.set("transactional.id", "t").expect("a name")) });
+    let mut commit = || runtime.block_on(commit_one(&mut producer)).map_err(|error| error.to_string());
+    eventually("it commits", &mut commit);
+    let controllers = [1, 2, 3].map(NodeName::controller);
+    cluster.kill_together(&controllers);
+    cluster.delete_data(controllers[0]);
+    cluster
+        .run_soon(format!("quorum recover --execute --config {} --yes", cluster.config_file(controllers[0])).as_str());
+    cluster.spawn(&controllers[..1]);
+    eventually("it commits again", commit);
 }
 
 #[test]

@@ -11,9 +11,11 @@ use super::brokers::BrokerState;
 use super::cluster::ClusterImage;
 use super::features::Feature;
 use super::image::MetadataImage;
+use super::names::TRANSACTIONS_TOPIC;
 use super::topics::Partition;
 use crate::ids::{BatchNo, BrokerEpoch, LeaderEpoch, PartitionEpoch};
 use crate::limits::{EPOCH_FLOOR_MAX, RECOVERY_GAP};
+use std::collections::BTreeSet;
 
 /// The number of an incarnation is its generation times this, plus a random part, so that two recoveries of a cluster begin different ones.
 const GENERATION: u64 = 1_000_000_000;
@@ -68,6 +70,23 @@ impl ClusterImage {
     /// tell the two logs apart. Older programs start at 0, and all nodes have to build the same image.
     pub(super) fn first_leader_epoch(&self) -> LeaderEpoch {
         if self.allows(Feature::DataCentreLoss) { epoch_floor(self.incarnation) } else { LeaderEpoch(0) }
+    }
+}
+
+impl MetadataImage {
+    /// A hash of which brokers host the partitions of `__transaction_state`, and in which incarnation. A broker tells the next incarnation
+    /// that of its last image.
+    pub fn coordinator_placement(&self) -> u64 {
+        self.coordinator_placement_in(epoch_floor(self.cluster.incarnation))
+    }
+
+    /// What that hash was at the end of the incarnation with this leader epoch, if no move was lost or has been made since.
+    pub fn coordinator_placement_in(&self, epoch: LeaderEpoch) -> u64 {
+        let floor = self.cluster.lineage().map(epoch_floor).filter(|floor| *floor <= epoch).max().unwrap_or_default();
+        let partitions = self.topics.by_name(TRANSACTIONS_TOPIC).into_iter().flat_map(|topic| topic.numbered());
+        let hosts = partitions.flat_map(|(at, state)| state.hosts().map(move |host| [at.partition, host.0]));
+        let numbers = hosts.collect::<BTreeSet<_>>().into_iter().flatten().chain([floor.0]);
+        chain(0, &numbers.flat_map(u32::to_le_bytes).collect::<Vec<_>>())
     }
 }
 

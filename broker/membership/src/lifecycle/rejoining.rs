@@ -18,12 +18,14 @@ pub struct Rejoining {
     places: Option<Vec<TopicPartition>>,
     /// The last image that was examined, and the result.
     examined: Option<(BatchNo, bool)>,
+    /// The [`MetadataImage::coordinator_placement`] with which it left the former incarnation. 0 unless it has restarted itself.
+    pub former_placement: u64,
 }
 
 impl Rejoining {
     /// `inherited`: the [`Self::topics_left`] of a broker that has restarted itself. None after any other start.
-    pub fn new(inherited: Option<BTreeSet<TopicId>>) -> Self {
-        Self { inherited, ..Self::default() }
+    pub fn new(inherited: Option<BTreeSet<TopicId>>, former_placement: u64) -> Self {
+        Self { inherited, former_placement, ..Self::default() }
     }
 
     /// The topics that it has yet to rejoin, including deleted ones. None: all.
@@ -85,7 +87,7 @@ mod tests {
             // It restarts itself twice: before and after it is unfenced, the answer stays the same.
             let mut next = rejoining.clone();
             for epoch in [BrokerEpoch(epoch.0 + 1), epoch] {
-                next = Rejoining::new(next.topics_left());
+                next = Rejoining::new(next.topics_left(), 0);
                 assert_eq!(next.update(&image, me, epoch), expected);
             }
         }

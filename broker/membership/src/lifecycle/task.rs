@@ -217,6 +217,7 @@ impl LifecycleTask {
         let is_applied = image.batch_no == heartbeat.applied;
         let (me, mut is_rejoining) = (self.parts.registrant.me, true);
         self.parts.rejoining.send_modify(|rejoining| is_rejoining = rejoining.update(&image, me, heartbeat.epoch));
+        let former_placement = self.parts.rejoining.borrow().former_placement;
         wire::HeartbeatRequest {
             cluster: Some(self.parts.handles.images.cluster()),
             broker_id: self.parts.registrant.me.0,
@@ -226,6 +227,7 @@ impl LifecycleTask {
             wants_unfence: heartbeat.wants_unfence,
             wants_shutdown: heartbeat.wants_shutdown,
             is_rejoining,
+            former_placement,
             disk_counter: self.parts.handles.vitals.disk_counter(),
             applied_chain_hash: if is_applied { image.chain_hash } else { 0 },
             report: Some(self.report()),

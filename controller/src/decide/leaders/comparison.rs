@@ -94,7 +94,7 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
         || best.last_epoch.is_some_and(|last| !is_across_recovery(LeaderEpoch(last), old.leader_epoch));
     let may_be_refuted = old.electable().any(|b| may_refute(&b) && !(is_current && logs.is_given_up(b)));
     let may_hide_loss = (!has_witness && logs.has_lost_unsynced(sessions, at))
-        || (topic.name == TRANSACTIONS_TOPIC && logs.may_predate_lost_isr(&best));
+        || (topic.name == TRANSACTIONS_TOPIC && logs.may_predate_lost_isr(sessions, &best));
     if leader != member || may_diverge || may_hide_loss || may_be_refuted || !rivals.is_empty() {
         change.recovery = Some(RecoveryState::Recovering);
     }
@@ -201,12 +201,19 @@ impl Logs<'_> {
 
     /// Whether the `best` log may have left the ISR in changes that a recovery has lost. A replica that is silent may have gone on without
     /// it, and so may an empty one, before it was moved or lost its disk. A coordinator learns that only from a marked epoch.
-    fn may_predate_lost_isr(&self, best: &ReportedEnd) -> bool {
+    ///
+    /// The partition may also have moved to brokers of which the image knows nothing. One of these replicas has then led it during the
+    /// move, so each has to show that it knew of none.
+    fn may_predate_lost_isr(&self, sessions: &Sessions, best: &ReportedEnd) -> bool {
         let (cluster, Some(last)) = (&self.image.cluster, best.last_epoch.map(LeaderEpoch)) else { return false };
+        let confirms = |b: BrokerId| {
+            self.end(b).is_some_and(|end| end.log_end > 0 && self.rank(&end) <= self.rank(best))
+                && sessions.unconfirmed.former_placement(b) == Some(self.image.coordinator_placement_in(last))
+        };
         cluster.allows(Feature::TransactionOutcomes)
             && is_across_recovery(last, self.old.leader_epoch)
             && cluster.lossless_since.is_none_or(|since| last < since)
-            && self.old.electable().any(|b| self.end(b).is_none_or(|end| end.log_end == 0))
+            && !self.old.electable().all(confirms)
     }
 
     /// How much longer a member waits before it coordinates transactions, if its rule needs a second replica. It can decide nothing without

@@ -26,6 +26,8 @@ pub(crate) struct Unconfirmed {
     rejoined: BTreeSet<BrokerId>,
     /// They say nothing of deleted topics, so they count only from the batch on that may last have restored one.
     heartbeats_from: BatchNo,
+    /// See [`Heartbeat::former_placement`].
+    former_placements: BTreeMap<BrokerId, u64>,
     /// Replicas whose restart proof has failed on their own disk, and that have not been in the ISR since.
     failed_proofs: BTreeMap<BrokerId, BTreeSet<TopicPartition>>,
     /// Members that join an ISR in the batch being written.
@@ -63,9 +65,14 @@ impl Unconfirmed {
             && image.brokers.get(broker).is_some_and(|b| b.max_metadata_version >= REPORTS_REJOINING_SINCE)
     }
 
+    pub(crate) fn former_placement(&self, broker: BrokerId) -> Option<u64> {
+        self.former_placements.get(&broker).copied()
+    }
+
     /// Returns true if the heartbeat has news that may allow an election.
     pub(crate) fn on_heartbeat(&mut self, heartbeat: &Heartbeat) -> bool {
         let broker = heartbeat.broker;
+        self.former_placements.insert(broker, heartbeat.former_placement);
         if heartbeat.is_rejoining || heartbeat.applied < self.heartbeats_from {
             self.rejoined.remove(&broker);
             return false;
@@ -93,6 +100,7 @@ impl Unconfirmed {
                 self.failed_proofs.entry(new.broker).or_default().retain(|at| hosted.contains_key(at));
                 self.restarted.insert(new.broker);
                 self.rejoined.remove(&new.broker);
+                self.former_placements.remove(&new.broker);
                 self.joining.retain(|(broker, _)| *broker != new.broker);
             }
             Fact::TopicUndeleted(_) => {

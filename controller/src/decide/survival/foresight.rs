@@ -244,6 +244,7 @@ impl Trial {
                 wants_unfence: false,
                 wants_shutdown: false,
                 is_rejoining: false,
+                former_placement: 0,
             };
             self.sessions.on_heartbeat(&self.image, &heartbeat, self.now.mono);
             let (now, timeout) = (self.now.mono, self.sessions.timers().session_timeout_ms);

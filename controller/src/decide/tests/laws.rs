@@ -208,6 +208,7 @@ impl Model {
             wants_unfence,
             wants_shutdown: node.stopping,
             is_rejoining: false,
+            former_placement: 0,
         };
         self.standby.on_heartbeat(&self.image, &beat, self.mono);
         match self.sessions.answer_heartbeat(&self.image, &beat, self.mono, true) {

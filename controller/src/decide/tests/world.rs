@@ -34,6 +34,7 @@ pub(in crate::decide) struct World {
     pub(in crate::decide) streams: BTreeMap<u32, u64>,
     /// The brokers whose heartbeats say `is_rejoining`.
     pub(in crate::decide) rejoining: Vec<u32>,
+    pub(in crate::decide) former_placements: std::collections::BTreeMap<u32, u64>,
     pub(in crate::decide) last_facts: Vec<Fact>,
     /// Sees every batch, but adds no facts to it.
     pub(in crate::decide) recorder: Recorder,
@@ -69,6 +70,7 @@ impl World {
             mono: 10_000,
             streams: BTreeMap::new(),
             rejoining: Vec::new(),
+            former_placements: [].into(),
             last_facts: Vec::new(),
             recorder: Recorder::default(),
         };
@@ -190,6 +192,7 @@ impl World {
             wants_unfence: false,
             wants_shutdown: false,
             is_rejoining: self.rejoining.contains(&id),
+            former_placement: self.former_placements.get(&id).copied().unwrap_or(0),
         }
     }
 

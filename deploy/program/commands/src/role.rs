@@ -42,6 +42,8 @@ pub(crate) fn failed(error: impl Display) -> Failure {
 const KNOWN_ADDRESSES: &str = "_SEAWALL_KNOWN_ADDRESSES";
 /// The variable in which a broker passes on the ids of the topics that it has yet to rejoin. Without it, that is all of them.
 const TOPICS_TO_REJOIN: &str = "_SEAWALL_TOPICS_TO_REJOIN";
+/// The variable in which it passes on where `__transaction_state` was, so that the controllers notice if they have lost a move.
+const FORMER_PLACEMENT: &str = "_SEAWALL_FORMER_PLACEMENT";
 
 /// Makes the storage that a node uses out of its data directory and the storage of that directory.
 pub(crate) type Disk = fn(&Path, Arc<dyn Storage>) -> Arc<dyn Storage>;
@@ -169,6 +171,7 @@ async fn broker(disk: Disk, args: &RoleArgs, settings: &Settings, render: Render
     config.source = config::source(args.config.as_deref(), &args.overrides);
     let parse = |ids: String| ids.lines().map(|id| id.parse().ok().map(TopicId)).collect();
     config.topics_to_rejoin = std::env::var(TOPICS_TO_REJOIN).ok().and_then(parse);
+    config.former_placement = std::env::var(FORMER_PLACEMENT).ok().and_then(|hash| hash.parse().ok()).unwrap_or(0);
     let (dir, storage) = storage(&config.data_dir, config.power_loss)?;
     let storage = disk(&dir, storage);
     config.data_dir = dir;
@@ -183,14 +186,14 @@ async fn broker(disk: Disk, args: &RoleArgs, settings: &Settings, render: Render
         () = running.asked_to_stop() => tracing::info!("stopping: an operator has shut this broker down"),
         () = running.incarnation_ended() => again = true,
     }
-    let topics_to_rejoin = running.topics_to_rejoin();
+    let (topics_to_rejoin, placement) = (running.topics_to_rejoin(), running.coordinator_placement());
     let stopping = async {
         if !running.stop().await {
             tracing::warn!("not everything was closed cleanly: the next start will check more");
         }
     };
     let stop = wait_for_stop(&mut signals, Role::Broker, stopping).await;
-    if restarts(again, stop)? { Err(replace_process(topics_to_rejoin)) } else { Ok(()) }
+    if restarts(again, stop)? { Err(replace_process(topics_to_rejoin, placement)) } else { Ok(()) }
 }
 
 /// How a clean stop ended.
@@ -217,7 +220,7 @@ fn restarts(again: bool, stop: Stop) -> Result<bool, Failure> {
 
 /// Runs the program again in this process, with the same arguments and environment: it starts with empty memory, and supervisors see no
 /// exit. Returns only if that fails.
-fn replace_process(topics_to_rejoin: Option<BTreeSet<TopicId>>) -> Failure {
+fn replace_process(topics_to_rejoin: Option<BTreeSet<TopicId>>, placement: u64) -> Failure {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();
     let mut addresses = String::new();
@@ -229,6 +232,7 @@ fn replace_process(topics_to_rejoin: Option<BTreeSet<TopicId>>) -> Failure {
     // The file that this process was started from, even if it was replaced in the meantime.
     let mut command = std::process::Command::new("/proc/self/exe");
     command.arg0(name).args(arguments).env(KNOWN_ADDRESSES, addresses).env_remove(TOPICS_TO_REJOIN);
+    command.env(FORMER_PLACEMENT, placement.to_string());
     if let Some(topics) = topics_to_rejoin.filter(|topics| topics.len() <= limits::TOPICS_TO_REJOIN_MAX) {
         command.env(TOPICS_TO_REJOIN, topics.iter().map(|id| id.0.to_string()).collect::<Vec<_>>().join("\n"));
     }

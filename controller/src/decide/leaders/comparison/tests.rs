@@ -425,12 +425,22 @@ fn lone_coordinator(brokers: usize, min_isr: &str) -> (World, TopicPartition) {
 }
 
 #[test]
-fn after_a_recovery_an_empty_replica_makes_the_election_of_a_coordinator_unconfirmed() {
-    for (log_end, is_marked) in [(50, false), (0, true)] {
-        let mut world = World::at(&["eu/dc1/r1"; 3]);
-        let assignments = vec![wire::Assignment { replicas: vec![1, 2, 3] }];
+fn after_a_recovery_a_coordinator_is_confirmed_only_if_every_replica_has_records_and_knew_of_no_move() {
+    let placed_on = |replicas: &[u32]| {
+        let mut world = World::at(&["eu/dc1/r1"; 4]);
+        let assignments = vec![wire::Assignment { replicas: replicas.to_vec() }];
         let request = create(TRANSACTIONS_TOPIC, 0, 0, &[("min.insync.replicas", "2")]);
         world.run(create_as(9, wire::CreateTopicRequest { assignments, ..request })).expect("created");
+        world
+    };
+    let [same, moved] = [[3, 2, 1], [4, 2, 3]].map(|replicas| placed_on(&replicas).image.coordinator_placement());
+    // A second recovery must not hide what the first has lost.
+    let later = begin_again(&placed_on(&[1, 2, 3]).image, next_incarnation(1, 7), 3).coordinator_placement();
+    for (log_end, known, is_marked) in
+        [(50, same, false), (0, same, true), (50, moved, true), (50, 0, true), (50, later, true)]
+    {
+        let mut world = placed_on(&[1, 2, 3]);
+        world.former_placements = [(1, same), (2, same), (3, known)].into();
         let at = TopicPartition { topic: topic_id(9), partition: 0 };
         world.kill(&[1, 2, 3]);
         world.image = begin_again(&world.image, next_incarnation(1, 7), 3);

@@ -272,6 +272,7 @@ impl Simulation {
             wants_unfence: true,
             wants_shutdown: false,
             is_rejoining: false,
+            former_placement: 0,
         }
     }
 }
