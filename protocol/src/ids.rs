@@ -139,3 +139,12 @@ impl fmt::Display for TopicPartition {
 
 /// Milliseconds, of a monotonic clock or since 1970.
 pub type Millis = u64;
+
+/// Tells a client's connections to one broker apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ConnectionId {
+    /// When the broker accepted it, on its monotonic clock.
+    pub accepted_at: Millis,
+    /// The client's port.
+    pub port: u16,
+}

@@ -269,7 +269,13 @@ impl Decider for transactions::Coordinator {
         _: &dyn Topics,
         now: Now,
     ) -> Vec<Decision<Self>> {
-        of_transactions(self.handle(transactions::RequestId(id.0), client.version, request, time(now)))
+        of_transactions(self.handle_on(
+            client.connection,
+            transactions::RequestId(id.0),
+            client.version,
+            request,
+            time(now),
+        ))
     }
 
     fn done(&mut self, done: TransactionJobDone, now: Now) -> Vec<Decision<Self>> {

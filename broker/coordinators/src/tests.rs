@@ -32,7 +32,13 @@ const LOADING: KafkaError = KafkaError::CoordinatorLoadInProgress;
 const TOPIC: (&str, Uuid) = ("t10", Uuid::from_u128(10));
 
 fn client() -> Client {
-    Client { id: "test".into(), host: "/127.0.0.1".into(), viewer: groups::Viewer::default(), version: 9 }
+    Client {
+        id: "test".into(),
+        host: "/127.0.0.1".into(),
+        viewer: groups::Viewer::default(),
+        connection: None,
+        version: 9,
+    }
 }
 
 /// A commit as tools make it, for a group without members.

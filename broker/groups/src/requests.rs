@@ -30,6 +30,8 @@ pub struct Client {
     /// Its address, as groups show it.
     pub host: String,
     pub viewer: Viewer,
+    /// Known only for Kafka's clients.
+    pub connection: Option<protocol::ids::ConnectionId>,
     /// The version of the request. Older clients know fewer error codes.
     pub version: i16,
 }

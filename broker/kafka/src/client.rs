@@ -6,8 +6,8 @@ use access::quotas::QuotaKind;
 use bytes::Bytes;
 use kafka::frame::{self, Request, RequestHeader};
 use kafka::messages::{
-    ApiVersionsRequest, FetchRequest, FetchResponse, FindCoordinatorRequest, MetadataRequest, ProduceRequest,
-    SaslAuthenticateRequest, SaslHandshakeRequest,
+    ApiVersionsRequest, EndTxnRequest, FetchRequest, FetchResponse, FindCoordinatorRequest, MetadataRequest,
+    ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use parking_lot::Mutex;
 use protocol::ids::Millis;
@@ -47,6 +47,7 @@ pub(crate) struct Client {
     login: LoginState,
     muted: Muted,
     redirect: Redirect,
+    reconnect: CancellationToken,
     stranded: Arc<Stranded>,
     lookups: Mutex<Lookups>,
     /// The template for each request's caller: it has no client id, method or login yet.
@@ -68,6 +69,7 @@ impl Client {
             node: peer.node,
             address: peer.address,
             is_encrypted: peer.is_private,
+            connection: peer.connection,
             listener: Listener::Client,
             listener_name: policy.name.clone(),
             audit: service.logins.audit().clone(),
@@ -75,15 +77,28 @@ impl Client {
         };
         let login = LoginState::new(service.logins.clone(), policy, &peer);
         let slots = Arc::new(Semaphore::new(limits::KAFKA_PRODUCE_IN_FLIGHT));
-        let (redirect, lookups) = (Redirect::new(reconnect), Mutex::default());
+        let (redirect, lookups) = (Redirect::new(reconnect.clone()), Mutex::default());
         let connected = service.context.lease.now().at;
-        Self { service, peer, connected, login, muted: Muted::default(), redirect, stranded, lookups, caller, slots }
+        Self {
+            service,
+            peer,
+            connected,
+            login,
+            muted: Muted::default(),
+            redirect,
+            reconnect,
+            stranded,
+            lookups,
+            caller,
+            slots,
+        }
     }
 
     /// Builds the caller for a request. Fails if the request needs a login that the client lacks or that has ended.
     fn enter(&self, row: &Row) -> Result<Caller, Closed> {
         let session = self.login.enter(row)?.unwrap_or_else(|| Arc::clone(&self.caller.session));
-        let caller = Caller { session, method: row.method, ..self.caller.clone() };
+        let reconnect = (row.key == EndTxnRequest::KEY).then(|| self.reconnect.clone());
+        let caller = Caller { session, method: row.method, reconnect, ..self.caller.clone() };
         caller.check_session(&self.service.context.images.load())?;
         Ok(caller)
     }

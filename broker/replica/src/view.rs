@@ -8,6 +8,7 @@ use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::durability::DurabilityRule;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::names::TRANSACTIONS_TOPIC;
 use protocol::metadata::record::ConfigResource;
 use protocol::metadata::recovery::is_across_recovery;
 use std::collections::BTreeSet;
@@ -58,6 +59,19 @@ pub struct Unclean {
     pub given_up_from: Option<u64>,
     /// The leader epoch that began with that election, unless an older `metadata.version` has recorded it.
     pub given_up_in: Option<LeaderEpoch>,
+    /// Changes whenever `__transaction_state` gives records up. A coordinator may then send no marker for a transaction that is open here.
+    pub of_coordinators: u64,
+}
+
+impl Unclean {
+    /// The value of that field in this image.
+    pub fn of_coordinators(image: &MetadataImage) -> u64 {
+        let topics = &image.topics;
+        let topic = topics.unclean_elections().next().and_then(|_| topics.by_name(TRANSACTIONS_TOPIC));
+        let elections =
+            topic.into_iter().flat_map(|topic| topic.numbered()).filter_map(|(at, _)| topics.last_unclean(at));
+        elections.filter_map(|election| election.leader_epoch).map(|epoch| u64::from(epoch.0)).sum()
+    }
 }
 
 /// One partition in the applied image.
@@ -123,6 +137,7 @@ impl PartitionView {
                 epoch: partition.unclean_epoch,
                 given_up_from: image.topics.last_unclean(at).map(|election| election.log_end),
                 given_up_in: image.topics.last_unclean(at).and_then(|election| election.leader_epoch),
+                of_coordinators: Unclean::of_coordinators(image),
             },
             lossless_since: image.cluster.lossless_since.map(|since| since.max(unclean)),
             foreign: ForeignView::of(image, at, topic),

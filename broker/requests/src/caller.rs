@@ -5,7 +5,7 @@ use access::permissions::{Permission, of};
 use access::{Authorizer, CLUSTER, Principal, Requester, ResourceType};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::identity::NodeIdentity;
-use protocol::ids::TopicId;
+use protocol::ids::{ConnectionId, TopicId};
 use protocol::locality::Locality;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::image::MetadataImage;
@@ -14,6 +14,7 @@ use std::borrow::Cow;
 use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
+use tokio_util::sync::CancellationToken;
 
 use crate::audit::{Actor, Audit, Change, Denial};
 use crate::has_metadata;
@@ -34,6 +35,10 @@ pub struct Caller {
     pub address: Option<SocketAddr>,
     /// Whether the connection has TLS. Only Kafka's listener says so.
     pub is_encrypted: bool,
+    /// Only Kafka's listener names it.
+    pub connection: Option<ConnectionId>,
+    /// Ends that connection between two requests. Only EndTxn has it, because each clone takes a lock.
+    pub reconnect: Option<CancellationToken>,
     /// The listener that took the connection.
     pub listener: Listener,
     /// The listener's name. None for the first client listener.
@@ -87,6 +92,8 @@ impl Caller {
             client_id: None,
             address: None,
             is_encrypted: false,
+            connection: None,
+            reconnect: None,
             listener: Listener::Own,
             listener_name: None,
             locality: None,

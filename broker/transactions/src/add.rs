@@ -1,5 +1,6 @@
 //! AddPartitionsToTxn. Adding the first partition opens the transaction.
 
+use crate::late_ends::Opening;
 use crate::limits::{PARTITION_BYTES, PARTITIONS_BYTES_MAX, TOPIC_BYTES};
 use crate::reach::{Reach, groups_in};
 use crate::step::Step;
@@ -61,6 +62,7 @@ impl Transaction {
             metadata.lineage.opened(bumps_epoch);
             let timeout_ms = u64::try_from(metadata.timeout_ms).unwrap_or(0);
             self.timeout_at = Some(step.now.mono.saturating_add(timeout_ms));
+            self.opening = Opening::at(step.now.mono);
         }
         for topic in topics {
             metadata.partitions.add(&topic.name, step.topic_id(&topic.name), &topic.partitions);

@@ -13,6 +13,7 @@ use crate::step::Step;
 use crate::transaction::{Producer, Transaction};
 use kafka::error::KafkaError;
 use kafka::messages::*;
+use protocol::ids::ConnectionId;
 
 /// The first version of AddPartitionsToTxn that brokers send.
 pub(crate) const SENT_BY_BROKERS_SINCE: i16 = 4;
@@ -21,6 +22,7 @@ pub(crate) const SENT_BY_BROKERS_SINCE: i16 = 4;
 pub(crate) struct PendingRequest {
     pub(crate) id: RequestId,
     pub(crate) version: i16,
+    pub(crate) connection: Option<ConnectionId>,
     pub(crate) request: Request,
     /// Until when it may wait for the previous transaction.
     pub(crate) deadline: u64,
@@ -150,7 +152,9 @@ pub(crate) fn answer(transaction: &mut Transaction, step: &mut Step<'_>, pending
             let topics: Vec<_> = [topic].into_iter().chain(is_open.then(|| group_entry(&request.group_id))).collect();
             transaction.add(step, producer, &topics, false)
         }
-        Request::End(request) | Request::EndWithPermits(request, _) => transaction.end(step, request, pending.version),
+        Request::End(request) | Request::EndWithPermits(request, _) => {
+            transaction.end(step, request, pending.version, pending.connection)
+        }
         Request::Abort(target) => match target.started_ms.zip(transaction.metadata.as_ref()) {
             Some((started, metadata)) if started != metadata.started => Err(KafkaError::OperationNotAttempted),
             _ => transaction.abort(step),
@@ -160,6 +164,9 @@ pub(crate) fn answer(transaction: &mut Transaction, step: &mut Step<'_>, pending
         }
         Request::List(_) | Request::Link(_) | Request::Inquire(_) => Err(KafkaError::InvalidRequest),
     };
+    if result.is_ok() && matches!(pending.request, Request::AddPartitions(_) | Request::AddOffsets(..)) {
+        transaction.opening.added_on(pending.connection);
+    }
     let pending = match result {
         Err(KafkaError::ConcurrentTransactions) => transaction.postpone(step, pending),
         _ => Some(pending),

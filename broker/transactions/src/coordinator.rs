@@ -16,7 +16,7 @@ use crate::settings::Settings;
 use crate::step::Step;
 use crate::transaction::Transaction;
 use bytes::Bytes;
-use protocol::ids::TopicPartition;
+use protocol::ids::{ConnectionId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 
@@ -40,6 +40,8 @@ pub struct Coordinator {
     holds: Holds,
     /// When the links changed, if the transactions have yet to follow.
     links_changed_at: Option<u64>,
+    /// When `metadata.version` began to allow lineages, if they have yet to be stored.
+    upgraded_at: Option<u64>,
     /// Records of unknown types, and damaged ones. They are kept so that snapshots do not lose them.
     unknown_records: BTreeMap<Bytes, Bytes>,
     /// About how many bytes of memory the transactions take.
@@ -67,6 +69,7 @@ impl Coordinator {
             deferring: BTreeSet::new(),
             holds: Holds::default(),
             links_changed_at: None,
+            upgraded_at: None,
             unknown_records: BTreeMap::new(),
             bytes: 0,
             idle_bytes: 0,
@@ -102,6 +105,9 @@ impl Coordinator {
         if !self.settings.links.all.iter().eq(settings.links.all.iter()) {
             self.links_changed_at = Some(now.mono);
         }
+        if settings.keeps_lineage && !self.settings.keeps_lineage {
+            self.upgraded_at = Some(now.mono);
+        }
         self.settings = settings;
     }
 
@@ -109,8 +115,13 @@ impl Coordinator {
     /// markers of prepared ones.
     pub fn begin(&mut self, now: Now) -> Vec<Effect> {
         self.next_expiry_at = now.mono.saturating_add(self.settings.expiry_check_interval_ms);
+        let mut outdated = Vec::new();
         for (id, transaction) in &mut self.transactions {
-            transaction.check_lineage(LogEpochs::of(&self.settings, id));
+            let epochs = LogEpochs::of(&self.settings, id);
+            if transaction.metadata.as_ref().zip(epochs).is_some_and(|(it, epochs)| it.lineage.needs_record(epochs)) {
+                outdated.push(id.clone());
+            }
+            transaction.check_lineage(epochs);
         }
         self.bytes = self.transactions.iter().map(|(id, transaction)| transaction.bytes(id)).sum();
         let idle =
@@ -126,13 +137,30 @@ impl Coordinator {
             effects.extend(self.run_step(&id, now, Transaction::send_deferred_markers));
         }
         self.resumed = self.ended;
+        effects.extend(self.store_lineages(&outdated, now));
         effects.extend(self.follow_links(true, now));
         effects.extend(self.ids.should_request_more().then_some(Effect::NeedProducerIds));
         effects
     }
 
+    fn store_lineages(&mut self, ids: &[String], now: Now) -> Vec<Effect> {
+        ids.iter().flat_map(|id| self.run_step(id, now, |_, step| _ = step.changed())).collect()
+    }
+
     /// Answers a request of this version, perhaps later.
     pub fn handle(&mut self, id: RequestId, version: i16, request: Request, now: Now) -> Vec<Effect> {
+        self.handle_on(None, id, version, request, now)
+    }
+
+    /// Like [`Self::handle`]. Clients of `transaction.version` 1 need their connection named: see [`crate::OUTDATED_CONNECTION`].
+    pub fn handle_on(
+        &mut self,
+        connection: Option<ConnectionId>,
+        id: RequestId,
+        version: i16,
+        request: Request,
+        now: Now,
+    ) -> Vec<Effect> {
         if let Request::List(request) = &request {
             let listed = describe::list(self.transactions.iter(), request, now);
             return vec![Effect::Reply(id, Response::List(listed))];
@@ -146,7 +174,8 @@ impl Coordinator {
             return self.handle_link_request(id, request, now);
         }
         let refusal = answer::check(&request, &self.settings).err();
-        let pending = PendingRequest { id, version, request, deadline: now.mono.saturating_add(ENDING_WAIT_MS_MAX) };
+        let pending =
+            PendingRequest { id, version, connection, request, deadline: now.mono.saturating_add(ENDING_WAIT_MS_MAX) };
         if let Some(error) = refusal {
             return vec![Effect::ReplyNow(id, pending.response(Err(error)))];
         }
@@ -203,6 +232,10 @@ impl Coordinator {
     /// Handles timeouts and expires unused ids. Call it at `next_deadline`.
     pub fn tick(&mut self, now: Now) -> Vec<Effect> {
         let mut effects = self.expire_holds(now);
+        if self.upgraded_at.take().is_some() {
+            let all: Vec<_> = self.transactions.keys().cloned().collect();
+            effects.extend(self.store_lineages(&all, now));
+        }
         if self.links_changed_at.is_some() {
             effects.extend(self.follow_links(false, now));
         }
@@ -217,7 +250,12 @@ impl Coordinator {
     pub fn next_deadline(&self) -> Option<u64> {
         let wake = self.timers.first().map(|(time, _)| *time);
         let of_links = self.holds.next_deadline().into_iter().chain(self.links_changed_at);
-        wake.into_iter().chain(of_links).chain([self.next_expiry_at]).filter(|time| *time < u64::MAX).min()
+        wake.into_iter()
+            .chain(of_links)
+            .chain(self.upgraded_at)
+            .chain([self.next_expiry_at])
+            .filter(|time| *time < u64::MAX)
+            .min()
     }
 
     /// Returns the next part of a snapshot: all live state as records, with which the log can be rewritten. `after` is the last record of

@@ -3,6 +3,7 @@
 
 use crate::answer::answer;
 use crate::doubts::Cause;
+use crate::late_ends::OUTDATED_CONNECTION;
 use crate::marks::Position;
 use crate::partitions::Partitions;
 use crate::reach::Reach;
@@ -11,7 +12,7 @@ use crate::step::Step;
 use crate::transaction::{Outcome, PRODUCER_EPOCH_MAX, PendingMarkers, Producer, Transaction, TransactionState};
 use kafka::error::KafkaError;
 use kafka::messages::EndTxnRequest;
-use protocol::ids::TopicPartition;
+use protocol::ids::{ConnectionId, TopicPartition};
 
 /// The first version of EndTxn that raises the producer's epoch.
 const EPOCH_BUMP_SINCE: i16 = 5;
@@ -45,6 +46,7 @@ impl Transaction {
         step: &mut Step<'_>,
         request: &EndTxnRequest,
         version: i16,
+        connection: Option<ConnectionId>,
     ) -> Result<Producer, KafkaError> {
         let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
         let asked = if request.committed { Outcome::Commit } else { Outcome::Abort };
@@ -83,7 +85,10 @@ impl Transaction {
             return Err(unknown_producer(asked));
         }
         metadata.validate_producer(producer)?;
+        let shares_epoch = !bumps_epoch && !metadata.bumps_epoch;
+        let may_be_late = shares_epoch && connection.is_some_and(|on| !self.opening.admits(on, version));
         match metadata.state {
+            TransactionState::Ongoing if may_be_late => return Err(OUTDATED_CONNECTION),
             TransactionState::Ongoing
                 if asked == Outcome::Commit && step.holds.postpone(&metadata.partitions, step.topics) =>
             {

@@ -20,6 +20,9 @@ impl Transaction {
         // it.
         let client = (id >= 0).then_some(Producer { id, epoch });
         let Some(metadata) = &self.metadata else {
+            if client.is_some_and(|client| step.may_have_lost(client)) {
+                return Err(KafkaError::ProducerFenced);
+            }
             if step.is_full {
                 return Err(KafkaError::PolicyViolation);
             }

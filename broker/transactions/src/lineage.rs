@@ -24,6 +24,10 @@ pub(crate) struct LogEpochs {
     doubtful: Option<LeaderEpoch>,
     /// The latest that began with an unclean election.
     given_up: Option<LeaderEpoch>,
+    /// When the ids that it has lost would have expired, in ms since 1970.
+    pub(crate) lost_ids_expire_at: Option<i64>,
+    /// Since a recovery, the partition has had an unconfirmed election or was created.
+    pub(crate) may_lack_older_ids: bool,
     /// See [`Settings::lossless_since`].
     lossless_since: Option<LeaderEpoch>,
 }
@@ -36,12 +40,21 @@ impl LogEpochs {
         let state = topic.partition(partition)?;
         let election = settings.topics.last_unclean(TopicPartition { topic: topic.id, partition });
         let given_up = election.and_then(|election| election.leader_epoch);
+        // A recovery makes both epochs jump, whereas a new partition begins with only its leader epoch that high.
+        let is_new = is_across_recovery(LeaderEpoch(state.partition_epoch.0), state.leader_epoch);
+        let is_unconfirmed = state.unclean_epoch.is_some_and(|epoch| is_across_recovery(LeaderEpoch(0), epoch));
         Some(Self {
             current: state.leader_epoch,
             doubtful: state.unclean_epoch,
             given_up,
+            may_lack_older_ids: is_new || is_unconfirmed,
+            lost_ids_expire_at: election.map(|it| settings.id_expiration_ms.saturating_add_unsigned(it.at_ms)),
             lossless_since: settings.lossless_since,
         })
+    }
+
+    fn has_lossy_recovery_after(self, epoch: LeaderEpoch) -> bool {
+        is_across_recovery(epoch, self.current) && self.lossless_since.is_none_or(|lossless| epoch < lossless)
     }
 }
 
@@ -104,7 +117,7 @@ pub(crate) struct Lineage {
 }
 
 impl Lineage {
-    /// Accounts for the losses since the last call. That needs no record: the next coordinator would conclude the same.
+    /// Accounts for the losses since the last call. Unless it [needs a record](Self::needs_record), the next coordinator would conclude the same.
     /// `is_unsettled`: a transaction is open, and its producer epoch could still have had a commit.
     /// Returns whether the producer goes on although an unconfirmed election may have lost records.
     pub(crate) fn check(&mut self, current: Producer, is_unsettled: bool, epochs: LogEpochs) -> bool {
@@ -120,7 +133,7 @@ impl Lineage {
         }
         // An election is also doubtful if one broker has started late. Refusing commits then would cost applications more than it saves.
         let is_given_up = checked_in < epochs.given_up;
-        let is_lossy = is_recovered && epochs.lossless_since.is_none_or(|lossless| since < lossless);
+        let is_lossy = epochs.has_lossy_recovery_after(since);
         if is_given_up || is_lossy {
             self.doubted = Some(current.id);
             self.unsettled = is_unsettled.then_some(current.id).or(self.unsettled);
@@ -129,6 +142,12 @@ impl Lineage {
         let is_unconfirmed = epochs.doubtful.is_some_and(|doubtful| is_across_recovery(since, doubtful));
         self.is_fenced |= is_given_up || is_lossy && is_unconfirmed;
         is_doubtful && self.doubted != Some(current.id)
+    }
+
+    /// Whether the result of the next check has to be stored. Otherwise a later loss would go unnoticed in a lineage that was never checked,
+    /// and a later unconfirmed election would pass for the first one after a recovery.
+    pub(crate) fn needs_record(&self, epochs: LogEpochs) -> bool {
+        self.checked_in.is_none_or(|since| epochs.has_lossy_recovery_after(since))
     }
 
     /// What still holds in another cluster.

@@ -3,6 +3,7 @@
 use crate::links::Links;
 use protocol::ids::LeaderEpoch;
 use protocol::metadata::topics::TopicsImage;
+use std::ops::Range;
 
 /// Settings of the coordinators, the same on every broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +22,8 @@ pub struct Settings {
     pub keeps_lineage: bool,
     /// No recovery or failover has lost a record of this leader epoch or a later one. None: the latest may have.
     pub lossless_since: Option<LeaderEpoch>,
+    /// The producer ids whose transactional ids a recovery or a failover may have lost.
+    pub producer_ids_before_loss: Range<i64>,
 }
 
 impl Default for Settings {
@@ -33,6 +36,7 @@ impl Default for Settings {
             topics: TopicsImage::default(),
             keeps_lineage: false,
             lossless_since: None,
+            producer_ids_before_loss: 0..0,
         }
     }
 }

@@ -6,6 +6,7 @@
 use crate::answer::PendingRequest;
 use crate::deferred::DeferredMarkers;
 use crate::doubts::Cause;
+use crate::late_ends::Opening;
 use crate::limits::{ID_BYTES, PRODUCER_ID_WAIT_MS, WAITING_MAX};
 use crate::lineage::{Lineage, LogEpochs};
 use crate::marks::Position;
@@ -165,6 +166,7 @@ pub(crate) struct Transaction {
     pub(crate) deferred: Vec<DeferredMarkers>,
     /// Stored together with `metadata`, too.
     pub(crate) tied: TiedTopics,
+    pub(crate) opening: Opening,
     /// When the open transaction times out.
     pub(crate) timeout_at: Option<u64>,
     /// When the open transaction is aborted because its link is changing owners.
@@ -230,6 +232,7 @@ impl Transaction {
                 let left = metadata.started.saturating_add(metadata.timeout_ms.into()).saturating_sub(step.now.wall);
                 let left = left.clamp(0, metadata.timeout_ms.max(0).into());
                 self.timeout_at = Some(step.now.mono.saturating_add(left.cast_unsigned()));
+                self.opening = Opening::at(step.now.mono);
             }
             _ => self.send_markers(step),
         }

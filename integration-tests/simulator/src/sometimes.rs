@@ -143,6 +143,7 @@ planted::listed! {
         SecondOffsetCompared,
         ProducerOvertookSuccessor,
         FormerProducerWrote,
+        EndWithSharedEpochDelayed,
         CommittedAfterManyRecoveries,
         RecoveryPassedOverImage,
         RecoveryInOutage,

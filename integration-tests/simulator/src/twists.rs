@@ -41,7 +41,8 @@ planted::listed! {
         UnsyncedTransactions,
         /// Transactions commit a second offset, of a topic that operators delete.
         SecondOffsets,
-        /// A producer that waits for its epoch races with its successor, and one that is about to write is replaced.
+        /// A producer that waits for its epoch races with its successor, and one that is about to write is replaced. Under version 1, requests
+        /// to end a transaction come late.
         ProducersRace,
         /// The controllers are recovered more than 13 times.
         ManyRecoveries,

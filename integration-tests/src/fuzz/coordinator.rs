@@ -136,6 +136,7 @@ impl Attacked {
             id: header.client_id.clone().unwrap_or_default(),
             host: "/::1".to_owned(),
             viewer: groups::Viewer::default(),
+            connection: None,
             version: header.version,
         };
         let effects = self.coordinator.handle(RequestId(0), &client, request, &OneTopic, self.now);

@@ -146,7 +146,7 @@ impl Topic {
     }
 
     /// Its partitions, in order, with the numbers that they have.
-    pub(super) fn numbered(&self) -> impl Iterator<Item = (TopicPartition, &Partition)> {
+    pub fn numbered(&self) -> impl Iterator<Item = (TopicPartition, &Partition)> {
         let topic = self.id;
         (0..).map(move |partition| TopicPartition { topic, partition }).zip(self.partitions.iter())
     }

@@ -22,6 +22,7 @@ use crate::limits::{
     ACCEPT_PAUSE_MS, DELAYED_MAX, NODE_DESCRIPTORS_SHARE, PREFACE_MS, SERVER_KEEPALIVE_INTERVAL_MS, SOURCE_SHARE,
 };
 use parking_lot::Mutex;
+use protocol::ids::ConnectionId;
 use std::collections::HashMap;
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -357,7 +358,9 @@ impl Incoming {
 
     /// Sets up an accepted connection. Returns `None` if the connection was closed, or will become ready later.
     fn begin(&mut self, stream: Stream, address: SocketAddr, mut permit: ConnectionPermit) -> Option<Connection> {
-        let mut peer = Peer { address: Some(address), handle: permit.outcome.handle.clone(), ..Peer::default() };
+        let connection = Some(ConnectionId { accepted_at: crate::clock::now(), port: address.port() });
+        let mut peer =
+            Peer { address: Some(address), connection, handle: permit.outcome.handle.clone(), ..Peer::default() };
         let (protocol, listener) = (self.limits.protocol, self.limits.listener);
         let stream = match stream {
             Stream::Tcp(stream) => stream,

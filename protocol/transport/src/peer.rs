@@ -9,6 +9,7 @@ use super::tls::{Credentials, Mode};
 use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::identity::{NodeIdentity, NodeRole};
+use protocol::ids::ConnectionId;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tonic::Extensions;
@@ -25,6 +26,8 @@ const IDENTITIES_REFUSED: &str = "seawall_tls_identities_refused_total";
 pub struct Peer {
     /// Its address, if the network tells.
     pub address: Option<SocketAddr>,
+    /// Tells this connection from its others.
+    pub connection: Option<ConnectionId>,
     /// The node that its certificate names.
     pub node: Option<NodeIdentity>,
     /// The subject of its certificate, in DER, if it has shown one.

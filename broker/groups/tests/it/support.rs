@@ -262,7 +262,7 @@ impl World {
         self.requests += 1;
         let id = RequestId(self.requests);
         let viewer = Viewer { principal: Principal::user(self.user), address: self.address };
-        let client = Client { id: "app".to_owned(), host: "/10.0.0.1".to_owned(), viewer, version };
+        let client = Client { id: "app".to_owned(), host: "/10.0.0.1".to_owned(), viewer, connection: None, version };
         let effects = self.coordinator.handle(id, &client, request, &self.topics, self.now());
         self.carry_out(effects);
         id

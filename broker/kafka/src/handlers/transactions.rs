@@ -9,7 +9,7 @@ use protocol::metadata::topics::Topic;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
-use transactions::{Coordinator, Request, Response};
+use transactions::{Coordinator, OUTDATED_CONNECTION, Request, Response};
 use uuid::Uuid;
 
 use crate::service::{Asked, Service};
@@ -174,6 +174,11 @@ pub(crate) async fn add_offsets(
 pub(crate) async fn end(service: &Service, asked: &Asked, request: EndTxnRequest) -> EndTxnResponse {
     let id = request.transactional_id.clone();
     let answer = answer!(ask(service, asked, &id, Request::End(request)), End);
+    if let (Ok(ended), Some(reconnect)) = (&answer, &asked.caller.reconnect)
+        && ended.error_code == OUTDATED_CONNECTION.code()
+    {
+        reconnect.cancel();
+    }
     answer.unwrap_or_else(|error| EndTxnResponse {
         error_code: error.code(),
         producer_id: -1,

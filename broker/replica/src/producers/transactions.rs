@@ -94,11 +94,21 @@ pub struct Confirmation {
     /// Whether the producer's epoch rises with each transaction. If so, such a marker already fences the batch by its
     /// epoch.
     bumps_epoch: bool,
+    /// See [`crate::view::Unclean::of_coordinators`].
+    coordinator_losses: u64,
 }
 
 impl Confirmation {
     pub(crate) fn new(leader_epoch: LeaderEpoch, log_end: u64, bumps_epoch: bool) -> Self {
-        Self { leader_epoch, log_end, bumps_epoch }
+        Self { leader_epoch, log_end, bumps_epoch, coordinator_losses: 0 }
+    }
+
+    pub(crate) fn after(self, coordinator_losses: u64) -> Self {
+        Self { coordinator_losses, ..self }
+    }
+
+    pub(crate) fn is_from(self, leader_epoch: LeaderEpoch, coordinator_losses: u64) -> bool {
+        (self.leader_epoch, self.coordinator_losses) == (leader_epoch, coordinator_losses)
     }
 
     pub(crate) fn bumps_epoch(self) -> bool {
@@ -108,7 +118,7 @@ impl Confirmation {
     /// Handed out by a leader without records.
     #[cfg(any(test, feature = "testing"))]
     pub fn of_an_empty_log() -> Self {
-        Self { leader_epoch: LeaderEpoch(1), log_end: 0, bumps_epoch: true }
+        Self::new(LeaderEpoch(1), 0, true)
     }
 }
 
@@ -451,7 +461,7 @@ impl Transactions {
     ) -> Option<Confirmation> {
         let is_open = |known: &Known| known.open.is_some() && known.epoch == epoch;
         let is_open = self.known.get(&producer).is_some_and(is_open);
-        (!is_open).then_some(Confirmation { leader_epoch, log_end, bumps_epoch })
+        (!is_open).then_some(Confirmation::new(leader_epoch, log_end, bumps_epoch))
     }
 
     /// Why a client's batch must not be appended in this leader epoch; None if nothing is wrong with it.

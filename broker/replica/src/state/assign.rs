@@ -29,6 +29,10 @@ impl Replica {
             self.own.producers.forget_refusals();
         }
         self.own.foreign = view.foreign;
+        if self.own.coordinator_losses != view.unclean.of_coordinators {
+            self.own.coordinator_losses = view.unclean.of_coordinators;
+            self.own.coordinators_lost_at = (view.leader_epoch, self.own.log.end);
+        }
         // A member has made up for a log that it once set aside. With an empty log, it would otherwise pass for a retired one.
         if view.isr.contains(&self.own.id.me) || view.elr.contains(&self.own.id.me) {
             self.own.log.damaged = self.found_damage;
@@ -40,7 +44,9 @@ impl Replica {
         // Only a leader judges producers, and it begins to take writes only here. Until then, their last batches tell which
         // transactions are deleted.
         if matches!(wanted, Wanted::Lead) && !view.foreign.is_restoring {
-            self.own.forget_restored_producers();
+            if !view.foreign.is_mirror() {
+                self.own.forget_restored_producers();
+            }
             // A replica of release 0.3 never lets a producer's epoch fall, and would refuse the marker if it came to lead.
             if view.config.replaces_markers {
                 self.own.producers.transactions_mut().restored_end =
@@ -87,6 +93,14 @@ impl Replica {
             Some(_) if self.own.log.last_epoch() >= Some(view.leader_epoch) => Wanted::Resign,
             Some(_) => Wanted::Lead,
         }
+    }
+
+    /// Whether it has joined the ISR under this registration. A place from before a restart ends before the broker is unfenced.
+    pub fn has_joined_isr(&self) -> bool {
+        let me = self.own.id.me;
+        self.view().is_some_and(|view| {
+            view.leader.is_some() && view.isr.contains(&me) && view.members.get(&me).is_some_and(|m| !m.fenced)
+        })
     }
 
     fn leads_in(&self, view: &PartitionView) -> bool {

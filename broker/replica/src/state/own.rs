@@ -38,6 +38,10 @@ pub(super) struct Own {
     pub(super) agreed_in: Option<LeaderEpoch>,
     /// What the applied image says about other clusters, whatever the role.
     pub(super) foreign: ForeignView,
+    /// [`crate::view::Unclean::of_coordinators`] in that image.
+    pub(super) coordinator_losses: u64,
+    /// The leader epoch and the log end when that last changed.
+    pub(super) coordinators_lost_at: (LeaderEpoch, u64),
     subscriptions: u32,
     /// Counts ISR proposals. It survives changes of leadership, so that a late answer to an earlier attempt matches no
     /// later one.
@@ -55,6 +59,8 @@ impl Own {
             high_watermark,
             agreed_in: None,
             foreign: ForeignView::default(),
+            coordinator_losses: 0,
+            coordinators_lost_at: Default::default(),
             subscriptions: 0,
             isr_attempts: 0,
         }
@@ -107,10 +113,12 @@ impl Own {
             self.log.epochs.history_below(self.log.end).first().is_some_and(is_restored)
                 || self.log.epochs.entries().first().is_some_and(is_restored)
         };
-        match self.end_below(self.foreign.log.restored_below) {
+        let foreign = self.foreign.log;
+        let was_mirror = foreign.own_from > foreign.restored_below || foreign.rewinds() > 1;
+        match self.end_below(foreign.restored_below) {
             0 => {}
-            // A rewind after the restore's own has emptied the log, and what lies below its start is inherited.
-            _ if self.foreign.log.rewinds() > 1 && !has_restored() => {}
+            // The log has begun after the restored batches, and what lies below its start is inherited.
+            _ if was_mirror && !has_restored() => {}
             end => self.producers.forget_below(end),
         }
     }
@@ -150,7 +158,7 @@ impl Own {
             let after_foreign = self.producers.judge_after_foreign(&batch, self.foreign_end(), now);
             after_foreign.unwrap_or_else(|| self.producers.judge(&batch, now))
         });
-        match transactions.refusal(request, leader_epoch) {
+        match transactions.refusal(request, leader_epoch).or_else(|| self.unconfirmed(request, leader_epoch)) {
             Some(code) if !matches!(verdict, Verdict::Stored(_)) => Verdict::Refuse(code),
             _ => verdict,
         }

@@ -4,6 +4,7 @@
 //! the producer epoch tells the two apart. Under version 1 nothing in the log does, so a transaction that was open when the log may
 //! have lost records takes no further batch or marker until its coordinator has said which one it is.
 
+use super::own::Own;
 use super::{Replica, Role};
 use crate::input::Produce;
 use crate::lease::Now;
@@ -22,25 +23,49 @@ pub struct Orphan {
     pub abort: Option<Marker>,
 }
 
+impl Own {
+    /// Whether a producer's open transaction may have ended without a marker here, so its next batch needs a confirmation. Before this
+    /// leadership, the marker may have been lost, or deferred while the topic was deleted. And a coordinator that has lost records may have
+    /// forgotten this partition. A batch that was confirmed since rules both out.
+    fn may_lack_marker(&self, producer: i64, leader_epoch: LeaderEpoch) -> bool {
+        self.producers.transactions().open_of(producer).is_some_and(|(first, _)| {
+            let last = self.producers.end_of(producer).map_or(first, |end| end.saturating_sub(1).max(first));
+            last < self.end_below(leader_epoch) || (leader_epoch, last) < self.coordinators_lost_at
+        })
+    }
+
+    /// Refuses a batch whose producer may have been fenced since a coordinator last confirmed its transaction.
+    pub(super) fn unconfirmed(&self, request: &Produce, leader_epoch: LeaderEpoch) -> Option<ErrorCode> {
+        let TransactionBatch::Records { producer, confirmation, .. } = request.transaction? else { return None };
+        let is_confirmed = match confirmation {
+            Some(given) => given.is_from(leader_epoch, self.coordinator_losses),
+            None => !self.may_lack_marker(producer, leader_epoch),
+        };
+        (!is_confirmed).then_some(ErrorCode::UnconfirmedTransaction)
+    }
+}
+
 impl Replica {
-    /// Issues the confirmation token for the next batch of a producer's transaction. None if the transaction is already
+    /// Issues the confirmation token for the next batch of a producer's transaction. None if the transaction is certainly
     /// open here, so its coordinator need not be asked. `bumps_epoch` says whether the producer's epoch rises with each
     /// transaction.
     pub fn confirmation(&self, producer: (i64, i16), bumps_epoch: bool) -> Result<Option<Confirmation>, ErrorCode> {
         let Role::Leader(leadership) = &self.role else { return Err(self.not_leading()) };
         let (own, transactions) = (&self.own, self.own.producers.transactions());
         let ambiguous = transactions.open_of(producer.0).filter(|(_, known)| !bumps_epoch && known.epoch == producer.1);
-        match ambiguous {
+        // Only its token tells `orphan_before` that a batch is of version 1.
+        let is_inherited = ambiguous.is_some_and(|(first, _)| first < own.end_below(leadership.epoch()));
+        let needed = match ambiguous {
             // Nobody can be asked. This makes the producer abort, so that its transaction does not commit without these records.
             Some((first, _)) if !leadership.view.config.replaces_markers && self.is_before_unclean_election(first) => {
-                Err(ErrorCode::NotInTransaction)
+                return Err(ErrorCode::NotInTransaction);
             }
-            // The topic may have been deleted meanwhile. The coordinator confirms nothing while a marker for it is deferred.
-            Some((first, _)) if first < own.end_below(leadership.epoch()) => {
-                Ok(Some(Confirmation::new(leadership.epoch(), own.log.end, bumps_epoch)))
+            _ if is_inherited || own.may_lack_marker(producer.0, leadership.epoch()) => {
+                Some(Confirmation::new(leadership.epoch(), own.log.end, bumps_epoch))
             }
-            _ => Ok(transactions.confirmation(producer, bumps_epoch, leadership.epoch(), own.log.end)),
-        }
+            _ => transactions.confirmation(producer, bumps_epoch, leadership.epoch(), own.log.end),
+        };
+        Ok(needed.map(|token| token.after(own.coordinator_losses)))
     }
 
     /// The transaction that has to end first, because this batch or marker may belong to a later one.

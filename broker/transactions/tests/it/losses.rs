@@ -42,12 +42,17 @@ fn register(image: &mut MetadataImage) {
 }
 
 fn image() -> MetadataImage {
+    image_of(1)
+}
+
+fn image_of(incarnation: u64) -> MetadataImage {
     let (mut image, cluster_id) = (MetadataImage::default(), Uuid::from_u128(9));
     image.fold(&Fact::ClusterFormed(ClusterFormed {
         cluster_id,
         incarnation: 1,
         metadata_version: METADATA_VERSION_MAX,
     }));
+    image.cluster.incarnation = incarnation;
     register(&mut image);
     for (topic, name) in
         [(STATE, TRANSACTIONS_TOPIC.to_owned()), (EVENTS, "events".to_owned()), (OFFSETS, OFFSETS_TOPIC.to_owned())]
@@ -79,7 +84,7 @@ fn elected(gives_up: bool) -> MetadataImage {
             last_epoch: Some(0),
             log_end: 1,
             forced_now: false,
-            at_ms: 0,
+            at_ms: BEGIN.cast_unsigned(),
         }));
     }
     image
@@ -108,6 +113,7 @@ impl World {
 
     fn lead_in(&mut self, image: &MetadataImage) {
         self.settings.topics = image.topics.clone();
+        self.settings.producer_ids_before_loss = image.cluster.producer_ids_before_loss();
         self.fail_over();
     }
 
@@ -236,14 +242,62 @@ fn under_version_1_a_coordinator_that_may_be_behind_commits_nothing_until_the_pr
     }
 }
 
-#[test]
-fn a_transaction_whose_abort_a_recovery_has_lost_cannot_commit() {
+fn recovered_and_unconfirmed() -> MetadataImage {
     let mut after = recovered();
     let changes = vec![PartitionChange { leader: LeaderChange::Nobody, ..PartitionChange::default() }];
     after.fold(&Fact::PartitionsChanged(PartitionsChanged { topic: STATE, changes }));
     let at = BrokerRef { broker: BrokerId(1), epoch: BrokerEpoch(1) };
     after.fold(&Fact::BrokerUnfenced(at));
     elect_unconfirmed(&mut after);
+    after
+}
+
+#[test]
+fn an_unconfirmed_election_long_after_a_recovery_fences_no_idle_producer() {
+    let (mut world, producer) = World::with_lineage();
+    world.lead_in(&recovered());
+    world.lead_in(&recovered_and_unconfirmed());
+    world.run(NEW, producer, true);
+}
+
+#[test]
+fn a_loss_fences_a_producer_that_was_idle_since_the_upgrade() {
+    let mut world = World::new();
+    world.lead_in(&image());
+    let producer = world.init(None).expect("it is the first");
+    world.settings.keeps_lineage = true;
+    world.coordinator.configure(world.settings.clone(), world.now());
+    world.pass(1);
+    world.lead_in(&recovered_and_unconfirmed());
+    assert_eq!(world.add(NEW, producer, 0), KafkaError::ProducerFenced.code());
+}
+
+#[test]
+fn a_producer_whose_transactional_id_may_be_lost_cannot_begin_again() {
+    let [old, new] = [1, 10_001].map(|epoch| image().cluster.first_producer_id(BrokerEpoch(epoch)).expect("it fits"));
+    let (foreign, expired) = (7, World::new().settings.id_expiration_ms.cast_unsigned());
+    for (after, passed_ms, id, is_fenced) in [
+        (image(), 0, old, false),
+        (recovered(), 0, old, false),
+        (image_of(next_incarnation(1, 7)), 0, old, true),
+        (recovered_and_unconfirmed(), 0, old, true),
+        (recovered_and_unconfirmed(), 0, new, false),
+        (recovered_and_unconfirmed(), 0, foreign, false),
+        (elected(true), 0, old, true),
+        (elected(true), expired, old, false),
+    ] {
+        let (mut world, _) = World::with_lineage();
+        world.log.clear();
+        world.lead_in(&after);
+        world.pass(passed_ms);
+        assert_eq!(world.init(Some((id, 0))).err(), is_fenced.then_some(KafkaError::ProducerFenced.code()));
+        assert!(world.init(None).is_ok());
+    }
+}
+
+#[test]
+fn a_transaction_whose_abort_a_recovery_has_lost_cannot_commit() {
+    let after = recovered_and_unconfirmed();
     // The log has only the producer, or its transaction too.
     for kept in [1, 2] {
         let (mut world, producer) = World::with_lineage();

@@ -3,6 +3,7 @@
 mod deleted;
 mod ending;
 mod holds;
+mod late_ends;
 mod links;
 mod losses;
 mod operators;

@@ -2,6 +2,7 @@
 
 use kafka::messages::*;
 use kafka::records::{write_key, write_value};
+use protocol::ids::ConnectionId;
 use std::collections::BTreeMap;
 use transactions::{Coordinator, Effect, MarkerId, Now, Partition, Record, Request, RequestId, Response, Settings};
 
@@ -82,6 +83,8 @@ pub(crate) struct World {
     pub(crate) reported: Vec<transactions::Cause>,
     /// Whether the broker gives out producer ids.
     pub(crate) has_ids: bool,
+    /// The one on which requests arrive.
+    pub(crate) connection: Option<ConnectionId>,
     next_id: i64,
     requests: u64,
     answers: BTreeMap<RequestId, Response>,
@@ -98,6 +101,7 @@ impl World {
             marks: Vec::new(),
             reported: Vec::new(),
             has_ids: true,
+            connection: None,
             next_id: 1_000,
             requests: 0,
             answers: BTreeMap::new(),
@@ -154,7 +158,7 @@ impl World {
     pub(crate) fn send(&mut self, version: i16, request: Request) -> RequestId {
         self.requests += 1;
         let id = RequestId(self.requests);
-        let effects = self.coordinator.handle(id, version, request, self.now());
+        let effects = self.coordinator.handle_on(self.connection, id, version, request, self.now());
         self.carry_out(effects);
         id
     }

@@ -111,8 +111,13 @@ impl Application {
         let (to, is_lost) = leader.await?;
         port.rest(1, 6).await;
         let (asks, name) = (Asks::Worker(0), self.name.clone());
-        let client =
-            groups::Client { id: name.clone(), host: "/10.0.0.2".to_owned(), viewer: Default::default(), version: 0 };
+        let client = groups::Client {
+            id: name.clone(),
+            host: "/10.0.0.2".to_owned(),
+            viewer: Default::default(),
+            connection: None,
+            version: 0,
+        };
         let heard = port.call(to, PATIENCE_MS, move |call| match says {
             Says::Leader(at, ask) => ToBroker::Ask { op: call, at, ask },
             Says::Group(version, request) => ToBroker::AskGroup(Box::new(Question {

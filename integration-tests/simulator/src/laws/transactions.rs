@@ -1,7 +1,7 @@
 //! The laws of transactions, checked against what is committed in the partitions and what the producers were told.
 //!
 //! They use neither the decisions of coordinators nor the producer state of replicas. After a loss of records, a partition
-//! may abort a committed transaction only if its leader has reported that, and take records of a fenced producer only if they never commit.
+//! may abort a committed transaction only if its leader has reported that.
 
 use super::history::History;
 use super::law::{Law, holds};
@@ -289,14 +289,13 @@ impl Transactions {
         history: &History,
         tally: &mut Tally,
     ) -> Result<(), String> {
-        let forgotten_below = self.forgotten_below(history);
         let known = self.partitions.entry(at).or_default();
         if known.next >= history.end() {
             return Ok(());
         }
         known.is_compacted = history.is_compacted;
         let lost = super::tables::keys_in(history.lost.iter().filter(|_| known.next == 0));
-        let (mut ends, mut zombies) = (Vec::new(), BTreeSet::new());
+        let mut ends = Vec::new();
         for batch in history.batches_from(known.next) {
             let Ok(header) = Header::parse(batch) else { continue };
 
@@ -328,18 +327,12 @@ impl Transactions {
                 open.records.push((offset, value));
                 let Some(name) = self.by_value.get(&value) else { continue };
                 let (tenure, is_zombie) = (self.all[name].tenure, self.is_from_zombie.get(&value) == Some(&true));
-                if tenure < forgotten_below && (is_zombie || known.newest.get(&name.id).is_some_and(|it| tenure < it.0))
-                {
-                    zombies.insert(*name);
-                    continue;
-                }
                 let what =
                     || format!("{at}: {value} of {name:?} is stored, and was sent after its successor had begun");
                 holds(Law::ZombiesStayOut, !is_zombie, what)?;
                 known.store(*name, tenure, value, header.next_offset()).map_err(|e| format!("{e}, in {at}"))?;
             }
         }
-        zombies.into_iter().try_for_each(|name| self.decided(now, name, false, "its producer had a successor"))?;
         self.judge_markers(now, at, history, ends, tally)
     }
 

@@ -157,6 +157,7 @@ impl Pair {
             id: format!("{PREFIX}{number}"),
             host: "/10.0.0.2".to_owned(),
             viewer: groups::Viewer::default(),
+            connection: None,
             version,
         };
         self.call(application, (side, to), |call| match says {

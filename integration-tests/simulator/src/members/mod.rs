@@ -146,6 +146,7 @@ impl World {
                 id: format!("m{number}"),
                 host: "/10.0.0.1".to_owned(),
                 viewer: groups::Viewer::default(),
+                connection: None,
                 version,
             };
             let name = self.plan.groups[group].name.clone();

@@ -136,6 +136,7 @@ impl Coordinator for transactions::Coordinator {
             topics: image.topics.clone(),
             keeps_lineage: image.cluster.allows(Feature::TransactionOutcomes),
             lossless_since: image.cluster.lossless_since,
+            producer_ids_before_loss: image.cluster.producer_ids_before_loss(),
             ..Default::default()
         }
     }

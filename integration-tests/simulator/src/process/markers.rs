@@ -111,6 +111,14 @@ impl Process {
         self.marking.calls.extend(sent);
     }
 
+    /// All topics of the commits that wait for a call, and how much longer their coordinator waits for its answer.
+    pub(crate) fn commits_awaiting(&self, coordinator: u64, call: u64, now: Millis) -> Option<(Vec<String>, Millis)> {
+        let (.., hosted) = self.transactions.running.iter().find(|(.., hosted)| hosted.number == coordinator)?;
+        let (call, until) = hosted.jobs.calls.get(&call)?;
+        let partitions = call.transactions().filter(|marks| marks.commit).flat_map(|marks| &marks.partitions);
+        Some((partitions.map(|it| it.topic.clone()).collect(), until.saturating_sub(self.setup.clock.shows(now))))
+    }
+
     /// A coordinator hears what became of a call.
     pub(super) fn markers_written(&mut self, answer: MarkersAnswer, now: Millis) {
         let (mono, wall) = (self.setup.clock.shows(now), self.wall(now).ms);
@@ -166,8 +174,13 @@ impl Process {
     }
 
     fn end_offsets(&mut self, id: u64, at: TopicPartition, marker: groups::Marker, now: Millis) {
-        let client =
-            groups::Client { id: String::new(), host: String::new(), viewer: groups::Viewer::default(), version: 0 };
+        let client = groups::Client {
+            id: String::new(),
+            host: String::new(),
+            viewer: groups::Viewer::default(),
+            connection: None,
+            version: 0,
+        };
         let caller = Caller { asks: Asks::Marker, call: id, taken_at: now };
         self.ask_partition::<groups::Coordinator>(caller, at, &client, groups::Request::EndTransaction(marker), now);
     }

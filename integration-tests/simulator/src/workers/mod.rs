@@ -2,7 +2,7 @@
 //! protocol. This file carries their requests to leaders and coordinators, and tells the laws about the answers.
 //!
 //! Each producer has one request in flight. Where a broker may have forwarded a request, it can arrive after the producer has
-//! given up on it.
+//! given up on it. So can one that ends a transaction.
 
 mod offsets;
 pub(super) mod worker;
@@ -18,12 +18,12 @@ use super::twists::Twist;
 use super::wire::{Ask, Asks, Event, Heard, Question, ToBroker};
 use super::world::World;
 use broker_replica::input::Acks;
-use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
+use protocol::ids::{BrokerId, ConnectionId, Millis, TopicId, TopicPartition};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use std::collections::{BTreeMap, VecDeque};
-use transactions::Partition;
+use transactions::{OUTDATED_CONNECTION, Partition};
 use worker::{Call, News, Piece, Says, Step, Worker};
 
 /// How long a transaction may be open, ms.
@@ -65,6 +65,10 @@ impl Workers {
 
 fn name_of(id: usize) -> String {
     if id == 0 { OLD_PRODUCER.to_owned() } else { format!("tx{id}") }
+}
+
+fn closes_connection(heard: &Heard) -> bool {
+    matches!(heard, Heard::Transactions(Ok(transactions::Response::End(it))) if it.error_code == OUTDATED_CONNECTION.code())
 }
 
 impl World {
@@ -162,7 +166,9 @@ impl World {
             self.laws.observe(self.now, &told)?;
         }
         let may_come_late = worker.may_come_late() || matches!(step, Step::Write(_));
-        let is_late = may_come_late && self.faults && self.rng.chance(2);
+        let is_late_end = step == Step::End && !may_come_late && self.faults && self.twists(Twist::ProducersRace, 20);
+        self.laws.tally.saw_if(is_late_end, Sometimes::EndWithSharedEpochDelayed);
+        let is_late = is_late_end || (may_come_late && self.faults && self.rng.chance(2));
         let to = self.whom_it_asks(number, &says);
         self.next_op += 1;
         let call = self.next_op;
@@ -177,10 +183,12 @@ impl World {
         let slow = if Point::SlowClients.is_on(self.plan.buggify) { 60 } else { 6 };
         let delay = if is_late { self.rng.between(500, 5_000) } else { self.rng.between(1, slow) };
         let asks = if is_late { Asks::Nobody } else { Asks::Worker(number) };
+        let connection = self.connection_of(number, (broker, life));
         let client = |version| groups::Client {
             id: format!("w{number}"),
             host: "/10.0.0.2".to_owned(),
             viewer: groups::Viewer::default(),
+            connection,
             version,
         };
         let message = match says {
@@ -202,6 +210,12 @@ impl World {
         };
         self.to_broker(broker, life, delay, message);
         Ok(())
+    }
+
+    /// Opens one if the producer has none to this broker.
+    fn connection_of(&mut self, number: u64, to: (BrokerId, u64)) -> Option<ConnectionId> {
+        let new = ConnectionId { accepted_at: self.nodes.get(&to.0)?.clock.shows(self.now), port: 0 };
+        Some(*self.work.all.get_mut(&number)?.connections.entry(to).or_insert(new))
     }
 
     /// The broker that a question goes to, as some broker's image has it, which may be old.
@@ -255,6 +269,9 @@ impl World {
         let Some(call) = worker.call.take_if(|open| open.number == call) else { return Ok(()) };
         let (name, asked_at) = (worker.name, call.asked_at);
         let mut answer = answer.map(|answer| *answer);
+        if answer.as_ref().is_none_or(closes_connection) {
+            worker.connections.retain(|to, _| Some(*to) != call.to);
+        }
         let second = self
             .work
             .second_topics

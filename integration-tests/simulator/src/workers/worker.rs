@@ -12,7 +12,7 @@ use crate::wire::{Answer, Ask, Heard, InTransaction};
 use kafka::error::KafkaError;
 use kafka::messages::*;
 use protocol::error::ErrorCode;
-use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::ids::{BrokerId, ConnectionId, Millis, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use transactions::{Partition, topic_ids};
 
@@ -96,6 +96,8 @@ pub(crate) struct Worker {
     /// A batch that it has given up may come late, so that it needs a new epoch.
     begins_anew: bool,
     pub(super) call: Option<Call>,
+    /// To each life of a broker.
+    pub(super) connections: BTreeMap<(BrokerId, u64), ConnectionId>,
     /// Whom it believes to coordinate its transactions, and its group.
     pub(super) coordinators: [Option<BrokerId>; 2],
     pub(crate) acts_at: Millis,
@@ -124,6 +126,7 @@ impl Worker {
             tries: 0,
             begins_anew: false,
             call: None,
+            connections: BTreeMap::new(),
             coordinators: [None; 2],
             acts_at: 0,
             is_replaced: false,

@@ -256,7 +256,7 @@ fn records_that_a_leader_with_an_old_disk_lacks_are_reported_with_or_without_a_h
             view.unclean = broker_replica::view::Unclean {
                 epoch: is_marked.then_some(view.leader_epoch),
                 given_up_from,
-                given_up_in: None,
+                ..Default::default()
             };
         });
         trio.reconnect();
@@ -271,8 +271,12 @@ fn an_earlier_unclean_election_does_not_explain_the_loss_of_later_records() {
         trio.commit(|view| {
             let (elected_in, next) = (view.leader_epoch, view.leader_epoch.next());
             let epoch = Some(if is_marked { next } else { elected_in });
-            view.unclean =
-                broker_replica::view::Unclean { epoch, given_up_from: Some(3), given_up_in: Some(elected_in) };
+            view.unclean = broker_replica::view::Unclean {
+                epoch,
+                given_up_from: Some(3),
+                given_up_in: Some(elected_in),
+                of_coordinators: 0,
+            };
             (view.leader, view.leader_epoch) = (Some(BrokerId(3)), next);
             (view.isr, view.elr) = ([BrokerId(3)].into(), [BrokerId(1), BrokerId(2)].into());
         });

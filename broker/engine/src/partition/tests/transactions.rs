@@ -229,7 +229,7 @@ fn a_new_leader_does_not_assume_that_a_batch_of_version_1_continues_the_open_tra
         let asks = |trio: &mut Trio, bumps_epoch| {
             trio.with(2, |p, _, _| p.replica().confirmation((7, 0), bumps_epoch)).map(|needed| needed.is_some())
         };
-        assert_eq!([asks(&mut trio, false), asks(&mut trio, true)], [expected, Ok(false)]);
+        assert_eq!([asks(&mut trio, false), asks(&mut trio, true)], [expected, Ok(true)]);
         trio.mark(2, 7, false);
         trio.write(2, 7, "next");
         assert_eq!(asks(&mut trio, false), Ok(false));

@@ -23,7 +23,7 @@ use crate::partition::{Opened, Partition, agreement, former, log_config, set_asi
 use broker_replica::input::Input;
 use broker_replica::lease::Now;
 use broker_replica::producers::Producers;
-use broker_replica::view::PartitionView;
+use broker_replica::view::{PartitionView, Unclean};
 
 impl<Io: CoreIo> ShardCore<Io> {
     /// This process is registered under this epoch.
@@ -34,10 +34,11 @@ impl<Io: CoreIo> ShardCore<Io> {
 
     /// Takes a newer image and does what it asks for.
     pub fn take_image(&mut self, image: Arc<MetadataImage>, change: &Change, now: Now) {
-        let is_same_version = image.cluster.metadata_version == self.image.cluster.metadata_version;
+        let concerns_all = image.cluster.metadata_version != self.image.cluster.metadata_version
+            || Unclean::of_coordinators(&image) != Unclean::of_coordinators(&self.image);
         self.image = image;
         self.purge_returned_topics(now);
-        let scope = if self.planned && is_same_version { Scope::Touched(&change.delta) } else { Scope::Everything };
+        let scope = if self.planned && !concerns_all { Scope::Touched(&change.delta) } else { Scope::Everything };
         self.plan(scope, &change.purged, now);
     }
 

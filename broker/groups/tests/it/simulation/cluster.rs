@@ -58,8 +58,13 @@ impl Cluster {
     pub(super) fn send(&mut self, version: i16, request: Request) -> RequestId {
         self.requests += 1;
         let id = RequestId(self.requests);
-        let client =
-            Client { id: "app".to_owned(), host: "/10.0.0.1".to_owned(), viewer: groups::Viewer::default(), version };
+        let client = Client {
+            id: "app".to_owned(),
+            host: "/10.0.0.1".to_owned(),
+            viewer: groups::Viewer::default(),
+            connection: None,
+            version,
+        };
         let effects = self.coordinator.handle(id, &client, request, &self.topics, self.now());
         self.carry_out(effects);
         id

@@ -5,6 +5,7 @@ use super::follower::{copying, diverge, start};
 use super::harness::*;
 use crate::effect::Effect;
 use crate::input::{Acks, BatchSpan, Input, Produce, SubscriptionId};
+use crate::producers::Sequence;
 use crate::producers::transactions::{Marker, TransactionBatch, TransactionStep};
 use crate::view::PartitionView;
 use protocol::error::ErrorCode;
@@ -88,6 +89,28 @@ fn a_batch_without_a_confirmation_opens_no_transaction() {
     let batch = TransactionBatch::Records { producer: 7, epoch: 0, confirmation: None };
     let effects = send(&mut rig, batch);
     assert_eq!((appended(&effects), refused(&effects)), (false, vec![(1, ErrorCode::UnconfirmedTransaction)]));
+}
+
+#[test]
+fn a_transaction_whose_abort_may_never_arrive_needs_a_new_confirmation() {
+    let mut coordinators_lost = view();
+    coordinators_lost.unclean.of_coordinators = 1;
+    for next in [PartitionView { leader_epoch: view().leader_epoch.next(), ..view() }, coordinators_lost] {
+        let mut rig = three();
+        let token = |rig: &Rig| rig.replica.confirmation((7, 0), true).expect("it leads");
+        let earlier = token(&rig);
+        records(&mut rig);
+        rig.assign(next);
+        for (confirmation, is_taken) in [(None, false), (earlier, false), (token(&rig), true)] {
+            let transaction = Some(TransactionBatch::Records { producer: 7, epoch: 0, confirmation });
+            let sequence =
+                Sequence { producer: 7, epoch: 0, first: 0, last: 0, max_timestamp: 0, is_append_time: false };
+            let request = Produce { transaction, sequence: Some(sequence), ..rig.request(Acks::All, 1) };
+            let effects = rig.step(Input::Produce(request));
+            assert_eq!(appended(&effects), is_taken);
+        }
+        assert_eq!(token(&rig), None, "one is enough");
+    }
 }
 
 /// Follows a leader and has these batches, each of one record.

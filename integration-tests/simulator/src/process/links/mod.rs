@@ -163,7 +163,13 @@ impl Coordinator for LinkDecider {
 
 /// The client in whose name a broker asks its own coordinators.
 pub(super) fn own_client() -> groups::Client {
-    groups::Client { id: String::new(), host: String::new(), viewer: groups::Viewer::default(), version: 0 }
+    groups::Client {
+        id: String::new(),
+        host: String::new(),
+        viewer: groups::Viewer::default(),
+        connection: None,
+        version: 0,
+    }
 }
 
 fn peer_response(response: peer_response::Response) -> LinkResponse {
