@@ -71,7 +71,7 @@ pub async fn ask<T>(answer: impl Future<Output = Result<tonic::Response<T>, toni
 /// # Errors
 /// Like [`call`].
 pub async fn routing(address: &str, topic: &str) -> Result<RoutingResponse, String> {
-    call(data(address).routing(RoutingRequest { topics: vec![topic.to_owned()], all: false })).await
+    call(data(address).routing(RoutingRequest { topics: vec![topic.to_owned()], ..Default::default() })).await
 }
 
 /// Writes a batch with acks=all, for any cluster if `cluster_id` is empty. Returns the broker's error, if there is one.

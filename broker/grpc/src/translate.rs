@@ -235,7 +235,7 @@ pub(crate) fn topics(request: data::RoutingRequest) -> Topics {
     if request.all { Topics::All } else { Topics::Named(request.topics) }
 }
 
-pub(crate) fn routing(routing: &Routing) -> data::RoutingResponse {
+pub(crate) fn routing(routing: &Routing, transactional_id: &str) -> data::RoutingResponse {
     let image = &*routing.image;
     let broker = |b: &Broker| {
         Some(data::RoutingBroker {
@@ -256,13 +256,13 @@ pub(crate) fn routing(routing: &Routing) -> data::RoutingResponse {
         incarnation: image.cluster.incarnation,
         batch_no: image.batch_no.0,
         brokers: image.brokers.iter().filter_map(broker).collect(),
-        links: image.links.iter().map(|link| routing_link(link, &topics)).collect(),
+        links: image.links.iter().map(|link| routing_link(link, &topics, transactional_id)).collect(),
         topics,
     }
 }
 
-/// Only a client that may see one of the link's topics learns who its peer is.
-fn routing_link(link: &Link, seen: &[data::RoutingTopic]) -> data::RoutingLink {
+/// Only a client that may see one of the link's topics learns who its peer is, and whether it has a transactional id.
+fn routing_link(link: &Link, seen: &[data::RoutingTopic], transactional_id: &str) -> data::RoutingLink {
     let id = uuid_bytes(link.id.0);
     let is_seen = seen.iter().any(|topic| topic.link_id == id);
     data::RoutingLink {
@@ -270,6 +270,9 @@ fn routing_link(link: &Link, seen: &[data::RoutingTopic]) -> data::RoutingLink {
         turn: link.turn,
         is_mirror: !link.state.owns(),
         peer_cluster: if is_seen { link.peer_cluster.clone() } else { String::new() },
+        has_transactional_id: is_seen
+            && !transactional_id.is_empty()
+            && link.terms.transactional_ids.matches(transactional_id),
     }
 }
 

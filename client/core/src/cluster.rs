@@ -194,12 +194,7 @@ impl Cluster {
                 Some(topic) = self.once_known(name) => return Ok(topic),
                 outcome = self.refresh_all(place) => outcome,
             };
-            if self.routes().may_have_namesake(name) {
-                // Which topic is meant must not depend on whether the client has used a linked one before it.
-                let was_led_away = self.0.config.bootstrap.iter().all(|address| self.routing().is_stranger(address));
-                let prefers_first = was_led_away && self.refresh_all(FIRST).await.is_ok();
-                self.edit_routes(|routes| routes.choose_namesake(name, prefers_first));
-            }
+            let outcome = self.choose_namesake(name, start + within_ms).await.and(outcome);
             if let Some(topic) = self.routes().topic(name) {
                 return Ok(topic.clone());
             }
@@ -221,6 +216,26 @@ impl Cluster {
                 }
             }
         }
+    }
+
+    /// Asks the first cluster about a topic in no link. Which topic is meant must not depend on whether the client has used a linked
+    /// one before it.
+    async fn choose_namesake(&self, name: &str, deadline: Millis) -> Result<(), Error> {
+        if !self.routes().may_have_namesake(name) {
+            return Ok(());
+        }
+        let was_led_away = self.0.config.bootstrap.iter().all(|address| self.routing().is_stranger(address));
+        let without_answer = || self.edit_routes(|routes| routes.choose_namesake_unheard(name));
+        let prefers_first = was_led_away
+            && match tokio::time::timeout_at(self.0.clock.instant(deadline), self.refresh_all(FIRST)).await {
+                Ok(Ok(())) => true,
+                // The bootstrap addresses lead to another cluster now.
+                Ok(Err(Error::OtherCluster { .. })) => false,
+                Ok(Err(refusal)) if !refusal.is_retriable() => return without_answer().map_err(|_| refusal),
+                _ => return without_answer(),
+            };
+        self.edit_routes(|routes| routes.choose_namesake(name, prefers_first));
+        Ok(())
     }
 
     /// Waits until the answer of any cluster has made a topic known.
@@ -322,7 +337,8 @@ impl Cluster {
     }
 
     fn routing_request(&self) -> RoutingRequest {
-        RoutingRequest { topics: self.0.topics.lock().keys().cloned().collect(), all: false }
+        let transactional_id = self.routes().transactional_id.clone();
+        RoutingRequest { topics: self.0.topics.lock().keys().cloned().collect(), all: false, transactional_id }
     }
 
     /// Fetches the routing of the owner that a mirror has named. If that fails, the mirror will name one again.

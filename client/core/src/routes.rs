@@ -5,7 +5,8 @@
 //!
 //! * A topic moves only along its link, and only to an owner with a higher claim. So a late answer never leads it back.
 //! * A topic that is in no link stays, even while it is deleted. In another cluster its name would stand for another topic.
-//! * The main cluster changes only when the coordinator is redirected, or the last of the topics that it follows has left.
+//! * The main cluster changes only when the coordinator is redirected, the link of the transactional id has another owner, or the last
+//!   of the topics that it follows has left.
 //! * An admin is stationary: it knows one cluster, and so do the readers and writers that share its routes.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -45,13 +46,16 @@ pub(crate) struct Routes {
     main: ClusterNo,
     /// The topics of the client's group. The main cluster follows these or, without a group, all topics.
     pub(crate) group_topics: BTreeSet<String>,
+    /// Empty if the client has none.
+    pub(crate) transactional_id: String,
     is_stationary: bool,
 }
 
 impl Routes {
     pub(crate) fn new() -> Self {
-        let (places, turns, group_topics) = Default::default();
-        Self { clusters: vec![Arc::default()], places, turns, main: FIRST, group_topics, is_stationary: false }
+        let (places, turns, group_topics, transactional_id) = Default::default();
+        let clusters = vec![Arc::default()];
+        Self { clusters, places, turns, main: FIRST, group_topics, transactional_id, is_stationary: false }
     }
 
     /// The routes of a client that stays with the first cluster that answers.
@@ -190,10 +194,21 @@ impl Routes {
                 self.settle(&name, number);
             }
         }
-        if was_held && !self.has_followed_topics(self.main) && self.has_followed_topics(number) {
+        let has_last_topic = was_held && !self.has_followed_topics(self.main) && self.has_followed_topics(number);
+        if has_last_topic || self.has_taken_transactional_id(&theirs) {
             self.main = number;
         }
         Ok(number)
+    }
+
+    /// Whether a cluster has taken the link of the transactional id from the main one. If that is lost, it redirects nobody.
+    fn has_taken_transactional_id(&self, theirs: &Routing) -> bool {
+        let ours = &self.clusters[self.main];
+        theirs.links.iter().any(|(link, end)| {
+            let to_beat = ours.links.get(link).map_or(Claim::FIRST_OWNER, |known| known.claim);
+            let has_won = end.claim.is_owner && end.claim > to_beat && !self.is_over(link, end.claim);
+            end.has_transactional_id && end.peer == ours.cluster_id() && has_won
+        })
     }
 
     fn note_turns(&mut self, routing: &Routing) {
@@ -252,6 +267,19 @@ impl Routes {
                 [FIRST, self.main].map(|cluster| self.clusters[cluster].topic(name).map(|topic| topic.id));
             self.settle(name, if prefers_first && first.is_some() && first != main { FIRST } else { self.main });
         }
+    }
+
+    /// The same if the client prefers the first cluster, and that does not answer. Once their link has ended, it may be gone for good.
+    pub(crate) fn choose_namesake_unheard(&mut self, name: &str) -> Result<(), Error> {
+        let (first, main) = (&self.clusters[FIRST], &self.clusters[self.main]);
+        let is_linked =
+            main.links.iter().any(|(link, end)| end.peer == first.cluster_id() || first.links.contains_key(link));
+        let is_open = is_linked && self.may_have_namesake(name) && first.topic(name).is_none();
+        if let Some((found_in, silent)) = main.cluster_id().zip(first.cluster_id()).filter(|_| is_open) {
+            return Err(Error::AmbiguousTopic { topic: name.to_owned(), found_in, silent });
+        }
+        self.choose_namesake(name, true);
+        Ok(())
     }
 
     /// The main cluster has no topic of this new name. Takes that of the first other cluster that has one, unless that may be the copy

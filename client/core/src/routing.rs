@@ -65,6 +65,8 @@ pub(crate) struct Claim {
 pub(crate) struct LinkEnd {
     pub(crate) claim: Claim,
     pub(crate) peer: Option<Uuid>,
+    /// The client's transactional id belongs to the link.
+    pub(crate) has_transactional_id: bool,
 }
 
 impl Claim {
@@ -228,7 +230,8 @@ impl Routing {
             self.batch_no = answer.batch_no;
             let end = |link: pb::RoutingLink| {
                 let claim = Claim { turn: link.turn, is_owner: !link.is_mirror };
-                (link.id, LinkEnd { claim, peer: cluster_id::parse(&link.peer_cluster).ok() })
+                let peer = cluster_id::parse(&link.peer_cluster).ok();
+                (link.id, LinkEnd { claim, peer, has_transactional_id: link.has_transactional_id })
             };
             self.links = answer.links.into_iter().map(end).collect();
         }

@@ -114,7 +114,7 @@ impl Run {
         for any in self.cluster.bootstrap().split(',') {
             let at: SocketAddr = any.parse().map_err(|error| format!("{any}: {error}"))?;
             let at = Endpoint { host: at.ip().to_string(), port: at.port() };
-            let asked = RoutingRequest { topics: vec![topic.to_owned()], all: false };
+            let asked = RoutingRequest { topics: vec![topic.to_owned()], ..Default::default() };
             let answer = self.runtime.block_on(async {
                 let channel =
                     self.dialer.lazy(&at, ExpectedPeer::Host, Traffic::Data).map_err(|error| error.to_string())?;

@@ -83,6 +83,7 @@ impl Producer {
     }
 
     pub(crate) fn build(cluster: Cluster, config: ProducerConfig, on_batch: Option<OnBatch>) -> Self {
+        cluster.edit_routes(|routes| routes.transactional_id.clone_from(&config.transactional_id));
         let manager = TransactionManager::new(&config, &cluster);
         Self { shared: Self::start(cluster, config, on_batch), manager }
     }

@@ -37,6 +37,7 @@ impl Said {
             turn,
             is_mirror,
             peer_cluster: Uuid::from_u128(peer).to_string(),
+            has_transactional_id: false,
         });
         self
     }
@@ -54,6 +55,12 @@ impl Said {
             is_mirror,
             ..plain
         });
+        self
+    }
+
+    /// The link that was named last has the client's transactional id.
+    fn with_transactional_id(mut self) -> Self {
+        self.0.links.last_mut().expect("a link").has_transactional_id = true;
         self
     }
 
@@ -216,6 +223,34 @@ fn a_transaction_needs_its_topics_at_its_coordinator_and_a_group_at_least_their_
     routes.move_coordinator(1);
     assert_eq!(outside(routes.check_transaction("id", ["t", "local"])), ["local"]);
     assert_eq!(outside(routes.check_group("g")), ["local"]);
+}
+
+#[test]
+fn a_transactional_id_follows_its_link_although_a_topic_stays_behind() {
+    let mut routes = split();
+    for (said, main) in [
+        (from(THIRD).owns("other", 9, WEST), 0),
+        (from(WEST).owns("dr", 2, EAST), 1),
+        (from(EAST).owns("dr", 1, WEST), 1),
+        (from(EAST).mirrors("dr", 3, WEST), 1),
+        (from(EAST).owns("dr", 3, WEST), 0),
+    ] {
+        hear(&mut routes, said.with_transactional_id());
+        assert_eq!((routes.main(), used_in(&routes, "local")), (main, EAST));
+    }
+}
+
+#[test]
+fn a_local_topic_does_not_stand_in_for_that_of_a_silent_first_cluster_while_they_are_linked() {
+    for (said, expected) in [(from(EAST).topic("late", 4), EAST), (from(WEST).topic("late", 5), WEST)] {
+        let mut routes = split();
+        routes.move_coordinator(1);
+        hear(&mut routes, from(WEST).topic("late", 5).owns("dr", 2, EAST));
+        assert!(matches!(routes.choose_namesake_unheard("late"), Err(Error::AmbiguousTopic { .. })));
+        hear(&mut routes, said);
+        assert!(routes.choose_namesake_unheard("late").is_ok());
+        assert_eq!(used_in(&routes, "late"), expected);
+    }
 }
 
 #[test]

@@ -95,7 +95,7 @@ pub(super) async fn told(kafka: &mut Clients, door: &Door, user: &str) -> Vec<(&
     let transactions = ListTransactionsRequest { duration_filter: -1, ..Default::default() };
     let offsets = OffsetFetchRequestGroup { group_id: seen.to_owned(), topics: None, ..Default::default() };
     let offsets = OffsetFetchRequest { groups: vec![offsets], ..Default::default() };
-    let routing = RoutingRequest { topics: Vec::new(), all: true };
+    let routing = RoutingRequest { all: true, ..Default::default() };
     let (_, routing) = grpc::Clients::new(door).ask(user, "data.Routing", &routing).await;
     let partitions = DescribeTopicPartitionsRequest { response_partition_limit: 1_000, ..Default::default() };
     let measured = admin.measure().await.expect("a broker answers");

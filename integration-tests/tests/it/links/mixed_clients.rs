@@ -79,6 +79,45 @@ async fn commit(producer: &mut Producer, topics: &[&str]) -> Result<(), Transact
     }
 }
 
+#[test]
+fn a_transactional_producer_follows_a_failover_although_it_has_used_a_topic_outside_the_link() {
+    let (pair, runtime) = (with_namesakes(), runtime());
+    let Pair { east, west, .. } = &pair;
+    // So that the producer begins in east.
+    west.kill_all();
+    let mut producer = runtime.block_on(in_time(async {
+        let config = ProducerConfig::new(&[east.bootstrap(), west.bootstrap()].join(",")).expect("addresses");
+        let mut producer = Producer::new(config.set("transactional.id", "shop.till").expect("a name"));
+        commit(&mut producer, &TOPICS).await.expect("both are here");
+        producer
+    }));
+    east.kill_all();
+    west.start_all();
+    west.run_soon("link failover dr --yes");
+    runtime.block_on(in_time(async {
+        commit(&mut producer, &["shop.orders"]).await.expect("the transactional id has moved with it");
+        let refused = commit(&mut producer, &["stock"]).await;
+        assert!(matches!(refused, Err(TransactionError::Refused(Error::SpansClusters { .. }))), "{refused:?}");
+    }));
+    assert_eq!((west.consume_all("shop.orders").len(), west.consume_all("stock").len()), (101, 0));
+}
+
+#[test]
+fn a_client_whose_bootstrap_addresses_are_silent_does_not_take_the_other_clusters_local_topic() {
+    let (pair, runtime) = (with_namesakes(), runtime());
+    let bootstrap = pair.east.bootstrap();
+    pair.west.switch_over();
+    let producer = runtime.block_on(in_time(async {
+        let producer = Producer::new(ProducerConfig::new(&bootstrap).expect("an address"));
+        let sent = producer.send(ProducerRecord::new("shop.orders", "100".to_owned())).await;
+        sent.expect("it is taken").await.expect("it is written");
+        producer
+    }));
+    pair.east.kill_all();
+    let refused = runtime.block_on(in_time(producer.prepare(&"stock".into(), Duration::from_millis(300))));
+    assert!(matches!(refused, Err(Error::AmbiguousTopic { .. })), "{refused:?}");
+}
+
 async fn member(bootstrap: &str) -> Consumer {
     let consumer = Consumer::new(ConsumerConfig::new(bootstrap).expect("an address"));
     consumer.subscribe(TOPICS, "shop.billing").await.expect("it joins");
