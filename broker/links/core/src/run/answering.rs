@@ -3,19 +3,20 @@
 //! Invariant: the cut in an answer was begun after the request arrived, under the record that the answer has, and only once every
 //! broker needs a permit.
 
-use cuts::{Asks, Cutter};
+use cuts::{Asks, CutError, Cutter};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::rpc::links::link_id_bytes;
-use protocol::rpc::pb::cuts::v1::Scope;
+use protocol::rpc::pb::cuts::v1::{Cut, Scope};
 use protocol::rpc::pb::link::v1::SyncResponse;
 use protocol::rpc::pb::links::v1::broker_request::Request;
 use protocol::rpc::pb::links::v1::coordinator_response::Response;
 use std::collections::BTreeMap;
 
+use super::deleted_copies;
 use super::late_imports;
 use super::lost_creation;
 use super::orphans;
@@ -104,7 +105,7 @@ impl Responder {
             && shared.peer.is_mirror(link)
         {
             shared.peer.called_at = Some(cx.now.mono);
-            owner.has_discarded_copy = held.incoming.request.has_discarded_copy;
+            owner.has_discarded_copy = deleted_copies::has_any(cx, &held.incoming.request.discarded_copies);
             let id = confirmed.as_ref().map(|(id, _)| *id);
             if let Some((id, ends)) = confirmed {
                 owner.confirm(cx, shared, (id, partial), ends, held.incoming.request.rpo_ms.unwrap_or(0));
@@ -122,6 +123,9 @@ impl Responder {
     pub(super) fn serve(&mut self, cx: &mut Cx, shared: &mut Shared, role: &mut Role) {
         let link = cx.link;
         self.give_up_on_fenced(cx, shared, role);
+        if let Some(outcome) = self.cutting.as_mut().and_then(|it| it.cutter.finish(cx.image, cx.now.mono)) {
+            self.take_outcome(cx, shared, role, outcome);
+        }
         let awaits_permits = link.state == LinkState::Owning && !link.is_mirrored && shared.peer.is_mirror(link);
         if awaits_permits
             && link.terms.max_lag_ms.is_some()
@@ -230,9 +234,13 @@ impl Responder {
         let result = answer.take().unwrap_or_else(|| Err(none())).and_then(|response| response.cut.ok_or_else(none));
         let progress = cutting.cutter.answered(from, result, cx.image, cx.now.mono);
         cutting.asked.extend(ask(cx, progress.asks));
-        let Some(outcome) = progress.outcome else { return };
-        let Cutting { began, newest_topic_ms, step, for_request, .. } = *cutting;
-        self.cutting = None;
+        if let Some(outcome) = progress.outcome {
+            self.take_outcome(cx, shared, role, outcome);
+        }
+    }
+
+    fn take_outcome(&mut self, cx: &mut Cx, shared: &mut Shared, role: &mut Role, outcome: Result<Cut, CutError>) {
+        let Some(Cutting { began, newest_topic_ms, step, for_request, .. }) = self.cutting.take() else { return };
         if step == cx.link.step {
             let taken = outcome
                 .map_err(|error| error.to_string())
@@ -261,6 +269,9 @@ impl Responder {
     }
 
     pub(super) fn set_timers(&self, cx: &mut Cx) {
+        if let Some(deadline) = self.cutting.as_ref().and_then(|cutting| cutting.cutter.deadline()) {
+            cx.wake_at(deadline);
+        }
         if let Some(held) = &self.held {
             cx.wake_at(held.since + SYNC_HOLD_MS);
             cx.wake_at(held.since + CUT_PATIENCE_MS);

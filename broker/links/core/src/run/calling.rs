@@ -74,7 +74,8 @@ impl Caller {
             mirror.following.describe_catalog(cx, &mut request);
             request.confirmed = confirmation(shared);
             request.mark = marks::shown(cx);
-            request.has_discarded_copy = !deleted_copies::discarded_topics(cx.image, link, role.catalog()).is_empty();
+            let discarded = deleted_copies::discarded_topics(cx.image, link, role.catalog());
+            request.discarded_copies = discarded.iter().map(|topic| topic_id_bytes(topic.id)).collect();
             request.rpo_ms = shared.confirmed.map(|asked| asked.age(cx.now));
             let switch = shared.switches.running(SwitchKind::Switchover).filter(|_| is_taking_over);
             request.switchover = switch.map_or(0, |switch| switch.report.id);

@@ -9,7 +9,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::metadata::record::ConfigResource;
 use protocol::metadata::topics::Topic;
-use protocol::rpc::convert::topic_id_bytes;
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::{PurgeCopies, change_link_request::Change};
 use protocol::rpc::pb::link::v1::Catalog;
 use protocol::rpc::pb::links::v1::SwitchKind;
@@ -103,6 +103,12 @@ pub(super) fn discarded_topics<'a>(image: &'a MetadataImage, link: &Link, catalo
         Some(catalog) => split(topics, catalog).0,
         None => topics,
     }
+}
+
+/// Whether an owner has one of those topics, or can restore it. A mirror that has no catalog yet also names purged ones.
+pub(super) fn has_any(cx: &Cx, discarded: &[Bytes]) -> bool {
+    let mut topics = discarded.iter().filter_map(|id| cx.image.topics.get(topic_id(id).ok()?));
+    topics.any(|topic| (topic.is_live() || topic.is_restorable()) && cx.link.terms.selects_topic(&topic.name))
 }
 
 /// The problem of a mirror that has given up the records of such topics.

@@ -81,6 +81,25 @@ fn a_copy_that_was_discarded_for_room_is_reported_while_the_owner_can_restore_it
 }
 
 #[test]
+fn a_new_coordinator_of_the_mirror_raises_no_alarm_about_a_discarded_copy_that_the_owner_has_purged() {
+    let mut world = World::new();
+    // Topics are deleted at time 0, so `delete.grace.ms` is not over here.
+    (world.wall_origin, world.is_producing) = (0, false);
+    world.create(&terms()).unwrap();
+    world.run(3_000);
+    world.sites[0].cluster.delete(id(1));
+    world.run_until(5_000, is_kept);
+    world.sites[1].cluster.apply(Fact::TopicDiscarded(TopicDiscarded { topic: id(1) }));
+    world.sites[0].purge(&[topic_id_bytes(id(1))]);
+    world.run(4_000);
+    world.restart(1);
+    for _ in 0..20 {
+        world.run(50);
+        assert!(is_kept(&world) && world.problems(0).is_empty());
+    }
+}
+
+#[test]
 fn the_former_owner_keeps_and_reports_the_records_that_a_restored_copy_lacks() {
     let mut world = World::linked(&terms());
     world.stalled.insert(orders(0));
