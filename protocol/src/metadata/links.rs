@@ -6,6 +6,7 @@
 mod awaited;
 mod fold;
 mod legality;
+mod restores;
 mod rights;
 mod snapshot;
 #[cfg(test)]
@@ -13,7 +14,7 @@ mod tests;
 
 pub use awaited::AwaitedCoordinators;
 pub use rights::{LinkAccess, WiderRights, is_exempt};
-pub use snapshot::ForeignLogRestored;
+pub use snapshot::{ForeignLogRestored, SpentEpochsRestored};
 
 use super::features::Feature;
 use super::image::MetadataImage;
@@ -21,6 +22,7 @@ use super::topics::Topic;
 use crate::ids::{LeaderEpoch, LinkId, Millis, TopicId, TopicPartition};
 use crate::limits::LINK_EPOCH_GAP;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
+use std::sync::Arc;
 
 /// Names and prefixes. A pattern that ends in `*` matches every name that begins with the rest, and any other matches only itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -321,6 +323,8 @@ pub struct LinksImage {
     pub(super) topics_by_link: RedBlackTreeMapSync<LinkId, RedBlackTreeSetSync<TopicId>>,
     pub(super) foreign: RedBlackTreeMapSync<TopicPartition, ForeignLog>,
     pub(super) chosen: RedBlackTreeMapSync<TopicId, RedBlackTreeSetSync<String>>,
+    /// Of the latest purged topics with foreign batches, oldest first. A link can create one again under the same id.
+    pub(super) spent_epochs: Arc<Vec<SpentEpochsRestored>>,
 }
 
 impl LinksImage {

@@ -62,6 +62,7 @@ fn source(name: &str, epochs: &[u32]) -> Change {
         topic_id: topic_id_bytes(AT.topic),
         name: name.to_owned(),
         source_epochs: epochs.to_vec(),
+        restored_below: Vec::new(),
         configs: vec![wire::ConfigEntry { key: "retention.ms".to_owned(), value: "-1".to_owned() }],
     })
 }
@@ -153,6 +154,22 @@ fn a_mirror_topic_has_the_id_of_the_source_and_epochs_far_above_it() {
 }
 
 #[test]
+fn a_mirror_keeps_the_restored_epochs_of_its_source_unless_that_has_another_log() {
+    let mut world = linked(LinkState::Mirroring);
+    for (epoch, restored_below, expected) in [
+        (5, vec![3, 4], [3, 4]),
+        (5, vec![], [3, 4]),
+        (3, vec![], [3, 0]),
+        (5, vec![0, u32::MAX, 1], [3, 5 + LINK_EPOCH_GAP]),
+    ] {
+        let Change::MirrorTopic(topic) = source("shop.orders", &[epoch; 2]) else { unreachable!() };
+        change(&mut world, Change::MirrorTopic(wire::MirrorTopic { restored_below, ..topic }));
+        let found = |partition| world.image.links.foreign_log(TopicPartition { partition, ..AT }).restored_below.0;
+        assert_eq!([0, 1].map(found), expected);
+    }
+}
+
+#[test]
 fn a_link_never_adopts_a_local_topic_by_name_or_by_id() {
     let mut world = unlinked();
     let local = world.topic("shop.local", 1, 3, &[]).topic;
@@ -180,12 +197,14 @@ fn a_topic_that_the_source_restores_returns_to_the_mirror() {
         change(&mut world, source(name, &[6]));
         assert!(is_mirrored_as(&world, name) && world.image.links.foreign_log(AT).rewinds() == 1, "{name}");
     }
+    let last_epoch = world.partition(AT).leader_epoch;
     change(&mut world, deletion);
     world.apply(vec![Fact::TopicDiscarded(TopicDiscarded { topic: AT.topic })]);
     change(&mut world, source("shop.orders", &[7]));
     assert!(world.image.topics.get(AT.topic).is_none(), "brokers first see that the old one is gone");
     change(&mut world, source("shop.orders", &[7]));
     assert!(is_mirrored_as(&world, "shop.orders") && world.image.links.foreign_log(AT).rewinds() == 0);
+    assert!(world.partition(AT).leader_epoch > last_epoch, "it has the same id, so no epoch may repeat");
 }
 
 #[test]
@@ -492,7 +511,11 @@ fn only_after_a_recovery_does_an_owner_raise_its_epochs_or_await_anything() {
     let mut awaiting = link(LinkState::Owning, 2);
     awaiting.awaited.groups = vec![true];
     let changes = [
-        Change::RestoreEpochs(wire::RestoreEpochs { topic_id: topic_id.clone(), own_from: vec![own_from; 2] }),
+        Change::RestoreEpochs(wire::RestoreEpochs {
+            topic_id: topic_id.clone(),
+            own_from: vec![own_from; 2],
+            restored_below: vec![0],
+        }),
         Change::AwaitPartitions(wire::AwaitPartitions { topic_id, partitions: vec![0], is_waiting: true }),
         Change::Set((&awaiting).into()),
     ];

@@ -3,15 +3,16 @@
 //! A link's topics are live, and selected by its terms. Only a linked partition waits. Every change of a [`ForeignLog`] raises the
 //! partition epoch, so an ISR change that was proposed before it is refused. `own_from` never falls, and never exceeds the leader epoch.
 
-use super::{ForeignLog, Link, LinksImage, Terms};
+use super::{ForeignLog, Link, LinksImage, SpentEpochsRestored, Terms};
 use crate::ids::{LeaderEpoch, LinkId, TopicId, TopicPartition};
-use crate::limits::{LINK_EPOCH_CHOICES, RECOVERY_GAP};
+use crate::limits::{LINK_EPOCH_CHOICES, PURGED_COPIES_MAX, RECOVERY_GAP};
 use crate::metadata::delta::Delta;
 use crate::metadata::features::Feature;
 use crate::metadata::image::MetadataImage;
-use crate::metadata::record::{ConfigChosen, EpochsRaised, PartitionsRewound, PartitionsWaiting};
+use crate::metadata::record::{ConfigChosen, EpochsRaised, PartitionsRewound, PartitionsWaiting, RestoreMirrored};
 use crate::metadata::recovery::epoch_floor;
 use crate::metadata::topics::{Partition, Topic};
+use std::sync::Arc;
 
 impl LinksImage {
     /// Returns whether that is new.
@@ -106,6 +107,17 @@ impl MetadataImage {
 
     /// For a topic that is about to be purged.
     pub(in crate::metadata) fn forget_foreign_logs(&mut self, topic: TopicId, delta: &mut Delta) {
+        let spent_by = |at: TopicPartition| {
+            let own_from = self.links.foreign.get(&at)?.own_from;
+            Some(self.topics.partition(at)?.leader_epoch.next().0.saturating_sub(own_from.0))
+        };
+        let most = self.partitions_of(topic).into_iter().filter_map(spent_by).max();
+        if let Some(count) = most.filter(|_| self.cluster.allows(Feature::DistinctEpochs)) {
+            let all = Arc::make_mut(&mut self.links.spent_epochs);
+            all.retain(|spent| spent.topic != topic);
+            all.push(SpentEpochsRestored { topic, count });
+            all.drain(..all.len().saturating_sub(PURGED_COPIES_MAX));
+        }
         for at in self.partitions_of(topic) {
             delta.links |= self.links.foreign.remove_mut(&at);
         }
@@ -136,16 +148,26 @@ impl MetadataImage {
         // If a recovery has lost this raise, the logs have the epochs that followed it.
         let is_repeated = self.links.of_topic(fact.topic).is_some_and(|link| link.is_unchecked);
         let skipped = self.skipped_epochs(fact.topic) + if is_repeated { RECOVERY_GAP } else { 0 };
+        let spent = self.links.spent_epochs.iter().find(|of| of.topic == fact.topic).map_or(0, |of| of.count);
         for raised in &fact.partitions {
             self.change_foreign(
                 TopicPartition { topic: fact.topic, partition: raised.partition },
                 delta,
                 |partition, log| {
+                    // A new copy may have had an earlier life here, of whose end some broker has yet to hear.
+                    let skipped = if log.own_from.0 == 0 { skipped.saturating_add(spent) } else { skipped };
                     partition.leader_epoch =
-                        partition.leader_epoch.next().max(LeaderEpoch(raised.own_from.0 + skipped));
+                        partition.leader_epoch.next().max(LeaderEpoch(raised.own_from.0.saturating_add(skipped)));
                     log.own_from = raised.own_from;
                 },
             );
+        }
+    }
+
+    pub(in crate::metadata) fn fold_mirrored_restore(&mut self, fact: &RestoreMirrored, delta: &mut Delta) {
+        for (partition, epoch) in (0..).zip(&fact.restored_below) {
+            let at = TopicPartition { topic: fact.topic, partition };
+            self.change_foreign(at, delta, |_, log| log.restored_below = *epoch);
         }
     }
 

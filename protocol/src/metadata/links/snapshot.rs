@@ -1,10 +1,12 @@
 //! The part of a snapshot that is about links. It follows the topics, and is absent from a cluster that has never had a link.
 
 use super::{ForeignLog, Link, LinksImage};
-use crate::ids::TopicPartition;
+use crate::ids::{TopicId, TopicPartition};
+use crate::limits::PURGED_COPIES_MAX;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::legality::{Verdict, ensure};
 use crate::metadata::record::{ConfigChosen, TopicLinked};
+use std::sync::Arc;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
@@ -13,12 +15,20 @@ pub struct ForeignLogRestored {
     pub log: ForeignLog,
 }
 
+/// The most leader epochs, from `own_from` on, that any partition of a purged topic has had.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct SpentEpochsRestored {
+    pub topic: TopicId,
+    pub count: u32,
+}
+
 impl LinksImage {
     /// What a snapshot has to store, in the order in which it is restored.
     pub(in crate::metadata) fn stored_parts(
         &self,
     ) -> (impl Iterator<Item = Link>, impl Iterator<Item = TopicLinked>, impl Iterator<Item = ForeignLogRestored>) {
-        let Self { links, link_by_topic, foreign, topics_by_link: _, chosen: _ } = self;
+        let Self { links, link_by_topic, foreign, topics_by_link: _, chosen: _, spent_epochs: _ } = self;
         (
             links.values().cloned(),
             link_by_topic.iter().map(|(topic, link)| TopicLinked { topic: *topic, link: Some(*link) }),
@@ -31,6 +41,17 @@ impl LinksImage {
         self.chosen
             .iter()
             .flat_map(|(topic, keys)| keys.iter().map(move |key| ConfigChosen { topic: *topic, key: key.clone() }))
+    }
+
+    pub(in crate::metadata) fn stored_spent_epochs(&self) -> impl Iterator<Item = SpentEpochsRestored> {
+        self.spent_epochs.iter().copied()
+    }
+
+    pub(in crate::metadata) fn restore_spent_epochs(&mut self, fact: SpentEpochsRestored) -> Verdict {
+        let is_first = self.spent_epochs.iter().all(|spent| spent.topic != fact.topic);
+        ensure(is_first && self.spent_epochs.len() < PURGED_COPIES_MAX, || format!("{fact:?}"))?;
+        Arc::make_mut(&mut self.spent_epochs).push(fact);
+        Ok(())
     }
 }
 

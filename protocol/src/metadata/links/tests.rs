@@ -183,6 +183,7 @@ fn a_deleted_topic_leaves_its_link_and_keeps_its_foreign_log_until_it_is_purged(
     assert_eq!(decode(encode(&deleted)).as_ref(), Ok(&deleted));
     let purged = applied(&deleted, &[Fact::TopicPurged(TopicPurged { topic: AT.topic })]).0;
     assert_eq!(purged.links.foreign_log(AT), ForeignLog::default());
+    assert_eq!(decode(encode(&purged)).as_ref(), Ok(&purged));
 }
 
 #[test]

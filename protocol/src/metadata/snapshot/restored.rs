@@ -11,7 +11,7 @@ use super::super::events::Event;
 use super::super::former_readers::FormerReaders;
 use super::super::image::MetadataImage;
 use super::super::legality::{Verdict, check_lists, ensure};
-use super::super::links::{ForeignLogRestored, Link};
+use super::super::links::{ForeignLogRestored, Link, SpentEpochsRestored};
 use super::super::record::{
     BrokerRef, ConfigChosen, ConfigResource, ConfigSet, DataCentreLost, FactTooNew, GroupConfigChanged,
     ListenersAnnounced, METADATA_VERSION_MAX, METADATA_VERSION_MIN, PartitionReplicationChanged, ProducerPrefixChosen,
@@ -84,6 +84,8 @@ pub enum Restored {
     CopyRestored(DeletedCopy),
     /// One of the latest anchors of the backup.
     AnchorRestored(Anchor),
+    /// One of the latest purged topics with foreign batches.
+    SpentEpochsRestored(SpentEpochsRestored),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -201,6 +203,7 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
         .chain(linked.map(Restored::LinkedTopicRestored))
         .chain(foreign.map(Restored::ForeignLogRestored))
         .chain(image.links.stored_choices().map(Restored::ChoiceRestored))
+        .chain(image.links.stored_spent_epochs().map(Restored::SpentEpochsRestored))
         .chain(prefix)
         .chain(of_backup(backup))
         .chain(events.iter().cloned().map(Restored::EventRestored))
@@ -318,6 +321,7 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
         Restored::TermRestored(f) => image.backup.restore_term(f),
         Restored::TenureRestored(f) => image.backup.restore_tenure(f),
         Restored::AnchorRestored(f) => image.backup.restore_anchor(f),
+        Restored::SpentEpochsRestored(f) => image.links.restore_spent_epochs(f),
         Restored::ReadersRestored(f) => image.restore_readers(f),
         Restored::CopyRestored(f) => image.restore_copy(f),
         Restored::RestoreRestored(f) => image.backup.restore_restore(f),

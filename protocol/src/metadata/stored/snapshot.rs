@@ -19,6 +19,7 @@ use crate::metadata::cluster::ClusterImage;
 use crate::metadata::deleted_copies::DeletedCopy;
 use crate::metadata::envelope::kinds;
 use crate::metadata::features::Feature;
+use crate::metadata::links::SpentEpochsRestored;
 use crate::metadata::snapshot::{
     AncestorsRestored, LosslessRestored, PartitionsRestored, RecoveryRestored, Restored, SnapshotBegan, SnapshotEnded,
 };
@@ -59,6 +60,7 @@ kinds! { pub Restored, values need feature_of_value;
     1029 ReadersRestored [1: FormerReadersV1, FormerReaders];
     1030 CopyRestored [1: DeletedCopyV1, KeptCopies];
     1031 AnchorRestored [1: AnchorV1, Tenures];
+    1032 SpentEpochsRestored [1: SpentEpochsRestoredV1, DistinctEpochs];
 }
 
 fn feature_of_value(fact: &Restored) -> Option<Feature> {
@@ -89,6 +91,8 @@ stored_structs! {
     struct LosslessRestoredV1 for LosslessRestored { since: u32 }
 
     struct AncestorsRestoredV1 for AncestorsRestored { incarnations: Vec<u64> }
+
+    struct SpentEpochsRestoredV1 for SpentEpochsRestored { topic: Uuid, count: u32 }
 
     /// `ListenersRestored` stores the named listeners.
     struct BrokerV1 for Broker {

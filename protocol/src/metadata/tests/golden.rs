@@ -9,6 +9,7 @@ use crate::metadata::deleted_copies::DeletedCopy;
 use crate::metadata::envelope::{Envelope, FactError};
 use crate::metadata::events::Event;
 use crate::metadata::former_readers::FormerReaders;
+use crate::metadata::links::SpentEpochsRestored;
 use crate::metadata::record::*;
 use crate::metadata::snapshot::*;
 use crate::metadata::survival::{Degraded, Goal, Protection};
@@ -140,7 +141,7 @@ fn facts() -> Vec<Fact> {
     .chain(links::facts())
     .chain(backup::facts())
     .chain([Fact::EventRecorded(event()), Fact::ConfigChosen(links::chosen()), Fact::TenureBegan(backup::TENURE)])
-    .chain([Fact::BackupAnchored(backup::ANCHOR)])
+    .chain([Fact::BackupAnchored(backup::ANCHOR), Fact::RestoreMirrored(links::mirrored_restore())])
     .collect()
 }
 
@@ -284,6 +285,7 @@ fn restored() -> Vec<Restored> {
     .chain([Restored::AncestorsRestored(AncestorsRestored { incarnations: vec![300] })])
     .chain([Restored::TenureRestored(backup::TENURE), Restored::ReadersRestored(former_readers())])
     .chain([Restored::CopyRestored(DeletedCopy { topic: topic() }), Restored::AnchorRestored(backup::ANCHOR)])
+    .chain([Restored::SpentEpochsRestored(SpentEpochsRestored { topic: topic(), count: 300 })])
     .collect()
 }
 
@@ -386,7 +388,7 @@ fn an_unknown_kind_halts_with_a_message_that_says_so() {
         assert!(text.contains("must be upgraded"), "{text}");
     }
     let error = Restored::from_envelope(&Fact::TopicPurged(TopicPurged { topic: topic() }).to_envelope());
-    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_031, .. })), "{error:?}");
+    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_032, .. })), "{error:?}");
 }
 
 #[test]
