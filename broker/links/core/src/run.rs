@@ -22,6 +22,7 @@ mod importer;
 mod inventory;
 mod late_imports;
 pub(crate) mod lost_creation;
+mod lost_cut;
 mod lost_rewinds;
 mod marks;
 mod mirror;

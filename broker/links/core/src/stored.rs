@@ -62,6 +62,12 @@ pub(crate) struct Memo {
     /// The owner's brokers that may not have it there, as last heard.
     #[prost(uint32, repeated, tag = "16")]
     pub(crate) unaware_at_owner: Vec<u32>,
+    /// The incarnation here whose losses have been counted. A topic that vanishes after that was purged.
+    #[prost(uint64, optional, tag = "17")]
+    pub(crate) compared_incarnation: Option<u64>,
+    /// `__links` has lost the cut for which partitions wait.
+    #[prost(bool, tag = "18")]
+    pub(crate) has_lost_cut: bool,
     #[prost(message, optional, tag = "20")]
     pub(crate) fence_wait: Option<FenceWait>,
     #[prost(message, repeated, tag = "30")]
@@ -255,6 +261,9 @@ pub(crate) struct Switch {
     /// The step of the closed link at which the mirror has confirmed the last cut. 0: it has not.
     #[prost(uint64, tag = "6")]
     pub(crate) handed_step: u64,
+    /// The operator lets what waits for this failover go on without its cut, which is lost.
+    #[prost(bool, tag = "7")]
+    pub(crate) gives_up_cut: bool,
 }
 
 /// Where the logs of a topic began at the source.

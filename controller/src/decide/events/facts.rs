@@ -174,6 +174,9 @@ fn link_set(out: &mut Decisions, old: Option<&Link>, new: &Link) {
         (_, Closed) => ("link-switchover", false, "all transactions have ended, so writes stop here"),
         // A switch of either kind that a recovery has lost is made again. The next state has its event.
         (_, Stopping) if new.is_unchecked => return,
+        (_, Mirroring) if new.is_unchecked => {
+            ("link-switchover", false, "a recovery had lost that this cluster is the mirror")
+        }
         (Some(TakingOver), Stopping) => {
             ("link-switchover", false, "copying stops: the owner has handed over, or a failover ended the wait")
         }

@@ -86,6 +86,8 @@ pub(super) struct Operator {
     switches_over: Option<(Incident, Millis)>,
     /// When a paused link should go on.
     resumes_at: Millis,
+    /// A recovery of this cluster has lost a rewind.
+    pub(super) has_lost_rewind: [bool; 2],
     /// What each cluster has last said about the link, and when.
     pub(super) described: [Option<(Millis, LinkDescription)>; 2],
 }
@@ -324,7 +326,7 @@ impl Pair {
         let mut partitions = description.topic_status.iter().flat_map(|topic| &topic.partitions);
         let has_diverged = partitions.any(|partition| partition.state() == CopyState::Diverged);
         if description.problems.iter().any(|problem| problem.kind == "link-no-owner") {
-            self.choose_owner();
+            self.take_link_back();
         }
         self.operator.described[side] = Some((self.now, description));
         if has_diverged && self.state(side) == Some(LinkState::Mirroring) {
@@ -332,17 +334,15 @@ impl Pair {
         }
     }
 
-    /// A recovery has fenced one cluster in the middle of a switchover. The operator fails over in the other, or in the last owner.
-    fn choose_owner(&mut self) {
+    /// A cluster that has lost a rewind refuses to complete its switchover. The operator fails over in the last owner.
+    fn take_link_back(&mut self) {
         let owner = self.laws.owner();
-        let side = match [owner, owner.other()].map(|side| self.state(side)) {
-            _ if !self.laws.tally.seen.contains_key(&Sometimes::RecoveryLostLinkChange) => return,
-            [Some(LinkState::Fenced | LinkState::Mirroring), Some(LinkState::Fenced)] => owner,
-            [Some(LinkState::Fenced), Some(LinkState::Mirroring | LinkState::TakingOver)] => owner.other(),
-            _ => return,
-        };
-        self.laws.failover_asked(side, None);
-        self.switch(side, SwitchKind::Failover, false);
+        let states = [owner, owner.other()].map(|side| self.state(side));
+        if self.operator.has_lost_rewind[owner.other()] && states == [LinkState::Mirroring, LinkState::Fenced].map(Some)
+        {
+            self.laws.failover_asked(owner, None);
+            self.switch(owner, SwitchKind::Failover, false);
+        }
     }
 
     /// The controllers of a cluster have changed the link.

@@ -12,11 +12,11 @@ use protocol::rpc::pb::cuts::v1::{Cut, GroupOffsets};
 use super::importer::Importer;
 use super::problems::first_of;
 use super::shared::Shared;
-use super::witness;
+use super::{lost_cut, witness};
 use crate::catalog::selects_more;
 use crate::context::{Cx, topics_of};
 
-fn names(awaited: &AwaitedCoordinators) -> Option<String> {
+pub(super) fn names(awaited: &AwaitedCoordinators) -> Option<String> {
     let lists = [(OFFSETS_TOPIC, &awaited.groups), (TRANSACTIONS_TOPIC, &awaited.transactions)];
     let mut names = lists.into_iter().flat_map(|(topic, list)| {
         (0..list.len()).filter(move |number| list[*number]).map(move |number| format!("{topic}/{number}"))
@@ -86,10 +86,10 @@ pub(super) fn advance(cx: &mut Cx, shared: &mut Shared, running: &mut Option<Imp
     importer.advance(cx, shared);
 }
 
-/// The link without the coordinators that have their share now, if there are any. Without the cut, those of groups never have.
+/// The link without the coordinators that have their share now, if there are any. Without the cut, that takes `--keep-all`.
 pub(super) fn released(link: &Link, shared: &Shared, importer: &Importer) -> Option<Link> {
     let mut awaited = link.awaited.combine(&importer.silent()?, |is_awaited, is_silent| is_awaited && is_silent);
-    if shared.cut.is_none() {
+    if shared.cut.is_none() && !lost_cut::is_given_up(shared, link) {
         awaited.groups.clone_from(&link.awaited.groups);
     }
     (awaited != link.awaited).then(|| Link { awaited, ..link.clone() })

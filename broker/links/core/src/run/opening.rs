@@ -23,7 +23,7 @@ use super::problems::first_of;
 use super::repairs::{rewind, wait};
 use super::shared::Shared;
 use super::switches::add_outcomes;
-use super::{is_kafka, late_imports, lost_rewinds, witness};
+use super::{is_kafka, late_imports, lost_cut, lost_rewinds, witness};
 use crate::context::{Cx, name_of, partitions_of};
 use crate::effects::Now;
 use crate::limits::{OFFLINE_PATIENCE_MS, POLL_MS, ROUND_MS};
@@ -239,7 +239,11 @@ impl OfflinePartitions {
             let all = partitions_of(image, link.id).map(|(at, _)| at);
             let waiting: Vec<_> = all.filter(|at| image.links.foreign_log(*at).is_waiting).collect();
             self.waiting = waiting.first().map(|first| (waiting.len(), *first));
-            if waiting.is_empty() && !link.awaited.is_empty() {
+            if waiting.is_empty() && std::mem::take(&mut shared.memo.has_lost_cut) {
+                shared.save_memo(cx);
+            }
+            let lacks_cut = shared.memo.has_lost_cut && !lost_cut::is_given_up(shared, link);
+            if lacks_cut || (waiting.is_empty() && !link.awaited.is_empty()) {
                 self.passes.next_at = cx.now.mono + ROUND_MS / 2;
                 return;
             }

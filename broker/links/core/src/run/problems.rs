@@ -17,7 +17,7 @@ use super::role::Role;
 use super::shared::Shared;
 use super::switch_progress::awaited;
 use super::tombstones::is_unmended;
-use super::{claims, deleted_copies, is_kafka, partial_cuts, recovery_losses};
+use super::{claims, deleted_copies, is_kafka, lost_cut, partial_cuts, recovery_losses};
 use crate::catalog::findings::ACCESS_WIDER;
 use crate::catalog::suspension;
 use crate::context::{Cx, Trouble, is_refusal, name_of, numbered, seconds, since_wall, topics_of};
@@ -152,11 +152,7 @@ pub(super) fn problems(
         of_copies(shared, mirror, faults, &mut list, image, now);
     }
     if let Some(message) = late_imports::summary(&link.awaited) {
-        let cure = match shared.cut.is_none() && !link.awaited.groups.is_empty() {
-            true => "the cut is gone; `seawall link delete {} --force` lets its groups go on from older offsets",
-            false => "bring its replicas back; it then follows by itself",
-        };
-        list.add("link-partitions-waiting", true, message, cure);
+        list.add("link-partitions-waiting", true, message, &lost_cut::cure(shared, role, image, link));
     }
     if role.owner().is_some_and(|owner| owner.has_discarded_copy) {
         let message = "the mirror has discarded its copy of a deleted topic that can be restored here";
@@ -362,14 +358,14 @@ fn of_state(shared: &Shared, role: &Role, list: &mut List, image: &MetadataImage
         _ => {}
     }
     let is_ownerless = !claims(link.state) && shared.peer.end.as_ref().is_some_and(|theirs| !claims(theirs.state));
-    if is_ownerless && has_lasted && shared.peer.is_present(now) {
+    if is_ownerless && shared.handed_turn(link).is_none() && has_lasted && shared.peer.is_present(now) {
         let cure = "`seawall link failover {}` in the cluster that is to take writes";
         list.add("link-no-owner", true, "neither cluster is the owner", cure);
     }
     if let Some((count, first)) = role.waiting() {
         let message =
             format!("{} was offline in the failover, and serves nobody", first_of(&name_of(image, first), count));
-        list.add("link-partitions-waiting", true, message, "bring its replicas back; it then follows by itself");
+        list.add("link-partitions-waiting", true, message, &lost_cut::cure(shared, role, image, link));
     }
 }
 

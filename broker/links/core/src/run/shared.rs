@@ -81,6 +81,7 @@ impl Shared {
         }
         if link.state.copies() {
             widen_fence(&mut self.memo, link.terms.max_lag_ms);
+            self.memo.has_lost_cut = false;
         }
         if link.is_mirrored || link.state == LinkState::Mirroring {
             self.memo.disputed_turn = 0;

@@ -17,7 +17,7 @@ use super::role::Role;
 use super::shared::Shared;
 use super::switches::{add_ends, add_outcomes, new_switch, wrong_state};
 use super::tombstones::deleted_keys;
-use super::{claims, deleted_copies, inventory, is_kafka, orphans};
+use super::{claims, deleted_copies, inventory, is_kafka, lost_cut, orphans};
 use crate::catalog::suspension;
 use crate::context::{Cx, name_of, numbered, partitions_of, seconds, topics_of};
 use crate::effects::RequestId;
@@ -63,7 +63,9 @@ pub(super) fn switch(
         cx.out.reply(id, Ok(Response::Switch(SwitchLinkResponse { report: Some(switch.report.clone()) })));
         return Ok(());
     }
-    if let Some(report) = stop_waiting(cx, shared, role, request) {
+    if let Some(report) =
+        stop_waiting(cx, shared, role, request).or_else(|| lost_cut::give_up(cx, shared, role, request))
+    {
         cx.out.reply(id, Ok(Response::Switch(SwitchLinkResponse { report: Some(report) })));
         return Ok(());
     }

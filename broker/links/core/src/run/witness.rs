@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::metadata::features::Feature;
-use protocol::metadata::links::{AwaitedCoordinators, Link, LinkState};
+use protocol::metadata::links::{AwaitedCoordinators, Link, LinkAccess, LinkState};
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::{self as wire, change_link_request::Change};
@@ -17,12 +17,13 @@ use std::collections::BTreeMap;
 use super::copying::rewinds;
 use super::recovery_losses::report;
 use super::repairs::wait;
-use super::{claims, is_kafka, lost_rewinds};
+use super::{claims, is_kafka, lost_cut, lost_rewinds};
+use crate::catalog::suspension;
 use crate::context::{Cx, numbered, topics_of};
 use crate::lane::Lane;
 use crate::limits::{DELETED_TOPICS_MAX, UNHEARD_DELETIONS_MAX};
 use crate::store::{Kind, key};
-use crate::stored::{Memo, Switch, Witness, WitnessedTopic};
+use crate::stored::{Head, Memo, Switch, Witness, WitnessedTopic};
 
 fn stored(cx: &Cx) -> Option<Witness> {
     cx.store.get(&key(Kind::Witness, cx.link.id, &[]))
@@ -68,9 +69,7 @@ pub(crate) fn note(cx: &mut Cx) {
     let is_deleted = |id| image.topics.get(id).map_or(!link.state.copies(), |topic| !topic.is_live());
     let mut deleted = stored_topics(cx);
     deleted.retain(|(id, row)| is_deleted(*id) && link.terms.selects_topic(&row.name));
-    for (id, row) in &mut deleted {
-        // Within one incarnation, only a purge makes a topic vanish.
-        row.is_lost |= row.deleted_wall.is_none() && old.incarnation != incarnation && image.topics.get(*id).is_none();
+    for (_, row) in &mut deleted {
         row.deleted_wall.get_or_insert(cx.now.wall);
     }
     deleted.sort_by_key(|(_, row)| row.deleted_wall);
@@ -168,6 +167,13 @@ pub(super) fn has_had(cx: &Cx, topic: TopicId) -> bool {
 
 /// Reports what a recovery has lost of a link, and makes a lost switch again. Returns whether the link may run.
 pub(crate) fn roll_forward(cx: &mut Cx, lane: &mut Lane) -> bool {
+    if has_lost_opening(cx) {
+        // Otherwise they would count as released.
+        note_awaited(cx, &cx.link.awaited);
+        if !lost_cut::is_still_right(cx) {
+            lost_cut::note(cx);
+        }
+    }
     let witness = stored(cx).filter(|witness| witness.incarnation != cx.image.cluster.incarnation);
     let witness = witness.map(|witness| with_ordered_failover(cx, witness));
     if witness.is_none() && !cx.link.is_unchecked {
@@ -178,7 +184,6 @@ pub(crate) fn roll_forward(cx: &mut Cx, lane: &mut Lane) -> bool {
         let mut changes = Vec::new();
         if let Some(witness) = &witness {
             note_losses(cx, witness);
-            note_deletions(cx);
             changes = [lost_rewinds::lost_epochs(cx), lost_waits(cx, witness)].concat();
         } else if cx.store.was_deleted(cx.link.id) && stored(cx).is_none() {
             // The witness goes only once a deletion has taken effect.
@@ -194,6 +199,21 @@ pub(crate) fn roll_forward(cx: &mut Cx, lane: &mut Lane) -> bool {
     }
     lane.set_timers(cx);
     false
+}
+
+/// Whether partitions or coordinators wait for a failover whose last records `__links` lacks.
+fn has_lost_opening(cx: &Cx) -> bool {
+    let (image, link) = (cx.image, cx.link);
+    let is_lost = match stored(cx) {
+        _ if !image.cluster.allows(Feature::LinkInventory) => false,
+        _ if link.state.copies() || link.state == LinkState::Stopping => false,
+        // There is no witness either just after the upgrade.
+        None => !link.awaited.is_empty() || cx.store.get::<Head>(&key(Kind::Head, link.id, &[])).is_none(),
+        Some(old) if old.turn == link.turn => link.state.owns() && old.claims && !old.has_opened,
+        Some(old) => old.turn < link.turn && (link.state.owns() || !(old.claims || old.is_fenced)),
+    };
+    let has_waiting = |topic| image.outline(topic).first_waiting.is_some();
+    is_lost && (!link.awaited.is_empty() || image.links.topics_of(link.id).any(has_waiting))
 }
 
 /// A failover counts as begun once it is stored. If the link ran as a fenced one first, it would drop its cut and the wait for the bound.
@@ -262,6 +282,7 @@ fn next_record(cx: &Cx, witness: &Witness) -> Option<Link> {
             let (is_mirrored, holds_back) = (witness.is_mirrored, !is_kafka(link));
             return Some(Link { state: LinkState::Owning, is_mirrored, holds_back, ..link.clone() });
         }
+        LinkState::Fenced if is_mirror_of_switchover(cx, witness) => return Some(as_mirror(cx, witness.turn)),
         _ if link.turn == witness.turn => {
             // The mirror relies on this cluster's needing permits, and on its bound.
             let needs_permits = link.state.owns() && witness.is_mirrored && witness.step > link.step;
@@ -280,12 +301,39 @@ fn next_record(cx: &Cx, witness: &Witness) -> Option<Link> {
     Some(Link { state, turn, is_mirrored: false, ..link.clone() })
 }
 
-/// The controllers purge deleted topics as soon as the link is checked. Without this note, they would then count as lost.
-fn note_deletions(cx: &mut Cx) {
+/// Whether this cluster was the mirror, and its last switch a switchover in either direction. The new owner opens only if both copy.
+///
+/// The one that takes over would open without comparing its logs again, so it stays fenced if it has lost a topic or a rewind.
+fn is_mirror_of_switchover(cx: &Cx, witness: &Witness) -> bool {
+    let Some(switch) = cx.store.get::<Switch>(&key(Kind::Switch, cx.link.id, &[])) else { return false };
+    let is_intact = |(id, row): &(TopicId, WitnessedTopic)| {
+        let has_rewinds = |topic: &Topic| rewinds(cx.image, *id, topic.partitions.len()) >= row.rewinds;
+        row.deleted_wall.is_some() || cx.image.topics.get(*id).is_some_and(has_rewinds)
+    };
+    !witness.claims
+        && !witness.is_fenced
+        && switch.report.kind() == SwitchKind::Switchover
+        && (switch.is_giving || stored_topics(cx).iter().all(is_intact))
+}
+
+/// Its ACLs may be as old as the image, so it copies no records before it has the owner's.
+fn as_mirror(cx: &Cx, turn: u64) -> Link {
+    let access = suspension::carried_on(cx.image, cx.link);
+    let access = suspension::of_new_mirror(cx.image, LinkAccess { awaits_acls: access.is_guarded, ..access });
+    Link { state: LinkState::Mirroring, turn, access, awaited: AwaitedCoordinators::default(), ..cx.link.clone() }
+}
+
+/// Marks the topics that the image lacks as lost. That holds only until the link is checked, because the controllers then purge again.
+///
+/// A link that has left Kafka is never unchecked. It has no mirror to tell, and brokers report the logs of any lost topic.
+fn note_lost_topics(cx: &mut Cx) {
+    if is_kafka(cx.link) && cx.link.state.owns() && !cx.link.is_unchecked {
+        return;
+    }
     for (id, row) in stored_topics(cx) {
-        if row.deleted_wall.is_none() && cx.image.topics.get(id).is_some_and(|topic| !topic.is_live()) {
+        if row.deleted_wall.is_none() && cx.image.topics.get(id).is_none() {
             let key = topic_key(cx, id);
-            cx.store.put(cx.out, key, &WitnessedTopic { deleted_wall: Some(cx.now.wall), ..row });
+            cx.store.put(cx.out, key, &WitnessedTopic { is_lost: true, ..row });
         }
     }
 }
@@ -297,7 +345,8 @@ fn note_losses(cx: &mut Cx, witness: &Witness) {
         cx.store.put(cx.out, switch_key, &Switch { handed_step: 0, ..switch });
     }
     let (mut memo, incarnation) = (cx.store.get::<Memo>(&memo_key).unwrap_or_default(), cx.image.cluster.incarnation);
-    if memo.own_recovery.as_ref().is_none_or(|known| known.incarnation != incarnation) {
+    if memo.compared_incarnation.replace(incarnation) != Some(incarnation) {
+        note_lost_topics(cx);
         report(&mut memo.own_recovery, incarnation, cx.now, losses(cx, witness));
         cx.store.put(cx.out, memo_key, &memo);
     }
@@ -316,7 +365,7 @@ fn losses(cx: &Cx, witness: &Witness) -> Vec<String> {
     };
     for (id, old) in stored_topics(cx).into_iter().filter(|(_, old)| old.deleted_wall.is_none()) {
         match cx.image.topics.get(id) {
-            None => losses.push(format!("topic {}", old.name)),
+            None => losses.extend(old.is_lost.then(|| format!("topic {}", old.name))),
             Some(topic) if rewinds(cx.image, id, topic.partitions.len()) < old.rewinds => {
                 let lost = old.rewinds - rewinds(cx.image, id, topic.partitions.len());
                 let fate = if numbered(topic).map(|(at, _)| repeated(at)).sum::<u64>() >= lost {

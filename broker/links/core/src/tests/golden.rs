@@ -100,7 +100,15 @@ fn a_switch() {
         warnings: vec!["w".to_owned()],
         is_at_cut: false,
     };
-    let switch = Switch { report, keeps_all: true, uses_cut: true, is_planned: true, is_giving: true, handed_step: 12 };
+    let switch = Switch {
+        report,
+        keeps_all: true,
+        uses_cut: true,
+        is_planned: true,
+        is_giving: true,
+        handed_step: 12,
+        gives_up_cut: false,
+    };
     let value = "01 0a3f 090201000000000000 1002 1803 220173 2801 320166 3804 4005 4806 5001 5807 6008 6809 700a 780b \
                  820111 0a0174 1001 1802 2003 2804 3005 3801 4001 8a010177 \
                  1001 1801 2001 2801 300c";
@@ -240,7 +248,7 @@ fn a_head_that_knows_the_newest_topic() {
 #[test]
 fn the_rows_that_outlast_a_recovery() {
     use protocol::rpc::pb::admin::v1::{AwaitedCoordinators, PartitionRewind, RestoreEpochs};
-    let epochs = RestoreEpochs { topic_id: bytes("T"), own_from: vec![3] };
+    let epochs = RestoreEpochs { topic_id: bytes("T"), own_from: vec![3], restored_below: Vec::new() };
     check(key(Kind::WitnessedEpochs, link(), &[1; 16]), epochs, record("0a L T", "01 0a10 T 120103"));
     let awaited = AwaitedCoordinators { groups: vec![false, true], transactions: vec![true] };
     check(key(Kind::WitnessedCoordinators, link(), &[]), awaited, record("0b L", "01 0a020001 120101"));
@@ -277,6 +285,14 @@ fn a_head_with_a_rewound_topic() {
 fn a_memo_of_the_brokers_that_have_stored_the_link() {
     let memo = Memo { is_on_all_disks: true, unaware_at_owner: vec![3], ..Memo::default() };
     check(key(Kind::Memo, link(), &[]), memo, record("01 L", "01 7801 82010103"));
+}
+
+#[test]
+fn a_compared_incarnation_and_a_lost_cut() {
+    let memo = Memo { compared_incarnation: Some(2), has_lost_cut: true, ..Memo::default() };
+    check(key(Kind::Memo, link(), &[]), memo, record("01 L", "01 880102 900101"));
+    let switch = Switch { gives_up_cut: true, ..Switch::default() };
+    check(key(Kind::Switch, link(), &[]), switch, record("02 L", "01 0a00 3801"));
 }
 
 #[test]

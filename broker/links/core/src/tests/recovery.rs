@@ -1,12 +1,13 @@
 //! Recoveries of the controllers that set the image back, while the logs and `__links` stay as they are.
 
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::LinkState::{Fenced, Mirroring, Owning, Stopping};
+use protocol::metadata::links::LinkState::{Closed, Fenced, Mirroring, Owning, Stopping};
 use protocol::metadata::links::Terms;
 use protocol::metadata::record::{Fact, TopicLinked};
 use protocol::rpc::pb::links::v1::SwitchKind::{Failover, Resync, Switchover};
 use protocol::rpc::pb::links::v1::{
-    DeleteLinkRequest, DescribeLinksRequest, coordinator_request::Request, coordinator_response::Response,
+    DeleteLinkRequest, DescribeLinksRequest, SwitchLinkRequest, coordinator_request::Request,
+    coordinator_response::Response,
 };
 
 use super::site::Entry;
@@ -58,6 +59,41 @@ fn a_topic_that_is_deleted_after_a_recovery_and_purged_at_once_does_not_count_as
     world.assert_healthy();
 }
 
+fn delete_and_purge(world: &mut World, site: usize) {
+    world.sites[site].cluster.delete(id(1));
+    world.sites[site].purge(&[protocol::rpc::convert::topic_id_bytes(id(1))]);
+}
+
+#[test]
+fn nor_does_one_that_is_purged_before_the_coordinator_has_seen_its_link_checked() {
+    let mut world = World::linked(&terms());
+    world.is_producing = false;
+    world.run(2_000);
+    let survivor = image(&world, 0);
+    recover(&mut world, 0, survivor);
+    world.run_until(100, |world| !world.sites[0].cluster.link().is_unchecked);
+    delete_and_purge(&mut world, 0);
+    world.restart(0);
+    world.run_until(15_000, |world| world.sites[1].cluster.image.topics.by_name("shop.orders").is_none());
+    world.run(6_000);
+    world.assert_healthy();
+}
+
+#[test]
+fn nor_does_one_of_a_link_that_has_left_kafka() {
+    let mut world = World::new();
+    (world.is_kafka, world.is_producing) = (true, false);
+    world.create(&terms()).unwrap();
+    world.run(3_000);
+    world.switch(1, Failover).unwrap();
+    world.run(3_000);
+    delete_and_purge(&mut world, 1);
+    let survivor = image(&world, 1);
+    recover(&mut world, 1, survivor);
+    world.run(3_000);
+    assert_eq!(world.describe(1).problems, []);
+}
+
 #[test]
 fn a_lost_failover_is_made_again_and_takes_back_no_write_of_the_new_owner() {
     for (state, crash) in [Mirroring, Stopping].into_iter().flat_map(|state| (0..8).map(move |at| (state, at))) {
@@ -88,7 +124,7 @@ fn a_lost_failover_is_made_again_and_takes_back_no_write_of_the_new_owner() {
 }
 
 #[test]
-fn a_former_owner_that_has_lost_its_switchover_is_fenced_without_a_word_from_its_peer() {
+fn a_former_owner_that_has_lost_its_switchover_is_the_mirror_again_without_a_word_from_its_peer() {
     let mut world = World::linked(&terms());
     let survivor = image(&world, 0);
     world.switch(1, Switchover).unwrap();
@@ -96,12 +132,65 @@ fn a_former_owner_that_has_lost_its_switchover_is_fenced_without_a_word_from_its
     (world.refuses_calls, world.is_producing) = (true, false);
     recover(&mut world, 0, survivor);
     world.run(20);
-    assert_eq!(world.states(), [Some(Fenced), Some(Owning)]);
+    assert_eq!(world.states(), [Some(Mirroring), Some(Owning)]);
+    assert!(world.describe(0).rpo_ms.is_some(), "it has kept its cut");
     world.refuses_calls = false;
-    world.run(3_000);
-    world.switch(0, Resync).unwrap();
-    world.run(6_000);
-    assert_eq!((world.sites[0].state(), world.sites[0].set_aside), (Some(Mirroring), 0));
+    world.run(9_000);
+    assert_eq!((world.problems(0), world.sites[0].set_aside), (vec!["link-recovered".to_owned()], 0));
+}
+
+#[test]
+fn a_recovery_at_any_step_of_a_switchover_leaves_one_owner_with_all_commits() {
+    for (takers, lost) in [&[1][..], &[1, 0]].into_iter().flat_map(|to| [0..1, 1..2, 0..2].map(|lost| (to, lost))) {
+        for (of_taker, state, after_ms) in
+            [(false, Closed, 0), (false, Mirroring, 0), (false, Mirroring, 1), (true, Stopping, 1)]
+        {
+            let mut world = World::linked(&terms());
+            let survivors = [0, 1].map(|site| image(&world, site));
+            for taker in takers {
+                world.run(4_000);
+                world.switch(*taker, Switchover).unwrap();
+            }
+            let watched = takers[takers.len() - 1] ^ usize::from(!of_taker);
+            world.run_until(3_000, |world| world.sites[watched].state() == Some(state));
+            world.run(after_ms);
+            // The answer that hands the link over is lost with the controllers.
+            world.restart(takers[takers.len() - 1]);
+            lost.clone().for_each(|site| recover(&mut world, site, survivors[site].clone()));
+            world.run(12_000);
+            let (states, case) = (world.states(), format!("{takers:?}, {lost:?}, {after_ms} ms after {state:?}"));
+            let owner = usize::from(world.takes_writes(1));
+            assert!(world.takes_writes(owner) && states[1 - owner] == Some(Mirroring), "{case}: {states:?}");
+            let committed: Vec<_> = world.committed.iter().map(|(transaction, ..)| *transaction).collect();
+            assert!(world.sites[owner].log(orders(0)).committed() == committed && !world.has_had_two_writers, "{case}");
+        }
+    }
+}
+
+#[test]
+fn a_former_owner_that_has_lost_the_rewinds_of_its_resync_stays_fenced_even_if_it_was_handed_the_link() {
+    for is_handed in [false, true] {
+        let mut world = World::linked(&terms());
+        let survivor = image(&world, 0);
+        for (site, kind) in [(1, Failover), (0, Resync)] {
+            world.switch(site, kind).unwrap();
+            world.run(6_000);
+        }
+        assert!(world.sites[0].set_aside > 0);
+        world.sites[1].set_aside = 0;
+        if is_handed {
+            world.switch(0, Switchover).unwrap();
+            world.run_until(3_000, |world| world.sites[1].state() == Some(Mirroring));
+        }
+        recover(&mut world, 0, survivor);
+        world.run(12_000);
+        if is_handed {
+            assert!(world.problems(1).contains(&"link-no-owner".to_owned()));
+            world.switch(1, Failover).unwrap();
+            world.run(3_000);
+        }
+        assert_eq!((world.states(), world.sites[1].set_aside), ([Some(Fenced), Some(Owning)], 0));
+    }
 }
 
 #[test]
@@ -210,7 +299,7 @@ fn a_former_owner_takes_no_write_however_long_the_repair_of_its_lost_switchover_
     assert_eq!((world.states(), world.has_had_two_writers), ([Some(Owning); 2], false));
     world.sites[0].refuses_links = false;
     world.run_until(2_000, |world| !world.sites[0].cluster.link().is_unchecked);
-    assert_eq!(world.sites[0].state(), Some(Fenced));
+    assert_eq!(world.sites[0].state(), Some(Mirroring));
 }
 
 #[test]
@@ -290,6 +379,40 @@ fn the_same_coordinators_are_awaited_as_before_and_a_released_one_keeps_its_comm
     recover(&mut world, 1, awaiting);
     world.run(3_000);
     assert_eq!((world.sites[1].offset(), is_group_awaited(&world)), (Some(1), false));
+}
+
+#[test]
+fn groups_and_partitions_whose_cut_is_lost_get_no_older_one_and_wait_until_the_operator_gives_it_up() {
+    for (has_older_cut, is_recovered) in [(true, false), (true, true), (false, false), (false, true)] {
+        let mut world = World::linked(&terms());
+        let records = if has_older_cut { world.sites[1].records.clone() } else { Vec::new() };
+        world.run(3_000);
+        (world.sites[1].unwritable, world.refuses_calls, world.is_producing) = (Some(0), true, false);
+        world.sites[1].offline.insert(orders(1));
+        world.switch(1, Failover).unwrap();
+        world.run(8_000);
+        world.sites[1].offline.clear();
+        let logs = world.sites[1].logs.clone();
+        let (offset, survivor) = (world.sites[1].offset(), image(&world, 1));
+        (world.sites[1].records, world.sites[1].unwritable) = (records, None);
+        match is_recovered {
+            true => recover(&mut world, 1, survivor),
+            false => world.restart(1),
+        }
+        world.run(3_000);
+        assert!(world.describe(1).problems.iter().any(|problem| problem.cure.contains("--keep-all")));
+        for dry_run in [true, false] {
+            assert!(is_group_awaited(&world) && !world.sites[1].takes_writes(orders(1), world.now));
+            let request = SwitchLinkRequest { kind: Failover.into(), keep_all: true, dry_run, ..Default::default() };
+            let report = world.switch_with(1, request).unwrap();
+            let names_both = |it: &String| it.contains("__consumer_offsets/0 may") && it.contains("shop.orders/1 may");
+            assert!(!report.is_atomic && report.warnings.iter().any(names_both));
+            world.restart(1);
+            world.run(1_000);
+        }
+        assert!(!is_group_awaited(&world) && world.sites[1].takes_writes(orders(1), world.now));
+        assert!(world.sites[1].offset() == offset && world.sites[1].logs == logs);
+    }
 }
 
 #[test]

@@ -543,6 +543,18 @@ fn a_failover_opens_without_a_coordinator_whose_groups_get_the_offsets_of_the_cu
 }
 
 #[test]
+fn the_end_of_a_slow_switchover_is_not_reported_as_a_link_without_an_owner() {
+    let mut world = World::linked(&terms());
+    world.sites[0].open_transactions = 1;
+    world.switch(1, Switchover).unwrap();
+    world.run(6_000);
+    (world.sites[0].open_transactions, world.sites[1].refuses_links) = (0, true);
+    world.run_until(3_000, |world| world.sites[0].state() == Some(Mirroring));
+    world.run(500);
+    assert!(!world.problems(1).contains(&"link-no-owner".to_owned()));
+}
+
+#[test]
 fn a_link_that_awaits_a_coordinator_says_so_and_keeps_its_groups() {
     let mut world = with_older_offsets();
     world.switch(1, Failover).unwrap();
