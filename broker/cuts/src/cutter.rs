@@ -1,7 +1,7 @@
 //! Takes one cut.
 //!
 //! * State: the step under way, the brokers that have yet to answer it, what the others have reported, and the first failure.
-//! * Inputs: exactly one answer or error for each ask. So there is no timer.
+//! * Inputs: exactly one answer or error for each ask. If a broker had newer metadata, also images and the time, after the last answer.
 //! * Effects: the asks of the next step, and finally the cut or why there is none.
 //! * Invariants: a step begins only after all answers to the one before. A cut has every partition of its [`Extent`], on which all brokers
 //!   agree, and each transaction coordinator has confirmed its hold in the leader epoch in which it began it. Whoever was asked to hold
@@ -33,7 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::error::CutError;
 use crate::extent::Extent;
-use crate::limits::HOLD_MS;
+use crate::limits::{HOLD_MS, IMAGE_WAIT_MS};
 use inexact::Exactness;
 
 /// Requests to send, at most one for each broker.
@@ -43,12 +43,26 @@ pub type Asks = Vec<(BrokerId, CutRequest)>;
 #[derive(Debug, Default)]
 pub struct Progress {
     pub asks: Asks,
-    /// Given once, at the end.
+    /// Given once, at the end: here, or else by [`Cutter::finish`].
     pub outcome: Option<Result<Cut, CutError>>,
 }
 
 /// The leader epochs in which the partitions of an internal topic have carried a step out.
 type Epochs = BTreeMap<u32, u32>;
+
+/// A finished step of [`Step::Ends`].
+#[derive(Debug)]
+struct Reading {
+    order: CutOrder,
+    answered_from: BTreeMap<BrokerId, u64>,
+}
+
+impl Reading {
+    /// A broker that has answered from a newer image.
+    fn ahead_of(&self, image: &MetadataImage) -> Option<BrokerId> {
+        self.answered_from.iter().find(|(_, batch_no)| **batch_no > image.batch_no.0).map(|(broker, _)| *broker)
+    }
+}
 
 /// A cut that is being taken.
 #[derive(Debug)]
@@ -76,6 +90,11 @@ pub struct Cutter {
     ends: BTreeMap<TopicId, Vec<PartitionEnd>>,
     /// The numbers of the images from which brokers have answered the step under way.
     answered_from: BTreeMap<BrokerId, u64>,
+    readings: Vec<Reading>,
+    /// A broker has reported ends from a newer image. All readings are then judged at the end, by an image that has caught up.
+    was_behind: bool,
+    /// Set from the last answer until the outcome.
+    deadline: Option<Millis>,
     /// Without its ends.
     cut: Cut,
     failure: Option<CutError>,
@@ -128,6 +147,9 @@ impl Cutter {
             held: Epochs::new(),
             ends: BTreeMap::new(),
             answered_from: BTreeMap::new(),
+            readings: Vec::new(),
+            was_behind: false,
+            deadline: None,
             failure: None,
         };
         let asks = cutter.ask_next();
@@ -165,29 +187,61 @@ impl Cutter {
             ends.sort_by_key(|end| (end.partition, Reverse(end.leader_epoch)));
             ends.dedup_by_key(|end| end.partition);
         }
-        let doubts = self.doubtful_ends(image);
         if let Some(exactness) = &mut self.exactness {
             exactness.end_step(self.step);
-            doubts.iter().for_each(|(topic, why)| exactness.doubt(*topic, why));
         } else if self.failure.is_none() {
-            self.failure = self.end_step(image, now_ms).err().or(doubts.into_values().next());
+            self.failure = self.end_step(image, now_ms).err();
+        }
+        if self.step == Step::Ends {
+            let reading = Reading { order: self.reading, answered_from: std::mem::take(&mut self.answered_from) };
+            match reading.ahead_of(image) {
+                Some(_) => self.was_behind = true,
+                None => self.judge_reading(&reading, image),
+            }
+            self.readings.push(reading);
         }
         let asks = self.ask_next();
-        let outcome = asks.is_empty().then(|| self.outcome(image));
-        Progress { asks, outcome }
+        if asks.is_empty() {
+            (self.cut.ties_history, self.deadline) = (ties_history(image), Some(now_ms + IMAGE_WAIT_MS));
+        }
+        Progress { asks, outcome: self.finish(image, now_ms) }
+    }
+
+    /// Until when the outcome waits for the metadata that some broker already had. No commit is held meanwhile.
+    pub fn deadline(&self) -> Option<Millis> {
+        self.deadline
+    }
+
+    /// The outcome, if it has waited and need not wait longer. Call it with each new image, and at the deadline.
+    pub fn finish(&mut self, image: &MetadataImage, now_ms: Millis) -> Option<Result<Cut, CutError>> {
+        let may_wait = now_ms < self.deadline?;
+        if self.was_behind && self.failure.is_none() {
+            if may_wait && self.readings.iter().any(|reading| reading.ahead_of(image).is_some()) {
+                return None;
+            }
+            std::mem::take(&mut self.readings).iter().for_each(|reading| self.judge_reading(reading, image));
+        }
+        self.deadline = None;
+        Some(self.outcome(image))
+    }
+
+    fn judge_reading(&mut self, reading: &Reading, image: &MetadataImage) {
+        for (topic, why) in self.doubtful_ends(reading, image) {
+            match &mut self.exactness {
+                Some(exactness) => exactness.doubt(topic, &why),
+                None => _ = self.failure.get_or_insert(why),
+            }
+        }
     }
 
     /// The topics for which this step has read an end that a successor of its leader may have passed. A handover does not wait
     /// for the old leader's lease, and the successor reports nothing if it is silent or has no lease itself.
-    fn doubtful_ends(&self, image: &MetadataImage) -> BTreeMap<TopicId, CutError> {
-        if self.step != Step::Ends {
-            return BTreeMap::new();
-        }
-        let ahead = self.answered_from.iter().find(|(_, batch_no)| **batch_no > image.batch_no.0);
+    fn doubtful_ends(&self, reading: &Reading, image: &MetadataImage) -> BTreeMap<TopicId, CutError> {
+        let ahead = reading.ahead_of(image);
         let running = image.brokers.iter().filter(|broker| !broker.is_fenced()).map(|broker| broker.id);
-        let silent: Vec<_> = running.filter(|id| !self.answered_from.contains_key(id)).collect();
+        let silent: Vec<_> = running.filter(|id| !reading.answered_from.contains_key(id)).collect();
         let doubt = |(id, ends): (&TopicId, &Vec<PartitionEnd>)| {
-            let topic = image.topics.get(*id).filter(|_| self.is_reading(*id))?;
+            let topic = image.topics.get(*id).filter(|_| self.order_of(*id) == reading.order)?;
             let outline = image.outline(*id);
             ends.iter().rev().find_map(|end| {
                 let leader_epoch = outline.partition(end.partition)?.leader_epoch;
@@ -195,7 +249,7 @@ impl Cutter {
                 if end.leader_epoch < leader_epoch.0 || silent.iter().any(may_lead) {
                     return Some((*id, not_covered(&topic.name, end.partition)));
                 }
-                ahead.map(|(broker, _)| (*id, CutError::NewerMetadata { broker: *broker }))
+                ahead.map(|broker| (*id, CutError::NewerMetadata { broker }))
             })
         };
         self.ends.iter().filter_map(doubt).collect()
@@ -230,8 +284,12 @@ impl Cutter {
         self.ask(step, brokers.clone())
     }
 
+    fn order_of(&self, topic: TopicId) -> CutOrder {
+        self.orders.get(&topic).copied().unwrap_or(CutOrder::Normal)
+    }
+
     fn is_reading(&self, topic: TopicId) -> bool {
-        self.orders.get(&topic).copied().unwrap_or(CutOrder::Normal) == self.reading
+        self.order_of(topic) == self.reading
     }
 
     fn ask(&mut self, step: Step, brokers: BTreeSet<BrokerId>) -> Asks {
@@ -332,7 +390,7 @@ impl Cutter {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
-        let mut cut = Cut { ties_history: ties_history(image), ..std::mem::take(&mut self.cut) };
+        let mut cut = std::mem::take(&mut self.cut);
         if let Some(mut exactness) = self.exactness.take() {
             if let Some(newer) = exactness.newer_extent(self.fingerprint, image) {
                 self.extent = newer;

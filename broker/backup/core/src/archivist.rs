@@ -187,10 +187,12 @@ impl Archivist {
     }
 
     pub fn next_deadline(&self) -> Option<Millis> {
-        self.wake_at.into_iter().chain(self.work.checks.next_deadline()).min()
+        let of_cut = if let Step::Cutting(cutting) = &self.step { cutting.1.deadline() } else { None };
+        self.wake_at.into_iter().chain(of_cut).chain(self.work.checks.next_deadline()).min()
     }
 
     pub fn tick(&mut self, now: Now) -> Vec<Job> {
+        self.finish_cut(now);
         if self.wake_at.is_some_and(|at| at <= now.mono) {
             self.advance(now);
         }

@@ -136,7 +136,7 @@ fn take_with(
         let progress = cutter.answered(to, answer, image, now);
         assert!(open.is_empty() || progress.asks.is_empty() && progress.outcome.is_none(), "a step is still open");
         open.extend(progress.asks);
-        if let Some(outcome) = progress.outcome {
+        if let Some(outcome) = progress.outcome.or_else(|| cutter.finish(image, now + IMAGE_WAIT_MS)) {
             return (asked, outcome);
         }
     }
@@ -254,14 +254,20 @@ fn offsets_are_read_before_the_records_and_schemas_after_them() {
     assert!(offsets < first.min(second) && first.max(second) < schemas, "{ends:?}");
 }
 
-#[test]
-fn no_exact_cut_has_the_end_of_a_leader_that_may_have_missed_a_handover() {
+/// The images before and after broker 1 hands a partition over to broker 3.
+fn around_handover() -> (MetadataImage, MetadataImage) {
     let (mut before, replicas) = (cluster(), vec![BrokerId(1), BrokerId(3)]);
     let assignment = Assignment { isr: replicas.clone(), replicas, leader: Some(BrokerId(1)), ..Assignment::default() };
     before.fold(&Fact::PartitionsCreated(PartitionsCreated { topic: ORDERS, first: 2, assignments: vec![assignment] }));
     let handover = PartitionChange { partition: 2, leader: LeaderChange::Broker(BrokerId(3)), ..Default::default() };
     let mut after = before.clone();
     after.fold(&Fact::PartitionsChanged(PartitionsChanged { topic: ORDERS, changes: vec![handover] }));
+    (before, after)
+}
+
+#[test]
+fn no_exact_cut_has_the_end_of_a_leader_that_may_have_missed_a_handover() {
+    let (before, after) = around_handover();
     // Broker 1 always answers as the leader. Broker 3 reports no end, and answers from this image or not at all.
     for (image, of_three, is_exact) in
         [(&before, Some(99), true), (&after, Some(99), false), (&before, Some(100), false), (&before, None, false)]
@@ -273,6 +279,28 @@ fn no_exact_cut_has_the_end_of_a_leader_that_may_have_missed_a_handover() {
                 Ok(CutResponse { batch_no, ..response(&before, BrokerId(to), step) })
             });
             assert_eq!(cut.is_ok_and(|cut| cut.inexact.is_none()), is_exact, "{of_three:?}");
+        }
+    }
+}
+
+#[test]
+fn newer_metadata_is_awaited_after_the_release_and_spoils_a_cut_only_if_a_leader_has_changed() {
+    let (before, mut moved) = around_handover();
+    let mut harmless = before.clone();
+    (harmless.batch_no, moved.batch_no) = (BatchNo(100), BatchNo(100));
+    for (image, now, is_exact) in [(&harmless, 1, true), (&moved, 1, false), (&before, IMAGE_WAIT_MS, false)] {
+        for scope in [scope(), Scope { may_be_partial: true, ..scope() }, Scope::default()] {
+            let (mut cutter, mut asks) = Cutter::begin(7, scope, &before, 0).unwrap();
+            while let Some((to, request)) = asks.pop() {
+                let answer = CutResponse { batch_no: 100, ..response(&before, to, request.step()) };
+                let progress = cutter.answered(to, Ok(answer), &before, 0);
+                assert_eq!(progress.outcome, None);
+                asks.extend(progress.asks);
+            }
+            assert_eq!((cutter.step, cutter.deadline()), (Step::Release, Some(IMAGE_WAIT_MS)));
+            assert_eq!(cutter.finish(&before, 1), None);
+            assert_eq!(cutter.finish(image, now).unwrap().is_ok_and(|cut| cut.inexact.is_none()), is_exact);
+            assert_eq!(cutter.finish(image, now), None, "the outcome is given once");
         }
     }
 }

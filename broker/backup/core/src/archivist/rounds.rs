@@ -1,11 +1,11 @@
 //! A round: takes a cut, waits for its uploads, and writes it.
 //!
-//! Invariants: rows, offsets and catalog of a cut are all of one image. Its time is that of its last answer, so it has
+//! Invariants: rows, offsets and catalog of a cut are all of one image. Its time is not before its last answer, so it has
 //! nothing that happened later. `oldest_round` never passes an upload or a seal that a later cut may still name.
 
 use archive::EncodedCut;
 use bytes::Bytes;
-use cuts::{Asks, Cutter};
+use cuts::{Asks, CutError, Cutter};
 use protocol::error::ApiError;
 use protocol::ids::{BrokerId, Millis, TopicId};
 use protocol::metadata::batch::chain;
@@ -154,7 +154,21 @@ impl Archivist {
         let Step::Cutting(cutting) = &mut self.step else { return };
         let progress = cutting.1.answered(from, answer, &self.image, now.mono);
         self.ask_step(progress.asks);
-        let Some(outcome) = progress.outcome else { return };
+        if let Some(outcome) = progress.outcome {
+            self.cut_ended(outcome, now);
+        }
+    }
+
+    /// Goes on with a cut that has waited for newer metadata.
+    pub(super) fn finish_cut(&mut self, now: Now) {
+        if let Step::Cutting(cutting) = &mut self.step
+            && let Some(outcome) = cutting.1.finish(&self.image, now.mono)
+        {
+            self.cut_ended(outcome, now);
+        }
+    }
+
+    fn cut_ended(&mut self, outcome: Result<Cut, CutError>, now: Now) {
         let Step::Cutting(cutting) = mem::take(&mut self.step) else { return };
         let mut round = cutting.0;
         if outcome.as_ref().is_ok_and(|cut| !ends::is_of(cut, &round.image)) {
