@@ -81,6 +81,7 @@ features! {
     9 Tenures "Telling the backup's cuts from those of a clone by the metadata";
     9 FormerReaders "Keeping the readers of deleted topics";
     9 KafkaDeletions "Following the deletion of topics in Apache Kafka";
+    9 MirroredRestores "A mirror knows which of its records came from a backup";
 }
 
 /// Lowest `metadata.version` that this build supports.

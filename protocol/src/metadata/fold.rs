@@ -73,6 +73,7 @@ impl MetadataImage {
             Fact::LinkRemoved(f) => self.fold_link_removal(f.link, delta),
             Fact::TopicLinked(f) => self.fold_membership(f.topic, f.link, delta),
             Fact::EpochsRaised(f) => self.fold_raised(f, delta),
+            Fact::RestoreMirrored(f) => self.fold_mirrored_restore(f, delta),
             Fact::PartitionsRewound(f) => self.fold_rewound(f, delta),
             Fact::PartitionsWaiting(f) => self.fold_waiting(f, delta),
             Fact::ProducerPrefixChosen(f) => self.update_cluster(delta, |c| c.chosen_prefix = Some(f.prefix)),

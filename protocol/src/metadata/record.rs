@@ -109,6 +109,8 @@ pub enum Fact {
     TenureBegan(Tenure),
     /// The archivist has written a cut with new records. It says so only now and then.
     BackupAnchored(Anchor),
+    /// A mirror has learned which batches of a topic came from a backup.
+    RestoreMirrored(RestoreMirrored),
 }
 
 impl Fact {
@@ -449,6 +451,14 @@ pub struct TopicLinked {
     pub topic: TopicId,
     /// None: it left its link.
     pub link: Option<LinkId>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct RestoreMirrored {
+    pub topic: TopicId,
+    /// The new [`ForeignLog::restored_below`](super::links::ForeignLog::restored_below) of each partition.
+    pub restored_below: Vec<LeaderEpoch>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

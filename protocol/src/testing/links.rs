@@ -7,7 +7,7 @@ use crate::metadata::image::MetadataImage;
 use crate::metadata::links::{Link, LinkState, Patterns, Rewind, RewindTo, Terms};
 use crate::metadata::record::{
     ConfigChosen, EpochsRaised, Fact, LinkRemoved, PartitionsRewound, PartitionsWaiting, ProducerPrefixChosen,
-    RaisedEpoch, RewoundPartition, TopicLinked,
+    RaisedEpoch, RestoreMirrored, RewoundPartition, TopicLinked,
 };
 use uuid::Uuid;
 
@@ -46,7 +46,7 @@ impl FactGen {
             return Some(Fact::TopicLinked(TopicLinked { topic, link: Some(LINK) }));
         }
         let log = image.links.foreign_log(TopicPartition { topic, partition });
-        Some(match self.rng.below(10) {
+        Some(match self.rng.below(12) {
             0 => Fact::TopicLinked(TopicLinked { topic, link: None }),
             1..4 => {
                 let own_from = LeaderEpoch(log.own_from.0 + if self.rng.one_in(2) { LINK_EPOCH_GAP } else { 1 });
@@ -59,6 +59,10 @@ impl FactGen {
                 Fact::PartitionsRewound(PartitionsRewound { topic, partitions: vec![rewound] })
             }
             7 => Fact::ConfigChosen(ConfigChosen { topic, key: "retention.ms".to_owned() }),
+            8..10 => {
+                let restored_below = vec![image.links.foreign_log(TopicPartition { topic, partition: 0 }).own_from];
+                Fact::RestoreMirrored(RestoreMirrored { topic, restored_below })
+            }
             _ => Fact::PartitionsWaiting(PartitionsWaiting {
                 topic,
                 partitions: vec![partition],

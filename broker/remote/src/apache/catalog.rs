@@ -227,6 +227,7 @@ impl Parts<'_> {
                 configs: entries.filter(|entry| entry.key != TIERED && entry.key != FORMAT).cloned().collect(),
                 own_configs: Vec::new(),
                 created_ms: 0,
+                restored_below: Vec::new(),
             }
         });
         let groups = self.group_configs.iter().filter(|(_, configs)| !configs.is_empty());

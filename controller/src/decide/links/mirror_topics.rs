@@ -52,7 +52,15 @@ pub(super) fn mirror(on: &mut Deciding<'_>, link: &Link, request: &wire::MirrorT
     let resource = ConfigResource::Topic(id);
     let changes = resolve(on.draft.state(), resource, configs::asked(&request.configs, &[])?)?;
     configs::push(on.draft, resource, changes);
-    raise_epochs(on.draft, id, &request.source_epochs)
+    raise_epochs(on.draft, id, &request.source_epochs)?;
+    mirror_restore(on.draft, id, &request.restored_below, &request.source_epochs);
+    Ok(())
+}
+
+fn mirror_restore(draft: &mut Draft<MetadataImage>, topic: TopicId, restored_below: &[u32], source_epochs: &[u32]) {
+    if let Some(fact) = draft.state().restore_to_mirror(topic, restored_below, source_epochs) {
+        draft.push(Fact::RestoreMirrored(fact));
+    }
 }
 
 /// Gives an owner a topic that only the former owner had. It is empty, and its epochs are above those that clients know from there.
@@ -111,6 +119,7 @@ pub(super) fn restore_epochs(
     if !partitions.is_empty() {
         draft.push(Fact::EpochsRaised(EpochsRaised { topic, partitions }));
     }
+    mirror_restore(draft, topic, &request.restored_below, &[]);
     Ok(())
 }
 

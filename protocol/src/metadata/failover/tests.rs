@@ -232,7 +232,8 @@ fn epoch_of_an_added_partition(image: &MetadataImage) -> LeaderEpoch {
 fn partitions_that_both_sides_add_never_start_at_the_same_epoch() {
     let mut old = survivor();
     assert_rises(&old, epoch_of_an_added_partition);
-    old.cluster.metadata_version = 5;
+    // That version has no links.
+    (old.cluster.metadata_version, old.links) = (5, Default::default());
     assert_eq!(epoch_of_an_added_partition(&side(&old, 1, 2)), LeaderEpoch(0), "as released programs apply the fact");
 }
 

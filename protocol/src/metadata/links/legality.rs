@@ -8,7 +8,9 @@ use crate::metadata::features::Feature;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::legality::{Verdict, ensure};
 use crate::metadata::names::LINKS_TOPIC;
-use crate::metadata::record::{ConfigChosen, EpochsRaised, PartitionsRewound, PartitionsWaiting, TopicLinked};
+use crate::metadata::record::{
+    ConfigChosen, EpochsRaised, PartitionsRewound, PartitionsWaiting, RestoreMirrored, TopicLinked,
+};
 use std::collections::BTreeSet;
 
 impl MetadataImage {
@@ -82,6 +84,16 @@ impl MetadataImage {
             ensure(old < raised.own_from && raised.own_from.0 <= LINKED_EPOCH_MAX, || {
                 format!("partition {}: own epochs from {} after {old}", raised.partition, raised.own_from)
             })
+        })
+    }
+
+    pub(in crate::metadata) fn check_mirrored_restore(&self, fact: &RestoreMirrored) -> Verdict {
+        self.link_of(fact.topic)?;
+        (0..).zip(&fact.restored_below).try_for_each(|(partition, epoch)| {
+            let at = TopicPartition { topic: fact.topic, partition };
+            ensure(self.topics.partition(at).is_some(), || format!("{at} does not exist"))?;
+            let own_from = self.links.foreign_log(at).own_from;
+            ensure(*epoch <= own_from, || format!("{at}: restored below {epoch}, but own epochs from {own_from}"))
         })
     }
 

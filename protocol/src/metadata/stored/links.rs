@@ -10,7 +10,7 @@ use crate::metadata::links::{
 };
 use crate::metadata::record::{
     ConfigChosen, EpochsRaised, LinkRemoved, PartitionsRewound, PartitionsWaiting, ProducerPrefixChosen, RaisedEpoch,
-    RewoundPartition, TopicLinked,
+    RestoreMirrored, RewoundPartition, TopicLinked,
 };
 use uuid::Uuid;
 
@@ -87,6 +87,8 @@ stored_structs! {
     struct EpochsRaisedV1 for EpochsRaised { topic: Uuid, partitions: Vec<RaisedEpochV1> }
 
     struct RaisedEpochV1 for RaisedEpoch { partition: u32, own_from: u32 }
+
+    struct RestoreMirroredV1 for RestoreMirrored { topic: Uuid, restored_below: Vec<u32> }
 
     struct PartitionsRewoundV1 for PartitionsRewound { topic: Uuid, partitions: Vec<RewoundPartitionV1> }
 

@@ -88,6 +88,26 @@ impl Trio {
 }
 
 #[test]
+fn after_a_switch_a_batch_is_the_retry_of_a_copied_one_unless_that_was_restored() {
+    for (restored_below, offset) in [(SOURCE_EPOCH, 0), (SOURCE_EPOCH + 1, 1)] {
+        let mut trio = Trio::mirror();
+        trio.commit(|view| view.foreign.log.restored_below = LeaderEpoch(restored_below));
+        trio.copy(&[stamped(batch(0, "a").to_vec(), 0, SOURCE_EPOCH)]);
+        assert_eq!(trio.send_after_switch(2, 0), Some(Ok(offset)));
+    }
+}
+
+#[test]
+fn a_mirror_that_began_after_the_restored_batches_keeps_what_it_has_inherited() {
+    let mut trio = Trio::mirror();
+    trio.commit(|view| (view.config.replaces_markers, view.foreign.log.restored_below) = (true, LeaderEpoch(2)));
+    trio.rewind_to(RewindTo::Empty(40));
+    trio.wait(100);
+    trio.inherit();
+    assert_eq!(trio.send_after_switch(1, 4), Some(Ok(30)));
+}
+
+#[test]
 fn a_retry_is_recognised_after_a_power_failure_of_all_replicas() {
     let mut trio = Trio::new();
     (0..3).for_each(|sequence| trio.produce_batch(1, batch(sequence, "a"), Acks::All));

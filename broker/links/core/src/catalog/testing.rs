@@ -50,6 +50,7 @@ pub(crate) fn listed(number: u8, name: &str, configs: &[(&str, &str)]) -> Catalo
         topic_id: convert::topic_id_bytes(id(number)),
         name: name.to_owned(),
         leader_epochs: vec![0],
+        restored_below: Vec::new(),
         configs,
         own_configs: Vec::new(),
         created_ms: 0,
@@ -207,12 +208,15 @@ impl Cluster {
         self.apply(Fact::TopicLinked(TopicLinked { topic, link: Some(self.link().id) }));
         self.grow(topic, request.source_epochs.len());
         request.configs.iter().for_each(|config| self.set(ConfigResource::Topic(topic), &config.key, &config.value));
-        let raised = (0..).zip(request.source_epochs).filter_map(|(partition, epoch)| {
+        let raised = (0..).zip(request.source_epochs.iter().copied()).filter_map(|(partition, epoch)| {
             let own_from = self.image.links.foreign_log(TopicPartition { topic, partition }).raised_for(epoch)?;
             Some(RaisedEpoch { partition, own_from })
         });
         let partitions = raised.collect();
         self.apply(Fact::EpochsRaised(EpochsRaised { topic, partitions }));
+        if let Some(fact) = self.image.restore_to_mirror(topic, &request.restored_below, &request.source_epochs) {
+            self.apply(Fact::RestoreMirrored(fact));
+        }
     }
 
     pub(crate) fn mirror_access(&mut self, request: wire::MirrorAccess) {

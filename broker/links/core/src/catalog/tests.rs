@@ -64,6 +64,18 @@ fn a_mirror_has_the_values_in_force_at_the_source_whatever_its_own_defaults_are(
 }
 
 #[test]
+fn a_mirror_learns_which_batches_were_restored_and_can_pass_that_on() {
+    let (mut source, mut mirror) = pair();
+    source.grow(id(1), 3);
+    let mut catalog = pb::Catalog { hash: 0, ..source.catalog() };
+    assert!(catalog.topics[0].restored_below.is_empty());
+    mirror.follow(&catalog, 0);
+    catalog.topics[0].restored_below = vec![3, 4];
+    assert_eq!(mirror.follow(&catalog, 0), Followed::default());
+    assert_eq!(topics::listed(&mirror.image, mirror.image.topics.get(id(1)).unwrap()).restored_below, [3, 4]);
+}
+
+#[test]
 fn a_change_that_removes_records_waits_for_the_grace_time() {
     let (mut source, mut mirror) = pair();
     source.set(orders(), "retention.ms", "1000");

@@ -26,6 +26,7 @@ pub(crate) fn listed(image: &MetadataImage, topic: &Topic) -> CatalogTopic {
         leader_epochs: topic.partitions.iter().map(|partition| partition.leader_epoch.0).collect(),
         configs: configs::listed(image, topic.id),
         created_ms: topic.created_ms,
+        restored_below: image.restored_epochs(topic),
         own_configs: own_configs(image, topic.id).map(|(key, _)| key.to_owned()).collect(),
     }
 }
@@ -35,7 +36,8 @@ pub(crate) fn recreation(image: &MetadataImage, topic: &CatalogTopic) -> Option<
     let (id, mut round) = (check(topic).ok()?, Round::new(image, Waits::default(), 0));
     let configs = round.changes(image, (id, topic), false, &mut Findings::default());
     let (name, source_epochs) = (topic.name.clone(), topic.leader_epochs.clone());
-    Some(Change::RecreateTopic(MirrorTopic { topic_id: topic_id_bytes(id), name, source_epochs, configs }))
+    let (topic_id, restored_below) = (topic_id_bytes(id), Vec::new());
+    Some(Change::RecreateTopic(MirrorTopic { topic_id, name, source_epochs, configs, restored_below }))
 }
 
 /// The id of a topic that can be mirrored, or why it cannot.
@@ -192,8 +194,10 @@ fn mirror(
         image.links.foreign_log(TopicPartition { topic: id, partition }).raised_for(*epoch).is_some()
     });
     let exists = local.is_some_and(|local| local.is_live() && local.name == topic.name);
-    (!exists || lacks_gap || !configs.is_empty()).then(|| {
+    let lacks_restore = image.restore_to_mirror(id, &topic.restored_below, &topic.leader_epochs).is_some();
+    (!exists || lacks_gap || lacks_restore || !configs.is_empty()).then(|| {
         let (name, source_epochs) = (topic.name.clone(), topic.leader_epochs.clone());
-        Change::MirrorTopic(MirrorTopic { topic_id: topic_id_bytes(id), name, source_epochs, configs })
+        let restored_below = topic.restored_below.clone();
+        Change::MirrorTopic(MirrorTopic { topic_id: topic_id_bytes(id), name, source_epochs, configs, restored_below })
     })
 }

@@ -137,7 +137,8 @@ pub(super) fn end_after_recovery(cx: &Cx, at: TopicPartition, log: &Log) -> Opti
 
 fn epochs(cx: &Cx, topic: &Topic) -> RestoreEpochs {
     let own_from = numbered(topic).map(|(at, _)| cx.image.links.foreign_log(at).own_from.0.min(LINKED_EPOCH_MAX));
-    RestoreEpochs { topic_id: topic_id_bytes(topic.id), own_from: own_from.collect() }
+    let restored_below = cx.image.restored_epochs(topic);
+    RestoreEpochs { topic_id: topic_id_bytes(topic.id), own_from: own_from.collect(), restored_below }
 }
 
 /// Stores what a new image says.
@@ -150,11 +151,12 @@ pub(super) fn note_image(cx: &mut Cx) {
     }
 }
 
-/// The commands that make the same batches foreign as before a recovery.
+/// The commands that make the same batches foreign and restored as before a recovery.
 pub(super) fn lost_epochs(cx: &Cx) -> Vec<Change> {
     let if_lost = |topic: &Topic| {
         let row: RestoreEpochs = cx.store.get(&key(Kind::WitnessedEpochs, cx.link.id, topic.id.0.as_bytes()))?;
-        let is_lost = epochs(cx, topic).own_from.iter().zip(&row.own_from).any(|(is, was)| is < was);
+        let is_lost = epochs(cx, topic).own_from.iter().zip(&row.own_from).any(|(is, was)| is < was)
+            || cx.image.restore_to_mirror(topic.id, &row.restored_below, &[]).is_some();
         (is_lost && cx.link.is_unchecked).then_some(Change::RestoreEpochs(row))
     };
     topics_of(cx.image, cx.link.id).filter_map(if_lost).collect()

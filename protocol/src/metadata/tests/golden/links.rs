@@ -61,6 +61,10 @@ fn linked() -> TopicLinked {
     TopicLinked { topic: topic(), link: Some(LINK) }
 }
 
+pub(super) fn mirrored_restore() -> RestoreMirrored {
+    RestoreMirrored { topic: topic(), restored_below: vec![LeaderEpoch(2), LeaderEpoch(300)] }
+}
+
 pub(super) fn chosen() -> ConfigChosen {
     ConfigChosen { topic: topic(), key: "retention.ms".to_owned() }
 }

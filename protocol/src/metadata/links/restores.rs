@@ -1,0 +1,34 @@
+//! Tells a mirror which of its batches came from a backup, so that after a switch it judges producers as the restored cluster did.
+//!
+//! Between clusters, that is a list with the `restored_below` of each partition, without the zeros at its end.
+
+use crate::ids::{LeaderEpoch, TopicId, TopicPartition};
+use crate::metadata::features::Feature;
+use crate::metadata::image::MetadataImage;
+use crate::metadata::record::RestoreMirrored;
+use crate::metadata::topics::Topic;
+
+impl MetadataImage {
+    /// The list for the other cluster.
+    pub fn restored_epochs(&self, topic: &Topic) -> Vec<u32> {
+        let mut epochs: Vec<_> = topic.numbered().map(|(at, _)| self.links.foreign_log(at).restored_below.0).collect();
+        epochs.truncate(epochs.iter().rposition(|epoch| *epoch > 0).map_or(0, |last| last + 1));
+        epochs
+    }
+
+    /// The fact that makes a topic agree with such a list, if it needs one. This cluster's own batches never count as restored.
+    ///
+    /// The source may never have been told, so a higher value stays, unless the source's leader epoch is below it. That log is not the
+    /// restored one, and its new batches would count as restored.
+    pub fn restore_to_mirror(&self, topic: TopicId, told: &[u32], source_epochs: &[u32]) -> Option<RestoreMirrored> {
+        let local = self.topics.get(topic).filter(|_| self.cluster.allows(Feature::MirroredRestores))?;
+        let wanted = |at: TopicPartition| {
+            let (log, index) = (self.links.foreign_log(at), at.partition as usize);
+            let told = LeaderEpoch(told.get(index).copied().unwrap_or(0)).min(log.own_from);
+            let is_other_log = source_epochs.get(index).is_some_and(|epoch| *epoch < log.restored_below.0);
+            if is_other_log { told } else { told.max(log.restored_below) }
+        };
+        let differs = local.numbered().any(|(at, _)| self.links.foreign_log(at).restored_below != wanted(at));
+        differs.then(|| RestoreMirrored { topic, restored_below: local.numbered().map(|(at, _)| wanted(at)).collect() })
+    }
+}
