@@ -58,6 +58,13 @@ pub struct Call {
     missing: Vec<(Missing, String)>,
 }
 
+impl Call {
+    /// The transactions that wait for its answer.
+    pub fn transactions(&self) -> impl Iterator<Item = &Marks> {
+        by_transaction(&self.missing).map(|of_transaction| &*of_transaction[0].0.marks)
+    }
+}
+
 /// The markers that one coordinator still has to deliver.
 #[derive(Debug)]
 pub struct Markers {

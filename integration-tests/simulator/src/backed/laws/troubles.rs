@@ -4,9 +4,10 @@ use super::{BackupLaws, is_mirror};
 use crate::laws::{Law, holds};
 use crate::world::World;
 use archive::State;
-use broker_coordinators::limits::MARKERS_PATIENCE_MS;
-use protocol::ids::Millis;
+use protocol::ids::{BatchNo, Millis};
+use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::rpc::convert::topic_id;
+use std::collections::BTreeMap;
 
 /// How long leaders and coordinators may take to settle after a trouble.
 const SETTLES_IN_MS: Millis = 2_000;
@@ -14,7 +15,9 @@ const SETTLES_IN_MS: Millis = 2_000;
 #[derive(Debug, Default)]
 pub(in crate::backed) struct Troubles {
     last_at: Millis,
-    marker_lost_at: Option<Millis>,
+    commits_stalled_until: BTreeMap<String, Millis>,
+    /// The newest batch at the last look. A later one may still be on its way to a sound broker.
+    batch_no: BatchNo,
     /// When the archivist last asked for a hold.
     pub(in crate::backed) held_at: Millis,
     /// When the newest cut was written, and the earliest time at which it may have begun.
@@ -32,10 +35,11 @@ impl Troubles {
     /// Looks for a broker that cannot serve, and for a partition that lacks its leader or a replica.
     pub(in crate::backed) fn look(&mut self, world: &World) {
         let (image, now) = (&world.quorum.image, world.now);
-        self.marker_lost_at = world.marker_lost_at;
+        self.commits_stalled_until.clone_from(&world.commits_stalled_until);
+        let due = std::mem::replace(&mut self.batch_no, image.batch_no)..=image.batch_no;
         let all_serve = world.nodes.values().all(|node| {
             let process = node.process.as_ref().filter(|_| node.frozen_until <= now);
-            process.is_some_and(|it| it.lease_runs(now) && !it.full && it.shard().image().batch_no == image.batch_no)
+            process.is_some_and(|it| it.lease_runs(now) && !it.full && due.contains(&it.shard().image().batch_no))
         });
         let mut partitions = image.topics.iter().filter(|it| it.is_live()).flat_map(|topic| topic.partitions.iter());
         self.note_if(!all_serve || partitions.any(|it| it.leader.is_none() || it.isr.len() < it.replicas.len()), now);
@@ -53,19 +57,25 @@ impl BackupLaws {
         let since = if head.was_queued { begun_at } else { written_at };
         self.troubles.cut_at = [now, since];
         let Some(inexact) = head.inexact.as_ref().filter(|_| !self.troubles.any_since(since)) else { return Ok(()) };
-        let is_of_link = !inexact.everything
-            && self.image.topics.iter().any(|topic| is_mirror(&self.image, topic.id))
-            && inexact.topic_ids.iter().all(|id| topic_id(id).is_ok_and(|id| is_mirror(&self.image, id)));
         // The coordinator sends a lost marker again only once it has given up on the answer.
-        let awaits_marker = inexact.reason.contains("does not take the marker")
-            && self.troubles.marker_lost_at.is_some_and(|lost| since <= lost + MARKERS_PATIENCE_MS + SETTLES_IN_MS);
+        let awaits_marker = |topic: &str| {
+            inexact.reason.contains("does not take the marker")
+                && self.troubles.commits_stalled_until.get(topic).is_some_and(|until| since <= until + SETTLES_IN_MS)
+        };
+        let has_cause =
+            |id| is_mirror(&self.image, id) || self.image.topics.get(id).is_some_and(|it| awaits_marker(&it.name));
+        let has_mirrors = self.image.topics.iter().any(|topic| is_mirror(&self.image, topic.id));
+        let is_explained = !inexact.everything
+            && (has_mirrors
+                || if inexact.groups { awaits_marker(OFFSETS_TOPIC) } else { !inexact.topic_ids.is_empty() })
+            && inexact.topic_ids.iter().all(|id| topic_id(id).is_ok_and(has_cause));
         let what = || {
             format!(
                 "nothing has been amiss since {} ms, and cut {} has {inexact:?}",
                 self.troubles.last_at, head.number
             )
         };
-        holds(Law::CutsResume, is_of_link || awaits_marker, what)
+        holds(Law::CutsResume, is_explained, what)
     }
 }
 
@@ -85,5 +95,22 @@ mod tests {
             laws.judge_inexactness(&scribe.state, now).is_ok()
         });
         assert_eq!(verdicts, [true, true, false]);
+    }
+
+    #[test]
+    fn a_lost_marker_explains_only_the_topics_of_its_commit_and_only_until_it_is_sent_again() {
+        let is_excused = |topic: &str, until, everything| {
+            let (mut scribe, mut laws) = (Scribe::new(false), BackupLaws::default());
+            laws.troubles.cut_at = [9_000; 2];
+            laws.troubles.commits_stalled_until.insert(topic.to_owned(), until);
+            let reason = "a partition does not take the marker".to_owned();
+            scribe.inexact = Some(Inexact { everything, groups: true, reason, ..Inexact::default() });
+            scribe.cut(false);
+            laws.judge_inexactness(&scribe.state, 10_000).is_ok()
+        };
+        assert!(is_excused(OFFSETS_TOPIC, 9_000, false));
+        assert!(!is_excused(OFFSETS_TOPIC, 9_000, true));
+        assert!(!is_excused(OFFSETS_TOPIC, 6_000, false));
+        assert!(!is_excused("orders", 9_000, false));
     }
 }
