@@ -196,6 +196,8 @@ pub const STORE_RETRY_MS: u64 = 1_000;
 pub const REMOVAL_RETRY_MS: u64 = 10_000;
 /// Files of removed partitions that are deleted between two syncs: those of about four small logs.
 pub const REMOVAL_SLICE_FILES: usize = 16;
+/// Their bytes, unless one file alone is larger. The time that a disk takes to discard blocks grows with their number.
+pub const REMOVAL_SLICE_BYTES: u64 = 16 << 20;
 /// The longest pause after such a slice, ms. A broker that stops waits for it.
 pub const REMOVAL_PAUSE_MS_MAX: u64 = 1_000;
 /// How long a shard purges partitions before it serves the others again, ms.

@@ -173,23 +173,35 @@ impl DataDir {
         Ok(())
     }
 
-    /// Deletes one of the directories listed by [`DataDir::removed`], file by file for as long as `go_on` returns true.
-    /// Some segment files are kept as spares instead. Call [`DataDir::sync_partition_names`] after listing and before
-    /// deleting.
-    pub fn delete_removed(&self, removed: &Path, go_on: &dyn Fn() -> bool) -> Result<(), LogError> {
+    /// Deletes one of the directories listed by [`DataDir::removed`], file by file for as long as `may_delete` allows the next one.
+    /// Some segment files are kept as spares instead. Call [`DataDir::sync_partition_names`] after listing and before deleting.
+    pub fn delete_removed(&self, removed: &Path, may_delete: &mut dyn FnMut(&Path) -> bool) -> Result<(), LogError> {
         assert_eq!(removed.parent(), Some(&*self.root.join(REMOVED)), "only removed partitions are deleted");
-        for entry in self.storage.list(removed).map_err(LogError::read(removed))? {
-            if !go_on() {
-                return Ok(());
+        self.delete_within(removed, removed, may_delete).map(drop)
+    }
+
+    /// Returns whether `dir` is gone.
+    fn delete_within(
+        &self,
+        removed: &Path,
+        dir: &Path,
+        may_delete: &mut dyn FnMut(&Path) -> bool,
+    ) -> Result<bool, LogError> {
+        for entry in self.storage.list(dir).map_err(LogError::read(dir))? {
+            let path = dir.join(&entry.name);
+            let goes_on =
+                if entry.is_dir { self.delete_within(removed, &path, may_delete)? } else { may_delete(&path) };
+            if !goes_on {
+                return Ok(false);
             }
-            let path = removed.join(&entry.name);
-            if segment_base(&entry.name, "log").is_some() && self.spares.keep(&path) {
+            if dir == removed && segment_base(&entry.name, "log").is_some() && self.spares.keep(&path) {
                 continue;
             }
-            let gone = if entry.is_dir { remove_tree(&*self.storage, &path) } else { self.storage.remove(&path) };
+            let gone = if entry.is_dir { self.storage.sync_dir(dir) } else { self.storage.remove(&path) };
             gone.map_err(LogError::io("remove", &path))?;
         }
         // Not synced: if a crash brings it back, the next process deletes it.
-        self.storage.remove_dir(removed).map_err(LogError::io("remove", removed))
+        self.storage.remove_dir(dir).map_err(LogError::io("remove", dir))?;
+        Ok(true)
     }
 }

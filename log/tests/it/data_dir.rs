@@ -227,7 +227,7 @@ fn with_partition(dir: &DataDir, topic: Uuid) {
 fn delete_all(dir: &DataDir) -> Result<(), LogError> {
     let found = dir.removed()?;
     dir.sync_partition_names()?;
-    found.iter().try_for_each(|one| dir.delete_removed(one, &|| true))
+    found.iter().try_for_each(|one| dir.delete_removed(one, &mut |_| true))
 }
 
 #[test]

@@ -394,7 +394,7 @@ fn finalized_segments_of_a_removed_partition_become_spare_files() {
     data.remove_partition(TOPIC, 0).expect("a sound disk");
     data.sync_partition_names().expect("a sound disk");
     for dir in data.removed().expect("readable") {
-        data.delete_removed(&dir, &|| true).expect("a sound disk");
+        data.delete_removed(&dir, &mut |_| true).expect("a sound disk");
     }
     data.spares().prepare().expect("a sound disk");
     assert_eq!(data.spares().bytes(), finalized);

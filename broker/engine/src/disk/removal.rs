@@ -2,13 +2,12 @@
 //! for new segments (`log::spares`). Shards move such directories into the folder `removed/`, which is the queue:
 //! whatever is in it gets deleted, by this process or the next. A deletion that fails is tried again.
 //!
-//! A file system frees and discards blocks in its next commit, for which every sync waits. So the thread syncs after a few files, and then
-//! leaves the disk alone for as long as that has taken.
+//! A file system frees and discards blocks in its next commit, for which every sync waits. So the thread syncs after a few small files or
+//! one large one, and then leaves the disk alone for as long as that has taken.
 
 use log::LogError;
 use log::data_dir::DataDir;
-use std::cell::Cell;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -16,7 +15,9 @@ use tokio::time::{Instant, sleep, timeout};
 use transport::machine::{self, SpawnError, Worker};
 
 use crate::fatal::{Fatal, Halt};
-use crate::limits::{DISK_FLOOR_BYTES, REMOVAL_PAUSE_MS_MAX, REMOVAL_RETRY_MS, REMOVAL_SLICE_FILES};
+use crate::limits::{
+    DISK_FLOOR_BYTES, REMOVAL_PAUSE_MS_MAX, REMOVAL_RETRY_MS, REMOVAL_SLICE_BYTES, REMOVAL_SLICE_FILES,
+};
 
 /// Wakes the remover. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -73,10 +74,11 @@ async fn delete_all(data: &DataDir, woken: &Receiver<()>) -> Result<Option<LogEr
     let unless_short = |error: LogError| if error.shortage().is_some() { Ok(()) } else { Err(error) };
     loop {
         let began = Instant::now();
-        failure = delete_slice(data, &mut left, &|| !woken.is_closed()).or(failure);
+        let slice = delete_slice(data, &mut left, &|| !woken.is_closed());
+        failure = slice.failure.or(failure);
         data.spares().prepare().or_else(unless_short)?;
-        let Some(next) = left.last().filter(|_| !woken.is_closed()) else { return Ok(failure) };
-        data.sync_removed(next).or_else(unless_short)?;
+        let Some(next) = slice.unfinished.filter(|_| !woken.is_closed()) else { return Ok(failure) };
+        data.sync_removed(&next).or_else(unless_short)?;
         // Records may be waiting for the room.
         if data.free_space().is_ok_and(|free| free > 2 * DISK_FLOOR_BYTES) {
             sleep(began.elapsed().min(Duration::from_millis(REMOVAL_PAUSE_MS_MAX))).await;
@@ -84,18 +86,41 @@ async fn delete_all(data: &DataDir, woken: &Receiver<()>) -> Result<Option<LogEr
     }
 }
 
-/// Deletes a few files, takes the directories that are gone or have failed off the list, and returns the last error.
-fn delete_slice(data: &DataDir, left: &mut Vec<PathBuf>, go_on: &dyn Fn() -> bool) -> Option<LogError> {
-    let (asked, mut failure) = (Cell::new(0), None);
-    let may_delete = || asked.replace(asked.get() + 1) < REMOVAL_SLICE_FILES && go_on();
+/// The deletions between two syncs.
+#[derive(Default)]
+struct Slice {
+    files: usize,
+    bytes: u64,
+    /// The directory of the first file that has to wait.
+    unfinished: Option<PathBuf>,
+    failure: Option<LogError>,
+}
+
+impl Slice {
+    fn takes(&mut self, data: &DataDir, file: &Path) -> bool {
+        // A file that cannot be opened can still be deleted, and may be large.
+        self.bytes += data.storage().open(file).and_then(|file| file.len()).unwrap_or(REMOVAL_SLICE_BYTES);
+        self.files += 1;
+        self.files == 1 || (self.files <= REMOVAL_SLICE_FILES && self.bytes <= REMOVAL_SLICE_BYTES)
+    }
+}
+
+/// Deletes a few files, and takes the directories that are gone or have failed off the list.
+fn delete_slice(data: &DataDir, left: &mut Vec<PathBuf>, go_on: &dyn Fn() -> bool) -> Slice {
+    let mut slice = Slice::default();
     while let Some(dir) = left.last() {
-        failure = data.delete_removed(dir, &may_delete).err().or(failure);
-        if asked.get() > REMOVAL_SLICE_FILES {
+        let deleted = data.delete_removed(dir, &mut |file| {
+            let is_taken = go_on() && slice.takes(data, file);
+            slice.unfinished = file.parent().filter(|_| !is_taken).map(Path::to_owned);
+            is_taken
+        });
+        slice.failure = deleted.err().or(slice.failure);
+        if slice.unfinished.is_some() {
             break;
         }
         left.pop();
     }
-    failure
+    slice
 }
 
 #[cfg(test)]
@@ -182,6 +207,24 @@ mod tests {
         assert!(thread.join().await);
         assert!(matches!(fatals.lock().as_slice(), [Fatal::Disk(_)]));
         assert_eq!(data.removed().expect("lists").len(), 1);
+    }
+
+    #[test]
+    fn large_files_are_deleted_one_at_a_time_also_in_a_former_log() {
+        let data = data_dir(&MemStorage::new());
+        remove(&data, 1);
+        let mut left = data.removed().expect("lists");
+        let former = left[0].join("former");
+        data.storage().create_dir(&former).expect("room");
+        for (name, len) in [("a", REMOVAL_SLICE_BYTES + 1), ("b", REMOVAL_SLICE_BYTES), ("c", 1), ("d", 1)] {
+            data.storage().create(&former.join(name)).and_then(|file| file.set_len(len)).expect("room");
+        }
+        for files_left in [3, 2] {
+            assert_eq!(delete_slice(&data, &mut left, &|| true).unfinished.as_ref(), Some(&former));
+            assert_eq!(data.storage().list(&former).expect("lists").len(), files_left);
+        }
+        assert_eq!(delete_slice(&data, &mut left, &|| true).unfinished, None);
+        assert!(data.removed().expect("lists").is_empty());
     }
 
     #[tokio::test]

@@ -161,7 +161,7 @@ impl Process {
             if !found.is_empty() {
                 self.data.sync_partition_names()?;
             }
-            found.iter().try_for_each(|dir| self.data.delete_removed(dir, &|| true))?;
+            found.iter().try_for_each(|dir| self.data.delete_removed(dir, &mut |_| true))?;
             self.data.spares().prepare()
         });
         if let Some(error) = deleted.err().filter(|error| error.shortage().is_none()) {
