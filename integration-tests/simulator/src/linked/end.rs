@@ -189,11 +189,11 @@ impl Pair {
         let was_overtaken = copied_anew.iter().any(|event| self.laws.tally.seen.contains_key(event));
         let was_recovered =
             self.worlds.iter().any(|it| it.laws.tally.seen.contains_key(&Sometimes::ControllersRecovered));
-        let is_true = |problem: &LinkProblem| match problem.kind.as_str() {
+        let is_true = |side: Side, problem: &LinkProblem| match problem.kind.as_str() {
             OVERTAKEN => was_overtaken,
             // A broker that is gone for good cannot confirm that it has stored the link.
             "link-bound-unsure" => {
-                let mut gone = self.worlds.iter().flat_map(|world| &world.gone);
+                let mut gone = self.worlds[side.other()].gone.iter();
                 gone.any(|id| problem.message.starts_with(&format!("broker {} of the owner has not stored", id.0)))
             }
             "link-recovered" => self.laws.tally.seen.contains_key(&Sometimes::RecoveryLostLinkChange),
@@ -206,7 +206,8 @@ impl Pair {
         let is_well = |side: &Side| {
             let recent = self.operator.described[*side].as_ref().filter(|(at, _)| *at > since);
             recent.is_some_and(|(_, said)| {
-                said.problems.iter().all(is_true) && said.lag_records.is_none_or(|lag| lag == 0)
+                said.problems.iter().all(|problem| is_true(*side, problem))
+                    && said.lag_records.is_none_or(|lag| lag == 0)
             })
         };
         Side::BOTH.into_iter().find_map(|side| {
