@@ -1,5 +1,5 @@
 //! Raft between controllers, receiving side. Cluster, incarnation and both voters are checked before the payload is read, so that a message
-//! for a former disk at this address, or a wiped one's request for a vote, is refused.
+//! for a former disk at this address is refused.
 
 use super::{Answer, Context};
 use crate::limits::{SNAPSHOT_BYTES_MAX, SNAPSHOT_DEADLINE_BASE, deadline_for};
@@ -26,13 +26,14 @@ pub(super) const RAFT_FORMAT: u32 = 1;
 pub(super) struct RaftService(pub(super) Arc<Context>);
 
 impl Context {
-    /// Admits entries or a snapshot. Only a leader that a majority has elected sends them, and this voter may have missed the change that
-    /// replaced that leader's disk. It can learn of it only from these messages. Raft refuses a former disk by its term.
+    /// Admits a message for Raft. This voter may have missed the change that replaced the sender's disk, and can learn of it only by
+    /// electing and following a leader. To Raft each disk is a node of its own, so a former one is like any voter that was removed: it
+    /// wins no majority, because most of the old voters have the change.
     fn admit(&self, caller: Caller, message: &RaftMessage) -> Result<(), ApiError> {
         let from = self.addressed(caller, message, false)?;
-        // Every incarnation but the first begins with a snapshot, so a voter that has applied nothing belongs to the first.
+        // Every incarnation but the first begins with a snapshot, so a voter that has applied nothing since its start belongs to the first.
         let ours = self.feed.image().cluster.incarnation.max(1);
-        if from.id != message.to && message.cluster.as_ref().is_some_and(|cluster| cluster.incarnation == ours) {
+        if from.id != message.to && message.cluster.as_ref().is_some_and(|cluster| cluster.incarnation.max(1) == ours) {
             return Ok(());
         }
         self.quorum.check_sender(from).map_err(refusal)
@@ -83,7 +84,7 @@ impl Context {
         let may_be_new = matches!(call, Call::Describe | Call::Join);
         let from = self.addressed(caller, &message, may_be_new)?;
         if !may_be_new {
-            self.quorum.check_sender(from).map_err(refusal)?;
+            self.admit(caller, &message)?;
         }
         let payload = match call {
             Call::Join => self.quorum.serve_join(from, &message.payload).await,

@@ -3,7 +3,7 @@
 use crate::broker::{FakeBroker, names_the_leader, register, request};
 use crate::cluster::{Cluster, eventually, free_port, voter, wait_until};
 use controller::node::StartError;
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::BatchNo;
 use protocol::metadata::batch::MetadataBatch;
@@ -388,14 +388,15 @@ fn a_snapshot_may_take_longer_than_a_listener_gives_a_call() {
 }
 
 #[test]
-fn an_unknown_disk_of_a_voter_may_send_entries_but_not_ask_for_votes() {
+fn an_unknown_disk_of_a_voter_is_heard_unless_it_claims_the_id_of_the_receiver() {
     let cluster = Cluster::started(3);
     let active = cluster.active();
     test(async {
         let to = cluster.running(active).quorum().me();
-        let message = |incarnation| RaftMessage {
+        let other = to.id % 3 + 1;
+        let message = |from, incarnation| RaftMessage {
             cluster: Some(convert::cluster_ref(cluster.cluster_id, incarnation)),
-            from: to.id % 3 + 1,
+            from,
             from_directory: convert::uuid_bytes(Uuid::new_v4()),
             to: to.id,
             to_directory: convert::uuid_bytes(to.directory),
@@ -404,14 +405,53 @@ fn an_unknown_disk_of_a_voter_may_send_entries_but_not_ask_for_votes() {
         };
         let mut client = raft_client(cluster.channel(active));
         // The payload is empty, so a message that is admitted fails in the next step.
-        for (incarnation, why) in [(1, "does not decode"), (0, "another voter")] {
-            let answers = client.append(futures_util::stream::iter([message(incarnation)])).await.expect("a stream");
-            let refusal = answers.into_inner().message().await.expect_err("it has no entries");
-            assert!(refusal.message().contains(why), "{refusal}");
+        let admitted = "does not decode";
+        for (from, incarnation, why) in
+            [(other, 1, admitted), (other, 0, admitted), (other, 2, "incarnation"), (to.id, 1, "another voter")]
+        {
+            let message = message(from, incarnation);
+            let answers = client.append(futures_util::stream::iter([message.clone()])).await.expect("a stream");
+            let streamed = answers.into_inner().message().await.expect_err("it has no entries");
+            if why != admitted {
+                for answer in [client.vote(message.clone()).await, client.pre_vote(message.clone()).await] {
+                    assert!(answer.is_err_and(|refusal| refusal.message().contains(why)));
+                }
+            }
+            let single = client.append_once(message).await.expect_err("it has no entries");
+            assert!(streamed.message().contains(why) && single.message().contains(why), "{streamed}; {single}");
         }
-        let refusal = client.vote(message(1)).await.expect_err("it is no voter");
-        assert!(refusal.message().contains("another voter"), "{refusal}");
     });
+}
+
+#[test]
+fn a_controller_that_has_missed_the_replacement_of_disks_elects_a_new_one() {
+    let mut cluster = Cluster::started(5);
+    let applied = |cluster: &Cluster, id| cluster.running(id).quorum().status().applied;
+    let formed = applied(&cluster, cluster.active());
+    wait_until("all take part", || (1..=5).all(|id| applied(&cluster, id) >= formed).then_some(()));
+    cluster.kill(5);
+    for (id, old) in (1..=2).zip(cluster.voters.clone()) {
+        cluster.kill(id);
+        std::fs::remove_dir_all(cluster.path(id)).expect("it exists");
+        cluster.format(&old, &cluster.voters);
+        cluster.start(id);
+        wait_until("a new directory id", || cluster.running(id).starts_anew().now_or_never()).expect("a sound disk");
+        cluster.stop(id);
+        cluster.start(id);
+        wait_until("the new disk votes", || {
+            let mut views = (1..=4).map(|id| cluster.running(id).quorum().status());
+            views
+                .all(|it| !it.joint && it.voters.len() == 5 && it.voters.iter().all(|v| v.voter != old.voter))
+                .then_some(())
+        });
+    }
+    // After a restart they do not know their incarnation until they have a leader.
+    (1..=4).for_each(|id| cluster.stop(id));
+    for id in [1, 2, 5] {
+        cluster.start(id);
+    }
+    let elected = applied(&cluster, cluster.active());
+    wait_until("it catches up", || (applied(&cluster, 5) >= elected).then_some(()));
 }
 
 #[test]

@@ -99,9 +99,6 @@ impl Transport for Links {
                 }
             }
             let Some(target) = net.reach(me, to.voter) else { return hold_fault(deadline).await };
-            if !matches!(call, Call::Describe | Call::Join) {
-                target.check_sender(me).map_err(|e| ConnectionError::Refused(e.to_string()))?;
-            }
             let answering = async {
                 if call == Call::Join {
                     target.serve_join(me, &payload).await

@@ -1,12 +1,15 @@
 //! What a quorum does when links are cut, and when members die, fall behind, join or leave.
 
 use super::super::transport::Call;
+use super::super::types::alias::Vote;
+use super::super::types::{TypeConfig, encode};
 use super::super::{ChangeError, Lead, ServeError, Verdict, VoterChange, VoterId, WriteError};
 use super::cluster::{ALL, Cluster, SOON, eventually, next_batch, others, retention, spec, timers};
 use crate::limits::SNAPSHOT_LOG_BYTES;
 use bytes::Bytes;
 use log::storage::memory::{Fault, Op};
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::raft::{VoteRequest, VoteResponse};
 use protocol::ids::BatchNo;
 use protocol::metadata::record::METADATA_VERSION_MAX;
 use std::collections::{BTreeMap, BTreeSet};
@@ -264,15 +267,23 @@ async fn a_wiped_disk_is_another_voter() {
     cluster.disks.remove(&wiped);
     let new = VoterId { id: wiped, directory: uuid::Uuid::from_u128(0xabc) };
     cluster.boot_as(wiped, new).await;
-    let refused = cluster.node(leader).check_sender(new);
-    assert!(matches!(refused, Err(ServeError::AnotherDirectory { id, .. }) if id == wiped), "{refused:?}");
+    let old_log = cluster.node(leader).raft.metrics().borrow_watched().last_applied;
+    let assert_gets_no_vote = async |candidate, last_log_id| {
+        cluster.until("it would grant votes", leader, |quorum| !quorum.just_started()).await;
+        // After a transfer no lease counts, so only the log decides.
+        let request =
+            VoteRequest::<TypeConfig> { vote: Vote::new(1000, candidate), last_log_id, leadership_transfer: true };
+        let answer = cluster.node(leader).serve(Call::Vote, encode(&request)).await.expect("it is well formed");
+        let answer: VoteResponse<TypeConfig> = postcard::from_bytes(&answer).expect("an answer");
+        assert!(!answer.vote_granted && answer.vote.leader_id.term < 1000, "{answer:?}");
+    };
+    assert_gets_no_vote(new, None).await;
     let mut joining = spec(wiped);
     joining.voter = new;
     let change = VoterChange { add: vec![joining], remove: vec![spec(wiped).voter], ..VoterChange::default() };
     cluster.node(leader).change_voters(change, SOON).await.expect("replaced");
     assert_eq!(retention(&*cluster.converged(&ALL).await), Some(1000));
-    assert_eq!(cluster.node(leader).check_sender(new), Ok(()));
-    assert!(cluster.node(leader).check_sender(spec(wiped).voter).is_err(), "the old disk is out");
+    assert_gets_no_vote(spec(wiped).voter, old_log).await;
 }
 
 #[tokio::test]
