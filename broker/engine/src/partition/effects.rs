@@ -72,6 +72,19 @@ impl Partition {
         Ok(None)
     }
 
+    /// A log is registered with its first record. An empty one that has made up for a lost log cannot wait for that, because every start
+    /// would take it for lost again. On a full disk, the next step tries again.
+    pub(super) fn register_replacement(&mut self, out: &mut dyn PartitionIo) {
+        if self.log.end_offset() == 0 {
+            match self.log.create_directory() {
+                Ok(()) => out.save(self.instance(), RegistryEntry::Directory),
+                Err(LogError::DiskFull { .. }) => return,
+                Err(error) => return self.fail("creation of the directory", &error, out),
+            }
+        }
+        self.replaces_lost_log = false;
+    }
+
     fn reset(
         &mut self,
         start: u64,

@@ -132,6 +132,8 @@ pub struct Partition {
     may_be_lent: bool,
     may_retire: bool,
     is_retired: bool,
+    /// Its log replaces a lost one, and has not been in the ISR yet.
+    replaces_lost_log: bool,
     dead: bool,
     idle: IdleState,
     load: LoadMeter,
@@ -183,6 +185,7 @@ impl Partition {
             may_be_lent: false,
             may_retire: false,
             is_retired: false,
+            replaces_lost_log: damaged,
             dead: false,
             idle: IdleState::default(),
             load: LoadMeter::default(),
@@ -270,6 +273,9 @@ impl Partition {
         self.payload.clear();
         self.stamped = None;
         self.release_answers(now, out);
+        if self.replaces_lost_log && self.replica.has_joined_isr() {
+            self.register_replacement(out);
+        }
     }
 
     /// Appends a client's batch if this replica leads. The log reserves space first, before the batch gets an offset.

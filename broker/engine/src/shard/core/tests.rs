@@ -37,6 +37,7 @@ const NOW: Now = Now { at: 1_000, lease: Lease::NONE };
 #[derive(Debug, Default)]
 struct TestIo {
     reports: Vec<TopicPartition>,
+    saves: Vec<RegistryEntry>,
     /// How long the disk work of an image takes.
     disk_ms: Millis,
     compactions: Vec<(PartitionInstance, Compaction)>,
@@ -83,7 +84,9 @@ impl PartitionIo for TestIo {
         self.lent.get_or_insert_default().push_back(partition);
     }
     fn flush(&mut self, _: PartitionInstance, _: FlushJob) {}
-    fn save(&mut self, _: PartitionInstance, _: RegistryEntry) {}
+    fn save(&mut self, _: PartitionInstance, entry: RegistryEntry) {
+        self.saves.push(entry);
+    }
     fn alter(&mut self, _: IsrProposal) {}
     fn report_log_end(&mut self, at: TopicPartition, _: LogEndReport) {
         self.reports.push(at);

@@ -47,6 +47,23 @@ fn a_damaged_leader_refuses_requests_and_is_copied_anew_once_another_leads() {
 }
 
 #[test]
+fn an_empty_log_that_replaces_a_lost_one_is_registered_once_it_is_in_the_isr() {
+    let (disk, first) = (MemStorage::new(), at(10, 0));
+    let mut core = following(&disk);
+    core.step(first, Input::DamageFound, NOW);
+    tick(&mut core);
+    change(&mut core, PartitionChange { isr: only(2), bump_leader_epoch: true, ..PartitionChange::default() });
+    core.io.saves.clear();
+    tick(&mut core);
+    assert_eq!((end(&core, first), core.io.saves.len()), (Some(0), 0));
+    change(&mut core, PartitionChange { isr: Some(vec![ME, BrokerId(2)]), ..PartitionChange::default() });
+    core.step(first, Input::Tick, NOW);
+    assert_eq!(core.io.saves, [RegistryEntry::Directory]);
+    disk.crash(&mut || false);
+    assert!(disk.exists(&core.data.partition_dir(first.topic.0, 0)).expect("a sound disk"));
+}
+
+#[test]
 fn a_follower_whose_truncation_meets_damage_keeps_its_log_until_the_next_leader_epoch() {
     let (disk, first) = (MemStorage::new(), at(10, 0));
     let mut core = following(&disk);
