@@ -20,7 +20,7 @@ fn recover(cluster: &TestCluster, controller: NodeName) -> Output {
 }
 
 async fn commit_one(producer: &mut Producer) -> Result<(), TransactionError> {
-    let mut transaction = producer.transaction().await?;
+    let transaction = producer.transaction().await?;
     transaction.send(ProducerRecord::new("events", "0")).await.expect("a small record");
     transaction.commit().await
 }
