@@ -288,6 +288,7 @@ impl Archivist {
             damaged_rounds: self.damaged_rounds(),
             lost_rounds: self.lost_rounds(),
             mapped: work.maps.mapped,
+            taken_over: self.status.taken_over,
             read_back_ms: self.status.read_back_ms.unwrap_or(0),
             was_queued,
             inexact,

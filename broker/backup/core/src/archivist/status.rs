@@ -73,6 +73,11 @@ impl Age {
     fn now(self, now: Millis) -> u64 {
         self.ms.saturating_add(self.link_lag_ms).saturating_add(now.saturating_sub(self.at))
     }
+
+    /// How much older than its time the records of a cut may be.
+    fn lag_ms(self) -> u64 {
+        self.link_lag_ms.saturating_add(self.took_ms)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -82,6 +87,10 @@ pub(super) struct Status {
     pub(super) newest_complete: CutLabel,
     /// Of that cut, if it has this cluster's records.
     age: Option<Age>,
+    /// Its [`Age::lag_ms`]. A successor needs that even if this archivist cannot tell its age.
+    complete_lag_ms: u64,
+    /// Earlier cuts may be another cluster's, or be unreadable.
+    pub(super) taken_over: u64,
     /// Since when there could have been a complete cut.
     due: Option<Age>,
     /// Exact cuts that later ones may still complete, oldest first.
@@ -121,8 +130,7 @@ impl Status {
 
     /// How much older than their times the records of the next cut and of the complete one may be. A successor adds that to the RPO.
     pub(super) fn lag_to_store(&self, next: Age) -> u64 {
-        let lag = |age: Age| age.link_lag_ms.saturating_add(age.took_ms);
-        lag(next).max(self.age.map_or(0, lag))
+        next.lag_ms().max(self.complete_lag_ms)
     }
 
     /// Whether the newest cuts are damaged, and no later one is complete yet.
@@ -143,6 +151,9 @@ impl Status {
     pub(super) fn loaded(&mut self, head: &pb::Cut, state: Option<&State>, now: Now) {
         self.forget_cuts();
         self.newest_complete = CutLabel { number: head.complete, time_ms: head.complete_time_ms };
+        self.taken_over = if state.is_some() { head.taken_over } else { head.number + 1 };
+        let has_complete = head.complete >= self.taken_over.max(head.damaged_before).max(1);
+        self.complete_lag_ms = if has_complete { head.link_lag_ms } else { 0 };
         self.damaged_before = if head.damaged_before > head.number { AWAITS_REPAIR } else { head.damaged_before };
         self.read_back_ms = Some(if head.number == 0 { now.wall } else { head.read_back_ms });
         // An invalid cut stays a problem until another one is written.
@@ -155,7 +166,7 @@ impl Status {
             link_lag_ms: head.link_lag_ms,
             took_ms: 0,
         };
-        self.age = (head.complete >= head.damaged_before.max(1)).then(|| age_of(head.complete_time_ms));
+        self.age = has_complete.then(|| age_of(head.complete_time_ms));
         self.due = Some(Age { ms: head.elapsed_ms, at: now.mono, link_lag_ms: 0, took_ms: 0 });
         self.watch(state, age_of(head.time_ms));
         // The age of a cut from the future is unknown, so there is no RPO until the next one.
@@ -193,6 +204,7 @@ impl Status {
         }
         if let Some(index) = self.watched.iter().rposition(|(cut, _)| matches!(cut.verdict(), Verdict::Complete)) {
             (self.newest_complete, self.age) = (self.watched[index].0.cut(), Some(self.watched[index].1));
+            self.complete_lag_ms = self.watched[index].1.lag_ms();
             self.watched.drain(..=index);
             self.obstacle = None;
         }
@@ -443,6 +455,10 @@ mod tests {
         next.loaded(&head, Some(&scribe.state), Now { mono: 0, wall: head.time_ms + 20, has_lease: true });
         assert_eq!(next.age.map(|age| age.now(1)), Some(4_321));
         assert_eq!(next.lag_to_store(Age { ms: 0, at: 0, link_lag_ms: 0, took_ms: 0 }), 4_300, "while that cut counts");
+        let ahead = pb::Cut { complete: 1, time_ms: head.time_ms + 50, ..head.clone() };
+        next.loaded(&ahead, Some(&scribe.state), Now { mono: 0, wall: head.time_ms, has_lease: true });
+        let passed_on = next.lag_to_store(Age { ms: 0, at: 0, link_lag_ms: 0, took_ms: 0 });
+        assert_eq!((next.age.is_none(), passed_on), (true, 4_300), "a successor may have a better clock");
     }
 
     #[test]

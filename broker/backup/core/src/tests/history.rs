@@ -7,8 +7,8 @@ use protocol::ids::{BrokerId, LinkId};
 use protocol::metadata::backup::Tenure;
 use protocol::metadata::links::{Link, Patterns, Rewind, RewindTo, Terms};
 use protocol::metadata::record::{
-    Assignment, ConfigResource, Fact, LinkRemoved, PartitionsCreated, PartitionsRewound, RewoundPartition,
-    TopicCreated, TopicDeleted, TopicLinked, TopicPurged,
+    Assignment, ConfigResource, Fact, LeaderChange, LinkRemoved, PartitionChange, PartitionsChanged, PartitionsCreated,
+    PartitionsRewound, RewoundPartition, TopicCreated, TopicDeleted, TopicLinked, TopicPurged,
 };
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
 
@@ -229,6 +229,27 @@ fn a_store_that_comes_back_in_an_older_state_gets_the_lost_records_again() {
     world.round(&mut running);
     assert_eq!((world.newest_cut(), world.problems(&running).len()), (2, 0));
     world.assert_backed_up();
+}
+
+#[test]
+fn no_later_archivist_states_an_rpo_by_a_cut_from_before_a_take_over() {
+    let (mut world, mut running) = begun();
+    world.round(&mut running);
+    let set_leader = |world: &mut World, leader| {
+        let changes = vec![PartitionChange { leader, ..Default::default() }];
+        world.fold(Fact::PartitionsChanged(PartitionsChanged { topic: at(0).topic, changes }));
+        world.log(0).leader_epoch = world.image.topics.partition(at(0)).unwrap().leader_epoch.0;
+    };
+    set_leader(&mut world, LeaderChange::Nobody);
+    for takes_over in [true, false, false] {
+        running = world.begin_term(takes_over);
+        world.run(&mut running, 0);
+        assert_eq!(running.archivist.report(world.now).rpo_ms, None);
+    }
+    assert_eq!(world.newest_cut(), 5);
+    set_leader(&mut world, LeaderChange::Broker(BrokerId(1)));
+    world.round(&mut running);
+    assert!(running.archivist.report(world.now).rpo_ms.is_some());
 }
 
 #[test]
