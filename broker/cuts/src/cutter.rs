@@ -202,7 +202,7 @@ impl Cutter {
         }
         let asks = self.ask_next();
         if asks.is_empty() {
-            (self.cut.ties_history, self.deadline) = (ties_history(image), Some(now_ms + IMAGE_WAIT_MS));
+            self.deadline = Some(now_ms + IMAGE_WAIT_MS);
         }
         Progress { asks, outcome: self.finish(image, now_ms) }
     }
@@ -391,6 +391,12 @@ impl Cutter {
             return Err(failure);
         }
         let mut cut = std::mem::take(&mut self.cut);
+        // A coordinator may have reported its ties after it had lost some.
+        if let Some(ties) = &mut cut.ties
+            && cut.ties_history != ties_history(image)
+        {
+            ties.span_ms = 0;
+        }
         if let Some(mut exactness) = self.exactness.take() {
             if let Some(newer) = exactness.newer_extent(self.fingerprint, image) {
                 self.extent = newer;
@@ -415,7 +421,8 @@ impl Cutter {
 fn empty_cut(id: u64, scope: &Scope, image: &MetadataImage) -> Cut {
     let offsets_topic = image.topics.by_name(OFFSETS_TOPIC).map(|topic| topic_id_bytes(topic.id)).unwrap_or_default();
     let ties = scope.may_be_partial.then_some(Ties { sets: Vec::new(), span_ms: u64::MAX, offsets_topic });
-    Cut { id, is_atomic: true, is_ordered: true, batch_no: u64::MAX, ties, ..Cut::default() }
+    let ties_history = ties_history(image);
+    Cut { id, is_atomic: true, is_ordered: true, batch_no: u64::MAX, ties, ties_history, ..Cut::default() }
 }
 
 /// A hash of all that can make coordinators forget a recent commit. 0 while some broker may not record ties.

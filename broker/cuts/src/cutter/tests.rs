@@ -321,6 +321,20 @@ fn a_partial_cut_names_what_it_lacks_and_claims_no_ties_that_a_broker_has_not_re
 }
 
 #[test]
+fn a_cut_during_which_ties_may_have_been_lost_claims_none_and_counts_as_one_from_before() {
+    let before = cluster();
+    let shorter = [("transactional.id.expiration.ms".to_owned(), Some("60000".to_owned()))].into();
+    let after = cluster().with_configs(ConfigResource::Cluster, &shorter);
+    for (image, span_ms) in [(&before, 500), (&after, 0)] {
+        let (_, cut) = take_with(Scope { may_be_partial: true, ..scope() }, (&before, image), 1, |_, _, response| {
+            Ok(CutResponse { ties: Some(Ties { span_ms: 500, ..Ties::default() }), ..response })
+        });
+        let cut = cut.unwrap();
+        assert_eq!((cut.ties_history, cut.ties.unwrap().span_ms), (ties_history(&before), span_ms));
+    }
+}
+
+#[test]
 fn a_cut_without_a_transaction_coordinator_says_whether_that_is_all_it_lacks() {
     let mut image = new_cluster();
     create(&mut image, 51, TRANSACTIONS_TOPIC, &[1, 3]);
