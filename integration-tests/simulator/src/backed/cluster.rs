@@ -48,7 +48,7 @@ pub(crate) struct Backed {
     /// By time, and then in the order in which they were scheduled.
     queue: BTreeMap<(Millis, u64), Action>,
     last_number: u64,
-    last_value: u64,
+    pub(super) last_value: u64,
     /// The first law that an action has found broken.
     broken: Option<String>,
 }

@@ -45,12 +45,14 @@ impl Simulation {
         })?;
         self.wait_for_backups(LAW, |run| run.laws.hanging_transaction(&run.world))?;
         self.judge_backed_logs()?;
+        self.clusters().filter_map(Cluster::backed).try_for_each(|run| run.laws.judge_restored_markers())?;
         self.backups(|plan| plan.has(Variation::SuccessorServes) && plan.pipelines > 0)
             .into_iter()
             .try_for_each(|place| self.serve(place))
     }
 
-    /// Producers and pipelines with the old names have to get on in the restored topics, to lose no write in uncompacted ones, and to leave no transaction open.
+    /// Producers and pipelines with the old names have to get on in the restored topics, to lose no write, to count each input once, and to
+    /// leave no transaction open.
     fn serve(&mut self, place: usize) -> Result<(), String> {
         let (since, run) = (self.now + SERVES_MS, self.backed(place));
         if run.first_partition(INPUT).and(run.first_partition(LEDGER)).is_none() {
@@ -62,8 +64,16 @@ impl Simulation {
         self.backed(place).is_quiet = true;
         self.wait_for_backups(LAW, |run| Some(format!("{} goes on", run.progress.keys().next()?)))?;
         self.wait_for_backups(LAW, |run| run.laws.hanging_transaction(&run.world))?;
+        self.judge_backed_logs()?;
+        let run = self.backed(place);
+        let (port, positions) = (run.tasks.port(None), run.laws.positions_after_restore()?);
+        run.progress.insert("the check of offsets".to_owned(), run.world.now);
+        run.tasks.spawn(&port.clone(), async move {
+            expect_offsets(&port, positions.into_iter().collect(), "by its output").await;
+            port.with(|run| run.progress.clear()).await;
+        });
         self.tally.sometimes(Sometimes::PipelineWentOnAfterRestore);
-        self.judge_backed_logs()
+        self.wait_for_backups(LAW, |run| Some(format!("{} goes on", run.progress.keys().next()?)))
     }
 }
 
@@ -80,6 +90,7 @@ impl Backed {
         let mut run = Self::new(world, self.plan);
         (run.bucket, run.laws) = (self.bucket, self.laws.for_successor());
         run.operator.has_new_key = self.operator.has_new_key;
+        run.last_value = self.last_value;
         let (port, cut) = (run.tasks.port(None), *run.rng.one_of(&run.laws.cuts.restorable()?));
         run.tasks.spawn(&port.clone(), restore(port, cut, run.plan.has(Variation::Parts)));
         Ok(run)
@@ -152,15 +163,20 @@ async fn restore_topics(port: &Port, request: RestoreBackupRequest) {
 
 /// Compares the groups' offsets with the cut. Returns each group with its input.
 async fn judge_offsets(port: &Port, cut: u64) -> Vec<(String, TopicId)> {
+    let offsets = port.with(move |run| run.laws.input_offsets(cut)).await;
+    expect_offsets(port, offsets, &format!("in cut {cut}")).await
+}
+
+async fn expect_offsets(port: &Port, offsets: Vec<(String, u64)>, source: &str) -> Vec<(String, TopicId)> {
     let mut groups = Vec::new();
-    for (group, offset) in port.with(move |run| run.laws.input_offsets(cut)).await {
+    for (group, offset) in offsets {
         let (input, found) = loop {
             match fetch_offset(port, &group).await {
                 Some(found) => break found,
                 None => port.timer(200).await,
             }
         };
-        let what = || format!("{group} is at {found}, and at {offset} in cut {cut}");
+        let what = || format!("{group} is at {found}, and at {offset} {source}");
         let verdict = holds(LAW, found == offset.cast_signed(), what);
         port.with(move |run| run.check(verdict)).await;
         groups.push((group, input));

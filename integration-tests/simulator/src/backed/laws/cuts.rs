@@ -166,7 +166,7 @@ fn complete_partitions(
 }
 
 impl BackupLaws {
-    fn is_clone(&self) -> bool {
+    pub(super) fn is_clone(&self) -> bool {
         self.is_copy && self.cuts.is_shared
     }
 

@@ -5,7 +5,7 @@
 
 use super::cuts::{is_exact_for, span};
 use super::history::committed;
-use super::{BackupLaws, COPIER};
+use super::{BackupLaws, COPIER, Transaction};
 use crate::backed::plan::SINGLE;
 use crate::laws::{Law, holds};
 use crate::plan::{INPUT, LEDGER, LOOSE, TABLE};
@@ -30,6 +30,24 @@ fn end_of(state: &State, at: TopicPartition) -> u64 {
     span(state, at).map_or(0, |(_, end)| end.offset)
 }
 
+/// Moves the groups past the transactions whose output is visible. Those have to be whole, and each has to go beyond the one before.
+fn advanced(
+    mut positions: BTreeMap<String, u64>,
+    transactions: &[Transaction],
+    visible: &BTreeSet<u64>,
+) -> Result<BTreeMap<String, u64>, String> {
+    let is_visible = |(_, value): &(TopicPartition, u64)| visible.contains(value);
+    for transaction in transactions.iter().filter(|it| it.parts.iter().any(is_visible)) {
+        let law = Law::RestoredTopicEqualsItsCut;
+        holds(law, transaction.parts.iter().all(is_visible), || format!("{transaction:?} is torn"))?;
+        if let Some(next) = transaction.next_position {
+            let before = positions.insert(transaction.group.clone(), next);
+            holds(law, before < Some(next), || format!("{transaction:?} repeats inputs from before {before:?}"))?;
+        }
+    }
+    Ok(positions)
+}
+
 impl BackupLaws {
     pub(super) fn judge_exact_cuts(&mut self, image: &MetadataImage) -> Result<(), String> {
         let ids = [INPUT, LEDGER, TABLE].map(|name| image.topics.by_name(name).map(|topic| topic.id));
@@ -41,7 +59,7 @@ impl BackupLaws {
             let inexact = state.head().inexact.clone().unwrap_or_default();
             let (mut visible, mut is_within) = (BTreeSet::new(), false);
             for (at, history) in &outputs {
-                let batches = history.before(span(state, **at).map(|(_, end)| end).unwrap_or_default());
+                let batches = history.before_with_deleted(span(state, **at).unwrap_or_default());
                 is_within |=
                     batches.last().is_some_and(|it| it.header.attributes.is_transactional() && it.commits.is_none());
                 visible.extend(committed(batches).into_iter().map(|record| record.value));
@@ -61,6 +79,21 @@ impl BackupLaws {
             self.tally.saw_if(!inexact.topic_ids.is_empty(), Sometimes::OnlyOfflineTopicInexact);
         }
         Ok(())
+    }
+
+    /// In the successor of a lost cluster, at rest: the offset that each pipeline must have, given its output there.
+    pub(in crate::backed) fn positions_after_restore(&self) -> Result<BTreeMap<String, u64>, String> {
+        let outputs: BTreeSet<_> = self.transactions.iter().flat_map(|it| &it.parts).map(|(at, _)| at).collect();
+        // Pipelines run only after the faults, so no log has given up any of their records.
+        let records = outputs
+            .into_iter()
+            .filter_map(|at| self.histories.get(at))
+            .flat_map(|history| committed(history.batches()));
+        let input = self.image.topics.by_name(INPUT).map(|topic| TopicPartition { topic: topic.id, partition: 0 });
+        let origin = input.and_then(|at| self.restored.get(&at));
+        let restored = origin.into_iter().flat_map(|origin| self.input_offsets(origin.cut));
+        let of_pipelines = restored.filter(|(group, _)| group != COPIER).collect();
+        advanced(of_pipelines, &self.transactions, &records.map(|record| record.value).collect())
     }
 
     /// Checks that the values which a cut has committed make whole transactions, within its exact topics.
@@ -121,5 +154,22 @@ impl BackupLaws {
         let what = || format!("cut {number} has the offsets {offsets:?}, and the output of inputs up to {positions:?}");
         let repeats_nothing = positions.iter().all(|(group, at)| offsets.get(group.as_str()) >= Some(at));
         holds(Law::ExactCutsAreConsistent, if is_exact { counts_once } else { repeats_nothing }, what)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use archive::testing::partition;
+
+    #[test]
+    fn a_pipeline_goes_on_from_its_restored_offset_in_whole_transactions() {
+        let parts = vec![(partition(1, 0), 1), (partition(1, 1), 2)];
+        let all = [Transaction { group: "g".to_owned(), next_position: Some(8), parts }];
+        let position = |(restored, visible): (u64, Vec<u64>)| {
+            advanced([("g".to_owned(), restored)].into(), &all, &visible.into_iter().collect()).ok().map(|it| it["g"])
+        };
+        let cases = [(5, vec![]), (5, vec![1, 2]), (5, vec![1]), (8, vec![1, 2])];
+        assert_eq!(cases.map(position), [Some(5), Some(8), None, None]);
     }
 }

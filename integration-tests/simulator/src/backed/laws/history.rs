@@ -132,6 +132,15 @@ impl History {
         parts.flatten().collect()
     }
 
+    /// The same for a log with this start. A replica that has begun after the deleted batches does not know their epochs.
+    pub(super) fn before_with_deleted(&self, (start, end): (u64, Position)) -> Vec<&Batch> {
+        let first = self.back_from(end).last();
+        let (next, offset) = first.map_or((u32::MAX, end.offset), |(number, epoch, _)| (number, epoch.began.offset));
+        let mut earlier = self.epochs.range(..next).map(|(number, _)| Position { offset, epoch: Some(*number) });
+        let deleted = earlier.rfind(|position| offset <= start && self.has_committed(*position));
+        [deleted.map(|end| self.before_with_deleted((start, end))).unwrap_or_default(), self.before(end)].concat()
+    }
+
     /// All batches of all histories.
     pub(super) fn batches(&self) -> impl Iterator<Item = &Batch> {
         self.epochs.values().flat_map(|epoch| &epoch.batches)

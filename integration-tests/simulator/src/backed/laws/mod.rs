@@ -69,7 +69,7 @@ struct Removed {
 
 #[derive(Default)]
 pub(crate) struct BackupLaws {
-    /// The cluster is a clone or the target of a whole restore, so the histories and cuts are not its own. Only restores are judged.
+    /// The cluster is a clone or the target of a whole restore, so the cuts are not its own. Nor are the histories of a clone.
     pub(super) is_copy: bool,
     pub(super) cuts: Cuts,
     pub(super) transactions: Vec<Transaction>,
@@ -88,6 +88,8 @@ pub(crate) struct BackupLaws {
     /// When some disk last had little room.
     pub(super) pressed_at: Option<Millis>,
     histories: BTreeMap<TopicPartition, History>,
+    /// In the target of a whole restore: those of the lost cluster.
+    lost_histories: Option<BTreeMap<TopicPartition, History>>,
     /// The highest high watermark since the cluster last became the owner. An unclean election lowers it.
     committed_to: BTreeMap<TopicPartition, u64>,
     timeline: rpo::Timeline,
@@ -108,7 +110,7 @@ fn is_mirror(image: &MetadataImage, topic: TopicId) -> bool {
 impl BackupLaws {
     pub(super) fn for_successor(mut self) -> Self {
         self.cuts.is_shared = false;
-        Self { is_copy: true, cuts: self.cuts, histories: self.histories, ..Self::default() }
+        Self { is_copy: true, cuts: self.cuts, lost_histories: Some(self.histories), ..Self::default() }
     }
 
     pub(crate) fn transaction_begins(&mut self, group: String, next_position: Option<u64>, pieces: &VecDeque<Piece>) {
@@ -153,7 +155,7 @@ impl BackupLaws {
             let before = std::mem::replace(&mut self.image, world.quorum.image.clone());
             self.committed(world, &before)?;
         }
-        let Some(process) = broker.and_then(|id| world.process(id)).filter(|_| !self.is_copy) else { return Ok(()) };
+        let Some(process) = broker.and_then(|id| world.process(id)).filter(|_| !self.is_clone()) else { return Ok(()) };
         self.images.note(process.shard().image());
         for partition in process.touched.iter().filter_map(|at| process.partition(*at)) {
             let (at, image) = (partition.at(), process.image());
@@ -161,6 +163,9 @@ impl BackupLaws {
             let high_watermark = partition.replica().high_watermark();
             history.look(&world.nodes[&process.who().id], partition, high_watermark)?;
             history.deleted_to = history.deleted_to.max(partition.log().start_offset());
+            if self.is_copy {
+                continue;
+            }
             if self.has_current_log(image, partition) {
                 let highest = self.committed_to.entry(at).or_default();
                 *highest = high_watermark.max(*highest);

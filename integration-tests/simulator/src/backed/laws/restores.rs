@@ -102,7 +102,8 @@ impl BackupLaws {
         if first > start || last != end.offset.max(start) {
             return Err(format!("the log has {first}..{last}, and the cut {start}..{}", end.offset));
         }
-        let history = self.histories.get(&origin.at).ok_or("no broker has had the partition")?;
+        let sources = self.lost_histories.as_ref().unwrap_or(&self.histories);
+        let history = sources.get(&origin.at).ok_or("no broker has had the partition")?;
         compare(history, (start, end), world.nodes[&id].disk.unhooked(|| read(log, start, last))?, &mut self.tally)
     }
 
@@ -120,8 +121,8 @@ impl BackupLaws {
         Ok(())
     }
 
-    /// Nobody writes transactions to a restored topic, so a marker beyond the cut ends one that was open there. It must abort.
-    pub(super) fn judge_restored_markers(&self) -> Result<(), String> {
+    /// Nobody has written transactions to a restored topic, so a marker beyond the cut ends one that was open there. It must abort.
+    pub(in crate::backed) fn judge_restored_markers(&self) -> Result<(), String> {
         for (at, origin) in &self.restored {
             let Some((_, end)) = self.cuts.get(origin.cut).and_then(|(cut, _)| span(cut, origin.at)) else { continue };
             let mut batches = self.histories.get(at).into_iter().flat_map(|history| history.batches());
@@ -148,7 +149,7 @@ impl BackupLaws {
 impl Backed {
     /// A producer's batch was acknowledged.
     pub(in crate::backed) fn acknowledged(&mut self, at: TopicPartition, producer: i64, base: u64, values: &[u64]) {
-        let Some(history) = self.laws.histories.get(&at).filter(|_| !self.laws.is_copy) else {
+        let Some(history) = self.laws.histories.get(&at).filter(|_| !self.laws.is_clone()) else {
             return;
         };
         let restored_below = Some(self.image().links.foreign_log(at).restored_below.0);
