@@ -6,7 +6,7 @@ use log::data_dir::{DataDir, Expected, Role};
 use log::registry::Registry;
 use log::storage::Storage;
 use log::storage::reserve::{Reserve, ReservedStorage};
-use log::{JournalConfig, SparesConfig};
+use log::{JournalConfig, LogError, SparesConfig};
 use protocol::ids::TopicPartition;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,8 +45,8 @@ impl OpenedStorage {
             Some((None, spares)) => data.with_spares(spares),
             None => data,
         };
-        let checkpoints = open_checkpoints(&data);
         let mut restart_state = read_restart_state(&data)?;
+        let checkpoints = open_checkpoints(&data, &reserve, &restart_state)?;
         let mut registry = Registry::open(data.storage(), &data.registry_dir())?;
         let threads = if transport::machine::simulated().is_some() { 1 } else { RECOVERY_THREADS };
         let recovered = recover_keeping(&data, &mut registry, &*checkpoints, threads)?;
@@ -79,17 +79,21 @@ fn sizes_of_a_test(config: &Config) -> Option<(Option<JournalConfig>, SparesConf
     is_test.then_some((journal, SparesConfig { least_bytes: 1, ..SparesConfig::default() }))
 }
 
-fn open_checkpoints(data: &DataDir) -> Box<dyn Checkpoints> {
+fn open_checkpoints(data: &DataDir, reserve: &Reserve, last: &RestartState) -> Result<Box<dyn Checkpoints>, LogError> {
     // The database would use real files.
     if transport::machine::simulated().is_some() {
-        return Box::new(NoCheckpoints);
+        return Ok(Box::new(NoCheckpoints));
     }
     let path = data.cache_dir().join("checkpoints");
-    match SledCheckpoints::open(&path) {
-        Some(checkpoints) => Box::new(checkpoints),
+    let opened = match last.same_boot || last.clean.is_some() {
+        true => SledCheckpoints::open(&path),
+        false => SledCheckpoints::open_keeping(&path, reserve).map_err(LogError::room("open", &path, 0))?,
+    };
+    match opened {
+        Some(checkpoints) => Ok(Box::new(checkpoints)),
         None => {
             tracing::warn!(path = %path.display(), "no checkpoints: high watermarks will be learned from the ISR");
-            Box::new(NoCheckpoints)
+            Ok(Box::new(NoCheckpoints))
         }
     }
 }

@@ -142,7 +142,7 @@ pub fn read_up_to(file: &dyn StorageFile, position: u64, len: usize) -> io::Resu
 }
 
 /// The result of a call, or `None` if what it needs does not exist.
-pub(crate) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
         other => other.map(Some),

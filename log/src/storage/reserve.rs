@@ -93,7 +93,7 @@ impl Reserve {
     }
 
     /// Makes a call, and repeats it if it found no space and the reserve could be used.
-    fn with_space<T>(&self, mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    pub fn with_space<T>(&self, mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         let seen = *self.uses.lock();
         match call() {
             Err(e) if Shortage::of(&e).is_some_and(Shortage::is_disk_space) && self.use_up(seen) => call(),

@@ -2,9 +2,12 @@
 //! reported its positions. A checkpoint is only a hint: it is used only if the log contains the record that it names.
 //! The database (sled) may lose keys or panic after a flipped bit, so it is deleted at any sign of damage.
 
+use log::storage::reserve::Reserve;
+use log::storage::{Shortage, if_exists};
 use protocol::ids::{LeaderEpoch, TopicPartition};
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use tokio::sync::mpsc::{Sender, channel};
 use transport::machine::{SpawnError, Worker};
 
@@ -66,24 +69,55 @@ fn encode(key: &[u8], checkpoint: Checkpoint) -> [u8; VALUE_BYTES] {
 impl SledCheckpoints {
     /// Opens the database at `path`, or replaces it with a new one. None if that fails too.
     pub fn open(path: &Path) -> Option<Self> {
-        if let Some(opened) = Self::guarded(path) {
-            return Some(opened);
-        }
-        tracing::warn!(path = %path.display(), "checkpoints cannot be read and begin anew; this start takes longer");
-        std::fs::remove_dir_all(path).ok();
-        Self::guarded(path)
+        Self::read(path).ok().or_else(|| Self::replace(path))
     }
 
-    fn guarded(path: &Path) -> Option<Self> {
-        let path: PathBuf = path.to_path_buf();
-        let opened = catch_unwind(AssertUnwindSafe(|| {
-            let tree = sled::Config::new().path(path).cache_capacity(CACHE_BYTES).flush_every_ms(None).open().ok()?;
-            // Read every entry, so that damage is found now and not half way through a start.
-            let whole = tree.iter().all(|entry| entry.is_ok_and(|(k, v)| decode(&k, &v).is_some()));
-            whole.then_some(Self { tree })
-        }));
-        opened.unwrap_or(None)
+    /// Like [`Self::open`], but fails rather than give the values up for lack of room, which even reading them needs. After a power
+    /// failure they may be the only sign that a log has lost its last write.
+    pub fn open_keeping(path: &Path, reserve: &Reserve) -> io::Result<Option<Self>> {
+        Self::keeping(path, reserve, Self::read)
     }
+
+    fn keeping(path: &Path, reserve: &Reserve, read: impl Fn(&Path) -> io::Result<Self>) -> io::Result<Option<Self>> {
+        // What follows a shortage may be its effect, and shows no damage.
+        let mut was_short = false;
+        match reserve.with_space(|| read(path).inspect_err(|error| was_short |= Shortage::of(error).is_some())) {
+            Err(_) if !was_short => Ok(Self::replace(path)),
+            other => other.map(Some),
+        }
+    }
+
+    fn replace(path: &Path) -> Option<Self> {
+        tracing::warn!(path = %path.display(), "checkpoints cannot be read and begin anew; this start takes longer");
+        std::fs::remove_dir_all(path).ok();
+        Self::read(path).ok()
+    }
+
+    fn read(path: &Path) -> io::Result<Self> {
+        remove_unfinished_snapshots(path)?;
+        let damaged = || io::Error::from(io::ErrorKind::InvalidData);
+        let opened = catch_unwind(AssertUnwindSafe(|| -> io::Result<Self> {
+            let tree = sled::Config::new().path(path).cache_capacity(CACHE_BYTES).flush_every_ms(None).open()?;
+            // Read every entry, so that damage is found now and not half way through a start.
+            for entry in tree.iter() {
+                let (key, value) = entry?;
+                decode(&key, &value).ok_or_else(damaged)?;
+            }
+            Ok(Self { tree })
+        }));
+        opened.unwrap_or_else(|_| Err(damaged()))
+    }
+}
+
+/// The database writes a snapshot when it is opened. If that fails, it would take the remains for damage the next time.
+fn remove_unfinished_snapshots(dir: &Path) -> io::Result<()> {
+    for entry in if_exists(std::fs::read_dir(dir))?.into_iter().flatten() {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "generating") {
+            std::fs::remove_file(path)?;
+        }
+    }
+    Ok(())
 }
 
 /// Memory that sled may use for its pages, bytes: a million partitions' checkpoints need no more.
@@ -148,6 +182,7 @@ impl CheckpointWriter {
 mod tests {
     use super::*;
     use protocol::ids::TopicId;
+    use std::path::PathBuf;
 
     fn at(n: u32) -> TopicPartition {
         TopicPartition { topic: TopicId(uuid::Uuid::from_u128(u128::from(n))), partition: n }
@@ -169,6 +204,22 @@ mod tests {
         let checkpoints = SledCheckpoints::open(dir.path()).expect("opens again");
         assert!((0..50).all(|n| checkpoints.recall(at(n)) == Some(value(n))));
         assert_eq!(checkpoints.recall(at(99)), None);
+    }
+
+    #[test]
+    fn a_start_without_room_uses_the_reserve_or_fails_and_keeps_the_values() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        filled(dir.path());
+        let reserve = Reserve::new(std::sync::Arc::new(log::storage::memory::MemStorage::new()), "/reserve".into(), 1);
+        let full = |path: &Path| -> io::Result<SledCheckpoints> {
+            std::fs::write(path.join("snap.00000000FFFFFFFF.generating"), [])?;
+            Err(io::ErrorKind::StorageFull.into())
+        };
+        SledCheckpoints::keeping(dir.path(), &reserve, full).expect_err("there is no reserve");
+        reserve.hold().expect("room is there");
+        let read = |path: &Path| if reserve.is_held() { full(path) } else { SledCheckpoints::read(path) };
+        let opened = SledCheckpoints::keeping(dir.path(), &reserve, read).expect("the reserve makes room");
+        assert_eq!(opened.and_then(|opened| opened.recall(at(7))), Some(value(7)));
     }
 
     #[test]
