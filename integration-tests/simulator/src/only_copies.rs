@@ -69,7 +69,10 @@ impl World {
         self.laws.tally.sometimes(Sometimes::LastWriteNamed);
         let strays = started.data().strays().map_err(|error| error.to_string())?;
         let name = format!("/{}-{}.{from}-{to}.", at.topic, at.partition);
-        let is_named = strays.iter().any(|path| path.to_string_lossy().contains(&name));
+        let is_named = strays
+            .iter()
+            .filter(|path| path.extension().is_some_and(|it| it == "torn"))
+            .any(|path| path.to_string_lossy().contains(&name));
         holds(Law::DamageCostsWhatItTouches, is_named, || {
             format!("{at}: broker {id} loses {from}..{to}, and keeps {strays:?}")
         })

@@ -8,7 +8,6 @@ use protocol::ids::{LeaderEpoch, TopicId, TopicPartition};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use super::last_writes::LastWrite;
 use super::notices::describe;
 use super::set_aside::{DAMAGED, acknowledged_dir, free_name};
 use crate::limits::NOTICE_RANGES;
@@ -78,7 +77,7 @@ pub(crate) fn set_aside(data: &DataDir, at: TopicPartition) -> Result<PathBuf, L
 
 /// Whether a stray is a damaged log or a last write that has not been judged.
 pub fn is_unjudged(path: &Path) -> bool {
-    partition_of(path).is_some() || LastWrite::at(path).is_some()
+    partition_of(path).is_some() || super::last_writes::is_unsettled(path)
 }
 
 fn partition_of(path: &Path) -> Option<TopicPartition> {

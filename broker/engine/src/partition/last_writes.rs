@@ -5,12 +5,15 @@
 //! in `.torn`. Once the partition has a leader, it moves to the kept tails.
 //!
 //! The name is the report, so a full disk gets an empty file. If even that fails, so does the start, and the evidence stays for the next one.
+//!
+//! Invariant: the report is durable before the replica leads. That must need no room, so the start puts an empty *marker* beside each
+//! `.torn` file, and the file is reported once its marker is removed.
 
 use log::data_dir::{DataDir, parse_partition};
 use log::storage::Shortage;
 use log::{LogError, Truncation};
 use protocol::ids::{TopicId, TopicPartition};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -21,6 +24,25 @@ use crate::limits::DISK_COORDINATION_FLOOR_BYTES;
 
 /// Ends a name `TOPIC-PARTITION.NUMBER.END.RECORDS`: the write reached that offset, or had so many records.
 const CUT: &str = ".cut";
+/// Follows the name of a `.torn` file in that of its marker.
+const UNDECIDED: &str = "undecided";
+
+fn marker(torn: &Path) -> PathBuf {
+    torn.with_extension(format!("torn.{UNDECIDED}"))
+}
+
+fn is_marker(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == UNDECIDED)
+}
+
+/// Whether a stray is a last write that has not reached the kept tails, or its marker.
+pub(super) fn is_unsettled(path: &Path) -> bool {
+    is_marker(path) || parse_cut(path).is_some() || parse_torn(path).is_some()
+}
+
+fn parse_torn(path: &Path) -> Option<(TopicPartition, Range<u64>)> {
+    parse(path.file_name()?.to_str()?.strip_suffix(TORN)?)
+}
 
 fn sync_dir(data: &DataDir, dir: &Path) -> Result<(), LogError> {
     data.storage().sync_dir(dir).map_err(|source| LogError::Io {
@@ -91,58 +113,86 @@ fn parse_cut(path: &Path) -> Option<(TopicPartition, u64, u64)> {
 pub(crate) fn name_offsets(data: &DataDir, logs: &BTreeMap<TopicPartition, &Opened>) -> Result<(), LogError> {
     logs.values().try_for_each(|opened| keep_high_watermark(data, opened))?;
     let mut cuts: BTreeMap<TopicPartition, (Range<u64>, Vec<PathBuf>)> = BTreeMap::new();
-    for path in data.strays()? {
-        let Some((at, end, records)) = parse_cut(&path) else { continue };
+    let strays = BTreeSet::from_iter(data.strays()?);
+    for path in &strays {
+        // A crash can leave a marker without its file.
+        if is_marker(path) && !strays.contains(&path.with_extension("")) {
+            remove_copy(data, path)?;
+        }
+        let Some((at, end, records)) = parse_cut(path) else { continue };
         let from = logs.get(&at).map_or(u64::MAX, |opened| opened.log.end_offset());
         let (offsets, paths) = cuts.entry(at).or_insert((from..from, Vec::new()));
         offsets.end = offsets.end.max(end).max(from.saturating_add(records));
-        paths.push(path);
+        paths.push(path.clone());
     }
     let dir = data.strays_dir();
     for (at, (offsets, paths)) in &cuts {
         for path in paths {
-            let rename =
-                |name: String| data.storage().rename(path, &dir.join(name)).map_err(LogError::room("rename", path, 0));
             match offsets.is_empty() {
                 true => remove_copy(data, path)?,
-                false => free_name(data, &dir, *at, offsets, TORN).and_then(rename)?,
+                false => rename_with_marker(data, path, &dir.join(free_name(data, &dir, *at, offsets, TORN)?))?,
             }
         }
     }
-    if cuts.is_empty() { Ok(()) } else { sync_dir(data, &dir) }
+    // The last process may also have died just after it removed a marker.
+    if strays.iter().any(|path| is_unsettled(path)) { sync_dir(data, &dir) } else { Ok(()) }
 }
 
-/// A last write whose partition has not had a leader since, or that waits for room among the kept tails.
+fn rename_with_marker(data: &DataDir, cut: &Path, torn: &Path) -> Result<(), LogError> {
+    let marker = marker(torn);
+    data.storage().create(&marker).and_then(|file| file.sync()).map_err(LogError::room("create", &marker, 0))?;
+    sync_dir(data, &data.strays_dir())?;
+    data.storage().rename(cut, torn).map_err(LogError::room("rename", cut, 0))
+}
+
+/// What has become of the records of a last write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fate {
+    /// This replica may still be elected without them.
+    Undecided,
+    Lost,
+    /// The partition goes on with the log of another replica.
+    Superseded,
+}
+
+/// A last write that is undecided, or waits for room among the kept tails.
 #[derive(Debug)]
 pub(crate) struct LastWrite {
     pub(crate) at: TopicPartition,
-    offsets: Range<u64>,
+    pub(crate) offsets: Range<u64>,
     path: PathBuf,
-    /// Depends on the first leader after the crash, and must outlast later elections.
-    pub(crate) label: Option<Label>,
+    pub(crate) fate: Fate,
 }
 
 impl LastWrite {
-    /// None if this stray is something else.
-    pub(crate) fn at(path: &Path) -> Option<Self> {
-        let name = path.file_name()?.to_str()?.strip_suffix(TORN)?;
-        let ((at, offsets), label) = (parse(name)?, Some(Label::of(name)).filter(|label| *label != Label::None));
-        Some(Self { at, offsets, path: path.to_owned(), label })
+    pub(crate) fn list(data: &DataDir) -> Result<Vec<Self>, LogError> {
+        let strays = BTreeSet::from_iter(data.strays()?);
+        let read = |path: &PathBuf| {
+            let (at, offsets) = parse_torn(path)?;
+            let fate = if strays.contains(&marker(path)) { Fate::Undecided } else { Fate::Lost };
+            Some(Self { at, offsets, path: path.clone(), fate })
+        };
+        Ok(strays.iter().filter_map(read).collect())
     }
 
-    /// Moves it to the kept tails. With a day as its label, health reports it. That label is stored first, since it needs no new directory.
-    pub(crate) fn settle(&mut self, data: &DataDir, label: Label) -> Result<(), LogError> {
-        if label != Label::None && Self::at(&self.path).is_some_and(|stored| stored.label.is_none()) {
-            self.move_to(data, &data.strays_dir(), label)?;
+    /// A loss is durable on return. Any error is fatal.
+    pub(crate) fn decide(&mut self, data: &DataDir, fate: Fate) -> Result<(), LogError> {
+        if fate == Fate::Lost {
+            remove_copy(data, &marker(&self.path))?;
+            sync_dir(data, &data.strays_dir())?;
         }
-        self.move_to(data, &dismissed_dir(data), label)?;
-        sync_dir(data, &data.strays_dir())
+        self.fate = fate;
+        Ok(())
     }
 
-    fn move_to(&mut self, data: &DataDir, dir: &Path, label: Label) -> Result<(), LogError> {
-        let to = dir.join(free_name(data, dir, self.at, &self.offsets, &format!("{label}{TORN}"))?);
+    /// Moves a decided one to the kept tails, where a day in its name makes health report it. Can be repeated unless the error is fatal.
+    pub(crate) fn settle(&self, data: &DataDir, wall_ms: i64) -> Result<(), LogError> {
+        let label = if self.fate == Fate::Lost { Label::today(wall_ms) } else { Label::None };
+        let dir = dismissed_dir(data);
+        let to = dir.join(free_name(data, &dir, self.at, &self.offsets, &format!("{label}{TORN}"))?);
         data.storage().rename(&self.path, &to).map_err(LogError::room("rename", &self.path, 0))?;
-        self.path = to;
-        sync_dir(data, dir)
+        sync_dir(data, &dir)?;
+        sync_dir(data, &data.strays_dir())?;
+        remove_copy(data, &marker(&self.path))
     }
 }

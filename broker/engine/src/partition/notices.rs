@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::damaged_logs::Losses;
+use super::last_writes::{Fate, LastWrite};
 use super::set_aside::{DAMAGED, Label, MOVED, PURGED, TORN, acknowledged_dir, dismissed_dir, names, parse};
 use crate::limits::NOTICE_EXAMPLES;
 
@@ -76,8 +77,13 @@ fn kind_of(name: &str, at: TopicPartition, image: &MetadataImage) -> Kind {
 /// The [last writes](super::last_writes) that were recently lost.
 pub fn of_last_writes(data: &DataDir, wall_ms: i64) -> Result<Vec<Notice>, LogError> {
     // On a full disk, they may not have reached the kept tails.
-    let names = [names(data, data.strays_dir())?, names(data, dismissed_dir(data))?].concat();
+    let waiting = LastWrite::list(data)?.into_iter().filter(|write| write.fate == Fate::Lost);
+    let names = names(data, dismissed_dir(data))?;
     let recent = names.iter().filter(|name| name.ends_with(TORN) && Label::of(name).is_recent(wall_ms));
     let notice = |(at, offsets)| Notice { kind: Kind::LastWrite, at, offsets: describe(&offsets) };
-    Ok(recent.filter_map(|name| parse(name)).map(notice).collect())
+    Ok(recent
+        .filter_map(|name| parse(name))
+        .chain(waiting.map(|write| (write.at, write.offsets)))
+        .map(notice)
+        .collect())
 }

@@ -4,7 +4,8 @@
 //! its leader could still add it to the ISR, for the positions that it has reported earlier.
 
 use log::LogError;
-use protocol::ids::{LeaderEpoch, TopicPartition};
+use protocol::ids::{BrokerId, LeaderEpoch, TopicPartition};
+use protocol::metadata::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{CoreIo, ShardCore};
@@ -12,8 +13,7 @@ use crate::fatal::Fatal;
 use crate::limits::DISK_COORDINATION_FLOOR_BYTES;
 use crate::mailbox::owner;
 use crate::partition::damaged_logs::{self, DamagedLog};
-use crate::partition::last_writes::LastWrite;
-use crate::partition::set_aside::Label;
+use crate::partition::last_writes::{Fate, LastWrite};
 use broker_replica::effect::LogEndReport;
 use broker_replica::lease::Now;
 
@@ -24,7 +24,21 @@ pub(super) struct Damaged {
     /// Partitions whose log is set aside, until they have a new one.
     pub(super) replaced: BTreeSet<TopicPartition>,
     /// None: the strays have to be listed.
-    unjudged: Option<(Vec<DamagedLog>, Vec<LastWrite>)>,
+    unjudged: Option<Vec<DamagedLog>>,
+    /// Listed for the first plan, since only a start adds any.
+    last_writes: Vec<LastWrite>,
+}
+
+fn fate_of_last_write(image: &MetadataImage, at: TopicPartition, me: BrokerId) -> Fate {
+    let Some(state) = image.topics.partition(at) else { return Fate::Superseded };
+    let is_unfenced = |id| image.brokers.get(id).is_some_and(|broker| !broker.is_fenced());
+    // The leader may have lost its power too, without being fenced yet.
+    let has_old_place = state.elr.contains(&me) || (state.isr.contains(&me) && !is_unfenced(me));
+    match state.leader.filter(|leader| is_unfenced(*leader)) {
+        Some(leader) if leader == me => Fate::Lost,
+        Some(_) if !has_old_place => Fate::Superseded,
+        _ => Fate::Undecided,
+    }
 }
 
 impl<Io: CoreIo> ShardCore<Io> {
@@ -36,7 +50,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         if !self.planned {
             return;
         }
-        match self.judge_damaged_logs() {
+        match self.settle_last_writes().and_then(|()| self.judge_damaged_logs()) {
             Ok(()) => {}
             Err(error) if error.is_fatal() => self.io.fatal(Fatal::Disk(error.to_string())),
             Err(error) => tracing::warn!(%error, "the damaged logs among the strays cannot be judged now"),
@@ -83,16 +97,11 @@ impl<Io: CoreIo> ShardCore<Io> {
     fn judge_damaged_logs(&mut self) -> Result<(), LogError> {
         let (index, count) = self.shard;
         let is_mine = |at| owner(at, count) == index;
-        let (logs, writes) = match self.damaged.unjudged.take() {
+        let logs = match self.damaged.unjudged.take() {
             Some(unjudged) => unjudged,
-            None => {
-                let strays = self.data.strays()?;
-                let writes =
-                    strays.iter().filter_map(|path| LastWrite::at(path)).filter(|write| is_mine(write.at)).collect();
-                (damaged_logs::list(&self.data, strays, is_mine)?, writes)
-            }
+            None => damaged_logs::list(&self.data, self.data.strays()?, is_mine)?,
         };
-        let (mut waiting, writes) = (Vec::new(), self.judge_last_writes(writes)?);
+        let mut waiting = Vec::new();
         for log in logs {
             match self.is_missed(&log) {
                 Some(is_reported) => log.settle(&self.data, is_reported)?,
@@ -100,29 +109,40 @@ impl<Io: CoreIo> ShardCore<Io> {
             }
             self.io.progressed();
         }
-        self.damaged.unjudged = Some((waiting, writes));
+        self.damaged.unjudged = Some(waiting);
         Ok(())
     }
 
-    /// Returns those that still wait for an election, or for room.
-    fn judge_last_writes(&self, writes: Vec<LastWrite>) -> Result<Vec<LastWrite>, LogError> {
-        let mut waiting = Vec::new();
-        for mut write in writes {
-            let state = self.image.topics.partition(write.at);
-            let leader = state.map(|state| state.leader.filter(|leader| self.image.brokers.is_active(*leader)));
-            write.label = write.label.or_else(|| match leader {
-                Some(None) => None,
-                Some(Some(leader)) if leader == self.me => Some(Label::today(self.io.wall_ms())),
-                _ => Some(Label::None),
-            });
-            match write.label.map(|label| write.settle(&self.data, label)) {
-                Some(Ok(())) => {}
-                Some(Err(error)) if error.shortage().is_none() => return Err(error),
-                _ => waiting.push(write),
-            }
+    /// Has to succeed before replicas take the roles that the image gives them.
+    pub(super) fn judge_last_writes(&mut self) -> Result<(), LogError> {
+        if !self.planned {
+            let (index, count) = self.shard;
+            self.damaged.last_writes = LastWrite::list(&self.data)?;
+            self.damaged.last_writes.retain(|write| owner(write.at, count) == index);
+        }
+        let mut writes = std::mem::take(&mut self.damaged.last_writes);
+        for write in writes.iter_mut().filter(|write| write.fate == Fate::Undecided) {
+            // The replica has not led, so it can only have copied these offsets.
+            let is_copied = self.log_of(write.at).is_some_and(|log| log.end_offset() >= write.offsets.end);
+            let fate = if is_copied { Fate::Superseded } else { fate_of_last_write(&self.image, write.at, self.me) };
+            write.decide(&self.data, fate)?;
             self.io.progressed();
         }
-        Ok(waiting)
+        self.damaged.last_writes = writes;
+        Ok(())
+    }
+
+    fn settle_last_writes(&mut self) -> Result<(), LogError> {
+        let writes = &mut self.damaged.last_writes;
+        while let Some(index) = writes.iter().position(|write| write.fate != Fate::Undecided) {
+            match writes[index].settle(&self.data, self.io.wall_ms()) {
+                Err(error) if error.shortage().is_some() => break,
+                other => other?,
+            }
+            writes.swap_remove(index);
+            self.io.progressed();
+        }
+        Ok(())
     }
 
     /// Whether the cluster may lack acknowledged records of this log. None: that depends on the next election.

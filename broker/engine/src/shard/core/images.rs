@@ -58,7 +58,14 @@ impl<Io: CoreIo> ShardCore<Io> {
         let purged = &self.unpurged | purged;
         let mine = |at| owner(at, count) == index;
         let Some(ops) = plan(&self.local, &image, me, scope, &purged, mine) else { return };
-        self.planned = true;
+        match self.judge_last_writes() {
+            Ok(()) => self.planned = true,
+            Err(error) if error.shortage().is_some() => {
+                (self.postponed, self.unpurged) = (true, purged);
+                return tracing::warn!(%error, "the partitions wait until the strays can be listed");
+            }
+            Err(error) => return self.io.fatal(Fatal::Disk(error.to_string())),
+        }
         let is_logged = self.postponed;
         if matches!(scope, Scope::Everything) {
             self.postponed = false;

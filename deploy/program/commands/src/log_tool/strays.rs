@@ -46,14 +46,14 @@ pub(super) fn open(dir: &Path) -> Result<DataDir, Failure> {
 }
 
 /// The strays in the data directory of a stopped broker. They are deleted if `purge` is set, except for acknowledged records that nobody
-/// has dismissed, and damaged logs that may turn out to be such. If this fails, some may have been deleted.
+/// has dismissed, and damaged logs and last writes that may turn out to be such. If this fails, some may have been deleted.
 pub(super) fn set_aside(dir: &Path, purge: bool) -> Result<Vec<Stray>, Failure> {
     let failed = |error: log::LogError| Failure::new(Exit::Other, error.to_string());
     let data = open(dir)?;
     let mut found = Vec::new();
     for path in data.strays().map_err(failed)? {
         let bytes = size_of(&path).map_err(unreadable(&path))?;
-        let deleted = purge && (bytes == 0 || (path != acknowledged_dir(&data) && !is_unjudged(&path)));
+        let deleted = purge && !is_unjudged(&path) && (bytes == 0 || path != acknowledged_dir(&data));
         if deleted {
             data.delete_stray(&path).map_err(failed)?;
         }
@@ -120,6 +120,17 @@ mod tests {
         let purged = set_aside(folder.path(), true).expect("lists");
         assert_eq!(purged, [Stray { path: acknowledged.clone(), bytes: 100, deleted: false }]);
         assert!(acknowledged.exists());
+    }
+
+    #[test]
+    fn the_empty_files_that_stand_for_a_lost_write_are_not_purged() {
+        let (folder, _, aside) = with_stray();
+        let files = ["4-6.0.torn", "4-6.0.torn.undecided", "0.6.0.cut"].map(|end| aside.with_extension(end));
+        for file in &files {
+            std::fs::write(file, []).expect("writes");
+        }
+        set_aside(folder.path(), true).expect("deletes");
+        assert!(files.iter().all(|file| file.exists()));
     }
 
     #[test]
