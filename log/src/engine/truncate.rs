@@ -157,7 +157,9 @@ impl Log {
 
     fn begin_anew(&mut self, start: u64, forgotten: u64, keep: bool) -> Result<(), LogError> {
         let epochs = EpochTable::after(&std::mem::take(&mut self.next_history), start);
-        self.create_directory()?;
+        self.shared.check()?;
+        let made = self.make_dir().and_then(|()| self.sync_name());
+        self.shared.guard(made)?;
         let shared = self.shared.clone();
         let mut locked = shared.lock();
         shared.finish_switch(None)?;
@@ -207,13 +209,6 @@ impl Log {
     /// Tells the log that the directory returned by [`Log::former`] was moved away.
     pub fn former_is_gone(&mut self) {
         self.has_former = false;
-    }
-
-    /// Creates the directory durably, which a log otherwise gets with its first write. Errors: `DiskFull` and I/O errors.
-    pub fn create_directory(&mut self) -> Result<(), LogError> {
-        self.shared.check()?;
-        let made = self.make_dir().and_then(|()| self.sync_name());
-        self.shared.guard(made)
     }
 
     /// Syncs the parent directory if the log's own directory is new.

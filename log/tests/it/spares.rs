@@ -273,6 +273,19 @@ fn a_log_that_is_no_longer_synced_leaves_the_reused_file() {
     assert!(recovery.truncated_at_most_one_unfinished_batch(), "{recovery:?}");
 }
 
+#[test]
+fn a_log_can_leave_a_reused_file_without_a_further_record() {
+    for reuse in [true, false] {
+        let disk = formatted();
+        let (_data, mut log) = written_over(&disk);
+        log.reconfigure(LogConfig { reuse, ..config() });
+        log.leave_reused_file().expect("a sound disk");
+        disk.kill_process();
+        let (found, recovery) = node(&disk).open_partition(TOPIC, 1, config()).expect("nothing is bad");
+        assert_eq!((found.end_offset(), recovery.truncated_at_most_one_unfinished_batch()), (log.end_offset(), !reuse));
+    }
+}
+
 /// Linux may drop a page that could not be written, and show the old one from the disk. Good batches may follow it.
 #[test]
 fn after_a_lost_page_a_reused_file_proves_nothing() {

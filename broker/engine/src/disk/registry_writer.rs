@@ -53,6 +53,7 @@ impl RegistryWriter {
         let event = match entry {
             RegistryEntry::Directory => Event::DirCreated,
             RegistryEntry::Policy(policy) => Event::PolicySaved(policy),
+            RegistryEntry::Nothing => Event::Removed,
         };
         self.send(Order { at: instance.at, event, answer: Some((shard, Control::Saved { instance, entry })) });
     }

@@ -73,7 +73,8 @@ impl RestartState {
         if !found.whole {
             return false;
         }
-        let page_cache = self.has_page_cache(claimed) && found.truncated_little;
+        // Under `sync`, nothing has counted that a lost page could take away.
+        let page_cache = self.has_page_cache(claimed) && (found.truncated_little || found.policy == FlushPolicy::Sync);
         // A disk that knows nothing of the topic's looser policy may be a snapshot from before the change.
         let is_synced = found.policy == FlushPolicy::Sync && policy == FlushPolicy::Sync;
         found.empty || is_synced || self.is_clean(claimed) || page_cache
@@ -102,6 +103,7 @@ mod tests {
     #[test]
     fn a_synced_log_proves_nothing_after_a_power_failure_if_its_topic_no_longer_syncs() {
         assert!(!state(WHOLE).proves(at(0), CLAIMED, FlushPolicy::Os));
+        assert!(RestartState { same_boot: true, ..state(WHOLE) }.proves(at(0), CLAIMED, FlushPolicy::Os));
         assert!(RestartState { clean: Some(CLAIMED.0), ..state(WHOLE) }.proves(at(0), CLAIMED, FlushPolicy::Os));
     }
 

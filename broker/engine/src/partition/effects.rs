@@ -73,14 +73,13 @@ impl Partition {
     }
 
     /// A log is registered with its first record. An empty one that has made up for a lost log cannot wait for that, because every start
-    /// would take it for lost again. On a full disk, the next step tries again.
+    /// would take it for lost again. It becomes a log that never had records, and so needs no sync to be proved complete.
     pub(super) fn register_replacement(&mut self, out: &mut dyn PartitionIo) {
         if self.log.end_offset() == 0 {
-            match self.log.create_directory() {
-                Ok(()) => out.save(self.instance(), RegistryEntry::Directory),
-                Err(LogError::DiskFull { .. }) => return,
-                Err(error) => return self.fail("creation of the directory", &error, out),
+            if !self.replica.forget_saves() {
+                return;
             }
+            out.save(self.instance(), RegistryEntry::Nothing);
         }
         self.replaces_lost_log = false;
     }

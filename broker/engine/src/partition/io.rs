@@ -52,6 +52,8 @@ pub enum RegistryEntry {
     Directory,
     /// The flush policy in force.
     Policy(FlushPolicy),
+    /// Everything about the partition is forgotten, as if it never had a record here.
+    Nothing,
 }
 
 /// What room on the disk is needed for. As a disk fills up, these are refused in this order.

@@ -258,6 +258,7 @@ impl Partition {
         }
         self.snapshot.step(&input, &payload);
         self.payload = payload;
+        let (may_change_policy, end) = (matches!(input, Input::Assign(_)), self.log.end_offset());
         let mut next = Some(input);
         while let Some(input) = next.take() {
             self.replica.step(input, now, &mut self.scratch);
@@ -275,6 +276,12 @@ impl Partition {
         self.release_answers(now, out);
         if self.replaces_lost_log && self.replica.has_joined_isr() {
             self.register_replacement(out);
+        }
+        if (may_change_policy || self.log.end_offset() > end)
+            && let Err(error) = self.log.leave_reused_file()
+            && error.shortage().is_none()
+        {
+            self.fail("roll", &error, out);
         }
     }
 
@@ -330,7 +337,7 @@ impl Partition {
         }
         let Arrival { earliest, latest } = out.arrival();
         let arrival = Arrival { earliest: earliest.min(wall_ms), latest: latest.max(wall_ms) };
-        let dated = self.log.date_segments(arrival);
+        let dated = self.log.date_segments(arrival).and_then(|()| self.log.leave_reused_file());
         if let Err(error) = dated.and_then(|()| self.log.roll_if_old(wall_ms, config.segment_ms))
             && !matches!(error, LogError::DiskFull { .. })
         {
@@ -404,6 +411,7 @@ impl Partition {
         match entry {
             RegistryEntry::Policy(policy) => self.step(Input::PolicySaved(policy), now, out),
             RegistryEntry::Directory => self.step(Input::DirectorySaved, now, out),
+            RegistryEntry::Nothing => {}
         }
     }
 

@@ -295,6 +295,7 @@ impl Trio {
             match entry {
                 RegistryEntry::Directory => node.directory = true,
                 RegistryEntry::Policy(policy) => node.policy = Some(policy),
+                RegistryEntry::Nothing => (node.directory, node.policy) = (false, None),
             }
             self.with(id.0, |p, now, out| p.saved(instance, entry, now, out));
         }

@@ -103,6 +103,11 @@ impl Replica {
         })
     }
 
+    /// Forgets what the registry has about this empty log, so that its first record saves it again. False: a save has to finish first.
+    pub fn forget_saves(&mut self) -> bool {
+        self.own.log.forget_saves()
+    }
+
     fn leads_in(&self, view: &PartitionView) -> bool {
         matches!(&self.role, Role::Leader(l) if l.epoch() == view.leader_epoch)
     }

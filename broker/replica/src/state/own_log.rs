@@ -78,6 +78,15 @@ impl OwnLog {
         self.directory = Directory::Saved;
     }
 
+    /// False, and nothing changes, while a save is under way.
+    pub(super) fn forget_saves(&mut self) -> bool {
+        let is_forgotten = self.directory != Directory::Saving && self.policy.forget();
+        if is_forgotten {
+            self.directory = Directory::Unsaved;
+        }
+        is_forgotten
+    }
+
     fn synced_only(&self) -> bool {
         self.policy.synced_only() || !self.directory_is_saved()
     }
@@ -201,6 +210,20 @@ mod tests {
         log.policy.want(FlushPolicy::Sync, 0);
         log.appended(&[BatchSpan { base: 0, end, epoch: LeaderEpoch(1), sequence: None, transaction: None }]);
         log
+    }
+
+    #[test]
+    fn a_log_that_the_registry_has_forgotten_counts_no_record_until_all_is_saved_again() {
+        let saved_policy = Some(FlushPolicy::Os);
+        let mut log = OwnLog::recovered(RecoveredLog { saved_policy, directory_saved: true, ..RecoveredLog::empty() });
+        log.policy.want(FlushPolicy::Os, 0);
+        assert!(log.forget_saves());
+        let mut effects = Vec::new();
+        log.request_saves(true, &mut effects);
+        assert!(!log.forget_saves(), "the answer to that save would be out of date");
+        log.end = 1;
+        log.request_saves(false, &mut effects);
+        assert_eq!((log.position(), effects), (0, vec![Effect::SavePolicy(FlushPolicy::Os), Effect::SaveDirectory]));
     }
 
     #[test]

@@ -62,6 +62,14 @@ impl SavedPolicy {
         self.saving
     }
 
+    /// The registry is about to lose the policy. False, and nothing changes, while one is being saved.
+    pub(super) fn forget(&mut self) -> bool {
+        if self.saving.is_none() {
+            self.saved = None;
+        }
+        self.saving.is_none()
+    }
+
     /// The registry has this policy. Everything up to `log_end` may have been counted unsynced under the one before.
     pub(super) fn save_done(&mut self, policy: FlushPolicy, log_end: u64) {
         self.saved = Some(policy);

@@ -58,6 +58,7 @@ impl Process {
         let event = match entry {
             RegistryEntry::Directory => Event::DirCreated,
             RegistryEntry::Policy(policy) => Event::PolicySaved(policy),
+            RegistryEntry::Nothing => Event::Removed,
         };
         self.waiting.answers.push((instance, entry));
         self.record(instance.at, event);

@@ -47,7 +47,7 @@ fn a_damaged_leader_refuses_requests_and_is_copied_anew_once_another_leads() {
 }
 
 #[test]
-fn an_empty_log_that_replaces_a_lost_one_is_registered_once_it_is_in_the_isr() {
+fn an_empty_log_that_replaces_a_lost_one_counts_as_new_once_it_is_in_the_isr() {
     let (disk, first) = (MemStorage::new(), at(10, 0));
     let mut core = following(&disk);
     core.step(first, Input::DamageFound, NOW);
@@ -58,9 +58,7 @@ fn an_empty_log_that_replaces_a_lost_one_is_registered_once_it_is_in_the_isr() {
     assert_eq!((end(&core, first), core.io.saves.len()), (Some(0), 0));
     change(&mut core, PartitionChange { isr: Some(vec![ME, BrokerId(2)]), ..PartitionChange::default() });
     core.step(first, Input::Tick, NOW);
-    assert_eq!(core.io.saves, [RegistryEntry::Directory]);
-    disk.crash(&mut || false);
-    assert!(disk.exists(&core.data.partition_dir(first.topic.0, 0)).expect("a sound disk"));
+    assert_eq!(core.io.saves, [RegistryEntry::Nothing]);
 }
 
 #[test]
@@ -264,8 +262,17 @@ fn after_lost_write(disk: &MemStorage, witness: Witness, refused: &[DiskOp]) -> 
         assert_eq!(recovered.partitions[&at(10, 0)].log.end_offset(), 4, "{witness:?}");
         disk.crash(&mut || false);
     }
-    let parts =
-        CoreParts { shard: (0, 1), me: ME, data: Arc::new(open()), recovered: BTreeMap::new(), slots: Arc::default() };
+    registered(Arc::new(open()))
+}
+
+fn changed_image(change: PartitionChange) -> MetadataImage {
+    let mut image = image();
+    image.fold(&Fact::PartitionsChanged(PartitionsChanged { topic: at(10, 0).topic, changes: vec![change] }));
+    image
+}
+
+fn registered(data: Arc<DataDir>) -> Core {
+    let parts = CoreParts { shard: (0, 1), me: ME, data, recovered: BTreeMap::new(), slots: Arc::default() };
     let mut core = ShardCore::new(parts, TestIo::default(), NOW.at);
     core.register(EPOCH, NOW);
     core
@@ -277,8 +284,13 @@ fn a_damaged_last_write_is_kept_and_reported_unless_another_replica_takes_over()
         for (leader, expected) in [(1, Some("offsets 4 to 5")), (2, None)] {
             let disk = MemStorage::new();
             let mut core = after_lost_write(&disk, witness, &[]);
-            take(&mut core, image());
-            change(&mut core, elect(leader));
+            // Broker 2 may be dead, too.
+            take(&mut core, changed_image(PartitionChange { isr: only(2), elr: only(1), ..elect(2) }));
+            tick(&mut core);
+            change(
+                &mut core,
+                PartitionChange { isr: Some(vec![ME, BrokerId(2)]), elr: Some(Vec::new()), ..elect(leader) },
+            );
             tick(&mut core);
             let notices = BTreeSet::from_iter(of_last_writes(&core.data, core.io.wall_ms()).expect("lists"));
             assert!(notices.iter().map(|notice| &notice.offsets[..]).eq(expected), "{witness:?}: {notices:?}");
@@ -293,6 +305,26 @@ fn refuse_among_strays(disk: &MemStorage, op: DiskOp) {
         let is_refused = call.op == op && call.path.starts_with("/data/strays");
         is_refused.then(|| Fault::Fail(std::io::ErrorKind::StorageFull.into()))
     })));
+}
+
+#[test]
+fn the_note_of_a_last_write_needs_no_room_and_outlasts_a_power_failure_right_after_the_election() {
+    let disk = MemStorage::new();
+    let mut core = after_lost_write(&disk, Witness::Segment, &[]);
+    let notes = |core: &Core| of_last_writes(&core.data, core.io.wall_ms()).expect("lists").len();
+    assert_eq!(notes(&core), 0);
+    assert!(core.data.strays().expect("lists").iter().all(|path| damaged_logs::is_unjudged(path)));
+    refuse_among_strays(&disk, DiskOp::Rename);
+    take(&mut core, changed_image(elect(1)));
+    disk.crash(&mut || false);
+    disk.set_hook(None);
+    let expected = Expected { cluster_id: None, node_id: ME.0, role: Role::Broker };
+    let data = DataDir::open(Arc::new(disk), Path::new("/data"), &expected).expect("formatted");
+    let mut core = registered(Arc::new(data));
+    take(&mut core, changed_image(elect(2)));
+    assert_eq!(notes(&core), 1);
+    tick(&mut core);
+    assert_eq!((notes(&core), core.data.strays().expect("lists")), (1, vec![set_aside::dismissed_dir(&core.data)]));
 }
 
 #[test]
