@@ -24,6 +24,8 @@ struct Window {
     epoch: i16,
     sequence: i32,
     batches: VecDeque<InTransaction>,
+    /// A value of the last batch that was acknowledged in this epoch.
+    last_acked: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -123,11 +125,12 @@ impl World {
             match answer {
                 Answer::Written { .. } => {
                     window.batches.pop_front();
+                    window.last_acked = batch.values.last().copied();
                     self.laws.tally.saw_if(!was_oldest, Sometimes::PipelinedBatchStored);
                 }
                 Answer::Refused(ErrorCode::OutOfOrderSequence) if was_oldest => {
                     let what = || format!("{at} refuses {batch:?} as out of order");
-                    holds(Law::StoredOnceInOrder, self.laws.may_have_lost(at), what)?;
+                    holds(Law::StoredOnceInOrder, self.laws.may_have_lost_value(at, window.last_acked), what)?;
                     *window = Window { epoch: window.epoch + 1, ..Window::default() };
                 }
                 _ => {}

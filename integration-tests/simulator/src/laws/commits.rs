@@ -305,7 +305,10 @@ fn with_next_factor(
     image: &MetadataImage,
 ) -> Option<MetadataImage> {
     let mut later = batch.facts.iter().skip_while(|other| !std::ptr::eq(*other, fact));
-    let factor = later.find(|later| matches!(later, Fact::PartitionReplicationChanged(f) if f.at == at))?;
+    // A factor is cleared only once the topic has got the same one.
+    let factor = later.find(
+        |later| matches!(later, Fact::PartitionReplicationChanged(f) if f.at == at && f.replication_factor.is_some()),
+    )?;
     let step = MetadataBatch { base: image.batch_no, facts: vec![factor.clone()] };
     image.apply(&step, &[]).ok().map(|(next, _)| next)
 }

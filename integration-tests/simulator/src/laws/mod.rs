@@ -369,6 +369,24 @@ impl Laws {
         Ok(())
     }
 
+    /// Checks the table of a replica that has joined the ISR.
+    fn look_at_table_of_member(&self, at: TopicPartition, node: &Node) -> Result<(), String> {
+        let partition = node.process.as_ref().filter(|_| !node.tainted).and_then(|process| process.partition(at));
+        let Some((partition, history)) = partition.zip(self.replicas.history(at)) else { return Ok(()) };
+        let (log, is_doubted) = (partition.log(), self.replicas.is_doubted(at, node.id));
+        let is_comparable = !is_doubted && !log.is_poisoned() && !history.is_astray(partition);
+        if history.is_compacted && is_comparable && log.end_offset() >= history.end() {
+            self.compacted(node.id, partition)?;
+        }
+        Ok(())
+    }
+
+    /// Whether an unclean election or a recovery has removed this acknowledged value, or the partition is not checked any more.
+    pub(super) fn may_have_lost_value(&self, at: TopicPartition, value: Option<u64>) -> bool {
+        let is_gone = |value| self.replicas.committed_values(at).all(|(_, committed)| committed != value);
+        self.replicas.is_given_up(at) || (self.may_have_lost(at) && value.is_some_and(is_gone))
+    }
+
     /// A process has recovered its disk.
     pub(super) fn recovered(&mut self, id: BrokerId, nodes: &BTreeMap<BrokerId, Node>) -> Result<(), String> {
         let Some(node) = nodes.get(&id) else { return Ok(()) };
@@ -403,6 +421,7 @@ impl Laws {
             if let Some(node) = nodes.get(&id) {
                 let quiet = node.disk.clone();
                 quiet.unhooked(|| self.replicas.member_holds(at, id, node, &self.commits))?;
+                quiet.unhooked(|| self.look_at_table_of_member(at, node))?;
             }
         }
         Ok(())
