@@ -59,7 +59,7 @@ pub fn recovered_incarnation(storage: &Arc<dyn Storage>, root: &Path) -> Result<
     Ok(Some(<[u8; 8]>::try_from(&bytes[..]).map(u64::from_le_bytes).map_err(|_| taken())?))
 }
 
-/// Adds the event of a recovery to the first image of its incarnation.
+/// Adds the time and the event of a recovery to the first image of its incarnation.
 pub fn record_recovery(first: &mut MetadataImage) {
     record_incarnation(first, None, clock::wall());
 }

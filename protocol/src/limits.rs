@@ -139,6 +139,10 @@ pub const RAFT_HEARTBEAT_MS_MIN: u64 = 40;
 /// Shortest session timeout of a broker, ms: shorter pauses are common on shared machines and must not cost leaderships.
 pub const SESSION_TIMEOUT_MS_MIN: u64 = 500;
 
+/// How long a leader takes a transaction's batches after its lease has ended, or after it has asked the coordinator, ms. A coordinator
+/// waits that out after an unclean election. It is a second more than a leader waits for the coordinator's answer.
+pub const TRANSACTION_TRUST_MS: u64 = 6_000;
+
 /// Shortest time between two checks that a quorum still answers its leader, ms. They find a leader that can send but not receive, which no
 /// election replaces.
 pub const QUORUM_PROBE_MS_MIN: u64 = 1_000;

@@ -1,11 +1,16 @@
-//! Which partitions of a coordinators' topic this broker leads, from image to image, and whether another broker may still
-//! answer in them.
+//! Which partitions of a coordinators' topic this broker leads, from image to image, and how long other brokers may still
+//! act for a former leader of them.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+use groups::Now;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
+use protocol::limits::TRANSACTION_TRUST_MS;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::names::TRANSACTIONS_TOPIC;
 use protocol::timers::Timers;
 use std::collections::BTreeMap;
+
+use crate::limits::ELECTION_KNOWN_AFTER_MS;
 
 /// The epoch in which a broker leads a partition. None: it does not.
 pub fn leads(image: &MetadataImage, me: BrokerId, at: TopicPartition) -> Option<LeaderEpoch> {
@@ -21,16 +26,9 @@ pub fn leads(image: &MetadataImage, me: BrokerId, at: TopicPartition) -> Option<
 pub struct Leadership {
     /// Its epoch.
     pub epoch: LeaderEpoch,
-    /// The former leader may not know yet that it was deposed, and answers until its lease ends.
-    is_contested: bool,
-}
-
-impl Leadership {
-    /// How long the previous leader may still answer after this broker has learned that it leads. The other broker's
-    /// clock may run slower, so this is as long as a controller waits before it fences a broker.
-    pub fn quiet_ms(self, timers: &Timers) -> Millis {
-        if self.is_contested { timers.fence_after_reset_ms } else { 0 }
-    }
+    /// How long its coordinator must not answer. A former leader may not know yet that it was deposed, and answers until its lease
+    /// ends. After an unclean election, other leaders may also still take batches of transactions that it has forgotten.
+    pub quiet_ms: Millis,
 }
 
 /// The leader of a partition in some image.
@@ -38,6 +36,10 @@ impl Leadership {
 struct Seen {
     epoch: LeaderEpoch,
     leader: Option<(BrokerId, BrokerEpoch)>,
+    /// The epoch of the last unclean election, in `__transaction_state`.
+    given_up_in: Option<LeaderEpoch>,
+    /// It outlasts further changes of leader.
+    quiet_until: Millis,
 }
 
 /// What the last image said.
@@ -46,17 +48,39 @@ struct Leaderships(BTreeMap<TopicPartition, Seen>);
 
 impl Leaderships {
     /// Takes a newer image. Returns the partitions that this broker leads.
-    fn take(&mut self, image: &MetadataImage, topic: &str, me: BrokerId) -> BTreeMap<TopicPartition, Leadership> {
+    fn take(
+        &mut self,
+        image: &MetadataImage,
+        topic: &str,
+        me: BrokerId,
+        (now, timers): (Now, &Timers),
+    ) -> BTreeMap<TopicPartition, Leadership> {
         let (former, mut led) = (std::mem::take(&mut self.0), BTreeMap::new());
         let Some(topic) = image.topics.by_name(topic) else { return led };
         for (partition, state) in (0..).zip(topic.partitions.iter()) {
             let (at, epoch) = (TopicPartition { topic: topic.id, partition }, state.leader_epoch);
             let leader = state.leader.and_then(|id| image.brokers.get(id)).map(|broker| (broker.id, broker.epoch));
+            let election = image.topics.last_unclean(at).filter(|_| topic.name == TRANSACTIONS_TOPIC);
+            let (former, given_up_in) = (former.get(&at), election.and_then(|election| election.leader_epoch));
+            let is_recent =
+                |at_ms: u64| now.wall.saturating_sub_unsigned(at_ms) < ELECTION_KNOWN_AFTER_MS.cast_signed();
+            let has_given_up = match former {
+                Some(seen) => seen.given_up_in != given_up_in,
+                None => given_up_in.is_some() && election.is_some_and(|election| is_recent(election.at_ms)),
+            };
+            // Other brokers' clocks may run slower, so both times have a tenth added.
+            let quiet_ms = if has_given_up {
+                timers.fence_after_reset_ms + TRANSACTION_TRUST_MS * 11 / 10
+            } else if is_contested(image, me, epoch, former) {
+                timers.fence_after_reset_ms
+            } else {
+                0
+            };
+            let quiet_until = former.map_or(0, |seen| seen.quiet_until).max(now.mono + quiet_ms);
             if state.leader == Some(me) {
-                let is_contested = is_contested(image, me, epoch, former.get(&at));
-                led.insert(at, Leadership { epoch, is_contested });
+                led.insert(at, Leadership { epoch, quiet_ms: quiet_until - now.mono });
             }
-            self.0.insert(at, Seen { epoch, leader });
+            self.0.insert(at, Seen { epoch, leader, given_up_in, quiet_until });
         }
         led
     }
@@ -82,9 +106,10 @@ impl<T> Running<T> {
         image: &MetadataImage,
         topic: &str,
         me: BrokerId,
+        time: (Now, &Timers),
         mut begin: impl FnMut(TopicPartition, Leadership) -> T,
     ) -> bool {
-        let (mut led, before) = (self.leaderships.take(image, topic, me), self.all.len());
+        let (mut led, before) = (self.leaderships.take(image, topic, me, time), self.all.len());
         self.all.retain(|at, (epoch, _)| led.get(at).is_some_and(|leadership| leadership.epoch == *epoch));
         led.retain(|at, _| !self.all.contains_key(at));
         let has_changed = !led.is_empty() || self.all.len() != before;
@@ -108,7 +133,7 @@ impl<T> Running<T> {
     }
 }
 
-/// Whether the previous leader may still hold a lease. A fenced one does not, because controllers fence a broker only
+/// Whether a leader that this image deposes may still hold a lease. A fenced one does not, because controllers fence a broker only
 /// after its lease has expired.
 fn is_contested(image: &MetadataImage, me: BrokerId, epoch: LeaderEpoch, former: Option<&Seen>) -> bool {
     if epoch == LeaderEpoch::default() {
@@ -116,7 +141,8 @@ fn is_contested(image: &MetadataImage, me: BrokerId, epoch: LeaderEpoch, former:
         return false;
     }
     match former {
-        Some(Seen { epoch: last, leader: Some((id, registered)) }) if last.next() == epoch => {
+        Some(seen) if seen.epoch == epoch => false,
+        Some(Seen { epoch: last, leader: Some((id, registered)), .. }) if last.next() == epoch => {
             let is_alive = |id| image.brokers.get(id).is_some_and(|b| b.epoch == *registered && !b.is_fenced());
             *id != me && is_alive(*id)
         }
@@ -128,15 +154,21 @@ fn is_contested(image: &MetadataImage, me: BrokerId, epoch: LeaderEpoch, former:
 mod tests {
     use super::*;
     use broker_engine::testing::{deposed, led_by};
+    use protocol::ids::TopicId;
     use protocol::metadata::draft::Fold;
     use protocol::metadata::names::OFFSETS_TOPIC;
-    use protocol::metadata::record::{BrokerRef, Fact};
+    use protocol::metadata::record::{Assignment, BrokerRef, Fact, PartitionsCreated, TopicCreated, UncleanElection};
 
     const ME: BrokerId = BrokerId(1);
     const OTHER: BrokerId = BrokerId(2);
 
     fn contested(leaderships: &mut Leaderships, image: &MetadataImage) -> Vec<bool> {
-        leaderships.take(image, OFFSETS_TOPIC, ME).into_values().map(|leadership| leadership.is_contested).collect()
+        quiet_ms(leaderships, image, OFFSETS_TOPIC, 0).into_iter().map(|ms| ms > 0).collect()
+    }
+
+    fn quiet_ms(leaderships: &mut Leaderships, image: &MetadataImage, topic: &str, now: Millis) -> Vec<Millis> {
+        let now = Now { mono: now, wall: now.cast_signed() };
+        leaderships.take(image, topic, ME, (now, &Timers::default())).into_values().map(|led| led.quiet_ms).collect()
     }
 
     #[test]
@@ -165,19 +197,54 @@ mod tests {
 
     #[test]
     fn a_former_leader_whose_clock_is_slower_is_silent_before_its_successor_answers() {
-        let timers = Timers::default();
-        let quiet_ms = |is_contested| Leadership { epoch: LeaderEpoch::default(), is_contested }.quiet_ms(&timers);
-        assert!(quiet_ms(true) * 100 >= timers.lease_ms * 109 && quiet_ms(false) == 0);
+        let quiet = quiet_ms(&mut Leaderships::default(), &deposed(&led_by(OTHER, 1), ME), OFFSETS_TOPIC, 0);
+        assert!(quiet[0] * 100 >= Timers::default().lease_ms * 109);
+    }
+
+    #[test]
+    fn a_further_change_of_leader_does_not_shorten_the_wait() {
+        let (mut leaderships, first) = (Leaderships::default(), led_by(ME, 1));
+        let mut image = deposed(&deposed(&deposed(&first, OTHER), ME), OTHER);
+        contested(&mut leaderships, &image);
+        let epoch = image.brokers.get(OTHER).expect("registered").epoch;
+        image.fold(&Fact::BrokerFenced(BrokerRef { broker: OTHER, epoch }));
+        assert_eq!(quiet_ms(&mut leaderships, &deposed(&image, ME), OFFSETS_TOPIC, 100), [340]);
+    }
+
+    #[test]
+    fn after_an_unclean_election_no_producer_begins_while_a_leader_may_trust_a_forgotten_transaction() {
+        let (mut leaderships, mut image) = (Leaderships::default(), led_by(ME, 1));
+        let (topic, name) = (TopicId(uuid::Uuid::from_u128(777)), TRANSACTIONS_TOPIC.to_owned());
+        image.fold(&Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 1, created_ms: 0 }));
+        let assignments =
+            vec![Assignment { replicas: vec![ME], isr: vec![ME], leader: Some(ME), ..Assignment::default() }];
+        image.fold(&Fact::PartitionsCreated(PartitionsCreated { topic, first: 0, assignments }));
+        assert_eq!(quiet_ms(&mut leaderships, &image, TRANSACTIONS_TOPIC, 0), [0]);
+        image.fold(&Fact::UncleanElection(UncleanElection {
+            topic,
+            partition: 0,
+            leader: ME,
+            leader_epoch: Some(LeaderEpoch(0)),
+            last_epoch: None,
+            log_end: 0,
+            forced_now: false,
+            at_ms: 0,
+        }));
+        let left = [1_000, 2_000, 9_000].map(|now| quiet_ms(&mut leaderships, &image, TRANSACTIONS_TOPIC, now)[0]);
+        assert_eq!(left, [7_040, 6_040, 0]);
+        let after_start = |now| quiet_ms(&mut Leaderships::default(), &image, TRANSACTIONS_TOPIC, now)[0];
+        assert_eq!([9_000, ELECTION_KNOWN_AFTER_MS].map(after_start), [7_040, 0]);
     }
 
     #[test]
     fn what_belongs_to_a_leadership_ends_with_its_epoch() {
         let (mut running, mut begun) = (Running::default(), 0);
         let mut follow = |image: &MetadataImage| {
-            let has_changed = running.follow(image, OFFSETS_TOPIC, ME, |_, _| {
-                begun += 1;
-                begun
-            });
+            let has_changed =
+                running.follow(image, OFFSETS_TOPIC, ME, (Now { mono: 0, wall: 0 }, &Timers::default()), |_, _| {
+                    begun += 1;
+                    begun
+                });
             (has_changed, running.iter().map(|(_, _, number)| *number).collect::<Vec<_>>())
         };
         let image = led_by(ME, 2);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use transport::clock;
 use transport::machine::{SpawnError, Worker};
 
 use crate::decider::Decider;
@@ -96,10 +97,12 @@ where
             let (questions, queue) = mpsc::channel(limits::QUEUE);
             let log = open_log(at, leadership.epoch);
             let mut task = JoinSet::new();
-            task.spawn(task::run(Arc::new(log), jobs(leadership.epoch), queue, leadership.quiet_ms(timers)));
+            task.spawn(task::run(Arc::new(log), jobs(leadership.epoch), queue, leadership.quiet_ms));
             Task { questions, _task: task }
         };
-        if running.follow(&coordinators.images.load(), D::TOPIC, coordinators.me, begin) {
+        let image = coordinators.images.load();
+        let now = groups::Now { mono: clock::now(), wall: clock::wall_ms() };
+        if running.follow(&image, D::TOPIC, coordinators.me, (now, timers), begin) {
             let tasks = running.iter().map(|(at, _, task)| (at, task.questions.clone()));
             coordinators.tasks.store(Arc::new(tasks.collect()));
         }

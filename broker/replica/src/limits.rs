@@ -90,3 +90,7 @@ pub const FOREIGN_GAP_MAX: u64 = 1 << 42;
 /// Longest delay of the answer to a producer while a link nears its bound, ms. It slows a producer down to a few batches a second,
 /// and is far below the time after which clients send a batch again.
 pub const THROTTLED_ANSWER_MS_MAX: Millis = 1_000;
+
+/// Time without a lease after which each batch of a transaction needs a confirmation, ms. Most changes of controller are shorter, and a
+/// batch that has just passed has the rest of [`protocol::limits::TRANSACTION_TRUST_MS`] to reach the log.
+pub const UNCONFIRMED_WITHOUT_LEASE_MS: Millis = 3_000;

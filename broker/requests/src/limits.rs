@@ -53,6 +53,7 @@ pub const PRODUCE_BUDGET_BYTES: usize = 256 << 20;
 /// Time for the coordinator to confirm a transaction's partitions, ms: longer than a failover takes. Meanwhile the
 /// client's later batches wait, and after a timeout the client resends them.
 pub const CONFIRMATION_MS: u64 = 5_000;
+const _: () = assert!(CONFIRMATION_MS < protocol::limits::TRANSACTION_TRUST_MS);
 /// Time that any batch may wait for the confirmation, ms: many times what it takes while a coordinator is available.
 pub const CONFIRMATION_QUICK_MS: u64 = 200;
 /// Bytes of batches that may wait longer than `CONFIRMATION_QUICK_MS`. They also count against the connections' memory,

@@ -20,7 +20,7 @@ impl Transaction {
         // it.
         let client = (id >= 0).then_some(Producer { id, epoch });
         let Some(metadata) = &self.metadata else {
-            if client.is_some_and(|client| step.may_have_lost(client)) {
+            if client.is_some() && step.may_have_lost_id() {
                 return Err(KafkaError::ProducerFenced);
             }
             if step.is_full {

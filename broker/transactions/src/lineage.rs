@@ -24,10 +24,8 @@ pub(crate) struct LogEpochs {
     doubtful: Option<LeaderEpoch>,
     /// The latest that began with an unclean election.
     given_up: Option<LeaderEpoch>,
-    /// When the ids that it has lost would have expired, in ms since 1970.
+    /// When the ids that it or a recovery has lost would have expired, in ms since 1970.
     pub(crate) lost_ids_expire_at: Option<i64>,
-    /// Since a recovery, the partition has had an unconfirmed election or was created.
-    pub(crate) may_lack_older_ids: bool,
     /// See [`Settings::lossless_since`].
     lossless_since: Option<LeaderEpoch>,
 }
@@ -40,15 +38,12 @@ impl LogEpochs {
         let state = topic.partition(partition)?;
         let election = settings.topics.last_unclean(TopicPartition { topic: topic.id, partition });
         let given_up = election.and_then(|election| election.leader_epoch);
-        // A recovery makes both epochs jump, whereas a new partition begins with only its leader epoch that high.
-        let is_new = is_across_recovery(LeaderEpoch(state.partition_epoch.0), state.leader_epoch);
-        let is_unconfirmed = state.unclean_epoch.is_some_and(|epoch| is_across_recovery(LeaderEpoch(0), epoch));
+        let lost_at = election.map(|election| election.at_ms).max(settings.lossy_at_ms);
         Some(Self {
             current: state.leader_epoch,
             doubtful: state.unclean_epoch,
             given_up,
-            may_lack_older_ids: is_new || is_unconfirmed,
-            lost_ids_expire_at: election.map(|it| settings.id_expiration_ms.saturating_add_unsigned(it.at_ms)),
+            lost_ids_expire_at: lost_at.map(|at_ms| settings.id_expiration_ms.saturating_add_unsigned(at_ms)),
             lossless_since: settings.lossless_since,
         })
     }

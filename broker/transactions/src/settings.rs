@@ -3,7 +3,6 @@
 use crate::links::Links;
 use protocol::ids::LeaderEpoch;
 use protocol::metadata::topics::TopicsImage;
-use std::ops::Range;
 
 /// Settings of the coordinators, the same on every broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,8 +21,8 @@ pub struct Settings {
     pub keeps_lineage: bool,
     /// No recovery or failover has lost a record of this leader epoch or a later one. None: the latest may have.
     pub lossless_since: Option<LeaderEpoch>,
-    /// The producer ids whose transactional ids a recovery or a failover may have lost.
-    pub producer_ids_before_loss: Range<i64>,
+    /// The time of the latest one that may have lost records, in ms since 1970.
+    pub lossy_at_ms: Option<u64>,
 }
 
 impl Default for Settings {
@@ -36,7 +35,7 @@ impl Default for Settings {
             topics: TopicsImage::default(),
             keeps_lineage: false,
             lossless_since: None,
-            producer_ids_before_loss: 0..0,
+            lossy_at_ms: None,
         }
     }
 }

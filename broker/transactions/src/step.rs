@@ -14,7 +14,6 @@ use kafka::error::KafkaError;
 use protocol::ids::TopicId;
 use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::metadata::topics::TopicsImage;
-use std::ops::Range;
 
 pub(crate) struct Step<'a> {
     pub(crate) now: Now,
@@ -25,7 +24,6 @@ pub(crate) struct Step<'a> {
     pub(crate) topics: &'a TopicsImage,
     pub(crate) holds: &'a Holds,
     pub(crate) epochs: Option<LogEpochs>,
-    producer_ids_before_loss: &'a Range<i64>,
     ids: &'a mut ProducerIds,
     /// How many transactions have ended here.
     ended: &'a mut u64,
@@ -42,7 +40,7 @@ impl<'a> Step<'a> {
         ids: &'a mut ProducerIds,
         ended: &'a mut u64,
     ) -> Self {
-        let Settings { links, topics, producer_ids_before_loss, .. } = settings;
+        let Settings { links, topics, .. } = settings;
         Self {
             now,
             is_full,
@@ -51,7 +49,6 @@ impl<'a> Step<'a> {
             topics,
             holds,
             epochs: LogEpochs::of(settings, transactional_id),
-            producer_ids_before_loss,
             ids,
             ended,
             is_changed: false,
@@ -64,12 +61,9 @@ impl<'a> Step<'a> {
         self.topics.by_name(name).map(|topic| topic.id)
     }
 
-    /// Whether the log may have lost all records of this producer's transactional id, and with them a successor.
-    pub(crate) fn may_have_lost(&self, producer: Producer) -> bool {
-        self.epochs.is_some_and(|epochs| {
-            Some(self.now.wall) < epochs.lost_ids_expire_at
-                || (epochs.may_lack_older_ids && self.producer_ids_before_loss.contains(&producer.id))
-        })
+    /// Whether the log may have lost all records of this transactional id, and they would not have expired yet.
+    pub(crate) fn may_have_lost_id(&self) -> bool {
+        self.epochs.is_some_and(|epochs| Some(self.now.wall) < epochs.lost_ids_expire_at)
     }
 
     /// Marks the durable state as changed and returns the update timestamp. A step writes one record with the final state,

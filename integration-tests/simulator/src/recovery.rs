@@ -91,7 +91,8 @@ impl World {
         tally.saw_if(is_in_outage, Sometimes::RecoveryInOutage);
         tally.saw_if(is_in_outage && self.plan.needs_failover(), Sometimes::RecoveryWithOneOfTwoSites);
         let incarnation = next_incarnation(newest.cluster.incarnation, self.rng.number());
-        let first = begin_again(&newest, incarnation, 3);
+        let mut first = begin_again(&newest, incarnation, 3);
+        first.cluster.date_recovery(super::clock::wall(self.now).cast_unsigned());
         let lost = self.quorum.committed().0 - newest.batch_no.0;
         self.trace.note(self.now, None, format_args!("all controllers are lost, and {lost} changes with them"));
         let told = Told::Recovered { lost: &self.quorum.image, newest: &newest, first: &first };

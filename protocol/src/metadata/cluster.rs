@@ -27,6 +27,9 @@ pub struct ClusterImage {
     /// recovery or failover was not, or there was none.
     #[cfg_attr(feature = "testing", serde(skip))]
     pub lossless_since: Option<LeaderEpoch>,
+    /// The time of the latest recovery or failover that was not provably safe, in ms since 1970. Kept from `metadata.version` 9 on.
+    #[cfg_attr(feature = "testing", serde(skip))]
+    pub lossy_at_ms: Option<u64>,
     /// The prefix of producer ids that replaces the one derived from the cluster's id. See [`Self::producer_prefix`].
     #[cfg_attr(feature = "testing", serde(skip))]
     pub chosen_prefix: Option<u16>,

@@ -7,10 +7,8 @@
 use super::batch::chain;
 use super::cluster::ClusterImage;
 use super::features::Feature;
-use super::recovery::epoch_floor;
 use crate::ids::BrokerEpoch;
 use crate::limits::{DERIVED_PREFIX_MAX, PREFIX_STEP_MAX, PRODUCER_PREFIX_MAX};
-use std::ops::Range;
 
 /// The bits between the prefix and the counter.
 const EPOCH_BITS: u32 = 20;
@@ -51,14 +49,6 @@ impl ClusterImage {
         // The low bits of FNV-1a depend only on the low bits of its input.
         let hash = chain(salt, self.cluster_id.as_bytes());
         1 + u16::try_from((hash ^ (hash >> 32)) % u64::from(max)).expect("it is below a u16")
-    }
-
-    /// The ids that were given out under this prefix before the last recovery or failover that may have lost records.
-    pub fn producer_ids_before_loss(&self) -> Range<i64> {
-        let floor = self.lossless_since.unwrap_or(epoch_floor(self.incarnation));
-        let first =
-            |epoch: i64| ((i64::from(self.base_prefix()) << EPOCH_BITS) + epoch).saturating_mul(1 << COUNTER_BITS);
-        first(0)..first(floor.0.into())
     }
 
     /// The first of the 2^32 producer ids of the process with this broker epoch. None: ids would be negative, or the process is so much

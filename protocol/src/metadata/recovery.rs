@@ -51,6 +51,13 @@ pub fn epoch_floor(incarnation: u64) -> LeaderEpoch {
 }
 
 impl ClusterImage {
+    /// Notes when this incarnation began, unless it is known to have lost nothing.
+    pub fn date_recovery(&mut self, at_ms: u64) {
+        if self.allows(Feature::TransactionOutcomes) && self.lossless_since.is_none() {
+            self.lossy_at_ms = Some(at_ms);
+        }
+    }
+
     /// This incarnation and its known ancestors, without the cluster's first one, which can have no rival.
     pub fn lineage(&self) -> impl Iterator<Item = u64> {
         self.ancestors.iter().copied().chain([self.incarnation]).filter(|incarnation| *incarnation >= GENERATION)
@@ -203,6 +210,18 @@ mod tests {
             assert_eq!((after(1), after(2 * GENERATION - 1)), ([10_000, 20_000, 30_000], [40_000, 50_000, 60_000]));
         }
         assert_eq!([0, 1, u64::MAX].map(|incarnation| epoch_floor(incarnation).0), [0, 0, EPOCH_FLOOR_MAX]);
+    }
+
+    #[test]
+    fn the_time_of_a_recovery_is_stored_from_version_9_on() {
+        for (metadata_version, expected) in [(8, None), (9, Some(300))] {
+            let cluster_id = uuid::Uuid::from_u128(9);
+            let cluster = ClusterImage { cluster_id, incarnation: 1, metadata_version, ..ClusterImage::default() };
+            let mut first =
+                begin_again(&MetadataImage { cluster, ..MetadataImage::default() }, next_incarnation(1, 7), 3);
+            first.cluster.date_recovery(300);
+            assert_eq!(snapshot::decode(snapshot::encode(&first)).map(|read| read.cluster.lossy_at_ms), Ok(expected));
+        }
     }
 
     #[test]

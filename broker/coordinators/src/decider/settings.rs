@@ -36,7 +36,7 @@ pub(super) fn of_transactions(image: &MetadataImage) -> transactions::Settings {
         topics: image.topics.clone(),
         keeps_lineage: image.cluster.allows(Feature::TransactionOutcomes),
         lossless_since: image.cluster.lossless_since,
-        producer_ids_before_loss: image.cluster.producer_ids_before_loss(),
+        lossy_at_ms: image.cluster.lossy_at_ms,
     }
 }
 

@@ -299,7 +299,7 @@ impl Shard {
         let Confirm { at, producer, bumps_epoch, reply } = confirm;
         let needed = match self.core.partition(at) {
             // The link's refusal says more than whatever the coordinator would answer.
-            Some(partition) => partition.replica().confirmation(producer, bumps_epoch).and_then(|needed| {
+            Some(partition) => partition.replica().confirmation(producer, bumps_epoch, self.now()).and_then(|needed| {
                 let refusal = needed.and_then(|_| partition.link_refusal(self.now(), &self.core.io));
                 refusal.map_or(Ok(needed), Err)
             }),

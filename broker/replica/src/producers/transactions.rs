@@ -9,7 +9,7 @@ use crate::limits::{OPEN_TRANSACTIONS_MAX, TRANSACTIONAL_PRODUCERS_MAX};
 use crate::producers::Verdict;
 use protocol::batch::Header;
 use protocol::error::ErrorCode;
-use protocol::ids::LeaderEpoch;
+use protocol::ids::{LeaderEpoch, Millis};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -96,15 +96,16 @@ pub struct Confirmation {
     bumps_epoch: bool,
     /// See [`crate::view::Unclean::of_coordinators`].
     coordinator_losses: u64,
+    pub(crate) issued_at: Millis,
 }
 
 impl Confirmation {
     pub(crate) fn new(leader_epoch: LeaderEpoch, log_end: u64, bumps_epoch: bool) -> Self {
-        Self { leader_epoch, log_end, bumps_epoch, coordinator_losses: 0 }
+        Self { leader_epoch, log_end, bumps_epoch, coordinator_losses: 0, issued_at: 0 }
     }
 
-    pub(crate) fn after(self, coordinator_losses: u64) -> Self {
-        Self { coordinator_losses, ..self }
+    pub(crate) fn issued(self, issued_at: Millis, coordinator_losses: u64) -> Self {
+        Self { coordinator_losses, issued_at, ..self }
     }
 
     pub(crate) fn is_from(self, leader_epoch: LeaderEpoch, coordinator_losses: u64) -> bool {

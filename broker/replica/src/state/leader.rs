@@ -154,7 +154,7 @@ impl Leadership {
         now: Now,
         effects: &mut Vec<Effect>,
     ) -> Option<LogOp> {
-        let verdict = own.judge(&request, self.epoch(), now.at);
+        let verdict = own.judge(&request, self.epoch(), now);
         if let Some(code) = self.produce_refusal(&request, verdict, now) {
             own.refused(&request, now.at);
             // These blame the producer for a batch or a marker that is missing here. A successor may have it.

@@ -94,7 +94,7 @@ impl Leadership {
                     guard: Guard::Nothing,
                     append_time_ms: None,
                 },
-                Subject::Batch(request, code) if own.judge(request, self.epoch(), now.at) == Verdict::Refuse(*code) => {
+                Subject::Batch(request, code) if own.judge(request, self.epoch(), now) == Verdict::Refuse(*code) => {
                     ProduceOutcome::Refused(*code)
                 }
                 // What was missing has arrived meanwhile, so the producer only has to send the batch again.

@@ -250,7 +250,7 @@ impl Replica {
     /// Whether this is a retry of a batch that the log has, which needs no room.
     pub fn has_stored(&self, request: &Produce, now: Now) -> bool {
         let Role::Leader(leadership) = &self.role else { return false };
-        let verdict = self.own.judge(request, leadership.epoch(), now.at);
+        let verdict = self.own.judge(request, leadership.epoch(), now);
         matches!(verdict, Verdict::Stored(_) | Verdict::Marked { .. })
     }
 

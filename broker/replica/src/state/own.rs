@@ -8,6 +8,7 @@ use crate::foreign::ForeignView;
 use crate::input::{
     BatchSpan, Checkpoint, Deleted, ForeignBatches, Inheritance, Produce, Pushed, RecoveredLog, SubscriptionId,
 };
+use crate::lease::Now;
 use crate::producers::transactions::TransactionBatch;
 use crate::producers::{Producers, StoredBatch, Verdict};
 use log::EpochTable;
@@ -145,7 +146,7 @@ impl Own {
     }
 
     /// What the leader of this epoch does with a batch.
-    pub(super) fn judge(&self, request: &Produce, leader_epoch: LeaderEpoch, now: Millis) -> Verdict {
+    pub(super) fn judge(&self, request: &Produce, leader_epoch: LeaderEpoch, now: Now) -> Verdict {
         let transactions = self.producers.transactions();
         if let Some(TransactionBatch::Marker { marker, bumps_epoch }) = &request.transaction {
             // What earlier leaders have appended may be committed, although this one does not know that yet.
@@ -155,10 +156,10 @@ impl Own {
             return transactions.judge_marker(&marker, *bumps_epoch, uncommitted);
         }
         let verdict = request.sequence.map_or(Verdict::Append, |batch| {
-            let after_foreign = self.producers.judge_after_foreign(&batch, self.foreign_end(), now);
-            after_foreign.unwrap_or_else(|| self.producers.judge(&batch, now))
+            let after_foreign = self.producers.judge_after_foreign(&batch, self.foreign_end(), now.at);
+            after_foreign.unwrap_or_else(|| self.producers.judge(&batch, now.at))
         });
-        match transactions.refusal(request, leader_epoch).or_else(|| self.unconfirmed(request, leader_epoch)) {
+        match transactions.refusal(request, leader_epoch).or_else(|| self.unconfirmed(request, leader_epoch, now)) {
             Some(code) if !matches!(verdict, Verdict::Stored(_)) => Verdict::Refuse(code),
             _ => verdict,
         }

@@ -7,11 +7,13 @@
 use super::own::Own;
 use super::{Replica, Role};
 use crate::input::Produce;
-use crate::lease::Now;
+use crate::lease::{Guard, Now};
+use crate::limits::UNCONFIRMED_WITHOUT_LEASE_MS;
 use crate::producers::Verdict;
 use crate::producers::transactions::{Confirmation, Marker, OpenTransaction, TransactionBatch};
 use protocol::error::ErrorCode;
 use protocol::ids::LeaderEpoch;
+use protocol::limits::TRANSACTION_TRUST_MS;
 
 /// An open transaction whose marker is lost, or may be, so that its outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,13 +37,16 @@ impl Own {
     }
 
     /// Refuses a batch whose producer may have been fenced since a coordinator last confirmed its transaction.
-    pub(super) fn unconfirmed(&self, request: &Produce, leader_epoch: LeaderEpoch) -> Option<ErrorCode> {
+    pub(super) fn unconfirmed(&self, request: &Produce, leader_epoch: LeaderEpoch, now: Now) -> Option<ErrorCode> {
         let TransactionBatch::Records { producer, confirmation, .. } = request.transaction? else { return None };
         let is_confirmed = match confirmation {
             Some(given) => given.is_from(leader_epoch, self.coordinator_losses),
             None => !self.may_lack_marker(producer, leader_epoch),
         };
-        (!is_confirmed).then_some(ErrorCode::UnconfirmedTransaction)
+        // Without a lease it may have missed an unclean election. The new coordinator lets no successor begin for this long.
+        let known_at = confirmation.map_or(0, |given| given.issued_at).max(now.lease.valid_until);
+        let is_recent = now.at.saturating_sub(known_at) < TRANSACTION_TRUST_MS;
+        (!is_confirmed || !is_recent).then_some(ErrorCode::UnconfirmedTransaction)
     }
 }
 
@@ -49,23 +54,31 @@ impl Replica {
     /// Issues the confirmation token for the next batch of a producer's transaction. None if the transaction is certainly
     /// open here, so its coordinator need not be asked. `bumps_epoch` says whether the producer's epoch rises with each
     /// transaction.
-    pub fn confirmation(&self, producer: (i64, i16), bumps_epoch: bool) -> Result<Option<Confirmation>, ErrorCode> {
+    pub fn confirmation(
+        &self,
+        producer: (i64, i16),
+        bumps_epoch: bool,
+        now: Now,
+    ) -> Result<Option<Confirmation>, ErrorCode> {
         let Role::Leader(leadership) = &self.role else { return Err(self.not_leading()) };
         let (own, transactions) = (&self.own, self.own.producers.transactions());
         let ambiguous = transactions.open_of(producer.0).filter(|(_, known)| !bumps_epoch && known.epoch == producer.1);
         // Only its token tells `orphan_before` that a batch is of version 1.
         let is_inherited = ambiguous.is_some_and(|(first, _)| first < own.end_below(leadership.epoch()));
+        // After the grace time the batch is refused anyway.
+        let is_out_of_touch =
+            now.at.saturating_sub(now.lease.valid_until) >= UNCONFIRMED_WITHOUT_LEASE_MS && now.permits(Guard::Grace);
         let needed = match ambiguous {
             // Nobody can be asked. This makes the producer abort, so that its transaction does not commit without these records.
             Some((first, _)) if !leadership.view.config.replaces_markers && self.is_before_unclean_election(first) => {
                 return Err(ErrorCode::NotInTransaction);
             }
-            _ if is_inherited || own.may_lack_marker(producer.0, leadership.epoch()) => {
+            _ if is_inherited || is_out_of_touch || own.may_lack_marker(producer.0, leadership.epoch()) => {
                 Some(Confirmation::new(leadership.epoch(), own.log.end, bumps_epoch))
             }
             _ => transactions.confirmation(producer, bumps_epoch, leadership.epoch(), own.log.end),
         };
-        Ok(needed.map(|token| token.after(own.coordinator_losses)))
+        Ok(needed.map(|token| token.issued(now.at, own.coordinator_losses)))
     }
 
     /// The transaction that has to end first, because this batch or marker may belong to a later one.
@@ -93,7 +106,7 @@ impl Replica {
         };
         let is_later = records_epoch > open.epoch;
         // Only a batch that the coordinator has confirmed shows that no marker is on its way.
-        if !(is_later || is_ambiguous) || self.own.judge(request, leadership.epoch(), now.at) != Verdict::Append {
+        if !(is_later || is_ambiguous) || self.own.judge(request, leadership.epoch(), now) != Verdict::Append {
             return None;
         }
         let coordinator_epoch =

@@ -5,6 +5,7 @@ use kafka::error::KafkaError;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, LinkId, TopicId, TopicPartition};
 use protocol::locality::Locality;
 use protocol::metadata::draft::Fold;
+use protocol::metadata::failover::record_lossless;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState, Patterns, Terms};
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
@@ -42,17 +43,12 @@ fn register(image: &mut MetadataImage) {
 }
 
 fn image() -> MetadataImage {
-    image_of(1)
-}
-
-fn image_of(incarnation: u64) -> MetadataImage {
     let (mut image, cluster_id) = (MetadataImage::default(), Uuid::from_u128(9));
     image.fold(&Fact::ClusterFormed(ClusterFormed {
         cluster_id,
         incarnation: 1,
         metadata_version: METADATA_VERSION_MAX,
     }));
-    image.cluster.incarnation = incarnation;
     register(&mut image);
     for (topic, name) in
         [(STATE, TRANSACTIONS_TOPIC.to_owned()), (EVENTS, "events".to_owned()), (OFFSETS, OFFSETS_TOPIC.to_owned())]
@@ -113,7 +109,7 @@ impl World {
 
     fn lead_in(&mut self, image: &MetadataImage) {
         self.settings.topics = image.topics.clone();
-        self.settings.producer_ids_before_loss = image.cluster.producer_ids_before_loss();
+        self.settings.lossy_at_ms = image.cluster.lossy_at_ms;
         self.fail_over();
     }
 
@@ -274,15 +270,24 @@ fn a_loss_fences_a_producer_that_was_idle_since_the_upgrade() {
 
 #[test]
 fn a_producer_whose_transactional_id_may_be_lost_cannot_begin_again() {
-    let [old, new] = [1, 10_001].map(|epoch| image().cluster.first_producer_id(BrokerEpoch(epoch)).expect("it fits"));
+    let old = image().cluster.first_producer_id(BrokerEpoch(1)).expect("it fits");
     let (foreign, expired) = (7, World::new().settings.id_expiration_ms.cast_unsigned());
+    let begun = |survivor: MetadataImage, is_lossless: bool| {
+        let mut first = begin_again(&survivor, next_incarnation(survivor.cluster.incarnation, 7), 3);
+        if is_lossless {
+            record_lossless(&mut first, &survivor);
+        }
+        first.cluster.date_recovery(BEGIN.cast_unsigned());
+        first
+    };
     for (after, passed_ms, id, is_fenced) in [
         (image(), 0, old, false),
-        (recovered(), 0, old, false),
-        (image_of(next_incarnation(1, 7)), 0, old, true),
-        (recovered_and_unconfirmed(), 0, old, true),
-        (recovered_and_unconfirmed(), 0, new, false),
-        (recovered_and_unconfirmed(), 0, foreign, false),
+        (image(), 0, foreign, false),
+        (begun(image(), true), 0, old, false),
+        (begun(image(), false), 0, old, true),
+        (begun(image(), false), 0, foreign, true),
+        (begun(begun(image(), false), true), 0, old, true),
+        (begun(image(), false), expired, foreign, false),
         (elected(true), 0, old, true),
         (elected(true), expired, old, false),
     ] {

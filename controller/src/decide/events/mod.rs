@@ -74,6 +74,7 @@ impl Decisions {
 
 /// Records how an incarnation began, in its first image. `lost`: the data centre of a failover, or None for a recovery.
 pub(crate) fn record_incarnation(first: &mut MetadataImage, lost: Option<&DataCentre>, at_ms: Millis) {
+    first.cluster.date_recovery(at_ms);
     if !first.cluster.allows(Feature::Events) {
         return;
     }

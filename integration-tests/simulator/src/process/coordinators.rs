@@ -136,7 +136,7 @@ impl Coordinator for transactions::Coordinator {
             topics: image.topics.clone(),
             keeps_lineage: image.cluster.allows(Feature::TransactionOutcomes),
             lossless_since: image.cluster.lossless_since,
-            producer_ids_before_loss: image.cluster.producer_ids_before_loss(),
+            lossy_at_ms: image.cluster.lossy_at_ms,
             ..Default::default()
         }
     }
@@ -228,11 +228,11 @@ impl Process {
             *begun += 1;
             let seed = setup.incarnation.as_u64_pair().0.wrapping_add(*begun << 32);
             let config = Config { settings: D::settings(&image), log: LOG };
-            let core = Core::new(config, seed, time.mono + leadership.quiet_ms(&setup.timers));
+            let core = Core::new(config, seed, time.mono + leadership.quiet_ms);
             let epoch = leads(&image, setup.id, at).unwrap_or_default();
             Hosted { number: *begun, core, jobs: D::jobs(epoch), has_news: true }
         };
-        if running.follow(&image, D::TOPIC, setup.id, begin) {
+        if running.follow(&image, D::TOPIC, setup.id, (time, &setup.timers), begin) {
             let numbers: BTreeSet<u64> = running.iter().map(|(_, _, hosted)| hosted.number).collect();
             let ended = open.iter().filter(|(_, number)| !numbers.contains(number));
             answers.extend(ended.map(|(caller, _)| (*caller, Err(KafkaError::NotCoordinator))));

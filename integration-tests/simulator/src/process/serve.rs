@@ -176,7 +176,7 @@ impl Process {
             }
             Ask::Confirm { producer, bumps_epoch } => {
                 let partition = self.core.partition(at).ok_or(ErrorCode::NotLeader);
-                let needed = partition.and_then(|partition| partition.replica().confirmation(producer, bumps_epoch));
+                let needed = partition.and_then(|it| it.replica().confirmation(producer, bumps_epoch, moment));
                 self.answers.push((op, needed.map_or_else(Answer::Refused, Answer::Confirmation)));
             }
             Ask::Delete { before, .. } if self.waits_for_mirror(at, before) => {

@@ -86,6 +86,8 @@ pub enum Restored {
     AnchorRestored(Anchor),
     /// One of the latest purged topics with foreign batches.
     SpentEpochsRestored(SpentEpochsRestored),
+    /// Only written after a recovery or failover that was not provably safe.
+    LossyRestored(LossyRestored),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -129,6 +131,13 @@ pub struct LosslessRestored {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct LossyRestored {
+    /// See [`ClusterImage::lossy_at_ms`].
+    pub at_ms: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
 pub struct PartitionsRestored {
     pub topic: TopicId,
     /// Number of the first one. Equals the number of partitions restored before.
@@ -159,21 +168,7 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
     let (topics, unclean) = topics.stored_parts();
     let (links, linked, foreign) = links.stored_parts();
 
-    let recovery = RecoveryRestored { former_voters: cluster.former_voters };
-    let recovery = (recovery.former_voters > 0).then_some(Restored::RecoveryRestored(recovery));
-    let losses = cluster.lost_dcs.iter().cloned().map(Restored::LossRestored);
-    let lossless = cluster.lossless_since.map(|since| Restored::LosslessRestored(LosslessRestored { since }));
     let prefix = cluster.chosen_prefix.map(|prefix| Restored::PrefixRestored(ProducerPrefixChosen { prefix }));
-    let ancestors = AncestorsRestored { incarnations: cluster.ancestors.clone() };
-    let ancestors = (!cluster.ancestors.is_empty()).then_some(Restored::AncestorsRestored(ancestors));
-    let cluster = ClusterImage {
-        former_voters: 0,
-        lost_dcs: Vec::new(),
-        lossless_since: None,
-        chosen_prefix: None,
-        ancestors: Vec::new(),
-        ..cluster.clone()
-    };
     let listeners = brokers.values().filter(|broker| !broker.listeners.is_empty()).map(|broker| {
         let at = BrokerRef { broker: broker.id, epoch: broker.epoch };
         Restored::ListenersRestored(ListenersAnnounced { at, listeners: broker.listeners.clone() })
@@ -186,11 +181,7 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
     let configs = configs.iter().map(|(resource, key, value)| {
         Restored::ConfigRestored(ConfigSet { resource, key: key.to_owned(), value: value.to_owned() })
     });
-    std::iter::once(Restored::ClusterRestored(cluster))
-        .chain(recovery)
-        .chain(losses)
-        .chain(lossless)
-        .chain(ancestors)
+    of_cluster(cluster)
         .chain(brokers)
         .chain(topics)
         .chain(configs)
@@ -207,6 +198,31 @@ pub fn records(image: &MetadataImage) -> impl Iterator<Item = Restored> {
         .chain(prefix)
         .chain(of_backup(backup))
         .chain(events.iter().cloned().map(Restored::EventRestored))
+}
+
+fn of_cluster(cluster: &ClusterImage) -> impl Iterator<Item = Restored> {
+    let recovery = RecoveryRestored { former_voters: cluster.former_voters };
+    let recovery = (recovery.former_voters > 0).then_some(Restored::RecoveryRestored(recovery));
+    let losses = cluster.lost_dcs.iter().cloned().map(Restored::LossRestored);
+    let lossless = cluster.lossless_since.map(|since| Restored::LosslessRestored(LosslessRestored { since }));
+    let lossy = cluster.lossy_at_ms.map(|at_ms| Restored::LossyRestored(LossyRestored { at_ms }));
+    let ancestors = AncestorsRestored { incarnations: cluster.ancestors.clone() };
+    let ancestors = (!cluster.ancestors.is_empty()).then_some(Restored::AncestorsRestored(ancestors));
+    let cluster = ClusterImage {
+        former_voters: 0,
+        lost_dcs: Vec::new(),
+        lossless_since: None,
+        lossy_at_ms: None,
+        chosen_prefix: None,
+        ancestors: Vec::new(),
+        ..cluster.clone()
+    };
+    std::iter::once(Restored::ClusterRestored(cluster))
+        .chain(recovery)
+        .chain(losses)
+        .chain(lossless)
+        .chain(lossy)
+        .chain(ancestors)
 }
 
 fn of_deleted_topics(image: &MetadataImage) -> impl Iterator<Item = Restored> {
@@ -286,6 +302,7 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
         }
         Restored::LossRestored(f) => restore_loss(&mut image.cluster, f),
         Restored::LosslessRestored(f) => restore_lossless(&mut image.cluster, f.since),
+        Restored::LossyRestored(f) => restore_lossy(&mut image.cluster, f.at_ms),
         Restored::AncestorsRestored(f) => restore_ancestors(&mut image.cluster, f.incarnations),
         Restored::FollowsGoalRestored(f) => restore_follows_goal(image, f),
         Restored::ConfigRestored(f) => restore_config(image, &f),
@@ -380,6 +397,12 @@ fn restore_loss(cluster: &mut ClusterImage, loss: DataCentreLost) -> Verdict {
 fn restore_lossless(cluster: &mut ClusterImage, since: LeaderEpoch) -> Verdict {
     ensure(cluster.is_formed() && cluster.lossless_since.is_none(), || format!("safe failovers since epoch {since}"))?;
     cluster.lossless_since = Some(since);
+    Ok(())
+}
+
+fn restore_lossy(cluster: &mut ClusterImage, at_ms: u64) -> Verdict {
+    ensure(cluster.is_formed() && cluster.lossy_at_ms.is_none(), || format!("a recovery at {at_ms} ms"))?;
+    cluster.lossy_at_ms = Some(at_ms);
     Ok(())
 }
 

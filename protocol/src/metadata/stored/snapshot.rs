@@ -21,7 +21,8 @@ use crate::metadata::envelope::kinds;
 use crate::metadata::features::Feature;
 use crate::metadata::links::SpentEpochsRestored;
 use crate::metadata::snapshot::{
-    AncestorsRestored, LosslessRestored, PartitionsRestored, RecoveryRestored, Restored, SnapshotBegan, SnapshotEnded,
+    AncestorsRestored, LosslessRestored, LossyRestored, PartitionsRestored, RecoveryRestored, Restored, SnapshotBegan,
+    SnapshotEnded,
 };
 use crate::metadata::survival::Protection;
 use crate::metadata::topics::{Partition, Topic, TopicState};
@@ -61,6 +62,7 @@ kinds! { pub Restored, values need feature_of_value;
     1030 CopyRestored [1: DeletedCopyV1, KeptCopies];
     1031 AnchorRestored [1: AnchorV1, Tenures];
     1032 SpentEpochsRestored [1: SpentEpochsRestoredV1, DistinctEpochs];
+    1033 LossyRestored [1: LossyRestoredV1, TransactionOutcomes];
 }
 
 fn feature_of_value(fact: &Restored) -> Option<Feature> {
@@ -78,17 +80,22 @@ stored_structs! {
     struct SnapshotEndedV1 for SnapshotEnded { records: u64, image_hash: u64 }
 
     /// `RecoveryRestored` stores the number of former voters, `LossRestored` the lost data centres, `PrefixRestored` the prefix, and
-    /// `LosslessRestored` and `AncestorsRestored` the rest.
+    /// `LosslessRestored`, `LossyRestored` and `AncestorsRestored` the rest.
     struct ClusterV1 for ClusterImage {
         cluster_id: Uuid,
         incarnation: u64,
         metadata_version: u16,
         last_broker_epoch: u64,
-    } without { former_voters: 0, lost_dcs: Vec::new(), lossless_since: None, chosen_prefix: None, ancestors: Vec::new() }
+    } without {
+        former_voters: 0, lost_dcs: Vec::new(), lossless_since: None, lossy_at_ms: None, chosen_prefix: None,
+        ancestors: Vec::new()
+    }
 
     struct RecoveryRestoredV1 for RecoveryRestored { former_voters: u16 }
 
     struct LosslessRestoredV1 for LosslessRestored { since: u32 }
+
+    struct LossyRestoredV1 for LossyRestored { at_ms: u64 }
 
     struct AncestorsRestoredV1 for AncestorsRestored { incarnations: Vec<u64> }
 

@@ -286,6 +286,7 @@ fn restored() -> Vec<Restored> {
     .chain([Restored::TenureRestored(backup::TENURE), Restored::ReadersRestored(former_readers())])
     .chain([Restored::CopyRestored(DeletedCopy { topic: topic() }), Restored::AnchorRestored(backup::ANCHOR)])
     .chain([Restored::SpentEpochsRestored(SpentEpochsRestored { topic: topic(), count: 300 })])
+    .chain([Restored::LossyRestored(LossyRestored { at_ms: 300 })])
     .collect()
 }
 
@@ -388,7 +389,7 @@ fn an_unknown_kind_halts_with_a_message_that_says_so() {
         assert!(text.contains("must be upgraded"), "{text}");
     }
     let error = Restored::from_envelope(&Fact::TopicPurged(TopicPurged { topic: topic() }).to_envelope());
-    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_032, .. })), "{error:?}");
+    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_033, .. })), "{error:?}");
 }
 
 #[test]

@@ -46,7 +46,7 @@ fn model(log: &Bytes, end: u64) -> (u64, Vec<AbortedTransaction>) {
 
 impl Trio {
     pub(super) fn write(&mut self, id: u32, producer: i64, value: &str) {
-        let confirmation = self.with(id, |p, _, _| p.replica().confirmation((producer, 0), false));
+        let confirmation = self.with(id, |p, now, _| p.replica().confirmation((producer, 0), false, now));
         let Ok(confirmation) = confirmation else { return };
         let transaction = TransactionBatch::Records { producer, epoch: 0, confirmation };
         self.produce_in(id, records((producer, 0), value), Acks::All, Some(transaction));
@@ -198,7 +198,7 @@ impl Trio {
 #[test]
 fn a_transaction_that_lost_its_marker_is_aborted_before_the_next_one_begins() {
     let mut trio = Trio::elected_in_transaction(true);
-    let confirmed = trio.with(2, |p, _, _| p.replica().confirmation((7, 1), true)).expect("it leads");
+    let confirmed = trio.with(2, |p, now, _| p.replica().confirmation((7, 1), true, now)).expect("it leads");
     for (confirmation, end) in [(None, 2), (confirmed, 5)] {
         let transaction = TransactionBatch::Records { producer: 7, epoch: 1, confirmation };
         trio.produce_in(2, records((7, 1), "next"), Acks::All, Some(transaction));
@@ -227,7 +227,7 @@ fn a_new_leader_does_not_assume_that_a_batch_of_version_1_continues_the_open_tra
     for (is_unclean, expected) in [(false, Ok(true)), (true, Err(ErrorCode::NotInTransaction))] {
         let mut trio = Trio::elected_in_transaction(is_unclean);
         let asks = |trio: &mut Trio, bumps_epoch| {
-            trio.with(2, |p, _, _| p.replica().confirmation((7, 0), bumps_epoch)).map(|needed| needed.is_some())
+            trio.with(2, |p, now, _| p.replica().confirmation((7, 0), bumps_epoch, now)).map(|needed| needed.is_some())
         };
         assert_eq!([asks(&mut trio, false), asks(&mut trio, true)], [expected, Ok(true)]);
         trio.mark(2, 7, false);
@@ -244,7 +244,7 @@ fn a_lost_marker_is_replaced_while_the_next_transaction_waits_and_never_ends_tha
         trio.commit(|view| (view.config.replaces_markers, view.unclean.epoch) = (true, None));
         let listed = |trio: &mut Trio, id| trio.with(id, |p, _, _| p.open_transactions().next());
         let write_next = |trio: &mut Trio| {
-            let confirmation = trio.with(2, |p, _, _| p.replica().confirmation((7, 1), true)).expect("it leads");
+            let confirmation = trio.with(2, |p, now, _| p.replica().confirmation((7, 1), true, now)).expect("it leads");
             let transaction = TransactionBatch::Records { producer: 7, epoch: 1, confirmation };
             trio.produce_in(2, records((7, 1), "next"), Acks::All, Some(transaction));
         };

@@ -10,6 +10,7 @@ use crate::producers::transactions::{Marker, TransactionBatch, TransactionStep};
 use crate::view::PartitionView;
 use protocol::error::ErrorCode;
 use protocol::ids::LeaderEpoch;
+use protocol::limits::TRANSACTION_TRUST_MS;
 
 /// Ends the transaction of the only producer.
 const MARKER: Marker = Marker { producer: 7, epoch: 0, coordinator_epoch: 0, commit: false };
@@ -20,7 +21,7 @@ fn send(rig: &mut Rig, transaction: TransactionBatch) -> Vec<Effect> {
 }
 
 fn records(rig: &mut Rig) -> Vec<Effect> {
-    let confirmation = rig.replica.confirmation((7, 0), false).expect("it leads");
+    let confirmation = rig.replica.confirmation((7, 0), false, rig.moment()).expect("it leads");
     send(rig, TransactionBatch::Records { producer: 7, epoch: 0, confirmation })
 }
 
@@ -97,7 +98,7 @@ fn a_transaction_whose_abort_may_never_arrive_needs_a_new_confirmation() {
     coordinators_lost.unclean.of_coordinators = 1;
     for next in [PartitionView { leader_epoch: view().leader_epoch.next(), ..view() }, coordinators_lost] {
         let mut rig = three();
-        let token = |rig: &Rig| rig.replica.confirmation((7, 0), true).expect("it leads");
+        let token = |rig: &Rig| rig.replica.confirmation((7, 0), true, rig.moment()).expect("it leads");
         let earlier = token(&rig);
         records(&mut rig);
         rig.assign(next);
@@ -111,6 +112,26 @@ fn a_transaction_whose_abort_may_never_arrive_needs_a_new_confirmation() {
         }
         assert_eq!(token(&rig), None, "one is enough");
     }
+}
+
+#[test]
+fn a_leader_that_may_have_missed_an_unclean_election_needs_a_recent_confirmation_for_each_batch() {
+    let mut rig = three();
+    let token = |rig: &Rig| rig.replica.confirmation((7, 0), true, rig.moment()).expect("it leads");
+    let is_taken = |rig: &mut Rig, confirmation| {
+        appended(&send(rig, TransactionBatch::Records { producer: 7, epoch: 0, confirmation }))
+    };
+    let earlier = token(&rig);
+    records(&mut rig);
+    rig.lease.valid_until = rig.now;
+    assert_eq!(token(&rig), None, "a change of controller costs nothing");
+    rig.now += TRANSACTION_TRUST_MS - 1;
+    assert!(token(&rig).is_some() && is_taken(&mut rig, None));
+    rig.now += 1;
+    let tokens = [None, earlier, token(&rig), None];
+    assert_eq!(tokens.map(|given| is_taken(&mut rig, given)), [false, false, true, false]);
+    rig.lease.valid_until = rig.now + 1;
+    assert!(token(&rig).is_none() && is_taken(&mut rig, earlier));
 }
 
 /// Follows a leader and has these batches, each of one record.
