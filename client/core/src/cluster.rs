@@ -194,7 +194,8 @@ impl Cluster {
                 Some(topic) = self.once_known(name) => return Ok(topic),
                 outcome = self.refresh_all(place) => outcome,
             };
-            let outcome = self.choose_namesake(name, start + within_ms).await.and(outcome);
+            // The caller needs the rest of its time to use the topic.
+            self.choose_namesake(name, start + within_ms / 2).await;
             if let Some(topic) = self.routes().topic(name) {
                 return Ok(topic.clone());
             }
@@ -219,23 +220,29 @@ impl Cluster {
     }
 
     /// Asks the first cluster about a topic in no link. Which topic is meant must not depend on whether the client has used a linked
-    /// one before it.
-    async fn choose_namesake(&self, name: &str, deadline: Millis) -> Result<(), Error> {
+    /// one before it. But the first cluster may be lost, and the survivor's topics have to work then.
+    async fn choose_namesake(&self, name: &str, deadline: Millis) {
         if !self.routes().may_have_namesake(name) {
-            return Ok(());
+            return;
         }
         let was_led_away = self.0.config.bootstrap.iter().all(|address| self.routing().is_stranger(address));
-        let without_answer = || self.edit_routes(|routes| routes.choose_namesake_unheard(name));
         let prefers_first = was_led_away
             && match tokio::time::timeout_at(self.0.clock.instant(deadline), self.refresh_all(FIRST)).await {
                 Ok(Ok(())) => true,
                 // The bootstrap addresses lead to another cluster now.
                 Ok(Err(Error::OtherCluster { .. })) => false,
-                Ok(Err(refusal)) if !refusal.is_retriable() => return without_answer().map_err(|_| refusal),
-                _ => return without_answer(),
+                _ if self.routes().cluster(FIRST).topic(name).is_some() => true,
+                outcome => {
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        topic = name,
+                        ?outcome,
+                        "cannot ask the bootstrap addresses about a topic in no link; using that of the cluster that the client has moved to"
+                    );
+                    false
+                }
             };
         self.edit_routes(|routes| routes.choose_namesake(name, prefers_first));
-        Ok(())
     }
 
     /// Waits until the answer of any cluster has made a topic known.

@@ -81,11 +81,6 @@ pub enum Error {
         topics.join(", ")
     )]
     SpansClusters { kind: &'static str, name: String, cluster: Uuid, topics: Vec<String> },
-    /// A link has led the client to another cluster, and the one at its bootstrap addresses does not say whether it has this name too.
-    #[error(
-        "topic {topic} of cluster {found_in} is in no link, and cluster {silent} at the bootstrap addresses, which may have its own, does not answer; try again, or use the addresses of the cluster that you mean"
-    )]
-    AmbiguousTopic { topic: String, found_in: Uuid, silent: Uuid },
     /// A node's answer does not follow the protocol.
     #[error("{node} sent an invalid answer to {request}: {what}")]
     Malformed { request: &'static str, node: String, what: String },
@@ -141,10 +136,7 @@ impl Error {
     pub fn is_retriable(&self) -> bool {
         match self {
             Error::Refused { error, .. } => error.code.next() != Next::GiveUp,
-            Error::Unreachable { .. }
-            | Error::Timeout { .. }
-            | Error::BufferFull { .. }
-            | Error::AmbiguousTopic { .. } => true,
+            Error::Unreachable { .. } | Error::Timeout { .. } | Error::BufferFull { .. } => true,
             _ => false,
         }
     }

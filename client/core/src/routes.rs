@@ -269,19 +269,6 @@ impl Routes {
         }
     }
 
-    /// The same if the client prefers the first cluster, and that does not answer. Once their link has ended, it may be gone for good.
-    pub(crate) fn choose_namesake_unheard(&mut self, name: &str) -> Result<(), Error> {
-        let (first, main) = (&self.clusters[FIRST], &self.clusters[self.main]);
-        let is_linked =
-            main.links.iter().any(|(link, end)| end.peer == first.cluster_id() || first.links.contains_key(link));
-        let is_open = is_linked && self.may_have_namesake(name) && first.topic(name).is_none();
-        if let Some((found_in, silent)) = main.cluster_id().zip(first.cluster_id()).filter(|_| is_open) {
-            return Err(Error::AmbiguousTopic { topic: name.to_owned(), found_in, silent });
-        }
-        self.choose_namesake(name, true);
-        Ok(())
-    }
-
     /// The main cluster has no topic of this new name. Takes that of the first other cluster that has one, unless that may be the copy
     /// of a topic which the main cluster has deleted. Once their link is gone, nothing tells such a copy from a local topic. So a
     /// local topic is taken only from the first cluster, where the client would have found it before it moved on.

@@ -241,19 +241,6 @@ fn a_transactional_id_follows_its_link_although_a_topic_stays_behind() {
 }
 
 #[test]
-fn a_local_topic_does_not_stand_in_for_that_of_a_silent_first_cluster_while_they_are_linked() {
-    for (said, expected) in [(from(EAST).topic("late", 4), EAST), (from(WEST).topic("late", 5), WEST)] {
-        let mut routes = split();
-        routes.move_coordinator(1);
-        hear(&mut routes, from(WEST).topic("late", 5).owns("dr", 2, EAST));
-        assert!(matches!(routes.choose_namesake_unheard("late"), Err(Error::AmbiguousTopic { .. })));
-        hear(&mut routes, said);
-        assert!(routes.choose_namesake_unheard("late").is_ok());
-        assert_eq!(used_in(&routes, "late"), expected);
-    }
-}
-
-#[test]
 fn the_clusters_of_a_client_are_bounded() {
     for (mut routes, most) in [(Routes::stationary(), 1), (Routes::new(), CLUSTERS_MAX)] {
         assert_eq!((1..100).filter(|cluster| routes.apply(from(*cluster).0).is_ok()).count(), most);

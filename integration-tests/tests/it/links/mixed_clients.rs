@@ -103,7 +103,7 @@ fn a_transactional_producer_follows_a_failover_although_it_has_used_a_topic_outs
 }
 
 #[test]
-fn a_client_whose_bootstrap_addresses_are_silent_does_not_take_the_other_clusters_local_topic() {
+fn a_client_whose_bootstrap_addresses_are_silent_uses_the_local_topics_of_the_survivor() {
     let (pair, runtime) = (with_namesakes(), runtime());
     let bootstrap = pair.east.bootstrap();
     pair.west.switch_over();
@@ -114,8 +114,11 @@ fn a_client_whose_bootstrap_addresses_are_silent_does_not_take_the_other_cluster
         producer
     }));
     pair.east.kill_all();
-    let refused = runtime.block_on(in_time(producer.prepare(&"stock".into(), Duration::from_millis(300))));
-    assert!(matches!(refused, Err(Error::AmbiguousTopic { .. })), "{refused:?}");
+    runtime.block_on(in_time(async {
+        let sent = producer.send(ProducerRecord::new("stock", "101".to_owned())).await;
+        sent.expect("it is taken").await.expect("it is written");
+    }));
+    assert_eq!(pair.west.consume_all("stock"), numbers(101..102));
 }
 
 async fn member(bootstrap: &str) -> Consumer {
