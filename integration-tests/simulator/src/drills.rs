@@ -178,8 +178,11 @@ impl World {
         loop {
             let idle =
                 (0..self.plan.load.transactions).find(|id| self.work.committed.get(id) == commits_before.get(id));
-            let (unread, groups_commit) =
-                (self.unread(), self.plan.groups.is_empty() || offsets(self) > offsets_before);
+            let (unread, groups_commit) = (
+                self.unread(),
+                self.plan.groups.iter().all(super::plan::GroupPlan::feeds_transactions)
+                    || offsets(self) > offsets_before,
+            );
             if idle.is_none() && unread.is_empty() && groups_commit {
                 self.laws.tally.saw_if(self.plan.load.transactions > 0, Sometimes::ApplicationsGotOnInDrill);
                 return Ok(());

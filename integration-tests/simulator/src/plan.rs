@@ -82,6 +82,13 @@ pub(super) struct GroupPlan {
     pub(super) topics: Vec<String>,
 }
 
+impl GroupPlan {
+    /// Whether it reads the topic of the transactions' offsets. Its members then leave all commits to transactions.
+    pub(super) fn feeds_transactions(&self) -> bool {
+        self.topics == [protocol::metadata::names::OFFSETS_TOPIC]
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct NetPlan {

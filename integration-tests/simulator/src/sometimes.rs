@@ -144,6 +144,9 @@ planted::listed! {
         ProducerOvertookSuccessor,
         FormerProducerWrote,
         EndWithSharedEpochDelayed,
+        AdditionDelayed,
+        MemberCommittedInTransaction,
+        FormerMemberRefusedInTransaction,
         CommittedAfterManyRecoveries,
         RecoveryPassedOverImage,
         RecoveryInOutage,
@@ -292,6 +295,7 @@ planted::listed! {
         EmptyAnswerJudged,
         RecoveryLostLinkChange,
         RecoveryLostSwitch,
+        LinkTakenBack,
         // From here on, they need a backup. A cut is *read* when the laws restore its records and compare them.
         CutRead,
         /// An exact cut ended inside a transaction.

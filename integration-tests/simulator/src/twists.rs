@@ -76,6 +76,10 @@ planted::listed! {
         LateMarkers,
         /// Producers give batches no timestamp, or one that is far in the past or the future.
         WrongTimestamps,
+        /// Transactions commit offsets for the members of two further groups, and may do so long after a rebalance.
+        MembersTransact,
+        /// Under `transaction.version` 1, a request to add a partition or offsets arrives after its producer has given it up.
+        LateAdditions,
     }
 }
 
@@ -104,6 +108,7 @@ impl Twist {
             Self::ApplicationsAreSplit | Self::PartitionsLent => add(Fault::Isolated),
             Self::TopicsRenamed | Self::SecondOffsets => plan.load.admin_ms = Some(3_000),
             Self::UnsyncedTransactions => plan.topics.push(topic(LOOSE, 1, 3, "os", 2)),
+            Self::MembersTransact => super::workers::add_input_groups(plan),
             Self::ManyRecoveries => {
                 (plan.recovery_percent, plan.fault_pause_ms, plan.faults_until_ms) = (80, (3_000, 7_000), 120_000);
             }

@@ -25,6 +25,8 @@ struct Fate {
     /// Since when somebody outside of the cluster can know that it is committed.
     committed_at: Option<Millis>,
     has_offset: bool,
+    /// The group for whose member it consumes, and the offset from which it does.
+    input: Option<(usize, i64)>,
     /// The topic of its second offset.
     second_topic: Option<TopicId>,
     /// How many epochs had been granted when its producer got its own.
@@ -85,6 +87,10 @@ pub(crate) struct Transactions {
     /// `__transaction_state` has lost committed records.
     pub(crate) coordinators_went_back: bool,
     tenures_before_loss: u64,
+    /// The committed transaction that has consumed each input.
+    consumed: BTreeMap<(usize, i64), TransactionName>,
+    /// An internal topic has lost records, so offsets and generations may come again.
+    inputs_may_repeat: bool,
 }
 
 impl Committed {
@@ -219,6 +225,11 @@ impl Transactions {
         if commit {
             fate.committed_at.get_or_insert(now);
         }
+        if let Some(input) = fate.input.filter(|_| commit && !self.inputs_may_repeat && !self.are_excused) {
+            let first = *self.consumed.entry(input).or_insert(name);
+            let what = || format!("{first:?} and {name:?} have both consumed offset {} of group {}", input.1, input.0);
+            holds(Law::TransactionsAreWhole, first == name, what)?;
+        }
         Ok(())
     }
 
@@ -230,11 +241,26 @@ impl Transactions {
         let number = u64::try_from(offset).unwrap_or_default();
         let what = || format!("the group of id {id} is at {offset}, and transaction {newest} was committed before");
         holds(Law::TransactionsAreWhole, number >= newest, what)?;
+        self.offset_counts(now, offset)
+    }
+
+    /// A transaction goes on from the offset of a member's group. At most one that does so may commit.
+    pub(crate) fn consumes(
+        &mut self,
+        now: Millis,
+        name: TransactionName,
+        group: usize,
+        offset: i64,
+    ) -> Result<(), String> {
+        self.all.entry(name).or_default().input = Some((group, offset));
+        self.offset_counts(now, offset)
+    }
+
+    fn offset_counts(&mut self, now: Millis, offset: i64) -> Result<(), String> {
+        let number = u64::try_from(offset).unwrap_or_default();
         match self.all.keys().find(|name| name.number == number).copied() {
             Some(name) => self.decided(now, name, true, "its offset counts"),
-            None => {
-                holds(Law::TransactionsAreWhole, number == 0, || format!("nobody has sent offset {offset} for id {id}"))
-            }
+            None => holds(Law::TransactionsAreWhole, number == 0, || format!("nobody has sent offset {offset}")),
         }
     }
 
@@ -411,6 +437,7 @@ impl Transactions {
 
     /// Coordinators have lost records, so groups may lack the offsets that transactions have sent so far.
     pub(super) fn forget_offsets(&mut self) {
+        self.inputs_may_repeat = true;
         self.all.values_mut().for_each(|fate| (fate.has_offset, fate.second_topic) = (false, None));
     }
 
@@ -452,4 +479,23 @@ impl Transactions {
 pub(crate) fn is_commit(batch: &Bytes) -> Option<bool> {
     let record = records(batch, &Limits::default()).ok()?.next()?.ok()?.record;
     EndTransactionMarker::read(&record.key?, &record.value?).ok()?.map(|marker| marker.commit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_of_a_group_commit_each_input_once() {
+        let mut laws = Transactions::default();
+        let mut run = |number, from, commit| {
+            let transaction = TransactionName { number, id: 0, worker: number };
+            laws.consumes(0, transaction, 0, from)?;
+            laws.observe(0, &Told::TransactionEnds { transaction, commit })?;
+            laws.observe(0, &Told::TransactionEnded { transaction, commit })
+        };
+        assert_eq!([run(1, -1, false), run(2, -1, true), run(3, 2, true)], [Ok(()), Ok(()), Ok(())]);
+        assert!(run(4, 2, true).is_err_and(|error| error.contains("both consumed")));
+        assert!(run(5, 1, false).is_err_and(|error| error.contains("its offset counts")));
+    }
 }

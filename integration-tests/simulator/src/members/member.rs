@@ -63,6 +63,7 @@ pub(super) struct Member {
     pub(super) name: String,
     pub(super) protocol: Protocol,
     pub(super) topics: Vec<String>,
+    pub(super) feeds_transactions: bool,
     pub(super) id: String,
     /// Its generation, or its epoch under the consumer protocol.
     pub(super) epoch: i32,
@@ -109,6 +110,7 @@ impl Member {
             name: plan.name.clone(),
             protocol: plan.protocol,
             topics: plan.topics.clone(),
+            feeds_transactions: plan.feeds_transactions(),
             id: if plan.protocol == Protocol::Consumer { format!("consumer-{number}") } else { String::new() },
             epoch: 0,
             reads: BTreeMap::new(),
@@ -156,7 +158,7 @@ impl Member {
         if !unknown.is_empty() {
             return Some(self.find_positions(unknown));
         }
-        (!self.reads.is_empty() && rng.chance(40)).then(|| self.commit(rng))
+        (!self.reads.is_empty() && !self.feeds_transactions && rng.chance(40)).then(|| self.commit(rng))
     }
 
     fn farewell(&self) -> (i16, Request, Purpose) {

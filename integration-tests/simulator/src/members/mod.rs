@@ -20,7 +20,7 @@ use super::told::{MemberName, Told};
 use super::wire::{Asks, Caller, CoordinatorAnswer, Event, Question, ToBroker};
 use super::world::World;
 use member::{Call, Member, Purpose};
-use protocol::ids::{BrokerId, LeaderEpoch};
+use protocol::ids::{BrokerId, LeaderEpoch, Millis};
 use protocol::metadata::names::OFFSETS_TOPIC;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,7 +43,31 @@ pub(super) struct Members {
     committed_in: BTreeMap<usize, LeaderEpoch>,
 }
 
+/// What a consumer hands to the producer that commits its offsets.
+#[derive(Debug, Clone)]
+pub(super) struct Membership {
+    pub(super) member: MemberName,
+    pub(super) group_id: String,
+    pub(super) member_id: String,
+    pub(super) generation: i32,
+}
+
 impl Members {
+    /// Those who believe that they read this partition for transactions.
+    pub(super) fn feeding(&self, partition: Partition) -> impl Iterator<Item = Membership> {
+        let readers = self.all.iter().filter(move |(_, it)| it.feeds_transactions && it.reads.contains_key(&partition));
+        readers.map(|(number, member)| Membership {
+            member: MemberName { group: member.group, number: *number },
+            group_id: member.name.clone(),
+            member_id: member.id.clone(),
+            generation: member.epoch,
+        })
+    }
+
+    pub(super) fn sleep_until(&mut self, member: MemberName, wakes: Millis) {
+        self.all.entry(member.number).and_modify(|member| member.sleeps_until = wakes.max(member.sleeps_until));
+    }
+
     /// Whether somebody still waits for this call.
     pub(super) fn wait_for(&self, member: u64, call: u64) -> bool {
         self.all.get(&member).and_then(|member| member.call.as_ref()).is_some_and(|open| open.number == call)

@@ -2,10 +2,13 @@
 //! protocol. This file carries their requests to leaders and coordinators, and tells the laws about the answers.
 //!
 //! Each producer has one request in flight. Where a broker may have forwarded a request, it can arrive after the producer has
-//! given up on it. So can one that ends a transaction.
+//! given up on it. So can one that adds to a transaction, or ends it.
 
+mod inputs;
 mod offsets;
 pub(super) mod worker;
+
+pub(super) use inputs::add_input_groups;
 
 use super::buggify::Point;
 use super::laws::{Law, holds};
@@ -69,6 +72,11 @@ fn name_of(id: usize) -> String {
 
 fn closes_connection(heard: &Heard) -> bool {
     matches!(heard, Heard::Transactions(Ok(transactions::Response::End(it))) if it.error_code == OUTDATED_CONNECTION.code())
+}
+
+fn refuses_member(heard: &Heard) -> bool {
+    let Heard::Group(Ok(groups::Response::CommitInTransaction(Ok(response)))) = heard else { return false };
+    response.topics.iter().flat_map(|topic| &topic.partitions).any(|it| worker::is_outdated_member(it.error_code))
 }
 
 impl World {
@@ -155,7 +163,8 @@ impl World {
     fn worker_speaks(&mut self, number: u64) -> Result<(), String> {
         let Some(worker) = self.work.all.get(&number) else { return Ok(()) };
         let (id, name, step) = (worker.id.clone(), worker.name, worker.step);
-        let offsets = partition_of_name(&self.quorum.image, OFFSETS_TOPIC, &id);
+        let group = worker.group_id();
+        let offsets = partition_of_name(&self.quorum.image, OFFSETS_TOPIC, &group);
         let Some(offsets) = offsets.and_then(|at| i32::try_from(at.partition).ok()) else { return Ok(()) };
         let Some(says) = worker.says(&Partition { topic: OFFSETS_TOPIC.to_owned(), topic_id: None, index: offsets })
         else {
@@ -166,9 +175,7 @@ impl World {
             self.laws.observe(self.now, &told)?;
         }
         let may_come_late = worker.may_come_late() || matches!(step, Step::Write(_));
-        let is_late_end = step == Step::End && !may_come_late && self.faults && self.twists(Twist::ProducersRace, 20);
-        self.laws.tally.saw_if(is_late_end, Sometimes::EndWithSharedEpochDelayed);
-        let is_late = is_late_end || (may_come_late && self.faults && self.rng.chance(2));
+        let is_late = self.comes_late(step, may_come_late);
         let to = self.whom_it_asks(number, &says);
         self.next_op += 1;
         let call = self.next_op;
@@ -201,8 +208,10 @@ impl World {
                 ToBroker::Ask { op: call, at, ask }
             }
             Says::Group(version, mut request) => {
-                self.add_second_offset(call, &mut request);
-                ToBroker::AskGroup(Box::new(Question { asks, call, name: id, client: client(version), request }))
+                if group == id {
+                    self.add_second_offset(call, &mut request);
+                }
+                ToBroker::AskGroup(Box::new(Question { asks, call, name: group, client: client(version), request }))
             }
             Says::Transactions(version, request) => {
                 ToBroker::AskTransactions(Box::new(Question { asks, call, name: id, client: client(version), request }))
@@ -210,6 +219,17 @@ impl World {
         };
         self.to_broker(broker, life, delay, message);
         Ok(())
+    }
+
+    fn comes_late(&mut self, step: Step, may_come_late: bool) -> bool {
+        let (is_late, scene) = match step {
+            _ if may_come_late => return self.faults && self.rng.chance(2),
+            Step::End => (self.twists(Twist::ProducersRace, 20), Sometimes::EndWithSharedEpochDelayed),
+            Step::Add => (self.twists(Twist::LateAdditions, 15), Sometimes::AdditionDelayed),
+            _ => return false,
+        };
+        self.laws.tally.saw_if(is_late, scene);
+        is_late
     }
 
     /// Opens one if the producer has none to this broker.
@@ -230,9 +250,10 @@ impl World {
             Says::Leader(at, _) => known.image().topics.partition(*at)?.leader?,
             Says::Group(..) | Says::Transactions(..) => {
                 let of_group = matches!(says, Says::Group(..));
-                let topic = if of_group { OFFSETS_TOPIC } else { TRANSACTIONS_TOPIC };
+                let (topic, name) =
+                    if of_group { (OFFSETS_TOPIC, worker.group_id()) } else { (TRANSACTIONS_TOPIC, worker.id.clone()) };
                 let believed = &mut worker.coordinators[usize::from(of_group)];
-                *believed = believed.or_else(|| known.coordinator_of(topic, &worker.id));
+                *believed = believed.or_else(|| known.coordinator_of(topic, &name));
                 (*believed)?
             }
         };
@@ -277,8 +298,13 @@ impl World {
             .second_topics
             .remove(&call.number)
             .and_then(|topic| offsets::take_second(topic, answer.as_mut()?));
+        self.laws
+            .tally
+            .saw_if(answer.as_ref().is_some_and(refuses_member), Sometimes::FormerMemberRefusedInTransaction);
+        let group = worker.serves.as_ref().map(|it| it.member.group);
         let news = worker.hear(answer, now, &mut self.rng);
         let (commit, has_ended) = (worker.commits, worker.has_ended);
+        self.release_member(number, news);
         match (news, second) {
             (News::OffsetTaken, Some((topic, _))) => self.laws.transactions.second_offset_taken(name, topic),
             (News::Position(first), Some(second)) => {
@@ -286,14 +312,16 @@ impl World {
             }
             _ => {}
         }
-        match news {
-            News::Nothing => {}
-            News::OffsetTaken => self.laws.observe(now, &Told::TransactionOffset { transaction: name })?,
-            News::Position(offset) => {
+        match (news, group) {
+            (News::Nothing, _) | (News::OffsetTaken, Some(_)) => {}
+            (News::OffsetTaken, None) => self.laws.observe(now, &Told::TransactionOffset { transaction: name })?,
+            (News::Position(offset), Some(group)) => self.consume(number, group, offset)?,
+            (News::Position(offset), None) => {
                 self.laws.observe(now, &Told::TransactionsPosition { id: name.id, offset, asked_at })?;
                 self.begin_transaction(number)?;
             }
-            News::Ended => {
+            (News::Ended, _) => {
+                self.laws.tally.saw_if(commit && group.is_some(), Sometimes::MemberCommittedInTransaction);
                 self.laws.observe(now, &Told::TransactionEnded { transaction: name, commit })?;
                 let what = if commit { Sometimes::TransactionCommitted } else { Sometimes::TransactionAborted };
                 self.laws.tally.sometimes(what);
@@ -302,7 +330,7 @@ impl World {
                 *self.work.committed.entry(name.id).or_default() += u64::from(commit);
                 self.worker_goes_on(number)?;
             }
-            News::Fenced => self.laws.tally.sometimes(Sometimes::ProducerFenced),
+            (News::Fenced, _) => self.laws.tally.sometimes(Sometimes::ProducerFenced),
         }
         if has_ended {
             self.work.all.remove(&number);
@@ -324,9 +352,11 @@ impl World {
             return Ok(());
         }
         let (asks, pause) = (self.rng.chance(20), self.rng.between(20, 400));
+        let member = self.free_member(number);
         let Some(worker) = self.work.all.get_mut(&number) else { return Ok(()) };
         worker.acts_at = self.now + pause;
-        if worker.pauses(asks) { Ok(()) } else { self.begin_transaction(number) }
+        worker.serve(member);
+        if worker.pauses(asks || worker.serves.is_some()) { Ok(()) } else { self.begin_transaction(number) }
     }
 
     fn begin_transaction(&mut self, number: u64) -> Result<(), String> {
@@ -352,7 +382,7 @@ impl World {
             let at = TopicPartition { topic: topic.id, partition };
             pieces.push_back(Piece::Batch { at, topic: topic.name.clone(), values });
         }
-        if self.rng.chance(50) {
+        if self.rng.chance(50) || self.work.all.get(&number).is_some_and(|worker| worker.serves.is_some()) {
             pieces.push_back(Piece::Offset);
         }
         let commits = self.rng.chance(75);

@@ -6,6 +6,7 @@
 //! Never: knows more than it was told.
 
 use super::TIMEOUT_MS;
+use crate::members::Membership;
 use crate::random::Random;
 use crate::told::TransactionName;
 use crate::wire::{Answer, Ask, Heard, InTransaction};
@@ -19,7 +20,12 @@ use transactions::{Partition, topic_ids};
 /// How often a batch is sent before its producer may give it up.
 const TRIES: u32 = 3;
 /// The topic whose offsets its group has, in the first partition.
-const READ_INDEX: i32 = 0;
+pub(super) const READ_INDEX: i32 = 0;
+
+/// Whether this error refuses the offsets of a member that may have lost its partition.
+pub(super) fn is_outdated_member(code: i16) -> bool {
+    matches!(KafkaError::from_code(code), Some(KafkaError::IllegalGeneration | KafkaError::UnknownMemberId))
+}
 
 /// Something to write in a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,6 +114,8 @@ pub(crate) struct Worker {
     pub(super) committed: u64,
     /// The topic whose offsets it commits.
     pub(super) reads: (String, uuid::Uuid),
+    /// The member for whose group it commits them. None: for a group of its own, which has no members.
+    pub(super) serves: Option<Membership>,
 }
 
 impl Worker {
@@ -133,6 +141,17 @@ impl Worker {
             has_ended: false,
             committed: 0,
             reads,
+            serves: None,
+        }
+    }
+
+    pub(super) fn group_id(&self) -> String {
+        self.serves.as_ref().map_or(&self.id, |it| &it.group_id).clone()
+    }
+
+    pub(super) fn serve(&mut self, member: Option<Membership>) {
+        if self.serves.is_some() || member.is_some() {
+            (self.serves, self.coordinators[1]) = (member, None);
         }
     }
 
@@ -198,7 +217,7 @@ impl Worker {
             (Step::Begin, _) => Says::Transactions(5, self.asks_to_begin(producer_id, producer_epoch)),
             (Step::Position, _) => Says::Group(10, self.asks_for_position()),
             (Step::Add, Some(Piece::Offset)) => {
-                let group_id = self.id.clone();
+                let group_id = self.group_id();
                 let request = AddOffsetsToTxnRequest { transactional_id, producer_id, producer_epoch, group_id };
                 Says::Transactions(3, transactions::Request::AddOffsets(request, offsets.clone()))
             }
@@ -248,7 +267,7 @@ impl Worker {
             partition_indexes: vec![READ_INDEX],
             ..Default::default()
         }];
-        let (group_id, topics) = (self.id.clone(), Some(topics));
+        let (group_id, topics) = (self.group_id(), Some(topics));
         let request = OffsetFetchRequestGroup { group_id, member_epoch: -1, topics, ..Default::default() };
         groups::Request::FetchOffsets(request, true)
     }
@@ -262,10 +281,11 @@ impl Worker {
         let (name, topic_id) = self.reads.clone();
         TxnOffsetCommitRequest {
             transactional_id: self.id.clone(),
-            group_id: self.id.clone(),
+            group_id: self.group_id(),
             producer_id,
             producer_epoch,
-            generation_id_or_member_epoch: -1,
+            member_id: self.serves.as_ref().map(|it| it.member_id.clone()).unwrap_or_default(),
+            generation_id_or_member_epoch: self.serves.as_ref().map_or(-1, |it| it.generation),
             topics: vec![TxnOffsetCommitRequestTopic { name, topic_id, partitions }],
             ..Default::default()
         }
@@ -409,7 +429,9 @@ impl Worker {
                         self.step = self.next_piece();
                         News::OffsetTaken
                     }
-                    Some(code) if code == KafkaError::InvalidProducerEpoch.code() => self.must_abort(),
+                    Some(code) if code == KafkaError::InvalidProducerEpoch.code() || is_outdated_member(code) => {
+                        self.must_abort()
+                    }
                     _ => {
                         self.again(now, rng);
                         News::Nothing
