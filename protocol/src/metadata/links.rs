@@ -391,12 +391,17 @@ impl MetadataImage {
         }
     }
 
-    /// The link whose coordinator says when a deleted topic may be purged, because the other cluster may restore it, or may have done so
-    /// before a failover.
+    /// The link whose coordinator says when a deleted topic may be purged. It has to store the deletion first, or it could not tell the
+    /// topic from one that a recovery has lost.
+    pub fn link_purging(&self, deleted: &Topic) -> Option<&Link> {
+        self.links.selecting(&deleted.name).filter(|_| self.cluster.allows(Feature::KeptCopies))
+    }
+
+    /// That link, if it keeps the topic for longer because the other cluster may restore it, or may have done so before a failover.
     pub fn link_keeping(&self, deleted: &Topic) -> Option<&Link> {
-        let link = self.links.selecting(&deleted.name).filter(|link| link.peer_kind == PeerKind::Seawall)?;
+        let link = self.link_purging(deleted).filter(|link| link.peer_kind == PeerKind::Seawall)?;
         let is_only_owner = link.state.owns() && (link.is_mirrored || link.turn == 1);
-        (!is_only_owner && self.cluster.allows(Feature::KeptCopies)).then_some(link)
+        (!is_only_owner).then_some(link)
     }
 
     /// The leader epoch that clients are shown. A mirror shows one that its source has had, because clients ignore a cluster whose epochs

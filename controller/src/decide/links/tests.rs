@@ -544,7 +544,7 @@ fn a_deleted_copy_is_purged_only_when_its_time_is_over_and_the_link_lets_it_go()
     let topic_id = topic_id_bytes(AT.topic);
     let purge = Change::PurgeCopies(wire::PurgeCopies { topic_ids: vec![topic_id.clone()] });
     let resynced = Change::Set((&Link { is_mirrored: true, ..link(LinkState::Owning, 2) }).into());
-    for release in [purge.clone(), resynced, Change::Remove(wire::RemoveLink {})] {
+    for release in [purge.clone(), Change::Remove(wire::RemoveLink {})] {
         let mut world = mirror();
         let is_kept_after = |world: &mut World, next: Change| {
             change(world, next);
@@ -558,22 +558,21 @@ fn a_deleted_copy_is_purged_only_when_its_time_is_over_and_the_link_lets_it_go()
         for (state, turn) in [(LinkState::Mirroring, 1), (LinkState::Stopping, 2), (LinkState::Owning, 2)] {
             assert!(is_kept_after(&mut world, to(state, turn)), "{state:?}");
         }
+        assert!(is_kept_after(&mut world, resynced.clone()), "the link may not have stored the deletion");
         assert!(!is_kept_after(&mut world, release));
     }
 }
 
 #[test]
-fn a_deleted_topic_is_not_purged_until_its_link_has_run_after_a_recovery() {
+fn a_deleted_topic_is_not_purged_until_the_coordinator_of_its_link_has_seen_the_deletion() {
     let mut world = linked(LinkState::Owning);
     let at = world.topic("shop.returns", 1, 3, &[]);
     world.delete("shop.returns");
-    world.image.mark_links_unchecked();
     let at_once = configs(wire::ResourceKind::ResourceCluster, "", &[("delete.grace.ms", "0")], &[]);
     world.execute(at_once).expect("it is a legal value");
     world.pass(2_000, &[1, 2, 3]);
     assert!(world.image.topics.get(at.topic).is_some());
-    change(&mut world, to(LinkState::Owning, 1));
-    world.pass(2_000, &[1, 2, 3]);
+    change(&mut world, Change::PurgeCopies(wire::PurgeCopies { topic_ids: vec![topic_id_bytes(at.topic)] }));
     assert!(world.image.topics.get(at.topic).is_none());
 }
 

@@ -193,10 +193,7 @@ pub(crate) fn due(image: &MetadataImage, sessions: &mut Sessions, now: Now, kept
     let grace = image.config_number::<Millis>(ConfigResource::Cluster, "delete.grace.ms").unwrap_or(Millis::MAX);
     let mut topics = sessions.clocks.deleted_for(image, grace, now);
     topics
-        .retain(|id| image.topics.get(*id).and_then(|topic| image.link_keeping(topic)).map(|link| link.id) == kept_by);
-    // A link that has not run since a recovery would take a purged topic for one that the recovery has lost.
-    let is_unseen = |topic: &Topic| image.links.selecting(&topic.name).is_some_and(|link| link.is_unchecked);
-    topics.retain(|id| !image.topics.get(*id).is_some_and(is_unseen));
+        .retain(|id| image.topics.get(*id).and_then(|topic| image.link_purging(topic)).map(|link| link.id) == kept_by);
     topics
 }
 

@@ -1,5 +1,7 @@
 //! Tells the controller when it may purge the deleted topics that it keeps for a link.
 //!
+//! No topic goes before the witness of its deletion is committed, because commands wait for the log.
+//!
 //! Invariant: a mirror lets a topic go only once the owner has said that it cannot restore it, since silence may hide a restore. After a
 //! failover the operator has `delete.grace.ms` to repeat such a restore.
 
@@ -61,17 +63,26 @@ fn split<'a>(topics: Vec<&'a Topic>, catalog: &Catalog) -> (Vec<&'a Topic>, Vec<
 
 fn released<'a>(cx: &Cx<'a>, shared: &Shared, role: &Role) -> Vec<&'a Topic> {
     let grace_ms = cx.image.config_number(ConfigResource::Cluster, "delete.grace.ms").unwrap_or(Millis::MAX);
-    let is_over = |since: u64| since.saturating_add(grace_ms) <= cx.now.wall.max(0).unsigned_abs();
+    let now = cx.now.wall.max(0).unsigned_abs();
+    let is_over = |since: u64| since.saturating_add(grace_ms) <= now;
     let mut due = kept(cx.image, cx.link, |topic| topic.deleted_ms().is_some_and(is_over));
     let switched = shared.switches.latest.as_ref().map_or(0, |it| it.report.began_ms.saturating_add(it.report.took_ms));
-    match role.mirror().zip(role.catalog()) {
+    let mut released = match role.mirror().zip(role.catalog()) {
         Some((mirror, catalog)) if cx.link.state.copies() => {
             due.retain(|topic| mirror.following.catalog_terms.selects_topic(&topic.name));
             split(due, catalog).1
         }
         _ if cx.link.state == LinkState::Owning && is_over(switched) => due,
         _ => Vec::new(),
-    }
+    };
+    released.extend(cx.image.topics.deleted().filter(|topic| {
+        // A date in the future shows a wrong clock. The controller can still tell when the time is over.
+        topic.deleted_ms().is_some_and(|since| is_over(since) || since > now)
+            && cx.image.link_purging(topic).is_some_and(|link| link.id == cx.link.id)
+            && cx.image.link_keeping(topic).is_none()
+    }));
+    released.sort_by_key(|topic| topic.deleted_ms());
+    released
 }
 
 fn names(topics: &[&Topic]) -> Option<String> {

@@ -75,6 +75,8 @@ pub(super) struct Site {
     pub(super) offline: BTreeSet<TopicPartition>,
     pub(super) is_short_of_room: bool,
     pub(super) is_owner_open: bool,
+    /// By the controllers' time, for the deleted topics that are not kept for the other cluster.
+    pub(super) is_grace_over: bool,
     pub(super) is_link_unstored: bool,
     pub(super) refuses_holds: bool,
     pub(super) refuses_links: bool,
@@ -119,6 +121,7 @@ impl Site {
             offline: BTreeSet::new(),
             is_short_of_room: false,
             is_owner_open: false,
+            is_grace_over: false,
             is_link_unstored: false,
             refuses_holds: false,
             refuses_links: false,
@@ -226,7 +229,7 @@ impl Site {
             }
             Some(Change::MirrorAccess(request)) => self.cluster.mirror_access(request),
             Some(Change::DeleteMirror(request)) => self.cluster.delete(topic_id(&request.topic_id)?),
-            Some(Change::PurgeCopies(request)) => self.purge(&request.topic_ids),
+            Some(Change::PurgeCopies(request)) => self.purge_if_due(request.topic_ids),
             Some(Change::InheritConfigs(request)) => {
                 for config in request.configs {
                     let resource = ConfigResource::Topic(topic_id(&config.topic_id)?);
@@ -253,6 +256,15 @@ impl Site {
             other => panic!("these tests give no cause for {other:?}"),
         }
         Ok(ChangeLinkResponse { batch_no: self.cluster.image.batch_no.0 })
+    }
+
+    fn purge_if_due(&mut self, mut ids: Vec<Bytes>) {
+        let image = &self.cluster.image;
+        ids.retain(|id| {
+            let topic = image.topics.get(topic_id(id).unwrap());
+            topic.is_some_and(|topic| self.is_grace_over || image.link_keeping(topic).is_some())
+        });
+        self.purge(&ids);
     }
 
     pub(super) fn purge(&mut self, ids: &[Bytes]) {
