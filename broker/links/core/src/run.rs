@@ -18,6 +18,7 @@ mod describe;
 mod fence;
 mod fence_wait;
 mod following;
+mod hand_back;
 mod importer;
 mod inventory;
 mod late_imports;

@@ -68,6 +68,9 @@ pub(crate) struct Memo {
     /// `__links` has lost the cut for which partitions wait.
     #[prost(bool, tag = "18")]
     pub(crate) has_lost_cut: bool,
+    /// A recovery has made the copy unsafe since the last cut of a switchover was stored, so this cluster does not open with that cut.
+    #[prost(bool, tag = "19")]
+    pub(crate) declines_link: bool,
     #[prost(message, optional, tag = "20")]
     pub(crate) fence_wait: Option<FenceWait>,
     #[prost(message, repeated, tag = "30")]
@@ -264,6 +267,12 @@ pub(crate) struct Switch {
     /// The operator lets what waits for this failover go on without its cut, which is lost.
     #[prost(bool, tag = "7")]
     pub(crate) gives_up_cut: bool,
+    /// A failover to this cluster's own last cut, because the other one has declined the link.
+    #[prost(bool, tag = "8")]
+    pub(crate) takes_back: bool,
+    /// The id of the cut with which this cluster has handed the link over.
+    #[prost(fixed64, tag = "9")]
+    pub(crate) handed_cut: u64,
 }
 
 /// Where the logs of a topic began at the source.
@@ -320,6 +329,9 @@ pub(crate) struct Head {
     /// Topics that a rewind has taken out of the cut, and that have not caught up again. The bound goes on holding for them.
     #[prost(bytes = "bytes", repeated, tag = "20")]
     pub(crate) rewound_topics: Vec<Bytes>,
+    /// A recovery has lost a rewind from before the cut, and nothing shows whether a replica has missed it.
+    #[prost(bool, tag = "21")]
+    pub(crate) has_unknown_rewind: bool,
 }
 
 /// How far the topics have come that no failure holds back.

@@ -16,7 +16,7 @@ use super::problems::first_of;
 use super::role::Role;
 use super::shared::Shared;
 use super::switches::add_outcomes;
-use super::{deleted_copies, is_kafka, lost_creation, partial_cuts};
+use super::{deleted_copies, hand_back, is_kafka, lost_creation, partial_cuts};
 use crate::catalog::findings::shown;
 use crate::context::{Cx, Out, name_of, seconds, topics_of};
 use crate::effects::{JobId, RequestId};
@@ -169,6 +169,9 @@ pub(super) fn assess(
         None => torn.push("there is no cut, so the logs and the offsets of groups stay as they are".to_owned()),
         Some(_) if options.keeps_all => torn.push("--keep-all keeps what came after the cut".to_owned()),
         Some(cut) if !cut.head.is_atomic => torn.push("Kafka gives no consistent cuts".to_owned()),
+        Some(cut) if cut.head.has_unknown_rewind => {
+            torn.push("a recovery has lost a rewind, which a replica that was away may have missed".to_owned());
+        }
         Some(_) => {}
     }
     if let Some(cut) = cut {
@@ -195,6 +198,16 @@ pub(super) fn assess(
         .extend(torn.into_iter().map(|why| format!("this failover is not atomic, and may tear transactions: {why}")));
     report.warnings.extend(of_state_topics(cx, shared, plan));
     report.warnings.extend(uncreated_topics(cx, catalog).into_iter().chain(uncreated_partitions(cx, catalog)));
+    if !hand_back::is_taken_back(shared, link) {
+        warn_of_old_owner(cx, shared, fence_ends, options, report);
+    }
+    report.warnings.extend(lost_values(plan));
+    report.warnings.extend(deleted_copies::warning(cx, catalog, SwitchKind::Failover));
+}
+
+/// Says until when the old owner may take writes.
+fn warn_of_old_owner(cx: &Cx, shared: &Shared, fence_ends: Millis, options: Options, report: &mut SwitchReport) {
+    let link = cx.link;
     if is_kafka(link) {
         report
             .warnings
@@ -214,6 +227,4 @@ pub(super) fn assess(
             .warnings
             .push(format!("writes begin in {}, when the old owner's bound of {bound} has run out", seconds(wait_ms)));
     }
-    report.warnings.extend(lost_values(plan));
-    report.warnings.extend(deleted_copies::warning(cx, catalog, SwitchKind::Failover));
 }

@@ -16,7 +16,7 @@ use super::fence::{Fence, enforces, trust_bound};
 use super::following::Following;
 use super::shared::Shared;
 use super::tombstones::{note_catch_ups, tombstone_ms_at_source};
-use super::{adoptions, is_kafka, marks, owner_history, partial_cuts, recovery_losses};
+use super::{adoptions, is_kafka, lost_rewinds, marks, owner_history, partial_cuts, recovery_losses};
 use crate::context::{Cx, Moment, Trouble, name_of, shortened, topics_of};
 use crate::effects::Now;
 use crate::limits::{JOIN_LAG_MS, JOIN_SHARE, PARTIAL_CUTS_AFTER_MS, ROUND_MS, STANDSTILL_MS};
@@ -169,7 +169,8 @@ impl Copying {
     /// Takes topics out of the stored cut that have been rewound since.
     pub(super) fn drop_rewound(&mut self, cx: &mut Cx, shared: &mut Shared) {
         let (image, link) = (cx.image, cx.link);
-        let Some(cut) = &shared.cut else { return };
+        let Some(cut) = &mut shared.cut else { return };
+        lost_rewinds::recount(cx, cut);
         let is_linked = |id: TopicId| image.links.of_topic(id).is_some_and(|of| of.id == link.id);
         let is_void =
             |id: &TopicId, topic: &CutTopic| is_linked(*id) && rewinds(image, *id, topic.ends.len()) != topic.rewinds;
@@ -268,6 +269,9 @@ impl Copying {
         }
         (shared.cut, fence.from, self.must_import) = (Some(cut), cx.now.mono, true);
         self.queue.drop_through(&reached);
+        if std::mem::take(&mut shared.memo.declines_link) {
+            shared.save_memo(cx);
+        }
         if held.is_none() {
             trust_bound(cx, shared, &reached);
             shared.has_timed_cut = true;

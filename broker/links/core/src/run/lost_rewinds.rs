@@ -5,7 +5,7 @@
 //! is made again if the log ends in the epochs that it has set aside.
 
 use bytes::Bytes;
-use protocol::ids::TopicPartition;
+use protocol::ids::{TopicId, TopicPartition};
 use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX};
 use protocol::metadata::features::Feature;
 use protocol::metadata::topics::Topic;
@@ -14,12 +14,13 @@ use protocol::rpc::pb::admin::v1::{PartitionRewind, RestoreEpochs, change_link_r
 use protocol::rpc::pb::links::v1::PartitionOutcome;
 use std::collections::BTreeMap;
 
+use super::copying::rewinds;
 use super::shared::Shared;
 use super::witness;
 use crate::context::{Cx, numbered, partitions_of, topics_of};
 use crate::limits::TAILS_MAX;
 use crate::store::{Kind, key};
-use crate::stored::{Tail, Tails};
+use crate::stored::{CutTopic, StoredCut, Tail, Tails};
 use crate::survey::Log;
 
 fn name(topic_id: &[u8], partition: u32) -> Bytes {
@@ -101,10 +102,13 @@ pub(super) fn note_tails(
 pub(super) fn check_tails(cx: &mut Cx, shared: &Shared) {
     let row = |(at, _): (TopicPartition, _)| {
         let in_cut = shared.cut.as_ref().and_then(|cut| Some((cut.end(at)?, cut.last_epoch(at))));
-        let surveyed = shared.surveys.seen.get(at).map(|log| (log.end.high_watermark, log.end.last_epoch));
+        // A partition that waits has yet to show whether it has missed a lost rewind.
+        let waits = in_cut.is_some() && cx.image.links.foreign_log(at).is_waiting;
+        let surveyed = shared.surveys.seen.get(at).filter(|_| !waits);
+        let surveyed = surveyed.map(|log| (log.end.high_watermark, log.end.last_epoch));
         let is_distinct = |tail: &Tail| in_cut.into_iter().chain(surveyed).all(|(end, epoch)| !tail.is_in(end, epoch));
         let mut tails = tails(cx, at);
-        tails.retain(|tail| is_in_image(cx, at, tail) && is_distinct(tail));
+        tails.retain(|tail| (waits || is_in_image(cx, at, tail)) && is_distinct(tail));
         (!tails.is_empty()).then(|| (name_of_row(at), Tails { tails }))
     };
     let rows = partitions_of(cx.image, cx.link.id).filter_map(row).collect();
@@ -119,6 +123,38 @@ pub(super) fn lost_tails(cx: &Cx, at: TopicPartition) -> u64 {
 /// Whether the image lacks a rewind that can be made again.
 pub(super) fn is_lost(cx: &Cx, at: TopicPartition) -> bool {
     end_of(cx, at).is_some() || lost_tails(cx, at) > 0
+}
+
+/// Makes a cut count only the rewinds that the image has. Lost ones came before the cut, so they take no topic out of it.
+pub(super) fn recount(cx: &mut Cx, cut: &mut StoredCut) {
+    let if_lost = |(id, topic): (&TopicId, &CutTopic)| {
+        cx.image.links.of_topic(*id)?;
+        let lost = topic.rewinds.saturating_sub(rewinds(cx.image, *id, topic.ends.len()));
+        (lost > 0).then_some((*id, lost, topic.ends.len()))
+    };
+    let losses: Vec<_> = cut.topics.iter().filter_map(if_lost).collect();
+    for (topic, lost, count) in losses.iter().copied() {
+        let known = (0..).take(count).flat_map(|partition| tails_before(cx, cut, TopicPartition { topic, partition }));
+        let is_unknown = (known.count() as u64) < lost;
+        cut.head.has_unknown_rewind |= is_unknown;
+        cut.topics.entry(topic).and_modify(|topic| topic.rewinds -= lost);
+    }
+    if !losses.is_empty() {
+        cx.store.write_cut(cx.out, cx.link.id, cut);
+    }
+}
+
+/// The tails whose rewinds are lost, and that can be told from the log of a cut.
+fn tails_before(cx: &Cx, cut: &StoredCut, at: TopicPartition) -> Vec<Tail> {
+    let is_distinct = |tail: &Tail| cut.end(at).is_some_and(|end| !tail.is_in(end, cut.last_epoch(at)));
+    tails(cx, at).into_iter().filter(|tail| !is_in_image(cx, at, tail) && is_distinct(tail)).collect()
+}
+
+/// Where a log that a failover has yet to open leaves the history of the cut, if it has missed the lost rewind of a resync.
+pub(super) fn stale_from(cx: &Cx, cut: &StoredCut, at: TopicPartition, log: &Log) -> Option<u64> {
+    let is_left = |tail: &Tail| tail.is_in(log.end.high_watermark, log.end.last_epoch);
+    let from = tails_before(cx, cut, at).into_iter().filter(is_left).map(|tail| tail.from).min()?;
+    (!cx.link.state.owns() || witness::awaits_failover(cx, at)).then_some(from.max(log.end.log_start))
 }
 
 /// Where a partition ends that waits because a rewind was lost. The report of its switch has that already.

@@ -163,7 +163,7 @@ impl Opening {
             || self.left_behind(cx, shared, importer).is_some()
             || (self.risk(importer).is_none() && importer.transactional_ids.has_stored_all());
         let is_imported = self.is_importing && (is_done || (has_stored && cx.is_due(self.patience_until)));
-        let needs_fence = shared.switches.running(SwitchKind::Failover).is_some_and(|switch| switch.uses_cut);
+        let needs_fence = shared.switches.running(SwitchKind::Failover).is_some_and(|it| it.uses_cut && !it.takes_back);
         is_imported && (!needs_fence || cx.is_due(fence.ends(&shared.memo)))
     }
 
@@ -262,6 +262,13 @@ impl OfflinePartitions {
         let Some(mut plan) = self.passes.advance(cx, shared, None, options, None) else { return };
         // Once the cut is gone, only rewinds that the report has already are made again.
         plan.outcomes.retain(|outcome| !outcome.is_waiting && shared.cut.is_some());
+        if let Some(at) = plan.short {
+            shared.switches.latest.iter_mut().for_each(|switch| switch.report.is_atomic = false);
+            let name = name_of(image, at);
+            shared
+                .switches
+                .warn(cx, format!("{name} has come back without records of the cut, which may tear transactions"));
+        }
         if let Some(warning) = lost_values(&plan) {
             shared.switches.warn(cx, warning);
         }

@@ -238,6 +238,7 @@ impl Owner {
         if let Some(mut switch) = shared.switches.latest.take() {
             add_ends(cx, &mut switch.report, &cut);
             switch.handed_step = link.step;
+            switch.handed_cut = cut.head.id;
             shared.switches.set(cx, switch);
         }
         (shared.cut, shared.has_timed_cut) = (Some(cut), true);

@@ -106,6 +106,7 @@ pub(super) fn hold_back(
     }
     // The ties that count are those since the oldest part.
     next.head.ties_history = stored.head.ties_history;
+    next.head.has_unknown_rewind = stored.head.has_unknown_rewind;
     if reached.lacks_hold {
         let unmarked: BTreeSet<_> = next.head.unmarked_topics.iter().chain(&stored.head.unmarked_topics).collect();
         next.head.unmarked_topics = unmarked.into_iter().take(FINDINGS_LISTED_MAX).cloned().collect();

@@ -148,7 +148,9 @@ pub(super) fn note_peer_record(
     let (link, now) = (cx.link, cx.now);
     if let (Some(known), Some(theirs)) = (&shared.peer.end, theirs) {
         // Steps go back when the peer recovers its controllers from an older state, so they count only for a moment.
-        if theirs.turn < known.turn || (theirs.step < known.step && shared.peer.is_present(now)) {
+        if theirs.turn < known.turn
+            || (theirs.turn == known.turn && theirs.step < known.step && shared.peer.is_present(now))
+        {
             return false;
         }
     }

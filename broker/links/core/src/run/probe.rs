@@ -10,8 +10,9 @@ use protocol::rpc::pb::links::v1::{CopyState, FindEnds, FoundEnd, PartitionOutco
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::copying::rewinds;
+use super::hand_back::is_taken_back;
 use super::is_kafka;
-use super::lost_rewinds::end_after_recovery;
+use super::lost_rewinds::{end_after_recovery, stale_from};
 use super::shared::Shared;
 use crate::context::{Cx, numbered, partitions_of, topics_of};
 use crate::effects::JobId;
@@ -221,7 +222,7 @@ fn plan(
             CutOrder::Before => true,
             CutOrder::Normal => options.is_at_cut,
             // Running producers may use the schemas beyond the cut.
-            CutOrder::After => false,
+            CutOrder::After => is_taken_back(shared, cx.link),
         };
         for (at, partition) in numbered(topic).filter(|(at, _)| options.has(cx, *at)) {
             let mut outcome = PartitionOutcome {
@@ -233,21 +234,23 @@ fn plan(
             // The search counts only if it was in the log that the survey has seen.
             let log = seen.get(at).filter(|log| log.end.leader_epoch == partition.leader_epoch.0);
             if let Some(found) = found.get(&at).filter(|_| log.is_some()) {
-                if let Some(end) =
-                    log.and_then(|log| end_after_recovery(cx, at, log)).map(|end| end.min(found.high_watermark))
-                {
+                let stale = shared.cut.as_ref().zip(log).and_then(|(cut, log)| stale_from(cx, cut, at, log));
+                let repeated = log.filter(|_| stale.is_none()).and_then(|log| end_after_recovery(cx, at, log));
+                if let Some(end) = repeated.map(|end| end.min(found.high_watermark)) {
                     plan.rewinds.extend((end < found.high_watermark).then_some((at, RewindTo::End(end))));
                     plan.ends.insert(at, end);
                     continue;
                 }
                 let at_cut = shared.cut_end(at).max(log.map_or(0, |log| log.end.log_start));
                 let end = if is_exact { found.end.min(at_cut) } else { found.end };
+                let end = stale.map_or(end, |from| from.min(end));
                 let goes_back = is_in_cut && !options.keeps_all && end < found.high_watermark;
                 outcome.end = if goes_back { end } else { found.high_watermark };
                 outcome.rewound_records = found.high_watermark - outcome.end;
                 let source_end =
                     log.and_then(|log| log.copy.peer_high_watermark).unwrap_or(0).max(shared.source_end(newest, at));
-                outcome.lost_records = source_end.saturating_sub(found.high_watermark);
+                let source_end = if is_taken_back(shared, cx.link) { shared.cut_end(at) } else { source_end };
+                outcome.lost_records = source_end.saturating_sub(stale.unwrap_or(found.high_watermark));
                 let lacks_records = goes_back || (options.uses_cut && outcome.lost_records > 0);
                 outcome.may_lack_values =
                     (goes_back && found.compacted_to > end) || (lacks_records && may_be_compacted(cx, shared, topic));

@@ -83,6 +83,7 @@ impl Shared {
             widen_fence(&mut self.memo, link.terms.max_lag_ms);
             self.memo.has_lost_cut = false;
         }
+        self.memo.declines_link &= !link.state.owns();
         if link.is_mirrored || link.state == LinkState::Mirroring {
             self.memo.disputed_turn = 0;
         }
@@ -144,7 +145,7 @@ impl Shared {
     /// The turn in which the old owner has become the mirror, if it has and this cluster has its last cut.
     pub(super) fn handed_turn(&self, link: &Link) -> Option<u64> {
         let theirs = self.peer.end.as_ref().filter(|theirs| theirs.state.copies() && theirs.turn > link.turn)?;
-        (link.state.copies() && self.cut.as_ref()?.head.is_last).then_some(theirs.turn)
+        (link.state.copies() && !self.memo.declines_link && self.cut.as_ref()?.head.is_last).then_some(theirs.turn)
     }
 
     /// The log of a partition that the owner does not have: this cluster added it before it lost the link.

@@ -7,7 +7,7 @@ use protocol::rpc::pb::links::v1::SwitchKind;
 
 use super::role::Role;
 use super::shared::Shared;
-use super::{claims, is_kafka, late_imports, own_names, witness};
+use super::{claims, hand_back, is_kafka, late_imports, own_names, witness};
 use crate::catalog::suspension;
 use crate::context::{Cx, Moment, partitions_of, since_wall};
 use crate::limits::{HOLD_BACK_MS, ROOM_AGAIN_MS};
@@ -129,8 +129,8 @@ fn next_of_mirror(shared: &Shared, role: &Role, link: &Link) -> Option<(LinkStat
         (LinkState::Mirroring | LinkState::Fenced, _, true) => LinkState::Resyncing,
         (LinkState::TakingOver, false, _) | (LinkState::Resyncing, _, false) => LinkState::Mirroring,
         _ => {
-            let theirs = shared.peer.end.as_ref().filter(|theirs| claims(theirs.state) && theirs.turn > link.turn)?;
-            return Some((link.state, theirs.turn));
+            let theirs = shared.peer.end.as_ref().filter(|theirs| claims(theirs.state) && theirs.turn > link.turn);
+            return Some((link.state, theirs.map(|theirs| theirs.turn).or(hand_back::next_turn(shared, link))?));
         }
     };
     Some((state, link.turn))

@@ -17,7 +17,7 @@ use super::role::Role;
 use super::shared::Shared;
 use super::switches::{add_ends, add_outcomes, new_switch, wrong_state};
 use super::tombstones::deleted_keys;
-use super::{claims, deleted_copies, inventory, is_kafka, lost_cut, orphans};
+use super::{claims, deleted_copies, hand_back, inventory, is_kafka, lost_cut, orphans};
 use crate::catalog::suspension;
 use crate::context::{Cx, name_of, numbered, partitions_of, seconds, topics_of};
 use crate::effects::RequestId;
@@ -285,7 +285,8 @@ fn plan_failover(cx: &mut Cx, shared: &Shared, role: &Role, request: &SwitchLink
         let why = if link.state.owns() { "this cluster owns it" } else { "this cluster is taking it over already" };
         return Err(wrong_state(format!("link {} cannot fail over, because {why}", link.name)));
     }
-    let turn = shared.peer.end.as_ref().map_or(0, |theirs| theirs.turn).max(link.turn) + 1;
+    let highest = hand_back::next_turn(shared, link).or(shared.peer.end.as_ref().map(|theirs| theirs.turn));
+    let turn = highest.unwrap_or(0).max(link.turn) + 1;
     let mut switch = Switch { keeps_all: request.keep_all, ..new_switch(cx, SwitchKind::Failover, turn) };
     switch.report.is_at_cut = request.at_cut;
     // An older coordinator could take the switch over, and would keep the records.

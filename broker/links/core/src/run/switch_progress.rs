@@ -9,7 +9,7 @@ use super::mirror::Mirror;
 use super::role::Role;
 use super::shared::Shared;
 use super::switches::{add_ends, new_switch};
-use super::{claims, is_kafka};
+use super::{claims, hand_back, is_kafka};
 use crate::context::{Cx, seconds};
 use crate::effects::Now;
 use crate::limits::{CLOSED_MS_MAX, SILENCE_MS, SWITCHOVER_MS_MAX};
@@ -55,6 +55,7 @@ pub(super) fn conclude(cx: &mut Cx, shared: &mut Shared, role: &Role) {
         }
         shared.switches.end(cx, outcome.err());
     }
+    hand_back::take_back(cx, shared);
     let is_taking =
         shared.switches.running(SwitchKind::Switchover).or(shared.switches.running(SwitchKind::Failover)).is_some();
     let has_last = shared.cut.as_ref().is_some_and(|cut| cut.head.is_last);
@@ -102,6 +103,7 @@ fn outcome(cx: &Cx, shared: &Shared, role: &Role) -> Option<Result<(), String>> 
         },
         _ if link.state.owns() => Some(Ok(())),
         _ if link.state == LinkState::Stopping => None,
+        SwitchKind::Switchover if shared.memo.declines_link => Some(Err(hand_back::FAILURE.to_owned())),
         _ if link.turn >= switch.report.turn => is_overtaken(),
         SwitchKind::Switchover if shared.handed_turn(link).is_none() && !has_stood_still => {
             let has_other = shared.peer.end.as_ref().filter(|theirs| theirs.turn > link.turn && claims(theirs.state));

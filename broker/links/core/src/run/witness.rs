@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use super::copying::rewinds;
 use super::recovery_losses::report;
 use super::repairs::wait;
-use super::{claims, is_kafka, lost_cut, lost_rewinds};
+use super::{claims, hand_back, is_kafka, lost_cut, lost_rewinds};
 use crate::catalog::suspension;
 use crate::context::{Cx, numbered, topics_of};
 use crate::lane::Lane;
@@ -190,6 +190,7 @@ pub(crate) fn roll_forward(cx: &mut Cx, lane: &mut Lane) -> bool {
             changes.extend(lost_deletion(cx));
         }
         if changes.is_empty() {
+            let witness = witness.map(|witness| hand_back::amend(cx, witness));
             let Some(next) = witness.and_then(|witness| next_record(cx, &witness)).or_else(|| checked(cx)) else {
                 return true;
             };
@@ -306,14 +307,17 @@ fn next_record(cx: &Cx, witness: &Witness) -> Option<Link> {
 /// The one that takes over would open without comparing its logs again, so it stays fenced if it has lost a topic or a rewind.
 fn is_mirror_of_switchover(cx: &Cx, witness: &Witness) -> bool {
     let Some(switch) = cx.store.get::<Switch>(&key(Kind::Switch, cx.link.id, &[])) else { return false };
-    let is_intact = |(id, row): &(TopicId, WitnessedTopic)| {
-        let has_rewinds = |topic: &Topic| rewinds(cx.image, *id, topic.partitions.len()) >= row.rewinds;
-        row.deleted_wall.is_some() || cx.image.topics.get(*id).is_some_and(has_rewinds)
-    };
     !witness.claims
         && !witness.is_fenced
         && switch.report.kind() == SwitchKind::Switchover
-        && (switch.is_giving || stored_topics(cx).iter().all(is_intact))
+        && (switch.is_giving || has_all_topics_and_rewinds(cx))
+}
+
+pub(super) fn has_all_topics_and_rewinds(cx: &Cx) -> bool {
+    stored_topics(cx).iter().all(|(id, row)| {
+        let has_rewinds = |topic: &Topic| rewinds(cx.image, *id, topic.partitions.len()) >= row.rewinds;
+        row.deleted_wall.is_some() || cx.image.topics.get(*id).is_some_and(has_rewinds)
+    })
 }
 
 /// Its ACLs may be as old as the image, so it copies no records before it has the owner's.
@@ -323,15 +327,11 @@ fn as_mirror(cx: &Cx, turn: u64) -> Link {
     Link { state: LinkState::Mirroring, turn, access, awaited: AwaitedCoordinators::default(), ..cx.link.clone() }
 }
 
-/// Marks the topics that the image lacks as lost. That holds only until the link is checked, because the controllers then purge again.
-///
-/// A link that has left Kafka is never unchecked. It has no mirror to tell, and brokers report the logs of any lost topic.
-fn note_lost_topics(cx: &mut Cx) {
-    if is_kafka(cx.link) && cx.link.state.owns() && !cx.link.is_unchecked {
-        return;
-    }
+/// Marks the topics that the image lacks as lost. One that the link selects is not purged before its deletion is stored here.
+fn note_lost_topics(cx: &mut Cx, witness: &Witness) {
     for (id, row) in stored_topics(cx) {
-        if row.deleted_wall.is_none() && cx.image.topics.get(id).is_none() {
+        let has_left = cx.link.step > witness.step && !cx.link.terms.selects_topic(&row.name);
+        if row.deleted_wall.is_none() && cx.image.topics.get(id).is_none() && !has_left {
             let key = topic_key(cx, id);
             cx.store.put(cx.out, key, &WitnessedTopic { is_lost: true, ..row });
         }
@@ -346,15 +346,17 @@ fn note_losses(cx: &mut Cx, witness: &Witness) {
     }
     let (mut memo, incarnation) = (cx.store.get::<Memo>(&memo_key).unwrap_or_default(), cx.image.cluster.incarnation);
     if memo.compared_incarnation.replace(incarnation) != Some(incarnation) {
-        note_lost_topics(cx);
-        report(&mut memo.own_recovery, incarnation, cx.now, losses(cx, witness));
+        note_lost_topics(cx, witness);
+        hand_back::judge(cx, witness, &mut memo);
+        report(&mut memo.own_recovery, incarnation, cx.now, losses(cx, witness, memo.declines_link));
         cx.store.put(cx.out, memo_key, &memo);
     }
 }
 
-fn losses(cx: &Cx, witness: &Witness) -> Vec<String> {
+fn losses(cx: &Cx, witness: &Witness, declines_link: bool) -> Vec<String> {
     let (link, mut losses) = (cx.link, Vec::new());
-    let lacks_switch = next_record(cx, witness).is_some_and(|next| (next.state, next.turn) != (link.state, link.turn));
+    let lacks_switch = !declines_link
+        && next_record(cx, witness).is_some_and(|next| (next.state, next.turn) != (link.state, link.turn));
     if witness.step > link.step {
         losses.push(format!("the last changes of the link's state or terms ({} in all)", witness.step - link.step));
         losses.extend(lacks_switch.then(|| format!("the switch to turn {}, which has been made again", witness.turn)));
@@ -370,7 +372,7 @@ fn losses(cx: &Cx, witness: &Witness) -> Vec<String> {
                 let lost = old.rewinds - rewinds(cx.image, id, topic.partitions.len());
                 let fate = if numbered(topic).map(|(at, _)| repeated(at)).sum::<u64>() >= lost {
                     "is made again where the leader has missed it"
-                } else if witness.claims {
+                } else if witness.claims && !declines_link {
                     "was part of a resync; a replica that has been away since then must not be elected"
                 } else {
                     "a resync makes again if the topic is reported to have diverged"

@@ -108,6 +108,8 @@ fn a_switch() {
         is_giving: true,
         handed_step: 12,
         gives_up_cut: false,
+        takes_back: false,
+        handed_cut: 0,
     };
     let value = "01 0a3f 090201000000000000 1002 1803 220173 2801 320166 3804 4005 4806 5001 5807 6008 6809 700a 780b \
                  820111 0a0174 1001 1802 2003 2804 3005 3801 4001 8a010177 \
@@ -293,6 +295,19 @@ fn a_compared_incarnation_and_a_lost_cut() {
     check(key(Kind::Memo, link(), &[]), memo, record("01 L", "01 880102 900101"));
     let switch = Switch { gives_up_cut: true, ..Switch::default() };
     check(key(Kind::Switch, link(), &[]), switch, record("02 L", "01 0a00 3801"));
+}
+
+#[test]
+fn a_cut_after_an_unknown_rewind() {
+    let head = Head { has_unknown_rewind: true, ..Head::default() };
+    check(key(Kind::Head, link(), &[]), head, record("03 L", "01 a80101"));
+}
+
+#[test]
+fn a_declined_link() {
+    check(key(Kind::Memo, link(), &[]), Memo { declines_link: true, ..Memo::default() }, record("01 L", "01 980101"));
+    let switch = Switch { takes_back: true, handed_cut: 2, ..Switch::default() };
+    check(key(Kind::Switch, link(), &[]), switch, record("02 L", "01 0a00 4001 490200000000000000"));
 }
 
 #[test]

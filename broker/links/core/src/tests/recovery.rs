@@ -80,18 +80,26 @@ fn nor_does_one_that_is_purged_before_the_coordinator_has_seen_its_link_checked(
 }
 
 #[test]
-fn nor_does_one_of_a_link_that_has_left_kafka() {
-    let mut world = World::new();
-    (world.is_kafka, world.is_producing) = (true, false);
-    world.create(&terms()).unwrap();
-    world.run(3_000);
-    world.switch(1, Failover).unwrap();
-    world.run(3_000);
-    delete_and_purge(&mut world, 1);
-    let survivor = image(&world, 1);
-    recover(&mut world, 1, survivor);
-    world.run(3_000);
-    assert_eq!(world.describe(1).problems, []);
+fn nor_does_one_that_the_link_has_purged_just_before_the_recovery() {
+    for is_kafka in [false, true] {
+        let (mut world, owner) = (World::new(), usize::from(is_kafka));
+        (world.is_kafka, world.is_producing, world.sites[owner].is_grace_over) = (is_kafka, false, true);
+        world.create(&terms()).unwrap();
+        world.run(3_000);
+        if is_kafka {
+            world.switch(1, Failover).unwrap();
+        }
+        world.refuses_calls = true;
+        world.run(3_000);
+        world.sites[owner].cluster.delete(id(1));
+        world.run_until(3_000, |world| world.sites[owner].cluster.image.topics.get(id(1)).is_none());
+        let survivor = image(&world, owner);
+        recover(&mut world, owner, survivor);
+        world.refuses_calls = false;
+        world.run(9_000);
+        assert_eq!(world.describe(owner).problems, []);
+        assert!(image(&world, 1).topics.get(id(1)).is_none());
+    }
 }
 
 #[test]
@@ -184,12 +192,37 @@ fn a_former_owner_that_has_lost_the_rewinds_of_its_resync_stays_fenced_even_if_i
         }
         recover(&mut world, 0, survivor);
         world.run(12_000);
-        if is_handed {
-            assert!(world.problems(1).contains(&"link-no-owner".to_owned()));
-            world.switch(1, Failover).unwrap();
-            world.run(3_000);
-        }
         assert_eq!((world.states(), world.sites[1].set_aside), ([Some(Fenced), Some(Owning)], 0));
+    }
+}
+
+#[test]
+fn a_cluster_that_loses_a_topic_or_a_partition_before_it_opens_leaves_the_link_to_the_one_that_has_them() {
+    let moments = [(0, Closed, 0), (0, Mirroring, 0), (1, Stopping, 100)];
+    for ((watched, state, after_ms), step) in moments.into_iter().flat_map(|it| (0..12).map(move |step| (it, step))) {
+        let mut world = World::linked(&Terms { max_lag_ms: Some(60_000), ..terms() });
+        let (survivor, owner) = (image(&world, 1), &mut world.sites[0].cluster);
+        if step % 3 == 0 {
+            owner.grow(id(1), 3);
+        } else {
+            owner.create(id(2), "shop.new");
+            owner.apply(Fact::TopicLinked(TopicLinked { topic: id(2), link: Some(owner.link().id) }));
+        }
+        world.run(4_000);
+        world.switch(1, Switchover).unwrap();
+        world.run_until(3_000, |world| world.sites[watched].state() == Some(state));
+        world.sites[1].unwritable = Some(0);
+        world.run(after_ms);
+        (world.sites[1].unwritable, world.crash) = (None, (step > 1).then_some((step % 2, step / 2)));
+        recover(&mut world, 1, survivor);
+        world.run(12_000);
+        world.crash = None;
+        let (owner, case) = (usize::from(world.takes_writes(1)), format!("{state:?}, {step}: {:?}", world.states()));
+        assert!(world.takes_writes(owner) && world.states()[1 - owner] == Some(Mirroring), "{case}");
+        assert!((owner == 0 || state == Closed) && world.sites[0].online() == world.sites[1].online(), "{case}");
+        assert!(!world.has_had_two_writers && world.sites[0].set_aside == 0, "{case}");
+        world.switch(1 - owner, Switchover).unwrap();
+        world.run_until(5_000, |world| world.takes_writes(1 - owner));
     }
 }
 
@@ -523,6 +556,39 @@ fn an_owner_repeats_the_lost_rewind_of_its_resync_only_in_a_log_that_has_missed_
         assert_eq!((world.sites[0].log(orders(0)).end(), world.sites[0].log(orders(1))), (diverged_at, rewound));
         world.crash = None;
         assert!(reported(&mut world, 0, "link-recovered").contains("where the leader has missed it"));
+    }
+}
+
+#[test]
+fn a_failover_keeps_its_cut_if_the_rewinds_of_the_resync_before_it_are_lost() {
+    for (has_missed_rewind, is_offline) in [(false, false), (true, false), (false, true), (true, true)] {
+        let mut world = World::linked(&terms());
+        world.is_disconnected = true;
+        world.switch(1, Failover).unwrap();
+        world.run(3_000);
+        world.is_disconnected = false;
+        world.run(15_000);
+        let (survivor, unrewound) = (image(&world, 0), world.sites[0].log(orders(0)));
+        world.switch(0, Resync).unwrap();
+        world.run(6_000);
+        let diverged_at = world.last_switch(0).outcomes[0].end;
+        world.stalled.insert(orders(1));
+        world.run(1_500);
+        (world.is_disconnected, world.is_producing, world.sites[0].refuses_links) = (true, false, true);
+        world.switch(0, Failover).unwrap();
+        world.sites[0].logs.extend(has_missed_rewind.then_some((orders(0), unrewound)));
+        recover(&mut world, 0, survivor);
+        world.sites[0].refuses_links = false;
+        world.sites[0].offline.extend(is_offline.then_some(orders(0)));
+        world.run(8_000);
+        world.sites[0].offline.clear();
+        world.run(3_000);
+        let (report, logs) = (world.last_switch(0), [0, 1].map(|number| world.sites[0].log(orders(number))));
+        assert!(world.takes_writes(0) && report.is_atomic != has_missed_rewind, "{report:?}");
+        match has_missed_rewind {
+            true => assert_eq!(logs[0].end(), diverged_at),
+            false => assert_eq!(logs[0].committed(), logs[1].committed()),
+        }
     }
 }
 
