@@ -295,7 +295,6 @@ planted::listed! {
         EmptyAnswerJudged,
         RecoveryLostLinkChange,
         RecoveryLostSwitch,
-        LinkTakenBack,
         // From here on, they need a backup. A cut is *read* when the laws restore its records and compare them.
         CutRead,
         /// An exact cut ended inside a transaction.

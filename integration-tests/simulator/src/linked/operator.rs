@@ -86,8 +86,6 @@ pub(super) struct Operator {
     switches_over: Option<(Incident, Millis)>,
     /// When a paused link should go on.
     resumes_at: Millis,
-    /// A recovery of this cluster has lost a rewind.
-    pub(super) has_lost_rewind: [bool; 2],
     /// What each cluster has last said about the link, and when.
     pub(super) described: [Option<(Millis, LinkDescription)>; 2],
 }
@@ -325,23 +323,9 @@ impl Pair {
         }
         let mut partitions = description.topic_status.iter().flat_map(|topic| &topic.partitions);
         let has_diverged = partitions.any(|partition| partition.state() == CopyState::Diverged);
-        if description.problems.iter().any(|problem| problem.kind == "link-no-owner") {
-            self.take_link_back();
-        }
         self.operator.described[side] = Some((self.now, description));
         if has_diverged && self.state(side) == Some(LinkState::Mirroring) {
             self.switch(side, SwitchKind::Resync, false);
-        }
-    }
-
-    /// A cluster that has lost a rewind refuses to complete its switchover. The operator fails over in the last owner.
-    fn take_link_back(&mut self) {
-        let owner = self.laws.owner();
-        let states = [owner, owner.other()].map(|side| self.state(side));
-        if self.operator.has_lost_rewind[owner.other()] && states == [LinkState::Mirroring, LinkState::Fenced].map(Some)
-        {
-            self.laws.failover_asked(owner, None);
-            self.switch(owner, SwitchKind::Failover, false);
         }
     }
 

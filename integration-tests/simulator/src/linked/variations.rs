@@ -174,11 +174,7 @@ impl Pair {
     pub(super) fn lose_switches(&mut self, side: Side) -> Result<(), String> {
         let turn = |pair: &Self| link_in(&pair.worlds[side].quorum.image).map(|link| link.turn);
         let (before, has_backup) = (turn(self), self.worlds.iter().any(|world| world.plan.backup.is_some()));
-        let lost = self.worlds[side].quorum.image.clone();
         if self.worlds[side].faults && !has_backup && self.worlds[side].lose_switches()? {
-            let left = &self.worlds[side].quorum.image.links;
-            self.operator.has_lost_rewind[side] |= linked_partitions(&lost)
-                .any(|(at, _)| left.foreign_log(at).rewinds() < lost.links.foreign_log(at).rewinds());
             let has_lost_switch = turn(self) < before;
             self.laws.tally.sometimes(Sometimes::RecoveryLostLinkChange);
             self.laws.tally.saw_if(has_lost_switch, Sometimes::RecoveryLostSwitch);
