@@ -4,6 +4,9 @@
 //! for, but only briefly if a leader would be of any use. If a better log may still exist then, the leader epoch is marked as unclean, so
 //! that the other replicas keep and report whatever they have to cut.
 
+mod outsiders;
+
+use self::outsiders::Outsiders;
 use super::electorate::Electorate;
 use super::unclean::reported;
 use crate::decide::command::{Now, ReportedEnd};
@@ -46,11 +49,10 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     let witnesses =
         || logs.ends.iter().filter(|(b, end)| *b != member && is_witness(*b) && logs.rank(end) <= logs.rank(&own));
     let has_witness = witnesses().next().is_some();
-    // A broker that is unwell may not have synced what it reports.
-    let is_well = |b: BrokerId| !sessions.standing().unwell.contains_key(&b);
-    let extends = |b: BrokerId, end: &ReportedEnd| !has_witness && is_well(b) && logs.extends(end, &own);
-    let leader = electorate.fittest(old, &logs.longest(extends)).unwrap_or(member);
-    let best = logs.end(leader)?;
+    let outsiders = Outsiders { logs: &logs, sessions, member, own };
+    let extends = |b: BrokerId, end: &ReportedEnd| !has_witness && is_well(sessions, b) && logs.extends(end, &own);
+    let longest = electorate.fittest(old, &logs.longest(extends)).unwrap_or(member);
+    let (leader, best) = outsiders.best_or(longest, &electorate)?;
 
     let is_starting = |b: BrokerId| is_starting(image, sessions, now, b);
     let may_be_better = |b: &BrokerId| match logs.end(*b) {
@@ -78,10 +80,11 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
     let is_awaited = |b: &BrokerId| may_refute(b) && logs.end(*b).is_none() && !logs.is_given_up(*b);
     let agreed_at =
         agreeing().filter_map(|b| sessions.unconfirmed.waits_since(b, at)).min().unwrap_or(since).max(since);
-    for silent in old.electable().filter(|b| is_awaited(b) && !rivals.contains(b)) {
-        missing.push(silent);
-        let limit = if is_starting(silent) { COMPARISON_WAIT_MS } else { COMPARISON_WAIT_MS_MIN };
-        deadline = deadline.max(Some(agreed_at + patience(&silent).min(limit)));
+    let silent = old.electable().filter(|b| is_awaited(b) && !rivals.contains(b));
+    for awaited in silent.chain(outsiders.arriving(now, &best)) {
+        missing.extend(Some(awaited).filter(|b| !missing.contains(b)));
+        let limit = if is_starting(awaited) { COMPARISON_WAIT_MS } else { COMPARISON_WAIT_MS_MIN };
+        deadline = deadline.max(Some(agreed_at + patience(&awaited).min(limit)));
     }
     let mut change = electorate.install(at.partition, old, leader)?;
     let mut wait_ms = deadline.map_or(0, |deadline| deadline.saturating_sub(now.mono));
@@ -94,11 +97,17 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
         || best.last_epoch.is_some_and(|last| !is_across_recovery(LeaderEpoch(last), old.leader_epoch));
     let may_be_refuted = old.electable().any(|b| may_refute(&b) && !(is_current && logs.is_given_up(b)));
     let may_hide_loss = (!has_witness && logs.has_lost_unsynced(sessions, at))
+        || outsiders.may_refute(&best)
         || (topic.name == TRANSACTIONS_TOPIC && logs.may_predate_lost_isr(sessions, &best));
     if leader != member || may_diverge || may_hide_loss || may_be_refuted || !rivals.is_empty() {
         change.recovery = Some(RecoveryState::Recovering);
     }
     Some(Outcome { leader, change, missing, wait_ms })
+}
+
+/// A broker that is unwell may not have synced what it reports.
+fn is_well(sessions: &Sessions, broker: BrokerId) -> bool {
+    !sessions.standing().unwell.contains_key(&broker)
 }
 
 /// Whether a broker is about to become active. One that is stopping reports its logs, too.
@@ -189,8 +198,13 @@ impl Logs<'_> {
     /// its records may never have been committed, and the member's may.
     fn extends(&self, end: &ReportedEnd, member: &ReportedEnd) -> bool {
         let continues = member.log_end == 0 || (end.last_epoch == member.last_epoch && end.log_start < end.log_end);
+        continues && end.log_end > member.log_end && self.may_replace(end, member)
+    }
+
+    /// Whether a log is sound, and brings back nothing that was deleted or given up.
+    fn may_replace(&self, end: &ReportedEnd, member: &ReportedEnd) -> bool {
         let is_current = end.last_epoch >= self.old.unclean_epoch.map(|epoch| epoch.0);
-        continues && is_current && !end.damaged && end.log_end > member.log_end && end.log_start >= member.log_start
+        is_current && !end.damaged && end.log_start >= member.log_start
     }
 
     /// Whether a replica may have lost unsynced records just after the topic had returned to `sync`. A snapshot would hide that.

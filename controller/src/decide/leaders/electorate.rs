@@ -9,6 +9,7 @@ use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
 use protocol::metadata::durability::DurabilityRule;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{LeaderChange, PartitionChange, RecoveryState};
+use protocol::metadata::recovery::epoch_floor;
 use protocol::metadata::survival::Protection;
 use protocol::metadata::topics::{Partition, Topic, changed};
 
@@ -71,7 +72,10 @@ impl<'a> Electorate<'a> {
     fn is_doubted(&self, number: u32, old: &Partition, broker: BrokerId) -> bool {
         let at = TopicPartition { topic: self.topic, partition: number };
         let is_in_sync = old.leader.is_some() && old.isr.contains(&broker);
-        !is_in_sync && old.electable().any(|b| b != broker) && self.unconfirmed.is_some_and(|u| u.contains(broker, at))
+        // A recovery may have lost the promotion of an observer.
+        let was_recovered = epoch_floor(self.image.cluster.incarnation).0 > 0;
+        let has_rival = || old.hosts().any(|b| b != broker && (was_recovered || old.is_electable(b)));
+        !is_in_sync && has_rival() && self.unconfirmed.is_some_and(|u| u.contains(broker, at))
     }
 
     /// The rule that the partition will have once its move has ended.
@@ -185,10 +189,12 @@ impl<'a> Electorate<'a> {
         forecast.elect(number, old, None).map_or_else(|| old.clone(), |change| changed(old, &change))
     }
 
-    /// Gives a leaderless partition the leader that a comparison of logs has chosen.
+    /// Gives a leaderless partition the leader that a comparison of logs has chosen. An observer is promoted for that.
     pub(crate) fn install(&self, number: u32, old: &Partition, leader: BrokerId) -> Option<PartitionChange> {
+        let mut widened = old.clone();
+        widened.promoted.extend(Some(leader).filter(|b| !old.is_electable(*b)));
         let isr = vec![leader];
-        let ruled = self.with_rule_for(old, &isr, leader);
+        let ruled = self.with_rule_for(&widened, &isr, leader);
         self.conclude(number, old, ruled, isr, leader, |b| self.cannot_prove(b))
     }
 

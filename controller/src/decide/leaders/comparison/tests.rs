@@ -272,6 +272,105 @@ fn an_old_disk_waits_for_the_others_after_a_recovery_of_the_controllers_too() {
     assert_eq!(elected(&world, at), Some((2, false)));
 }
 
+fn recover(world: &mut World) {
+    world.image = begin_again(&world.image, next_incarnation(world.image.cluster.incarnation, 7), 3);
+    world.sessions = Sessions::new(timers());
+    world.sessions.takeover(&world.image, world.mono);
+}
+
+fn report(world: &mut World, at: TopicPartition, id: u32, (last_epoch, log_end): (u32, u64)) {
+    let (leader_epoch, last_epoch) = (world.partition(at).leader_epoch, Some(last_epoch));
+    let ends = vec![ReportedEnd { at, leader_epoch, last_epoch, log_end, log_start: 0, damaged: false }];
+    world.run(Command::ReportLogEnds(ReportLogEnds { broker: b(id), epoch: world.epoch(id), ends })).expect("taken");
+}
+
+#[test]
+fn after_a_recovery_a_replica_that_may_have_joined_in_the_lost_changes_wins_with_a_better_log() {
+    for (min_isr, isr) in [("1", &[1][..]), ("2", &[1, 2])] {
+        for (log, expected) in
+            [((0, 100), (1, false)), ((0, 200), (3, true)), ((3, 200), (3, true)), ((3, 90), (3, true))]
+        {
+            let (mut world, at) = after_power_failure(min_isr, isr);
+            recover(&mut world);
+            recover(&mut world);
+            come_back(&mut world, at, 1, 100);
+            come_back(&mut world, at, 2, 100);
+            world.restart(3, 2);
+            world.prove(3, &[at]);
+            report(&mut world, at, 3, log);
+            world.unfence(3);
+            world.pass(200, &[1, 2, 3]);
+            assert_eq!(elected(&world, at), Some(expected), "{isr:?}, {log:?}");
+        }
+    }
+}
+
+#[test]
+fn after_a_recovery_a_later_epoch_does_not_win_if_a_known_leader_came_after_it() {
+    let (mut world, at) = led_by_1("1");
+    world.set_isr(at, &[1, 3]);
+    restart(&mut world, at, 1);
+    let led_by_3 = world.partition(at).leader_epoch.0;
+    world.set_isr(at, &[1, 3]);
+    world.kill(&[3]);
+    assert_eq!(elected(&world, at), Some((1, false)));
+    world.kill(&[1, 2]);
+    recover(&mut world);
+    restart(&mut world, at, 3);
+    report(&mut world, at, 3, (led_by_3, 200));
+    come_back(&mut world, at, 2, 50);
+    come_back(&mut world, at, 1, 100);
+    assert_eq!(elected(&world, at), Some((1, true)));
+}
+
+#[test]
+fn after_a_recovery_the_records_of_an_overruled_rival_do_not_win() {
+    // The first recovery has the epochs from 10,000 on. Failovers beside it would have the next two ranges.
+    for (last_epoch, leader) in [(10_002, 3), (20_002, 1), (30_002, 1)] {
+        let (mut world, at) = after_power_failure("2", &[1, 2]);
+        recover(&mut world);
+        recover(&mut world);
+        restart(&mut world, at, 3);
+        report(&mut world, at, 3, (last_epoch, 200));
+        come_back(&mut world, at, 1, 100);
+        come_back(&mut world, at, 2, 100);
+        assert_eq!(elected(&world, at), Some((leader, true)), "{last_epoch}");
+    }
+}
+
+#[test]
+fn after_a_forced_failover_only_an_outsider_in_the_same_site_wins() {
+    for (third, leader) in [("eu/dc1/r3", 3), ("eu/dc2/r1", 1)] {
+        let (mut world, at) = led_by_1_at(&["eu/dc1/r1", "eu/dc1/r2", third, "eu/dc2/r1"], "2");
+        world.execute(configs(wire::ResourceKind::ResourceTopic, "t", &[("min.insync.dcs", "1")], &[])).expect("set");
+        world.set_isr(at, &[1, 2]);
+        world.kill(&[1, 2, 3, 4]);
+        give_up_dc2(&mut world);
+        world.image.cluster.lossless_since = None;
+        restart(&mut world, at, 3);
+        report(&mut world, at, 3, (2, 200));
+        come_back(&mut world, at, 1, 100);
+        come_back(&mut world, at, 2, 100);
+        assert_eq!(elected(&world, at), Some((leader, true)), "{third}");
+    }
+}
+
+#[test]
+fn after_a_recovery_a_running_observer_is_waited_for_and_leads_if_it_has_more() {
+    for (log_end, expected, promoted) in [(100, (1, false), vec![]), (200, (4, true), vec![b(4)])] {
+        let (mut world, at) = led_by_1_at(&["eu/dc1/r1", "eu/dc1/r2", "eu/dc2/r1", "eu/dc1/r3"], "2");
+        world.execute(configs(wire::ResourceKind::ResourceTopic, "t", &[("observers", "eu/dc1:1")], &[])).expect("set");
+        world.pass(crate::decide::limits::OBSERVER_SIZE_WAIT_MS + 3_000, &[1, 2, 3, 4]);
+        world.kill(&[1, 2, 3, 4]);
+        recover(&mut world);
+        restart(&mut world, at, 4);
+        [1, 2, 3].into_iter().for_each(|id| come_back(&mut world, at, id, 100));
+        assert_eq!(elected(&world, at), None);
+        world.report_end(at, 4, log_end);
+        assert_eq!((elected(&world, at), &world.partition(at).promoted), (Some(expected), &promoted));
+    }
+}
+
 #[test]
 fn a_log_that_wins_only_by_a_later_epoch_leads_in_an_epoch_that_is_marked() {
     let (mut world, at) = after_power_failure("2", &[1, 2, 3]);
@@ -345,7 +444,7 @@ fn after_a_failover_an_observer_stands_in_at_once_for_a_replica_that_has_not_ret
     world.kill(&[1, 3, 4]);
     give_up_dc2(&mut world);
     come_back(&mut world, at, 1, 100);
-    restart(&mut world, at, 4);
+    come_back(&mut world, at, 4, 100);
     world.pass(4_000, &[1, 4]);
     assert_eq!(world.partition(at).promoted, [b(4)]);
 }
