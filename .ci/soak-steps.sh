@@ -5,6 +5,7 @@
 declare -a STEPS=(
   core-sim link-sim backup-sim hard-seeds regressions service-sim torture
   everything network datacentres links backup failover exactly-once access hostile drills silent-drills assertions client-assertions
+  little-memory
   differential systems suites backlog bench traffic balancer console console-scale observe manifests compose install docs planted remove-checks
 )
 # A hunt can take minutes, so each planted bug is a step of its own.
@@ -127,6 +128,7 @@ step() (
     silent-drills) drills "$1" --fault freeze,cut ;;
     # The full rate saturates two slow cores, on which both regions run.
     links) "$CLIENTS/links/run" --program "$SEAWALL" --runs 4 --rate 400 --outcomes-only ;;
+    little-memory) "$CLIENTS/links/run" --program "$SEAWALL" little-memory ;;
     backup) ci_steps backup backup-faults ;;
     # Shows that the benchmark works. Figures of so short a run mean nothing.
     traffic) "$CLIENTS/bench/run" traffic --seawall "$SEAWALL" --kafka "$TARGET/kafka-jars" --turns 1 --seconds 1 --warm-up 3 --json "$TARGET/traffic.json" ;;

@@ -8,6 +8,7 @@ import sys
 import benchmark
 import failover
 import from_kafka
+import little_memory
 import many_groups
 import scale
 import switchover
@@ -25,6 +26,7 @@ EVENTS: dict[str, Event] = {
     "wan": wan.run,
     "benchmark": benchmark.run,
 }
+NEED_ROOT: dict[str, Event] = {"little-memory": little_memory.run}
 
 
 def arguments() -> argparse.Namespace:
@@ -35,12 +37,12 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--patience", type=float, default=90, help="seconds that the applications may pause")
     parser.add_argument("--logs", metavar="FOLDER", help="keep the logs of nodes and applications there")
     parser.add_argument("--debug", action="store_true", help="clients log what they do")
-    return parse(parser, EVENTS, "by default all")
+    return parse(parser, EVENTS | NEED_ROOT, "by default all but little-memory, which needs root")
 
 
 def main() -> int:
     options = arguments()
-    return run_all(EVENTS, options.events or EVENTS, options)
+    return run_all(EVENTS | NEED_ROOT, options.events or EVENTS, options)
 
 
 if __name__ == "__main__":
