@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cluster::{about, broker_request};
 use crate::goal::Goal;
 use crate::limits::{LOAD_RETRY_MS, PROBLEMS_MAX, SURVEY_MS, SURVEY_PARTITIONS_PER_MS, TROUBLE_MS};
-use crate::offsets::{coordinator, is_mirrored, split_into_requests, translated};
+use crate::offsets::{coordinator, split_into_requests, translated};
 use crate::share::source_topics;
 use crate::tally::{Tally, named};
 
@@ -237,8 +237,8 @@ impl Overseer {
         self.tally = Some(Tally::new(&self.image, goal)?);
         let ids = self.image.backup.restoring.iter().map(|(here, source)| (*source, *here)).collect();
         let chosen = goal.groups.iter().filter(|group| self.restore.groups.matches(&group.group));
-        let writable = chosen.filter(|group| !is_mirrored(&self.image, &group.group));
-        self.unsorted = writable.filter_map(|group| translated(group, &ids)).collect();
+        // The groups of a link get theirs in either cluster, since it imports offsets only in its own topics.
+        self.unsorted = chosen.filter_map(|group| translated(group, &ids)).collect();
         Ok(())
     }
 

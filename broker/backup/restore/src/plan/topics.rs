@@ -26,7 +26,6 @@ use super::room;
 use crate::cluster::about;
 use crate::goal::{Extent, Goal};
 use crate::limits::{COMMAND_BYTES_PER_PARTITION, PARTITIONS_PER_COMMAND, RETENTION_WARNING_DIVISOR};
-use crate::offsets::is_mirrored;
 use crate::source;
 
 const RETENTION: &str = "retention.ms";
@@ -219,12 +218,8 @@ fn count_groups(draft: &mut Draft<'_>, found: &Found, goal: &Goal, restore: &Res
     for group in goal.groups.iter().filter(|group| restore.groups.matches(&group.group)) {
         let topics = group.offsets.iter().filter_map(|offset| topic_id(&offset.topic_id).ok());
         let topics: BTreeSet<TopicId> = topics.filter(|id| found.names.contains_key(id)).collect();
-        if !topics.is_empty() && is_mirrored(draft.image, &group.group) {
-            draft.report.warn_of(&group.group, "groups of a link that the other cluster owns get no offsets");
-        } else {
-            report_lowered(draft, found, group);
-            topics.into_iter().for_each(|id| *counts.entry(id).or_default() += 1);
-        }
+        report_lowered(draft, found, group);
+        topics.into_iter().for_each(|id| *counts.entry(id).or_default() += 1);
     }
     counts
 }

@@ -3,9 +3,11 @@
 use archive::Expiry;
 use archive::testing::{block_on, partition};
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::Millis;
+use protocol::ids::{LinkId, Millis};
 use protocol::metadata::backup::RestoreState;
+use protocol::metadata::links::{Link, LinkState, Patterns, Terms};
 use protocol::metadata::names::OFFSETS_TOPIC;
+use protocol::metadata::record::Fact;
 use protocol::metadata::recovery::{begin_again, next_incarnation};
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::admin::v1::change_backup_request::Change;
@@ -105,6 +107,18 @@ fn topics_open_only_when_all_records_and_then_all_offsets_are_there() {
     assert_eq!((group.as_str(), offsets[0].partition, offsets[0].offset), ("billing", 1, 7));
     assert_eq!(offsets[0].topic_id, topic_id_bytes(id(100)));
     assert!(run.overseer.progress(run.now).problems.is_empty());
+}
+
+#[test]
+fn a_group_gets_its_offsets_although_its_link_has_switched_since_the_plan() {
+    let mut run = Overseen::new();
+    let [topics, groups] = ["payments", "billing"].map(|name| Patterns(vec![name.to_owned()]));
+    let (terms, state) = (Terms { topics, groups, ..Terms::default() }, LinkState::Mirroring);
+    let link = Link { id: LinkId(id(7).0), name: "dr".to_owned(), terms, state, turn: 1, step: 1, ..Link::default() };
+    run.world.site.0.lock().apply(Fact::LinkSet(link));
+    assert!(run.world.fill());
+    run.run(4_000);
+    assert_eq!((run.is_ended, run.committed.len()), (true, 1));
 }
 
 #[test]
