@@ -86,6 +86,8 @@ pub struct Cutter {
     /// The coordinators that have carried out the step under way.
     coordinated: Epochs,
     held: Epochs,
+    /// The newest image from which a broker has reported ties.
+    ties_batch_no: u64,
     /// In the order of their partitions, once a step has ended.
     ends: BTreeMap<TopicId, Vec<PartitionEnd>>,
     /// The numbers of the images from which brokers have answered the step under way.
@@ -145,6 +147,7 @@ impl Cutter {
             waiting_for: BTreeSet::new(),
             coordinated: Epochs::new(),
             held: Epochs::new(),
+            ties_batch_no: 0,
             ends: BTreeMap::new(),
             answered_from: BTreeMap::new(),
             readings: Vec::new(),
@@ -325,6 +328,7 @@ impl Cutter {
             let more = response.ties.unwrap_or_default();
             ties.span_ms = ties.span_ms.min(more.span_ms);
             ties.sets.extend(more.sets);
+            self.ties_batch_no = self.ties_batch_no.max(response.batch_no);
         }
         for TopicEnds { topic_id: id, partitions } in response.topics {
             let topic = topic_id(&id).map_err(|error| CutError::Failed { broker, step: self.step, error })?;
@@ -393,7 +397,7 @@ impl Cutter {
         let mut cut = std::mem::take(&mut self.cut);
         // A coordinator may have reported its ties after it had lost some.
         if let Some(ties) = &mut cut.ties
-            && cut.ties_history != ties_history(image)
+            && (cut.ties_history != ties_history(image) || self.ties_batch_no > image.batch_no.0)
         {
             ties.span_ms = 0;
         }

@@ -335,6 +335,17 @@ fn a_cut_during_which_ties_may_have_been_lost_claims_none_and_counts_as_one_from
 }
 
 #[test]
+fn ties_from_newer_metadata_do_not_count_even_if_that_broker_reports_no_ends() {
+    let (image, partial) = (cluster(), Scope { may_be_partial: true, ..scope() });
+    let (_, cut) = take_with(partial, (&image, &image), 1, |step, to, response| match (step, to) {
+        (Step::Ends, 1) => Err(ApiError::new(ErrorCode::Timeout, "no answer")),
+        (_, 1) => Ok(CutResponse { batch_no: 100, ties: Some(Ties { span_ms: 500, ..Ties::default() }), ..response }),
+        _ => Ok(response),
+    });
+    assert_eq!(cut.unwrap().ties.unwrap().span_ms, 0);
+}
+
+#[test]
 fn a_cut_without_a_transaction_coordinator_says_whether_that_is_all_it_lacks() {
     let mut image = new_cluster();
     create(&mut image, 51, TRANSACTIONS_TOPIC, &[1, 3]);
