@@ -12,7 +12,7 @@ use crate::ids::Ids;
 use crate::interests::Interests;
 use crate::limits::{EXPIRY_STEP, GROUPS_MAX, STATE_BYTES_MAX};
 use crate::links::{changes_group, is_frozen};
-use crate::pending::{Marker, PendingOffsets, Transactions};
+use crate::pending::{Marker, OUTDATED_CONNECTION, PendingOffsets, Transactions};
 use crate::requests::{Client, Effect, Now, Record, Request, RequestId, Response};
 use crate::settings::Settings;
 use crate::step::Step;
@@ -171,11 +171,14 @@ impl Coordinator {
             // Clients look for their coordinator again, which leads them to the owner.
             return vec![Effect::ReplyNow(id, answer::refuse(request, KafkaError::NotCoordinator))];
         }
-        if let Request::CommitInTransaction(request, confirmation) = &request {
-            let (producer, epoch) = (request.producer_id, request.producer_epoch);
+        if let Request::CommitInTransaction(commit, confirmation) = &request {
+            let (producer, epoch) = (commit.producer_id, commit.producer_epoch);
             let is_open = self.groups.get(&name).is_some_and(|group| group.is_in_transaction(producer, epoch));
             if let Some(needed) = self.transactions.needs(producer, *confirmation).filter(|_| !is_open) {
                 return vec![Effect::ReplyNow(id, Response::CommitInTransaction(Err(needed)))];
+            }
+            if client.connection.is_some_and(|on| !self.transactions.admit(producer, epoch, on)) {
+                return vec![Effect::ReplyNow(id, answer::refuse(request, OUTDATED_CONNECTION))];
             }
             self.transactions.opened(producer, &name);
         }

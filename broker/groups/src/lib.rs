@@ -35,7 +35,7 @@ pub use backup::Changes;
 pub use change::ReplayError;
 pub use coordinator::Coordinator;
 pub use links::{Committed, GroupOffsets, GroupState, Import, LinkRefusal, LinkRequest, LinkResponse, changes_group};
-pub use pending::{Confirmation, Marker, PendingOffsets};
+pub use pending::{Confirmation, Marker, OUTDATED_CONNECTION, PendingOffsets};
 pub use requests::{Client, Effect, Now, Progress, Record, Request, RequestId, Response};
 pub use settings::{Settings, Timing};
 pub use topics::{Topic, Topics, Viewer};

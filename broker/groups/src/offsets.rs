@@ -422,7 +422,7 @@ impl Group {
         if step.is_full && !has(self.pending.get(&of)) {
             return Err(KafkaError::InvalidCommitOffsetSize);
         }
-        self.write(step, Change::Pending(of, partition, Some(value)));
+        self.add_pending(step, of, partition, value);
         Ok(())
     }
 

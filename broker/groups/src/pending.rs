@@ -7,6 +7,8 @@
 //!
 //! Under `transaction.version` 1 the confirmation and the marker have the transaction's number, and the offsets are stored under it. So they
 //! never join those of another transaction, whatever either log has lost.
+//!
+//! A request that its client has given up may still arrive, and would replace newer offsets. It is recognised by its older connection.
 
 use crate::change::Change;
 use crate::group::Group;
@@ -15,8 +17,13 @@ use crate::step::Step;
 use crate::topics::Topic;
 use kafka::error::KafkaError;
 use kafka::messages::*;
+use protocol::ids::{ConnectionId, Millis};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use uuid::Uuid;
+
+/// The error for offsets that may be delayed ones. Close their connection then, so that a client which still waits retries on a new one.
+pub const OUTDATED_CONNECTION: KafkaError = KafkaError::CoordinatorNotAvailable;
 
 /// Ends a producer's transaction in one partition of `__consumer_offsets`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -119,12 +126,30 @@ pub(crate) struct Transactions {
     last: BTreeMap<i64, LastMarker>,
     /// The newest marker of those that are no longer in `last`.
     forgotten: u64,
+    /// Each producer's highest epoch, and when the newest connection was accepted on which it has sent offsets in that epoch.
+    connections: BTreeMap<i64, (i16, Millis)>,
 }
 
 impl Transactions {
     /// `coordinator`: a random number.
     pub(crate) fn new(coordinator: u64) -> Self {
-        Self { coordinator, open: BTreeMap::new(), markers: 0, last: BTreeMap::new(), forgotten: 0 }
+        Self {
+            coordinator,
+            open: BTreeMap::new(),
+            markers: 0,
+            last: BTreeMap::new(),
+            forgotten: 0,
+            connections: BTreeMap::new(),
+        }
+    }
+
+    /// Notes the connection on which a producer sends offsets. Returns false if it has sent some on a newer one.
+    pub(crate) fn admit(&mut self, producer: i64, epoch: i16, connection: ConnectionId) -> bool {
+        let used = (epoch, connection.accepted_at);
+        let newest = self.connections.entry(producer).or_insert(used);
+        *newest = used.max(*newest);
+        // An older epoch is fenced, and must not be told to retry.
+        used == *newest || epoch < newest.0
     }
 
     /// Returns `None` if `confirmation` allows the producer's transaction to start committing offsets. Otherwise
@@ -174,6 +199,7 @@ impl Transactions {
         let (_, middle, _) = numbers.select_nth_unstable(MARKERS_MAX / 2);
         self.forgotten = *middle;
         self.last.retain(|_, last| last.number > self.forgotten);
+        self.connections.retain(|producer, _| self.last.contains_key(producer) || self.open.contains_key(producer));
     }
 }
 
@@ -241,7 +267,7 @@ impl Group {
     /// Discards the partition's pending offsets when its offset is committed or deleted outside a transaction. The
     /// pending offsets are older, and must not override that later.
     pub(crate) fn supersede(&mut self, step: &mut Step<'_>, topic: &str, partition: i32) {
-        let older = self.pending.iter().filter(|(of, offsets)| of.topic == topic && offsets.contains_key(&partition));
+        let older = step.topics.by_name(topic).into_iter().flat_map(|topic| self.pending_for(topic.id, partition));
         for of in older.map(|(of, _)| of.clone()).collect::<Vec<_>>() {
             self.write(step, Change::Pending(of, partition, None));
         }
@@ -259,19 +285,44 @@ impl Group {
         newest.into_iter().map(listed).collect()
     }
 
-    /// Ends a transaction whose marker is lost. Where another one has got further meanwhile, its offset stays.
+    /// The transactions with a pending offset for a partition, each with the timestamp of that.
+    fn pending_for(&self, topic: Uuid, partition: i32) -> impl Iterator<Item = (&Pending, i64)> {
+        self.pending.iter().filter_map(move |(of, offsets)| {
+            offsets.get(&partition).filter(|value| value.topic_id == topic).map(|value| (of, value.commit_timestamp))
+        })
+    }
+
+    /// Stores a pending offset. The timestamps of a partition's pending offsets show their order, whatever the coordinators' clocks do.
+    pub(crate) fn add_pending(
+        &mut self,
+        step: &mut Step<'_>,
+        of: Pending,
+        partition: i32,
+        mut value: OffsetCommitValue,
+    ) {
+        let others = self.pending_for(value.topic_id, partition).filter(|(other, _)| **other != of);
+        value.commit_timestamp = others.map(|(_, sent)| sent.saturating_add(1)).fold(value.commit_timestamp, i64::max);
+        self.write(step, Change::Pending(of, partition, Some(value)));
+    }
+
+    /// Lets a pending offset count, and discards those that were sent before it. Their markers may still come, and must not set the group back.
+    fn commit_pending(&mut self, step: &mut Step<'_>, topic: &str, partition: i32, value: OffsetCommitValue) {
+        let older = self.pending_for(value.topic_id, partition).filter(|(_, sent)| *sent < value.commit_timestamp);
+        for of in older.map(|(of, _)| of.clone()).collect::<Vec<_>>() {
+            self.write(step, Change::Pending(of, partition, None));
+        }
+        self.place(step, topic, partition, value);
+    }
+
+    /// Ends a transaction whose marker is lost.
     pub(crate) fn end_pending(&mut self, step: &mut Step<'_>, pending: &PendingOffsets, commit: bool) {
         let ended = self
             .pending_of(pending.producer)
             .filter(|(of, _)| (of.epoch, of.number) == (pending.epoch, pending.number));
         for (of, offsets) in ended.map(|(of, offsets)| (of.clone(), offsets.clone())).collect::<Vec<_>>() {
             for (partition, value) in offsets {
-                let known = step.topics.by_id(value.topic_id).and_then(|topic| self.offset_of(topic, partition));
-                let is_overtaken = known.is_some_and(|known| {
-                    known.commit_timestamp > value.commit_timestamp && known.offset > value.offset
-                });
-                if commit && !is_overtaken {
-                    self.place(step, &of.topic, partition, value);
+                if commit {
+                    self.commit_pending(step, &of.topic, partition, value);
                 }
                 self.write(step, Change::Pending(of.clone(), partition, None));
                 step.may_split();
@@ -285,18 +336,13 @@ impl Group {
         let ended = ended.flat_map(|(of, offsets)| offsets.iter().map(move |(at, value)| (of, *at, value)));
         let ended = ended.map(|(of, partition, value)| (of.clone(), partition, value.clone())).collect::<Vec<_>>();
         let own_epoch = marker.epoch.saturating_sub(marker.bumps_epoch.into());
-        let committed = ended.iter().filter(|(of, ..)| marker.commit && of.epoch == own_epoch);
-        let replaced: BTreeSet<_> = committed.map(|(_, partition, value)| (value.topic_id, *partition)).collect();
         for (of, partition, value) in ended {
             // Offsets of an earlier epoch have lost their own marker. They wait for its replacement, unless these make them obsolete.
-            if of.epoch < own_epoch
-                && step.settings.replaces_markers
-                && !replaced.contains(&(value.topic_id, partition))
-            {
+            if of.epoch < own_epoch && step.settings.replaces_markers {
                 continue;
             }
             if marker.commit && of.epoch == marker.epoch.saturating_sub(marker.bumps_epoch.into()) {
-                self.place(step, &of.topic, partition, value);
+                self.commit_pending(step, &of.topic, partition, value);
             }
             self.write(step, Change::Pending(of, partition, None));
             step.may_split();

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kafka::frame::{self, Request, RequestHeader};
 use kafka::messages::{
     ApiVersionsRequest, EndTxnRequest, FetchRequest, FetchResponse, FindCoordinatorRequest, MetadataRequest,
-    ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+    ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest, TxnOffsetCommitRequest,
 };
 use parking_lot::Mutex;
 use protocol::ids::Millis;
@@ -97,7 +97,8 @@ impl Client {
     /// Builds the caller for a request. Fails if the request needs a login that the client lacks or that has ended.
     fn enter(&self, row: &Row) -> Result<Caller, Closed> {
         let session = self.login.enter(row)?.unwrap_or_else(|| Arc::clone(&self.caller.session));
-        let reconnect = (row.key == EndTxnRequest::KEY).then(|| self.reconnect.clone());
+        let reconnect =
+            [EndTxnRequest::KEY, TxnOffsetCommitRequest::KEY].contains(&row.key).then(|| self.reconnect.clone());
         let caller = Caller { session, method: row.method, reconnect, ..self.caller.clone() };
         caller.check_session(&self.service.context.images.load())?;
         Ok(caller)

@@ -37,7 +37,7 @@ pub struct Caller {
     pub is_encrypted: bool,
     /// Only Kafka's listener names it.
     pub connection: Option<ConnectionId>,
-    /// Ends that connection between two requests. Only EndTxn has it, because each clone takes a lock.
+    /// Ends that connection between two requests. Only EndTxn and TxnOffsetCommit have it, because each clone takes a lock.
     pub reconnect: Option<CancellationToken>,
     /// The listener that took the connection.
     pub listener: Listener,

@@ -212,6 +212,7 @@ pub(crate) struct World {
     pub(crate) user: &'static str,
     /// From where.
     pub(crate) address: Option<IpAddr>,
+    pub(crate) connection: Option<protocol::ids::ConnectionId>,
     requests: u64,
     answers: BTreeMap<RequestId, Response>,
 }
@@ -232,6 +233,7 @@ impl World {
             ms: 0,
             user: "app",
             address: None,
+            connection: None,
             requests: 0,
             answers: BTreeMap::new(),
         };
@@ -262,7 +264,8 @@ impl World {
         self.requests += 1;
         let id = RequestId(self.requests);
         let viewer = Viewer { principal: Principal::user(self.user), address: self.address };
-        let client = Client { id: "app".to_owned(), host: "/10.0.0.1".to_owned(), viewer, connection: None, version };
+        let client =
+            Client { id: "app".to_owned(), host: "/10.0.0.1".to_owned(), viewer, connection: self.connection, version };
         let effects = self.coordinator.handle(id, &client, request, &self.topics, self.now());
         self.carry_out(effects);
         id

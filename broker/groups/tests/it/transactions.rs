@@ -1,9 +1,10 @@
 //! Offsets that are committed by a transaction.
 
 use crate::support::*;
-use groups::{Client, Confirmation, Effect, Marker, Request, RequestId};
+use groups::{Client, Confirmation, Effect, Marker, OUTDATED_CONNECTION, Request, RequestId};
 use kafka::error::KafkaError;
 use kafka::messages::*;
+use protocol::ids::ConnectionId;
 
 const UNSTABLE: i16 = 88;
 
@@ -90,6 +91,22 @@ fn a_transaction_that_may_have_ended_needs_a_new_confirmation() {
     let needed = world.send_offsets(request(0, 7), None).expect_err("it has ended");
     world.fail_over();
     assert!(world.send_offsets(request(0, 7), Some(needed)).is_err(), "the next coordinator knows no markers");
+}
+
+#[test]
+fn delayed_offsets_of_an_aborted_transaction_do_not_count_with_the_next() {
+    let mut world = World::new();
+    let [abandoned, current] = [1, 2].map(|accepted_at| Some(ConnectionId { accepted_at, port: 1 }));
+    world.connection = current;
+    world.transact(0, 20);
+    assert_eq!(world.end(marker(0, 1, false)), KafkaError::None);
+    world.transact(0, 10);
+    world.connection = abandoned;
+    let delayed = world.send_offsets(request(0, 20), None);
+    assert_eq!(world.end(marker(0, 1, true)), KafkaError::None);
+    assert_eq!((world.committed(0).committed_offset, delayed), (10, Ok(OUTDATED_CONNECTION.code())));
+    // The next process with this transactional id may have connected earlier.
+    world.transact(1, 30);
 }
 
 #[test]
@@ -261,29 +278,50 @@ fn offsets_whose_marker_is_lost_end_without_it_and_never_in_place_of_later_ones(
 fn offsets_whose_marker_is_lost_do_not_set_a_group_back() {
     let mut world = World::new();
     world.transact(0, 10);
-    world.pass(1);
+    let lost = world.only_pending();
     let later = TxnOffsetCommitRequest { producer_id: 8, ..request(0, 20) };
     let needed = world.send_offsets(later.clone(), None).err();
     assert_eq!(world.send_offsets(later, needed), Ok(0));
     world.end(Marker { producer: 8, ..marker(0, 1, true) });
-    let lost = world.only_pending();
-    assert!(world.ask::<bool>(0, Request::EndPending(lost, true)));
+    assert!(!world.ask::<bool>(0, Request::EndPending(lost, true)));
     assert_eq!(world.committed(0).committed_offset, 20);
+}
+
+/// As with a pool of producers: a commit is answered before its markers are written.
+#[test]
+fn the_last_offset_that_was_sent_and_committed_counts_whichever_marker_comes_first() {
+    for order in [[7, 8], [8, 7]] {
+        for (second, is_committed, expected) in [(20, true, 20), (5, true, 5), (20, false, 10)] {
+            let mut world = World::new();
+            world.transact(0, 10);
+            let later = TxnOffsetCommitRequest { producer_id: 8, ..request(0, second) };
+            let needed = world.send_offsets(later.clone(), None).err();
+            assert_eq!(world.send_offsets(later, needed), Ok(0));
+            for producer in order {
+                world.fail_over();
+                assert_eq!(
+                    world.end(Marker { producer, ..marker(0, 1, producer == 7 || is_committed) }),
+                    KafkaError::None
+                );
+            }
+            assert_eq!(world.committed(0).committed_offset, expected, "{order:?}");
+        }
+    }
 }
 
 #[test]
 fn a_marker_of_version_1_ends_only_the_offsets_with_its_number() {
-    for (ended, left, expected) in [(1, 2, 10), (2, 1, 20)] {
+    for (ended, is_committed, left, expected) in [(1, true, 2, 10), (1, false, 2, 20), (2, false, 1, 10)] {
         let mut world = World::new();
         for (number, offset) in [(1, 10), (2, 20)] {
             let needed = world.send_offsets(request(0, offset), None).expect_err("it may be another transaction");
             assert_eq!(world.send_offsets(request(0, offset), Some(needed.with_number(Some(number)))), Ok(0));
             world.fail_over();
         }
-        world.end(Marker { number: Some(ended), ..marker(0, 1, true) });
+        world.end(Marker { number: Some(ended), ..marker(0, 1, is_committed) });
         let lost = world.only_pending();
         assert_eq!(lost.number, Some(left));
-        assert!(world.ask::<bool>(0, Request::EndPending(lost, false)));
+        assert!(world.ask::<bool>(0, Request::EndPending(lost, !is_committed)));
         assert_eq!((world.committed(0).error_code, world.unstable()), (0, expected));
     }
 }

@@ -1,5 +1,6 @@
 //! TxnOffsetCommit: a group's offsets that take effect when the transaction commits.
 
+use groups::OUTDATED_CONNECTION;
 use kafka::error::KafkaError;
 use kafka::messages::*;
 
@@ -16,6 +17,12 @@ pub(crate) async fn commit(
     }
     let (groups, transactions) = (&service.groups, &service.transactions);
     let committed = transaction_offsets::commit(groups, transactions, &asked.caller, asked.version, &request).await;
+    let mut results = committed.iter().flat_map(|answer| &answer.topics).flat_map(|topic| &topic.partitions);
+    if results.any(|result| result.error_code == OUTDATED_CONNECTION.code())
+        && let Some(reconnect) = &asked.caller.reconnect
+    {
+        reconnect.cancel();
+    }
     committed.unwrap_or_else(|error| refused(&request, service.coordinator_error(error)))
 }
 
