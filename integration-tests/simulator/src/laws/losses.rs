@@ -149,10 +149,11 @@ impl Laws {
         let topic = self.commits.image().and_then(|image| image.topics.get(at.topic)).filter(|it| it.is_internal());
         if let Some(topic) = topic.filter(|_| offset < end) {
             self.tally.sometimes(Sometimes::CoordinatorLostRecords);
-            self.transactions.forget_offsets();
-            match topic.name == OFFSETS_TOPIC {
-                true => self.groups.forget(),
-                false => self.transactions.coordinators_went_back = true,
+            if topic.name == OFFSETS_TOPIC {
+                self.transactions.forget_offsets(at.partition);
+                self.groups.forget();
+            } else {
+                self.transactions.outcomes_lost();
             }
         }
     }

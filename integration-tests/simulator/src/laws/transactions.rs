@@ -25,6 +25,10 @@ struct Fate {
     /// Since when somebody outside of the cluster can know that it is committed.
     committed_at: Option<Millis>,
     has_offset: bool,
+    /// The partition of `__consumer_offsets` that it has sent offsets to, and its producer's id and epoch then.
+    offsets_sent: Option<(u32, (i64, i16))>,
+    /// `__transaction_state` has lost records since its offsets were taken.
+    may_be_forgotten: bool,
     /// The group for whose member it consumes, and the offset from which it does.
     input: Option<(usize, i64)>,
     /// The topic of its second offset.
@@ -89,8 +93,8 @@ pub(crate) struct Transactions {
     tenures_before_loss: u64,
     /// The committed transaction that has consumed each input.
     consumed: BTreeMap<(usize, i64), TransactionName>,
-    /// An internal topic has lost records, so offsets and generations may come again.
-    inputs_may_repeat: bool,
+    /// The partitions of `__consumer_offsets` that have lost records, so that offsets and generations may come again.
+    inputs_may_repeat_in: BTreeSet<u32>,
 }
 
 impl Committed {
@@ -225,7 +229,8 @@ impl Transactions {
         if commit {
             fate.committed_at.get_or_insert(now);
         }
-        if let Some(input) = fate.input.filter(|_| commit && !self.inputs_may_repeat && !self.are_excused) {
+        let may_repeat = fate.offsets_sent.is_some_and(|(partition, _)| self.inputs_may_repeat_in.contains(&partition));
+        if let Some(input) = fate.input.filter(|_| commit && !may_repeat && !self.are_excused) {
             let first = *self.consumed.entry(input).or_insert(name);
             let what = || format!("{first:?} and {name:?} have both consumed offset {} of group {}", input.1, input.0);
             holds(Law::TransactionsAreWhole, first == name, what)?;
@@ -435,10 +440,34 @@ impl Transactions {
         self.stable.retain(|(_, there), _| *there != at);
     }
 
-    /// Coordinators have lost records, so groups may lack the offsets that transactions have sent so far.
-    pub(super) fn forget_offsets(&mut self) {
-        self.inputs_may_repeat = true;
-        self.all.values_mut().for_each(|fate| (fate.has_offset, fate.second_topic) = (false, None));
+    pub(crate) fn offsets_sent(&mut self, name: TransactionName, partition: u32, producer: (i64, i16)) {
+        self.all.entry(name).or_default().offsets_sent = Some((partition, producer));
+    }
+
+    /// This partition of `__consumer_offsets` has lost records, so its groups may lack the offsets that were sent so far.
+    pub(super) fn forget_offsets(&mut self, partition: u32) {
+        self.inputs_may_repeat_in.insert(partition);
+        for fate in self.all.values_mut().filter(|fate| fate.offsets_sent.is_some_and(|(to, _)| to == partition)) {
+            (fate.has_offset, fate.second_topic) = (false, None);
+        }
+    }
+
+    /// `__transaction_state` has lost committed records.
+    pub(super) fn outcomes_lost(&mut self) {
+        self.coordinators_went_back = true;
+        self.all.values_mut().for_each(|fate| fate.may_be_forgotten = fate.has_offset);
+    }
+
+    /// A broker reports that it discards the pending offsets of this producer epoch. That is an excuse only if outcomes were lost.
+    pub(crate) fn offsets_discarded(&mut self, producer: (i64, i16)) {
+        let is_named = |fate: &Fate| fate.offsets_sent.is_some_and(|(_, by)| by == producer);
+        for fate in self.all.values_mut().filter(|fate| self.coordinators_went_back && is_named(fate)) {
+            fate.input = None;
+            if fate.may_be_forgotten {
+                (fate.has_offset, fate.second_topic) = (false, None);
+            }
+        }
+        self.consumed.retain(|_, name| self.all[&*name].input.is_some());
     }
 
     /// Whether transactions have to end in this partition, with their own outcomes.
@@ -497,5 +526,24 @@ mod tests {
         assert_eq!([run(1, -1, false), run(2, -1, true), run(3, 2, true)], [Ok(()), Ok(()), Ok(())]);
         assert!(run(4, 2, true).is_err_and(|error| error.contains("both consumed")));
         assert!(run(5, 1, false).is_err_and(|error| error.contains("its offset counts")));
+    }
+
+    #[test]
+    fn a_committed_offset_is_lost_only_with_its_own_partition_or_by_a_reported_discard_after_a_loss() {
+        for (forked, loses_outcomes, reported, is_excused) in
+            [(0, false, 8, true), (1, true, 7, true), (1, true, 8, false), (1, false, 7, false)]
+        {
+            let (mut laws, transaction) = (Transactions::default(), TransactionName { number: 1, id: 0, worker: 1 });
+            laws.offsets_sent(transaction, 0, (7, 0));
+            assert_eq!(laws.observe(0, &Told::TransactionOffset { transaction }), Ok(()));
+            assert_eq!(laws.observe(0, &Told::TransactionEnds { transaction, commit: true }), Ok(()));
+            assert_eq!(laws.observe(0, &Told::TransactionEnded { transaction, commit: true }), Ok(()));
+            laws.forget_offsets(forked);
+            if loses_outcomes {
+                laws.outcomes_lost();
+            }
+            laws.offsets_discarded((reported, 0));
+            assert_eq!(laws.position(2, 0, -1, 1).is_ok(), is_excused);
+        }
     }
 }

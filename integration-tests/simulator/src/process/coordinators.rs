@@ -88,6 +88,8 @@ pub(super) trait Coordinator: Decider {
     /// Begins a job. Returns what has come of it at once.
     fn begin_job(process: &mut Process, whose: Whose, job: Self::Job, now: Millis) -> Option<Self::Done>;
     fn end_jobs(jobs: &mut Self::Jobs);
+    /// Tells the laws what a job reports to operators.
+    fn observe_job(_: &Self::Job, _: &mut Laws) {}
     /// What is in the log before the first coordinator reads it.
     fn first_batch() -> Option<Bytes>;
 }
@@ -160,6 +162,14 @@ impl Coordinator for transactions::Coordinator {
 
     fn end_jobs(jobs: &mut MarkerJobs) {
         jobs.end();
+    }
+
+    fn observe_job(job: &TransactionJob, laws: &mut Laws) {
+        if let TransactionJob::Report(doubt) = job
+            && doubt.cause == transactions::Cause::OffsetsDiscarded
+        {
+            laws.transactions.offsets_discarded(doubt.producer());
+        }
     }
 
     fn first_batch() -> Option<Bytes> {
@@ -343,6 +353,7 @@ impl Process {
                 self.delete(asker, at, Some(offset), patience, now, laws)
             }
             Effect::Do(job) => {
+                D::observe_job(&job, laws);
                 let (time, done) = (self.coordinators_time(now), D::begin_job(self, whose, job, now));
                 if let Some((hosted, done)) = self.hosted::<D>(at, number).zip(done) {
                     hosted.core.done(done, time);

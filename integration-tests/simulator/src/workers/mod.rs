@@ -208,6 +208,10 @@ impl World {
                 ToBroker::Ask { op: call, at, ask }
             }
             Says::Group(version, mut request) => {
+                if let groups::Request::CommitInTransaction(commit, _) = &request {
+                    let producer = (commit.producer_id, commit.producer_epoch);
+                    self.laws.transactions.offsets_sent(name, offsets.unsigned_abs(), producer);
+                }
                 if group == id {
                     self.add_second_offset(call, &mut request);
                 }

@@ -101,6 +101,9 @@ impl Process {
                 }
                 Unmarked::Offsets(..) if ruling == Ruling::Open => {}
                 Unmarked::Offsets(at, pending) => {
+                    if ruling == Ruling::Unknown {
+                        laws.transactions.offsets_discarded((pending.producer, pending.epoch));
+                    }
                     let (caller, request) =
                         (self.inquirer(now), groups::Request::EndPending(pending, ruling == Ruling::Commit));
                     self.ask_partition::<groups::Coordinator>(caller, at, &own_client(), request, now);
