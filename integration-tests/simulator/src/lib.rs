@@ -54,6 +54,7 @@ mod trace;
 mod traffic;
 mod twists;
 mod upgrades;
+mod verdicts;
 mod vitals;
 mod watch;
 mod wire;

@@ -12,10 +12,11 @@ use super::twists::Twist;
 use super::wire::Event;
 use super::world::World;
 use protocol::ids::{BrokerId, Millis};
+use protocol::locality::DataCentre;
 use protocol::metadata::failover::{Sites, fail_over, record_lossless};
 
 /// How long the operator takes to declare a data centre lost. What was sent before the outage has arrived by then.
-const FAILOVER_AFTER_MS: Millis = 4_000;
+pub(super) const FAILOVER_AFTER_MS: Millis = 4_000;
 
 /// For how long a TCP connection still delivers in one direction when the other is blocked, before it runs out of acknowledgements.
 const WINDOW_LASTS_MS: Millis = 1_000;
@@ -37,6 +38,10 @@ pub(super) struct Outage {
 /// The name of a data centre in localities and configs.
 pub(super) fn area(dc: u32) -> String {
     format!("{}/dc{dc}", if dc < OTHER_REGION { "r" } else { "s" })
+}
+
+pub(super) fn data_centre(dc: u32) -> DataCentre {
+    area(dc).parse().expect("an area of two parts names a data centre")
 }
 
 impl World {
@@ -172,14 +177,14 @@ impl World {
         self.fail_over(dc, until)
     }
 
-    /// `seawall dc failover`. Every committed batch needed a controller of each half, so the survivors have them all.
+    /// `seawall dc failover`.
     fn fail_over(&mut self, dc: u32, until: Millis) -> Result<(), String> {
+        self.judge_failover(dc)?;
         let (here, there): (Vec<Site>, Vec<Site>) = self.net.sites().partition(|site| self.net.dc(*site) == dc);
         // The halves no longer talk to each other, even in a direction that was open.
         self.block_routes(Fault::SiteIsolated, &there, &here, until);
-        let named = |dc: u32| area(dc).parse().expect("an area of two parts names a data centre");
         let kept = self.plan.controllers.iter().copied().find(|other| *other != dc).unwrap_or(dc);
-        let (sites, survivor) = (Sites { lost: named(dc), kept: named(kept) }, &self.quorum.image);
+        let (sites, survivor) = (Sites { lost: data_centre(dc), kept: data_centre(kept) }, &self.quorum.image);
         let (voters, at_ms) =
             (u16::try_from(self.quorum.members.len()).unwrap_or(0), u64::try_from(wall(self.now)).unwrap_or(0));
         let mut first = fail_over(survivor, self.rng.number(), voters, &sites, at_ms);

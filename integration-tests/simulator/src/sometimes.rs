@@ -101,6 +101,8 @@ planted::listed! {
         SiteLost,
         SiteLostBySplit,
         SiteFailedOver,
+        /// A failover had to wait for the only surviving controller with all batches.
+        FailoverAwaitedNewestLog,
         SiteReturned,
         RuleDegraded,
         AckedWhileDegraded,
@@ -128,8 +130,10 @@ planted::listed! {
         InquiryFoundOutcome,
         /// A log was patched in place.
         DamageMended,
-        /// The table of a compacted log was checked just after a compaction.
+        /// The table of a compacted log was checked just after a compaction, a copy or a start.
         TableCheckedInRun,
+        /// That replica had not reached the end of the committed records.
+        TableCheckedWhileBehind,
         HopelessRunHealed,
         HugeBatchAcknowledged,
         StruckInTurn,
@@ -153,6 +157,8 @@ planted::listed! {
         ApplicationSplitOff,
         /// A partition went on without records that it had acknowledged.
         HistoryForked,
+        /// A replica joined the ISR after records may have been lost, and before a new one was committed.
+        MemberCheckedAfterFork,
         LostRecordsFoundAside,
         CoordinatorLostRecords,
         RecoveryLostPartition,
@@ -295,6 +301,7 @@ planted::listed! {
         EmptyAnswerJudged,
         RecoveryLostLinkChange,
         RecoveryLostSwitch,
+        LinkTakenBack,
         // From here on, they need a backup. A cut is *read* when the laws restore its records and compare them.
         CutRead,
         /// An exact cut ended inside a transaction.
@@ -373,6 +380,8 @@ planted::listed! {
         DamagedObjectFound,
         /// Health said "healthy", and a complete cut had what was committed before the backup's RPO.
         BackupRpoFoundTrue,
+        /// That included records from before a switch, or before an unclean election at the owner.
+        BackupRpoCoveredSurvivors,
         /// A cut that was taken while the store was away has reached it.
         QueuedCutWritten,
         /// An unclean election gave up committed records that the backup had.
@@ -388,9 +397,11 @@ planted::listed! {
         DamagedObjectRead,
         ObjectMended,
         MapRead,
+        MapSectionSkipped,
         /// A new archivist had a log compared with what was uploaded since an anchor.
         ComparedSinceAnchor,
         RecoveryLostAnchor,
+        AnchorForgotten,
         LateCloneHalted,
         StoreClockPassedPin,
         PipelineReplaced,
