@@ -112,8 +112,9 @@ impl BalancerMoves {
             tally.sometimes(Sometimes::BalancerMoved);
             let from = old.before_move();
             let (mut was, is) = (survived(after, &from), survived(after, &to));
-            // What an operator's unfinished move gives up is not the balancer's doing.
-            if old.is_pinned {
+            // What an operator's unfinished move gives up is not the balancer's doing, as long as that only replaces brokers which are away.
+            let is_away = |id: BrokerId| !before.brokers.is_active(id) || !after.brokers.is_active(id);
+            if old.is_pinned && old.target().iter().all(|id| to.contains(id) || is_away(*id)) {
                 was.iter_mut().zip(survived(after, &old.target())).for_each(|(was, chosen)| *was &= chosen);
             }
             let what = || format!("{at}: {from:?} survive [broker, rack, dc] {was:?}, and {to:?} only {is:?}");
