@@ -3,11 +3,13 @@
 use super::disks::SICK;
 use super::faults::Fault;
 use super::node::ROOT;
+use super::only_copies::marked_bytes;
 use super::process::{Process, Setup};
 use super::sometimes::Sometimes;
 use super::told::Who;
 use super::twists::Twist;
 use super::world::World;
+use log::limits::JOURNAL_GROUP_ALIGN;
 use log::storage::Storage;
 use log::storage::memory::{self, Call, MemStorage, Op};
 use protocol::ids::{BrokerId, TopicPartition};
@@ -45,13 +47,38 @@ fn spoil_one(disk: &MemStorage, skip: u64, bit: Option<u64>) -> Arc<OnceLock<Pat
     flag
 }
 
-/// Whether a file is the last segment of a partition, or belongs to the journal.
-fn may_have_last_write(disk: &MemStorage, path: &Path, at: TopicPartition) -> bool {
+/// Whether a start may take damage at this position of a file for an unfinished write of a partition. None: the file is removed.
+fn hits_last_write(disk: &MemStorage, (path, position): (&Path, Option<u64>), at: TopicPartition) -> bool {
+    let synced = || {
+        let copy = disk.fork();
+        copy.crash(&mut || false);
+        copy
+    };
+    let journal = Path::new(ROOT).join("journal");
+    if path.starts_with(&journal) {
+        let is_in_last_group =
+            |position| last_group(&synced(), &journal).is_some_and(|(file, from)| file == path && position >= from);
+        return position.is_none_or(is_in_last_group);
+    }
     let is_segment = |path: &Path| path.extension().is_some_and(|extension| extension == "log");
     let dir = path.parent().filter(|dir| dir.ends_with(format!("{}-{}", at.topic, at.partition)));
     let is_last =
         |dir| disk.files_below(dir).unwrap_or_default().iter().all(|it| !is_segment(it) || it.as_path() <= path);
-    path.starts_with(Path::new(ROOT).join("journal")) || (is_segment(path) && dir.is_some_and(is_last))
+    is_segment(path) && dir.is_some_and(is_last) && position.unwrap_or(0) >= marked_bytes(synced(), path)
+}
+
+/// The file and the position of the journal's newest group. The fourth word of a group's head is its number.
+fn last_group(disk: &MemStorage, journal: &Path) -> Option<(PathBuf, u64)> {
+    let mut last = None;
+    for path in disk.files_below(journal).ok()? {
+        let bytes = disk.contents(&path).ok()?;
+        for position in (0..bytes.len()).step_by(JOURNAL_GROUP_ALIGN).filter(|at| bytes[*at..].starts_with(b"SEAWJRNL"))
+        {
+            let number = bytes[position..].as_chunks().0.get(3).copied().map(u64::from_le_bytes);
+            last = last.max(Some((number, path.clone(), position as u64)));
+        }
+    }
+    last.map(|(_, path, position)| (path, position))
 }
 
 impl World {
@@ -135,11 +162,6 @@ impl World {
         self.trace.note(self.now, Some(id), format_args!("{what:?} in {}", path.display()));
         self.laws.tally.sometimes(what);
         self.taint(id);
-        if let Some(node) = self.nodes.get_mut(&id).filter(|_| is_flip) {
-            let topics = &self.quorum.image.topics;
-            let hosted = topics.replicas_on(id).chain(topics.deleted_replicas_on(id));
-            node.torn.extend(hosted.filter(|at| may_have_last_write(&node.disk, path, *at)));
-        }
     }
 
     /// Stops a broker, and then flips a bit in one of its files, shortens it or removes it.
@@ -157,14 +179,15 @@ impl World {
         let mut bytes = node.disk.contents(&path).unwrap_or_default();
         let position = self.rng.below(bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) as u64 + 1);
         bytes.truncate(usize::try_from(position).unwrap_or(0));
-        let (what, done) = match self.rng.below(3) {
+        let (kind, topics) = (self.rng.below(3), &self.quorum.image.topics);
+        node.damaged.extend(topics.replicas_on(id).chain(topics.deleted_replicas_on(id)));
+        let place = (path.as_path(), (kind > 0).then_some(position));
+        node.torn.extend(node.damaged.iter().filter(|at| hits_last_write(&node.disk, place, **at)));
+        let (what, done) = match kind {
             0 => ("removed", node.disk.remove(&path)),
             1 => ("shortened", node.disk.damage(&path, bytes)),
             _ => ("flipped", node.disk.flip(&path, position, 0).map(drop)),
         };
-        let topics = &self.quorum.image.topics;
-        node.damaged.extend(topics.replicas_on(id).chain(topics.deleted_replicas_on(id)));
-        node.torn.extend(node.damaged.iter().filter(|at| may_have_last_write(&node.disk, &path, **at)));
         (node.latent, node.may_not_start) = (true, node.may_not_start || !is_of_log);
         self.trace.note(self.now, Some(id), format_args!("{} is {what} at {position}", path.display()));
         self.laws.tally.saw_if(done.is_ok(), Sometimes::StoppedBrokerDamaged);

@@ -14,6 +14,7 @@ use super::world::World;
 use bytes::Bytes;
 use log::salvage::{DamagedFiles, Salvage};
 use log::storage::Storage;
+use log::storage::memory::MemStorage;
 use log::{Log, LogConfig};
 use protocol::batch::{Header, batches};
 use protocol::ids::{BrokerId, TopicPartition};
@@ -79,6 +80,18 @@ impl World {
     }
 }
 
+/// The position after the last readable batch that the end mark of a segment covers, or 0. What follows counts as the last write.
+pub(super) fn marked_bytes(disk: MemStorage, segment: &Path) -> u64 {
+    let (storage, mut end): (Arc<dyn Storage>, _) = (Arc::new(disk), 0);
+    let dir = segment.parent().expect("a segment is in the directory of its log");
+    let inspected = log::inspect::inspect(&storage, dir, &mut |batch| {
+        if batch.file == segment && !batch.above_mark {
+            end = batch.position + batch.bytes.len() as u64;
+        }
+    });
+    inspected.map_or(0, |_| end)
+}
+
 /// Returns whether the damage has touched a batch.
 fn try_salvage(node: &Node, at: TopicPartition, rng: &mut Random) -> Result<bool, Box<dyn Error>> {
     let Some((dir, log)) = node.process.as_ref().and_then(|it| Some((it.dir_of(at), it.log_of(at)?))) else {
@@ -107,16 +120,19 @@ fn try_salvage(node: &Node, at: TopicPartition, rng: &mut Random) -> Result<bool
     let touched: BTreeSet<u64> = places.iter().filter(|(_, place)| is_hit(place)).map(|(base, _)| *base).collect();
     let first_hit = places.iter().find(|(_, place)| is_hit(place));
     let leaves_only_zeros = first_hit.is_some_and(|(_, place)| bytes[place.start..].iter().all(|byte| *byte == 0));
+    let marked = if segment.finalized { u64::MAX } else { marked_bytes(disk.fork(), &path) };
+    let unmarked = places.iter().filter(|(_, place)| place.start as u64 >= marked);
+    let last_write = unmarked.map(|(base, _)| *base).find(|base| touched.contains(base));
     disk.damage(&path, bytes)?;
 
     let (storage, to): (Arc<dyn Storage>, _) = (Arc::new(disk), Path::new("/salvaged"));
     let files = DamagedFiles::open(&storage, &dir)?;
     let mut report = files.examine()?;
     files.write(&report, to)?.close_clean()?;
-    // Only the open segment can have the last write, and nothing shows one of which only zeros are left.
-    report.is_end_known = segment.finalized || (report.is_end_known && !leaves_only_zeros);
+    // Nothing shows a last write of which only zeros are left.
+    report.is_end_known &= !leaves_only_zeros;
     let (salvaged, _) = Log::open(storage.clone(), to, LogConfig::default())?;
-    judge(&contents(log)?, &touched, &contents(&salvaged)?, &report).map_err(|what| {
+    judge(&contents(log)?, &touched, last_write, &contents(&salvaged)?, &report).map_err(|what| {
         let damage = if is_flip { "a flipped bit" } else { "an erased sector" };
         format!("{what}, after {damage} at {position} in {segment:?} has touched {touched:?}: {report:?}")
     })?;
@@ -146,11 +162,19 @@ fn is_open_at(log: &Batches, base: u64, offset: u64) -> bool {
     !headers.any(|later| later.producer_id == first.producer_id && later.attributes.is_control())
 }
 
-fn judge(before: &Batches, touched: &BTreeSet<u64>, after: &Batches, report: &Salvage) -> Result<(), String> {
+/// `last_write` is the first touched batch that no end mark covers.
+fn judge(
+    before: &Batches,
+    touched: &BTreeSet<u64>,
+    last_write: Option<u64>,
+    after: &Batches,
+    report: &Salvage,
+) -> Result<(), String> {
+    let is_unmarked = |base: &u64| last_write.is_some_and(|first| first <= *base);
     let names = |ranges: &[Range<u64>], base: u64| ranges.iter().any(|it| it.contains(&base.max(report.offsets.start)));
     for (base, batch) in after {
-        // A batch whose epoch is damaged may keep its records.
-        let from = if touched.contains(base) { UNCHECKED_BYTES } else { 0 };
+        // Only the hash in an end mark shows that an epoch is damaged.
+        let from = if touched.contains(base) && is_unmarked(base) { UNCHECKED_BYTES } else { 0 };
         if before.get(base).is_none_or(|old| old[from..] != batch[from..]) {
             return Err(format!("the batch at {base} is not the original"));
         }
@@ -159,8 +183,7 @@ fn judge(before: &Batches, touched: &BTreeSet<u64>, after: &Batches, report: &Sa
         let is_open = touched.first().is_some_and(|damage| is_open_at(before, *base, *damage));
         let is_left_out = is_open && names(&report.undecided, *base);
         let is_lost = touched.contains(base) && names(&report.lost, *base);
-        let is_last_write =
-            !report.is_end_known && *base >= report.offsets.end && touched.first().is_some_and(|it| it <= base);
+        let is_last_write = !report.is_end_known && *base >= report.offsets.end && is_unmarked(base);
         if !(is_left_out || is_lost || is_last_write) {
             return Err(format!("the batch at {base} is missing"));
         }
@@ -176,8 +199,8 @@ mod tests {
     fn a_salvage_may_lose_only_what_is_touched_and_named_and_may_add_nothing() {
         let log = |bases: &[u64]| bases.iter().map(|base| (*base, Bytes::from_static(b"batch"))).collect::<Batches>();
         let passes = |left: &[u64], lost: Range<u64>| {
-            let report = Salvage { lost: vec![lost], is_end_known: true, ..Salvage::default() };
-            judge(&log(&[0, 1, 2]), &[1].into(), &log(left), &report).is_ok()
+            let report = Salvage { lost: vec![lost], ..Salvage::default() };
+            judge(&log(&[0, 1, 2]), &[1].into(), None, &log(left), &report).is_ok()
         };
         assert!(passes(&[0, 2], 1..2));
         assert!(!passes(&[0, 2], 5..6) && !passes(&[0], 1..3) && !passes(&[0, 2, 3], 1..2));

@@ -104,20 +104,38 @@ pub(super) struct Scan<'a> {
     /// The directory's entries may not be durable.
     pub(super) names_unsynced: bool,
     pub(super) garbage: Vec<PathBuf>,
+    /// A batch or a segment above the end mark was not accepted.
+    met_bad_bytes: bool,
 }
 
 /// Looks for damage without changing anything, for [`crate::inspect`].
 pub(crate) fn check(storage: &Arc<dyn Storage>, dir: &Path) -> Result<Recovery, LogError> {
     let config = LogConfig { verify: Verify::Everything, ..LogConfig::default() };
-    scan(storage, dir, &config).map(|scan| scan.recovery)
+    scan_once(storage, dir, &config).map(|scan| scan.recovery)
 }
 
 /// Reads the directory. Changes nothing, except that it finishes a truncation.
+///
+/// Records above the end mark may have been acknowledged, so one bad read must not end the log. A second scan has to confirm such an
+/// end. If it does not, a third one decides.
 pub(super) fn scan<'a>(
     storage: &'a Arc<dyn Storage>,
     dir: &'a Path,
     config: &'a LogConfig,
 ) -> Result<Scan<'a>, LogError> {
+    let first = scan_once(storage, dir, config)?;
+    if !first.met_bad_bytes && first.recovery.truncation.is_none() {
+        return Ok(first);
+    }
+    let (end, recovery) = (first.end_offset(), first.recovery.clone());
+    // Frees its file descriptors.
+    drop(first);
+    let confirmed = Some(scan_once(storage, dir, config)?)
+        .filter(|second| second.end_offset() == end && second.recovery == recovery);
+    confirmed.map_or_else(|| scan_once(storage, dir, config), Ok)
+}
+
+fn scan_once<'a>(storage: &'a Arc<dyn Storage>, dir: &'a Path, config: &'a LogConfig) -> Result<Scan<'a>, LogError> {
     let entries = if_exists(storage.list(dir)).map_err(LogError::read(dir))?;
     let state = match &entries {
         Some(_) => load_state(storage, dir)?,
@@ -142,6 +160,7 @@ pub(super) fn scan<'a>(
         durable_end: 0,
         names_unsynced: false,
         garbage: Vec::new(),
+        met_bad_bytes: false,
     };
     let names: Vec<String> = entries.iter().flatten().map(|e| e.name.clone()).collect();
     let bases = scan.sort_names(&names)?;
@@ -395,6 +414,7 @@ impl Scan<'_> {
         }
         let stop = walk(&file, len, &mut index, self.config)?;
         self.recovery.kept_bytes += index.end - mark.end;
+        self.met_bad_bytes |= matches!(stop, Stop::Bad(_));
         // The mark says nothing about the headers above it.
         if index.end > mark.end {
             index.times = if index.times == Times::InHeaders { Times::Unchecked } else { index.times.truncated() };
@@ -425,6 +445,7 @@ impl Scan<'_> {
 
     /// Discards segments in which no record was ever acknowledged, and adds their contents to the recovery report.
     fn drop_from(&mut self, bases: &[u64], why: &str) -> Result<(), LogError> {
+        self.met_bad_bytes = true;
         for &base in bases {
             let path = segment_path(self.dir, base);
             let file = self.storage.open(&path).map_err(LogError::read(&path))?;
@@ -460,10 +481,14 @@ impl Scan<'_> {
         }
     }
 
+    fn end_offset(&self) -> u64 {
+        self.active.as_ref().map_or(self.state.start, |active| active.index.next)
+    }
+
     fn check_epochs(&mut self) -> Result<(), LogError> {
         self.epochs.trim_head(self.state.start);
         self.epochs.past.clone_from(&self.state.past);
-        let end = self.active.as_ref().map_or(self.state.start, |a| a.index.next);
+        let end = self.end_offset();
         if end < self.state.start {
             let what = format!("log ends at {end}, below its start {}", self.state.start);
             let (file, position) = self.active.as_ref().map_or((self.dir, 0), |a| (a.file.path.as_path(), a.index.end));
