@@ -279,12 +279,6 @@ impl Log {
         Ok(any)
     }
 
-    /// Once reuse is turned off, ends a reused file with its last batch, so that a start finds no [`crate::Recovery::old_bytes`].
-    pub fn leave_reused_file(&mut self) -> Result<(), LogError> {
-        let must_leave = !self.config.reuse && self.active.as_ref().is_some_and(|active| active.file.is_reused());
-        if must_leave && !self.roll()? { self.truncate_old_bytes() } else { Ok(()) }
-    }
-
     /// As [`Log::roll`], if the first record of the active segment arrived more than `segment_ms` before the wall time
     /// `now_ms`, or all of its records have exceeded their retention.
     pub fn roll_if_old(&mut self, now_ms: i64, segment_ms: u64) -> Result<bool, LogError> {

@@ -36,8 +36,19 @@ impl Log {
         self.shared.check()?;
         // Space that the log preallocated itself is kept. Otherwise every record after a pause would preallocate it
         // again.
-        let has_old_bytes = |active: &&mut Active| active.old_bytes.end > active.index.end;
-        let Some(active) = self.active.as_mut().filter(has_old_bytes) else { return Ok(()) };
+        self.truncate_active_if(|active| active.old_bytes.end > active.index.end)
+    }
+
+    /// Sets [`crate::LogConfig::reuse`]. Without it, a reused file is cut off after its last batch, so that a start finds no
+    /// [`crate::Recovery::old_bytes`]. Call it again after an append, which goes to such a file if that is empty.
+    pub fn allow_reuse(&mut self, is_allowed: bool) -> Result<(), LogError> {
+        self.config.reuse = is_allowed;
+        self.truncate_active_if(|active| !is_allowed && active.file.is_reused() && active.allocated > active.index.end)
+    }
+
+    fn truncate_active_if(&mut self, is_too_long: impl FnOnce(&Active) -> bool) -> Result<(), LogError> {
+        let Some(active) = self.active.as_mut().filter(|active| is_too_long(active)) else { return Ok(()) };
+        self.shared.check()?;
         match active.file.file.set_len(active.index.end) {
             Err(e) if Shortage::of(&e).is_some() => return Ok(()),
             other => self.shared.guard(other.map_err(LogError::io("cut", &active.file.path)))?,

@@ -274,12 +274,13 @@ fn a_log_that_is_no_longer_synced_leaves_the_reused_file() {
 }
 
 #[test]
-fn a_log_can_leave_a_reused_file_without_a_further_record() {
+fn a_log_ends_a_reused_file_without_a_further_record_and_without_room() {
     for reuse in [true, false] {
         let disk = formatted();
         let (_data, mut log) = written_over(&disk);
-        log.reconfigure(LogConfig { reuse, ..config() });
-        log.leave_reused_file().expect("a sound disk");
+        disk.set_capacity(Some(disk.used()));
+        log.allow_reuse(reuse).expect("a sound disk");
+        disk.set_capacity(None);
         disk.kill_process();
         let (found, recovery) = node(&disk).open_partition(TOPIC, 1, config()).expect("nothing is bad");
         assert_eq!((found.end_offset(), recovery.truncated_at_most_one_unfinished_batch()), (log.end_offset(), !reuse));

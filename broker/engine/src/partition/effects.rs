@@ -33,7 +33,10 @@ impl Partition {
             Effect::Forward { base, end } => self.forward(base, end, now, out),
             Effect::Flush { generation, upto } => self.flush.want(generation, upto),
             Effect::SaveDirectory => out.save(self.instance(), RegistryEntry::Directory),
-            Effect::SavePolicy(policy) => out.save(self.instance(), RegistryEntry::Policy(policy)),
+            Effect::SavePolicy(policy) => {
+                self.settle_reuse()?;
+                out.save(self.instance(), RegistryEntry::Policy(policy));
+            }
             Effect::ToFollower { follower, subscription, message } => {
                 self.answer_follower(Subscription { at: self.at, follower, number: subscription }, message, out);
             }
@@ -70,6 +73,11 @@ impl Partition {
             Effect::Fatal(reason) => return Err(Fatal::Invariant(format!("{}: {reason}", self.at))),
         }
         Ok(None)
+    }
+
+    /// A log that a start may find under a looser policy than `sync` must not end in stale bytes, or it would fail its proof.
+    pub(super) fn settle_reuse(&mut self) -> Result<(), Fatal> {
+        self.log.allow_reuse(self.replica.stays_under_sync()).map_err(|error| self.failed("trim", &error))
     }
 
     /// A log is registered with its first record. An empty one that has made up for a lost log cannot wait for that, because every start

@@ -258,7 +258,6 @@ impl Partition {
         }
         self.snapshot.step(&input, &payload);
         self.payload = payload;
-        let (may_change_policy, end) = (matches!(input, Input::Assign(_)), self.log.end_offset());
         let mut next = Some(input);
         while let Some(input) = next.take() {
             self.replica.step(input, now, &mut self.scratch);
@@ -277,11 +276,10 @@ impl Partition {
         if self.replaces_lost_log && self.replica.has_joined_isr() {
             self.register_replacement(out);
         }
-        if (may_change_policy || self.log.end_offset() > end)
-            && let Err(error) = self.log.leave_reused_file()
-            && error.shortage().is_none()
+        if !self.dead
+            && let Err(fatal) = self.settle_reuse()
         {
-            self.fail("roll", &error, out);
+            self.die(fatal, out);
         }
     }
 
@@ -337,7 +335,7 @@ impl Partition {
         }
         let Arrival { earliest, latest } = out.arrival();
         let arrival = Arrival { earliest: earliest.min(wall_ms), latest: latest.max(wall_ms) };
-        let dated = self.log.date_segments(arrival).and_then(|()| self.log.leave_reused_file());
+        let dated = self.log.date_segments(arrival);
         if let Err(error) = dated.and_then(|()| self.log.roll_if_old(wall_ms, config.segment_ms))
             && !matches!(error, LogError::DiskFull { .. })
         {
@@ -450,7 +448,8 @@ pub fn log_config(config: &TopicConfig) -> LogConfig {
     LogConfig {
         segment_bytes: config.segment_bytes,
         max_batch_bytes: protocol::batch::limits::MAX_BATCH_BYTES_CEILING,
-        reuse: config.flush_policy == FlushPolicy::Sync,
+        // Each step of the partition decides this, since it depends on the saved policy too.
+        reuse: false,
         retention_ms: config.retention_ms,
         ..LogConfig::default()
     }

@@ -103,6 +103,11 @@ impl Replica {
         })
     }
 
+    /// Whether the registry has no looser flush policy than `sync` for this log, and is not about to get one.
+    pub fn stays_under_sync(&self) -> bool {
+        self.own.log.policy.stays_sync()
+    }
+
     /// Forgets what the registry has about this empty log, so that its first record saves it again. False: a save has to finish first.
     pub fn forget_saves(&mut self) -> bool {
         self.own.log.forget_saves()

@@ -47,6 +47,10 @@ impl SavedPolicy {
         }
     }
 
+    pub(super) fn stays_sync(&self) -> bool {
+        [self.saved, self.saving, Some(self.wanted)].into_iter().flatten().all(|policy| policy == FlushPolicy::Sync)
+    }
+
     pub(super) fn wanted(&self) -> FlushPolicy {
         self.wanted
     }
@@ -94,6 +98,20 @@ mod tests {
         assert_eq!(policy.next_save(10, 5), None, "one at a time");
         policy.save_done(Os, 10);
         assert_eq!((policy.synced_only(), policy.effective()), (false, Os));
+    }
+
+    #[test]
+    fn a_log_is_back_under_sync_only_once_no_start_can_find_a_looser_policy() {
+        let mut policy = SavedPolicy::recovered(Some(Sync), 0);
+        policy.want(Os, 0);
+        for saved in [Os, Sync] {
+            assert!(!policy.stays_sync());
+            assert_eq!(policy.next_save(0, 0), Some(saved));
+            policy.want(Sync, 0);
+            assert!(!policy.stays_sync());
+            policy.save_done(saved, 0);
+        }
+        assert!(policy.stays_sync());
     }
 
     #[test]
