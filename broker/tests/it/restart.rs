@@ -115,11 +115,15 @@ fn unsynced_records_are_proved_when_the_process_died_and_not_when_the_machine_di
 
 /// A start as far as the proof. Returns whether it proves the partition; None if it fails.
 fn start_and_prove(disk: &MemStorage) -> Option<bool> {
+    start_and_prove_under(disk, FlushPolicy::Sync)
+}
+
+fn start_and_prove_under(disk: &MemStorage, topic_policy: FlushPolicy) -> Option<bool> {
     let data = open(disk);
     let state = read_restart_state(&data).ok()?;
     let mut registry = Registry::open(data.storage(), &data.registry_dir()).ok()?;
     let found = recover(&data, &mut registry, &NoCheckpoints, 1).ok()?.found;
-    Some(RestartState { found, ..state }.proves(at(), EPOCH, FlushPolicy::Sync))
+    Some(RestartState { found, ..state }.proves(at(), EPOCH, topic_policy))
 }
 
 /// A registered broker that was killed with records in the page cache.
@@ -189,6 +193,39 @@ fn a_long_tail_that_one_start_has_truncated_keeps_later_ones_from_proving_the_pa
     for start in 0..3 {
         assert_eq!(start_and_prove(&node.disk), Some(false), "start {start}");
         node.disk.kill_process();
+    }
+}
+
+/// No crash of the process leaves such a tail, so the disk may be a snapshot from before the topic's change.
+#[test]
+fn a_synced_log_with_a_long_tail_is_proved_only_while_its_topic_syncs() {
+    for (policy, is_proved) in [(FlushPolicy::Os, false), (FlushPolicy::Sync, true)] {
+        let node = Node::new();
+        store_epoch(&open(&node.disk), EPOCH, BrokerEpoch(0)).expect("stores");
+        node.write(20, FlushPolicy::Sync, false);
+        damage_the_third_batch(&node);
+        for start in 0..3 {
+            node.disk.kill_process();
+            assert_eq!(start_and_prove_under(&node.disk, policy), Some(is_proved), "start {start}");
+        }
+    }
+}
+
+#[test]
+fn one_flipped_read_above_the_end_mark_costs_no_record() {
+    let (first, len) = (log::limits::SEGMENT_HEADER_BYTES, batch("record 0").len() as u64);
+    for position in (0..64).chain(first..first + 2 * len) {
+        let node = Node::new();
+        node.write(2, FlushPolicy::Os, false);
+        node.disk.kill_process();
+        let reads = AtomicU32::new(0);
+        node.disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
+            let is_segment = call.path.starts_with(Path::new(ROOT).join("partitions"))
+                && call.path.extension().is_some_and(|e| e == "log");
+            let within = position.checked_sub(call.position).filter(|within| *within < call.len as u64)?;
+            (call.op == Op::Read && is_segment && reads.fetch_add(1, SeqCst) == 0).then_some(Fault::Flip(within * 8))
+        })));
+        assert_eq!(node.start().1.partitions[&at()].log.end_offset(), 2, "byte {position}");
     }
 }
 

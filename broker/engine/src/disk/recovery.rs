@@ -219,15 +219,15 @@ fn open_one(
     keeps: bool,
 ) -> Result<One, LogError> {
     let (data, dir) = (page_cache.data, page_cache.data.partition_dir(at.topic.0, at.partition));
-    // The next start cannot see what this one truncates. A log under `sync` is proved without the page cache.
+    // The next start cannot see what this one truncates.
     let may_lack_records = || {
         truncated_little.set(false);
-        if policy_of(entry) == FlushPolicy::Sync { Ok(()) } else { page_cache.doubt() }
+        page_cache.doubt()
     };
     let announce = |found: &Recovery| {
         let kept = found.truncation.as_ref().filter(|_| keeps && policy_of(entry) == FlushPolicy::Sync);
         kept.map_or(Ok(()), |cut| last_writes::keep_tail(data, at, cut))?;
-        if found.truncated_at_most_one_unfinished_batch() { Ok(()) } else { may_lack_records() }
+        if has_intact_tail(found, entry) { Ok(()) } else { may_lack_records() }
     };
     let open = || {
         let (mut log, recovery) =
@@ -241,7 +241,9 @@ fn open_one(
     let opened_log = match open() {
         Err(LogError::Damaged(damage)) => {
             tracing::warn!(partition = %at, %damage, "damage was found: opening again");
-            may_lack_records().and_then(|()| open())
+            // Under `sync` that page had nothing that counted, so other logs keep their proofs.
+            truncated_little.set(false);
+            if policy_of(entry) == FlushPolicy::Sync { open() } else { may_lack_records().and_then(|()| open()) }
         }
         other => other,
     };
@@ -292,13 +294,21 @@ fn policy_of(entry: Entry) -> FlushPolicy {
     entry.policy.unwrap_or(FlushPolicy::Sync)
 }
 
+/// Whether a log ends as a crash of the process alone can leave it. Only under `sync` may that be in the middle of a reused file.
+fn has_intact_tail(recovery: &Recovery, entry: Entry) -> bool {
+    match policy_of(entry) {
+        FlushPolicy::Sync => recovery.truncation.as_ref().is_none_or(|cut| cut.one_unfinished),
+        _ => recovery.truncated_at_most_one_unfinished_batch(),
+    }
+}
+
 fn found(log: &Log, recovery: &Recovery, entry: Entry, lost: bool) -> Found {
     Found {
         policy: policy_of(entry),
         // An empty log with a directory in the registry may have lost unsynced records.
         empty: log.end_offset() == 0 && recovery.truncation.is_none() && !entry.dir_created,
         whole: !lost,
-        truncated_little: recovery.truncated_at_most_one_unfinished_batch(),
+        truncated_little: has_intact_tail(recovery, entry),
     }
 }
 

@@ -73,8 +73,7 @@ impl RestartState {
         if !found.whole {
             return false;
         }
-        // Under `sync`, nothing has counted that a lost page could take away.
-        let page_cache = self.has_page_cache(claimed) && (found.truncated_little || found.policy == FlushPolicy::Sync);
+        let page_cache = self.has_page_cache(claimed) && found.truncated_little;
         // A disk that knows nothing of the topic's looser policy may be a snapshot from before the change.
         let is_synced = found.policy == FlushPolicy::Sync && policy == FlushPolicy::Sync;
         found.empty || is_synced || self.is_clean(claimed) || page_cache
@@ -103,7 +102,8 @@ mod tests {
     #[test]
     fn a_synced_log_proves_nothing_after_a_power_failure_if_its_topic_no_longer_syncs() {
         assert!(!state(WHOLE).proves(at(0), CLAIMED, FlushPolicy::Os));
-        assert!(RestartState { same_boot: true, ..state(WHOLE) }.proves(at(0), CLAIMED, FlushPolicy::Os));
+        let intact = Found { truncated_little: true, ..WHOLE };
+        assert!(RestartState { same_boot: true, ..state(intact) }.proves(at(0), CLAIMED, FlushPolicy::Os));
         assert!(RestartState { clean: Some(CLAIMED.0), ..state(WHOLE) }.proves(at(0), CLAIMED, FlushPolicy::Os));
     }
 
