@@ -8,7 +8,7 @@ use protocol::batch::Header;
 use crate::error::{Damage, LogError};
 use crate::segment::walk::{Stop, Walker};
 use crate::segment::{EndMark, Identity, SegmentIndex, segment_path};
-use crate::storage::{Storage, StorageFile};
+use crate::storage::{Storage, StorageFile, read_up_to};
 
 /// A finalized segment of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,13 +39,26 @@ pub(super) struct Reader {
     index: SegmentIndex,
     /// Bytes that were read ahead, and their position.
     ahead: (u64, Vec<u8>),
+    confirms_offsets: bool,
 }
 
 impl Reader {
     pub(super) fn open(storage: &dyn Storage, dir: &Path, source: Source) -> Result<Reader, LogError> {
         let path = segment_path(dir, source.identity.base);
         let file = storage.open(&path).map_err(LogError::read(&path))?;
-        Ok(Reader { source, file, index: SegmentIndex::new(&source.identity), ahead: (0, Vec::new()) })
+        Ok(Reader {
+            source,
+            file,
+            index: SegmentIndex::new(&source.identity),
+            ahead: (0, Vec::new()),
+            confirms_offsets: false,
+        })
+    }
+
+    /// For a visitor that cannot take back what it has learned. A compacted segment has gaps, and no checksum covers a batch's offset,
+    /// so a misread one may show only at the segment's end. This reads it twice.
+    pub(super) fn confirming_offsets(self) -> Reader {
+        Reader { confirms_offsets: self.source.identity.compacted.is_some(), ..self }
     }
 
     pub(super) fn file(&self) -> &Arc<dyn StorageFile> {
@@ -73,6 +86,10 @@ impl Reader {
                 Ok(Err(stop)) => return Err(damage(at, format!("below the end mark: {stop:?}")).into()),
                 Err(error) => return Err(damage(at, format!("cannot be read: {error}")).into()),
             };
+            let offset = header.base_offset.to_be_bytes();
+            if self.confirms_offsets && !read_up_to(&*self.file, at, offset.len()).is_ok_and(|again| again == offset) {
+                return Err(damage(at, "a second read does not confirm the batch's offset".into()).into());
+            }
             if !visit(&header, batch)? {
                 break Pause::Refused;
             }

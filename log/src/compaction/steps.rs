@@ -216,7 +216,7 @@ impl Compaction {
         let dir = self.shared.dir();
         let mut reader = match place.reader.take() {
             Some(reader) => reader,
-            None => Box::new(Reader::open(self.shared.storage(), dir, source)?),
+            None => Box::new(Reader::open(self.shared.storage(), dir, source)?.confirming_offsets()),
         };
         let (from, cleaner) = (reader.position(), &mut self.cleaner);
         let pause = reader.read(dir, bytes, &mut |header, batch| Ok(visit(cleaner, header, batch)))?;

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use log::compaction::plan;
@@ -297,6 +298,24 @@ fn keys_that_do_not_fit_wait_for_the_next_compaction() {
     }
     assert_eq!(froms, [0, 14, 28, 42, 56, 70], "14 of 16 cells are used");
     assert_eq!(offsets(&log), (40..80).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_misread_offset_in_a_partly_compacted_segment_costs_no_value() {
+    let (disk, mut history) = (disk(), History::default());
+    let (mut log, _) = open(&disk, LogConfig::default());
+    (0..20).for_each(|key| history.append(&mut log, &one(key, true)).expect("append"));
+    finalize_segment(&mut log);
+    compact(&mut log, log::CompactionRules { keys_bytes: 16 * 16, ..eager(0) }).expect("a sound disk");
+    // Offset 16 reads as 17, so that its record seems to have a successor.
+    let byte = read_all(&log)[..16].iter().map(Bytes::len).sum::<usize>() as u64 + 7;
+    let is_due = AtomicBool::new(true);
+    disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
+        let reads_batches = call.op == Op::Read && call.position == log::limits::SEGMENT_HEADER_BYTES;
+        (reads_batches && is_due.swap(false, Ordering::SeqCst)).then_some(Fault::Flip(byte * 8))
+    })));
+    compact(&mut log, eager(0)).expect("the next read is right");
+    assert_eq!(offsets(&log), Vec::from_iter(0..20));
 }
 
 #[test]
