@@ -129,6 +129,12 @@ pub(crate) fn is_contradicted(image: &MetadataImage, sessions: &Sessions, at: To
         return false;
     }
     let others = || old.electable().filter(|b| *b != member);
+    // An unclean election of an empty log explains the difference. Another one would bring back what that has given up.
+    let emptied_in = image.topics.last_unclean(at).filter(|it| it.log_end == 0).and_then(|it| it.leader_epoch);
+    let newest = others().filter_map(|b| reported(sessions, at, old, b)?.last_epoch).max();
+    if newest.zip(emptied_in).is_some_and(|(newest, emptied_in)| newest < emptied_in.0) {
+        return false;
+    }
     let is_back =
         |b: BrokerId| log_end(b).is_some() && image.brokers.get(b).is_some_and(|b| has_own_disk(image, b, at.topic));
     if image.topic_config(at.topic).flush_policy == FlushPolicy::Sync {

@@ -67,6 +67,28 @@ fn an_old_disk_that_is_back_first_loses_to_a_longer_log_even_under_a_new_control
 }
 
 #[test]
+fn only_newer_records_contradict_an_empty_log_that_has_won_an_unclean_election() {
+    for (is_newer, leader) in [(false, 2), (true, 1)] {
+        let (mut world, at) = (World::at(&["eu/dc1/r1"; 2]), TopicPartition { topic: topic_id(9), partition: 0 });
+        let assignments = vec![wire::Assignment { replicas: vec![1, 2] }];
+        let topic = create("t", 0, 0, &[("min.insync.replicas", "1"), ("flush.policy", "os")]);
+        world.run(create_as(9, wire::CreateTopicRequest { assignments, ..topic })).expect("created");
+        world.set_isr(at, &[1]);
+        world.kill(&[1]);
+        world.report_end(at, 2, 0);
+        world.elect(wire::ElectLeadersRequest { unclean: true, now: true, ..election("t") });
+        let epoch = if is_newer { world.partition(at).leader_epoch.0 } else { 0 };
+        world.kill(&[2]);
+        restart(&mut world, at, 1);
+        restart(&mut world, at, 2);
+        report(&mut world, at, 1, (epoch, 16));
+        report(&mut world, at, 2, (0, 0));
+        world.pass(COMPARISON_WAIT_MS, &[1, 2]);
+        assert_eq!(elected(&world, at), Some((leader, true)), "{is_newer}");
+    }
+}
+
+#[test]
 fn two_old_disks_never_win_a_clean_election_over_the_third_replica() {
     for (isr, is_back, expected) in [
         (&[1, 2, 3][..], true, (3, false)),
