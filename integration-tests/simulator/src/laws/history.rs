@@ -35,6 +35,8 @@ pub(super) struct History {
     end: u64,
     /// Replicas keep the latest record of each key, and each removes the others when it likes.
     pub(super) is_compacted: bool,
+    /// The last comparison has met a gap, or a batch that compaction has changed.
+    pub(super) met_rewritten: bool,
     /// The highest log start offset that any replica has had.
     pub(super) trimmed_to: u64,
     /// When a log was first seen to end at each offset.
@@ -108,6 +110,7 @@ impl History {
         fresh: &mut Vec<u64>,
     ) -> Result<u64, String> {
         let mut next = from;
+        self.met_rewritten = false;
         while next < upto {
             let Ok(bytes) = log.read(next, 1 << 20, upto, true) else { return Ok(next) };
             let before = next;
@@ -118,10 +121,14 @@ impl History {
                 let base = header.base_offset;
                 let what = || format!("its log goes from {next} to {base}: a hole");
                 holds(Law::ReplicasAgree, base <= next || self.is_compacted, what)?;
+                self.met_rewritten |= base > next;
                 match self.batches.get(&base) {
                     Some(known) if *known == batch => {}
                     None if committed && base >= self.end => self.take(&header, &batch, fresh),
-                    _ if self.is_compacted => self.compare_records(&batch)?,
+                    _ if self.is_compacted => {
+                        self.met_rewritten = true;
+                        self.compare_records(&batch)?;
+                    }
                     known => {
                         let here = (base, header.next_offset(), header.leader_epoch, header.crc);
                         let there = known.and_then(|b| Header::parse(b).ok());

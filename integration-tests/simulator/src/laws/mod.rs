@@ -243,6 +243,7 @@ impl Laws {
         self.balancer.committed(before, after, &mut self.tally)?;
         self.troubles.committed(now, before, after)?;
         self.replicas.forget_former_members(after);
+        self.tally.saw_if(self.replicas.trust_new_members(before, after), Sometimes::MemberCheckedAfterFork);
         self.replicas.retained(after);
         if batch.facts.iter().any(|fact| matches!(fact, Fact::ConfigSet(_) | Fact::ConfigUnset(_))) {
             self.replicas.configured(after);
@@ -353,17 +354,24 @@ impl Laws {
         Ok(())
     }
 
-    /// After a compaction, a replica that is in sync and up to date has the latest value of every key.
+    /// Checks a replica's table whenever it has compacted, copied or recovered anything but the original batches.
     fn look_at_tables(&mut self, node: &Node) -> Result<(), String> {
-        let process =
-            node.process.as_ref().filter(|it| !node.tainted && it.seen.contains(&Sometimes::SegmentCompacted));
-        let Some((process, image)) = process.zip(self.commits.image()) else { return Ok(()) };
-        for partition in image.topics.in_sync_replicas_on(node.id).filter_map(|at| process.partition(at)) {
-            let history =
-                self.replicas.history(partition.at()).filter(|it| it.is_compacted && !partition.log().is_poisoned());
-            if history.is_some_and(|it| it.end() == partition.replica().high_watermark() && !it.is_astray(partition)) {
-                self.compacted(node.id, partition)?;
+        let Some(process) = node.process.as_ref().filter(|_| !node.tainted) else { return Ok(()) };
+        let mut due: BTreeSet<_> =
+            self.replicas.rewritten.iter().filter(|(id, _)| *id == node.id).map(|(_, at)| *at).collect();
+        self.replicas.rewritten.retain(|(id, _)| *id != node.id);
+        if process.seen.contains(&Sometimes::SegmentCompacted) {
+            due.extend(process.image().topics.replicas_on(node.id));
+        }
+        for partition in due.into_iter().filter_map(|at| process.partition(at)) {
+            let (at, log) = (partition.at(), partition.log());
+            let history = self.replicas.history(at).filter(|it| it.is_compacted && !log.is_poisoned());
+            let Some(history) = history.filter(|it| !it.is_astray(partition)) else { continue };
+            let caught_up = Some(partition.replica().high_watermark()).filter(|upto| *upto == history.end());
+            if let Some(upto) = caught_up.or_else(|| self.replicas.compared_upto(process.who(), partition)) {
+                tables::judge_history(at, node.id, history, log, upto)?;
                 self.tally.sometimes(Sometimes::TableCheckedInRun);
+                self.tally.saw_if(upto < history.end(), Sometimes::TableCheckedWhileBehind);
             }
         }
         Ok(())

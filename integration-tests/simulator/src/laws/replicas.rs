@@ -74,6 +74,8 @@ pub(super) struct Replicas {
     /// What may be removed of each partition.
     allowed: BTreeMap<TopicPartition, Allowed>,
     pub(super) acks: Vec<Ack>,
+    /// The replicas that were seen with batches which a compaction has changed, since their tables were last checked.
+    pub(super) rewritten: BTreeSet<(BrokerId, TopicPartition)>,
     counted: Counted,
     pub(super) trials: Trials,
 }
@@ -115,6 +117,31 @@ impl Replicas {
 
     pub(super) fn is_doubted(&self, at: TopicPartition, id: BrokerId) -> bool {
         self.history(at).and_then(|it| it.doubt.as_ref()).is_some_and(|doubt| !doubt.trusted.contains(&id))
+    }
+
+    /// A replica that joins the ISR under the leader of the last fork needs the committed records again. Returns whether one has.
+    pub(super) fn trust_new_members(&mut self, before: &MetadataImage, after: &MetadataImage) -> bool {
+        let mut has_any = false;
+        for (at, History { doubt, fork, .. }) in &mut self.histories {
+            if let Some(doubt) = doubt
+                && let Some((old, new)) = before.topics.partition(*at).zip(after.topics.partition(*at))
+                && old.leader.is_some()
+                && *fork == Some(old.leader_epoch)
+                && old.leader_epoch >= doubt.renewed_in
+            {
+                for id in new.isr.iter().filter(|id| !old.isr.contains(id) && new.leader != Some(**id)) {
+                    has_any |= doubt.trusted.insert(*id);
+                }
+            }
+        }
+        has_any
+    }
+
+    /// The end of the committed batches with which a running replica's log was compared.
+    pub(super) fn compared_upto(&self, who: Who, partition: &Partition) -> Option<u64> {
+        let seen = self.seen.get(&(who.id, partition.at()))?;
+        let log = (who.life, partition.instance().slot, partition.log().generation());
+        ((seen.life, seen.slot, seen.generation) == log).then_some(seen.same)
     }
 
     /// See [`History::fork`].
@@ -381,6 +408,7 @@ impl Replicas {
         if !tainted && high_watermark > same {
             let mut fresh = Vec::new();
             let compared = history.compare(log, same, high_watermark, true, &mut fresh);
+            self.rewritten.extend(history.met_rewritten.then_some((id, at)));
             now.same = compared.map_err(|e| format!("{e}: {at} on broker {id}, below {high_watermark}"))?;
             judge_readable(id, at, log, now.same..high_watermark)?;
             values.committed(at, &fresh)?;
@@ -491,6 +519,7 @@ impl Replicas {
             return Ok(());
         };
         let same = history.compare(log, from, needed, false, &mut Vec::new());
+        self.rewritten.extend(history.met_rewritten.then_some((id, at)));
         let same = same.map_err(|e| format!("{e}: {at} on broker {id}, which counts"))?;
         if let Some(seen) = known {
             seen.same = seen.same.max(same);

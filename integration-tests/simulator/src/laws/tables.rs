@@ -72,7 +72,8 @@ pub(crate) fn judge<'a>(
 }
 
 /// The same for a history that may have forked. Compaction may have removed the older values of a lost record's key, so that key is
-/// compared only once it has been written again. Returns the log's table.
+/// compared only once it has been written again. Nor is a key compared whose latest record, or its marker, lies beyond the high
+/// watermark. Returns the log's table.
 pub(super) fn judge_history(
     at: TopicPartition,
     id: BrokerId,
@@ -81,11 +82,17 @@ pub(super) fn judge_history(
     high_watermark: u64,
 ) -> Result<Table, String> {
     let (mut expected, mut lost) = (Reader::default(), keys_in(history.lost.iter()));
-    history.batches_from(0).for_each(|batch| expected.read(batch));
+    let is_reached = |batch: &&Bytes| Header::parse(batch).is_ok_and(|header| header.next_offset() <= high_watermark);
+    let (reached, later): (Vec<_>, Vec<_>) = history.batches_from(0).partition(is_reached);
+    reached.into_iter().for_each(|batch| expected.read(batch));
     for (offset, (key, _)) in &expected.visible {
         if history.lost_keys.get(key).is_some_and(|since| offset >= since) {
             lost.remove(key);
         }
+    }
+    if !later.is_empty() {
+        lost.extend(keys_in(later.into_iter()));
+        lost.extend(expected.open.values().flat_map(Records::values).map(|(key, _)| key.clone()));
     }
     let found = table_of(at, id, log, high_watermark)?;
     compare(at, id, expected.into_table(log.start_offset()), found.clone(), &lost).map(|()| found)
