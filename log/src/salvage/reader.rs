@@ -161,6 +161,8 @@ impl Reader {
         let may_skip = may_skip || self.identity.is_none_or(|identity| identity.compacted.is_some());
         let is_within = match self.mark.filter(|mark| position < mark.end) {
             Some(mark) => header.next_offset() <= mark.next && header.leader_epoch <= mark.epoch,
+            // In the last segment, nothing else limits a damaged offset.
+            None if self.mark.is_some_and(|mark| position == mark.end && header.base_offset != mark.next) => false,
             None => header.next_offset() <= self.next_base && self.mark.is_none_or(|it| it.next <= header.base_offset),
         };
         let is_next = header.base_offset == reached.offset || (may_skip && header.base_offset > reached.offset);

@@ -194,12 +194,16 @@ fn records_whose_marker_is_lost_do_not_end_with_the_next_transaction() {
 #[test]
 fn a_last_write_whose_offset_is_erased_does_not_take_the_place_of_lost_records() {
     let written = numbered();
-    let (disk, files) = stored(&written[..1]);
-    let mut bytes = written[..2].concat();
-    bytes[..written[0].len() + 8].fill(0);
-    disk.open(&files[0]).and_then(|file| file.write_at(SEGMENT_HEADER_BYTES, &bytes)).expect("it exists");
-    let (found, kept) = salvaged(&disk);
-    assert!(kept.is_empty() && !found.is_end_known, "{found:?}");
+    // Under the salt of a reused file, zeros read as any offset.
+    for offset in [0, 200] {
+        let (disk, files) = stored(&written[..1]);
+        let mut bytes = written[..2].concat();
+        bytes[..written[0].len() + 8].fill(0);
+        bytes[written[0].len() + 7] = offset;
+        disk.open(&files[0]).and_then(|file| file.write_at(SEGMENT_HEADER_BYTES, &bytes)).expect("it exists");
+        let (found, kept) = salvaged(&disk);
+        assert!(kept.is_empty() && !found.is_end_known, "{found:?}");
+    }
 }
 
 #[test]
