@@ -311,7 +311,8 @@ fn the_last_offset_that_was_sent_and_committed_counts_whichever_marker_comes_fir
 
 #[test]
 fn a_marker_of_version_1_ends_only_the_offsets_with_its_number() {
-    for (ended, is_committed, left, expected) in [(1, true, 2, 10), (1, false, 2, 20), (2, false, 1, 10)] {
+    let cases = [(1, true, Some(2), 10), (1, false, Some(2), 20), (2, false, Some(1), 10), (2, true, None, 20)];
+    for (ended, is_committed, left, expected) in cases {
         let mut world = World::new();
         for (number, offset) in [(1, 10), (2, 20)] {
             let needed = world.send_offsets(request(0, offset), None).expect_err("it may be another transaction");
@@ -319,9 +320,11 @@ fn a_marker_of_version_1_ends_only_the_offsets_with_its_number() {
             world.fail_over();
         }
         world.end(Marker { number: Some(ended), ..marker(0, 1, is_committed) });
-        let lost = world.only_pending();
-        assert_eq!(lost.number, Some(left));
-        assert!(world.ask::<bool>(0, Request::EndPending(lost, !is_committed)));
+        if left.is_some() {
+            let lost = world.only_pending();
+            assert_eq!(lost.number, left);
+            assert!(world.ask::<bool>(0, Request::EndPending(lost, !is_committed)));
+        }
         assert_eq!((world.committed(0).error_code, world.unstable()), (0, expected));
     }
 }
