@@ -162,6 +162,13 @@ impl Cluster {
         }));
     }
 
+    /// In the topic's first partition.
+    pub(crate) fn elect_uncleanly(&mut self, topic: TopicId) {
+        let (leader, recovery) = (LeaderChange::Broker(BrokerId(1)), Some(RecoveryState::Recovering));
+        let changes = vec![PartitionChange { leader, recovery, ..Default::default() }];
+        self.apply(Fact::PartitionsChanged(PartitionsChanged { topic, changes }));
+    }
+
     pub(crate) fn add_acls(&mut self, acls: &[&str]) {
         acls.iter().for_each(|text| self.apply(Fact::AccessChanged(AccessChange::AclAdded(acl(text)))));
     }

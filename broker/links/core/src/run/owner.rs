@@ -251,7 +251,7 @@ impl Owner {
 }
 
 /// A number that changes whenever a partition of the link may have lost committed records.
-fn history(image: &MetadataImage, link: &Link) -> u64 {
+pub(super) fn history(image: &MetadataImage, link: &Link) -> u64 {
     let losses = image.links.topics_of(link.id).flat_map(|topic| &image.outline(topic).unclean).map(|(at, epoch)| {
         let (high, low) = at.topic.0.as_u64_pair();
         mix(mix(high ^ mix(low)) ^ ((u64::from(epoch.0) << 32) | u64::from(at.partition)))
@@ -262,11 +262,14 @@ fn history(image: &MetadataImage, link: &Link) -> u64 {
 pub(super) fn judge(cx: &Cx, shared: &Shared, cut: Cut, began: Now, newest_topic_ms: u64) -> Result<Taken, String> {
     let (image, link) = (cx.image, cx.link);
     let checked = Pending::new(cut.clone(), began, &link.terms, &link.terms).map_err(|error| error.message)?;
-    // The history is read from this image, which must know every election that the cut has seen.
+    // The history is read from this image, which must know every election that the cut has seen, and no later unclean one.
     for (topic, ends) in &checked.topics {
         let outline = image.outline(*topic);
         let epoch = |end: &PartitionEnd| outline.partition(end.partition).map(|known| known.leader_epoch.0);
-        if let Some(end) = ends.iter().find(|end| epoch(end) < Some(end.leader_epoch)) {
+        let ahead = ends.iter().find(|end| epoch(end) < Some(end.leader_epoch));
+        let outdated =
+            outline.unclean.iter().find_map(|(at, since)| checked.end(*at).filter(|end| end.leader_epoch < since.0));
+        if let Some(end) = ahead.or(outdated) {
             let at = TopicPartition { topic: *topic, partition: end.partition };
             return Err(format!("{} has just changed its leader", name_of(image, at)));
         }

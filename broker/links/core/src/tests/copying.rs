@@ -738,6 +738,24 @@ fn set_back(mut world: World) -> World {
 }
 
 #[test]
+fn a_cut_is_discarded_if_an_unclean_election_follows_the_reading_of_its_ends() {
+    let mut world = World::linked(&terms());
+    world.run_until(2_000, |world| world.sites[0].held_until > 0);
+    world.run_until(100, |world| world.sites[0].held_until == 0);
+    world.sites[0].cluster.elect_uncleanly(id(1));
+    let old_end = world.sites[0].log(orders(0)).end();
+    let stored_end = |world: &mut World| world.describe(1).topic_status[0].partitions[0].cut.unwrap();
+    // The next cut would vouch for the new leader, and is not reached.
+    world.run(120);
+    world.stalled.insert(orders(1));
+    world.run(3_000);
+    assert!(stored_end(&mut world) < old_end);
+    world.stalled.clear();
+    world.run(3_000);
+    assert!(stored_end(&mut world) > old_end);
+}
+
+#[test]
 fn an_owner_that_was_set_back_is_noticed_whichever_answer_is_lost() {
     let notice = |world: &mut World| _ = world.run_until(10_000, |world| rewinds(world) > 0);
     with_every_crash(
