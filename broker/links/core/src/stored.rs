@@ -441,6 +441,13 @@ impl StoredCut {
         self.topics.contains_key(&id) || is_younger()
     }
 
+    /// Takes out a topic whose logs no longer have its ends. A bound goes on holding for it.
+    pub(crate) fn leave_out(&mut self, topic: TopicId, terms: &Terms) {
+        self.topics.remove(&topic);
+        self.incomplete.insert(topic);
+        self.head.rewound_topics.extend(terms.max_lag_ms.map(|_| topic_id_bytes(topic)));
+    }
+
     /// Whether a topic is known to be older than the cut.
     pub(crate) fn knows(&self, topic: TopicId) -> bool {
         self.topics.contains_key(&topic) || self.deleted.contains(&topic) || self.incomplete.contains(&topic)

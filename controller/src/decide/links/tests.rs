@@ -566,14 +566,19 @@ fn a_deleted_copy_is_purged_only_when_its_time_is_over_and_the_link_lets_it_go()
 #[test]
 fn a_deleted_topic_is_not_purged_until_the_coordinator_of_its_link_has_seen_the_deletion() {
     let mut world = linked(LinkState::Owning);
-    let at = world.topic("shop.returns", 1, 3, &[]);
-    world.delete("shop.returns");
+    let topics = ["shop.returns", "renamed"].map(|name| {
+        let at = world.topic(name, 1, 3, &[]);
+        world.delete(name);
+        at.topic
+    });
     let at_once = configs(wire::ResourceKind::ResourceCluster, "", &[("delete.grace.ms", "0")], &[]);
     world.execute(at_once).expect("it is a legal value");
     world.pass(2_000, &[1, 2, 3]);
-    assert!(world.image.topics.get(at.topic).is_some());
-    change(&mut world, Change::PurgeCopies(wire::PurgeCopies { topic_ids: vec![topic_id_bytes(at.topic)] }));
-    assert!(world.image.topics.get(at.topic).is_none());
+    for topic in topics {
+        assert!(world.image.topics.get(topic).is_some());
+        change(&mut world, Change::PurgeCopies(wire::PurgeCopies { topic_ids: vec![topic_id_bytes(topic)] }));
+        assert!(world.image.topics.get(topic).is_none());
+    }
 }
 
 #[test]

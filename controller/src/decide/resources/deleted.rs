@@ -188,16 +188,19 @@ pub(crate) fn discard_for_disk_space(work: &mut Work<'_>) -> bool {
 }
 
 /// The topics that were deleted at least `delete.grace.ms` ago, by a time that tolerates one node with a wrong clock, and that this link
-/// keeps, or none.
-pub(crate) fn due(image: &MetadataImage, sessions: &mut Sessions, now: Now, kept_by: Option<LinkId>) -> Vec<TopicId> {
+/// may purge, or the controller by itself. A topic of any name may have left a link by a restore, so the coordinator has to see each go.
+pub(crate) fn due(image: &MetadataImage, sessions: &mut Sessions, now: Now, asker: Option<LinkId>) -> Vec<TopicId> {
     let grace = image.config_number::<Millis>(ConfigResource::Cluster, "delete.grace.ms").unwrap_or(Millis::MAX);
     let mut topics = sessions.clocks.deleted_for(image, grace, now);
-    topics
-        .retain(|id| image.topics.get(*id).and_then(|topic| image.link_purging(topic)).map(|link| link.id) == kept_by);
+    let needs_link = !image.links.is_empty() && image.cluster.allows(Feature::KeptCopies);
+    topics.retain(|id| match image.topics.get(*id).and_then(|topic| image.link_purging(topic)) {
+        Some(link) => asker == Some(link.id),
+        None => asker.is_some() || !needs_link,
+    });
     topics
 }
 
-/// Purges the topics that are due, unless a link keeps them. Returns false if there are more than fit into this batch.
+/// Purges the topics that are due, unless a link has to ask for that. Returns false if there are more than fit into this batch.
 pub(crate) fn purge(work: &mut Work<'_>) -> bool {
     if work.now.mono < work.sessions.progress.purge_check_at || !work.sessions.has_all_changes(work.now.mono) {
         return true;

@@ -180,9 +180,7 @@ impl Copying {
         }
         let mut cut = cut.clone();
         for topic in &void {
-            cut.topics.remove(topic);
-            cut.incomplete.insert(*topic);
-            cut.head.rewound_topics.extend(link.terms.max_lag_ms.map(|_| topic_id_bytes(*topic)));
+            cut.leave_out(*topic, &link.terms);
             self.current_at.remove(topic);
         }
         note_catch_ups(cx, shared, &cut);

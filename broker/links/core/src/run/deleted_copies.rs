@@ -1,4 +1,4 @@
-//! Tells the controller when it may purge the deleted topics that it keeps for a link.
+//! Tells the controller when it may purge deleted topics. That includes those in no link, which may have had another name.
 //!
 //! No topic goes before the witness of its deletion is committed, because commands wait for the log.
 //!
@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 use super::problems::first_of;
 use super::role::Role;
 use super::shared::Shared;
+use super::witness;
 use crate::context::{Cx, numbered};
 use crate::lane::Lane;
 use crate::limits::{FINDINGS_LISTED_MAX, ROUND_MS, TOPIC_CHANGES_MAX};
@@ -75,10 +76,11 @@ fn released<'a>(cx: &Cx<'a>, shared: &Shared, role: &Role) -> Vec<&'a Topic> {
         _ if cx.link.state == LinkState::Owning && is_over(switched) => due,
         _ => Vec::new(),
     };
+    let are_all_noted = witness::are_all_current(cx);
     released.extend(cx.image.topics.deleted().filter(|topic| {
         // A date in the future shows a wrong clock. The controller can still tell when the time is over.
         topic.deleted_ms().is_some_and(|since| is_over(since) || since > now)
-            && cx.image.link_purging(topic).is_some_and(|link| link.id == cx.link.id)
+            && cx.image.link_purging(topic).map_or(are_all_noted, |link| link.id == cx.link.id)
             && cx.image.link_keeping(topic).is_none()
     }));
     released.sort_by_key(|topic| topic.deleted_ms());

@@ -99,6 +99,12 @@ pub(crate) fn note(cx: &mut Cx) {
     cx.store.put(cx.out, key(Kind::Witness, link.id, &[]), &new);
 }
 
+/// Whether the present image is noted for all links. After a recovery, it is not for one that has yet to run.
+pub(super) fn are_all_current(cx: &Cx) -> bool {
+    let of_link = |link: &Link| cx.store.get::<Witness>(&key(Kind::Witness, link.id, &[]));
+    cx.image.links.iter().all(|link| of_link(link).is_some_and(|it| it.incarnation == cx.image.cluster.incarnation))
+}
+
 /// Call this before the command that opens the link. Brokers may take writes before the coordinator has their image.
 pub(super) fn note_opening(cx: &mut Cx) {
     if let Some(old) = stored(cx) {
@@ -327,13 +333,22 @@ fn as_mirror(cx: &Cx, turn: u64) -> Link {
     Link { state: LinkState::Mirroring, turn, access, awaited: AwaitedCoordinators::default(), ..cx.link.clone() }
 }
 
-/// Marks the topics that the image lacks as lost. One that the link selects is not purged before its deletion is stored here.
+/// Marks the topics that the image lacks as lost, and takes them out of the cut. None is purged before its deletion is stored here.
 fn note_lost_topics(cx: &mut Cx, witness: &Witness) {
+    let mut lost = Vec::new();
     for (id, row) in stored_topics(cx) {
         let has_left = cx.link.step > witness.step && !cx.link.terms.selects_topic(&row.name);
         if row.deleted_wall.is_none() && cx.image.topics.get(id).is_none() && !has_left {
             let key = topic_key(cx, id);
             cx.store.put(cx.out, key, &WitnessedTopic { is_lost: true, ..row });
+            lost.push(id);
+        }
+    }
+    if let Some(mut cut) = cx.store.load_cut(cx.out, cx.link.id) {
+        lost.retain(|id| cut.topics.contains_key(id));
+        if !lost.is_empty() {
+            lost.into_iter().for_each(|id| cut.leave_out(id, &cx.link.terms));
+            cx.store.write_cut(cx.out, cx.link.id, &mut cut);
         }
     }
 }
@@ -373,7 +388,7 @@ fn losses(cx: &Cx, witness: &Witness, declines_link: bool) -> Vec<String> {
                 let fate = if numbered(topic).map(|(at, _)| repeated(at)).sum::<u64>() >= lost {
                     "is made again where the leader has missed it"
                 } else if witness.claims && !declines_link {
-                    "was part of a resync; a replica that has been away since then must not be elected"
+                    "is not made again; a replica that has been away since then must not be elected"
                 } else {
                     "a resync makes again if the topic is reported to have diverged"
                 };
