@@ -25,6 +25,8 @@ use crate::state_topics::{compacted_offsets, lost_schemas, offsets_in_other_link
 use crate::stored::Switch;
 use crate::survey::Answer;
 
+const KEEPS_ALL: &str = "--keep-all keeps what came after the cut";
+
 #[derive(Debug)]
 struct DryRun {
     id: RequestId,
@@ -153,21 +155,13 @@ pub(super) fn lost_values(plan: &Plan) -> Option<String> {
     ))
 }
 
-/// Fills in what a failover's report says about the link as a whole.
-pub(super) fn assess(
-    cx: &Cx,
-    shared: &Shared,
-    catalog: Option<&Catalog>,
-    fence_ends: Millis,
-    options: Options,
-    plan: &Plan,
-    report: &mut SwitchReport,
-) {
-    let (link, cut) = (cx.link, shared.cut.as_ref().filter(|_| options.uses_cut));
+/// A warning for each reason why a failover is not atomic.
+fn tears(cx: &Cx, shared: &Shared, catalog: Option<&Catalog>, options: Options, plan: &Plan) -> Vec<String> {
+    let cut = shared.cut.as_ref().filter(|_| options.uses_cut);
     let mut torn = Vec::new();
     match cut {
         None => torn.push("there is no cut, so the logs and the offsets of groups stay as they are".to_owned()),
-        Some(_) if options.keeps_all => torn.push("--keep-all keeps what came after the cut".to_owned()),
+        Some(_) if options.keeps_all => torn.push(KEEPS_ALL.to_owned()),
         Some(cut) if !cut.head.is_atomic => torn.push("Kafka gives no consistent cuts".to_owned()),
         Some(cut) if cut.head.has_unknown_rewind => {
             torn.push("a recovery has lost a rewind, which a replica that was away may have missed".to_owned());
@@ -181,11 +175,45 @@ pub(super) fn assess(
         let unknown = cut.incomplete.iter().find(|id| catalog.is_none() && cx.image.topics.get(**id).is_none());
         let left_out = left_out.or_else(|| unknown.map(ToString::to_string));
         torn.extend(left_out.map(|topic| format!("the cut leaves out topic {topic}, which has not caught up")));
+    }
+    torn.extend(plan.short.map(|at| format!("{} has lost records of the cut", name_of(cx.image, at))));
+    torn.iter().map(|why| format!("this failover is not atomic, and may tear transactions: {why}")).collect()
+}
+
+/// Corrects the report of a running failover if a later pass finds a loss, as after a recovery or an unclean election.
+pub(super) fn reassess(cx: &mut Cx, shared: &mut Shared, catalog: Option<&Catalog>, options: Options, plan: &Plan) {
+    // The report knows of `--keep-all`, unless that has come after the rewinds.
+    let mut torn = tears(cx, shared, catalog, options, plan);
+    torn.retain(|warning| !warning.ends_with(KEEPS_ALL));
+    let is_outdated = |it: &&Switch| options.uses_cut && torn.iter().any(|new| !it.report.warnings.contains(new));
+    let Some(mut switch) = shared.switches.latest.as_ref().filter(is_outdated).cloned() else { return };
+    let mut found = SwitchReport { warnings: torn, ..SwitchReport::default() };
+    found.warnings.extend(offsets_may_be_ahead(cx));
+    state_rpo(cx, shared, catalog, &plan.leaving, &mut found);
+    let report = &mut switch.report;
+    (report.is_atomic, report.rpo_ms) = (false, found.rpo_ms.and(report.rpo_ms));
+    found.warnings.retain(|new| !report.warnings.contains(new));
+    report.warnings.extend(found.warnings);
+    shared.switches.set(cx, switch);
+}
+
+/// Fills in what a failover's report says about the link as a whole.
+pub(super) fn assess(
+    cx: &Cx,
+    shared: &Shared,
+    catalog: Option<&Catalog>,
+    fence_ends: Millis,
+    options: Options,
+    plan: &Plan,
+    report: &mut SwitchReport,
+) {
+    let (link, cut) = (cx.link, shared.cut.as_ref().filter(|_| options.uses_cut));
+    if let Some(cut) = cut {
         state_rpo(cx, shared, catalog, &plan.leaving, report);
         report.warnings.extend(partial_cuts::summary(shared, link, cx.now));
         report.groups = cut.groups.len() as u64;
     }
-    torn.extend(plan.short.map(|at| format!("{} has lost records of the cut", name_of(cx.image, at))));
+    let torn = tears(cx, shared, catalog, options, plan);
     report.is_atomic = torn.is_empty();
     // A cut from Kafka may tear transactions, but it has the order.
     let is_only_from_kafka = torn.len() == 1 && !options.keeps_all && cut.is_some_and(|cut| !cut.head.is_atomic);
@@ -193,9 +221,7 @@ pub(super) fn assess(
     if options.uses_cut && !keeps_order {
         report.warnings.extend(offsets_may_be_ahead(cx));
     }
-    report
-        .warnings
-        .extend(torn.into_iter().map(|why| format!("this failover is not atomic, and may tear transactions: {why}")));
+    report.warnings.extend(torn);
     report.warnings.extend(of_state_topics(cx, shared, plan));
     report.warnings.extend(uncreated_topics(cx, catalog).into_iter().chain(uncreated_partitions(cx, catalog)));
     if !hand_back::is_taken_back(shared, link) {

@@ -4,6 +4,8 @@
 //!
 //! Invariant: nobody has written in the skipped turn, so that failover loses nothing. An operator's failover in the declining cluster
 //! either comes before the skip and prevents it, or gets a higher turn.
+//!
+//! If the former owner's copy is damaged too, only the operator can tell which is the better one, so neither cluster opens by itself.
 
 use protocol::ids::TopicId;
 use protocol::metadata::links::{Link, LinkState};
@@ -19,6 +21,9 @@ use crate::stored::{CutTopic, Memo, Switch, Witness};
 /// Why the switchover of a declining cluster has failed.
 pub(super) const FAILURE: &str =
     "a recovery has lost a topic, a partition or a rewind here, so the other cluster keeps the link or takes it back";
+
+/// What it may cost to open a former owner that [`needs_consent`].
+pub(super) const RISK: &str = "records that only the other cluster has are lost, and transactions may be torn";
 
 /// Whether the last switch is a switchover to this cluster, which has not opened. It can be handed the link even after a cancel.
 fn may_be_taking(cx: &Cx, witness: &Witness) -> bool {
@@ -75,6 +80,12 @@ pub(super) fn take_back(cx: &mut Cx, shared: &mut Shared) {
         "the other cluster has handed the link back after a recovery of its controllers, and has taken no writes";
     switch.report.warnings.push(cause.to_owned());
     shared.switches.begin(cx, switch);
+}
+
+/// Whether such a failover waits for `--keep-all`, because it would not be atomic.
+pub(super) fn needs_consent(shared: &Shared) -> bool {
+    let failover = shared.switches.running(SwitchKind::Failover);
+    failover.is_some_and(|it| it.takes_back && it.is_planned && !it.report.is_atomic && !it.keeps_all)
 }
 
 /// Whether the present turn is that of such a failover. The other cluster then has no writes to stop, and none to lose.

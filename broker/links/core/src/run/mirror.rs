@@ -45,6 +45,7 @@ impl Mirror {
 
     pub(super) fn advance(&mut self, cx: &mut Cx, shared: &mut Shared) {
         let Self { following, copying, importer, fence, opening, .. } = self;
+        opening.restart_if_outdated(cx);
         if cx.link.state == LinkState::Stopping && !opening.is_importing {
             match shared.switches.running(SwitchKind::Switchover) {
                 Some(_) => opening.begin_imports(cx, shared, copying, importer, None, true),

@@ -13,17 +13,18 @@ use protocol::rpc::pb::cuts::v1::TransactionalId;
 use protocol::rpc::pb::links::v1::SwitchKind;
 use std::collections::BTreeMap;
 
-use super::assessment::{assess, lost_values};
+use super::assessment::{assess, lost_values, reassess};
 use super::copying::Copying;
 use super::fence::Fence;
 use super::following::Following;
 use super::importer::Importer;
+use super::owner::history;
 use super::probe::{Options, Passes};
 use super::problems::first_of;
 use super::repairs::{rewind, wait};
 use super::shared::Shared;
 use super::switches::add_outcomes;
-use super::{is_kafka, late_imports, lost_cut, lost_rewinds, witness};
+use super::{hand_back, is_kafka, late_imports, lost_cut, lost_rewinds, witness};
 use crate::context::{Cx, name_of, partitions_of};
 use crate::effects::Now;
 use crate::limits::{OFFLINE_PATIENCE_MS, POLL_MS, ROUND_MS};
@@ -37,6 +38,8 @@ pub(super) struct Opening {
     fewest_unready: Option<usize>,
     /// The partitions are as they should be, and the imports have begun.
     pub(super) is_importing: bool,
+    /// The history of the logs at the last pass of a failover.
+    checked_history: Option<u64>,
     /// This is a failover to a former owner that has not yet forgotten the transactional ids of its own turn.
     has_stale_ids: bool,
     pub(super) waits_for: Option<String>,
@@ -45,6 +48,13 @@ pub(super) struct Opening {
 impl Opening {
     pub(super) fn new(now: Now) -> Self {
         Self { patience_until: now.mono + OFFLINE_PATIENCE_MS, ..Self::default() }
+    }
+
+    /// Goes back to the passes if a log may have lost records since the last one.
+    pub(super) fn restart_if_outdated(&mut self, cx: &Cx) {
+        if self.checked_history.is_some_and(|checked| checked != history(cx.image, cx.link)) {
+            *self = Self::new(cx.now);
+        }
     }
 
     pub(super) fn fail_over(
@@ -66,8 +76,10 @@ impl Opening {
             is_for_waiting: false,
             needs_settled: true,
         };
-        if !is_planned && self.passes.probe.is_none() {
-            copying.drop_rewound(cx, shared);
+        match (&self.passes.probe, is_planned) {
+            (None, false) => copying.drop_rewound(cx, shared),
+            (None, true) => shared.cut.iter_mut().for_each(|cut| lost_rewinds::recount(cx, cut)),
+            (Some(_), _) => {}
         }
         let Some(mut plan) =
             self.passes.advance(cx, shared, copying.queue.newest(), options, Some(self.patience_until))
@@ -83,7 +95,8 @@ impl Opening {
             return;
         }
         if is_planned {
-            plan.outcomes.retain(|outcome| outcome.is_waiting || outcome.rewound_records > 0);
+            reassess(cx, shared, following.catalog.as_ref(), options, &plan);
+            plan.outcomes.retain(|it| it.is_waiting || it.rewound_records > 0 || plan.leaving.contains(&it.topic));
         } else if let Some(mut switch) = shared.switches.latest.take() {
             assess(
                 cx,
@@ -104,6 +117,7 @@ impl Opening {
         changes.extend(wait(&plan.offline, true));
         if changes.is_empty() {
             shared.partition_lane.trouble.clear();
+            self.checked_history = Some(history(cx.image, cx.link));
             return self.begin_imports(cx, shared, copying, importer, uses_cut.then_some(&plan.ends), false);
         }
         if !plan.rewinds.is_empty() {
@@ -157,6 +171,9 @@ impl Opening {
     /// Neither are the others, if they can get their share later. Otherwise only `--keep-all` opens: their groups would go on from older
     /// offsets, and their producers would get the outcomes of older transactions.
     pub(super) fn may_open(&self, cx: &Cx, shared: &Shared, fence: &Fence, importer: &Importer) -> bool {
+        if hand_back::needs_consent(shared) {
+            return false;
+        }
         let is_done = importer.offsets.is_done() && importer.transactional_ids.is_done();
         let keeps_all = shared.switches.running(SwitchKind::Failover).is_some_and(|switch| switch.keeps_all);
         let has_stored = keeps_all
@@ -263,7 +280,7 @@ impl OfflinePartitions {
         // Once the cut is gone, only rewinds that the report has already are made again.
         plan.outcomes.retain(|outcome| !outcome.is_waiting && shared.cut.is_some());
         if let Some(at) = plan.short {
-            shared.switches.latest.iter_mut().for_each(|switch| switch.report.is_atomic = false);
+            shared.switches.latest.iter_mut().for_each(|it| (it.report.is_atomic, it.report.rpo_ms) = (false, None));
             let name = name_of(image, at);
             shared
                 .switches

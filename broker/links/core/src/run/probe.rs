@@ -54,7 +54,7 @@ pub(super) struct Plan {
     pub(super) ends: BTreeMap<TopicPartition, u64>,
     /// A partition that has lost records of the cut.
     pub(super) short: Option<TopicPartition>,
-    /// In a dry run: the topics that a rewind is taking out of the cut.
+    /// The topics of all such partitions and, in a dry run, those that a rewind is taking out of the cut. No RPO holds for them.
     pub(super) leaving: Vec<String>,
 }
 
@@ -159,6 +159,16 @@ fn is_in_cut(shared: &Shared, options: Options, topic: &Topic) -> bool {
     options.uses_cut && shared.cut.as_ref().is_some_and(|cut| cut.covers(topic))
 }
 
+/// Whether they keep no record at all beyond it.
+fn ends_at_cut(cx: &Cx, shared: &Shared, options: Options, topic: &Topic) -> bool {
+    match cx.image.cut_order(topic) {
+        CutOrder::Before => true,
+        CutOrder::Normal => options.is_at_cut,
+        // Running producers may use the schemas beyond the cut.
+        CutOrder::After => is_taken_back(shared, cx.link),
+    }
+}
+
 /// A cut covers a younger partition as an empty one. That ends if the source has deleted records of it before they were copied.
 fn has_skipped_start(cx: &Cx, shared: &Shared, at: TopicPartition) -> bool {
     let rewind = cx.image.links.foreign_log(at).rewind;
@@ -205,6 +215,13 @@ pub(super) fn may_be_compacted(cx: &Cx, shared: &Shared, topic: &Topic) -> bool 
     !is_held && cx.image.topic_config(topic.id).compaction.is_some()
 }
 
+/// The first partition that has records in the cut, and that a recovery has taken from its topic.
+fn lost_partition(shared: &Shared, topic: &Topic) -> Option<TopicPartition> {
+    let ends = &shared.cut.as_ref()?.topics.get(&topic.id)?.ends;
+    let (partition, _) = (0..).zip(ends).skip(topic.partitions.len()).find(|(_, end)| **end > 0)?;
+    Some(TopicPartition { topic: topic.id, partition })
+}
+
 fn plan(
     cx: &Cx,
     shared: &Shared,
@@ -217,13 +234,8 @@ fn plan(
     for topic in topics_of(image, cx.link.id) {
         let is_leaving = !options.needs_settled && is_leaving_cut(cx, shared, seen, topic);
         let is_in_cut = is_in_cut(shared, options, topic);
-        plan.leaving.extend((is_leaving && is_in_cut).then(|| topic.name.clone()));
-        let is_exact = match image.cut_order(topic) {
-            CutOrder::Before => true,
-            CutOrder::Normal => options.is_at_cut,
-            // Running producers may use the schemas beyond the cut.
-            CutOrder::After => is_taken_back(shared, cx.link),
-        };
+        let mut short = lost_partition(shared, topic).filter(|_| is_in_cut && !options.is_for_waiting);
+        let is_exact = ends_at_cut(cx, shared, options, topic);
         for (at, partition) in numbered(topic).filter(|(at, _)| options.has(cx, *at)) {
             let mut outcome = PartitionOutcome {
                 topic: topic.name.clone(),
@@ -257,7 +269,7 @@ fn plan(
                 outcome.aborted_transactions = u32::try_from(found.open_producers.len()).unwrap_or(u32::MAX);
                 plan.rewinds.extend(goes_back.then_some((at, RewindTo::End(end))));
                 plan.ends.insert(at, outcome.end);
-                plan.short = plan.short.or((is_in_cut && outcome.end < shared.cut_end(at)).then_some(at));
+                short = short.or((is_in_cut && outcome.end < shared.cut_end(at)).then_some(at));
             } else if options.is_for_waiting || (is_in_cut && !options.keeps_all) {
                 (outcome.end, outcome.is_waiting) = (shared.cut_end(at), true);
                 plan.offline.push(at);
@@ -269,6 +281,8 @@ fn plan(
             }
             plan.outcomes.push(outcome);
         }
+        plan.leaving.extend(((is_leaving && is_in_cut) || short.is_some()).then(|| topic.name.clone()));
+        plan.short = plan.short.or(short);
     }
     plan
 }

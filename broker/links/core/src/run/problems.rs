@@ -17,7 +17,7 @@ use super::role::Role;
 use super::shared::Shared;
 use super::switch_progress::awaited;
 use super::tombstones::is_unmended;
-use super::{claims, deleted_copies, is_kafka, lost_cut, partial_cuts, recovery_losses};
+use super::{claims, deleted_copies, hand_back, is_kafka, lost_cut, partial_cuts, recovery_losses};
 use crate::catalog::findings::ACCESS_WIDER;
 use crate::catalog::suspension;
 use crate::context::{Cx, Trouble, is_refusal, name_of, numbered, seconds, since_wall, topics_of};
@@ -345,7 +345,10 @@ fn of_state(shared: &Shared, role: &Role, list: &mut List, image: &MetadataImage
                 awaited(shared, role, image, link, now)
             );
             let mut cure = "remove the cause; the switch then goes on by itself".to_owned();
-            if let Role::Mirror(mirror) = role
+            if hand_back::needs_consent(shared) {
+                let risk = hand_back::RISK;
+                cure = format!("fail over in the other cluster, or open this one with --keep-all, after which {risk}");
+            } else if let Role::Mirror(mirror) = role
                 && mirror.opening.is_importing
                 && (!image.cluster.allows(Feature::LateImports) || mirror.importer.silent().is_none())
                 && shared.switches.running(SwitchKind::Failover).is_some()

@@ -127,19 +127,21 @@ fn missing_owner(cx: &Cx, shared: &Shared) -> Option<String> {
     })
 }
 
-/// Takes `--keep-all` for a failover that waits for coordinators. Its rewinds are over, and stay.
+/// Takes `--keep-all` for a failover that waits for coordinators or for consent. Its rewinds are over, and stay.
 fn stop_waiting(cx: &mut Cx, shared: &mut Shared, role: &Role, request: &SwitchLinkRequest) -> Option<SwitchReport> {
     let mirror = role.mirror()?;
-    let is_waiting = cx.link.state == LinkState::Stopping
-        && mirror.opening.is_importing
-        && mirror.opening.left_behind(cx, shared, &mirror.importer).is_none();
+    let is_waiting = cx.link.state == LinkState::Stopping && mirror.opening.is_importing;
     let running = shared.switches.running(SwitchKind::Failover).filter(|_| request.keep_all && is_waiting)?;
-    let (mut switch, loss) = (Switch { keeps_all: true, ..running.clone() }, mirror.opening.risk(&mirror.importer)?);
+    let needs_all = mirror.opening.left_behind(cx, shared, &mirror.importer).is_none();
+    let loss = mirror.opening.risk(&mirror.importer).filter(|_| needs_all);
+    let needs_consent = hand_back::needs_consent(shared);
+    let mut switch = (loss.is_some() || needs_consent).then(|| Switch { keeps_all: true, ..running.clone() })?;
+    switch.report.warnings.extend(needs_consent.then(|| hand_back::RISK.to_owned()));
     switch.report.is_atomic = false;
     let mut report = switch.report.clone();
     if request.dry_run {
         (report.id, report.has_ended) = (0, true);
-        report.warnings.push(loss);
+        report.warnings.extend(loss);
     } else {
         shared.switches.set(cx, switch);
     }

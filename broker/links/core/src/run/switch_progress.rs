@@ -144,6 +144,9 @@ pub(super) fn awaited(shared: &Shared, role: &Role, image: &MetadataImage, link:
                 mirror.importer.offsets.trouble.latest().or(mirror.importer.transactional_ids.trouble.latest());
             match &mirror.opening.waits_for {
                 Some(what) => because(what, shared.partition_lane.trouble.latest()),
+                None if hand_back::needs_consent(shared) => {
+                    "an operator to choose the owner, because both clusters may have lost records".to_owned()
+                }
                 None if import.is_none() && left_ms > 0 && shared.switches.running(SwitchKind::Failover).is_some() => {
                     format!("the old owner's bound to run out, in {}", seconds(left_ms))
                 }

@@ -1,5 +1,6 @@
 //! Recoveries of the controllers that set the image back, while the logs and `__links` stay as they are.
 
+use protocol::ids::TopicPartition;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::LinkState::{Closed, Fenced, Mirroring, Owning, Stopping};
 use protocol::metadata::links::Terms;
@@ -10,7 +11,7 @@ use protocol::rpc::pb::links::v1::{
     coordinator_response::Response,
 };
 
-use super::site::Entry;
+use super::site::{Entry, Log};
 use super::switching::{assert_whole, is_group_awaited, torn, with_older_offsets};
 use super::world::{World, orders, terms};
 use crate::catalog::testing::id;
@@ -81,7 +82,7 @@ fn nor_does_one_that_is_purged_before_the_coordinator_has_seen_its_link_checked(
 
 #[test]
 fn nor_does_one_that_the_link_has_purged_just_before_the_recovery() {
-    for is_kafka in [false, true] {
+    for (is_kafka, is_renamed) in [(false, false), (true, false), (false, true)] {
         let (mut world, owner) = (World::new(), usize::from(is_kafka));
         (world.is_kafka, world.is_producing, world.sites[owner].is_grace_over) = (is_kafka, false, true);
         world.create(&terms()).unwrap();
@@ -92,6 +93,10 @@ fn nor_does_one_that_the_link_has_purged_just_before_the_recovery() {
         world.refuses_calls = true;
         world.run(3_000);
         world.sites[owner].cluster.delete(id(1));
+        if is_renamed {
+            world.sites[owner].cluster.restore(id(1), "unlinked");
+            world.sites[owner].cluster.delete(id(1));
+        }
         world.run_until(3_000, |world| world.sites[owner].cluster.image.topics.get(id(1)).is_none());
         let survivor = image(&world, owner);
         recover(&mut world, owner, survivor);
@@ -531,20 +536,108 @@ fn an_owner_reports_that_its_mirror_has_lost_the_link_and_does_not_make_it_one()
     assert_eq!(world.sites[1].state(), None);
 }
 
+/// Site 0 has resynced. Also returns its image and its first log from before that, and where that log had diverged.
+fn resynced() -> (World, MetadataImage, Log, u64) {
+    let mut world = World::linked(&terms());
+    world.is_disconnected = true;
+    world.switch(1, Failover).unwrap();
+    world.run(3_000);
+    world.is_disconnected = false;
+    world.run(15_000);
+    let (survivor, unrewound) = (image(&world, 0), world.sites[0].log(orders(0)));
+    world.switch(0, Resync).unwrap();
+    world.run(6_000);
+    let diverged_at = world.last_switch(0).outcomes[0].end;
+    assert!(diverged_at < unrewound.end());
+    (world, survivor, unrewound, diverged_at)
+}
+
+#[test]
+fn a_link_that_is_handed_back_waits_for_the_operator_if_its_former_owner_has_lost_a_rewind_too() {
+    for (is_planned, chosen) in [(false, 0), (false, 1), (true, 0), (true, 1)] {
+        let mut world = torn(&terms());
+        let survivors = [0, 1].map(|site| image(&world, site));
+        world.switch(1, Failover).unwrap();
+        world.run(3_000);
+        (world.is_disconnected, world.refuses_calls, world.is_producing) = (false, false, true);
+        world.stalled.clear();
+        world.run(15_000);
+        world.switch(0, Resync).unwrap();
+        world.run(6_000);
+        assert!(world.sites.iter().all(|site| site.set_aside > 0));
+        world.switch(0, Switchover).unwrap();
+        world.run_until(3_000, |world| world.sites[1].state() == Some(Mirroring));
+        // Its coordinator has stored the handover by then, and the other cluster has yet to hear of it.
+        world.run(10);
+        world.sites[1].unwritable = Some(0);
+        recover(&mut world, 0, survivors[0].clone());
+        if is_planned {
+            world.run_until(12_000, |world| world.sites[1].state() == Some(Stopping));
+            world.run(500);
+            assert!(world.last_switch(1).is_atomic);
+        }
+        world.sites[1].unwritable = None;
+        recover(&mut world, 1, survivors[1].clone());
+        world.run(60_000);
+        assert_eq!(world.states(), [Some(Fenced), Some(Stopping)]);
+        assert!(reported(&mut world, 1, "link-closed").contains("an operator to choose"));
+        let request = SwitchLinkRequest { kind: Failover.into(), keep_all: chosen == 1, ..Default::default() };
+        world.switch_with(chosen, request).unwrap();
+        world.run(6_000);
+        assert!(world.takes_writes(chosen) && world.states()[1 - chosen] == Some(Fenced));
+    }
+}
+
+#[test]
+fn a_failover_is_not_called_atomic_if_a_recovery_has_lost_a_topic_or_a_partition_of_its_cut() {
+    for (is_topic, is_planned) in [(false, false), (true, false), (false, true), (true, true)] {
+        let mut world = World::linked(&terms());
+        let (survivor, owner) = (image(&world, 1), &mut world.sites[0].cluster);
+        let added = if is_topic {
+            owner.create(id(2), "shop.new");
+            owner.apply(Fact::TopicLinked(TopicLinked { topic: id(2), link: Some(owner.link().id) }));
+            TopicPartition { topic: id(2), partition: 0 }
+        } else {
+            owner.grow(id(1), 3);
+            orders(2)
+        };
+        let records = world.sites[0].log(orders(0));
+        world.sites[0].logs.insert(added, records);
+        world.run(4_000);
+        (world.refuses_calls, world.sites[1].unwritable) = (true, Some(0));
+        if is_planned {
+            world.switch(1, Failover).unwrap();
+            world.run(500);
+            assert!(world.last_switch(1).is_atomic);
+        }
+        recover(&mut world, 1, survivor);
+        world.run(100);
+        world.switch(1, Failover).unwrap();
+        world.run_until(6_000, |world| world.takes_writes(1));
+        let report = world.last_switch(1);
+        assert!(!report.is_atomic && report.rpo_ms.is_none(), "{report:?}");
+    }
+}
+
+#[test]
+fn a_failover_reports_the_records_that_a_log_loses_during_the_wait_for_the_bound() {
+    let mut world = torn(&Terms { max_lag_ms: Some(20_000), ..terms() });
+    world.switch(1, Failover).unwrap();
+    world.run(5_000);
+    let planned = world.last_switch(1);
+    assert!(planned.is_atomic && !planned.has_ended);
+    world.sites[1].logs.get_mut(&orders(0)).unwrap().entries.truncate(2);
+    world.sites[1].cluster.elect_uncleanly(id(1));
+    world.run_until(20_000, |world| world.takes_writes(1));
+    let report = world.last_switch(1);
+    assert!(!report.is_atomic && report.rpo_ms.is_none() && report.lost_records > planned.lost_records, "{report:?}");
+    assert_eq!(world.sites[1].offset(), Some(2), "no group is beyond the records");
+}
+
 #[test]
 fn an_owner_repeats_the_lost_rewind_of_its_resync_only_in_a_log_that_has_missed_it() {
     for (has_written, crash) in [false, true].into_iter().flat_map(|has| (0..20).map(move |crash| (has, crash))) {
-        let mut world = World::linked(&terms());
-        world.is_disconnected = true;
-        world.switch(1, Failover).unwrap();
-        world.run(3_000);
-        world.is_disconnected = false;
-        world.run(15_000);
-        let (survivor, unrewound) = (image(&world, 0), world.sites[0].log(orders(0)));
-        world.switch(0, Resync).unwrap();
-        world.run(6_000);
-        let diverged_at = world.last_switch(0).outcomes[0].end;
-        assert!(diverged_at < unrewound.end());
+        let (mut world, survivor, unrewound, diverged_at) = resynced();
         world.is_producing = has_written;
         world.switch(0, Switchover).unwrap();
         world.run(6_000);
@@ -562,16 +655,7 @@ fn an_owner_repeats_the_lost_rewind_of_its_resync_only_in_a_log_that_has_missed_
 #[test]
 fn a_failover_keeps_its_cut_if_the_rewinds_of_the_resync_before_it_are_lost() {
     for (has_missed_rewind, is_offline) in [(false, false), (true, false), (false, true), (true, true)] {
-        let mut world = World::linked(&terms());
-        world.is_disconnected = true;
-        world.switch(1, Failover).unwrap();
-        world.run(3_000);
-        world.is_disconnected = false;
-        world.run(15_000);
-        let (survivor, unrewound) = (image(&world, 0), world.sites[0].log(orders(0)));
-        world.switch(0, Resync).unwrap();
-        world.run(6_000);
-        let diverged_at = world.last_switch(0).outcomes[0].end;
+        let (mut world, survivor, unrewound, diverged_at) = resynced();
         world.stalled.insert(orders(1));
         world.run(1_500);
         (world.is_disconnected, world.is_producing, world.sites[0].refuses_links) = (true, false, true);
@@ -585,6 +669,7 @@ fn a_failover_keeps_its_cut_if_the_rewinds_of_the_resync_before_it_are_lost() {
         world.run(3_000);
         let (report, logs) = (world.last_switch(0), [0, 1].map(|number| world.sites[0].log(orders(number))));
         assert!(world.takes_writes(0) && report.is_atomic != has_missed_rewind, "{report:?}");
+        assert_eq!(report.rpo_ms.is_none(), has_missed_rewind, "{report:?}");
         match has_missed_rewind {
             true => assert_eq!(logs[0].end(), diverged_at),
             false => assert_eq!(logs[0].committed(), logs[1].committed()),
