@@ -20,6 +20,7 @@ step_few-seeds() {
   "$simulator" run --with backup --seeds "$others" --jobs "$(nproc)" || failed=1
   "$simulator" reach --scene StoredRecordsGivenUp --plan integration-tests/tests/plans/stored-records-given-up.toml --seeds 1..21 || failed=1
   "$simulator" reach --scene ProducerReturnedToFormerLeader --plan integration-tests/tests/plans/missed-handover.toml --seeds 1..21 || failed=1
+  "$simulator" reach --scene LinkTakenBack --plan integration-tests/tests/plans/link-taken-back.toml --seeds 1..41 || failed=1
   return "$failed"
 }
 

@@ -67,8 +67,8 @@ impl World {
     }
 
     /// Recovers the controllers from an image that lacks steps of the link's switches, with their rewinds and configs. Returns whether
-    /// that happened.
-    pub(super) fn lose_switches(&mut self) -> Result<bool, String> {
+    /// that happened. The image has to meet `is_wanted`.
+    pub(super) fn lose_switches(&mut self, is_wanted: impl Fn(&MetadataImage) -> bool) -> Result<bool, String> {
         let newest = &self.quorum.image;
         let kept = |image: &MetadataImage| {
             let link = image.links.iter().next().map(|it| (it.terms.clone(), it.access.suspended.acls.clone()));
@@ -80,7 +80,7 @@ impl World {
             kept(image) == kept(newest) && comparable(&amended, newest) && !self.endangers_coordinators(image)
         };
         let older = self.quorum.images.iter().rev().take_while(fits).filter(|image| image.links != newest.links);
-        let older: Vec<_> = older.filter(|_| self.outages.is_empty()).collect();
+        let older: Vec<_> = older.filter(|image| self.outages.is_empty() && is_wanted(image)).collect();
         let survivor = self.rng.shuffled(&older).pop().cloned();
         self.recover_from(survivor)
     }

@@ -246,6 +246,8 @@ impl Report {
     pub(super) fn never(&self, source: &Source, runs: usize) -> Vec<Sometimes> {
         let (sum, plans) = (self.sum(), self.clean.keys().map(|seed| source.plan(*seed)).collect::<Vec<_>>());
         let suits = |what: Sometimes, plan: &Plan| match what.needs() {
+            // Drawn plans seldom have the time for it, so CI reaches it with a stored one.
+            _ if what == Sometimes::LinkTakenBack => false,
             None => plan.is_core(),
             Some(Feature::Link) => plan.link.is_some(),
             Some(_) => plan.backup.is_some(),

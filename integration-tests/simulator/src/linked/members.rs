@@ -76,6 +76,11 @@ impl Pair {
         }
     }
 
+    /// An owner that takes its link back has forgotten the members, as after a failover.
+    pub(super) fn let_members_rejoin(&mut self) {
+        self.members.iter_mut().for_each(|member| member.confirmed = None);
+    }
+
     pub(super) fn member_hears(&mut self, number: usize, heard: Option<Heard>) -> Result<(), String> {
         let (application, pause) = (Application::Member(number), self.rng.between(20, 200));
         self.after(pause, PairEvent::Turn(application));

@@ -40,6 +40,8 @@ const NO_BOUND: &str = "neither an RPO nor a bound holds";
 
 /// From the warning that the cut is a partial one.
 const HOLDS_BACK: &str = "the RPO applies only to";
+/// From the step of a former owner that does not take the link back by itself.
+const NEEDS_CHOICE: &str = "an operator to choose the owner";
 /// How long the operator goes on asking for a switchover that the mirror refuses.
 const INSISTS_MS: Millis = 8_000;
 
@@ -60,6 +62,8 @@ pub(super) enum Action {
     DeleteRecords(Side),
     /// The controllers of a cluster are recovered from old metadata.
     LoseSwitches(Side),
+    /// The same, if that can lose a rewind.
+    LoseRewinds(Side),
 }
 
 /// Why the operator has asked.
@@ -117,7 +121,8 @@ impl Pair {
             }
             Action::LoseOwner(side) => return self.lose_owner(side),
             Action::DeleteRecords(side) => self.delete_records(side),
-            Action::LoseSwitches(side) => return self.lose_switches(side),
+            Action::LoseSwitches(side) => return self.lose_switches(side, false),
+            Action::LoseRewinds(side) => return self.lose_switches(side, true),
         }
         Ok(())
     }
@@ -321,6 +326,14 @@ impl Pair {
         if let Some(cut) = &description.cut_offsets {
             self.trim_input(cut);
         }
+        // A cluster that asks without a cause stays closed, and so fails the run.
+        let image = &self.worlds[side].quorum.image;
+        let has_cause = self.worlds[side].laws.tally.seen.contains_key(&Sometimes::ControllersRecovered)
+            || linked_partitions(image).any(|(at, _)| image.topics.last_unclean(at).is_some());
+        if has_cause && description.last_switch.as_ref().is_some_and(|report| report.step.contains(NEEDS_CHOICE)) {
+            let (name, kind) = (NAME.to_owned(), SwitchKind::Failover.into());
+            self.order(side, Request::Switch(SwitchLinkRequest { name, kind, keep_all: true, ..Default::default() }));
+        }
         let mut partitions = description.topic_status.iter().flat_map(|topic| &topic.partitions);
         let has_diverged = partitions.any(|partition| partition.state() == CopyState::Diverged);
         self.operator.described[side] = Some((self.now, description));
@@ -354,6 +367,9 @@ impl Pair {
             let delay = self.rng.between(1, longest);
             self.after(delay, PairEvent::Operator(Action::LoseSwitches(side)));
         }
+        if self.has(Variation::LostSwitches) {
+            self.endanger_failback(side, was, is);
+        }
         if was != Some(is) && self.rng.chance(self.plan.crash_percent) {
             let side = if self.rng.chance(75) { side } else { side.other() };
             let (world, delay, power) = (&mut self.worlds[side], self.rng.between(1, 120), self.rng.chance(30));
@@ -361,6 +377,26 @@ impl Pair {
             if let Some(id) = links.and_then(|topic| topic.partition(0)?.leader) {
                 world.after(delay, Event::Strike { id, power });
             }
+        }
+    }
+
+    /// A cluster that has resynced often takes the link over at once, and loses its rewinds before it opens. It has to hand the link back.
+    fn endanger_failback(&mut self, side: Side, was: Option<LinkState>, is: LinkState) {
+        use LinkState::{Closed, Mirroring, Resyncing, Stopping};
+        let is_checked = link_in(&self.worlds[side].quorum.image).is_some_and(|link| !link.is_unchecked);
+        match (was, is) {
+            (Some(Resyncing), Mirroring) if self.rng.chance(60) => {
+                self.operator.switches_over = Some((Incident::Switchover, self.now + INSISTS_MS));
+            }
+            (Some(Closed), Mirroring) if self.rng.chance(80) => {
+                let delay = self.rng.between(1, 80);
+                self.after(delay, PairEvent::Operator(Action::LoseRewinds(side.other())));
+            }
+            (Some(Mirroring), Stopping) if is_checked && side == self.laws.owner() => {
+                self.laws.tally.sometimes(Sometimes::LinkTakenBack);
+                self.let_members_rejoin();
+            }
+            _ => {}
         }
     }
 

@@ -11,6 +11,7 @@ use crate::plan::{INPUT, Plan, SLOWEST_LEASE_CLOCK};
 use crate::sometimes::Sometimes;
 use crate::wire::{Ask, ToBroker};
 use protocol::ids::{Millis, TopicPartition};
+use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::Link;
 use protocol::metadata::record::ConfigResource;
 use protocol::rpc::convert::topic_id_bytes;
@@ -171,10 +172,15 @@ impl Pair {
         true
     }
 
-    pub(super) fn lose_switches(&mut self, side: Side) -> Result<(), String> {
+    pub(super) fn lose_switches(&mut self, side: Side, must_lose_rewind: bool) -> Result<(), String> {
+        let rewinds = |image: &MetadataImage| -> u32 {
+            linked_partitions(image).map(|(at, _)| image.links.foreign_log(at).rewinds()).sum()
+        };
+        let present = rewinds(&self.worlds[side].quorum.image);
+        let is_wanted = |image: &MetadataImage| !must_lose_rewind || rewinds(image) < present;
         let turn = |pair: &Self| link_in(&pair.worlds[side].quorum.image).map(|link| link.turn);
         let (before, has_backup) = (turn(self), self.worlds.iter().any(|world| world.plan.backup.is_some()));
-        if self.worlds[side].faults && !has_backup && self.worlds[side].lose_switches()? {
+        if self.worlds[side].faults && !has_backup && self.worlds[side].lose_switches(is_wanted)? {
             let has_lost_switch = turn(self) < before;
             self.laws.tally.sometimes(Sometimes::RecoveryLostLinkChange);
             self.laws.tally.saw_if(has_lost_switch, Sometimes::RecoveryLostSwitch);

@@ -360,7 +360,12 @@ impl LinkLaws {
     pub(super) fn is_fenced_owner(&self, side: Side, image: &MetadataImage) -> bool {
         let copying = [LinkState::Mirroring, LinkState::Resyncing].map(LinkState::name);
         let has_copied = |turn| copying.iter().any(|state| self.reached.contains(&(side, turn, *state)));
-        link_in(image).is_some_and(|link| link.state == LinkState::Fenced && !has_copied(link.turn))
+        let has_owned = |turn: &u64| self.reached.contains(&(side, *turn, LinkState::Owning.name()));
+        let fenced = link_in(image).filter(|link| link.state == LinkState::Fenced);
+        fenced.is_some_and(|link| {
+            let owned = (0..=link.turn).rfind(has_owned).unwrap_or(0);
+            !(owned..=link.turn).any(has_copied)
+        })
     }
 
     fn count_terms(&mut self, before: &MetadataImage, after: &MetadataImage) {
