@@ -11,6 +11,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LinkId, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use protocol::metadata::recovery::is_across_recovery;
 use protocol::rpc::backup::restore_id;
 use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::archivist::v1::RestoreOffsets;
@@ -79,20 +80,35 @@ pub fn restored(
     request: RestoreOffsets,
 ) -> Result<Questions<groups::Request>, ApiError> {
     expect_restore(image, &request)?;
-    let mut named = BTreeMap::<String, GroupOffsets>::new();
+    let (mut named, mut may_have_been_open) = (BTreeMap::<String, GroupOffsets>::new(), false);
     for group in request.groups {
         expect_length("bytes of a group id", &group.group, groups::limits::ID_BYTES_MAX)?;
         let offsets = group_offsets(group.offsets)?;
         for (topic, partition) in offsets.keys() {
             let at = TopicPartition { topic: TopicId(*topic), partition: partition.unsigned_abs() };
-            if !image.backup.is_restoring(at.topic) || image.topics.partition(at).is_none() {
+            let Some(state) = image.topics.partition(at).filter(|_| image.backup.is_restoring(at.topic)) else {
                 return Err(ApiError::bad(ErrorCode::InvalidRequest, "partition", at, "one that is being restored"));
-            }
+            };
+            expect_no_late_import(image, &group.group, at.topic)?;
+            may_have_been_open |= is_across_recovery(image.links.foreign_log(at).restored_below, state.leader_epoch);
         }
         named.entry(group.group).or_default().extend(offsets);
     }
-    let question = |(at, (groups, _))| (at, groups::Request::Link(groups::LinkRequest::Restore(groups)));
+    let question =
+        |(at, (groups, _))| (at, groups::Request::Link(groups::LinkRequest::Restore { groups, may_have_been_open }));
     Ok(share_out(image, me, OFFSETS_TOPIC, &[], named.into_iter().collect())?.into_iter().map(question).collect())
+}
+
+/// Fails if the topic will join the group's link, and a failover has yet to import the group. That would delete the restored offsets.
+fn expect_no_late_import(image: &MetadataImage, group: &str, topic: TopicId) -> Result<(), ApiError> {
+    let awaiting = image.links.of_group(group).filter(|_| image.links.awaits_group(group));
+    match awaiting.zip(image.topics.get(topic)) {
+        Some((link, topic)) if link.terms.selects_topic(&topic.name) => {
+            let text = format!("group {group} has yet to get its offsets from the failover of link {}", link.name);
+            Err(ApiError::new(ErrorCode::CoordinatorLoading, text))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// What transaction coordinators are asked for an import.

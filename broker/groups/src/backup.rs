@@ -59,9 +59,12 @@ impl Group {
     }
 
     /// Stores offsets of topics that are being restored. Returns false if some were left out for lack of room.
-    pub(crate) fn restore_offsets(&mut self, step: &mut Step<'_>, offsets: &GroupOffsets) -> bool {
+    pub(crate) fn restore_offsets(&mut self, step: &mut Step<'_>, offsets: &GroupOffsets, keeps_known: bool) -> bool {
         for (&(id, partition), committed) in offsets {
             let is_known = self.deleted_topic_offsets.get(&id).is_some_and(|known| known.contains_key(&partition));
+            if is_known && keeps_known {
+                continue;
+            }
             if step.is_full && !is_known {
                 return false;
             }

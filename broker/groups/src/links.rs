@@ -74,7 +74,11 @@ pub enum LinkRequest {
     /// For the backup: all groups that have offsets. It names the [`Changes::version`] of earlier answers, of any coordinators.
     Changes(Vec<u64>),
     /// Adds these offsets, by group, in topics that are being restored.
-    Restore(BTreeMap<String, GroupOffsets>),
+    Restore {
+        groups: BTreeMap<String, GroupOffsets>,
+        /// A recovery of the controllers may have lost the end of the restore. Offsets that clients have committed since then stay.
+        may_have_been_open: bool,
+    },
 }
 
 /// The answer to the [`LinkRequest`] of the same name.

@@ -5,14 +5,16 @@ use groups::{Coordinator, Request, Response};
 use kafka::error::KafkaError;
 use kafka::messages::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use protocol::error::ErrorCode;
-use protocol::ids::{LeaderEpoch, RestoreId, TopicId};
+use protocol::ids::{LeaderEpoch, LinkId, RestoreId, TopicId};
 use protocol::metadata::backup::Restore;
 use protocol::metadata::draft::Fold;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::{AwaitedCoordinators, Link, LinkState, Patterns, Terms};
 use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::metadata::record::{
     Assignment, Fact, PartitionsCreated, RestoreEnded, RestoredLog, TopicCreated, TopicRestoring,
 };
+use protocol::metadata::recovery::{begin_again, next_incarnation};
 use protocol::rpc::backup::restore_id_bytes;
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::archivist::v1::RestoreOffsets;
@@ -112,6 +114,37 @@ fn fetched(coordinator: &mut Coordinator, image: &MetadataImage, name: &str) -> 
     };
     let partition = &response.topics[0].partitions[0];
     (partition.committed_offset, partition.error_code)
+}
+
+#[test]
+fn a_restore_that_a_recovery_has_brought_back_sets_no_reader_back() {
+    let (closed, mut open) = (restoring(), restoring());
+    let ended = RestoreEnded { id: RestoreId::default(), is_cancelled: false, skipped_records: 0, at_ms: 0 };
+    open.fold(&Fact::RestoreEnded(ended));
+    open.batch_no.0 += 1;
+    let recovered = begin_again(&closed, next_incarnation(closed.cluster.incarnation, 7), 3);
+    // Without a recovery, the offset is a leftover of an earlier topic with this id.
+    for (image, expected) in [(&recovered, 50), (&closed, 42)] {
+        let mut coordinator = coordinator(&open);
+        let Request::Commit(mut read) = commit("a", 50, "") else { panic!("it is a commit") };
+        (read.topics[0].name, read.topics[0].topic_id) = ("old".into(), OLD.0);
+        ask(&mut coordinator, &open, Request::Commit(read));
+        assert_eq!(offsets(&reported(&mut coordinator, image, &[])), [Some(50)]);
+        ask(&mut coordinator, image, imports::restored(image, ME, restore_of(OLD)).unwrap().remove(0).1);
+        assert_eq!(fetched(&mut coordinator, &open, "old"), (expected, 0));
+    }
+}
+
+#[test]
+fn offsets_in_a_topic_that_joins_a_link_wait_for_the_late_import_of_a_failover() {
+    for (linked, is_awaited, waits) in [("old", true, true), ("old", false, false), ("other", true, false)] {
+        let [topics, groups] = [linked, "a"].map(|name| Patterns(vec![name.to_owned()]));
+        let awaited = AwaitedCoordinators { groups: Vec::from_iter(is_awaited.then_some(true)), ..Default::default() };
+        let (mut image, terms) = (restoring(), Terms { topics, groups, ..Terms::default() });
+        let (id, name, state) = (LinkId(Uuid::from_u128(3)), "dr".to_owned(), LinkState::Owning);
+        image.fold(&Fact::LinkSet(Link { id, name, terms, awaited, state, turn: 2, step: 1, ..Link::default() }));
+        assert_eq!(imports::restored(&image, ME, restore_of(OLD)).is_err(), waits);
+    }
 }
 
 #[test]

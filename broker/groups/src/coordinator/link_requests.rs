@@ -28,7 +28,9 @@ impl Coordinator {
                 effects = self.notify_topic_changes(topics, now);
                 Ok(LinkResponse::Changes(self.changes(known, topics)))
             }
-            LinkRequest::Restore(groups) => self.restore(groups, topics, now, &mut effects),
+            LinkRequest::Restore { groups, may_have_been_open } => {
+                self.restore(groups, *may_have_been_open, topics, now, &mut effects)
+            }
         };
         effects.push(Effect::Reply(id, Response::Link(outcome)));
         merge_appends(effects)
@@ -65,6 +67,7 @@ impl Coordinator {
     fn restore(
         &mut self,
         groups: &BTreeMap<String, GroupOffsets>,
+        keeps_known: bool,
         topics: &dyn Topics,
         now: Now,
         effects: &mut Vec<Effect>,
@@ -78,7 +81,7 @@ impl Coordinator {
             let is_full = self.is_full_for(id);
             effects.extend(self.on_group(id, topics, now, |group, step| {
                 step.is_full = is_full;
-                if !group.restore_offsets(step, offsets) {
+                if !group.restore_offsets(step, offsets, keeps_known) {
                     outcome = Err(LinkRefusal::Full(id.clone()));
                 }
             }));
