@@ -23,6 +23,7 @@ use controller::decide::membership::brokers::why_fenced;
 use controller::decide::sessions::{ClockOwner, HeartbeatDecision, Sessions};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BatchNo, BrokerId, Millis};
+use protocol::metadata::backup::Anchor;
 use protocol::metadata::batch::MetadataBatch;
 use protocol::metadata::brokers::Broker;
 use protocol::metadata::image::{ApplyError, MetadataImage};
@@ -91,6 +92,8 @@ pub(super) struct Quorum {
     unheard: Option<(Millis, MetadataBatch)>,
     /// Depose the active controller as soon as a batch is in flight.
     pub(super) depose_in_flight: bool,
+    /// Each anchor of the backup is written after so many others, which stand for the hours that a run does not have.
+    pub(super) anchor_padding: usize,
     buggify: u64,
     tick_ms: Millis,
     more: bool,
@@ -125,6 +128,7 @@ impl Quorum {
             zombie: None,
             unheard: None,
             depose_in_flight: false,
+            anchor_padding: 0,
             buggify,
             tick_ms: timers.lease_ms / 4 * slow,
             more: false,
@@ -470,11 +474,23 @@ impl Quorum {
             return Ok(());
         }
         let slow = if Point::SlowCommit.is_on(self.buggify) { 400 } else { 25 };
-        let batch = MetadataBatch { base: self.image.batch_no, facts };
+        let batch = MetadataBatch { base: self.image.batch_no, facts: self.pad_anchor(facts) };
         let due = now + rng.between(1, slow);
         let applies = if Point::SlowApply.is_on(self.buggify) { due + rng.between(1, 600) } else { due };
         self.in_flight = Some(InFlight { batch, answers: decided, due, applies, verdict: None });
         Ok(())
+    }
+
+    fn pad_anchor(&self, facts: Vec<Fact>) -> Vec<Fact> {
+        let mut padded = Vec::with_capacity(facts.len());
+        for fact in facts {
+            if let Fact::BackupAnchored(anchor) = &fact {
+                let others = (1..=self.anchor_padding as u64).map(|bits| Anchor { id: anchor.id ^ bits, ..*anchor });
+                padded.extend(others.map(Fact::BackupAnchored));
+            }
+            padded.push(fact);
+        }
+        padded
     }
 
     /// What the active controller says of a broker that it keeps fenced.

@@ -9,7 +9,7 @@ use crate::chain::{CutHash, StoredCut};
 use crate::envelope::{Envelope, HEADER_LEN, Header};
 use crate::error::{ArchiveError, Result};
 use crate::history::{Archive, decode};
-use crate::limits::{MAP_PLACES_MAX, MAP_SECTION_BYTES, OBJECT_BYTES_MAX, READ_HOLE_BYTES_MAX};
+use crate::limits::{MAP_PLACES_MAX, OBJECT_BYTES_MAX, READ_HOLE_BYTES_MAX};
 use crate::listing::{Listed, Lister, Order};
 use crate::names::Kind;
 use crate::rows::{copy_of, rows_of, topic_id};
@@ -59,11 +59,11 @@ impl MapWriter {
         }
     }
 
-    fn encode(mut self, envelope: &Envelope) -> Result<Vec<u8>, String> {
+    fn encode(mut self, envelope: &Envelope, section_bytes: usize) -> Result<Vec<u8>, String> {
         let mut sections = Vec::new();
         while let Some(first) = self.rows.keys().next().copied() {
             let (mut section, mut bytes) = (pb::MapSection::default(), 0);
-            while bytes < MAP_SECTION_BYTES
+            while bytes < section_bytes
                 && let Some((at, encoded)) = self.rows.pop_first()
             {
                 let places = pb::MapRow::decode(&encoded[..]).expect("`add` has encoded it").places;
@@ -130,12 +130,12 @@ fn requests(
 
 impl Archive {
     /// Writes nothing for a map without cuts.
-    pub(crate) async fn write_map(&self, map: MapWriter) -> Result<()> {
+    pub(crate) async fn write_map(&self, map: MapWriter, section_bytes: usize) -> Result<()> {
         let Some((first, last)) = map.cuts else { return Ok(()) };
         let salt = self.host().random();
         let name = self.names().object(Kind::Map, last, &[&first.to_be_bytes()[..], &salt[8..]].concat());
         let invalid = |reason: String| ArchiveError::Invalid(format!("object {name} cannot be written: {reason}"));
-        let object = map.encode(&self.new_envelope(&name, salt)).map_err(invalid)?;
+        let object = map.encode(&self.new_envelope(&name, salt), section_bytes).map_err(invalid)?;
         self.write_object(&name, &object.into()).await
     }
 

@@ -20,7 +20,7 @@ pub struct Mapped {
 
 impl Archive {
     /// Checks the map that has the first of these cuts, or else writes one for as many of them as fit.
-    pub async fn map_cuts(&self, cuts: RangeInclusive<u64>) -> Result<Mapped> {
+    pub async fn map_cuts(&self, cuts: RangeInclusive<u64>, section_bytes: usize) -> Result<Mapped> {
         let (first, mut bytes) = (*cuts.start(), 0);
         let mut last = (first + MAP_CUTS_MAX - 1).min(*cuts.end());
         for listed in self.list_maps(first..=last + MAP_CUTS_MAX).await? {
@@ -48,7 +48,7 @@ impl Archive {
             bytes += stored.size + stored.spare_size;
             map.add(&stored);
         }
-        self.write_map(map).await?;
+        self.write_map(map, section_bytes).await?;
         Ok(Mapped { upto, bytes })
     }
 

@@ -62,7 +62,10 @@ pub enum StoreJob {
     Write(EncodedCut),
     Check(Box<Check>),
     Review(Attempt),
-    Map(RangeInclusive<u64>),
+    Map {
+        cuts: RangeInclusive<u64>,
+        section_bytes: usize,
+    },
 }
 
 #[derive(Debug)]
@@ -120,7 +123,7 @@ async fn attempt(archive: &Archive, job: StoreJob) -> Result<StoreDone, ApiError
         StoreJob::Encode(cut, before) => StoreDone::Encoded(archive.encode_cut(&cut, &before)?),
         StoreJob::Check(order) => StoreDone::Checked(Box::new(check::run(archive, *order).await?)),
         StoreJob::Review(order) => StoreDone::Reviewed(review::run(archive, &order).await?),
-        StoreJob::Map(cuts) => StoreDone::Mapped(archive.map_cuts(cuts).await?),
+        StoreJob::Map { cuts, section_bytes } => StoreDone::Mapped(archive.map_cuts(cuts, section_bytes).await?),
         StoreJob::Write(cut) => write(archive, &cut).await?,
     })
 }

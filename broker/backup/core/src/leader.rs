@@ -1,7 +1,7 @@
 //! What uploads and seals need of the broker that they run on.
 
 use archive::Archive;
-use archive::limits::MAP_CUTS_MAX;
+use archive::limits::{MAP_CUTS_MAX, MAP_SECTION_BYTES};
 use futures_util::future::BoxFuture;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::extract::{Extract, ExtractRequest};
@@ -28,6 +28,7 @@ pub struct Tuning {
     pub read_bytes: usize,
     pub full_after_ms: Millis,
     pub map_cuts: u64,
+    pub map_section_bytes: usize,
     pub anchor_ms: Millis,
 }
 
@@ -39,6 +40,7 @@ impl Default for Tuning {
             read_bytes: READ_BYTES,
             full_after_ms: FULL_AFTER_MS,
             map_cuts: MAP_CUTS_MAX,
+            map_section_bytes: MAP_SECTION_BYTES,
             anchor_ms: ANCHOR_MS,
         }
     }

@@ -1,4 +1,4 @@
-//! The operator's copy of the backup. During the faults a pass may fail, or report damage that it has met. Afterwards it has to succeed.
+//! The operator's copy of the backup. A pass may fail, or report damage, only for a fault that it has met or a window that it has left.
 
 use super::cluster::Backed;
 use super::tasks::Port;
@@ -10,11 +10,33 @@ use std::sync::Arc;
 
 const LAW: Law = Law::CutsRestoreTheirEnds;
 
+/// What may have kept a pass from succeeding.
+#[derive(Debug, Default)]
+struct Causes {
+    /// A call to the store got no answer.
+    has_failed: bool,
+    /// The store has given damaged data or a stale listing.
+    was_misled: bool,
+    /// The source has expired a cut that the copy may lack.
+    is_left_behind: bool,
+}
+
+impl Causes {
+    fn explain(&self, error: &ArchiveError) -> bool {
+        match error {
+            ArchiveError::Unreachable(_) if self.has_failed => true,
+            ArchiveError::Conflict(_) if self.is_left_behind => true,
+            _ => self.was_misled,
+        }
+    }
+}
+
 /// Follows the backup until the faults end. It begins anew if the source has expired beyond the copy, or has given it damage.
 pub(super) async fn copy(port: Port, archive: Archive) {
     loop {
         let store = MemoryStore::new();
         let mut copier = archive.copier(store.clone());
+        let mut next_cut = port.with(|run| run.laws.cuts.first_of_window()).await;
         loop {
             port.rest(1_000, 5_000).await;
             let began = port.with(|run| (run.world.faults, run.bucket.damaged_reads, run.world.now));
@@ -22,13 +44,22 @@ pub(super) async fn copy(port: Port, archive: Archive) {
                 return port.with(move |run| run.operator.copy = Some(store)).await;
             };
             let (outcome, store) = (copier.catch_up(&|_| {}).await, store.clone());
+            next_cut = outcome.as_ref().ok().and_then(|copied| copied.newest).map_or(next_cut, |newest| newest + 1);
             let goes_on = port.with(move |run| {
                 run.note(format_args!("copying has led to {outcome:?}"));
+                let causes = Causes {
+                    has_failed: run.bucket.failed_at.get(&None) >= Some(&began_at),
+                    was_misled: run.bucket.misled_at.get(&None) >= Some(&began_at),
+                    is_left_behind: next_cut < run.laws.cuts.first_of_window(),
+                };
                 match outcome {
-                    Err(error) => !matches!(error, ArchiveError::Conflict(_)) && run.bucket.damaged_reads == reads,
+                    Err(error) => {
+                        run.check(holds(LAW, causes.explain(&error), || format!("a copy fails: {error}; {causes:?}")));
+                        !matches!(error, ArchiveError::Conflict(_)) && run.bucket.damaged_reads == reads
+                    }
                     Ok(copied) => {
-                        let was_misled = run.bucket.misled_at.get(&None) >= Some(&began_at);
-                        let verdict = run.judge_pass(store, &copied, was_misled || !run.refused_pins().is_empty());
+                        let may_find_damage = causes.was_misled || !run.refused_pins().is_empty();
+                        let verdict = run.judge_pass(store, &copied, may_find_damage);
                         run.check(verdict);
                         copied.damage.is_empty()
                     }
@@ -66,5 +97,18 @@ impl Backed {
         let newest = self.laws.cuts.newest().map(|state| state.head().number);
         holds(LAW, copied.newest >= newest, || format!("the backup has cut {newest:?}, and its copy {copied:?}"))?;
         self.judge_pass(store, &copied, false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cause_explains_only_its_own_kind_of_error() {
+        let errors = [ArchiveError::Unreachable(String::new()), ArchiveError::Conflict(String::new())];
+        let explained = |causes: Causes| errors.each_ref().map(|error| causes.explain(error));
+        assert_eq!(explained(Causes { has_failed: true, ..Causes::default() }), [true, false]);
+        assert_eq!(explained(Causes { is_left_behind: true, ..Causes::default() }), [false, true]);
     }
 }

@@ -38,6 +38,8 @@ struct TuningFields {
     full_after_ms: Millis,
     #[serde(default = "usual_map_cuts")]
     map_cuts: u64,
+    #[serde(default = "usual_map_section_bytes")]
+    map_section_bytes: usize,
     #[serde(default = "usual_anchor_ms")]
     anchor_ms: Millis,
 }
@@ -48,6 +50,10 @@ fn usual_anchor_ms() -> Millis {
 
 fn usual_map_cuts() -> u64 {
     Tuning::default().map_cuts
+}
+
+fn usual_map_section_bytes() -> usize {
+    Tuning::default().map_section_bytes
 }
 
 /// The backup of one cluster.
@@ -148,6 +154,7 @@ impl BackupPlan {
         within("store_delay_ms", self.store_delay_ms, 1..=1_000)?;
         within("pipelines", self.pipelines as u64, 0..=100)?;
         within("map_cuts", self.tuning.map_cuts, 1..=usual_map_cuts())?;
+        within("map_section_bytes", self.tuning.map_section_bytes as u64, 1..=1 << 30)?;
         let Tuning { pack_bytes, own_bytes, read_bytes, .. } = self.tuning;
         for bytes in [pack_bytes, own_bytes, read_bytes] {
             within("a size in tuning", bytes as u64, 1_024..=1 << 30)?;

@@ -22,6 +22,8 @@ use std::sync::Arc;
 const PATIENCE_MS: Millis = 3_000;
 /// How much later a write that was given up may still take effect.
 const LATE_MS: Millis = 9_000;
+/// A map's table begins before this byte, and its sections after it.
+const MAP_FRONT_BYTES: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Bucket {
@@ -199,6 +201,8 @@ impl Store for Remote {
             run.saw_if(name.contains("/maps/") && run.image().backup.running_restore().is_some(), Sometimes::MapRead);
             let from = usize::try_from(range.start).unwrap_or(usize::MAX);
             let bytes = block_on(run.bucket.objects.read_range(&name, range))?;
+            let map = run.bucket.objects.get(&name).filter(|_| name.contains("/maps/") && from > MAP_FRONT_BYTES);
+            run.saw_if(map.is_some_and(|map| from + bytes.len() < map.len()), Sometimes::MapSectionSkipped);
             let damaged = run.damaged_object(&name)?.filter(|_| !bytes.is_empty());
             let bytes = damaged.map(|whole| whole.slice(from..from + bytes.len())).unwrap_or(bytes);
             Ok(flipped(run, flips, bytes))

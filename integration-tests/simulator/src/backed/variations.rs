@@ -9,6 +9,7 @@ use crate::plan::{LEDGER, Plan};
 use crate::sometimes::Sometimes;
 use archive::Archive;
 use protocol::ids::BrokerId;
+use protocol::limits::ANCHORS_KEPT;
 use protocol::rpc::pb::admin::v1 as wire;
 use serde::{Deserialize, Serialize};
 
@@ -37,10 +38,12 @@ planted::listed! {
         FullStore,
         /// Now and then, a listing lacks the newest object.
         StaleListings,
-        /// A map is written after a few cuts, and an anchor after a few seconds.
+        /// A map with small sections is written after a few cuts, and an anchor after a few seconds.
         MapsAndAnchors,
         /// An anchor is written every second or two, and recoveries of the controllers lose some.
         LostAnchors,
+        /// Anchors are as frequent, and the image forgets all but the last few.
+        ForgottenAnchors,
         /// A clone reaches the store only after the original has stored further records, and may have been copied with its memory.
         LateClone,
         /// Once the cluster has healed, an object is damaged or lost for good.
@@ -65,6 +68,8 @@ pub(crate) const VARIED: &[Sometimes] = &[
 ];
 
 const DAY_MS: u64 = 86_400_000;
+/// How many anchors of the archivist an image has under [`Variation::ForgottenAnchors`].
+const FEW_ANCHORS: usize = 8;
 
 pub(crate) fn add_variations(plan: &mut Plan) {
     let seed = plan.seed;
@@ -77,8 +82,9 @@ pub(crate) fn add_variations(plan: &mut Plan) {
         backup.restores += u64::from(backup.has(Variation::Restores));
         if backup.has(Variation::MapsAndAnchors) {
             (backup.tuning.map_cuts, backup.tuning.anchor_ms) = (3, 4_000);
+            backup.tuning.map_section_bytes = 200;
         }
-        if backup.has(Variation::LostAnchors) {
+        if backup.has(Variation::LostAnchors) || backup.has(Variation::ForgottenAnchors) {
             backup.tuning.anchor_ms = 1_500;
         }
     }
@@ -96,6 +102,7 @@ impl Backed {
                 Variation::Changes if self.world.plan.link.is_none() => self.repeat(Self::change_metadata),
                 Variation::NewKey => self.hand_out_key(),
                 Variation::LostAnchors => self.repeat(Self::lose_anchors),
+                Variation::ForgottenAnchors => self.world.quorum.anchor_padding = ANCHORS_KEPT / FEW_ANCHORS - 1,
                 Variation::DamagedObjects => self.repeat(Self::damage_object),
                 Variation::StoreClock => self.repeat(|run| {
                     run.bucket.behind_ms = run.rng.below(DAY_MS);

@@ -4,6 +4,7 @@ use super::{MemoryStore, TestHost, batch, block_on, keys, partition};
 use crate::chain::CutOutcome;
 use crate::completion::{Completion, Verdict};
 use crate::history::Archive;
+use crate::limits::MAP_SECTION_BYTES;
 use crate::pb;
 use crate::rows::{end_of, stored_offset, tail_base};
 use crate::state::State;
@@ -178,7 +179,7 @@ impl Scribe {
 
     /// Writes a map of the cuts since the last one.
     pub fn map(&mut self) {
-        let mapped = block_on(self.archive.map_cuts(self.mapped + 1..=self.state.head().number));
+        let mapped = block_on(self.archive.map_cuts(self.mapped + 1..=self.state.head().number, MAP_SECTION_BYTES));
         self.mapped = mapped.expect("the store takes a map").upto;
     }
 

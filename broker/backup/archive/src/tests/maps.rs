@@ -1,6 +1,7 @@
 //! Maps save requests and bytes, and never change what a reader gets.
 
 use super::*;
+use crate::limits::MAP_SECTION_BYTES;
 
 /// 31 cuts, with a map of every three.
 fn mapped() -> Story {
@@ -66,7 +67,7 @@ fn a_damaged_or_missing_map_changes_no_restore_is_reported_and_is_replaced() {
         story.assert_restores(&archive, 1..=10);
         let said = warnings(&archive).join("; ");
         assert!(said.contains("3 cut(s)") && said.contains(name) == (position < size), "{said}");
-        assert_eq!(block_on(archive.map_cuts(4..=10)).unwrap().upto, 6);
+        assert_eq!(block_on(archive.map_cuts(4..=10, MAP_SECTION_BYTES)).unwrap().upto, 6);
         assert_eq!(warnings(&archive).len(), 0);
         story.assert_restores(&archive, [10]);
     }
@@ -111,7 +112,7 @@ fn maps_expire_although_the_newest_cut_knows_of_none() {
     let story = Story::long(31);
     let archive = &story.scribe.archive;
     for cuts in [1..=3, 28..=30] {
-        block_on(archive.map_cuts(cuts)).unwrap();
+        block_on(archive.map_cuts(cuts, MAP_SECTION_BYTES)).unwrap();
     }
     let before = story.names("/maps/");
     expire(archive, 3_000).unwrap();

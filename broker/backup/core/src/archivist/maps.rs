@@ -50,7 +50,8 @@ impl Archivist {
         if !cuts.is_empty() {
             maps.free_at = Millis::MAX;
             let id = self.begin_job(Asked::Map { is_check });
-            self.jobs.push(Job::Store { id, job: StoreJob::Map(cuts) });
+            let job = StoreJob::Map { cuts, section_bytes: self.tuning.map_section_bytes };
+            self.jobs.push(Job::Store { id, job });
         } else if is_check {
             (maps.checked, maps.check_at) = (0, now.mono + MAP_PASS_PAUSE_MS);
         } else {

@@ -32,6 +32,7 @@ pub(super) const SMALL: Tuning = Tuning {
     read_bytes: 512,
     full_after_ms: 60_000,
     map_cuts: archive::limits::MAP_CUTS_MAX,
+    map_section_bytes: archive::limits::MAP_SECTION_BYTES,
     anchor_ms: crate::limits::ANCHOR_MS,
 };
 

@@ -86,10 +86,10 @@ impl Cuts {
         self.get(*self.complete.last()?)
     }
 
-    /// The cut that a restore takes if it names no moment.
-    pub(super) fn latest(&mut self) -> Result<&State, ArchiveError> {
+    /// The cut that a restore takes if it names no moment. None: it is a clone's.
+    pub(super) fn latest(&mut self) -> Result<Option<&State>, ArchiveError> {
         let number = match self.latest {
-            Some((written, number)) if written == self.written.len() => number,
+            Some((written, number)) if written == self.written.len() && !self.is_shared => number,
             _ => {
                 let archive = self.archive.as_ref().expect("only a backup that was started has an RPO");
                 let wanted = Wanted { moment: Moment::Latest, topics: Topics::All, groups: true, inexact: false };
@@ -97,7 +97,8 @@ impl Cuts {
             }
         };
         self.latest = Some((self.written.len(), number));
-        Ok(&self.get(number).expect("every cut is noted when it is written").0)
+        assert!(self.is_shared || self.get(number).is_some(), "the cluster's own cuts are noted when they are written");
+        Ok(self.get(number).filter(|_| !self.of_clone.contains(&number)).map(|(state, _)| state))
     }
 
     /// The cut that a restore would take now, from a store without faults.
@@ -105,9 +106,12 @@ impl Cuts {
         Some(block_on(self.archive.as_ref()?.choose(wanted)).ok()?.state.head().number)
     }
 
+    pub(in crate::backed) fn first_of_window(&self) -> u64 {
+        self.archive.as_ref().and_then(|archive| self.floor(archive).ok()).unwrap_or(0)
+    }
+
     pub(in crate::backed) fn has_expired(&self, cut: u64) -> bool {
-        let floor = self.archive.as_ref().and_then(|archive| self.floor(archive).ok());
-        Some(cut) < floor && !self.pins.values().any(|pinned| *pinned == cut)
+        cut < self.first_of_window() && !self.pins.values().any(|pinned| *pinned == cut)
     }
 
     /// The latest time at which a cut may have been written. One of a clone came before the cluster's next own.

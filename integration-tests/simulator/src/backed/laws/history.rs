@@ -163,3 +163,12 @@ pub(super) fn committed<'a>(batches: impl IntoIterator<Item = &'a Batch>) -> Vec
     }
     found
 }
+
+#[cfg(test)]
+impl History {
+    /// Without batches. The epochs are numbered from 0, and begin at these positions.
+    pub(super) fn with_epochs(starts: &[Position]) -> Self {
+        let epoch = |began: &Position| Epoch { began: *began, end: began.offset, committed_to: 0, batches: Vec::new() };
+        Self { epochs: (0..).zip(starts.iter().map(epoch)).collect(), ..Self::default() }
+    }
+}

@@ -32,7 +32,7 @@ use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
 use protocol::metadata::backup::RestoreState;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{LinkState, RewindTo};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 /// What the names of the pipelines' groups and transactional ids begin with.
 pub(super) const PIPELINE: &str = "pipeline-";
@@ -93,10 +93,10 @@ pub(crate) struct BackupLaws {
     /// The highest high watermark since the cluster last became the owner. An unclean election lowers it.
     committed_to: BTreeMap<TopicPartition, u64>,
     timeline: rpo::Timeline,
+    /// By cut: where the RPO began. Each is judged again until every log has shown which of its doubted records it has kept.
+    stated_rpos: BTreeMap<u64, Millis>,
     removed: BTreeMap<(BrokerId, TopicPartition), Removed>,
     restored: BTreeMap<TopicPartition, restores::Origin>,
-    /// Topics that were being restored while a link took no writes here. Its groups get no offsets then.
-    restored_at_mirror: BTreeSet<TopicId>,
     /// The controllers' image, as last seen.
     image: MetadataImage,
 }
@@ -131,11 +131,8 @@ impl BackupLaws {
             {
                 continue;
             }
-            let leads = matches!(partition.replica().role(), RoleName::Leader(_));
-            if theirs.topics.last_unclean(at).is_some() || theirs.links.foreign_log(at).is_waiting {
-                self.timeline.forget(at);
-            } else if leads {
-                self.timeline.note(&self.image, at, partition.replica().high_watermark(), now);
+            if let Some(history) = self.histories.get(&at) {
+                self.timeline.note_at_owner((&self.image, theirs), partition, history, now);
             }
         }
         Ok(())
@@ -169,7 +166,7 @@ impl BackupLaws {
             if self.has_current_log(image, partition) {
                 let highest = self.committed_to.entry(at).or_default();
                 *highest = high_watermark.max(*highest);
-                self.timeline.note(&self.image, at, high_watermark, world.now);
+                self.timeline.note(&self.image, partition, world.now);
             }
             self.judge_removals(process, partition)?;
             self.judge_extent(process, partition)?;
@@ -200,8 +197,10 @@ impl BackupLaws {
         let after = &world.quorum.image.backup;
         self.note_mirror();
         self.images.note(&self.image);
-        self.timeline.follow(before, &self.image);
+        self.timeline.follow(before, &self.image, &self.histories);
         self.troubles.note_if(self.image.backup.anchors == before.backup.anchors, world.now);
+        let oldest = before.backup.anchors.first().zip(after.anchors.first());
+        self.tally.saw_if(oldest.is_some_and(|(was, is)| was.after < is.after), Sometimes::AnchorForgotten);
         for (at, _) in partitions_in(&self.image) {
             if let Some(new) =
                 self.image.topics.last_unclean(at).filter(|new| Some(*new) != before.topics.last_unclean(at))
@@ -223,9 +222,6 @@ impl BackupLaws {
                 self.tally.saw_if(new.log_end < stored.min(*committed), Sometimes::StoredRecordsGivenUp);
                 *committed = new.log_end.min(*committed);
             }
-        }
-        if self.image.links.iter().any(|link| !link.state.takes_writes()) {
-            self.restored_at_mirror.extend(after.restoring.keys());
         }
         let holds_back = before.backup.running().zip(after.running()).map(|(was, is)| (was.holds_back, is.holds_back));
         self.tally.saw_if(holds_back == Some((true, false)), Sometimes::Yielded);

@@ -114,7 +114,6 @@ impl BackupLaws {
             let (mut then, now) = (offsets_in(cut, origin.at), offsets_in(newest, *at));
             let end = span(cut, origin.at).map_or(0, |(_, end)| end.offset);
             then.values_mut().for_each(|offset| *offset = end.min(*offset));
-            then.retain(|group, _| now.contains_key(group) || !self.restored_at_mirror.contains(&at.topic));
             holds(LAW, then == now, || format!("{at} has the offsets {now:?}, and {origin:?} has {then:?}"))?;
             self.tally.saw_if(now.keys().any(|group| group.starts_with(PIPELINE)), Sometimes::PipelineRestored);
         }
