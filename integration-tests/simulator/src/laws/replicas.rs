@@ -359,13 +359,12 @@ impl Replicas {
         let who = process.who();
         let (at, id, log) = (partition.at(), who.id, partition.log());
         let (high_watermark, start) = (partition.replica().high_watermark(), log.start_offset());
-        let durable = log.durable_end();
         if let RoleName::Leader(epoch) = partition.replica().role() {
             // In its first turn it may have appended something.
             let first = log.epochs().last().filter(|last| last.epoch == epoch.0);
             self.counted.leads(at, epoch, id, first.map_or(log.end_offset(), |first| first.start));
         }
-        let (slot, generation) = (partition.instance().slot, log.generation());
+        let (slot, generation, durable) = (partition.instance().slot, log.generation(), log.durable_end());
         let before = self.seen.get(&(id, at)).copied().filter(|s| (s.life, s.slot) == (who.life, slot));
         let same = before.map_or(start, |s| s.same.min(log.end_offset()).max(start));
         let predates_fork = self.history(at).is_some_and(|history| history.predates_fork(log));
