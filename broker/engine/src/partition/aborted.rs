@@ -15,7 +15,6 @@ use super::producers::{verified_body, with_checksum};
 use super::{Partition, markers};
 use broker_replica::aborted::{AbortedPage, AbortedTransaction};
 use broker_replica::lease::Now;
-use broker_replica::limits::ABORTED_PER_PAGE;
 use broker_replica::read::ReadRefusal;
 use broker_replica::transactions::{TransactionStep, Transactions};
 
@@ -51,13 +50,9 @@ pub(super) fn forget(
     markers: &[u64],
 ) -> Result<(), LogError> {
     for page in transactions.compacted(markers) {
-        let mut left = Vec::new();
-        // Not every marker need belong to this page's transactions, so read the page unless there are enough to cover
-        // all of them.
-        if page.count_of(markers) < ABORTED_PER_PAGE {
-            left = load(log, at, &page)?;
-            left.retain(|aborted| markers.binary_search(&aborted.marker).is_err());
-        }
+        // The number of markers says nothing about what is left, since those of commits are among them.
+        let mut left = load(log, at, &page)?;
+        left.retain(|aborted| markers.binary_search(&aborted.marker).is_err());
         if left.is_empty() {
             log.remove_snapshot_page(&name_of(&page))?;
             transactions.page_removed(page.number);
@@ -185,6 +180,7 @@ mod tests {
     use super::super::producers::recover;
     use super::*;
     use crate::tests::at;
+    use broker_replica::limits::ABORTED_PER_PAGE;
     use broker_replica::transactions::Marker;
     use log::LogConfig;
     use log::storage::memory::MemStorage;
@@ -246,6 +242,29 @@ mod tests {
                 "from {start} on"
             );
         }
+    }
+
+    #[test]
+    fn removed_commit_markers_do_not_count_as_the_aborted_transactions_of_a_page() {
+        let (mut log, mut removed) = (log(0), Vec::new());
+        for commit in [false, true, true].repeat(ABORTED_PER_PAGE) {
+            let marker = Marker { producer: 7, epoch: 0, coordinator_epoch: 0, commit };
+            for mut batch in [records(7), markers::batch_of(&marker, 0).to_vec()] {
+                let end = log.end_offset();
+                stamp(&mut batch, end, 1);
+                log.append(end, &batch).expect("there is room");
+            }
+            removed.push(log.end_offset() - 1);
+        }
+        // Compaction has reached only the first half of the log.
+        removed.truncate(removed.len() / 2);
+        let mut producers = recover(&mut log, at(0)).expect("a sound disk");
+        let transactions = producers.transactions_mut();
+        transactions.committed(log.end_offset());
+        store_pages(&mut log, at(0), transactions).expect("there is room");
+        forget(&mut log, at(0), transactions, &removed).expect("a sound disk");
+        let page = *transactions.aborted().pages().next().expect("half of its transactions still have records");
+        assert_eq!(load(&mut log, at(0), &page).expect("a sound disk").len(), ABORTED_PER_PAGE / 2);
     }
 
     #[test]
