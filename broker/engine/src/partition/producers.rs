@@ -139,8 +139,11 @@ fn store(log: &mut Log, at: TopicPartition, producers: &mut Producers) -> Result
 /// Rebuilds the producer and transaction state of a log that is being opened or was truncated. Fails on disk errors,
 /// and on damage: a replica that went on without that state would store retries twice, and show aborted records.
 pub(crate) fn recover(log: &mut Log, at: TopicPartition) -> Result<Producers, LogError> {
-    let Some(snapshot) = log.load_producer_snapshot()? else { return Ok(Producers::default()) };
-    let saved = ProducerSnapshot::decode(at, &snapshot).filter(|saved| saved.is_of(log));
+    let snapshot = log.load_producer_snapshot()?;
+    if snapshot.is_none() && !had_snapshot(log)? {
+        return Ok(Producers::default());
+    }
+    let saved = snapshot.and_then(|snapshot| ProducerSnapshot::decode(at, &snapshot)).filter(|saved| saved.is_of(log));
     let saved = match saved {
         // A log without epochs may have inherited producers since, and only their page is durable.
         Some(ProducerSnapshot { end: 1.., epoch: None, ref producers })
@@ -164,6 +167,12 @@ pub(crate) fn recover(log: &mut Log, at: TopicPartition) -> Result<Producers, Lo
         },
         other => other,
     }
+}
+
+/// Whether the log has a page that is only stored after a snapshot. Every log with transactions has the first copy.
+fn had_snapshot(log: &Log) -> Result<bool, LogError> {
+    let has = |name: &str| log.load_snapshot_page(name).map(|page| page.is_some());
+    Ok(log.end_offset() > 0 && (has(&copy_name(copy_place(0)))? || has(DELETED_PAGE)?))
 }
 
 /// All copies, damaged ones included.
@@ -613,6 +622,26 @@ mod tests {
         let mut log = open();
         let found = recover(&mut log, at(0)).expect("a sound disk");
         assert_eq!((log.end_offset(), found.batches().len(), found.transactions().last_stable(3)), (3, 3, 0));
+    }
+
+    #[test]
+    fn a_removed_snapshot_is_rebuilt_if_a_page_shows_that_there_was_one() {
+        for is_transactional in [true, false] {
+            let disk = MemStorage::new();
+            let open = || Log::open(Arc::new(disk.clone()), Path::new("/log"), LogConfig::default()).expect("sound").0;
+            let mut log = open();
+            store(&mut log, at(0), &mut Producers::default()).expect("there is room");
+            let stored = match is_transactional {
+                true => log.store_snapshot_page(&copy_name(0), &encode(at(0), 0, None, &Producers::default())),
+                false => log.store_durable_page(DELETED_PAGE, &encode_deleted(0, &[])),
+            };
+            stored.expect("there is room");
+            append(&mut log, is_transactional, 0..3);
+            log.close_clean().expect("a sound disk");
+            disk.remove(Path::new("/log/note")).expect("it was stored");
+            let found = recover(&mut open(), at(0)).expect("a sound disk");
+            assert_eq!((found.batches().len(), found.transactions().are_open()), (3, is_transactional));
+        }
     }
 
     #[test]
