@@ -140,6 +140,15 @@ pub(crate) fn fetch_committed(request: pb::FetchCommittedRequest) -> Result<k::O
     Ok(k::OffsetFetchRequestGroup { group_id: request.group, topics, ..Default::default() })
 }
 
+/// Fails if an offset is withheld. [`committed`] would leave it out, and the consumer would reset its position.
+pub(crate) fn check_offsets(response: &k::OffsetFetchResponseGroup, group: &str) -> Result<(), ApiError> {
+    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    // A topic that is gone has no offsets.
+    let is_answered = |code: i16| [KafkaError::None.code(), KafkaError::UnknownTopicId.code()].contains(&code);
+    let withheld = partitions.find(|partition| !is_answered(partition.error_code));
+    withheld.map_or(Ok(()), |partition| check(partition.error_code, group, None))
+}
+
 pub(crate) fn committed(response: k::OffsetFetchResponseGroup) -> pb::FetchCommittedResponse {
     let mut offsets = Vec::new();
     for topic in response.topics {
@@ -360,6 +369,26 @@ mod tests {
         let response = k::OffsetFetchResponseGroup { topics: vec![topic], ..Default::default() };
         let read: Vec<_> = committed(response).offsets.into_iter().map(|o| (o.topic, o.partition, o.offset)).collect();
         assert_eq!(read, [("t10".to_owned(), 2, 40)], "nothing was committed for the other one");
+    }
+
+    #[test]
+    fn a_withheld_offset_does_not_pass_for_a_missing_one() {
+        for (error, expected) in [
+            (KafkaError::None, Ok(())),
+            (KafkaError::UnknownTopicId, Ok(())),
+            (KafkaError::UnstableOffsetCommit, Err(ErrorCode::CoordinatorLoading)),
+            (KafkaError::TopicAuthorizationFailed, Err(ErrorCode::NotAuthorized)),
+        ] {
+            let partition = k::OffsetFetchResponsePartitions {
+                committed_offset: -1,
+                error_code: error.code(),
+                ..Default::default()
+            };
+            let topic =
+                k::OffsetFetchResponseTopics { name: String::new(), topic_id: TOPIC, partitions: vec![partition] };
+            let response = k::OffsetFetchResponseGroup { topics: vec![topic], ..Default::default() };
+            assert_eq!(check_offsets(&response, "g").map_err(|error| error.code), expected, "{error:?}");
+        }
     }
 
     #[test]

@@ -120,10 +120,7 @@ impl Groups for GroupsService {
             Err(error) => return Err(status(error)),
         };
         messages::check(answer.error_code, &group, None).map_err(status)?;
-        let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
-        if partitions.any(|partition| partition.error_code == KafkaError::UnstableOffsetCommit.code()) {
-            return Err(status(refusal(KafkaError::UnstableOffsetCommit, &group)));
-        }
+        messages::check_offsets(&answer, &group).map_err(status)?;
         Ok(Response::new(messages::committed(answer)))
     }
 
