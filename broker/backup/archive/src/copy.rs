@@ -84,6 +84,15 @@ impl Copier {
         if self.has_begun && !self.stores.to.is_present(0).await? {
             return Err(ArchiveError::Refused(format!("the copy no longer has history {}", self.stores.to.id())));
         }
+        // A store that has failed over may have lost its newest objects.
+        let has_last = match position.as_ref().map(|position| position.next - 1) {
+            Some(last) => self.stores.to.is_present(last).await?,
+            None => false,
+        };
+        if !has_last {
+            self.pins.clear();
+        }
+        let position = position.filter(|_| has_last);
         let pins = self.new_pins(&mut copied).await?;
         let stores = &self.stores;
         let newest = stores.from.newest_cut().await?.unwrap_or(0);

@@ -121,3 +121,20 @@ fn a_copy_that_has_vanished_is_not_begun_again_in_its_place() {
     unmounted.into_iter().for_each(|(name, bytes)| to.put(&name, bytes));
     assert_eq!(block_on(copier.catch_up(&|_| {})).unwrap().newest, Some(24));
 }
+
+#[test]
+fn a_following_copy_that_has_lost_its_newest_objects_gets_them_again() {
+    let (mut story, to) = (Story::long(4), MemoryStore::new());
+    let mut copier = story.scribe.archive.copier(to.clone());
+    block_on(copier.catch_up(&|_| {})).unwrap();
+    let left = to.names();
+    story.go_on(2);
+    story.pin("late", 6, 0);
+    block_on(copier.catch_up(&|_| {})).unwrap();
+    to.names().iter().filter(|name| !left.contains(name)).for_each(|name| to.remove(name));
+    story.go_on(2);
+    assert_eq!(block_on(copier.catch_up(&|_| {})).unwrap().newest, Some(8));
+    let copied = story.open(&to).unwrap();
+    story.assert_restores(&copied, 1..=8);
+    assert_eq!(block_on(copied.lasting_cut("late")), Ok(Some(6)));
+}
