@@ -97,7 +97,11 @@ impl Copier {
         let stores = &self.stores;
         let newest = stores.from.newest_cut().await?.unwrap_or(0);
         let mut position = match position.and_then(|mut position| position.walk.extend(newest).then_some(position)) {
-            Some(position) => position,
+            Some(position) if pins.is_empty() && newest + 1 == position.next => position,
+            Some(position) => {
+                stores.expect_same_cut(newest.min(position.next - 1)).await?;
+                position
+            }
             None => match stores.begin(newest, &mut copied).await? {
                 Some(position) => position,
                 None => return Ok(copied),
@@ -229,11 +233,19 @@ impl Stores {
         if done + 1 < floor {
             return conflict(format!("and the source has expired the cuts before {floor}; copy to an empty place"));
         }
-        let (ours, theirs) = (tolerate(self.to.read_cut(done).await)?, tolerate(self.from.read_cut(done).await)?);
-        if ours.is_ok_and(|ours| theirs.is_ok_and(|theirs| ours.hash != theirs.hash)) {
-            return conflict("and the source has another cut with this number".to_owned());
-        }
+        self.expect_same_cut(done).await?;
         Ok(Some(Position { walk: Walk::begin(&self.from, done.max(floor)..=newest, done).await?, next: done + 1 }))
+    }
+
+    /// A source that has lost its newest cuts gets others with their numbers. Its later cuts and pins do not fit the copy.
+    async fn expect_same_cut(&self, number: u64) -> Result<()> {
+        let (ours, theirs) = (tolerate(self.to.read_cut(number).await)?, tolerate(self.from.read_cut(number).await)?);
+        if ours.is_ok_and(|ours| theirs.is_ok_and(|theirs| ours.hash != theirs.hash)) {
+            return Err(ArchiveError::Conflict(format!(
+                "the copy has cut {number}, and the source has another cut with this number; copy to an empty place"
+            )));
+        }
+        Ok(())
     }
 
     /// Copies the next few steps, and returns the last cut among them, or 0. `window` is the cut that they are copied for, unless a pin

@@ -138,3 +138,29 @@ fn a_following_copy_that_has_lost_its_newest_objects_gets_them_again() {
     story.assert_restores(&copied, 1..=8);
     assert_eq!(block_on(copied.lasting_cut("late")), Ok(Some(6)));
 }
+
+#[test]
+fn a_following_copy_takes_no_cut_and_no_pin_of_a_source_that_has_written_its_newest_cut_anew() {
+    for is_pinned in [false, true] {
+        let (mut story, to) = (Story::long(5), MemoryStore::new());
+        let (store, source) = story.fork();
+        let mut copier = source.copier(to.clone());
+        block_on(copier.catch_up(&|_| {})).unwrap();
+        let names = to.names();
+        store.remove(&source.names().cut(5));
+        assert!(block_on(copier.catch_up(&|_| {})).is_ok(), "a listing may only be stale");
+        story.go_on(1);
+        let [fifth, sixth] = [5, 6].map(|number| block_on(story.scribe.archive.read_cut(number)).unwrap().cut);
+        let other = source.encode_cut(&pb::Cut { time_ms: 5_500, ..fifth }, &[]).unwrap();
+        block_on(source.write_cut(&other)).unwrap();
+        if is_pinned {
+            block_on(source.pin(&pb::Pin { name: "new".to_owned(), cut: 5, lasts_ms: 0 })).unwrap();
+        } else {
+            let next = pb::Cut { previous: Bytes::copy_from_slice(&other.hash), ..sixth };
+            block_on(source.write_cut(&source.encode_cut(&next, &[]).unwrap())).unwrap();
+        }
+        let outcome = block_on(copier.catch_up(&|_| {}));
+        assert!(matches!(&outcome, Err(ArchiveError::Conflict(text)) if text.contains("another cut")), "{outcome:?}");
+        assert_eq!(to.names(), names);
+    }
+}
