@@ -80,7 +80,20 @@ impl Archive {
 impl Copier {
     /// Copies everything up to the newest cut. To follow a backup, call it again, also after an error: it reads only what is new.
     pub async fn catch_up(&mut self, progress: OnProgress<'_>) -> Result<Copied> {
-        let (mut copied, position) = (Copied::default(), self.position.take());
+        let mut copied = Copied::default();
+        let outcome = self.pass(&mut copied, progress).await;
+        let Err(mut error) = outcome else { return Ok(copied) };
+        // The next pass may begin after this damage, and would never tell of it.
+        if let ArchiveError::Unreachable(text) | ArchiveError::Refused(text) = &mut error
+            && let Some(damage) = copied.damage.first()
+        {
+            *text = format!("{text}. Verify the copy once it is finished, because the source has damage: {damage}");
+        }
+        Err(error)
+    }
+
+    async fn pass(&mut self, copied: &mut Copied, progress: OnProgress<'_>) -> Result<()> {
+        let position = self.position.take();
         if self.has_begun && !self.stores.to.is_present(0).await? {
             return Err(ArchiveError::Refused(format!("the copy no longer has history {}", self.stores.to.id())));
         }
@@ -93,7 +106,7 @@ impl Copier {
             self.pins.clear();
         }
         let position = position.filter(|_| has_last);
-        let pins = self.new_pins(&mut copied).await?;
+        let pins = self.new_pins(copied).await?;
         let stores = &self.stores;
         let newest = stores.from.newest_cut().await?.unwrap_or(0);
         let mut position = match position.and_then(|mut position| position.walk.extend(newest).then_some(position)) {
@@ -102,9 +115,9 @@ impl Copier {
                 stores.expect_same_cut(newest.min(position.next - 1)).await?;
                 position
             }
-            None => match stores.begin(newest, &mut copied).await? {
+            None => match stores.begin(newest, copied).await? {
                 Some(position) => position,
-                None => return Ok(copied),
+                None => return Ok(()),
             },
         };
         self.has_begun = true;
@@ -113,7 +126,7 @@ impl Copier {
             if pin.cut < floor {
                 let (needed, damage) = stores.from.cuts_of_pin(pin.cut, floor - 1).await?;
                 let mut walk = Walk::begin(&stores.from, needed.clone(), 0).await?;
-                while stores.copy_steps(&mut walk, None, &mut copied).await?.is_some() {}
+                while stores.copy_steps(&mut walk, None, copied).await?.is_some() {}
                 // It has the spare of the last one, unless release 0.3 has expired it.
                 if needed.end() + 1 < floor {
                     let outcome = stores.copy_object(&stores.from.names().cut(needed.end() + 1)).await?;
@@ -123,7 +136,7 @@ impl Copier {
             }
         }
         let first = position.next;
-        while let Some(last) = stores.copy_steps(&mut position.walk, Some(position.next), &mut copied).await? {
+        while let Some(last) = stores.copy_steps(&mut position.walk, Some(position.next), copied).await? {
             position.next = position.next.max(last + 1);
             progress(copied.copied.progress(position.next - first, (newest + 1).saturating_sub(first)));
         }
@@ -134,12 +147,12 @@ impl Copier {
             }
         }
         if self.mapped < position.walk.mapped {
-            stores.copy_maps(self.mapped + 1..=position.walk.mapped, &mut copied).await?;
+            stores.copy_maps(self.mapped + 1..=position.walk.mapped, copied).await?;
             self.mapped = position.walk.mapped;
         }
         copied.newest = Some(position.next - 1);
         self.position = Some(position);
-        Ok(copied)
+        Ok(())
     }
 
     /// The lasting pins that the copy lacks. The others belong to restores from the source.

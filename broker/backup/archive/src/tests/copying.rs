@@ -164,3 +164,14 @@ fn a_following_copy_takes_no_cut_and_no_pin_of_a_source_that_has_written_its_new
         assert_eq!(to.names(), names);
     }
 }
+
+#[test]
+fn a_pass_that_fails_still_tells_of_the_damage_that_it_has_copied() {
+    let (story, to) = (Story::long(12), MemoryStore::new());
+    let (store, archive) = story.fork();
+    let (pack, last) = (story.names("/packs/000000/000/000000000002-").remove(0), archive.names().cut(12));
+    store.remove(&pack);
+    to.set_faults(move |_, name| (name == last).then(|| Fault::Before(unreachable())));
+    let outcome = copy(&archive, &to);
+    assert!(matches!(&outcome, Err(ArchiveError::Unreachable(text)) if text.contains(&pack)), "{outcome:?}");
+}
