@@ -43,7 +43,7 @@ fn unbroken<'a>(epochs: impl Iterator<Item = &'a EpochStart>, end: u64) -> Vec<E
         }
         history.push(*next);
     }
-    history.split_off(history.len().saturating_sub(PAST_EPOCHS_MAX))
+    history
 }
 
 impl EpochTable {
@@ -125,10 +125,11 @@ impl EpochTable {
 
     /// The table of an empty log that continues this [history](Self::history_below) at `start`.
     pub fn after(history: &[EpochStart], start: u64) -> EpochTable {
-        EpochTable { entries: Vec::new(), past: unbroken(history.iter(), start) }
+        let mut past = unbroken(history.iter(), start);
+        EpochTable { entries: Vec::new(), past: past.split_off(past.len().saturating_sub(PAST_EPOCHS_MAX)) }
     }
 
-    /// The last epochs below `end`, including those of deleted records. Each reaches up to the next, and the last one up to `end`.
+    /// The known epochs below `end`, including those of deleted records. Each reaches up to the next, and the last one up to `end`.
     pub fn history_below(&self, end: u64) -> Vec<EpochStart> {
         unbroken(self.past.iter().chain(&self.entries), end)
     }
@@ -191,6 +192,17 @@ mod tests {
 
     fn first_difference(a: &[u32], b: &[u32]) -> u64 {
         a.iter().zip(b).take_while(|(x, y)| x == y).count() as u64
+    }
+
+    #[test]
+    fn a_fork_is_found_however_many_epochs_have_followed_it() {
+        let log: Vec<u32> = [1, 1, 1].into_iter().chain((10..).take(2 * PAST_EPOCHS_MAX)).collect();
+        let (mut ours, end) = (table(&log), log.len() as u64);
+        assert_eq!(table(&[1; 5]).shared_with(&ours.history_below(end), end, 5), 3);
+        ours.trim_head(10);
+        assert_eq!(ours.end_in_history(1, end), EpochEnd { epoch: Some(1), end: 3 });
+        let emptied = EpochTable::after(&ours.history_below(end), end);
+        assert_eq!((emptied.past.len(), emptied.end_in_history(1, end).epoch), (PAST_EPOCHS_MAX, None));
     }
 
     proptest! {
