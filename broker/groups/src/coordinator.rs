@@ -10,7 +10,7 @@ use crate::describe;
 use crate::group::Group;
 use crate::ids::Ids;
 use crate::interests::Interests;
-use crate::limits::{EXPIRY_STEP, GROUPS_MAX, STATE_BYTES_MAX};
+use crate::limits::{EXPIRY_STEP, GROUPS_MAX, MEMBER_RESERVE_BYTES, STATE_BYTES_MAX};
 use crate::links::{changes_group, is_frozen};
 use crate::pending::{Marker, OUTDATED_CONNECTION, PendingOffsets, Transactions};
 use crate::requests::{Client, Effect, Now, Record, Request, RequestId, Response};
@@ -182,7 +182,7 @@ impl Coordinator {
             }
             self.transactions.opened(producer, &name);
         }
-        let is_full = self.is_full_for(&name);
+        let is_full = self.is_full_for(&name) && !self.has_reserve_for(&name, &request);
         self.on_group(&name, topics, now, |group, step| {
             step.is_full = is_full;
             // Its topic may have been restored since the last tick, and the group is then back too.
@@ -198,6 +198,13 @@ impl Coordinator {
     /// Whether there is no room for what this group would add.
     fn is_full_for(&self, id: &str) -> bool {
         self.bytes >= STATE_BYTES_MAX || self.groups.len() >= GROUPS_MAX && !self.groups.contains_key(id)
+    }
+
+    /// Whether this request may add a member although the coordinator is full.
+    fn has_reserve_for(&self, id: &str, request: &Request) -> bool {
+        matches!(request, Request::Join(_) | Request::ConsumerHeartbeat(_))
+            && self.bytes < STATE_BYTES_MAX + MEMBER_RESERVE_BYTES
+            && self.groups.get(id).is_some_and(|group| !group.offsets.is_empty())
     }
 
     /// A marker has come: ends the transaction in all groups in which it has offsets.

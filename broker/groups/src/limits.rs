@@ -15,6 +15,14 @@ pub const GROUP_BYTES_MAX: usize = 12 * 1024 * 1024;
 /// that are there can still be changed.
 pub const STATE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
+/// Bytes beyond [`STATE_BYTES_MAX`] within which groups that have offsets still take members, so that their consumers can restart. The
+/// pending offsets of all their partitions may be there too.
+pub const MEMBER_RESERVE_BYTES: usize = 128 * 1024 * 1024;
+
+/// Transactions that may have pending offsets for one partition of a group while its coordinator is full: enough for a small pool of
+/// producers. Further ones wait.
+pub const PENDING_WHEN_FULL_MAX: usize = 5;
+
 /// Approximate memory overhead of a committed offset, excluding its metadata string, in bytes.
 pub const OFFSET_BYTES: usize = 160;
 

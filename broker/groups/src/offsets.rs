@@ -6,6 +6,7 @@
 use crate::change::Change;
 use crate::classic::ClassicGroupState;
 use crate::group::Group;
+use crate::limits::PENDING_WHEN_FULL_MAX;
 use crate::pending::Pending;
 use crate::requests::Client;
 use crate::step::Step;
@@ -406,23 +407,30 @@ impl Group {
         (partition, value): (i32, OffsetCommitValue),
         producer: Option<Producer>,
     ) -> Result<(), KafkaError> {
-        let has = |offsets: Option<&BTreeMap<i32, OffsetCommitValue>>| {
-            offsets.is_some_and(|offsets| offsets.contains_key(&partition))
-        };
-        let name = topic.name.to_owned();
-        let Some((producer, epoch, number)) = producer else {
-            if step.is_full && !has(self.offsets.get(&name)) {
-                return Err(KafkaError::InvalidCommitOffsetSize);
-            }
-            self.supersede(step, &name, partition);
-            self.place(step, &name, partition, value);
-            return Ok(());
-        };
-        let of = Pending { producer, epoch, number, topic: name };
-        if step.is_full && !has(self.pending.get(&of)) {
+        let of =
+            producer.map(|(producer, epoch, number)| Pending { producer, epoch, number, topic: topic.name.to_owned() });
+        if step.is_full {
+            self.expect_replacement(topic, partition, of.as_ref())?;
+        }
+        if let Some(of) = of {
+            self.add_pending(step, of, partition, value);
+        } else {
+            self.supersede(step, topic.name, partition);
+            self.place(step, topic.name, partition, value);
+        }
+        Ok(())
+    }
+
+    /// A full coordinator takes only offsets that replace others, at once or when their transaction ends.
+    fn expect_replacement(&self, topic: Topic<'_>, partition: i32, of: Option<&Pending>) -> Result<(), KafkaError> {
+        let pending: Vec<_> = self.pending_for(topic.id, partition).map(|(other, _)| other).collect();
+        if pending.is_empty() && self.offset_of(topic, partition).is_none() {
             return Err(KafkaError::InvalidCommitOffsetSize);
         }
-        self.add_pending(step, of, partition, value);
+        if pending.len() >= PENDING_WHEN_FULL_MAX && of.is_some_and(|of| !pending.contains(&of)) {
+            // Clients retry, and there is room once one of those transactions has ended.
+            return Err(KafkaError::CoordinatorLoadInProgress);
+        }
         Ok(())
     }
 

@@ -286,7 +286,7 @@ impl Group {
     }
 
     /// The transactions with a pending offset for a partition, each with the timestamp of that.
-    fn pending_for(&self, topic: Uuid, partition: i32) -> impl Iterator<Item = (&Pending, i64)> {
+    pub(crate) fn pending_for(&self, topic: Uuid, partition: i32) -> impl Iterator<Item = (&Pending, i64)> {
         self.pending.iter().filter_map(move |(of, offsets)| {
             offsets.get(&partition).filter(|value| value.topic_id == topic).map(|value| (of, value.commit_timestamp))
         })

@@ -2,6 +2,7 @@
 
 use crate::consumer::Member;
 use crate::support::*;
+use crate::transactions::{self, marker};
 use groups::{Request, limits};
 use kafka::error::KafkaError;
 use kafka::messages::*;
@@ -340,9 +341,8 @@ fn lists_have_the_groups_that_filters_name() {
     assert_eq!(names(&["stable", "empty"], &["consumer"]), ["g"]);
 }
 
-#[test]
-fn a_coordinator_that_is_full_takes_changes_but_nothing_more() {
-    let mut world = World::new();
+/// Fills the coordinator with the offsets of groups `big0`, `big1` and so on.
+fn fill(world: &mut World) {
     let each = limits::OFFSET_BYTES + 4_096;
     world.topics.set("events", 10_000);
     let mut request = commit("", -1, 0, 1);
@@ -357,10 +357,39 @@ fn a_coordinator_that_is_full_takes_changes_but_nothing_more() {
         let request = OffsetCommitRequest { group_id: format!("big{group}"), ..request.clone() };
         assert_eq!(world.commit(8, request), 0);
     }
+}
+
+#[test]
+fn a_coordinator_that_is_full_takes_changes_but_nothing_more() {
+    let mut world = World::new();
+    fill(&mut world);
     assert_eq!(world.commit(8, commit("", -1, 0, 1)), 28);
     let known = OffsetCommitRequest { group_id: "big0".to_owned(), ..commit("", -1, 0, 2) };
     assert_eq!(world.commit(8, known), 0);
     assert_eq!(Member::join(&mut world, "a").error, 81);
     assert_eq!(world.ask::<KafkaError>(2, Request::Delete("big0".to_owned())), KafkaError::None);
     assert_eq!(world.commit(8, commit("", -1, 0, 1)), 0);
+}
+
+#[test]
+fn a_pipeline_goes_on_and_can_restart_while_its_coordinator_is_full() {
+    let mut world = World::new();
+    assert_eq!(world.commit(8, commit("", -1, 0, 1)), 0);
+    fill(&mut world);
+    let send = |world: &mut World, producer_id: i64, partition: i32| {
+        let mut request = TxnOffsetCommitRequest { producer_id, ..transactions::request(0, 10) };
+        request.topics[0].partitions[0].partition_index = partition;
+        let needed = world.send_offsets(request.clone(), None).err();
+        world.send_offsets(request, needed).expect("it is confirmed")
+    };
+    for producer in (7..).take(limits::PENDING_WHEN_FULL_MAX) {
+        assert_eq!(send(&mut world, producer, 0), 0);
+    }
+    assert_eq!(send(&mut world, 99, 0), KafkaError::CoordinatorLoadInProgress.code());
+    assert_eq!(send(&mut world, 7, 0), 0, "it replaces its own");
+    assert_eq!(send(&mut world, 7, 1), KafkaError::InvalidCommitOffsetSize.code());
+    assert_eq!(world.end(marker(0, 1, true)), KafkaError::None);
+    assert_eq!(world.committed(0).committed_offset, 10);
+    assert_eq!(send(&mut world, 99, 0), 0);
+    assert_eq!(Member::join(&mut world, "a").error, 0);
 }
