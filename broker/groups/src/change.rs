@@ -55,9 +55,26 @@ fn written<K: RecordKey>(key: &K, value: Option<&K::Value>, version: i16) -> Rec
 }
 
 fn offset(group: String, topic: String, partition: i32, value: Option<&OffsetCommitValue>) -> Record {
-    // Only version 1 has a time at which the offset expires.
-    let version = if value.is_some_and(|value| value.expire_timestamp >= 0) { 1 } else { 4 };
-    written(&OffsetCommitKey { group, topic, partition }, value, version)
+    let key = OffsetCommitKey { group, topic, partition };
+    Record { key: records::write_key(&key), value: value.map(offset_bytes) }
+}
+
+/// Only version 1 has a time at which the offset expires. It lacks the topic id, so that follows its fields, where other readers ignore it.
+fn offset_bytes(value: &OffsetCommitValue) -> Bytes {
+    if value.expire_timestamp < 0 {
+        return records::write_value(value, 4);
+    }
+    let fields = records::write_value(value, 1);
+    if value.topic_id.is_nil() { fields } else { [&fields[..], &value.topic_id.as_bytes()[..]].concat().into() }
+}
+
+/// Adds the topic id that [`offset_bytes`] has put after the fields.
+fn with_topic_id(mut value: OffsetCommitValue, bytes: &Bytes) -> OffsetCommitValue {
+    if value.expire_timestamp >= 0 {
+        let rest = bytes.get(records::write_value(&value, 1).len()..);
+        value.topic_id = rest.and_then(|id| Uuid::from_slice(id).ok()).unwrap_or_default();
+    }
+    value
 }
 
 impl Change {
@@ -71,6 +88,7 @@ impl Change {
         Ok(Some(match kind {
             OffsetCommitKey::KIND => {
                 let (OffsetCommitKey { group, topic, partition }, value) = read::<OffsetCommitKey>(record)?;
+                let value = value.zip(record.value.as_ref()).map(|(value, bytes)| with_topic_id(value, bytes));
                 (group, Self::under(topic, partition, value))
             }
             GroupMetadataKey::KIND => {

@@ -99,13 +99,8 @@ fn value(
     if retention_ms < 0 {
         return Ok(value);
     }
-    // The record version with an expiry time has no fields for the leader epoch and the topic id.
-    Ok(OffsetCommitValue {
-        expire_timestamp: now.saturating_add(retention_ms),
-        leader_epoch: -1,
-        topic_id: Uuid::nil(),
-        ..value
-    })
+    // The record version with an expiry time has no field for the leader epoch.
+    Ok(OffsetCommitValue { expire_timestamp: now.saturating_add(retention_ms), leader_epoch: -1, ..value })
 }
 
 /// Rejects commits from clients that are not members, or whose generation or epoch is stale.
@@ -314,35 +309,33 @@ impl Group {
         }
     }
 
-    /// When the retention time began for the offsets of topics that no member reads. None if that cannot be told yet.
-    fn retention_start(&self, value: &OffsetCommitValue) -> Option<i64> {
+    /// When the members last changed. Until then, one of them may have read any topic. None while they are changing.
+    fn settled_since(&self) -> Option<i64> {
         if let Some(consumer) = &self.consumer {
-            return Some(if consumer.members.is_empty() { consumer.assigned_at } else { value.commit_timestamp });
+            let is_settled = consumer.members.is_empty() || consumer.epoch <= consumer.target_epoch;
+            return is_settled.then_some(consumer.assigned_at);
         }
-        match &self.classic {
-            Some(classic) if classic.phase == ClassicGroupState::Empty && classic.saved.is_some() => {
-                Some(classic.since)
-            }
-            Some(classic) if classic.phase != ClassicGroupState::Stable => None,
-            _ => Some(value.commit_timestamp),
-        }
+        let Some(classic) = &self.classic else { return Some(i64::MIN) };
+        let is_empty = classic.phase == ClassicGroupState::Empty && classic.saved.is_some();
+        (is_empty || classic.phase == ClassicGroupState::Stable).then_some(classic.since)
     }
 
     /// Deletes expired offsets, and the group if nothing else is left of it. Returns how many offsets it has looked at.
     pub(crate) fn expire_offsets(&mut self, step: &mut Step<'_>) -> usize {
-        let Some(in_use) = self.topics_in_use() else { return 1 };
+        let (Some(mut in_use), Some(settled)) = (self.topics_in_use(), self.settled_since()) else { return 1 };
+        // If the transaction aborts, its consumer goes back to the committed offsets.
+        in_use.extend(self.pending.keys().map(|of| of.topic.clone()));
         let (now, retention_ms) = (step.now.wall, step.settings.offsets_retention_ms);
-        let is_expired = |value: &OffsetCommitValue| match value.expire_timestamp {
-            -1 => self
-                .retention_start(value)
-                .is_some_and(|since| now.saturating_sub(since.max(value.commit_timestamp)) >= retention_ms),
-            expires_at => self.retention_start(value).is_some() && now >= expires_at,
-        };
         let mut seen = 1;
         let mut expired = Vec::new();
         for (topic, offsets) in self.offsets.iter().filter(|(topic, _)| !in_use.contains(*topic)) {
             seen += offsets.len();
-            let old = offsets.iter().filter(|(_, value)| is_expired(value));
+            // A consumer that is no member may commit only the partitions that have had records.
+            let used_at = offsets.values().map(|value| value.commit_timestamp).fold(settled, i64::max);
+            let old = offsets.iter().filter(|(_, value)| match value.expire_timestamp {
+                -1 => now.saturating_sub(used_at) >= retention_ms,
+                expires_at => now >= expires_at,
+            });
             expired.extend(old.map(|(partition, _)| (topic.clone(), *partition)));
         }
         self.delete_offsets(step, expired);

@@ -393,3 +393,71 @@ fn a_pipeline_goes_on_and_can_restart_while_its_coordinator_is_full() {
     assert_eq!(send(&mut world, 99, 0), 0);
     assert_eq!(Member::join(&mut world, "a").error, 0);
 }
+
+#[test]
+fn an_old_offset_outlasts_the_absence_of_its_reader_while_other_members_stay() {
+    for is_classic in [true, false] {
+        let mut world = World::with(groups::Settings {
+            offsets_retention_ms: 5_000,
+            retention_check_interval_ms: 100,
+            ..World::new().settings
+        });
+        world.topics.set("other", 1);
+        let mut request = commit("", -1, 0, 1);
+        request.topics[0].name = "other".to_owned();
+        assert_eq!(world.commit(8, request), 0);
+        world.pass(4_000);
+        // The reader of `events` is back first.
+        if is_classic {
+            world.classic_members(1);
+        } else {
+            Member::join(&mut world, "a");
+        }
+        world.fail_over();
+        for (ms, topics) in [(4_000, 1), (2_000, 0)] {
+            world.pass(ms);
+            let progress: Vec<groups::Progress> = world.ask(0, Request::Progress);
+            assert_eq!((progress[0].members, progress[0].offsets.len()), (1, topics), "classic: {is_classic}");
+        }
+    }
+}
+
+#[test]
+fn an_offset_does_not_expire_under_a_transaction_that_aborts() {
+    let mut world = World::new();
+    assert_eq!(world.commit(8, commit("", -1, 0, 1)), 0);
+    world.pass(7 * DAY_MS - 1);
+    world.transact(0, 5);
+    world.pass(world.settings.retention_check_interval_ms);
+    assert_eq!(world.end(marker(0, 1, false)), KafkaError::None);
+    assert_eq!(world.committed(0).committed_offset, 1);
+}
+
+#[test]
+fn an_idle_partition_keeps_its_offset_while_others_of_its_topic_are_committed() {
+    let mut world = World::new();
+    for partition in [0, 1] {
+        assert_eq!(world.commit(8, commit("", -1, partition, 1)), 0);
+        world.pass(6 * DAY_MS);
+    }
+    assert_eq!(world.committed(0).committed_offset, 1);
+    world.pass(2 * DAY_MS);
+    assert_eq!(world.committed(0).committed_offset, -1);
+}
+
+#[test]
+fn an_offset_with_its_own_retention_belongs_to_its_topic_too() {
+    let mut world = World::new();
+    assert_eq!(world.commit(4, OffsetCommitRequest { retention_time_ms: 3_600_000, ..commit("", -1, 0, 9) }), 0);
+    let stored = world.log[0].value.clone().expect("it is no tombstone");
+    let plain: OffsetCommitValue = kafka::records::read_value(&stored).expect("earlier releases read it like this");
+    assert_eq!((plain.offset, plain.expire_timestamp - plain.commit_timestamp), (9, 3_600_000));
+    let old = world.topics.hide("events");
+    world.topics.set("events", 4);
+    world.fail_over();
+    assert_eq!(world.committed(0).committed_offset, -1);
+    world.topics.delete("events");
+    world.topics.restore(old, "events");
+    world.fail_over();
+    assert_eq!(world.committed(0).committed_offset, 9);
+}
