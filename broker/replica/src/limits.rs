@@ -60,9 +60,28 @@ pub const DELETES_WAITING_MAX: usize = 256;
 /// in flight for one partition. A sixth is remembered, to show where the producer goes on if all five are truncated.
 pub const PRODUCER_BATCHES: usize = 5;
 
-/// Idempotent producers that each partition remembers, some 400 bytes each with their six batches. Retries come within
-/// minutes, and hardly any partition has more producers in that time. Those with an open transaction do not count.
-pub const PRODUCERS_MAX: usize = 4_096;
+/// Time for which a producer is remembered however many others write, ms: three times as long as librdkafka retries by default. Java's
+/// client and Seawall's give up sooner.
+pub const PRODUCER_RETRY_MS: Millis = 900_000;
+
+/// The latest producers of a partition, which are remembered beyond that time. Hardly any partition has more long-lived ones.
+pub const PRODUCERS_IDLE_MAX: usize = 4_096;
+
+/// The latest producers of a partition, which are never paced: as many as may have a transaction open.
+pub const PRODUCERS_UNPACED: usize = 16_384;
+
+/// Time that a partition takes to admit each further producer, ms: about the shortest for which [`PRODUCERS_MAX`] is enough.
+pub const PRODUCER_PACE_MS: Millis = 40;
+
+/// Unused time that a leader saves up for paced producers, ms. Their retries come in waves, a second or so apart.
+pub const PRODUCER_BURST_MS: Millis = 10_000;
+
+/// The latest producers of a partition, which are never evicted to make room: all that can write within [`PRODUCER_RETRY_MS`]. Each takes
+/// 200 to 400 bytes, and their batches have to fit into the 16 MiB of a state file. Those with an open transaction stay as well.
+pub const PRODUCERS_MAX: usize = 40_960;
+
+/// Producers that may be added before all are ranked again, which is too costly to do for each. As many refused ones survive an eviction.
+pub const PRODUCERS_SLACK: usize = 1_024;
 
 /// Time after which an idle idempotent producer is forgotten, ms: a day, as in Kafka.
 pub const PRODUCER_IDLE_MS: Millis = 86_400_000;

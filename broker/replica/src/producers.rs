@@ -5,6 +5,7 @@
 //! begins at its leader's log start gets the batches below it from the leader, and a mirror gets them from its owner.
 
 pub mod aborted;
+pub(crate) mod eviction;
 mod foreign;
 pub(crate) mod request;
 pub mod transactions;
@@ -119,8 +120,6 @@ enum Next {
 struct Producer {
     epoch: i16,
     next: Next,
-    /// The log end after the producer's last batch. The lowest values mark the producers that have been idle longest.
-    heard_at: u64,
     heard_ms: Millis,
     /// Its last batches, in order, and the one before them. A truncation can take all that were in flight, and that one then has to
     /// show where the producer goes on.
@@ -130,6 +129,11 @@ struct Producer {
 }
 
 impl Producer {
+    /// The offset after its last batch.
+    fn end(&self) -> Option<u64> {
+        self.batches.back().map(|batch| batch.end)
+    }
+
     fn is_forgotten(&self, now: Millis) -> bool {
         let patience = match self.next {
             Next::Exactly(_) => PRODUCER_IDLE_MS,
@@ -155,7 +159,6 @@ impl Producer {
     /// Rolls the producer back after a truncation to `to`. A producer never has more uncommitted batches than are
     /// remembered, so the remembered batches determine its next sequence number.
     fn truncate(&mut self, to: u64) {
-        self.heard_at = self.heard_at.min(to);
         let kept = self.batches.partition_point(|batch| batch.end <= to);
         let removed = self.batches.split_off(kept);
         if let Some(StoredBatch { sequence: first, .. }) = removed.front() {
@@ -174,6 +177,7 @@ const FOUND: Millis = Millis::MAX;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Producers {
     known: BTreeMap<i64, Producer>,
+    unpaced: eviction::Unpaced,
     transactions: Transactions,
 }
 
@@ -232,7 +236,7 @@ impl Producers {
 
     /// The offset after a producer's last batch.
     pub(crate) fn end_of(&self, producer: i64) -> Option<u64> {
-        Some(self.known.get(&producer)?.batches.back()?.end)
+        self.known.get(&producer)?.end()
     }
 
     fn get(&self, producer: i64, now: Millis) -> Option<&Producer> {
@@ -252,19 +256,23 @@ impl Producers {
 
     /// A batch was appended to the log.
     pub fn appended(&mut self, batch: StoredBatch, now: Millis) {
-        let StoredBatch { sequence, end, .. } = batch;
+        let sequence = batch.sequence;
         let producer = self.entry(sequence.producer);
         (producer.epoch, producer.next) = (sequence.epoch, Next::Exactly(later(sequence.last, 1)));
-        (producer.heard_at, producer.heard_ms, producer.resending) = (end, now, None);
+        (producer.heard_ms, producer.resending) = (now, None);
+        let former_end = producer.end();
         if producer.batches.len() > PRODUCER_BATCHES {
             producer.batches.pop_front();
         }
+        // Where producers are many, most write only one batch.
+        producer.batches.reserve_exact(1);
         producer.batches.push_back(batch);
+        self.count_writer(former_end);
     }
 
     /// Records that a batch was refused for a transient reason. If its producer is unknown, the next batch could
     /// otherwise be mistaken for its first.
-    pub fn refused(&mut self, batch: &Sequence, log_end: u64, now: Millis) {
+    pub fn refused(&mut self, batch: &Sequence, now: Millis) {
         let is_first = match self.get(batch.producer, now) {
             None => true,
             Some(known) => matches!(known.next, Next::NotAfter(_)) && known.judge(batch) == Verdict::Append,
@@ -275,7 +283,6 @@ impl Producers {
             *known = Producer {
                 epoch: batch.epoch,
                 next: Next::NotAfter(batch.first),
-                heard_at: log_end,
                 heard_ms: now,
                 batches: if is_open { std::mem::take(&mut known.batches) } else { VecDeque::new() },
                 resending: None,
@@ -284,51 +291,24 @@ impl Producers {
     }
 
     fn entry(&mut self, producer: i64) -> &mut Producer {
-        let most = PRODUCERS_MAX + self.transactions.open_at_most();
-        if self.known.len() >= most && !self.known.contains_key(&producer) {
-            self.make_room();
-        }
-        let new = || Producer {
-            epoch: 0,
-            next: Next::Exactly(0),
-            heard_at: 0,
-            heard_ms: 0,
-            batches: VecDeque::with_capacity(PRODUCER_BATCHES + 1),
-            resending: None,
-        };
+        self.make_room(producer);
+        let new =
+            || Producer { epoch: 0, next: Next::Exactly(0), heard_ms: 0, batches: VecDeque::new(), resending: None };
         self.known.entry(producer).or_insert_with(new)
-    }
-
-    /// Evicts the eighth of the producers that have been idle longest. Finding a single one would cost as much each
-    /// time. Those with an open transaction stay, as in [`Self::forget_idle`].
-    fn make_room(&mut self) {
-        let idle = self.known.iter().filter(|(id, _)| !self.transactions.is_open(**id));
-        let mut idle: Vec<_> = idle.map(|(id, producer)| (producer.heard_at, *id)).collect();
-        idle.sort_unstable();
-        for (_, id) in idle.iter().take(PRODUCERS_MAX / 8) {
-            self.known.remove(id);
-        }
     }
 
     /// The log was truncated at `to`.
     pub fn truncate(&mut self, to: u64) {
         self.known.values_mut().for_each(|producer| producer.truncate(to));
         self.transactions.truncate(to);
-    }
-
-    /// Frees the memory of producers that have been idle for long. To be called from time to time. One with an open transaction stays,
-    /// because its last batch tells whether that has any records left.
-    pub(crate) fn forget_idle(&mut self, now: Millis) {
-        self.known.retain(|id, producer| {
-            producer.heard_ms = producer.heard_ms.min(now);
-            !producer.is_forgotten(now) || self.transactions.is_open(*id)
-        });
+        self.find_unpaced();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::PRODUCERS_SLACK;
 
     fn sequence(producer: i64, epoch: i16, first: i32, records: u32) -> Sequence {
         let last = later(first, records - 1);
@@ -355,13 +335,13 @@ mod tests {
     #[test]
     fn of_too_many_producers_those_are_forgotten_that_are_idle_for_the_longest_time() {
         let mut producers = Producers::default();
-        let count = PRODUCERS_MAX as i64;
+        let count = (PRODUCERS_MAX + 2 * PRODUCERS_SLACK) as i64;
         for id in (0..count).chain([0]) {
             producers.appended(stored(sequence(id, 0, 9, 1), 2 * producers.known.len() as u64), 0);
         }
         producers.appended(stored(sequence(count, 0, 9, 1), 3 * count as u64), 0);
         let gap = |id| producers.judge(&sequence(id, 0, 50, 1), 0) == Verdict::Refuse(ErrorCode::OutOfOrderSequence);
-        assert!(producers.known.len() <= PRODUCERS_MAX);
+        assert_eq!(producers.known.len(), PRODUCERS_MAX + 1);
         assert!(gap(0) && gap(count) && gap(count - 1), "heard of a moment ago");
         assert!(!gap(1) && !gap(2), "forgotten, so they may begin with any number");
     }
@@ -371,11 +351,11 @@ mod tests {
         let mut producers = Producers::default();
         producers.appended(stored(sequence(0, 0, 0, 1), 0), 0);
         producers.transactions.appended(transactions::TransactionStep::Records { producer: 0, epoch: 0 }, 0, 1);
-        for id in 1..2 * PRODUCERS_MAX as i64 {
+        for id in 1..(PRODUCERS_MAX + 3 * PRODUCERS_SLACK) as i64 {
             producers.appended(stored(sequence(id, 0, 0, 1), id as u64), 0);
         }
-        producers.refused(&sequence(0, 0, 1, 1), 0, PRODUCER_IDLE_MS);
-        assert!(producers.known.len() <= PRODUCERS_MAX + 1);
+        producers.refused(&sequence(0, 0, 1, 1), PRODUCER_IDLE_MS);
+        assert!(producers.known.len() <= PRODUCERS_MAX + 2 * PRODUCERS_SLACK + 1);
         producers.forget_deleted_transactions(1);
         assert!(!producers.transactions.are_open());
     }
@@ -385,13 +365,13 @@ mod tests {
         let mut producers = Producers::default();
         let [first, second] = [sequence(1, 0, 0, 3), sequence(1, 0, 3, 1)];
         assert_eq!(producers.judge(&second, 0), Verdict::Refuse(ErrorCode::UnknownProducer));
-        producers.refused(&second, 0, 0);
+        producers.refused(&second, 0);
         assert_eq!(producers.judge(&first, 0), Verdict::Append);
         producers.appended(stored(first, 0), 0);
         assert_eq!(producers.judge(&second, 0), Verdict::Append);
         // Of this one the topic has forgotten all, or it was created anew.
         let late = sequence(2, 0, 40, 1);
-        producers.refused(&late, 4, 0);
+        producers.refused(&late, 0);
         assert_eq!(producers.judge(&late, 0), Verdict::Append);
     }
 
@@ -496,7 +476,7 @@ mod tests {
                         let batch = client.batches[at];
                         if log.iter().all(|stored| stored.sequence.producer != id) {
                             // It was sent first, before this replica led.
-                            producers.refused(&client.batches[client.acknowledged], end, now);
+                            producers.refused(&client.batches[client.acknowledged], now);
                         }
                         let place = |batch: &Sequence| log.iter().find(|stored| stored.sequence == *batch).copied();
                         let follows = at == 0 || place(&client.batches[at - 1]).is_some();
@@ -513,7 +493,7 @@ mod tests {
                                 log.push(stored(batch, end));
                                 producers.appended(stored(batch, end), now);
                             }
-                            _ => producers.refused(&batch, end, now),
+                            _ => producers.refused(&batch, now),
                         }
                     }
                 }

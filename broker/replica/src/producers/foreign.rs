@@ -70,6 +70,7 @@ impl Producers {
             producer.batches.retain(|batch| batch.end > end);
             !had_batches || !producer.batches.is_empty()
         });
+        self.find_unpaced();
     }
 
     /// Forgets the producers of which a truncation has left no batch. The other cluster may have acknowledged those batches, and

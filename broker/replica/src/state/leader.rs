@@ -13,6 +13,7 @@ use crate::input::{Acks, BatchSpan, FollowerLog, Input, Produce, RequestId, Subs
 use crate::lease::{Guard, Now};
 use crate::limits::PENDING_ANSWERS_MAX;
 use crate::producers::Verdict;
+use crate::producers::eviction::Pace;
 use crate::producers::transactions::TransactionBatch;
 use crate::view::PartitionView;
 use log::epochs::EpochEnd;
@@ -44,6 +45,7 @@ pub(super) struct Leadership {
     pub(super) checks: LeaderChecks,
     /// Members that have to copy the log anew when their turn comes: see [`super::basis`].
     pub(super) differing: BTreeSet<BrokerId>,
+    producer_pace: Pace,
 }
 
 impl Leadership {
@@ -59,6 +61,7 @@ impl Leadership {
             deletes: WaitingDeletes::default(),
             checks: LeaderChecks::default(),
             differing: BTreeSet::new(),
+            producer_pace: Pace::new(now.at),
             view,
         }
     }
@@ -155,7 +158,10 @@ impl Leadership {
         effects: &mut Vec<Effect>,
     ) -> Option<LogOp> {
         let verdict = own.judge(&request, self.epoch(), now);
-        if let Some(code) = self.produce_refusal(&request, verdict, now) {
+        let is_paced =
+            verdict == Verdict::Append && request.sequence.is_some_and(|batch| own.producers.is_paced(batch.producer));
+        let too_soon = (is_paced && !self.producer_pace.permits(now.at)).then_some(ErrorCode::Overloaded);
+        if let Some(code) = self.produce_refusal(&request, verdict, now).or(too_soon) {
             own.refused(&request, now.at);
             // These blame the producer for a batch or a marker that is missing here. A successor may have it.
             if matches!(code, ErrorCode::OutOfOrderSequence | ErrorCode::NotInTransaction) {
@@ -164,6 +170,9 @@ impl Leadership {
                 effects.push(Effect::Reply { id: request.id, outcome: ProduceOutcome::Refused(code) });
             }
             return None;
+        }
+        if is_paced {
+            self.producer_pace.spend(now.at);
         }
         let stored = match verdict {
             Verdict::Stored(batch) => Some((batch.base, batch.end, batch.append_time_ms())),

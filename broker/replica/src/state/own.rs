@@ -170,7 +170,7 @@ impl Own {
         if let Some(sequence) = &request.sequence {
             let foreign_end = self.foreign_end();
             self.producers.refused_after_foreign(sequence, foreign_end, now);
-            self.producers.refused(sequence, self.log.end, now);
+            self.producers.refused(sequence, now);
         }
     }
 

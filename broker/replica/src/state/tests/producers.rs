@@ -6,7 +6,7 @@ use crate::effect::{Effect, ProduceOutcome};
 use crate::foreign::LinkView;
 use crate::input::{Acks, BatchSpan, FollowerLog, Input, Produce, RecoveredLog, RequestId, SubscriptionId};
 use crate::lease::Guard;
-use crate::limits::PRODUCER_IDLE_MS;
+use crate::limits::{PRODUCER_IDLE_MS, PRODUCER_PACE_MS, PRODUCERS_SLACK, PRODUCERS_UNPACED};
 use crate::producers::Sequence;
 use crate::view::PartitionView;
 use protocol::error::{Effect as ErrorEffect, ErrorCode};
@@ -289,4 +289,31 @@ fn only_a_follower_outside_the_isr_that_is_sent_producers_has_to_wait_for_memory
     rig.assign(PartitionView { isr: [ME, TWO].into(), partition_epoch: PartitionEpoch(9), ..view() });
     let waits = |(id, end)| rig.replica.catches_up_on_producers(&rig.ack(id, 2, end, end));
     assert_eq!([(THREE, 0), (THREE, 3), (TWO, 0)].map(waits), [true, false, false]);
+}
+
+#[test]
+fn a_new_leader_paces_a_flood_of_producers_but_not_retries_or_the_latest_writers() {
+    let (mut rig, subscription) = copying();
+    let count = (PRODUCERS_UNPACED + PRODUCERS_SLACK) as u64;
+    let of = |producer: u64, first| Sequence { producer: producer as i64, ..batch(0, first, 1) };
+    let span = |base: u64| BatchSpan {
+        base,
+        end: base + 1,
+        epoch: LeaderEpoch(5),
+        sequence: Some(of(base, 0)),
+        transaction: None,
+    };
+    rig.push_spans(subscription, (0..count).map(span).collect(), 0);
+    rig.flushed(count);
+    elect(&mut rig);
+    let retry = send(&mut rig, of(0, 0));
+    assert_eq!((refusals(&retry), appended(&retry)), (vec![], false));
+    assert!(appended(&send(&mut rig, of(count - 1, 1))));
+    assert_eq!(refusals(&send(&mut rig, of(count, 0))), [ErrorCode::Overloaded]);
+    rig.wait(PRODUCER_PACE_MS);
+    assert!(!appended(&send(&mut rig, of(count, 1))), "it would overtake");
+    for first in [0, 1] {
+        assert!(appended(&send(&mut rig, of(count, first))));
+    }
+    assert_eq!(refusals(&send(&mut rig, of(count + 1, 0))), [ErrorCode::Overloaded]);
 }
