@@ -3,9 +3,9 @@
 //!
 //! * A record stays if no later one has its key. One without a key goes, as in Kafka: it can only be older than the
 //!   compaction of its topic, and would stay for ever.
-//! * When a tombstone is the latest record of its key, its batch gets a time until which it stays. All older records of
-//!   the key are gone by then, so a later compaction may remove it. The same goes for the marker of a transaction, once
-//!   a compaction has met no batch of that.
+//! * When a tombstone is the latest record of its key, its batch gets a time until which it stays, but only once this log
+//!   has no older record of any key in the batch. A later compaction may then remove it. The same goes for the marker of a
+//!   transaction, once a compaction has met no batch of that.
 //! * Records of aborted transactions go.
 //! * A batch whose records cannot be read stays as it is. It may have any key, so tombstones behind it stay as well.
 //! * So does one that would grow too large without its outdated records. The log then counts as compacted only up to there, or the next
@@ -155,7 +155,12 @@ impl Cleaner {
                 return BatchRetention::Delete;
             }
         }
-        let (upto, expired, mut forgotten) = (self.upto, self.is_expired(header), self.forgotten);
+        // The horizon of a batch that is new here comes from another log, which may have lost the older values much earlier.
+        let is_running = header.attributes.has_delete_horizon() && header.next_offset() <= self.from;
+        let are_older_values_gone = header.next_offset() <= self.upto && !self.seen.unknown_keys;
+        let horizon = (are_older_values_gone && !is_running).then_some(self.horizon());
+        let expired = self.is_expired(header) && (is_running || self.rules.delete_retention_ms == 0);
+        let (upto, mut forgotten) = (self.upto, self.forgotten);
         let mut needs_horizon = false;
         let stays = |record: batch::RecordKey<'_>| match record.key {
             _ if record.offset >= upto => true,
@@ -170,10 +175,10 @@ impl Cleaner {
             }
             None => false,
         };
-        match batch::compact(batch, &self.limits, Some(self.horizon()), stays) {
+        match batch::compact(batch, &self.limits, horizon, stays) {
             Ok(compacted) => {
                 self.forgotten = forgotten;
-                if needs_horizon && compacted == batch::Compacted::Whole {
+                if needs_horizon && horizon.is_some() && compacted == batch::Compacted::Whole {
                     // It has no room for a horizon. That keeps only its own tombstones.
                     self.unreadable.get_or_insert(header.base_offset);
                 }
@@ -206,8 +211,8 @@ impl Cleaner {
             self.forgotten = self.forgotten.max(header.next_offset());
             return BatchRetention::Delete;
         }
-        batch::compact(batch, &self.limits, Some(self.horizon()), |_| true)
-            .map_or(BatchRetention::Retain, BatchRetention::from)
+        let horizon = (!header.attributes.has_delete_horizon()).then_some(self.horizon());
+        batch::compact(batch, &self.limits, horizon, |_| true).map_or(BatchRetention::Retain, BatchRetention::from)
     }
 
     /// The delete horizon for tombstones and markers that this compaction is the first to see: the time until which

@@ -47,7 +47,7 @@ pub fn keys(batch: &[u8], mut look: impl FnMut(RecordKey<'_>)) -> Result<(), Bat
 /// would otherwise exceed `limits`.
 ///
 /// `horizon` (ms) is the time until which tombstones and control records have to stay. It is written into the batch if
-/// some are left and it has no such time yet, unless it is impossibly far from the timestamp of a record. That lengthens
+/// some are left and it has no such time or an earlier one, unless it is impossibly far from the timestamp of a record. That lengthens
 /// the records' timestamps, so it is also left out while the batch has no room for it.
 pub fn compact(
     batch: &[u8],
@@ -74,7 +74,8 @@ pub fn compact(
         return Ok(Compacted::Nothing);
     }
     let is_possible = |to: &i64| oldest.checked_sub(*to).is_some() && newest.checked_sub(*to).is_some();
-    let horizon = horizon.filter(|_| expires && !header.attributes.has_delete_horizon()).filter(is_possible);
+    let is_later = |to: &i64| !header.attributes.has_delete_horizon() || *to > header.base_timestamp;
+    let horizon = horizon.filter(|to| expires && is_later(to)).filter(is_possible);
     let max_timestamp = if header.attributes.is_log_append_time() { header.max_timestamp } else { newest };
     let smaller = Header { max_timestamp, record_count: count, ..header };
     match horizon.map(|horizon| rewrite(batch, with_horizon(&smaller, horizon), &kept, limits)) {

@@ -735,3 +735,52 @@ fn a_deleted_key_does_not_come_back_from_a_batch_that_cannot_be_written_again() 
     append(&mut log, 1..3, Some(b"new"));
     assert_eq!(thrice(&mut log), [7, 8, 11]);
 }
+
+/// Keeps tombstones for 100 ms.
+fn patient(now_ms: i64) -> log::CompactionRules {
+    log::CompactionRules { delete_retention_ms: 100, ..eager(now_ms) }
+}
+
+/// Checks that a compaction at 5,000 ms removes a value, and that its tombstone then stays for exactly 100 ms.
+fn check_clock_starts_now(log: &mut Log, value: u64, tombstone: u64) {
+    assert!(offsets(log).contains(&value), "a reader may just have got the value");
+    for (now_ms, stays) in [(5_000, true), (5_099, true), (5_100, false)] {
+        History::default().append(log, &one(200, true)).expect("append");
+        finalize_segment(log);
+        compact(log, patient(now_ms)).expect("a sound disk");
+        assert_eq!([value, tombstone].map(|offset| offsets(log).contains(&offset)), [false, stays], "at {now_ms}");
+    }
+}
+
+#[test]
+fn a_tombstones_clock_waits_until_all_keys_of_its_batch_have_fitted() {
+    let (_, mut log, mut history) = written(&[one(19, true)]);
+    compact(&mut log, patient(0)).expect("a sound disk");
+    history.append(&mut log, &Write { records: 20, ..Write::of(0, false) }).expect("append");
+    finalize_segment(&mut log);
+    let switched = compact(&mut log, log::CompactionRules { keys_bytes: 16 * 16, ..patient(0) }).expect("a sound disk");
+    assert_eq!(switched.last().expect("there is work").unreadable, None);
+    assert!(headers(&log).iter().all(|header| !header.attributes.has_delete_horizon()));
+    check_clock_starts_now(&mut log, 0, 20);
+}
+
+#[test]
+fn a_tombstones_clock_waits_for_a_skipped_batch() {
+    let (disk, log, _) = written(&[Write { records: 3, ..Write::of(0, true) }, one(0, false)]);
+    drop(log);
+    // The tombstone fits with a horizon, but the two other values do not.
+    let (mut log, _) = open(&disk, LogConfig { max_batch_bytes: 80, ..tiny() });
+    compact(&mut log, patient(0)).expect("a sound disk");
+    assert!(headers(&log).iter().all(|header| !header.attributes.has_delete_horizon()));
+    drop(log);
+    check_clock_starts_now(&mut open(&disk, tiny()).0, 0, 3);
+}
+
+#[test]
+fn a_tombstones_clock_starts_again_in_a_log_that_has_copied_it() {
+    let (_, mut leader, _) = written(&[one(1, true), one(1, false)]);
+    compact(&mut leader, patient(0)).expect("a sound disk");
+    let (_, mut log, _) = written(&[one(1, true)]);
+    log.append(1, read_all(&leader).last().expect("the tombstone")).expect("append");
+    check_clock_starts_now(&mut log, 0, 1);
+}
