@@ -131,7 +131,15 @@ pub async fn produce(
         _ => BTreeMap::new(),
     };
     for (Checked { request, info, reply }, needs) in checked.into_iter().zip(needs) {
-        match needs.and_then(|batch| refusals.get(&request.at).map_or(Ok(batch), |refusal| Err(refusal.clone()))) {
+        let batch = needs.and_then(|batch| match refusals.get(&request.at) {
+            None => Ok(batch),
+            // It will come again, which the replica has to know.
+            Some(refusal) if refusal.code == ErrorCode::UnconfirmedTransaction => {
+                Ok(batch.map(TransactionBatch::unanswered))
+            }
+            Some(refusal) => Err(refusal.clone()),
+        });
+        match batch {
             Ok(batch) => produce::append(context, request, info, batch, reply).await,
             Err(error) => reply.refuse(error),
         }
@@ -346,7 +354,7 @@ mod tests {
     }
 
     /// Sends a batch for partition 0, where the transaction is open, and one for partition 2. Returns the partitions to
-    /// whose logs they are appended, whether with a confirmation, and the errors.
+    /// whose logs they are appended, whether with a valid confirmation, and the errors.
     async fn sent(
         coordinators: &FixedCoordinators,
         transaction: Transaction,
@@ -367,7 +375,9 @@ mod tests {
         let produce = async move { produce(&context, &caller, coordinators, transaction, batches).await };
         let (appends, ()) = tokio::join!(serve(queues, &[0]), produce);
         let has_confirmation = |append: &Append| match append.transaction {
-            Some(TransactionBatch::Records { producer: 7, epoch: 3, confirmation }) => confirmation.is_some(),
+            Some(TransactionBatch::Records { producer: 7, epoch: 3, confirmation }) => {
+                confirmation == Some(Confirmation::of_an_empty_log())
+            }
             other => panic!("another transaction: {other:?}"),
         };
         let appended = appends.iter().map(|append| (append.at.partition, has_confirmation(append))).collect();
@@ -399,12 +409,17 @@ mod tests {
             (KafkaError::TransactionAbortable, ErrorCode::NotInTransaction),
             (KafkaError::ProducerFenced, ErrorCode::InvalidProducerEpoch),
             (KafkaError::InvalidProducerIdMapping, ErrorCode::UnassignedProducer),
-            (KafkaError::ConcurrentTransactions, ErrorCode::UnconfirmedTransaction),
         ] {
             let refuses = FixedCoordinators::with(answer);
             let refused = (vec![(0, false)], vec![expected]);
             assert_eq!(sent(&refuses, transaction(true), TRANSACTIONS_SINCE).await, refused);
         }
+    }
+
+    #[tokio::test]
+    async fn a_batch_that_will_come_again_is_left_to_the_replica_to_refuse() {
+        let busy = FixedCoordinators::with(KafkaError::ConcurrentTransactions);
+        assert_eq!(sent(&busy, transaction(true), TRANSACTIONS_SINCE).await, (vec![(0, false), (2, false)], vec![]));
     }
 
     #[tokio::test(start_paused = true)]

@@ -76,6 +76,14 @@ pub enum TransactionBatch {
 }
 
 impl TransactionBatch {
+    /// The same batch after its coordinator has given no answer. The replica refuses it, and lets no later one overtake it.
+    pub fn unanswered(mut self) -> Self {
+        if let Self::Records { confirmation: Some(token), .. } = &mut self {
+            token.is_void = true;
+        }
+        self
+    }
+
     pub fn step(&self) -> TransactionStep {
         match *self {
             Self::Records { producer, epoch, .. } => TransactionStep::Records { producer, epoch },
@@ -97,11 +105,13 @@ pub struct Confirmation {
     /// See [`crate::view::Unclean::of_coordinators`].
     coordinator_losses: u64,
     pub(crate) issued_at: Millis,
+    /// See [`TransactionBatch::unanswered`].
+    is_void: bool,
 }
 
 impl Confirmation {
     pub(crate) fn new(leader_epoch: LeaderEpoch, log_end: u64, bumps_epoch: bool) -> Self {
-        Self { leader_epoch, log_end, bumps_epoch, coordinator_losses: 0, issued_at: 0 }
+        Self { leader_epoch, log_end, bumps_epoch, coordinator_losses: 0, issued_at: 0, is_void: false }
     }
 
     pub(crate) fn issued(self, issued_at: Millis, coordinator_losses: u64) -> Self {
@@ -109,7 +119,7 @@ impl Confirmation {
     }
 
     pub(crate) fn is_from(self, leader_epoch: LeaderEpoch, coordinator_losses: u64) -> bool {
-        (self.leader_epoch, self.coordinator_losses) == (leader_epoch, coordinator_losses)
+        !self.is_void && (self.leader_epoch, self.coordinator_losses) == (leader_epoch, coordinator_losses)
     }
 
     pub(crate) fn bumps_epoch(self) -> bool {

@@ -189,3 +189,22 @@ fn a_marker_is_written_although_it_is_larger_than_the_topic_permits() {
     let transaction = Some(TransactionBatch::Marker { marker: MARKER, bumps_epoch: false });
     assert!(appended(&rig.step(Input::Produce(Produce { transaction, bytes: 1_001, ..request }))));
 }
+
+#[test]
+fn no_batch_overtakes_one_for_which_the_coordinator_has_not_answered() {
+    let mut rig = three();
+    let mut attempt = |first: i32, is_answered: bool| {
+        let confirmation = rig.replica.confirmation((7, 0), false, rig.moment()).expect("it leads");
+        let batch = TransactionBatch::Records { producer: 7, epoch: 0, confirmation };
+        let transaction = Some(if is_answered { batch } else { batch.unanswered() });
+        let sequence =
+            Some(Sequence { producer: 7, epoch: 0, first, last: first, max_timestamp: 5, is_append_time: false });
+        let request = rig.request(Acks::All, 1);
+        rig.step(Input::Produce(Produce { transaction, sequence, ..request }))
+    };
+    for _ in 0..2 {
+        assert!(refused(&attempt(0, false)).iter().any(|(_, code)| *code == ErrorCode::UnconfirmedTransaction));
+        assert!(!appended(&attempt(1, true)));
+    }
+    assert!(appended(&attempt(0, true)) && appended(&attempt(1, true)));
+}
