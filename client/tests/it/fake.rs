@@ -114,6 +114,8 @@ pub(crate) struct World {
     pub(crate) produce_requests: u64,
     /// Number of producer ids that were given out; `None`: the brokers are so old that they have none.
     pub(crate) producer_ids: Option<i64>,
+    /// The next request for a producer id reaches something that is not a broker.
+    pub(crate) misroutes_init: bool,
     pub(crate) fetch_requests: u64,
     /// The broker and the leader epoch of all fetches.
     pub(crate) fetched: Vec<(u32, i64)>,
@@ -206,6 +208,7 @@ impl Fake {
             silent_fetches: Vec::new(),
             produce_requests: 0,
             producer_ids: Some(0),
+            misroutes_init: false,
             fetch_requests: 0,
             fetched: Vec::new(),
             cut_off: None,
@@ -577,6 +580,9 @@ impl data::data_server::Data for Node {
         _: Request<data::InitProducerRequest>,
     ) -> Result<Response<data::InitProducerResponse>, Status> {
         let mut world = self.fake.world.lock();
+        if std::mem::take(&mut world.misroutes_init) {
+            return Err(Status::unimplemented("no such service"));
+        }
         let given = world.producer_ids.as_mut().ok_or_else(|| Status::unimplemented("no such method"))?;
         *given += 1;
         Ok(Response::new(data::InitProducerResponse { producer_id: *given, producer_epoch: 0 }))

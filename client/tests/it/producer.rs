@@ -474,3 +474,14 @@ async fn a_large_record_is_written_over_a_slow_link() {
     assert!(begun.elapsed() > Duration::from_secs(4), "the link is slow");
     assert_eq!(fake.world.lock().produce_requests, 1, "one attempt is enough");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_answer_that_is_not_from_a_broker_does_not_turn_idempotence_off() {
+    let fake = Fake::start(1).await;
+    fake.topic("t", 1);
+    fake.world.lock().misroutes_init = true;
+    let producer = Producer::new(config(&fake));
+    fake.script([Fault::LoseAnswer]);
+    deliver(&producer, numbered(0)).await.unwrap();
+    assert_eq!(fake.with("t", 0, |p| p.values()), ["0"]);
+}

@@ -12,7 +12,7 @@ use crate::retry::Dice;
 use crate::routes::ClusterNo;
 use futures_util::future::BoxFuture;
 use protocol::error::{ApiError, ErrorCode};
-use protocol::rpc::pb::data::v1::InitProducerRequest;
+use protocol::rpc::pb::data::v1::{InitProducerRequest, RoutingRequest};
 use std::sync::Arc;
 use std::time::Duration;
 use transport::machine::random;
@@ -49,7 +49,32 @@ async fn new_id(cluster: &Cluster, of: Option<ClusterNo>) -> Result<Option<Produ
     let mut nodes = cluster.candidates_of(routing);
     nodes.retain(|node| of.is_none() || !routing.is_stranger(node.endpoint()));
     let (_, producer) = cluster.ask_among(nodes, InitProducerRequest {}, ask).await?;
+    if producer.is_some() {
+        return Ok(producer);
+    }
+    // A controller, an internal listener or a proxy refuses in the same way. So only a broker at its advertised address is believed.
+    cluster.refresh().await?;
+    let routes = cluster.routes();
+    let routing = routes.cluster(of.unwrap_or(routes.main()));
+    let mut brokers = cluster.candidates_of(routing);
+    brokers.retain(|node| routing.brokers().values().any(|broker| broker.address == *node.endpoint()));
+    let (node, producer) = cluster.ask_among(brokers, InitProducerRequest {}, ask_if_serving).await?;
+    if producer.is_none() {
+        tracing::warn!(target: LOG_TARGET, node, "the cluster is too old for enable.idempotence, so a retry may be stored twice");
+    }
     Ok(producer)
+}
+
+/// Asks a node once it has answered a call that brokers of every release have.
+fn ask_if_serving(
+    node: Node,
+    request: InitProducerRequest,
+    within: Duration,
+) -> BoxFuture<'static, Result<Option<ProducerEpoch>, ApiError>> {
+    Box::pin(async move {
+        node.clone().routing(RoutingRequest::default(), within).await?;
+        ask(node, request, within).await
+    })
 }
 
 fn ask(
