@@ -91,11 +91,14 @@ pub enum Error {
     #[error("a producer with a transactional.id writes in transactions only; begin one with Producer::transaction")]
     NoTransaction,
     /// A partition that the transaction has read from was reassigned to another member, which reads the same records again. Or its
-    /// topic was deleted, and may be restored.
+    /// topic was deleted, and may be restored. Or the transaction retries records that the consumer has rewound already.
     #[error(
-        "the group has given partitions with records of the transaction to another member, or their topic was deleted"
+        "input of the transaction may be read again: its partition went to another member or was rewound, or its topic was deleted; read from the consumer to continue"
     )]
     InputLost,
+    /// The transaction repeats one whose outcome was unknown, and which has turned out to be committed.
+    #[error("an earlier transaction has committed the same input; read from the consumer to continue")]
+    InputCommitted,
     /// The producer, consumer or admin was closed.
     #[error("the client is closed")]
     Closed,

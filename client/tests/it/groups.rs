@@ -277,3 +277,22 @@ async fn groups_can_be_listed_moved_and_deleted_once_they_have_no_members() {
     admin.delete_group("g").await.unwrap();
     assert!(admin.list_groups().await.unwrap().is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_fails_after_a_removal_until_the_member_reads_again() {
+    let fake = Fake::start(1).await;
+    fill(&fake, 1, 10);
+    let mut consumer = member(config(&fake).set("auto.commit.interval.ms", "60000").unwrap()).await;
+    next(&mut consumer).await;
+    with_group(&fake, |group| group.members.clear());
+    eventually(|| members(&fake) == 1).await;
+    for _ in 0..2 {
+        assert_eq!(consumer.commit().await.unwrap_err().code(), Some(ErrorCode::UnknownMember));
+    }
+    assert_eq!(next(&mut consumer).await.offset, 0);
+    consumer.commit().await.unwrap();
+    assert_eq!(next(&mut consumer).await.offset, 1);
+    with_group(&fake, |group| group.members.clear());
+    eventually(|| members(&fake) == 1).await;
+    assert_eq!(consumer.close().await.unwrap_err().code(), Some(ErrorCode::UnknownMember));
+}

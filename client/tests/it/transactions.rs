@@ -2,7 +2,7 @@
 
 use crate::fake::{Fake, Fault, eventually};
 use client::{
-    Compression, Consumer, ConsumerConfig, Error, Producer, ProducerConfig, ProducerRecord, Transaction,
+    Compression, Consumer, ConsumerConfig, Error, Producer, ProducerConfig, ProducerRecord, Start, Transaction,
     TransactionError,
 };
 use protocol::batch::BatchBuilder;
@@ -198,4 +198,102 @@ async fn only_a_member_that_does_not_commit_by_itself_can_be_the_input() {
     let mut alone = Consumer::new(config.set("enable.auto.commit", "false").unwrap());
     let refused = producer.transaction_from(&mut alone).await.map(drop).unwrap_err();
     assert!(matches!(refused, TransactionError::Refused(Error::NoGroup)), "{refused}");
+}
+
+async fn next_offset(consumer: &mut Consumer) -> u64 {
+    tokio::time::timeout(Duration::from_secs(10), consumer.recv()).await.expect("a record in time").unwrap().offset
+}
+
+/// A pipeline whose consumer has returned the first of ten records.
+async fn holding(fake: &Fake) -> (Producer, Consumer) {
+    fake.topic("out", 1);
+    fill(fake, 1, 10);
+    let mut consumer = member(fake).await;
+    assert_eq!(next_offset(&mut consumer).await, 0);
+    (producer(fake), consumer)
+}
+
+/// Commits one record in a transaction that reads nothing itself.
+async fn write(producer: &mut Producer, consumer: &mut Consumer) -> Result<(), TransactionError> {
+    let transaction = producer.transaction_from(consumer).await?;
+    send(&transaction, &["a"]).await;
+    transaction.commit().await
+}
+
+/// Like [`write`], but the producer does not learn the outcome.
+async fn write_in_doubt(fake: &Fake, producer: &mut Producer, consumer: &mut Consumer, commits: bool) {
+    let first = if commits { Fault::LoseAnswer } else { Fault::Refuse(ErrorCode::Timeout) };
+    fake.world.lock().txn.faults.extend([first, Fault::Refuse(ErrorCode::NotAuthorized)]);
+    let outcome = write(producer, consumer).await;
+    assert!(matches!(outcome, Err(TransactionError::Unknown(_))), "{outcome:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_from_before_an_aborted_transaction_comes_again() {
+    let fake = Fake::start(1).await;
+    let (mut producer, mut consumer) = holding(&fake).await;
+    producer.transaction_from(&mut consumer).await.unwrap().abort().await.unwrap();
+    assert_eq!(next_offset(&mut consumer).await, 0);
+    drop(producer.transaction_from(&mut consumer).await.unwrap());
+    let mut transaction = producer.transaction_from(&mut consumer).await.unwrap();
+    assert_eq!(transaction.recv().await.unwrap().offset, 0);
+    transaction.commit().await.unwrap();
+    assert_eq!(next_offset(&mut consumer).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_that_the_application_retries_counts_once() {
+    let fake = Fake::start(1).await;
+    let (mut producer, mut consumer) = holding(&fake).await;
+    drop(producer.transaction_from(&mut consumer).await.unwrap());
+    write_in_doubt(&fake, &mut producer, &mut consumer, false).await;
+    write(&mut producer, &mut consumer).await.unwrap();
+    assert_eq!(next_offset(&mut consumer).await, 1);
+    write_in_doubt(&fake, &mut producer, &mut consumer, true).await;
+    let outcome = write(&mut producer, &mut consumer).await;
+    assert!(matches!(outcome, Err(TransactionError::Refused(Error::InputCommitted))), "{outcome:?}");
+    assert_eq!(next_offset(&mut consumer).await, 2);
+    assert_eq!(committed(&fake).len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_whose_partition_was_lost_cannot_be_retried() {
+    let fake = Fake::start(1).await;
+    let (mut producer, mut consumer) = holding(&fake).await;
+    fake.world.lock().coordinator.groups.get_mut("g").unwrap().members.clear();
+    eventually(|| fake.world.lock().coordinator.groups["g"].members.len() == 1).await;
+    let outcome = write(&mut producer, &mut consumer).await;
+    assert!(matches!(outcome, Err(TransactionError::Aborted(Error::InputLost))), "{outcome:?}");
+    let outcome = write(&mut producer, &mut consumer).await;
+    assert!(matches!(outcome, Err(TransactionError::Refused(Error::InputLost))), "{outcome:?}");
+    assert_eq!(next_offset(&mut consumer).await, 0);
+    write(&mut producer, &mut consumer).await.unwrap();
+    assert_eq!(committed(&fake), ["a"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_abort_keeps_a_seek() {
+    let fake = Fake::start(1).await;
+    let (mut producer, mut consumer) = holding(&fake).await;
+    consumer.commit().await.unwrap();
+    for offset in [7, 0] {
+        assert!(consumer.seek("in", 0, Start::Offset(offset)));
+        for _ in 0..3 {
+            let mut transaction = producer.transaction_from(&mut consumer).await.unwrap();
+            assert_eq!(transaction.recv().await.unwrap().offset, offset);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replay_up_to_the_committed_offset_follows_an_unknown_outcome() {
+    let fake = Fake::start(1).await;
+    let (mut producer, mut consumer) = holding(&fake).await;
+    for commits in [false, true] {
+        consumer.commit().await.unwrap();
+        assert!(consumer.seek("in", 0, Start::Earliest));
+        assert_eq!(next_offset(&mut consumer).await, 0);
+        write_in_doubt(&fake, &mut producer, &mut consumer, commits).await;
+        assert_eq!(next_offset(&mut consumer).await, u64::from(commits));
+    }
 }

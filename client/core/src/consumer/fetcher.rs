@@ -56,6 +56,9 @@ pub(super) struct State {
 impl State {
     /// The next record or error for the application, and whether a batch left a queue, so that more can be fetched.
     pub(super) fn next_item(&mut self) -> (Option<Result<ConsumerRecord, Error>>, bool) {
+        if self.group.progress.begin_read(&mut self.positions) {
+            self.group.request_rewind();
+        }
         let mut has_room = false;
         let next = loop {
             let (next, freed) = self.positions.next_noting_room();

@@ -100,6 +100,13 @@ impl GroupState {
         self.failure.take()
     }
 
+    /// Wakes the task, so that it rewinds the input of an aborted transaction.
+    pub(super) fn request_rewind(&self) {
+        if let Some(joined) = &self.joined {
+            joined.group.wake.notify_one();
+        }
+    }
+
     /// Records that the application received this record, or (`None`) is waiting for one.
     pub(super) fn delivered(&mut self, record: Option<&ConsumerRecord>) {
         let Some(joined) = &self.joined else { return };
@@ -161,9 +168,11 @@ pub(super) async fn join(shared: &Arc<ConsumerInner>, topics: Topics, name: &str
         releasing: None,
         change: None,
         rewinding: None,
+        rewind_number: 0,
         commit: None,
         looked_up_in: 0,
     };
+    shared.state.lock().group.progress.forget_removal();
     let task = tokio::spawn(task.run());
     shared.state.lock().group.joined = Some(Joined { group, task });
     let outcome = outcome.await.unwrap_or(Err(Error::Closed));
@@ -183,6 +192,12 @@ pub(super) async fn leave(shared: &ConsumerInner) -> Result<(), Error> {
 
 fn refused(request: &'static str, error: ApiError) -> Error {
     Error::Refused { request, node: "the group's coordinator".to_owned(), error: Box::new(error) }
+}
+
+/// The error of a commit that comes too late. It has the code with which the coordinator would refuse it.
+pub(super) fn removed() -> Error {
+    let text = "the member was removed from the group before its records were committed, so they are read again";
+    refused("commit", ApiError::new(ErrorCode::UnknownMember, text))
 }
 
 /// Groups partitions by topic, as requests list them.
@@ -290,18 +305,27 @@ impl Group {
         Ok(())
     }
 
-    /// Adds the offsets of the processed records to a transaction, and returns them. They take effect when it commits. Returns
-    /// `None` if the transaction must be aborted, because some of its records may be read again.
+    /// Adds the offsets of the processed records to a transaction, and returns them. They take effect when it commits. The inner
+    /// error says why the transaction must be aborted: some of its input would count twice.
     pub(super) async fn commit_in(
         &self,
         shared: &ConsumerInner,
         (transactional_id, producer): (&str, txn::Producer),
         mark_open: impl Fn(),
-    ) -> Result<Option<Vec<OffsetToCommit>>, ApiError> {
+    ) -> Result<Result<Vec<OffsetToCommit>, Error>, ApiError> {
+        if self.is_input_committed(shared).await? {
+            return Ok(Err(Error::InputCommitted));
+        }
+        let member_epoch = self.epoch.load(Ordering::Acquire);
+        let replays = {
+            let state = shared.state.lock();
+            state.group.progress.replays(&state.positions)
+        };
+        self.commit_offsets(shared, member_epoch, &replays).await?;
         let (member_epoch, done) = self.uncommitted(shared);
         // Losing a partition after this check is harmless: its new owner waits for the transaction's outcome before it reads.
         if shared.state.lock().group.progress.has_lost_input() {
-            return Ok(None);
+            return Ok(Err(Error::InputLost));
         }
         if !done.is_empty() {
             mark_open();
@@ -317,15 +341,24 @@ impl Group {
             };
             // A deleted topic can be restored. Without their offsets, its records would then be processed a second time.
             if first_refusal(self.coordinator.ask(&request, Node::commit_offsets).await?.refused)? {
-                return Ok(None);
+                return Ok(Err(Error::InputLost));
             }
         }
-        Ok(Some(done))
+        shared.state.lock().group.progress.offer(&done);
+        Ok(Ok(done))
     }
 
-    /// Wakes the task, so that it rewinds the partitions that an aborted transaction has read.
-    pub(super) fn request_rewind(&self) {
-        self.wake.notify_one();
+    /// Whether a transaction with an unknown outcome has committed the records that the application retries.
+    async fn is_input_committed(&self, shared: &ConsumerInner) -> Result<bool, ApiError> {
+        let parts = shared.state.lock().group.progress.in_doubt();
+        if parts.is_empty() {
+            return Ok(false);
+        }
+        let request = pb::FetchCommittedRequest { group: self.name.clone(), partitions: by_topic(&parts) };
+        let answer = self.coordinator.ask(&request, Node::fetch_committed).await?;
+        let found = starting_points(parts, answer)?;
+        let mut state = shared.state.lock();
+        Ok(found.into_iter().any(|(part, reached)| state.group.progress.resolve(&part.key, reached)))
     }
 
     /// Commits if `enable.auto.commit` is set, and logs a failure.
@@ -373,16 +406,7 @@ impl Group {
                 }
             }
         };
-        let mut found = BTreeMap::new();
-        for offset in answer.offsets {
-            let reached = Reached { offset: offset.offset, epoch: u32::try_from(offset.leader_epoch).ok() };
-            found.insert((uuid("topic_id", &offset.topic_id)?, offset.partition), reached);
-        }
-        let begin = |part: AssignedPartition| {
-            let reached = found.get(&(part.topic_id, part.key.partition)).copied();
-            (part, reached)
-        };
-        Ok(parts.into_iter().map(begin).collect())
+        starting_points(parts, answer)
     }
 
     fn heartbeat(&self, config: &ConsumerConfig, heartbeat: &Heartbeat) -> pb::HeartbeatRequest {
@@ -432,6 +456,22 @@ impl Group {
 /// A partition to read, and the group's committed position in it if there is one.
 type StartingPoint = (AssignedPartition, Option<Reached>);
 
+fn starting_points(
+    parts: BTreeSet<AssignedPartition>,
+    answer: pb::FetchCommittedResponse,
+) -> Result<Vec<StartingPoint>, ApiError> {
+    let mut found = BTreeMap::new();
+    for offset in answer.offsets {
+        let reached = Reached { offset: offset.offset, epoch: u32::try_from(offset.leader_epoch).ok() };
+        found.insert((uuid("topic_id", &offset.topic_id)?, offset.partition), reached);
+    }
+    let begin = |part: AssignedPartition| {
+        let reached = found.get(&(part.topic_id, part.key.partition)).copied();
+        (part, reached)
+    };
+    Ok(parts.into_iter().map(begin).collect())
+}
+
 /// A change of partitions that is complete.
 enum Changed {
     Released(BTreeSet<AssignedPartition>),
@@ -453,6 +493,8 @@ struct Task {
     change: Option<BoxFuture<'static, Result<Changed, ApiError>>>,
     /// Fetches the committed offsets of the partitions that are being rewound.
     rewinding: Option<BoxFuture<'static, Result<Vec<StartingPoint>, ApiError>>>,
+    /// The latest rewind when that fetch began.
+    rewind_number: u64,
     commit: Option<BoxFuture<'static, ()>>,
     /// The cluster in which the group was when its topics were last looked up.
     looked_up_in: ClusterNo,
@@ -497,7 +539,7 @@ impl Task {
             if self.group.is_leaving.load(Ordering::Acquire) {
                 (self.heartbeat, self.change, self.rewinding, self.commit) = (None, None, None, None);
                 let committed = self.group.commit_and_leave(&self.shared, self.group.leave_epoch()).await;
-                self.forget_partitions();
+                self.give_up_partitions();
                 return committed;
             }
         }
@@ -586,28 +628,23 @@ impl Task {
     /// Starts fetching the committed offsets of the partitions to rewind. The coordinator withholds them until the transaction's
     /// outcome is decided.
     fn begin_rewinding(&mut self) {
-        let parts: BTreeSet<AssignedPartition> = {
-            let state = self.shared.state.lock();
-            let rewinding = state.group.progress.rewinding().into_iter();
-            rewinding.map(|rewinding| AssignedPartition { topic_id: rewinding.topic_id, key: rewinding.key }).collect()
-        };
+        let (number, parts) = self.shared.state.lock().group.progress.rewinding();
         if self.rewinding.is_some() || parts.is_empty() {
             return;
         }
         let (shared, group) = (self.shared.clone(), self.group.clone());
+        self.rewind_number = number;
         self.rewinding = Some(Box::pin(async move { group.committed(&shared, parts).await }));
     }
 
-    /// Rewinds these partitions, unless they were released in the meantime.
+    /// Rewinds these partitions, unless they were released or moved in the meantime.
     fn rewind(&mut self, found: Vec<StartingPoint>) {
         let mut state = self.shared.state.lock();
         let state = &mut *state;
-        let first: BTreeMap<Key, u64> =
-            state.group.progress.rewinding().into_iter().map(|rewinding| (rewinding.key, rewinding.first)).collect();
-        for (AssignedPartition { topic_id, key }, reached) in found {
-            let Some(first) = first.get(&key) else { continue };
-            state.positions.resume(key.clone(), reached.unwrap_or(Reached { offset: *first, epoch: None }));
-            state.group.progress.begin(key, topic_id, reached.map(|reached| reached.offset));
+        for (AssignedPartition { key, .. }, committed) in found {
+            if let Some(reached) = state.group.progress.rewind(self.rewind_number, &key, committed) {
+                state.positions.resume(key, reached);
+            }
         }
         self.shared.wake.notify_one();
     }
@@ -712,12 +749,20 @@ impl Task {
         Ok(())
     }
 
-    fn forget_partitions(&self) {
+    /// Drops the partitions of a member that leaves because the application says so.
+    fn give_up_partitions(&self) {
         let mut state = self.shared.state.lock();
         for key in state.group.progress.keys() {
             state.positions.remove(&key);
             state.group.progress.end(&key);
         }
+    }
+
+    /// Drops the partitions of a member that was removed, which its next commit reports.
+    fn forget_partitions(&self) {
+        let mut state = self.shared.state.lock();
+        let state = &mut *state;
+        state.group.progress.end_all(&mut state.positions);
     }
 }
 

@@ -125,32 +125,49 @@ impl Consumer {
         group::join(&self.shared, topics, group).await
     }
 
-    /// Commits the positions of this group member. Every record that was returned so far counts as processed. Errors:
-    /// [`Error::NoGroup`]; the group has removed this member, so others read its records again; no success within
-    /// `request.timeout.ms`.
+    /// Commits the positions in the partitions that this group member owns. Every record that was returned so far counts as processed.
+    /// As in Kafka, partitions that it has handed over in a rebalance are left out.
+    ///
+    /// Errors: [`Error::NoGroup`]; no success within `request.timeout.ms`; the code `UnknownMember` if the member was removed from the
+    /// group with uncommitted records, even if it has rejoined. Those records are read again. Keep reading, and commits succeed again.
     pub async fn commit(&self) -> Result<(), Error> {
-        let group = {
-            let mut state = self.shared.state.lock();
-            state.group.delivered(None);
-            state.group.group()
-        };
-        group.ok_or(Error::NoGroup)?.commit(&self.shared).await
+        let group = self.begin_commit().ok_or(Error::NoGroup)?;
+        let outcome = group.commit(&self.shared).await;
+        let mut state = self.shared.state.lock();
+        let state = &mut *state;
+        state.group.delivered(None);
+        outcome?;
+        state.group.progress.settle(&state.positions);
+        if state.group.progress.report_removal() { Err(group::removed()) } else { Ok(()) }
+    }
+
+    fn begin_commit(&self) -> Option<Arc<group::Group>> {
+        let mut state = self.shared.state.lock();
+        state.group.progress.begin_commit();
+        state.group.group()
     }
 
     /// Closes the consumer. Every record that was returned counts as processed, and with `enable.auto.commit` is committed. The
     /// consumer leaves its group, so that other members get its partitions at once. Dropping a consumer does the same in the
     /// background, except that the last record does not count as processed. Errors: those of [`Consumer::commit`].
     pub async fn close(self) -> Result<(), Error> {
-        self.shared.state.lock().group.delivered(None);
-        group::leave(&self.shared).await
+        let commits = self.begin_commit().is_some() && self.shared.config.auto_commit;
+        group::leave(&self.shared).await?;
+        let was_removed = self.shared.state.lock().group.progress.was_just_removed();
+        if commits && was_removed { Err(group::removed()) } else { Ok(()) }
     }
 
     /// Continues an assigned partition at `start`. Returns false if it is not assigned.
+    ///
+    /// An aborted transaction rewinds no further than to here. Only if an error had stopped the partition do the uncommitted records
+    /// before the seek come again, and the error with them.
     pub fn seek(&self, topic: &str, partition: u32, start: Start) -> bool {
         let key = Key { topic: topic.into(), partition };
         let mut state = self.shared.state.lock();
         let assigned = state.positions.marks(&key).is_some();
         if assigned {
+            let state = &mut *state;
+            state.group.progress.seek(&key, &state.positions);
             state.positions.seek(key, start);
         }
         drop(state);

@@ -255,6 +255,11 @@ impl Positions {
         }
     }
 
+    /// Whether a partition has nothing more to return until a seek, not even an error.
+    pub(super) fn is_stopped(&self, key: &Key) -> bool {
+        self.partitions.get(key).is_some_and(|p| matches!(p.state, State::Stopped) && p.report.is_none())
+    }
+
     /// Removes a partition.
     pub fn remove(&mut self, key: &Key) {
         if let Some(gone) = self.partitions.remove(key) {

@@ -3,21 +3,77 @@
 //! A record counts as processed when the application asks for the next one. Until then its offset is not committed, so another
 //! member reads it again if this one dies.
 //!
-//! During a transaction that consumes records, this remembers the first offset that it read in each partition. If the transaction
-//! is aborted, these partitions are rewound to the group's committed offsets. If one of them is reassigned during the transaction,
-//! its new owner reads the same records again, so the transaction must be aborted.
+//! The input of a transaction is every record that was returned since the last commit. An abort rewinds at once the partitions that
+//! the transaction has read itself. Records from before it began are *held*: the application may retry them in another transaction, so
+//! they are rewound only when it reads again instead. If a partition with input is reassigned, its new owner reads the same records
+//! again, so no transaction may commit them.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use super::membership::RecordInProgress;
+use super::membership::{AssignedPartition, RecordInProgress};
 use super::positions::{Key, Positions, Reached};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Owned {
     topic_id: Uuid,
-    /// The group's committed offset, if it has one.
+    /// The group's committed offset, if it has one and that is known.
     committed: Option<u64>,
+    /// The offset in a transaction that may have been committed.
+    offered: Option<u64>,
+    /// The first record that was returned since the application last committed or moved the position.
+    first: Option<u64>,
+    /// The position comes from a seek that is not committed.
+    is_sought: bool,
+    input: Input,
+    /// The number of the rewind that the partition waits for. Nothing is committed for it meanwhile.
+    rewind: Option<u64>,
+}
+
+impl Owned {
+    /// Stops counting the returned records as input. Returns whether the partition has to be rewound for that.
+    fn give_back(&mut self, rewind: u64) -> bool {
+        self.input = Input::default();
+        match self.first {
+            Some(_) => self.rewind = Some(rewind),
+            None => self.forget_offer(),
+        }
+        self.first.is_some()
+    }
+
+    fn forget_offer(&mut self) {
+        if self.offered.take().is_some() {
+            self.committed = None;
+        }
+    }
+}
+
+/// Where records were returned that the application has not committed.
+#[derive(Debug, Default)]
+struct Input {
+    /// Outside a transaction.
+    held: bool,
+    /// In the open transaction.
+    read: bool,
+}
+
+/// What was left uncommitted when the member was removed from its group.
+#[derive(Debug, Default)]
+struct Removal {
+    /// The position in each partition, until the group is known to have got there.
+    ends: BTreeMap<Key, u64>,
+    /// No record was returned since.
+    is_recent: bool,
+    /// A commit has failed because of it, so it is forgotten at the next read.
+    is_reported: bool,
+}
+
+impl Removal {
+    fn committed(&mut self, key: &Key, offset: u64) {
+        if self.ends.get(key).is_some_and(|end| *end <= offset) {
+            self.ends.remove(key);
+        }
+    }
 }
 
 /// The position after the last processed record of a partition.
@@ -35,43 +91,98 @@ pub(super) struct Progress {
     in_progress: Option<RecordInProgress>,
     /// The group's task wants to be woken when the record in progress has been processed.
     wakeup_requested: bool,
-    transaction: Option<TransactionInput>,
-    /// Partitions that are being rewound, each with the first offset that the aborted transaction read. Nothing is committed for
-    /// them.
-    rewinding: BTreeMap<Key, u64>,
-}
-
-/// What the application has read for an open transaction.
-#[derive(Debug, Default)]
-struct TransactionInput {
-    /// The first offset in each partition.
-    first: BTreeMap<Key, u64>,
-    /// One of these partitions was released during the transaction.
-    has_lost_input: bool,
-}
-
-/// A partition whose records must be read again, because their transaction was aborted.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Rewind {
-    pub(super) key: Key,
-    pub(super) topic_id: Uuid,
-    /// Where to restart if the group has no committed offset.
-    pub(super) first: u64,
+    /// The record in progress is being committed. Its partition is not released meanwhile.
+    is_committing: bool,
+    /// The partition of the record in progress is marked as input already, which saves a lookup for each record.
+    is_marked: bool,
+    in_transaction: bool,
+    /// A transaction has failed, and the application has neither read nor committed since.
+    is_aborted: bool,
+    /// Input that is read again whatever the application does, here or by another member.
+    lost: Input,
+    removal: Removal,
+    /// The number of the latest rewind.
+    rewinds: u64,
 }
 
 impl Progress {
     /// Adds a partition that was assigned to the member, with the group's committed offset if there is one.
     pub(super) fn begin(&mut self, key: Key, topic_id: Uuid, committed: Option<u64>) {
-        self.rewinding.remove(&key);
-        self.owned.insert(key, Owned { topic_id, committed });
+        self.removal.committed(&key, committed.unwrap_or(0));
+        self.owned.insert(key, Owned { topic_id, committed, ..Owned::default() });
+        self.is_marked = false;
     }
 
     /// Removes a partition that the member no longer owns.
     pub(super) fn end(&mut self, key: &Key) {
-        self.owned.remove(key);
-        self.rewinding.remove(key);
-        if let Some(input) = &mut self.transaction {
-            input.has_lost_input |= input.first.contains_key(key);
+        if let Some(Owned { input, .. }) = self.owned.remove(key) {
+            self.lost.held |= input.held;
+            self.lost.read |= input.read;
+        }
+    }
+
+    /// Removes all partitions, because the member is no longer in the group.
+    pub(super) fn end_all(&mut self, positions: &mut Positions) {
+        for key in self.keys() {
+            let (owned, end) = (&self.owned[&key], positions.position(&key).unwrap_or(u64::MAX));
+            if (owned.input.held || owned.is_sought) && owned.committed != Some(end) {
+                let known = self.removal.ends.entry(key.clone()).or_default();
+                *known = end.max(*known);
+                (self.removal.is_recent, self.removal.is_reported) = (true, false);
+            }
+            positions.remove(&key);
+            self.end(&key);
+        }
+    }
+
+    /// Whether a removal from the group has left records uncommitted. That stays so until the application reads again.
+    pub(super) fn report_removal(&mut self) -> bool {
+        self.removal.is_reported = !self.removal.ends.is_empty();
+        self.removal.is_reported
+    }
+
+    /// Whether a removal from the group has left the latest records uncommitted.
+    pub(super) fn was_just_removed(&self) -> bool {
+        self.removal.is_recent && !self.removal.ends.is_empty()
+    }
+
+    /// Later commits do not answer for what a removal has left uncommitted.
+    pub(super) fn forget_removal(&mut self) {
+        self.removal = Removal::default();
+    }
+
+    /// The application is about to move a partition, so no rewind may go behind that. But a seek that only gets past an error does
+    /// not give up the records before it.
+    pub(super) fn seek(&mut self, key: &Key, positions: &Positions) {
+        let Some(owned) = self.owned.get_mut(key) else { return };
+        if owned.rewind.take().is_some() || owned.first.is_none() || !positions.is_stopped(key) {
+            (owned.first, owned.is_sought) = (None, true);
+            owned.forget_offer();
+        }
+        self.is_marked = false;
+    }
+
+    /// The application asks for a record. After an abort that means that it does not retry those that it holds, so their partitions
+    /// are stopped to be rewound. Returns whether the group's task has to be woken.
+    pub(super) fn begin_read(&mut self, positions: &mut Positions) -> bool {
+        if self.removal.is_reported || self.is_aborted {
+            self.forget_removal();
+        }
+        if !std::mem::take(&mut self.is_aborted) {
+            return false;
+        }
+        self.lost.held = false;
+        self.give_back(positions, |owned| owned.rewind.is_none());
+        true
+    }
+
+    fn give_back(&mut self, positions: &mut Positions, is_due: impl Fn(&Owned) -> bool) {
+        self.rewinds += 1;
+        self.is_marked = false;
+        for (key, owned) in &mut self.owned {
+            if is_due(owned) && owned.give_back(self.rewinds) {
+                positions.stop(key);
+            }
         }
     }
 
@@ -83,12 +194,16 @@ impl Progress {
     /// Records that the application received this record, or (`None`) is waiting for one. Either way it has processed the previous
     /// one. Returns whether the group's task has to be woken.
     pub(super) fn delivered(&mut self, record: Option<RecordInProgress>) -> bool {
-        if let (Some(input), Some((key, offset))) = (&mut self.transaction, &record)
-            && !input.first.contains_key(key)
+        if let Some((key, offset)) = &record
+            && !(self.is_marked && self.in_progress.as_ref().is_some_and(|(last, _)| last == key))
+            && let Some(owned) = self.owned.get_mut(key)
         {
-            input.first.insert(key.clone(), *offset);
+            owned.first.get_or_insert(*offset);
+            owned.input.read |= self.in_transaction;
+            owned.input.held |= !self.in_transaction;
+            (self.is_marked, self.removal.is_recent) = (true, false);
         }
-        self.in_progress = record;
+        (self.in_progress, self.is_committing) = (record, false);
         std::mem::take(&mut self.wakeup_requested)
     }
 
@@ -105,8 +220,10 @@ impl Progress {
     /// The offsets of processed records that are not committed yet.
     pub(super) fn uncommitted(&self, positions: &Positions) -> Vec<OffsetToCommit> {
         let done = |(key, owned): (&Key, &Owned)| {
-            let mut reached = positions.reached(key).filter(|_| !self.rewinding.contains_key(key))?;
-            if let Some((_, offset)) = self.in_progress.as_ref().filter(|(partition, _)| partition == key) {
+            let mut reached = positions.reached(key).filter(|_| owned.rewind.is_none())?;
+            if let Some((_, offset)) =
+                self.in_progress.as_ref().filter(|(partition, _)| partition == key && !self.is_committing)
+            {
                 reached.offset = reached.offset.min(*offset);
             }
             let is_new = owned.committed != Some(reached.offset);
@@ -115,37 +232,107 @@ impl Progress {
         self.owned.iter().filter_map(done).collect()
     }
 
+    /// The application commits, so the record in progress counts as processed.
+    pub(super) fn begin_commit(&mut self) {
+        self.is_committing = true;
+    }
+
+    /// The application's commit has succeeded, so the records so far are no longer input.
+    pub(super) fn settle(&mut self, positions: &Positions) {
+        for (key, owned) in self.owned.iter_mut().filter(|(_, owned)| owned.rewind.is_none()) {
+            owned.is_sought &= owned.committed.is_none() || owned.committed != positions.position(key);
+            (owned.first, owned.offered, owned.input) = (None, None, Input::default());
+        }
+        (self.lost, self.is_aborted, self.is_marked) = (Input::default(), false, false);
+    }
+
     /// Starts tracking the records that a new transaction consumes.
     pub(super) fn begin_transaction(&mut self) {
-        self.transaction = Some(TransactionInput::default());
+        (self.in_transaction, self.is_marked) = (true, false);
     }
 
-    /// Whether a partition that the open transaction has read from was released.
+    /// Whether some input is read again even if the open transaction commits.
     pub(super) fn has_lost_input(&self) -> bool {
-        self.transaction.as_ref().is_some_and(|input| input.has_lost_input)
+        self.lost.held || self.lost.read
     }
 
-    /// Ends the transaction. If it was not committed, the partitions that it read from have to be rewound, and are returned.
-    pub(super) fn end_transaction(&mut self, committed: bool) -> Vec<Key> {
-        let Some(input) = self.transaction.take().filter(|_| !committed) else { return Vec::new() };
-        let owned = input.first.into_iter().filter(|(key, _)| self.owned.contains_key(key));
-        let owned: Vec<(Key, u64)> = owned.collect();
-        self.rewinding.extend(owned.iter().cloned());
-        owned.into_iter().map(|(key, _)| key).collect()
+    /// Whether the application still holds input of a transaction that has failed.
+    pub(super) fn may_retry(&self) -> bool {
+        self.is_aborted && (self.lost.held || self.owned.values().any(|owned| owned.input.held))
     }
 
-    /// The partitions that have to be rewound.
-    pub(super) fn rewinding(&self) -> Vec<Rewind> {
-        let one = |(key, first): (&Key, &u64)| {
-            let topic_id = self.owned.get(key)?.topic_id;
-            Some(Rewind { key: key.clone(), topic_id, first: *first })
+    /// The seeks to commit ahead of a transaction, because it may end at the offset that the group has already. That offset could then
+    /// not tell whether the transaction was committed.
+    pub(super) fn replays(&self, positions: &Positions) -> Vec<OffsetToCommit> {
+        let replay = |(key, owned): (&Key, &Owned)| {
+            let offset = owned.first.filter(|_| owned.is_sought && owned.rewind.is_none())?;
+            let is_ambiguous = owned.committed.is_none() || owned.committed == positions.position(key);
+            let reached = Reached { offset, epoch: None };
+            is_ambiguous.then(|| OffsetToCommit { key: key.clone(), topic_id: owned.topic_id, reached })
         };
-        self.rewinding.iter().filter_map(one).collect()
+        self.owned.iter().filter_map(replay).collect()
+    }
+
+    /// Records that the open transaction has these offsets, and is about to be committed.
+    pub(super) fn offer(&mut self, done: &[OffsetToCommit]) {
+        for OffsetToCommit { key, reached, .. } in done {
+            if let Some(owned) = self.owned.get_mut(key) {
+                owned.offered = Some(reached.offset);
+            }
+        }
+    }
+
+    /// The partitions with held records that an earlier transaction may have committed.
+    pub(super) fn in_doubt(&self) -> BTreeSet<AssignedPartition> {
+        self.select(|owned| owned.input.held && owned.offered.is_some())
+    }
+
+    /// Whether the group's offset shows that the earlier transaction was committed. If not, the partition is no longer in doubt.
+    pub(super) fn resolve(&mut self, key: &Key, committed: Option<Reached>) -> bool {
+        let Some(owned) = self.owned.get_mut(key) else { return false };
+        owned.committed = committed.map(|reached| reached.offset);
+        if owned.offered != owned.committed {
+            owned.offered = None;
+        }
+        owned.offered.is_some()
+    }
+
+    /// Ends the transaction. If it was not committed, the partitions that it has read itself are stopped to be rewound.
+    pub(super) fn end_transaction(&mut self, committed: bool, positions: &mut Positions) {
+        self.in_transaction = false;
+        if committed {
+            return self.settle(positions);
+        }
+        (self.is_aborted, self.lost.read) = (true, false);
+        self.lost.held |= self.owned.values().any(|owned| owned.input.read && owned.input.held);
+        self.give_back(positions, |owned| owned.input.read);
+    }
+
+    /// The number of the latest rewind, and the partitions that have to be rewound.
+    pub(super) fn rewinding(&self) -> (u64, BTreeSet<AssignedPartition>) {
+        (self.rewinds, self.select(|owned| owned.rewind.is_some()))
+    }
+
+    /// Where a partition continues, given the group's offset as it was after rewind `number`. `None` if it does not wait for that.
+    pub(super) fn rewind(&mut self, number: u64, key: &Key, committed: Option<Reached>) -> Option<Reached> {
+        self.owned.get_mut(key)?.rewind.take_if(|awaited| *awaited <= number)?;
+        let was_committed = self.resolve(key, committed);
+        let owned = self.owned.get_mut(key)?;
+        owned.is_sought &= !was_committed;
+        (owned.offered, self.is_marked) = (None, false);
+        let first = owned.first.take().map(|offset| Reached { offset, epoch: None });
+        committed.filter(|_| !owned.is_sought).or(first)
+    }
+
+    fn select(&self, is_wanted: impl Fn(&Owned) -> bool) -> BTreeSet<AssignedPartition> {
+        let wanted = self.owned.iter().filter(|(_, owned)| is_wanted(owned));
+        wanted.map(|(key, owned)| AssignedPartition { topic_id: owned.topic_id, key: key.clone() }).collect()
     }
 
     /// Records that these offsets were committed.
     pub(super) fn committed(&mut self, done: &[OffsetToCommit]) {
         for OffsetToCommit { key, topic_id, reached } in done {
+            self.removal.committed(key, reached.offset);
             if let Some(owned) = self.owned.get_mut(key).filter(|owned| owned.topic_id == *topic_id) {
                 owned.committed = Some(reached.offset);
             }
@@ -204,15 +391,70 @@ mod tests {
         progress.delivered(None);
         assert_eq!(offsets(&progress, &positions), [(0, 8), (1, 8), (2, 8)]);
         assert!(!progress.has_lost_input());
-        assert_eq!(progress.end_transaction(false), [key(0), key(1)]);
+        progress.end_transaction(false, &mut positions);
         assert_eq!(offsets(&progress, &positions), [(2, 8)]);
-        let first: Vec<u64> = progress.rewinding().iter().map(|rewinding| rewinding.first).collect();
-        assert_eq!(first, [5, 7]);
-        progress.begin(key(0), Uuid::nil(), Some(5));
-        progress.end(&key(1));
-        assert!(progress.rewinding().is_empty());
+        let (number, _) = progress.rewinding();
+        let first = [0, 1, 2].map(|partition| progress.rewind(number, &key(partition), None));
+        assert_eq!(first, [at(5), at(7), None]);
         progress.begin_transaction();
-        assert_eq!(progress.end_transaction(true), []);
+        progress.end_transaction(true, &mut positions);
+        assert!(progress.rewinding().1.is_empty());
+    }
+
+    fn at(offset: u64) -> Option<Reached> {
+        Some(Reached { offset, epoch: None })
+    }
+
+    /// A member that has returned record 5 of its only partition, outside a transaction.
+    fn holding() -> (Progress, Positions) {
+        let (mut progress, mut positions) = (Progress::default(), Positions::new(settings(), 1));
+        positions.resume(key(0), Reached { offset: 6, epoch: None });
+        progress.begin(key(0), Uuid::nil(), Some(5));
+        progress.delivered(Some((key(0), 5)));
+        (progress, positions)
+    }
+
+    /// Reads a record in a transaction that is aborted. Returns the number of the rewind.
+    fn abort_at(offset: u64, progress: &mut Progress, positions: &mut Positions) -> u64 {
+        progress.begin_transaction();
+        progress.begin_read(positions);
+        progress.delivered(Some((key(0), offset)));
+        progress.end_transaction(false, positions);
+        progress.rewinding().0
+    }
+
+    #[test]
+    fn a_seek_cancels_a_rewind_and_the_next_rewind_ignores_its_answer() {
+        let (mut progress, mut positions) = holding();
+        let earlier = abort_at(6, &mut progress, &mut positions);
+        assert!(progress.has_lost_input(), "record 5 comes again, so it cannot be retried");
+        progress.seek(&key(0), &positions);
+        assert_eq!(progress.rewind(earlier, &key(0), at(5)), None);
+        let later = abort_at(2, &mut progress, &mut positions);
+        assert_eq!(progress.rewind(earlier, &key(0), at(5)), None);
+        assert_eq!(progress.rewind(later, &key(0), at(5)), at(2));
+    }
+
+    #[test]
+    fn a_seek_past_an_error_keeps_the_input_before_it() {
+        let (mut progress, mut positions) = holding();
+        positions.stop(&key(0));
+        progress.seek(&key(0), &positions);
+        let number = abort_at(9, &mut progress, &mut positions);
+        assert_eq!(progress.rewind(number, &key(0), at(5)), at(5));
+    }
+
+    #[test]
+    fn a_removal_is_reported_only_while_the_group_is_behind() {
+        for (committed, is_behind) in [(5, true), (6, false)] {
+            let (mut progress, mut positions) = holding();
+            progress.end_all(&mut positions);
+            progress.begin(key(0), Uuid::nil(), Some(committed));
+            progress.begin_read(&mut positions);
+            assert_eq!(progress.report_removal(), is_behind);
+            progress.begin_read(&mut positions);
+            assert!(!progress.report_removal());
+        }
     }
 
     #[test]
@@ -228,6 +470,7 @@ mod tests {
         progress.end(&key(0));
         progress.begin(key(0), Uuid::nil(), None);
         assert!(progress.has_lost_input(), "somebody else may have had it meanwhile");
+        progress.end_transaction(false, &mut Positions::new(settings(), 1));
         progress.begin_transaction();
         assert!(!progress.has_lost_input());
     }

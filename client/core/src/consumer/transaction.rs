@@ -25,35 +25,36 @@ impl Consumer {
         Ok(())
     }
 
-    /// Adds the consumer's offsets to the transaction. Returns `None` if the transaction must be aborted. If there are offsets,
+    /// Adds the consumer's offsets to the transaction. The inner error says why it must be aborted. If there are offsets,
     /// `mark_open` is called before they are sent.
     pub(crate) async fn commit_in(
         &self,
         of: (&str, Producer),
         mark_open: impl Fn(),
-    ) -> Result<Option<TransactionInput>, ApiError> {
-        let group = {
-            let mut state = self.shared.state.lock();
-            state.group.delivered(None);
-            state.group.group()
-        };
-        match group {
+    ) -> Result<Result<TransactionInput, Error>, ApiError> {
+        match self.begin_commit() {
             Some(group) => Ok(group.commit_in(&self.shared, of, mark_open).await?.map(TransactionInput)),
-            None => Ok(None),
+            None => Ok(Err(Error::InputLost)),
         }
     }
 
-    /// Ends the transaction. If it was not committed, the consumer reads its records again.
+    /// Whether the open transaction repeats a failed one with records that the application has kept.
+    pub(crate) fn is_retrying(&self) -> bool {
+        self.shared.state.lock().group.progress.may_retry()
+    }
+
+    /// Ends the transaction. If it was not committed, the consumer's next records are its input again.
     pub(crate) fn end_transaction(&self, committed: Option<&TransactionInput>) {
         let mut state = self.shared.state.lock();
-        state.group.delivered(None);
-        if let Some(TransactionInput(done)) = committed {
-            state.group.progress.committed(done);
+        let state = &mut *state;
+        state.group.progress.committed(committed.map_or(&[][..], |input| input.0.as_slice()));
+        state.group.progress.end_transaction(committed.is_some(), &mut state.positions);
+        // A rebalance goes on waiting for a record that may be retried.
+        if !state.group.progress.may_retry() {
+            state.group.delivered(None);
         }
-        let rewound = state.group.progress.end_transaction(committed.is_some());
-        rewound.iter().for_each(|key| state.positions.stop(key));
-        if let Some(group) = state.group.group().filter(|_| !rewound.is_empty()) {
-            group.request_rewind();
+        if committed.is_none() {
+            state.group.request_rewind();
         }
     }
 }

@@ -40,7 +40,8 @@ pub enum TransactionError {
     #[error("another producer has begun with transactional.id {0}, so this one has to end")]
     Fenced(String),
     /// Nothing has taken effect, and trying again does not help: an option is wrong, brokers refuse, or the transaction would
-    /// [span two clusters](Error::SpansClusters).
+    /// [span two clusters](Error::SpansClusters). Or it retries input that is [lost](Error::InputLost) or
+    /// [committed](Error::InputCommitted): then drop those records, and read on.
     #[error(transparent)]
     Refused(Error),
 }
@@ -260,9 +261,16 @@ impl Producer {
         self.begin(None).await
     }
 
-    /// Begins a transaction that reads from a group member with [`Transaction::recv`]. The consumer's offsets are committed with
-    /// the transaction, and after an abort the same records come again, so each record is processed exactly once. Errors: those of
-    /// [`Producer::transaction`]; the consumer is in no group, or has `enable.auto.commit`.
+    /// Begins a transaction whose input is every record that a group member has returned since its last commit, before this call or
+    /// through [`Transaction::recv`]. The consumer's offsets are committed with the transaction, so each record counts exactly once.
+    ///
+    /// If the transaction is aborted, or fails to begin or commit, do one of two things:
+    ///
+    /// * Drop its input and read again, in a transaction or outside. All input that is not committed comes again.
+    /// * Retry the records that were read before this call in another transaction, without reading. Its commit covers them, or is
+    ///   [refused](TransactionError::Refused) if they would count twice.
+    ///
+    /// Errors: those of [`Producer::transaction`]; the consumer is in no group, or has `enable.auto.commit`.
     pub async fn transaction_from<'a>(
         &'a mut self,
         consumer: &'a mut Consumer,
@@ -278,10 +286,14 @@ impl Producer {
                 ConfigError::Invalid { key: "transactional.id", value, limit }.into(),
             ));
         };
-        let (number, producer) = manager.begin(config.max_block_ms).await?;
+        let begun = manager.begin(config.max_block_ms).await;
         if let Some(consumer) = &input {
             consumer.begin_transaction().map_err(TransactionError::Refused)?;
+            if begun.is_err() {
+                consumer.end_transaction(None);
+            }
         }
+        let (number, producer) = begun?;
         self.begin_batches(producer);
         Ok(Transaction { producer: self, manager, input, number, is_over: false })
     }
@@ -313,7 +325,15 @@ impl Transaction<'_> {
         }
         let input = match self.commit_input(deadline).await {
             Ok(input) => input,
-            Err(error) => return Err(self.manager.abort(self.number, deadline, error).await),
+            Err(error) => {
+                // Every further retry with the same records would fail too.
+                let is_final = matches!(error, Error::InputLost | Error::InputCommitted)
+                    && self.input.as_ref().is_some_and(|consumer| consumer.is_retrying());
+                return Err(match self.manager.abort(self.number, deadline, error).await {
+                    TransactionError::Aborted(cause) if is_final => TransactionError::Refused(cause),
+                    other => other,
+                });
+            }
         };
         if self.manager.open.load(Ordering::Acquire) == self.number {
             self.manager.commit(deadline).await?;
@@ -336,8 +356,7 @@ impl Transaction<'_> {
         let producer = self.manager.state.lock().await.producer.map(wire).unwrap_or_default();
         let commit = || consumer.commit_in((&self.manager.id, producer), || self.mark_open());
         match self.manager.retry_until(deadline, commit).await {
-            Ok(Some(input)) => Ok(Some(input)),
-            Ok(None) => Err(Error::InputLost),
+            Ok(input) => input.map(Some),
             Err(failure) => Err(failure.into_error("commit offsets in a transaction")),
         }
     }
