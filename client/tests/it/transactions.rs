@@ -297,3 +297,26 @@ async fn a_replay_up_to_the_committed_offset_follows_an_unknown_outcome() {
         assert_eq!(next_offset(&mut consumer).await, u64::from(commits));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn later_offsets_wait_for_the_marker_of_a_transaction_whose_offsets_may_still_arrive() {
+    let fake = Fake::start(1).await;
+    fill(&fake, 1, 6);
+    let (mut producer, mut consumer) = (producer(&fake), member(&fake).await);
+    for (is_delayed, is_next_a_transaction) in [(true, true), (true, false), (false, true)] {
+        fake.world.lock().txn.delays_offsets = is_delayed;
+        let mut transaction = producer.transaction_from(&mut consumer).await.unwrap();
+        transaction.recv().await.unwrap();
+        transaction.commit().await.unwrap();
+        fake.world.lock().txn.unstable_fetches = 2;
+        if is_next_a_transaction {
+            let mut next = producer.transaction_from(&mut consumer).await.unwrap();
+            next.recv().await.unwrap();
+            next.commit().await.unwrap();
+        } else {
+            consumer.recv().await.unwrap();
+            consumer.commit().await.unwrap();
+        }
+        assert_eq!(fake.world.lock().txn.unstable_fetches, if is_delayed { 0 } else { 2 });
+    }
+}

@@ -2,6 +2,8 @@
 //! releases partitions, and commits the offsets that `progress` reports as processed. This file also has the state that the task
 //! shares with the consumer.
 
+mod late_offsets;
+
 use super::fetcher::ConsumerInner;
 use super::membership::{Action, AssignedPartition, Heartbeat, Membership, Settings};
 use super::positions::{Key, Reached};
@@ -15,6 +17,7 @@ use crate::nodes::Node;
 use crate::retry::{Dice, Retry};
 use crate::routes::ClusterNo;
 use futures_util::future::{BoxFuture, join_all};
+use late_offsets::LateOffsets;
 use protocol::error::{ApiError, ErrorCode, Next};
 use protocol::ids::Millis;
 use protocol::rpc::convert::{uuid, uuid_bytes};
@@ -130,6 +133,7 @@ pub(super) struct Group {
     epoch: AtomicI32,
     /// Held during a commit, so that an earlier one never replaces a later one.
     committing: tokio::sync::Mutex<()>,
+    late_offsets: LateOffsets,
     /// Wakes the task: the application is done with a record, or leaves the group.
     wake: Notify,
     is_leaving: AtomicBool,
@@ -148,6 +152,7 @@ pub(super) async fn join(shared: &Arc<ConsumerInner>, topics: Topics, name: &str
         coordinator: Coordinator::new(shared.cluster.clone()),
         epoch: AtomicI32::new(0),
         committing: tokio::sync::Mutex::default(),
+        late_offsets: LateOffsets::default(),
         wake: Notify::new(),
         is_leaving: AtomicBool::new(false),
     });
@@ -293,6 +298,7 @@ impl Group {
         done: &[OffsetToCommit],
     ) -> Result<(), ApiError> {
         for some in done.chunks(COMMITTED_TOGETHER) {
+            self.rule_out_late_offsets(some, None).await?;
             let request = pb::CommitRequest {
                 group: self.name.clone(),
                 member_id: self.member_id.clone(),
@@ -331,6 +337,7 @@ impl Group {
             mark_open();
         }
         for some in done.chunks(COMMITTED_TOGETHER) {
+            self.rule_out_late_offsets(some, Some(producer)).await?;
             let request = txn::CommitOffsetsRequest {
                 transactional_id: transactional_id.to_owned(),
                 producer: Some(producer),
@@ -339,8 +346,10 @@ impl Group {
                 member_epoch,
                 offsets: some.iter().map(offset).collect(),
             };
+            let answer = self.coordinator.ask(&request, Node::commit_offsets).await;
+            let answer = answer.inspect_err(|_| self.late_offsets.add(some, producer))?;
             // A deleted topic can be restored. Without their offsets, its records would then be processed a second time.
-            if first_refusal(self.coordinator.ask(&request, Node::commit_offsets).await?.refused)? {
+            if first_refusal(answer.refused)? {
                 return Ok(Err(Error::InputLost));
             }
         }

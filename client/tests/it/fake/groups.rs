@@ -204,6 +204,10 @@ impl Groups for Node {
         let request = request.into_inner();
         let mut world = self.fake.world.lock();
         let committed = world.group(self.id, &request.group)?.offsets.clone();
+        if world.txn.unstable_fetches > 0 {
+            world.txn.unstable_fetches -= 1;
+            return Err(refusal(ErrorCode::CoordinatorLoading));
+        }
         let wanted = read(&request.partitions);
         let mut offsets = Vec::new();
         for (at, offset) in committed.into_iter().filter(|(at, _)| wanted.is_empty() || wanted.contains(at)) {

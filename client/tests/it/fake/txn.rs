@@ -15,6 +15,10 @@ pub(crate) struct Transactions {
     known: BTreeMap<String, Known>,
     /// How the next requests to end a transaction fail.
     pub(crate) faults: VecDeque<Fault>,
+    /// Whether the next request with offsets times out.
+    pub(crate) delays_offsets: bool,
+    /// How many fetches of committed offsets are refused, because a marker is on its way.
+    pub(crate) unstable_fetches: usize,
     /// Ids and epochs of the producers whose transactions were committed.
     committed: BTreeSet<(i64, i32)>,
 }
@@ -97,6 +101,9 @@ impl Txn for Node {
         for offset in request.offsets {
             let at = (uuid("topic_id", &offset.topic_id)?, offset.partition);
             known.offsets.push((request.group.clone(), at, offset.offset));
+        }
+        if std::mem::take(&mut world.txn.delays_offsets) {
+            return Err(refusal(ErrorCode::Timeout));
         }
         Ok(Response::new(CommitOffsetsResponse::default()))
     }
