@@ -177,6 +177,9 @@ pub const COMPACTION_SYNC_BYTES: u64 = 8 * 1024 * 1024;
 /// Version of the flush journal's format.
 pub const JOURNAL_VERSION: u32 = 1;
 
+/// Version of the format of the list of the journal's files.
+pub const JOURNAL_LIST_VERSION: u64 = 1;
+
 /// Size in bytes of each of the two files of the flush journal. Enough for about 25 flushes of 500 partitions with 1
 /// KiB each. After an unclean stop, both are read and put back.
 pub const JOURNAL_FILE_BYTES: u64 = 16 * 1024 * 1024;

@@ -48,7 +48,13 @@ fn spoil_one(disk: &MemStorage, skip: u64, bit: Option<u64>) -> Arc<OnceLock<Pat
 }
 
 /// Whether a start may take damage at this position of a file for an unfinished write of a partition. None: the file is removed.
-fn hits_last_write(disk: &MemStorage, (path, position): (&Path, Option<u64>), at: TopicPartition) -> bool {
+/// `upgrades`: the run began at a `metadata.version` at which nothing lists the journal's files.
+fn hits_last_write(
+    disk: &MemStorage,
+    (path, position): (&Path, Option<u64>),
+    at: TopicPartition,
+    upgrades: bool,
+) -> bool {
     let synced = || {
         let copy = disk.fork();
         copy.crash(&mut || false);
@@ -58,7 +64,7 @@ fn hits_last_write(disk: &MemStorage, (path, position): (&Path, Option<u64>), at
     if path.starts_with(&journal) {
         let is_in_last_group =
             |position| last_group(&synced(), &journal).is_some_and(|(file, from)| file == path && position >= from);
-        return position.is_none_or(is_in_last_group);
+        return position.map_or(upgrades, is_in_last_group);
     }
     let is_segment = |path: &Path| path.extension().is_some_and(|extension| extension == "log");
     let dir = path.parent().filter(|dir| dir.ends_with(format!("{}-{}", at.topic, at.partition)));
@@ -182,7 +188,8 @@ impl World {
         let (kind, topics) = (self.rng.below(3), &self.quorum.image.topics);
         node.damaged.extend(topics.replicas_on(id).chain(topics.deleted_replicas_on(id)));
         let place = (path.as_path(), (kind > 0).then_some(position));
-        node.torn.extend(node.damaged.iter().filter(|at| hits_last_write(&node.disk, place, **at)));
+        let upgrades = self.plan.twists.contains(&Twist::Upgrades);
+        node.torn.extend(node.damaged.iter().filter(|at| hits_last_write(&node.disk, place, **at, upgrades)));
         let (what, done) = match kind {
             0 => ("removed", node.disk.remove(&path)),
             1 => ("shortened", node.disk.damage(&path, bytes)),

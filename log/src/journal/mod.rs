@@ -17,11 +17,13 @@
 //! 6. If there is no space for the journal, or none left in it, logs are synced by their own files. A failed write or
 //!    sync of the journal poisons it and every log that uses it, and the process stops.
 //! 7. If the journal is damaged, a start puts nothing back, and reports that the newest records of every log may be
-//!    missing. If a log's own file is damaged, it reports only that log.
+//!    missing. If a log's own file is damaged, it reports only that log. A file that is listed (`file_list.rs`) and missing
+//!    counts as damage to the journal.
 //!
 //! Locks are taken in this order: the log's, the journal's state, the slots of a segment. The state is locked while a
 //! group is synced.
 
+mod file_list;
 mod frame;
 mod release;
 mod replay;
@@ -34,10 +36,11 @@ pub use replay::JournalLoss;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use parking_lot::Mutex;
 
+use self::file_list::FileList;
 use self::frame::{ChainPosition, Group};
 use crate::error::LogError;
 use crate::limits::{JOURNAL_FILE_BYTES, JOURNAL_GROUP_ALIGN, JOURNAL_LEAST_JOBS, JOURNAL_RANGE_BYTES};
@@ -91,6 +94,8 @@ struct JournalFile {
     len: u64,
     /// Position of the next group.
     at: u64,
+    /// It may have groups that a start needs.
+    is_needed: bool,
     /// The logs that have frames in this file, by name. `None` if all of a log's bytes are already durable in its own
     /// files.
     logs: BTreeMap<String, Option<WriteBack>>,
@@ -100,7 +105,16 @@ struct JournalFile {
 
 impl JournalFile {
     fn new(number: u64, path: PathBuf, file: Arc<dyn StorageFile>, len: u64) -> JournalFile {
-        JournalFile { number, path, file, len, at: 0, logs: BTreeMap::new(), not_written_back: Vec::new() }
+        JournalFile {
+            number,
+            path,
+            file,
+            len,
+            at: 0,
+            is_needed: false,
+            logs: BTreeMap::new(),
+            not_written_back: Vec::new(),
+        }
     }
 }
 
@@ -120,6 +134,7 @@ struct State {
     full: Option<JournalFile>,
     /// An empty file, ready to be opened next.
     spare: Option<JournalFile>,
+    list: Option<FileList>,
 }
 
 /// The journal creates no files until [`Journal::upkeep`] finds that they would be useful.
@@ -130,6 +145,7 @@ pub struct Journal {
     dir: PathBuf,
     config: JournalConfig,
     state: Mutex<State>,
+    keeps_list: AtomicBool,
     /// Held while creating files and writing back.
     upkeep: Mutex<()>,
     /// The threads that cannot go on until the full file is written back. Upkeep does not make them wait for zeros.
@@ -177,6 +193,7 @@ impl Journal {
             dir: root.join("journal"),
             config,
             state: Mutex::default(),
+            keeps_list: AtomicBool::new(false),
             upkeep: Mutex::default(),
             hurried: AtomicUsize::new(0),
             removed: Mutex::default(),
@@ -212,6 +229,8 @@ impl Journal {
 
     /// Writes a group into the open file, which has room for it, and syncs it.
     fn append(&self, state: &mut State, group: &Group) -> Result<(), LogError> {
+        // Logs must be released even if there is no room for the list.
+        self.list_open_file(state)?;
         let before = state.position;
         let open = state.open.as_mut().expect("the caller has made room, so a journal file is open");
         let (bytes, position) = group.to_frame(open.number, before);

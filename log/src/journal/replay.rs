@@ -18,7 +18,7 @@ use crate::error::{Damage, LogError};
 use crate::limits::{JOURNAL_GROUP_ALIGN, JOURNAL_VERSION, SEGMENT_HEADER_BYTES};
 use crate::segment::{SegmentEnd, SegmentFile, segment_path};
 use crate::state_file::StateFile;
-use crate::storage::{if_exists, read_up_to, remove_if_exists};
+use crate::storage::{ensure_dir, if_exists, read_up_to, remove_if_exists};
 
 /// Describes records that were acknowledged as durable but could not be replayed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,7 +146,8 @@ impl Journal {
             // not change the set of files once anything has been replayed, or a log has been written.
             self.sync_names()?;
         }
-        let files = self.files(&names.unwrap_or_default());
+        let files = self.files(names.as_deref().unwrap_or_default());
+        let missing = self.listed_files()?.into_iter().find(|number| files.iter().all(|file| file.number != *number));
         let file = self.loss_file();
         let mut loss = match file.load() {
             Err(LogError::Damaged(damage)) => JournalLoss::all(&damage),
@@ -155,12 +156,18 @@ impl Journal {
         // An interrupted start may already have removed older files, so a log that it failed to replay must not be
         // replayed from the remaining ones.
         if loss.all.is_none() {
-            let found = self.replay_files(&files, &|log| !loss.logs.contains(log), on_torn)?;
+            let found = match missing {
+                Some(number) => self.loss_of_file(number)?,
+                None => self.replay_files(&files, &|log| !loss.logs.contains(log), on_torn)?,
+            };
             if !found.is_none() {
                 loss.all = found.all;
                 loss.logs.extend(found.logs);
                 file.store_value(&loss)?;
             }
+        }
+        if names.is_some() || missing.is_some() {
+            self.remove_list()?;
         }
         // Remove the oldest file first, because a newer file may hold the frame that releases a log.
         for file in &files {
@@ -171,6 +178,15 @@ impl Journal {
         state.last_number = files.last().map_or(0, |file| file.number);
         state.ready = true;
         Ok(loss)
+    }
+
+    /// Reports a missing file. The directory in which the loss is stored may be gone with it, and is then created again.
+    fn loss_of_file(&self, number: u64) -> Result<JournalLoss, LogError> {
+        let damage = Damage::new(&self.dir, 0, format!("file number {number} is missing"));
+        tracing::error!(%damage, "a file of the flush journal was removed: the newest records may be missing");
+        ensure_dir(&*self.storage, &self.dir).map_err(LogError::room("create directory", &self.dir, 0))?;
+        self.sync_root()?;
+        Ok(JournalLoss::all(&damage))
     }
 
     /// Replays only the log in `dir`, and keeps the journal's files. Meant for tools, with a storage that does not

@@ -113,7 +113,7 @@ impl Journal {
         // Keep some room for `Released` frames, so that releasing a log does not have to wait for other logs'
         // write-back.
         let kept = self.config.file_bytes / JOURNAL_RELEASE_SHARE;
-        if state.room(frame::space(body) + kept).is_none() {
+        if state.room(frame::space(body) + kept).is_none() || !self.list_open_file(&mut state)? {
             return Ok(None);
         }
         let (mut group, mut copied, mut outcomes) = (Group::with_room(body), Vec::new(), Vec::new());

@@ -153,9 +153,11 @@ impl Journal {
     /// Makes the full file the spare one, with a new number. Everything in it was written back.
     fn reuse(&self) -> Result<(), LogError> {
         let mut state = self.state.lock();
-        let Some(full) = &state.full else { return Ok(()) };
+        let Some(full) = &mut state.full else { return Ok(()) };
         let (from, file, len) = (full.path.clone(), full.file.clone(), full.len);
         let is_crowded = full.logs.len() >= JOURNAL_MANY_LOGS && full.at > len / 2;
+        full.is_needed = false;
+        self.update_list(&mut state)?;
         state.last_number += 1;
         let number = state.last_number;
         drop(state);

@@ -71,6 +71,7 @@ impl Script {
 
     fn open(&mut self) -> Result<(), LogError> {
         assert!(self.journal.replay()?.is_none());
+        self.journal.keep_file_list();
         for log in 0..LOGS {
             self.logs.insert(log, open_log(&self.disk, log)?);
         }
@@ -570,4 +571,82 @@ fn the_journal_has_the_golden_format() {
     let hex: String = written.iter().map(|b| format!("{b:02x}")).collect();
     let golden = include_str!("../golden/journal-1.hex");
     assert_eq!(hex, golden.replace('\n', ""), "the format changed: that is a new version");
+}
+
+const LIST: &str = "/data/journal-files";
+
+/// A journal whose first file has records.
+fn in_use() -> Script {
+    let mut script = Script::new(&disk());
+    script.open().expect("opens");
+    script.rounds(1, 4).expect("a healthy disk");
+    script
+}
+
+#[test]
+fn a_removed_file_is_reported_unless_nothing_needs_it() {
+    let mut script = in_use();
+    let (mut reported, mut harmless) = (0, 0);
+    for round in 0..30 {
+        script.rounds(1, 1).expect("a healthy disk");
+        for file in journal_files(&script.disk) {
+            let disk = script.disk.fork();
+            disk.crash(&mut || false);
+            disk.remove(&file).expect("listed");
+            if journal(&disk).replay().expect("starts").is_none() {
+                check(&disk, &script.promises, &format!("round {round}, without {}", file.display()));
+                harmless += 1;
+            } else {
+                reported += 1;
+            }
+        }
+    }
+    assert!(reported > 0 && harmless > 0, "{reported} reported, {harmless} harmless");
+}
+
+#[test]
+fn an_interrupted_start_neither_forgets_nor_invents_a_removed_journal() {
+    for is_removed in [true, false] {
+        let base = in_use().disk.fork();
+        base.crash(&mut || false);
+        if is_removed {
+            log::storage::remove_tree(&base, Path::new("/data/journal")).expect("a healthy disk");
+        }
+        let whole = base.fork();
+        assert_eq!(journal(&whole).replay().expect("starts").concerns(&dir(0)), is_removed);
+        for (call, seed) in (0..=whole.calls() - base.calls()).flat_map(|call| (0..4).map(move |seed| (call, seed))) {
+            let disk = base.fork();
+            let (disk, _) = until(&disk, disk.calls() + call, || journal(&disk).replay());
+            if seed == 0 {
+                disk.kill_process()
+            } else {
+                crash(&disk, seed + call)
+            }
+            assert_eq!(journal(&disk).replay().expect("starts").concerns(&dir(0)), is_removed, "call {call}");
+            journal(&disk).loss_recorded().expect("a healthy disk");
+            disk.crash(&mut || false);
+            assert!(journal(&disk).replay().expect("starts").is_none(), "call {call}");
+        }
+    }
+}
+
+/// Release 0.3 would remove the files, and leave the list.
+#[test]
+fn files_are_listed_only_once_that_is_allowed_and_there_is_room() {
+    let disk = formatted();
+    let data = node(&disk).expect("starts");
+    let (mut log, _) = data.open_partition(TOPIC, 0, config()).expect("a new log");
+    let mut is_journaled = || flush_one(&data, &mut log, 1).expect("a healthy disk");
+    assert_eq!([is_journaled(), is_journaled(), is_journaled()], [false, false, true]);
+    assert!(!disk.exists(Path::new(LIST)).expect("a healthy disk"));
+    data.journal().keep_file_list();
+    disk.set_hook(Some(Box::new(|call: &Call<'_>| {
+        (call.op == Op::Write && call.path == Path::new(LIST)).then(|| Fault::Fail(io::ErrorKind::StorageFull.into()))
+    })));
+    assert!(!is_journaled());
+    disk.set_hook(None);
+    assert!(is_journaled());
+    let words = [1_u64, 1, 0].map(u64::to_le_bytes).concat();
+    let golden = [&words[..], &crc32c::crc32c(&words).to_le_bytes()[..]].concat();
+    assert_eq!(disk.contents(Path::new(LIST)).expect("reads"), golden, "the format changed: that is a new version");
 }

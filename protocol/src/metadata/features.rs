@@ -82,6 +82,7 @@ features! {
     9 FormerReaders "Keeping the readers of deleted topics";
     9 KafkaDeletions "Following the deletion of topics in Apache Kafka";
     9 MirroredRestores "A mirror knows which of its records came from a backup";
+    9 JournalFileList "Noticing that a file of the flush journal was removed";
 }
 
 /// Lowest `metadata.version` that this build supports.

@@ -36,6 +36,9 @@ impl<Io: CoreIo> ShardCore<Io> {
     pub fn take_image(&mut self, image: Arc<MetadataImage>, change: &Change, now: Now) {
         let concerns_all = image.cluster.metadata_version != self.image.cluster.metadata_version
             || Unclean::of_coordinators(&image) != Unclean::of_coordinators(&self.image);
+        if image.cluster.allows(Feature::JournalFileList) {
+            self.data.journal().keep_file_list();
+        }
         self.image = image;
         self.purge_returned_topics(now);
         let scope = if self.planned && !concerns_all { Scope::Touched(&change.delta) } else { Scope::Everything };

@@ -342,3 +342,32 @@ fn a_full_disk_hides_no_damaged_last_write_even_if_its_broker_hands_the_leadersh
         }
     }
 }
+
+/// Below version 9, a start of release 0.3 may have replayed and removed it.
+#[test]
+fn a_log_is_not_whole_without_its_journal_from_metadata_version_9_on() {
+    for version in [8, 9] {
+        let disk = MemStorage::new();
+        let sizes = log::JournalConfig { file_bytes: 8 << 10, least_jobs: 1, range_bytes: 1_500 };
+        let data = Arc::new(data(&disk).with_journal(sizes));
+        assert!(data.journal().replay().expect("a sound disk").is_none());
+        let mut image = MetadataImage::default();
+        image.cluster.metadata_version = version;
+        registered(data.clone()).take_image(Arc::new(image), &Change::default(), NOW);
+        let (mut log, _) = data.open_partition(at(10, 0).topic.0, 0, LogConfig::default()).expect("a new log");
+        for _ in 0..3 {
+            append(&mut log, "record");
+            let done = log::make_durable(Some(data.journal()), Vec::from_iter(log.flush_job())).remove(0);
+            log.flushed(done.expect("a sound disk")).expect("a sound disk");
+            data.journal().upkeep().expect("a sound disk");
+        }
+        drop((log, data));
+        disk.crash(&mut || false);
+        log::storage::remove_tree(&disk, Path::new("/data/journal")).expect("a sound disk");
+        let expected = Expected { cluster_id: None, node_id: ME.0, role: Role::Broker };
+        let data = DataDir::open(Arc::new(disk.clone()), Path::new("/data"), &expected).expect("formatted");
+        let mut registry = Registry::open(data.storage(), &data.registry_dir()).expect("formatted");
+        let recovered = recover(&data, &mut registry, &NoCheckpoints, 1).expect("recovers");
+        assert_eq!(recovered.found[&at(10, 0)].whole, version == 8);
+    }
+}
