@@ -31,6 +31,7 @@ pub struct FlushJob {
     index: Option<Arc<SegmentIndex>>,
     sync_parent: bool,
     sync_names: bool,
+    has_snapshot: bool,
     /// The pool that a reused file came from. The file's rename is durable only once both directories are synced.
     spares: Option<Arc<Spares>>,
     names: u64,
@@ -162,8 +163,16 @@ impl FlushJob {
     fn names(&self) -> Result<bool, LogError> {
         let Some(mut locked) = self.shared.lock_current(self.generation)? else { return Ok(false) };
         self.shared.guard(self.sync_directories())?;
-        if locked.state.empty && self.active.is_some() {
-            self.shared.change_state(&mut locked, |state| state.empty = false)?;
+        let (was_empty, had_snapshot) = (locked.state.empty, locked.state.had_snapshot || self.has_snapshot);
+        if self.active.is_some() && (was_empty || had_snapshot != locked.state.had_snapshot) {
+            match self
+                .shared
+                .change_state(&mut locked, |state| (state.empty, state.had_snapshot) = (false, had_snapshot))
+            {
+                // No record depends on that, so it can wait for a later flush.
+                Err(LogError::DiskFull { .. }) if !was_empty => {}
+                other => other?,
+            }
         }
         Ok(true)
     }
@@ -231,6 +240,7 @@ impl Log {
             index,
             sync_parent: self.parent_unsynced,
             sync_names,
+            has_snapshot: self.has_producer_snapshot,
             spares: self.spares.clone().filter(|_| sync_names && reused),
             names: self.names,
             upto: self.end,

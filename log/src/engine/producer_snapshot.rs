@@ -5,7 +5,8 @@
 //! After a power failure the snapshot and its pages may be stale or torn, so the broker has to validate them. Their
 //! existence is guaranteed, though: once a record appended after a file was first stored is durable, so is the file's
 //! directory entry. A power failure may spare unsynced batches and still take the entry. If a producer wrote any of those,
-//! [`Log::open`] stores an empty snapshot, which looks like a torn one. So a log without a snapshot needs none.
+//! [`Log::open`] stores an empty snapshot, which looks like a torn one. So a log without a snapshot needs none, unless
+//! somebody has removed it. The log's state shows that.
 
 use std::path::{Path, PathBuf};
 
@@ -23,6 +24,11 @@ impl Log {
     /// Whether the directory has a producer snapshot.
     pub fn has_producer_snapshot(&self) -> bool {
         self.has_producer_snapshot
+    }
+
+    /// Whether the log has been flushed with a snapshot since its last reset. Releases up to 0.3 neither record nor keep this.
+    pub fn had_producer_snapshot(&self) -> bool {
+        self.shared.lock().state.had_snapshot
     }
 
     /// Reads the snapshot; `None` if there is none. An unreadable file is returned as empty.

@@ -67,6 +67,9 @@ pub(crate) struct DirState {
     /// The epochs before those in `epochs`. Stored after `basis`, unless there are none.
     #[serde(skip)]
     pub(crate) past: Vec<EpochStart>,
+    /// See [`crate::Log::had_producer_snapshot`]. Stored after `past`, if it is set.
+    #[serde(skip)]
+    pub(crate) had_snapshot: bool,
 }
 
 impl DirState {
@@ -83,11 +86,16 @@ impl DirState {
             unfilled: None,
             basis: Basis::default(),
             past: Vec::new(),
+            had_snapshot: false,
         }
     }
 
     fn encode(&self) -> Vec<u8> {
         let encoded = match self.forgotten {
+            forgotten if self.had_snapshot => {
+                let later = (self.provenance, self.unfilled, self.basis, &self.past, true);
+                postcard::to_stdvec(&(self, forgotten, PROVENANCE_VERSION, later))
+            }
             forgotten if !self.past.is_empty() => {
                 let later = (self.provenance, self.unfilled, self.basis, &self.past);
                 postcard::to_stdvec(&(self, forgotten, PROVENANCE_VERSION, later))
@@ -117,8 +125,9 @@ impl DirState {
         };
         let (basis, behind) =
             if behind.is_empty() { (Basis::default(), behind) } else { postcard::take_from_bytes(behind)? };
-        let past = if behind.is_empty() { Vec::new() } else { postcard::from_bytes(behind)? };
-        Ok(DirState { forgotten, provenance, unfilled, basis, past, ..state })
+        let (past, behind) = if behind.is_empty() { (Vec::new(), behind) } else { postcard::take_from_bytes(behind)? };
+        let had_snapshot = !behind.is_empty() && postcard::from_bytes::<bool>(behind)?;
+        Ok(DirState { forgotten, provenance, unfilled, basis, past, had_snapshot, ..state })
     }
 }
 

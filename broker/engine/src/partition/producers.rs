@@ -169,10 +169,11 @@ pub(crate) fn recover(log: &mut Log, at: TopicPartition) -> Result<Producers, Lo
     }
 }
 
-/// Whether the log has a page that is only stored after a snapshot. Every log with transactions has the first copy.
+/// Whether the log's state says so or, as in a log of release 0.3, a page that is only stored after a snapshot. Every log with
+/// transactions has the first copy.
 fn had_snapshot(log: &Log) -> Result<bool, LogError> {
     let has = |name: &str| log.load_snapshot_page(name).map(|page| page.is_some());
-    Ok(log.end_offset() > 0 && (has(&copy_name(copy_place(0)))? || has(DELETED_PAGE)?))
+    Ok(log.end_offset() > 0 && (log.had_producer_snapshot() || has(&copy_name(copy_place(0)))? || has(DELETED_PAGE)?))
 }
 
 /// All copies, damaged ones included.
@@ -625,6 +626,23 @@ mod tests {
     }
 
     #[test]
+    fn a_removed_snapshot_is_rebuilt_without_any_page() {
+        for earlier in [0, 2] {
+            let disk = MemStorage::new();
+            let open = || Log::open(Arc::new(disk.clone()), Path::new("/log"), LogConfig::default()).expect("sound").0;
+            let mut log = open();
+            append(&mut log, false, 0..earlier);
+            log.sync().expect("a sound disk");
+            store(&mut log, at(0), &mut Producers::default()).expect("there is room");
+            append(&mut log, true, earlier..3);
+            log.close_clean().expect("a sound disk");
+            disk.remove(Path::new("/log/note")).expect("it was stored");
+            let found = recover(&mut open(), at(0)).expect("a sound disk");
+            assert_eq!(found.transactions().last_stable(3), u64::from(earlier));
+        }
+    }
+
+    #[test]
     fn a_removed_snapshot_is_rebuilt_if_a_page_shows_that_there_was_one() {
         for is_transactional in [true, false] {
             let disk = MemStorage::new();
@@ -636,9 +654,11 @@ mod tests {
                 false => log.store_durable_page(DELETED_PAGE, &encode_deleted(0, &[])),
             };
             stored.expect("there is room");
+            // As under release 0.3, the log's state never learns of it.
+            disk.remove(Path::new("/log/note")).expect("it was stored");
+            log = open();
             append(&mut log, is_transactional, 0..3);
             log.close_clean().expect("a sound disk");
-            disk.remove(Path::new("/log/note")).expect("it was stored");
             let found = recover(&mut open(), at(0)).expect("a sound disk");
             assert_eq!((found.batches().len(), found.transactions().are_open()), (3, is_transactional));
         }
