@@ -171,6 +171,9 @@ impl Copier {
             settled.insert(own.clone());
             let Some(pinning) = from.pinning(name, None, witnesses).await? else { continue };
             pinning.pin.as_ref().err().into_iter().for_each(|damage| copied.note(damage));
+            if let Some(damage) = from.replacement(&pinning).await? {
+                copied.note(&damage);
+            }
             for cut in pinning.lasting_cuts() {
                 let mut objects =
                     Vec::from_iter(pinning.pin.as_ref().is_ok_and(|pin| pin.cut == cut).then(|| own.clone()));

@@ -198,8 +198,10 @@ impl Archive {
     /// Writes the witnesses that lasting pins lack, such as those of release 0.3. Returns warnings about pins.
     async fn witness_pins(&self, expiry: &Expiry) -> Result<Vec<String>> {
         let mut warnings = Vec::new();
-        for Pinning { name, pin, witnesses, .. } in self.pinnings().await? {
-            match pin {
+        for pinning in self.pinnings().await? {
+            let replacement = self.replacement(&pinning).await?;
+            let Pinning { name, pin, witnesses, .. } = pinning;
+            match replacement.map_or(pin, Err) {
                 Ok(pin) if pin.lasts_ms > 0 || expiry.is_dry_run || witnesses.contains_key(&pin.cut) => {}
                 Ok(pin) => match self.add_witness(&pin).await {
                     Err(ArchiveError::Refused(why)) => warnings.push(format!("pin {name} has no witness: {why}")),

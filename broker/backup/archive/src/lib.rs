@@ -28,6 +28,7 @@ mod names;
 mod pack;
 mod pins;
 mod records;
+mod replacement;
 mod route;
 mod rows;
 mod spare;

@@ -12,6 +12,7 @@ use crate::pb;
 use crate::state::State;
 use crate::store::Entry;
 use crate::witnesses::Pinning;
+use bytes::Bytes;
 use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -40,6 +41,7 @@ impl Archive {
     }
 
     /// Once this has succeeded, no expiry deletes what the cut needs. Pinning the same cut again does not renew the pin.
+    /// A pin without a hash gets that of the cut that the store has now.
     pub async fn pin(&self, pin: &pb::Pin) -> Result<()> {
         let stored = self.write_pin(pin).await?;
         if stored.lasts_ms == 0 { self.write_witness(&stored).await } else { Ok(()) }
@@ -49,24 +51,26 @@ impl Archive {
     async fn write_pin(&self, pin: &pb::Pin) -> Result<pb::Pin> {
         check_pin_name(&pin.name)?;
         let name = self.names().pin(&pin.name);
-        let object = self.encode(&name, self.host().random(), pin, SMALL_OBJECT_BYTES_MAX)?;
         if let Some(existing) = self.read_pin(&pin.name).await? {
             return self.confirm_pin(pin, &existing).await.map(|()| existing);
         }
         // A new pin would end the protection that the witness of a lost one still gives.
         let witnesses = self.witnesses().await?.remove(&pin.name).unwrap_or_default();
-        if let Some(cut) = witnesses.into_keys().find(|cut| *cut != pin.cut) {
+        if let Some(cut) = witnesses.keys().copied().find(|cut| *cut != pin.cut) {
             return Err(taken(&pb::Pin { cut, ..pin.clone() }));
+        }
+        if let Some(witness) = witnesses.get(&pin.cut) {
+            self.replacement_by_witness(&witness.name).await?.map_or(Ok(()), Err)?;
         }
         // Brokers cannot take a pin back, so they leave none behind that is certain to be refused.
         self.check_kept(pin).await?;
-        match self.expect_cut(pin.cut).await {
-            Ok(()) => {}
+        let object = match self.encode_pin(pin).await {
+            Ok(object) => object,
             Err(error) if error.is_missing() => {
                 return Err(ArchiveError::NotInBackup(format!("the backup has no cut {}", pin.cut)));
             }
             Err(error) => return Err(error),
-        }
+        };
         self.create_if_absent(&name, &object).await?;
         let stored = self.read_pin(&pin.name).await?.ok_or(ArchiveError::Missing { object: name })?;
         if stored.cut != pin.cut {
@@ -75,12 +79,20 @@ impl Archive {
         self.check_kept(pin).await.map(|()| stored)
     }
 
+    async fn encode_pin(&self, pin: &pb::Pin) -> Result<Bytes> {
+        let hash = Bytes::copy_from_slice(&self.read_cut_or_spare(pin.cut).await?.hash);
+        let pin = pb::Pin { hash: pin.hash.clone().or(Some(hash)), ..pin.clone() };
+        self.encode(&self.names().pin(&pin.name), self.host().random(), &pin, SMALL_OBJECT_BYTES_MAX)
+    }
+
     /// A pin that is there already may be that of an attempt which has lost the race with an expiry. Then its cut is gone, or about to go.
     async fn confirm_pin(&self, pin: &pb::Pin, existing: &pb::Pin) -> Result<()> {
         if existing.cut != pin.cut {
             return Err(taken(existing));
         }
-        let pinned_ms = self.describe(&self.names().pin(&pin.name)).await?.created_ms;
+        let object = self.names().pin(&pin.name);
+        self.replacement_by_pin(&object, existing).await?.map_or(Ok(()), Err)?;
+        let pinned_ms = self.describe(&object).await?.created_ms;
         let floors = self.floors().await?;
         let is_older_than_floors = floors.iter().all(|(cut, entry)| *cut <= pin.cut || entry.created_ms > pinned_ms);
         if is_older_than_floors { Ok(()) } else { self.check_kept(pin).await }
@@ -95,7 +107,7 @@ impl Archive {
             let is_own = |cut: u64| entry.is_some() && pin.as_ref().is_ok_and(|pin| pin.cut == cut);
             let (pin, entry) =
                 match leading.and_then(|cut| witnesses.remove_entry(&cut)).filter(|(cut, _)| !is_own(*cut)) {
-                    Some((cut, witness)) => (pb::Pin { name, cut, lasts_ms: 0 }, Some(witness)),
+                    Some((cut, witness)) => (pb::Pin { name, cut, lasts_ms: 0, hash: None }, Some(witness)),
                     None => (pin?, entry),
                 };
             pins.extend(entry.map(|entry| Pinned { pin, created_ms: entry.created_ms }));
@@ -121,10 +133,8 @@ impl Archive {
     pub async fn renew_pin(&self, pin: &pb::Pin) -> Result<()> {
         assert!(pin.lasts_ms > 0, "a lasting pin would vouch for its cut");
         check_pin_name(&pin.name)?;
-        self.expect_cut(pin.cut).await?;
-        let name = self.names().pin(&pin.name);
-        let object = self.encode(&name, self.host().random(), pin, SMALL_OBJECT_BYTES_MAX)?;
-        self.create_if_absent(&name, &object).await.map(drop)
+        let object = self.encode_pin(pin).await?;
+        self.create_if_absent(&self.names().pin(&pin.name), &object).await.map(drop)
     }
 
     /// Whether the cut has left the window, and no pin names it.

@@ -65,14 +65,6 @@ impl Archive {
         }
     }
 
-    /// Fails unless the store has the cut or its spare.
-    pub(crate) async fn expect_cut(&self, number: u64) -> Result<()> {
-        match tolerate(self.describe(&self.names().cut(number)).await)? {
-            Ok(_) => Ok(()),
-            Err(missing) => self.read_spare(number).await?.map(drop).ok_or(missing),
-        }
-    }
-
     /// The cut as the next one has it, or else as its stand-in does.
     pub(crate) async fn read_spare(&self, number: u64) -> Result<Option<StoredCut>> {
         let name = self.names().cut(number.saturating_add(1));

@@ -63,6 +63,14 @@ impl Archive {
             Ok(pins) => summary.pins = pins,
             Err(damage) => summary.warnings.push(format!("the pins cannot be listed, because {damage}")),
         }
+        for pinning in self.pinnings().await? {
+            // An old cut that needs a retired key must not hide the others.
+            let replacement = match self.replacement(&pinning).await {
+                Err(ArchiveError::WrongKey { .. }) => None,
+                found => found?,
+            };
+            summary.warnings.extend(replacement.map(|damage| damage.to_string()));
+        }
         let any = Wanted { moment: Moment::Latest, topics: Topics::Named(Vec::new()), groups: false, inexact: true };
         match self.choose(&any).await {
             Ok(chosen) => {

@@ -63,6 +63,9 @@ impl Archive {
         let (floor, mut pinned) = (self.floor().await?, BTreeSet::new());
         for pinning in self.pinnings().await? {
             pinned.extend(pinning.lasting_cuts());
+            if let Some(damage) = self.replacement(&pinning).await? {
+                findings.add_alone(damage);
+            }
             if let Err(damage) = pinning.pin {
                 findings.add_alone(damage);
             }

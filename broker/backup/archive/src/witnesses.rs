@@ -11,6 +11,7 @@ use crate::limits::SMALL_OBJECT_BYTES_MAX;
 use crate::names::last_part;
 use crate::pb;
 use crate::pins::{check_pin_name, no_pin};
+use crate::rows::time_text;
 use crate::store::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -119,10 +120,11 @@ impl Archive {
         self.pinning(name.to_owned(), None, witnesses).await
     }
 
-    /// The cut that a name keeps until it is unpinned. A pin that is damaged or lost is an error.
+    /// The cut that a name keeps until it is unpinned. A pin that is damaged or lost, or whose cut was replaced, is an error.
     pub async fn lasting_cut(&self, name: &str) -> Result<Option<u64>> {
         let Some(pinning) = self.find_pinning(name).await? else { return Ok(None) };
         let cut = self.leading_cut(&pinning).await?;
+        self.replacement(&pinning).await?.map_or(Ok(()), Err)?;
         pinning.pin.map(|_| cut)
     }
 
@@ -145,12 +147,27 @@ impl Archive {
         Ok(cuts.into_iter().find(|cut| !releases.contains(&self.names().release(&pinning.name, *cut))).or(last))
     }
 
-    /// The cut that was last pinned under a name.
+    /// The cut that was last pinned under a name, unless it was replaced.
     pub(crate) async fn pinned_cut(&self, name: &str, warnings: &mut Vec<String>) -> Result<u64> {
+        let object = self.last_pin_object(name, warnings).await?;
+        let pin = self.read_pin_object(&object).await?;
+        let stored = self.read_cut_or_spare(pin.cut).await?;
+        self.expect_pinned(&object, &pin, &stored.cut, stored.hash).await?;
+        if pin.hash.is_none() {
+            let time = time_text(stored.cut.time_ms);
+            warnings.push(format!(
+                "pin {name} is from release 0.3, and has only the number of its cut; check that {time} is the time that you expect"
+            ));
+        }
+        Ok(pin.cut)
+    }
+
+    /// The pin or the witness that names that cut.
+    async fn last_pin_object(&self, name: &str, warnings: &mut Vec<String>) -> Result<String> {
         check_pin_name(name)?;
         let pinning = self.find_pinning(name).await?.ok_or_else(|| no_pin(name))?;
         let leading = self.leading_cut(&pinning).await?;
-        let Some(cut) = pinning.lasting_cuts().pop_last() else { return Ok(pinning.pin?.cut) };
+        let Some(cut) = pinning.lasting_cuts().pop_last() else { return Ok(self.names().pin(name)) };
         let Pinning { pin, witnesses, .. } = pinning;
         if let Some(witness) = witnesses.get(&cut).filter(|_| !pin.as_ref().is_ok_and(|pin| pin.cut == cut)) {
             // Anybody who may write to the store can make up a name, but only the key gives it contents.
@@ -164,12 +181,12 @@ impl Archive {
             )));
         }
         warnings.push(match pin {
-            Ok(pin) if pin.cut == cut => return Ok(cut),
+            Ok(pin) if pin.cut == cut => return Ok(self.names().pin(name)),
             Ok(pb::Pin { cut: first, .. }) => {
                 format!("pin {name} was set again for cut {cut}; `--cut {first}` chooses the one that it named first")
             }
             Err(damage) => format!("{damage}, but its witness names cut {cut}"),
         });
-        Ok(cut)
+        Ok(self.names().witness(name, cut))
     }
 }

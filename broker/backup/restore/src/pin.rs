@@ -8,9 +8,14 @@ use protocol::rpc::pb::archive::v1::Pin;
 use crate::limits::{PIN_MS, PIN_RENEWAL_MS};
 use crate::source::Source;
 
+/// Of the first pin. Later ones add a dash and their day.
+pub(crate) fn pin_name(restore: &Restore) -> String {
+    format!("restore-{}", restore.id)
+}
+
 /// Returns a warning if the restore can go on without that.
 pub(crate) async fn pin(archive: &Archive, restore: &Restore) -> Result<Option<String>, ApiError> {
-    let pin = Pin { name: format!("restore-{}", restore.id), cut: restore.cut, lasts_ms: PIN_MS };
+    let pin = Pin { name: pin_name(restore), cut: restore.cut, lasts_ms: PIN_MS, hash: None };
     match archive.pin(&pin).await {
         Ok(()) => Ok(None),
         Err(ArchiveError::Refused(_)) if has_lasting_pin(archive, restore.cut).await => Ok(None),
@@ -71,6 +76,9 @@ pub async fn renew_pin(source: &Source, restore: &Restore, wall_ms: u64) -> Resu
     if day == 0 {
         return Ok(());
     }
-    let pin = Pin { name: format!("restore-{}-{day}", restore.id), cut: restore.cut, lasts_ms: PIN_MS };
-    Ok(source.open(restore.history).await?.renew_pin(&pin).await?)
+    let pin = Pin { name: format!("{}-{day}", pin_name(restore)), cut: restore.cut, lasts_ms: PIN_MS, hash: None };
+    let archive = source.open(restore.history).await?;
+    // Not with the hash of the cut that the store has now, which may have replaced that of the restore.
+    let hash = archive.pins_of(&pin_name(restore), restore.cut).await?.into_iter().find_map(|earlier| earlier.hash);
+    Ok(archive.renew_pin(&Pin { hash, ..pin }).await?)
 }

@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::goal::{Extent, Goal};
-use crate::pin::explain;
+use crate::pin::{explain, pin_name};
 
 /// A store, and all that is needed to open its histories. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -34,7 +34,9 @@ pub(crate) async fn reload(
     restore: &Restore,
     topics: &BTreeSet<TopicId>,
 ) -> Result<Chosen, ApiError> {
-    Ok(archive.chosen(restore.cut, restore.through, topics, restore.is_inexact).await?)
+    let chosen = archive.chosen(restore.cut, restore.through, topics, restore.is_inexact).await?;
+    archive.check_pins_of(&pin_name(restore), &chosen.state).await?;
+    Ok(chosen)
 }
 
 /// Carries out [`crate::Job::Load`].

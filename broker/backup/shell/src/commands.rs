@@ -230,7 +230,7 @@ impl Backups {
     async fn pin_next(self, backup: Backup, name: String) -> Result<PinBackupResponse, ApiError> {
         let archive = self.archive(&backup).await?;
         let cut = self.next_complete_cut(backup.history).await?;
-        archive.pin(&Pin { name, cut: cut.number, lasts_ms: 0 }).await?;
+        archive.pin(&Pin { name, cut: cut.number, lasts_ms: 0, hash: None }).await?;
         Ok(PinBackupResponse { cut: Some(cut) })
     }
 

@@ -147,7 +147,7 @@ async fn pin(port: &Port, archive: &Archive) {
     for number in 0..2 {
         port.rest(4_000, 14_000).await;
         let Ok(floor) = archive.floor().await else { continue };
-        let pin = Pin { name: format!("{PIN}{number}"), cut: floor + port.between(0, 3), lasts_ms: 0 };
+        let pin = Pin { name: format!("{PIN}{number}"), cut: floor + port.between(0, 3), lasts_ms: 0, hash: None };
         if archive.pin(&pin).await.is_ok() {
             port.with(move |run| _ = run.laws.cuts.pins.insert(pin.name, pin.cut)).await;
         }

@@ -37,7 +37,8 @@ impl Default for Specimen {
             scribe.upload();
             scribe.cut(number == 3);
         }
-        block_on(scribe.archive.pin(&pb::Pin { name: "kept".to_owned(), cut: 1, lasts_ms: 0 })).expect("cut 1 exists");
+        block_on(scribe.archive.pin(&pb::Pin { name: "kept".to_owned(), cut: 1, lasts_ms: 0, hash: None }))
+            .expect("cut 1 exists");
         Specimen { scribe }
     }
 }

@@ -154,7 +154,7 @@ fn a_following_copy_takes_no_cut_and_no_pin_of_a_source_that_has_written_its_new
         let other = source.encode_cut(&pb::Cut { time_ms: 5_500, ..fifth }, &[]).unwrap();
         block_on(source.write_cut(&other)).unwrap();
         if is_pinned {
-            block_on(source.pin(&pb::Pin { name: "new".to_owned(), cut: 5, lasts_ms: 0 })).unwrap();
+            block_on(source.pin(&pb::Pin { name: "new".to_owned(), cut: 5, lasts_ms: 0, hash: None })).unwrap();
         } else {
             let next = pb::Cut { previous: Bytes::copy_from_slice(&other.hash), ..sixth };
             block_on(source.write_cut(&source.encode_cut(&next, &[]).unwrap())).unwrap();

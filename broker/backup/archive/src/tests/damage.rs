@@ -179,7 +179,7 @@ fn one_damaged_cut_costs_no_restore_and_two_in_a_row_only_what_verify_names() {
         story.assert_restores(&archive, 1..=12);
         assert_eq!(choose(&archive, &wanted(Moment::Time(number * 1000))).unwrap().state.head().number, number);
         assert!(matches!(&verify(&archive, false)[..], [only] if only.object == name && only.cuts.is_none()), "{name}");
-        block_on(archive.pin(&pb::Pin { name: "restore".to_owned(), cut: number, lasts_ms: 1 })).unwrap();
+        block_on(archive.pin(&pb::Pin { name: "restore".to_owned(), cut: number, lasts_ms: 1, hash: None })).unwrap();
         if number > 2 {
             damage(&archive.names().cut(number - 1));
             compare(&story, &archive, &verify(&archive, false), &name);

@@ -69,7 +69,7 @@ fn a_pin_that_races_with_an_expiry_is_refused_or_keeps_its_cut() {
     let expiry = Expiry { keep_ms: KEEP_MS, is_dry_run: false, lock_until_ms: None };
     for delay in 0..40 {
         let ((_, archive), host) = (story.fork(), TestHost::new(1));
-        let pin = pb::Pin { name: "restore".to_owned(), cut: 14, lasts_ms: 60_000 };
+        let pin = pb::Pin { name: "restore".to_owned(), cut: 14, lasts_ms: 60_000, hash: None };
         let pinning = async {
             for _ in 0..delay {
                 host.pause(1).await;
@@ -94,7 +94,7 @@ fn the_pin_of_a_restore_that_has_lost_the_race_is_no_damage_and_vouches_for_noth
     story.pin("kept", 7, 0);
     let ((store, archive), (earlier_store, earlier)) = (story.fork(), story.fork());
     let pin = |archive: &Archive, name: &str, cut: u64| {
-        block_on(archive.pin(&pb::Pin { name: name.to_owned(), cut, lasts_ms: 60_000 }))
+        block_on(archive.pin(&pb::Pin { name: name.to_owned(), cut, lasts_ms: 60_000, hash: None }))
     };
     assert_eq!(expire(&archive, KEEP_MS).unwrap().floor, 29);
     // Both were checked before the floor was written, and arrive after the expiry. Cut 24 itself stays, for the tails of later ones.
@@ -111,7 +111,8 @@ fn the_pin_of_a_restore_that_has_lost_the_race_is_no_damage_and_vouches_for_noth
 fn a_pin_has_one_cut_and_may_lapse() {
     let mut story = Story::long(10);
     let archive = story.scribe.archive.clone();
-    let pin = |name: &str, cut: u64| block_on(archive.pin(&pb::Pin { name: name.to_owned(), cut, lasts_ms: 0 }));
+    let pin =
+        |name: &str, cut: u64| block_on(archive.pin(&pb::Pin { name: name.to_owned(), cut, lasts_ms: 0, hash: None }));
     story.pin("restore", 3, 35_000);
     assert_eq!(pin("restore", 3), Ok(()));
     assert!(matches!(pin("restore", 4), Err(ArchiveError::Conflict(_))));
@@ -332,7 +333,10 @@ fn a_pin_that_is_never_listed_or_is_damaged_or_lost_keeps_its_cut_until_it_is_un
             "damaged" => flip(&store, pin, |len| len - 1),
             _ => store.remove(pin),
         }
-        assert!(block_on(archive.pin(&pb::Pin { name: "early".to_owned(), cut: 40, lasts_ms: 0 })).is_err(), "{way}");
+        assert!(
+            block_on(archive.pin(&pb::Pin { name: "early".to_owned(), cut: 40, lasts_ms: 0, hash: None })).is_err(),
+            "{way}"
+        );
         let (expired, reports) = (expire(&archive, KEEP_MS).unwrap(), usize::from(way != "unlisted"));
         assert!(expired.deleted.objects > 0, "{way}");
         let chosen = choose(&archive, &wanted(Moment::Pin("early".to_owned()))).unwrap();
@@ -394,7 +398,7 @@ fn a_witness_that_is_added_without_an_unpin_leads_the_name_to_no_other_cut() {
     story.pin("kept", 2, 0);
     block_on(archive.unpin("kept")).unwrap();
     story.pin("kept", 3, 0);
-    block_on(archive.write_witness(&pb::Pin { name: "kept".to_owned(), cut: 9, lasts_ms: 0 })).unwrap();
+    block_on(archive.write_witness(&pb::Pin { name: "kept".to_owned(), cut: 9, lasts_ms: 0, hash: None })).unwrap();
     block_on(archive.copier(to.clone()).catch_up(&|_| {})).unwrap();
     for archive in [archive, &story.open(&to).unwrap()] {
         let refusal = choose(archive, &wanted(Moment::Pin("kept".to_owned()))).unwrap_err();
@@ -407,7 +411,8 @@ fn a_witness_that_is_added_without_an_unpin_leads_the_name_to_no_other_cut() {
 fn a_pin_that_is_overwritten_with_a_later_cut_is_refused_and_its_own_cut_stays() {
     let story = Story::long(40);
     story.pin("kept", 7, 0);
-    let (archive, forged) = (&story.scribe.archive, pb::Pin { name: "kept".to_owned(), cut: 39, lasts_ms: 0 });
+    let (archive, forged) =
+        (&story.scribe.archive, pb::Pin { name: "kept".to_owned(), cut: 39, lasts_ms: 0, hash: None });
     let name = archive.names().pin("kept");
     story.scribe.store.put(&name, archive.encode(&name, [9; 16], &forged, 4096).unwrap());
     let refusal = choose(archive, &wanted(Moment::Pin("kept".to_owned()))).unwrap_err();
@@ -417,4 +422,55 @@ fn a_pin_that_is_overwritten_with_a_later_cut_is_refused_and_its_own_cut_stays()
     // As release 0.3 leaves a name that it has unpinned, pinned again and expired.
     story.scribe.store.remove(&archive.names().cut(7));
     assert_eq!(choose(archive, &wanted(Moment::Pin("kept".to_owned()))).unwrap().state.head().number, 39);
+}
+
+/// The store loses its newest cut, and gets another with that number.
+fn replace_cut(story: &Story, number: u64, time_ms: u64, stored_ms: u64) {
+    let Scribe { archive, store, .. } = &story.scribe;
+    let other = pb::Cut { time_ms, ..block_on(archive.read_cut(number)).unwrap().cut };
+    store.remove(&archive.names().cut(number));
+    store.set_time(stored_ms);
+    block_on(archive.write_cut(&archive.encode_cut(&other, &[]).unwrap())).unwrap();
+}
+
+#[test]
+fn a_pin_whose_cut_was_replaced_is_refused_and_reported_until_it_is_unpinned() {
+    for is_lost in [false, true] {
+        let story = Story::long(5);
+        let (archive, kept) = (&story.scribe.archive, wanted(Moment::Pin("kept".to_owned())));
+        story.pin("kept", 5, 0);
+        replace_cut(&story, 5, 4_500, 4_500);
+        if is_lost {
+            story.scribe.store.remove(&archive.names().pin("kept"));
+        }
+        let again = pb::Pin { name: "kept".to_owned(), cut: 5, lasts_ms: 0, hash: None };
+        for text in [
+            choose(archive, &kept).unwrap_err().to_string(),
+            block_on(archive.lasting_cut("kept")).unwrap_err().to_string(),
+            block_on(archive.pin(&again)).unwrap_err().to_string(),
+            block_on(archive.summary()).unwrap().warnings.concat(),
+            expire(archive, KEEP_MS).unwrap().warnings.concat(),
+            format!("{:?}", verify(archive, false)),
+            format!("{:?}", block_on(archive.copier(MemoryStore::new()).catch_up(&|_| {}))),
+        ] {
+            assert!(text.contains("has lost the pinned cut 5"), "{text}");
+        }
+        block_on(archive.unpin("kept")).unwrap();
+        story.pin("kept", 5, 0);
+        assert_eq!(choose(archive, &kept).unwrap().warnings, [""; 0]);
+    }
+}
+
+#[test]
+fn a_pin_without_a_hash_is_refused_if_its_cut_is_younger_by_both_clocks_and_warned_of_otherwise() {
+    let story = Story::long(5);
+    let (archive, old) = (&story.scribe.archive, pb::Pin { name: "old".to_owned(), cut: 5, lasts_ms: 0, hash: None });
+    let (name, pinned) = (archive.names().pin("old"), wanted(Moment::Pin("old".to_owned())));
+    story.scribe.store.put(&name, archive.encode(&name, [9; 16], &old, 4096).unwrap());
+    for (time_ms, stored_ms) in [(9_000, 5_000), (5_000, 9_000)] {
+        replace_cut(&story, 5, time_ms, stored_ms);
+        assert!(choose(archive, &pinned).unwrap().warnings[0].contains("only the number"));
+    }
+    replace_cut(&story, 5, 9_000, 9_000);
+    assert!(choose(archive, &pinned).unwrap_err().is_damage());
 }

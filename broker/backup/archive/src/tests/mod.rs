@@ -93,7 +93,7 @@ impl Story {
     }
 
     fn pin(&self, name: &str, cut: u64, lasts_ms: u64) {
-        block_on(self.scribe.archive.pin(&pb::Pin { name: name.to_owned(), cut, lasts_ms })).unwrap();
+        block_on(self.scribe.archive.pin(&pb::Pin { name: name.to_owned(), cut, lasts_ms, hash: None })).unwrap();
     }
 
     #[track_caller]

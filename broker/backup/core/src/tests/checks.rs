@@ -136,7 +136,8 @@ fn a_topic_that_is_left_out_gets_no_uploads_until_it_is_taken_in_again() {
 /// The same with a pin, after which retention has deleted all records. So the newest cut needs no pack and no index.
 fn pinned() -> (World, Running) {
     let (mut world, mut running) = backed_up();
-    block_on(world.archive.pin(&Pin { name: "kept".to_owned(), cut: world.newest_cut(), lasts_ms: 0 })).unwrap();
+    block_on(world.archive.pin(&Pin { name: "kept".to_owned(), cut: world.newest_cut(), lasts_ms: 0, hash: None }))
+        .unwrap();
     for number in 0..2 {
         let log = world.log(number);
         log.start = log.end();

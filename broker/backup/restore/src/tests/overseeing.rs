@@ -251,3 +251,20 @@ fn an_inexact_restore_warns_that_the_offsets_of_connectors_may_be_ahead() {
         assert_eq!(warns(&response, "ahead of topics that are inexact"), inexact, "{response:?}");
     }
 }
+
+#[test]
+fn a_restore_does_not_go_on_with_another_cut_of_the_same_number() {
+    let Overseen { world, overseer, .. } = Overseen::new();
+    let (archive, store, restore) = (&world.scribe.archive, &world.scribe.store, overseer.restore());
+    let remove = |end: String| store.remove(store.names().iter().find(|name| name.ends_with(&end)).unwrap());
+    block_on(renew_pin(&world.source, restore, restore.began_ms + PIN_RENEWAL_MS)).unwrap();
+    let mut cut = block_on(archive.read_cut(restore.cut)).unwrap().cut;
+    cut.time_ms += 1;
+    remove(format!("/cuts/000000/000/{:012}", cut.number));
+    block_on(archive.write_cut(&archive.encode_cut(&cut, &[]).unwrap())).unwrap();
+    block_on(renew_pin(&world.source, restore, restore.began_ms + 2 * PIN_RENEWAL_MS)).unwrap();
+    let names = store.names();
+    names.iter().filter(|name| name.contains("/pins/") && !name.ends_with("-2")).for_each(|name| store.remove(name));
+    let refusal = block_on(load_goal(&world.source, restore, &Default::default())).map(drop).unwrap_err();
+    assert!(refusal.message.contains("has lost the pinned cut"), "{refusal}");
+}

@@ -172,7 +172,7 @@ fn the_cut_is_pinned_or_the_operator_is_told() {
     assert!(["not pinned", "at least 0 s", "pin-cut NAME --cut 2"].iter().all(|words| warns(&response, words)));
 
     let world = backed_up(3);
-    block_on(world.scribe.archive.pin(&Pin { name: "kept".to_owned(), cut: 2, lasts_ms: 0 })).unwrap();
+    block_on(world.scribe.archive.pin(&Pin { name: "kept".to_owned(), cut: 2, lasts_ms: 0, hash: None })).unwrap();
     world.scribe.store.set_faults(move |op, _| matches!(op, Op::Create).then(denied));
     assert!(!warns(&world.restore(&whole()).unwrap(), "not pinned"));
 }

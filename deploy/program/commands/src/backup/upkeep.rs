@@ -147,7 +147,11 @@ pub(super) async fn pin_cut(PinCut { name, cut, source }: &PinCut, out: Output) 
         let text = format!("the store has several histories: {}", listed(&histories));
         return Err(Failure::new(Exit::Usage, text).advise("use --history"));
     };
-    history(&opened, id).await?.pin(&Pin { name: name.clone(), cut: *cut, lasts_ms: 0 }).await.map_err(failed)?;
+    history(&opened, id)
+        .await?
+        .pin(&Pin { name: name.clone(), cut: *cut, lasts_ms: 0, hash: None })
+        .await
+        .map_err(failed)?;
     let json = json!({ "pinned": name, "cut": cut, "history": id.to_string() });
     out.print(&json, || format!("cut {cut} is pinned as {name}")).map(|()| Exit::Ok)
 }
