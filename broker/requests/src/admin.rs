@@ -116,6 +116,11 @@ pub async fn needed<T>(creation: impl Future<Output = Result<T, ApiError>>) -> R
     tokio::time::timeout(patience, creation).await.unwrap_or_else(late)
 }
 
+/// The refusal of a request that must not be answered from old metadata.
+pub fn outdated() -> ApiError {
+    ApiError::new(ErrorCode::NotController, "this broker cannot get the newest metadata from a controller")
+}
+
 impl Admin {
     pub fn new(handles: &Handles) -> Self {
         Self {
@@ -157,18 +162,20 @@ impl Admin {
 
     /// An image with every change that was confirmed before the call. None if this broker cannot get one in time.
     pub async fn newest_image(&self) -> Option<Arc<MetadataImage>> {
+        tokio::time::timeout(Duration::from_millis(NEWEST_IMAGE_MS_MAX), self.image_for_change()).await.ok()?.ok()
+    }
+
+    /// Like [`Self::newest_image`], but waits for an active controller as long as a change would.
+    pub async fn image_for_change(&self) -> Result<Arc<MetadataImage>, ApiError> {
         let newest = self.controllers.call(lookup(), |calls| {
             let mut client = admin_client(calls.channel());
             // Only the batch number matters. Without a name, all topics would be described.
             let request = DescribeTopicsRequest { names: vec![OFFSETS_TOPIC.to_owned()], ..Default::default() };
             async move { client.describe_topics(request).await }
         });
-        let applied = async {
-            let batch_no = newest.await.ok()?.batch_no;
-            self.images.subscribe().wait_for(|applied| applied.0 >= batch_no).await.ok()?;
-            Some(self.images.load())
-        };
-        tokio::time::timeout(Duration::from_millis(NEWEST_IMAGE_MS_MAX), applied).await.ok()?
+        let batch_no = newest.await?.batch_no;
+        self.applied_here(batch_no).await;
+        Some(self.images.load()).filter(|image| image.batch_no.0 >= batch_no).ok_or_else(outdated)
     }
 
     /// Like [`Self::newest_image`], but does not wait while this broker has no lease, and so probably no controller.

@@ -192,7 +192,7 @@ impl World {
 
     fn delete_topic(&mut self, name: String) {
         self.deleted.insert(name.clone());
-        self.operate(wire::DeleteTopicRequest { name });
+        self.operate(wire::DeleteTopicRequest { name, ..Default::default() });
     }
 
     /// Draws whether something with this mean interval happens in the present second.

@@ -69,7 +69,7 @@ async fn create(address: &str, topic: &str) -> Result<Answer, ApiError> {
 }
 
 async fn delete(address: &str, topic: &str) -> Result<Answer, ApiError> {
-    let request = DeleteTopicRequest { name: topic.to_owned() };
+    let request = DeleteTopicRequest { name: topic.to_owned(), ..Default::default() };
     wire::ask(wire::admin(address).delete_topic(request)).await.map(|_| Answer::Done)
 }
 
@@ -178,6 +178,7 @@ pub async fn change_configs(
             set: vec![ConfigEntry { key: CONFIG.to_owned(), value: value.to_string() }],
             unset: vec![],
             validate_only: false,
+            ..Default::default()
         };
         let outcome = wire::ask(wire::admin(address).alter_configs(request)).await;
         let mut kept = kept.lock().expect("nobody panics while holding it");

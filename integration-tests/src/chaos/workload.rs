@@ -225,6 +225,7 @@ async fn change(address: String, turn: usize) -> bool {
         set: vec![ConfigEntry { key: "retention.ms".to_owned(), value: (600_000_000 + turn).to_string() }],
         unset: vec![],
         validate_only: false,
+        ..Default::default()
     };
     wire::call(wire::admin(&address).alter_configs(request)).await.is_ok()
 }

@@ -75,7 +75,7 @@ fn topics() -> Vec<Vec<u8>> {
     };
     vec![
         tagged(0, &created),
-        tagged(1, &admin::DeleteTopicRequest { name: "t".into() }),
+        tagged(1, &admin::DeleteTopicRequest { name: "t".into(), ..Default::default() }),
         tagged(0, &admin::CreateTopicRequest { name: "v".into(), assignments: placed(), ..Default::default() }),
         tagged(2, &admin::CreatePartitionsRequest { topic: "t".into(), total: 9, ..Default::default() }),
         tagged(2, &grown),
@@ -90,6 +90,7 @@ fn configs() -> Vec<Vec<u8>> {
         set: vec![config("flush.policy", "interval")],
         unset: vec!["retention.ms".into()],
         validate_only: true,
+        ..Default::default()
     };
     let broker = admin::AlterConfigsRequest {
         kind: 2,

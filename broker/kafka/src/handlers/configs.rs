@@ -19,9 +19,9 @@ use ::kafka::messages::{
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::BrokerId;
 use protocol::metadata::brokers::Broker;
-use protocol::metadata::configs::definition;
 use protocol::metadata::configs::groups::check_group_id;
 use protocol::metadata::configs::synonyms::{Changes, resolve};
+use protocol::metadata::configs::{CLEANUP_POLICY, definition};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::ConfigResource;
@@ -286,10 +286,22 @@ impl Alteration {
         };
         Ok((kind, changes))
     }
+
+    /// The present cleanup policy, if the request appends to it or subtracts from it.
+    fn edited_policy(&self, caller: &Caller, image: &MetadataImage) -> Option<String> {
+        let target = Target::find(caller, image, self.kind, &self.name).ok()?;
+        let mut edits = self.configs.iter().filter(|(_, operation, _)| [APPEND, SUBTRACT].contains(operation));
+        let is_edited =
+            edits.any(|(name, ..)| target.entry(name).is_ok_and(|entry| entry.key() == Some(CLEANUP_POLICY)));
+        image.shown_config(target.resource, CLEANUP_POLICY).filter(|_| is_edited).map(str::to_owned)
+    }
 }
 
 async fn alter(service: &Service, asked: &Asked, alteration: Alteration) -> Result<(), ApiError> {
     let image = service.context.image(&asked.caller)?;
+    // A refusal needs no controller. But an outdated image would drop changes as needless, or bring old values back.
+    alteration.translate(&asked.caller, &image)?;
+    let image = service.admin.image_for_change().await?;
     let (kind, changes) = alteration.translate(&asked.caller, &image)?;
     if changes.is_empty() {
         return Ok(());
@@ -301,8 +313,10 @@ async fn alter(service: &Service, asked: &Asked, alteration: Alteration) -> Resu
             None => unset.push(key),
         }
     }
+    let expected_cleanup_policy = alteration.edited_policy(&asked.caller, &image);
     let (name, validate_only) = (alteration.name, alteration.validate_only);
-    let request = admin::AlterConfigsRequest { kind: kind.into(), name, set, unset, validate_only };
+    let request =
+        admin::AlterConfigsRequest { kind: kind.into(), name, set, unset, validate_only, expected_cleanup_policy };
     let altered = service.admin.execute(&asked.caller, request).await?;
     if !validate_only {
         // The client may read the new value from any broker, so wait until all of them have applied it.
@@ -473,5 +487,20 @@ mod tests {
         let some = describe("1", Some(vec!["node.id".to_owned(), "missing".to_owned()]));
         assert_eq!((some.len(), some[0].value.as_deref()), (1, Some("1")));
         assert!(describe("", None).is_empty(), "nothing is set for all brokers");
+    }
+
+    #[test]
+    fn only_an_edit_of_the_cleanup_policy_depends_on_the_present_one() {
+        for (operation, expected) in [(APPEND, Some("delete")), (SUBTRACT, Some("delete")), (SET, None)] {
+            let alteration = Alteration {
+                kind: TOPIC,
+                name: "t10".to_owned(),
+                configs: vec![(CLEANUP_POLICY.to_owned(), operation, Some("compact".to_owned()))],
+                replaces: false,
+                validate_only: false,
+                is_repeated: false,
+            };
+            assert_eq!(alteration.edited_policy(&Caller::own(), &image()).as_deref(), expected);
+        }
     }
 }

@@ -19,7 +19,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names;
 use protocol::metadata::record::ConfigResource;
 use protocol::metadata::topics::Topic;
-use protocol::rpc::convert::topic_id;
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1 as admin;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -256,8 +256,11 @@ async fn delete(
         Ok(found) => found,
         Err(error) => return (wanted.name, wanted.topic_id, Err(error)),
     };
-    let request = admin::DeleteTopicRequest { name: name.clone() };
+    // By now the name may belong to a newer topic.
+    let meant = if wanted.name.is_none() { topic_id_bytes(id) } else { bytes::Bytes::new() };
+    let request = admin::DeleteTopicRequest { name: name.clone(), topic_id: meant };
     let deleted = mutations::execute(service, asked, &asked.caller, request).await;
+    let id = deleted.as_ref().ok().and_then(|deleted| topic_id(&deleted.topic_id).ok()).unwrap_or(id);
     // An unauthorized caller who sent an id must not learn the topic's name.
     let is_refused = deleted.as_ref().is_err_and(|error| error.code == ErrorCode::NotAuthorized);
     (if is_refused { wanted.name } else { Some(name) }, id.0, deleted.map(|deleted| deleted.batch_no))

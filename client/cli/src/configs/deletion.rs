@@ -27,7 +27,7 @@ impl Change<'_> {
         let batch_no = admin.alter_configs(kind, name, set, unset, true).await?.batch_no;
         let set = set.iter().map(|(key, value)| wire::ConfigEntry { key: key.clone(), value: value.clone() }).collect();
         let (kind, name, unset) = (kind.into(), name.to_owned(), unset.to_vec());
-        let change = wire::AlterConfigsRequest { kind, name, set, unset, validate_only: true };
+        let change = wire::AlterConfigsRequest { kind, name, set, unset, validate_only: true, ..Default::default() };
         Ok((batch_no, Deletion::gather(admin, change, batch_no).await))
     }
 

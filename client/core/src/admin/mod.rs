@@ -136,7 +136,7 @@ impl Admin {
     /// `UnknownTopic`. If an attempt has an unknown effect, there is no second one, which could delete a topic that somebody has created
     /// since. Then the result is a success with an empty id if no topic has that name, and otherwise an unknown outcome.
     pub async fn delete_topic(&self, name: &str) -> Result<pb::DeleteTopicResponse, Error> {
-        let request = pb::DeleteTopicRequest { name: name.to_owned() };
+        let request = pb::DeleteTopicRequest { name: name.to_owned(), ..Default::default() };
         let mut attempts = Attempts::once();
         match self.execute("delete topic", request, &mut attempts).await {
             Err(_) if attempts.maybe_done && self.is_gone(name).await => Ok(Default::default()),
@@ -262,6 +262,7 @@ impl Admin {
             set: entries(set),
             unset: unset.to_vec(),
             validate_only: dry_run,
+            ..Default::default()
         };
         self.command("alter configs", request).await
     }

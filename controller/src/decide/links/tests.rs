@@ -592,6 +592,6 @@ fn a_deleted_copy_is_restored_only_if_the_operator_accepts_that_it_may_be_incomp
     }
     let accepting = wire::RestoreTopicRequest { allow_incomplete_copy: true, ..restore("shop.orders", "") };
     world.execute(accepting).expect("restored");
-    world.execute(wire::DeleteTopicRequest { name: "shop.orders".to_owned() }).expect("deleted");
+    world.execute(wire::DeleteTopicRequest { name: "shop.orders".to_owned(), ..Default::default() }).expect("deleted");
     world.execute(restore("shop.orders", "")).expect("this time it was the cluster's own");
 }

@@ -79,6 +79,11 @@ pub(crate) fn alter(
         ConfigTarget::Group(group) => return groups::alter(draft, group, asked(&request.set, &request.unset)?),
     };
     let changes = asked(&request.set, &request.unset)?;
+    let policy = image.shown_config(resource, CLEANUP_POLICY).unwrap_or_default();
+    if let Some(expected) = request.expected_cleanup_policy.as_deref().filter(|expected| *expected != policy) {
+        let limit = format!("{expected}, which another request has changed meanwhile; try again");
+        return Err(ApiError::bad(ErrorCode::InvalidRequest, CLEANUP_POLICY, policy, limit));
+    }
     check_internal(image, &request.name, &request.set, &request.unset)?;
     if let ConfigResource::Topic(topic) = resource {
         keys(request).try_for_each(|key| guards::check_config(image, topic, key))?;

@@ -111,6 +111,12 @@ impl Decide for wire::DeleteTopicRequest {
     fn decide(&self, on: &mut Deciding<'_>) -> Result<wire::DeleteTopicResponse, ApiError> {
         on.draft.state().cluster.refuse_internal("name", &self.name)?;
         let topic = lookup::topic(on.draft.state(), &self.name)?.id;
+        if !self.topic_id.is_empty() {
+            let meant = convert::topic_id(&self.topic_id)?;
+            if meant != topic {
+                return Err(ApiError::bad(ErrorCode::UnknownTopic, "topic_id", meant, "the id of a live topic"));
+            }
+        }
         guards::check_topic(on.draft.state(), topic, "delete")?;
         push_deletion(on, topic);
         Ok(wire::DeleteTopicResponse { topic_id: convert::topic_id_bytes(topic), batch_no: position(on.draft).0 })

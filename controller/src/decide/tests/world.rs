@@ -405,7 +405,7 @@ pub(in crate::decide) fn create_as(id: u128, request: wire::CreateTopicRequest) 
 }
 
 pub(in crate::decide) fn delete(name: &str) -> wire::DeleteTopicRequest {
-    wire::DeleteTopicRequest { name: name.to_owned() }
+    wire::DeleteTopicRequest { name: name.to_owned(), ..Default::default() }
 }
 
 pub(in crate::decide) fn grow(name: &str, total: u32) -> wire::CreatePartitionsRequest {
@@ -426,6 +426,7 @@ pub(in crate::decide) fn configs(
         set: entries(set),
         unset,
         validate_only: false,
+        ..Default::default()
     }
 }
 

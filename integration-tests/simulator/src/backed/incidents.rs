@@ -99,7 +99,9 @@ impl Backed {
                     run.world.set(wire::ResourceKind::ResourceTopic, SINGLE, "retention.ms", "-1".to_owned())
                 });
             }
-            Incident::DeleteTopic => self.world.operate(wire::DeleteTopicRequest { name: SINGLE.to_owned() }),
+            Incident::DeleteTopic => {
+                self.world.operate(wire::DeleteTopicRequest { name: SINGLE.to_owned(), ..Default::default() })
+            }
             Incident::WrongClocks => {
                 self.operator.wall_error_ms = *self.rng.one_of(&[-1, 1]) * YEARS_MS.cast_signed();
                 self.after(lasts, |run| run.operator.wall_error_ms = 0);

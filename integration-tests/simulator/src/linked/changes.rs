@@ -34,7 +34,7 @@ impl Pair {
         let topics = &owner.quorum.image.topics;
         let deleted = topics.deleted().find(|topic| topic.name == LATE && topic.is_restorable()).map(|topic| topic.id);
         match (topics.by_name(LATE).is_some(), deleted) {
-            (true, _) => owner.operate(DeleteTopicRequest { name: LATE.to_owned() }),
+            (true, _) => owner.operate(DeleteTopicRequest { name: LATE.to_owned(), ..Default::default() }),
             (false, Some(id)) => owner.operate(RestoreTopicRequest {
                 topic: id.to_string(),
                 allow_incomplete_copy: true,

@@ -191,7 +191,7 @@ impl Pair {
         } else if self.state(mirror).is_none() {
             let image = self.worlds[mirror].quorum.image.clone();
             for (_, topic) in linked_partitions(&image).filter(|(at, _)| at.partition == 0) {
-                self.worlds[mirror].operate(DeleteTopicRequest { name: topic.name.clone() });
+                self.worlds[mirror].operate(DeleteTopicRequest { name: topic.name.clone(), ..Default::default() });
             }
         } else if self.is_quiet {
             self.order(mirror, delete(true));

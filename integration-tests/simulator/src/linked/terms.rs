@@ -55,7 +55,7 @@ impl Pair {
             AlterLinkRequest { excluded_topics: toggled(&terms.excluded_topics, LATE), ..Default::default() };
         if has_topic[mirror] && is_outside(&self.worlds[mirror].quorum.image, LATE) {
             self.note(format_args!("the operator deletes {LATE} in {mirror}"));
-            self.worlds[mirror].operate(DeleteTopicRequest { name: LATE.to_owned() });
+            self.worlds[mirror].operate(DeleteTopicRequest { name: LATE.to_owned(), ..Default::default() });
         } else if terms.excluded_topics.matches(LATE) || (self.has_faults && has_topic[mirror] && self.rng.chance(12)) {
             self.alter(side, toggles_topic);
         } else if self.has_faults && self.rng.chance(5) {

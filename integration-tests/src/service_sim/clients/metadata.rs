@@ -90,6 +90,7 @@ impl Client {
             set: vec![ConfigEntry { key: REGISTER_KEY.to_owned(), value: (REGISTER_BASE + value).to_string() }],
             unset: vec![],
             validate_only: false,
+            ..Default::default()
         };
         let of = self.record.borrow().invoke(self.process(), Op::Put { register: REGISTER.to_owned(), value });
         let outcome = answer(patience, controller.alter_configs(request)).await;

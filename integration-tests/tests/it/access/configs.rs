@@ -248,7 +248,14 @@ fn setting(kind: ResourceKind, name: &str, key: &str, value: Option<&str>) -> wi
     let set = value.map(|value| wire::ConfigEntry { key: key.to_owned(), value: value.to_owned() });
     let unset = value.is_none().then(|| key.to_owned());
     let (set, unset) = (set.into_iter().collect(), unset.into_iter().collect());
-    wire::AlterConfigsRequest { kind: kind.into(), name: name.to_owned(), set, unset, validate_only: false }
+    wire::AlterConfigsRequest {
+        kind: kind.into(),
+        name: name.to_owned(),
+        set,
+        unset,
+        validate_only: false,
+        ..Default::default()
+    }
 }
 
 #[test]
@@ -328,4 +335,17 @@ fn kafkas_throttles_limit_the_copy_for_a_new_replica() {
         assert!(began.elapsed() >= Duration::from_secs(2), "{side}: 6 MB in {:?}", began.elapsed());
         cluster.run(&["config", "unset", &rate]);
     }
+}
+
+#[test]
+fn a_broker_that_may_be_behind_calls_no_move_finished_and_no_change_needless() {
+    in_cluster(async |cluster, _, mut kafka| {
+        let list = ListPartitionReassignmentsRequest { timeout_ms: 1_000, topics: None };
+        assert_eq!(kafka.ask(ROOT, 0, &list).await.error_code, 0);
+        assert_eq!(replace(&mut kafka, ROOT, (TOPIC, "orders"), &[]).await, 0);
+        cluster.kill(deploy::dev::layout::NodeName::controller(1));
+        assert_eq!(kafka.ask(ROOT, 0, &list).await.error_code, ::kafka::error::KafkaError::NotController.code());
+        let again = timeout(Duration::from_secs(1), replace(&mut kafka, ROOT, (TOPIC, "orders"), &[])).await;
+        assert_ne!(again.ok(), Some(0));
+    });
 }

@@ -193,7 +193,7 @@ async fn a_large_command_has_a_stream_of_its_own() {
     let mut large = number(5);
     large.unset = vec!["x".repeat(MESSAGE_FREE_BYTES)];
     assert_eq!(calls.command(large, LONG).await.expect("it is taken").into_inner().batch_no, 5);
-    let large = wire::DeleteTopicRequest { name: "x".repeat(MESSAGE_FREE_BYTES) };
+    let large = wire::DeleteTopicRequest { name: "x".repeat(MESSAGE_FREE_BYTES), ..Default::default() };
     let refused = from_status(&calls.command(large, LONG).await.expect_err("refused"));
     assert_eq!(refused, ApiError::bad(ErrorCode::InvalidName, "name", "a b", "letters"));
     assert!(calls.stream().is_none(), "no shared stream was opened for them");
@@ -205,7 +205,7 @@ async fn a_command_that_is_too_large_is_refused_before_it_is_sent() {
     // The message has 14 bytes beside the name.
     let largest = ADMIN_REQUEST_BYTES_MAX - 14;
     for (length, expected) in [(largest, ErrorCode::InvalidName), (largest + 1, ErrorCode::InvalidRequest)] {
-        let request = wire::DeleteTopicRequest { name: "x".repeat(length) };
+        let request = wire::DeleteTopicRequest { name: "x".repeat(length), ..Default::default() };
         let refused = from_status(&calls.command(request, LONG).await.expect_err("refused"));
         assert_eq!((refused.code, refused.code.effect()), (expected, Effect::None), "{refused}");
     }

@@ -82,7 +82,8 @@ async fn a_message_over_the_limit_does_not_reach_the_service() {
     let channel =
         Dialer::plain().connect(&running.address, ExpectedPeer::Host, Traffic::Control).await.expect("it listens");
     let mut client = admin_client(channel).max_encoding_message_size(usize::MAX);
-    let request = admin_pb::DeleteTopicRequest { name: "x".repeat(l::ADMIN_REQUEST_BYTES_MAX + 1) };
+    let request =
+        admin_pb::DeleteTopicRequest { name: "x".repeat(l::ADMIN_REQUEST_BYTES_MAX + 1), ..Default::default() };
     let status = client.delete_topic(request).await.expect_err("too large");
     assert_ne!(from_status(&status).code, ErrorCode::InvalidName, "the service would have answered this");
 }

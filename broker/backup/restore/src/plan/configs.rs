@@ -71,7 +71,14 @@ impl Subject {
     fn command(&self, validate_only: bool) -> AlterConfigsRequest {
         let set = entries(&self.wanted).into_iter().filter(|entry| self.changes(&entry.key)).collect();
         let unset = self.now.keys().filter(|key| !self.wanted.contains_key(*key)).cloned().collect();
-        AlterConfigsRequest { kind: self.kind.into(), name: self.name.clone(), set, unset, validate_only }
+        AlterConfigsRequest {
+            kind: self.kind.into(),
+            name: self.name.clone(),
+            set,
+            unset,
+            validate_only,
+            ..Default::default()
+        }
     }
 }
 

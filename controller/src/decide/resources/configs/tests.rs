@@ -196,3 +196,15 @@ fn a_topic_keeps_syncing_while_its_replicas_are_down() {
         }
     }
 }
+
+#[test]
+fn an_addition_to_an_outdated_cleanup_policy_does_not_bring_deletion_back() {
+    let mut world = World::of(1);
+    world.topic("t", 1, 1, &[(CLEANUP_POLICY, "compact")]);
+    let both = |from: &str| wire::AlterConfigsRequest {
+        expected_cleanup_policy: Some(from.to_owned()),
+        ..configs(ResourceTopic, "t", &[(CLEANUP_POLICY, "compact,delete")], &[])
+    };
+    assert_eq!(world.refused(execute(both("delete"))).code, ErrorCode::InvalidRequest);
+    world.execute(both("compact")).expect("that is the policy");
+}

@@ -266,3 +266,13 @@ fn leaders_of_topics_with_one_partition_are_spread_evenly() {
         assert!((29..=31).contains(&preferred), "broker {broker} is preferred by {preferred} of 90");
     }
 }
+
+#[test]
+fn a_deletion_by_id_spares_a_newer_topic_of_the_same_name() {
+    let mut world = World::of(1);
+    let by_id = |id| wire::DeleteTopicRequest { topic_id: convert::topic_id_bytes(id), ..delete("t") };
+    let old = world.topic("t", 1, 1, &[]).topic;
+    world.execute(by_id(old)).expect("it has that id");
+    world.run(create_as(77, create("t", 1, 1, &[]))).expect("the name is free");
+    assert_eq!(world.refused(execute(by_id(old))).code, ErrorCode::UnknownTopic);
+}
