@@ -79,6 +79,7 @@ features! {
     9 LateImports "A failover opens without the coordinators that are down, which get their share of the cut later";
     9 KeptCopies "A mirror keeps a deleted topic for as long as its owner can restore it";
     9 Tenures "Telling the backup's cuts from those of a clone by the metadata";
+    9 Pruning "Removing trimmed records from the backup";
     9 FormerReaders "Keeping the readers of deleted topics";
     9 KafkaDeletions "Following the deletion of topics in Apache Kafka";
     9 MirroredRestores "A mirror knows which of its records came from a backup";

@@ -246,6 +246,17 @@ impl Archive {
         self.envelope(&name, Header { key_id: pack.key_id, salt })
     }
 
+    /// The batches of one place, from its pack or else from its stand-in.
+    pub async fn read_place(&self, place: &pb::Place) -> Result<(Bytes, Vec<BatchInfo>)> {
+        let pack = place.pack.clone().unwrap_or_default();
+        let envelope = self.pack_envelope(&pack)?;
+        let section = self.read_range(envelope.name(), bytes_of(place)).await;
+        match tolerate(section.and_then(|section| open_place(&envelope, place, section.into())))? {
+            Ok(read) => Ok(read),
+            Err(damage) => self.read_mended(&pack, place).await?.ok_or(damage),
+        }
+    }
+
     pub(crate) async fn read_header(&self, name: &str) -> Result<Header> {
         Header::parse(name, &self.read_range(name, 0..HEADER_LEN as u64).await?)
     }

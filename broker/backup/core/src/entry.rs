@@ -285,6 +285,12 @@ impl Entry {
         self.unsealed = None;
     }
 
+    /// Replaces the sealed stretches with what is left of them. The tail stays as it is.
+    pub(crate) fn adopt_pruned(&mut self, sealed: Sealed) {
+        let copy = &mut self.copy;
+        (copy.index, copy.first, copy.sealed_bytes) = (sealed.index, copy.first.max(sealed.first), sealed.sealed_bytes);
+    }
+
     /// Lets go of an index or a tail that lies wholly below the log start.
     pub(crate) fn drop_deleted(&mut self) {
         let copy = &mut self.copy;
@@ -317,6 +323,9 @@ impl Entry {
             (self.copy.tail_since, self.copy.tail_began_ms) = (number, elapsed_ms);
         }
         let Self { start, end, leader_epoch, rewinds, .. } = *self;
+        let first = self.copy.first;
+        let trimmed = self.copy.trimmed.filter(|known| first < known.start);
+        self.copy.trimmed = (first < start).then_some(trimmed.unwrap_or(pb::Trimmed { elapsed_ms, start }));
         let is_same = |row: &pb::Row| {
             (row.start, row.end, row.leader_epoch, row.rewinds) == (start, Some(end), leader_epoch, rewinds)
                 && row.copy.as_ref() == Some(&self.copy)

@@ -24,6 +24,7 @@ mod mirrored_offsets;
 mod offsets;
 mod pace;
 mod proven;
+mod prune;
 mod review;
 mod seal;
 #[cfg(test)]

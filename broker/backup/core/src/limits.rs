@@ -71,7 +71,9 @@ pub const STABLE_PATIENCE_MS: Millis = 1_000;
 pub const STABLE_POLL_MS: Millis = 200;
 /// A compacted partition is uploaded again to drop removed values once in this many `backup.seal.ms`: a week by default.
 pub const REWRITE_SEAL_PERIODS: u64 = 7;
-/// Such uploads that run or wait on a broker at once. They leave half of its places to other seals.
+/// A copy is pruned once it has had deleted records for this many `backup.seal.ms`. Under steady retention, seals drop them within two.
+pub const PRUNE_SEAL_PERIODS: u64 = 3;
+/// Uploads of these two kinds that run or wait on a broker at once. They leave half of its places to other seals.
 pub const REWRITES_MAX: usize = SEALS_RUNNING_MAX / 2;
 /// The wait after a failed upload of a whole partition doubles at most this often: up to an hour by default.
 pub const REWRITE_BACKOFF_STEPS: u32 = 7;

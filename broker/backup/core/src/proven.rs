@@ -80,7 +80,12 @@ pub(crate) async fn earlier_seal(
     stretches.retain(|stretch| stretch.end > copy.first && is_proven(stretch.index.as_ref(), stretch.end));
     let sealed_bytes = stretches.iter().map(|stretch| stretch.bytes).sum();
     let Some(index) = stretches.pop().and_then(|last| last.index) else { return Ok(None) };
-    let last = if_readable(archive, archive.read_index(&index).await).await?.unwrap_or_default().places.pop();
+    let mut found = if_readable(archive, archive.read_index(&index).await).await?.unwrap_or_default();
+    // It lists the first stretch as that was before the copy was pruned, and those objects may have expired.
+    if found.earlier.iter().find(|stretch| stretch.end > copy.first).is_some_and(|first| first.base < copy.first) {
+        return Ok(None);
+    }
+    let last = found.places.pop();
     let sealed = last.map(|place| pb::Position { offset: place.end, epoch: Some(place.epoch) });
     Ok(sealed.is_some().then_some(EarlierSeal { index: Some(index), sealed, sealed_bytes }))
 }

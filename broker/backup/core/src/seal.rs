@@ -16,11 +16,15 @@ use std::mem;
 use crate::continuation::{checks, horizon_of, is_same_log, later, restart, shows_deletions};
 use crate::leader::Leader;
 use crate::limits::{STABLE_PATIENCE_MS, STABLE_POLL_MS};
+use crate::prune::Pruning;
 
 /// Carries out an order to its end.
 pub async fn seal(leader: Leader<'_>, request: Seal) -> Result<Sealed, ApiError> {
-    let Seal { round, topic_id: id, partition, copy, mut reusable, is_anew } = request;
+    let Seal { round, topic_id: id, partition, copy, reusable, is_anew, prune_below } = request;
     let (at, copy) = (TopicPartition { topic: topic_id(&id)?, partition }, copy.unwrap_or_default());
+    if let Some(start) = prune_below {
+        return Pruning { leader, round, at, start }.run(&copy).await;
+    }
     let log = stable_log(leader, at, &copy).await?;
     let (start, base) = (log.log_start.max(copy.first), tail_base(&copy));
     let follows = !is_anew && start < base && shows_deletions(copy.forgotten, &log, base);
@@ -28,36 +32,48 @@ pub async fn seal(leader: Leader<'_>, request: Seal) -> Result<Sealed, ApiError>
         Some(index) if follows => stretches(leader, index).await?,
         _ => Vec::new(),
     };
-    if !follows {
-        // A place that was read at another time may have a value whose tombstone is gone now, or the reverse.
-        reusable.retain(|place| !is_anew && place.base >= log.forgotten.max(copy.forgotten));
-    }
+    // A place that was read at another time may have a value whose tombstone is gone now, or the reverse.
+    let reusable_from = if follows { 0 } else { log.forgotten.max(copy.forgotten) };
     let (offset, forgotten) = if follows { (base, copy.forgotten) } else { (start, log.forgotten) };
     let pack = leader.archive.new_pack(round);
     let mut run = Run { leader, round, at, log, forgotten, start, offset, pack, places: Vec::new(), horizon: None };
     let end = stored_offset(&copy);
     let request = ExtractRequest { with_aborted: true, ..run.request(end, 0) };
     let aborted = run.read(request).await?.aborted;
-    for place in reusable {
-        run.copy_to(place.base).await?;
-        if place.base == run.offset {
-            run.offset = place.end;
-            run.places.push(place);
+    // A pack is reused from its beginning or not at all, or it would keep deleted records that no index tells of.
+    let packs: Vec<&[pb::Place]> =
+        reusable.chunk_by(|one, next| one.pack == next.pack && one.end == next.base).collect();
+    for places in packs {
+        if is_anew || places[0].base < reusable_from {
+            continue;
+        }
+        run.copy_to(places[0].base).await?;
+        if places[0].base == run.offset {
+            run.offset = places[places.len() - 1].end;
+            run.places.extend_from_slice(places);
         }
     }
     run.copy_to(end).await?;
     let Run { pack, places, horizon, start, offset, .. } = run;
     assert!(places.windows(2).all(|pair| pair[0].end == pair[1].base), "a sealed stretch has no gap");
-    let Some(own) = stretch(None, &places).filter(|_| offset == end) else { return Err(changed()) };
+    if offset != end {
+        return Err(changed());
+    }
     leader.archive.write_pack(pack).await?;
     earlier.retain(|stretch| stretch.end > start);
-    let first = earlier.first().map_or(own.base, |stretch| stretch.base);
-    let sealed_bytes = own.bytes + earlier.iter().map(|stretch| stretch.bytes).sum::<u64>();
     let aborted =
         aborted.into_iter().map(|(producer_id, first_offset)| pb::AbortedTransaction { producer_id, first_offset });
     let index = pb::Index { topic_id: id, partition, places, aborted: aborted.collect(), earlier };
-    let index = Some(leader.archive.write_index(round, &index).await?);
-    Ok(Sealed { index, first, sealed_bytes, horizon })
+    Ok(Sealed { horizon, ..finish(leader, round, &index).await? })
+}
+
+/// Writes the newest index of a copy.
+pub(crate) async fn finish(leader: Leader<'_>, round: u64, index: &pb::Index) -> Result<Sealed, ApiError> {
+    let own = stretch(None, &index.places).ok_or_else(changed)?;
+    let first = index.earlier.first().map_or(own.base, |stretch| stretch.base);
+    let sealed_bytes = own.bytes + index.earlier.iter().map(|stretch| stretch.bytes).sum::<u64>();
+    let index = Some(leader.archive.write_index(round, index).await?);
+    Ok(Sealed { index, first, sealed_bytes, horizon: None })
 }
 
 fn changed() -> ApiError {
@@ -92,7 +108,7 @@ async fn stretches(leader: Leader<'_>, index: &pb::ObjectRef) -> Result<Vec<pb::
     Ok(earlier)
 }
 
-fn stretch(index: Option<pb::ObjectRef>, places: &[pb::Place]) -> Option<pb::Stretch> {
+pub(crate) fn stretch(index: Option<pb::ObjectRef>, places: &[pb::Place]) -> Option<pb::Stretch> {
     Some(pb::Stretch {
         index,
         base: places.first()?.base,

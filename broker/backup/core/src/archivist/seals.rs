@@ -9,12 +9,15 @@
 //!
 //! A compacted partition is *rewritten*, or sealed anew as a whole, when its copy has twice its size, and regularly to drop the values
 //! that compaction has removed. While rewrites fail, its tail is still sealed between the attempts.
+//!
+//! A copy whose sealed stretches keep deleted records for long is *pruned*. That takes the turn of a periodic rewrite.
 
 use archive::{stored_offset, tail_base};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::backup::BackupSettings;
 use protocol::metadata::batch::chain;
+use protocol::metadata::features::Feature;
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
@@ -23,8 +26,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Archivist, Asked, Now, status};
 use crate::limits::{
-    PLACES_MAX, REWRITE_BACKOFF_STEPS, REWRITE_SEAL_PERIODS, REWRITES_MAX, SEAL_PATIENCE_MS, SEAL_RETRY_ROUNDS,
-    SEALS_RUNNING_MAX, SEALS_WAITING_MAX,
+    PLACES_MAX, PRUNE_SEAL_PERIODS, REWRITE_BACKOFF_STEPS, REWRITE_SEAL_PERIODS, REWRITES_MAX, SEAL_PATIENCE_MS,
+    SEAL_RETRY_ROUNDS, SEALS_RUNNING_MAX, SEALS_WAITING_MAX,
 };
 
 /// A seal that was ordered, and that no cut has adopted yet.
@@ -32,7 +35,7 @@ use crate::limits::{
 pub(super) struct Sealing {
     pub(super) order: Seal,
     leader: BrokerId,
-    /// Whether it is a rewrite that counts towards [`REWRITES_MAX`].
+    /// Whether it is a rewrite or a pruning that counts towards [`REWRITES_MAX`].
     is_periodic: bool,
     /// The number and the `elapsed_ms` of the cut that it was ordered from.
     from: (u64, u64),
@@ -44,6 +47,13 @@ pub(super) struct Sealing {
     rewritten: Option<pb::Rewritten>,
     /// With the count of rounds and the time at its arrival.
     answer: Option<(Sealed, u64, Millis)>,
+}
+
+impl Sealing {
+    /// Whether it replaces stretches, as a pruning also does.
+    fn is_rewrite(&self) -> bool {
+        self.order.is_anew || self.order.prune_below.is_some()
+    }
 }
 
 /// A number below `limit` that differs between partitions, and never changes.
@@ -68,6 +78,8 @@ impl Archivist {
             let failed_ms = || work.entries.get(at).map_or(0, |entry| entry.seal_failed_ms);
             if self.is_rewrite_due(*at, row, &settings) {
                 rewrites.insert(*at, copy.rewritten.unwrap_or_default().elapsed_ms.max(failed_ms()));
+            } else if self.is_pruning_due(row, &settings) {
+                rewrites.insert(*at, copy.trimmed.unwrap_or_default().elapsed_ms.max(failed_ms()));
             }
             if has_live_tail(row) && is_due(*at, copy, work.head.elapsed_ms, &settings) {
                 tails.push((copy.tail_began_ms.max(failed_ms()), *at));
@@ -96,7 +108,7 @@ impl Archivist {
             let Some(leader) = self.image.topics.partition(at).and_then(|state| state.leader) else { continue };
             let count = under_way.entry(leader).or_default();
             if *count < REWRITES_MAX
-                && let Some(sealing) = self.sealing(at, true).filter(|sealing| sealing.order.is_anew)
+                && let Some(sealing) = self.sealing(at, true).filter(Sealing::is_rewrite)
             {
                 *count += 1;
                 self.enqueue_seal(at, sealing);
@@ -129,6 +141,14 @@ impl Archivist {
             && row.start.max(copy.first) < stored_offset(copy)
     }
 
+    /// Whether it is time to rid the sealed stretches of deleted records. Brokers of release 0.3 would take the order for another.
+    fn is_pruning_due(&self, row: &pb::Row, settings: &BackupSettings) -> bool {
+        let Some((copy, since)) = row.copy.as_ref().and_then(|copy| Some((copy, copy.trimmed?))) else { return false };
+        self.work.head.elapsed_ms.saturating_sub(since.elapsed_ms) >= PRUNE_SEAL_PERIODS * settings.seal_ms
+            && (copy.first + 1..tail_base(copy)).contains(&row.start)
+            && self.image.cluster.allows(Feature::Pruning)
+    }
+
     /// The order for a seal that is due. None: not now.
     fn sealing(&self, at: TopicPartition, is_periodic: bool) -> Option<Sealing> {
         let (image, work) = (&self.image, &self.work);
@@ -141,8 +161,10 @@ impl Archivist {
         }
         let mut copy = row.copy.clone()?;
         let is_compacted = image.topic_config(at.topic).compaction.is_some();
-        let is_anew = (is_periodic || self.is_oversized(at, &copy)) && work.head.number >= entry.rewrite_from;
-        let keep = is_compacted.then(|| copy.sealed.filter(|_| !is_anew).unwrap_or_default());
+        let is_rewrite = (is_periodic || self.is_oversized(at, &copy)) && work.head.number >= entry.rewrite_from;
+        let is_pruning = is_rewrite && is_periodic && !self.is_rewrite_due(at, row, &image.backup_settings());
+        let is_anew = is_rewrite && !is_pruning;
+        let keep = (is_compacted && !is_pruning).then(|| copy.sealed.filter(|_| !is_anew).unwrap_or_default());
         let mut from = (work.head.number, work.head.elapsed_ms);
         if let Some((earlier, cut)) = entry.unsealed.as_deref()
             && earlier.generation == copy.generation
@@ -154,7 +176,7 @@ impl Archivist {
         // The places beyond the end stay as they are.
         let deduplicated = entry.log_deduplicated.min(end);
         let rewritten = is_anew.then_some(pb::Rewritten { elapsed_ms: work.head.elapsed_ms, deduplicated });
-        let reusable = row.reusable.iter().take_while(|place| !is_anew && place.end <= end).take(PLACES_MAX);
+        let reusable = row.reusable.iter().take_while(|place| !is_rewrite && place.end <= end).take(PLACES_MAX);
         let order = Seal {
             round: work.head.number + 1,
             topic_id: topic_id_bytes(at.topic),
@@ -162,6 +184,7 @@ impl Archivist {
             copy: Some(copy),
             reusable: reusable.cloned().collect(),
             is_anew,
+            prune_below: is_pruning.then_some(row.start),
         };
         let under = (entry.restarts, entry.leader_epoch, entry.rewinds);
         Some(Sealing { order, leader: to, is_periodic, from, under, keep, rewritten, answer: None })
@@ -190,7 +213,7 @@ impl Archivist {
         answer: Result<Sealed, ApiError>,
         now: Now,
     ) {
-        let is_rewrite = self.work.seals.get(&at).is_some_and(|sealing| sealing.order.is_anew);
+        let is_rewrite = self.work.seals.get(&at).is_some_and(Sealing::is_rewrite);
         match answer {
             // The seal is still running. The broker has waited before it answered, so asking again is no busy loop.
             Ok(sealed) if sealed.index.is_none() => return self.ask_about_seal(to, at),
@@ -232,9 +255,11 @@ impl Archivist {
     /// Whether a partition's trouble stays on record although its tail could be sealed.
     fn is_rewrite_failing(&self, at: TopicPartition) -> bool {
         let Some((entry, row)) = self.work.entries.get(&at).zip(self.work.state.row(at)) else { return false };
+        let settings = self.image.backup_settings();
         // An oversized copy is only tried again with its next tail, so a single failure says too little.
         (entry.failed_rewrites > 1 && self.is_oversized(at, &entry.copy))
-            || (entry.failed_rewrites > 0 && self.is_rewrite_due(at, row, &self.image.backup_settings()))
+            || (entry.failed_rewrites > 0
+                && (self.is_rewrite_due(at, row, &settings) || self.is_pruning_due(row, &settings)))
     }
 
     /// While a cut is drafted.
@@ -254,7 +279,10 @@ impl Archivist {
             if entry.start < sealed.first || entry.end.offset < sealed.horizon.unwrap_or_default().offset {
                 return now.mono < answered_at + SEAL_PATIENCE_MS;
             }
-            entry.adopt(ordered, sealed.clone(), sealing.from);
+            match sealing.order.prune_below {
+                Some(_) => entry.adopt_pruned(sealed.clone()),
+                None => entry.adopt(ordered, sealed.clone(), sealing.from),
+            }
             entry.copy.rewritten = sealing.rewritten.or(entry.copy.rewritten);
             false
         });

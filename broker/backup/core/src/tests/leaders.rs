@@ -149,7 +149,14 @@ fn an_index_outlasts_a_failed_comparison_if_all_that_it_depends_on_is_anchored()
 }
 
 fn order(copy: pb::Copy, reusable: Vec<pb::Place>) -> Seal {
-    Seal { round: 2, topic_id: topic_id_bytes(at(0).topic), partition: 0, copy: Some(copy), reusable, is_anew: false }
+    Seal {
+        round: 2,
+        topic_id: topic_id_bytes(at(0).topic),
+        partition: 0,
+        copy: Some(copy),
+        reusable,
+        ..Seal::default()
+    }
 }
 
 #[test]

@@ -1,12 +1,16 @@
-//! How the values that compaction has removed leave the backup.
+//! How the values that compaction has removed, and trimmed records, leave the backup.
 
+use archive::Expiry;
+use archive::testing::block_on;
 use protocol::metadata::record::ConfigResource;
+use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
 use std::collections::BTreeSet;
 
 use super::world::{INTERVAL_MS, Running, SMALL, World, at};
 use crate::Job;
 use crate::limits::{REWRITE_BACKOFF_STEPS, REWRITE_SEAL_PERIODS, REWRITES_MAX, SEAL_RETRY_ROUNDS, SEAL_TROUBLE_MS};
+use crate::proven::earlier_seal;
 
 const SEAL_MS: u64 = 4 * INTERVAL_MS;
 const PERIOD_MS: u64 = REWRITE_SEAL_PERIODS * SEAL_MS;
@@ -137,4 +141,92 @@ fn a_rewrite_that_had_to_wait_for_a_transaction_is_repeated_for_what_came_meanwh
     world.log(0).open_from = None;
     world.run(&mut running, 2 * WITHIN_MS);
     world.assert_backed_up();
+}
+
+/// One partition with this many sealed stretches of 100 records.
+fn stretches(count: usize) -> (World, Running) {
+    let mut world = World::new(1, SMALL);
+    world.configure(ConfigResource::Cluster, "backup.seal.ms", &SEAL_MS.to_string());
+    let mut running = world.appoint();
+    for _ in 0..count {
+        world.produce(0, 100);
+        world.run(&mut running, 2 * SEAL_MS);
+    }
+    world.anchor_all(&mut running);
+    (world, running)
+}
+
+fn sealed_places(world: &World) -> Vec<pb::Place> {
+    let read = |index: Option<pb::ObjectRef>| block_on(world.archive.read_index(&index.unwrap())).unwrap();
+    let pb::Index { earlier, places, .. } = read(world.copy(0).index);
+    earlier.into_iter().flat_map(|stretch| read(stretch.index).places).chain(places).collect()
+}
+
+/// Expires all but the last cuts. None of these places may then be left if it begins below the log start.
+#[track_caller]
+fn assert_erased(world: &mut World, running: &mut Running, places: &[pb::Place]) {
+    for _ in 0..3 {
+        world.store.set_time(world.now.wall);
+        world.run(running, SMALL.full_after_ms);
+    }
+    block_on(world.archive.expire(&Expiry { keep_ms: 1, is_dry_run: false, lock_until_ms: None }, &|_| {})).unwrap();
+    let start = world.log(0).start;
+    for place in places.iter().filter(|place| place.base < start) {
+        assert!(block_on(world.archive.read_place(place)).is_err(), "{place:?} is below {start}");
+    }
+    world.assert_backed_up();
+}
+
+#[test]
+fn trimmed_records_of_an_idle_partition_leave_the_store_and_little_is_uploaded_again() {
+    for start in [1, 100, 141, 241] {
+        let (mut world, mut running) = stretches(3);
+        let before = sealed_places(&world);
+        world.log(0).start = start;
+        for _ in 0..3 {
+            world.run(&mut running, 2 * SEAL_MS);
+            running = world.appoint();
+        }
+        let after = sealed_places(&world);
+        assert_eq!((world.copy(0).first, world.copy(0).trimmed, after[0].base), (start, None, start));
+        assert!(after.iter().all(|place| place.end < start + 50 || before.contains(place)), "{after:?}");
+        assert_erased(&mut world, &mut running, &before);
+    }
+}
+
+#[test]
+fn pruning_leaves_the_tail_of_a_busy_partition_alone() {
+    let (mut world, mut running) = stretches(2);
+    world.log(0).start = 41;
+    for _ in 0..4 * SEAL_MS / INTERVAL_MS {
+        world.produce(0, 1);
+        world.round(&mut running);
+        world.assert_backed_up();
+    }
+    assert_eq!(world.copy(0).first, 41);
+}
+
+#[test]
+fn a_seal_reuses_no_pack_that_has_trimmed_records() {
+    let (mut world, mut running) = stretches(0);
+    world.produce(0, 100);
+    world.round(&mut running);
+    let before = block_on(world.archive.load(world.newest_cut())).unwrap().row(at(0)).unwrap().reusable.clone();
+    assert_eq!(before[0].pack, before[1].pack);
+    world.log(0).start = 1;
+    world.run(&mut running, 2 * SEAL_MS);
+    assert_erased(&mut world, &mut running, &before);
+}
+
+#[test]
+fn a_pruned_copy_never_goes_back_to_an_index_that_lists_what_was_replaced() {
+    let (mut world, mut running) = stretches(3);
+    let goes_back = |world: &World| {
+        let copy = pb::Copy { anchored_index: 0, ..world.copy(0) };
+        block_on(earlier_seal(&world.archive, &copy, 250)).unwrap().is_some()
+    };
+    assert!(goes_back(&world));
+    world.log(0).start = 41;
+    world.run(&mut running, 4 * SEAL_MS);
+    assert!(!goes_back(&world));
 }
