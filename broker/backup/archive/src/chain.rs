@@ -79,7 +79,12 @@ impl Archive {
         };
         let found = self.store().read(&name, OBJECT_BYTES_MAX as u64).await;
         match found {
-            Ok(object) if object == cut.object => Ok(CutOutcome::Written),
+            Ok(object) if object == cut.object && matches!(failure, StoreError::Exists(_)) => Ok(CutOutcome::Written),
+            // A directory shows an object before it is synced. Only the answer to a write says that it is durable.
+            Ok(object) if object == cut.object => match self.store().create(&name, vec![object]).await {
+                Ok(()) | Err(StoreError::Exists(_)) => Ok(CutOutcome::Written),
+                Err(error) => Err(error.into()),
+            },
             Ok(object) => {
                 let other = self.decode_cut(cut.number, &self.unwrap_object(&name, object)?)?;
                 Ok(CutOutcome::Taken(Box::new(other.cut)))

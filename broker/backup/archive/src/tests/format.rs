@@ -156,6 +156,11 @@ fn only_one_cut_gets_a_number_and_its_writer_recognizes_it_after_a_lost_answer()
 
     store.set_faults(|op, _| (op == Op::Create).then(|| Fault::Before(unreachable())));
     assert!(matches!(block_on(archive.write_cut(&ours)), Err(ArchiveError::Unreachable(_))));
+    // As in a directory whose syncs hang: the cut can be read, and no write is answered.
+    let mut faults = vec![Fault::Before(unreachable()), Fault::After(unreachable())];
+    store.set_faults(move |op, _| if op == Op::Create { faults.pop() } else { None });
+    assert!(matches!(block_on(archive.write_cut(&ours)), Err(ArchiveError::Unreachable(_))));
+    store.remove(&archive.names().cut(ours.number));
     store.set_faults(|op, _| (op == Op::Create).then(|| Fault::After(unreachable())));
     assert_eq!(block_on(archive.write_cut(&ours)), Ok(CutOutcome::Written));
     store.set_faults(|_, _| None);
