@@ -6,7 +6,7 @@
 
 use futures_util::future::join_all;
 use log::data_dir::DataDir;
-use log::{Damage, Flaw, LogError, Patch, Scrub, Scrubbed};
+use log::{Damage, Flaw, LogError, Patch, Scrub, Scrubbed, StateFile};
 use protocol::ids::{BrokerId, TopicPartition};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::limits::{
     SCRUB_STEP_BYTES_MIN, URGENT_REPAIRS_MAX,
 };
 use broker_backup::Backups;
-use broker_engine::disk::damage::{KnownDamage, is_same_place};
+use broker_engine::disk::damage::{KnownDamage, UNMENDED_FILE, is_same_place};
 use broker_engine::fatal::{Fatal, Halt};
 use broker_engine::mailbox::Shards;
 use broker_engine::mailbox::repair::RepairOrder;
@@ -35,6 +35,7 @@ struct Scrubber {
     images: Arc<Images>,
     shards: Shards,
     known: Arc<KnownDamage>,
+    unmended: StateFile,
     peers: Peers,
     backups: Backups,
     halt: Halt,
@@ -50,7 +51,12 @@ pub(super) fn start(
 ) -> Result<Worker, SpawnError> {
     let me = BrokerId(data.identity().node_id);
     let (images, shards, known) = (handles.images.clone(), handles.shards.clone(), handles.damage.clone());
-    let scrubber = Scrubber { me, peers: Peers::new(images.clone(), dialer), images, shards, known, backups, halt };
+    let unmended = StateFile::new(data.storage().clone(), data.root().join(UNMENDED_FILE));
+    if let Err(error) = known.load(&unmended) {
+        tracing::error!(%error, "the list of damaged places is unreadable, so they have to be found again");
+    }
+    let scrubber =
+        Scrubber { me, peers: Peers::new(images.clone(), dialer), images, shards, known, unmended, backups, halt };
     let stop = handles.stop.clone();
     let running = async move {
         let urgent = join_all((0..URGENT_REPAIRS_MAX).map(|_| scrubber.serve_readers()));
@@ -131,7 +137,21 @@ impl Scrubber {
 
     fn step(&self, at: TopicPartition, scrub: &mut Scrub) -> Result<Scrubbed, LogError> {
         let step = scrub.step().inspect(|scrubbed| self.known.note_scrubbed(scrubbed.bytes));
-        step.inspect_err(|error| tracing::warn!(partition = %at, %error, "a segment cannot be checked now"))
+        step.inspect_err(|error| {
+            tracing::warn!(partition = %at, %error, "a segment cannot be checked now");
+            self.known.note_unreadable(at, error);
+            self.save();
+        })
+    }
+
+    fn save(&self) {
+        match self.known.save(&self.unmended) {
+            Ok(()) => {}
+            Err(error) if error.shortage().is_some() => {
+                tracing::warn!(%error, "the damaged places cannot be stored now")
+            }
+            Err(error) => self.halt.halt(&Fatal::Disk(error.to_string())),
+        }
     }
 
     async fn watch_moved(&self, data: &DataDir) {
@@ -171,6 +191,7 @@ impl Scrubber {
     async fn retry(&self) {
         let (mut applied, mut pause_ms) = (self.images.subscribe(), 0);
         loop {
+            self.save();
             sleep(Duration::from_millis(REPAIR_RETRY_MS)).await;
             // New metadata may mean that a replica is back.
             timeout(Duration::from_millis(pause_ms), applied.changed()).await.ok();
@@ -187,7 +208,7 @@ impl Scrubber {
     /// Mends the log from this place on, until a step finds nothing. Returns whether damage may be left there.
     async fn look_at(&self, at: TopicPartition, damage: &Damage) -> bool {
         let order = |reply| RepairOrder::ScrubAround(at, damage.clone(), reply);
-        let mut scrub = self.shards.of(at).repair(order).await.flatten();
+        let Some(mut scrub) = self.shards.of(at).repair(order).await else { return true };
         while let Some(scrub) = scrub.as_mut().filter(|scrub| !scrub.is_done()) {
             let Ok(Scrubbed { flaw, .. }) = self.step(at, scrub) else { return true };
             let Some(flaw) = flaw else { break };
@@ -217,6 +238,7 @@ impl Scrubber {
             Err(why) => {
                 if self.known.note_unmended(at, damage) {
                     tracing::error!(partition = %at, %damage, why, "damage was found, and cannot be mended now");
+                    self.save();
                 }
                 Outcome::Unmended
             }

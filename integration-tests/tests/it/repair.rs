@@ -96,3 +96,15 @@ fn the_only_copy_stays_offline_after_a_damaged_start_and_is_salvaged_but_for_one
     cluster.run(format!("partition move events/0 --to {} --wait 1m", broker.id % 3 + 1).as_str());
     assert_eq!(cluster.consume("events"), (100_000..from).chain(to..150_100).collect());
 }
+
+#[test]
+fn a_restart_does_not_end_the_report_of_damage() {
+    let cluster = with_records(1);
+    let broker = cluster.leader_of("events", 0);
+    drop(damage(&cluster, broker, "125000"));
+    cluster.await_text("cluster health", "has damaged records");
+    cluster.run("config set scrub.bytes.per.second=0");
+    cluster.stop(broker);
+    cluster.start_nodes(&[broker]);
+    cluster.await_text("cluster health", "has damaged records");
+}

@@ -1,11 +1,13 @@
 //! The damage that a broker knows of in its logs: what reads have just found, what could not be mended, and the flaws of compaction.
 
-use log::Damage;
+use log::{Damage, LogError, StateFile};
 use parking_lot::Mutex;
 use protocol::ids::TopicPartition;
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::pb::common::v1::LogNotice;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io::ErrorKind;
+use std::path::Path;
 use tokio::sync::Notify;
 
 use crate::limits::UNMENDED_MAX;
@@ -13,6 +15,12 @@ use crate::metrics::{REPAIRS, SCRUBBED_BYTES};
 use crate::partition::notices::{Notice, summarise};
 
 pub type Finding = (TopicPartition, Damage);
+
+/// The file in the data directory that lists the unmended places. Another format would need another name.
+pub const UNMENDED_FILE: &str = "unmended";
+
+/// As that file has it: the partition, the damaged file, and the position in it.
+type Place = (TopicPartition, String, u64);
 
 #[derive(Debug, Default)]
 pub struct KnownDamage {
@@ -22,6 +30,8 @@ pub struct KnownDamage {
     reported: Mutex<BTreeSet<TopicPartition>>,
     has_found: Notify,
     unmended: Mutex<VecDeque<Finding>>,
+    /// What [`UNMENDED_FILE`] holds.
+    saved: Mutex<Vec<Place>>,
     /// By shard.
     compaction: Mutex<BTreeMap<usize, Vec<Notice>>>,
 }
@@ -63,6 +73,40 @@ impl KnownDamage {
         is_new
     }
 
+    /// Counts a segment that cannot be opened as damaged, unless it was deleted or the broker is short of something.
+    pub fn note_unreadable(&self, at: TopicPartition, error: &LogError) {
+        if let LogError::Read { path, source } = error
+            && error.shortage().is_none()
+            && source.kind() != ErrorKind::NotFound
+        {
+            self.note_unmended(at, &Damage::new(&path.with_extension("log"), 0, error.to_string()));
+        }
+    }
+
+    /// Recalls what earlier processes could not mend. The scrubber may take days to find it again. Blocks.
+    pub fn load(&self, file: &StateFile) -> Result<(), LogError> {
+        let Some(bytes) = file.read()? else { return Ok(()) };
+        let places: Vec<Place> =
+            postcard::from_bytes(&bytes).map_err(|error| Damage::new(file.path(), 0, error.to_string()))?;
+        for (at, path, position) in &places {
+            self.note_unmended(*at, &Damage::new(Path::new(path), *position, "it was found before a restart"));
+        }
+        *self.saved.lock() = places;
+        Ok(())
+    }
+
+    /// Stores the unmended places, if they have changed. Blocks.
+    pub fn save(&self, file: &StateFile) -> Result<(), LogError> {
+        let mut saved = self.saved.lock();
+        let place = |(at, damage): Finding| (at, damage.file.display().to_string(), damage.position);
+        let places: Vec<Place> = self.unmended().into_iter().map(place).collect();
+        if places != *saved {
+            file.store(&postcard::to_stdvec(&places).expect("plain values always serialise"))?;
+            *saved = places;
+        }
+        Ok(())
+    }
+
     pub fn note_mended(&self, damage: &Damage) {
         metrics::counter!(REPAIRS).increment(1);
         self.forget(damage);
@@ -100,5 +144,44 @@ impl KnownDamage {
             at.partition,
             file.file_name().unwrap_or_default().display()
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{at, image};
+    use log::storage::create_dir_durably;
+    use log::storage::memory::MemStorage;
+    use std::sync::Arc;
+
+    #[test]
+    fn damage_is_reported_after_a_restart_until_it_is_mended() {
+        let disk = MemStorage::new();
+        create_dir_durably(&disk, Path::new("/data")).expect("room");
+        let file = StateFile::new(Arc::new(disk), "/data/unmended");
+        let restart = |old: KnownDamage| {
+            let new = KnownDamage::default();
+            old.save(&file).and_then(|()| new.load(&file)).expect("a sound disk");
+            new
+        };
+        let (known, damage) = (KnownDamage::default(), Damage::new(Path::new("/0.log"), 99, "a wrong checksum"));
+        known.note_unmended(at(10, 2), &damage);
+        let known = restart(known);
+        assert_eq!(known.summary(&image()), "t10/2 from byte 99 of 0.log");
+        let golden = [&[1_u8, 16][..], &10_u128.to_be_bytes()[..], &b"\x02\x06/0.log\x63"[..]].concat();
+        assert_eq!(file.read().expect("a sound disk"), Some(golden));
+        known.note_mended(&damage);
+        assert_eq!(restart(known).summary(&image()), "");
+    }
+
+    #[test]
+    fn a_segment_that_cannot_be_opened_is_reported_unless_it_was_deleted() {
+        for (kind, expected) in [(ErrorKind::NotFound, ""), (ErrorKind::PermissionDenied, "t10/2 from byte 0 of 0.log")]
+        {
+            let known = KnownDamage::default();
+            known.note_unreadable(at(10, 2), &LogError::Read { path: "/0.index".into(), source: kind.into() });
+            assert_eq!(known.summary(&image()), expected);
+        }
     }
 }

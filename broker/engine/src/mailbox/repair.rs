@@ -16,6 +16,7 @@ pub enum RepairOrder {
     List(Sender<Vec<TopicPartition>>),
     /// The first segment with records at or after an offset.
     Scrub(TopicPartition, u64, Sender<Option<Scrub>>),
+    /// The exception: it answers None if the log is gone, and nothing if the log is here but not open.
     ScrubAround(TopicPartition, Damage, Sender<Option<Scrub>>),
     Has(TopicPartition, Flaw, Sender<bool>),
     Mend(TopicPartition, Patch, Sender<Result<Option<WrittenPatch>, LogError>>),

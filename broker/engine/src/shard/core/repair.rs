@@ -17,8 +17,9 @@ impl<Io: CoreIo> ShardCore<Io> {
                 reply.send(self.partitions().filter(has_records).map(Partition::at).collect()).ok()
             }
             RepairOrder::Scrub(at, from, reply) => reply.send(self.partition(at)?.log().scrub(from)).ok(),
+            RepairOrder::ScrubAround(at, ..) if self.recovered.contains_key(&at) || self.lent.contains_key(&at) => None,
             RepairOrder::ScrubAround(at, damage, reply) => {
-                reply.send(self.partition(at)?.log().scrub_around(&damage)).ok()
+                reply.send(self.partition(at).and_then(|partition| partition.log().scrub_around(&damage))).ok()
             }
             RepairOrder::Has(at, flaw, reply) => reply.send(self.partition(at)?.log().has(&flaw)).ok(),
             RepairOrder::Mend(at, patch, reply) => reply.send(self.partitions.get_mut(&at)?.mend(patch)).ok(),
