@@ -9,7 +9,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::TopicPartition;
 use protocol::metadata::record::Endpoint;
 use protocol::metadata::recovery::follows;
-use protocol::rpc::pb::common::v1::SetAside;
+use protocol::rpc::pb::common::v1::{LogNotice, SetAside};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -88,6 +88,18 @@ fn disk_error(error: &LogError) -> ApiError {
 
 fn stopping(error: impl std::fmt::Display) -> ApiError {
     ApiError::new(ErrorCode::ShuttingDown, error.to_string())
+}
+
+/// Adds to the last report that it could not be renewed. A shortage passes, and has its own finding.
+fn with_failure(last: Option<SetAside>, error: &LogError) -> Option<SetAside> {
+    tracing::warn!(%error, "the records that were set aside cannot be listed");
+    if error.shortage().is_some() {
+        return last;
+    }
+    let (mut report, kind) = (last.unwrap_or_default(), i32::from(notices::Kind::Unlisted));
+    report.notices.retain(|notice| notice.kind != kind);
+    report.notices.push(LogNotice { kind, count: 1, examples: vec![error.to_string()] });
+    Some(report)
 }
 
 impl Succession {
@@ -205,13 +217,18 @@ impl Succession {
         let mut turns = (0..CHECKS_PER_TAIL_COUNT).cycle();
         while stop.run_until_cancelled(checks.tick()).await.is_some() {
             let (succession, counts_tails) = (Arc::clone(&self), turns.next() == Some(0));
-            let count = move || {
-                succession.count(false)?;
-                if counts_tails { succession.count_tails() } else { Ok(()) }
-            };
-            if let Ok(Err(error)) = machine::blocking(count).await {
-                tracing::warn!(%error, "the records that were set aside cannot be listed");
-            }
+            machine::blocking(move || succession.renew_reports(counts_tails)).await.ok();
+        }
+    }
+
+    /// Blocks.
+    fn renew_reports(&self, counts_tails: bool) {
+        let history = &self.controllers.history;
+        if let Err(error) = self.count(false) {
+            history.report_set_aside(with_failure(history.set_aside(), &error));
+        }
+        if counts_tails && let Err(error) = self.count_tails() {
+            history.report_recent_tails(with_failure(history.recent_tails(), &error));
         }
     }
 }
@@ -222,13 +239,17 @@ mod tests {
     use crate::history::History;
     use log::data_dir::{Expected, Identity, Role};
     use log::storage::Storage;
-    use log::storage::memory::MemStorage;
+    use log::storage::memory::{Call, Fault, MemStorage, Op};
     use protocol::metadata::recovery::next_incarnation;
     use transport::channel::Dialer;
     use uuid::Uuid;
 
     fn formatted() -> Arc<DataDir> {
-        let (storage, root): (Arc<dyn Storage>, _) = (Arc::new(MemStorage::new()), Path::new("/data"));
+        formatted_on(MemStorage::new())
+    }
+
+    fn formatted_on(disk: MemStorage) -> Arc<DataDir> {
+        let (storage, root): (Arc<dyn Storage>, _) = (Arc::new(disk), Path::new("/data"));
         let identity = Identity { cluster_id: Uuid::nil(), node_id: 1, role: Role::Broker, directory: Uuid::nil() };
         DataDir::format(&storage, root, &identity).expect("an empty disk");
         let expected = Expected { cluster_id: None, node_id: 1, role: Role::Broker };
@@ -315,5 +336,22 @@ mod tests {
         assert_eq!(Announced::decode(text), Some(announced(1_000_000_008, "::1")));
         assert_eq!(announced(1_000_000_008, "::1").encode(), text);
         assert_eq!(Announced::decode("2\n1000000008\n"), None);
+    }
+
+    #[tokio::test]
+    async fn strays_that_cannot_be_listed_do_not_count_as_none() {
+        let disk = MemStorage::new();
+        let succession = start(&formatted_on(disk.clone()));
+        let notices = || {
+            succession.renew_reports(true);
+            let history = &succession.controllers.history;
+            [history.set_aside(), history.recent_tails()].map(|report| report.map(|report| report.notices.len()))
+        };
+        let deny =
+            |call: &Call<'_>| (call.op == Op::List).then(|| Fault::Fail(std::io::ErrorKind::PermissionDenied.into()));
+        disk.set_hook(Some(Box::new(deny)));
+        assert_eq!([notices(), notices()], [[Some(1); 2]; 2]);
+        disk.set_hook(None);
+        assert_eq!(notices(), [None; 2]);
     }
 }

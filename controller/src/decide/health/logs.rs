@@ -47,6 +47,11 @@ impl LogNotice {
                 "the keys of those records may have no value; other replicas have the older one until they have copied the log anew",
                 "write those keys again; brokers keep the records that were given up in their folder `strays`".to_owned(),
             )),
+            Reported::Unlisted => (Kind::RecordsSetAside, "cannot tell which records it has set aside", (
+                "its reports cannot be read",
+                "lost records and aborted transactions may go unreported",
+                "check the disk, and that the broker's user owns everything in its data directory".to_owned(),
+            )),
             _ => (Kind::RecordsSetAside, "has set acknowledged records aside", self.set_aside()),
         };
         let (why, cost) = (format!("{why}: {}", self.places), cost.to_owned());
