@@ -64,7 +64,7 @@ pub struct PartitionForecast {
     pub after: Writes,
     /// The leader after the loss.
     pub leader: Option<BrokerId>,
-    /// Only lost brokers are known to hold every acknowledged record.
+    /// A copy is lost, and no remaining broker is known to hold every acknowledged record.
     pub is_only_copy: bool,
     /// A member of the ISR is lost, so writes wait at least until it is fenced.
     pub pauses: bool,
@@ -120,8 +120,9 @@ pub(crate) fn undecided(
             Some(_) if pauses => Writes::Refused,
             Some(_) => before.max(Writes::UntilGraceEnds),
         };
-        let mut complete = old.isr.iter().chain(&old.elr).peekable();
-        let is_only_copy = complete.peek().is_some() && complete.all(|member| gone.contains(member));
+        // If no replica is known to be complete, any may have records that the others lack.
+        let is_only_copy = old.isr.iter().chain(&old.elr).all(|member| gone.contains(member))
+            && old.hosts().any(|host| gone.contains(&host));
         Some(PartitionForecast { at: *at, before, after, leader, is_only_copy, pauses, needs_observer: false })
     };
     Forecast { partitions: partitions.iter().filter_map(forecast).collect(), waited_ms: 0 }

@@ -172,3 +172,15 @@ fn a_loss_that_takes_several_batches_is_foreseen_to_its_end() {
     let goes_on = |p: &&PartitionForecast| p.after == Writes::Continue && p.leader != Some(BrokerId(1));
     assert_eq!(forecast.partitions.iter().filter(goes_on).count(), count);
 }
+
+#[test]
+fn a_replica_that_waits_for_an_unclean_election_is_not_dispensable() {
+    use protocol::metadata::draft::Fold;
+    use protocol::metadata::record::{LeaderChange, PartitionChange, PartitionsChanged};
+    let mut world = World::at(&["eu/a/1"]);
+    let topic = world.topic("t", 1, 1, &[]).topic;
+    let (isr, elr) = (Some(Vec::new()), Some(Vec::new()));
+    let changes = vec![PartitionChange { leader: LeaderChange::Nobody, isr, elr, ..PartitionChange::default() }];
+    world.image.fold(&Fact::PartitionsChanged(PartitionsChanged { topic, changes }));
+    assert!(foresee_without_majority(&world.image, "eu/a").partitions[0].is_only_copy);
+}
