@@ -46,7 +46,9 @@ groups:
         annotations:
           summary: "one more controller lost, and nothing can be changed and no leader elected"
       - alert: SeawallUnhealthy
-        expr: max by (kind) (seawall_controller_health_findings{job="seawall", severity=~"broken|weak"}) > 0
+        expr: >-
+          max by (kind) (seawall_controller_health_findings{job="seawall", severity=~"broken|weak"}
+          or seawall_controller_health_findings{job="seawall", kind=~"unclean-election|last-write-lost|compacted-values-lost|backup-window-damaged"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:

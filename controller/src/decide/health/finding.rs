@@ -170,3 +170,16 @@ impl Finding {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn notes_about_lost_records_fire_an_alert() {
+        let rules = include_str!("../../../../deploy/prometheus/alerts.yaml");
+        for kind in [Kind::UncleanElection, Kind::LastWriteLost, Kind::CompactedValuesLost, Kind::BackupWindowDamaged] {
+            assert!(rules.contains(kind.name()), "{kind:?}");
+        }
+    }
+}
