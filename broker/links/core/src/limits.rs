@@ -95,8 +95,8 @@ pub const RECOPY_PAUSE_MS: u64 = 3_600_000;
 pub(crate) const WATCHED_TOPICS_MAX: usize = 10_000;
 /// Time for which a log that was set aside is reported, ms.
 pub const LOSS_SHOWN_MS: u64 = 86_400_000;
-/// Topics whose latest loss is remembered.
-pub const LOSSES_MAX: usize = 100;
+/// Topics whose latest loss keeps its text. Each further one takes 30 bytes, so that those of all topics fit one record.
+pub const LOSS_TEXTS_MAX: usize = 100;
 /// Deleted links whose ids are remembered, so that a late first request of their mirrors does not create them again.
 pub const DELETED_LINKS_MAX: usize = 100;
 

@@ -47,6 +47,7 @@ mod switch_commands;
 mod switch_progress;
 mod switches;
 mod tombstones;
+mod trims;
 pub(crate) mod witness;
 
 use protocol::error::{ApiError, ErrorCode};

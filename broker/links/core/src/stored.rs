@@ -227,6 +227,7 @@ pub(crate) struct Loss {
     pub(crate) topic_id: Bytes,
     #[prost(int64, tag = "2")]
     pub(crate) wall: i64,
+    /// Empty in all but the latest losses.
     #[prost(string, tag = "3")]
     pub(crate) message: String,
     /// The message warns that deleted keys may remain. Releases before 0.4 do not set it, so their warning may be repeated once.
@@ -273,15 +274,41 @@ pub(crate) struct Switch {
     /// The id of the cut with which this cluster has handed the link over.
     #[prost(fixed64, tag = "9")]
     pub(crate) handed_cut: u64,
+    /// The partitions that the report counts and has no room to list, in the order of their hashes.
+    #[prost(message, repeated, tag = "20")]
+    pub(crate) unlisted: Vec<Tally>,
 }
 
-/// Where the logs of a topic began at the source.
+/// What the totals of a report include for one partition.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct Tally {
+    /// Of the topic's name and the partition. The names of all topics would not fit a record.
+    #[prost(fixed64, tag = "1")]
+    pub(crate) hash: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) lost_records: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) rewound_records: u64,
+    #[prost(uint32, tag = "4")]
+    pub(crate) aborted_transactions: u32,
+}
+
+/// Where the logs of a topic began at the source. The trims to `offsets` have waited since `wall`.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Starts {
     #[prost(int64, tag = "1")]
     pub(crate) wall: i64,
     #[prost(uint64, repeated, tag = "2")]
     pub(crate) offsets: Vec<u64>,
+    /// The same at the newest cut, up to the ends here. Release 0.3 stores none.
+    #[prost(uint64, repeated, tag = "3")]
+    pub(crate) latest: Vec<u64>,
+    /// Where the logs begin in this cluster, or -1.
+    #[prost(sint64, repeated, tag = "4")]
+    pub(crate) here: Vec<i64>,
+    /// An owner is to delete those records. False after a failover, and in what release 0.3 has left behind.
+    #[prost(bool, tag = "5")]
+    pub(crate) is_wanted: bool,
 }
 
 /// Links that were deleted here, oldest first.

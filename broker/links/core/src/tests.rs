@@ -12,4 +12,5 @@ mod site;
 mod storing;
 mod suspending;
 mod switching;
+mod trimming;
 mod world;

@@ -400,6 +400,12 @@ pub struct Outcome {
     /// Compaction may have removed the older values of the keys in the rewound and lost records.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub may_lack_values: bool,
+    /// The source has deleted the records before this offset, and this cluster has not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trimmed_before: Option<u64>,
+    /// How many those are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revived_records: Option<u64>,
 }
 
 impl From<&wire_links::PartitionOutcome> for Outcome {
@@ -414,6 +420,8 @@ impl From<&wire_links::PartitionOutcome> for Outcome {
             waiting: outcome.is_waiting,
             incomplete: outcome.is_incomplete,
             may_lack_values: outcome.may_lack_values,
+            trimmed_before: (outcome.trimmed_before > 0).then_some(outcome.trimmed_before),
+            revived_records: (outcome.revived_records > 0).then_some(outcome.revived_records),
         }
     }
 }

@@ -106,7 +106,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         }
     }
 
-    /// Deletes the records of mirrors, or of partitions that are being restored, below these offsets, as far as they are committed and
+    /// Deletes the records that a link or a running restore has copied, below these offsets, as far as they are committed and
     /// the backup has them. A partition that refuses does not stop the others.
     pub fn trim(&mut self, before: &[(TopicPartition, u64)], now: Now) -> Result<(), Refused> {
         let mut outcome = Ok(());
@@ -121,9 +121,14 @@ impl<Io: CoreIo> ShardCore<Io> {
     fn trim_one(&mut self, at: TopicPartition, upto: u64, now: Now) -> Result<(), ErrorCode> {
         let partition = self.partition(at).ok_or_else(|| self.why_absent(at))?;
         let (replica, foreign) = (partition.replica(), partition.replica().foreign());
-        if !foreign.is_restoring && !foreign.link.is_some_and(|link| link.state.copies()) {
+        let upto = if foreign.is_restoring || foreign.link.is_some_and(|link| link.state.copies()) {
+            upto
+        } else if foreign.link.is_some_and(|link| link.state.owns()) && !foreign.log.is_waiting {
+            // After an unclean election, an owner may have records of its own at the offsets that its source had deleted.
+            upto.min(partition.log().epochs().start_of(foreign.log.own_from.0).unwrap_or(u64::MAX))
+        } else {
             return Err(ErrorCode::WrongLinkState);
-        }
+        };
         let upto = upto.min(replica.committed_end(now)?.high_watermark).min(partition.held_for_backup());
         self.step(at, Input::Retain { upto }, now);
         if self.log_of(at).is_some_and(|log| log.start_offset() >= upto) { Ok(()) } else { Err(ErrorCode::DiskFull) }

@@ -108,7 +108,7 @@ pub(super) fn settle_unproven(
     }
     unprovable.retain(|key| shared.memo.unproven.iter().any(|id| key.starts_with(id)));
     shared.memo.unprovable = Vec::from_iter(unprovable);
-    shared.save_memo(cx);
+    shared.save_losses(cx);
 }
 
 /// Whether either cluster has compacted offsets that this log has. An earlier leader may then have copied on without a comparison.

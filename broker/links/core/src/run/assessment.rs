@@ -16,7 +16,7 @@ use super::problems::first_of;
 use super::role::Role;
 use super::shared::Shared;
 use super::switches::add_outcomes;
-use super::{deleted_copies, hand_back, is_kafka, lost_creation, partial_cuts};
+use super::{deleted_copies, hand_back, is_kafka, lost_creation, partial_cuts, trims};
 use crate::catalog::findings::shown;
 use crate::context::{Cx, Out, name_of, seconds, topics_of};
 use crate::effects::{JobId, RequestId};
@@ -228,6 +228,7 @@ pub(super) fn assess(
         warn_of_old_owner(cx, shared, fence_ends, options, report);
     }
     report.warnings.extend(lost_values(plan));
+    report.warnings.extend(trims::warning(cx, SwitchKind::Failover, &plan.outcomes));
     report.warnings.extend(deleted_copies::warning(cx, catalog, SwitchKind::Failover));
 }
 

@@ -60,7 +60,9 @@ impl Status<'_> {
         let lag_records =
             topic_status.iter().try_fold(0_u64, |sum, topic| Some(sum.saturating_add(topic.lag_records?)));
         let (is_known, mut delayed) = match self.role {
-            Role::Owner(owner) => (link.is_mirrored, owner.inheriting.delayed.clone()),
+            Role::Owner(owner) => {
+                (link.is_mirrored, [owner.inheriting.delayed.clone(), owner.trims.delayed(image)].concat())
+            }
             Role::Mirror(mirror) => (mirror.following.is_catalog_applied, delayed_changes(mirror, image, link)),
             Role::Fenced(_) => (false, Vec::new()),
         };
@@ -175,8 +177,7 @@ fn accepted_access(image: &MetadataImage, link: &Link) -> Vec<String> {
 }
 
 fn delayed_changes(mirror: &Mirror, image: &MetadataImage, link: &Link) -> Vec<String> {
-    let trimmed = mirror.repairs.starts.keys().filter(|_| link.state.copies()).filter_map(|id| image.topics.get(*id));
-    let trims = trimmed.map(|topic| format!("the source has deleted old records of topic {}", topic.name));
+    let trims = mirror.trims.delayed(image).into_iter().filter(|_| link.state.copies());
     mirror.following.delayed.iter().cloned().chain(trims).collect()
 }
 

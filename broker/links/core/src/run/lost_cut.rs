@@ -73,7 +73,8 @@ pub(super) fn give_up(
     if request.dry_run {
         report.id = 0;
     } else {
-        shared.switches.set(cx, Switch { report: report.clone(), gives_up_cut: true, ..Switch::default() });
+        let unlisted = failover.unlisted;
+        shared.switches.set(cx, Switch { report: report.clone(), unlisted, gives_up_cut: true, ..Switch::default() });
     }
     Some(report)
 }

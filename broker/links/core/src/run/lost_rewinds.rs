@@ -79,14 +79,12 @@ pub(super) fn note_tails(
         return;
     }
     let mut rows: BTreeMap<_, Tails> = cx.store.named(Kind::Tails, cx.link.id).into_iter().collect();
-    let reported = shared.switches.latest.iter().flat_map(|switch| &switch.report.outcomes);
-    let counted: BTreeMap<_, _> = reported.map(|of| ((of.topic.clone(), of.partition), of.rewound_records)).collect();
     for (at, outcome) in partitions.iter().copied().zip(outcomes) {
         let Some(log) = shared.surveys.seen.get(at) else { continue };
         let Some(last_epoch) = log.end.last_epoch else { continue };
         let number = cx.image.links.foreign_log(at).rewinds() + 1;
         let tails = &mut rows.entry(name_of_row(at)).or_default().tails;
-        let so_far = counted.get(&(outcome.topic.clone(), at.partition)).copied().unwrap_or(0);
+        let so_far = shared.switches.latest.as_ref().map_or(0, |switch| switch.rewound_so_far(outcome));
         let repeated = tails.iter().find(|tail| tail.number == number);
         let earlier_records = repeated.map_or(so_far, |tail| tail.earlier_records.min(so_far));
         outcome.rewound_records += earlier_records;

@@ -10,6 +10,7 @@ use super::importer::Importer;
 use super::opening::Opening;
 use super::repairs::Repairs;
 use super::shared::Shared;
+use super::trims::Trims;
 use super::{fence_wait, is_kafka};
 use crate::context::{Cx, Moment};
 use crate::effects::Now;
@@ -20,6 +21,7 @@ pub(super) struct Mirror {
     pub(super) following: Following,
     pub(super) copying: Copying,
     pub(super) repairs: Repairs,
+    pub(super) trims: Trims,
     pub(super) importer: Importer,
     pub(super) fence: Fence,
     pub(super) opening: Opening,
@@ -30,7 +32,8 @@ impl Mirror {
         Self {
             following: Following::load(cx),
             copying: Copying::resume(shared, cx.now),
-            repairs: Repairs::load(cx),
+            repairs: Repairs::default(),
+            trims: Trims::default(),
             importer: Importer::default(),
             fence: Fence { from: cx.now.mono.saturating_sub(fence_wait::passed_ms(cx, shared)) },
             opening: Opening::new(cx.now),
@@ -60,6 +63,7 @@ impl Mirror {
     pub(super) fn survey_ended(&mut self, cx: &mut Cx, shared: &mut Shared) {
         let link = cx.link;
         self.copying.drop_rewound(cx, shared);
+        self.trims.follow_source(cx, shared, self.copying.queue.newest());
         let is_busy = self.repairs.repair(cx, shared, &self.copying);
         if let Some(newest) = self.copying.queue.share_newest() {
             self.copying.update_topic_lags(shared, &newest);

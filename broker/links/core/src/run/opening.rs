@@ -23,8 +23,7 @@ use super::probe::{Options, Passes};
 use super::problems::first_of;
 use super::repairs::{rewind, wait};
 use super::shared::Shared;
-use super::switches::add_outcomes;
-use super::{hand_back, is_kafka, late_imports, lost_cut, lost_rewinds, witness};
+use super::{hand_back, is_kafka, late_imports, lost_cut, lost_rewinds, trims, witness};
 use crate::context::{Cx, name_of, partitions_of};
 use crate::effects::Now;
 use crate::limits::{OFFLINE_PATIENCE_MS, POLL_MS, ROUND_MS};
@@ -108,7 +107,7 @@ impl Opening {
                 &mut switch.report,
             );
             switch.is_planned = true;
-            add_outcomes(&mut switch.report, std::mem::take(&mut plan.outcomes));
+            switch.add_outcomes(std::mem::take(&mut plan.outcomes));
             shared.switches.set(cx, switch);
         }
         shared.switches.report(cx, SwitchKind::Failover, std::mem::take(&mut plan.outcomes));
@@ -286,7 +285,7 @@ impl OfflinePartitions {
                 .switches
                 .warn(cx, format!("{name} has come back without records of the cut, which may tear transactions"));
         }
-        if let Some(warning) = lost_values(&plan) {
+        for warning in lost_values(&plan).into_iter().chain(trims::warning(cx, SwitchKind::Failover, &plan.outcomes)) {
             shared.switches.warn(cx, warning);
         }
         shared.switches.report(cx, SwitchKind::Failover, plan.outcomes);

@@ -17,6 +17,7 @@ use super::marks::Marks;
 use super::opening::OfflinePartitions;
 use super::shared::Shared;
 use super::switches::{add_ends, new_switch};
+use super::trims::Trims;
 use super::{owner_history, witness};
 use crate::catalog;
 use crate::catalog::Reader;
@@ -49,6 +50,7 @@ struct RecentCut {
 pub(super) struct Owner {
     pub(super) offline: OfflinePartitions,
     pub(super) inheriting: Inheriting,
+    pub(super) trims: Trims,
     /// No cut begins before this time.
     pub(super) cut_at: Millis,
     pub(super) no_cut: Trouble,

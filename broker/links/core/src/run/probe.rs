@@ -19,6 +19,7 @@ use crate::effects::JobId;
 use crate::limits::{CONFIRMATION_STORED_MS, SILENCE_MS, SURVEY_MS_MIN};
 use crate::pending::Pending;
 use crate::store::{Kind, key};
+use crate::stored::Starts;
 use crate::survey::{Answer, Gather, Seen, by_leader};
 
 /// How the partitions of a pass are treated.
@@ -235,7 +236,7 @@ fn plan(
         let is_leaving = !options.needs_settled && is_leaving_cut(cx, shared, seen, topic);
         let is_in_cut = is_in_cut(shared, options, topic);
         let mut short = lost_partition(shared, topic).filter(|_| is_in_cut && !options.is_for_waiting);
-        let is_exact = ends_at_cut(cx, shared, options, topic);
+        let (is_exact, starts) = (ends_at_cut(cx, shared, options, topic), Starts::of(cx, topic.id));
         for (at, partition) in numbered(topic).filter(|(at, _)| options.has(cx, *at)) {
             let mut outcome = PartitionOutcome {
                 topic: topic.name.clone(),
@@ -279,7 +280,7 @@ fn plan(
                 outcome.end = known.unwrap_or(0).max(shared.cut_end(at));
                 plan.ends.insert(at, outcome.end);
             }
-            plan.outcomes.push(outcome);
+            plan.outcomes.push(starts.add_to(outcome, log.map(|log| log.end.log_start)));
         }
         plan.leaving.extend(((is_leaving && is_in_cut) || short.is_some()).then(|| topic.name.clone()));
         plan.short = plan.short.or(short);

@@ -16,7 +16,7 @@ use super::mirror::Mirror;
 use super::role::Role;
 use super::shared::Shared;
 use super::switch_progress::awaited;
-use super::tombstones::is_unmended;
+use super::tombstones::{is_unmended, text_of};
 use super::{claims, deleted_copies, hand_back, is_kafka, lost_cut, partial_cuts, recovery_losses};
 use crate::catalog::findings::ACCESS_WIDER;
 use crate::catalog::suspension;
@@ -395,7 +395,7 @@ fn of_losses(shared: &Shared, list: &mut List, image: &MetadataImage, now: Now) 
         .filter(|loss| since_wall(loss.wall, now) < LOSS_SHOWN_MS || (will_mend && is_unmended(image, loss)));
     if let Some(loss) = losses.clone().next_back() {
         let cure = "the old logs are in strays/ on the brokers here; keep records for longer at the source, or the lag shorter";
-        list.add("link-overtaken", false, first_of(&loss.message, losses.count()), cure);
+        list.add("link-overtaken", false, first_of(&text_of(image, loss), losses.count()), cure);
     }
 }
 

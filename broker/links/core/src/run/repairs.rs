@@ -1,16 +1,15 @@
-//! Orders what removes records at a mirror: rewinds of partitions that cannot be copied any further, and trims.
+//! Orders the rewinds of a mirror's partitions that cannot be copied any further.
 //!
 //! Invariants: a diverged log is rewound only in `Resyncing`. Records are set aside only after the report about them is in the log.
 //! A partition is rewound again only once all its in-sync replicas have applied the last rewind.
 
-use protocol::ids::{Millis, TopicId, TopicPartition};
+use protocol::ids::TopicPartition;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{LinkState, RewindTo};
-use protocol::metadata::record::ConfigResource;
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::{AwaitPartitions, PartitionRewind, RewindPartitions, change_link_request::Change};
-use protocol::rpc::pb::links::v1::{CopyState, PartitionOutcome, SwitchKind, Trim, broker_request::Request};
+use protocol::rpc::pb::links::v1::{CopyState, PartitionOutcome, SwitchKind};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::copying::Copying;
@@ -18,18 +17,14 @@ use super::problems::first_of;
 use super::shared::Shared;
 use super::tombstones::{Watches, tombstone_ms};
 use super::{lost_rewinds, orphans};
-use crate::context::{Cx, name_of, numbered, partitions_of, since_wall, topics_of};
-use crate::limits::{PARTITIONS_PER_COMMAND, PROBLEM_AFTER_MS, ROUND_MS};
+use crate::context::{Cx, name_of, numbered, partitions_of, topics_of};
+use crate::limits::{PARTITIONS_PER_COMMAND, PROBLEM_AFTER_MS};
 use crate::pending::Pending;
-use crate::store::{Kind, key};
-use crate::stored::{Loss, Starts};
-use crate::survey::{Log, by_leader};
+use crate::stored::Loss;
+use crate::survey::Log;
 
 #[derive(Debug, Default)]
 pub(super) struct Repairs {
-    /// Log starts of the source that the mirror follows once they are old enough.
-    pub(super) starts: BTreeMap<TopicId, Starts>,
-    trim_at: Millis,
     watches: Watches,
     /// What a resync waits for.
     pub(super) unresolved: Option<String>,
@@ -69,12 +64,6 @@ fn records(log: &Log) -> u64 {
 }
 
 impl Repairs {
-    pub(super) fn load(cx: &Cx) -> Self {
-        let stored = cx.store.named(Kind::Starts, cx.link.id).into_iter();
-        let starts = stored.filter_map(|(name, starts)| Some((topic_id(&name).ok()?, starts))).collect();
-        Self { starts, ..Self::default() }
-    }
-
     /// Acts on a survey. Returns whether the next one should follow soon.
     pub(super) fn repair(&mut self, cx: &mut Cx, shared: &mut Shared, copying: &Copying) -> bool {
         assert!(cx.link.state.copies(), "only a mirror gives up records for the sake of its source");
@@ -84,7 +73,6 @@ impl Repairs {
         }
         if let Some(newest) = copying.queue.newest() {
             self.watches.find_missed(cx, shared, copying, newest);
-            self.trim(cx, shared, newest);
         }
         if !shared.partition_lane.is_ready(cx) {
             return true;
@@ -127,6 +115,7 @@ impl Repairs {
             let also = if warns { ", and the topic may have keys that were deleted" } else { "" };
             shared.note_loss(cx, topic, format!("the source has deleted {lost} before they were copied{also}"), warns);
         }
+        shared.save_losses(cx);
         let has_diverged = !outcomes.is_empty();
         lost_rewinds::note_tails(cx, shared, &diverged, &mut outcomes);
         if let Some(warning) = upper_bound(image, shared, diverged.into_iter()) {
@@ -175,49 +164,6 @@ impl Repairs {
                 switch.report.warnings.extend(warnings);
             }
             shared.switches.end(cx, None);
-        }
-    }
-
-    /// Follows the source's log starts once `delete.grace.ms` has passed. One set of them waits at a time for each topic.
-    fn trim(&mut self, cx: &mut Cx, shared: &Shared, newest: &Pending) {
-        let (image, link) = (cx.image, cx.link);
-        // Groups that a partial cut holds back may need what the source has deleted.
-        if cx.now.mono < self.trim_at || shared.cut.as_ref().is_some_and(|cut| cut.head.advance.is_some()) {
-            return;
-        }
-        self.trim_at = cx.now.mono + ROUND_MS;
-        let grace_ms = image.config_number(ConfigResource::Cluster, "delete.grace.ms").unwrap_or(Millis::MAX);
-        let (mut trims, mut wanted) = (Vec::new(), BTreeMap::new());
-        for (topic, stored) in shared.cut.iter().flat_map(|cut| &cut.topics) {
-            let place = |partition: u32| TopicPartition { topic: *topic, partition };
-            let start = |(number, end): (u32, &u64)| newest.end(place(number)).map_or(0, |new| new.log_start.min(*end));
-            let present: Vec<u64> = (0..).zip(&stored.ends).map(start).collect();
-            let old = self.starts.get(topic);
-            let starts = old.cloned().unwrap_or_else(|| Starts { wall: cx.now.wall, offsets: present.clone() });
-            let offsets = (0..).map(place).zip(starts.offsets.iter().zip(&present).map(|(old, new)| *old.min(new)));
-            let is_open = |(at, offset): &(TopicPartition, u64)| match shared.surveys.seen.get(*at) {
-                Some(log) => log.end.log_start < *offset,
-                None => old.is_some() && *offset > 0 && image.links.of_topic(*topic).is_some(),
-            };
-            let open: Vec<_> = offsets.filter(is_open).collect();
-            if !open.is_empty() {
-                if since_wall(starts.wall, cx.now) >= grace_ms {
-                    trims.extend(open);
-                }
-                wanted.insert(*topic, starts);
-            }
-        }
-        let name = |topic: &TopicId| key(Kind::Starts, link.id, topic.0.as_bytes());
-        for topic in self.starts.keys().filter(|topic| !wanted.contains_key(*topic)) {
-            cx.store.remove(cx.out, &name(topic));
-        }
-        for (topic, starts) in wanted.iter().filter(|(topic, _)| !self.starts.contains_key(*topic)) {
-            cx.store.put(cx.out, name(topic), starts);
-        }
-        self.starts = wanted;
-        // The next survey shows whether they have worked.
-        for (leader, before) in by_leader(image, trims) {
-            cx.ask_broker(leader, Request::Trim(Trim { before }));
         }
     }
 }

@@ -135,6 +135,7 @@ impl Role {
                 late_imports::advance(cx, shared, &mut owner.offline.importer);
                 owner.offline.advance(cx, shared);
                 owner.inheriting.advance(cx, shared);
+                owner.trims.finish_as_owner(cx, shared);
             }
             Self::Mirror(mirror) => mirror.advance(cx, shared),
             Self::Fenced(fenced) => {

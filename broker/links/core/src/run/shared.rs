@@ -3,7 +3,7 @@
 use protocol::ids::{Millis, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
-use protocol::rpc::convert::topic_id_bytes;
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::{RemoveLink, change_link_request::Change};
 use protocol::rpc::pb::links::v1::CopyState;
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use crate::context::{Cx, Moment, since_wall};
 use crate::effects::Now;
 use crate::grants::Grants;
 use crate::lane::Lane;
-use crate::limits::{CONFIRMATION_STORED_MS, LOSSES_MAX};
+use crate::limits::{CONFIRMATION_STORED_MS, LOSS_SHOWN_MS, LOSS_TEXTS_MAX};
 use crate::pending::Pending;
 use crate::store::{Kind, key};
 use crate::stored::{Loss, Memo, StoredCut};
@@ -118,14 +118,23 @@ impl Shared {
         }
     }
 
-    pub(super) fn note_loss(&mut self, cx: &mut Cx, topic: TopicId, message: String, warns_of_deleted_keys: bool) {
+    /// Call [`Self::save_losses`] after the last one of a step.
+    pub(super) fn note_loss(&mut self, cx: &Cx, topic: TopicId, message: String, warns_of_deleted_keys: bool) {
         let (topic_id, losses) = (topic_id_bytes(topic), &mut self.memo.losses);
         losses.retain(|loss| loss.topic_id != topic_id);
         losses.push(Loss { topic_id, wall: cx.now.wall, message, warns_of_deleted_keys });
-        if losses.len() > LOSSES_MAX {
-            // A warning of deleted keys is also the order to copy the topic again.
-            losses.remove(losses[..LOSSES_MAX].iter().position(|loss| !loss.warns_of_deleted_keys).unwrap_or(0));
-        }
+    }
+
+    /// Stores the memo. However many losses there are, each stays while it is reported or asks for a new copy.
+    pub(super) fn save_losses(&mut self, cx: &mut Cx) {
+        let losses = &mut self.memo.losses;
+        let latest = losses.split_off(losses.len().saturating_sub(LOSS_TEXTS_MAX));
+        losses.retain_mut(|loss| {
+            loss.message = String::new();
+            let exists = topic_id(&loss.topic_id).is_ok_and(|id| cx.image.topics.get(id).is_some());
+            exists && (loss.warns_of_deleted_keys || since_wall(loss.wall, cx.now) < LOSS_SHOWN_MS)
+        });
+        losses.extend(latest);
         self.save_memo(cx);
     }
 

@@ -21,7 +21,7 @@ use super::copying::Copying;
 use super::problems::first_of;
 use super::shared::Shared;
 use crate::context::{Cx, Moment, mix, name_of, numbered, seconds, since_wall, topics_of};
-use crate::limits::{RECOPY_LAG_MS_MIN, RECOPY_PAUSE_MS, WATCHED_TOPICS_MAX};
+use crate::limits::{OUTCOMES_MAX, RECOPY_LAG_MS_MIN, RECOPY_PAUSE_MS, WATCHED_TOPICS_MAX};
 use crate::pending::Pending;
 use crate::stored::{CatchUp, Loss, Recopy, StoredCut, Watched};
 
@@ -80,7 +80,10 @@ impl Watch {
             Some(true) => (forgotten, shared.cut_end(at)),
             // Nothing tells how far the mirror was when that changed.
             Some(false) => (0, 0),
-            None if source_holds_back(shared) => (forgotten, ours.high_watermark),
+            // A full list may have had no room for this topic.
+            None if source_holds_back(shared) && shared.memo.watched.len() < WATCHED_TOPICS_MAX => {
+                (forgotten, ours.high_watermark)
+            }
             None => (0, shared.cut_end(at)),
         };
         Some(Self { rewinds: cx.image.links.foreign_log(at).rewinds(), forgotten, copied, mark: (0, copied) })
@@ -129,11 +132,8 @@ impl Watches {
             turn: cx.link.turn,
             forgotten: *hash,
         };
-        let watched: Vec<_> = self.noted.iter().take(WATCHED_TOPICS_MAX).map(row).collect();
-        if watched != shared.memo.watched {
-            shared.memo.watched = watched;
-            shared.save_memo(cx);
-        }
+        shared.memo.watched = self.noted.iter().take(WATCHED_TOPICS_MAX).map(row).collect();
+        shared.save_losses(cx);
     }
 
     /// Decides to copy compacted topics anew if they may have missed tombstones, or else reports that. It must run before the survey
@@ -142,6 +142,7 @@ impl Watches {
         let (image, link, is_held) = (cx.image, cx.link, source_holds_back(shared));
         self.load(cx, shared, newest);
         adoptions::settle_unproven(cx, shared, newest, &copying.tombstone_ms);
+        let due = due_repairs(cx, shared);
         for topic in topics_of(image, link.id) {
             let Some(ends) = newest.topics.get(&topic.id) else { continue };
             let is_ordered = is_ordered(shared, topic.id);
@@ -164,7 +165,7 @@ impl Watches {
             match missed {
                 Some((partitions, why)) if is_ordered => copy_anew(cx, shared, topic, &partitions, &why),
                 Some((partitions, why)) => copy_anew_or_warn(cx, shared, topic, &partitions, &why, is_futile),
-                None if is_held && is_repair_due(cx, shared, topic.id) => {
+                None if is_held && due.contains(&topic.id) => {
                     copy_anew(cx, shared, topic, &all_partitions(topic), "its last copy may have missed tombstones");
                 }
                 None => {}
@@ -244,13 +245,33 @@ pub(super) fn deleted_keys(cx: &Cx, shared: &Shared) -> Vec<String> {
             "topic {names} has yet to be copied anew or compared, and may have other keys and values than its source"
         )
     });
-    losses.map(|loss| loss.message.clone()).chain(waiting).collect()
+    let (bare, worded): (Vec<&Loss>, Vec<&Loss>) = losses.partition(|loss| loss.message.is_empty());
+    let names: Vec<_> = bare.iter().take(OUTCOMES_MAX).map(|loss| name_in(cx.image, loss)).collect();
+    let others = (!names.is_empty()).then(|| {
+        let names = first_of(&names.join(", "), 1 + bare.len() - names.len());
+        format!("these compacted topics may have keys that were deleted: {names}")
+    });
+    worded.iter().map(|loss| loss.message.clone()).chain(others).chain(waiting).collect()
 }
 
-fn is_repair_due(cx: &Cx, shared: &Shared, topic: TopicId) -> bool {
-    let loss = shared.memo.losses.iter().find(|loss| loss.topic_id == topic.0.as_bytes()[..]);
-    cx.link.state == LinkState::Mirroring
-        && loss.is_some_and(|loss| loss.warns_of_deleted_keys && since_wall(loss.wall, cx.now) >= RECOPY_PAUSE_MS)
+fn name_in<'i>(image: &'i MetadataImage, loss: &Loss) -> &'i str {
+    topic_id(&loss.topic_id).ok().and_then(|id| image.topics.get(id)).map_or("(purged)", |topic| topic.name.as_str())
+}
+
+/// A loss in words, also if it has not kept its own.
+pub(super) fn text_of(image: &MetadataImage, loss: &Loss) -> String {
+    match (loss.message.is_empty(), loss.warns_of_deleted_keys) {
+        (false, _) => loss.message.clone(),
+        (true, true) => format!("the compacted topic {} may have keys that were deleted", name_in(image, loss)),
+        (true, false) => format!("the copy of topic {} has missed records of its source", name_in(image, loss)),
+    }
+}
+
+/// The topics that may have deleted keys, and whose pause before the next copy is over.
+fn due_repairs(cx: &Cx, shared: &Shared) -> BTreeSet<TopicId> {
+    let losses = shared.memo.losses.iter().filter(|_| cx.link.state == LinkState::Mirroring);
+    let due = losses.filter(|loss| loss.warns_of_deleted_keys && since_wall(loss.wall, cx.now) >= RECOPY_PAUSE_MS);
+    due.filter_map(|loss| topic_id(&loss.topic_id).ok()).collect()
 }
 
 fn missed_by_lag(
@@ -271,7 +292,7 @@ fn missed_by_lag(
 }
 
 fn copy_anew_or_warn(
-    cx: &mut Cx,
+    cx: &Cx,
     shared: &mut Shared,
     topic: &Topic,
     partitions: &[TopicPartition],
@@ -286,7 +307,7 @@ fn copy_anew_or_warn(
         let message = match recent {
             Some(loss) if loss.warns_of_deleted_keys => return,
             // The report about a log that is set aside must stay.
-            Some(loss) => format!("{warning}; before that, {}", loss.message),
+            Some(loss) => format!("{warning}; before that, {}", text_of(cx.image, loss)),
             None => warning,
         };
         return shared.note_loss(cx, topic.id, message, true);
@@ -305,7 +326,8 @@ pub(super) fn is_ordered(shared: &Shared, topic: TopicId) -> bool {
     shared.memo.recopies.iter().any(|recopy| recopy.topic_id == topic.0.as_bytes()[..])
 }
 
-pub(super) fn copy_anew(cx: &mut Cx, shared: &mut Shared, topic: &Topic, partitions: &[TopicPartition], why: &str) {
+/// The caller stores the order, with [`Shared::save_losses`].
+pub(super) fn copy_anew(cx: &Cx, shared: &mut Shared, topic: &Topic, partitions: &[TopicPartition], why: &str) {
     let (topic_id, name) = (topic_id_bytes(topic.id), &topic.name);
     let is_replaced =
         |old: &Recopy| old.topic_id == topic_id && partitions.iter().any(|at| at.partition == old.partition);

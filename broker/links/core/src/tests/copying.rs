@@ -812,3 +812,39 @@ fn marks_that_a_recovery_has_lost_are_no_setback() {
     world.run(8_000);
     assert_eq!(rewinds(&world), 0);
 }
+
+#[test]
+fn missed_tombstones_are_remembered_reported_and_mended_in_any_number_of_topics() {
+    let mut world = World::new();
+    let numbers = || (100..=u8::MAX).take(crate::limits::LOSS_TEXTS_MAX + 2);
+    let first = |number| TopicPartition { topic: id(number), partition: 0 };
+    for number in numbers() {
+        world.sites[0].cluster.create(id(number), &format!("shop.t{number}"));
+        world.sites[0].cluster.set(ConfigResource::Topic(id(number)), "cleanup.policy", "compact");
+    }
+    (world.is_producing, world.sites[0].forgotten) = (false, Some(0));
+    world.create(&terms()).unwrap();
+    world.run(3_000);
+    world.sites[0].is_short_of_room = true;
+    world.run(5_000);
+    // The first miss costs a new copy, and the second one leaves a warning.
+    for end in 1..=2 {
+        for at in numbers().map(first) {
+            let entry = Entry { epoch: world.sites[0].leader_epoch(at), transaction: end, is_commit: false };
+            world.sites[0].logs.entry(at).or_default().entries.push(entry);
+        }
+        world.sites[0].forgotten = Some(end);
+        world.run(6_000);
+    }
+    world.restart(1);
+    let request = SwitchLinkRequest { kind: SwitchKind::Failover.into(), dry_run: true, ..Default::default() };
+    let mut warnings = world.switch_with(1, request).unwrap().warnings;
+    warnings.retain(|warning| warning.contains("keys that were deleted"));
+    let warnings = warnings.concat();
+    assert!(numbers().all(|number| warnings.contains(&format!("shop.t{number}"))), "{warnings}");
+    world.sites[0].is_short_of_room = false;
+    world.wall_origin += RECOPY_PAUSE_MS as i64;
+    world.run_until(90_000, |world| {
+        numbers().all(|number| world.sites[1].cluster.image.links.foreign_log(first(number)).rewinds() == 2)
+    });
+}

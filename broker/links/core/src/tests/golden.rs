@@ -18,7 +18,7 @@ use crate::catalog::seen::Seen;
 use crate::catalog::testing::{Cluster, id};
 use crate::context::Out;
 use crate::store::{Kind, Store, key};
-use crate::stored::{CatchUp, CutTopic, Head, Loss, Memo, Recopy, Starts, StoredCut, Switch};
+use crate::stored::{CatchUp, CutTopic, Head, Loss, Memo, Recopy, Starts, StoredCut, Switch, Tally};
 use crate::stored::{ConfigWait, InventoryRow, RecoveryLoss, Witness, WitnessedTopic};
 
 /// Reads hexadecimal bytes. `L` stands for the link's id, and `T` for a topic's.
@@ -78,7 +78,7 @@ fn a_switch() {
         aborted_transactions: 5,
         is_waiting: true,
         is_incomplete: true,
-        may_lack_values: false,
+        ..PartitionOutcome::default()
     };
     let report = SwitchReport {
         id: 0x0102,
@@ -110,6 +110,7 @@ fn a_switch() {
         gives_up_cut: false,
         takes_back: false,
         handed_cut: 0,
+        unlisted: Vec::new(),
     };
     let value = "01 0a3f 090201000000000000 1002 1803 220173 2801 320166 3804 4005 4806 5001 5807 6008 6809 700a 780b \
                  820111 0a0174 1001 1802 2003 2804 3005 3801 4001 8a010177 \
@@ -127,8 +128,19 @@ fn a_mark() {
 
 #[test]
 fn log_starts() {
-    let starts = Starts { wall: 1, offsets: vec![0, 300] };
+    let starts = Starts { wall: 1, offsets: vec![0, 300], ..Starts::default() };
     check(key(Kind::Starts, link(), &[1; 16]), starts, record("05 L T", "01 0801 120300ac02"));
+    let starts = Starts { latest: vec![5], here: vec![-1], is_wanted: true, ..Starts::default() };
+    check(key(Kind::Starts, link(), &[1; 16]), starts, record("05 L T", "01 1a0105 220101 2801"));
+}
+
+#[test]
+fn revived_records_and_unlisted_partitions() {
+    let outcomes = vec![PartitionOutcome { trimmed_before: 6, revived_records: 5, ..Default::default() }];
+    let unlisted = vec![Tally { hash: 1, lost_records: 2, rewound_records: 3, aborted_transactions: 4 }];
+    let switch = Switch { report: SwitchReport { outcomes, ..Default::default() }, unlisted, ..Switch::default() };
+    let value = "01 0a07 820104 5006 5805 a2010f 090100000000000000 1002 1803 2004";
+    check(key(Kind::Switch, link(), &[]), switch, record("02 L", value));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use crate::partition::end_search::EndSearch;
 use crate::testing::{brokers, create};
 use protocol::ids::{HistoryId, LinkId};
 use protocol::limits::LINK_EPOCH_GAP;
-use protocol::metadata::links::{Link, Patterns, Rewind, RewindTo, Terms};
+use protocol::metadata::links::{Link, LinkState, Patterns, Rewind, RewindTo, Terms};
 use protocol::metadata::record::{EpochsRaised, PartitionsRewound, RaisedEpoch, RewoundPartition, TopicLinked};
 
 const LINK: LinkId = LinkId(Uuid::from_u128(4));
@@ -83,4 +83,18 @@ fn idle_partitions_are_not_visited_but_a_change_or_the_end_of_the_lease_shows_at
     take(&mut core, image);
     core.finish_turn(LEASED);
     assert_eq!(surveyed(&core, LEASED)[0], (9, 2));
+}
+
+#[test]
+fn a_link_can_finish_a_trim_at_its_new_owner_but_not_at_a_fenced_one() {
+    let (mut core, mut image, first) = (core(&MemStorage::new()), mirror(), at(10, 0));
+    for (state, expected) in [(LinkState::Owning, Ok(())), (LinkState::Fenced, Err((first, ErrorCode::WrongLinkState)))]
+    {
+        let link = image.links.get(LINK).expect("it has the link").clone();
+        image.fold(&Fact::LinkSet(Link { state, step: link.step + 1, ..link }));
+        image.batch_no = image.batch_no.next();
+        take(&mut core, image.clone());
+        (0..PARTITIONS).for_each(|_| _ = core.finish_turn(LEASED));
+        assert_eq!(core.trim(&[(first, 100)], LEASED), expected);
+    }
 }

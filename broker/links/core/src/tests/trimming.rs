@@ -1,0 +1,69 @@
+//! Switches while the mirror still delays the deletion of records.
+
+use protocol::metadata::record::ConfigResource;
+use protocol::rpc::pb::links::v1::SwitchKind::{Failover, Switchover};
+use protocol::rpc::pb::links::v1::{SwitchLinkRequest, SwitchReport};
+
+use super::world::{World, orders, terms};
+
+fn trim(world: &mut World, before: u64) {
+    world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(before);
+}
+
+/// The mirror has waited for 3 of 20 s to delete ten records.
+fn waiting() -> World {
+    let mut world = World::linked(&terms());
+    world.sites[1].cluster.set(ConfigResource::Cluster, "delete.grace.ms", "20000");
+    trim(&mut world, 10);
+    world.run(3_000);
+    world
+}
+
+fn start_and_delays(world: &mut World) -> (u64, usize) {
+    (world.sites[1].log(orders(0)).start, world.describe(1).delayed.len())
+}
+
+#[track_caller]
+fn assert_revives_twenty(report: &SwitchReport, fate: &str) {
+    let revived: Vec<_> = report.outcomes.iter().map(|of| (of.trimmed_before, of.revived_records)).collect();
+    assert_eq!(revived, [(20, 20), (0, 0)]);
+    let text =
+        format!("20 records that the source has deleted can be read here: shop.orders/0 before offset 20; {fate}");
+    assert_eq!(report.warnings.iter().filter(|warning| warning.starts_with(&text)).count(), 1, "{report:?}");
+}
+
+#[test]
+fn after_a_switchover_each_trim_is_made_when_its_time_has_come() {
+    let mut world = waiting();
+    trim(&mut world, 20);
+    world.switch(1, Switchover).unwrap();
+    world.run(5_000);
+    assert_revives_twenty(&world.last_switch(1), "the link deletes them");
+    assert_eq!(start_and_delays(&mut world), (0, 1));
+    for expected in [(10, 1), (20, 0)] {
+        world.restart(1);
+        world.run(25_000);
+        assert_eq!(start_and_delays(&mut world), expected);
+    }
+    world.assert_healthy();
+}
+
+#[test]
+fn a_failover_keeps_trimmed_records_and_names_them_also_in_a_partition_that_follows_later() {
+    for is_offline in [false, true] {
+        let mut world = waiting();
+        trim(&mut world, 20);
+        world.run(2_000);
+        (world.is_disconnected, world.is_producing) = (true, false);
+        world.restart(1);
+        let request = SwitchLinkRequest { kind: Failover.into(), dry_run: true, ..Default::default() };
+        assert_revives_twenty(&world.switch_with(1, request).unwrap(), "they stay");
+        world.sites[1].offline.extend(is_offline.then_some(orders(0)));
+        world.switch(1, Failover).unwrap();
+        world.run(5_000);
+        world.sites[1].offline.clear();
+        world.run(30_000);
+        assert_revives_twenty(&world.last_switch(1), "they stay");
+        assert_eq!(start_and_delays(&mut world), (0, 0));
+    }
+}
