@@ -41,6 +41,7 @@ mod recovery_losses;
 mod repairs;
 mod role;
 mod shared;
+mod short_copies;
 mod steering;
 mod surveys;
 mod switch_commands;

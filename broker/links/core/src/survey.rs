@@ -68,6 +68,8 @@ pub(crate) struct Seen {
     pub(crate) faulty: BTreeSet<TopicId>,
     /// The topics with a rewind that a leader has made, and that the image does not show yet.
     pub(crate) rewound: BTreeSet<TopicId>,
+    /// Names the state of the link in which it was made.
+    pub(crate) state_batch: u64,
     pub(crate) partitions: u64,
     pub(crate) bytes_per_second: u64,
     pub(crate) copy_error: Option<(BrokerId, ApiError)>,
@@ -77,7 +79,7 @@ pub(crate) struct Seen {
 impl Seen {
     /// `state_batch`: an image that has the link's present state.
     pub(crate) fn of(answers: Vec<(BrokerId, BrokerResponse)>, image: &MetadataImage, state_batch: u64) -> Self {
-        let mut seen = Self::default();
+        let mut seen = Self { state_batch, ..Self::default() };
         for (from, response) in answers {
             let Some(survey) = response.survey else { continue };
             seen.bytes_per_second += survey.bytes_per_second;

@@ -8,6 +8,7 @@ mod inventory;
 mod partial_cuts;
 mod recovery;
 mod resyncing;
+mod short_copies;
 mod site;
 mod storing;
 mod suspending;

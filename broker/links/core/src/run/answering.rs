@@ -108,7 +108,7 @@ impl Responder {
             owner.has_discarded_copy = deleted_copies::has_any(cx, &held.incoming.request.discarded_copies);
             let id = confirmed.as_ref().map(|(id, _)| *id);
             if let Some((id, ends)) = confirmed {
-                owner.confirm(cx, shared, (id, partial), ends, held.incoming.request.rpo_ms.unwrap_or(0));
+                owner.confirm(cx, shared, (id, partial), ends, &held.incoming.request);
             }
             orphans::recreate(cx, shared, &held.incoming.request);
             owner.note_catalog(cx, &held.incoming);

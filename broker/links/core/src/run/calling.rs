@@ -73,6 +73,8 @@ impl Caller {
             request.is_new = is_new(cx, shared);
             mirror.following.describe_catalog(cx, &mut request);
             request.confirmed = confirmation(shared);
+            let short = super::short_copies::topics(shared, role, cx.image, link);
+            request.short_copies = short.into_iter().map(topic_id_bytes).collect();
             request.mark = marks::shown(cx);
             let discarded = deleted_copies::discarded_topics(cx.image, link, role.catalog());
             request.discarded_copies = discarded.iter().map(|topic| topic_id_bytes(topic.id)).collect();

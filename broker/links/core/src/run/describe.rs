@@ -1,6 +1,6 @@
 //! Says how a link is doing, from what the coordinator knows already. It asks nobody, and changes nothing.
 
-use protocol::ids::{Millis, TopicPartition};
+use protocol::ids::{Millis, TopicId, TopicPartition};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
@@ -11,12 +11,14 @@ use protocol::rpc::pb::link::v1::{Catalog, CatalogTopic};
 use protocol::rpc::pb::links::v1::{
     CutOffsets, DescribeLinksRequest, LinkDescription, PartitionStatus, SwitchReport, TopicStatus,
 };
+use std::collections::BTreeSet;
 
 use super::deleted_copies;
 use super::mirror::Mirror;
 use super::problems::{Faults, first_of, problems};
 use super::role::Role;
 use super::shared::Shared;
+use super::short_copies;
 use super::switch_progress::awaited;
 use crate::catalog::findings::shown;
 use crate::catalog::suspension;
@@ -54,7 +56,8 @@ impl Status<'_> {
         request: &DescribeLinksRequest,
         now: Now,
     ) -> LinkDescription {
-        let status = |topic| self.topic_status(link, topic, request.with_partitions, now);
+        let short = short_copies::topics(self.shared, self.role, image, link);
+        let status = |topic| self.topic_status(link, topic, &short, request.with_partitions, now);
         let mut topic_status: Vec<TopicStatus> = topics_of(image, link.id).map(status).collect();
         topic_status.sort_by(|one, other| one.name.cmp(&other.name));
         let lag_records =
@@ -73,6 +76,7 @@ impl Status<'_> {
             Role::Owner(owner) => (owner.knows_rpo, !owner.has_uncovered_topic(self.shared, image, link)),
             role => (self.shared.has_timed_cut, uncovered_topics(self.shared, role.catalog(), image, link).is_empty()),
         };
+        let covers_all = covers_all && short.is_empty();
         let advance =
             self.shared.cut.as_ref().filter(|_| link.state.copies()).and_then(|cut| cut.head.advance.as_ref());
         let advance_age_ms = advance.map(|advance| since_wall(advance.asked_wall, now));
@@ -107,7 +111,15 @@ impl Status<'_> {
         }
     }
 
-    fn topic_status(&self, link: &Link, topic: &Topic, with_partitions: bool, now: Now) -> TopicStatus {
+    fn topic_status(
+        &self,
+        link: &Link,
+        topic: &Topic,
+        short: &BTreeSet<TopicId>,
+        with_partitions: bool,
+        now: Now,
+    ) -> TopicStatus {
+        let is_short = short.contains(&topic.id);
         // Until a former owner has stored a cut, it keeps the ends that its mirror had confirmed. They are no cut of the present owner.
         let has_cut = if link.state.copies() { self.shared.cut.is_some() } else { link.is_mirrored };
         let status = |at: TopicPartition| {
@@ -124,6 +136,8 @@ impl Status<'_> {
         };
         let is_copying = !link.terms.is_paused && self.shared.peer.is_present(now);
         let is_known = |lag: &u64| match self.ends {
+            // An owner counts from what was confirmed.
+            _ if is_short && (link.state.owns() || *lag == 0) => false,
             // Without the source, a mirror does not know what it lacks.
             _ if !link.state.owns() => link.state.copies() && is_copying && (*lag > 0 || !self.lacks_ends(topic, now)),
             Ends::Fresh => true,
@@ -135,7 +149,7 @@ impl Status<'_> {
             name: topic.name.clone(),
             partition_count: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
             lag_records: self.faults.lags.get(&topic.id).copied().filter(is_known),
-            is_complete: has_cut && self.shared.grants.keep().contains_key(&topic.id),
+            is_complete: has_cut && !is_short && self.shared.grants.keep().contains_key(&topic.id),
             partitions: numbered(topic).take_while(|_| with_partitions).map(|(at, _)| status(at)).collect(),
         }
     }

@@ -5,10 +5,11 @@
 use protocol::ids::{Millis, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
+use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::cuts::v1::{Cut, PartitionEnd};
-use protocol::rpc::pb::link::v1::{Catalog, Directory};
+use protocol::rpc::pb::link::v1::{Catalog, Directory, SyncRequest};
 use protocol::rpc::pb::links::v1::{PartialCut, SwitchKind};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::copying::to_store;
 use super::following::deleted_topics;
@@ -65,6 +66,8 @@ pub(super) struct Owner {
     pub(super) knows_rpo: bool,
     /// The mirror has given up the records of a deleted topic that can be restored here.
     pub(super) has_discarded_copy: bool,
+    /// The topics of which the mirror may have lost records that it has confirmed.
+    pub(super) short_copies: BTreeSet<TopicId>,
     pub(super) marks: Marks,
     /// Of the latest cut under the present record.
     pub(super) open_transactions: Option<u64>,
@@ -142,9 +145,12 @@ impl Owner {
         shared: &mut Shared,
         (id, partial): (u64, Option<PartialCut>),
         ends: BTreeMap<TopicId, Vec<PartitionEnd>>,
-        age_ms: Millis,
+        request: &SyncRequest,
     ) {
         let known = shared.grants.partial_cut.as_ref().map_or(self.confirmed_cut, |cut| cut.id);
+        // A rewind takes a topic out of a cut, which keeps its id.
+        let left_out = shared.grants.keep().keys().copied().filter(|topic| id == known && !ends.contains_key(topic));
+        self.short_copies = request.short_copies.iter().filter_map(|id| topic_id(id).ok()).chain(left_out).collect();
         if cx.link.is_mirrored && id != known {
             let own = self.recent_cuts.iter().find(|cut| cut.id == id);
             if partial.is_none() {
@@ -158,7 +164,7 @@ impl Owner {
             // The age leaves out how long the call was on its way. A cut that is not remembered is older than all that are.
             self.knows_rpo = own.is_some();
             let began = Moment::at(own.or(self.recent_cuts.front()).map_or(cx.now.mono, |cut| cut.began));
-            shared.note_confirmed(cx, Moment::ago(age_ms, cx.now).min(began));
+            shared.note_confirmed(cx, Moment::ago(request.rpo_ms.unwrap_or(0), cx.now).min(began));
         }
     }
 

@@ -17,7 +17,7 @@ use super::role::Role;
 use super::shared::Shared;
 use super::switch_progress::awaited;
 use super::tombstones::{is_unmended, text_of};
-use super::{claims, deleted_copies, hand_back, is_kafka, lost_cut, partial_cuts, recovery_losses};
+use super::{claims, deleted_copies, hand_back, is_kafka, lost_cut, partial_cuts, recovery_losses, short_copies};
 use crate::catalog::findings::ACCESS_WIDER;
 use crate::catalog::suspension;
 use crate::context::{Cx, Trouble, is_refusal, name_of, numbered, seconds, since_wall, topics_of};
@@ -36,6 +36,8 @@ pub(super) struct Faults {
     failed: Trouble,
     /// At an owner: topics that the mirror's cuts leave out.
     unconfirmed: Trouble,
+    /// Topics of which the mirror has lost records of its cut.
+    short: Trouble,
     /// At an owner: the mirror goes by older terms.
     old_terms: Trouble,
     state_topics: Vec<Concern>,
@@ -95,6 +97,11 @@ impl Faults {
         match mirror_has_old_terms(shared, link, now) {
             true => self.old_terms.note(now, "the mirror has not taken the last change of the link".to_owned()),
             false => self.old_terms.clear(),
+        }
+        let short = short_copies::topics(shared, role, image, link);
+        match short.first().and_then(|id| image.topics.get(*id)) {
+            Some(first) => self.short.note(now, first_of(&first.name, short.len())),
+            None => self.short.clear(),
         }
         self.lags = lags;
         self.state_topics = match role.catalog() {
@@ -157,6 +164,10 @@ pub(super) fn problems(
     if role.owner().is_some_and(|owner| owner.has_discarded_copy) {
         let message = "the mirror has discarded its copy of a deleted topic that can be restored here";
         list.add("link-incomplete", false, message, "`seawall link describe {}` at the mirror names it");
+    }
+    if let Some(names) = faults.short.lasting(now) {
+        let message = format!("the mirror may have lost records of any age of topic {names}, so no RPO holds for it");
+        list.add("link-incomplete", false, message, "wait with a failover until they have been copied again");
     }
     of_losses(shared, &mut list, image, now);
     for alike in faults.state_topics.chunk_by(|one, other| one.what == other.what) {
@@ -270,7 +281,13 @@ fn of_lag(shared: &Shared, role: &Role, faults: &Faults, list: &mut List, image:
     let why = behind.map_or(String::new(), |why| format!(": {why}"));
     if let Some(rpo_ms) = cut_age_ms(shared, image, link, now).filter(|rpo_ms| is_known && *rpo_ms > RPO_PROBLEM_MS) {
         let cure = "remove the link's other problems; if there are none, raise its throttle or the network's bandwidth";
-        list.add("link-rpo", false, format!("a failover would lose the last {}{why}{partly}", seconds(rpo_ms)), cure);
+        let least = if faults.short.latest().is_some() { "at least " } else { "" };
+        list.add(
+            "link-rpo",
+            false,
+            format!("a failover would lose {least}the last {}{why}{partly}", seconds(rpo_ms)),
+            cure,
+        );
     }
     if let Some(why) = lost_creation::doubt_of_bound(&shared.memo).filter(|_| link.state.copies()) {
         list.add(

@@ -274,7 +274,7 @@ impl Site {
         }
     }
 
-    fn rewind(&mut self, at: TopicPartition, rewind: Rewind) {
+    pub(super) fn rewind(&mut self, at: TopicPartition, rewind: Rewind) {
         let partitions = vec![RewoundPartition { partition: at.partition, rewind }];
         self.cluster.apply(Fact::PartitionsRewound(PartitionsRewound { topic: at.topic, partitions }));
         self.copies.remove(&at);
