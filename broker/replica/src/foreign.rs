@@ -130,6 +130,11 @@ impl ForeignView {
         self.link.is_some_and(|link| link.state == LinkState::Fenced)
     }
 
+    /// Whether a resync may still rewind the log.
+    pub(crate) fn is_resyncing(&self) -> bool {
+        self.link.is_some_and(|link| link.state == LinkState::Resyncing)
+    }
+
     /// The markers from this leader epoch on are from this cluster's coordinators. Fencing raises `own_from` above those too, but
     /// only foreign epochs keep a [margin](Self::has_margin_over) to it.
     pub(crate) fn own_markers_from(&self) -> LeaderEpoch {

@@ -65,7 +65,7 @@ impl Partition {
         for_link.min(self.held_for_backup())
     }
 
-    fn kept_for(&self, link: LinkId) -> u64 {
+    pub(super) fn kept_for(&self, link: LinkId) -> u64 {
         self.keeps.link.filter(|(holder, _)| *holder == link).map_or(0, |(_, offset)| offset)
     }
 

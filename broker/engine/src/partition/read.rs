@@ -146,7 +146,8 @@ impl Partition {
                 self.search(upto, now, out, Log::newest_record)?
             }
             OffsetQuestion::EpochEnd(epoch) => {
-                let found = self.replica.epoch_end(epoch, leader_epoch, now)?;
+                let cut_end = self.replica.foreign().link.map(|link| self.kept_for(link.id));
+                let found = self.replica.epoch_end(epoch, leader_epoch, cut_end, now)?;
                 return Ok(found.map(|(epoch, offset)| FoundOffset { offset, time_ms: -1, leader_epoch: Some(epoch) }));
             }
         };

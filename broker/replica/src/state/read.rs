@@ -10,6 +10,9 @@
 //!
 //! A mirror's log is a prefix of a longer one, and its clients may have read from that. So it accepts any current leader epoch, shows
 //! none of its own, and answers "not available" about everything that it has not copied yet.
+//!
+//! Kafka's consumers are the exception, since they check their position only once for each epoch that they are shown. They neither
+//! read nor check during a resync, and a rewound mirror fences those that have not seen its present epoch.
 
 use super::follower::Following;
 use super::leader::{Leadership, epoch_refusal};
@@ -19,6 +22,7 @@ use crate::lease::{Guard, Now};
 use log::epochs::EpochEnd;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerId, LeaderEpoch};
+use protocol::metadata::links::RewindTo;
 
 /// The end of a mirror's last epoch: the largest offset that Kafka's protocol has. The epoch may go on in the other cluster, so a reader
 /// that is ahead has lost nothing. "Not available" would stop all readers of an idle partition whenever its leader changes.
@@ -70,6 +74,9 @@ impl Replica {
     /// The first offset that a client who reads from `query.offset` must not see. If nothing lies between them, it has to
     /// wait for [`Effect::Moved`](crate::Effect::Moved).
     pub fn fetch(&self, query: &FetchQuery, now: Now) -> Result<u64, ReadRefusal> {
+        if let Some(code) = self.rewind_refusal(query) {
+            return Err(ReadRefusal::Code(code));
+        }
         match &self.role {
             Role::Follower(following) if query.from_replica => self.check_follower(following, query, now)?,
             _ => self.check_leader(query, now)?,
@@ -79,6 +86,17 @@ impl Replica {
         }
         let high_watermark = self.own.high_watermark.get();
         Ok(high_watermark.max(query.offset))
+    }
+
+    /// Keeps a Kafka consumer from reading across a mirror's rewind. Other readers name their last epoch, or read only from leaders.
+    fn rewind_refusal(&self, query: &FetchQuery) -> Option<ErrorCode> {
+        let foreign = &self.own.foreign;
+        let shown = foreign.shown_epoch?;
+        let known = query.leader_epoch.filter(|_| query.from_replica && query.last_fetched_epoch.is_none())?;
+        if foreign.is_resyncing() {
+            return Some(ErrorCode::OffsetNotAvailable);
+        }
+        (known < shown && foreign.log.rewind.is_some()).then_some(ErrorCode::FencedLeaderEpoch)
     }
 
     fn check_leader(&self, query: &FetchQuery, now: Now) -> Result<(), ReadRefusal> {
@@ -153,17 +171,20 @@ impl Replica {
 
     /// The largest epoch in this log that is at most `epoch`, and its end offset (KIP-320). If the log has no epoch
     /// that low, returns `epoch` itself, ending at the log start. None if no leader has reached `epoch` yet.
+    ///
+    /// `cut_end`: where the log ends in the link's last cut, if that is known.
     pub fn epoch_end(
         &self,
         epoch: LeaderEpoch,
         leader_epoch: Option<LeaderEpoch>,
+        cut_end: Option<u64>,
         now: Now,
     ) -> Result<Option<(LeaderEpoch, u64)>, ReadRefusal> {
         let leadership = self.reading(leader_epoch, now)?;
         if self.own.foreign.is_mirror() {
-            match self.own.log.last_epoch() {
+            match self.own.log.last_epoch().filter(|_| !self.own.foreign.is_resyncing()) {
                 Some(last) if epoch < last => {}
-                Some(last) if epoch == last => return Ok(Some((epoch, OPEN_END))),
+                Some(last) if epoch == last => return Ok(Some((epoch, self.last_copied_end(epoch, cut_end)?))),
                 _ => return Err(ReadRefusal::Code(ErrorCode::OffsetNotAvailable)),
             }
         }
@@ -172,6 +193,17 @@ impl Replica {
         }
         let ours = self.own.log.epochs.end_offset_for(epoch.0, self.own.log.end);
         Ok(Some((ours.epoch.map_or(epoch, LeaderEpoch), ours.end)))
+    }
+
+    /// Where a mirror's last epoch ends. After a rewind, a reader that is ahead may have read what was set aside, so an epoch that the
+    /// source has left has no open end. Its real one is known at the point of the rewind, and once the copy has caught up.
+    fn last_copied_end(&self, epoch: LeaderEpoch, cut_end: Option<u64>) -> Result<u64, ReadRefusal> {
+        let (foreign, end) = (&self.own.foreign, self.own.log.end);
+        match foreign.log.rewind.filter(|_| !foreign.is_fenced() && Some(epoch) < foreign.shown_epoch) {
+            None => Ok(OPEN_END),
+            Some(rewind) if rewind.to == RewindTo::End(end) || cut_end == Some(end) => Ok(end),
+            Some(_) => Err(ReadRefusal::Code(ErrorCode::OffsetNotAvailable)),
+        }
     }
 
     /// The offset after the last record that may be read ("latest").

@@ -5,12 +5,14 @@ use super::mirror_topics::expect_linked;
 use super::wrong_state;
 use crate::decide::lookup;
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::{TopicId, TopicPartition};
+use protocol::ids::{LeaderEpoch, TopicId, TopicPartition};
 use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX};
 use protocol::metadata::draft::Draft;
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{Link, Rewind, RewindTo};
-use protocol::metadata::record::{Fact, PartitionsRewound, PartitionsWaiting, RewoundPartition};
+use protocol::metadata::links::{Link, LinkState, Rewind, RewindTo};
+use protocol::metadata::record::{
+    EpochsRaised, Fact, PartitionsRewound, PartitionsWaiting, RaisedEpoch, RewoundPartition,
+};
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +25,7 @@ pub(super) fn rewind(
 ) -> Result<(), ApiError> {
     let mut seen = BTreeSet::new();
     let mut by_topic: BTreeMap<TopicId, Vec<RewoundPartition>> = BTreeMap::new();
+    let mut raised: BTreeMap<TopicId, Vec<RaisedEpoch>> = BTreeMap::new();
     for asked in &request.partitions {
         let at = TopicPartition { topic: convert::topic_id(&asked.topic_id)?, partition: asked.partition };
         if !seen.insert(at) {
@@ -42,7 +45,18 @@ pub(super) fn rewind(
         if draft.state().links.foreign_log(at).rewind != Some(rewind) {
             check(draft.state(), link, at, rewind.number)?;
             by_topic.entry(at.topic).or_default().push(RewoundPartition { partition: at.partition, rewind });
+            // Kafka's consumers check their positions only when the epoch that they are shown rises.
+            if let Some(own_from) = asked.source_epoch.map(|epoch| LeaderEpoch(epoch.saturating_add(LINK_EPOCH_GAP)))
+                && link.state == LinkState::Resyncing
+                && own_from > draft.state().links.foreign_log(at).own_from
+                && own_from.0 <= LINKED_EPOCH_MAX
+            {
+                raised.entry(at.topic).or_default().push(RaisedEpoch { partition: at.partition, own_from });
+            }
         }
+    }
+    for (topic, partitions) in raised {
+        draft.push(Fact::EpochsRaised(EpochsRaised { topic, partitions }));
     }
     for (topic, partitions) in by_topic {
         draft.push(Fact::PartitionsRewound(PartitionsRewound { topic, partitions }));

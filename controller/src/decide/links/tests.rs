@@ -75,8 +75,13 @@ fn mirror() -> World {
 }
 
 fn rewind(number: u32, offset: u64) -> Change {
-    let asked =
-        wire::PartitionRewind { topic_id: topic_id_bytes(AT.topic), partition: 0, number, offset, is_empty: false };
+    let asked = wire::PartitionRewind {
+        topic_id: topic_id_bytes(AT.topic),
+        partition: 0,
+        number,
+        offset,
+        ..Default::default()
+    };
     Change::Rewind(wire::RewindPartitions { partitions: vec![asked] })
 }
 
@@ -594,4 +599,16 @@ fn a_deleted_copy_is_restored_only_if_the_operator_accepts_that_it_may_be_incomp
     world.execute(accepting).expect("restored");
     world.execute(wire::DeleteTopicRequest { name: "shop.orders".to_owned(), ..Default::default() }).expect("deleted");
     world.execute(restore("shop.orders", "")).expect("this time it was the cluster's own");
+}
+
+#[test]
+fn the_rewind_of_a_resync_raises_the_shown_epoch_to_that_of_the_source() {
+    let mut world = mirror();
+    change(&mut world, to(LinkState::Resyncing, 1));
+    for (number, epoch) in [(1, 7), (2, 7), (3, 6), (4, u32::MAX)] {
+        let (topic_id, source_epoch) = (topic_id_bytes(AT.topic), Some(epoch));
+        let partitions = vec![wire::PartitionRewind { topic_id, number, source_epoch, ..Default::default() }];
+        change(&mut world, Change::Rewind(wire::RewindPartitions { partitions }));
+        assert_eq!((world.image.links.foreign_log(AT).rewinds(), world.image.shown_leader_epoch(AT).0), (number, 7));
+    }
 }

@@ -271,6 +271,42 @@ fn a_reader_that_is_ahead_of_a_mirror_waits_and_is_told_the_divergence_after_a_f
 }
 
 #[test]
+fn a_kafka_consumer_waits_for_a_resync_and_is_then_told_where_the_logs_part() {
+    use protocol::metadata::links::RewindTo;
+
+    let old = |base| stamped(plain(base, 2, 10), base, 3);
+    let fetch = |trio: &mut Trio, offset: u64, known: u32| {
+        let leader_epoch = Some(LeaderEpoch(known));
+        let query =
+            FetchQuery { offset, leader_epoch, last_fetched_epoch: None, from_replica: true, stable_only: false };
+        trio.with(1, |p, now, _| p.replica().fetch(&query, now))
+    };
+    let (check, waits) = (OffsetQuestion::EpochEnd(LeaderEpoch(3)), ReadRefusal::Code(ErrorCode::OffsetNotAvailable));
+    for to in [RewindTo::End(4), RewindTo::Empty(0)] {
+        let mut trio = Trio::mirror();
+        trio.copy(&[old(0), old(2), old(4)]);
+        trio.link(|link| link.state = LinkState::Resyncing);
+        assert_eq!(trio.offset_and_epoch(check), Err(waits), "it would not ask again after the rewind");
+        assert_eq!(fetch(&mut trio, 4, SOURCE_EPOCH), Err(waits));
+        assert_eq!(trio.fetch_at(4, Some(3), Some(3)), Ok(6), "this reader is checked in every fetch");
+
+        trio.rewind_to(to);
+        trio.link(|link| link.state = LinkState::Mirroring);
+        if to == RewindTo::Empty(0) {
+            trio.copy(&[old(0)]);
+            assert_eq!(trio.offset_and_epoch(check), Err(waits));
+            trio.copy(&[old(2)]);
+            let link = trio.view.foreign.link.expect("it is a mirror").id;
+            trio.with(1, |p, _, _| p.keep_from(link, 4));
+        }
+        assert_eq!(trio.offset_and_epoch(check), Ok(Some((4, Some(3)))));
+        trio.copy(&[plain(4, 4, 10)]);
+        assert_eq!(fetch(&mut trio, 6, 3), Err(ReadRefusal::Code(ErrorCode::FencedLeaderEpoch)));
+        assert_eq!(fetch(&mut trio, 4, SOURCE_EPOCH), Ok(8));
+    }
+}
+
+#[test]
 fn each_state_of_a_link_lets_through_only_its_own_kind_of_batches() {
     let (read_only, closed) = (Err(ErrorCode::ReadOnlyMirror), Err(ErrorCode::LinkClosed));
     // The answers to a producer and to a coordinator, and the log end after both.

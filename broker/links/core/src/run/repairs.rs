@@ -34,10 +34,20 @@ pub(super) struct Repairs {
 
 /// The commands for these rewinds.
 pub(super) fn rewind(image: &MetadataImage, rewinds: &[(TopicPartition, RewindTo)]) -> Vec<Change> {
+    rewind_showing(image, rewinds, |_| None)
+}
+
+/// The same, with the leader epochs that clients are to be shown afterwards.
+fn rewind_showing(
+    image: &MetadataImage,
+    rewinds: &[(TopicPartition, RewindTo)],
+    epoch: impl Fn(TopicPartition) -> Option<u32>,
+) -> Vec<Change> {
     let order = |(at, to): &(TopicPartition, RewindTo)| {
         let (RewindTo::End(offset) | RewindTo::Empty(offset)) = *to;
         let (number, is_empty) = (image.links.foreign_log(*at).rewinds() + 1, matches!(to, RewindTo::Empty(_)));
-        PartitionRewind { topic_id: topic_id_bytes(at.topic), partition: at.partition, number, offset, is_empty }
+        let (topic_id, source_epoch) = (topic_id_bytes(at.topic), epoch(*at));
+        PartitionRewind { topic_id, partition: at.partition, number, offset, is_empty, source_epoch }
     };
     let command = |some: &[_]| Change::Rewind(RewindPartitions { partitions: some.iter().map(order).collect() });
     rewinds.chunks(PARTITIONS_PER_COMMAND).map(command).collect()
@@ -118,12 +128,12 @@ impl Repairs {
         shared.save_losses(cx);
         let has_diverged = !outcomes.is_empty();
         lost_rewinds::note_tails(cx, shared, &diverged, &mut outcomes);
-        if let Some(warning) = upper_bound(image, shared, diverged.into_iter()) {
+        for warning in resync_warnings(cx, shared, &diverged) {
             shared.switches.warn(cx, warning);
         }
         shared.switches.report(cx, SwitchKind::Resync, outcomes);
         note_ordered(image, shared, &rewinds);
-        let mut changes = rewind(image, &rewinds);
+        let mut changes = rewind_showing(image, &rewinds, |at| shared.surveys.seen.get(at)?.copy.peer_leader_epoch);
         changes.extend(wait(&released, false));
         if link.state == LinkState::Resyncing {
             changes.extend(orphans::settle(cx, shared));
@@ -178,8 +188,32 @@ fn note_ordered(image: &MetadataImage, shared: &mut Shared, rewinds: &[(TopicPar
     shared.ordered_rewinds.extend(rewinds.iter().map(|(at, _)| (*at, next(*at))));
 }
 
+/// The warnings about the rewinds of those of these partitions that have diverged.
+pub(super) fn resync_warnings(cx: &Cx, shared: &Shared, partitions: &[TopicPartition]) -> Vec<String> {
+    let count = upper_bound(cx.image, shared, partitions.iter().copied());
+    count.into_iter().chain(unnoticed_rewinds(cx, shared, partitions)).collect()
+}
+
+/// Whether a resync begins from a mirror, and not from a fenced owner.
+fn was_mirror(cx: &Cx, shared: &Shared) -> bool {
+    shared.switches.running(SwitchKind::Resync).map_or(cx.link.state.copies(), |switch| switch.uses_cut)
+}
+
+/// Kafka's consumers notice a rewind only by a higher epoch than they know. A mirror can show none above its source's.
+fn unnoticed_rewinds(cx: &Cx, shared: &Shared, partitions: &[TopicPartition]) -> Option<String> {
+    let mut unnoticed = partitions.iter().copied().filter(|at| {
+        let shown = was_mirror(cx, shared).then(|| cx.image.shown_leader_epoch(*at).0);
+        let log = shared.surveys.seen.get(*at).filter(|log| log.state == CopyState::Diverged);
+        log.is_some_and(|log| log.copy.peer_leader_epoch <= log.end.last_epoch.max(shown))
+    });
+    let names = first_of(&name_of(cx.image, unnoticed.next()?), 1 + unnoticed.count());
+    Some(format!(
+        "Kafka consumers here may miss the rewind of {names}, because the owner has no newer leader epoch than they know; stop them, and set them back to where the logs part"
+    ))
+}
+
 /// The warning of a resync that may count too many lost records in some of these partitions.
-pub(super) fn upper_bound(
+fn upper_bound(
     image: &MetadataImage,
     shared: &Shared,
     partitions: impl Iterator<Item = TopicPartition>,
@@ -217,9 +251,8 @@ pub(super) fn resync_of(
     let from = log.copy.diverges_at.filter(|from| *from < log.end.high_watermark)?;
     // Compaction may have removed values for the sake of records that go now. A former owner has compacted only below what
     // the new one has, and a mirror below its cuts.
-    let was_mirror =
-        shared.switches.running(SwitchKind::Resync).map_or(cx.link.state.copies(), |switch| switch.uses_cut);
-    let is_below_cut = was_mirror && shared.cut.as_ref().and_then(|cut| cut.end(at)).is_none_or(|end| from < end);
+    let is_below_cut =
+        was_mirror(cx, shared) && shared.cut.as_ref().and_then(|cut| cut.end(at)).is_none_or(|end| from < end);
     let may_lack_values = (is_below_cut || !cx.link.holds_back) && tombstone_ms(cx.image, topic.id).is_some();
     let (to, end, rewound_records) = if may_lack_values || log.copy.is_fork_unknown || from < log.end.log_start {
         let start = source_start(newest, at, log);

@@ -12,7 +12,7 @@ use super::following::topics_left_out;
 use super::importer::may_be_committing;
 use super::mirror::Mirror;
 use super::problems::Faults;
-use super::repairs::{resync_of, upper_bound};
+use super::repairs::{resync_of, resync_warnings};
 use super::role::Role;
 use super::shared::Shared;
 use super::switches::{add_ends, add_outcomes, new_switch, wrong_state};
@@ -347,7 +347,8 @@ fn plan_resync(cx: &mut Cx, shared: &Shared, newest: Option<&Pending>, is_dry_ru
     let mut switch = new_switch(cx, SwitchKind::Resync, link.turn);
     if is_dry_run {
         add_outcomes(&mut switch.report, outcomes);
-        switch.report.warnings.extend(upper_bound(image, shared, partitions_of(image, link.id).map(|(at, _)| at)));
+        let all: Vec<_> = partitions_of(image, link.id).map(|(at, _)| at).collect();
+        switch.report.warnings.extend(resync_warnings(cx, shared, &all));
         switch.report.warnings.extend(orphans::warnings(cx, shared));
         let is_compared = |at| shared.surveys.seen.get(at).is_some_and(|log| log.state != CopyState::Unspecified);
         let unknown = partitions_of(image, link.id).filter(|(at, _)| !is_compared(*at)).count();

@@ -266,7 +266,7 @@ fn the_rows_that_outlast_a_recovery() {
     check(key(Kind::WitnessedEpochs, link(), &[1; 16]), epochs, record("0a L T", "01 0a10 T 120103"));
     let awaited = AwaitedCoordinators { groups: vec![false, true], transactions: vec![true] };
     check(key(Kind::WitnessedCoordinators, link(), &[]), awaited, record("0b L", "01 0a020001 120101"));
-    let rewind = PartitionRewind { topic_id: bytes("T"), partition: 1, number: 2, offset: 3, is_empty: false };
+    let rewind = PartitionRewind { topic_id: bytes("T"), partition: 1, number: 2, offset: 3, ..Default::default() };
     check(
         key(Kind::FinalRewind, link(), &bytes("T 00000001")),
         rewind,

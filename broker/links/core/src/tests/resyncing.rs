@@ -159,3 +159,24 @@ fn a_second_rewind_of_a_log_adds_to_the_count_and_a_repeated_order_does_not() {
     }
     assert_eq!((world.last_switch(0).rewound_records, world.sites[0].set_aside), (first + 1, first + 1));
 }
+
+#[test]
+fn a_resync_shows_consumers_a_newer_epoch_or_warns_that_there_is_none() {
+    for has_new_epoch in [true, false] {
+        let mut world = World::linked(&super::world::terms());
+        world.sites[0].logs.get_mut(&orders(0)).unwrap().entries.truncate(2);
+        if has_new_epoch {
+            world.sites[0].cluster.elect_uncleanly(id(1));
+        }
+        world.run(3_000);
+        let request = SwitchLinkRequest { kind: Resync.into(), dry_run: true, ..Default::default() };
+        let planned = world.switch_with(1, request).unwrap();
+        world.switch(1, Resync).unwrap();
+        world.run(3_000);
+        assert_eq!(world.sites[1].rewound_for_epoch, Some(world.sites[0].leader_epoch(orders(0))));
+        for report in [planned, world.last_switch(1)] {
+            let warns = report.warnings.iter().any(|it| it.contains("may miss the rewind of shop.orders"));
+            assert_eq!(warns, !has_new_epoch, "{report:?}");
+        }
+    }
+}

@@ -71,6 +71,8 @@ pub(super) struct Site {
     /// Until then a cut holds commits.
     pub(super) held_until: Millis,
     pub(super) set_aside: u64,
+    /// The source's leader epoch in the last order to rewind.
+    pub(super) rewound_for_epoch: Option<u32>,
     /// Partitions whose leader does not answer for them.
     pub(super) offline: BTreeSet<TopicPartition>,
     pub(super) is_short_of_room: bool,
@@ -118,6 +120,7 @@ impl Site {
             open_transactions: 0,
             held_until: 0,
             set_aside: 0,
+            rewound_for_epoch: None,
             offline: BTreeSet::new(),
             is_short_of_room: false,
             is_owner_open: false,
@@ -247,6 +250,7 @@ impl Site {
                     let at = TopicPartition { topic: topic_id(&order.topic_id)?, partition: order.partition };
                     let to = if order.is_empty { RewindTo::Empty(order.offset) } else { RewindTo::End(order.offset) };
                     self.rewind(at, Rewind { number: order.number, to });
+                    self.rewound_for_epoch = order.source_epoch;
                 }
             }
             Some(Change::AwaitPartitions(order)) => {

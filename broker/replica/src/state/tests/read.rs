@@ -79,7 +79,7 @@ fn without_the_lease_reads_end_with_the_grace() {
 fn without_the_lease_a_reader_that_is_ahead_is_sent_to_look_for_the_leader() {
     let mut rig = new_leader();
     let ask = |offset, epoch| FetchQuery { last_fetched_epoch: Some(LeaderEpoch(epoch)), ..query(offset) };
-    let end_of = |rig: &Rig, epoch| rig.replica.epoch_end(LeaderEpoch(epoch), None, rig.moment());
+    let end_of = |rig: &Rig, epoch| rig.replica.epoch_end(LeaderEpoch(epoch), None, None, rig.moment());
     assert_eq!(end_of(&rig, 6), Ok(None));
 
     rig.lease = Lease { valid_from: 0, valid_until: 0, grace_until: rig.now + 1 };
@@ -222,13 +222,13 @@ fn a_follower_leaves_it_to_the_leader_to_call_a_history_wrong() {
 #[test]
 fn a_client_learns_where_an_epoch_ends() {
     let rig = new_leader();
-    let end = |rig: &Rig, epoch| rig.replica.epoch_end(LeaderEpoch(epoch), None, rig.moment());
+    let end = |rig: &Rig, epoch| rig.replica.epoch_end(LeaderEpoch(epoch), None, None, rig.moment());
     let cases = [(0, (0, 2)), (1, (1, 12)), (2, (1, 12)), (3, (3, 20)), (5, (3, 20))];
     for (epoch, (found, ends)) in cases {
         assert_eq!(end(&rig, epoch), Ok(Some((LeaderEpoch(found), ends))), "epoch {epoch}");
     }
     assert_eq!(end(&rig, 6), Ok(None), "nobody has led in it");
     assert_eq!(end(&Rig::leader(), 1), Ok(Some((LeaderEpoch(1), 0))), "an empty log contradicts nobody");
-    let fenced = rig.replica.epoch_end(LeaderEpoch(1), Some(LeaderEpoch(4)), rig.moment());
+    let fenced = rig.replica.epoch_end(LeaderEpoch(1), Some(LeaderEpoch(4)), None, rig.moment());
     assert_eq!(fenced, Err(ReadRefusal::Code(ErrorCode::FencedLeaderEpoch)));
 }
