@@ -75,7 +75,7 @@ impl Throttle {
         }
     }
 
-    fn charge(&self, bytes: usize, now: Millis) {
+    pub(crate) fn charge(&self, bytes: usize, now: Millis) {
         if let Some(us) = (bytes as u64).saturating_mul(1_000_000).checked_div(self.rate.load(Relaxed)) {
             self.free_at_us.fetch_max(now.saturating_mul(1_000), Relaxed);
             self.free_at_us.fetch_add(us, Relaxed);

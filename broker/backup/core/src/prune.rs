@@ -48,7 +48,7 @@ impl Pruning<'_> {
 
     /// Moves what is left in the packs that have deleted batches to new ones.
     async fn drop_batches(&self, places: &mut Vec<pb::Place>) -> Result<(), ApiError> {
-        let Leader { archive, tuning, .. } = self.leader;
+        let Leader { archive, tuning, throttle, .. } = self.leader;
         let outdated: BTreeSet<_> = places.iter().filter(|place| place.base < self.start).map(pack_id).collect();
         places.retain(|place| place.end > self.start);
         let mut pack = archive.new_pack(self.round);
@@ -57,7 +57,12 @@ impl Pruning<'_> {
                 places.push(place);
                 continue;
             }
+            let wait_ms = throttle.wait_ms(self.leader.now());
+            if wait_ms > 0 {
+                archive.host().pause(wait_ms).await;
+            }
             let (batches, infos) = archive.read_place(&place).await?;
+            throttle.charge(batches.len(), self.leader.now());
             let deleted: usize =
                 infos.iter().filter(|info| info.header.next_offset() <= self.start).map(|info| info.len).sum();
             places.extend(pack.add(self.at, &batches[deleted..], place.base.max(self.start))?);
