@@ -58,6 +58,7 @@ impl Decide for wire::ChangeLinkRequest {
             Some(Change::PurgeCopies(request)) => mirror_topics::purge(on, link()?, request)?,
             Some(Change::MirrorAccess(request)) => mirror_access::mirror(on, copying(link()?)?, request)?,
             Some(Change::InheritConfigs(request)) => mirror_topics::inherit(on.draft, link()?, request)?,
+            Some(Change::EndEpochs(request)) => rewinds::end_epochs(on.draft, link()?, request)?,
             Some(Change::Rewind(request)) => rewinds::rewind(on.draft, link()?, request)?,
             Some(Change::AwaitPartitions(request)) => rewinds::set_waiting(on.draft, link()?, request)?,
         }

@@ -42,6 +42,7 @@ mod repairs;
 mod role;
 mod shared;
 mod short_copies;
+mod shown_epochs;
 mod steering;
 mod surveys;
 mod switch_commands;

@@ -11,7 +11,8 @@ use protocol::metadata::draft::Draft;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState, Rewind, RewindTo};
 use protocol::metadata::record::{
-    EpochsRaised, Fact, PartitionsRewound, PartitionsWaiting, RaisedEpoch, RewoundPartition,
+    EpochsRaised, Fact, PartitionChange, PartitionsChanged, PartitionsRewound, PartitionsWaiting, RaisedEpoch,
+    RewoundPartition,
 };
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
@@ -82,6 +83,32 @@ fn check(image: &MetadataImage, link: &Link, at: TopicPartition, number: u32) ->
     if partition.leader_epoch.0 > most {
         let limit = format!("at most {most} in {name}, since leader epochs have to stay below 2^31");
         return Err(ApiError::bad(ErrorCode::InvalidRequest, "leader_epoch", partition.leader_epoch, limit));
+    }
+    Ok(())
+}
+
+/// Gives a mirror a new leader epoch to show with its rewind.
+pub(super) fn end_epochs(
+    draft: &mut Draft<MetadataImage>,
+    link: &Link,
+    request: &wire::EndEpochs,
+) -> Result<(), ApiError> {
+    let (image, topic) = (draft.state(), convert::topic_id(&request.topic_id)?);
+    expect_linked(image, link, topic)?;
+    if link.state != LinkState::Owning {
+        return Err(wrong_state(link, "owning"));
+    }
+    let mut partitions = BTreeSet::new();
+    for asked in &request.partitions {
+        let (_, state) = lookup::live_partition(image, TopicPartition { topic, partition: asked.partition })?;
+        if state.leader_epoch.0 == asked.leader_epoch && state.leader.is_some_and(|id| image.brokers.is_active(id)) {
+            partitions.insert(asked.partition);
+        }
+    }
+    if !partitions.is_empty() {
+        let bump = |partition| PartitionChange { partition, bump_leader_epoch: true, ..PartitionChange::default() };
+        let changes = partitions.into_iter().map(bump).collect();
+        draft.push(Fact::PartitionsChanged(PartitionsChanged { topic, changes }));
     }
     Ok(())
 }

@@ -612,3 +612,16 @@ fn the_rewind_of_a_resync_raises_the_shown_epoch_to_that_of_the_source() {
         assert_eq!((world.image.links.foreign_log(AT).rewinds(), world.image.shown_leader_epoch(AT).0), (number, 7));
     }
 }
+
+#[test]
+fn an_owner_ends_a_leader_epoch_once() {
+    let mut world = mirror();
+    change(&mut world, to(LinkState::Stopping, 2));
+    change(&mut world, to(LinkState::Owning, 2));
+    let leader_epoch = world.partition(AT).leader_epoch.0;
+    for _ in 0..2 {
+        let partitions = vec![wire::EndedEpoch { partition: 0, leader_epoch }];
+        change(&mut world, Change::EndEpochs(wire::EndEpochs { topic_id: topic_id_bytes(AT.topic), partitions }));
+        assert_eq!(world.partition(AT).leader_epoch.0, leader_epoch + 1);
+    }
+}

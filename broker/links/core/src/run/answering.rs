@@ -111,6 +111,7 @@ impl Responder {
                 owner.confirm(cx, shared, (id, partial), ends, &held.incoming.request);
             }
             orphans::recreate(cx, shared, &held.incoming.request);
+            super::shown_epochs::end(cx, shared, &held.incoming.request.shown_epochs);
             owner.note_catalog(cx, &held.incoming);
             owner.asked_to_switch(cx, shared, &held.incoming, id);
         }

@@ -75,6 +75,7 @@ impl Caller {
             request.confirmed = confirmation(shared);
             let short = super::short_copies::topics(shared, role, cx.image, link);
             request.short_copies = short.into_iter().map(topic_id_bytes).collect();
+            request.shown_epochs = super::shown_epochs::to_end(cx, shared);
             request.mark = marks::shown(cx);
             let discarded = deleted_copies::discarded_topics(cx.image, link, role.catalog());
             request.discarded_copies = discarded.iter().map(|topic| topic_id_bytes(topic.id)).collect();

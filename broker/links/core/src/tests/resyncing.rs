@@ -180,3 +180,21 @@ fn a_resync_shows_consumers_a_newer_epoch_or_warns_that_there_is_none() {
         }
     }
 }
+
+#[test]
+fn an_owner_begins_a_new_epoch_if_a_mirror_shows_its_present_one_for_other_records() {
+    use protocol::metadata::record::{EpochsRaised, RaisedEpoch};
+
+    let mut world = World::linked(&super::world::terms());
+    world.sites[0].logs.get_mut(&orders(0)).unwrap().entries.truncate(2);
+    world.sites[0].cluster.elect_uncleanly(id(1));
+    // As for a restored owner, whose epochs come near the mirror's own.
+    let shown = world.sites[0].leader_epoch(orders(0));
+    let own_from = protocol::ids::LeaderEpoch(shown + protocol::limits::LINK_EPOCH_GAP);
+    let partitions = vec![RaisedEpoch { partition: 0, own_from }];
+    world.sites[1].cluster.apply(Fact::EpochsRaised(EpochsRaised { topic: id(1), partitions }));
+    world.run(6_000);
+    world.switch(1, Resync).unwrap();
+    world.run(3_000);
+    assert_eq!(world.sites[1].rewound_for_epoch, Some(shown + 1));
+}

@@ -10,7 +10,7 @@ use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::metadata::record::*;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::links;
-use protocol::rpc::pb::admin::v1::{ChangeLinkRequest, ChangeLinkResponse, change_link_request::Change};
+use protocol::rpc::pb::admin::v1::{ChangeLinkRequest, ChangeLinkResponse, EndEpochs, change_link_request::Change};
 use protocol::rpc::pb::cuts::v1::{CommittedOffset, Coordinated, CutRequest, CutResponse, GroupOffsets, Ties};
 use protocol::rpc::pb::cuts::v1::{PartitionEnd, Step, TopicEnds, TransactionalId};
 use protocol::rpc::pb::links::v1::{BrokerRequest, BrokerResponse, FoundEnd, PartitionSurvey, SurveyResponse};
@@ -230,6 +230,7 @@ impl Site {
                 let (topic, partitions) = (topic_id(&order.topic_id)?, (0..).zip(order.own_from).map(raised).collect());
                 self.cluster.apply(Fact::EpochsRaised(EpochsRaised { topic, partitions }));
             }
+            Some(Change::EndEpochs(order)) => self.end_epochs(&order),
             Some(Change::MirrorAccess(request)) => self.cluster.mirror_access(request),
             Some(Change::DeleteMirror(request)) => self.cluster.delete(topic_id(&request.topic_id)?),
             Some(Change::PurgeCopies(request)) => self.purge_if_due(request.topic_ids),
@@ -260,6 +261,13 @@ impl Site {
             other => panic!("these tests give no cause for {other:?}"),
         }
         Ok(ChangeLinkResponse { batch_no: self.cluster.image.batch_no.0 })
+    }
+
+    fn end_epochs(&mut self, order: &EndEpochs) {
+        let bump = |partition| PartitionChange { partition, bump_leader_epoch: true, ..Default::default() };
+        let changes = order.partitions.iter().map(|ended| bump(ended.partition)).collect();
+        let topic = topic_id(&order.topic_id).unwrap();
+        self.cluster.apply(Fact::PartitionsChanged(PartitionsChanged { topic, changes }));
     }
 
     fn purge_if_due(&mut self, mut ids: Vec<Bytes>) {

@@ -1,0 +1,49 @@
+//! Gets a mirror that has diverged a new leader epoch of its owner, by which Kafka's consumers will notice the rewind of a resync.
+//!
+//! A mirror shows the epoch of a restored owner at once, and so before the rewind. It never shows a higher one than the owner has,
+//! because its clients could then not move there.
+
+use protocol::metadata::features::Feature;
+use protocol::metadata::links::LinkState;
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
+use protocol::rpc::pb::admin::v1::{EndEpochs, EndedEpoch, change_link_request::Change};
+use protocol::rpc::pb::links::v1::CopyState;
+
+use super::shared::Shared;
+use crate::context::{Cx, numbered};
+use crate::limits::{PARTITIONS_PER_COMMAND, TOPIC_CHANGES_MAX};
+
+/// What a call asks the owner to end. An epoch that the log here has reached was given out twice, and a new one would not help.
+pub(super) fn to_end(cx: &Cx, shared: &Shared) -> Vec<EndEpochs> {
+    let (seen, mut found) = (&shared.surveys.seen, Vec::new());
+    for topic in seen.faulty.iter().filter_map(|id| cx.image.topics.get(*id)) {
+        let shown = numbered(topic).filter_map(|(at, _)| {
+            let log = seen.get(at).filter(|log| log.state == CopyState::Diverged)?;
+            let leader_epoch = log.copy.peer_leader_epoch.filter(|epoch| Some(*epoch) > log.end.last_epoch)?;
+            let is_shown = cx.link.state == LinkState::Mirroring && cx.image.shown_leader_epoch(at).0 == leader_epoch;
+            is_shown.then_some(EndedEpoch { partition: at.partition, leader_epoch })
+        });
+        let partitions: Vec<_> = shown.take(PARTITIONS_PER_COMMAND).collect();
+        if !partitions.is_empty() && found.len() < TOPIC_CHANGES_MAX {
+            found.push(EndEpochs { topic_id: topic_id_bytes(topic.id), partitions });
+        }
+    }
+    found
+}
+
+/// At the owner: passes that on to the controller.
+pub(super) fn end(cx: &mut Cx, shared: &mut Shared, asked: &[EndEpochs]) {
+    let (image, link) = (cx.image, cx.link);
+    let is_open = |of: &&EndEpochs| {
+        let Ok(id) = topic_id(&of.topic_id) else { return false };
+        let epoch = |partition| image.outline(id).partition(partition).map(|it| it.leader_epoch.0);
+        image.links.of_topic(id).is_some_and(|own| own.id == link.id)
+            && of.partitions.iter().any(|it| epoch(it.partition) == Some(it.leader_epoch))
+    };
+    let changes: Vec<_> =
+        asked.iter().filter(is_open).take(TOPIC_CHANGES_MAX).cloned().map(Change::EndEpochs).collect();
+    let is_allowed = link.state == LinkState::Owning && image.cluster.allows(Feature::DistinctEpochs);
+    if is_allowed && !changes.is_empty() && shared.partition_lane.is_ready(cx) {
+        shared.partition_lane.submit(cx, changes);
+    }
+}
