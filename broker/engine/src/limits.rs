@@ -103,6 +103,8 @@ pub const CHECKPOINT_MS: u64 = 5_000;
 /// Bytes appended to a partition after which its producer snapshot is saved again. A start reads the headers of that
 /// many bytes, which takes a few milliseconds.
 pub const PRODUCERS_SAVED_EVERY_BYTES: u64 = 16 << 20;
+/// The same for each remembered producer, if that is more, so that snapshots add at most about 5% to what is written.
+pub(crate) const UNSAVED_BYTES_PER_PRODUCER: u64 = 4 << 10;
 /// Bytes whose headers a start can afford to read to find idempotent producers: what can follow the producer snapshot, including three
 /// of the largest batches. A larger log keeps copies of its snapshot.
 pub const PRODUCERS_READ_BYTES: u64 = 320 << 20;
@@ -286,7 +288,7 @@ pub(crate) const COMPACTION_GAIN: u64 = 8;
 /// Time between two steps of the disk's counter, in ms. A snapshot that is older is recognised. Each step takes two syncs.
 pub const DISK_COUNTER_STEP_MS: u64 = 5_000;
 
-/// The largest push of batches that a topic takes by default, bytes. It arrives in one frame, and so does a list of producers.
+/// The largest push of batches that a topic takes by default, bytes. It arrives in one frame.
 pub(crate) const ORDINARY_PUSH_BYTES: usize = transport::limits::FRAME_BYTES_MAX as usize;
 /// Least time between two reports that more of a larger one has arrived, ms: half of the lowest `replica.lag.max.ms`.
 pub(crate) const ARRIVAL_REPORT_MS: Millis = 50;

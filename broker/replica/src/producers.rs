@@ -189,6 +189,11 @@ impl Producers {
         producers
     }
 
+    /// How many producers are remembered.
+    pub fn count(&self) -> usize {
+        self.known.len()
+    }
+
     /// Whether the other state has a later batch of some producer.
     pub fn is_behind(&self, other: &Self) -> bool {
         other.known.keys().any(|producer| self.end_of(*producer) < other.end_of(*producer))

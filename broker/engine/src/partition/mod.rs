@@ -51,7 +51,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::fatal::Fatal;
-use crate::limits;
 use crate::vitals::load::LoadMeter;
 use broker_replica::effect::{Effect, ProduceOutcome};
 use broker_replica::input::{Input, IsrOutcome, Produce};
@@ -364,7 +363,7 @@ impl Partition {
         self.pump(now, out);
         // Save the snapshot last, since no request waits for it.
         if !self.dead
-            && let Err(error) = self.renew_snapshot(limits::PRODUCERS_SAVED_EVERY_BYTES)
+            && let Err(error) = self.renew_snapshot(producers::saved_every(self.replica.producers()))
         {
             self.fail("save of producers", &error, out);
         }

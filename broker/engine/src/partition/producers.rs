@@ -129,6 +129,11 @@ fn snapshot_of(log: &Log, at: TopicPartition, producers: &Producers) -> Vec<u8> 
     encode(at, end, epoch_before(log, end), producers)
 }
 
+/// How many bytes a busy log takes before its snapshot is replaced.
+pub(super) fn saved_every(producers: &Producers) -> u64 {
+    limits::PRODUCERS_SAVED_EVERY_BYTES.max(producers.count() as u64 * limits::UNSAVED_BYTES_PER_PRODUCER)
+}
+
 /// Replaces the snapshot of a log, after moving aborted transactions that do not fit into pages.
 fn store(log: &mut Log, at: TopicPartition, producers: &mut Producers) -> Result<(), LogError> {
     aborted::store_pages(log, at, producers.transactions_mut())?;
@@ -477,6 +482,7 @@ impl Partition {
 mod tests {
     use super::*;
     use crate::tests::at;
+    use broker_replica::limits::{PRODUCER_BATCHES, PRODUCERS_MAX};
     use broker_replica::transactions::{Marker, TransactionStep};
     use log::LogConfig;
     use log::storage::Storage;
@@ -490,6 +496,18 @@ mod tests {
         let sequence =
             Sequence { producer: 7 << 32, epoch: 3, first: i32::MAX, last: 1, max_timestamp: -1, is_append_time: true };
         StoredBatch { sequence, base: 5, end: 8 }
+    }
+
+    #[test]
+    fn the_snapshot_of_a_full_table_fits_its_file_and_adds_little_to_what_is_written() {
+        let mut producers = Producers::default();
+        for number in 0..PRODUCERS_MAX * (PRODUCER_BATCHES + 1) {
+            let (producer, base) = (i64::MAX - (number / (PRODUCER_BATCHES + 1)) as i64, (1 << 40) + number as u64);
+            let sequence = Sequence { producer, max_timestamp: 1 << 41, ..row().sequence };
+            producers.found(StoredBatch { sequence, base, end: base + 1 });
+        }
+        let bytes = encode(at(0), u64::MAX, None, &producers).len() as u64;
+        assert!(bytes < log::limits::MAX_STATE_FILE_BYTES && bytes < saved_every(&producers) / 16, "{bytes} bytes");
     }
 
     /// An aborted transaction and an open one.

@@ -14,8 +14,8 @@ use broker_replica::input::{FollowerLog, SubscriptionId, ToFollower};
 pub(super) struct Followers {
     streams: BTreeMap<Subscription, Arc<FollowerStream>>,
     on_stream: BTreeMap<(u64, SubscriptionId), Subscription>,
-    /// Those that the replica has not seen yet, because there is no room for the list of producers in its answer.
-    pub(super) postponed: BTreeMap<Subscription, FollowerLog>,
+    /// Those that the replica has not seen yet, because there is no room for the list of producers in its answer, with the bytes needed.
+    pub(super) postponed: BTreeMap<Subscription, (FollowerLog, usize)>,
 }
 
 impl Followers {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::io::Services;
 use super::run::Shard;
-use crate::limits::ORDINARY_PUSH_BYTES;
+use crate::limits::{DELETED_BATCH_BYTES, ORDINARY_PUSH_BYTES};
 use crate::mailbox::message::{FollowerEvent, LeaderEvent};
 use crate::partition::io::{PartitionIo, PushedBatches, Subscription};
 use crate::replication::leader::FollowerStream;
@@ -25,8 +25,11 @@ impl Shard {
             FollowerEvent::Subscribe { at, subscribe } => {
                 let to = Subscription { at, follower: stream.broker, number: subscribe.subscription };
                 self.core.io.followers.follow(to, stream.clone());
-                if self.core.partition(at).is_some_and(|it| it.replica().catches_up_on_producers(&subscribe)) {
-                    self.core.io.followers.postponed.insert(to, subscribe);
+                let listed = self.core.partition(at).map_or(0, |it| it.replica().deleted_to_catch_up(&subscribe));
+                if listed > 0 {
+                    // The list may grow while the subscription waits.
+                    let bytes = ORDINARY_PUSH_BYTES.max(listed * DELETED_BATCH_BYTES);
+                    self.core.io.followers.postponed.insert(to, (subscribe, bytes));
                     self.subscribe_if_room(to);
                 } else {
                     self.core.receive(at, Input::Subscribe(subscribe), VecDeque::new(), now);
@@ -62,10 +65,10 @@ impl Shard {
     /// Hands a postponed subscription to its replica, to which it looks as if the network had delayed it.
     fn subscribe_if_room(&mut self, to: Subscription) {
         let io = &mut self.core.io;
-        if io.followers.postponed.contains_key(&to)
+        if let Some(&(_, bytes)) = io.followers.postponed.get(&to)
             && io.may_push(to)
-            && io.claim(to, ORDINARY_PUSH_BYTES)
-            && let Some(subscribe) = io.followers.postponed.remove(&to)
+            && io.claim(to, bytes)
+            && let Some((subscribe, _)) = io.followers.postponed.remove(&to)
         {
             self.core.receive(to.at, Input::Subscribe(subscribe), VecDeque::new(), self.now());
             self.core.io.release_claim();

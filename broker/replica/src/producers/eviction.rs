@@ -58,6 +58,9 @@ impl Producers {
 
     /// The offset above which only the latest `count` producers have batches. 0 if there are no others.
     fn end_before_latest(&self, count: usize) -> u64 {
+        if self.known.len() <= count {
+            return 0;
+        }
         next_after(count, self.known.values().filter_map(Producer::end)).unwrap_or(0)
     }
 
@@ -93,14 +96,16 @@ impl Producers {
     /// Frees the memory of producers that have been idle for long. To be called from time to time. One with an open transaction stays,
     /// because its last batch tells whether that has any records left.
     pub(crate) fn forget_idle(&mut self, now: Millis) {
-        let surplus_end = self.end_before_latest(PRODUCERS_IDLE_MAX);
+        let (before, surplus_end) = (self.known.len(), self.end_before_latest(PRODUCERS_IDLE_MAX));
         self.known.retain(|id, known| {
             known.heard_ms = known.heard_ms.min(now);
             let may_retry = now - known.heard_ms < PRODUCER_RETRY_MS;
-            let stays = may_retry || known.end().is_none_or(|end| end > surplus_end);
+            let stays = surplus_end == 0 || may_retry || known.end().is_none_or(|end| end > surplus_end);
             (stays && !known.is_forgotten(now)) || self.transactions.is_open(*id)
         });
-        self.find_unpaced();
+        if self.known.len() < before {
+            self.find_unpaced();
+        }
     }
 }
 

@@ -524,17 +524,17 @@ impl Leadership {
         if !truncates_first && self.must_copy_anew(s, own) { self.copy_anew(own) } else { answer }
     }
 
-    /// See [`super::Replica::catches_up_on_producers`].
-    pub(super) fn catches_up_on_producers(&self, s: &FollowerLog, own: &Own) -> bool {
+    /// See [`super::Replica::deleted_to_catch_up`].
+    pub(super) fn deleted_to_catch_up(&self, s: &FollowerLog, own: &Own) -> usize {
         if self.subscription_refusal(s, own.id.me).is_some() || self.isr.maximal().any(|id| id == s.follower) {
-            return false;
+            return 0;
         }
         let inherits = match self.compare(s, own) {
             ToFollower::BeginAt { .. } | ToFollower::CopyAnew { .. } => true,
             ToFollower::Started { from, .. } => from == own.log.start && own.foreign.has_foreign_epochs(),
             _ => false,
         };
-        inherits && !own.producers.batches_below(own.log.start).is_empty()
+        if inherits { own.producers.batches_below(own.log.start).len() } else { 0 }
     }
 
     /// Where this log continues the follower's, if it does.

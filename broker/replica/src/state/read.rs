@@ -238,9 +238,10 @@ impl Replica {
         leadership.is_copying(follower) || leadership.is_new_observer(follower)
     }
 
-    /// Whether this subscription comes from outside the ISR, and would be answered with the producers of deleted batches.
-    pub fn catches_up_on_producers(&self, subscribe: &FollowerLog) -> bool {
-        matches!(&self.role, Role::Leader(leadership) if leadership.catches_up_on_producers(subscribe, &self.own))
+    /// How many deleted batches the answer to this subscription would list. 0 for a member of the ISR, which must not wait for memory.
+    pub fn deleted_to_catch_up(&self, subscribe: &FollowerLog) -> usize {
+        let Role::Leader(leadership) = &self.role else { return 0 };
+        leadership.deleted_to_catch_up(subscribe, &self.own)
     }
 
     /// What all answers and pushes say about this replica.

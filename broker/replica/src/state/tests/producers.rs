@@ -287,8 +287,8 @@ fn only_a_follower_outside_the_isr_that_is_sent_producers_has_to_wait_for_memory
     commit(&mut rig, 3);
     rig.step(Input::Retain { upto: 3 });
     rig.assign(PartitionView { isr: [ME, TWO].into(), partition_epoch: PartitionEpoch(9), ..view() });
-    let waits = |(id, end)| rig.replica.catches_up_on_producers(&rig.ack(id, 2, end, end));
-    assert_eq!([(THREE, 0), (THREE, 3), (TWO, 0)].map(waits), [true, false, false]);
+    let listed = |(id, end)| rig.replica.deleted_to_catch_up(&rig.ack(id, 2, end, end));
+    assert_eq!([(THREE, 0), (THREE, 3), (TWO, 0)].map(listed), [1, 0, 0]);
 }
 
 #[test]
