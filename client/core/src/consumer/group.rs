@@ -557,7 +557,7 @@ impl Task {
     fn observe(&mut self, now: Millis) {
         let mut state = self.shared.state.lock();
         let progress = &mut state.group.progress;
-        self.membership.observe(now, progress.in_progress());
+        self.membership.observe(now, progress.unprocessed());
         if self.membership.is_out() {
             progress.request_wakeup();
         }

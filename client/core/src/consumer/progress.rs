@@ -98,6 +98,8 @@ pub(super) struct Progress {
     in_transaction: bool,
     /// A transaction has failed, and the application has neither read nor committed since.
     is_aborted: bool,
+    /// The application's last step was a transaction that failed to begin.
+    has_failed_to_begin: bool,
     /// Input that is read again whatever the application does, here or by another member.
     lost: Input,
     removal: Removal,
@@ -165,6 +167,7 @@ impl Progress {
     /// The application asks for a record. After an abort that means that it does not retry those that it holds, so their partitions
     /// are stopped to be rewound. Returns whether the group's task has to be woken.
     pub(super) fn begin_read(&mut self, positions: &mut Positions) -> bool {
+        self.is_aborted |= std::mem::take(&mut self.has_failed_to_begin);
         if self.removal.is_reported || self.is_aborted {
             self.forget_removal();
         }
@@ -207,7 +210,12 @@ impl Progress {
         std::mem::take(&mut self.wakeup_requested)
     }
 
-    /// The record that the application is processing.
+    /// The record in progress, until its commit begins. Only that time counts for `max.poll.interval.ms`.
+    pub(super) fn unprocessed(&self) -> Option<&RecordInProgress> {
+        self.in_progress.as_ref().filter(|_| !self.is_committing)
+    }
+
+    /// The record that the application is processing or committing.
     pub(super) fn in_progress(&self) -> Option<&RecordInProgress> {
         self.in_progress.as_ref()
     }
@@ -221,9 +229,7 @@ impl Progress {
     pub(super) fn uncommitted(&self, positions: &Positions) -> Vec<OffsetToCommit> {
         let done = |(key, owned): (&Key, &Owned)| {
             let mut reached = positions.reached(key).filter(|_| owned.rewind.is_none())?;
-            if let Some((_, offset)) =
-                self.in_progress.as_ref().filter(|(partition, _)| partition == key && !self.is_committing)
-            {
+            if let Some((_, offset)) = self.unprocessed().filter(|(partition, _)| partition == key) {
                 reached.offset = reached.offset.min(*offset);
             }
             let is_new = owned.committed != Some(reached.offset);
@@ -244,11 +250,17 @@ impl Progress {
             (owned.first, owned.offered, owned.input) = (None, None, Input::default());
         }
         (self.lost, self.is_aborted, self.is_marked) = (Input::default(), false, false);
+        self.has_failed_to_begin = false;
+    }
+
+    /// A transaction could not begin. That counts as an abort if the application reads instead of trying again.
+    pub(super) fn fail_to_begin(&mut self) {
+        self.has_failed_to_begin = true;
     }
 
     /// Starts tracking the records that a new transaction consumes.
     pub(super) fn begin_transaction(&mut self) {
-        (self.in_transaction, self.is_marked) = (true, false);
+        (self.in_transaction, self.is_marked, self.has_failed_to_begin) = (true, false, false);
     }
 
     /// Whether some input is read again even if the open transaction commits.
@@ -433,6 +445,27 @@ mod tests {
         let later = abort_at(2, &mut progress, &mut positions);
         assert_eq!(progress.rewind(earlier, &key(0), at(5)), None);
         assert_eq!(progress.rewind(later, &key(0), at(5)), at(2));
+    }
+
+    #[test]
+    fn a_failed_begin_rewinds_only_if_it_is_not_retried() {
+        for is_retried in [false, true] {
+            let (mut progress, mut positions) = holding();
+            progress.fail_to_begin();
+            if is_retried {
+                progress.begin_transaction();
+            }
+            progress.begin_read(&mut positions);
+            assert_eq!(progress.rewinding().1.is_empty(), is_retried);
+        }
+    }
+
+    #[test]
+    fn a_record_that_is_being_committed_is_processed_but_keeps_its_partition() {
+        let (mut progress, _) = holding();
+        assert!(progress.unprocessed().is_some());
+        progress.begin_commit();
+        assert!(progress.unprocessed().is_none() && progress.in_progress().is_some());
     }
 
     #[test]

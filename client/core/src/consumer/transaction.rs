@@ -25,6 +25,13 @@ impl Consumer {
         Ok(())
     }
 
+    /// Records that a transaction could not begin.
+    pub(crate) fn fail_to_begin(&self) {
+        if !self.shared.config.auto_commit {
+            self.shared.state.lock().group.progress.fail_to_begin();
+        }
+    }
+
     /// Adds the consumer's offsets to the transaction. The inner error says why it must be aborted. If there are offsets,
     /// `mark_open` is called before they are sent.
     pub(crate) async fn commit_in(

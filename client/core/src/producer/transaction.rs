@@ -264,11 +264,13 @@ impl Producer {
     /// Begins a transaction whose input is every record that a group member has returned since its last commit, before this call or
     /// through [`Transaction::recv`]. The consumer's offsets are committed with the transaction, so each record counts exactly once.
     ///
-    /// If the transaction is aborted, or fails to begin or commit, do one of two things:
+    /// If the transaction is aborted, or fails to commit, do one of two things:
     ///
     /// * Drop its input and read again, in a transaction or outside. All input that is not committed comes again.
     /// * Retry the records that were read before this call in another transaction, without reading. Its commit covers them, or is
     ///   [refused](TransactionError::Refused) if they would count twice.
+    ///
+    /// If this call fails, keep the input and call it again. Or drop the input and call [`Consumer::recv`], which repeats it.
     ///
     /// Errors: those of [`Producer::transaction`]; the consumer is in no group, or has `enable.auto.commit`.
     pub async fn transaction_from<'a>(
@@ -288,9 +290,9 @@ impl Producer {
         };
         let begun = manager.begin(config.max_block_ms).await;
         if let Some(consumer) = &input {
-            consumer.begin_transaction().map_err(TransactionError::Refused)?;
-            if begun.is_err() {
-                consumer.end_transaction(None);
+            match &begun {
+                Ok(_) => consumer.begin_transaction().map_err(TransactionError::Refused)?,
+                Err(_) => consumer.fail_to_begin(),
             }
         }
         let (number, producer) = begun?;
