@@ -22,6 +22,9 @@ pub const COMPACTED_DIRECTORY_VERSION: u32 = 4;
 /// rewound, have that part.
 pub const PROVENANCE_VERSION: u8 = 1;
 
+/// Version of the part of a log's state that says whether it has had a producer snapshot.
+pub const SNAPSHOT_FLAG_VERSION: u8 = 1;
+
 /// Version of a controller's data directory while the controller is sealed or has left its incarnation. Builds without
 /// failovers would vote in spite of that, so they must not open the directory.
 pub const SEALED_DIRECTORY_VERSION: u32 = 2;

@@ -337,6 +337,25 @@ mod tests {
     }
 
     #[test]
+    fn a_full_disk_postpones_the_snapshot_flag_but_not_the_flush() {
+        let disk = MemStorage::new();
+        disk.create_dir(Path::new("/log")).expect("directory");
+        let (mut log, _) = Log::open(Arc::new(disk.clone()), Path::new("/log"), LogConfig::default()).expect("open");
+        append(&mut log);
+        log.sync().expect("sync");
+        log.store_producer_snapshot(&[]).expect("there is room");
+        for refused in [Some(Op::Create), Some(Op::Write), None] {
+            disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
+                let is_refused = Some(call.op) == refused && call.path.ends_with("state.tmp");
+                is_refused.then(|| Fault::Fail(io::ErrorKind::StorageFull.into()))
+            })));
+            append(&mut log);
+            log.sync().expect("sync");
+            assert_eq!((log.durable_end(), log.had_producer_snapshot()), (log.end_offset(), refused.is_none()));
+        }
+    }
+
+    #[test]
     fn a_log_that_keeps_using_the_journal_still_writes_its_index_file() {
         let disk = MemStorage::new();
         disk.create_dir(Path::new("/log")).expect("directory");

@@ -15,7 +15,7 @@ use super::truncate::remove_segment;
 use crate::epochs::EpochStart;
 use crate::error::{Damage, LogError};
 use crate::journal::Journal;
-use crate::limits::PROVENANCE_VERSION;
+use crate::limits::{PROVENANCE_VERSION, SNAPSHOT_FLAG_VERSION};
 use crate::segment::{SegmentEnd, SegmentFile, SegmentIndex, write_index};
 use crate::state_file::StateFile;
 use crate::storage::Storage;
@@ -67,7 +67,7 @@ pub(crate) struct DirState {
     /// The epochs before those in `epochs`. Stored after `basis`, unless there are none.
     #[serde(skip)]
     pub(crate) past: Vec<EpochStart>,
-    /// See [`crate::Log::had_producer_snapshot`]. Stored after `past`, if it is set.
+    /// See [`crate::Log::had_producer_snapshot`]. Stored after `past`, behind [`SNAPSHOT_FLAG_VERSION`], if it is set.
     #[serde(skip)]
     pub(crate) had_snapshot: bool,
 }
@@ -93,7 +93,7 @@ impl DirState {
     fn encode(&self) -> Vec<u8> {
         let encoded = match self.forgotten {
             forgotten if self.had_snapshot => {
-                let later = (self.provenance, self.unfilled, self.basis, &self.past, true);
+                let later = (self.provenance, self.unfilled, self.basis, &self.past, SNAPSHOT_FLAG_VERSION, true);
                 postcard::to_stdvec(&(self, forgotten, PROVENANCE_VERSION, later))
             }
             forgotten if !self.past.is_empty() => {
@@ -126,7 +126,11 @@ impl DirState {
         let (basis, behind) =
             if behind.is_empty() { (Basis::default(), behind) } else { postcard::take_from_bytes(behind)? };
         let (past, behind) = if behind.is_empty() { (Vec::new(), behind) } else { postcard::take_from_bytes(behind)? };
-        let had_snapshot = !behind.is_empty() && postcard::from_bytes::<bool>(behind)?;
+        let had_snapshot = match behind.split_first() {
+            None => false,
+            Some((&SNAPSHOT_FLAG_VERSION, rest)) => postcard::from_bytes::<bool>(rest)?,
+            Some(_) => return Err(postcard::Error::DeserializeBadEncoding),
+        };
         Ok(DirState { forgotten, provenance, unfilled, basis, past, had_snapshot, ..state })
     }
 }
@@ -368,6 +372,18 @@ mod tests {
         let state = DirState { start: 7, past: vec![EpochStart { epoch: 2, start: 3 }], ..DirState::new() };
         let stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 1, 2, 3];
         assert_eq!((state.encode(), DirState::decode(&stored)), (stored.to_vec(), Ok(state)));
+    }
+
+    #[test]
+    fn the_snapshot_flag_has_a_version_and_follows_what_older_versions_read() {
+        let old = DirState { start: 7, ..DirState::new() };
+        let new = DirState { had_snapshot: true, ..old.clone() };
+        let mut stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1, 1];
+        assert_eq!((new.encode(), DirState::decode(&stored)), (stored.to_vec(), Ok(new)));
+        let in_release_0_3 = postcard::from_bytes::<(DirState, u64, u8, Provenance, Option<EpochStart>)>(&stored);
+        assert_eq!(in_release_0_3, Ok((old, 0, 1, Provenance::default(), None)));
+        stored[14] = SNAPSHOT_FLAG_VERSION + 1;
+        assert!(DirState::decode(&stored).is_err());
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //! version, two file numbers (0: none), crc32c
 //! ```
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -84,10 +85,12 @@ impl Journal {
             return Ok(Vec::new());
         };
         let read = || read_up_to(&*file, 0, JOURNAL_GROUP_ALIGN).ok().and_then(|bytes| decode::<3>(&bytes));
-        Ok(match read().or_else(read) {
-            Some([JOURNAL_LIST_VERSION, numbers @ ..]) => numbers.into_iter().filter(|number| *number != 0).collect(),
-            _ => Vec::new(),
-        })
+        let Some([version, numbers @ ..]) = read().or_else(read) else { return Ok(Vec::new()) };
+        if version != JOURNAL_LIST_VERSION {
+            let what = format!("the list has version {version}, this build reads {JOURNAL_LIST_VERSION}");
+            return Err(LogError::read(&path)(io::Error::new(io::ErrorKind::Unsupported, what)));
+        }
+        Ok(numbers.into_iter().filter(|number| *number != 0).collect())
     }
 
     /// Syncs even if there is no list, because a start that was killed may have removed it.

@@ -147,7 +147,7 @@ impl Journal {
             self.sync_names()?;
         }
         let files = self.files(names.as_deref().unwrap_or_default());
-        let missing = self.listed_files()?.into_iter().find(|number| files.iter().all(|file| file.number != *number));
+        let missing = self.missing_file(&files)?;
         let file = self.loss_file();
         let mut loss = match file.load() {
             Err(LogError::Damaged(damage)) => JournalLoss::all(&damage),
@@ -156,8 +156,8 @@ impl Journal {
         // An interrupted start may already have removed older files, so a log that it failed to replay must not be
         // replayed from the remaining ones.
         if loss.all.is_none() {
-            let found = match missing {
-                Some(number) => self.loss_of_file(number)?,
+            let found = match &missing {
+                Some(damage) => self.loss_of_file(damage)?,
                 None => self.replay_files(&files, &|log| !loss.logs.contains(log), on_torn)?,
             };
             if !found.is_none() {
@@ -180,20 +180,29 @@ impl Journal {
         Ok(loss)
     }
 
+    /// Looks for a file that is listed, but not among `files`.
+    fn missing_file(&self, files: &[File]) -> Result<Option<Damage>, LogError> {
+        let missing = self.listed_files()?.into_iter().find(|number| files.iter().all(|file| file.number != *number));
+        Ok(missing.map(|number| Damage::new(&self.dir, 0, format!("file number {number} is missing"))))
+    }
+
     /// Reports a missing file. The directory in which the loss is stored may be gone with it, and is then created again.
-    fn loss_of_file(&self, number: u64) -> Result<JournalLoss, LogError> {
-        let damage = Damage::new(&self.dir, 0, format!("file number {number} is missing"));
+    fn loss_of_file(&self, damage: &Damage) -> Result<JournalLoss, LogError> {
         tracing::error!(%damage, "a file of the flush journal was removed: the newest records may be missing");
         ensure_dir(&*self.storage, &self.dir).map_err(LogError::room("create directory", &self.dir, 0))?;
         self.sync_root()?;
-        Ok(JournalLoss::all(&damage))
+        Ok(JournalLoss::all(damage))
     }
 
     /// Replays only the log in `dir`, and keeps the journal's files. Meant for tools, with a storage that does not
     /// modify the disk. Returns what could not be replayed.
     pub fn replay_one(&self, dir: &Path) -> Result<JournalLoss, LogError> {
         let name = self.name(dir);
-        self.replay_files(&self.files(&self.names()?.unwrap_or_default()), &|log| Some(log) == name, &|_, _, _| Ok(()))
+        let files = self.files(&self.names()?.unwrap_or_default());
+        if let Some(damage) = self.missing_file(&files)? {
+            return Ok(JournalLoss::all(&damage));
+        }
+        self.replay_files(&files, &|log| Some(log) == name, &|_, _, _| Ok(()))
     }
 
     /// Clears the stored loss. Call this after durably recording which logs may be missing records.

@@ -630,6 +630,33 @@ fn an_interrupted_start_neither_forgets_nor_invents_a_removed_journal() {
     }
 }
 
+#[test]
+fn neither_a_tool_nor_a_start_on_a_full_disk_overlooks_a_removed_journal() {
+    for op in [Op::CreateDir, Op::Create, Op::Write, Op::Rename] {
+        let disk = in_use().disk.fork();
+        disk.crash(&mut || false);
+        log::storage::remove_tree(&disk, Path::new("/data/journal")).expect("a healthy disk");
+        assert!(journal(&disk).replay_one(&dir(0)).expect("reads").concerns(&dir(0)));
+        disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
+            (call.op == op).then(|| Fault::Fail(io::ErrorKind::StorageFull.into()))
+        })));
+        assert!(matches!(journal(&disk).replay(), Err(LogError::DiskFull { .. })), "{op:?}");
+        disk.set_hook(None);
+        assert!(journal(&disk).replay().expect("starts").concerns(&dir(0)), "{op:?}");
+    }
+}
+
+#[test]
+fn a_list_of_another_version_stops_the_start_and_is_kept() {
+    let disk = in_use().disk.fork();
+    let words = [2_u64, 1, 0].map(u64::to_le_bytes).concat();
+    let bytes = [&words[..], &crc32c::crc32c(&words).to_le_bytes()[..]].concat();
+    disk.damage(Path::new(LIST), bytes.clone()).expect("it is there");
+    let refused = journal(&disk).replay().expect_err("nobody here can read it");
+    assert!(refused.to_string().contains("version 2, this build reads 1"), "{refused}");
+    assert_eq!(disk.contents(Path::new(LIST)).expect("it is still there"), bytes);
+}
+
 /// Release 0.3 would remove the files, and leave the list.
 #[test]
 fn files_are_listed_only_once_that_is_allowed_and_there_is_room() {
