@@ -56,25 +56,7 @@ fn written<K: RecordKey>(key: &K, value: Option<&K::Value>, version: i16) -> Rec
 
 fn offset(group: String, topic: String, partition: i32, value: Option<&OffsetCommitValue>) -> Record {
     let key = OffsetCommitKey { group, topic, partition };
-    Record { key: records::write_key(&key), value: value.map(offset_bytes) }
-}
-
-/// Only version 1 has a time at which the offset expires. It lacks the topic id, so that follows its fields, where other readers ignore it.
-fn offset_bytes(value: &OffsetCommitValue) -> Bytes {
-    if value.expire_timestamp < 0 {
-        return records::write_value(value, 4);
-    }
-    let fields = records::write_value(value, 1);
-    if value.topic_id.is_nil() { fields } else { [&fields[..], &value.topic_id.as_bytes()[..]].concat().into() }
-}
-
-/// Adds the topic id that [`offset_bytes`] has put after the fields.
-fn with_topic_id(mut value: OffsetCommitValue, bytes: &Bytes) -> OffsetCommitValue {
-    if value.expire_timestamp >= 0 {
-        let rest = bytes.get(records::write_value(&value, 1).len()..);
-        value.topic_id = rest.and_then(|id| Uuid::from_slice(id).ok()).unwrap_or_default();
-    }
-    value
+    Record { key: records::write_key(&key), value: value.map(records::write_offset) }
 }
 
 impl Change {
@@ -87,8 +69,8 @@ impl Change {
     fn read_kind(kind: i16, record: &Record) -> Result<Option<(String, Self)>, WireError> {
         Ok(Some(match kind {
             OffsetCommitKey::KIND => {
-                let (OffsetCommitKey { group, topic, partition }, value) = read::<OffsetCommitKey>(record)?;
-                let value = value.zip(record.value.as_ref()).map(|(value, bytes)| with_topic_id(value, bytes));
+                let OffsetCommitKey { group, topic, partition } = records::read_key::<OffsetCommitKey>(&record.key)?;
+                let value = record.value.as_ref().map(records::read_offset).transpose()?;
                 (group, Self::under(topic, partition, value))
             }
             GroupMetadataKey::KIND => {
@@ -316,6 +298,17 @@ mod tests {
             ),
         ];
         check(cases);
+    }
+
+    #[test]
+    fn an_expiry_time_beside_a_topic_id_is_a_tagged_field() {
+        let topic_id = Uuid::from_u64_pair(7, 1);
+        check([(
+            offset(OffsetCommitValue { expire_timestamp: NOW + 60_000, topic_id, ..Default::default() }),
+            "000100016700066576656e747300000003",
+            "0004000000000000002affffffff056e6f74650000018bcfe5680002001000000000000000070000000000000001\
+             904e080000018bcfe65260",
+        )]);
     }
 
     #[test]

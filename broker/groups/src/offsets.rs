@@ -99,8 +99,9 @@ fn value(
     if retention_ms < 0 {
         return Ok(value);
     }
-    // The record version with an expiry time has no field for the leader epoch.
-    Ok(OffsetCommitValue { expire_timestamp: now.saturating_add(retention_ms), leader_epoch: -1, ..value })
+    // Earlier releases find an expiry time only in version 1 of the record, which has neither topic id nor leader epoch.
+    let topic_id = if step.settings.tags_expiry { topic.id } else { Uuid::nil() };
+    Ok(OffsetCommitValue { expire_timestamp: now.saturating_add(retention_ms), leader_epoch: -1, topic_id, ..value })
 }
 
 /// Rejects commits from clients that are not members, or whose generation or epoch is stale.

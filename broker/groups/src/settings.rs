@@ -26,6 +26,8 @@ pub struct Settings {
     pub links: LinksImage,
     /// Whether `metadata.version` lets brokers ask for the outcome of offsets whose marker is lost.
     pub replaces_markers: bool,
+    /// Whether `metadata.version` lets an offset's own expiry time be stored as a tagged field, beside its topic's id.
+    pub tags_expiry: bool,
 }
 
 /// Settings that a single group can override, for members of the consumer protocol.
@@ -61,6 +63,7 @@ impl Default for Settings {
             offset_metadata_bytes_max: 4_096,
             links: LinksImage::default(),
             replaces_markers: false,
+            tags_expiry: false,
         }
     }
 }

@@ -6,6 +6,7 @@
 use crate::messages::*;
 use crate::wire::{Field, Reader, WireError, Writer};
 use bytes::Bytes;
+use uuid::Uuid;
 
 /// A record of such a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,6 +94,50 @@ pub fn write_value<V: RecordValue>(value: &V, version: i16) -> Bytes {
 pub fn read_value<V: RecordValue>(value: &Bytes) -> Result<V, WireError> {
     let version = i16::read(&mut Reader::new(value.clone(), 0, false))?;
     read_versioned(value, version.min(V::HIGHEST), V::FLEXIBLE_SINCE)
+}
+
+// Kafka's `OffsetCommitValue` with a tag of our own, which other readers skip. Kafka counts its tags from 0.
+crate::messages! {
+    StoredOffset {
+        offset: i64 = 0..;
+        leader_epoch: i32 = 3.., or -1;
+        metadata: String = 0..;
+        commit_timestamp: i64 = 0..;
+        expire_timestamp: i64 = 1..=1, or -1;
+    }, tagged {
+        0 topic_id: Uuid = 4..;
+        10_000 tagged_expiry: i64 = 4.., or -1;
+    }
+}
+
+impl RecordValue for StoredOffset {
+    const HIGHEST: i16 = OffsetCommitValue::HIGHEST;
+    const FLEXIBLE_SINCE: i16 = OffsetCommitValue::FLEXIBLE_SINCE;
+}
+
+/// The bytes of a committed offset. Kafka has an expiry time only in version 1 and a topic id only in version 4, so both together need our tag.
+pub fn write_offset(value: &OffsetCommitValue) -> Bytes {
+    if value.expire_timestamp < 0 {
+        return write_value(value, 4);
+    }
+    if value.topic_id.is_nil() {
+        return write_value(value, 1);
+    }
+    let OffsetCommitValue { offset, leader_epoch, metadata, commit_timestamp, expire_timestamp, topic_id } =
+        value.clone();
+    let tagged_expiry = expire_timestamp;
+    write_value(
+        &StoredOffset { offset, leader_epoch, metadata, commit_timestamp, expire_timestamp, topic_id, tagged_expiry },
+        4,
+    )
+}
+
+/// Reads a committed offset of any version.
+pub fn read_offset(value: &Bytes) -> Result<OffsetCommitValue, WireError> {
+    let StoredOffset { offset, leader_epoch, metadata, commit_timestamp, expire_timestamp, topic_id, tagged_expiry } =
+        read_value::<StoredOffset>(value)?;
+    let expire_timestamp = expire_timestamp.max(tagged_expiry);
+    Ok(OffsetCommitValue { offset, leader_epoch, metadata, commit_timestamp, expire_timestamp, topic_id })
 }
 
 fn versioned<T: Field>(message: &T, version: i16, flexible_since: i16) -> Bytes {

@@ -84,6 +84,7 @@ features! {
     9 KafkaDeletions "Following the deletion of topics in Apache Kafka";
     9 MirroredRestores "A mirror knows which of its records came from a backup";
     9 JournalFileList "Noticing that a file of the flush journal was removed";
+    9 TaggedExpiry "Topic ids for offsets with a client's own retention time";
 }
 
 /// Lowest `metadata.version` that this build supports.

@@ -24,6 +24,7 @@ pub(super) fn of_groups(image: &MetadataImage) -> groups::Settings {
         offset_metadata_bytes_max: number::<usize>(image, "offset.metadata.max.bytes").min(STRING_BYTES_MAX),
         links: image.links.clone(),
         replaces_markers: image.cluster.allows(Feature::TransactionOutcomes),
+        tags_expiry: image.cluster.allows(Feature::TaggedExpiry),
     }
 }
 

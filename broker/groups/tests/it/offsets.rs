@@ -447,11 +447,11 @@ fn an_idle_partition_keeps_its_offset_while_others_of_its_topic_are_committed() 
 
 #[test]
 fn an_offset_with_its_own_retention_belongs_to_its_topic_too() {
-    let mut world = World::new();
+    let mut world = World::with(groups::Settings { tags_expiry: true, ..World::new().settings });
     assert_eq!(world.commit(4, OffsetCommitRequest { retention_time_ms: 3_600_000, ..commit("", -1, 0, 9) }), 0);
     let stored = world.log[0].value.clone().expect("it is no tombstone");
-    let plain: OffsetCommitValue = kafka::records::read_value(&stored).expect("earlier releases read it like this");
-    assert_eq!((plain.offset, plain.expire_timestamp - plain.commit_timestamp), (9, 3_600_000));
+    let plain: OffsetCommitValue = kafka::records::read_value(&stored).expect("it fits Kafka's schema");
+    assert_eq!((plain.offset, plain.topic_id), (9, world.topics.id("events")));
     let old = world.topics.hide("events");
     world.topics.set("events", 4);
     world.fail_over();
@@ -460,4 +460,15 @@ fn an_offset_with_its_own_retention_belongs_to_its_topic_too() {
     world.topics.restore(old, "events");
     world.fail_over();
     assert_eq!(world.committed(0).committed_offset, 9);
+    world.pass(DAY_MS);
+    assert_eq!(world.committed(0).committed_offset, -1);
+}
+
+#[test]
+fn an_expiry_time_stays_where_earlier_releases_find_it_until_the_upgrade() {
+    let mut world = World::new();
+    assert_eq!(world.commit(4, OffsetCommitRequest { retention_time_ms: 1_000, ..commit("", -1, 0, 9) }), 0);
+    let stored = world.log[0].value.clone().expect("it is no tombstone");
+    let plain: OffsetCommitValue = kafka::records::read_value(&stored).expect("it fits Kafka's schema");
+    assert_eq!((plain.expire_timestamp, kafka::records::write_value(&plain, 1)), (BEGIN + 1_000, stored));
 }

@@ -105,6 +105,7 @@ impl Coordinator for groups::Coordinator {
         groups::Settings {
             links: image.links.clone(),
             replaces_markers: image.cluster.allows(Feature::TransactionOutcomes),
+            tags_expiry: image.cluster.allows(Feature::TaggedExpiry),
             session_timeout_min_ms: SESSION_MS,
             initial_rebalance_delay_ms: 300,
             consumer_session_timeout_ms: u64::from(SESSION_MS.unsigned_abs()),
