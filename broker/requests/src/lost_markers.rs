@@ -90,16 +90,13 @@ async fn end(context: &Context, transactions: &Transactions, unmarked: &Unmarked
         Unmarked::Records(at, open) => context.shards.of(at).request(Request::ReplaceMarker { at, open, ruling }).await,
         Unmarked::Offsets(..) if ruling == Ruling::Open => {}
         Unmarked::Offsets(at, pending) => {
-            if ruling == Ruling::Unknown {
-                let groups::PendingOffsets { group, producer, epoch, .. } = &pending;
-                let text =
-                    format!("discarded the pending offsets of group {group:?} (producer {producer}, epoch {epoch})");
-                // Their marker may have come during the inquiry. Without a report they stay, and are asked about again.
-                if !pending_in(transactions, at).await.contains(unmarked)
-                    || timeout(PATIENCE, transactions.doubts.report(text)).await != Ok(true)
-                {
-                    return;
-                }
+            let report = (ruling == Ruling::Unknown).then(|| discard_report(&pending));
+            // Their marker may have come during the inquiry. Without a report they stay, and are asked about again.
+            if let Some(text) = &report
+                && (!pending_in(transactions, at).await.contains(unmarked)
+                    || timeout(PATIENCE, transactions.doubts.report(text.clone())).await != Ok(true))
+            {
+                return;
             }
             let commit = ruling == Ruling::Commit;
             let request = groups::Request::EndPending(pending.clone(), commit);
@@ -111,9 +108,21 @@ async fn end(context: &Context, transactions: &Transactions, unmarked: &Unmarked
                     commit,
                     "ended a transaction that lacked its marker"
                 );
+            } else if let (Some(text), Ok(Ok(groups::Response::EndPending(false)))) = (report, ended) {
+                // A marker or a newer offset came while the report was being stored.
+                timeout(PATIENCE, transactions.doubts.withdraw(&text)).await.unwrap_or_default();
             }
         }
     }
+}
+
+/// Equal reports count as one, so this tells the transactions of one epoch apart.
+fn discard_report(pending: &groups::PendingOffsets) -> String {
+    let groups::PendingOffsets { group, producer, epoch, number, sent_ms } = pending;
+    let number = number.map(|number| format!(", transaction {number}")).unwrap_or_default();
+    format!(
+        "discarded the pending offsets of group {group:?} (producer {producer}, epoch {epoch}{number}), sent at {sent_ms} ms since 1970"
+    )
 }
 
 /// Asks the coordinators in all partitions of their topic, with one call for each broker.
@@ -274,6 +283,15 @@ fn read_fate(number: i32) -> Fate {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_discarded_transaction_of_an_epoch_has_its_own_report() {
+        let report = |number, sent_ms| {
+            discard_report(&groups::PendingOffsets { group: "g".to_owned(), producer: 7, epoch: 0, number, sent_ms })
+        };
+        assert_ne!(report(None, 1), report(None, 2));
+        assert_ne!(report(Some(1), 1), report(Some(2), 1));
+    }
 
     #[test]
     fn an_unknown_producer_is_aborted_only_if_every_coordinator_has_answered() {
