@@ -36,6 +36,7 @@ fn client() -> Client {
         id: "test".into(),
         host: "/127.0.0.1".into(),
         viewer: groups::Viewer::default(),
+        sequence: 0,
         connection: None,
         version: 9,
     }

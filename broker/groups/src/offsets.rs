@@ -7,7 +7,7 @@ use crate::change::Change;
 use crate::classic::ClassicGroupState;
 use crate::group::Group;
 use crate::limits::PENDING_WHEN_FULL_MAX;
-use crate::pending::Pending;
+use crate::pending::{OUTDATED_CONNECTION, Pending};
 use crate::requests::Client;
 use crate::step::Step;
 use crate::topics::{Partition, Topic, Topics};
@@ -49,7 +49,9 @@ pub(crate) fn commit(
     let refusal = match producer {
         _ if committed.is_empty() => None,
         Some(_) => may_commit_in_transaction(group, client, &request, &committed).err(),
-        None => may_commit(group, client, &request, &committed).err(),
+        None => may_commit(group, client, &request, &committed)
+            .and_then(|()| keep_order(group, client, &request, &found))
+            .err(),
     };
     if refusal.is_none() && !committed.is_empty() {
         refresh_session(group, step, &request.member_id);
@@ -145,6 +147,35 @@ fn may_commit(
         ClassicGroupState::CompletingRebalance => Err(KafkaError::RebalanceInProgress),
         _ => Ok(()),
     }
+}
+
+/// Rejects a commit that a later one of its member has overtaken. Commits rank by their sequence number, or else by the age of their
+/// connection. `found` has the request's topics.
+fn keep_order(
+    group: &mut Group,
+    client: &Client,
+    request: &OffsetCommitRequest,
+    found: &[Result<Topic<'_>, KafkaError>],
+) -> Result<(), KafkaError> {
+    let rank = client.connection.map_or(client.sequence, |connection| connection.accepted_at);
+    let newest = match (&mut group.consumer, &mut group.classic) {
+        (Some(consumer), _) => consumer.members.get_mut(&request.member_id).map(|member| &mut member.newest_commit),
+        (_, Some(classic)) => classic.members.get_mut(&request.member_id).map(|member| &mut member.newest_commit),
+        (None, None) => None,
+    };
+    let Some(newest) = newest.filter(|_| rank > 0) else { return Ok(()) };
+    if rank >= *newest {
+        *newest = rank;
+        return Ok(());
+    }
+    // A client with a pool of connections uses older ones too, and must still be able to advance.
+    let sets_back = request.topics.iter().zip(found).any(|(asked, topic)| {
+        asked.partitions.iter().any(|partition| {
+            let known = topic.ok().and_then(|topic| group.offset_of(topic, partition.partition_index));
+            known.is_some_and(|known| partition.committed_offset < known.offset)
+        })
+    });
+    if sets_back || client.connection.is_none() { Err(OUTDATED_CONNECTION) } else { Ok(()) }
 }
 
 /// Validates a transactional commit. Older clients send no member id or generation: for them, the transaction coordinator has already

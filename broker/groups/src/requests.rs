@@ -32,6 +32,8 @@ pub struct Client {
     pub viewer: Viewer,
     /// Known only for Kafka's clients.
     pub connection: Option<protocol::ids::ConnectionId>,
+    /// The number that a member has given its offset commit over gRPC, or 0.
+    pub sequence: u64,
     /// The version of the request. Older clients know fewer error codes.
     pub version: i16,
 }

@@ -91,7 +91,7 @@ impl Groups for GroupsService {
     }
 
     async fn commit(&self, request: Request<CommitRequest>) -> Result<Response<CommitResponse>, Status> {
-        let caller = application(&request);
+        let caller = Caller { sequence: request.get_ref().sequence, ..application(&request) };
         let request = messages::commit(request.into_inner()).map_err(status)?;
         let (group, is_member) = (request.group_id.clone(), !request.member_id.is_empty());
         let answer = self.ask(&caller, &group, OFFSETS, Question::Commit(request)).await.map_err(status)?;

@@ -175,8 +175,13 @@ impl Txn for TxnService {
         let (id, group, producer) = (request.transactional_id, request.group, given(request.producer)?);
         let (member_id, member_epoch, offsets) = (request.member_id, request.member_epoch, request.offsets);
         let is_member = !member_id.is_empty();
-        let commit =
-            protocol::rpc::pb::groups::v1::CommitRequest { group: group.clone(), member_id, member_epoch, offsets };
+        let commit = protocol::rpc::pb::groups::v1::CommitRequest {
+            group: group.clone(),
+            member_id,
+            member_epoch,
+            offsets,
+            sequence: 0,
+        };
         let commit = group_messages::commit(commit).map_err(status)?;
         let commit = commit_in_transaction(id.clone(), producer, commit);
         self.groups.links.admit(&caller, Named::Group(&group), Use::Write).await.map_err(status)?;

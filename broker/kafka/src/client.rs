@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kafka::frame::{self, Request, RequestHeader};
 use kafka::messages::{
     ApiVersionsRequest, EndTxnRequest, FetchRequest, FetchResponse, FindCoordinatorRequest, MetadataRequest,
-    ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest, TxnOffsetCommitRequest,
+    OffsetCommitRequest, ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest, TxnOffsetCommitRequest,
 };
 use parking_lot::Mutex;
 use protocol::ids::Millis;
@@ -97,8 +97,9 @@ impl Client {
     /// Builds the caller for a request. Fails if the request needs a login that the client lacks or that has ended.
     fn enter(&self, row: &Row) -> Result<Caller, Closed> {
         let session = self.login.enter(row)?.unwrap_or_else(|| Arc::clone(&self.caller.session));
-        let reconnect =
-            [EndTxnRequest::KEY, TxnOffsetCommitRequest::KEY].contains(&row.key).then(|| self.reconnect.clone());
+        let reconnect = [EndTxnRequest::KEY, OffsetCommitRequest::KEY, TxnOffsetCommitRequest::KEY]
+            .contains(&row.key)
+            .then(|| self.reconnect.clone());
         let caller = Caller { session, method: row.method, reconnect, ..self.caller.clone() };
         caller.check_session(&self.service.context.images.load())?;
         Ok(caller)

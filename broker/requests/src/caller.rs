@@ -37,8 +37,10 @@ pub struct Caller {
     pub is_encrypted: bool,
     /// Only Kafka's listener names it.
     pub connection: Option<ConnectionId>,
-    /// Ends that connection between two requests. Only EndTxn and TxnOffsetCommit have it, because each clone takes a lock.
+    /// Ends that connection between two requests. Only EndTxn and commits of offsets have it, because each clone takes a lock.
     pub reconnect: Option<CancellationToken>,
+    /// The number that a member has given its offset commit over gRPC, or 0.
+    pub sequence: u64,
     /// The listener that took the connection.
     pub listener: Listener,
     /// The listener's name. None for the first client listener.
@@ -94,6 +96,7 @@ impl Caller {
             is_encrypted: false,
             connection: None,
             reconnect: None,
+            sequence: 0,
             listener: Listener::Own,
             listener_name: None,
             locality: None,

@@ -20,7 +20,14 @@ use broker_coordinators::link_gates::expect_group_open;
 pub fn client(caller: &Caller, version: i16) -> Client {
     let host = caller.address.map_or_else(String::new, |address| format!("/{}", address.ip()));
     let viewer = Viewer { principal: caller.session.principal.clone(), address: caller.address.map(|from| from.ip()) };
-    Client { id: caller.client_id.clone().unwrap_or_default(), host, viewer, connection: caller.connection, version }
+    Client {
+        id: caller.client_id.clone().unwrap_or_default(),
+        host,
+        viewer,
+        connection: caller.connection,
+        sequence: caller.sequence,
+        version,
+    }
 }
 
 /// Asks the coordinator of a group. If that is another broker, the error's hint names it.

@@ -136,6 +136,7 @@ impl Attacked {
             id: header.client_id.clone().unwrap_or_default(),
             host: "/::1".to_owned(),
             viewer: groups::Viewer::default(),
+            sequence: 0,
             connection: None,
             version: header.version,
         };

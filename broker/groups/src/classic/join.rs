@@ -63,6 +63,7 @@ impl JoinAttempt<'_> {
             syncing: None,
             is_new: true,
             is_sync_pending: false,
+            newest_commit: 0,
         }
     }
 }

@@ -73,6 +73,8 @@ pub(crate) struct Member {
     pub(crate) is_new: bool,
     /// Whether it has yet to send SyncGroup in this generation.
     pub(crate) is_sync_pending: bool,
+    /// The highest rank of its commits, by which delayed ones are recognised. It is not stored in the log.
+    pub(crate) newest_commit: u64,
 }
 
 impl Member {
@@ -166,6 +168,7 @@ impl ClassicGroup {
                 syncing: None,
                 is_new: false,
                 is_sync_pending: false,
+                newest_commit: 0,
             };
             (member.member_id.clone(), restored)
         };

@@ -40,6 +40,8 @@ pub(crate) struct Member {
     /// The principal and address behind the last heartbeat of a member that subscribes by regular expression. This is
     /// not stored in the log, so a new coordinator learns it only from the next heartbeat.
     pub(crate) viewer: Option<Viewer>,
+    /// The highest rank of its commits, by which delayed ones are recognised. It is not stored in the log.
+    pub(crate) newest_commit: u64,
 }
 
 /// The deadlines at which a member is removed. They are not stored in the log.

@@ -472,3 +472,26 @@ fn an_expiry_time_stays_where_earlier_releases_find_it_until_the_upgrade() {
     let plain: OffsetCommitValue = kafka::records::read_value(&stored).expect("it fits Kafka's schema");
     assert_eq!((plain.expire_timestamp, kafka::records::write_value(&plain, 1)), (BEGIN + 1_000, stored));
 }
+
+#[test]
+fn a_commit_on_an_older_connection_can_advance_an_offset_but_not_set_it_back() {
+    let mut world = World::new();
+    let (members, generation) = world.classic_members(1);
+    for (accepted_at, offset, expected) in [(2, 20, 20), (1, 10, 20), (1, 30, 30), (2, 5, 5)] {
+        world.connection = Some(protocol::ids::ConnectionId { accepted_at, port: 1 });
+        let error = if offset == expected { 0 } else { groups::OUTDATED_CONNECTION.code() };
+        assert_eq!(world.commit(8, commit(&members[0], generation, 0, offset)), error);
+        assert_eq!(world.committed(0).committed_offset, expected);
+    }
+}
+
+#[test]
+fn a_numbered_commit_never_replaces_a_later_one() {
+    let mut world = World::new();
+    let member = Member::join(&mut world, "a");
+    for (sequence, offset, expected) in [(3, 20, 20), (1, 10, 20), (2, 30, 20), (4, 5, 5), (0, 1, 1)] {
+        world.sequence = sequence;
+        assert_eq!(world.commit(9, commit("a", member.epoch, 0, offset)) == 0, offset == expected);
+        assert_eq!(world.committed(0).committed_offset, expected);
+    }
+}

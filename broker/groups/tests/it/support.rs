@@ -213,6 +213,7 @@ pub(crate) struct World {
     /// From where.
     pub(crate) address: Option<IpAddr>,
     pub(crate) connection: Option<protocol::ids::ConnectionId>,
+    pub(crate) sequence: u64,
     requests: u64,
     answers: BTreeMap<RequestId, Response>,
 }
@@ -234,6 +235,7 @@ impl World {
             user: "app",
             address: None,
             connection: None,
+            sequence: 0,
             requests: 0,
             answers: BTreeMap::new(),
         };
@@ -264,8 +266,14 @@ impl World {
         self.requests += 1;
         let id = RequestId(self.requests);
         let viewer = Viewer { principal: Principal::user(self.user), address: self.address };
-        let client =
-            Client { id: "app".to_owned(), host: "/10.0.0.1".to_owned(), viewer, connection: self.connection, version };
+        let client = Client {
+            id: "app".to_owned(),
+            host: "/10.0.0.1".to_owned(),
+            viewer,
+            connection: self.connection,
+            sequence: self.sequence,
+            version,
+        };
         let effects = self.coordinator.handle(id, &client, request, &self.topics, self.now());
         self.carry_out(effects);
         id

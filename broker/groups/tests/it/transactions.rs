@@ -229,8 +229,14 @@ fn an_older_offset_does_not_replace_one_that_is_committed_just_after_its_topic_w
 fn a_marker_is_answered_once_its_offsets_count() {
     let mut world = World::new();
     world.transact(0, 5);
-    let client =
-        Client { id: "b".into(), host: String::new(), viewer: groups::Viewer::default(), connection: None, version: 0 };
+    let client = Client {
+        id: "b".into(),
+        host: String::new(),
+        viewer: groups::Viewer::default(),
+        sequence: 0,
+        connection: None,
+        version: 0,
+    };
     let (request, now) = (Request::EndTransaction(marker(0, 1, true)), world.now());
     let effects = world.coordinator.handle(RequestId(u64::MAX), &client, request, &world.topics, now);
     let [Effect::Append(records), Effect::Reply(RequestId(u64::MAX), _)] = &effects[..] else { panic!("{effects:?}") };

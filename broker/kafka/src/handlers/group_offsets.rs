@@ -58,6 +58,13 @@ pub(crate) async fn commit(service: &Service, asked: &Asked, mut request: Offset
     }
     let group = request.group_id.clone();
     let answer = answer!(ask(service, asked, &group, ::groups::Request::Commit(request)), Commit);
+    let is_outdated =
+        |result: &OffsetCommitResponsePartition| result.error_code == ::groups::OUTDATED_CONNECTION.code();
+    if answer.iter().flat_map(|answer| &answer.topics).flat_map(|topic| &topic.partitions).any(is_outdated)
+        && let Some(reconnect) = &asked.caller.reconnect
+    {
+        reconnect.cancel();
+    }
     take_outcome(&image, &mut response, answer);
     response
 }

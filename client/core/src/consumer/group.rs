@@ -25,7 +25,7 @@ use protocol::rpc::pb::groups::v1 as pb;
 use protocol::rpc::pb::txn::v1 as txn;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::task::Waker;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
@@ -133,6 +133,8 @@ pub(super) struct Group {
     epoch: AtomicI32,
     /// Held during a commit, so that an earlier one never replaces a later one.
     committing: tokio::sync::Mutex<()>,
+    /// The number of the next commit request. By it, the coordinator recognises one that comes late.
+    sequence: AtomicU64,
     late_offsets: LateOffsets,
     /// Wakes the task: the application is done with a record, or leaves the group.
     wake: Notify,
@@ -152,6 +154,7 @@ pub(super) async fn join(shared: &Arc<ConsumerInner>, topics: Topics, name: &str
         coordinator: Coordinator::new(shared.cluster.clone()),
         epoch: AtomicI32::new(0),
         committing: tokio::sync::Mutex::default(),
+        sequence: AtomicU64::new(1),
         late_offsets: LateOffsets::default(),
         wake: Notify::new(),
         is_leaving: AtomicBool::new(false),
@@ -304,6 +307,7 @@ impl Group {
                 member_id: self.member_id.clone(),
                 member_epoch,
                 offsets: some.iter().map(offset).collect(),
+                sequence: self.sequence.fetch_add(1, Ordering::Relaxed),
             };
             first_refusal(self.coordinator.ask(&request, Node::commit).await?.refused)?;
             shared.state.lock().group.progress.committed(some);

@@ -173,6 +173,10 @@ impl Groups for Node {
     }
 
     async fn commit(&self, request: Request<CommitRequest>) -> Result<Response<CommitResponse>, Status> {
+        assert!(
+            request.get_ref().member_id.is_empty() || request.get_ref().sequence > 0,
+            "members number their commits"
+        );
         let request = request.into_inner();
         let mut world = self.fake.world.lock();
         let group = world.group(self.id, &request.group)?;

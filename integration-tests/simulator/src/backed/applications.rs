@@ -115,6 +115,7 @@ impl Application {
             id: name.clone(),
             host: "/10.0.0.2".to_owned(),
             viewer: Default::default(),
+            sequence: 0,
             connection: None,
             version: 0,
         };

@@ -157,6 +157,7 @@ impl Pair {
             id: format!("{PREFIX}{number}"),
             host: "/10.0.0.2".to_owned(),
             viewer: groups::Viewer::default(),
+            sequence: 0,
             connection: None,
             version,
         };

@@ -170,6 +170,7 @@ impl World {
                 id: format!("m{number}"),
                 host: "/10.0.0.1".to_owned(),
                 viewer: groups::Viewer::default(),
+                sequence: 0,
                 connection: None,
                 version,
             };

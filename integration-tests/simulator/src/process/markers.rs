@@ -178,6 +178,7 @@ impl Process {
             id: String::new(),
             host: String::new(),
             viewer: groups::Viewer::default(),
+            sequence: 0,
             connection: None,
             version: 0,
         };

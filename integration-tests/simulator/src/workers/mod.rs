@@ -195,6 +195,7 @@ impl World {
             id: format!("w{number}"),
             host: "/10.0.0.2".to_owned(),
             viewer: groups::Viewer::default(),
+            sequence: 0,
             connection,
             version,
         };

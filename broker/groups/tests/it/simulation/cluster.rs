@@ -62,6 +62,7 @@ impl Cluster {
             id: "app".to_owned(),
             host: "/10.0.0.1".to_owned(),
             viewer: groups::Viewer::default(),
+            sequence: 0,
             connection: None,
             version,
         };

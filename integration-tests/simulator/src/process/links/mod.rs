@@ -167,6 +167,7 @@ pub(super) fn own_client() -> groups::Client {
         id: String::new(),
         host: String::new(),
         viewer: groups::Viewer::default(),
+        sequence: 0,
         connection: None,
         version: 0,
     }
