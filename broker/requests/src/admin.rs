@@ -117,7 +117,7 @@ pub async fn needed<T>(creation: impl Future<Output = Result<T, ApiError>>) -> R
 }
 
 /// The refusal of a request that must not be answered from old metadata.
-pub fn outdated() -> ApiError {
+fn outdated() -> ApiError {
     ApiError::new(ErrorCode::NotController, "this broker cannot get the newest metadata from a controller")
 }
 

@@ -338,14 +338,13 @@ fn kafkas_throttles_limit_the_copy_for_a_new_replica() {
 }
 
 #[test]
-fn a_broker_that_may_be_behind_calls_no_move_finished_and_no_change_needless() {
+fn listing_moves_and_changing_nothing_need_no_controller() {
     in_cluster(async |cluster, _, mut kafka| {
         let list = ListPartitionReassignmentsRequest { timeout_ms: 1_000, topics: None };
         assert_eq!(kafka.ask(ROOT, 0, &list).await.error_code, 0);
         assert_eq!(replace(&mut kafka, ROOT, (TOPIC, "orders"), &[]).await, 0);
         cluster.kill(deploy::dev::layout::NodeName::controller(1));
-        assert_eq!(kafka.ask(ROOT, 0, &list).await.error_code, ::kafka::error::KafkaError::NotController.code());
-        let again = timeout(Duration::from_secs(1), replace(&mut kafka, ROOT, (TOPIC, "orders"), &[])).await;
-        assert_ne!(again.ok(), Some(0));
+        assert_eq!(kafka.ask(ROOT, 0, &list).await.error_code, 0);
+        assert_eq!(replace(&mut kafka, ROOT, (TOPIC, "orders"), &[]).await, 0);
     });
 }
