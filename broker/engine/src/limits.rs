@@ -244,7 +244,7 @@ pub const RECENT_TAIL_DAYS: u64 = 1;
 pub const REPAIR_PATIENCE_MS: u64 = 30_000;
 /// Damage that no read has found for this long is forgotten, ms: longer than the pause between two attempts to compact a log.
 pub const DAMAGE_FORGOTTEN_MS: u64 = 10 * 60_000;
-/// Damaged places that a broker remembers as unmended. A disk with more is failing as a whole.
+/// Damaged places that a broker remembers as unmended. A disk with more is failing as a whole; of those it remembers only the logs.
 pub const UNMENDED_MAX: usize = 1_000;
 /// Most that one read for a damaged replica returns, bytes, unless a single batch is larger.
 pub const REPAIR_READ_BYTES: usize = 256 * 1024;

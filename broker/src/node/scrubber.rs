@@ -61,9 +61,17 @@ pub(super) fn start(
     let running = async move {
         let urgent = join_all((0..URGENT_REPAIRS_MAX).map(|_| scrubber.serve_readers()));
         stop.run_until_cancelled(async {
-            tokio::join!(urgent, scrubber.retry(), scrubber.scrub_all(), scrubber.watch_moved(&data))
+            tokio::join!(
+                urgent,
+                scrubber.retry(),
+                scrubber.scrub_all(),
+                scrubber.search_unlisted(),
+                scrubber.keep_saving(),
+                scrubber.watch_moved(&data)
+            )
         })
         .await;
+        scrubber.save();
     };
     Worker::start_with_sockets("scrubber", move || Ok::<_, SpawnError>(running))
 }
@@ -87,10 +95,22 @@ impl Scrubber {
         }
     }
 
+    /// Looks again for the places that did not fit into the list, once that has room.
+    async fn search_unlisted(&self) {
+        let mut credit = 0;
+        loop {
+            sleep(Duration::from_millis(SCRUB_PAUSE_MS)).await;
+            for (at, count) in self.known.unlisted() {
+                if self.known.has_room() && self.scrub_log(at, None, &mut credit).await {
+                    self.known.note_searched(at, count);
+                }
+            }
+        }
+    }
+
     /// Asks for small logs together, because waking a shard for each would cost more than reading it.
     async fn scrub_logs(&self, logs: &[TopicPartition], credit: &mut u64) {
-        let small =
-            |at| async move { self.scrub_from(at, 0).await.filter(|it| it.bytes_left() <= SCRUB_STEP_BYTES_MIN) };
+        let small = |at| async move { self.first_scrub(at).await.filter(|it| it.bytes_left() <= SCRUB_STEP_BYTES_MIN) };
         let firsts = join_all(logs.iter().copied().map(small)).await;
         // They may wait for one pause, but not for a large log.
         let fresh_until = clock::now() + 2 * SCRUB_RATE_POLL_MS;
@@ -99,28 +119,36 @@ impl Scrubber {
         }
     }
 
-    async fn scrub_from(&self, at: TopicPartition, from: u64) -> Option<Scrub> {
-        self.shards.of(at).repair(|reply| RepairOrder::Scrub(at, from, reply)).await.flatten()
+    async fn first_scrub(&self, at: TopicPartition) -> Option<Scrub> {
+        self.shards.of(at).repair(|reply| RepairOrder::Scrub(at, 0, reply)).await.flatten()
     }
 
-    async fn scrub_log(&self, at: TopicPartition, mut first: Option<Scrub>, credit: &mut u64) {
+    /// Returns whether it has checked the whole log, or the log is gone.
+    async fn scrub_log(&self, at: TopicPartition, mut first: Option<Scrub>, credit: &mut u64) -> bool {
         // A log that grows faster than it is read must not keep the others from their turn.
-        let (mut from, mut end) = (0, u64::MAX);
+        let (mut from, mut end, mut is_whole) = (0, u64::MAX, true);
         while from < end {
-            let next = if first.is_some() { first.take() } else { self.scrub_from(at, from).await };
-            let Some(mut scrub) = next else { return };
+            let order = move |reply| RepairOrder::Scrub(at, from, reply);
+            let answer = if first.is_some() { Some(first.take()) } else { self.shards.of(at).repair(order).await };
+            let Some(next) = answer else { return false };
+            let Some(mut scrub) = next else { break };
             (from, end) = (scrub.end_offset(), end.min(scrub.log_end()));
             while !scrub.is_done() {
                 self.pay_for(SCRUB_STEP_BYTES_MIN, credit).await;
-                let Ok(Scrubbed { bytes, flaw }) = self.step(at, &mut scrub) else { break };
+                let Ok(Scrubbed { bytes, flaw }) = self.step(at, &mut scrub) else {
+                    is_whole = false;
+                    break;
+                };
                 if let Some(flaw) = flaw
                     && self.mend(at, &flaw).await == Outcome::Outdated
                 {
+                    is_whole = false;
                     break;
                 }
                 self.pay_for(bytes.saturating_sub(SCRUB_STEP_BYTES_MIN), credit).await;
             }
         }
+        is_whole
     }
 
     /// Waits for as long as these bytes take at the broker's rate. `credit` is what has been waited for in advance.
@@ -140,17 +168,20 @@ impl Scrubber {
         step.inspect_err(|error| {
             tracing::warn!(partition = %at, %error, "a segment cannot be checked now");
             self.known.note_unreadable(at, error);
-            self.save();
         })
     }
 
+    /// A failure does not stop the broker: no record depends on this file, and it may have the only copy of some.
     fn save(&self) {
-        match self.known.save(&self.unmended) {
-            Ok(()) => {}
-            Err(error) if error.shortage().is_some() => {
-                tracing::warn!(%error, "the damaged places cannot be stored now")
-            }
-            Err(error) => self.halt.halt(&Fatal::Disk(error.to_string())),
+        if let Err(error) = self.known.save(&self.unmended) {
+            tracing::warn!(%error, "the damaged places cannot be stored now");
+        }
+    }
+
+    async fn keep_saving(&self) {
+        loop {
+            sleep(Duration::from_millis(REPAIR_RETRY_MS)).await;
+            self.save();
         }
     }
 
@@ -191,7 +222,6 @@ impl Scrubber {
     async fn retry(&self) {
         let (mut applied, mut pause_ms) = (self.images.subscribe(), 0);
         loop {
-            self.save();
             sleep(Duration::from_millis(REPAIR_RETRY_MS)).await;
             // New metadata may mean that a replica is back.
             timeout(Duration::from_millis(pause_ms), applied.changed()).await.ok();

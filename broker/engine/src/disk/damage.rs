@@ -22,6 +22,9 @@ pub const UNMENDED_FILE: &str = "unmended";
 /// As that file has it: the partition, the damaged file, and the position in it.
 type Place = (TopicPartition, String, u64);
 
+/// What that file holds: the places, and the logs that have further ones.
+type Stored = (Vec<Place>, Vec<TopicPartition>);
+
 #[derive(Debug, Default)]
 pub struct KnownDamage {
     /// At most one for each partition. A reader that tries again reports the next.
@@ -30,8 +33,9 @@ pub struct KnownDamage {
     reported: Mutex<BTreeSet<TopicPartition>>,
     has_found: Notify,
     unmended: Mutex<VecDeque<Finding>>,
-    /// What [`UNMENDED_FILE`] holds.
-    saved: Mutex<Vec<Place>>,
+    /// The logs with damage for which `unmended` had no room, and how often that happened.
+    unlisted: Mutex<BTreeMap<TopicPartition, u64>>,
+    saved: Mutex<Stored>,
     /// By shard.
     compaction: Mutex<BTreeMap<usize, Vec<Notice>>>,
 }
@@ -68,9 +72,30 @@ impl KnownDamage {
     /// Returns whether that is news.
     pub fn note_unmended(&self, at: TopicPartition, damage: &Damage) -> bool {
         let mut unmended = self.unmended.lock();
-        let is_new = unmended.len() < UNMENDED_MAX && !unmended.iter().any(|(_, known)| is_same_place(known, damage));
+        let is_new = !unmended.iter().any(|(_, known)| is_same_place(known, damage));
+        if is_new && unmended.len() >= UNMENDED_MAX {
+            *self.unlisted.lock().entry(at).or_default() += 1;
+            return false;
+        }
         unmended.extend(is_new.then(|| (at, damage.clone())));
         is_new
+    }
+
+    /// The logs with damaged places that are not listed, each with a count for [`Self::note_searched`].
+    pub fn unlisted(&self) -> BTreeMap<TopicPartition, u64> {
+        self.unlisted.lock().clone()
+    }
+
+    pub fn has_room(&self) -> bool {
+        self.unmended.lock().len() < UNMENDED_MAX
+    }
+
+    /// The whole log was read. All its damage is listed now, unless its count has risen meanwhile.
+    pub fn note_searched(&self, at: TopicPartition, count: u64) {
+        let mut unlisted = self.unlisted.lock();
+        if unlisted.get(&at) == Some(&count) {
+            unlisted.remove(&at);
+        }
     }
 
     /// Counts a segment that cannot be opened as damaged, unless it was deleted or the broker is short of something.
@@ -86,12 +111,13 @@ impl KnownDamage {
     /// Recalls what earlier processes could not mend. The scrubber may take days to find it again. Blocks.
     pub fn load(&self, file: &StateFile) -> Result<(), LogError> {
         let Some(bytes) = file.read()? else { return Ok(()) };
-        let places: Vec<Place> =
+        let (places, logs): Stored =
             postcard::from_bytes(&bytes).map_err(|error| Damage::new(file.path(), 0, error.to_string()))?;
         for (at, path, position) in &places {
             self.note_unmended(*at, &Damage::new(Path::new(path), *position, "it was found before a restart"));
         }
-        *self.saved.lock() = places;
+        self.unlisted.lock().extend(logs.iter().map(|at| (*at, 0)));
+        *self.saved.lock() = (places, logs);
         Ok(())
     }
 
@@ -99,10 +125,10 @@ impl KnownDamage {
     pub fn save(&self, file: &StateFile) -> Result<(), LogError> {
         let mut saved = self.saved.lock();
         let place = |(at, damage): Finding| (at, damage.file.display().to_string(), damage.position);
-        let places: Vec<Place> = self.unmended().into_iter().map(place).collect();
-        if places != *saved {
-            file.store(&postcard::to_stdvec(&places).expect("plain values always serialise"))?;
-            *saved = places;
+        let stored: Stored = (self.unmended().into_iter().map(place).collect(), self.unlisted().into_keys().collect());
+        if stored != *saved {
+            file.store(&postcard::to_stdvec(&stored).expect("plain values always serialise"))?;
+            *saved = stored;
         }
         Ok(())
     }
@@ -136,14 +162,21 @@ impl KnownDamage {
     /// For health. Empty if everything is mended.
     pub fn summary(&self, image: &MetadataImage) -> String {
         let unmended = self.unmended.lock();
-        let Some((at, Damage { position, file, .. })) = unmended.front() else { return String::new() };
-        let name = image.topics.get(at.topic).map_or_else(|| at.topic.to_string(), |topic| topic.name.clone());
-        let more = if unmended.len() > 1 { format!(", and {} more places", unmended.len() - 1) } else { String::new() };
-        format!(
-            "{name}/{} from byte {position} of {}{more}",
-            at.partition,
-            file.file_name().unwrap_or_default().display()
-        )
+        let unlisted = self.unlisted.lock();
+        let name = |at: &TopicPartition| {
+            let topic = image.topics.get(at.topic).map_or_else(|| at.topic.to_string(), |topic| topic.name.clone());
+            format!("{topic}/{}", at.partition)
+        };
+        let first = |(at, Damage { position, file, .. }): &Finding| {
+            format!("{} from byte {position} of {}", name(at), file.file_name().unwrap_or_default().display())
+        };
+        let parts = [
+            unmended.front().map(first),
+            (unmended.len() > 1).then(|| format!("{} more places", unmended.len() - 1)),
+            unlisted.keys().next().map(|at| format!("uncounted places in {}", name(at))),
+            (unlisted.len() > 1).then(|| format!("in {} more logs", unlisted.len() - 1)),
+        ];
+        parts.into_iter().flatten().collect::<Vec<_>>().join(", and ")
     }
 }
 
@@ -169,7 +202,7 @@ mod tests {
         known.note_unmended(at(10, 2), &damage);
         let known = restart(known);
         assert_eq!(known.summary(&image()), "t10/2 from byte 99 of 0.log");
-        let golden = [&[1_u8, 16][..], &10_u128.to_be_bytes()[..], &b"\x02\x06/0.log\x63"[..]].concat();
+        let golden = [&[1_u8, 16][..], &10_u128.to_be_bytes()[..], &b"\x02\x06/0.log\x63\x00"[..]].concat();
         assert_eq!(file.read().expect("a sound disk"), Some(golden));
         known.note_mended(&damage);
         assert_eq!(restart(known).summary(&image()), "");
@@ -183,5 +216,23 @@ mod tests {
             known.note_unreadable(at(10, 2), &LogError::Read { path: "/0.index".into(), source: kind.into() });
             assert_eq!(known.summary(&image()), expected);
         }
+    }
+
+    #[test]
+    fn damage_beyond_the_list_is_reported_until_a_search_has_listed_all_of_it() {
+        let file = StateFile::new(Arc::new(MemStorage::new()), "/unmended");
+        let place = |position: usize| Damage::new(Path::new("/0.log"), position as u64, "a wrong checksum");
+        let (old, new, log) = (KnownDamage::default(), KnownDamage::default(), at(10, 2));
+        for position in 0..=UNMENDED_MAX {
+            old.note_unmended(log, &place(position));
+        }
+        let count = old.unlisted()[&log];
+        old.note_unmended(log, &place(UNMENDED_MAX));
+        old.note_searched(log, count);
+        old.unmended.lock().clear();
+        old.save(&file).and_then(|()| new.load(&file)).expect("a sound disk");
+        assert_eq!(new.summary(&image()), "uncounted places in t10/2");
+        new.note_searched(log, new.unlisted()[&log]);
+        assert_eq!(new.summary(&image()), "");
     }
 }

@@ -1,4 +1,4 @@
-//! What the scrubber asks of shards. A shard that does not have the partition drops the sender for the answer.
+//! What the scrubber asks of shards. A shard that does not have the partition usually drops the sender for the answer.
 
 use bytes::Bytes;
 use log::{Damage, Flaw, LogError, Patch, Scrub, WrittenPatch};
@@ -14,9 +14,9 @@ use crate::partition::moved_logs::History;
 pub enum RepairOrder {
     /// The partitions that have records.
     List(Sender<Vec<TopicPartition>>),
-    /// The first segment with records at or after an offset.
+    /// The first segment with records at or after an offset. It answers None if the log is gone, and nothing if it is here but not open.
     Scrub(TopicPartition, u64, Sender<Option<Scrub>>),
-    /// The exception: it answers None if the log is gone, and nothing if the log is here but not open.
+    /// Answers like `Scrub`.
     ScrubAround(TopicPartition, Damage, Sender<Option<Scrub>>),
     Has(TopicPartition, Flaw, Sender<bool>),
     Mend(TopicPartition, Patch, Sender<Result<Option<WrittenPatch>, LogError>>),

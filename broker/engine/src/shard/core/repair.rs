@@ -16,8 +16,14 @@ impl<Io: CoreIo> ShardCore<Io> {
                 let has_records = |it: &&Partition| it.log().start_offset() < it.log().end_offset();
                 reply.send(self.partitions().filter(has_records).map(Partition::at).collect()).ok()
             }
-            RepairOrder::Scrub(at, from, reply) => reply.send(self.partition(at)?.log().scrub(from)).ok(),
-            RepairOrder::ScrubAround(at, ..) if self.recovered.contains_key(&at) || self.lent.contains_key(&at) => None,
+            RepairOrder::Scrub(at, ..) | RepairOrder::ScrubAround(at, ..)
+                if self.recovered.contains_key(&at) || self.lent.contains_key(&at) =>
+            {
+                None
+            }
+            RepairOrder::Scrub(at, from, reply) => {
+                reply.send(self.partition(at).and_then(|partition| partition.log().scrub(from))).ok()
+            }
             RepairOrder::ScrubAround(at, damage, reply) => {
                 reply.send(self.partition(at).and_then(|partition| partition.log().scrub_around(&damage))).ok()
             }
