@@ -3,6 +3,8 @@
 //! Every controller hears all heartbeats, and keeps a file of its own, so this writes nothing to the Raft log. Each vote brings the
 //! voter's counters, so a new leader knows what a majority knows. Forgetting a value never accuses a real disk; it only leaves a
 //! snapshot to the comparison of logs.
+//!
+//! With each counter goes whether that disk has set-aside records, so that health knows of them while their broker is stopped.
 
 use crate::decide::command::{Heartbeat, Register};
 use crate::limits::DISK_COUNTERS_SAVE;
@@ -11,15 +13,17 @@ use log::{LogError, StateFile};
 use parking_lot::Mutex;
 use protocol::ids::{BrokerEpoch, BrokerId};
 use protocol::metadata::image::MetadataImage;
-use std::collections::BTreeMap;
+use protocol::rpc::pb::common::v1::SetAside;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
 /// Another format would need another name.
 const FILE_NAME: &str = "disk-counters";
 
-/// For each broker id, the epoch under which it was last unfenced, and the last counter that it has reported in it.
-type Counters = BTreeMap<u32, (u64, u64)>;
+/// For each broker id, the epoch under which it was last unfenced, the last counter that it has reported in it, and whether
+/// it has set-aside records.
+type Counters = BTreeMap<u32, (u64, u64, bool)>;
 
 #[derive(Debug)]
 pub struct DiskCounters {
@@ -61,7 +65,20 @@ impl DiskCounters {
     }
 
     fn heard(&self, broker: BrokerId, epoch: BrokerEpoch, counter: u64) {
-        self.heard.lock().insert(broker.0, (epoch.0, counter));
+        let mut heard = self.heard.lock();
+        let known = heard.entry(broker.0).or_default();
+        *known = (epoch.0, counter, known.2);
+    }
+
+    /// Notes what the current process of a broker reports. Transactions in doubt alone are only a note, and do not count.
+    pub(crate) fn on_set_aside(&self, broker: BrokerId, report: Option<&SetAside>) {
+        let has_some =
+            report.is_some_and(|it| it.partitions > 0 || it.aborted_transactions > 0 || !it.notices.is_empty());
+        self.heard.lock().entry(broker.0).or_default().2 = has_some;
+    }
+
+    pub(crate) fn set_aside_on(&self) -> BTreeSet<BrokerId> {
+        self.heard.lock().iter().filter(|(_, known)| known.2).map(|(broker, _)| BrokerId(*broker)).collect()
     }
 
     pub fn encoded(&self) -> Vec<u8> {
@@ -77,7 +94,7 @@ impl DiskCounters {
 
     /// Whether a disk with this counter was copied before the process with this epoch ended. 0 is an unknown counter.
     fn is_old(&self, broker: BrokerId, epoch: BrokerEpoch, counter: u64) -> bool {
-        self.heard.lock().get(&broker.0).is_some_and(|(of, last)| *of == epoch.0 && (1..*last).contains(&counter))
+        self.heard.lock().get(&broker.0).is_some_and(|(of, last, _)| *of == epoch.0 && (1..*last).contains(&counter))
     }
 
     pub fn save(&self) -> Result<(), LogError> {
@@ -132,9 +149,25 @@ mod tests {
         counters.save().expect("a sound disk");
         disk.crash(&mut || false);
         let counters = load();
-        assert_eq!(counters.file.load().expect("a sound disk"), Some(vec![1, 2, 5, 9]), "the stored format");
+        assert_eq!(counters.file.load().expect("a sound disk"), Some(vec![1, 2, 5, 9, 0]), "the stored format");
         for (epoch, counter, is_old) in [(5, 8, true), (5, 1, true), (5, 9, false), (5, 0, false), (6, 1, false)] {
             assert_eq!(counters.is_old(broker, BrokerEpoch(epoch), counter), is_old, "{epoch}, {counter}");
         }
+    }
+
+    #[test]
+    fn set_aside_records_are_known_after_a_restart_and_an_election_until_they_are_dismissed() {
+        let (disk, broker) = (MemStorage::new(), BrokerId(2));
+        let load = || DiskCounters::load(Arc::new(disk.clone()), Path::new("/"));
+        let (voter, away) = (load(), load());
+        voter.on_set_aside(broker, Some(&SetAside { partitions: 1, ..Default::default() }));
+        voter.heard(broker, BrokerEpoch(5), 9);
+        voter.save().expect("a sound disk");
+        away.merge(&load().encoded());
+        assert_eq!(away.set_aside_on(), BTreeSet::from([broker]));
+        away.on_set_aside(broker, None);
+        away.heard(broker, BrokerEpoch(5), 10);
+        away.merge(&voter.encoded());
+        assert!(away.set_aside_on().is_empty());
     }
 }

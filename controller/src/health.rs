@@ -186,6 +186,7 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
             rivals: context.succession.rivals(now),
             absentees: absentees(image, &context.succession.lineage().unwrap_or_default(), &voters),
         },
+        set_aside_on: context.disk_counters.set_aside_on(),
         stuck_repairs: context.balancer.stuck(),
         critical_data_centres: fatal.map(|verdict| (verdict.dc.clone(), verdict.text.clone())).collect(),
         links,

@@ -179,7 +179,10 @@ impl Heartbeats {
         self.broker = Some(heartbeat.broker);
         let (image, broker) = (self.context.feed.image(), heartbeat.broker);
         let wall = match &request.report {
-            Some(report) if self.context.health.heard(&image, broker, heartbeat.epoch, report) => report.wall_clock_ms,
+            Some(report) if self.context.health.heard(&image, broker, heartbeat.epoch, report) => {
+                self.context.disk_counters.on_set_aside(broker, report.set_aside.as_ref());
+                report.wall_clock_ms
+            }
             _ => 0,
         };
         self.context.disk_counters.on_heartbeat(&image, &heartbeat, request.disk_counter);

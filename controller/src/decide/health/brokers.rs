@@ -54,7 +54,7 @@ fn inactive(image: &MetadataImage, reports: &Reports, broker: &Broker) -> Findin
         },
         next: match (leaves, replicas) {
             (true, _) => "it stops once other brokers lead its partitions".to_owned(),
-            (_, 0) => format!("nothing depends on it; if it is gone for good, `seawall broker remove {}`", broker.id),
+            (_, 0) => format!("it has no replicas; if it is gone for good, `seawall broker remove {}`", broker.id),
             _ => format!("start it; if it is gone for good, `seawall broker drain {}`", broker.id),
         },
         ..Finding::of(kind, &name, state)

@@ -49,7 +49,11 @@ pub(super) fn findings(image: &MetadataImage, reports: &Reports, found: &mut Vec
         // An older release sends only the number of records.
         let has_details = noticed.iter().any(|finding| finding.kind == Kind::RecordsSetAside);
         found.extend(noticed);
-        let Some(aside) = &report.condition.set_aside else { continue };
+        let Some(aside) = &report.condition.set_aside else {
+            let is_remembered = reports.set_aside_on.contains(&broker) && !image.brokers.is_active(broker);
+            found.extend(is_remembered.then(|| remembered(broker)));
+            continue;
+        };
         found.extend((aside.partitions > 0 && !has_details).then(|| set_aside(broker, aside)));
         found.extend((aside.aborted_transactions > 0).then(|| unknown_outcomes(broker, aside)));
         found.extend(in_doubt(broker, aside));
@@ -129,6 +133,15 @@ fn set_aside(broker: BrokerId, aside: &SetAside) -> Finding {
             "print them on that broker with `seawall log dump --records {directory}`, produce again what you need, and run `seawall dc dismiss`"
         ),
         ..Finding::of(Kind::RecordsSetAside, &format!("broker {broker}"), "has set acknowledged records aside")
+    }
+}
+
+fn remembered(broker: BrokerId) -> Finding {
+    Finding {
+        why: "its last report had acknowledged records that it had set aside, or had aborted without knowing their outcome".to_owned(),
+        cost: "the cluster may lack them, and only its disk has the details".to_owned(),
+        next: "start it, or look into its folder `strays/acknowledged` before you remove it".to_owned(),
+        ..Finding::of(Kind::RecordsSetAside, &format!("broker {broker}"), "has stopped with records set aside")
     }
 }
 

@@ -10,7 +10,7 @@ use crate::decide::sessions::{BackupHeard, Sessions};
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::image::MetadataImage;
 use protocol::timers::Timers;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 #[derive(Debug, Clone, Default)]
@@ -33,6 +33,8 @@ pub(crate) struct Reports {
     pub(crate) observers_without_room: usize,
     /// Brokers that have sent a heartbeat to this controller, and fenced ones.
     pub(crate) brokers: BTreeMap<BrokerId, BrokerReport>,
+    /// Brokers whose last report had set-aside records, even if this process has not heard it.
+    pub(crate) set_aside_on: BTreeSet<BrokerId>,
     /// Brokers whose vitals are bad, or were a short while ago.
     pub(crate) unwell: Vec<Unwell>,
     pub(crate) links: LinksHeard,

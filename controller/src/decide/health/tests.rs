@@ -449,3 +449,13 @@ fn a_sealed_controller_is_named_with_both_commands_until_it_votes_again() {
     }
     assert!(found.iter().all(|finding| finding.kind != Kind::ControllerDown), "{found:?}");
 }
+
+#[test]
+fn a_stopped_broker_without_replicas_is_still_known_to_have_records_set_aside() {
+    let mut case = Case::new();
+    case.world = World::of(3);
+    case.world.kill(&[1]);
+    case.reports.set_aside_on.insert(b(1));
+    let kinds: Vec<_> = case.found().iter().map(|finding| finding.kind).collect();
+    assert_eq!(kinds, [Kind::RecordsSetAside, Kind::EmptyBrokerDown]);
+}
