@@ -1,7 +1,7 @@
 //! Goes through everything that a row of cuts needs. `verify`, `expire` and `copy` all ask here, so they agree on what that is.
 //!
 //! A walk begins at a full cut. It first has the earlier cuts in which that cut's tails lie, then its indexes, then the cut, and then each later
-//! cut after its new indexes. It remembers one index and one offset for each partition.
+//! cut after its new indexes. It remembers two indexes and one offset for each partition.
 
 use crate::calls::concurrently;
 use crate::chain::{Chain, Link};
@@ -112,6 +112,8 @@ pub(crate) struct Walk {
     catalog: Option<pb::ObjectRef>,
     /// The newest index of each partition, and whether it could be read.
     newest: BTreeMap<TopicPartition, (Bytes, bool)>,
+    /// The last earlier index that each partition's newest has listed.
+    last_earlier: BTreeMap<TopicPartition, Bytes>,
     unread: VecDeque<Sealed>,
     /// The cut that follows those indexes.
     held: Option<Step>,
@@ -174,6 +176,7 @@ impl Walk {
             tails,
             catalog: None,
             newest,
+            last_earlier: BTreeMap::new(),
             unread,
             held: None,
             mapped: 0,
@@ -286,11 +289,15 @@ impl Walk {
             let ids: Vec<Bytes> =
                 index.earlier.iter().filter_map(|stretch| Some(stretch.index.as_ref()?.id.clone())).collect();
             let visited = ids.iter().position(|id| Some(id) == sealed.visited.as_ref()).map_or(0, |last| last + 1);
+            // A pruning replaces the newest index and the first. Those in between have been visited.
+            let is_pruned =
+                ids.last().is_some_and(|last| self.last_earlier.insert(sealed.at, last.clone()).as_ref() == Some(last));
+            let unvisited = visited..if is_pruned { 1 } else { index.earlier.len() };
             for (number, stretch) in index.earlier.iter().enumerate() {
                 // A reader expects each stretch to go on where the one before ends.
                 let offsets = from.min(stretch.base)..stretch.end;
                 from = stretch.end;
-                if let Some(index) = stretch.index.clone().filter(|_| number >= visited) {
+                if let Some(index) = stretch.index.clone().filter(|_| unvisited.contains(&number)) {
                     self.unread.push_back(Sealed { index, offsets, is_newest: false, visited: None, ..*sealed });
                 }
             }

@@ -21,16 +21,24 @@ pub(crate) enum Object {
     Cut(u64),
     /// With the first cut that was seen to name it.
     Catalog(pb::ObjectRef, u64),
-    /// Only the newest index of a partition leads on to the earlier ones.
     Index {
         stretch: Stretch,
-        is_newest: bool,
+        leads_to: Earlier,
     },
     Pack {
         pack: pb::ObjectRef,
         named_by: Namer,
         places: Vec<(TopicPartition, pb::Place)>,
     },
+}
+
+/// The earlier stretches that an index leads on to. What it lists may expire once it is not the newest of its partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Earlier {
+    All,
+    /// The one that was written with it, which no cut names.
+    Pruned,
+    Nothing,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -137,7 +145,9 @@ pub(crate) fn additions(stored: StoredCut) -> Checked {
             let Some(copy) = &row.copy else { continue };
             let (at, end) = (TopicPartition { topic, partition: row.partition }, tail_base(copy));
             let index = copy.index.clone().filter(|_| end > row.start);
-            named.extend(index.map(|index| Object::Index { stretch: Stretch { at, index, end }, is_newest: false }));
+            named.extend(
+                index.map(|index| Object::Index { stretch: Stretch { at, index, end }, leads_to: Earlier::Pruned }),
+            );
         }
     }
     named.extend(packs(places_of(stored.cut.topics), &Namer::Cut(number)));
@@ -164,14 +174,19 @@ pub(crate) async fn read(archive: &Archive, check: &Check) -> Result<Checked, Ar
             (stored.size + stored.spare_size, named)
         }
         Object::Catalog(catalog, _) => (archive.check_catalog(catalog).await?.encoded_len() as u64, Vec::new()),
-        Object::Index { stretch, is_newest } => {
+        Object::Index { stretch, leads_to } => {
             let (index, at) = (archive.check_index(&stretch.index).await?, stretch.at);
             let bytes = index.encoded_len() as u64;
             let mut named = packs(index.places.into_iter().map(|place| (at, place)), &Namer::Index(stretch.clone()));
-            named.extend(index.earlier.into_iter().filter(|_| *is_newest).filter_map(|earlier| {
+            let is_wanted = |earlier: &pb::Stretch| match leads_to {
+                Earlier::All => true,
+                Earlier::Pruned => earlier.index.as_ref().is_some_and(|index| index.round == stretch.index.round),
+                Earlier::Nothing => false,
+            };
+            named.extend(index.earlier.into_iter().filter(is_wanted).filter_map(|earlier| {
                 Some(Object::Index {
                     stretch: Stretch { at, index: earlier.index?, end: earlier.end },
-                    is_newest: false,
+                    leads_to: Earlier::Nothing,
                 })
             }));
             (bytes, named)

@@ -289,6 +289,7 @@ impl Entry {
     pub(crate) fn adopt_pruned(&mut self, sealed: Sealed) {
         let copy = &mut self.copy;
         (copy.index, copy.first, copy.sealed_bytes) = (sealed.index, copy.first.max(sealed.first), sealed.sealed_bytes);
+        copy.trimmed = None;
     }
 
     /// Lets go of an index or a tail that lies wholly below the log start.

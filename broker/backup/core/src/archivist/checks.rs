@@ -18,7 +18,7 @@ use super::reviews::Reviews;
 use super::seals::has_live_tail;
 use super::status::{self, AWAITS_REPAIR, Trouble};
 use super::{Archivist, Asked, Now, Step};
-use crate::check::{Check, Checked, Namer, Object, Stretch};
+use crate::check::{Check, Checked, Earlier, Namer, Object, Stretch};
 use crate::jobs::{Job, StoreJob};
 use crate::limits::{CHECK_GAP_MS, CHECK_PAUSE_MS, CHECK_TROUBLE_MS, SUSPECTS_MAX};
 
@@ -139,7 +139,10 @@ pub(super) fn needed_cuts(state: &State) -> Range<u64> {
 
 pub(super) fn newest_index(state: &State, at: TopicPartition) -> Option<Object> {
     let (_, copy) = live_copy(state, at)?;
-    Some(Object::Index { stretch: Stretch { at, index: copy.index.clone()?, end: tail_base(copy) }, is_newest: true })
+    Some(Object::Index {
+        stretch: Stretch { at, index: copy.index.clone()?, end: tail_base(copy) },
+        leads_to: Earlier::All,
+    })
 }
 
 impl Pass {

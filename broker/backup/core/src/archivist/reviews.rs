@@ -17,7 +17,7 @@ use super::census::Census;
 use super::checks::{Depth, Pass};
 use super::status::problem;
 use super::{Archivist, Asked, Now};
-use crate::check::Object;
+use crate::check::{Earlier, Object};
 use crate::jobs::{Job, StoreJob};
 use crate::limits::{CHECK_PAUSE_MS, FINDING_PAUSE_MS, FINDINGS_MAX, REVIEW_PAUSE_MS};
 use crate::review::{Attempt, Keeper, Review, Reviewed};
@@ -81,7 +81,7 @@ impl Target {
                 }
                 (Keeper::Pin(_), _) => false,
                 (_, Object::Catalog(new, _)) => self.catalog.replace(new.clone()).as_ref() != Some(&*new),
-                (_, Object::Index { stretch, .. }) => {
+                (_, Object::Index { stretch, leads_to: Earlier::Pruned }) => {
                     self.indexes.insert(stretch.at, stretch.index.clone()).as_ref() != Some(&stretch.index)
                 }
                 _ => true,

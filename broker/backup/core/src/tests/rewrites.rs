@@ -4,12 +4,16 @@ use archive::Expiry;
 use archive::testing::block_on;
 use protocol::metadata::record::ConfigResource;
 use protocol::rpc::pb::archive::v1 as pb;
+use protocol::rpc::pb::archivist::v1::Sealed;
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
 use std::collections::BTreeSet;
 
 use super::world::{INTERVAL_MS, Running, SMALL, World, at};
 use crate::Job;
-use crate::limits::{REWRITE_BACKOFF_STEPS, REWRITE_SEAL_PERIODS, REWRITES_MAX, SEAL_RETRY_ROUNDS, SEAL_TROUBLE_MS};
+use crate::entry::Entry;
+use crate::limits::{
+    REVIEW_PAUSE_MS, REWRITE_BACKOFF_STEPS, REWRITE_SEAL_PERIODS, REWRITES_MAX, SEAL_RETRY_ROUNDS, SEAL_TROUBLE_MS,
+};
 use crate::proven::earlier_seal;
 
 const SEAL_MS: u64 = 4 * INTERVAL_MS;
@@ -229,4 +233,78 @@ fn a_pruned_copy_never_goes_back_to_an_index_that_lists_what_was_replaced() {
     world.log(0).start = 41;
     world.run(&mut running, 4 * SEAL_MS);
     assert!(!goes_back(&world));
+}
+
+fn indexes(world: &World) -> Vec<String> {
+    world.store.names().into_iter().filter(|name| name.contains("/index")).collect()
+}
+
+#[test]
+fn a_pinned_cut_keeps_the_records_that_are_pruned_later() {
+    let (mut world, mut running) = stretches(3);
+    let (cut, records) = (world.newest_cut(), world.records());
+    block_on(world.archive.pin(&pb::Pin { name: "kept".to_owned(), cut, lasts_ms: 0, hash: None })).unwrap();
+    world.log(0).start = 41;
+    world.run(&mut running, 4 * SEAL_MS);
+    assert_erased(&mut world, &mut running, &[]);
+    assert!(world.copy(0).first == 41 && block_on(world.archive.floor()).unwrap() > cut);
+    assert!(world.restored(archive::Moment::Pin("kept".to_owned())) == records);
+}
+
+#[test]
+fn a_pruned_stretch_that_only_the_window_needs_is_mended() {
+    let (mut world, mut running) = stretches(3);
+    let before = indexes(&world).len();
+    for start in [41, 300] {
+        world.log(0).start = start;
+        world.run(&mut running, 4 * SEAL_MS);
+    }
+    let all = indexes(&world);
+    assert_eq!(all.len(), before + 2);
+    all[before..].iter().for_each(|name| world.store.remove(name));
+    world.run(&mut running, 5 * REVIEW_PAUSE_MS);
+    assert_eq!(indexes(&world), all);
+}
+
+#[test]
+fn verify_visits_a_stretch_that_a_pruning_has_left_alone_once() {
+    let (mut world, mut running) = stretches(3);
+    world.log(0).start = 41;
+    world.run(&mut running, 4 * SEAL_MS);
+    assert_eq!(world.copy(0).first, 41);
+    let names = indexes(&world).split_off(1);
+    names.iter().for_each(|name| world.store.remove(name));
+    let damage = block_on(world.archive.verify(false, &|_| {})).unwrap().damage;
+    for name in names {
+        assert_eq!(damage.iter().filter(|found| found.object == name).count(), 1, "{damage:?}");
+    }
+}
+
+#[test]
+fn steady_retention_causes_no_pruning() {
+    let mut world = World::new(1, SMALL);
+    world.configure(ConfigResource::Cluster, "backup.seal.ms", &(2 * SEAL_MS).to_string());
+    let mut running = world.appoint();
+    let is_pruning = |job: &Job| {
+        let Job::AskBroker { request, .. } = job else { return false };
+        matches!(&request.request, Some(Request::Seal(order)) if order.prune_below.is_some())
+    };
+    for end in 1..100_u64 {
+        world.produce(0, 1);
+        world.log(0).start = end.saturating_sub(30);
+        world.run_until(&mut running, INTERVAL_MS, is_pruning);
+        assert!(running.jobs.is_empty(), "at {end}");
+    }
+    assert!(world.copy(0).first > 40);
+}
+
+#[test]
+fn the_wait_begins_again_after_a_pruning_even_if_the_log_start_had_gone_back() {
+    let mut entry = Entry::new(0, 0, 0);
+    entry.start = 90;
+    entry.row(0, None, (1, 0), true).unwrap();
+    entry.start = 42;
+    entry.adopt_pruned(Sealed { first: 41, ..Sealed::default() });
+    entry.row(0, None, (2, 500), true).unwrap();
+    assert_eq!(entry.copy.trimmed, Some(pb::Trimmed { elapsed_ms: 500, start: 42 }));
 }
