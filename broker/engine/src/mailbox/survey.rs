@@ -14,6 +14,7 @@ use std::sync::Arc;
 pub struct LedLog {
     pub end: PartitionEnd,
     pub rewinds: u32,
+    pub own_start: Option<u64>,
 }
 
 /// The answer of one shard. Each list is in order, and none is empty.
@@ -38,7 +39,12 @@ pub fn topic_ends(answers: &[LedLogs]) -> Vec<TopicEnds> {
 
 /// For a survey, in order.
 pub fn topic_surveys(answers: &[LedLogs]) -> Vec<TopicSurvey> {
-    let show = |log: &LedLog| PartitionSurvey { end: Some(log.end), rewinds: log.rewinds, ..Default::default() };
+    let show = |log: &LedLog| PartitionSurvey {
+        end: Some(log.end),
+        rewinds: log.rewinds,
+        own_start: log.own_start,
+        ..Default::default()
+    };
     merged(answers, show)
         .map(|(topic, partitions)| TopicSurvey { topic_id: topic_id_bytes(topic), partitions })
         .collect()
@@ -51,7 +57,11 @@ mod tests {
     #[test]
     fn the_lists_of_several_shards_are_merged_in_order() {
         let list = |topic, partitions: &[u32]| {
-            let log = |partition| LedLog { end: PartitionEnd { partition, ..Default::default() }, rewinds: 0 };
+            let log = |partition| LedLog {
+                end: PartitionEnd { partition, ..Default::default() },
+                rewinds: 0,
+                own_start: None,
+            };
             (TopicId(uuid::Uuid::from_u128(topic)), partitions.iter().copied().map(log).collect())
         };
         let topics = topic_ends(&[vec![list(2, &[1, 4])], vec![list(1, &[7]), list(2, &[0, 2])]]);

@@ -309,6 +309,9 @@ pub(crate) struct Starts {
     /// An owner is to delete those records. False after a failover, and in what release 0.3 has left behind.
     #[prost(bool, tag = "5")]
     pub(crate) is_wanted: bool,
+    /// When the topic was created here. A restore or a link can create another one with its id.
+    #[prost(uint64, optional, tag = "6")]
+    pub(crate) created_ms: Option<u64>,
 }
 
 /// Links that were deleted here, oldest first.

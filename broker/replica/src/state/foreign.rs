@@ -48,6 +48,8 @@ pub struct CommittedEnd {
     pub compacted_to: u64,
     /// The number of the last rewind of this log.
     pub rewinds: u32,
+    /// Where the committed batches begin that are not foreign, if there are any.
+    pub own_start: Option<u64>,
 }
 
 /// What the state of a partition's link means for one of this cluster's own batches.
@@ -145,6 +147,7 @@ impl Replica {
             forgotten: own.log.forgotten,
             compacted_to: own.log.basis.end.max(own.log.forgotten),
             rewinds: own.log.provenance.rewinds,
+            own_start: Some(own.foreign_end()).filter(|start| *start < high_watermark),
         })
     }
 

@@ -125,7 +125,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             upto
         } else if foreign.link.is_some_and(|link| link.state.owns()) && !foreign.log.is_waiting {
             // After an unclean election, an owner may have records of its own at the offsets that its source had deleted.
-            upto.min(partition.log().epochs().start_of(foreign.log.own_from.0).unwrap_or(u64::MAX))
+            upto.min(replica.committed_end(now)?.own_start.unwrap_or(u64::MAX))
         } else {
             return Err(ErrorCode::WrongLinkState);
         };

@@ -139,8 +139,11 @@ impl Partitions {
 
     /// [`Self::ends`] of one topic.
     pub(super) fn led_logs(&self, topic: TopicId, now: Now) -> Arc<[LedLog]> {
-        let log =
-            |(at, LedEnd { committed, .. })| LedLog { end: partition_end(at, &committed), rewinds: committed.rewinds };
+        let log = |(at, LedEnd { committed, .. })| LedLog {
+            end: partition_end(at, &committed),
+            rewinds: committed.rewinds,
+            own_start: committed.own_start,
+        };
         let list = || self.ends(whole(topic), now).map(log).collect();
         let are_remembered = || self.changes.ends.range(whole(topic)).all(|(_, end)| end.is_some());
         match self.changes.lists.get(&topic).filter(|_| now.permits(Guard::Lease)) {

@@ -24,6 +24,7 @@ use super::witness;
 use crate::context::{Cx, numbered};
 use crate::lane::Lane;
 use crate::limits::{FINDINGS_LISTED_MAX, ROUND_MS, TOPIC_CHANGES_MAX};
+use crate::stored::Starts;
 
 /// It sets no timer, because surveys cause steps often enough.
 #[derive(Debug, Default)]
@@ -106,7 +107,9 @@ pub(super) fn warning(cx: &Cx, catalog: Option<&Catalog>, kind: SwitchKind) -> O
             "if the source has restored it since, restore it here within delete.grace.ms, and before the resync, with --allow-incomplete-copy"
         }
     };
-    Some(format!("topic {} stays deleted, and its copy may lack the last records; {cure}", names(&topics)?))
+    let has_trimmed = topics.iter().any(|topic| Starts::of(cx, topic.id) != Starts::default());
+    let also = if has_trimmed { ", or have some that the source has trimmed" } else { "" };
+    Some(format!("topic {} stays deleted, and its copy may lack the last records{also}; {cure}", names(&topics)?))
 }
 
 /// The copies that were discarded to make room, and that the owner may restore. It may have done so unheard, so no RPO holds for them.

@@ -116,7 +116,7 @@ impl Repairs {
                 }
             }
         }
-        for (topic, (at, from, to, count)) in overtaken {
+        for (&topic, &(at, from, to, count)) in &overtaken {
             let others =
                 if count > 1 { format!(", and others of {} more partitions,", count - 1) } else { String::new() };
             let lost = format!("the records of {} from offset {from} to {}{others}", name_of(image, at), to - 1);
@@ -125,7 +125,9 @@ impl Repairs {
             let also = if warns { ", and the topic may have keys that were deleted" } else { "" };
             shared.note_loss(cx, topic, format!("the source has deleted {lost} before they were copied{also}"), warns);
         }
-        shared.save_losses(cx);
+        if !overtaken.is_empty() {
+            shared.save_losses(cx);
+        }
         let has_diverged = !outcomes.is_empty();
         lost_rewinds::note_tails(cx, shared, &diverged, &mut outcomes);
         for warning in resync_warnings(cx, shared, &diverged) {

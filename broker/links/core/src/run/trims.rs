@@ -2,7 +2,8 @@
 //!
 //! After a switchover the new owner goes on waiting, and then deletes them. A failover drops the wait, since it may be meant to save them.
 //!
-//! Invariants: no switch shortens a wait. The log starts of a switchover's last cut are stored before that cut.
+//! Invariants: no switch shortens a wait. The log starts of a switchover's last cut are stored before that cut. An owner's
+//! offsets only fall, and stay below its own batches.
 
 use bytes::Bytes;
 use protocol::ids::{Millis, TopicId, TopicPartition};
@@ -50,10 +51,12 @@ impl Trims {
 
     /// Goes on with what was waiting when this cluster became the owner. Surveys come often enough, so it needs no timer.
     pub(super) fn finish_as_owner(&mut self, cx: &mut Cx, shared: &Shared) {
-        if !cx.is_due(self.next_at) {
+        if !cx.is_due(self.next_at) || cx.link.is_unchecked {
             return;
         }
-        let keeps_waits = shared.switches.latest.as_ref().is_some_and(|switch| carries(cx, switch.report.kind()));
+        // `__links` may have lost the record of a later failover.
+        let latest = shared.switches.latest.as_ref().filter(|switch| switch.report.turn >= cx.link.turn);
+        let keeps_waits = latest.is_some_and(|switch| carries(cx, switch.report.kind()));
         let mut rows = stored(cx);
         rows.retain(|_, row| {
             row.is_wanted &= keeps_waits;
@@ -75,13 +78,16 @@ impl Trims {
         for topic in topics_of(image, link.id) {
             let name = topic_id_bytes(topic.id);
             let mut row = old.remove(&name).unwrap_or_default();
+            if row.created_ms.replace(topic.created_ms).is_some_and(|old| old != topic.created_ms) {
+                row = Starts { created_ms: row.created_ms, ..Starts::default() };
+            }
             // What the source no longer shows could be about another history.
             let is_confirmed = link.state.owns() || newest.is_some_and(|cut| cut.topics.contains_key(&topic.id));
-            row.note(shared, newest, topic);
+            row.note(cx, shared, newest, topic);
             let open = row.wait(cx, shared, topic);
             self.waiting.extend((!open.is_empty()).then_some(topic.id));
             if may_trim && is_confirmed && since_wall(row.wall, cx.now) >= grace_ms {
-                due.extend(open);
+                due.extend(open.into_iter().filter(|(at, _)| shared.surveys.seen.get(*at).is_some()));
             }
             if (0..).zip(&row.latest).any(|(partition, latest)| row.start_here(partition).unwrap_or(0) < *latest) {
                 rows.insert(name, row);
@@ -112,7 +118,7 @@ fn stored(cx: &Cx) -> Rows {
 
 /// Whether waits go on after a switch of this kind. Brokers of release 0.3 trim only mirrors.
 fn carries(cx: &Cx, kind: SwitchKind) -> bool {
-    kind != SwitchKind::Failover && cx.image.cluster.allows(Feature::LinkInventory)
+    kind == SwitchKind::Switchover && cx.image.cluster.allows(Feature::LinkInventory)
 }
 
 impl Starts {
@@ -130,14 +136,20 @@ impl Starts {
     }
 
     /// Takes the log starts of both clusters, as far as they are known.
-    fn note(&mut self, shared: &Shared, newest: Option<&Pending>, topic: &Topic) {
+    fn note(&mut self, cx: &Cx, shared: &Shared, newest: Option<&Pending>, topic: &Topic) {
         let (mut latest, mut here) = (Vec::new(), Vec::new());
         for (at, _) in numbered(topic) {
             let log = shared.surveys.seen.get(at);
             let theirs = newest.and_then(|cut| cut.end(at)).map_or(self.start_there(at.partition), |end| end.log_start);
-            latest.push(log.map_or(theirs, |log| theirs.min(log.copy.diverges_at.unwrap_or(log.end.high_watermark))));
+            // After an unclean election, an owner may have records of its own at the offsets that its source had deleted.
+            let fork = log.and_then(|log| if cx.link.state.owns() { log.copy.own_start } else { log.copy.diverges_at });
+            latest.push(log.map_or(theirs, |log| theirs.min(fork.unwrap_or(log.end.high_watermark))));
             let ours = log.map(|log| log.end.log_start).or(self.start_here(at.partition));
             here.push(ours.and_then(|start| i64::try_from(start).ok()).unwrap_or(-1));
+        }
+        // Other records that come to have these offsets get a wait of their own.
+        for (offset, latest) in self.offsets.iter_mut().zip(&latest) {
+            *offset = (*offset).min(*latest);
         }
         (self.latest, self.here) = (latest, here);
     }

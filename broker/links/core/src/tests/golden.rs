@@ -130,8 +130,8 @@ fn a_mark() {
 fn log_starts() {
     let starts = Starts { wall: 1, offsets: vec![0, 300], ..Starts::default() };
     check(key(Kind::Starts, link(), &[1; 16]), starts, record("05 L T", "01 0801 120300ac02"));
-    let starts = Starts { latest: vec![5], here: vec![-1], is_wanted: true, ..Starts::default() };
-    check(key(Kind::Starts, link(), &[1; 16]), starts, record("05 L T", "01 1a0105 220101 2801"));
+    let starts = Starts { latest: vec![5], here: vec![-1], is_wanted: true, created_ms: Some(2), ..Starts::default() };
+    check(key(Kind::Starts, link(), &[1; 16]), starts, record("05 L T", "01 1a0105 220101 2801 3002"));
 }
 
 #[test]

@@ -393,7 +393,12 @@ impl Site {
         let of = |at: TopicPartition| {
             let copy = self.copies.get(&at).cloned().unwrap_or_default();
             let rewinds = self.cluster.image.links.foreign_log(at).rewinds();
-            let partitions = vec![PartitionSurvey { end: Some(self.end(at)), rewinds, ..copy }];
+            let own_from = self.cluster.image.links.foreign_log(at).own_from.0;
+            let own_start = self
+                .logs
+                .get(&at)
+                .and_then(|log| Some(log.start + log.entries.iter().position(|it| it.epoch >= own_from)? as u64));
+            let partitions = vec![PartitionSurvey { end: Some(self.end(at)), rewinds, own_start, ..copy }];
             TopicSurvey { topic_id: topic_id_bytes(at.topic), partitions }
         };
         self.online().into_iter().map(of).collect()

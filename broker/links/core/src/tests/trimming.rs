@@ -1,6 +1,8 @@
 //! Switches while the mirror still delays the deletion of records.
 
-use protocol::metadata::record::ConfigResource;
+use protocol::metadata::record::{
+    ConfigResource, EpochsRaised, Fact, RaisedEpoch, TopicCreated, TopicLinked, TopicPurged,
+};
 use protocol::rpc::pb::links::v1::SwitchKind::{Failover, Switchover};
 use protocol::rpc::pb::links::v1::{SwitchLinkRequest, SwitchReport};
 
@@ -66,4 +68,58 @@ fn a_failover_keeps_trimmed_records_and_names_them_also_in_a_partition_that_foll
         assert_revives_twenty(&world.last_switch(1), "they stay");
         assert_eq!(start_and_delays(&mut world), (0, 0));
     }
+}
+
+/// The new owner waits, and is alone.
+fn inherited() -> World {
+    let mut world = waiting();
+    world.switch(1, Switchover).unwrap();
+    world.run(5_000);
+    (world.is_disconnected, world.is_producing) = (true, false);
+    assert_eq!(start_and_delays(&mut world), (0, 1));
+    world
+}
+
+#[test]
+fn an_inherited_trim_ends_before_the_records_that_have_followed_an_unclean_election() {
+    let mut world = inherited();
+    let epoch = world.sites[1].leader_epoch(orders(0));
+    world.sites[1].logs.get_mut(&orders(0)).unwrap().entries[4..].iter_mut().for_each(|entry| entry.epoch = epoch);
+    world.run(25_000);
+    assert_eq!(start_and_delays(&mut world), (4, 0));
+}
+
+#[test]
+fn an_inherited_trim_spares_another_topic_with_the_same_id() {
+    let (mut world, topic) = (inherited(), orders(0).topic);
+    let link = world.sites[1].link().map(|link| link.id);
+    let cluster = &mut world.sites[1].cluster;
+    let own_from = cluster.image.links.foreign_log(orders(0)).own_from;
+    let (name, created_ms) = ("shop.orders".to_owned(), cluster.image.topics.get(topic).unwrap().created_ms + 1);
+    cluster.delete(topic);
+    cluster.apply(Fact::TopicPurged(TopicPurged { topic }));
+    cluster.apply(Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 1, created_ms }));
+    cluster.grow(topic, 2);
+    cluster.apply(Fact::TopicLinked(TopicLinked { topic, link }));
+    // Batches from a backup are foreign too.
+    cluster
+        .image
+        .fold(&Fact::EpochsRaised(EpochsRaised { topic, partitions: vec![RaisedEpoch { partition: 0, own_from }] }));
+    world.run(25_000);
+    assert_eq!(start_and_delays(&mut world), (0, 0));
+}
+
+#[test]
+fn a_trim_that_the_source_has_lost_does_not_shorten_the_wait_of_the_next() {
+    let mut world = World::linked(&terms());
+    world.sites[1].cluster.set(ConfigResource::Cluster, "delete.grace.ms", "20000");
+    world.is_producing = false;
+    let whole = world.sites[0].log(orders(0));
+    world.sites[0].logs.values_mut().for_each(|log| log.trim(10));
+    world.run(5_000);
+    world.sites[0].logs.insert(orders(0), whole);
+    world.run(10_000);
+    trim(&mut world, 10);
+    world.run(12_000);
+    assert_eq!([0, 1].map(|partition| world.sites[1].log(orders(partition)).start), [0, 10]);
 }

@@ -98,3 +98,24 @@ fn a_link_can_finish_a_trim_at_its_new_owner_but_not_at_a_fenced_one() {
         assert_eq!(core.trim(&[(first, 100)], LEASED), expected);
     }
 }
+
+#[test]
+fn a_link_does_not_trim_what_the_owner_has_written_itself() {
+    let (mut core, mut image, first) = (core(&MemStorage::new()), mirror(), at(10, 0));
+    let link = image.links.get(LINK).expect("it has the link").clone();
+    image.fold(&Fact::LinkSet(Link { state: LinkState::Owning, step: 2, ..link }));
+    // Outside the link, a write needs no permit.
+    for link in [None, Some(LINK)] {
+        image.fold(&Fact::TopicLinked(TopicLinked { topic: first.topic, link }));
+        image.batch_no = image.batch_no.next();
+        take(&mut core, image.clone());
+        (0..PARTITIONS).for_each(|_| _ = core.finish_turn(LEASED));
+        if link.is_none() {
+            produce_one(&mut core, first);
+            core.finish_turn(LEASED);
+        }
+    }
+    assert_eq!(core.trim(&[(first, 100)], LEASED), Ok(()));
+    let log = core.survey(LINK, LEASED).remove(0).partitions.remove(0);
+    assert_eq!((log.end.map(|end| end.log_start..end.high_watermark), log.own_start), (Some(7..8), Some(7)));
+}
