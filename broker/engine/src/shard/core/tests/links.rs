@@ -104,6 +104,8 @@ fn a_link_does_not_trim_what_the_owner_has_written_itself() {
     let (mut core, mut image, first) = (core(&MemStorage::new()), mirror(), at(10, 0));
     let link = image.links.get(LINK).expect("it has the link").clone();
     image.fold(&Fact::LinkSet(Link { state: LinkState::Owning, step: 2, ..link }));
+    let (resource, key, value) = (ConfigResource::Topic(first.topic), "flush.policy".to_owned(), "os".to_owned());
+    image.fold(&Fact::ConfigSet(ConfigSet { resource, key, value }));
     // Outside the link, a write needs no permit.
     for link in [None, Some(LINK)] {
         image.fold(&Fact::TopicLinked(TopicLinked { topic: first.topic, link }));
