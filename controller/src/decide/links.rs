@@ -59,6 +59,7 @@ impl Decide for wire::ChangeLinkRequest {
             Some(Change::MirrorAccess(request)) => mirror_access::mirror(on, copying(link()?)?, request)?,
             Some(Change::InheritConfigs(request)) => mirror_topics::inherit(on.draft, link()?, request)?,
             Some(Change::EndEpochs(request)) => rewinds::end_epochs(on.draft, link()?, request)?,
+            Some(Change::ShowEpochs(request)) => rewinds::show_epochs(on.draft, copying(link()?)?, request)?,
             Some(Change::Rewind(request)) => rewinds::rewind(on.draft, link()?, request)?,
             Some(Change::AwaitPartitions(request)) => rewinds::set_waiting(on.draft, link()?, request)?,
         }

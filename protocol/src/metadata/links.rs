@@ -20,7 +20,7 @@ use super::features::Feature;
 use super::image::MetadataImage;
 use super::topics::Topic;
 use crate::ids::{LeaderEpoch, LinkId, Millis, TopicId, TopicPartition};
-use crate::limits::LINK_EPOCH_GAP;
+use crate::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use std::sync::Arc;
 
@@ -303,6 +303,13 @@ pub struct ForeignLog {
 }
 
 impl ForeignLog {
+    /// What `own_from` has to become for a mirror to show the epoch of a copied batch. None: it shows no lower one, or cannot show this one.
+    pub fn raised_to_show(&self, copied_epoch: u32) -> Option<LeaderEpoch> {
+        let own_from = LeaderEpoch(copied_epoch.saturating_add(LINK_EPOCH_GAP));
+        let is_foreign = copied_epoch.saturating_add(LINK_EPOCH_GAP / 2) <= self.own_from.0;
+        (is_foreign && own_from > self.own_from && own_from.0 <= LINKED_EPOCH_MAX).then_some(own_from)
+    }
+
     /// What `own_from` has to become for a source with this leader epoch. None: at least half of the gap is left.
     pub fn raised_for(&self, source_epoch: u32) -> Option<LeaderEpoch> {
         let is_near = source_epoch.saturating_add(LINK_EPOCH_GAP / 2) > self.own_from.0;

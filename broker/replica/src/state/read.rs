@@ -12,7 +12,7 @@
 //! none of its own, and answers "not available" about everything that it has not copied yet.
 //!
 //! Kafka's consumers are the exception, since they check their position only once for each epoch that they are shown. They neither
-//! read nor check during a resync, and a rewound mirror fences those that have not seen its present epoch.
+//! read nor check during a resync until the log has reached that epoch, and a rewound mirror fences those that have not seen it.
 
 use super::follower::Following;
 use super::leader::{Leadership, epoch_refusal};
@@ -93,10 +93,15 @@ impl Replica {
         let foreign = &self.own.foreign;
         let shown = foreign.shown_epoch?;
         let known = query.leader_epoch.filter(|_| query.from_replica && query.last_fetched_epoch.is_none())?;
-        if foreign.is_resyncing() {
+        if self.may_be_rewound_unnoticed() {
             return Some(ErrorCode::OffsetNotAvailable);
         }
         (known < shown && foreign.log.rewind.is_some()).then_some(ErrorCode::FencedLeaderEpoch)
+    }
+
+    /// Whether a resync may rewind the log without showing a new epoch. Once the log has reached the shown one, a rewind raises it.
+    fn may_be_rewound_unnoticed(&self) -> bool {
+        self.own.foreign.is_resyncing() && self.own.log.last_epoch() < self.own.foreign.shown_epoch
     }
 
     fn check_leader(&self, query: &FetchQuery, now: Now) -> Result<(), ReadRefusal> {
@@ -182,7 +187,7 @@ impl Replica {
     ) -> Result<Option<(LeaderEpoch, u64)>, ReadRefusal> {
         let leadership = self.reading(leader_epoch, now)?;
         if self.own.foreign.is_mirror() {
-            match self.own.log.last_epoch().filter(|_| !self.own.foreign.is_resyncing()) {
+            match self.own.log.last_epoch().filter(|_| !self.may_be_rewound_unnoticed()) {
                 Some(last) if epoch < last => {}
                 Some(last) if epoch == last => return Ok(Some((epoch, self.last_copied_end(epoch, cut_end)?))),
                 _ => return Err(ReadRefusal::Code(ErrorCode::OffsetNotAvailable)),

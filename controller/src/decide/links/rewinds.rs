@@ -87,6 +87,28 @@ fn check(image: &MetadataImage, link: &Link, at: TopicPartition, number: u32) ->
     Ok(())
 }
 
+/// Lets a mirror show the leader epochs of what it has copied.
+pub(super) fn show_epochs(
+    draft: &mut Draft<MetadataImage>,
+    link: &Link,
+    request: &wire::ShowEpochs,
+) -> Result<(), ApiError> {
+    let (image, topic) = (draft.state(), convert::topic_id(&request.topic_id)?);
+    expect_linked(image, link, topic)?;
+    let mut raised = BTreeMap::new();
+    for asked in &request.partitions {
+        let at = TopicPartition { topic, partition: asked.partition };
+        lookup::live_partition(image, at)?;
+        if let Some(own_from) = image.links.foreign_log(at).raised_to_show(asked.leader_epoch) {
+            raised.insert(at.partition, RaisedEpoch { partition: at.partition, own_from });
+        }
+    }
+    if !raised.is_empty() {
+        draft.push(Fact::EpochsRaised(EpochsRaised { topic, partitions: raised.into_values().collect() }));
+    }
+    Ok(())
+}
+
 /// Gives a mirror a new leader epoch to show with its rewind.
 pub(super) fn end_epochs(
     draft: &mut Draft<MetadataImage>,

@@ -625,3 +625,13 @@ fn an_owner_ends_a_leader_epoch_once() {
         assert_eq!(world.partition(AT).leader_epoch.0, leader_epoch + 1);
     }
 }
+
+#[test]
+fn a_mirror_shows_a_copied_epoch_but_no_lower_one_and_none_of_its_own() {
+    let mut world = mirror();
+    for leader_epoch in [7, 7, 6, 7 + LINK_EPOCH_GAP, u32::MAX] {
+        let partitions = vec![wire::ShownEpoch { partition: 0, leader_epoch }; 2];
+        change(&mut world, Change::ShowEpochs(wire::ShowEpochs { topic_id: topic_id_bytes(AT.topic), partitions }));
+        assert_eq!(world.image.shown_leader_epoch(AT).0, 7);
+    }
+}

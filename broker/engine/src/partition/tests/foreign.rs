@@ -303,6 +303,10 @@ fn a_kafka_consumer_waits_for_a_resync_and_is_then_told_where_the_logs_part() {
         trio.copy(&[plain(4, 4, 10)]);
         assert_eq!(fetch(&mut trio, 6, 3), Err(ReadRefusal::Code(ErrorCode::FencedLeaderEpoch)));
         assert_eq!(fetch(&mut trio, 4, SOURCE_EPOCH), Ok(8));
+
+        trio.link(|link| link.state = LinkState::Resyncing);
+        assert_eq!(fetch(&mut trio, 4, SOURCE_EPOCH), Ok(8), "a log that has reached the shown epoch does not wait");
+        assert_eq!(trio.offset_and_epoch(check), Ok(Some((4, Some(3)))));
     }
 }
 

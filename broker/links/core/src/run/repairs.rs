@@ -16,7 +16,7 @@ use super::copying::Copying;
 use super::problems::first_of;
 use super::shared::Shared;
 use super::tombstones::{Watches, tombstone_ms};
-use super::{lost_rewinds, orphans};
+use super::{lost_rewinds, orphans, shown_epochs};
 use crate::context::{Cx, name_of, numbered, partitions_of, topics_of};
 use crate::limits::{PARTITIONS_PER_COMMAND, PROBLEM_AFTER_MS};
 use crate::pending::Pending;
@@ -136,7 +136,7 @@ impl Repairs {
         shared.switches.report(cx, SwitchKind::Resync, outcomes);
         note_ordered(image, shared, &rewinds);
         let mut changes = rewind_showing(image, &rewinds, |at| shared.surveys.seen.get(at)?.copy.peer_leader_epoch);
-        changes.extend(wait(&released, false));
+        changes.extend(wait(&released, false).into_iter().chain(shown_epochs::follow_batches(cx, shared)));
         if link.state == LinkState::Resyncing {
             changes.extend(orphans::settle(cx, shared));
             self.check_resync(cx, shared, copying, has_diverged || !released.is_empty() || !recopies.is_empty());

@@ -1,4 +1,5 @@
-//! Gets a mirror that has diverged a new leader epoch of its owner, by which Kafka's consumers will notice the rewind of a resync.
+//! Keeps the leader epochs that a mirror shows up with those of its batches. If it has diverged, gets it a new one of its owner, by which
+//! Kafka's consumers will notice the rewind of a resync.
 //!
 //! A mirror shows the epoch of a restored owner at once, and so before the rewind. It never shows a higher one than the owner has,
 //! because its clients could then not move there.
@@ -6,12 +7,35 @@
 use protocol::metadata::features::Feature;
 use protocol::metadata::links::LinkState;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
-use protocol::rpc::pb::admin::v1::{EndEpochs, EndedEpoch, change_link_request::Change};
+use protocol::rpc::pb::admin::v1::{EndEpochs, EndedEpoch, ShowEpochs, ShownEpoch, change_link_request::Change};
 use protocol::rpc::pb::links::v1::CopyState;
 
 use super::shared::Shared;
-use crate::context::{Cx, numbered};
+use crate::context::{Cx, numbered, topics_of};
 use crate::limits::{PARTITIONS_PER_COMMAND, TOPIC_CHANGES_MAX};
+
+/// Java's consumer learns the epoch of a batch when it commits or looks up an offset, and then ignores a leader with a lower one.
+///
+/// This goes by the batches, so that the source's present epoch is still new to consumers if the log has to be rewound.
+pub(super) fn follow_batches(cx: &Cx, shared: &Shared) -> Vec<Change> {
+    let (image, link) = (cx.image, cx.link);
+    // A raise interrupts copying, and a switchover is about to show higher epochs anyway.
+    if link.state == LinkState::TakingOver || link.is_unchecked || !image.cluster.allows(Feature::DistinctEpochs) {
+        return Vec::new();
+    }
+    let changes = topics_of(image, link.id).filter_map(|topic| {
+        let behind = numbered(topic).filter_map(|(at, _)| {
+            let leader_epoch =
+                shared.surveys.seen.get(at).filter(|log| log.state == CopyState::Agrees)?.end.last_epoch?;
+            let raised = image.links.foreign_log(at).raised_to_show(leader_epoch);
+            raised.map(|_| ShownEpoch { partition: at.partition, leader_epoch })
+        });
+        let partitions: Vec<_> = behind.take(PARTITIONS_PER_COMMAND).collect();
+        (!partitions.is_empty())
+            .then(|| Change::ShowEpochs(ShowEpochs { topic_id: topic_id_bytes(topic.id), partitions }))
+    });
+    changes.take(TOPIC_CHANGES_MAX).collect()
+}
 
 /// What a call asks the owner to end. An epoch that the log here has reached was given out twice, and a new one would not help.
 pub(super) fn to_end(cx: &Cx, shared: &Shared) -> Vec<EndEpochs> {

@@ -198,3 +198,15 @@ fn an_owner_begins_a_new_epoch_if_a_mirror_shows_its_present_one_for_other_recor
     world.run(3_000);
     assert_eq!(world.sites[1].rewound_for_epoch, Some(shown + 1));
 }
+
+#[test]
+fn a_mirror_shows_the_epoch_of_its_last_batch_after_an_election_at_the_owner() {
+    use protocol::metadata::record::{PartitionChange, PartitionsChanged};
+
+    let mut world = World::linked(&super::world::terms());
+    let changes = vec![PartitionChange { bump_leader_epoch: true, ..Default::default() }];
+    world.sites[0].cluster.apply(Fact::PartitionsChanged(PartitionsChanged { topic: id(1), changes }));
+    world.run(6_000);
+    assert_eq!(world.sites[1].cluster.image.shown_leader_epoch(orders(0)).0, world.sites[0].leader_epoch(orders(0)));
+    world.assert_healthy();
+}

@@ -10,7 +10,9 @@ use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::metadata::record::*;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::links;
-use protocol::rpc::pb::admin::v1::{ChangeLinkRequest, ChangeLinkResponse, EndEpochs, change_link_request::Change};
+use protocol::rpc::pb::admin::v1::{
+    ChangeLinkRequest, ChangeLinkResponse, EndEpochs, ShowEpochs, change_link_request::Change,
+};
 use protocol::rpc::pb::cuts::v1::{CommittedOffset, Coordinated, CutRequest, CutResponse, GroupOffsets, Ties};
 use protocol::rpc::pb::cuts::v1::{PartitionEnd, Step, TopicEnds, TransactionalId};
 use protocol::rpc::pb::links::v1::{BrokerRequest, BrokerResponse, FoundEnd, PartitionSurvey, SurveyResponse};
@@ -231,6 +233,7 @@ impl Site {
                 self.cluster.apply(Fact::EpochsRaised(EpochsRaised { topic, partitions }));
             }
             Some(Change::EndEpochs(order)) => self.end_epochs(&order),
+            Some(Change::ShowEpochs(order)) => self.show_epochs(&order),
             Some(Change::MirrorAccess(request)) => self.cluster.mirror_access(request),
             Some(Change::DeleteMirror(request)) => self.cluster.delete(topic_id(&request.topic_id)?),
             Some(Change::PurgeCopies(request)) => self.purge_if_due(request.topic_ids),
@@ -268,6 +271,17 @@ impl Site {
         let changes = order.partitions.iter().map(|ended| bump(ended.partition)).collect();
         let topic = topic_id(&order.topic_id).unwrap();
         self.cluster.apply(Fact::PartitionsChanged(PartitionsChanged { topic, changes }));
+    }
+
+    fn show_epochs(&mut self, order: &ShowEpochs) {
+        let topic = topic_id(&order.topic_id).unwrap();
+        for shown in &order.partitions {
+            let log = self.cluster.image.links.foreign_log(TopicPartition { topic, partition: shown.partition });
+            if let Some(own_from) = log.raised_to_show(shown.leader_epoch) {
+                let partitions = vec![RaisedEpoch { partition: shown.partition, own_from }];
+                self.cluster.apply(Fact::EpochsRaised(EpochsRaised { topic, partitions }));
+            }
+        }
     }
 
     fn purge_if_due(&mut self, mut ids: Vec<Bytes>) {
