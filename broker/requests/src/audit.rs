@@ -108,6 +108,14 @@ fn short(name: &str) -> &str {
     &name[..name.floor_char_boundary(limits::AUDIT_NAME_BYTES_MAX)]
 }
 
+/// As much of a text as the log keeps. It says what it lacks, so that a part of a change does not pass for the whole.
+fn abridged(text: &str) -> String {
+    match text.split_at(text.floor_char_boundary(limits::AUDIT_DETAILS_BYTES_MAX)) {
+        (whole, "") => whole.to_owned(),
+        (kept, rest) => format!("{kept}... ({} more bytes)", rest.len()),
+    }
+}
+
 impl Log {
     fn write(&self, line: &Line<'_>) {
         let text = serde_json::to_string(line).expect("texts and numbers can always be written");
@@ -187,8 +195,7 @@ const OUTCOME_UNKNOWN: &str = "outcome unknown";
 impl<'a> Change<'a> {
     /// Starts the entry for a requested change. The `Debug` output of requests does not include secrets.
     pub(crate) fn begin(audit: &'a Audit, actor: Actor<'a>, request: &dyn Debug) -> Self {
-        let mut details = if audit.is_on() { format!("{request:?}") } else { String::new() };
-        details.truncate(details.floor_char_boundary(limits::AUDIT_DETAILS_BYTES_MAX));
+        let details = if audit.is_on() { abridged(&format!("{request:?}")) } else { String::new() };
         Self { audit, actor, event: OUTCOME_UNKNOWN, details }
     }
 
@@ -200,8 +207,7 @@ impl<'a> Change<'a> {
             Some(_) => "failed",
         };
         if let Some(error) = error {
-            let why = error.to_string();
-            let why = &why[..why.floor_char_boundary(limits::AUDIT_DETAILS_BYTES_MAX)];
+            let why = abridged(&error.to_string());
             self.details = format!("{why}: {}", self.details);
         }
     }
@@ -278,6 +284,13 @@ mod tests {
         });
         let lines = lines.await;
         assert_eq!((events(&lines), &lines[0]["name"]), (vec!["would be denied"], &"others".into()));
+    }
+
+    #[tokio::test]
+    async fn a_change_that_is_cut_off_says_so() {
+        let kept = "x".repeat(limits::AUDIT_DETAILS_BYTES_MAX);
+        let lines = written(|caller| caller.begin_change(&format_args!("{kept}orders")).end(None)).await;
+        assert_eq!(lines[0]["details"], format!("{kept}... (6 more bytes)"));
     }
 
     #[test]
