@@ -99,6 +99,12 @@ fn report(gaps: &[Gap]) -> Exit {
                 failure.print();
                 failure.exit
             }
+            Gap::Unleased { topic } => {
+                eprintln!(
+                    "warning: {topic}: a leader has no lease and may have been replaced, so the lag may be higher"
+                );
+                Exit::Partial
+            }
             Gap::EndOffsets { topic, error } => {
                 eprintln!("warning: {topic}: {error}");
                 Exit::Partial

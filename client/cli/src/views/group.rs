@@ -5,7 +5,7 @@ use super::{TopicPartitions, each};
 use client_core::admin::Listing;
 use client_core::admin::wire_groups as wire;
 use client_core::limits::GROUPS_ASKED_TOGETHER;
-use client_core::{Admin, Consumer, Error, Start};
+use client_core::{Admin, Consumer, Error, Offsets, Start};
 use futures_util::future::{join_all, try_join_all};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,6 +54,8 @@ pub enum Gap {
     Group(Error),
     /// The end offsets of a topic could not be read, so the lag in it is unknown.
     EndOffsets { topic: String, error: Error },
+    /// An end offset of a topic is from a leader without a lease, whose successor may have more records.
+    Unleased { topic: String },
 }
 
 /// The log end offsets of partitions, by topic and number.
@@ -223,11 +225,18 @@ pub struct GroupDeletion {
 /// The end offsets of all partitions of these topics. A topic whose leaders do not answer is added to `gaps`.
 async fn end_offsets(consumer: &Consumer, topics: &BTreeSet<&str>, gaps: &mut Vec<Gap>) -> EndOffsets {
     let requests: Vec<_> = topics.iter().map(|topic| consumer.offsets(topic, None, Start::Latest)).collect();
-    let answers = join_all(requests).await;
+    ends_of(topics, join_all(requests).await, gaps)
+}
+
+/// `answers`: one for each topic.
+fn ends_of(topics: &BTreeSet<&str>, answers: Vec<Result<Offsets, Error>>, gaps: &mut Vec<Gap>) -> EndOffsets {
     let mut ends = EndOffsets::new();
     for (topic, answer) in topics.iter().zip(answers) {
         match answer {
             Ok(offsets) => {
+                if !offsets.unleased.is_empty() {
+                    gaps.push(Gap::Unleased { topic: (*topic).to_owned() });
+                }
                 let known = offsets.found.into_iter().filter_map(|(partition, end)| Some((partition, end?)));
                 ends.extend(known.map(|(partition, end)| (((*topic).to_owned(), partition), end)));
             }
@@ -284,5 +293,13 @@ mod tests {
         assert_eq!(total_lag(&partitions), Some(10));
         let partitions = partition_lags(&[offset(0, 40), offset(3, 5)], &members, &ends);
         assert_eq!(total_lag(&partitions), None, "the end of partition 3 is unknown");
+    }
+
+    #[test]
+    fn an_end_from_a_leader_without_a_lease_does_not_pass_for_current() {
+        let leased = Offsets { found: [(0, Some(7))].into(), ..Offsets::default() };
+        let (unleased, mut gaps) = (Offsets { unleased: [0].into(), ..leased.clone() }, Vec::new());
+        assert_eq!(ends_of(&BTreeSet::from(["a", "b"]), vec![Ok(leased), Ok(unleased)], &mut gaps).len(), 2);
+        assert!(matches!(&gaps[..], [Gap::Unleased { topic }] if topic == "b"), "{gaps:?}");
     }
 }
