@@ -81,6 +81,28 @@ def change_brokers(cluster: Cluster, perform: Perform) -> None:
     cluster.wait("the end of the pause", lambda: cluster.view("balance", "status")["state"] != "paused")
 
 
+def replace_topic(cluster: Cluster, console: Console) -> None:
+    """Neither a plan nor a listed record passes to a new topic of the same name."""
+    cluster.fill("replaced", ["old"])
+    inputs = {
+        "topic.trim": {"partition": "0", "before": "end"},
+        "topic.configure": {"configs": "retention.ms=1"},
+        "topic.add-partitions": {"partitions": "9"},
+        "record.produce": {"key": "gone", "tombstone": "true"},
+    }
+    requests = [{"action": action, "input": values | {"topic": "replaced"}} for action, values in inputs.items()]
+    planned = [(request, console.post("actions/plan", **request)["subject"]) for request in requests]
+    place = {"topic": "replaced", "partition": 0, "offset": 0, "identity": console.records("replaced")[0]["identity"]}
+    equal(console.get("record", **place)["value"]["text"], "old")
+    cluster.command("topic", "delete", "replaced", "--yes")
+    cluster.fill("replaced", ["new"])
+    for request, subject in planned:
+        equal(refusal(partial(console.post, "actions/apply", subject=subject, confirm="replaced", **request)), "refused")
+    equal([record["value"]["text"] for record in console.records("replaced")], ["new"])
+    for path in ["record", "record/download"]:
+        equal(refusal(partial(console.get, path, **place)), "not-found")
+
+
 def actions(cluster: Cluster, console: Console, _: Tab) -> None:
     """Each action and its command have the same effect, and the server itself asks for the name."""
     performed, confirmed = set(), set()
@@ -109,6 +131,8 @@ def actions(cluster: Cluster, console: Console, _: Tab) -> None:
 
     cluster.command("quota", "set", "--client-id", "*", "producer_byte_rate=1000000")
     equal(refusal(lambda: by_console("quota.set", {"client_id": "*", "value": "1"})), "refused")
+
+    replace_topic(cluster, console)
 
     cluster.fill("aging", ["old"])
     equal(console.post("actions/plan", action="topic.configure", input={"topic": "aging", "configs": "survive=none"})["confirm"], "aging")

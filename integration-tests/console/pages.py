@@ -76,7 +76,8 @@ def settings(cluster: Cluster, console: Console, tab: Tab) -> None:
     tab.open("topics", "tuned", "settings")
     row = tab.rows("Configs").filter(has=tab.page.get_by_role("cell", name="retention.ms", exact=True))
     expect(row).to_be_visible()
-    console.post("actions/apply", action="topic.configure", input={"topic": "tuned", "configs": "retention.ms=987654321"})
+    change = {"action": "topic.configure", "input": {"topic": "tuned", "configs": "retention.ms=987654321"}}
+    console.post("actions/apply", subject=console.post("actions/plan", **change)["subject"], **change)
     tab.page.clock.fast_forward(SELDOM_MS)
     expect(row).to_contain_text("987654321")
 
@@ -155,12 +156,15 @@ def transaction(cluster: Cluster, console: Console, tab: Tab) -> None:
     def values(committed_only: bool) -> list[str]:
         return [record["value"]["text"] for record in console.records("payments", committed_only=committed_only)]
 
-    equal([values(False), values(True)], [["after", "unfinished", "before"], ["before"]])
+    held = console.post("records", topic="payments", committed_only=True)
+    equal([values(False), [record["value"]["text"] for record in held["records"]]], [["after", "unfinished", "before"], ["before"]])
+    equal(held["problems"], ["Partition 0 is listed only up to an open transaction, which committed records may follow."])
     tab.open("transactions")
     tab.link(MARKUP).click()
     tab.plan("Abort transaction")
     expect(tab.rows("Plan")).to_contain_text("payments")
     tab.apply("Abort transaction", MARKUP)
+    cluster.wait("its end", lambda: not console.post("records", topic="payments", committed_only=True)["problems"])
     cluster.wait("readers to get past the transaction", lambda: values(True) == ["after", "before"])
     equal(refusal(lambda: console.get("record", topic="payments", partition=0, offset=3)), "not-found")
 

@@ -58,6 +58,8 @@ export interface TailPage {
  * GET api/record/download?topic=&partition=&offset=&part=value|key returns all bytes as an attachment.
  */
 export interface RecordView {
+  /** With `&identity=`, both requests fail if another record has taken the offset. */
+  identity: string;
   partition: number;
   offset: number;
   timestamp: number;

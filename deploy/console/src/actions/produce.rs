@@ -4,7 +4,7 @@ use super::command::Command;
 use super::form::Control::{Flag, Lines, Number, Text};
 use super::form::Field;
 use super::plan::{Action, Plan, Planned, Request};
-use super::topics::described;
+use super::topics::{described, subject};
 use crate::error::ApiError;
 use crate::limits::PRODUCE_TIME;
 use bytes::Bytes;
@@ -31,7 +31,8 @@ async fn produce(Request { admin, input }: Request) -> Planned {
     if is_tombstone && !value.is_empty() {
         return Err(ApiError::invalid("value", format!("{length} long"), "none in a tombstone"));
     }
-    let count = described(&admin, &topic).await?.partition_count;
+    let description = described(&admin, &topic).await?;
+    let count = description.partition_count;
     if let Some(partition) = partition.filter(|partition| *partition >= count) {
         return Err(ApiError::invalid("partition", partition, format!("less than {count}")));
     }
@@ -40,7 +41,7 @@ async fn produce(Request { admin, input }: Request) -> Planned {
     let command = Command::new("produce").stdin(&value).argument(&topic).flag("whole", true).options("key", &key);
     let command = command.pairs("header", &headers).options("partition", partition).flag("tombstone", is_tombstone);
     let plan = Plan::new(format!("This writes {what} to {place}topic {topic}."), command);
-    let plan = plan.destructive_if(is_tombstone, &topic);
+    let plan = if is_tombstone { plan.about(subject(&description)).destructive(&topic) } else { plan };
     let header = |(key, value): (String, String)| RecordHeader { key, value: Some(value.into()) };
     let record = ProducerRecord {
         topic: topic.into(),

@@ -58,6 +58,11 @@ pub(super) async fn described(admin: &Admin, name: &str) -> Result<wire::TopicDe
     topic.error.take().map_or(Ok(topic), |error| Err(protocol::error::ApiError::from(error).into()))
 }
 
+/// Tells a topic from a later one of the same name.
+pub(super) fn subject(topic: &wire::TopicDescription) -> String {
+    format!("the topic with the id {}", Uuid::from_slice(&topic.topic_id).unwrap_or_default())
+}
+
 fn brokers(ids: &[u32]) -> String {
     ids.iter().map(u32::to_string).collect::<Vec<_>>().join(", ")
 }
@@ -94,7 +99,8 @@ async fn configure(Request { admin, input }: Request) -> Planned {
     let change = ConfigChange { kind: ResourceTopic, name: &name, set: &set, unset: &unset };
     let (_, deletion) = change.preview(&admin).await?;
     let changes_durability = set.iter().map(|(key, _)| key).chain(&unset).any(|key| is_about_durability(key));
-    let own = described(&admin, &name).await?.configs;
+    let topic = described(&admin, &name).await?;
+    let own = &topic.configs;
     let now = |key: &String| own.iter().find(|config| config.key == *key).map_or("(default)", |config| &config.value);
     let new = set.iter().map(|(key, value)| (key, value.as_str())).chain(unset.iter().map(|key| (key, "(default)")));
     let command = Command::new("topic alter").argument(&name).pairs("config", &set).options("unset", &unset);
@@ -103,6 +109,7 @@ async fn configure(Request { admin, input }: Request) -> Planned {
         .table(&["Config", "Now", "New"], new.map(|(key, value)| cells(&[key, &now(key), &value])))
         .warnings(deletion.as_ref().map(deletion_text))
         .warnings(changes_durability.then_some("This changes which failures the topic's records survive."))
+        .about(subject(&topic))
         .destructive_if(deletion.is_some() || changes_durability, &name)
         .then(async move {
             admin.alter_configs(ResourceTopic, &name, &set, &unset, false).await?;
@@ -113,10 +120,12 @@ async fn configure(Request { admin, input }: Request) -> Planned {
 async fn grow(Request { admin, input }: Request) -> Planned {
     let (name, total) = (input.text("topic"), input.number("partitions")?);
     admin.create_partitions(&name, total, true).await?;
-    let before = described(&admin, &name).await?.partition_count;
+    let topic = described(&admin, &name).await?;
+    let before = topic.partition_count;
     let command = Command::new("topic alter").argument(&name).option("partitions", total);
     Plan::new(format!("This gives topic {name} {total} partitions instead of {before}."), command)
         .warnings(["It cannot be undone, and new records of a key may go to another partition than its old ones."])
+        .about(subject(&topic))
         .destructive(&name)
         .then(async move {
             admin.create_partitions(&name, total, false).await?;
@@ -144,6 +153,7 @@ async fn trim(Request { admin, input }: Request) -> Planned {
     let (name, partition) = (input.text("topic"), input.number("partition")?);
     let typed =
         if input.text("before").trim() == "end" { None } else { input.parsed("before", "an offset, or end")? };
+    let topic = described(&admin, &name).await?;
     let consumer = admin.consumer(Ok)?;
     let mut bounds = [0; 2];
     for (bound, at) in bounds.iter_mut().zip([Start::Earliest, Start::Latest]) {
@@ -158,22 +168,23 @@ async fn trim(Request { admin, input }: Request) -> Planned {
     let summary = format!("This deletes {which} of {name}/{partition}: up to {} now.", before.saturating_sub(start));
     let command = Command::new("topic trim").argument(&name).option("partition", partition);
     let command = command.option("before", typed.map_or_else(|| "end".to_owned(), |offset| offset.to_string()));
-    Plan::new(summary, command).warnings(["It cannot be undone."]).destructive(&name).then(async move {
-        let log_start = admin.delete_records(&name, partition, typed).await?;
-        Ok(format!("{name}/{partition} starts at offset {log_start}."))
-    })
+    Plan::new(summary, command).warnings(["It cannot be undone."]).about(subject(&topic)).destructive(&name).then(
+        async move {
+            let log_start = admin.delete_records(&name, partition, typed).await?;
+            Ok(format!("{name}/{partition} starts at offset {log_start}."))
+        },
+    )
 }
 
 async fn delete(Request { admin, input }: Request) -> Planned {
     let name = input.text("topic");
     let topic = described(&admin, &name).await?;
     let partitions = counted(topic.partition_count, "partition");
-    let subject = format!("the topic with the id {}", Uuid::from_slice(&topic.topic_id).unwrap_or_default());
     let summary = format!(
         "This deletes topic {name} and the records of its {partitions}. It can be restored until delete.grace.ms has passed, \
          unless a disk needs the room."
     );
-    Plan::new(summary, Command::new("topic delete").argument(&name)).about(subject).destructive(&name).then(
+    Plan::new(summary, Command::new("topic delete").argument(&name)).about(subject(&topic)).destructive(&name).then(
         async move {
             admin.delete_topic(&name).await?;
             Ok(format!("Topic {name} was deleted."))

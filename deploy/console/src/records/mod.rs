@@ -26,7 +26,7 @@ use base64::engine::general_purpose::STANDARD;
 use client_core::{ConsumerRecord, Start};
 use cursor::{Cursor, Order};
 use download::Held;
-use preview::{DETAILED, RecordView};
+use preview::{DETAILED, Identified, RecordView, identity};
 use reader::Reader;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -106,7 +106,7 @@ fn cursor_text(topic_id: Uuid, state: &impl Serialize) -> String {
 
 #[derive(Debug, Serialize)]
 struct Page {
-    records: Vec<RecordView>,
+    records: Vec<Identified>,
     cursor: Option<String>,
     offsets_done: u64,
     offsets_total: u64,
@@ -124,7 +124,7 @@ async fn page(user: User, Body(listing): Body<Listing>) -> Answer<Page> {
     let _turn = turn(&READS, "reads").await?;
     let records = reader.read(&mut cursor, limit, STEP_TIME).await?;
     Ok(Json(Page {
-        records,
+        records: records.into_iter().map(|view| view.identified(reader.topic_id)).collect(),
         cursor: (!cursor.is_done()).then(|| cursor_text(reader.topic_id, &cursor)),
         offsets_done: cursor.offsets_total().saturating_sub(cursor.offsets_left()),
         offsets_total: cursor.offsets_total(),
@@ -135,7 +135,7 @@ async fn page(user: User, Body(listing): Body<Listing>) -> Answer<Page> {
 
 #[derive(Debug, Serialize)]
 struct Tail {
-    records: Vec<RecordView>,
+    records: Vec<Identified>,
     cursor: String,
     skipped: u64,
     problems: BTreeSet<String>,
@@ -158,6 +158,7 @@ async fn tail(user: User, Body(listing): Body<Listing>) -> Answer<Tail> {
     }
     // What the first request does not list was written before the tail began.
     let skipped = if listing.cursor.is_some() { skipped } else { 0 };
+    let records = records.into_iter().map(|view| view.identified(reader.topic_id)).collect();
     Ok(Json(Tail { records, cursor: cursor_text(reader.topic_id, &positions), skipped, problems: reader.problems }))
 }
 
@@ -166,6 +167,8 @@ struct Place {
     topic: String,
     partition: u32,
     offset: u64,
+    /// That of the record which the page has listed here.
+    identity: Option<String>,
     /// What to download.
     #[serde(default)]
     part: Part,
@@ -189,16 +192,22 @@ impl Part {
 }
 
 impl Place {
-    async fn record(&self, user: &User) -> Result<ConsumerRecord, ApiError> {
+    /// The record, and the id of its topic.
+    async fn record(&self, user: &User) -> Result<(ConsumerRecord, Uuid), ApiError> {
         let mut reader = Reader::open(user.admin(), &self.topic, Some(self.partition)).await?;
         let _turn = turn(&READS, "reads").await?;
-        reader.record(self.partition, self.offset).await
+        let record = reader.record(self.partition, self.offset).await?;
+        let found = identity(reader.topic_id, record.leader_epoch, record.timestamp);
+        if self.identity.as_ref().is_some_and(|listed| *listed != found) {
+            return Err(ApiError::new(Kind::NotFound, "another record has taken the offset; list the records again"));
+        }
+        Ok((record, reader.topic_id))
     }
 
     /// Waits for a turn to download, and reads the part.
     async fn hold(self, user: User) -> Result<Held, ApiError> {
         let _turn = turn(&DOWNLOADS, "downloads").await?;
-        let record = self.record(&user).await?;
+        let (record, _) = self.record(&user).await?;
         let bytes = match self.part {
             Part::Key => record.key,
             Part::Value => record.value,
@@ -208,8 +217,9 @@ impl Place {
     }
 }
 
-async fn one(user: User, Query(place): Query<Place>) -> Answer<RecordView> {
-    Ok(Json(RecordView::new(&place.record(&user).await?, DETAILED)))
+async fn one(user: User, Query(place): Query<Place>) -> Answer<Identified> {
+    let (record, topic_id) = place.record(&user).await?;
+    Ok(Json(RecordView::new(&record, DETAILED).identified(topic_id)))
 }
 
 /// Always an attachment without a type of its own: a browser must never run what a producer has written.

@@ -5,6 +5,7 @@ use crate::limits::{DETAIL_HEADERS_MAX, DETAIL_LABEL_BYTES, DETAIL_VALUE_BYTES};
 use crate::limits::{LISTED_HEADERS_MAX, LISTED_LABEL_BYTES, LISTED_VALUE_BYTES};
 use client_core::{ConsumerRecord, RecordHeader};
 use serde::Serialize;
+use uuid::Uuid;
 
 /// How much of a record is shown.
 #[derive(Debug, Clone, Copy)]
@@ -26,6 +27,8 @@ pub(super) struct RecordView {
     pub(super) partition: u32,
     pub(super) offset: u64,
     pub(super) timestamp: i64,
+    #[serde(skip)]
+    leader_epoch: Option<u32>,
     key: Option<Payload>,
     value: Option<Payload>,
     headers: Vec<HeaderView>,
@@ -47,7 +50,24 @@ struct Payload {
     hex: Option<String>,
 }
 
+/// A view with the [`identity`] by which the page asks for more of the same record.
+#[derive(Debug, Serialize)]
+pub(super) struct Identified {
+    #[serde(flatten)]
+    view: RecordView,
+    identity: String,
+}
+
+/// Tells a record from one that takes its offset, in a new topic of the same name or after a truncation.
+pub(super) fn identity(topic_id: Uuid, leader_epoch: Option<u32>, timestamp: i64) -> String {
+    format!("{topic_id}.{}.{timestamp}", leader_epoch.map_or(-1, i64::from))
+}
+
 impl RecordView {
+    pub(super) fn identified(self, topic_id: Uuid) -> Identified {
+        Identified { identity: identity(topic_id, self.leader_epoch, self.timestamp), view: self }
+    }
+
     pub(super) fn new(record: &ConsumerRecord, extent: Extent) -> Self {
         let label = |bytes: &[u8]| Payload::new(bytes, extent.label_bytes);
         let header = |header: &RecordHeader| {
@@ -59,6 +79,7 @@ impl RecordView {
             partition: record.partition,
             offset: record.offset,
             timestamp: record.timestamp,
+            leader_epoch: record.leader_epoch,
             key: record.key.as_deref().map(label),
             value: record.value.as_deref().map(|bytes| Payload::new(bytes, extent.value_bytes)),
             headers: record.headers.iter().take(extent.headers).map(header).collect(),

@@ -80,7 +80,24 @@ impl Reader {
     pub(super) async fn offsets(&mut self, start: Start) -> Result<BTreeMap<u32, u64>, Error> {
         self.report_left_out(&self.leaderless.clone(), "no leader");
         let offsets = self.consumer()?.offsets(&self.topic, Some(&self.readable), start).await?;
+        let unleased: Vec<u32> = offsets.unleased.into_iter().collect();
+        self.report_partitions(&unleased, "perhaps out of date: the leader has no lease, and may have been replaced");
         Ok(offsets.found.into_iter().filter_map(|(partition, offset)| Some((partition, offset?))).collect())
+    }
+
+    /// Where a listing ends in each partition. An open transaction also holds back the committed records that follow it.
+    async fn ends(&mut self) -> Result<BTreeMap<u32, u64>, Error> {
+        if !self.committed_only {
+            return self.offsets(Start::Latest).await;
+        }
+        // Asked first, so that records which arrive between the two questions do not look held back.
+        let consumer = self.admin.consumer(|config| config.set("isolation.level", "read_uncommitted"))?;
+        let written = consumer.offsets(&self.topic, Some(&self.readable), Start::Latest).await?.found;
+        let stable = self.offsets(Start::Latest).await?;
+        let is_held = |partition: &u32| written.get(partition).copied().flatten() > stable.get(partition).copied();
+        let held: Vec<u32> = stable.keys().copied().filter(is_held).collect();
+        self.report_partitions(&held, "listed only up to an open transaction, which committed records may follow");
+        Ok(stable)
     }
 
     /// A span that nothing is known about yet.
@@ -91,7 +108,7 @@ impl Reader {
     /// The cursor of a new listing, which covers what the topic has now.
     pub(super) async fn begin(&mut self, from: Start, limit: usize) -> Result<Cursor, Error> {
         let starts = self.offsets(if matches!(from, Start::Time(_)) { from } else { Start::Earliest }).await?;
-        let ends = self.offsets(Start::Latest).await?;
+        let ends = self.ends().await?;
         let least = if let Start::Offset(offset) = from { offset } else { 0 };
         let span = |(partition, start): (u32, u64)| {
             Some((partition, self.span(start.max(least), *ends.get(&partition)?, limit)))
@@ -190,7 +207,10 @@ impl Reader {
         let missing = || ApiError::new(Kind::NotFound, format!("{at} has no record at offset {offset}"));
         match self.offsets(Start::Latest).await?.get(&partition) {
             None => return Err(ApiError::new(Kind::Unreachable, format!("{at} has no leader"))),
-            Some(end) if *end <= offset => return Err(missing()),
+            Some(end) if *end <= offset => {
+                let doubt = self.problems.pop_first();
+                return Err(doubt.map_or_else(missing, |doubt| ApiError::new(Kind::Unreachable, doubt)));
+            }
             Some(_) => {}
         }
         let (mut consumer, began) = (self.consumer()?, Instant::now());
@@ -220,13 +240,17 @@ impl Reader {
     }
 
     fn report_left_out(&mut self, partitions: &[u32], why: &str) {
+        self.report_partitions(partitions, &format!("left out: {why}"));
+    }
+
+    fn report_partitions(&mut self, partitions: &[u32], state: &str) {
         let named: Vec<String> = partitions.iter().take(PROBLEMS_MAX).map(u32::to_string).collect();
         let (list, unnamed) = (named.join(", "), partitions.len() - named.len());
         match (named.len(), unnamed) {
             (0, _) => {}
-            (1, _) => self.report(format!("Partition {list} is left out: {why}.")),
-            (_, 0) => self.report(format!("Partitions {list} are left out: {why}.")),
-            _ => self.report(format!("Partitions {list} and {unnamed} more are left out: {why}.")),
+            (1, _) => self.report(format!("Partition {list} is {state}.")),
+            (_, 0) => self.report(format!("Partitions {list} are {state}.")),
+            _ => self.report(format!("Partitions {list} and {unnamed} more are {state}.")),
         }
     }
 

@@ -108,6 +108,8 @@ export class Reading {
 
   /** @param {string[]} problems */
   #note(problems) {
-    for (const problem of problems) if (this.problems.size < MOST_PROBLEMS) this.problems.add(problem);
+    for (const problem of problems) {
+      if (!this.problems.has(problem)) this.problems.add(this.problems.size < MOST_PROBLEMS ? problem : "Still more was left out.");
+    }
   }
 }

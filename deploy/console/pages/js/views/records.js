@@ -77,7 +77,7 @@ export function recordBrowser(topic, query, signal) {
       h("div.card", null,
         h("div.toolbar", null, progress(reading), isTailing && list.isOpen && badge("info", "held while a record is open"), h("div.actions", null, list.formats())),
         list.view(reading.records, reading.isTail),
-        reading.state === "ended" && reading.records.length === 0 && h("p.empty", null, reading.request.search ? "No record has this text." : "There are no records here."),
+        reading.state === "ended" && reading.records.length === 0 && reading.problems.size === 0 && h("p.empty", null, reading.request.search ? "No record has this text." : "There are no records here."),
         !reading.isTail && reading.state !== "ended" && reading.records.length > 0 && h("div.pager", null,
           h("button", { type: "button", "aria-disabled": reading.state === "reading", onclick: () => reading.state === "reading" || reading.goOn() }, "Load more"))),
     ];
@@ -91,7 +91,8 @@ function progress(reading) {
   const { state, records, offsetsDone: done, offsetsTotal: total } = reading;
   const found = plural(records.length, "record");
   const searched = reading.request.search && !reading.isTail && total > 0 && `Searched ${count(done)} of ${plural(total, "offset")} (${bytes(reading.bytesRead)}).`;
-  const says = { reading: `Reading… ${found} so far.`, tailing: `Live: ${found}.`, more: `${found}.`, cancelled: `Stopped at ${found}.`, ended: `${found}, and there are no more.` };
+  const ended = reading.problems.size > 0 ? `${found} in what could be read.` : `${found}, and there are no more.`;
+  const says = { reading: `Reading… ${found} so far.`, tailing: `Live: ${found}.`, more: `${found}.`, cancelled: `Stopped at ${found}.`, ended };
   return [
     h("span", { role: "status", "aria-label": "Progress", "aria-live": state === "reading" || state === "tailing" ? "off" : null }, says[state], " ",
       h("span.muted", null, [
@@ -181,19 +182,19 @@ class RecordList {
 
   /** @param {RecordView} record */
   #toggle(record) {
-    const { partition, offset, key, value, headers } = record;
+    const { partition, offset, identity, key, value, headers } = record;
     const wasOpen = this.#open?.id === idOf(record);
     this.close();
     const ending = new AbortController();
     const isPartial = headers.length < record.header_count || [key, value, ...headers.map((header) => header.value)].some((payload) => payload?.truncated);
-    const ask = () => new Poll("record", AbortSignal.any([this.#signal, ending.signal]), { query: () => ({ topic: this.#topic, partition, offset }), everyMs: null });
+    const ask = () => new Poll("record", AbortSignal.any([this.#signal, ending.signal]), { query: () => ({ topic: this.#topic, partition, offset, identity }), everyMs: null });
     this.#open = wasOpen ? null : { id: idOf(record), ending, full: isPartial ? ask() : null };
   }
 }
 
 /** @param {RecordView} record */
-function idOf({ partition, offset }) {
-  return `${partition}/${offset}`;
+function idOf({ partition, offset, identity }) {
+  return `${partition}/${offset}/${identity}`;
 }
 
 /**
@@ -213,12 +214,12 @@ function cached(views, record, describe) {
  * @param {Format} format
  */
 function details(topic, record, format) {
-  const { partition, offset, headers } = record;
+  const { partition, offset, identity, headers } = record;
   /** @type {(title: string, payload: Payload | null) => Child} */
   const part = (title, payload) => h("div.part", { role: "group", "aria-label": title },
     h("header", null, h("h3", null, title),
       payload && h("small", null, bytes(payload.size), payload.truncated && ", of which this is the beginning"),
-      payload && payload.size > 0 && h("a", { href: `api/record/download${queryString({ topic, partition, offset, part: title.toLowerCase() })}`, download: true }, "Download")),
+      payload && payload.size > 0 && h("a", { href: `api/record/download${queryString({ topic, partition, offset, identity, part: title.toLowerCase() })}`, download: true }, "Download")),
     h("pre", { tabindex: 0 }, whole(payload, format)));
   return h("section.details", { "aria-label": "Record" },
     part("Value", record.value),
