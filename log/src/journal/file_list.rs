@@ -85,7 +85,10 @@ impl Journal {
             return Ok(Vec::new());
         };
         let read = || read_up_to(&*file, 0, JOURNAL_GROUP_ALIGN).ok().and_then(|bytes| decode::<3>(&bytes));
-        let Some([version, numbers @ ..]) = read().or_else(read) else { return Ok(Vec::new()) };
+        let Some([version, numbers @ ..]) = read().or_else(read) else {
+            tracing::warn!(path = %path.display(), "cannot read the list of journal files, so this start cannot notice a removed one");
+            return Ok(Vec::new());
+        };
         if version != JOURNAL_LIST_VERSION {
             let what = format!("the list has version {version}, this build reads {JOURNAL_LIST_VERSION}");
             return Err(LogError::read(&path)(io::Error::new(io::ErrorKind::Unsupported, what)));
