@@ -299,13 +299,9 @@ impl Alteration {
 
 async fn alter(service: &Service, asked: &Asked, alteration: Alteration) -> Result<(), ApiError> {
     let image = service.context.image(&asked.caller)?;
-    // An outdated image would drop changes as needless, or bring old values back. But only a change needs a controller.
-    let is_needless = alteration.translate(&asked.caller, &image)?.1.is_empty();
-    let image = if is_needless {
-        service.admin.newest_image_if_leased().await.unwrap_or(image)
-    } else {
-        service.admin.image_for_change().await?
-    };
+    // A refusal needs no controller. But an outdated image would drop changes as needless, or bring old values back.
+    alteration.translate(&asked.caller, &image)?;
+    let image = service.admin.image_for_change().await?;
     let (kind, changes) = alteration.translate(&asked.caller, &image)?;
     if changes.is_empty() {
         return Ok(());

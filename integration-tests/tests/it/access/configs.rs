@@ -338,13 +338,15 @@ fn kafkas_throttles_limit_the_copy_for_a_new_replica() {
 }
 
 #[test]
-fn listing_moves_and_changing_nothing_need_no_controller() {
+fn without_a_controller_moves_are_listed_but_no_change_is_called_needless() {
     in_cluster(async |cluster, _, mut kafka| {
         let list = ListPartitionReassignmentsRequest { timeout_ms: 1_000, topics: None };
         assert_eq!(kafka.ask(ROOT, 0, &list).await.error_code, 0);
         assert_eq!(replace(&mut kafka, ROOT, (TOPIC, "orders"), &[]).await, 0);
         cluster.kill(deploy::dev::layout::NodeName::controller(1));
         assert_eq!(kafka.ask(ROOT, 0, &list).await.error_code, 0);
-        assert_eq!(replace(&mut kafka, ROOT, (TOPIC, "orders"), &[]).await, 0);
+        // Longer than the 2 s after which a listing makes do with old metadata.
+        let again = timeout(Duration::from_secs(3), replace(&mut kafka, ROOT, (TOPIC, "orders"), &[])).await;
+        assert_ne!(again.ok(), Some(0));
     });
 }
