@@ -93,15 +93,16 @@ impl Replica {
         let foreign = &self.own.foreign;
         let shown = foreign.shown_epoch?;
         let known = query.leader_epoch.filter(|_| query.from_replica && query.last_fetched_epoch.is_none())?;
-        if self.may_be_rewound_unnoticed() {
+        if self.may_be_rewound_unnoticed(Some(known)) {
             return Some(ErrorCode::OffsetNotAvailable);
         }
         (known < shown && foreign.log.rewind.is_some()).then_some(ErrorCode::FencedLeaderEpoch)
     }
 
     /// Whether a resync may rewind the log without showing a new epoch. Once the log has reached the shown one, a rewind raises it.
-    fn may_be_rewound_unnoticed(&self) -> bool {
-        self.own.foreign.is_resyncing() && self.own.log.last_epoch() < self.own.foreign.shown_epoch
+    /// But the reader may have `known` the raised epoch before this replica, from another broker.
+    fn may_be_rewound_unnoticed(&self, known: Option<LeaderEpoch>) -> bool {
+        self.own.foreign.is_resyncing() && self.own.log.last_epoch() < self.own.foreign.shown_epoch.max(known)
     }
 
     fn check_leader(&self, query: &FetchQuery, now: Now) -> Result<(), ReadRefusal> {
@@ -187,7 +188,7 @@ impl Replica {
     ) -> Result<Option<(LeaderEpoch, u64)>, ReadRefusal> {
         let leadership = self.reading(leader_epoch, now)?;
         if self.own.foreign.is_mirror() {
-            match self.own.log.last_epoch().filter(|_| !self.may_be_rewound_unnoticed()) {
+            match self.own.log.last_epoch().filter(|_| !self.may_be_rewound_unnoticed(leader_epoch)) {
                 Some(last) if epoch < last => {}
                 Some(last) if epoch == last => return Ok(Some((epoch, self.last_copied_end(epoch, cut_end)?))),
                 _ => return Err(ReadRefusal::Code(ErrorCode::OffsetNotAvailable)),

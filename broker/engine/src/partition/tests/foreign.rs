@@ -307,6 +307,11 @@ fn a_kafka_consumer_waits_for_a_resync_and_is_then_told_where_the_logs_part() {
         trio.link(|link| link.state = LinkState::Resyncing);
         assert_eq!(fetch(&mut trio, 4, SOURCE_EPOCH), Ok(8), "a log that has reached the shown epoch does not wait");
         assert_eq!(trio.offset_and_epoch(check), Ok(Some((4, Some(3)))));
+
+        let (last, raised) = (LeaderEpoch(SOURCE_EPOCH), LeaderEpoch(SOURCE_EPOCH + 1));
+        let early = trio.with(1, |p, now, _| p.replica().epoch_end(last, Some(raised), None, now));
+        assert_eq!(early, Err(waits), "another broker has shown the epoch of the next rewind first");
+        assert_eq!(fetch(&mut trio, 4, raised.0), Err(waits));
     }
 }
 
