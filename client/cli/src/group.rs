@@ -103,7 +103,8 @@ fn report(gaps: &[Gap]) -> Exit {
                 eprintln!(
                     "warning: {topic}: a leader has no lease and may have been replaced, so the lag may be higher"
                 );
-                Exit::Partial
+                // No leader has a lease while the controllers are away, and scripts must keep working then.
+                continue;
             }
             Gap::EndOffsets { topic, error } => {
                 eprintln!("warning: {topic}: {error}");
@@ -215,6 +216,13 @@ async fn delete_one(admin: &Admin, name: &str, topic: Option<&str>) -> Result<St
 mod tests {
     use super::*;
     use client_core::admin::wire_groups as wire;
+
+    #[test]
+    fn a_leader_without_a_lease_does_not_change_the_exit_code() {
+        let (unleased, failed) = (|| Gap::Unleased { topic: "t".into() }, || Gap::Group(client_core::Error::Closed));
+        assert_eq!(report(&[unleased()]), Exit::Ok);
+        assert_eq!(report(&[failed(), unleased()]), report(&[failed()]));
+    }
 
     #[test]
     fn members_without_partitions_are_shown_too() {
