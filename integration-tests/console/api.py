@@ -101,6 +101,9 @@ def replace_topic(cluster: Cluster, console: Console) -> None:
     equal([record["value"]["text"] for record in console.records("replaced")], ["new"])
     for path in ["record", "record/download"]:
         equal(refusal(partial(console.get, path, **place)), "not-found")
+    # Callers written for release 0.3 give no subject.
+    for request in requests:
+        console.post("actions/apply", confirm="replaced", **request)
 
 
 def actions(cluster: Cluster, console: Console, _: Tab) -> None:

@@ -47,6 +47,8 @@ pub(super) struct Plan {
     /// Tells what the plan is about from what may have the same name when it is applied.
     subject: Option<String>,
     #[serde(skip)]
+    needs_subject: bool,
+    #[serde(skip)]
     pub(super) command: Command,
 }
 
@@ -65,7 +67,15 @@ pub(super) struct Prepared {
 
 impl Plan {
     pub(super) fn new(summary: impl Into<String>, command: Command) -> Self {
-        Self { summary: summary.into(), table: None, warnings: Vec::new(), confirm: None, subject: None, command }
+        Self {
+            summary: summary.into(),
+            table: None,
+            warnings: Vec::new(),
+            confirm: None,
+            subject: None,
+            needs_subject: false,
+            command,
+        }
     }
 
     pub(super) fn table(self, columns: &'static [&'static str], mut all: impl Iterator<Item = Vec<String>>) -> Self {
@@ -87,13 +97,18 @@ impl Plan {
     }
 
     pub(super) fn about(self, subject: String) -> Self {
+        Self { needs_subject: true, ..self.about_if_given(subject) }
+    }
+
+    /// For actions that release 0.3 applies without a subject: a request may leave it out.
+    pub(super) fn about_if_given(self, subject: String) -> Self {
         Self { subject: Some(subject), ..self }
     }
 
     /// Fails unless the plan that was shown was about the same thing as this one.
     pub(super) fn check_subject(&self, shown: Option<&str>) -> Result<(), ApiError> {
         match self.subject.as_deref() {
-            Some(subject) if shown != Some(subject) => {
+            Some(subject) if shown.map_or(self.needs_subject, |shown| shown != subject) => {
                 let shown = shown.unwrap_or("something else");
                 let text = format!("nothing was changed: the plan was for {shown}, and now there is {subject}");
                 Err(ApiError::new(Kind::Refused, text))
@@ -121,6 +136,14 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_optional_subject_may_be_absent_but_not_wrong() {
+        let plan = || Plan::new("", Command::default());
+        let accepts = |plan: Plan| [Some("new"), Some("old"), None].map(|shown| plan.check_subject(shown).is_ok());
+        assert_eq!(accepts(plan().about_if_given("new".to_owned())), [true, false, true]);
+        assert_eq!(accepts(plan().about("new".to_owned())), [true, false, false]);
+    }
 
     #[test]
     fn a_destructive_plan_needs_exactly_its_name() {

@@ -41,7 +41,7 @@ async fn produce(Request { admin, input }: Request) -> Planned {
     let command = Command::new("produce").stdin(&value).argument(&topic).flag("whole", true).options("key", &key);
     let command = command.pairs("header", &headers).options("partition", partition).flag("tombstone", is_tombstone);
     let plan = Plan::new(format!("This writes {what} to {place}topic {topic}."), command);
-    let plan = if is_tombstone { plan.about(subject(&description)).destructive(&topic) } else { plan };
+    let plan = if is_tombstone { plan.about_if_given(subject(&description)).destructive(&topic) } else { plan };
     let header = |(key, value): (String, String)| RecordHeader { key, value: Some(value.into()) };
     let record = ProducerRecord {
         topic: topic.into(),

@@ -109,7 +109,7 @@ async fn configure(Request { admin, input }: Request) -> Planned {
         .table(&["Config", "Now", "New"], new.map(|(key, value)| cells(&[key, &now(key), &value])))
         .warnings(deletion.as_ref().map(deletion_text))
         .warnings(changes_durability.then_some("This changes which failures the topic's records survive."))
-        .about(subject(&topic))
+        .about_if_given(subject(&topic))
         .destructive_if(deletion.is_some() || changes_durability, &name)
         .then(async move {
             admin.alter_configs(ResourceTopic, &name, &set, &unset, false).await?;
@@ -125,7 +125,7 @@ async fn grow(Request { admin, input }: Request) -> Planned {
     let command = Command::new("topic alter").argument(&name).option("partitions", total);
     Plan::new(format!("This gives topic {name} {total} partitions instead of {before}."), command)
         .warnings(["It cannot be undone, and new records of a key may go to another partition than its old ones."])
-        .about(subject(&topic))
+        .about_if_given(subject(&topic))
         .destructive(&name)
         .then(async move {
             admin.create_partitions(&name, total, false).await?;
@@ -168,12 +168,14 @@ async fn trim(Request { admin, input }: Request) -> Planned {
     let summary = format!("This deletes {which} of {name}/{partition}: up to {} now.", before.saturating_sub(start));
     let command = Command::new("topic trim").argument(&name).option("partition", partition);
     let command = command.option("before", typed.map_or_else(|| "end".to_owned(), |offset| offset.to_string()));
-    Plan::new(summary, command).warnings(["It cannot be undone."]).about(subject(&topic)).destructive(&name).then(
-        async move {
+    Plan::new(summary, command)
+        .warnings(["It cannot be undone."])
+        .about_if_given(subject(&topic))
+        .destructive(&name)
+        .then(async move {
             let log_start = admin.delete_records(&name, partition, typed).await?;
             Ok(format!("{name}/{partition} starts at offset {log_start}."))
-        },
-    )
+        })
 }
 
 async fn delete(Request { admin, input }: Request) -> Planned {
