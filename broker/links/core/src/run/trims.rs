@@ -101,7 +101,7 @@ impl Trims {
         // The next survey shows whether they have worked. A switchover makes too many surveys to ask after each.
         if newest.is_none_or(|cut| !cut.head.is_last) {
             for (leader, before) in by_leader(image, due) {
-                cx.ask_broker(leader, Request::Trim(Trim { before }));
+                cx.ask_broker(leader, Request::Trim(Trim { before, turn: Some(link.turn) }));
             }
         }
     }
