@@ -96,7 +96,7 @@ pub async fn shape(context: &Context, at: TopicPartition) -> Result<LogShape, Ap
 /// Deletes the committed records below these offsets in partitions that are being restored. If one fails, the others are still trimmed.
 pub async fn trim(context: &Context, before: Vec<(TopicPartition, u64)>) -> Result<(), ApiError> {
     let asked = by_shard(context, before.into_iter().map(|one| (one.0, one))).into_iter().map(|(shard, before)| {
-        ask(context.shards.at(shard), move |reply| Request::Link(LinkOrder::Trim { before, reply }))
+        ask(context.shards.at(shard), move |reply| Request::Link(LinkOrder::Trim { before, turn: None, reply }))
     });
     join_all(asked).await.into_iter().try_for_each(|outcome| outcome?)
 }

@@ -67,9 +67,10 @@ pub async fn keep(context: &Context, _me: BrokerId, holder: LinkId, offsets: &[T
 /// Deletes the oldest records of mirrors that this broker leads. Their followers do so soon after. If one partition fails, the others
 /// are still trimmed.
 pub async fn trim(context: &Context, _me: BrokerId, trim: &Trim) -> Result<(), ApiError> {
+    let turn = trim.turn;
     let asked = by_shard(context, &trim.before)?.into_iter();
-    let asked =
-        asked.map(|(shard, before)| ask(context.shards.at(shard), move |reply| LinkOrder::Trim { before, reply }));
+    let asked = asked
+        .map(|(shard, before)| ask(context.shards.at(shard), move |reply| LinkOrder::Trim { before, turn, reply }));
     join_all(asked).await.into_iter().try_for_each(|outcome| outcome?)
 }
 

@@ -175,7 +175,7 @@ pub enum LinkOrder {
     // The searches that have not ended come back, to be sent again.
     FindEnds { searches: Vec<EndSearch>, reply: oneshot::Sender<Result<SearchProgress, ApiError>> },
     Keep { holder: LinkId, offsets: Vec<(TopicPartition, u64)> },
-    Trim { before: Vec<(TopicPartition, u64)>, reply: oneshot::Sender<Result<(), ApiError>> },
+    Trim { before: Vec<(TopicPartition, u64)>, turn: Option<u64>, reply: oneshot::Sender<Result<(), ApiError>> },
 }
 
 /// How far the searches of a [`LinkOrder::FindEnds`] have come.

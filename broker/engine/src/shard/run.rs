@@ -277,8 +277,8 @@ impl Shard {
             }
             LinkOrder::FindEnds { searches, reply } => self.begin(Reading::Ends(searches, reply)),
             LinkOrder::Keep { holder, offsets } => self.core.keep(holder, &offsets),
-            LinkOrder::Trim { before, reply } => {
-                let trimmed = self.core.trim(&before, now);
+            LinkOrder::Trim { before, turn, reply } => {
+                let trimmed = self.core.trim(&before, turn, now);
                 reply.send(trimmed.map_err(|(at, code)| self.core.io.refusal(at, code))).ok();
             }
         }

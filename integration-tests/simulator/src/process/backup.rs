@@ -45,7 +45,7 @@ impl Process {
                 );
             }
             BackupOrder::Trim(before) => {
-                let trimmed = self.core.trim(&before, moment);
+                let trimmed = self.core.trim(&before, None, moment);
                 self.answers.push((
                     call,
                     trimmed.map_or_else(|(_, code)| Answer::Refused(code), |()| Answer::Written { base: 0 }),

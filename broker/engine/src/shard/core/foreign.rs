@@ -108,19 +108,25 @@ impl<Io: CoreIo> ShardCore<Io> {
 
     /// Deletes the records that a link or a running restore has copied, below these offsets, as far as they are committed and
     /// the backup has them. A partition that refuses does not stop the others.
-    pub fn trim(&mut self, before: &[(TopicPartition, u64)], now: Now) -> Result<(), Refused> {
+    ///
+    /// It is refused unless the link is in `turn`, since the offsets may hold other records in another turn. A restore names
+    /// no turn, nor does a coordinator of release 0.3.
+    pub fn trim(&mut self, before: &[(TopicPartition, u64)], turn: Option<u64>, now: Now) -> Result<(), Refused> {
         let mut outcome = Ok(());
         for &(at, upto) in before {
             self.io.progressed();
             let now = self.io.time_after(now);
-            outcome = outcome.and(self.trim_one(at, upto, now).map_err(|code| (at, code)));
+            outcome = outcome.and(self.trim_one(at, upto, turn, now).map_err(|code| (at, code)));
         }
         outcome
     }
 
-    fn trim_one(&mut self, at: TopicPartition, upto: u64, now: Now) -> Result<(), ErrorCode> {
+    fn trim_one(&mut self, at: TopicPartition, upto: u64, turn: Option<u64>, now: Now) -> Result<(), ErrorCode> {
         let partition = self.partition(at).ok_or_else(|| self.why_absent(at))?;
         let (replica, foreign) = (partition.replica(), partition.replica().foreign());
+        if turn.is_some() && turn != foreign.link.map(|link| link.turn) {
+            return Err(ErrorCode::WrongLinkState);
+        }
         let upto = if foreign.is_restoring || foreign.link.is_some_and(|link| link.state.copies()) {
             upto
         } else if foreign.link.is_some_and(|link| link.state.owns()) && !foreign.log.is_waiting {

@@ -124,7 +124,9 @@ impl Process {
                 }
             }
             Request::FindNames(wanted) => self.find_names(&wanted)?,
-            Request::Trim(trim) => self.core.trim(&offsets(&trim.before)?, self.now(now)).map_err(refusal)?,
+            Request::Trim(trim) => {
+                self.core.trim(&offsets(&trim.before)?, trim.turn, self.now(now)).map_err(refusal)?
+            }
             Request::ImportOffsets(import) => {
                 self.ask_all::<groups::Coordinator>(order, imports::offsets(&image, me, (link, epoch), import)?, now);
             }

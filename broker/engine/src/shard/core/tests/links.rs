@@ -55,8 +55,8 @@ fn a_mirror_is_trimmed_by_its_link_and_not_by_clients() {
     core.finish_turn(LEASED);
     core.delete_records(first, RequestId(1), None, NOW.at + 100, LEASED);
     assert_eq!(core.io.deletes, [Err(ErrorCode::ReadOnlyMirror)]);
-    assert_eq!(core.trim(&[(first, 100)], LEASED), Ok(()));
-    assert_eq!(core.trim(&[(absent, 1), (first, 1)], LEASED), Err((absent, ErrorCode::UnknownTopic)));
+    assert_eq!(core.trim(&[(first, 100)], None, LEASED), Ok(()));
+    assert_eq!(core.trim(&[(absent, 1), (first, 1)], None, LEASED), Err((absent, ErrorCode::UnknownTopic)));
     let found = core.find_ends(&mut vec![EndSearch::new(first, 0)], LEASED).expect("it is led here");
     assert_eq!(found.iter().map(|found| found.end).collect::<Vec<_>>(), [7]);
     let (_, state) = core.offset_for(first, OffsetQuestion::Earliest, Some(LeaderEpoch(99)), LEASED);
@@ -95,8 +95,22 @@ fn a_link_can_finish_a_trim_at_its_new_owner_but_not_at_a_fenced_one() {
         image.batch_no = image.batch_no.next();
         take(&mut core, image.clone());
         (0..PARTITIONS).for_each(|_| _ = core.finish_turn(LEASED));
-        assert_eq!(core.trim(&[(first, 100)], LEASED), expected);
+        assert_eq!(core.trim(&[(first, 100)], None, LEASED), expected);
     }
+}
+
+#[test]
+fn a_trim_that_arrives_a_switchover_late_is_refused() {
+    let (mut core, mut image, first) = (core(&MemStorage::new()), mirror(), at(10, 0));
+    let link = image.links.get(LINK).expect("it has the link").clone();
+    for (state, turn, step) in [(LinkState::Owning, 2, 2), (LinkState::Fenced, 2, 3), (link.state, 3, 4)] {
+        image.fold(&Fact::LinkSet(Link { state, turn, step, ..link.clone() }));
+        image.batch_no = image.batch_no.next();
+        take(&mut core, image.clone());
+        (0..PARTITIONS).for_each(|_| _ = core.finish_turn(LEASED));
+    }
+    assert_eq!(core.trim(&[(first, 100)], Some(2), LEASED), Err((first, ErrorCode::WrongLinkState)));
+    assert_eq!(core.trim(&[(first, 100)], Some(3), LEASED), Ok(()));
 }
 
 #[test]
@@ -117,7 +131,7 @@ fn a_link_does_not_trim_what_the_owner_has_written_itself() {
             core.finish_turn(LEASED);
         }
     }
-    assert_eq!(core.trim(&[(first, 100)], LEASED), Ok(()));
+    assert_eq!(core.trim(&[(first, 100)], None, LEASED), Ok(()));
     let log = core.survey(LINK, LEASED).remove(0).partitions.remove(0);
     assert_eq!((log.end.map(|end| end.log_start..end.high_watermark), log.own_start), (Some(7..8), Some(7)));
 }
