@@ -458,7 +458,7 @@ fn registrant(config: &Config, data: &DataDir, addresses: &Addresses, clients_at
     }
 }
 
-/// What answers recoveries. Records that were set aside are counted in the background.
+/// What answers recoveries. Records that were set aside are counted now, and then in the background.
 fn recovery(config: &Config, handles: &Handles, data: &Arc<DataDir>, announced: Announced) -> RecoveryService {
     let succession = Succession::new(handles.controllers.clone(), data.clone(), handles.images.clone(), announced);
     tokio::spawn(succession.clone().watch_set_aside(handles.stop.clone()));

@@ -103,11 +103,13 @@ fn with_failure(last: Option<SetAside>, error: &LogError) -> Option<SetAside> {
 }
 
 impl Succession {
-    /// `stored` is what [`Announced::load`] has returned.
+    /// `stored` is what [`Announced::load`] has returned. Blocks to count the set-aside records, because a heartbeat
+    /// without them would make the controllers forget them.
     pub fn new(controllers: Controllers, data: Arc<DataDir>, images: Arc<Images>, stored: Announced) -> Arc<Self> {
         let succession = Self { controllers, data, images, stored: Mutex::default(), counting: Mutex::default() };
         succession.use_controllers(&stored);
         *succession.stored.lock() = stored;
+        succession.renew_reports(false);
         Arc::new(succession)
     }
 
@@ -286,14 +288,23 @@ mod tests {
         assert_eq!((new.controllers.history.next(), new.controllers.all().len()), (None, 1));
     }
 
+    #[tokio::test]
+    async fn set_aside_records_are_counted_before_the_first_heartbeat() {
+        let data = formatted();
+        UnknownOutcome { at: broker_engine::testing::at(10, 2), producer: 7, offsets: 5..9 }
+            .report(&data)
+            .expect("room");
+        assert_eq!(start(&data).controllers.history.set_aside().map(|report| report.aborted_transactions), Some(1));
+    }
+
     #[tokio::test(start_paused = true)]
     async fn what_a_resync_has_set_aside_is_reported_in_a_cluster_that_was_never_recovered() {
         let (data, stop) = (formatted(), CancellationToken::new());
         let name = format!("{}-0.5-12.3-1.batches", Uuid::nil());
         let dir = set_aside::acknowledged_dir(&data);
         data.storage().create_dir(&dir).expect("room");
-        data.storage().create(&dir.join(name)).expect("room");
         let succession = start(&data);
+        data.storage().create(&dir.join(name)).expect("room");
         succession.images.publish(Arc::new(broker_engine::testing::image()));
         let watching = Arc::clone(&succession).watch_set_aside(stop);
         tokio::time::timeout(Duration::from_millis(3 * SET_ASIDE_CHECK_MS), watching).await.expect_err("it goes on");
