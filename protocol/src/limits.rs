@@ -41,6 +41,8 @@ pub const EPOCH_FLOOR_MAX: u32 = 1 << 30;
 /// How far a mirror's leader epochs start above its source's. A source that is cut off goes on electing leaders, and recovers its
 /// controllers, and must never reach an epoch in which the mirror writes after a failover.
 pub const LINK_EPOCH_GAP: u32 = 1 << 20;
+/// Leader epochs that an owner ends for its mirror in one command. They fit one metadata batch, and are too few to look like a recovery.
+pub const ENDED_EPOCHS_MAX: u32 = 1_000;
 
 /// The first leader epoch of a mirror is one of so many, by the id of its link, because another mirror of the same source may take writes
 /// too. It is well below half of [`RECOVERY_GAP`], which would be taken for a recovery.
