@@ -6,7 +6,7 @@ use super::wrong_state;
 use crate::decide::lookup;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{LeaderEpoch, TopicId, TopicPartition};
-use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX};
+use protocol::limits::{ENDED_EPOCHS_MAX, LINK_EPOCH_GAP, LINKED_EPOCH_MAX};
 use protocol::metadata::draft::Draft;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState, Rewind, RewindTo};
@@ -109,7 +109,7 @@ pub(super) fn show_epochs(
     Ok(())
 }
 
-/// Gives a mirror a new leader epoch to show with its rewind.
+/// Gives a mirror a new leader epoch to show. A partition gets there at once or not at all, and the mirror asks again for the rest.
 pub(super) fn end_epochs(
     draft: &mut Draft<MetadataImage>,
     link: &Link,
@@ -120,16 +120,22 @@ pub(super) fn end_epochs(
     if link.state != LinkState::Owning {
         return Err(wrong_state(link, "owning"));
     }
-    let mut partitions = BTreeSet::new();
+    let (mut partitions, mut room) = (BTreeMap::new(), ENDED_EPOCHS_MAX);
     for asked in &request.partitions {
         let (_, state) = lookup::live_partition(image, TopicPartition { topic, partition: asked.partition })?;
-        if state.leader_epoch.0 == asked.leader_epoch && state.leader.is_some_and(|id| image.brokers.is_active(id)) {
-            partitions.insert(asked.partition);
+        let steps = asked.leader_epoch.saturating_add(1).saturating_sub(state.leader_epoch.0);
+        if (1..=room).contains(&steps) && state.leader.is_some_and(|id| image.brokers.is_active(id)) {
+            partitions.insert(asked.partition, steps);
+            room -= steps;
         }
     }
-    if !partitions.is_empty() {
+    while !partitions.is_empty() {
         let bump = |partition| PartitionChange { partition, bump_leader_epoch: true, ..PartitionChange::default() };
-        let changes = partitions.into_iter().map(bump).collect();
+        let changes = partitions.keys().copied().map(bump).collect();
+        partitions.retain(|_, steps| {
+            *steps -= 1;
+            *steps > 0
+        });
         draft.push(Fact::PartitionsChanged(PartitionsChanged { topic, changes }));
     }
     Ok(())

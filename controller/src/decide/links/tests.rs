@@ -627,6 +627,20 @@ fn an_owner_ends_a_leader_epoch_once() {
 }
 
 #[test]
+fn an_owner_skips_past_a_shown_epoch_unless_that_is_too_far() {
+    let mut world = mirror();
+    change(&mut world, to(LinkState::Stopping, 2));
+    change(&mut world, to(LinkState::Owning, 2));
+    let most = protocol::limits::ENDED_EPOCHS_MAX;
+    for (ahead, skipped) in [(5, 6), (most - 1, most), (most, 0), (u32::MAX, 0)] {
+        let before = world.partition(AT).leader_epoch.0;
+        let partitions = vec![wire::EndedEpoch { partition: 0, leader_epoch: before.saturating_add(ahead) }; 2];
+        change(&mut world, Change::EndEpochs(wire::EndEpochs { topic_id: topic_id_bytes(AT.topic), partitions }));
+        assert_eq!(world.partition(AT).leader_epoch.0, before + skipped);
+    }
+}
+
+#[test]
 fn a_mirror_shows_a_copied_epoch_but_no_lower_one_and_none_of_its_own() {
     let mut world = mirror();
     for leader_epoch in [7, 7, 6, 7 + LINK_EPOCH_GAP, u32::MAX] {

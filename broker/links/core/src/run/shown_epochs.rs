@@ -1,9 +1,10 @@
 //! Keeps the leader epochs that a mirror shows up with those of its batches. If it has diverged, gets it a new one of its owner, by which
 //! Kafka's consumers will notice the rewind of a resync.
 //!
-//! A mirror shows the epoch of a restored owner at once, and so before the rewind. It never shows a higher one than the owner has,
-//! because its clients could then not move there.
+//! A mirror shows the epoch of a restored owner at once, and so before the rewind. It must not show a higher one than the owner has,
+//! because its clients could then not move there. So an owner that was set back to a lower one skips ahead.
 
+use protocol::limits::ENDED_EPOCHS_MAX;
 use protocol::metadata::features::Feature;
 use protocol::metadata::links::LinkState;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
@@ -37,15 +38,25 @@ pub(super) fn follow_batches(cx: &Cx, shared: &Shared) -> Vec<Change> {
     changes.take(TOPIC_CHANGES_MAX).collect()
 }
 
-/// What a call asks the owner to end. An epoch that the log here has reached was given out twice, and a new one would not help.
+/// Whether an owner in the epoch `present` has yet to pass `shown`, and may.
+fn can_pass(present: u32, shown: u32) -> bool {
+    shown.checked_sub(present).is_some_and(|behind| behind < ENDED_EPOCHS_MAX)
+}
+
+/// What a call asks the owner to end. An epoch that the log here has reached was given out twice, and a new one would only hide that from
+/// the resync, which warns of it. So an owner that is behind skips ahead after the rewind.
 pub(super) fn to_end(cx: &Cx, shared: &Shared) -> Vec<EndEpochs> {
     let (seen, mut found) = (&shared.surveys.seen, Vec::new());
-    for topic in seen.faulty.iter().filter_map(|id| cx.image.topics.get(*id)) {
+    for topic in topics_of(cx.image, cx.link.id).filter(|_| cx.link.state == LinkState::Mirroring) {
         let shown = numbered(topic).filter_map(|(at, _)| {
-            let log = seen.get(at).filter(|log| log.state == CopyState::Diverged)?;
-            let leader_epoch = log.copy.peer_leader_epoch.filter(|epoch| Some(*epoch) > log.end.last_epoch)?;
-            let is_shown = cx.link.state == LinkState::Mirroring && cx.image.shown_leader_epoch(at).0 == leader_epoch;
-            is_shown.then_some(EndedEpoch { partition: at.partition, leader_epoch })
+            let log = seen.get(at)?;
+            let has_diverged = log.state == CopyState::Diverged;
+            let is_rewound = log.state == CopyState::Agrees && cx.image.links.foreign_log(at).rewinds() > 0;
+            let theirs = log.copy.peer_leader_epoch.filter(|_| has_diverged || is_rewound)?;
+            let leader_epoch = cx.image.shown_leader_epoch(at).0;
+            let is_due = if has_diverged { theirs == leader_epoch } else { theirs < leader_epoch };
+            (is_due && can_pass(theirs, leader_epoch) && log.end.last_epoch < Some(leader_epoch))
+                .then_some(EndedEpoch { partition: at.partition, leader_epoch })
         });
         let partitions: Vec<_> = shown.take(PARTITIONS_PER_COMMAND).collect();
         if !partitions.is_empty() && found.len() < TOPIC_CHANGES_MAX {
@@ -62,7 +73,10 @@ pub(super) fn end(cx: &mut Cx, shared: &mut Shared, asked: &[EndEpochs]) {
         let Ok(id) = topic_id(&of.topic_id) else { return false };
         let epoch = |partition| image.outline(id).partition(partition).map(|it| it.leader_epoch.0);
         image.links.of_topic(id).is_some_and(|own| own.id == link.id)
-            && of.partitions.iter().any(|it| epoch(it.partition) == Some(it.leader_epoch))
+            && of
+                .partitions
+                .iter()
+                .any(|it| epoch(it.partition).is_some_and(|present| can_pass(present, it.leader_epoch)))
     };
     let changes: Vec<_> =
         asked.iter().filter(is_open).take(TOPIC_CHANGES_MAX).cloned().map(Change::EndEpochs).collect();

@@ -200,6 +200,23 @@ fn an_owner_begins_a_new_epoch_if_a_mirror_shows_its_present_one_for_other_recor
 }
 
 #[test]
+fn an_owner_below_the_shown_epoch_passes_it_after_the_resync_has_warned() {
+    use protocol::metadata::record::{EpochsRaised, RaisedEpoch};
+
+    let mut world = World::linked(&super::world::terms());
+    world.sites[0].logs.get_mut(&orders(0)).unwrap().entries.truncate(2);
+    let shown = world.sites[0].leader_epoch(orders(0)) + 5;
+    let own_from = protocol::ids::LeaderEpoch(shown + protocol::limits::LINK_EPOCH_GAP);
+    let partitions = vec![RaisedEpoch { partition: 0, own_from }];
+    world.sites[1].cluster.apply(Fact::EpochsRaised(EpochsRaised { topic: id(1), partitions }));
+    world.run(3_000);
+    world.switch(1, Resync).unwrap();
+    world.run(10_000);
+    assert!(world.last_switch(1).warnings.iter().any(|it| it.contains("may miss the rewind")));
+    assert_eq!(world.sites[0].leader_epoch(orders(0)), shown + 1);
+}
+
+#[test]
 fn a_mirror_shows_the_epoch_of_its_last_batch_after_an_election_at_the_owner() {
     use protocol::metadata::record::{PartitionChange, PartitionsChanged};
 
