@@ -268,9 +268,13 @@ impl Site {
 
     fn end_epochs(&mut self, order: &EndEpochs) {
         let bump = |partition| PartitionChange { partition, bump_leader_epoch: true, ..Default::default() };
-        let changes = order.partitions.iter().map(|ended| bump(ended.partition)).collect();
         let topic = topic_id(&order.topic_id).unwrap();
-        self.cluster.apply(Fact::PartitionsChanged(PartitionsChanged { topic, changes }));
+        for ended in &order.partitions {
+            while self.leader_epoch(TopicPartition { topic, partition: ended.partition }) <= ended.leader_epoch {
+                let changes = vec![bump(ended.partition)];
+                self.cluster.apply(Fact::PartitionsChanged(PartitionsChanged { topic, changes }));
+            }
+        }
     }
 
     fn show_epochs(&mut self, order: &ShowEpochs) {
