@@ -1,5 +1,6 @@
 //! Switches while the mirror still delays the deletion of records.
 
+use protocol::metadata::draft::Fold;
 use protocol::metadata::record::{
     ConfigResource, EpochsRaised, Fact, RaisedEpoch, TopicCreated, TopicLinked, TopicPurged,
 };
