@@ -155,7 +155,10 @@ fn a_cut_of_another_writer_in_the_chain_is_found_and_never_skipped() {
     let foreign = archive.encode_cut(&block_on(archive.read_cut(2)).unwrap().cut, &[]).unwrap();
     store.remove(&archive.names().cut(2));
     block_on(archive.write_cut(&foreign)).unwrap();
-    assert!(matches!(&verify(&archive, false)[..], [only] if only.reason.contains("does not follow the cut 2")));
+    let damage = verify(&archive, false);
+    let [pin, chain] = &damage[..] else { panic!("{damage:?}") };
+    assert!(pin.reason.contains("has lost the pinned cut 2"), "{pin:?}");
+    assert!(chain.reason.contains("does not follow the cut 2"), "{chain:?}");
     for cut in [3, 10] {
         assert!(restore(&archive, cut, true).unwrap_err().to_string().contains("does not follow"), "cut {cut}");
     }

@@ -101,11 +101,11 @@ fn an_inherited_trim_spares_another_topic_with_the_same_id() {
     cluster.apply(Fact::TopicPurged(TopicPurged { topic }));
     cluster.apply(Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 1, created_ms }));
     cluster.grow(topic, 2);
-    cluster.apply(Fact::TopicLinked(TopicLinked { topic, link }));
     // Batches from a backup are foreign too.
     cluster
         .image
         .fold(&Fact::EpochsRaised(EpochsRaised { topic, partitions: vec![RaisedEpoch { partition: 0, own_from }] }));
+    cluster.apply(Fact::TopicLinked(TopicLinked { topic, link }));
     world.run(25_000);
     assert_eq!(start_and_delays(&mut world), (0, 0));
 }

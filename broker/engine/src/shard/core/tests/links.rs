@@ -6,6 +6,7 @@ use crate::partition::end_search::EndSearch;
 use crate::testing::{brokers, create};
 use protocol::ids::{HistoryId, LinkId};
 use protocol::limits::LINK_EPOCH_GAP;
+use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::links::{Link, LinkState, Patterns, Rewind, RewindTo, Terms};
 use protocol::metadata::record::{EpochsRaised, PartitionsRewound, RaisedEpoch, RewoundPartition, TopicLinked};
 
@@ -128,6 +129,10 @@ fn a_link_does_not_trim_what_the_owner_has_written_itself() {
         (0..PARTITIONS).for_each(|_| _ = core.finish_turn(LEASED));
         if link.is_none() {
             produce_one(&mut core, first);
+            let instance = core.partition(first).expect("it is placed here").instance();
+            for entry in [RegistryEntry::Directory, RegistryEntry::Policy(FlushPolicy::Os)] {
+                core.saved(instance, entry, LEASED);
+            }
             core.finish_turn(LEASED);
         }
     }
