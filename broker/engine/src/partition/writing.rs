@@ -212,7 +212,14 @@ impl Partition {
                 return;
             }
             self.writing.delayed.pop_front();
-            self.send(id, acknowledged(outcome, writing), out);
+            let outcome = match outcome {
+                // This guard means acks=all, and the ISR may have shrunk during the delay.
+                ProduceOutcome::Written { guard: Guard::Grace, .. } if !self.replica.meets_rule() => {
+                    ProduceOutcome::Refused(ErrorCode::NotEnoughReplicasAfterAppend)
+                }
+                outcome => acknowledged(outcome, writing),
+            };
+            self.send(id, outcome, out);
         }
     }
 

@@ -405,6 +405,11 @@ impl Replica {
         }
     }
 
+    /// Whether this replica knows the ISR, and that satisfies the durability rule.
+    pub fn meets_rule(&self) -> bool {
+        self.view().is_some_and(|view| view.satisfies(&view.isr))
+    }
+
     /// This replica's role.
     pub fn role(&self) -> RoleName {
         match &self.role {

@@ -462,6 +462,18 @@ fn answers_are_delayed_more_and_more_and_then_writes_are_refused_but_markers_are
 }
 
 #[test]
+fn a_delayed_answer_is_no_acknowledgement_if_the_isr_has_shrunk_below_the_rule() {
+    for (members, expected) in [(2, Ok(0)), (1, Err(ErrorCode::NotEnoughReplicasAfterAppend))] {
+        let mut trio = Trio::bounded();
+        trio.wait(6_000);
+        assert_eq!(trio.send(plain(0, 1, 10)), None);
+        trio.now.at += 200;
+        trio.commit(|view| view.isr.retain(|id| id.0 <= members));
+        assert_eq!(trio.last_outcome(), Some(expected), "{members} in the ISR");
+    }
+}
+
+#[test]
 fn open_foreign_transactions_are_aborted_before_the_first_write_and_also_without_one() {
     for writes in [true, false] {
         let mut trio = Trio::mirror();
