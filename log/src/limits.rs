@@ -25,6 +25,12 @@ pub const PROVENANCE_VERSION: u8 = 1;
 /// Version of the part of a log's state that says whether it has had a producer snapshot.
 pub const SNAPSHOT_FLAG_VERSION: u8 = 1;
 
+/// Version of the part of a log's state that has the horizons for which copied batches had no room.
+pub const LATER_HORIZONS_VERSION: u8 = 1;
+
+/// Most such horizons at a time. They stand for over 12 GiB of batches of the largest size, and add at most 3 KiB to the state.
+pub const LATER_HORIZONS_MAX: usize = 128;
+
 /// Version of a controller's data directory while the controller is sealed or has left its incarnation. Builds without
 /// failovers would vote in spite of that, so they must not open the directory.
 pub const SEALED_DIRECTORY_VERSION: u32 = 2;

@@ -6,19 +6,21 @@
 //! * When a tombstone is the latest record of its key, its batch gets a time until which it stays, but only once this log
 //!   has no older record of any key in the batch. A later compaction may then remove it. The same goes for the marker of a
 //!   transaction, once a compaction has met no batch of that.
+//! * A copied batch that has no room for a later time keeps that of the other log. This log's time then goes into its state.
 //! * Records of aborted transactions go.
 //! * A batch whose records cannot be read stays as it is. It may have any key, so tombstones behind it stay as well.
 //! * So does one that would grow too large without its outdated records. The log then counts as compacted only up to there, or the next
 //!   compaction would not know that they are outdated, and remove their tombstones.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::batch::{self, BatchError, Header, Limits};
 
 use super::CompactionRules;
 use super::offset_map::OffsetMap;
 use super::transactions::{Transactions, is_commit};
+use crate::limits::LATER_HORIZONS_MAX;
 
 /// The result of indexing the keys of one batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,11 +66,20 @@ pub(super) struct Cleaner {
     forgotten: u64,
     /// Offset of the first batch that could not be read, or not be written again.
     unreadable: Option<u64>,
+    /// Horizons that have not passed and did not fit into their batches, by base offset.
+    later_horizons: BTreeMap<u64, i64>,
 }
 
 impl Cleaner {
     /// A cleaner for the records below `upto`. Earlier compactions have reached `from`.
-    pub(super) fn new(rules: CompactionRules, from: u64, upto: u64, max_batch_bytes: usize) -> Cleaner {
+    pub(super) fn new(
+        rules: CompactionRules,
+        from: u64,
+        upto: u64,
+        max_batch_bytes: usize,
+        mut later_horizons: BTreeMap<u64, i64>,
+    ) -> Cleaner {
+        later_horizons.retain(|_, horizon| *horizon > rules.now_ms);
         Cleaner {
             limits: Limits { max_batch_bytes, ..Limits::default() },
             latest: OffsetMap::new(from, upto.saturating_sub(from), rules.keys_bytes),
@@ -80,6 +91,7 @@ impl Cleaner {
             markers: Vec::new(),
             forgotten: 0,
             unreadable: None,
+            later_horizons,
         }
     }
 
@@ -161,13 +173,13 @@ impl Cleaner {
         let horizon = (are_older_values_gone && !is_running).then_some(self.horizon());
         let expired = self.is_expired(header) && (is_running || self.rules.delete_retention_ms == 0);
         let (upto, mut forgotten) = (self.upto, self.forgotten);
-        let mut needs_horizon = false;
+        let mut keeps_tombstones = false;
         let stays = |record: batch::RecordKey<'_>| match record.key {
             _ if record.offset >= upto => true,
             Some(key) => {
                 let is_latest = self.latest.latest(key).is_none_or(|latest| latest <= record.offset);
                 let is_forgotten = is_latest && expired && record.is_tombstone;
-                needs_horizon |= is_latest && record.is_tombstone && !header.attributes.has_delete_horizon();
+                keeps_tombstones |= is_latest && record.is_tombstone && !expired;
                 if is_forgotten {
                     forgotten = forgotten.max(record.offset + 1);
                 }
@@ -175,10 +187,13 @@ impl Cleaner {
             }
             None => false,
         };
-        match batch::compact(batch, &self.limits, horizon, stays) {
+        let compacted = batch::compact(batch, &self.limits, horizon, stays);
+        let horizon = horizon.filter(|_| keeps_tombstones);
+        match compacted.and_then(|compacted| self.note_later_horizon(header, &compacted, horizon).map(|()| compacted)) {
             Ok(compacted) => {
                 self.forgotten = forgotten;
-                if needs_horizon && horizon.is_some() && compacted == batch::Compacted::Whole {
+                if horizon.is_some() && !header.attributes.has_delete_horizon() && compacted == batch::Compacted::Whole
+                {
                     // It has no room for a horizon. That keeps only its own tombstones.
                     self.unreadable.get_or_insert(header.base_offset);
                 }
@@ -196,6 +211,29 @@ impl Cleaner {
                 }
             }
         }
+    }
+
+    /// Notes the horizon of a batch that is left with an earlier one. If too many are noted, the batch counts as too large and has to wait.
+    fn note_later_horizon(
+        &mut self,
+        header: &Header,
+        compacted: &batch::Compacted,
+        horizon: Option<i64>,
+    ) -> Result<(), BatchError> {
+        let horizon = horizon.filter(|to| header.attributes.has_delete_horizon() && *to > self.rules.now_ms);
+        let Some(horizon) = horizon else { return Ok(()) };
+        let written = match compacted {
+            batch::Compacted::Part(part) => Header::parse(part)?.base_timestamp,
+            batch::Compacted::Whole | batch::Compacted::Nothing => header.base_timestamp,
+        };
+        if written >= horizon {
+            return Ok(());
+        }
+        if self.later_horizons.len() >= LATER_HORIZONS_MAX && !self.later_horizons.contains_key(&header.base_offset) {
+            return Err(BatchError::TooLarge { size: header.total_len(), limit: self.limits.max_batch_bytes });
+        }
+        self.later_horizons.insert(header.base_offset, horizon);
+        Ok(())
     }
 
     fn filter_marker(&mut self, header: &Header, batch: &[u8]) -> BatchRetention {
@@ -223,13 +261,20 @@ impl Cleaner {
 
     /// Whether tombstones and markers in this batch may go.
     fn is_expired(&self, header: &Header) -> bool {
-        let is_due = header.attributes.has_delete_horizon() && header.base_timestamp <= self.rules.now_ms;
+        let is_due = header.attributes.has_delete_horizon()
+            && header.base_timestamp <= self.rules.now_ms
+            && !self.later_horizons.contains_key(&header.base_offset);
         is_due && header.last_offset() < self.rules.replicated && !self.seen.unknown_keys
     }
 
     /// All tombstones and markers removed so far were below this offset.
     pub(super) fn forgotten(&self) -> u64 {
         self.forgotten
+    }
+
+    /// The horizons that the next compaction cannot find in the batches.
+    pub(super) fn later_horizons(&self) -> &BTreeMap<u64, i64> {
+        &self.later_horizons
     }
 
     /// The state to pass to `rewind` if batches have to be filtered again.

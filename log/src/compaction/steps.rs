@@ -125,7 +125,8 @@ impl Compaction {
         rules: CompactionRules,
         only: Arc<()>,
     ) -> Compaction {
-        let cleaner = Cleaner::new(rules, from, upto, config.max_batch_bytes);
+        let later_horizons = shared.lock().state.later_horizons.clone();
+        let cleaner = Cleaner::new(rules, from, upto, config.max_batch_bytes, later_horizons);
         // The keys below `from` were compared with each other before.
         let number = sources.iter().take_while(|source| source.mark.next <= from).count();
         let phase = Phase::Keys(SourcePosition { number, reader: None });
@@ -380,8 +381,7 @@ impl Compaction {
         let path = output.path().to_owned();
         let dates = sources.iter().map(|source| source.mark.trusted_dates()).reduce(join_dates).flatten();
         let had_right_times = sources.iter().all(|source| source.mark.times == Times::InHeaders);
-        match output.finish(dates, had_right_times).and_then(|segment| self.store_forgotten_offset().map(|()| segment))
-        {
+        match output.finish(dates, had_right_times).and_then(|segment| self.store_tombstone_state().map(|()| segment)) {
             Ok(segment) => {
                 let (markers, forgotten) = (self.cleaner.take_markers(), self.cleaner.forgotten());
                 let unreadable = self.cleaner.unreadable();
@@ -396,15 +396,18 @@ impl Compaction {
         }
     }
 
-    /// Durably stores the offset below which tombstones are removed, before the log can switch to a segment without
-    /// them.
-    fn store_forgotten_offset(&self) -> Result<(), LogError> {
-        let forgotten = self.cleaner.forgotten();
+    /// Durably stores the offset below which tombstones are removed, and the horizons that did not fit into their batches, before
+    /// the log can switch to the new segment.
+    fn store_tombstone_state(&self) -> Result<(), LogError> {
+        let (forgotten, horizons) = (self.cleaner.forgotten(), self.cleaner.later_horizons());
         match self.shared.lock_current(self.generation)? {
-            Some(mut locked) if locked.state.forgotten < forgotten => {
-                self.shared.change_state(&mut locked, |state| state.forgotten = forgotten)
+            Some(mut locked) if locked.state.forgotten < forgotten || locked.state.later_horizons != *horizons => {
+                self.shared.change_state(&mut locked, |state| {
+                    state.forgotten = state.forgotten.max(forgotten);
+                    state.later_horizons.clone_from(horizons);
+                })
             }
-            // Either the offset is already stored, or the log's generation has ended and no switch will happen.
+            // Either both are already stored, or the log's generation has ended and no switch will happen.
             _ => Ok(()),
         }
     }

@@ -4,6 +4,7 @@
 //! The lock is not held while records are synced, so appends and truncations do not wait for that. A job of an older
 //! generation writes no end marks.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::sync::{Arc, OnceLock};
@@ -15,7 +16,7 @@ use super::truncate::remove_segment;
 use crate::epochs::EpochStart;
 use crate::error::{Damage, LogError};
 use crate::journal::Journal;
-use crate::limits::{PROVENANCE_VERSION, SNAPSHOT_FLAG_VERSION};
+use crate::limits::{LATER_HORIZONS_VERSION, PROVENANCE_VERSION, SNAPSHOT_FLAG_VERSION};
 use crate::segment::{SegmentEnd, SegmentFile, SegmentIndex, write_index};
 use crate::state_file::StateFile;
 use crate::storage::Storage;
@@ -70,6 +71,10 @@ pub(crate) struct DirState {
     /// See [`crate::Log::had_producer_snapshot`]. Stored after `past`, behind [`SNAPSHOT_FLAG_VERSION`], if it is set.
     #[serde(skip)]
     pub(crate) had_snapshot: bool,
+    /// Until when the tombstones of copied batches stay that had no room for that time, by base offset. Stored after `had_snapshot`,
+    /// behind [`LATER_HORIZONS_VERSION`], unless there are none.
+    #[serde(skip)]
+    pub(crate) later_horizons: BTreeMap<u64, i64>,
 }
 
 impl DirState {
@@ -87,11 +92,17 @@ impl DirState {
             basis: Basis::default(),
             past: Vec::new(),
             had_snapshot: false,
+            later_horizons: BTreeMap::new(),
         }
     }
 
     fn encode(&self) -> Vec<u8> {
         let encoded = match self.forgotten {
+            forgotten if !self.later_horizons.is_empty() => {
+                let later = (self.provenance, self.unfilled, self.basis, &self.past);
+                let last = (SNAPSHOT_FLAG_VERSION, self.had_snapshot, LATER_HORIZONS_VERSION, &self.later_horizons);
+                postcard::to_stdvec(&(self, forgotten, PROVENANCE_VERSION, later, last))
+            }
             forgotten if self.had_snapshot => {
                 let later = (self.provenance, self.unfilled, self.basis, &self.past, SNAPSHOT_FLAG_VERSION, true);
                 postcard::to_stdvec(&(self, forgotten, PROVENANCE_VERSION, later))
@@ -126,12 +137,17 @@ impl DirState {
         let (basis, behind) =
             if behind.is_empty() { (Basis::default(), behind) } else { postcard::take_from_bytes(behind)? };
         let (past, behind) = if behind.is_empty() { (Vec::new(), behind) } else { postcard::take_from_bytes(behind)? };
-        let had_snapshot = match behind.split_first() {
-            None => false,
-            Some((&SNAPSHOT_FLAG_VERSION, rest)) => postcard::from_bytes::<bool>(rest)?,
+        let (had_snapshot, behind) = match behind.split_first() {
+            None => (false, behind),
+            Some((&SNAPSHOT_FLAG_VERSION, rest)) => postcard::take_from_bytes::<bool>(rest)?,
             Some(_) => return Err(postcard::Error::DeserializeBadEncoding),
         };
-        Ok(DirState { forgotten, provenance, unfilled, basis, past, had_snapshot, ..state })
+        let later_horizons = match behind.split_first() {
+            None => BTreeMap::new(),
+            Some((&LATER_HORIZONS_VERSION, rest)) => postcard::from_bytes(rest)?,
+            Some(_) => return Err(postcard::Error::DeserializeBadEncoding),
+        };
+        Ok(DirState { forgotten, provenance, unfilled, basis, past, had_snapshot, later_horizons, ..state })
     }
 }
 
@@ -383,6 +399,18 @@ mod tests {
         let in_release_0_3 = postcard::from_bytes::<(DirState, u64, u8, Provenance, Option<EpochStart>)>(&stored);
         assert_eq!(in_release_0_3, Ok((old, 0, 1, Provenance::default(), None)));
         stored[14] = SNAPSHOT_FLAG_VERSION + 1;
+        assert!(DirState::decode(&stored).is_err());
+    }
+
+    #[test]
+    fn later_horizons_have_a_version_and_follow_what_older_versions_read() {
+        let old = DirState { start: 7, ..DirState::new() };
+        let new = DirState { later_horizons: BTreeMap::from([(8, 5)]), ..old.clone() };
+        let mut stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 1, 1, 8, 10];
+        assert_eq!((new.encode(), DirState::decode(&stored)), (stored.to_vec(), Ok(new)));
+        let in_release_0_3 = postcard::from_bytes::<(DirState, u64, u8, Provenance, Option<EpochStart>)>(&stored);
+        assert_eq!(in_release_0_3, Ok((old, 0, 1, Provenance::default(), None)));
+        stored[16] = LATER_HORIZONS_VERSION + 1;
         assert!(DirState::decode(&stored).is_err());
     }
 

@@ -784,3 +784,50 @@ fn a_tombstones_clock_starts_again_in_a_log_that_has_copied_it() {
     log.append(1, read_all(&leader).last().expect("the tombstone")).expect("append");
     check_clock_starts_now(&mut log, 0, 1);
 }
+
+/// A time so far from that of the records that it lengthens them.
+const MUCH_LATER: i64 = 1 << 40;
+
+/// A disk whose log has a value of key 0, and then these tombstones as another log has compacted them.
+fn with_copied(tombstones: &[Write]) -> log::storage::memory::MemStorage {
+    let (_, mut leader, _) = written(&[&[one(0, true)][..], tombstones].concat());
+    compact(&mut leader, patient(1_000_400)).expect("a sound disk");
+    let (disk, mut log, _) = written(&[one(0, true)]);
+    for batch in read_all(&leader).iter().filter(|batch| header(batch).base_offset > 0) {
+        log.append(header(batch).base_offset, batch).expect("append");
+    }
+    finalize_segment(&mut log);
+    disk
+}
+
+/// Writes a key, restarts, and compacts with room for only one tombstone and its old horizon. Returns the offsets and the skipped batch.
+fn compact_without_room(disk: &log::storage::memory::MemStorage, key: u8, after_ms: i64) -> (Vec<u64>, Option<u64>) {
+    let (mut log, _) = open(disk, tiny());
+    History::default().append(&mut log, &one(key, true)).expect("append");
+    finalize_segment(&mut log);
+    drop(log);
+    let (mut log, _) = open(disk, LogConfig { max_batch_bytes: 70, ..tiny() });
+    let switched = compact(&mut log, patient(MUCH_LATER + after_ms)).expect("a sound disk");
+    (offsets(&log), switched.last().expect("there is work").unreadable)
+}
+
+#[test]
+fn a_tombstones_clock_starts_again_even_if_its_copied_batch_has_no_room_for_the_time() {
+    // Key 200 leaves the batch whole, and key 1 outdates its second tombstone.
+    for (key, kept) in [(200, &[1u64, 2][..]), (1, &[1][..])] {
+        let disk = with_copied(&[Write::of(0, false)]);
+        assert_eq!(compact_without_room(&disk, key, 0), ([kept, &[3][..]].concat(), None));
+        assert_eq!(compact_without_room(&disk, key, 99), ([kept, &[4][..]].concat(), None));
+        assert_eq!(compact_without_room(&disk, key, 100), (vec![5], None));
+    }
+}
+
+#[test]
+fn of_too_many_copied_batches_without_room_the_last_wait_and_are_reported() {
+    let last = log::limits::LATER_HORIZONS_MAX as u64 + 1;
+    let disk = with_copied(&Vec::from_iter((0..last).map(|key| one(key as u8, false))));
+    assert_eq!(compact_without_room(&disk, 200, 0), (Vec::from_iter(1..=last + 1), Some(last)));
+    assert_eq!(compact_without_room(&disk, 200, 100), (vec![last, last + 2], None));
+    assert_eq!(compact_without_room(&disk, 200, 199), (vec![last, last + 3], None));
+    assert_eq!(compact_without_room(&disk, 200, 200), (vec![last + 4], None));
+}
