@@ -21,8 +21,7 @@ impl MetadataImage {
     pub(super) fn fold_into(&mut self, fact: &Fact, delta: &mut Delta) {
         match fact {
             Fact::ClusterFormed(f) => {
-                self.cluster.cluster_id = f.cluster_id;
-                self.cluster.incarnation = f.incarnation;
+                (self.cluster.cluster_id, self.cluster.incarnation) = (f.cluster_id, f.incarnation);
                 self.raise_version(f.metadata_version, delta);
             }
             Fact::MetadataVersionFinalized(f) => self.raise_version(f.version, delta),
@@ -73,6 +72,7 @@ impl MetadataImage {
             Fact::LinkRemoved(f) => self.fold_link_removal(f.link, delta),
             Fact::TopicLinked(f) => self.fold_membership(f.topic, f.link, delta),
             Fact::EpochsRaised(f) => self.fold_raised(f, delta),
+            Fact::EpochsShown(f) => self.fold_shown(f, delta),
             Fact::RestoreMirrored(f) => self.fold_mirrored_restore(f, delta),
             Fact::PartitionsRewound(f) => self.fold_rewound(f, delta),
             Fact::PartitionsWaiting(f) => self.fold_waiting(f, delta),

@@ -82,6 +82,7 @@ impl MetadataImage {
             Fact::LinkRemoved(f) => self.known_link(f.link).map(drop),
             Fact::TopicLinked(f) => self.check_linked(f),
             Fact::EpochsRaised(f) => self.check_raised(f),
+            Fact::EpochsShown(f) => self.check_shown(f),
             Fact::RestoreMirrored(f) => self.check_mirrored_restore(f),
             Fact::PartitionsRewound(f) => self.check_rewound(f),
             Fact::PartitionsWaiting(f) => self.check_waiting(f),

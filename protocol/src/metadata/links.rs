@@ -296,6 +296,9 @@ pub struct ForeignLog {
     pub own_from: LeaderEpoch,
     /// Batches of lower leader epochs came from a backup. At most `own_from`.
     pub restored_below: LeaderEpoch,
+    /// The highest epoch of a source that a mirror was told to show. It leaves this cluster's own epochs alone, in which a jump means a
+    /// recovery.
+    pub shown: LeaderEpoch,
     /// The latest rewind.
     pub rewind: Option<Rewind>,
     /// A failover has gone on without this partition. It serves nobody until it has been rewound like the others.
@@ -303,11 +306,15 @@ pub struct ForeignLog {
 }
 
 impl ForeignLog {
-    /// What `own_from` has to become for a mirror to show the epoch of a copied batch. None: it shows no lower one, or cannot show this one.
-    pub fn raised_to_show(&self, copied_epoch: u32) -> Option<LeaderEpoch> {
-        let own_from = LeaderEpoch(copied_epoch.saturating_add(LINK_EPOCH_GAP));
-        let is_foreign = copied_epoch.saturating_add(LINK_EPOCH_GAP / 2) <= self.own_from.0;
-        (is_foreign && own_from > self.own_from && own_from.0 <= LINKED_EPOCH_MAX).then_some(own_from)
+    /// What a mirror shows: at least the source's epoch for which `own_from` was raised.
+    fn shown_epoch(&self) -> LeaderEpoch {
+        self.shown.max(LeaderEpoch(self.own_from.0.saturating_sub(LINK_EPOCH_GAP)))
+    }
+
+    /// Whether an epoch of the source is above the one that a mirror shows, and far enough below its own.
+    pub fn can_show(&self, source_epoch: u32) -> bool {
+        let is_higher = self.shown_epoch().0 < source_epoch && source_epoch <= LINKED_EPOCH_MAX;
+        is_higher && self.raised_for(source_epoch).is_none()
     }
 
     /// What `own_from` has to become for a source with this leader epoch. None: at least half of the gap is left.
@@ -415,9 +422,7 @@ impl MetadataImage {
     /// are lower than those they know. 0 for a partition that does not exist.
     pub fn shown_leader_epoch(&self, at: TopicPartition) -> LeaderEpoch {
         match self.links.of_topic(at.topic).map(|link| link.state) {
-            Some(state) if state.copies() || state == LinkState::Stopping => {
-                LeaderEpoch(self.links.foreign_log(at).own_from.0.saturating_sub(LINK_EPOCH_GAP))
-            }
+            Some(state) if state.copies() || state == LinkState::Stopping => self.links.foreign_log(at).shown_epoch(),
             // The epochs of a fenced owner are those that its clients know, and are below the new owner's.
             _ => self.topics.partition(at).map_or(LeaderEpoch(0), |partition| partition.leader_epoch),
         }

@@ -111,6 +111,8 @@ pub enum Fact {
     BackupAnchored(Anchor),
     /// A mirror has learned which batches of a topic came from a backup.
     RestoreMirrored(RestoreMirrored),
+    /// A mirror shows its clients later leader epochs of the source. Its leaders go on in their own.
+    EpochsShown(EpochsShown),
 }
 
 impl Fact {
@@ -475,6 +477,22 @@ pub struct RaisedEpoch {
     pub partition: u32,
     /// The new [`ForeignLog::own_from`](super::links::ForeignLog::own_from). The leader epoch rises at least to it, and by at least one.
     pub own_from: LeaderEpoch,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct EpochsShown {
+    pub topic: TopicId,
+    /// Each partition at most once.
+    pub partitions: Vec<ShownPartition>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(feature = "testing", derive(serde::Serialize, serde::Deserialize))]
+pub struct ShownPartition {
+    pub partition: u32,
+    /// The new [`ForeignLog::shown`](super::links::ForeignLog::shown).
+    pub epoch: LeaderEpoch,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

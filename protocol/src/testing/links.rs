@@ -6,8 +6,8 @@ use crate::limits::LINK_EPOCH_GAP;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::links::{Link, LinkState, Patterns, Rewind, RewindTo, Terms};
 use crate::metadata::record::{
-    ConfigChosen, EpochsRaised, Fact, LinkRemoved, PartitionsRewound, PartitionsWaiting, ProducerPrefixChosen,
-    RaisedEpoch, RestoreMirrored, RewoundPartition, TopicLinked,
+    ConfigChosen, EpochsRaised, EpochsShown, Fact, LinkRemoved, PartitionsRewound, PartitionsWaiting,
+    ProducerPrefixChosen, RaisedEpoch, RestoreMirrored, RewoundPartition, ShownPartition, TopicLinked,
 };
 use uuid::Uuid;
 
@@ -59,7 +59,11 @@ impl FactGen {
                 Fact::PartitionsRewound(PartitionsRewound { topic, partitions: vec![rewound] })
             }
             7 => Fact::ConfigChosen(ConfigChosen { topic, key: "retention.ms".to_owned() }),
-            8..10 => {
+            8 => {
+                let partitions = vec![ShownPartition { partition, epoch: log.shown.next() }];
+                Fact::EpochsShown(EpochsShown { topic, partitions })
+            }
+            9 => {
                 let restored_below = vec![image.links.foreign_log(TopicPartition { topic, partition: 0 }).own_from];
                 Fact::RestoreMirrored(RestoreMirrored { topic, restored_below })
             }

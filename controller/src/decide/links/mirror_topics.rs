@@ -120,6 +120,7 @@ pub(super) fn restore_epochs(
         draft.push(Fact::EpochsRaised(EpochsRaised { topic, partitions }));
     }
     mirror_restore(draft, topic, &request.restored_below, &[]);
+    super::rewinds::show(draft, topic, &request.shown);
     Ok(())
 }
 

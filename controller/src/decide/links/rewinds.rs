@@ -8,11 +8,12 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{LeaderEpoch, TopicId, TopicPartition};
 use protocol::limits::{ENDED_EPOCHS_MAX, LINK_EPOCH_GAP, LINKED_EPOCH_MAX};
 use protocol::metadata::draft::Draft;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState, Rewind, RewindTo};
 use protocol::metadata::record::{
-    EpochsRaised, Fact, PartitionChange, PartitionsChanged, PartitionsRewound, PartitionsWaiting, RaisedEpoch,
-    RewoundPartition,
+    EpochsRaised, EpochsShown, Fact, PartitionChange, PartitionsChanged, PartitionsRewound, PartitionsWaiting,
+    RaisedEpoch, RewoundPartition, ShownPartition,
 };
 use protocol::rpc::convert;
 use protocol::rpc::pb::admin::v1 as wire;
@@ -27,6 +28,7 @@ pub(super) fn rewind(
     let mut seen = BTreeSet::new();
     let mut by_topic: BTreeMap<TopicId, Vec<RewoundPartition>> = BTreeMap::new();
     let mut raised: BTreeMap<TopicId, Vec<RaisedEpoch>> = BTreeMap::new();
+    let mut shown: BTreeMap<TopicId, Vec<wire::ShownEpoch>> = BTreeMap::new();
     for asked in &request.partitions {
         let at = TopicPartition { topic: convert::topic_id(&asked.topic_id)?, partition: asked.partition };
         if !seen.insert(at) {
@@ -47,14 +49,20 @@ pub(super) fn rewind(
             check(draft.state(), link, at, rewind.number)?;
             by_topic.entry(at.topic).or_default().push(RewoundPartition { partition: at.partition, rewind });
             // Kafka's consumers check their positions only when the epoch that they are shown rises.
-            if let Some(own_from) = asked.source_epoch.map(|epoch| LeaderEpoch(epoch.saturating_add(LINK_EPOCH_GAP)))
-                && link.state == LinkState::Resyncing
-                && own_from > draft.state().links.foreign_log(at).own_from
-                && own_from.0 <= LINKED_EPOCH_MAX
-            {
+            let Some(leader_epoch) = asked.source_epoch.filter(|_| link.state == LinkState::Resyncing) else {
+                continue;
+            };
+            let log = draft.state().links.foreign_log(at);
+            let own_from = LeaderEpoch(leader_epoch.saturating_add(LINK_EPOCH_GAP));
+            if draft.state().cluster.allows(Feature::DistinctEpochs) && log.raised_for(leader_epoch).is_none() {
+                shown.entry(at.topic).or_default().push(wire::ShownEpoch { partition: at.partition, leader_epoch });
+            } else if own_from > log.own_from && own_from.0 <= LINKED_EPOCH_MAX {
                 raised.entry(at.topic).or_default().push(RaisedEpoch { partition: at.partition, own_from });
             }
         }
+    }
+    for (topic, partitions) in shown {
+        show(draft, topic, &partitions);
     }
     for (topic, partitions) in raised {
         draft.push(Fact::EpochsRaised(EpochsRaised { topic, partitions }));
@@ -95,18 +103,24 @@ pub(super) fn show_epochs(
 ) -> Result<(), ApiError> {
     let (image, topic) = (draft.state(), convert::topic_id(&request.topic_id)?);
     expect_linked(image, link, topic)?;
-    let mut raised = BTreeMap::new();
     for asked in &request.partitions {
-        let at = TopicPartition { topic, partition: asked.partition };
-        lookup::live_partition(image, at)?;
-        if let Some(own_from) = image.links.foreign_log(at).raised_to_show(asked.leader_epoch) {
-            raised.insert(at.partition, RaisedEpoch { partition: at.partition, own_from });
+        lookup::live_partition(image, TopicPartition { topic, partition: asked.partition })?;
+    }
+    show(draft, topic, &request.partitions);
+    Ok(())
+}
+
+/// Shows those of the epochs that can be shown. A partition that does not exist can show none.
+pub(super) fn show(draft: &mut Draft<MetadataImage>, topic: TopicId, asked: &[wire::ShownEpoch]) {
+    let (image, mut shown) = (draft.state(), BTreeMap::new());
+    for &wire::ShownEpoch { partition, leader_epoch } in asked {
+        if image.links.foreign_log(TopicPartition { topic, partition }).can_show(leader_epoch) {
+            shown.insert(partition, ShownPartition { partition, epoch: LeaderEpoch(leader_epoch) });
         }
     }
-    if !raised.is_empty() {
-        draft.push(Fact::EpochsRaised(EpochsRaised { topic, partitions: raised.into_values().collect() }));
+    if !shown.is_empty() && image.cluster.allows(Feature::DistinctEpochs) {
+        draft.push(Fact::EpochsShown(EpochsShown { topic, partitions: shown.into_values().collect() }));
     }
-    Ok(())
 }
 
 /// Gives a mirror a new leader epoch to show. A partition gets there at once or not at all, and the mirror asks again for the rest.

@@ -520,6 +520,7 @@ fn only_after_a_recovery_does_an_owner_raise_its_epochs_or_await_anything() {
             topic_id: topic_id.clone(),
             own_from: vec![own_from; 2],
             restored_below: vec![0],
+            shown: Vec::new(),
         }),
         Change::AwaitPartitions(wire::AwaitPartitions { topic_id, partitions: vec![0], is_waiting: true }),
         Change::Set((&awaiting).into()),
@@ -648,4 +649,33 @@ fn a_mirror_shows_a_copied_epoch_but_no_lower_one_and_none_of_its_own() {
         change(&mut world, Change::ShowEpochs(wire::ShowEpochs { topic_id: topic_id_bytes(AT.topic), partitions }));
         assert_eq!(world.image.shown_leader_epoch(AT).0, 7);
     }
+}
+
+#[test]
+fn a_recovery_of_the_source_neither_looks_like_one_of_the_mirror_nor_ends_a_leadership() {
+    let (mut world, gap) = (mirror(), protocol::limits::RECOVERY_GAP);
+    let epochs = |world: &World| {
+        let own_from = world.image.links.foreign_log(AT).own_from;
+        [world.image.shown_leader_epoch(AT), own_from, world.partition(AT).leader_epoch].map(|epoch| epoch.0)
+    };
+    let [_, own_from, real] = epochs(&world);
+    let partitions = vec![wire::ShownEpoch { partition: 0, leader_epoch: 5 + gap }];
+    change(&mut world, Change::ShowEpochs(wire::ShowEpochs { topic_id: topic_id_bytes(AT.topic), partitions }));
+    assert_eq!(epochs(&world), [5 + gap, own_from, real]);
+
+    change(&mut world, to(LinkState::Resyncing, 1));
+    let (topic_id, source_epoch) = (topic_id_bytes(AT.topic), Some(5 + 4 * gap));
+    let partitions = vec![wire::PartitionRewind { topic_id, number: 1, source_epoch, ..Default::default() }];
+    change(&mut world, Change::Rewind(wire::RewindPartitions { partitions }));
+    assert_eq!(epochs(&world), [5 + 4 * gap, own_from, real + 1]);
+}
+
+#[test]
+fn a_shown_epoch_that_a_recovery_has_lost_is_shown_again() {
+    let mut world = mirror();
+    world.image.mark_links_unchecked();
+    let shown = [0, 9].map(|partition| wire::ShownEpoch { partition, leader_epoch: 7 }).to_vec();
+    let lost = wire::RestoreEpochs { topic_id: topic_id_bytes(AT.topic), shown, ..Default::default() };
+    change(&mut world, Change::RestoreEpochs(lost));
+    assert_eq!(world.image.shown_leader_epoch(AT).0, 7);
 }

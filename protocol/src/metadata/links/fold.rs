@@ -9,7 +9,9 @@ use crate::limits::{LINK_EPOCH_CHOICES, PURGED_COPIES_MAX, RECOVERY_GAP};
 use crate::metadata::delta::Delta;
 use crate::metadata::features::Feature;
 use crate::metadata::image::MetadataImage;
-use crate::metadata::record::{ConfigChosen, EpochsRaised, PartitionsRewound, PartitionsWaiting, RestoreMirrored};
+use crate::metadata::record::{
+    ConfigChosen, EpochsRaised, EpochsShown, PartitionsRewound, PartitionsWaiting, RestoreMirrored,
+};
 use crate::metadata::recovery::epoch_floor;
 use crate::metadata::topics::{Partition, Topic};
 use std::sync::Arc;
@@ -161,6 +163,13 @@ impl MetadataImage {
                     log.own_from = raised.own_from;
                 },
             );
+        }
+    }
+
+    pub(in crate::metadata) fn fold_shown(&mut self, fact: &EpochsShown, delta: &mut Delta) {
+        for shown in &fact.partitions {
+            let at = TopicPartition { topic: fact.topic, partition: shown.partition };
+            self.change_foreign(at, delta, |_, log| log.shown = shown.epoch);
         }
     }
 

@@ -9,7 +9,7 @@ use crate::metadata::image::MetadataImage;
 use crate::metadata::legality::{Verdict, ensure};
 use crate::metadata::names::LINKS_TOPIC;
 use crate::metadata::record::{
-    ConfigChosen, EpochsRaised, PartitionsRewound, PartitionsWaiting, RestoreMirrored, TopicLinked,
+    ConfigChosen, EpochsRaised, EpochsShown, PartitionsRewound, PartitionsWaiting, RestoreMirrored, TopicLinked,
 };
 use std::collections::BTreeSet;
 
@@ -84,6 +84,15 @@ impl MetadataImage {
             ensure(old < raised.own_from && raised.own_from.0 <= LINKED_EPOCH_MAX, || {
                 format!("partition {}: own epochs from {} after {old}", raised.partition, raised.own_from)
             })
+        })
+    }
+
+    pub(in crate::metadata) fn check_shown(&self, fact: &EpochsShown) -> Verdict {
+        self.linked_partitions(fact.topic, fact.partitions.iter().map(|shown| shown.partition))?;
+        fact.partitions.iter().try_for_each(|shown| {
+            let at = TopicPartition { topic: fact.topic, partition: shown.partition };
+            let (old, new) = (self.links.foreign_log(at).shown, shown.epoch);
+            ensure(old < new && new.0 <= LINKED_EPOCH_MAX, || format!("{at}: shown epoch {new} after {old}"))
         })
     }
 

@@ -9,8 +9,8 @@ use crate::metadata::links::{
     RewindTo, Terms, WiderRights,
 };
 use crate::metadata::record::{
-    ConfigChosen, EpochsRaised, LinkRemoved, PartitionsRewound, PartitionsWaiting, ProducerPrefixChosen, RaisedEpoch,
-    RestoreMirrored, RewoundPartition, TopicLinked,
+    ConfigChosen, EpochsRaised, EpochsShown, LinkRemoved, PartitionsRewound, PartitionsWaiting, ProducerPrefixChosen,
+    RaisedEpoch, RestoreMirrored, RewoundPartition, ShownPartition, TopicLinked,
 };
 use uuid::Uuid;
 
@@ -88,6 +88,10 @@ stored_structs! {
 
     struct RaisedEpochV1 for RaisedEpoch { partition: u32, own_from: u32 }
 
+    struct EpochsShownV1 for EpochsShown { topic: Uuid, partitions: Vec<ShownPartitionV1> }
+
+    struct ShownPartitionV1 for ShownPartition { partition: u32, epoch: u32 }
+
     struct RestoreMirroredV1 for RestoreMirrored { topic: Uuid, restored_below: Vec<u32> }
 
     struct PartitionsRewoundV1 for PartitionsRewound { topic: Uuid, partitions: Vec<RewoundPartitionV1> }
@@ -105,11 +109,22 @@ stored_structs! {
     struct ForeignLogRestoredV1 for ForeignLogRestored { at: TopicPartitionV1, log: ForeignLogV1 }
 
     struct ForeignLogV1 for ForeignLog { own_from: u32, rewind: Option<RewindV1>, is_waiting: bool }
-    without { restored_below: LeaderEpoch(0) }
+    without { restored_below: LeaderEpoch(0), shown: LeaderEpoch(0) }
 
     struct ForeignLogRestoredV2 for ForeignLogRestored { at: TopicPartitionV1, log: ForeignLogV2 }
 
     struct ForeignLogV2 for ForeignLog { own_from: u32, rewind: Option<RewindV1>, is_waiting: bool, restored_below: u32 }
+    without { shown: LeaderEpoch(0) }
+
+    struct ForeignLogRestoredV3 for ForeignLogRestored { at: TopicPartitionV1, log: ForeignLogV3 }
+
+    struct ForeignLogV3 for ForeignLog {
+        own_from: u32,
+        rewind: Option<RewindV1>,
+        is_waiting: bool,
+        restored_below: u32,
+        shown: u32,
+    }
 }
 
 stored_enums! {

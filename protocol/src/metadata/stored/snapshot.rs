@@ -6,7 +6,8 @@
 use super::access::{AccessChangeV1, FormerReadersV1};
 use super::backup::{AnchorV1, BackupV1, RestoreV1, RestoringRestoredV1, TenureV1, TermV1};
 use super::links::{
-    ConfigChosenV1, ForeignLogRestoredV1, ForeignLogRestoredV2, LinkV1, LinkV2, ProducerPrefixChosenV1, TopicLinkedV1,
+    ConfigChosenV1, ForeignLogRestoredV1, ForeignLogRestoredV2, ForeignLogRestoredV3, LinkV1, LinkV2,
+    ProducerPrefixChosenV1, TopicLinkedV1,
 };
 use super::shared::{
     ConfigSetV1, DataCentreLostV1, EndpointV1, EventV1, GroupConfigChangedV1, ListenersAnnouncedV1, LocalityV1,
@@ -48,7 +49,8 @@ kinds! { pub Restored, values need feature_of_value;
     1016 LosslessRestored [1: LosslessRestoredV1, DataCentreLoss];
     1017 LinkRestored [1: LinkV1, ClusterLinks] [2: LinkV2, LinkAccess];
     1018 LinkedTopicRestored [1: TopicLinkedV1, ClusterLinks];
-    1019 ForeignLogRestored [1: ForeignLogRestoredV1, ClusterLinks] [2: ForeignLogRestoredV2, Backup];
+    1019 ForeignLogRestored [1: ForeignLogRestoredV1, ClusterLinks] [2: ForeignLogRestoredV2, Backup]
+        [3: ForeignLogRestoredV3, DistinctEpochs];
     1020 PrefixRestored [1: ProducerPrefixChosenV1, ClusterLinks];
     1021 BackupRestored [1: BackupV1, Backup];
     1022 TermRestored [1: TermV1, Backup];

@@ -141,7 +141,7 @@ fn facts() -> Vec<Fact> {
     .chain(links::facts())
     .chain(backup::facts())
     .chain([Fact::EventRecorded(event()), Fact::ConfigChosen(links::chosen()), Fact::TenureBegan(backup::TENURE)])
-    .chain([Fact::BackupAnchored(backup::ANCHOR), Fact::RestoreMirrored(links::mirrored_restore())])
+    .chain([Fact::BackupAnchored(backup::ANCHOR), Fact::RestoreMirrored(links::mirrored_restore()), links::shown()])
     .collect()
 }
 

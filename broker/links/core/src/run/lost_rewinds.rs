@@ -10,7 +10,7 @@ use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX};
 use protocol::metadata::features::Feature;
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::topic_id_bytes;
-use protocol::rpc::pb::admin::v1::{PartitionRewind, RestoreEpochs, change_link_request::Change};
+use protocol::rpc::pb::admin::v1::{PartitionRewind, RestoreEpochs, ShownEpoch, change_link_request::Change};
 use protocol::rpc::pb::links::v1::PartitionOutcome;
 use std::collections::BTreeMap;
 
@@ -172,7 +172,11 @@ pub(super) fn end_after_recovery(cx: &Cx, at: TopicPartition, log: &Log) -> Opti
 fn epochs(cx: &Cx, topic: &Topic) -> RestoreEpochs {
     let own_from = numbered(topic).map(|(at, _)| cx.image.links.foreign_log(at).own_from.0.min(LINKED_EPOCH_MAX));
     let restored_below = cx.image.restored_epochs(topic);
-    RestoreEpochs { topic_id: topic_id_bytes(topic.id), own_from: own_from.collect(), restored_below }
+    let shown = numbered(topic)
+        .map(|(at, _)| ShownEpoch { partition: at.partition, leader_epoch: cx.image.links.foreign_log(at).shown.0 })
+        .filter(|it| it.leader_epoch > 0)
+        .collect();
+    RestoreEpochs { topic_id: topic_id_bytes(topic.id), own_from: own_from.collect(), restored_below, shown }
 }
 
 /// Stores what a new image says.
@@ -185,11 +189,13 @@ pub(super) fn note_image(cx: &mut Cx) {
     }
 }
 
-/// The commands that make the same batches foreign and restored as before a recovery.
+/// The commands that make the same batches foreign and restored as before a recovery, and show the same epochs.
 pub(super) fn lost_epochs(cx: &Cx) -> Vec<Change> {
     let if_lost = |topic: &Topic| {
         let row: RestoreEpochs = cx.store.get(&key(Kind::WitnessedEpochs, cx.link.id, topic.id.0.as_bytes()))?;
+        let log = |partition| cx.image.links.foreign_log(TopicPartition { topic: topic.id, partition });
         let is_lost = epochs(cx, topic).own_from.iter().zip(&row.own_from).any(|(is, was)| is < was)
+            || row.shown.iter().any(|it| log(it.partition).can_show(it.leader_epoch))
             || cx.image.restore_to_mirror(topic.id, &row.restored_below, &[]).is_some();
         (is_lost && cx.link.is_unchecked).then_some(Change::RestoreEpochs(row))
     };

@@ -20,7 +20,7 @@ use crate::limits::{PARTITIONS_PER_COMMAND, TOPIC_CHANGES_MAX};
 /// This goes by the batches, so that the source's present epoch is still new to consumers if the log has to be rewound.
 pub(super) fn follow_batches(cx: &Cx, shared: &Shared) -> Vec<Change> {
     let (image, link) = (cx.image, cx.link);
-    // A raise interrupts copying, and a switchover is about to show higher epochs anyway.
+    // A switchover is about to show higher epochs anyway.
     if link.state == LinkState::TakingOver || link.is_unchecked || !image.cluster.allows(Feature::DistinctEpochs) {
         return Vec::new();
     }
@@ -28,8 +28,8 @@ pub(super) fn follow_batches(cx: &Cx, shared: &Shared) -> Vec<Change> {
         let behind = numbered(topic).filter_map(|(at, _)| {
             let leader_epoch =
                 shared.surveys.seen.get(at).filter(|log| log.state == CopyState::Agrees)?.end.last_epoch?;
-            let raised = image.links.foreign_log(at).raised_to_show(leader_epoch);
-            raised.map(|_| ShownEpoch { partition: at.partition, leader_epoch })
+            let is_due = image.links.foreign_log(at).can_show(leader_epoch);
+            is_due.then_some(ShownEpoch { partition: at.partition, leader_epoch })
         });
         let partitions: Vec<_> = behind.take(PARTITIONS_PER_COMMAND).collect();
         (!partitions.is_empty())

@@ -262,7 +262,7 @@ fn a_head_that_knows_the_newest_topic() {
 #[test]
 fn the_rows_that_outlast_a_recovery() {
     use protocol::rpc::pb::admin::v1::{AwaitedCoordinators, PartitionRewind, RestoreEpochs};
-    let epochs = RestoreEpochs { topic_id: bytes("T"), own_from: vec![3], restored_below: Vec::new() };
+    let epochs = RestoreEpochs { topic_id: bytes("T"), own_from: vec![3], ..Default::default() };
     check(key(Kind::WitnessedEpochs, link(), &[1; 16]), epochs, record("0a L T", "01 0a10 T 120103"));
     let awaited = AwaitedCoordinators { groups: vec![false, true], transactions: vec![true] };
     check(key(Kind::WitnessedCoordinators, link(), &[]), awaited, record("0b L", "01 0a020001 120101"));

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use cuts::Extent;
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::{Millis, TopicPartition};
+use protocol::ids::{LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::links::{Link, LinkState, Rewind, RewindTo, Terms};
 use protocol::metadata::names::coordinator_index;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
@@ -11,7 +11,7 @@ use protocol::metadata::record::*;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::links;
 use protocol::rpc::pb::admin::v1::{
-    ChangeLinkRequest, ChangeLinkResponse, EndEpochs, ShowEpochs, change_link_request::Change,
+    ChangeLinkRequest, ChangeLinkResponse, EndEpochs, RestoreEpochs, ShowEpochs, change_link_request::Change,
 };
 use protocol::rpc::pb::cuts::v1::{CommittedOffset, Coordinated, CutRequest, CutResponse, GroupOffsets, Ties};
 use protocol::rpc::pb::cuts::v1::{PartitionEnd, Step, TopicEnds, TransactionalId};
@@ -226,12 +226,7 @@ impl Site {
             Some(Change::RecreatePartitions(order)) => {
                 self.cluster.grow(topic_id(&order.topic_id)?, order.total as usize)
             }
-            Some(Change::RestoreEpochs(order)) => {
-                let raised =
-                    |(partition, epoch)| RaisedEpoch { partition, own_from: protocol::ids::LeaderEpoch(epoch) };
-                let (topic, partitions) = (topic_id(&order.topic_id)?, (0..).zip(order.own_from).map(raised).collect());
-                self.cluster.apply(Fact::EpochsRaised(EpochsRaised { topic, partitions }));
-            }
+            Some(Change::RestoreEpochs(order)) => self.restore_epochs(order),
             Some(Change::EndEpochs(order)) => self.end_epochs(&order),
             Some(Change::ShowEpochs(order)) => self.show_epochs(&order),
             Some(Change::MirrorAccess(request)) => self.cluster.mirror_access(request),
@@ -281,11 +276,23 @@ impl Site {
         let topic = topic_id(&order.topic_id).unwrap();
         for shown in &order.partitions {
             let log = self.cluster.image.links.foreign_log(TopicPartition { topic, partition: shown.partition });
-            if let Some(own_from) = log.raised_to_show(shown.leader_epoch) {
-                let partitions = vec![RaisedEpoch { partition: shown.partition, own_from }];
+            if log.can_show(shown.leader_epoch) {
+                let partitions =
+                    vec![ShownPartition { partition: shown.partition, epoch: LeaderEpoch(shown.leader_epoch) }];
+                self.cluster.apply(Fact::EpochsShown(EpochsShown { topic, partitions }));
+            }
+        }
+    }
+
+    fn restore_epochs(&mut self, order: RestoreEpochs) {
+        let topic = topic_id(&order.topic_id).unwrap();
+        for (partition, own_from) in (0..).zip(order.own_from.into_iter().map(LeaderEpoch)) {
+            if self.cluster.image.links.foreign_log(TopicPartition { topic, partition }).own_from < own_from {
+                let partitions = vec![RaisedEpoch { partition, own_from }];
                 self.cluster.apply(Fact::EpochsRaised(EpochsRaised { topic, partitions }));
             }
         }
+        self.show_epochs(&ShowEpochs { topic_id: order.topic_id, partitions: order.shown });
     }
 
     fn purge_if_due(&mut self, mut ids: Vec<Bytes>) {

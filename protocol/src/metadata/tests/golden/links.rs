@@ -65,6 +65,11 @@ pub(super) fn mirrored_restore() -> RestoreMirrored {
     RestoreMirrored { topic: topic(), restored_below: vec![LeaderEpoch(2), LeaderEpoch(300)] }
 }
 
+pub(super) fn shown() -> Fact {
+    let partitions = vec![ShownPartition { partition: 300, epoch: LeaderEpoch(1 << 20) }];
+    Fact::EpochsShown(EpochsShown { topic: topic(), partitions })
+}
+
 pub(super) fn chosen() -> ConfigChosen {
     ConfigChosen { topic: topic(), key: "retention.ms".to_owned() }
 }
@@ -85,7 +90,7 @@ pub(super) fn facts() -> [Fact; 8] {
     ]
 }
 
-pub(super) fn restored() -> [Restored; 6] {
+pub(super) fn restored() -> [Restored; 7] {
     let rewind = Some(Rewind { number: 2, to: RewindTo::End(1 << 40) });
     let log = ForeignLog { own_from: LeaderEpoch(1 << 20), rewind, is_waiting: true, ..ForeignLog::default() };
     let at = TopicPartition { topic: topic(), partition: 300 };
@@ -97,6 +102,10 @@ pub(super) fn restored() -> [Restored; 6] {
         Restored::ForeignLogRestored(ForeignLogRestored {
             at,
             log: ForeignLog { restored_below: LeaderEpoch(300), ..log },
+        }),
+        Restored::ForeignLogRestored(ForeignLogRestored {
+            at,
+            log: ForeignLog { restored_below: LeaderEpoch(300), shown: LeaderEpoch(7), ..log },
         }),
         Restored::PrefixRestored(ProducerPrefixChosen { prefix: 2_000 }),
     ]
