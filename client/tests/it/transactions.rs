@@ -233,8 +233,11 @@ async fn a_record_from_before_an_aborted_transaction_comes_again() {
     let fake = Fake::start(1).await;
     let (mut producer, mut consumer) = holding(&fake).await;
     producer.transaction_from(&mut consumer).await.unwrap().abort().await.unwrap();
+    consumer.repeat_uncommitted();
+    consumer.commit().await.unwrap();
     assert_eq!(next_offset(&mut consumer).await, 0);
     drop(producer.transaction_from(&mut consumer).await.unwrap());
+    consumer.repeat_uncommitted();
     let mut transaction = producer.transaction_from(&mut consumer).await.unwrap();
     assert_eq!(transaction.recv().await.unwrap().offset, 0);
     transaction.commit().await.unwrap();
@@ -319,4 +322,19 @@ async fn later_offsets_wait_for_the_marker_of_a_transaction_whose_offsets_may_st
         }
         assert_eq!(fake.world.lock().txn.unstable_fetches, if is_delayed { 0 } else { 2 });
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_program_can_keep_its_input_after_an_abort_and_read_on() {
+    let fake = Fake::start(1).await;
+    let (mut producer, mut consumer) = holding(&fake).await;
+    producer.transaction_from(&mut consumer).await.unwrap().abort().await.unwrap();
+    assert_eq!(next_offset(&mut consumer).await, 1);
+    fake.world.lock().txn.faults.extend([Fault::Refuse(ErrorCode::NotInTransaction)]);
+    let outcome = write(&mut producer, &mut consumer).await;
+    assert!(matches!(outcome, Err(TransactionError::Aborted(_))), "{outcome:?}");
+    assert_eq!(next_offset(&mut consumer).await, 2);
+    write(&mut producer, &mut consumer).await.unwrap();
+    consumer.repeat_uncommitted();
+    assert_eq!(next_offset(&mut consumer).await, 3);
 }

@@ -5,7 +5,8 @@
 //!
 //! The input of a transaction is every record that was returned since the last commit. An abort rewinds at once the partitions that
 //! the transaction has read itself. Records from before it began are *held*: the application may retry them in another transaction, so
-//! they are rewound only when it reads again instead. If a partition with input is reassigned, its new owner reads the same records
+//! they are rewound only when it asks for that, or reads on although they cannot be retried.
+//! If a partition with input is reassigned, its new owner reads the same records
 //! again, so no transaction may commit them.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -164,8 +165,8 @@ impl Progress {
         self.is_marked = false;
     }
 
-    /// The application asks for a record. After an abort that means that it does not retry those that it holds, so their partitions
-    /// are stopped to be rewound. Returns whether the group's task has to be woken.
+    /// The application asks for a record. After an abort it keeps those that it holds. But if some of them come again anyway or may
+    /// be committed, all are rewound. Returns whether the group's task has to be woken.
     pub(super) fn begin_read(&mut self, positions: &mut Positions) -> bool {
         self.is_aborted |= std::mem::take(&mut self.has_failed_to_begin);
         if self.removal.is_reported || self.is_aborted {
@@ -174,9 +175,21 @@ impl Progress {
         if !std::mem::take(&mut self.is_aborted) {
             return false;
         }
-        self.lost.held = false;
-        self.give_back(positions, |owned| owned.rewind.is_none());
+        let repeats_all = std::mem::take(&mut self.lost.held) || !self.in_doubt().is_empty();
+        self.give_back(positions, |owned| owned.rewind.is_none() && (repeats_all || !owned.input.held));
         true
+    }
+
+    /// The application has dropped all uncommitted records, so their partitions are stopped to be rewound.
+    pub(super) fn repeat(&mut self, positions: &mut Positions) {
+        (self.lost, self.is_aborted, self.has_failed_to_begin) = (Input::default(), false, false);
+        self.forget_removal();
+        self.give_back(positions, |owned| owned.rewind.is_none());
+    }
+
+    /// The partitions with held records, each with the first of those unless a seek has followed.
+    pub(super) fn held(&self) -> Vec<(Key, Option<u64>)> {
+        self.owned.iter().filter(|(_, owned)| owned.input.held).map(|(key, owned)| (key.clone(), owned.first)).collect()
     }
 
     fn give_back(&mut self, positions: &mut Positions, is_due: impl Fn(&Owned) -> bool) {
@@ -290,6 +303,15 @@ impl Progress {
         for OffsetToCommit { key, reached, .. } in done {
             if let Some(owned) = self.owned.get_mut(key) {
                 owned.offered = Some(reached.offset);
+            }
+        }
+    }
+
+    /// The open transaction was certainly not committed.
+    pub(super) fn withdraw_offer(&mut self, done: &[OffsetToCommit]) {
+        for OffsetToCommit { key, .. } in done {
+            if let Some(owned) = self.owned.get_mut(key) {
+                owned.offered = None;
             }
         }
     }
@@ -448,16 +470,15 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_begin_rewinds_only_if_it_is_not_retried() {
-        for is_retried in [false, true] {
-            let (mut progress, mut positions) = holding();
-            progress.fail_to_begin();
-            if is_retried {
-                progress.begin_transaction();
-            }
-            progress.begin_read(&mut positions);
-            assert_eq!(progress.rewinding().1.is_empty(), is_retried);
-        }
+    fn a_failed_begin_rewinds_only_on_request() {
+        let (mut progress, mut positions) = holding();
+        progress.fail_to_begin();
+        progress.begin_read(&mut positions);
+        assert_eq!(progress.held(), [(key(0), Some(5))]);
+        assert!(progress.rewinding().1.is_empty());
+        progress.repeat(&mut positions);
+        assert!(offsets(&progress, &positions).is_empty());
+        assert_eq!(progress.rewinding().1.len(), 1);
     }
 
     #[test]

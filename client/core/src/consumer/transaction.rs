@@ -2,7 +2,7 @@
 //! produced.
 
 use super::Consumer;
-use super::progress::OffsetToCommit;
+use super::progress::{OffsetToCommit, Progress};
 use crate::config::ConfigError;
 use crate::error::Error;
 use protocol::error::ApiError;
@@ -12,7 +12,36 @@ use protocol::rpc::pb::txn::v1::Producer;
 #[derive(Debug)]
 pub(crate) struct TransactionInput(Vec<OffsetToCommit>);
 
+/// Only the application knows whether it still has these records.
+fn warn_of_held(progress: &Progress) {
+    for (key, from) in progress.held() {
+        tracing::warn!(
+            target: "client::consumer",
+            topic = %key.topic,
+            partition = key.partition,
+            from,
+            "a transaction has failed with records that were read before it began: retry them, or drop them and call \
+             Consumer::repeat_uncommitted, or else they can be skipped or count twice"
+        );
+    }
+}
+
 impl Consumer {
+    /// Makes a group member read again all records that are not committed. Call it when you drop the input of a failed transaction.
+    /// It goes back no further than to the last [`Consumer::seek`].
+    pub fn repeat_uncommitted(&mut self) {
+        let mut state = self.shared.state.lock();
+        let state = &mut *state;
+        state.group.progress.repeat(&mut state.positions);
+        state.group.delivered(None);
+        state.group.request_rewind();
+    }
+
+    /// Records that these offsets were certainly not committed.
+    pub(crate) fn withdraw_offer(&self, input: &TransactionInput) {
+        self.shared.state.lock().group.progress.withdraw_offer(&input.0);
+    }
+
     /// Starts tracking the input of a new transaction. Errors: the consumer has `enable.auto.commit`, or is in no group.
     pub(crate) fn begin_transaction(&self) -> Result<(), Error> {
         if self.shared.config.auto_commit {
@@ -28,7 +57,9 @@ impl Consumer {
     /// Records that a transaction could not begin.
     pub(crate) fn fail_to_begin(&self) {
         if !self.shared.config.auto_commit {
-            self.shared.state.lock().group.progress.fail_to_begin();
+            let mut state = self.shared.state.lock();
+            warn_of_held(&state.group.progress);
+            state.group.progress.fail_to_begin();
         }
     }
 
@@ -50,10 +81,13 @@ impl Consumer {
         self.shared.state.lock().group.progress.may_retry()
     }
 
-    /// Ends the transaction. If it was not committed, the consumer's next records are its input again.
+    /// Ends the transaction. If it was not committed, the records that it has read come again.
     pub(crate) fn end_transaction(&self, committed: Option<&TransactionInput>) {
         let mut state = self.shared.state.lock();
         let state = &mut *state;
+        if committed.is_none() {
+            warn_of_held(&state.group.progress);
+        }
         state.group.progress.committed(committed.map_or(&[][..], |input| input.0.as_slice()));
         state.group.progress.end_transaction(committed.is_some(), &mut state.positions);
         // A rebalance goes on waiting for a record that may be retried.

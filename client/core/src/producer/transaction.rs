@@ -264,13 +264,13 @@ impl Producer {
     /// Begins a transaction whose input is every record that a group member has returned since its last commit, before this call or
     /// through [`Transaction::recv`]. The consumer's offsets are committed with the transaction, so each record counts exactly once.
     ///
-    /// If the transaction is aborted, or fails to commit, do one of two things:
+    /// If this call or the transaction fails, records from [`Transaction::recv`] come again. With those that were read before this
+    /// call, do one of two things:
     ///
-    /// * Drop its input and read again, in a transaction or outside. All input that is not committed comes again.
-    /// * Retry the records that were read before this call in another transaction, without reading. Its commit covers them, or is
-    ///   [refused](TransactionError::Refused) if they would count twice.
-    ///
-    /// If this call fails, keep the input and call it again. Or drop the input and call [`Consumer::recv`], which repeats it.
+    /// * Drop them and call [`Consumer::repeat_uncommitted`]. **Without that call, the next commit can skip them.**
+    /// * Retry them in another transaction. Its commit covers them, or is [refused](TransactionError::Refused) if they would count
+    ///   twice. You may read more first, unless the outcome was unknown, or one of their partitions was reassigned or read by the
+    ///   failed transaction: then a read repeats all uncommitted input.
     ///
     /// Errors: those of [`Producer::transaction`]; the consumer is in no group, or has `enable.auto.commit`.
     pub async fn transaction_from<'a>(
@@ -338,7 +338,13 @@ impl Transaction<'_> {
             }
         };
         if self.manager.open.load(Ordering::Acquire) == self.number {
-            self.manager.commit(deadline).await?;
+            let outcome = self.manager.commit(deadline).await;
+            if !matches!(outcome, Ok(()) | Err(TransactionError::Unknown(_)))
+                && let (Some(consumer), Some(input)) = (&self.input, &input)
+            {
+                consumer.withdraw_offer(input);
+            }
+            outcome?;
         }
         self.is_over = true;
         if let Some(consumer) = &self.input {
@@ -363,7 +369,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// Aborts the transaction. The consumer, if there is one, reads the same records again. An error means that the coordinator has
+    /// Aborts the transaction. The records from [`Transaction::recv`] come again. An error means that the coordinator has
     /// not confirmed the abort; it aborts the transaction anyway when `transaction.timeout.ms` has passed.
     pub async fn abort(self) -> Result<(), TransactionError> {
         let deadline = self.manager.deadline(self.producer.shared.config.max_block_ms);
