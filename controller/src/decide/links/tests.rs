@@ -679,3 +679,19 @@ fn a_shown_epoch_that_a_recovery_has_lost_is_shown_again() {
     change(&mut world, Change::RestoreEpochs(lost));
     assert_eq!(world.image.shown_leader_epoch(AT).0, 7);
 }
+
+#[test]
+fn a_recovery_that_loses_a_resync_with_a_recovered_source_reuses_no_leader_epoch() {
+    use protocol::metadata::recovery::{begin_again, next_incarnation};
+    // Both clusters skip by multiples of the same gap, so a mirror that followed its source would land where its own recovery does.
+    for gaps in [1, 3, 6] {
+        let mut world = mirror();
+        change(&mut world, to(LinkState::Resyncing, 1));
+        let recovered = begin_again(&world.image, next_incarnation(1, 7), 3);
+        let (topic_id, source_epoch) = (topic_id_bytes(AT.topic), Some(5 + gaps * protocol::limits::RECOVERY_GAP));
+        let partitions = vec![wire::PartitionRewind { topic_id, number: 1, source_epoch, ..Default::default() }];
+        change(&mut world, Change::Rewind(wire::RewindPartitions { partitions }));
+        let first = recovered.topics.partition(AT).expect("it is kept").leader_epoch;
+        assert!(first > world.partition(AT).leader_epoch, "{gaps} gaps");
+    }
+}
