@@ -150,7 +150,7 @@ impl Laws {
         if let Some(topic) = topic.filter(|_| offset < end) {
             self.tally.sometimes(Sometimes::CoordinatorLostRecords);
             if topic.name == OFFSETS_TOPIC {
-                self.transactions.forget_offsets(at.partition);
+                self.transactions.forget_offsets(at.partition, epoch);
                 self.groups.forget();
             } else {
                 self.transactions.outcomes_lost();

@@ -64,7 +64,7 @@ pub(super) use rule::{Rule, may_degrade, setting};
 use std::collections::{BTreeMap, BTreeSet};
 pub(super) use tables::judge as judge_table;
 use transactions::Transactions;
-pub(super) use transactions::is_commit;
+pub(super) use transactions::{Consumer, is_commit};
 use values::Values;
 
 /// Values by offset, of one replica's log.

@@ -13,8 +13,19 @@ use broker_engine::partition::unknown_outcomes::UnknownOutcome;
 use bytes::Bytes;
 use kafka::records::EndTransactionMarker;
 use protocol::batch::{Header, Limits, records};
-use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
+use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The member for which a transaction consumes. The epochs are those of its group's partition of `__consumer_offsets`.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Consumer {
+    /// Its number and its generation.
+    pub(crate) member: (u64, i32),
+    /// When it asked for that generation.
+    pub(crate) joined_in: Option<LeaderEpoch>,
+    /// When the producer took it over, before asking for the group's offset.
+    pub(crate) began_in: Option<LeaderEpoch>,
+}
 
 /// What became of a transaction.
 #[derive(Debug, Default)]
@@ -31,6 +42,7 @@ struct Fate {
     may_be_forgotten: bool,
     /// The group for whose member it consumes, and the offset from which it does.
     input: Option<(usize, i64)>,
+    consumer: Consumer,
     /// The topic of its second offset.
     second_topic: Option<TopicId>,
     /// How many epochs had been granted when its producer got its own.
@@ -91,10 +103,10 @@ pub(crate) struct Transactions {
     /// `__transaction_state` has lost committed records.
     pub(crate) coordinators_went_back: bool,
     tenures_before_loss: u64,
-    /// The committed transaction that has consumed each input.
-    consumed: BTreeMap<(usize, i64), TransactionName>,
-    /// The partitions of `__consumer_offsets` that have lost records, so that offsets and generations may come again.
-    inputs_may_repeat_in: BTreeSet<u32>,
+    /// The committed transactions that have consumed each input.
+    consumed: BTreeMap<(usize, i64), BTreeSet<TransactionName>>,
+    /// The leader epoch in which each partition of `__consumer_offsets` has last lost records.
+    offsets_lost_in: BTreeMap<u32, LeaderEpoch>,
 }
 
 impl Committed {
@@ -229,13 +241,23 @@ impl Transactions {
         if commit {
             fate.committed_at.get_or_insert(now);
         }
-        let may_repeat = fate.offsets_sent.is_some_and(|(partition, _)| self.inputs_may_repeat_in.contains(&partition));
-        if let Some(input) = fate.input.filter(|_| commit && !may_repeat && !self.are_excused) {
-            let first = *self.consumed.entry(input).or_insert(name);
-            let what = || format!("{first:?} and {name:?} have both consumed offset {} of group {}", input.1, input.0);
-            holds(Law::TransactionsAreWhole, first == name, what)?;
-        }
-        Ok(())
+        let Some(input) = fate.input.filter(|_| commit && !self.are_excused) else { return Ok(()) };
+        self.consumed.entry(input).or_default().insert(name);
+        let rival = self.consumed[&input].iter().find(|other| **other != name && !self.may_repeat(**other, name));
+        let what = || format!("{rival:?} and {name:?} have both consumed offset {} of group {}", input.1, input.0);
+        holds(Law::TransactionsAreWhole, rival.is_none(), what)
+    }
+
+    /// Whether a loss lets two transactions commit the same input. It may have taken the offset that one has read or sent, or the
+    /// generation that keeps their members apart.
+    fn may_repeat(&self, one: TransactionName, other: TransactionName) -> bool {
+        let fates = [&self.all[&one], &self.all[&other]];
+        let are_rivals = fates[0].consumer.member != fates[1].consumer.member;
+        fates.iter().any(|fate| {
+            let lost_in = fate.offsets_sent.and_then(|(partition, _)| self.offsets_lost_in.get(&partition).copied());
+            let Consumer { joined_in, began_in, .. } = fate.consumer;
+            fate.input.is_none() || began_in < lost_in || (are_rivals && joined_in < lost_in)
+        })
     }
 
     /// Checks that a group's offset is that of a committed transaction, and not older than the last one known to be committed.
@@ -254,10 +276,11 @@ impl Transactions {
         &mut self,
         now: Millis,
         name: TransactionName,
-        group: usize,
-        offset: i64,
+        (group, offset): (usize, i64),
+        consumer: Consumer,
     ) -> Result<(), String> {
-        self.all.entry(name).or_default().input = Some((group, offset));
+        let fate = self.all.entry(name).or_default();
+        (fate.input, fate.consumer) = (Some((group, offset)), consumer);
         self.offset_counts(now, offset)
     }
 
@@ -445,8 +468,8 @@ impl Transactions {
     }
 
     /// This partition of `__consumer_offsets` has lost records, so its groups may lack the offsets that were sent so far.
-    pub(super) fn forget_offsets(&mut self, partition: u32) {
-        self.inputs_may_repeat_in.insert(partition);
+    pub(super) fn forget_offsets(&mut self, partition: u32, epoch: LeaderEpoch) {
+        self.offsets_lost_in.insert(partition, epoch);
         for fate in self.all.values_mut().filter(|fate| fate.offsets_sent.is_some_and(|(to, _)| to == partition)) {
             (fate.has_offset, fate.second_topic) = (false, None);
         }
@@ -467,7 +490,6 @@ impl Transactions {
                 (fate.has_offset, fate.second_topic) = (false, None);
             }
         }
-        self.consumed.retain(|_, name| self.all[&*name].input.is_some());
     }
 
     /// Whether transactions have to end in this partition, with their own outcomes.
@@ -519,13 +541,37 @@ mod tests {
         let mut laws = Transactions::default();
         let mut run = |number, from, commit| {
             let transaction = TransactionName { number, id: 0, worker: number };
-            laws.consumes(0, transaction, 0, from)?;
+            laws.consumes(0, transaction, (0, from), Consumer::default())?;
             laws.observe(0, &Told::TransactionEnds { transaction, commit })?;
             laws.observe(0, &Told::TransactionEnded { transaction, commit })
         };
         assert_eq!([run(1, -1, false), run(2, -1, true), run(3, 2, true)], [Ok(()), Ok(()), Ok(())]);
         assert!(run(4, 2, true).is_err_and(|error| error.contains("both consumed")));
         assert!(run(5, 1, false).is_err_and(|error| error.contains("its offset counts")));
+    }
+
+    #[test]
+    fn a_loss_of_offsets_excuses_only_transactions_and_rival_generations_from_before_it() {
+        // Each has its member, and the epochs in which that joined and in which it began.
+        for (first, second, is_excused) in [
+            ((1, 0, 0), (1, 0, 1), true),
+            ((1, 0, 1), (2, 1, 1), true),
+            ((1, 0, 1), (1, 0, 1), false),
+            ((1, 1, 1), (2, 1, 1), false),
+        ] {
+            let mut laws = Transactions::default();
+            laws.forget_offsets(0, LeaderEpoch(1));
+            let passes = [(1, first), (2, second)].map(|(number, (member, joined, began))| {
+                let transaction = TransactionName { number, id: 0, worker: number };
+                let (joined_in, began_in) = (Some(LeaderEpoch(joined)), Some(LeaderEpoch(began)));
+                let consumer = Consumer { member: (member, 1), joined_in, began_in };
+                assert_eq!(laws.consumes(0, transaction, (0, -1), consumer), Ok(()));
+                laws.offsets_sent(transaction, 0, (7, 0));
+                assert_eq!(laws.observe(0, &Told::TransactionEnds { transaction, commit: true }), Ok(()));
+                laws.observe(0, &Told::TransactionEnded { transaction, commit: true }).is_ok()
+            });
+            assert_eq!(passes, [true, is_excused], "{first:?}, {second:?}");
+        }
     }
 
     #[test]
@@ -538,7 +584,7 @@ mod tests {
             assert_eq!(laws.observe(0, &Told::TransactionOffset { transaction }), Ok(()));
             assert_eq!(laws.observe(0, &Told::TransactionEnds { transaction, commit: true }), Ok(()));
             assert_eq!(laws.observe(0, &Told::TransactionEnded { transaction, commit: true }), Ok(()));
-            laws.forget_offsets(forked);
+            laws.forget_offsets(forked, LeaderEpoch(1));
             if loses_outcomes {
                 laws.outcomes_lost();
             }

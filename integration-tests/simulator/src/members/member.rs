@@ -67,6 +67,8 @@ pub(super) struct Member {
     pub(super) id: String,
     /// Its generation, or its epoch under the consumer protocol.
     pub(super) epoch: i32,
+    /// The leader epoch of the group's partition when it asked for that.
+    pub(super) joined_in: Option<LeaderEpoch>,
     /// What it reads, with its position where it knows that.
     pub(super) reads: BTreeMap<Partition, Option<i64>>,
     /// What the laws were told last.
@@ -113,6 +115,7 @@ impl Member {
             feeds_transactions: plan.feeds_transactions(),
             id: if plan.protocol == Protocol::Consumer { format!("consumer-{number}") } else { String::new() },
             epoch: 0,
+            joined_in: None,
             reads: BTreeMap::new(),
             told: (0, BTreeSet::new()),
             call: None,

@@ -13,6 +13,7 @@ pub(super) use member::{News, Partition};
 pub(super) use moving::MovingMember;
 
 use super::buggify::Point;
+use super::laws::Consumer;
 use super::plan::GroupPlan;
 use super::process::partition_of_name;
 use super::sometimes::Sometimes;
@@ -50,6 +51,8 @@ pub(super) struct Membership {
     pub(super) group_id: String,
     pub(super) member_id: String,
     pub(super) generation: i32,
+    /// What the laws know it by.
+    pub(super) consumer: Consumer,
 }
 
 impl Members {
@@ -61,6 +64,7 @@ impl Members {
             group_id: member.name.clone(),
             member_id: member.id.clone(),
             generation: member.epoch,
+            consumer: Consumer { member: (*number, member.epoch), joined_in: member.joined_in, began_in: None },
         })
     }
 
@@ -191,7 +195,7 @@ impl World {
     }
 
     /// The leader epoch of a group's partition, as the controllers have it.
-    fn epoch_of_group(&self, group: usize) -> Option<LeaderEpoch> {
+    pub(super) fn epoch_of_group(&self, group: usize) -> Option<LeaderEpoch> {
         let at = partition_of_name(&self.quorum.image, OFFSETS_TOPIC, &self.plan.groups[group].name)?;
         self.quorum.image.topics.partition(at).map(|partition| partition.leader_epoch)
     }
@@ -221,12 +225,15 @@ impl World {
             return Ok(());
         }
         let Some(call) = member.call.take_if(|call| call.number == caller.call) else { return Ok(()) };
-        let (group, asked_at) = (member.group, call.asked_at);
+        let (group, asked_at, former_generation) = (member.group, call.asked_at, member.epoch);
         if matches!(call.purpose, Purpose::Farewell) {
             return self.end_member(group, number);
         }
         let news = member.hear(&call.purpose, answer.map(|answer| *answer), &self.quorum.image, now, &mut self.rng);
         let (name, generation, speaks) = (MemberName { group, number }, member.epoch, member.has_to_speak());
+        if generation != former_generation {
+            member.joined_in = call.epoch;
+        }
         self.count_failovers(group, &call, &news);
         match news {
             News::Nothing => {}

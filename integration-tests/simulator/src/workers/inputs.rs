@@ -28,7 +28,9 @@ impl World {
         let others = || self.work.all.values().filter(|worker| worker.name.worker != number);
         let is_free = |it: &Membership| others().flat_map(|worker| &worker.serves).all(|busy| busy.member != it.member);
         let free: Vec<_> = self.members.feeding(input).filter(is_free).collect();
-        (!free.is_empty()).then(|| self.rng.one_of(&free).clone())
+        let mut chosen = (!free.is_empty()).then(|| self.rng.one_of(&free).clone())?;
+        chosen.consumer.began_in = self.epoch_of_group(chosen.member.group);
+        Some(chosen)
     }
 
     /// A producer that gets no offset, or has to begin again, goes on without its member.
@@ -52,6 +54,7 @@ impl World {
         if let Some(served) = &worker.serves {
             self.members.sleep_until(served.member, self.now + pause);
         }
-        self.laws.transactions.consumes(self.now, worker.name, group, offset)
+        let consumer = worker.serves.as_ref().map(|served| served.consumer).unwrap_or_default();
+        self.laws.transactions.consumes(self.now, worker.name, (group, offset), consumer)
     }
 }
