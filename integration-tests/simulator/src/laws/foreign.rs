@@ -1,21 +1,26 @@
 //! The durability of partitions that get batches from a link or a restore. Whatever a leader has committed, every member of the ISR
-//! and the ELR holds, until the controllers order a rewind.
+//! and the ELR holds, until the controllers order a rewind. It survives a site as in any other partition, and has nothing that this
+//! cluster has refused, unless another one wrote it.
 //!
 //! Never: compares records. Only the laws of links and backups know the histories that they come from.
 
+use super::counted::Counted;
 use super::law::{Law, holds};
 use super::rule::satisfied;
+use super::sites::survives_a_site;
+use super::values::Values;
 use crate::node::Node;
-use crate::process::Process;
+use crate::process::{Process, value_of};
 use crate::sometimes::Sometimes;
 use crate::tally::Tally;
 use crate::told::Who;
 use broker_replica::RoleName;
+use protocol::batch::{Limits, records};
 use protocol::ids::{BatchNo, BrokerId, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{ForeignLog, RewindTo};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A power failure is tried when a log's durable end reaches a multiple of this. Each try copies the whole disk.
 const TRIAL_EVERY: u64 = 64;
@@ -43,6 +48,10 @@ struct Seen {
 pub(super) struct Foreign {
     partitions: BTreeMap<TopicPartition, Committed>,
     seen: BTreeMap<(TopicPartition, BrokerId), Seen>,
+    /// The leader epochs in which this cluster has written batches of its own.
+    own_epochs: BTreeMap<TopicPartition, BTreeSet<u32>>,
+    /// How far each leader's log has been searched for refused records.
+    searched: BTreeMap<(TopicPartition, BrokerId), u64>,
 }
 
 fn syncs(image: &MetadataImage, at: TopicPartition) -> bool {
@@ -87,21 +96,62 @@ impl Foreign {
         self.partitions.get(&at).is_some_and(|known| known.end > 0)
     }
 
-    /// A broker has had its turn. `image` is the controllers'.
+    /// A broker has had its turn. `image` is the controllers'. Returns the high watermarks that it has raised as a leader.
     pub(super) fn look(
         &mut self,
         node: &Node,
         nodes: &BTreeMap<BrokerId, Node>,
         image: &MetadataImage,
         tally: &mut Tally,
-    ) -> Result<(), String> {
-        let Some(process) = &node.process else { return Ok(()) };
+    ) -> Result<Vec<(TopicPartition, u64)>, String> {
+        let mut risen = Vec::new();
+        let Some(process) = &node.process else { return Ok(risen) };
         for at in &process.touched {
             if self.follow(node, process, *at, image)? {
+                risen.extend(process.partition(*at).map(|it| (*at, it.replica().high_watermark())));
                 tally.sometimes(Sometimes::CopyFoundDurable);
                 nodes.values().try_for_each(|node| self.member_holds(*at, node, image))?;
             }
             self.member_holds(*at, node, image)?;
+        }
+        Ok(risen)
+    }
+
+    /// A leader has committed or acknowledged the records below `end`.
+    pub(super) fn judge_sites(
+        &self,
+        (at, end): (TopicPartition, u64),
+        leader: &Process,
+        nodes: &BTreeMap<BrokerId, Node>,
+        image: &MetadataImage,
+        counted: &Counted,
+    ) -> Result<(), String> {
+        let is_current = self.partitions.get(&at).is_some_and(|known| leader.image().batch_no >= known.since);
+        let is_live = image.topics.get(at.topic).is_some_and(|topic| topic.is_live());
+        if is_current && is_live { survives_a_site(at, end, image, leader.image(), nodes, counted) } else { Ok(()) }
+    }
+
+    /// Checks that a leader has committed no record which this cluster has written and yet refused.
+    pub(super) fn judge_refused(
+        &mut self,
+        process: &Process,
+        at: TopicPartition,
+        values: &mut Values,
+    ) -> Result<(), String> {
+        let Some(partition) = process.partition(at) else { return Ok(()) };
+        let (log, replica) = (partition.log(), partition.replica());
+        let RoleName::Leader(epoch) = replica.role() else { return Ok(()) };
+        if !replica.foreign().copies() && log.epochs().last().is_some_and(|last| last.epoch == epoch.0) {
+            self.own_epochs.entry(at).or_default().insert(epoch.0);
+        }
+        let Some(own) = self.own_epochs.get(&at).filter(|_| self.partitions.contains_key(&at)) else { return Ok(()) };
+        let upto = replica.high_watermark();
+        let from = self.searched.insert((at, process.who().id), upto).unwrap_or(0).max(log.start_offset());
+        for (header, batch) in crate::linked::read(log, from, upto).unwrap_or_default() {
+            if !header.attributes.is_control() && header.leader_epoch.is_some_and(|epoch| own.contains(&epoch)) {
+                let stored = records(&batch, &Limits::default()).into_iter().flatten().flatten();
+                stored.filter_map(|it| value_of(&it.record)).try_for_each(|value| values.appeared(at, value))?;
+            }
         }
         Ok(())
     }
@@ -171,6 +221,27 @@ mod tests {
     use crate::simulation::Simulation;
     use crate::trace::Detail;
     use crate::{Feature, Selection};
+
+    #[test]
+    fn a_record_that_this_cluster_has_written_must_have_an_attempt_that_was_not_refused() {
+        let mut run = Simulation::new(Selection::only(&[Feature::Link]).plan(1), Detail::None);
+        run.go(run.plan.faults_from_ms - 1).unwrap();
+        let world = &*run.cluster(0);
+        let image = &world.quorum.image;
+        let at = TopicPartition { topic: image.topics.by_name(INPUT).unwrap().id, partition: 0 };
+        let process = world.process(image.topics.partition(at).unwrap().leader.unwrap()).unwrap();
+        let log = process.log_of(at).unwrap();
+        let (_, batch) = crate::linked::read(log, log.start_offset(), log.end_offset()).unwrap().remove(0);
+        let value = value_of(&records(&batch, &Limits::default()).unwrap().next().unwrap().unwrap().record).unwrap();
+        let passes = [1, 2].map(|attempts| {
+            let mut values = Values::default();
+            values.asked(&vec![value; attempts]);
+            values.refused(at, &[value], protocol::error::ErrorCode::ReadOnlyMirror).unwrap();
+            let partitions = [(at, Committed::default())].into();
+            Foreign { partitions, ..Foreign::default() }.judge_refused(process, at, &mut values).is_ok()
+        });
+        assert_eq!(passes, [false, true]);
+    }
 
     #[test]
     fn a_member_has_to_hold_what_is_committed_and_to_have_synced_it() {

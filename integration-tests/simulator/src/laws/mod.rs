@@ -329,13 +329,27 @@ impl Laws {
             }
             self.look_at_transactions(now, node)?;
             self.look_at_tables(node)?;
-            self.commits.image().map_or(Ok(()), |image| self.foreign.look(node, nodes, image, &mut self.tally))?;
+            self.look_at_foreign(now, node, nodes)?;
             self.replicas.judge_counts(nodes)?;
             for ack in std::mem::take(&mut self.replicas.acks) {
                 self.replicas.acknowledged(&ack, nodes, &self.commits, &mut self.values)?;
             }
             Ok(())
         })
+    }
+
+    /// Looks at the partitions that a link or a restore has filled.
+    fn look_at_foreign(&mut self, now: Millis, node: &Node, nodes: &BTreeMap<BrokerId, Node>) -> Result<(), String> {
+        let process = node.process.as_ref().filter(|_| self.is_linked);
+        let Some((process, image)) = process.zip(self.commits.image()) else { return Ok(()) };
+        let risen = self.foreign.look(node, nodes, image, &mut self.tally)?;
+        // Without its lease a leader acknowledges nothing, and its followers may have been moved away.
+        let risen = risen.into_iter().filter(|_| process.lease_runs(now));
+        let acks = self.replicas.acks.iter().filter(|ack| ack.who == process.who() && !ack.values.is_empty());
+        for end in risen.chain(acks.map(|ack| (ack.at, ack.base + ack.values.len() as u64))) {
+            self.foreign.judge_sites(end, process, nodes, image, &self.replicas.counted)?;
+        }
+        process.touched.iter().try_for_each(|at| self.foreign.judge_refused(process, *at, &mut self.values))
     }
 
     /// What transactions have come to in the partitions that a broker has touched.

@@ -76,7 +76,7 @@ pub(super) struct Replicas {
     pub(super) acks: Vec<Ack>,
     /// The replicas that were seen with batches which a compaction has changed, since their tables were last checked.
     pub(super) rewritten: BTreeSet<(BrokerId, TopicPartition)>,
-    counted: Counted,
+    pub(super) counted: Counted,
     pub(super) trials: Trials,
 }
 

@@ -49,6 +49,13 @@ impl Values {
         })
     }
 
+    /// This is committed in a partition whose order other laws check. It may be told more than once.
+    pub(super) fn appeared(&mut self, at: TopicPartition, value: u64) -> Result<(), String> {
+        let Some(fate) = self.fates.get_mut(&value) else { return Ok(()) };
+        fate.committed = true;
+        judge(at, value, *fate)
+    }
+
     /// These are committed.
     pub(super) fn committed(&mut self, at: TopicPartition, values: &[u64]) -> Result<(), String> {
         values.iter().try_for_each(|value| {
