@@ -497,11 +497,13 @@ impl Process {
         match made {
             Made::Records(Read { records, stable_from, next, last }) => {
                 tell(&Told::Read { who, at, epoch, flagged, upto, records: &records })?;
-                if let Some((from, next)) = stable_from.zip(next) {
+                // An answer without a batch says that there is nothing to read below the last stable offset.
+                let reach = next.or(state.last_stable.filter(|stable| stable_from.is_some_and(|from| from < *stable)));
+                if let Some((from, next)) = stable_from.zip(reach) {
                     tell(&Told::StableRead { who, at, from, next, records: &records })?;
                 }
                 let answer =
-                    if self.is_from_outside(op) { Answer::Values(records, next) } else { Answer::Records(next, last) };
+                    if self.is_from_outside(op) { Answer::Values(records, reach) } else { Answer::Records(next, last) };
                 self.answers.push((op, answer));
             }
             Made::Latest(offset) => {

@@ -52,6 +52,8 @@ pub(super) struct Tree {
     /// The link has had another owner.
     pub(super) has_switched: bool,
     pub(super) batches: Vec<Written>,
+    /// How many of them there were when a copy last began, or was rewound. Compaction need not keep their tombstones for it.
+    pub(super) before_copy: usize,
     /// By leader epoch and first offset.
     named: BTreeMap<(u32, u64), usize>,
     cursors: BTreeMap<(Side, BrokerId), Cursor>,

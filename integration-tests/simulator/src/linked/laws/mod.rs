@@ -265,6 +265,9 @@ impl LinkLaws {
             }
             let looked = tree.look((side, process.who()), partition, node, &mut self.tally);
             looked.map_err(|text| format!("{text}: {at} on broker {id}"))?;
+            if link_in(process.image()).is_none_or(|link| link.state.owns() && !link.is_mirrored) {
+                tree.before_copy = tree.batches.len();
+            }
             if link_in(process.image()).is_some_and(|link| !link.holds_back) {
                 self.unheld.insert(*at, tree.batches.len());
             }
@@ -317,6 +320,7 @@ impl LinkLaws {
                 self.tally.saw_if(leader(before) != leader(after), event);
             }
             let Some(rewind) = new.rewind.filter(|_| new.rewinds() > old.rewinds()) else { continue };
+            self.trees.entry(at).and_modify(|tree| tree.before_copy = tree.batches.len());
             self.count_rewind(side, at, rewind.to, was);
             if let RewindTo::Empty(start) = rewind.to {
                 self.note_overtaking(side, world, at, start);

@@ -7,7 +7,8 @@ use crate::laws::{Law, holds};
 use crate::linked::Side;
 use crate::sometimes::Sometimes;
 use crate::told::Who;
-use protocol::batch::{Limits, Record};
+use bytes::Bytes;
+use protocol::batch::Limits;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use std::collections::BTreeSet;
 
@@ -23,28 +24,74 @@ pub(in crate::linked) struct Reading {
     generation: (Who, u32, u64),
 }
 
-/// The batches whose transaction has a commit marker in some history.
-fn in_committed_transactions(tree: &Tree) -> BTreeSet<usize> {
-    let mut found = BTreeSet::new();
-    for marker in tree.batches.iter().filter(|batch| batch.commits == Some(true)) {
-        let is_own = |number: &usize| tree.batches[*number].header.producer_id == marker.header.producer_id;
-        found.extend(tree.back_from(marker.parent).filter(is_own).take_while(|it| tree.batches[*it].commits.is_none()));
+/// A record of the compacted topic.
+#[derive(Debug)]
+struct Keyed {
+    /// Its batch's place in the tree.
+    place: usize,
+    key: Option<Bytes>,
+    /// Its offset and value, as a reader reports them.
+    name: (u64, u64),
+    is_tombstone: bool,
+}
+
+fn keyed_records(tree: &Tree) -> Vec<Keyed> {
+    let mut found = Vec::new();
+    for (place, batch) in tree.batches.iter().enumerate() {
+        let stored = protocol::batch::records(&batch.bytes, &Limits::default()).into_iter().flatten().flatten();
+        for (record, name) in stored.map(|stored| stored.record).zip(&batch.values) {
+            found.push(Keyed { place, is_tombstone: record.value.is_none(), key: record.key, name: *name });
+        }
     }
     found
 }
 
-/// The values that compaction may have removed in either cluster: tombstones, and those whose key has a later committed record.
-fn removable(tree: &Tree) -> BTreeSet<u64> {
-    let (committed, mut replaced, mut found) = (in_committed_transactions(tree), BTreeSet::new(), BTreeSet::new());
-    for (place, batch) in tree.batches.iter().enumerate().rev() {
-        let is_decided = committed.contains(&place) || !batch.header.attributes.is_transactional();
-        let stored = protocol::batch::records(&batch.bytes, &Limits::default()).into_iter().flatten().flatten();
-        let records: Vec<_> = stored.map(|stored| stored.record).zip(&batch.values).collect();
-        for (Record { key, value, .. }, (_, number)) in records.into_iter().rev() {
-            found.extend((value.is_none() || replaced.contains(&key)).then_some(*number));
-            if is_decided && batch.is_committed[batch.writer] {
-                replaced.insert(key);
-            }
+/// The batches that may replace values in a log that is committed up to `tip`: those that count in its history, or in one that
+/// continues it. The first `unheld` ones may be of any history, since compaction did not wait for the link then.
+fn replacing(tree: &Tree, tip: Option<usize>, unheld: usize) -> BTreeSet<usize> {
+    let mut related: BTreeSet<usize> = tip.into_iter().collect();
+    for (place, batch) in tree.batches.iter().enumerate() {
+        if batch.parent.is_some_and(|parent| related.contains(&parent)) {
+            related.insert(place);
+        }
+    }
+    related.extend(tree.back_from(tip).chain(0..unheld));
+    let mut found = BTreeSet::new();
+    for place in related {
+        let batch = &tree.batches[place];
+        if batch.commits == Some(true) {
+            let is_own = |number: &usize| tree.batches[*number].header.producer_id == batch.header.producer_id;
+            found.extend(
+                tree.back_from(batch.parent).filter(is_own).take_while(|it| tree.batches[*it].commits.is_none()),
+            );
+        } else if !batch.header.attributes.is_transactional() {
+            found.insert(place);
+        }
+    }
+    found.retain(|place| tree.batches[*place].is_committed[tree.batches[*place].writer]);
+    found
+}
+
+/// The records that an answer may lack: replaced ones, and tombstones that delete no `served` value. A mirror may have missed any
+/// tombstone in the first `missable` batches.
+fn removable(
+    all: &[Keyed],
+    replacing: &BTreeSet<usize>,
+    missable: usize,
+    served: &[(u64, u64)],
+) -> BTreeSet<(u64, u64)> {
+    let (mut replaced, mut shown, mut found) = (BTreeSet::<Option<&[u8]>>::new(), BTreeSet::new(), BTreeSet::new());
+    for record in all.iter().rev() {
+        found.extend(replaced.contains(&record.key.as_deref()).then_some(record.name));
+        replaced.extend(replacing.contains(&record.place).then_some(record.key.as_deref()));
+    }
+    for record in all {
+        let key = record.key.as_deref();
+        match (served.contains(&record.name), record.is_tombstone) {
+            (true, false) => _ = shown.insert(key),
+            (true, true) => _ = shown.remove(&key),
+            (false, true) if record.place < missable || !shown.contains(&key) => _ = found.insert(record.name),
+            (false, _) => {}
         }
     }
     found
@@ -92,15 +139,21 @@ impl LinkLaws {
     ) -> Result<(), String> {
         let Reading { from: (side, broker), at, offset, generation } = *reading;
         let tree = &self.trees[&at];
-        let removable = if tree.is_compacted { removable(tree) } else { BTreeSet::new() };
+        let keyed = if tree.is_compacted { keyed_records(tree) } else { Vec::new() };
+        let unheld = self.unheld.get(&at).copied().unwrap_or(0);
         let tip = tree.tip(side, broker).filter(|_| tree.generation(side, broker) == Some(generation));
-        let mut expected = Vec::new();
+        let mut expected: Vec<(u64, u64)> = Vec::new();
         for tip in tip.map_or(0..tree.batches.len(), |tip| tip..tip + 1).rev() {
             let (history, mut found) = (tree.committed_up_to(side, tip), Surviving::default());
             found.read(at, history.iter().copied())?;
             expected = history.iter().flat_map(|batch| batch.values.iter().copied()).collect();
             expected.retain(|(own, value)| (offset..next).contains(own) && found.visible.contains(value));
-            expected.retain(|record| records.contains(record) || !removable.contains(&record.1));
+            if tree.is_compacted && expected.len() > records.len() {
+                let last = tree.back_from(Some(tip)).find(|it| tree.batches[*it].is_committed[side]);
+                let missable = unheld.max(tree.before_copy);
+                let removable = removable(&keyed, &replacing(tree, last, unheld), missable, records);
+                expected.retain(|record| records.contains(record) || !removable.contains(record));
+            }
             if expected == records {
                 break;
             }
@@ -123,5 +176,26 @@ impl LinkLaws {
         self.tally.saw_if(side != self.owners.owner() && offset > 0, Sometimes::OffsetReadAtMirror);
         let what = || format!("a group is at offset {offset} of {at}, and {side} has committed nothing beyond {end}");
         holds(Law::OffsetsMatchTheOutput, offset <= end.cast_signed(), what)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_goes_only_if_it_is_replaced_and_its_tombstone_only_with_it() {
+        let (value, tombstone) = ((0, 10), (1, 11));
+        let all = [(0, value), (1, tombstone)].map(|(place, name)| Keyed {
+            place,
+            key: None,
+            name,
+            is_tombstone: place == 1,
+        });
+        let both = BTreeSet::from([0, 1]);
+        assert_eq!(removable(&all, &both, 0, &[]), BTreeSet::from([value, tombstone]));
+        assert!(!removable(&all, &BTreeSet::from([0]), 0, &[]).contains(&value), "a failover has lost the tombstone");
+        assert!(!removable(&all, &both, 1, &[value]).contains(&tombstone));
+        assert!(removable(&all, &both, 2, &[value]).contains(&tombstone));
     }
 }
