@@ -73,6 +73,15 @@ fn records(log: &Log) -> u64 {
     log.end.high_watermark.saturating_sub(log.end.log_start)
 }
 
+/// Whether a mirror's log has got beyond where it began, even if all its records are deleted. In a resync they may have been its own.
+fn has_copied(cx: &Cx, at: TopicPartition, log: &Log) -> bool {
+    let began = match cx.image.links.foreign_log(at).rewind.map(|rewind| rewind.to) {
+        Some(RewindTo::Empty(start)) => start,
+        _ => 0,
+    };
+    cx.link.state != LinkState::Resyncing && log.end.high_watermark > began
+}
+
 impl Repairs {
     /// Acts on a survey. Returns whether the next one should follow soon.
     pub(super) fn repair(&mut self, cx: &mut Cx, shared: &mut Shared, copying: &Copying) -> bool {
@@ -102,7 +111,7 @@ impl Repairs {
                 let start = source_start(copying.queue.newest(), at, log);
                 if log.state == CopyState::Overtaken && start > log.end.high_watermark {
                     rewinds.push((at, RewindTo::Empty(start)));
-                    if records(log) > 0 {
+                    if records(log) > 0 || has_copied(cx, at, log) {
                         overtaken.entry(topic.id).or_insert((at, log.end.high_watermark, start, 0)).3 += 1;
                     }
                 } else if let Some((to, outcome)) = resync_of(cx, shared, copying.queue.newest(), topic, at)

@@ -236,7 +236,23 @@ fn a_diverged_partition_stops_until_a_resync() {
 }
 
 #[test]
-fn an_overtaken_log_is_reported_unless_it_was_empty() {
+fn an_overtaken_log_is_reported_although_retention_has_emptied_it() {
+    let mut world = World::new();
+    world.run(1_000);
+    world.create(&terms()).unwrap();
+    world.run(6_000);
+    world.alter(1, pause(true)).unwrap();
+    world.run(2_000);
+    for site in [0, 1] {
+        world.sites[site].logs.get_mut(&orders(0)).unwrap().trim(u64::MAX);
+    }
+    world.alter(1, pause(false)).unwrap();
+    world.run(6_000);
+    assert!(has(&mut world, 1, "link-overtaken"));
+}
+
+#[test]
+fn an_overtaken_log_is_reported_unless_it_is_new() {
     let mut world = World::new();
     world.run(1_000);
     world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(10);

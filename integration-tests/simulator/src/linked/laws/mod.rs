@@ -323,7 +323,7 @@ impl LinkLaws {
             self.trees.entry(at).and_modify(|tree| tree.before_copy = tree.batches.len());
             self.count_rewind(side, at, rewind.to, was);
             if let RewindTo::Empty(start) = rewind.to {
-                self.note_overtaking(side, world, at, start);
+                self.note_overtaking(side, before, at, start);
             }
             if was == Some(LinkState::Stopping) {
                 self.rewound_unheld.extend(self.unheld.get(&at).map(|count| (at, *count)));

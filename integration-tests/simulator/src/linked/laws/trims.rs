@@ -10,13 +10,26 @@ use crate::process::Process;
 use crate::sometimes::Sometimes;
 use crate::world::World;
 use broker_engine::partition::Partition;
+use broker_replica::RoleName;
 use protocol::ids::{Millis, TopicPartition};
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::{LinkState, Rewind, RewindTo};
 
 /// What has been removed from a partition, in either cluster.
 #[derive(Debug, Default)]
 pub(super) struct Trimmed {
     start: u64,
     asked: u64,
+    led: [Option<Led>; 2],
+}
+
+/// The log of a cluster's leader, when one last knew its high watermark.
+#[derive(Debug, Clone, Copy)]
+struct Led {
+    rewind: Option<Rewind>,
+    start: u64,
+    high_watermark: u64,
+    end: u64,
 }
 
 /// Whether the last records before the start of a log are older than `retention.ms`, in some history.
@@ -63,16 +76,26 @@ impl LinkLaws {
             holds(Law::TrimsAreCommitted, has_expired || limit.is_some_and(|limit| kept >= limit), what)?;
         }
         known.start = known.start.max(start);
+        let (replica, state) = (partition.replica(), world.quorum.image.topics.partition(at));
+        let leads = state.is_some_and(|state| replica.role() == RoleName::Leader(state.leader_epoch));
+        if let Some(high_watermark) = replica.wire_state().high_watermark.filter(|_| leads) {
+            known.led[side] =
+                Some(Led { rewind: replica.foreign().log.rewind, start, high_watermark, end: replica.log_end() });
+        }
         Ok(())
     }
 
-    /// The controllers order a mirror's log to begin anew at `start`. It was overtaken if it has records, and they end earlier.
-    pub(super) fn note_overtaking(&mut self, side: Side, world: &World, at: TopicPartition, start: u64) {
-        let in_sync = world.quorum.image.topics.partition(at).into_iter().flat_map(|partition| &partition.isr);
-        let replicas: Vec<_> = in_sync.filter_map(|id| world.process(*id)?.partition(at)).collect();
-        let is_behind =
-            |it: &&Partition| it.log().start_offset() < it.replica().high_watermark() && it.log().end_offset() < start;
-        if !replicas.is_empty() && replicas.iter().all(is_behind) {
+    /// The controllers order a mirror's log to begin anew at `start`. It was overtaken if it ends earlier, unless its copy is only beginning.
+    pub(super) fn note_overtaking(&mut self, side: Side, before: &MetadataImage, at: TopicPartition, start: u64) {
+        let led = self.trimmed.get(&at).and_then(|known| known.led[side]);
+        let Some(led) = led.filter(|led| led.rewind == before.links.foreign_log(at).rewind) else { return };
+        let is_resyncing = before.links.of_topic(at.topic).is_some_and(|link| link.state == LinkState::Resyncing);
+        let began = match led.rewind.map(|rewind| rewind.to) {
+            _ if is_resyncing => led.start,
+            Some(RewindTo::Empty(began)) => began.min(led.start),
+            _ => 0,
+        };
+        if began < led.high_watermark && led.end < start {
             self.overtaken[side] = Some(at);
         }
     }
