@@ -25,10 +25,10 @@ pub const PROVENANCE_VERSION: u8 = 1;
 /// Version of the part of a log's state that says whether it has had a producer snapshot.
 pub const SNAPSHOT_FLAG_VERSION: u8 = 1;
 
-/// Version of the part of a log's state that has the horizons for which copied batches had no room.
+/// Version of the part of a log's state that has its own horizons for copied batches.
 pub const LATER_HORIZONS_VERSION: u8 = 1;
 
-/// Most such horizons at a time. They stand for over 12 GiB of batches of the largest size, and add at most 3 KiB to the state.
+/// Most horizons at a time for which batches had no room. They stand for over 12 GiB of batches of the largest size, and add at most 3 KiB to the state.
 pub const LATER_HORIZONS_MAX: usize = 128;
 
 /// Version of a controller's data directory while the controller is sealed or has left its incarnation. Builds without

@@ -9,6 +9,7 @@
 //! * A copied batch that has no room for a later time keeps that of the other log. This log's time then goes into its state.
 //! * Records of aborted transactions go.
 //! * A batch whose records cannot be read stays as it is. It may have any key, so tombstones behind it stay as well.
+//!   The time of those that were copied with a horizon starts once it is gone, and goes into the state too.
 //! * So does one that would grow too large without its outdated records. The log then counts as compacted only up to there, or the next
 //!   compaction would not know that they are outdated, and remove their tombstones.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
@@ -16,6 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::batch::{self, BatchError, Header, Limits};
+use serde::{Deserialize, Serialize};
 
 use super::CompactionRules;
 use super::offset_map::OffsetMap;
@@ -51,10 +53,53 @@ pub(super) struct FilterState {
     unknown_keys: bool,
 }
 
+/// This log's horizons for copied batches that still have the earlier ones of another log.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LaterHorizons {
+    /// Those that did not fit into their batches, by base offset.
+    pub(crate) without_room: BTreeMap<u64, i64>,
+    held: Option<HeldBatches>,
+}
+
+/// The batches that were found with a horizon behind a skipped one. There can be any number, so they share one time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct HeldBatches {
+    /// Base offsets of the first and the last one.
+    first: u64,
+    last: u64,
+    /// `None` until a compaction reaches the last one without skipping a batch.
+    horizon: Option<i64>,
+}
+
+impl LaterHorizons {
+    fn drop_passed(&mut self, now_ms: i64) {
+        self.without_room.retain(|_, horizon| *horizon > now_ms);
+        self.held = self.held.filter(|held| held.horizon.is_none_or(|horizon| horizon > now_ms));
+    }
+
+    fn covers(&self, base: u64) -> bool {
+        self.without_room.contains_key(&base) || self.held.is_some_and(|held| (held.first..=held.last).contains(&base))
+    }
+
+    pub(crate) fn hold(&mut self, base: u64) {
+        let (first, last) = self.held.map_or((base, base), |held| (held.first.min(base), held.last.max(base)));
+        self.held = Some(HeldBatches { first, last, horizon: None });
+    }
+
+    /// A compaction with this horizon has reached `offset` without skipping a batch.
+    fn reach(&mut self, offset: u64, horizon: i64) {
+        if let Some(held) = self.held.as_mut().filter(|held| held.last <= offset) {
+            held.horizon.get_or_insert(horizon);
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Cleaner {
     rules: CompactionRules,
     limits: Limits,
+    /// The log start offset. The first segment can still have batches below it.
+    start: u64,
     from: u64,
     upto: u64,
     latest: OffsetMap,
@@ -66,8 +111,8 @@ pub(super) struct Cleaner {
     forgotten: u64,
     /// Offset of the first batch that could not be read, or not be written again.
     unreadable: Option<u64>,
-    /// Horizons that have not passed and did not fit into their batches, by base offset.
-    later_horizons: BTreeMap<u64, i64>,
+    /// Only those that have not passed.
+    later_horizons: LaterHorizons,
 }
 
 impl Cleaner {
@@ -77,13 +122,14 @@ impl Cleaner {
         from: u64,
         upto: u64,
         max_batch_bytes: usize,
-        mut later_horizons: BTreeMap<u64, i64>,
+        mut later_horizons: LaterHorizons,
     ) -> Cleaner {
-        later_horizons.retain(|_, horizon| *horizon > rules.now_ms);
+        later_horizons.drop_passed(rules.now_ms);
         Cleaner {
             limits: Limits { max_batch_bytes, ..Limits::default() },
             latest: OffsetMap::new(from, upto.saturating_sub(from), rules.keys_bytes),
             rules,
+            start: 0,
             from,
             upto,
             transactions: None,
@@ -98,6 +144,10 @@ impl Cleaner {
     /// Offset up to which this compaction runs. It is final once all keys have been indexed.
     pub(super) fn upto(&self) -> u64 {
         self.upto
+    }
+
+    pub(super) fn set_log_start(&mut self, start: u64) {
+        self.start = start;
     }
 
     /// Whether there is anything that no earlier compaction has done.
@@ -148,6 +198,10 @@ impl Cleaner {
         if header.base_offset >= self.upto {
             return BatchRetention::Retain;
         }
+        if !self.seen.unknown_keys {
+            let horizon = self.horizon();
+            self.later_horizons.reach(header.last_offset(), horizon);
+        }
         let retention = match header.attributes.is_control() {
             true => self.filter_marker(header, batch),
             false => self.filter_records(header, batch),
@@ -169,6 +223,10 @@ impl Cleaner {
         }
         // The horizon of a batch that is new here comes from another log, which may have lost the older values much earlier.
         let is_running = header.attributes.has_delete_horizon() && header.next_offset() <= self.from;
+        let is_copied = header.attributes.has_delete_horizon() && !is_running;
+        if is_copied && self.seen.unknown_keys && self.rules.delete_retention_ms > 0 {
+            self.later_horizons.hold(header.base_offset);
+        }
         let are_older_values_gone = header.next_offset() <= self.upto && !self.seen.unknown_keys;
         let horizon = (are_older_values_gone && !is_running).then_some(self.horizon());
         let expired = self.is_expired(header) && (is_running || self.rules.delete_retention_ms == 0);
@@ -199,6 +257,8 @@ impl Cleaner {
                 }
                 compacted.into()
             }
+            // Its records are deleted, so it must not hold anything up.
+            Err(_) if header.next_offset() <= self.start => BatchRetention::Delete,
             Err(error) => {
                 if !std::mem::replace(&mut self.seen.unknown_keys, true) {
                     // This matters more than an earlier batch without a horizon.
@@ -229,10 +289,11 @@ impl Cleaner {
         if written >= horizon {
             return Ok(());
         }
-        if self.later_horizons.len() >= LATER_HORIZONS_MAX && !self.later_horizons.contains_key(&header.base_offset) {
+        let noted = &mut self.later_horizons.without_room;
+        if noted.len() >= LATER_HORIZONS_MAX && !noted.contains_key(&header.base_offset) {
             return Err(BatchError::TooLarge { size: header.total_len(), limit: self.limits.max_batch_bytes });
         }
-        self.later_horizons.insert(header.base_offset, horizon);
+        noted.insert(header.base_offset, horizon);
         Ok(())
     }
 
@@ -263,7 +324,7 @@ impl Cleaner {
     fn is_expired(&self, header: &Header) -> bool {
         let is_due = header.attributes.has_delete_horizon()
             && header.base_timestamp <= self.rules.now_ms
-            && !self.later_horizons.contains_key(&header.base_offset);
+            && !self.later_horizons.covers(header.base_offset);
         is_due && header.last_offset() < self.rules.replicated && !self.seen.unknown_keys
     }
 
@@ -273,7 +334,7 @@ impl Cleaner {
     }
 
     /// The horizons that the next compaction cannot find in the batches.
-    pub(super) fn later_horizons(&self) -> &BTreeMap<u64, i64> {
+    pub(super) fn later_horizons(&self) -> &LaterHorizons {
         &self.later_horizons
     }
 

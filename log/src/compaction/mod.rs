@@ -53,6 +53,7 @@ mod transactions;
 pub use plan::{CompactionPlan, plan};
 pub use steps::Compaction;
 
+pub(crate) use cleaner::LaterHorizons;
 pub(crate) use output::Finished;
 pub(crate) use plan::compacted_upto;
 pub(crate) use reader::Source;

@@ -321,6 +321,7 @@ impl Compaction {
         while self.sources.front().is_some_and(|source| source.mark.next <= start) {
             self.sources.pop_front();
         }
+        self.cleaner.set_log_start(start);
         let upto = self.cleaner.upto();
         let Some(first) = self.sources.pop_front().filter(|first| first.identity.base < upto) else {
             return Ok(Progress::Done);
@@ -396,7 +397,7 @@ impl Compaction {
         }
     }
 
-    /// Durably stores the offset below which tombstones are removed, and the horizons that did not fit into their batches, before
+    /// Durably stores the offset below which tombstones are removed, and the horizons that are not in their batches, before
     /// the log can switch to the new segment.
     fn store_tombstone_state(&self) -> Result<(), LogError> {
         let (forgotten, horizons) = (self.cleaner.forgotten(), self.cleaner.later_horizons());

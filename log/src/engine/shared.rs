@@ -4,7 +4,6 @@
 //! The lock is not held while records are synced, so appends and truncations do not wait for that. A job of an older
 //! generation writes no end marks.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::sync::{Arc, OnceLock};
@@ -13,6 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::truncate::remove_segment;
+use crate::compaction::LaterHorizons;
 use crate::epochs::EpochStart;
 use crate::error::{Damage, LogError};
 use crate::journal::Journal;
@@ -71,10 +71,10 @@ pub(crate) struct DirState {
     /// See [`crate::Log::had_producer_snapshot`]. Stored after `past`, behind [`SNAPSHOT_FLAG_VERSION`], if it is set.
     #[serde(skip)]
     pub(crate) had_snapshot: bool,
-    /// Until when the tombstones of copied batches stay that had no room for that time, by base offset. Stored after `had_snapshot`,
+    /// Until when the tombstones of copied batches stay, where the batches do not say so. Stored after `had_snapshot`,
     /// behind [`LATER_HORIZONS_VERSION`], unless there are none.
     #[serde(skip)]
-    pub(crate) later_horizons: BTreeMap<u64, i64>,
+    pub(crate) later_horizons: LaterHorizons,
 }
 
 impl DirState {
@@ -92,13 +92,13 @@ impl DirState {
             basis: Basis::default(),
             past: Vec::new(),
             had_snapshot: false,
-            later_horizons: BTreeMap::new(),
+            later_horizons: LaterHorizons::default(),
         }
     }
 
     fn encode(&self) -> Vec<u8> {
         let encoded = match self.forgotten {
-            forgotten if !self.later_horizons.is_empty() => {
+            forgotten if self.later_horizons != LaterHorizons::default() => {
                 let later = (self.provenance, self.unfilled, self.basis, &self.past);
                 let last = (SNAPSHOT_FLAG_VERSION, self.had_snapshot, LATER_HORIZONS_VERSION, &self.later_horizons);
                 postcard::to_stdvec(&(self, forgotten, PROVENANCE_VERSION, later, last))
@@ -143,7 +143,7 @@ impl DirState {
             Some(_) => return Err(postcard::Error::DeserializeBadEncoding),
         };
         let later_horizons = match behind.split_first() {
-            None => BTreeMap::new(),
+            None => LaterHorizons::default(),
             Some((&LATER_HORIZONS_VERSION, rest)) => postcard::from_bytes(rest)?,
             Some(_) => return Err(postcard::Error::DeserializeBadEncoding),
         };
@@ -405,8 +405,11 @@ mod tests {
     #[test]
     fn later_horizons_have_a_version_and_follow_what_older_versions_read() {
         let old = DirState { start: 7, ..DirState::new() };
-        let new = DirState { later_horizons: BTreeMap::from([(8, 5)]), ..old.clone() };
-        let mut stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 1, 1, 8, 10];
+        let mut new = old.clone();
+        new.later_horizons.without_room.insert(8, 5);
+        new.later_horizons.hold(9);
+        new.later_horizons.hold(11);
+        let mut stored = [0, 7, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 1, 1, 8, 10, 1, 9, 11, 0];
         assert_eq!((new.encode(), DirState::decode(&stored)), (stored.to_vec(), Ok(new)));
         let in_release_0_3 = postcard::from_bytes::<(DirState, u64, u8, Provenance, Option<EpochStart>)>(&stored);
         assert_eq!(in_release_0_3, Ok((old, 0, 1, Provenance::default(), None)));

@@ -584,14 +584,19 @@ fn a_compaction_merges_no_more_segments_than_there_is_room_for() {
 }
 
 /// Producers could once write records that nobody can read.
-#[test]
-fn a_batch_that_cannot_be_read_stays_and_so_do_tombstones_behind_it() {
-    let (_, mut log, mut history) = written(&[one(1, true)]);
-    let mut unreadable = batch(1, 1, 1, 50, 1);
+fn unreadable_at(offset: u64) -> Vec<u8> {
+    let mut unreadable = batch(offset, 1, 1, 50, 1);
     unreadable[Header::LEN] = 0xff;
     unreadable[Header::LEN + 1] = 0xff;
     let crc = crc32c::crc32c(&unreadable[Header::CRC_FROM..]);
     unreadable[17..21].copy_from_slice(&crc.to_be_bytes());
+    unreadable
+}
+
+#[test]
+fn a_batch_that_cannot_be_read_stays_and_so_do_tombstones_behind_it() {
+    let (_, mut log, mut history) = written(&[one(1, true)]);
+    let unreadable = unreadable_at(1);
     log.append(1, &unreadable).expect("its checksum is right");
     for (now_ms, write) in (0..).zip([one(1, false), one(2, true), one(3, true)]) {
         history.append(&mut log, &write).expect("append");
@@ -830,4 +835,35 @@ fn of_too_many_copied_batches_without_room_the_last_wait_and_are_reported() {
     assert_eq!(compact_without_room(&disk, 200, 100), (vec![last, last + 2], None));
     assert_eq!(compact_without_room(&disk, 200, 199), (vec![last, last + 3], None));
     assert_eq!(compact_without_room(&disk, 200, 200), (vec![last + 4], None));
+}
+
+#[test]
+fn a_copied_tombstones_clock_starts_when_the_last_unreadable_batch_before_it_is_deleted() {
+    let (_, mut leader, _) = written(&[one(1, true), one(1, false), one(2, true), one(2, false)]);
+    compact(&mut leader, patient(0)).expect("a sound disk");
+    let disk = disk();
+    let (mut log, _) = open(&disk, tiny());
+    for copied in read_all(&leader).iter().filter(|batch| header(batch).attributes.has_delete_horizon()) {
+        let offset = header(copied).base_offset;
+        log.append(offset - 1, &unreadable_at(offset - 1)).expect("its checksum is right");
+        log.append(offset, copied).expect("append");
+    }
+    finalize_segment(&mut log);
+    drop(log);
+    // The deleted batches share a segment with the tombstones, so compaction still meets them.
+    for (now_ms, start, skipped, stays) in [
+        (1_000, 0, Some(0), true),
+        (2_000, 1, Some(2), true),
+        (5_000, 3, None, true),
+        (5_099, 3, None, true),
+        (5_100, 3, None, false),
+    ] {
+        let (mut log, _) = open(&disk, tiny());
+        log.drop_head(start).expect("a sound disk");
+        History::default().append(&mut log, &one(200, true)).expect("append");
+        finalize_segment(&mut log);
+        let switched = compact(&mut log, patient(now_ms)).expect("a sound disk");
+        let is_there = headers(&log).iter().any(|header| header.base_offset == 3 && header.record_count == 1);
+        assert_eq!((switched.last().expect("there is work").unreadable, is_there), (skipped, stays), "at {now_ms}");
+    }
 }
