@@ -175,6 +175,8 @@ async fn a_truncated_log_is_an_error_even_with_a_reset_configured() {
     for _ in 0..100 {
         next(&mut consumer).await;
     }
+    let (read, within) = (BTreeMap::from([(0, consumer.reached("t", 0).unwrap())]), std::time::Duration::from_secs(30));
+    assert_eq!(consumer.truncations("t", &read, within).await.unwrap(), BTreeMap::from([(0, false)]));
     fake.with("t", 0, |p| {
         p.batches.truncate(7);
         p.cut_at = Some(70);
@@ -186,6 +188,7 @@ async fn a_truncated_log_is_an_error_even_with_a_reset_configured() {
     consumer.seek("t", 0, Start::Offset(70));
     let record = next(&mut consumer).await;
     assert_eq!((record.offset, number(&record), record.leader_epoch), (70, 900, Some(2)));
+    assert_eq!(consumer.truncations("t", &read, within).await.unwrap(), BTreeMap::from([(0, true)]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

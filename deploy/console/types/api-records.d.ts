@@ -49,6 +49,8 @@ export interface TailPage {
   cursor: string;
   /** Offsets that were passed over, because more was written than one answer holds. */
   skipped: number;
+  /** A log has lost records, so the tail began again. Drop the records of all earlier answers. */
+  restarted: boolean;
   /** What this answer lacks. */
   problems: string[];
 }

@@ -4,7 +4,7 @@
 
 use super::aborted::Aborted;
 use super::group::GroupState;
-use super::positions::{After, Ask, Key, Marks, Positions, Work};
+use super::positions::{After, Ask, Key, Marks, Positions, Reached, Work};
 use super::record::{ConsumerRecord, Skipped, Start};
 use crate::cluster::{Cluster, Refused};
 use crate::config::ConsumerConfig;
@@ -333,6 +333,42 @@ async fn fetch(cluster: Cluster, work: Vec<Routed>, request: pb::FetchRequest) -
         ((fetched.topic_id, fetched.partition), answer)
     };
     ask(&cluster, work, wait_ms, call, read).await
+}
+
+/// Asks one leader whether its logs lack what was read. Partitions of which it cannot tell now are left out.
+pub(super) async fn truncations(
+    cluster: Cluster,
+    work: Vec<Routed>,
+    read: &BTreeMap<u32, Reached>,
+) -> Vec<(u32, bool)> {
+    let partition = |(work, leader): &Routed| pb::FetchPartition {
+        topic_id: uuid_bytes(leader.topic_id),
+        partition: work.key.partition,
+        offset: read[&work.key.partition].offset,
+        max_bytes: 1,
+        leader_epoch: i64::from(leader.epoch),
+        last_fetched_epoch: read[&work.key.partition].epoch.map_or(-1, i64::from),
+    };
+    let cluster_id = work.first().and_then(|(work, _)| cluster.routes().of(&work.key.topic).cluster_id());
+    let request = pb::FetchRequest {
+        max_bytes: 1,
+        partitions: work.iter().map(partition).collect(),
+        cluster_id: cluster_id.map(uuid_bytes).unwrap_or_default(),
+        ..Default::default()
+    };
+    let answers = fetch(cluster.clone(), work, request).await;
+    let verdict = |(work, answer): (Work, Answer)| match answer {
+        // Without that field, the records were merely deleted.
+        Answer::Failed(error, _) if error.code == ErrorCode::OffsetOutOfRange => {
+            Some((work.key.partition, error.field == "last_fetched_epoch"))
+        }
+        Answer::Failed(error, _) => {
+            cluster.follow(&work.key.topic, work.key.partition, error.hint.as_deref());
+            None
+        }
+        Answer::Records(..) | Answer::Offset(..) => Some((work.key.partition, false)),
+    };
+    answers.into_iter().filter_map(verdict).collect()
 }
 
 /// `options` is the request without its partitions.

@@ -25,7 +25,7 @@ use fetcher::{Answer, ConsumerInner, Fetcher, State};
 use futures_util::Stream;
 use group::GroupState;
 use parking_lot::Mutex;
-use positions::{Key, Positions, Settings};
+use positions::{Key, Positions, Reached, Settings};
 use protocol::error::{ApiError, Next};
 use protocol::rpc::pb::data::v1::ListOffsetsRequest;
 use std::collections::BTreeMap;
@@ -217,6 +217,29 @@ impl Consumer {
     /// The offset of a partition's next record; `None` while the starting point is looked up.
     pub fn position(&self, topic: &str, partition: u32) -> Option<u64> {
         self.shared.state.lock().positions.position(&Key { topic: topic.into(), partition })
+    }
+
+    /// The [position](Self::position) with the leader epoch of the batch before it, for [`Self::truncations`].
+    pub fn reached(&self, topic: &str, partition: u32) -> Option<Reached> {
+        self.shared.state.lock().positions.reached(&Key { topic: topic.into(), partition })
+    }
+
+    /// For each partition, whether its log has lost records that were read up to this position, as after an unclean election. Each
+    /// leader is asked once, and its partitions are left out if it cannot tell in time. Errors: those of [`Self::assign`].
+    pub async fn truncations(
+        &self,
+        topic: &str,
+        read: &BTreeMap<u32, Reached>,
+        within: Duration,
+    ) -> Result<BTreeMap<u32, bool>, Error> {
+        let (cluster, asked) = (&self.shared.cluster, Vec::from_iter(read.keys().copied()));
+        let partitions = self.partitions(topic, Some(&asked)).await?;
+        let (groups, _) = fetcher::by_leader(cluster, &Arc::from(topic), &partitions, Start::Latest);
+        let calls = groups
+            .into_values()
+            .map(|work| tokio::time::timeout(within, fetcher::truncations(cluster.clone(), work, read)));
+        let answers = futures_util::future::join_all(calls).await;
+        Ok(answers.into_iter().flatten().flatten().collect())
     }
 
     /// The high watermark in the last answer of a partition's leader.

@@ -133,6 +133,8 @@ struct Position {
     unknown_since: Option<Millis>,
     /// An error to return after the queued records.
     report: Option<Error>,
+    /// The end of the undecodable batch at which the partition has stopped. A seek to there keeps its epoch.
+    undecodable_end: Option<Reached>,
 }
 
 impl Position {
@@ -212,6 +214,8 @@ impl Positions {
     /// id, even if the topic was deleted and created again, until that has been reported or the partition is removed.
     pub fn seek(&mut self, key: Key, start: Start) {
         let topic = self.partitions.get(&key).and_then(|p| p.topic);
+        let skipped = self.partitions.get(&key).and_then(|p| p.undecodable_end);
+        let epoch = skipped.filter(|end| start == Start::Offset(end.offset)).and_then(|end| end.epoch);
         self.remove(&key);
         self.next_generation += 1;
         let (start, offset) = match start {
@@ -220,7 +224,7 @@ impl Positions {
         };
         let (generation, deliver, fetch) = (self.next_generation, offset, offset);
         let position = Position { generation, topic, start, deliver, fetch, ..Position::default() };
-        self.partitions.insert(key, position);
+        self.partitions.insert(key, Position { last_epoch: epoch, deliver_epoch: epoch, ..position });
     }
 
     /// Adds a partition at `start`, unless it is there already. Returns whether it was added.
@@ -492,8 +496,8 @@ impl Positions {
                     }));
                 }
                 Some(Err(error)) => {
-                    let (key, next) = (current.key.clone(), current.next);
-                    self.undecodable(&key, next, error);
+                    let (key, next, epoch) = (current.key.clone(), current.next, current.epoch);
+                    self.undecodable(&key, next, epoch, error);
                 }
                 None => {
                     position.passed(current.next, current.epoch);
@@ -524,18 +528,19 @@ impl Positions {
             Ok(records) => {
                 self.current = Some(Current { key, epoch: header.leader_epoch, next: header.next_offset(), records });
             }
-            Err(error) => self.undecodable(&key, header.next_offset(), error),
+            Err(error) => self.undecodable(&key, header.next_offset(), header.leader_epoch, error),
         }
         Some(Ok(()))
     }
 
     /// The rest of a batch, up to offset `next`, cannot be decoded: the partition stops with an error.
-    fn undecodable(&mut self, key: &Key, next: u64, error: BatchError) {
-        let offset = self.partitions.get(key).map_or(0, |p| p.deliver);
+    fn undecodable(&mut self, key: &Key, next: u64, epoch: Option<u32>, error: BatchError) {
+        let (offset, before) = self.partitions.get(key).map_or((0, None), |p| (p.deliver, p.deliver_epoch));
         let (topic, partition) = (key.topic.to_string(), key.partition);
-        self.seek(key.clone(), Start::Offset(offset));
+        self.resume(key.clone(), Reached { offset, epoch: before });
         if let Some(position) = self.partitions.get_mut(key) {
             position.state = State::Stopped;
+            position.undecodable_end = Some(Reached { offset: next, epoch });
             position.report = Some(Error::Undecodable { topic, partition, offset, next, error });
         }
     }

@@ -6,6 +6,7 @@ mod download;
 mod preview;
 mod reader;
 mod search;
+mod seen;
 mod tail;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ use cursor::{Cursor, Order};
 use download::Held;
 use preview::{DETAILED, Identified, RecordView, identity};
 use reader::Reader;
+use seen::Seen;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -89,19 +91,24 @@ impl Listing {
         Ok(reader.filtered(search, self.committed_only.unwrap_or(false)))
     }
 
-    /// What the cursor says, if there is one. Offsets mean nothing in another topic of the same name.
-    fn resumed<T: DeserializeOwned>(&self, topic_id: Uuid) -> Result<Option<T>, ApiError> {
+    /// What the cursor says, if there is one; the reader gets what was seen. Offsets mean nothing in another topic of the same name.
+    fn resumed<T: DeserializeOwned>(&self, reader: &mut Reader) -> Result<Option<T>, ApiError> {
         let Some(text) = &self.cursor else { return Ok(None) };
-        match STANDARD.decode(text).ok().and_then(|bytes| postcard::from_bytes::<(Uuid, T)>(&bytes).ok()) {
-            Some((id, state)) if id == topic_id => Ok(Some(state)),
+        match STANDARD.decode(text).ok().and_then(|bytes| postcard::from_bytes::<(Uuid, Seen, T)>(&bytes).ok()) {
+            Some((id, seen, state)) if id == reader.topic_id => {
+                reader.seen = seen;
+                Ok(Some(state))
+            }
             Some(_) => Err(ApiError::new(Kind::Refused, format!("topic {} was deleted and created again", self.topic))),
             None => Err(ApiError::invalid("cursor", "unreadable", "the cursor of the last answer")),
         }
     }
 }
 
-fn cursor_text(topic_id: Uuid, state: &impl Serialize) -> String {
-    STANDARD.encode(postcard::to_stdvec(&(topic_id, state)).expect("a cursor consists of numbers and maps"))
+fn cursor_text(reader: &Reader, state: &impl Serialize) -> String {
+    STANDARD.encode(
+        postcard::to_stdvec(&(reader.topic_id, &reader.seen, state)).expect("a cursor consists of numbers and maps"),
+    )
 }
 
 #[derive(Debug, Serialize)]
@@ -117,15 +124,19 @@ struct Page {
 async fn page(user: User, Body(listing): Body<Listing>) -> Answer<Page> {
     let (limit, start) = (listing.limit()?, listing.start()?);
     let mut reader = listing.reader(&user).await?;
-    let mut cursor = match listing.resumed(reader.topic_id)? {
+    let mut cursor = match listing.resumed(&mut reader)? {
         Some(cursor) => cursor,
         None => reader.begin(start, limit).await?,
     };
     let _turn = turn(&READS, "reads").await?;
     let records = reader.read(&mut cursor, limit, STEP_TIME).await?;
+    if let Some(partition) = reader.truncated().await? {
+        let text = format!("partition {partition} has lost records since this listing began; list the records again");
+        return Err(ApiError::new(Kind::Refused, text));
+    }
     Ok(Json(Page {
         records: records.into_iter().map(|view| view.identified(reader.topic_id)).collect(),
-        cursor: (!cursor.is_done()).then(|| cursor_text(reader.topic_id, &cursor)),
+        cursor: (!cursor.is_done()).then(|| cursor_text(&reader, &cursor)),
         offsets_done: cursor.offsets_total().saturating_sub(cursor.offsets_left()),
         offsets_total: cursor.offsets_total(),
         bytes_read: reader.bytes_read,
@@ -138,20 +149,34 @@ struct Tail {
     records: Vec<Identified>,
     cursor: String,
     skipped: u64,
+    /// The records replace those of all earlier answers.
+    restarted: bool,
     problems: BTreeSet<String>,
 }
 
-/// Lists the newest of the records that were written since the last request.
+/// Lists the newest of the records that were written since the last request. Begins again if records that it has passed are lost.
 async fn tail(user: User, Body(listing): Body<Listing>) -> Answer<Tail> {
+    let (step, truncated) = tail_step(&user, &listing).await?;
+    let Some(partition) = truncated else { return Ok(Json(step)) };
+    let (mut step, _) = tail_step(&user, &Listing { cursor: None, ..listing }).await?;
+    step.problems
+        .insert(format!("Partition {partition} has lost records, so the tail began again with the newest ones."));
+    Ok(Json(Tail { restarted: true, ..step }))
+}
+
+/// Also returns a partition that has lost records.
+async fn tail_step(user: &User, listing: &Listing) -> Result<(Tail, Option<u32>), ApiError> {
     let limit = listing.limit()?;
-    let mut reader = listing.reader(&user).await?;
-    let mut positions = listing.resumed(reader.topic_id)?.unwrap_or_else(|| Positions::new(&reader.leaderless));
+    let mut reader = listing.reader(user).await?;
+    let mut positions = listing.resumed(&mut reader)?.unwrap_or_else(|| Positions::new(&reader.leaderless));
     let ends = reader.offsets(Start::Latest).await?;
-    let news: Vec<_> = ends.into_iter().map(|(partition, end)| (partition, positions.news(partition, end))).collect();
+    let news: Vec<_> = ends.iter().map(|(&partition, &end)| (partition, positions.news(partition, end))).collect();
     let spans = news.iter().map(|(partition, offsets)| (*partition, reader.span(offsets.start, offsets.end, limit)));
     let mut cursor = Cursor::new(Order::NewestFirst, spans.collect());
     let _turn = turn(&READS, "reads").await?;
     let records = reader.read(&mut cursor, limit, TAIL_TIME).await?;
+    reader.see_ends(ends).await?;
+    let truncated = reader.truncated().await?;
     let mut skipped = cursor.offsets_left();
     for (partition, offsets) in news {
         skipped += positions.pass(partition, offsets, reader.left_out.get(&partition).copied().unwrap_or(0));
@@ -159,7 +184,8 @@ async fn tail(user: User, Body(listing): Body<Listing>) -> Answer<Tail> {
     // What the first request does not list was written before the tail began.
     let skipped = if listing.cursor.is_some() { skipped } else { 0 };
     let records = records.into_iter().map(|view| view.identified(reader.topic_id)).collect();
-    Ok(Json(Tail { records, cursor: cursor_text(reader.topic_id, &positions), skipped, problems: reader.problems }))
+    let cursor = cursor_text(&reader, &positions);
+    Ok((Tail { records, cursor, skipped, restarted: false, problems: reader.problems }, truncated))
 }
 
 #[derive(Debug, Clone, Deserialize)]

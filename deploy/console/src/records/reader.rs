@@ -3,10 +3,11 @@
 use super::cursor::{Cursor, Order, Span};
 use super::preview::RecordView;
 use super::search::Search;
+use super::seen::Seen;
 use super::window::Window;
 use crate::error::{ApiError, Kind};
 use crate::limits::{FETCH_WAIT, LISTING_FETCH_BYTES, PROBLEMS_MAX, RECORDS_BETWEEN_YIELDS, ROUND_TIME};
-use crate::limits::{SEARCH_FIRST_WIDTH, SILENCE_MAX};
+use crate::limits::{SEARCH_FIRST_WIDTH, SILENCE_MAX, STEP_TIME, TAIL_TIME};
 use client_core::{Admin, Consumer, ConsumerRecord, Error, Start};
 use protocol::error::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,8 @@ pub(super) struct Reader {
     pub(super) leaderless: Vec<u32>,
     /// By partition, the offsets that a listing has had to give up.
     pub(super) left_out: BTreeMap<u32, u64>,
+    /// What this request and the earlier ones have read.
+    pub(super) seen: Seen,
     pub(super) topic_id: Uuid,
     pub(super) bytes_read: u64,
     pub(super) problems: BTreeSet<String>,
@@ -53,6 +56,7 @@ impl Reader {
             readable,
             leaderless,
             left_out: BTreeMap::new(),
+            seen: Seen::default(),
             topic_id: info.id,
             bytes_read: 0,
             problems: BTreeSet::new(),
@@ -138,6 +142,42 @@ impl Reader {
         Ok(records)
     }
 
+    /// Learns the leader epoch before each of these ends that a tail passes without having read up to it.
+    pub(super) async fn see_ends(&mut self, mut ends: BTreeMap<u32, u64>) -> Result<(), Error> {
+        ends.retain(|partition, end| !self.seen.reaches(*partition, *end) && !self.left_out.contains_key(partition));
+        if ends.is_empty() {
+            return Ok(());
+        }
+        let starts = self.offsets(Start::Earliest).await?;
+        ends.retain(|partition, end| starts.get(partition).is_some_and(|start| *start < *end));
+        let spans = ends.into_iter().map(|(partition, end)| (partition, Span::new(end - 1, end, 1))).collect();
+        let (mut cursor, began) = (Cursor::new(Order::OldestFirst, spans), Instant::now());
+        while !cursor.is_done() && began.elapsed() < STEP_TIME {
+            let mut windows = cursor.windows(1);
+            self.fill(&mut windows).await?;
+            for (partition, _) in windows {
+                cursor.leave_out(partition);
+            }
+        }
+        Ok(())
+    }
+
+    /// A partition whose log has lost records that were read. Call it after reading, so that it covers an election in between.
+    /// What a leader cannot tell now is asked again with the next request.
+    pub(super) async fn truncated(&mut self) -> Result<Option<u32>, Error> {
+        let (consumer, mut asked) = (self.consumer()?, self.seen.oldest());
+        while !asked.is_empty() {
+            let mut answers = consumer.truncations(&self.topic, &asked, TAIL_TIME).await?;
+            if let Some((partition, _)) = answers.iter().find(|(_, is_truncated)| **is_truncated) {
+                return Ok(Some(*partition));
+            }
+            answers.retain(|partition, _| self.seen.confirm(*partition));
+            asked = self.seen.oldest();
+            asked.retain(|partition, _| answers.contains_key(partition));
+        }
+        Ok(None)
+    }
+
     /// Reads one round. Returns the partitions whose leaders have fallen silent.
     async fn fill(&mut self, windows: &mut [(u32, Window)]) -> Result<Vec<u32>, Error> {
         let (mut consumer, first) = (self.consumer()?, windows.first().map(|(partition, _)| *partition));
@@ -162,6 +202,7 @@ impl Reader {
                 return Ok(open.into_keys().collect());
             }
             open.retain(|partition, window| {
+                self.seen.note(*partition, consumer.reached(&self.topic, *partition));
                 window.pass(consumer.position(&self.topic, *partition).unwrap_or(0));
                 if !window.is_open() {
                     consumer.unassign(&self.topic, Some(&[*partition]));
@@ -183,6 +224,7 @@ impl Reader {
                 let Some(window) = open.get_mut(&record.partition) else { return Ok(()) };
                 window.see(&record, &mut self.search);
                 if !window.is_open() {
+                    self.seen.note(record.partition, consumer.reached(&self.topic, record.partition));
                     consumer.unassign(&self.topic, Some(&[record.partition]));
                 }
             }

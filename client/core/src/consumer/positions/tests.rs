@@ -70,6 +70,18 @@ fn a_starting_point_is_looked_up_and_then_fetched_from_with_the_last_epoch() {
 }
 
 #[test]
+fn skipping_an_undecodable_batch_keeps_its_epoch() {
+    for (offset, last_epoch) in [(8, Some(3)), (9, None)] {
+        let (mut positions, before) = (positions(), Reached { offset: 5, epoch: Some(2) });
+        positions.resume(key(0), before);
+        positions.undecodable(&key(0), 8, Some(3), BatchError::Record { index: 0, what: "nonsense" });
+        assert_eq!(positions.reached(&key(0)), Some(before));
+        positions.seek(key(0), Start::Offset(offset));
+        assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset, last_epoch });
+    }
+}
+
+#[test]
 fn nothing_fetched_before_a_seek_is_returned_after_it() {
     let mut positions = positions();
     positions.seek(key(0), Start::Offset(0));

@@ -95,6 +95,7 @@ export class Reading {
         if (!step.isPassing) throw step;
         this.failure = step;
       } else {
+        if (step.restarted) [this.records, this.skipped, this.hasDropped, this.problems] = [[], 0, false, new Set()];
         this.hasDropped ||= this.records.length + step.records.length > MOST_RECORDS;
         this.records = [...step.records, ...this.records].slice(0, MOST_RECORDS);
         [this.#cursor, this.failure] = [step.cursor, null];
