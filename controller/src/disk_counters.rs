@@ -41,6 +41,11 @@ fn read(file: &StateFile) -> Result<Counters, String> {
     postcard::from_bytes(&bytes).map_err(|error| error.to_string())
 }
 
+/// A broker sends an empty report until it has been able to count its set-aside records, and no report if it has none.
+pub(crate) fn is_counted(report: &SetAside) -> bool {
+    *report != SetAside::default()
+}
+
 impl DiskCounters {
     pub fn load(storage: Arc<dyn Storage>, dir: &Path) -> Arc<Self> {
         let file = StateFile::new(storage, dir.join(FILE_NAME));
@@ -72,6 +77,9 @@ impl DiskCounters {
 
     /// Notes what the current process of a broker reports. Transactions in doubt alone are only a note, and do not count.
     pub(crate) fn on_set_aside(&self, broker: BrokerId, report: Option<&SetAside>) {
+        if !report.is_none_or(is_counted) {
+            return;
+        }
         let has_some =
             report.is_some_and(|it| it.partitions > 0 || it.aborted_transactions > 0 || !it.notices.is_empty());
         self.heard.lock().entry(broker.0).or_default().2 = has_some;
@@ -161,6 +169,7 @@ mod tests {
         let load = || DiskCounters::load(Arc::new(disk.clone()), Path::new("/"));
         let (voter, away) = (load(), load());
         voter.on_set_aside(broker, Some(&SetAside { partitions: 1, ..Default::default() }));
+        voter.on_set_aside(broker, Some(&SetAside::default()));
         voter.heard(broker, BrokerEpoch(5), 9);
         voter.save().expect("a sound disk");
         away.merge(&load().encoded());

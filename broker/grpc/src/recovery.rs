@@ -92,7 +92,7 @@ impl Recovery for RecoveryService {
             consented_to: self.consent.ask(&request.into_inner().recovery),
             locality: self.locality.clone(),
             successor: if newest == image.cluster.incarnation { 0 } else { newest },
-            set_aside: history.set_aside(),
+            set_aside: history.set_aside().filter(|report| *report != Default::default()),
             ..SurveyResponse::default()
         }))
     }

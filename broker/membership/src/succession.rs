@@ -103,12 +103,13 @@ fn with_failure(last: Option<SetAside>, error: &LogError) -> Option<SetAside> {
 }
 
 impl Succession {
-    /// `stored` is what [`Announced::load`] has returned. Blocks to count the set-aside records, because a heartbeat
-    /// without them would make the controllers forget them.
+    /// `stored` is what [`Announced::load`] has returned. Blocks to count the set-aside records for the first heartbeat.
     pub fn new(controllers: Controllers, data: Arc<DataDir>, images: Arc<Images>, stored: Announced) -> Arc<Self> {
         let succession = Self { controllers, data, images, stored: Mutex::default(), counting: Mutex::default() };
         succession.use_controllers(&stored);
         *succession.stored.lock() = stored;
+        // An empty report says that they are not counted yet. It stays while a shortage prevents that.
+        succession.controllers.history.report_set_aside(Some(SetAside::default()));
         succession.renew_reports(false);
         Arc::new(succession)
     }
@@ -347,6 +348,21 @@ mod tests {
         assert_eq!(Announced::decode(text), Some(announced(1_000_000_008, "::1")));
         assert_eq!(announced(1_000_000_008, "::1").encode(), text);
         assert_eq!(Announced::decode("2\n1000000008\n"), None);
+    }
+
+    #[tokio::test]
+    async fn a_start_without_descriptors_does_not_report_that_nothing_is_set_aside() {
+        const EMFILE: i32 = 24;
+        let disk = MemStorage::new();
+        let data = formatted_on(disk.clone());
+        let lack =
+            |call: &Call<'_>| (call.op == Op::List).then(|| Fault::Fail(std::io::Error::from_raw_os_error(EMFILE)));
+        disk.set_hook(Some(Box::new(lack)));
+        let succession = start(&data);
+        assert_eq!(succession.controllers.history.set_aside(), Some(SetAside::default()));
+        disk.set_hook(None);
+        succession.renew_reports(false);
+        assert_eq!(succession.controllers.history.set_aside(), None);
     }
 
     #[tokio::test]
