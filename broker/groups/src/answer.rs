@@ -38,7 +38,7 @@ pub(crate) fn group_of(request: &Request) -> &str {
             id
         }
         Request::List(_) | Request::Progress | Request::EndTransaction(_) | Request::Link(_) => "",
-        Request::ListPending | Request::EndPending(..) => "",
+        Request::ListPending | Request::DiscardPending(_) | Request::EndPending(..) => "",
     }
 }
 
@@ -46,7 +46,9 @@ pub(crate) fn group_of(request: &Request) -> &str {
 pub fn has_invalid_group_id(request: &Request) -> bool {
     match request {
         Request::List(_) | Request::Progress | Request::EndTransaction(_) | Request::Link(_) => false,
-        Request::ListPending | Request::EndPending(..) | Request::HasHiddenOffsets(_) => false,
+        Request::ListPending | Request::DiscardPending(_) | Request::EndPending(..) | Request::HasHiddenOffsets(_) => {
+            false
+        }
         // Old clients without a group commit their offsets under the empty id.
         Request::Commit(_) | Request::FetchOffsets(..) | Request::Describe(_) | Request::Delete(_) => {
             group_of(request).len() > ID_BYTES_MAX
@@ -84,7 +86,7 @@ pub(crate) fn refuse(request: Request, error: KafkaError) -> Response {
         }
         Request::EndTransaction(_) => Response::EndTransaction(error),
         Request::ListPending => Response::ListPending(Vec::new()),
-        Request::EndPending(..) => Response::EndPending(false),
+        Request::DiscardPending(_) | Request::EndPending(..) => Response::EndPending(false),
         Request::HasHiddenOffsets(_) => Response::HasHiddenOffsets(true),
         Request::FetchOffsets(request, _) => {
             let group_id = request.group_id;
@@ -147,6 +149,7 @@ pub(crate) fn answer(group: &mut Group, step: &mut Step<'_>, id: RequestId, clie
         | Request::EndTransaction(_)
         | Request::Link(_)
         | Request::ListPending
+        | Request::DiscardPending(_)
         | Request::EndPending(..)) => refuse(request, KafkaError::InvalidRequest),
         Request::HasHiddenOffsets(_) => Response::HasHiddenOffsets(group.has_hidden_offsets(step.topics)),
         Request::FetchOffsets(request, require_stable) => {

@@ -286,7 +286,11 @@ mod tests {
             ),
             (Change::Offset("events".to_owned(), 3, None), "000100016700066576656e747300000003", ""),
             (
-                Change::Pending(Pending { producer: 7, epoch: 1, number: None, topic: "t".to_owned() }, 3, None),
+                Change::Pending(
+                    Pending { producer: 7, epoch: 1, number: None, is_discarded: false, topic: "t".to_owned() },
+                    3,
+                    None,
+                ),
                 "0001000167000d70656e64696e673a373a313a7400000003",
                 "",
             ),
@@ -298,6 +302,12 @@ mod tests {
             ),
         ];
         check(cases);
+    }
+
+    #[test]
+    fn the_key_of_a_discarded_offset_has_a_mark() {
+        let of = Pending { producer: 7, epoch: 1, number: Some(2), is_discarded: true, topic: "t".to_owned() };
+        check([(Change::Pending(of, 3, None), "0001000167001070656e64696e673a373a312332213a7400000003", "")]);
     }
 
     #[test]

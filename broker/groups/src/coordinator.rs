@@ -157,6 +157,7 @@ impl Coordinator {
             Request::EndTransaction(marker) => return self.end_transaction(id, marker, topics, now),
             Request::ListPending => return vec![Effect::ReplyNow(id, Response::ListPending(self.list_pending()))],
             Request::EndPending(pending, commit) => return self.end_pending(id, pending, *commit, topics, now),
+            Request::DiscardPending(pending) => return self.discard_pending(id, pending, topics, now),
             Request::Link(request) => return self.handle_link_request(id, request, topics, now),
             _ => {}
         }
@@ -234,6 +235,23 @@ impl Coordinator {
     fn pending_in(&self, name: &str, producer: i64) -> Vec<PendingOffsets> {
         let group = self.groups.get(name).filter(|_| !is_frozen(&self.settings.links, name));
         group.map(|group| group.list_pending(name, producer)).unwrap_or_default()
+    }
+
+    fn discard_pending(
+        &mut self,
+        id: RequestId,
+        pending: &PendingOffsets,
+        topics: &dyn Topics,
+        now: Now,
+    ) -> Vec<Effect> {
+        let mut effects = self.follow_links(topics, now);
+        let is_unchanged = self.pending_in(&pending.group, pending.producer).contains(pending);
+        if is_unchanged {
+            effects
+                .extend(self.on_group(&pending.group, topics, now, |group, step| group.discard_pending(step, pending)));
+        }
+        effects.push(Effect::Reply(id, Response::EndPending(is_unchanged)));
+        effects
     }
 
     fn end_pending(

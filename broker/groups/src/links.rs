@@ -111,7 +111,9 @@ pub fn changes_group(request: &Request) -> bool {
         Request::DeleteOffsets(_) | Request::Delete(_) => true,
         Request::FetchOffsets(..) | Request::Describe(_) | Request::DescribeConsumer(_) | Request::List(_) => false,
         Request::Progress | Request::EndTransaction(_) | Request::Link(_) => false,
-        Request::ListPending | Request::EndPending(..) | Request::HasHiddenOffsets(_) => false,
+        Request::ListPending | Request::DiscardPending(_) | Request::EndPending(..) | Request::HasHiddenOffsets(_) => {
+            false
+        }
     }
 }
 

@@ -432,8 +432,13 @@ impl Group {
         (partition, value): (i32, OffsetCommitValue),
         producer: Option<Producer>,
     ) -> Result<(), KafkaError> {
-        let of =
-            producer.map(|(producer, epoch, number)| Pending { producer, epoch, number, topic: topic.name.to_owned() });
+        let of = producer.map(|(producer, epoch, number)| Pending {
+            producer,
+            epoch,
+            number,
+            is_discarded: false,
+            topic: topic.name.to_owned(),
+        });
         if step.is_full {
             self.expect_replacement(topic, partition, of.as_ref())?;
         }

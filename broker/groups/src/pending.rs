@@ -68,6 +68,8 @@ pub struct PendingOffsets {
     pub number: Option<u64>,
     /// When the newest was sent, ms since 1970. This tells them from those of a later transaction with the same epoch.
     pub sent_ms: i64,
+    /// They can no longer be committed, and only wait for that to be reported.
+    pub is_discarded: bool,
 }
 
 /// Whose pending offsets these are, and of which topic.
@@ -76,13 +78,15 @@ pub(crate) struct Pending {
     pub(crate) producer: i64,
     pub(crate) epoch: i16,
     pub(crate) number: Option<u64>,
+    pub(crate) is_discarded: bool,
     pub(crate) topic: String,
 }
 
 impl fmt::Display for Pending {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let number = self.number.map(|number| format!("#{number}")).unwrap_or_default();
-        write!(f, "{}:{}{number}:{}", self.producer, self.epoch, self.topic)
+        let mark = if self.is_discarded { "!" } else { "" };
+        write!(f, "{}:{}{number}{mark}:{}", self.producer, self.epoch, self.topic)
     }
 }
 
@@ -91,20 +95,24 @@ impl Pending {
     pub(crate) fn read(text: &str) -> Option<Self> {
         let mut parts = text.splitn(3, ':');
         let (producer, transaction) = (parts.next()?.parse().ok()?, parts.next()?);
+        let (transaction, is_discarded) =
+            transaction.strip_suffix('!').map_or((transaction, false), |rest| (rest, true));
         let (epoch, number) = match transaction.split_once('#') {
             Some((epoch, number)) => (epoch, Some(number.parse().ok()?)),
             None => (transaction, None),
         };
-        Some(Self { producer, epoch: epoch.parse().ok()?, number, topic: parts.next()?.to_owned() })
+        Some(Self { producer, epoch: epoch.parse().ok()?, number, is_discarded, topic: parts.next()?.to_owned() })
     }
 
     fn first_of(producer: i64) -> Self {
-        Self { producer, epoch: i16::MIN, number: None, topic: String::new() }
+        Self { producer, epoch: i16::MIN, number: None, is_discarded: false, topic: String::new() }
     }
 
     fn is_ended_by(&self, marker: &Marker) -> bool {
         let is_of_another = self.number.zip(marker.number).is_some_and(|(own, ended)| own != ended);
-        !is_of_another && (self.epoch < marker.epoch || self.epoch == marker.epoch && !marker.bumps_epoch)
+        !self.is_discarded
+            && !is_of_another
+            && (self.epoch < marker.epoch || self.epoch == marker.epoch && !marker.bumps_epoch)
     }
 }
 
@@ -250,7 +258,7 @@ impl Group {
     /// Whether it has pending offsets of this producer in this epoch: its transaction is open here. Those with a number do not count,
     /// since only the transaction's coordinator knows whether that is still the current one.
     pub(crate) fn is_in_transaction(&self, producer: i64, epoch: i16) -> bool {
-        self.pending_of(producer).any(|(of, _)| of.epoch == epoch && of.number.is_none())
+        self.pending_of(producer).any(|(of, _)| of.epoch == epoch && of.number.is_none() && !of.is_discarded)
     }
 
     /// The producers that have pending offsets.
@@ -277,11 +285,17 @@ impl Group {
     pub(crate) fn list_pending(&self, name: &str, producer: i64) -> Vec<PendingOffsets> {
         let mut newest = BTreeMap::new();
         for (of, offsets) in self.pending_of(producer) {
-            let sent_ms = newest.entry((of.epoch, of.number)).or_insert(i64::MIN);
+            let sent_ms = newest.entry((of.epoch, of.number, of.is_discarded)).or_insert(i64::MIN);
             *sent_ms = offsets.values().map(|value| value.commit_timestamp).fold(*sent_ms, i64::max);
         }
-        let listed =
-            |((epoch, number), sent_ms)| PendingOffsets { group: name.to_owned(), producer, epoch, number, sent_ms };
+        let listed = |((epoch, number, is_discarded), sent_ms)| PendingOffsets {
+            group: name.to_owned(),
+            producer,
+            epoch,
+            number,
+            sent_ms,
+            is_discarded,
+        };
         newest.into_iter().map(listed).collect()
     }
 
@@ -314,14 +328,29 @@ impl Group {
         self.place(step, topic, partition, value);
     }
 
+    fn listed_as(&self, pending: &PendingOffsets) -> Vec<(Pending, BTreeMap<i32, OffsetCommitValue>)> {
+        let wanted = (pending.epoch, pending.number, pending.is_discarded);
+        let found =
+            self.pending_of(pending.producer).filter(|(of, _)| (of.epoch, of.number, of.is_discarded) == wanted);
+        found.map(|(of, offsets)| (of.clone(), offsets.clone())).collect()
+    }
+
+    /// Rules out that these offsets are ever committed. They stay listed, and their partitions unstable, until they are ended.
+    pub(crate) fn discard_pending(&mut self, step: &mut Step<'_>, pending: &PendingOffsets) {
+        for (of, offsets) in self.listed_as(pending).into_iter().filter(|(of, _)| !of.is_discarded) {
+            for (partition, value) in offsets {
+                self.write(step, Change::Pending(Pending { is_discarded: true, ..of.clone() }, partition, Some(value)));
+                self.write(step, Change::Pending(of.clone(), partition, None));
+                step.may_split();
+            }
+        }
+    }
+
     /// Ends a transaction whose marker is lost.
     pub(crate) fn end_pending(&mut self, step: &mut Step<'_>, pending: &PendingOffsets, commit: bool) {
-        let ended = self
-            .pending_of(pending.producer)
-            .filter(|(of, _)| (of.epoch, of.number) == (pending.epoch, pending.number));
-        for (of, offsets) in ended.map(|(of, offsets)| (of.clone(), offsets.clone())).collect::<Vec<_>>() {
+        for (of, offsets) in self.listed_as(pending) {
             for (partition, value) in offsets {
-                if commit {
+                if commit && !of.is_discarded {
                     self.commit_pending(step, &of.topic, partition, value);
                 }
                 self.write(step, Change::Pending(of.clone(), partition, None));

@@ -55,6 +55,9 @@ pub enum Request {
     ListPending,
     /// Commits (true) or discards offsets whose marker is lost, unless they have changed since they were listed.
     EndPending(PendingOffsets, bool),
+    /// Discards offsets whose outcome nobody knows, but keeps them listed until `EndPending`, so that their report cannot be missed.
+    /// It is answered like that request.
+    DiscardPending(PendingOffsets),
     /// The flag is `require_stable`: whether the client wants to wait for the offsets of open transactions.
     FetchOffsets(OffsetFetchRequestGroup, bool),
     /// Whether this group has offsets that are listed only once their topic is restored.

@@ -78,21 +78,6 @@ impl Doubts {
         matches!(machine::blocking(store).await, Ok(Ok(())))
     }
 
-    /// Takes back a [`Self::report`] of something that then did not happen.
-    pub async fn withdraw(&self, text: &str) {
-        let (doubts, writing) = (self.clone(), Arc::clone(&self.writing).lock_owned().await);
-        let suffix = format!("-1-{}", ending(text));
-        let remove = move || -> io::Result<()> {
-            let _writing = writing;
-            for name in doubts.names(&suffix)? {
-                doubts.storage.remove(&doubts.dir.join(name))?;
-            }
-            doubts.storage.sync_dir(&doubts.dir)
-        };
-        let is_removed = matches!(machine::blocking(remove).await, Ok(Ok(())));
-        tracing::warn!(report = text, is_removed, "what was reported of a transaction did not happen");
-    }
-
     /// Tries until all these reports are durable.
     pub async fn report_eventually(&self, texts: Vec<String>) {
         let _turn = self.backlog.lock().await;
@@ -260,19 +245,6 @@ mod tests {
         doubts.store(&["e".to_owned()], "", 1, 4).expect("room");
         assert_eq!(reported(), Some((1, "e".to_owned())));
         assert_eq!(doubts.names("").expect("a sound disk").len(), 4);
-    }
-
-    #[tokio::test]
-    async fn a_withdrawn_report_is_gone_for_good_and_others_stay() {
-        let disk = MemStorage::new();
-        let doubts = Doubts::new(Arc::new(disk.clone()), "/doubts".into(), "/aside".into());
-        for text in ["a", "b"] {
-            assert!(doubts.report(text.to_owned()).await);
-        }
-        doubts.withdraw("a").await;
-        disk.crash(&mut || false);
-        let found = doubts.added_to(None).expect("a sound disk").and_then(|aside| aside.in_doubt).expect("reports");
-        assert_eq!(found.examples, ["b"]);
     }
 
     #[tokio::test]

@@ -88,37 +88,38 @@ async fn pending_in(transactions: &Transactions, at: TopicPartition) -> Vec<Unma
 async fn end(context: &Context, transactions: &Transactions, unmarked: &Unmarked, ruling: Ruling) {
     match unmarked.clone() {
         Unmarked::Records(at, open) => context.shards.of(at).request(Request::ReplaceMarker { at, open, ruling }).await,
-        Unmarked::Offsets(..) if ruling == Ruling::Open => {}
-        Unmarked::Offsets(at, pending) => {
-            let report = (ruling == Ruling::Unknown).then(|| discard_report(&pending));
-            // Their marker may have come during the inquiry. Without a report they stay, and are asked about again.
-            if let Some(text) = &report
-                && (!pending_in(transactions, at).await.contains(unmarked)
-                    || timeout(PATIENCE, transactions.doubts.report(text.clone())).await != Ok(true))
+        Unmarked::Offsets(at, pending) if ruling == Ruling::Unknown || pending.is_discarded => {
+            // Only a committed discard is reported. After a failure they are still listed, here or at the next coordinator.
+            if is_done(transactions, at, groups::Request::DiscardPending(pending.clone())).await
+                && timeout(PATIENCE, transactions.doubts.report(discard_report(&pending))).await == Ok(true)
             {
-                return;
-            }
-            let commit = ruling == Ruling::Commit;
-            let request = groups::Request::EndPending(pending.clone(), commit);
-            let ended = timeout(PATIENCE, transactions.groups.ask_partition(at, own(0), request)).await;
-            if matches!(ended, Ok(Ok(groups::Response::EndPending(true)))) {
-                tracing::warn!(
-                    group = pending.group,
-                    producer = pending.producer,
-                    commit,
-                    "ended a transaction that lacked its marker"
-                );
-            } else if let (Some(text), Ok(Ok(groups::Response::EndPending(false)))) = (report, ended) {
-                // A marker or a newer offset came while the report was being stored.
-                timeout(PATIENCE, transactions.doubts.withdraw(&text)).await.unwrap_or_default();
+                end_offsets(transactions, at, groups::PendingOffsets { is_discarded: true, ..pending }, false).await;
             }
         }
+        Unmarked::Offsets(..) if ruling == Ruling::Open => {}
+        Unmarked::Offsets(at, pending) => end_offsets(transactions, at, pending, ruling == Ruling::Commit).await,
     }
+}
+
+async fn end_offsets(transactions: &Transactions, at: TopicPartition, pending: groups::PendingOffsets, commit: bool) {
+    if is_done(transactions, at, groups::Request::EndPending(pending.clone(), commit)).await {
+        tracing::warn!(
+            group = pending.group,
+            producer = pending.producer,
+            commit,
+            "ended a transaction that lacked its marker"
+        );
+    }
+}
+
+async fn is_done(transactions: &Transactions, at: TopicPartition, request: groups::Request) -> bool {
+    let answer = timeout(PATIENCE, transactions.groups.ask_partition(at, own(0), request)).await;
+    matches!(answer, Ok(Ok(groups::Response::EndPending(true))))
 }
 
 /// Equal reports count as one, so this tells the transactions of one epoch apart.
 fn discard_report(pending: &groups::PendingOffsets) -> String {
-    let groups::PendingOffsets { group, producer, epoch, number, sent_ms } = pending;
+    let groups::PendingOffsets { group, producer, epoch, number, sent_ms, .. } = pending;
     let number = number.map(|number| format!(", transaction {number}")).unwrap_or_default();
     format!(
         "discarded the pending offsets of group {group:?} (producer {producer}, epoch {epoch}{number}), sent at {sent_ms} ms since 1970"
@@ -287,7 +288,14 @@ mod tests {
     #[test]
     fn each_discarded_transaction_of_an_epoch_has_its_own_report() {
         let report = |number, sent_ms| {
-            discard_report(&groups::PendingOffsets { group: "g".to_owned(), producer: 7, epoch: 0, number, sent_ms })
+            discard_report(&groups::PendingOffsets {
+                group: "g".to_owned(),
+                producer: 7,
+                epoch: 0,
+                number,
+                sent_ms,
+                is_discarded: true,
+            })
         };
         assert_ne!(report(None, 1), report(None, 2));
         assert_ne!(report(Some(1), 1), report(Some(2), 1));

@@ -361,3 +361,24 @@ fn offsets_are_hidden_from_the_moment_their_topic_is_deleted_until_it_is_restore
     world.topics.restore(id, "events");
     assert!(!hides(&mut world, "g"));
 }
+
+#[test]
+fn discarded_offsets_wait_for_their_report_and_no_marker_commits_them() {
+    let mut world = World::new();
+    world.transact(0, 10);
+    let earlier = world.only_pending();
+    world.end(marker(0, 1, true));
+    assert!(!world.ask::<bool>(0, Request::DiscardPending(earlier)), "their marker came first");
+    world.transact(0, 20);
+    for _ in 0..2 {
+        let lost = world.only_pending();
+        assert!(world.ask::<bool>(0, Request::DiscardPending(lost)));
+        world.fail_over();
+        world.end(marker(0, 1, true));
+        assert_eq!((world.committed(0).error_code, world.unstable()), (UNSTABLE, 10));
+    }
+    let discarded = world.only_pending();
+    assert!(discarded.is_discarded);
+    assert!(world.ask::<bool>(0, Request::EndPending(discarded, true)));
+    assert_eq!((world.committed(0).error_code, world.unstable()), (0, 10));
+}

@@ -71,7 +71,14 @@ mod tests {
         let open = |producer, sent_ms| {
             Unmarked::Offsets(
                 at(10, 0),
-                PendingOffsets { group: "g".to_owned(), producer, epoch: 0, number: None, sent_ms },
+                PendingOffsets {
+                    group: "g".to_owned(),
+                    producer,
+                    epoch: 0,
+                    number: None,
+                    sent_ms,
+                    is_discarded: false,
+                },
             )
         };
         for (now, expected) in [(0, &[1][..]), (1, &[1]), (INQUIRY_AFTER_MS, &[1, 2]), (INQUIRY_AFTER_MS + 1, &[1])] {

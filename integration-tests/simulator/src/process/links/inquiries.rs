@@ -99,9 +99,12 @@ impl Process {
                     laws.observe(now, &Told::Asked { at, to: self.setup.id, acks: Acks::None, values: &values })?;
                     self.core.replace_marker(at, &open, ruling, self.now(now));
                 }
-                Unmarked::Offsets(..) if ruling == Ruling::Open => {}
-                Unmarked::Offsets(at, pending) => {
-                    if ruling == Ruling::Unknown {
+                Unmarked::Offsets(_, pending) if ruling == Ruling::Open && !pending.is_discarded => {}
+                Unmarked::Offsets(at, mut pending) => {
+                    if ruling == Ruling::Unknown || pending.is_discarded {
+                        let (caller, request) = (self.inquirer(now), groups::Request::DiscardPending(pending.clone()));
+                        self.ask_partition::<groups::Coordinator>(caller, at, &own_client(), request, now);
+                        pending.is_discarded = true;
                         laws.transactions.offsets_discarded((pending.producer, pending.epoch));
                     }
                     let (caller, request) =
