@@ -3,7 +3,7 @@
 //! Unless an inexact one is asked for, the cut is exact and complete for what is wanted. Whatever makes it older or poorer than the caller
 //! may expect is an error or a warning.
 
-use crate::chain::{Link, StoredCut};
+use crate::chain::{CutHash, Link, StoredCut};
 use crate::completion::{Completion, Lack, Verdict};
 use crate::error::{ArchiveError, Result, tolerate};
 use crate::history::Archive;
@@ -50,6 +50,8 @@ pub struct Chosen {
     pub state: State,
     /// The last cut whose uploads it needs.
     pub through: u64,
+    /// If the caller sets the hash of that cut, no records are read by way of cuts that have replaced the chosen ones.
+    pub through_hash: Option<CutHash>,
     pub topics: BTreeSet<TopicId>,
     /// The offsets that the archive has for each partition of these topics.
     pub spans: BTreeMap<TopicPartition, Range<u64>>,
@@ -183,7 +185,7 @@ fn assemble(state: State, topics: BTreeSet<TopicId>, completion: &Completion, in
         }
     }
     let (through, is_exact) = (completion.through(), lacks.is_empty());
-    Ok(Chosen { state, through, topics, spans, lacks, is_exact, warnings: Vec::new() })
+    Ok(Chosen { state, through, through_hash: None, topics, spans, lacks, is_exact, warnings: Vec::new() })
 }
 
 fn unusable(state: &State, what: &str) -> ArchiveError {

@@ -52,6 +52,9 @@ pub const READ_HOLE_BYTES_MAX: u64 = 512 * 1024;
 /// How many rounds before a damaged cut its packs are looked for. No upload takes that long, even at the shortest interval.
 pub const BRIDGE_ROUNDS_MAX: u64 = 1000;
 
+/// Places that a restore collects from cuts before it confirms that those were not replaced, which reads one more cut. A few MiB.
+pub const UNCONFIRMED_PLACES: usize = 16_384;
+
 /// Places that are kept in memory to bridge damaged cuts: ten rounds of the largest cluster.
 pub const BRIDGE_PLACES_MAX: usize = 2_000_000;
 

@@ -35,7 +35,16 @@ impl Sought {
             }
         }
         let (through, topics) = (state.head().number, BTreeSet::new());
-        Chosen { state, through, topics, spans, lacks: Vec::new(), is_exact: false, warnings: Vec::new() }
+        Chosen {
+            state,
+            through,
+            through_hash: None,
+            topics,
+            spans,
+            lacks: Vec::new(),
+            is_exact: false,
+            warnings: Vec::new(),
+        }
     }
 
     /// Returns the positions and batches of the places that this piece completes.

@@ -1,13 +1,14 @@
 //! Reads the batches of a chosen cut: first the sealed stretches, a few partitions in turns, and then the tails, cut by cut.
 //!
 //! The parts of a partition come in order and leave no offset out. What cannot be read is an error, or is named as skipped. Memory is bounded
-//! by the reads in flight, one cut or map, and an index for each partition whose turn it is. Batches are decrypted where they arrive, and checked once.
+//! by the reads in flight, one cut or map, some places of earlier ones, and an index for each partition whose turn it is. Batches are decrypted where they arrive, and checked once.
 
 use crate::calls::concurrently;
+use crate::chain::CutHash;
 use crate::choose::Chosen;
 use crate::error::{ArchiveError, Result, tolerate};
 use crate::history::Archive;
-use crate::limits::{CALLS_IN_FLIGHT, READ_BYTES, READ_HOLE_BYTES_MAX};
+use crate::limits::{CALLS_IN_FLIGHT, READ_BYTES, READ_HOLE_BYTES_MAX, UNCONFIRMED_PLACES};
 use crate::names::Kind;
 use crate::pack::{bytes_of, open_place};
 use crate::pb;
@@ -157,6 +158,8 @@ struct Planner {
     lanes: Vec<Lane>,
     tails: Tails,
     route: Route,
+    /// The last cut of the route, if the store must still have it.
+    expected: Option<(u64, CutHash)>,
     ready: VecDeque<Read>,
 }
 
@@ -183,7 +186,8 @@ impl Planner {
             tails.want(at, row, cut, offsets);
         }
         let route = Route::new(archive, &tails, chosen.through, chosen.state.head().mapped);
-        Ok(Planner { archive: archive.clone(), waiting, lanes: Vec::new(), tails, route, ready: merge(lost) })
+        let expected = chosen.through_hash.map(|hash| (chosen.through, hash));
+        Ok(Planner { archive: archive.clone(), waiting, lanes: Vec::new(), tails, route, expected, ready: merge(lost) })
     }
 
     async fn step(mut self) -> Option<(Result<Read>, Planner)> {
@@ -220,7 +224,18 @@ impl Planner {
     }
 
     async fn plan_tails(&mut self) -> Result<()> {
-        let cuts = self.route.step(&mut self.tails).await?;
+        let mut cuts = self.route.step(&mut self.tails).await?;
+        // Cuts are found by their numbers. What they say is confirmed before it is used, since a restore cannot take records back.
+        if let Some((number, hash)) = self.expected {
+            let mut places: usize = cuts.iter().map(Vec::len).sum();
+            while places < UNCONFIRMED_PLACES && !self.tails.is_done() {
+                for needs in self.route.step(&mut self.tails).await? {
+                    places += needs.len();
+                    cuts.extend((!needs.is_empty()).then_some(needs));
+                }
+            }
+            self.archive.expect_cut(number, hash).await?;
+        }
         self.ready = cuts.into_iter().map(by_pack).flat_map(merge).collect();
         Ok(())
     }

@@ -1,6 +1,6 @@
-//! Notices that a pinned cut was *replaced*: a store that has lost its newest cuts gets others with their numbers.
+//! Notices that a pinned or chosen cut was *replaced*: a store that has lost its newest cuts gets others with their numbers.
 //!
-//! A pin has the hash of its cut. One of release 0.3 has none, and only a cut that is younger than the pin shows the loss. A pin or a cut
+//! A pin has the hash of its cut. One of release 0.3 has none, and only a cut that is younger than the pin shows the loss. A pin or a pinned cut
 //! that is damaged or missing is never reported here, because its readers do that.
 
 use crate::chain::CutHash;
@@ -71,6 +71,15 @@ impl Archive {
         let (number, time) = (cut.number, time_text(cut.time_ms));
         let reason = format!("the store has lost the pinned cut {number}, and has another with that number, of {time}");
         Err(ArchiveError::damaged(object, reason))
+    }
+
+    /// Fails unless the store still has this very cut. Earlier numbers are used again only once it is lost, so it vouches for those too.
+    pub(crate) async fn expect_cut(&self, number: u64, hash: CutHash) -> Result<()> {
+        if self.read_cut_or_spare(number).await?.hash == hash {
+            return Ok(());
+        }
+        let reason = format!("the store has lost cut {number}, and has another with that number");
+        Err(ArchiveError::damaged(&self.names().cut(number), reason))
     }
 
     /// By two clocks, because the archivist's may be ahead, and objects that are copied get new times in any order.

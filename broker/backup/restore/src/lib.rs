@@ -14,6 +14,7 @@ mod cancel;
 mod cluster;
 mod fill;
 mod goal;
+mod identity;
 mod lane;
 pub mod limits;
 mod notes;

@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::goal::{Extent, Goal};
+use crate::identity;
 use crate::pin::{explain, pin_name};
 
 /// A store, and all that is needed to open its histories. Cheap to clone.
@@ -35,8 +36,10 @@ pub(crate) async fn reload(
     topics: &BTreeSet<TopicId>,
 ) -> Result<Chosen, ApiError> {
     let chosen = archive.chosen(restore.cut, restore.through, topics, restore.is_inexact).await?;
+    // Only pins can tell for a restore that release 0.3 has begun.
     archive.check_pins_of(&pin_name(restore), &chosen.state).await?;
-    Ok(chosen)
+    let through_hash = Some(identity::confirm(archive, &chosen, restore).await?);
+    Ok(Chosen { through: restore.through, through_hash, ..chosen })
 }
 
 /// Carries out [`crate::Job::Load`].

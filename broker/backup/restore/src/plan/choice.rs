@@ -17,6 +17,7 @@ use super::draft::Draft;
 use super::except;
 use super::request::{creates_topics, is_whole, new_name, under_way};
 use crate::cluster::about;
+use crate::identity;
 use crate::limits::{EARLIER_MS_SHOWN, HISTORIES_SEARCHED_MAX, LATER_CUTS_SHOWN};
 use crate::source::{Source, reload};
 
@@ -49,6 +50,8 @@ pub(super) async fn find(
         if chosen.through != restore.through {
             let topics: BTreeSet<TopicId> = names.keys().copied().collect();
             chosen = reload(&archive, restore, &topics).await?;
+        } else {
+            identity::confirm(&archive, &chosen, restore).await?;
         }
     }
     let is_own = draft.image.backup.backup.as_ref().is_some_and(|backup| backup.history == archive.id());

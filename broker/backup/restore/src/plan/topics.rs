@@ -10,7 +10,7 @@ use protocol::ids::{RestoreId, TopicId};
 use protocol::metadata::backup::{Restore, RestoreState};
 use protocol::metadata::configs::deferred::{OF_TOPIC, REPLICAS};
 use protocol::metadata::configs::{CLEANUP_POLICY, copied};
-use protocol::rpc::convert::{topic_id, topic_id_bytes, uuid};
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::change_backup_request::Change;
 use protocol::rpc::pb::admin::v1::{BeginRestore, ChangeBackupRequest, RestoredPartition, RestoredTopic};
 use protocol::rpc::pb::archive::v1::CatalogTopic;
@@ -26,7 +26,7 @@ use super::room;
 use crate::cluster::about;
 use crate::goal::{Extent, Goal};
 use crate::limits::{COMMAND_BYTES_PER_PARTITION, PARTITIONS_PER_COMMAND, RETENTION_WARNING_DIVISOR};
-use crate::source;
+use crate::{identity, source};
 
 const RETENTION: &str = "retention.ms";
 
@@ -51,7 +51,14 @@ pub(super) async fn plan(
         return Ok(None);
     }
     let goal = source::goal(&found.archive, &found.chosen).await?;
-    let restore = running.map_or_else(|| record(draft, found, request), |restore| Ok(restore.clone()))?;
+    let restore = match running {
+        Some(restore) => restore.clone(),
+        None => {
+            let random = draft.host.random();
+            let id = identity::new_id(&found.archive, &found.chosen, random).await?;
+            record(id, draft, found, request)
+        }
+    };
     let (mut shown, topics) = describe(draft, found, &goal, &restore, request.keep_records)?;
     if running.is_none() {
         let free = room::survey(draft, &request.store, restore.history).await?;
@@ -100,9 +107,9 @@ fn created(draft: &Draft<'_>, found: &Found, restore: &Restore) -> Result<BTreeS
     if found.names.len() == restore.topic_count as usize { Ok(names) } else { Err(under_way(restore)) }
 }
 
-fn record(draft: &Draft<'_>, found: &Found, request: &RestoreBackupRequest) -> Result<Restore, ApiError> {
-    Ok(Restore {
-        id: RestoreId(uuid("restore_id", &draft.host.random())?),
+fn record(id: RestoreId, draft: &Draft<'_>, found: &Found, request: &RestoreBackupRequest) -> Restore {
+    Restore {
+        id,
         state: RestoreState::Running,
         store: request.store.clone(),
         history: found.archive.id(),
@@ -115,7 +122,7 @@ fn record(draft: &Draft<'_>, found: &Found, request: &RestoreBackupRequest) -> R
         is_inexact: request.inexact,
         skips_damaged: request.skip_damaged,
         skipped_records: 0,
-    })
+    }
 }
 
 /// Each topic as it is shown and as it is created, in the order of `found.names`.

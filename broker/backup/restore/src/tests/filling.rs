@@ -186,13 +186,65 @@ fn a_log_is_trimmed_to_a_start_within_a_batch_of_a_sealed_stretch() {
     assert_eq!((log.start, log.bytes), (15, world.scribe.batches(at, 10..30)));
 }
 
-#[test]
-fn a_cut_that_could_not_be_pinned_and_expires_fills_nothing_and_the_cause_is_named() {
-    let mut world = rounds(2);
+/// `has_begun`: the leader has loaded the cut, but has appended nothing.
+fn restore_without_a_pin(world: &World, request: &RestoreBackupRequest, has_begun: bool) {
     let denied = || Fault::Before(StoreError::Refused("read only".to_owned()));
     world.scribe.store.set_faults(move |op, _| matches!(op, Op::Create).then(denied));
-    world.restore(&whole()).unwrap();
+    world.restore(request).unwrap();
     world.scribe.store.set_faults(|_, _| None);
+    if has_begun {
+        world.logs.0.lock().unopened.extend([partition(1, 0), partition(1, 1)]);
+        assert!(!world.fill());
+        world.logs.0.lock().unopened.clear();
+    }
+}
+
+#[test]
+fn a_restore_without_a_pin_takes_nothing_from_a_cut_that_has_replaced_one_of_its_own() {
+    // Cut 2 is complete only with the uploads of cut 3.
+    for (chosen, has_begun, skip_damaged) in [(3, false, false), (3, true, true), (2, false, true), (2, true, false)] {
+        let mut world = rounds(1);
+        world.scribe.produce(partition(1, 0), 10);
+        world.scribe.cut(false);
+        world.round();
+        let request = RestoreBackupRequest { moment: Some(Moment::Cut(chosen)), skip_damaged, ..whole() };
+        restore_without_a_pin(&world, &request, has_begun);
+        let (archive, store, share) = (&world.scribe.archive, &world.scribe.store, world.share());
+        let name = store.names().into_iter().find(|name| name.ends_with("/cuts/000000/000/000000000003")).unwrap();
+        let (original, mut other) = (store.get(&name).unwrap(), block_on(archive.read_cut(3)).unwrap().cut);
+        other.time_ms += 1;
+        store.remove(&name);
+        block_on(archive.write_cut(&archive.encode_cut(&other, &[]).unwrap())).unwrap();
+        assert!(!world.fill());
+        assert_eq!(world.logs.0.lock().appends, 0);
+        let of_overseer = block_on(crate::load_goal(&world.source, &share.restore, &share.topics)).unwrap_err();
+        for error in [survey(&world).error.unwrap().into(), of_overseer, world.refusal(&request)] {
+            assert!(error.code == ErrorCode::BackupDamaged && error.message.contains("has lost cut 3"), "{error}");
+        }
+        store.put(&name, original);
+        assert!(world.fill());
+    }
+}
+
+#[test]
+fn a_restore_with_the_random_id_of_an_older_release_goes_on() {
+    let world = rounds(2);
+    world.restore(&whole()).unwrap();
+    let mut share = world.share();
+    share.restore.id = protocol::rpc::backup::restore_id(&[7; 16]).unwrap();
+    block_on(crate::load_goal(&world.source, &share.restore, &share.topics)).unwrap();
+}
+
+#[test]
+fn a_cut_that_could_not_be_pinned_and_expires_fills_nothing_and_the_cause_is_named() {
+    for (has_begun, skip_damaged) in [(false, false), (true, false), (true, true)] {
+        let world = rounds(2);
+        restore_without_a_pin(&world, &RestoreBackupRequest { skip_damaged, ..whole() }, has_begun);
+        assert_expiry_stops(world);
+    }
+}
+
+fn assert_expiry_stops(mut world: World) {
     world.scribe.remove_topic(1);
     (0..5).for_each(|_| _ = world.scribe.cut(true));
     let expiry = Expiry { keep_ms: 1, is_dry_run: false, lock_until_ms: None };
