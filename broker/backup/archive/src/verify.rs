@@ -46,6 +46,8 @@ pub struct Damage {
     /// The first and the last cut that cannot be restored in full. None if no restore needs what is damaged. A cut that cannot be read
     /// has the time of a neighbour.
     pub cuts: Option<(CutLabel, CutLabel)>,
+    /// A pinned cut that the store has lost. It is not among `cuts`, because its number now belongs to another.
+    pub lost_cut: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,8 +65,10 @@ impl Archive {
         let (floor, mut pinned) = (self.floor().await?, BTreeSet::new());
         for pinning in self.pinnings().await? {
             pinned.extend(pinning.lasting_cuts());
-            if let Some(damage) = self.replacement(&pinning).await? {
-                findings.add_alone(damage);
+            if let Some(damage) = self.replacement(&pinning).await?
+                && let Some(finding) = findings.add(damage, None)
+            {
+                findings.listed[finding].lost_cut = self.leading_cut(&pinning).await?;
             }
             if let Err(damage) = pinning.pin {
                 findings.add_alone(damage);
@@ -306,7 +310,7 @@ impl Findings {
             return None;
         }
         let (object, reason) = damage.into_object_and_reason();
-        self.listed.push(Damage { object, reason, records, cuts: None });
+        self.listed.push(Damage { object, reason, records, cuts: None, lost_cut: None });
         Some(self.listed.len() - 1)
     }
 

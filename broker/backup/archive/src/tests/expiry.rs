@@ -455,6 +455,7 @@ fn a_pin_whose_cut_was_replaced_is_refused_and_reported_until_it_is_unpinned() {
         ] {
             assert!(text.contains("has lost the pinned cut 5"), "{text}");
         }
+        assert_eq!(verify(archive, false)[0].lost_cut, Some(5));
         block_on(archive.unpin("kept")).unwrap();
         story.pin("kept", 5, 0);
         assert_eq!(choose(archive, &kept).unwrap().warnings, [""; 0]);

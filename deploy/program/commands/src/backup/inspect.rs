@@ -198,7 +198,14 @@ fn damage_json(damage: &Damage) -> Value {
         })
     });
     let [first, last] = [damage.cuts.map(|cuts| cuts.0), damage.cuts.map(|cuts| cuts.1)].map(cut_json);
-    json!({ "object": damage.object, "reason": damage.reason, "records": records, "first_cut": first, "last_cut": last })
+    json!({
+        "object": damage.object,
+        "reason": damage.reason,
+        "records": records,
+        "first_cut": first,
+        "last_cut": last,
+        "lost_cut": damage.lost_cut,
+    })
 }
 
 fn damage_text(damage: &Damage) -> String {
@@ -208,9 +215,10 @@ fn damage_text(damage: &Damage) -> String {
         let newest = newest.unwrap_or_default();
         format!("  records:  {}/{}, offsets {first} to {last}{newest}\n", lost.topic, lost.at.partition)
     });
-    let cuts = match damage.cuts {
-        Some((first, last)) => format!("from {} to {}", Cut::from(&first), Cut::from(&last)),
-        None => "none needs it".to_owned(),
+    let cuts = match (damage.cuts, damage.lost_cut) {
+        (Some((first, last)), _) => format!("from {} to {}", Cut::from(&first), Cut::from(&last)),
+        (None, Some(cut)) => format!("the pinned cut {cut} cannot be restored"),
+        (None, None) => "none needs it".to_owned(),
     };
     format!("\n{}: {}\n{}  cuts:     {cuts}\n", damage.object, damage.reason, records.unwrap_or_default())
 }
