@@ -48,7 +48,11 @@ pub(crate) fn commit(
     let committed = committed.collect::<Vec<_>>();
     let refusal = match producer {
         _ if committed.is_empty() => None,
-        Some(_) => may_commit_in_transaction(group, client, &request, &committed).err(),
+        // The age of a producer's connection says nothing about the commits on its consumer's.
+        Some(_) if client.connection.is_some() => may_commit_in_transaction(group, client, &request, &committed).err(),
+        Some(_) => may_commit_in_transaction(group, client, &request, &committed)
+            .and_then(|()| keep_order(group, client, &request, &found))
+            .err(),
         None => may_commit(group, client, &request, &committed)
             .and_then(|()| keep_order(group, client, &request, &found))
             .err(),

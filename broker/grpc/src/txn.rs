@@ -170,7 +170,8 @@ impl Txn for TxnService {
         &self,
         request: Request<CommitOffsetsRequest>,
     ) -> Result<Response<CommitOffsetsResponse>, Status> {
-        let (caller, request) = (application(&request), request.into_inner());
+        let caller = Caller { sequence: request.get_ref().sequence, ..application(&request) };
+        let request = request.into_inner();
         caller.expect_client().map_err(status)?;
         let (id, group, producer) = (request.transactional_id, request.group, given(request.producer)?);
         let (member_id, member_epoch, offsets) = (request.member_id, request.member_epoch, request.offsets);

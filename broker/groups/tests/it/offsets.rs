@@ -495,3 +495,23 @@ fn a_numbered_commit_never_replaces_a_later_one() {
         assert_eq!(world.committed(0).committed_offset, expected);
     }
 }
+
+#[test]
+fn a_numbered_commit_never_replaces_the_offsets_of_a_later_transaction() {
+    let mut world = World::new();
+    let member = Member::join(&mut world, "a");
+    let later = TxnOffsetCommitRequest {
+        member_id: "a".into(),
+        generation_id_or_member_epoch: member.epoch,
+        ..transactions::request(0, 20)
+    };
+    world.sequence = 2;
+    let needed = world.send_offsets(later.clone(), None).err();
+    assert_eq!(world.send_offsets(later, needed), Ok(0));
+    world.sequence = 1;
+    for _ in 0..2 {
+        assert_eq!(world.commit(9, commit("a", member.epoch, 0, 10)), groups::OUTDATED_CONNECTION.code());
+        world.end(marker(0, 1, true));
+        assert_eq!(world.committed(0).committed_offset, 20);
+    }
+}

@@ -349,6 +349,7 @@ impl Group {
                 member_id: self.member_id.clone(),
                 member_epoch,
                 offsets: some.iter().map(offset).collect(),
+                sequence: self.sequence.fetch_add(1, Ordering::Relaxed),
             };
             let answer = self.coordinator.ask(&request, Node::commit_offsets).await;
             let answer = answer.inspect_err(|_| self.late_offsets.add(some, producer))?;
