@@ -7,6 +7,7 @@ use protocol::ids::{HistoryId, LeaderEpoch, LinkId, Millis, TopicPartition};
 use protocol::limits::LINK_EPOCH_GAP;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{ForeignLog, Link, LinkState, Permit, RewindTo, Terms, Writing};
+use protocol::metadata::recovery::epoch_floor;
 use protocol::metadata::topics::Topic;
 
 use crate::limits::THROTTLED_ANSWER_MS_MAX;
@@ -92,6 +93,8 @@ pub struct ForeignView {
     pub backup: Option<BackupView>,
     /// Its records are being restored from a backup, and it serves no client.
     pub is_restoring: bool,
+    /// The log may have foreign batches, and this cluster has at some time had a recovery that may have lost records.
+    pub had_lossy_recovery: bool,
 }
 
 impl ForeignView {
@@ -99,8 +102,11 @@ impl ForeignView {
         let link = image.links.of_topic(at.topic).map(LinkView::of);
         let shown_epoch = link.filter(|link| !link.state.owns()).map(|_| image.shown_leader_epoch(at));
         let backup = image.backup.running().filter(|_| image.is_backed_up(topic));
+        let (log, cluster) = (image.links.foreign_log(at), &image.cluster);
+        let is_lossy = epoch_floor(cluster.incarnation).0 > 0 && cluster.lossless_since != Some(LeaderEpoch(0));
         Self {
-            log: image.links.foreign_log(at),
+            log,
+            had_lossy_recovery: is_lossy && log.own_from.0 > 0,
             link,
             shown_epoch,
             topic_created_ms: topic.created_ms,
@@ -118,6 +124,11 @@ impl ForeignView {
     /// Whether the log may have foreign batches.
     pub fn has_foreign_epochs(&self) -> bool {
         self.log.own_from > LeaderEpoch(0)
+    }
+
+    /// Whether a link has raised the epochs since this one, so that they no longer tell if a lossy recovery came before it or after.
+    pub fn may_hide_recovery(&self, epoch: LeaderEpoch) -> bool {
+        self.had_lossy_recovery && epoch.max(self.log.restored_below) < self.log.own_from
     }
 
     /// Whether another cluster owns the partition, so that its log there may be longer than here.

@@ -173,6 +173,14 @@ impl PartitionView {
 
     /// Whether the leader may lack records that an earlier incarnation of the cluster committed up to this epoch.
     pub fn may_lack(&self, epoch: LeaderEpoch) -> bool {
+        // A raised epoch is above `lossless_since` even if it is older.
+        let is_undated = self.foreign.had_lossy_recovery
+            && is_across_recovery(epoch.max(self.foreign.log.own_from), self.leader_epoch);
+        is_undated || self.foreign.may_hide_recovery(epoch) || self.predates_lossy_recovery(epoch)
+    }
+
+    /// Whether the epochs show a recovery after this one that may have lost records.
+    pub(crate) fn predates_lossy_recovery(&self, epoch: LeaderEpoch) -> bool {
         // A foreign epoch is always far below the leader's, and says nothing about the recoveries of this cluster.
         let epoch = epoch.max(self.foreign.log.own_from);
         is_across_recovery(epoch, self.leader_epoch) && self.lossless_since.is_none_or(|since| epoch < since)

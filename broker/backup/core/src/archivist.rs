@@ -327,8 +327,14 @@ impl Archivist {
         let state = state.unwrap_or_default();
         let since_full_ms =
             head.number.saturating_sub(head.full).saturating_mul(self.image.backup_settings().interval_ms);
+        let is_recovered =
+            head.author.is_some_and(|author| follows(self.image.cluster.incarnation, author.incarnation));
         self.work = Work {
-            entries: state.rows().iter().map(|(at, row)| (*at, Entry::loaded(row, head.time_ms))).collect(),
+            entries: state
+                .rows()
+                .iter()
+                .map(|(at, row)| (*at, Entry::loaded(row, head.time_ms, is_recovered)))
+                .collect(),
             loaded: (now.mono, head.elapsed_ms),
             full_at_ms: head.elapsed_ms.saturating_sub(since_full_ms),
             checks: Checks::new(now.mono, &head),

@@ -39,6 +39,8 @@ pub(crate) struct Entry {
     created_by_ms: u64,
     /// The topic was purged and created again with its id, and no leader has compared its log with the copy since.
     is_created_again: bool,
+    /// An earlier incarnation wrote the loaded cut, and no leader has compared its log with the copy since.
+    predates_recovery: bool,
     /// Whether the next cut begins a generation.
     pub(crate) is_new: bool,
     /// Counts the restarts under this archivist.
@@ -93,11 +95,21 @@ impl Entry {
     }
 
     /// From a cut of this time.
-    pub(crate) fn loaded(row: &pb::Row, time_ms: u64) -> Self {
+    pub(crate) fn loaded(row: &pb::Row, time_ms: u64, predates_recovery: bool) -> Self {
         let pb::Row { start, leader_epoch, rewinds, .. } = *row;
         let (end, copy) = (row.end.unwrap_or_default(), row.copy.clone().unwrap_or_default());
         let compared = copy.unanchored.map(|unanchored| digest::empty(unanchored.base));
-        Self { start, end, copy, leader_epoch, rewinds, compared, created_by_ms: time_ms, ..Self::default() }
+        Self {
+            start,
+            end,
+            copy,
+            leader_epoch,
+            rewinds,
+            compared,
+            created_by_ms: time_ms,
+            predates_recovery,
+            ..Self::default()
+        }
     }
 
     /// Goes back to an earlier anchor, under which the copy was `then`. Without one, nothing of it is proven.
@@ -174,8 +186,14 @@ impl Entry {
         stored.offset == self.end.offset && stored.epoch.zip(self.end.epoch).is_none_or(|(ours, theirs)| ours == theirs)
     }
 
-    /// Takes what a leader has reported about the copy that had this mark.
-    pub(crate) fn take(&mut self, mark: Mark, report: PartitionUploaded, partition: &Partition) -> Taken {
+    /// Takes what a leader has reported about the copy that had this mark. A link or a restore has raised the epochs to `own_from`.
+    pub(crate) fn take(
+        &mut self,
+        mark: Mark,
+        report: PartitionUploaded,
+        partition: &Partition,
+        own_from: LeaderEpoch,
+    ) -> Taken {
         if let Some(further) = report.compared {
             if mark != self.mark() || self.compared.is_none_or(|known| further.end <= known.end) {
                 return Taken::Nothing;
@@ -192,7 +210,7 @@ impl Entry {
                 // The image is behind, and may still lack the election that explains the loss.
                 return Taken::Nothing;
             }
-            if !self.explains_loss(&report, partition) {
+            if !self.explains_loss(&report, partition, own_from) {
                 return Taken::Unexplained;
             }
         }
@@ -209,7 +227,7 @@ impl Entry {
         let was_current = self.is_checked && (self.leader_epoch, self.rewinds) == (report.leader_epoch, report.rewinds);
         (self.is_checked, self.leader_epoch, self.rewinds) = (true, report.leader_epoch, report.rewinds);
         (self.log_bytes, self.log_deduplicated, self.is_created_again) = (report.log_bytes, report.deduplicated, false);
-        self.compared = None;
+        (self.compared, self.predates_recovery) = (None, false);
         let Some(last) = report.places.last() else {
             return if was_current { Taken::Nothing } else { Taken::Progress };
         };
@@ -258,12 +276,14 @@ impl Entry {
         mark == now || (goes_on && (mark.restarts, mark.stored) == (now.restarts, now.stored))
     }
 
-    fn explains_loss(&self, report: &PartitionUploaded, partition: &Partition) -> bool {
+    fn explains_loss(&self, report: &PartitionUploaded, partition: &Partition, own_from: LeaderEpoch) -> bool {
         let checked = LeaderEpoch(self.leader_epoch);
+        // The jump to `own_from` is no sign of a recovery, but can cover one up.
+        let since = if self.predates_recovery { checked } else { checked.max(own_from) };
         partition.unclean_epoch.is_some_and(|unclean| unclean > checked)
             || report.rewinds > self.rewinds
             || self.is_created_again
-            || is_across_recovery(checked, LeaderEpoch(report.leader_epoch))
+            || is_across_recovery(since, LeaderEpoch(report.leader_epoch))
     }
 
     /// A new leader may learn of a deletion late, and report records that the copy has left out because they were deleted. They stay

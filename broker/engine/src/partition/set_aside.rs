@@ -90,7 +90,10 @@ impl Partition {
     ) -> Option<Tail> {
         let (now, own_from) = (self.replica.wire_state().leader_epoch, self.replica.foreign().log.own_from);
         // A foreign epoch is always far below the leader's.
-        let is_recovered = |epoch: u32| is_across_recovery(LeaderEpoch(epoch).max(own_from), now);
+        let is_recovered = |epoch: u32| {
+            is_across_recovery(LeaderEpoch(epoch).max(own_from), now)
+                || self.replica.foreign().may_hide_recovery(LeaderEpoch(epoch))
+        };
         let epoch = self.log.epochs().last()?.epoch;
         let (from, is_reported) = match (overruled, unsure) {
             (Some(from), _) => (from, is_recovered(epoch) || !self.replica.is_given_up(from.max(to))),

@@ -160,7 +160,7 @@ impl Replica {
             leader_epoch,
             position: (written_in, offset),
             previous_marker: previous.map(|last| (epoch_of(last.base), last.base)),
-            is_suspect: Some(written_in) < view.unclean.epoch || view.may_lack(written_in),
+            is_suspect: Some(written_in) < view.unclean.epoch || view.predates_lossy_recovery(written_in),
         })
     }
 

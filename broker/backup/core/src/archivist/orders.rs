@@ -155,7 +155,7 @@ impl Archivist {
         // Without anchors, a digest would come to cover the whole log.
         report.digest = report.digest.filter(|_| self.image.cluster.allows(Feature::Tenures));
         let places = report.places.len();
-        match entry.take(*mark, report, state) {
+        match entry.take(*mark, report, state, self.image.links.foreign_log(at).own_from) {
             Taken::Progress => {
                 self.work.waiting_places += places;
                 Ok(true)

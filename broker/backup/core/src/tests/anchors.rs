@@ -161,13 +161,16 @@ impl Logs for SlowLogs<'_> {
 fn a_comparison_that_outlasts_its_order_goes_on_in_the_next() {
     let ((world, ..), throttle) = (parted(), Throttle::default());
     let (state, logs) = (block_on(world.archive.load(world.newest_cut())).unwrap(), SlowLogs(&world));
-    let (mut entry, mut orders) = (Entry::loaded(state.row(at(0)).unwrap(), 0), 0);
+    let (mut entry, mut orders) = (Entry::loaded(state.row(at(0)).unwrap(), 0, false), 0);
     while !entry.is_checked {
         let (topic_id, copy, compared) = (topic_id_bytes(at(0).topic), Some(entry.copy.clone()), entry.compared);
         let partitions = vec![PartitionUpload { topic_id, copy, upto: 80, compared, ..Default::default() }];
         let order = Upload { within_ms: 3_000, partitions, ..Default::default() };
         let report = block_on(upload(Leader { logs: &logs, ..world.leader(&throttle) }, order)).partitions.remove(0);
-        assert_eq!(entry.take(entry.mark(), report, world.image.topics.partition(at(0)).unwrap()), Taken::Progress);
+        assert_eq!(
+            entry.take(entry.mark(), report, world.image.topics.partition(at(0)).unwrap(), Default::default()),
+            Taken::Progress
+        );
         orders += 1;
     }
     assert!(orders > 2 && !entry.is_new, "{orders}");

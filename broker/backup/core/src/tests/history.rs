@@ -3,12 +3,13 @@
 use archive::store::StoreError;
 use archive::testing::{Fault, Op, block_on};
 use archive::{Moment, Topics, Wanted};
-use protocol::ids::{BrokerId, LinkId};
+use protocol::ids::{BrokerId, LeaderEpoch, LinkId};
 use protocol::metadata::backup::Tenure;
 use protocol::metadata::links::{Link, Patterns, Rewind, RewindTo, Terms};
 use protocol::metadata::record::{
-    Assignment, ConfigResource, Fact, LeaderChange, LinkRemoved, PartitionChange, PartitionsChanged, PartitionsCreated,
-    PartitionsRewound, RewoundPartition, TopicCreated, TopicDeleted, TopicLinked, TopicPurged,
+    Assignment, ConfigResource, EpochsRaised, Fact, LeaderChange, LinkRemoved, PartitionChange, PartitionsChanged,
+    PartitionsCreated, PartitionsRewound, RaisedEpoch, RewoundPartition, TopicCreated, TopicDeleted, TopicLinked,
+    TopicPurged,
 };
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
 
@@ -283,6 +284,32 @@ fn a_log_with_other_records_under_the_same_epochs_does_not_continue_the_copy() {
         if is_explained {
             world.assert_backed_up();
         } else {
+            assert!(world.halted(&running).contains("partition 0 of orders lacks records"));
+        }
+    }
+}
+
+#[test]
+fn epochs_that_a_link_has_raised_explain_no_loss_but_a_recovery_before_them_does() {
+    for is_recovered in [false, true] {
+        let (mut world, mut running) = begun();
+        let (id, topic) = (LinkId(uuid::Uuid::from_u128(3)), at(0).topic);
+        let terms = Terms { topics: Patterns(vec!["*".to_owned()]), ..Terms::default() };
+        world.fold(Fact::LinkSet(Link { id, name: "dr".to_owned(), terms, turn: 1, step: 1, ..Link::default() }));
+        world.fold(Fact::TopicLinked(TopicLinked { topic, link: Some(id) }));
+        let partitions = vec![RaisedEpoch { partition: 0, own_from: LeaderEpoch(1 << 20) }];
+        world.fold(Fact::EpochsRaised(EpochsRaised { topic, partitions }));
+        world.fold(Fact::LinkRemoved(LinkRemoved { link: id }));
+        world.log(0).others = 35..50;
+        world.produce(0, 10);
+        world.log(0).leader_epoch = world.image.topics.partition(at(0)).unwrap().leader_epoch.0;
+        if is_recovered {
+            world.image.cluster.incarnation += 1 << 40;
+            running = world.appoint();
+            world.round(&mut running);
+            world.assert_backed_up();
+        } else {
+            world.round(&mut running);
             assert!(world.halted(&running).contains("partition 0 of orders lacks records"));
         }
     }

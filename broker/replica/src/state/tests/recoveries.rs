@@ -91,3 +91,18 @@ fn a_member_resets_its_log_only_after_it_has_left_isr_and_elr() {
         assert!(effects.contains(&Effect::Reset { start: 0, keep_aside: true }), "{effects:?}");
     }
 }
+
+#[test]
+fn neither_raised_epochs_nor_a_later_safe_failover_hide_a_lossy_recovery() {
+    for (own_from, lossless_since) in [(NOW, None), (LeaderEpoch(50_000), Some(LeaderEpoch(10_000)))] {
+        for keep_aside in [false, true] {
+            let mut rig = Rig::over(Rig::log(&[(100, 110, 50_000)]), 110);
+            let mut view = PartitionView { lossless_since, isr: [TWO].into(), ..following(TWO, NOW.0) };
+            (view.foreign.log.own_from, view.foreign.had_lossy_recovery) = (own_from, keep_aside);
+            assert!(!view.may_lack(NOW), "one comparison with the leader ends the doubt");
+            let subscription = subscribed(&rig.assign(view)).expect("a subscription").subscription;
+            let effects = rig.step(Input::Answered { subscription, answer: BEGIN_AT });
+            assert!(effects.contains(&Effect::Reset { start: 400, keep_aside }), "{own_from}: {effects:?}");
+        }
+    }
+}

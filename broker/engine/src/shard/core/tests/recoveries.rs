@@ -173,3 +173,23 @@ fn a_whole_log_is_called_lacking_only_if_its_leader_knows_the_epochs_of_its_offs
         assert_eq!(kinds()[1], compared);
     }
 }
+
+#[test]
+fn a_moved_replica_is_reported_although_a_link_has_raised_the_epochs_since_the_recovery() {
+    use protocol::metadata::links::{Link, Patterns, Terms};
+    use protocol::metadata::record::{EpochsRaised, RaisedEpoch, TopicLinked};
+    for (mut image, expected) in [(recovered_image(None), 1), (recovered_image(LOSSLESS), 0), (image(), 0)] {
+        image.cluster.metadata_version = METADATA_VERSION_MAX;
+        let topic = at(10, 1).topic;
+        let id = protocol::ids::LinkId(topic.0);
+        let terms = Terms { topics: Patterns(vec!["*".to_owned()]), ..Terms::default() };
+        image.fold(&Fact::LinkSet(Link { id, name: "dr".to_owned(), terms, turn: 1, step: 1, ..Link::default() }));
+        image.fold(&Fact::TopicLinked(TopicLinked { topic, link: Some(id) }));
+        let partitions = vec![RaisedEpoch { partition: 1, own_from: LeaderEpoch(1 << 20) }];
+        image.fold(&Fact::EpochsRaised(EpochsRaised { topic, partitions }));
+        let mut core = core(&MemStorage::new());
+        find(&mut core, at(10, 1));
+        take(&mut core, image);
+        assert_eq!(reported(&core), expected);
+    }
+}
