@@ -180,12 +180,7 @@ impl Admin {
 
     /// Like [`Self::newest_image`], but does not wait while this broker has no lease, and so probably no controller.
     pub async fn newest_image_if_leased(&self) -> Option<Arc<MetadataImage>> {
-        if self.has_lease() { self.newest_image().await } else { None }
-    }
-
-    /// Whether this broker has lately heard from an active controller.
-    pub fn has_lease(&self) -> bool {
-        self.lease.now().permits(Guard::Lease)
+        if self.lease.now().permits(Guard::Lease) { self.newest_image().await } else { None }
     }
 
     /// Waits until this broker has applied a metadata batch, so that its next responses reflect the change.

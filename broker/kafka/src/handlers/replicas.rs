@@ -291,24 +291,17 @@ pub(crate) async fn list_reassignments(
     asked: &Asked,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
-    let error = match service.context.cluster_image(&asked.caller) {
-        // Tools take a move that is not listed for finished, so only the newest image will do.
-        Ok(_) => match service.admin.newest_image_if_leased().await {
-            Some(image) => {
-                return ListPartitionReassignmentsResponse { topics: moving(&image, &request), ..Default::default() };
-            }
-            None => moves_unknown(service.admin.has_lease()),
-        },
-        Err(error) => error,
-    };
-    let (error_code, error_message) = outcome::<()>(&Err(error));
-    ListPartitionReassignmentsResponse { error_code, error_message, ..Default::default() }
-}
-
-/// Clients retry while the lease lasts. After that they get the code with which `kafka-topics --describe` goes on without the moves.
-fn moves_unknown(has_lease: bool) -> ApiError {
-    let code = if has_lease { ErrorCode::NotController } else { ErrorCode::UnsupportedVersion };
-    ApiError::new(code, "this broker cannot list reassignments until it gets the newest metadata from a controller")
+    match service.context.cluster_image(&asked.caller) {
+        Ok(image) => {
+            // Tools take a move that is not listed for finished. But an error would fail `kafka-topics --describe`.
+            let image = service.admin.newest_image_if_leased().await.unwrap_or(image);
+            ListPartitionReassignmentsResponse { topics: moving(&image, &request), ..Default::default() }
+        }
+        Err(error) => {
+            let (error_code, error_message) = outcome::<()>(&Err(error));
+            ListPartitionReassignmentsResponse { error_code, error_message, ..Default::default() }
+        }
+    }
 }
 
 #[cfg(test)]

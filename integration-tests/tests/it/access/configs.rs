@@ -338,23 +338,14 @@ fn kafkas_throttles_limit_the_copy_for_a_new_replica() {
 }
 
 #[test]
-fn without_a_controller_no_move_is_called_finished_and_no_change_needless() {
+fn without_a_controller_moves_are_listed_but_no_change_is_called_needless() {
     in_cluster(async |cluster, _, mut kafka| {
         let list = ListPartitionReassignmentsRequest { timeout_ms: 1_000, topics: None };
         assert_eq!(kafka.ask(ROOT, 0, &list).await.error_code, 0);
         assert_eq!(replace(&mut kafka, ROOT, (TOPIC, "orders"), &[]).await, 0);
         cluster.kill(deploy::dev::layout::NodeName::controller(1));
-        let (not_controller, unsupported_version) = (41, 35);
-        let mut code = not_controller;
-        // Each takes 2 s while the lease lasts.
-        for _ in 0..30 {
-            code = kafka.ask(ROOT, 0, &list).await.error_code;
-            if code != not_controller {
-                break;
-            }
-        }
-        assert_eq!(code, unsupported_version, "`kafka-topics --describe` tolerates it");
-        // Longer than the 2 s for which a listing waits for the newest metadata.
+        assert_eq!(kafka.ask(ROOT, 0, &list).await.error_code, 0);
+        // Longer than the 2 s after which a listing makes do with old metadata.
         let again = timeout(Duration::from_secs(3), replace(&mut kafka, ROOT, (TOPIC, "orders"), &[])).await;
         assert_ne!(again.ok(), Some(0));
     });
