@@ -222,3 +222,16 @@ fn damage_text(damage: &Damage) -> String {
     };
     format!("\n{}: {}\n{}  cuts:     {cuts}\n", damage.object, damage.reason, records.unwrap_or_default())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pinned_cut_that_was_replaced_is_reported_as_lost() {
+        let (object, reason) = ("pins/kept".to_owned(), "replaced".to_owned());
+        let damage = Damage { object, reason, records: None, cuts: None, lost_cut: Some(5) };
+        assert!(damage_text(&damage).ends_with("the pinned cut 5 cannot be restored\n"));
+        assert_eq!(damage_json(&damage)["lost_cut"], 5);
+    }
+}
