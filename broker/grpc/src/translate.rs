@@ -171,6 +171,7 @@ pub(crate) fn listed(
             error,
             offset: known_or_minus_one(found.map(|found| found.offset)),
             timestamp_ms: found.map_or(-1, |found| found.time_ms),
+            epoch_before: found.and_then(|found| found.epoch_before).map(|epoch| epoch.0),
             state: answer.state.map(state),
         }
     };
@@ -317,10 +318,16 @@ mod tests {
             unleased: false,
         };
         let left = |at| {
-            let found = FoundOffset { offset: 7, time_ms: 5, leader_epoch: Some(leader_epoch) };
+            let found = FoundOffset {
+                offset: 7,
+                time_ms: 5,
+                leader_epoch: Some(leader_epoch),
+                epoch_before: Some(LeaderEpoch(0)),
+            };
             let mut answer = PartitionAnswer { outcome: Ok(Some(found)), state: Some(made), lease };
             answer.check_lease(&Now { at, lease });
             let listed = listed(vec![data::ListOffsetsPartition::default()], vec![answer]).partitions.remove(0);
+            assert_eq!(listed.epoch_before, listed.error.is_none().then_some(0));
             let state = listed.state.expect("a replica was asked");
             (listed.offset, state.unleased, listed.error.map(|e| ErrorCode::from_wire(e.code)))
         };

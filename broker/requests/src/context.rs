@@ -176,7 +176,8 @@ mod tests {
     /// Longer than any test.
     const LONG_MS: u64 = 3_600_000;
 
-    const FOUND: FoundOffset = FoundOffset { offset: 7, time_ms: 0, leader_epoch: Some(LeaderEpoch(3)) };
+    const FOUND: FoundOffset =
+        FoundOffset { offset: 7, time_ms: 0, leader_epoch: Some(LeaderEpoch(3)), epoch_before: None };
 
     static CLIENT: LazyLock<Caller> = LazyLock::new(Caller::client);
 

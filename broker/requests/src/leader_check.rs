@@ -69,7 +69,12 @@ mod tests {
         async fn refusal(self, ask: impl AsyncFnOnce(&Context) -> Option<ApiError>) -> Option<ErrorCode> {
             let (context, mut queues) = context();
             let (lease, state) = (context.lease.get(), Some(ReplicaState { unleased: self.unleased, ..STATE }));
-            let found = self.finds_offsets.then_some(FoundOffset { offset: 9, time_ms: 0, leader_epoch: None });
+            let found = self.finds_offsets.then_some(FoundOffset {
+                offset: 9,
+                time_ms: 0,
+                leader_epoch: None,
+                epoch_before: None,
+            });
             let error = |code| ApiError::new(code, "refused");
             tokio::spawn(async move {
                 while let Some(request) = queues.requests.recv().await {

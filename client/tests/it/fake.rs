@@ -496,7 +496,10 @@ impl data::data_server::Data for Node {
                             let young = all.map(Result::unwrap).find(|r| r.record.timestamp >= time);
                             young.map_or(-1, |r| r.offset as i64)
                         }
-                    }
+                    };
+                    let mut headers = state.batches.iter().filter_map(|batch| Header::parse(batch).ok());
+                    let before = headers.rfind(|header| (header.base_offset as i64) < listed.offset);
+                    listed.epoch_before = before.and_then(|header| header.leader_epoch);
                 }
             }
             partitions.push(listed);

@@ -65,7 +65,7 @@ struct ProducerSnapshot {
     producers: Producers,
 }
 
-fn epoch_before(log: &Log, offset: u64) -> Option<u32> {
+pub(super) fn epoch_before(log: &Log, offset: u64) -> Option<u32> {
     offset.checked_sub(1).and_then(|last| log.epochs().epoch_at(last))
 }
 

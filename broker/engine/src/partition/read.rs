@@ -8,6 +8,7 @@ use protocol::ids::LeaderEpoch;
 
 use super::Partition;
 use super::io::PartitionIo;
+use super::producers::epoch_before;
 use broker_replica::input::{Input, RequestId};
 use broker_replica::lease::Now;
 use broker_replica::read::{FetchQuery, ReadRefusal};
@@ -59,6 +60,8 @@ pub struct FoundOffset {
     /// Leader epoch of the record there, or the current one at the end of the log. For [`OffsetQuestion::EpochEnd`] the
     /// epoch that ends there.
     pub leader_epoch: Option<LeaderEpoch>,
+    /// Leader epoch of the record before it, if known. With that, a reader that starts here notices a truncation.
+    pub epoch_before: Option<LeaderEpoch>,
 }
 
 impl Partition {
@@ -148,10 +151,20 @@ impl Partition {
             OffsetQuestion::EpochEnd(epoch) => {
                 let cut_end = self.replica.foreign().link.map(|link| self.kept_for(link.id));
                 let found = self.replica.epoch_end(epoch, leader_epoch, cut_end, now)?;
-                return Ok(found.map(|(epoch, offset)| FoundOffset { offset, time_ms: -1, leader_epoch: Some(epoch) }));
+                return Ok(found.map(|(epoch, offset)| FoundOffset {
+                    offset,
+                    time_ms: -1,
+                    leader_epoch: Some(epoch),
+                    epoch_before: None,
+                }));
             }
         };
-        Ok(found.map(|(offset, time_ms)| FoundOffset { offset, time_ms, leader_epoch: self.epoch_at(offset) }))
+        Ok(found.map(|(offset, time_ms)| FoundOffset {
+            offset,
+            time_ms,
+            leader_epoch: self.epoch_at(offset),
+            epoch_before: epoch_before(&self.log, offset).map(LeaderEpoch),
+        }))
     }
 
     /// Finds out whether another broker has taken the partition over. A link's bound does not delay the answer.

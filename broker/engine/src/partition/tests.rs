@@ -602,6 +602,10 @@ fn offsets_are_found_with_the_epochs_of_their_records() {
         found.map(|found| (found.offset, found.time_ms, found.leader_epoch.map(|epoch| epoch.0)))
     };
     assert_eq!(ask(&mut trio, OffsetQuestion::Latest), Some((3, -1, Some(2))), "the next record will have this epoch");
+    for (question, before) in [(OffsetQuestion::Latest, Some(LeaderEpoch(1))), (OffsetQuestion::Earliest, None)] {
+        let found = trio.with(2, |p, now, out| p.offset_for(question, None, now, out)).expect("it leads");
+        assert_eq!(found.map(|found| found.epoch_before), Some(before));
+    }
     trio.produce(2, "b", 1, Acks::All);
     trio.settle();
     let cases = [

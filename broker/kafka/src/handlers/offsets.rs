@@ -250,7 +250,7 @@ mod tests {
 
     #[test]
     fn an_offset_that_does_not_exist_is_minus_one_and_no_error() {
-        let found = FoundOffset { offset: 7, time_ms: 5, leader_epoch: Some(LeaderEpoch(3)) };
+        let found = FoundOffset { offset: 7, time_ms: 5, leader_epoch: Some(LeaderEpoch(3)), epoch_before: None };
         let facts = |timestamp, found| {
             let listed = listed(7, &wanted(timestamp), PartitionAnswer::without_replica(Ok(found)));
             (listed.partition_index, listed.error_code, listed.offset, listed.timestamp, listed.leader_epoch)

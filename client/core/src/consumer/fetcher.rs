@@ -94,8 +94,8 @@ pub(super) type Routed = (Work, Leader);
 
 /// The answer for one partition.
 pub(super) enum Answer {
-    /// The offset, and whether the leader had a lease.
-    Offset(Option<u64>, bool),
+    /// The offset with the epoch before it, and whether the leader had a lease.
+    Offset(Option<Reached>, bool),
     Records(Bytes, Aborted, Marks),
     Failed(ApiError, Option<Marks>),
 }
@@ -230,7 +230,7 @@ impl Fetcher {
         let mut state = self.shared.state.lock();
         for (work, answer) in answers {
             match answer {
-                Answer::Offset(offset, _) => state.positions.resolved(&work, offset),
+                Answer::Offset(found, _) => state.positions.resolved_at(&work, found),
                 Answer::Records(bytes, aborted, marks) => {
                     state.positions.fetched_without(&work, bytes, &aborted, marks);
                 }
@@ -395,7 +395,8 @@ pub(super) async fn list_offsets(
             Some(error) => Answer::Failed(error.into(), listed.state.as_ref().map(marks)),
             None => {
                 let leased = listed.state.is_none_or(|state| !state.unleased);
-                Answer::Offset(u64::try_from(listed.offset).ok(), leased)
+                let epoch = listed.epoch_before;
+                Answer::Offset(u64::try_from(listed.offset).ok().map(|offset| Reached { offset, epoch }), leased)
             }
         };
         ((listed.topic_id, listed.partition), answer)

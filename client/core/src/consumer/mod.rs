@@ -255,6 +255,16 @@ impl Consumer {
     /// the partition in [`Offsets::unleased`]. Errors: the topic or partition does not exist; [`Error::Timeout`] if a leader does not
     /// answer within `request.timeout.ms`.
     pub async fn offsets(&self, topic: &str, partitions: Option<&[u32]>, start: Start) -> Result<Offsets, Error> {
+        Ok(self.offsets_with_epochs(topic, partitions, start).await?.0)
+    }
+
+    /// Like [`Self::offsets`], and also returns them as positions for [`Self::truncations`]. Brokers up to release 0.3 give no epochs.
+    pub async fn offsets_with_epochs(
+        &self,
+        topic: &str,
+        partitions: Option<&[u32]>,
+        start: Start,
+    ) -> Result<(Offsets, BTreeMap<u32, Reached>), Error> {
         self.list_offsets(topic, partitions, start, false).await
     }
 
@@ -266,7 +276,7 @@ impl Consumer {
         partitions: Option<&[u32]>,
         start: Start,
     ) -> Result<Offsets, Error> {
-        self.list_offsets(topic, partitions, start, true).await
+        Ok(self.list_offsets(topic, partitions, start, true).await?.0)
     }
 
     async fn list_offsets(
@@ -275,14 +285,14 @@ impl Consumer {
         partitions: Option<&[u32]>,
         start: Start,
         current_only: bool,
-    ) -> Result<Offsets, Error> {
+    ) -> Result<(Offsets, BTreeMap<u32, Reached>), Error> {
         let cluster = &self.shared.cluster;
         let mut open = self.partitions(topic, partitions).await?;
         let name: Arc<str> = topic.into();
         let clock = cluster.clock();
         let begun = clock.now();
         let lease_wait_ms = limits::UNLEASED_PATIENCE_MS.min(cluster.config().request_timeout_ms / 2);
-        let mut offsets = Offsets::default();
+        let (mut offsets, mut positions) = (Offsets::default(), BTreeMap::new());
         let mut last = "no leader is known".to_owned();
         while !open.is_empty() {
             let (groups, without) = fetcher::by_leader(cluster, &name, &open, start);
@@ -295,11 +305,13 @@ impl Consumer {
                 let partition = work.key.partition;
                 match answer {
                     // A stale log start offset is harmless, so it is accepted from a leader without a lease.
-                    Answer::Offset(offset, leased) if leased || start == Start::Earliest => {
-                        offsets.found.insert(partition, offset);
+                    Answer::Offset(found, leased) if leased || start == Start::Earliest => {
+                        offsets.found.insert(partition, found.map(|found| found.offset));
+                        positions.extend(found.map(|found| (partition, found)));
                     }
-                    Answer::Offset(offset, _) if clock.now() - begun >= lease_wait_ms => {
-                        offsets.found.insert(partition, offset);
+                    Answer::Offset(found, _) if clock.now() - begun >= lease_wait_ms => {
+                        offsets.found.insert(partition, found.map(|found| found.offset));
+                        positions.extend(found.map(|found| (partition, found)));
                         offsets.unleased.insert(partition);
                     }
                     Answer::Offset(..) | Answer::Records(..) => {
@@ -326,7 +338,7 @@ impl Consumer {
             cluster.refresh_soon();
             tokio::time::sleep(Duration::from_millis(limits::LEADERLESS_PAUSE_MS)).await;
         }
-        Ok(offsets)
+        Ok((offsets, positions))
     }
 
     /// These partitions (`None` = all), if the topic has them.

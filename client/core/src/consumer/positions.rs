@@ -363,20 +363,25 @@ impl Positions {
 
     /// The offset of a starting point was found; `None`: there is no record of that time or later, so the partition starts at its end.
     pub fn resolved(&mut self, work: &Work, offset: Option<u64>) {
+        self.resolved_at(work, offset.map(|offset| Reached { offset, epoch: None }));
+    }
+
+    /// Like [`Positions::resolved`]. With the epoch, a truncation is noticed even before the first batch.
+    pub(super) fn resolved_at(&mut self, work: &Work, found: Option<Reached>) {
         let is_current = self.current.as_ref().is_some_and(|current| current.key == work.key);
         let Some(position) = self.asked_for(work) else { return };
         position.state = State::Ready;
         position.topic = position.asked_of;
         position.failures = 0;
-        match offset {
-            Some(offset) => {
+        match found {
+            Some(Reached { offset, epoch }) => {
                 position.start = None;
                 let overtaken = position.overtaken.take().filter(|(from, _)| *from < offset);
                 // Records that were fetched before the gap are still returned.
                 if overtaken.is_none() || (position.queue.is_empty() && !is_current) {
-                    (position.deliver, position.deliver_epoch) = (offset, None);
+                    (position.deliver, position.deliver_epoch) = (offset, epoch);
                 }
-                position.fetch = offset;
+                (position.fetch, position.last_epoch) = (offset, epoch);
                 let Key { topic, partition } = work.key.clone();
                 self.skipped.extend(overtaken.map(|(from, began)| {
                     // The log may start later by now. An answer to `Start::Earliest` is exactly its start.

@@ -175,7 +175,6 @@ async fn tail_step(user: &User, listing: &Listing) -> Result<(Tail, Option<u32>)
     let mut cursor = Cursor::new(Order::NewestFirst, spans.collect());
     let _turn = turn(&READS, "reads").await?;
     let records = reader.read(&mut cursor, limit, TAIL_TIME).await?;
-    reader.see_ends(ends).await?;
     let truncated = reader.truncated().await?;
     let mut skipped = cursor.offsets_left();
     for (partition, offsets) in news {

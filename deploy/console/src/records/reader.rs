@@ -7,7 +7,7 @@ use super::seen::Seen;
 use super::window::Window;
 use crate::error::{ApiError, Kind};
 use crate::limits::{FETCH_WAIT, LISTING_FETCH_BYTES, PROBLEMS_MAX, RECORDS_BETWEEN_YIELDS, ROUND_TIME};
-use crate::limits::{SEARCH_FIRST_WIDTH, SILENCE_MAX, STEP_TIME, TAIL_TIME};
+use crate::limits::{SEARCH_FIRST_WIDTH, SILENCE_MAX, TAIL_TIME};
 use client_core::{Admin, Consumer, ConsumerRecord, Error, Start};
 use protocol::error::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,10 +80,16 @@ impl Reader {
         })
     }
 
-    /// The offset of a starting point in each readable partition that has one.
+    /// The offset of a starting point in each readable partition that has one. Ends count as seen, because a tail may pass them unread.
     pub(super) async fn offsets(&mut self, start: Start) -> Result<BTreeMap<u32, u64>, Error> {
         self.report_left_out(&self.leaderless.clone(), "no leader");
-        let offsets = self.consumer()?.offsets(&self.topic, Some(&self.readable), start).await?;
+        let (offsets, positions) =
+            self.consumer()?.offsets_with_epochs(&self.topic, Some(&self.readable), start).await?;
+        if start == Start::Latest {
+            for (partition, end) in positions {
+                self.seen.note(partition, Some(end));
+            }
+        }
         let unleased: Vec<u32> = offsets.unleased.into_iter().collect();
         self.report_partitions(&unleased, "perhaps out of date: the leader has no lease, and may have been replaced");
         Ok(offsets.found.into_iter().filter_map(|(partition, offset)| Some((partition, offset?))).collect())
@@ -140,26 +146,6 @@ impl Reader {
             records.extend(cursor.advance(windows, wanted));
         }
         Ok(records)
-    }
-
-    /// Learns the leader epoch before each of these ends that a tail passes without having read up to it.
-    pub(super) async fn see_ends(&mut self, mut ends: BTreeMap<u32, u64>) -> Result<(), Error> {
-        ends.retain(|partition, end| !self.seen.reaches(*partition, *end) && !self.left_out.contains_key(partition));
-        if ends.is_empty() {
-            return Ok(());
-        }
-        let starts = self.offsets(Start::Earliest).await?;
-        ends.retain(|partition, end| starts.get(partition).is_some_and(|start| *start < *end));
-        let spans = ends.into_iter().map(|(partition, end)| (partition, Span::new(end - 1, end, 1))).collect();
-        let (mut cursor, began) = (Cursor::new(Order::OldestFirst, spans), Instant::now());
-        while !cursor.is_done() && began.elapsed() < STEP_TIME {
-            let mut windows = cursor.windows(1);
-            self.fill(&mut windows).await?;
-            for (partition, _) in windows {
-                cursor.leave_out(partition);
-            }
-        }
-        Ok(())
     }
 
     /// A partition whose log has lost records that were read. Call it after reading, so that it covers an election in between.

@@ -18,10 +18,6 @@ impl Seen {
         *end = offset.max(*end);
     }
 
-    pub(super) fn reaches(&self, partition: u32, end: u64) -> bool {
-        end == 0 || self.0.get(&partition).is_some_and(|ends| ends.values().any(|seen| *seen >= end))
-    }
-
     /// What to check next in each partition.
     pub(super) fn oldest(&self) -> BTreeMap<u32, Reached> {
         let oldest = self.0.iter().filter_map(|(partition, ends)| {
@@ -50,6 +46,5 @@ mod tests {
         }
         assert_eq!((seen.oldest()[&0], seen.confirm(0)), (at(10, 1), true));
         assert_eq!((seen.confirm(0), seen.oldest()[&0]), (false, at(15, 2)));
-        assert_eq!([seen.reaches(0, 15), seen.reaches(0, 16), seen.reaches(1, 1)], [true, false, false]);
     }
 }

@@ -70,6 +70,16 @@ fn a_starting_point_is_looked_up_and_then_fetched_from_with_the_last_epoch() {
 }
 
 #[test]
+fn the_epoch_before_a_starting_point_is_fetched_with_and_committed() {
+    let (mut positions, end) = (positions(), Reached { offset: 5, epoch: Some(2) });
+    positions.seek(key(0), Start::Latest);
+    let work = only_work(&positions, 0);
+    positions.resolved_at(&work, Some(end));
+    assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 5, last_epoch: Some(2) });
+    assert_eq!(positions.reached(&key(0)), Some(end));
+}
+
+#[test]
 fn skipping_an_undecodable_batch_keeps_its_epoch() {
     for (offset, last_epoch) in [(8, Some(3)), (9, None)] {
         let (mut positions, before) = (positions(), Reached { offset: 5, epoch: Some(2) });
