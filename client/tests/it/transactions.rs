@@ -338,3 +338,14 @@ async fn a_program_can_keep_its_input_after_an_abort_and_read_on() {
     consumer.repeat_uncommitted();
     assert_eq!(next_offset(&mut consumer).await, 3);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_comes_again_after_its_retry_was_refused_for_a_deleted_topic() {
+    let fake = Fake::start(1).await;
+    let (mut producer, mut consumer) = holding(&fake).await;
+    drop(producer.transaction_from(&mut consumer).await.unwrap());
+    fake.world.lock().txn.lacks_topic = true;
+    let outcome = write(&mut producer, &mut consumer).await;
+    assert!(matches!(outcome, Err(TransactionError::Refused(Error::InputLost))), "{outcome:?}");
+    assert_eq!(next_offset(&mut consumer).await, 0);
+}

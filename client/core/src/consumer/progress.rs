@@ -192,6 +192,11 @@ impl Progress {
         self.owned.iter().filter(|(_, owned)| owned.input.held).map(|(key, owned)| (key.clone(), owned.first)).collect()
     }
 
+    /// Whether some held records come again, so that none can be retried.
+    pub(super) fn has_lost_held(&self) -> bool {
+        self.lost.held
+    }
+
     fn give_back(&mut self, positions: &mut Positions, is_due: impl Fn(&Owned) -> bool) {
         self.rewinds += 1;
         self.is_marked = false;
@@ -307,10 +312,17 @@ impl Progress {
         }
     }
 
-    /// The open transaction was certainly not committed.
+    /// Returns whether the open transaction is a retry. The application is then told to drop its records, so a read has to repeat them.
+    pub(super) fn refuse_retry(&mut self) -> bool {
+        let is_retry = self.may_retry();
+        self.lost.held |= is_retry;
+        is_retry
+    }
+
+    /// The open transaction was certainly not committed. An earlier one may have been, which was ruled out only for held records.
     pub(super) fn withdraw_offer(&mut self, done: &[OffsetToCommit]) {
         for OffsetToCommit { key, .. } in done {
-            if let Some(owned) = self.owned.get_mut(key) {
+            if let Some(owned) = self.owned.get_mut(key).filter(|owned| owned.input.held) {
                 owned.offered = None;
             }
         }
@@ -479,6 +491,25 @@ mod tests {
         progress.repeat(&mut positions);
         assert!(offsets(&progress, &positions).is_empty());
         assert_eq!(progress.rewinding().1.len(), 1);
+    }
+
+    #[test]
+    fn a_certain_abort_does_not_hide_that_an_earlier_transaction_may_have_moved_the_group() {
+        let (mut progress, mut positions) = (Progress::default(), Positions::new(settings(), 1));
+        progress.begin(key(0), Uuid::nil(), Some(5));
+        positions.resume(key(0), Reached { offset: 7, epoch: None });
+        let done = progress.uncommitted(&positions);
+        for is_certain in [false, true] {
+            progress.begin_transaction();
+            progress.offer(&done);
+            if is_certain {
+                progress.withdraw_offer(&done);
+            }
+            progress.end_transaction(false, &mut positions);
+        }
+        progress.seek(&key(0), &positions);
+        positions.resume(key(0), Reached { offset: 5, epoch: None });
+        assert_eq!(offsets(&progress, &positions), [(0, 5)]);
     }
 
     #[test]

@@ -14,6 +14,14 @@ pub(crate) struct TransactionInput(Vec<OffsetToCommit>);
 
 /// Only the application knows whether it still has these records.
 fn warn_of_held(progress: &Progress) {
+    if progress.has_lost_held() {
+        tracing::warn!(
+            target: "client::consumer",
+            "a transaction has failed with records that were read before it began and cannot be retried: drop them, because \
+             all uncommitted records come again"
+        );
+        return;
+    }
     for (key, from) in progress.held() {
         tracing::warn!(
             target: "client::consumer",
@@ -76,18 +84,16 @@ impl Consumer {
         }
     }
 
-    /// Whether the open transaction repeats a failed one with records that the application has kept.
-    pub(crate) fn is_retrying(&self) -> bool {
-        self.shared.state.lock().group.progress.may_retry()
+    /// Whether the open transaction repeats a failed one with records that the application has kept. If so, they can no longer be
+    /// retried, and the next read repeats them.
+    pub(crate) fn refuse_retry(&self) -> bool {
+        self.shared.state.lock().group.progress.refuse_retry()
     }
 
     /// Ends the transaction. If it was not committed, the records that it has read come again.
     pub(crate) fn end_transaction(&self, committed: Option<&TransactionInput>) {
         let mut state = self.shared.state.lock();
         let state = &mut *state;
-        if committed.is_none() {
-            warn_of_held(&state.group.progress);
-        }
         state.group.progress.committed(committed.map_or(&[][..], |input| input.0.as_slice()));
         state.group.progress.end_transaction(committed.is_some(), &mut state.positions);
         // A rebalance goes on waiting for a record that may be retried.
@@ -95,6 +101,7 @@ impl Consumer {
             state.group.delivered(None);
         }
         if committed.is_none() {
+            warn_of_held(&state.group.progress);
             state.group.request_rewind();
         }
     }

@@ -330,7 +330,7 @@ impl Transaction<'_> {
             Err(error) => {
                 // Every further retry with the same records would fail too.
                 let is_final = matches!(error, Error::InputLost | Error::InputCommitted)
-                    && self.input.as_ref().is_some_and(|consumer| consumer.is_retrying());
+                    && self.input.as_ref().is_some_and(|consumer| consumer.refuse_retry());
                 return Err(match self.manager.abort(self.number, deadline, error).await {
                     TransactionError::Aborted(cause) if is_final => TransactionError::Refused(cause),
                     other => other,

@@ -4,6 +4,7 @@ use super::{Fault, Node, World};
 use protocol::batch::Header;
 use protocol::error::{ApiError, ErrorCode, Hint};
 use protocol::rpc::convert::uuid;
+use protocol::rpc::pb::groups::v1::RefusedPartition;
 use protocol::rpc::pb::txn::v1::txn_server::Txn;
 use protocol::rpc::pb::txn::v1::*;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,6 +18,8 @@ pub(crate) struct Transactions {
     pub(crate) faults: VecDeque<Fault>,
     /// Whether the next request with offsets times out.
     pub(crate) delays_offsets: bool,
+    /// Whether the next request with offsets finds one of its topics deleted.
+    pub(crate) lacks_topic: bool,
     /// How many fetches of committed offsets are refused, because a marker is on its way.
     pub(crate) unstable_fetches: usize,
     /// Ids and epochs of the producers whose transactions were committed.
@@ -104,6 +107,11 @@ impl Txn for Node {
         }
         if std::mem::take(&mut world.txn.delays_offsets) {
             return Err(refusal(ErrorCode::Timeout));
+        }
+        if std::mem::take(&mut world.txn.lacks_topic) {
+            let error = Some(ApiError::new(ErrorCode::UnknownTopic, "it is deleted").into());
+            let refused = vec![RefusedPartition { error, ..Default::default() }];
+            return Ok(Response::new(CommitOffsetsResponse { refused }));
         }
         Ok(Response::new(CommitOffsetsResponse::default()))
     }
