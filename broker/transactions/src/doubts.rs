@@ -61,7 +61,7 @@ impl fmt::Display for Doubt {
         let what = match self.cause {
             Cause::CommitRefused => "refused a commit",
             Cause::UnconfirmedElection => "continued after an unconfirmed election with a transaction",
-            Cause::OffsetsDiscarded => "discarded the pending offsets",
+            Cause::OffsetsDiscarded => "ordered groups to discard any pending offsets",
             Cause::PartitionsLost => "set aside partitions of a transaction",
             Cause::AbortLost => "set aside an abort",
             Cause::CommitLost => "set aside a commit",
