@@ -270,6 +270,11 @@ impl Following {
         None
     }
 
+    /// Whether this replica is outside the ISR, and may join it.
+    pub(super) fn is_joining(&self, own: &Own) -> bool {
+        !self.view.isr.contains(&own.id.me) && !self.view.is_observer(own.id.me)
+    }
+
     /// Whether this replica is in the ISR or ELR.
     fn is_member(&self, own: &Own) -> bool {
         self.view.isr.contains(&own.id.me) || self.view.elr.contains(&own.id.me)

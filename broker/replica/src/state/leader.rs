@@ -29,6 +29,8 @@ pub(super) struct Leadership {
     /// The log end when the leadership began. Records below it may have been committed by earlier leaders, so a
     /// follower must have all of them to join the ISR.
     pub(super) epoch_start: u64,
+    /// Records below this offset may have been acknowledged under `flush.policy=sync`, whatever the policy is now.
+    synced_below: u64,
     pub(super) positions: Positions,
     pub(super) isr: Isr,
     pub(super) rule_satisfied: bool,
@@ -52,6 +54,7 @@ impl Leadership {
     pub(super) fn new(view: PartitionView, own: &Own, now: Now) -> Self {
         Self {
             epoch_start: own.log.end,
+            synced_below: own.log.end,
             positions: Positions::new(others(&view, own), now.at),
             isr: Isr::new(&view),
             rule_satisfied: view.satisfies(&view.isr),
@@ -81,6 +84,9 @@ impl Leadership {
         self.rule_satisfied = view.satisfies(self.isr.committed());
         if view.config.flush_policy != self.view.config.flush_policy || !self.rule_satisfied {
             self.unproved = Some(own.high_watermark.get());
+        }
+        if self.synced_only() {
+            self.synced_below = self.synced_below.max(own.high_watermark.get());
         }
         self.view = view;
         let mut ended = self.positions.set_followers(&others(&self.view, own), now.at);
@@ -399,7 +405,10 @@ impl Leadership {
         // While the high watermark is stalled, a follower that was removed for lag can reach it. Do not add one that
         // would have to leave again at once.
         let joins = self.positions.iter().filter(|(id, follower)| {
-            !committed.contains(id) && self.may_join(*id, follower, own) && !self.must_leave(*id, own, now)
+            !committed.contains(id)
+                && self.may_join(*id, follower, own)
+                && self.has_synced(follower)
+                && !self.must_leave(*id, own, now)
         });
         let joins = self.isr.joiners(joins.map(|(id, _)| id), !self.rule_satisfied, now);
         let wanted: Vec<BrokerId> = stays.chain(joins).collect();
@@ -431,6 +440,13 @@ impl Leadership {
     fn leaves_at(&self, follower: &Follower, own: &Own) -> Option<Millis> {
         let behind = !follower.is_caught_up(self.synced_only(), own.log.end);
         behind.then(|| follower.lags_at(self.view.config.lag_max_ms))
+    }
+
+    /// Whether a follower has on disk what was acknowledged before the topic stopped syncing. It may replace all who have.
+    fn has_synced(&self, follower: &Follower) -> bool {
+        // The releases that replace no markers do not sync in order to join either.
+        let is_needed = !self.synced_only() && self.view.config.replaces_markers;
+        !is_needed || follower.reported.is_some_and(|reported| reported.durable_end >= self.synced_below)
     }
 
     fn may_join(&self, id: BrokerId, follower: &Follower, own: &Own) -> bool {

@@ -152,7 +152,8 @@ impl Replica {
         if let Role::Leader(leadership) = &mut self.role {
             leadership.after_step(&mut self.own, now, effects);
         }
-        self.own.log.request_flush(interval, now.at, effects);
+        let is_joining = matches!(&self.role, Role::Follower(following) if following.is_joining(&self.own));
+        self.own.log.request_flush(is_joining, interval, now.at, effects);
         self.own.log.request_saves(false, effects);
     }
 

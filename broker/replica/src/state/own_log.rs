@@ -157,13 +157,20 @@ impl OwnLog {
         true
     }
 
-    /// Requests a flush if the policy asks for one: `sync` at once, `interval` after that time, `os` never.
-    pub(super) fn request_flush(&mut self, interval_ms: Millis, now: Millis, effects: &mut Vec<Effect>) {
+    /// Requests a flush if the policy asks for one: `sync` at once, `interval` after that time, `os` never. A follower that
+    /// `is_joining` the ISR syncs at once under any policy, because its leader waits for that.
+    pub(super) fn request_flush(
+        &mut self,
+        is_joining: bool,
+        interval_ms: Millis,
+        now: Millis,
+        effects: &mut Vec<Effect>,
+    ) {
         if self.end <= self.durable_end.max(self.flush_requested) {
             self.dirty_since = None;
             return;
         }
-        if !self.policy.synced_only() {
+        if !self.policy.synced_only() && !is_joining {
             let since = *self.dirty_since.get_or_insert(now);
             let due = self.policy.wanted() == FlushPolicy::Interval && now >= since.saturating_add(interval_ms);
             if !due {
@@ -254,12 +261,12 @@ mod tests {
     fn under_sync_every_append_requests_one_flush() {
         let mut log = log(10);
         let mut effects = Vec::new();
-        log.request_flush(1_000, 0, &mut effects);
-        log.request_flush(1_000, 0, &mut effects);
+        log.request_flush(false, 1_000, 0, &mut effects);
+        log.request_flush(false, 1_000, 0, &mut effects);
         assert_eq!(effects, vec![Effect::Flush { generation: 0, upto: 10 }]);
         log.truncate(false, 0, 5);
         log.appended(&[BatchSpan { base: 5, end: 6, epoch: LeaderEpoch(2), sequence: None, transaction: None }]);
-        log.request_flush(1_000, 0, &mut effects);
+        log.request_flush(false, 1_000, 0, &mut effects);
         assert_eq!(effects.last(), Some(&Effect::Flush { generation: 1, upto: 6 }));
     }
 
@@ -270,9 +277,9 @@ mod tests {
         log.policy.want(FlushPolicy::Interval, 0);
         log.appended(&[BatchSpan { base: 0, end: 3, epoch: LeaderEpoch(1), sequence: None, transaction: None }]);
         let mut effects = Vec::new();
-        log.request_flush(100, 50, &mut effects);
+        log.request_flush(false, 100, 50, &mut effects);
         assert_eq!((effects.len(), log.flush_due(100)), (0, Some(150)));
-        log.request_flush(100, 150, &mut effects);
+        log.request_flush(false, 100, 150, &mut effects);
         assert_eq!(effects, vec![Effect::Flush { generation: 0, upto: 3 }]);
         assert_eq!(log.flush_due(100), None);
         assert_eq!(log.position(), 3, "unsynced records count");

@@ -49,6 +49,21 @@ pub(super) fn copying() -> (Rig, SubscriptionId) {
 }
 
 #[test]
+fn without_syncs_only_a_follower_that_is_joining_the_isr_flushes() {
+    for (is_member, can_join, flushes) in [(false, true, true), (true, true, false), (false, false, false)] {
+        let mut rig = Rig::over(RecoveredLog { saved_policy: Some(FlushPolicy::Os), ..RecoveredLog::empty() }, 0);
+        let mut loose = following(TWO, 5);
+        loose.config.flush_policy = FlushPolicy::Os;
+        loose.isr.retain(|id| is_member || *id != ME);
+        loose.members.get_mut(&ME).expect("a replica").can_join_isr = can_join;
+        let subscription = subscribed(&rig.assign(loose)).expect("a subscription").subscription;
+        start(&mut rig, subscription);
+        let effects = rig.push(subscription, &[(0, 5, 5)], 5);
+        assert_eq!(effects.contains(&Effect::Flush { generation: 0, upto: 5 }), flushes, "{effects:?}");
+    }
+}
+
+#[test]
 fn a_subscription_describes_the_followers_log() {
     let (_, asked) = follow(Rig::log(&[(3, 7, 1), (7, 9, 4)]), 5, true);
     let expected = FollowerLog {

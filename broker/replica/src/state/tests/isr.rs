@@ -3,13 +3,14 @@
 use super::harness::*;
 use crate::RecoveredLog;
 use crate::effect::Effect;
-use crate::input::{Acks, Input, IsrOutcome, SubscriptionId, ToFollower};
+use crate::input::{Acks, FollowerLog, Input, IsrOutcome, SubscriptionId, ToFollower};
 use crate::limits::{
     ISR_RETRY_PAUSE_MS, LARGE_BATCH_LAG_FACTOR, NEEDED_FOLLOWER_PAUSE_MS_MAX, REFUSED_FOLLOWER_PAUSE_MS_MAX,
 };
 use crate::view::{Member, PartitionView};
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, PartitionEpoch};
+use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::durability::DurabilityRule;
 
 /// Leads with ISR {1, 2}, both with ten records. Follower 3 is not subscribed.
@@ -109,6 +110,21 @@ fn growth_needs_high_watermark_and_epoch_start_durably() {
     rig.assign(PartitionView { isr: [ME, TWO].into(), leader_epoch: LeaderEpoch(2), ..view() });
     assert_eq!(proposed(&rig.subscribe(THREE, 1, 6, Some(1))), None, "a new leader's high watermark is old");
     assert_eq!(proposed(&rig.acked(THREE, 1, 10)), Some((1, vec![ME, TWO, THREE])));
+}
+
+#[test]
+fn a_joiner_must_have_synced_what_was_acknowledged_before_syncs_stopped() {
+    for (epoch, is_upgraded, durable, joins) in
+        [(1, true, 9, false), (1, true, 10, true), (2, true, 9, false), (2, true, 10, true), (1, false, 0, true)]
+    {
+        let mut rig = two_of_three();
+        let mut loose = PartitionView { leader_epoch: LeaderEpoch(epoch), ..shrunk(2) };
+        (loose.config.flush_policy, loose.config.replaces_markers) = (FlushPolicy::Os, is_upgraded);
+        rig.assign(loose);
+        let (saved_policy, last_epoch) = (FlushPolicy::Os, Some(LeaderEpoch(1)));
+        let log = FollowerLog { saved_policy, last_epoch, ..rig.ack(THREE, 1, 10, durable) };
+        assert_eq!(proposed(&rig.step(Input::Subscribe(log))).is_some(), joins, "epoch {epoch}, {durable} on disk");
+    }
 }
 
 /// The disks are slow: nothing is committed, so every replica has reached the high watermark.
