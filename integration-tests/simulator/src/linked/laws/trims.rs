@@ -30,6 +30,8 @@ struct Led {
     start: u64,
     high_watermark: u64,
     end: u64,
+    /// It has committed nothing since it was fenced or resynced. The order of a resync may take effect after that has ended.
+    is_from_resync: bool,
 }
 
 /// Whether the last records before the start of a log are older than `retention.ms`, in some history.
@@ -79,8 +81,11 @@ impl LinkLaws {
         let (replica, state) = (partition.replica(), world.quorum.image.topics.partition(at));
         let leads = state.is_some_and(|state| replica.role() == RoleName::Leader(state.leader_epoch));
         if let Some(high_watermark) = replica.wire_state().high_watermark.filter(|_| leads) {
-            known.led[side] =
-                Some(Led { rewind: replica.foreign().log.rewind, start, high_watermark, end: replica.log_end() });
+            let link = world.quorum.image.links.of_topic(at.topic);
+            let is_from_resync = link.is_some_and(|it| matches!(it.state, LinkState::Fenced | LinkState::Resyncing))
+                || known.led[side].is_some_and(|led| led.is_from_resync && led.high_watermark == high_watermark);
+            let (rewind, end) = (replica.foreign().log.rewind, replica.log_end());
+            known.led[side] = Some(Led { rewind, start, high_watermark, end, is_from_resync });
         }
         Ok(())
     }
@@ -91,7 +96,7 @@ impl LinkLaws {
         let Some(led) = led.filter(|led| led.rewind == before.links.foreign_log(at).rewind) else { return };
         let is_resyncing = before.links.of_topic(at.topic).is_some_and(|link| link.state == LinkState::Resyncing);
         let began = match led.rewind.map(|rewind| rewind.to) {
-            _ if is_resyncing => led.start,
+            _ if is_resyncing || led.is_from_resync => led.start,
             Some(RewindTo::Empty(began)) => began.min(led.start),
             _ => 0,
         };
