@@ -29,6 +29,7 @@ impl Simulation {
         if let Some(pair) = self.link.as_ref().filter(|pair| pair.has(Variation::LargeFetches))
             && pair.worlds[pair.laws.owner().other()].plan.backup.is_some()
         {
+            self.link.iter_mut().for_each(|pair| pair.must_keep_up = true);
             self.wait_for_cuts_since(since)?;
             self.tally.sometimes(Sometimes::MirrorCutUnderLoad);
         }

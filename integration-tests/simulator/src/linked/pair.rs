@@ -74,6 +74,8 @@ pub(crate) struct Pair {
     pub(super) laws: LinkLaws,
     pub(super) trace: Trace,
     pub(super) has_faults: bool,
+    /// The mirror has to keep up with the load from now on, so neither a throttle nor tiny segments may slow it down.
+    pub(super) must_keep_up: bool,
     /// The run is ending, so no batch and no transaction begins.
     pub(super) is_quiet: bool,
     pub(super) producers: Vec<Producer>,
@@ -111,6 +113,7 @@ impl Pair {
             laws: LinkLaws::new(slowest_clock),
             trace: Trace::new("", detail),
             has_faults: true,
+            must_keep_up: false,
             is_quiet: false,
             producers: (0..plan.producers + 2).map(Producer::new).collect(),
             pipelines: BTreeMap::new(),
@@ -174,6 +177,7 @@ impl Pair {
         let varied = (self.has(Variation::SparedMirror), self.has(Variation::LargeFetches));
         if let Some(process) = broker.and_then(|id| self.worlds[side].nodes.get_mut(&id)?.process.as_mut()) {
             (process.links.spares_mirror, process.links.serves_large_fetches) = varied;
+            process.links.fills_fetches = self.must_keep_up;
         }
         let [east, west] = &mut self.worlds;
         let (here, there) = if side == Side::East { (east, west) } else { (west, east) };

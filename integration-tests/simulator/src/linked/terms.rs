@@ -37,6 +37,11 @@ impl Pair {
             let side = *self.rng.one_of(&Side::BOTH);
             self.alter(side, AlterLinkRequest { max_lag_ms: Some(bound_ms), ..Default::default() });
         }
+        let owner = self.laws.owner();
+        let is_throttled = link_in(&self.worlds[owner].quorum.image).is_some_and(|link| link.terms.throttle.is_some());
+        if self.must_keep_up && !self.is_quiet && is_throttled {
+            self.alter(owner, AlterLinkRequest { throttle: Some(0), ..Default::default() });
+        }
         if self.has(Variation::Patterns) {
             self.change_patterns();
         }
