@@ -177,7 +177,6 @@ impl Pair {
         let varied = (self.has(Variation::SparedMirror), self.has(Variation::LargeFetches));
         if let Some(process) = broker.and_then(|id| self.worlds[side].nodes.get_mut(&id)?.process.as_mut()) {
             (process.links.spares_mirror, process.links.serves_large_fetches) = varied;
-            process.links.fills_fetches = self.must_keep_up;
         }
         let [east, west] = &mut self.worlds;
         let (here, there) = if side == Side::East { (east, west) } else { (west, east) };

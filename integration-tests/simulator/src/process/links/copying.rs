@@ -15,9 +15,7 @@ use broker_mirror::planner::{
 use broker_replica::LogShape;
 use broker_replica::input::Inheritance;
 use broker_replica::read::{FetchQuery, ReadRefusal};
-use bytes::Bytes;
 use log::epochs::EpochEnd;
-use protocol::batch::{Header, batches};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicId, TopicPartition};
 use std::collections::BTreeMap;
@@ -166,8 +164,7 @@ impl Process {
 
     /// Answers a fetch, or lets it wait until `until` if it finds nothing.
     fn fetch(&mut self, from: Return, fetch: Fetch, until: Millis, now: Millis) {
-        let answers =
-            fetch.partitions.iter().map(|wanted| (wanted.at, self.read_for_link(wanted, fetch.max_bytes, now)));
+        let answers = fetch.partitions.iter().map(|wanted| (wanted.at, self.read_for_link(wanted, now)));
         let partitions: BTreeMap<_, _> = answers.collect();
         let is_empty = |answer: &Answer| matches!(&answer.outcome, Outcome::Records(records) if records.is_empty());
         if self.now(now).at < until && partitions.values().all(is_empty) {
@@ -181,7 +178,7 @@ impl Process {
         self.links.respond(from, Ok(LinkResponse::Copy(Done::Fetched(fetched))));
     }
 
-    fn read_for_link(&mut self, wanted: &Wanted, fetch_bytes: usize, now: Millis) -> Answer {
+    fn read_for_link(&mut self, wanted: &Wanted, now: Millis) -> Answer {
         let query = FetchQuery {
             offset: wanted.offset,
             leader_epoch: Some(LeaderEpoch(wanted.leader_epoch)),
@@ -192,13 +189,6 @@ impl Process {
         let max_bytes = if self.links.serves_large_fetches { LARGE_PARTITION_BYTES } else { PARTITION_BYTES };
         let (read, known) = self.core.read(wanted.at, &query, max_bytes, self.now(now));
         let outcome = match read {
-            Ok(records) if self.links.fills_fetches => {
-                let moment = self.now(now);
-                Outcome::Records(filled(records, wanted.max_bytes.unwrap_or(fetch_bytes), |offset, room| {
-                    let next = FetchQuery { offset, last_fetched_epoch: None, ..query };
-                    self.core.read(wanted.at, &next, room, moment).0.unwrap_or_default()
-                }))
-            }
             Ok(records) => Outcome::Records(records),
             Err(ReadRefusal::Diverged { epoch, end }) => {
                 Outcome::Diverged(EpochEnd { epoch: epoch.map(|epoch| epoch.0), end })
@@ -217,37 +207,6 @@ impl Process {
     }
 }
 
-/// Adds the batches that follow `first`, up to `max_bytes` in all. A read ends with its segment, and simulated segments are tiny, so
-/// it takes several to get what one read of a usual segment brings. `read` gets an offset and the room that is left.
-fn filled(first: Bytes, max_bytes: usize, mut read: impl FnMut(u64, usize) -> Bytes) -> Bytes {
-    let end_of = |part: &Bytes| Some(Header::parse(&batches(part).last()?.ok()?).ok()?.next_offset());
-    let (mut all, mut part) = (first.to_vec(), first);
-    while let Some(offset) = end_of(&part).filter(|_| all.len() < max_bytes) {
-        part = read(offset, max_bytes - all.len());
-        if all.len() + part.len() > max_bytes {
-            break;
-        }
-        all.extend_from_slice(&part);
-    }
-    all.into()
-}
-
 fn refused(code: ErrorCode) -> Done {
     Done::Failed(ApiError::new(code, format!("{code}")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use protocol::batch::gap;
-
-    #[test]
-    fn a_filled_answer_ends_with_the_log_or_its_room_and_not_with_a_segment() {
-        let log = |from: u64, to: u64| (from..to.min(6)).flat_map(|at| gap(at, at + 1, 0)).collect::<Bytes>();
-        let answer = |from, max_bytes| filled(log(from, from + 2), max_bytes, |offset, _| log(offset, offset + 2));
-        assert_eq!(answer(0, usize::MAX), log(0, 6));
-        assert_eq!(answer(0, log(0, 4).len() + 1), log(0, 4));
-        assert_eq!(answer(0, 1), log(0, 2));
-        assert!(answer(6, usize::MAX).is_empty());
-    }
 }

@@ -86,8 +86,6 @@ pub(crate) struct LinkShell {
     /// As the link's plan says.
     pub(crate) spares_mirror: bool,
     pub(crate) serves_large_fetches: bool,
-    /// Answers to a mirror go on beyond the end of a segment.
-    pub(crate) fills_fetches: bool,
     /// To be sent in this turn.
     pub(crate) out: Vec<LinkOut>,
 }
