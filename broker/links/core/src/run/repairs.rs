@@ -82,6 +82,14 @@ fn has_copied(cx: &Cx, at: TopicPartition, log: &Log) -> bool {
     cx.link.state != LinkState::Resyncing && log.end.high_watermark > began
 }
 
+/// Whether a log that begins anew at `start` skips records that the link was to copy. A first copy may begin anywhere, but what lies
+/// beyond the stored cut was written while the topic was linked.
+fn skips_records(cx: &Cx, shared: &Shared, at: TopicPartition, log: &Log, start: u64) -> bool {
+    let is_in_cut = shared.cut.as_ref().is_some_and(|cut| cut.topics.contains_key(&at.topic));
+    start > log.end.high_watermark
+        && (records(log) > 0 || has_copied(cx, at, log) || (is_in_cut && start > shared.cut_end(at)))
+}
+
 impl Repairs {
     /// Acts on a survey. Returns whether the next one should follow soon.
     pub(super) fn repair(&mut self, cx: &mut Cx, shared: &mut Shared, copying: &Copying) -> bool {
@@ -109,19 +117,18 @@ impl Repairs {
                     continue;
                 };
                 let start = source_start(copying.queue.newest(), at, log);
-                if log.state == CopyState::Overtaken && start > log.end.high_watermark {
-                    rewinds.push((at, RewindTo::Empty(start)));
-                    if records(log) > 0 || has_copied(cx, at, log) {
-                        overtaken.entry(topic.id).or_insert((at, log.end.high_watermark, start, 0)).3 += 1;
-                    }
-                } else if let Some((to, outcome)) = resync_of(cx, shared, copying.queue.newest(), topic, at)
-                    .filter(|_| link.state == LinkState::Resyncing)
+                let is_overtaken = log.state == CopyState::Overtaken && start > log.end.high_watermark;
+                if let Some((to, outcome)) = resync_of(cx, shared, copying.queue.newest(), topic, at)
+                    .filter(|_| link.state == LinkState::Resyncing && !is_overtaken)
                 {
                     rewinds.push((at, to));
                     outcomes.push(outcome);
                     diverged.push(at);
-                } else if recopies.contains(&at) {
+                } else if is_overtaken || recopies.contains(&at) {
                     rewinds.push((at, RewindTo::Empty(start)));
+                    if skips_records(cx, shared, at, log, start) {
+                        overtaken.entry(topic.id).or_insert((at, log.end.high_watermark, start, 0)).3 += 1;
+                    }
                 }
             }
         }

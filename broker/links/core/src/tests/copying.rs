@@ -251,6 +251,45 @@ fn an_overtaken_log_is_reported_although_retention_has_emptied_it() {
     assert!(has(&mut world, 1, "link-overtaken"));
 }
 
+fn names_skipped(world: &mut World, from: u64) -> bool {
+    let offsets = format!("from offset {from} to {}", world.sites[0].log(orders(0)).start - 1);
+    world.describe(1).problems.iter().any(|it| it.kind == "link-overtaken" && it.message.contains(&offsets))
+}
+
+#[test]
+fn a_log_in_the_cut_is_reported_if_it_is_overtaken_before_its_first_record() {
+    for trimmed_ms in [0, 1_000] {
+        let mut world = World::new();
+        world.run(trimmed_ms);
+        world.is_producing = false;
+        world.sites[0].logs.entry(orders(0)).or_default().trim(u64::MAX);
+        let from = world.sites[0].log(orders(0)).start;
+        world.create(&terms()).unwrap();
+        world.run(6_000);
+        assert!(!has(&mut world, 1, "link-overtaken"));
+        world.stalled.insert(orders(0));
+        world.is_producing = true;
+        world.run(1_000);
+        world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(u64::MAX);
+        world.restart(1);
+        world.run(6_000);
+        assert!(names_skipped(&mut world, from), "{trimmed_ms}");
+    }
+}
+
+#[test]
+fn a_new_copy_that_begins_beyond_the_log_names_the_skipped_offsets() {
+    let mut world = stalled_first_copy();
+    world.run(3_000);
+    world.stalled.insert(orders(0));
+    world.notices_overtaking = false;
+    world.run(1_000);
+    let from = world.sites[1].log(orders(0)).end();
+    world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(u64::MAX);
+    world.run_until(30_000, |world| rewinds(world) > 0);
+    assert!(names_skipped(&mut world, from));
+}
+
 #[test]
 fn an_overtaken_log_is_reported_unless_it_is_new() {
     let mut world = World::new();

@@ -69,6 +69,8 @@ pub(super) struct World {
     pub(super) judges_offers: bool,
     /// Partitions that are compared, but not copied.
     pub(super) stalled: BTreeSet<TopicPartition>,
+    /// False: the fetchers have yet to find out that a stalled partition is overtaken.
+    pub(super) notices_overtaking: bool,
     /// Partitions whose last batch the fetchers cannot compare.
     pub(super) unproven: BTreeSet<TopicPartition>,
     /// A site's coordinator crashes instead of the effect with this number.
@@ -99,6 +101,7 @@ impl World {
             orders_cuts: true,
             judges_offers: true,
             stalled: BTreeSet::new(),
+            notices_overtaking: true,
             unproven: BTreeSet::new(),
             crash: None,
             committed: Vec::new(),
@@ -322,7 +325,7 @@ impl World {
             let diverges_at = if is_fork_unknown { Some(0) } else { differs_at };
             let found = match diverges_at {
                 Some(_) => CopyState::Diverged,
-                None if theirs.start > ours.end() => CopyState::Overtaken,
+                None if self.notices_overtaking && theirs.start > ours.end() => CopyState::Overtaken,
                 None => CopyState::Agrees,
             };
             if found == CopyState::Agrees && state.copies() && !self.stalled.contains(&at) {
