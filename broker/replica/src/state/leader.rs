@@ -29,8 +29,6 @@ pub(super) struct Leadership {
     /// The log end when the leadership began. Records below it may have been committed by earlier leaders, so a
     /// follower must have all of them to join the ISR.
     pub(super) epoch_start: u64,
-    /// Records below this offset may have been acknowledged under `flush.policy=sync`, whatever the policy is now.
-    synced_below: u64,
     pub(super) positions: Positions,
     pub(super) isr: Isr,
     pub(super) rule_satisfied: bool,
@@ -54,7 +52,6 @@ impl Leadership {
     pub(super) fn new(view: PartitionView, own: &Own, now: Now) -> Self {
         Self {
             epoch_start: own.log.end,
-            synced_below: own.log.end,
             positions: Positions::new(others(&view, own), now.at),
             isr: Isr::new(&view),
             rule_satisfied: view.satisfies(&view.isr),
@@ -84,9 +81,6 @@ impl Leadership {
         self.rule_satisfied = view.satisfies(self.isr.committed());
         if view.config.flush_policy != self.view.config.flush_policy || !self.rule_satisfied {
             self.unproved = Some(own.high_watermark.get());
-        }
-        if self.synced_only() {
-            self.synced_below = self.synced_below.max(own.high_watermark.get());
         }
         self.view = view;
         let mut ended = self.positions.set_followers(&others(&self.view, own), now.at);
@@ -365,6 +359,7 @@ impl Leadership {
 impl Leadership {
     /// Proposes a change of the ISR if one is needed and none is under way.
     fn review_isr(&mut self, own: &mut Own, now: Now, effects: &mut Vec<Effect>) {
+        self.set_sync_goals(own, now.at);
         if !self.may_propose(own) || !self.isr.can_propose(now.at) {
             return;
         }
@@ -442,11 +437,28 @@ impl Leadership {
         behind.then(|| follower.lags_at(self.view.config.lag_max_ms))
     }
 
-    /// Whether a follower has on disk what was acknowledged before the topic stopped syncing. It may replace all who have.
+    /// In a topic that does not sync, fixes how far each follower that has caught up must sync before it joins. The high
+    /// watermark itself would run away from it under load.
+    fn set_sync_goals(&mut self, own: &Own, now: Millis) {
+        let (synced_only, committed) = (self.synced_only(), own.high_watermark.get().max(self.epoch_start));
+        for (id, follower) in self.positions.iter_mut() {
+            let is_joining = !synced_only
+                && !self.isr.committed().contains(&id)
+                && self.view.members.get(&id).is_some_and(|member| member.can_join_isr)
+                && now < follower.lags_at(self.view.config.lag_max_ms);
+            if !is_joining {
+                follower.sync_goal = None;
+            } else if follower.is_caught_up(synced_only, committed) {
+                follower.sync_goal.get_or_insert(committed);
+            }
+        }
+    }
+
+    /// Whether a follower has all but the newest records on disk. It may replace all replicas that have.
     fn has_synced(&self, follower: &Follower) -> bool {
         // The releases that replace no markers do not sync in order to join either.
         let is_needed = !self.synced_only() && self.view.config.replaces_markers;
-        !is_needed || follower.reported.is_some_and(|reported| reported.durable_end >= self.synced_below)
+        !is_needed || follower.reported.zip(follower.sync_goal).is_some_and(|(it, goal)| it.durable_end >= goal)
     }
 
     fn may_join(&self, id: BrokerId, follower: &Follower, own: &Own) -> bool {

@@ -42,6 +42,8 @@ pub(super) struct Follower {
     /// Set by its first subscription under this leadership: the leader's log end if its own log was empty or far
     /// behind, else 0.
     backlog_end: Option<u64>,
+    /// How far it must sync to join the ISR of a topic that does not sync: what was committed when it caught up.
+    pub(super) sync_goal: Option<u64>,
 }
 
 impl Follower {
@@ -56,6 +58,7 @@ impl Follower {
             goal: None,
             copied: None,
             backlog_end: None,
+            sync_goal: None,
         }
     }
 
@@ -117,6 +120,10 @@ impl Positions {
         self.followers.iter().map(|(id, f)| (*id, f))
     }
 
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (BrokerId, &mut Follower)> {
+        self.followers.iter_mut().map(|(id, f)| (*id, f))
+    }
+
     pub(super) fn get(&self, id: BrokerId) -> Option<&Follower> {
         self.followers.get(&id)
     }
@@ -161,7 +168,7 @@ impl Positions {
             }
             let (log_start, durable_end) = (s.log_start.min(s.log_end), s.durable_end.min(s.log_end));
             follower.reported = Some(FollowerLog { log_start, durable_end, ..*s });
-            follower.goal = None;
+            (follower.goal, follower.sync_goal) = (None, None);
             follower.progressed(synced_only, leader_end, now);
         }
     }

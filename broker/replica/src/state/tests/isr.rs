@@ -127,6 +127,32 @@ fn a_joiner_must_have_synced_what_was_acknowledged_before_syncs_stopped() {
     }
 }
 
+#[test]
+fn without_syncs_a_joiner_syncs_what_was_committed_when_it_caught_up() {
+    let mut rig = Rig::over(RecoveredLog::empty(), 0);
+    let mut loose = shrunk(1);
+    (loose.config.flush_policy, loose.config.replaces_markers) = (FlushPolicy::Os, true);
+    rig.assign(loose);
+    rig.subscribe(TWO, 1, 0, None);
+    let commit = |rig: &mut Rig, end| {
+        rig.produce(Acks::All, 10);
+        rig.flushed(end);
+        rig.acked(TWO, 1, end);
+        assert_eq!(rig.replica.high_watermark(), end);
+    };
+    let joins = |rig: &mut Rig, end, durable| {
+        let log = FollowerLog { saved_policy: FlushPolicy::Os, ..rig.ack(THREE, 1, end, durable) };
+        proposed(&rig.step(Input::Ack(log))).is_some()
+    };
+    commit(&mut rig, 10);
+    rig.subscribe(THREE, 1, 0, None);
+    commit(&mut rig, 20);
+    assert!(!joins(&mut rig, 20, 10));
+    commit(&mut rig, 30);
+    assert!(!joins(&mut rig, 30, 19));
+    assert!(joins(&mut rig, 30, 20), "it need not sync what was written since");
+}
+
 /// The disks are slow: nothing is committed, so every replica has reached the high watermark.
 #[test]
 fn a_member_that_left_by_its_lag_stays_out_until_it_has_caught_up() {
