@@ -21,6 +21,7 @@ use broker_engine::partition::Partition;
 use broker_replica::RoleName;
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,6 +67,8 @@ pub(super) struct Replicas {
     acked: BTreeMap<TopicPartition, Acked>,
     /// What each member had synced when its topic stopped syncing.
     synced_before: BTreeMap<(TopicPartition, BrokerId), u64>,
+    /// What those that join afterwards must sync.
+    synced_by_joiners: BTreeMap<TopicPartition, u64>,
     owed: BTreeMap<BrokerId, Vec<(TopicPartition, u64)>>,
 
     /// What the last start of each broker found damaged or missing.
@@ -162,6 +165,7 @@ impl Replicas {
             *synced = offset.min(*synced);
         }
         self.synced_before.retain(|(there, _), _| *there != at);
+        self.synced_by_joiners.remove(&at);
         self.seen.retain(|(_, there), _| *there != at);
         offset
     }
@@ -230,13 +234,16 @@ impl Replicas {
         self.counted.judge_wanted(nodes)
     }
 
-    /// Settings changed: where the topic does not sync any more, a new member's copy need not be durable.
+    /// Settings changed. Below `metadata.version` 9, a new member's copy need not be durable once the topic has stopped syncing.
     pub(super) fn configured(&mut self, image: &MetadataImage) {
         for (at, acked) in &mut self.acked {
             if image.topic_config(at.topic).flush_policy != FlushPolicy::Sync {
                 let synced = std::mem::take(&mut acked.synced);
                 let members = image.topics.partition(*at).into_iter().flat_map(|it| it.isr.iter().chain(&it.elr));
                 self.synced_before.extend(members.filter(|_| synced > 0).map(|id| ((*at, *id), synced)));
+                if synced > 0 && image.cluster.allows(Feature::TransactionOutcomes) {
+                    self.synced_by_joiners.insert(*at, synced);
+                }
             }
         }
     }
@@ -250,7 +257,8 @@ impl Replicas {
 
     /// The end of what a member must have durably.
     fn synced_by(&self, at: TopicPartition, id: BrokerId) -> u64 {
-        self.acked_under_sync(at).max(self.synced_before.get(&(at, id)).copied().unwrap_or(0))
+        let earlier = self.synced_before.get(&(at, id)).max(self.synced_by_joiners.get(&at));
+        self.acked_under_sync(at).max(earlier.copied().unwrap_or(0))
     }
 
     /// Which partitions have a limit of their size or age.
