@@ -100,13 +100,19 @@ impl BackupLaws {
     /// Returns how far those have read each group's input.
     fn judge_transactions(&self, state: &State, visible: &BTreeSet<u64>) -> Result<BTreeMap<String, u64>, String> {
         let mut positions = BTreeMap::new();
-        for (number, transaction) in self.transactions.iter().enumerate() {
+        for transaction in
+            self.transactions.iter().filter(|it| it.parts.iter().any(|(_, value)| visible.contains(value)))
+        {
             // The log that an unclean election has chosen lacked the part or its marker.
             let is_given_up = |at: &TopicPartition, value: &u64| {
                 !visible.contains(value)
                     && state.topic(at.topic).is_some_and(|topic| [LOOSE, SINGLE].contains(&topic.name.as_str()))
                     && self.unclean.get(at).into_iter().flatten().any(|it| {
-                        state.head().number > it.cuts && number < it.transactions && end_of(state, *at) >= it.log_end
+                        state.head().number > it.cuts
+                            && end_of(state, *at) >= it.log_end
+                            && self.histories.get(at).is_some_and(|history| {
+                                history.has_lost(span(state, *at).unwrap_or_default(), *value, it.epoch)
+                            })
                     })
             };
             let exact = || {

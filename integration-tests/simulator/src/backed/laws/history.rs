@@ -141,6 +141,23 @@ impl History {
         [deleted.map(|end| self.before_with_deleted((start, end))).unwrap_or_default(), self.before(end)].concat()
     }
 
+    /// Whether a log with this start and end lacks a value, or the marker that committed it, which was written before an epoch.
+    pub(super) fn has_lost(&self, span: (u64, Position), value: u64, epoch: Option<u32>) -> bool {
+        let kept = self.before_with_deleted(span);
+        let has_value = |batch: &Batch| batch.records.iter().any(|record| record.value == value);
+        let mut older = self.batches().filter(|batch| batch.header.leader_epoch < epoch);
+        let Some(part) = kept.iter().find(|batch| has_value(batch)) else { return older.any(has_value) };
+        let ends_it = |batch: &Batch| {
+            batch.commits.is_some()
+                && batch.header.producer_id == part.header.producer_id
+                && batch.header.base_offset > part.header.base_offset
+        };
+        older.filter(|batch| batch.commits == Some(true) && ends_it(batch)).any(|marker| {
+            let place = Position { offset: marker.header.base_offset, epoch: marker.header.leader_epoch };
+            !kept.iter().any(|batch| batch.header == marker.header) && !self.before(place).into_iter().any(ends_it)
+        })
+    }
+
     /// All batches of all histories.
     pub(super) fn batches(&self) -> impl Iterator<Item = &Batch> {
         self.epochs.values().flat_map(|epoch| &epoch.batches)

@@ -51,12 +51,12 @@ pub(super) struct Transaction {
     pub(super) parts: Vec<(TopicPartition, u64)>,
 }
 
-/// An unclean election, with how many cuts were written and how many transactions begun by then.
+/// An unclean election, with how many cuts were written by then.
 #[derive(Debug)]
 struct Election {
     log_end: u64,
     cuts: u64,
-    transactions: usize,
+    epoch: Option<u32>,
 }
 
 /// How far a replica had deleted and compacted, while it had this process, role and generation of its log.
@@ -205,8 +205,8 @@ impl BackupLaws {
             if let Some(new) =
                 self.image.topics.last_unclean(at).filter(|new| Some(*new) != before.topics.last_unclean(at))
             {
-                let (cuts, transactions) = (self.cuts.written.len() as u64, self.transactions.len());
-                self.unclean.entry(at).or_default().push(Election { log_end: new.log_end, cuts, transactions });
+                let (cuts, epoch) = (self.cuts.written.len() as u64, new.leader_epoch.map(|it| it.0));
+                self.unclean.entry(at).or_default().push(Election { log_end: new.log_end, cuts, epoch });
                 let is_output = self.transactions.iter().flat_map(|it| &it.parts).any(|(output, _)| *output == at);
                 self.tally.saw_if(is_output, Sometimes::TransactionMetUncleanElection);
             }
