@@ -8,9 +8,11 @@ use crate::node::Node;
 use crate::process::Process;
 use crate::told::Who;
 use broker_replica::RoleName;
-use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicPartition};
+use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
+use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::record::ConfigResource;
 use std::collections::BTreeMap;
 
 type Nodes = BTreeMap<BrokerId, Node>;
@@ -32,6 +34,27 @@ pub(super) struct Counted {
     pub(super) wanted: Vec<Wanted>,
     /// The highest log end and durable end of each replica, by its registration and the leader epoch that it knew.
     reached: BTreeMap<(TopicPartition, BrokerId, BrokerEpoch, LeaderEpoch), (u64, u64)>,
+    sync_debts: BTreeMap<(TopicPartition, LeaderEpoch, BrokerId), SyncDebt>,
+}
+
+/// What a broker must sync to join an ISR under any flush policy: all that was committed when it caught up (R5).
+#[derive(Debug, Default)]
+struct SyncDebt {
+    upto: u64,
+    /// A high watermark that it has yet to reach, and its time on the leader's clock.
+    chased: (u64, Millis),
+}
+
+impl SyncDebt {
+    /// The high watermark has risen. `end` is the broker's log end, or None if it cannot be joining.
+    fn rise(&mut self, now: Millis, committed: u64, end: Option<u64>, lag_max_ms: Millis) {
+        if end.is_none_or(|end| end >= self.chased.0) {
+            self.chased = (committed, now);
+        }
+        if end.is_none_or(|end| end < self.upto) || now > self.chased.1.saturating_add(lag_max_ms) {
+            self.upto = committed;
+        }
+    }
 }
 
 /// What a member has: log end and durable end. None: nothing can be said of it.
@@ -80,6 +103,47 @@ impl Counted {
             )
         };
         holds(Law::OneSiteCommits, rival.is_none(), what)
+    }
+
+    /// Raises the debts by what was committed in the last turn, and checks that its joiners have synced theirs.
+    pub(super) fn judge_syncs(&mut self, now: Millis, nodes: &Nodes, latest: &MetadataImage) -> Result<(), String> {
+        for (who, at) in self.risen.clone() {
+            self.raise_debts(now, who, at, nodes, latest);
+        }
+        for Wanted { who, at, isr } in &self.wanted {
+            let Some(image) = leader(nodes, *who).map(|process| process.image()) else { continue };
+            let Some((place, stored)) = image.topics.partition(*at).zip(latest.topics.partition(*at)) else { continue };
+            if place.leader != Some(who.id) || !image.cluster.allows(Feature::TransactionOutcomes) {
+                continue;
+            }
+            let leads = place.leader_epoch;
+            let begun = self.begun.get(&(*at, leads)).map_or(0, |(_, end)| *end);
+            for (id, epoch) in isr.iter().filter(|(id, _)| !place.isr.contains(id) && !stored.isr.contains(id)) {
+                let needed = self.sync_debts.get(&(*at, leads, *id)).map_or(0, |debt| debt.upto).max(begun);
+                let durable = self.reached.get(&(*at, *id, *epoch, leads)).map_or(0, |(_, durable)| *durable);
+                let what = || format!("{at}: broker {} asks for {id}, who has synced {durable} of {needed}", who.id);
+                holds(Law::GrowthIsEarned, durable >= needed, what)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn raise_debts(&mut self, now: Millis, who: Who, at: TopicPartition, nodes: &Nodes, latest: &MetadataImage) {
+        let Some(process) = leader(nodes, who) else { return };
+        let (image, now) = (process.image(), process.setup.clock.shows(now));
+        let Some((partition, place)) = process.partition(at).zip(image.topics.partition(at)) else { return };
+        let lag_max_ms: Millis = image
+            .config_number(ConfigResource::Broker(who.id), "replica.lag.max.ms")
+            .expect("the setting has a default");
+        // Otherwise the leader may know from an answer that a member has left.
+        let is_current = latest.topics.partition(at).is_some_and(|it| it.partition_epoch == place.partition_epoch);
+        for broker in image.brokers.iter() {
+            let may_be_joining = place.is_electable(broker.id) && !(is_current && place.isr.contains(&broker.id));
+            let reached = self.reached.get(&(at, broker.id, broker.epoch, place.leader_epoch));
+            let end = reached.filter(|_| may_be_joining).map(|(end, _)| *end);
+            let debt = self.sync_debts.entry((at, place.leader_epoch, broker.id)).or_default();
+            debt.rise(now, partition.replica().high_watermark(), end, lag_max_ms);
+        }
     }
 
     /// High watermarks that rose in the last turn.
@@ -145,5 +209,21 @@ impl Counted {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_debt_of_syncs_grows_until_its_broker_catches_up_and_again_when_it_lags() {
+        let mut debt = SyncDebt::default();
+        let rises = [(0, 10, None), (1, 20, Some(5)), (2, 30, Some(20)), (3, 40, Some(30)), (104, 50, Some(30))];
+        let owed = rises.map(|(now, committed, end)| {
+            debt.rise(now, committed, end, 100);
+            debt.upto
+        });
+        assert_eq!(owed, [10, 20, 20, 20, 50]);
     }
 }

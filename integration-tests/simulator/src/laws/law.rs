@@ -19,7 +19,8 @@ planted::listed! {
         /// that the image names; durably, if the topic says `sync`.
         WatermarkIsHeld,
         /// Whoever a leader asks to have in the ISR holds all up to its high watermark and to the start of its epoch, under the
-        /// registration that it names; durably, if the topic says `sync`.
+        /// registration that it names; durably, if the topic says `sync`. From `metadata.version` 9 on, it has synced under any policy
+        /// what was committed when it caught up.
         GrowthIsEarned,
         /// A controller admits no restart proof from a disk of which it has heard a higher counter, and takes no sound disk for an old one.
         OldDisksAreRecognised,

@@ -330,6 +330,9 @@ impl Laws {
             self.look_at_transactions(now, node)?;
             self.look_at_tables(node)?;
             self.look_at_foreign(now, node, nodes)?;
+            if let Some(latest) = self.commits.image() {
+                self.replicas.counted.judge_syncs(now, nodes, latest)?;
+            }
             self.replicas.judge_counts(nodes)?;
             for ack in std::mem::take(&mut self.replicas.acks) {
                 self.replicas.acknowledged(&ack, nodes, &self.commits, &mut self.values)?;
