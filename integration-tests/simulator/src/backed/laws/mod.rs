@@ -168,8 +168,9 @@ impl BackupLaws {
                 *highest = high_watermark.max(*highest);
                 self.timeline.note(&self.image, partition, world.now);
             }
+            let before = self.removed.get(&(process.who().id, at)).map_or((0, 0), |it| (it.start, it.compacted));
             self.judge_removals(process, partition)?;
-            self.judge_extent(process, partition)?;
+            self.judge_extent(process, partition, before)?;
         }
         Ok(())
     }
@@ -244,7 +245,8 @@ impl BackupLaws {
     }
 
     /// In any role, and across restarts and truncations, a replica has removed nothing beyond what some cut has stored.
-    fn judge_extent(&mut self, process: &Process, partition: &Partition) -> Result<(), String> {
+    /// `before` is how far it had deleted and compacted when it was last seen.
+    fn judge_extent(&mut self, process: &Process, partition: &Partition, before: (u64, u64)) -> Result<(), String> {
         let (at, image) = (partition.at(), process.image());
         let Some(now) = self.removed.get(&(process.who().id, at)) else { return Ok(()) };
         let (removed, released) = (now.start.max(now.compacted), self.released.entry(at).or_default());
@@ -260,7 +262,26 @@ impl BackupLaws {
         }
         let stored = self.cuts.stored.get(&at).and_then(|ends| ends.values().max().copied()).unwrap_or(0);
         let what = || format!("{at} has {now:?}; cuts have stored up to {stored}, and {released} was released");
-        holds(Law::NothingUnstoredIsDeleted, removed <= stored.max(*released), what)
+        holds(Law::NothingUnstoredIsDeleted, removed <= stored.max(*released), what)?;
+        let (released, log) = (*released, partition.log());
+        for (was, offset) in [(before.0, now.start), (before.1, now.compacted.min(log.end_offset()))] {
+            if offset <= was.max(released) {
+                continue;
+            }
+            // A log that has begun at this offset never had the record before it.
+            let last = Position { offset, epoch: log.epochs().epoch_at(offset - 1) };
+            let what = || format!("{at} has {now:?}, and no cut has stored the history of {last:?}");
+            holds(Law::NothingUnstoredIsDeleted, last.epoch.is_none() || self.is_stored(at, last), what)?;
+        }
+        Ok(())
+    }
+
+    /// Whether some cut has stored the records that lead to a position.
+    fn is_stored(&self, at: TopicPartition, position: Position) -> bool {
+        self.histories.get(&at).zip(self.cuts.stored.get(&at)).is_some_and(|(history, ends)| {
+            ends.iter()
+                .any(|(epoch, offset)| history.leads(position, Position { offset: *offset, epoch: Some(*epoch) }))
+        })
     }
 
     /// A follower deletes what its leader has deleted, which may have had another image. It compacts by itself.
@@ -285,9 +306,7 @@ impl BackupLaws {
         }
         let (removed, stored) =
             (Position { offset, epoch: log.epochs().epoch_at(offset - 1) }, self.cuts.stored.get(&at));
-        let mut positions =
-            stored.into_iter().flatten().map(|(epoch, offset)| Position { offset: *offset, epoch: Some(*epoch) });
-        let is_stored = offset <= before.start || positions.any(|stored| history.leads(removed, stored));
+        let is_stored = offset <= before.start || self.is_stored(at, removed);
         self.tally.saw_if(!is_stored, Sometimes::UnstoredRecordsDeleted);
         let what =
             || format!("{at} has gone from {before:?} to {now:?} at {removed:?}, and the cuts have stored {stored:?}");
