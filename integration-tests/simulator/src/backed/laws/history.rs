@@ -189,3 +189,26 @@ impl History {
         Self { epochs: (0..).zip(starts.iter().map(epoch)).collect(), ..Self::default() }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_election_loses_a_part_only_with_its_record_or_its_commit_marker() {
+        let batch = |offset: u64, commits: Option<bool>| {
+            let bytes = Bytes::copy_from_slice(&protocol::batch::gap(offset, offset + 1, 0));
+            let record = commits.is_none().then_some(Record { offset, value: offset, key: None, is_tombstone: false });
+            Batch { header: Header::parse(&bytes).unwrap(), bytes, records: record.into_iter().collect(), commits }
+        };
+        let mut history = History::with_epochs(&[Position::default()]);
+        let batches = (0..).zip([None, Some(false), None, Some(true), None]).map(|(at, commits)| batch(at, commits));
+        history.epochs.get_mut(&0).unwrap().batches.extend(batches);
+        let lost = |offset: u64, epoch: u32| {
+            [0, 2, 4].map(|value| history.has_lost((0, Position { offset, epoch: Some(0) }), value, Some(epoch)))
+        };
+        assert_eq!(lost(5, 1), [false; 3]);
+        assert_eq!(lost(3, 1), [false, true, true]);
+        assert_eq!(lost(3, 0), [false; 3]);
+    }
+}
