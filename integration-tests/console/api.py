@@ -225,3 +225,32 @@ def revoked(cluster: Cluster, console: Console, _: Tab) -> None:
     cluster.command("acl", "allow", "auditor", "create", "--topic", "planned")
     equal(refusal(lambda: console.post("actions/apply", user=plan["user"], **request)), "refused")
     assert "planned" not in cluster.command("topic", "list")
+
+
+def lost_records(cluster: Cluster, console: Console, _: Tab) -> None:
+    """The live tail and a listing notice that an unclean election has replaced records."""
+    cluster.command("topic create lossy --partitions 1 --replicas 2 --config min.insync.replicas=1")
+    cluster.command("partition move lossy/0 --to 1,2 --wait 1m")
+    cluster.command("produce lossy", stdin=b"kept\n")
+    step = console.post("records/tail", topic="lossy")
+
+    def tail(field: str) -> bool:
+        step.update(console.post("records/tail", topic="lossy", cursor=step["cursor"]))
+        return bool(step[field])
+
+    cluster.dev("stop broker-1")
+    cluster.command("produce lossy", stdin=b"lost 1\nlost 2\n")
+    cluster.wait("the new records", lambda: tail("records"))
+    equal((len(step["records"]), step["restarted"]), (2, False))
+    cursor = console.post("records", topic="lossy", limit=1)["cursor"]
+
+    cluster.dev("stop broker-2")
+    unconfirmed = "Partition 0 is unconfirmed: no leader has said that the listed records still exist."
+    assert unconfirmed in console.post("records", topic="lossy", cursor=cursor)["problems"]
+
+    cluster.dev("start broker-1")
+    cluster.wait("an election", lambda: cluster.attempt("partition elect lossy/0 --unclean --now --yes").returncode == 0)
+    cluster.command("produce lossy", stdin=b"new 1\nnew 2\nnew 3\n")
+    cluster.wait("the tail to begin again", lambda: tail("restarted"))
+    equal([record["value"]["text"] for record in step["records"]], ["new 3", "new 2", "new 1", "kept"])
+    equal(refusal(lambda: console.post("records", topic="lossy", cursor=cursor)), "refused")

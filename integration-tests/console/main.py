@@ -19,6 +19,7 @@ THREE_DCS = ("--layout", "3dc", "--backup", "{folder}/backup")
 SECURE = ("--controllers", "1", "--brokers", "1", "--dcs", "1", "--secure", "-X", "broker:audit.log={folder}/audit.jsonl")
 TWO_REGIONS = ("--layout", "2regions", "--wan-rtt", "10")
 THREE_BROKERS = ("--brokers", "3")
+ONE_DC = ("--controllers", "1", "--brokers", "3", "--dcs", "1")
 ONE_BROKER = ("--controllers", "1", "--brokers", "1", "--dcs", "1")
 
 
@@ -46,6 +47,7 @@ USUAL = [
     Case(api.revoked, SECURE),
     Case(pages.link, TWO_REGIONS),
     Case(api.mirror, TWO_REGIONS),
+    Case(api.lost_records, ONE_DC),
 ]
 SCALE = [Case(scale.many, THREE_BROKERS), Case(scale.huge_record, ONE_BROKER), Case(scale.long_search, ONE_BROKER)]
 

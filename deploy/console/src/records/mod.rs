@@ -130,7 +130,7 @@ async fn page(user: User, Body(listing): Body<Listing>) -> Answer<Page> {
     };
     let _turn = turn(&READS, "reads").await?;
     let records = reader.read(&mut cursor, limit, STEP_TIME).await?;
-    if let Some(partition) = reader.truncated().await? {
+    if let Some(partition) = reader.truncated(cursor.is_done()).await? {
         let text = format!("partition {partition} has lost records since this listing began; list the records again");
         return Err(ApiError::new(Kind::Refused, text));
     }
@@ -175,7 +175,7 @@ async fn tail_step(user: &User, listing: &Listing) -> Result<(Tail, Option<u32>)
     let mut cursor = Cursor::new(Order::NewestFirst, spans.collect());
     let _turn = turn(&READS, "reads").await?;
     let records = reader.read(&mut cursor, limit, TAIL_TIME).await?;
-    let truncated = reader.truncated().await?;
+    let truncated = reader.truncated(false).await?;
     let mut skipped = cursor.offsets_left();
     for (partition, offsets) in news {
         skipped += positions.pass(partition, offsets, reader.left_out.get(&partition).copied().unwrap_or(0));

@@ -149,17 +149,22 @@ impl Reader {
     }
 
     /// A partition whose log has lost records that were read. Call it after reading, so that it covers an election in between.
-    /// What a leader cannot tell now is asked again with the next request.
-    pub(super) async fn truncated(&mut self) -> Result<Option<u32>, Error> {
+    /// What a leader cannot tell now is asked again with the next request, or reported if this `is_last`.
+    pub(super) async fn truncated(&mut self, is_last: bool) -> Result<Option<u32>, Error> {
         let (consumer, mut asked) = (self.consumer()?, self.seen.oldest());
+        let mut unchecked = Vec::new();
         while !asked.is_empty() {
             let mut answers = consumer.truncations(&self.topic, &asked, TAIL_TIME).await?;
             if let Some((partition, _)) = answers.iter().find(|(_, is_truncated)| **is_truncated) {
                 return Ok(Some(*partition));
             }
+            unchecked.extend(asked.into_keys().filter(|partition| !answers.contains_key(partition)));
             answers.retain(|partition, _| self.seen.confirm(*partition));
             asked = self.seen.oldest();
             asked.retain(|partition, _| answers.contains_key(partition));
+        }
+        if is_last {
+            self.report_partitions(&unchecked, "unconfirmed: no leader has said that the listed records still exist");
         }
         Ok(None)
     }
