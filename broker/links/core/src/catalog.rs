@@ -92,6 +92,7 @@ pub fn of_image(image: &MetadataImage, terms: &Terms, link: Option<LinkId>, read
         schema_topic: image.schema_topic().to_owned(),
         lists_own_configs: true,
         incarnation: Some(image.cluster.incarnation),
+        lossless_since: image.cluster.lossless_since.map(|since| since.0),
         ..pb::Catalog::default()
     };
     let suspended = link.and_then(|link| image.links.get(link)).map(|link| link.access.suspended.clone());

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use protocol::ids::{LinkId, TopicPartition};
 use protocol::metadata::features::Feature;
+use protocol::metadata::recovery::{epoch_floor, follows};
 use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::admin::v1::change_link_request::Change;
 use protocol::rpc::pb::cuts::v1::CommittedOffset;
@@ -59,11 +60,17 @@ pub(super) fn summary(loss: Option<&RecoveryLoss>, now: Now) -> Option<String> {
     Some(loss.items.join("; ") + if loss.has_more { "; and more" } else { "" })
 }
 
+/// Whether the owner may have lost something of `known`, which is not its present incarnation.
+fn may_have_lost(catalog: &Catalog, known: u64) -> bool {
+    let is_successor = catalog.incarnation.is_some_and(|new| follows(new, known));
+    !is_successor || catalog.lossless_since.is_none_or(|since| epoch_floor(known).0 < since)
+}
+
 /// Takes the changes that a mirror is about to make for a catalog. If there are none, the catalog has been applied.
 pub(super) fn note_changes(cx: &mut Cx, shared: &mut Shared, catalog: &Catalog, changes: &[Change]) {
     let memo = &mut shared.memo;
     let Some(incarnation) = catalog.incarnation.filter(|new| memo.catalog_incarnation != Some(*new)) else { return };
-    if memo.catalog_incarnation.is_none() || changes.is_empty() {
+    if memo.catalog_incarnation.is_none_or(|known| !may_have_lost(catalog, known)) || changes.is_empty() {
         memo.catalog_incarnation = Some(incarnation);
     } else {
         for change in changes {
@@ -81,7 +88,7 @@ pub(super) fn note_changes(cx: &mut Cx, shared: &mut Shared, catalog: &Catalog, 
 pub(super) fn note_cut(cx: &mut Cx, shared: &mut Shared, catalog: &Catalog, cut: &Pending) {
     let is_news = |new: &u64| shared.memo.cut_incarnation != Some(*new) && cut.why_partial.is_none();
     let Some(incarnation) = catalog.incarnation.filter(is_news) else { return };
-    if shared.memo.cut_incarnation.replace(incarnation).is_some()
+    if shared.memo.cut_incarnation.replace(incarnation).is_some_and(|known| may_have_lost(catalog, known))
         && let Some(stored) = &shared.cut
     {
         let lost = lost_offsets(cx, stored, cut);

@@ -5,6 +5,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::LinkState::{Closed, Fenced, Mirroring, Owning, Stopping};
 use protocol::metadata::links::Terms;
 use protocol::metadata::record::{Fact, TopicLinked};
+use protocol::metadata::recovery::{epoch_floor, next_incarnation};
 use protocol::rpc::pb::links::v1::SwitchKind::{Failover, Resync, Switchover};
 use protocol::rpc::pb::links::v1::{
     DeleteLinkRequest, DescribeLinksRequest, SwitchLinkRequest, coordinator_request::Request,
@@ -281,6 +282,37 @@ fn a_mirror_names_the_rights_and_offsets_that_its_owner_has_lost_and_keeps_the_t
     assert!(lost.contains("User:eve") && lost.contains(&offsets), "{lost}");
     assert!(reported(&mut world, 0, "link-recovered").contains("topic shop.new"));
     assert!(world.sites[1].cluster.image.topics.by_name("shop.new").is_some(), "a lost topic is not a purged one");
+}
+
+#[test]
+fn what_an_owner_removes_around_a_safe_failover_is_not_called_lost() {
+    let (second, rival) = (next_incarnation(1, 0), next_incarnation(1, 1));
+    let third = next_incarnation(second, 0);
+    let cases = [(1, second, 1, false), (1, third, 1, false), (1, third, second, true), (rival, second, 1, true)];
+    for (known, new, safe_since, is_reported) in cases {
+        let begin = |world: &mut World, incarnation| {
+            let image = &mut world.sites[0].cluster.image;
+            (image.cluster.incarnation, image.batch_no) = (incarnation, image.batch_no.next());
+            world.restart(0);
+            world.run(6_000);
+        };
+        let mut world = World::linked(&terms());
+        let access = image(&world, 0).access;
+        world.sites[0].cluster.add_acls(&["deny eve read topic shop.orders"]);
+        world.is_producing = false;
+        begin(&mut world, known);
+        let owner = &mut world.sites[0];
+        owner.groups.clear();
+        owner.cluster.image.access = access;
+        owner.cluster.image.cluster.lossless_since = Some(epoch_floor(safe_since));
+        begin(&mut world, new);
+        if is_reported {
+            let lost = reported(&mut world, 1, "link-owner-recovered");
+            assert!(lost.contains("User:eve") && lost.contains("offsets"), "{lost}");
+        } else {
+            world.assert_healthy();
+        }
+    }
 }
 
 #[test]
