@@ -343,11 +343,24 @@ impl Partition {
         if !matches!(self.replica.role(), RoleName::Leader(_)) {
             return;
         }
-        let limits = RetentionLimits { max_age_ms: config.retention_ms, max_bytes: config.retention_bytes };
+        // The next leader may lack the uncommitted records, so they must not displace committed ones.
+        let max_bytes = config.retention_bytes.map(|bytes| bytes.saturating_add(self.uncommitted_bytes()));
+        let limits = RetentionLimits { max_age_ms: config.retention_ms, max_bytes };
         let highest = self.replica.retention_limit().min(self.held_from());
         if let Some(upto) = retention::new_start(&self.log.segments(), &limits, wall_ms, highest) {
             self.step(Input::Retain { upto }, now, out);
         }
+    }
+
+    /// An upper bound for the size of the batches from the high watermark on.
+    fn uncommitted_bytes(&self) -> u64 {
+        let from = self.replica.high_watermark();
+        if from >= self.log.end_offset() {
+            return 0;
+        }
+        // A damaged index must not stop retention, so whole segments count then.
+        let in_segments = |_| self.log.segments().iter().filter(|it| it.next > from).map(|it| it.bytes).sum();
+        self.log.bytes_from(from).unwrap_or_else(in_segments)
     }
 
     /// Starts a flush and sends batches to followers. Call after the inputs of a turn.

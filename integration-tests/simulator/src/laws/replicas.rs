@@ -100,6 +100,8 @@ struct Allowed {
     asked: u64,
     /// Retention had a limit at some time that a run can reach.
     by_retention: bool,
+    /// Retention was due up to here at a leader from before a fork. Its followers need not be astray themselves.
+    by_former_leader: u64,
 }
 
 impl Replicas {
@@ -332,6 +334,14 @@ impl Replicas {
                 let history = self.histories.entry(*at).or_default();
                 if history.is_astray(partition) {
                     history.follow(node, *at, partition.log(), 0);
+                    if let Some(allowed) = self.allowed.get_mut(at) {
+                        let most = allowed.asked.max(history.trimmed_to).max(allowed.by_former_leader);
+                        let start = partition.log().start_offset();
+                        let leads = matches!(partition.replica().role(), RoleName::Leader(_));
+                        if leads && start > most && is_retention_due(now, process, partition, history, most) {
+                            allowed.by_former_leader = start;
+                        }
+                    }
                     self.seen.remove(&(node.id, *at));
                     continue;
                 }
@@ -406,9 +416,10 @@ impl Replicas {
             holds(Law::TrimsAreCommitted, start == before.start || start <= committed, what)?;
             // A follower that resets its log begins at its leader's start offset, which is bounded in the same way.
             let most = allowed.asked.max(if allowed.by_retention { trimmed_before } else { before.start });
+            let most = if led { most } else { most.max(allowed.by_former_leader) };
             let what = || format!("{at}: broker {id} dropped its head up to {start}, allowed is {most}");
-            let is_due = start <= most || has_expired(time, process, partition, history, most);
-            holds(Law::TrimsAreCommitted, is_due || keeps_retention_bytes(process, at, start), what)?;
+            let is_due = start <= most || is_retention_due(time, process, partition, history, most);
+            holds(Law::TrimsAreCommitted, is_due, what)?;
         }
         let committed = self.committed.entry(at).or_default();
         *committed = high_watermark.max(*committed);
@@ -562,14 +573,19 @@ fn may_commit(process: &Process, at: TopicPartition) -> bool {
     image.topics.partition(at).is_some_and(|p| satisfied(image, at, &p.isr))
 }
 
-/// Whether retention has trimmed a log to this start, and left it at least `retention.bytes`.
-fn keeps_retention_bytes(process: &Process, at: TopicPartition, start: u64) -> bool {
+/// Whether retention was right to remove the records between an offset and the start of a log.
+fn is_retention_due(now: Millis, process: &Process, partition: &Partition, history: &History, from: u64) -> bool {
+    has_expired(now, process, partition, history, from) || keeps_retention_bytes(process, partition)
+}
+
+/// Whether retention has trimmed a log to its start, and left it at least `retention.bytes` of committed batches.
+fn keeps_retention_bytes(process: &Process, partition: &Partition) -> bool {
+    let (at, log) = (partition.at(), partition.log());
     let limit = process.image().topic_config(at.topic).retention_bytes;
-    process
-        .retained
-        .get(&at)
-        .zip(limit)
-        .is_some_and(|((trimmed_to, bytes), limit)| *trimmed_to == start && *bytes >= limit)
+    let Some((&(start, end, bytes), limit)) = process.retained.get(&at).zip(limit) else { return false };
+    let tail = crate::linked::read(log, partition.replica().high_watermark(), end).unwrap_or_default();
+    let uncommitted: u64 = tail.iter().map(|(_, batch)| batch.len() as u64).sum();
+    start == log.start_offset() && bytes.saturating_sub(uncommitted) >= limit
 }
 
 /// Whether all batches between an offset and the start of a log are older than `retention.ms`.

@@ -208,7 +208,7 @@ impl Process {
         self.core.run_housekeeping(moment);
         for (at, start) in starts {
             if let Some(log) = self.core.partition(at).map(|p| p.log()).filter(|log| log.start_offset() > start) {
-                self.retained.insert(at, (log.start_offset(), log.size_bytes()));
+                self.retained.insert(at, (log.start_offset(), log.end_offset(), log.size_bytes()));
                 self.seen.push(Sometimes::RetentionRan);
                 self.seen.extend(self.setup.misdates.then_some(Sometimes::MisdatedLogTrimmed));
             }

@@ -148,8 +148,8 @@ pub(super) struct Process {
     truncations: u64,
     /// Segments and truncations of each log, as last seen.
     shapes: BTreeMap<TopicPartition, (usize, u64)>,
-    /// The start and the size of each log just after retention last trimmed it.
-    pub(super) retained: BTreeMap<TopicPartition, (u64, u64)>,
+    /// The start, the end and the size of each log just after retention last trimmed it.
+    pub(super) retained: BTreeMap<TopicPartition, (u64, u64, u64)>,
     /// Partitions that the present turn touched.
     pub(super) touched: BTreeSet<TopicPartition>,
     /// Flushes begun in this turn; the world says when they run.

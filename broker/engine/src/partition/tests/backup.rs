@@ -149,6 +149,28 @@ fn nothing_is_deleted_or_compacted_beyond_what_this_history_of_the_backup_has() 
 }
 
 #[test]
+fn uncommitted_records_do_not_count_towards_the_size_that_retention_keeps() {
+    let mut trio = Trio::new();
+    let config = TopicConfig { retention_bytes: Some(1_500), ..MetadataImage::default().topic_config(AT.topic) };
+    let value = "a".repeat(1_000);
+    for _ in 0..3 {
+        trio.produce(1, &value, 1, Acks::All);
+        trio.settle();
+        trio.with(1, |p, _, _| p.log.roll()).expect("room");
+        trio.settle();
+    }
+    trio.produce(1, "small", 1, Acks::All);
+    trio.settle();
+    trio.produce(1, &value, 2, Acks::All);
+    for (high_watermark, start) in [(4, 1), (6, 3)] {
+        assert_eq!(trio.with(1, |p, _, _| (p.replica.high_watermark(), p.log.end_offset())), (high_watermark, 6));
+        trio.with(1, |p, now, out| p.retain(&config, 1_000, now, out));
+        trio.settle();
+        assert_eq!(trio.log(1).0, start);
+    }
+}
+
+#[test]
 fn a_keep_counts_only_up_to_where_its_epoch_ends_in_this_log() {
     let mut trio = Trio::new();
     trio.back_up(HISTORY, true);
