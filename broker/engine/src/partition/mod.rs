@@ -354,7 +354,7 @@ impl Partition {
 
     /// An upper bound for the size of the batches from the high watermark on.
     fn uncommitted_bytes(&self) -> u64 {
-        let from = self.replica.high_watermark();
+        let from = self.replica.high_watermark().max(self.log.start_offset());
         if from >= self.log.end_offset() {
             return 0;
         }

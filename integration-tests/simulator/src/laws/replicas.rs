@@ -421,8 +421,7 @@ impl Replicas {
             let is_due = start <= most || is_retention_due(time, process, partition, history, most);
             holds(Law::TrimsAreCommitted, is_due, what)?;
         }
-        let committed = self.committed.entry(at).or_default();
-        *committed = high_watermark.max(*committed);
+        self.committed.entry(at).and_modify(|it| *it = high_watermark.max(*it)).or_insert(high_watermark);
         if !tainted && high_watermark > same {
             let mut fresh = Vec::new();
             let compared = history.compare(log, same, high_watermark, true, &mut fresh);
