@@ -6,6 +6,7 @@ use super::operator::NAME;
 use super::pair::Pair;
 use super::plan::LATE;
 use super::variations::Variation;
+use crate::plan::EVENTS;
 use protocol::metadata::links::Patterns;
 use protocol::rpc::pb::admin::v1::{DeleteTopicRequest, ResourceKind};
 use protocol::rpc::pb::links::v1::coordinator_request::Request;
@@ -54,6 +55,8 @@ impl Pair {
         let tiny: BTreeSet<String> = linked_partitions(image)
             .filter(|(at, _)| image.topic_config(at.topic).segment_bytes < LARGE_SEGMENT_BYTES)
             .map(|(_, topic)| topic.name.clone())
+            // One such segment would overfill the small disk for which this topic stands.
+            .filter(|name| name != EVENTS)
             .collect();
         if link_in(image).is_some_and(|link| link.terms.throttle.is_some()) {
             self.alter(owner, AlterLinkRequest { throttle: Some(0), ..Default::default() });
