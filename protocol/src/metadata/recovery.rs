@@ -63,6 +63,12 @@ impl ClusterImage {
         self.ancestors.iter().copied().chain([self.incarnation]).filter(|incarnation| *incarnation >= GENERATION)
     }
 
+    /// The known ancestors, with the cluster's first incarnation, from which only provably safe failovers have led to this one.
+    pub fn lossless_lineage(&self) -> Vec<u64> {
+        let is_kept = |ancestor: &u64| self.lossless_since.is_some_and(|since| epoch_floor(*ancestor) >= since);
+        std::iter::once(1).chain(self.ancestors.iter().copied()).filter(is_kept).collect()
+    }
+
     /// The incarnation in the lineage that has used the same leader epochs as `other`, for different records.
     pub fn twin_of(&self, other: u64) -> Option<u64> {
         self.lineage().find(|own| are_rivals(*own, other) && epoch_floor(*own) == epoch_floor(other))

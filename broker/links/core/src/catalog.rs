@@ -33,7 +33,7 @@ use protocol::metadata::configs::groups::GROUP_SCHEMA;
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, Patterns, Terms, WiderRights};
-use protocol::metadata::names::INTERNAL_TOPICS;
+use protocol::metadata::names::{INTERNAL_TOPICS, OFFSETS_TOPIC};
 use protocol::metadata::topics::Topic;
 use protocol::rpc::access::{credential_wire, quota_wire};
 use protocol::rpc::convert::topic_id_bytes;
@@ -84,6 +84,7 @@ pub fn of_image(image: &MetadataImage, terms: &Terms, link: Option<LinkId>, read
             GROUP_SCHEMA.iter().filter_map(|known| Some(entry(known.key, image.group_configs.get(group, known.key)?)));
         pb::CatalogGroup { group: group.to_owned(), configs: own.collect() }
     });
+    let unclean = image.topics.by_name(OFFSETS_TOPIC).into_iter().flat_map(|topic| &image.outline(topic.id).unclean);
     let mut catalog = pb::Catalog {
         topics: topics.collect(),
         deleted_topics: image.topics.deleted().filter(is_selected).map(|topic| topic_id_bytes(topic.id)).collect(),
@@ -92,7 +93,8 @@ pub fn of_image(image: &MetadataImage, terms: &Terms, link: Option<LinkId>, read
         schema_topic: image.schema_topic().to_owned(),
         lists_own_configs: true,
         incarnation: Some(image.cluster.incarnation),
-        lossless_since: image.cluster.lossless_since.map(|since| since.0),
+        lossless_lineage: image.cluster.lossless_lineage(),
+        offsets_unclean_epoch: unclean.map(|(_, epoch)| epoch.0).max().unwrap_or(0),
         ..pb::Catalog::default()
     };
     let suspended = link.and_then(|link| image.links.get(link)).map(|link| link.access.suspended.clone());

@@ -50,7 +50,7 @@ pub(crate) struct Memo {
     /// What this mirror has given up after the latest recovery of its owner.
     #[prost(message, optional, tag = "12")]
     pub(crate) owner_recovery: Option<RecoveryLoss>,
-    /// The owner's incarnation in the last catalog that was applied.
+    /// The owner's incarnation in the last catalog that was applied. 0: one that may have lost something is being applied.
     #[prost(uint64, optional, tag = "13")]
     pub(crate) catalog_incarnation: Option<u64>,
     /// The owner's incarnation at its last whole cut.

@@ -268,6 +268,8 @@ fn safe_failovers_are_remembered_until_one_may_have_lost_records() {
     assert_eq!(snapshot::decode(snapshot::encode(&twice)).as_ref(), Ok(&twice));
     for lossy in successors(&twice) {
         assert_eq!(lossy.cluster.lossless_since, None);
+        assert!(lossy.cluster.lossless_lineage().is_empty());
+        assert_eq!(safely(&lossy).cluster.lossless_lineage(), [lossy.cluster.incarnation]);
         assert_eq!(safely(&lossy).cluster.lossless_since, Some(epoch_floor(lossy.cluster.incarnation)));
     }
     old.cluster.metadata_version = 5;

@@ -4,9 +4,9 @@
 //! only one to know of them, so it stores their names first.
 
 use bytes::Bytes;
-use protocol::ids::{LinkId, TopicPartition};
+use protocol::ids::{LeaderEpoch, LinkId, TopicPartition};
 use protocol::metadata::features::Feature;
-use protocol::metadata::recovery::{epoch_floor, follows};
+use protocol::metadata::recovery::{epoch_floor, is_across_recovery};
 use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::admin::v1::change_link_request::Change;
 use protocol::rpc::pb::cuts::v1::CommittedOffset;
@@ -62,8 +62,13 @@ pub(super) fn summary(loss: Option<&RecoveryLoss>, now: Now) -> Option<String> {
 
 /// Whether the owner may have lost something of `known`, which is not its present incarnation.
 fn may_have_lost(catalog: &Catalog, known: u64) -> bool {
-    let is_successor = catalog.incarnation.is_some_and(|new| follows(new, known));
-    !is_successor || catalog.lossless_since.is_none_or(|since| epoch_floor(known).0 < since)
+    !catalog.lossless_lineage.contains(&known)
+}
+
+/// Even a safe failover can leave a partition of the offsets to an unclean election. No cut is whole until then, so the catalog that
+/// comes with the first one shows it.
+fn may_have_lost_offsets(catalog: &Catalog, known: u64) -> bool {
+    may_have_lost(catalog, known) || is_across_recovery(epoch_floor(known), LeaderEpoch(catalog.offsets_unclean_epoch))
 }
 
 /// Takes the changes that a mirror is about to make for a catalog. If there are none, the catalog has been applied.
@@ -73,6 +78,8 @@ pub(super) fn note_changes(cx: &mut Cx, shared: &mut Shared, catalog: &Catalog, 
     if memo.catalog_incarnation.is_none_or(|known| !may_have_lost(catalog, known)) || changes.is_empty() {
         memo.catalog_incarnation = Some(incarnation);
     } else {
+        // The owner may change again before these are made, and no lineage vouches for a mixture.
+        memo.catalog_incarnation = Some(0);
         for change in changes {
             if let Change::MirrorAccess(access) = change {
                 let lost = removals(cx.image, access);
@@ -88,7 +95,7 @@ pub(super) fn note_changes(cx: &mut Cx, shared: &mut Shared, catalog: &Catalog, 
 pub(super) fn note_cut(cx: &mut Cx, shared: &mut Shared, catalog: &Catalog, cut: &Pending) {
     let is_news = |new: &u64| shared.memo.cut_incarnation != Some(*new) && cut.why_partial.is_none();
     let Some(incarnation) = catalog.incarnation.filter(is_news) else { return };
-    if shared.memo.cut_incarnation.replace(incarnation).is_some_and(|known| may_have_lost(catalog, known))
+    if shared.memo.cut_incarnation.replace(incarnation).is_some_and(|known| may_have_lost_offsets(catalog, known))
         && let Some(stored) = &shared.cut
     {
         let lost = lost_offsets(cx, stored, cut);

@@ -4,8 +4,9 @@ use protocol::ids::TopicPartition;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::LinkState::{Closed, Fenced, Mirroring, Owning, Stopping};
 use protocol::metadata::links::Terms;
+use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::metadata::record::{Fact, TopicLinked};
-use protocol::metadata::recovery::{epoch_floor, next_incarnation};
+use protocol::metadata::recovery::{begin_again, epoch_floor, next_incarnation};
 use protocol::rpc::pb::links::v1::SwitchKind::{Failover, Resync, Switchover};
 use protocol::rpc::pb::links::v1::{
     DeleteLinkRequest, DescribeLinksRequest, SwitchLinkRequest, coordinator_request::Request,
@@ -284,34 +285,82 @@ fn a_mirror_names_the_rights_and_offsets_that_its_owner_has_lost_and_keeps_the_t
     assert!(world.sites[1].cluster.image.topics.by_name("shop.new").is_some(), "a lost topic is not a purged one");
 }
 
+fn begin_at_owner(world: &mut World, incarnation: u64) {
+    let image = &mut world.sites[0].cluster.image;
+    (image.cluster.incarnation, image.batch_no) = (incarnation, image.batch_no.next());
+    world.restart(0);
+    world.run(6_000);
+}
+
 #[test]
 fn what_an_owner_removes_around_a_safe_failover_is_not_called_lost() {
     let (second, rival) = (next_incarnation(1, 0), next_incarnation(1, 1));
     let third = next_incarnation(second, 0);
-    let cases = [(1, second, 1, false), (1, third, 1, false), (1, third, second, true), (rival, second, 1, true)];
+    let cases = [
+        (rival, third, 1, true),
+        (rival, third, second, true),
+        (rival, second, 1, true),
+        (1, third, second, true),
+        (1, second, 1, false),
+        (1, third, 1, false),
+        (second, third, second, false),
+    ];
     for (known, new, safe_since, is_reported) in cases {
-        let begin = |world: &mut World, incarnation| {
-            let image = &mut world.sites[0].cluster.image;
-            (image.cluster.incarnation, image.batch_no) = (incarnation, image.batch_no.next());
-            world.restart(0);
-            world.run(6_000);
-        };
         let mut world = World::linked(&terms());
         let access = image(&world, 0).access;
         world.sites[0].cluster.add_acls(&["deny eve read topic shop.orders"]);
         world.is_producing = false;
-        begin(&mut world, known);
+        begin_at_owner(&mut world, known);
         let owner = &mut world.sites[0];
         owner.groups.clear();
         owner.cluster.image.access = access;
+        owner.cluster.image.cluster.ancestors.extend((new == third).then_some(second));
         owner.cluster.image.cluster.lossless_since = Some(epoch_floor(safe_since));
-        begin(&mut world, new);
+        begin_at_owner(&mut world, new);
         if is_reported {
             let lost = reported(&mut world, 1, "link-owner-recovered");
             assert!(lost.contains("User:eve") && lost.contains("offsets"), "{lost}");
         } else {
             world.assert_healthy();
         }
+    }
+}
+
+#[test]
+fn the_rights_of_a_rival_are_named_even_if_its_catalog_was_never_wholly_applied() {
+    let mut world = World::linked(&terms());
+    let access = image(&world, 0).access;
+    (world.is_producing, world.sites[1].refuses_all_but_rights) = (false, true);
+    let owner = &mut world.sites[0].cluster;
+    owner.add_acls(&["deny eve read topic shop.orders"]);
+    owner.create(id(2), "shop.new");
+    owner.apply(Fact::TopicLinked(TopicLinked { topic: id(2), link: Some(owner.link().id) }));
+    begin_at_owner(&mut world, next_incarnation(1, 1));
+    world.sites[1].refuses_all_but_rights = false;
+    world.restart(1);
+    world.sites[0].cluster.image.access = access;
+    world.sites[0].cluster.image.cluster.lossless_since = Some(epoch_floor(1));
+    begin_at_owner(&mut world, next_incarnation(1, 0));
+    assert!(reported(&mut world, 1, "link-owner-recovered").contains("User:eve"));
+}
+
+#[test]
+fn a_safe_failover_does_not_hide_the_offsets_that_an_unclean_election_after_it_loses() {
+    for is_after in [true, false] {
+        let mut world = World::linked(&terms());
+        let offsets = image(&world, 0).topics.by_name(OFFSETS_TOPIC).unwrap().id;
+        world.sites[0].cluster.elect_uncleanly(offsets);
+        world.is_producing = false;
+        world.run(4_000);
+        let (owner, second) = (&mut world.sites[0], next_incarnation(1, 0));
+        owner.cluster.image.topics = begin_again(&owner.cluster.image, second, 0).topics;
+        owner.cluster.image.cluster.lossless_since = Some(epoch_floor(1));
+        if is_after {
+            owner.cluster.elect_uncleanly(offsets);
+        }
+        owner.groups.clear();
+        begin_at_owner(&mut world, second);
+        assert_eq!(world.problems(1).iter().any(|kind| kind == "link-owner-recovered"), is_after);
     }
 }
 

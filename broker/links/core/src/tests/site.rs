@@ -84,6 +84,7 @@ pub(super) struct Site {
     pub(super) is_link_unstored: bool,
     pub(super) refuses_holds: bool,
     pub(super) refuses_links: bool,
+    pub(super) refuses_all_but_rights: bool,
     pub(super) refuses_rewinds: bool,
     /// A partition of `__consumer_offsets` that cannot be written.
     pub(super) unwritable: Option<u32>,
@@ -130,6 +131,7 @@ impl Site {
             is_link_unstored: false,
             refuses_holds: false,
             refuses_links: false,
+            refuses_all_but_rights: false,
             refuses_rewinds: false,
             unwritable: None,
             is_transaction_log_down: false,
@@ -209,6 +211,9 @@ impl Site {
             return Err(ApiError::new(ErrorCode::WrongLinkState, "another step"));
         }
         match request.change {
+            Some(change) if self.refuses_all_but_rights && !matches!(change, Change::MirrorAccess(_)) => {
+                return Err(ApiError::new(ErrorCode::Timeout, "no controller answers"));
+            }
             Some(Change::Set(_)) if self.refuses_links => {
                 return Err(ApiError::new(ErrorCode::LinkClash, "it clashes"));
             }
