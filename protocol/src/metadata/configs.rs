@@ -220,7 +220,7 @@ pub const SCHEMA: &[Definition] = &[
         .doc("A segment is deleted once its newest record is this old; -1 means no limit"),
     topic("retention.bytes", range(i64::MIN, i64::MAX), "-1")
         .older_range(-1, i64::MAX)
-        .doc("Size of a partition above which its oldest segments are deleted; a negative number means no limit"),
+        .doc("Size of a partition's committed records above which its oldest segments are deleted; a negative number means no limit"),
     topic("segment.bytes", range(16_384, INT_MAX), "134217728")
         .older_range(16_384, 1 << 30)
         .doc("Size at which a new segment file begins. Retention deletes whole segments only"),
