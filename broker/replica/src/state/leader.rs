@@ -438,7 +438,8 @@ impl Leadership {
     }
 
     /// In a topic that does not sync, fixes how far each follower that has caught up must sync before it joins. The high
-    /// watermark itself would run away from it under load.
+    /// watermark itself would run away from it under load. A goal is renewed after `replica.lag.max.ms`, because a follower
+    /// whose sync hangs goes on copying.
     fn set_sync_goals(&mut self, own: &Own, now: Millis) {
         let (synced_only, committed) = (self.synced_only(), own.high_watermark.get().max(self.epoch_start));
         for (id, follower) in self.positions.iter_mut() {
@@ -446,10 +447,14 @@ impl Leadership {
                 && !self.isr.committed().contains(&id)
                 && self.view.members.get(&id).is_some_and(|member| member.can_join_isr)
                 && now < follower.lags_at(self.view.config.lag_max_ms);
+            let is_due = match follower.sync_goal {
+                Some((_, since)) => now >= since.saturating_add(self.view.config.lag_max_ms),
+                None => is_joining && follower.is_caught_up(synced_only, committed),
+            };
             if !is_joining {
                 follower.sync_goal = None;
-            } else if follower.is_caught_up(synced_only, committed) {
-                follower.sync_goal.get_or_insert(committed);
+            } else if is_due {
+                follower.sync_goal = Some((committed, now));
             }
         }
     }
@@ -458,7 +463,7 @@ impl Leadership {
     fn has_synced(&self, follower: &Follower) -> bool {
         // The releases that replace no markers do not sync in order to join either.
         let is_needed = !self.synced_only() && self.view.config.replaces_markers;
-        !is_needed || follower.reported.zip(follower.sync_goal).is_some_and(|(it, goal)| it.durable_end >= goal)
+        !is_needed || follower.reported.zip(follower.sync_goal).is_some_and(|(it, (goal, _))| it.durable_end >= goal)
     }
 
     fn may_join(&self, id: BrokerId, follower: &Follower, own: &Own) -> bool {

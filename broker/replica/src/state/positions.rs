@@ -42,8 +42,8 @@ pub(super) struct Follower {
     /// Set by its first subscription under this leadership: the leader's log end if its own log was empty or far
     /// behind, else 0.
     backlog_end: Option<u64>,
-    /// How far it must sync to join the ISR of a topic that does not sync: what was committed when it caught up.
-    pub(super) sync_goal: Option<u64>,
+    /// How far it must sync to join the ISR of a topic that does not sync: what was committed at that time.
+    pub(super) sync_goal: Option<(u64, Millis)>,
 }
 
 impl Follower {

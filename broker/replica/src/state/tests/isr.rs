@@ -127,8 +127,8 @@ fn a_joiner_must_have_synced_what_was_acknowledged_before_syncs_stopped() {
     }
 }
 
-#[test]
-fn without_syncs_a_joiner_syncs_what_was_committed_when_it_caught_up() {
+/// Whether a follower joins that has caught up at offset 20, has copied up to 30, and after `sync_ms` has `synced` on disk.
+fn joins_after_sync(sync_ms: Millis, synced: u64) -> bool {
     let mut rig = Rig::over(RecoveredLog::empty(), 0);
     let mut loose = shrunk(1);
     (loose.config.flush_policy, loose.config.replaces_markers) = (FlushPolicy::Os, true);
@@ -150,7 +150,19 @@ fn without_syncs_a_joiner_syncs_what_was_committed_when_it_caught_up() {
     assert!(!joins(&mut rig, 20, 10));
     commit(&mut rig, 30);
     assert!(!joins(&mut rig, 30, 19));
-    assert!(joins(&mut rig, 30, 20), "it need not sync what was written since");
+    rig.wait(sync_ms);
+    joins(&mut rig, 30, synced)
+}
+
+#[test]
+fn without_syncs_a_joiner_syncs_what_was_committed_when_it_caught_up() {
+    assert!(joins_after_sync(LAG - 1, 20), "it need not sync what was written since");
+}
+
+#[test]
+fn a_joiner_whose_sync_has_stalled_must_also_sync_what_it_copied_meanwhile() {
+    assert!(!joins_after_sync(LAG, 29));
+    assert!(joins_after_sync(LAG, 30));
 }
 
 /// The disks are slow: nothing is committed, so every replica has reached the high watermark.
