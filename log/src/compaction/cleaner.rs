@@ -302,15 +302,18 @@ impl Cleaner {
         if header.record_count == 0 {
             return BatchRetention::Delete;
         }
-        if has_batches || is_commit(batch).is_none() {
+        let has_horizon = header.attributes.has_delete_horizon();
+        if (has_batches && !has_horizon) || is_commit(batch).is_none() {
             return BatchRetention::Retain;
         }
-        if self.is_expired(header) {
+        // Another log's horizon is moved on until this log has lost the transaction's batches too.
+        let is_running = has_horizon && !has_batches && header.next_offset() <= self.from;
+        if !has_batches && self.is_expired(header) && (is_running || self.rules.delete_retention_ms == 0) {
             self.markers.push(header.base_offset);
             self.forgotten = self.forgotten.max(header.next_offset());
             return BatchRetention::Delete;
         }
-        let horizon = (!header.attributes.has_delete_horizon()).then_some(self.horizon());
+        let horizon = (!is_running).then_some(self.horizon());
         batch::compact(batch, &self.limits, horizon, |_| true).map_or(BatchRetention::Retain, BatchRetention::from)
     }
 
