@@ -131,6 +131,9 @@ pub const MAX_LOADED_INDEXES: usize = 4;
 /// Bytes that a prefetch reads at a time, into a buffer that it then discards. Small enough to stay in the processor's cache.
 pub const PREFETCH_CHUNK_BYTES: usize = 128 * 1024;
 
+/// Segments that one read may span. It opens each of them, and this many of the smallest size fill a fetch of 1 MiB.
+pub const SEGMENTS_PER_READ: usize = 128;
+
 /// Prefetches for one read, after which it waits for the disk itself. A search by time needs two to six.
 pub const PREFETCHES_PER_READ: usize = 64;
 

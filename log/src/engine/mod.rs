@@ -24,6 +24,7 @@ mod rewind;
 pub(crate) mod scrub;
 mod segments;
 pub(crate) mod shared;
+mod span;
 pub(crate) mod times;
 mod truncate;
 

@@ -26,6 +26,8 @@ pub struct Prefetch {
     pub(super) bytes: Range<u64>,
     /// A finalized segment, whose index has to be loaded first and says which bytes are needed.
     segment: Option<Box<FinalizedRead>>,
+    /// If there are any, it stands for these, and `path` is their directory.
+    parts: Vec<Prefetch>,
 }
 
 #[derive(Debug)]
@@ -59,6 +61,10 @@ impl Wanted {
 impl Prefetch {
     /// Waits for the disk.
     pub fn run(self) {
+        if !self.parts.is_empty() {
+            self.parts.into_iter().for_each(Prefetch::run);
+            return;
+        }
         let Ok(file) = self.storage.open(&self.path) else { return };
         let Some(range) = self.range_in(&*file) else { return };
         let mut chunk = vec![0; PREFETCH_CHUNK_BYTES];
@@ -94,7 +100,7 @@ impl Log {
         })
     }
 
-    /// The segment for a read with these arguments. Like the next three, it fails in an attempt that would wait for the disk.
+    /// The segment for a read with these arguments. Like the next four, it fails in an attempt that would wait for the disk.
     pub(super) fn segment_to_read(&self, from: u64, max_bytes: usize, upto: u64) -> Result<Opened, LogError> {
         let wanted = self.wanted(from, max_bytes, upto);
         expect_cached(|| self.prefetch_opening(wanted))?;
@@ -121,12 +127,20 @@ impl Log {
         })
     }
 
+    /// Asks for one prefetch for all these offsets and sizes, because each attempt starts from the beginning.
+    pub(super) fn expect_reads(&self, reads: &[(u64, usize)], upto: u64) -> Result<(), LogError> {
+        expect_cached(|| {
+            let parts: Vec<_> = reads.iter().filter_map(|&(from, bytes)| self.prefetch(from, bytes, upto)).collect();
+            (!parts.is_empty()).then(|| Prefetch { parts, ..self.prefetch_of(&self.dir, 0..0) })
+        })
+    }
+
     fn wanted(&self, from: u64, max_bytes: usize, upto: u64) -> Wanted {
         Wanted { from, upto, max_bytes: max_bytes as u64, interval: self.config.index_interval_bytes }
     }
 
     fn prefetch_of(&self, path: &Path, bytes: Range<u64>) -> Prefetch {
-        Prefetch { storage: self.storage.clone(), path: path.to_owned(), bytes, segment: None }
+        Prefetch { storage: self.storage.clone(), path: path.to_owned(), bytes, segment: None, parts: Vec::new() }
     }
 
     fn prefetch_bytes(&self, segment: &Opened, bytes: Range<u64>) -> Option<Prefetch> {

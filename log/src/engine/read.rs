@@ -185,6 +185,12 @@ impl Log {
         Ok(self.read_segment(&self.segment_at(from)?, &bounds)?.batches)
     }
 
+    /// Reads at most `max_bytes` at an offset within the log, without asking whether that waits for the disk.
+    pub(super) fn read_prefetched(&self, from: u64, max_bytes: usize, upto: u64) -> Result<Bytes, LogError> {
+        let bounds = Bounds { from, upto, max_bytes, first_max: 0 };
+        Ok(self.read_segment(&self.segment_at(from)?, &bounds)?.batches)
+    }
+
     fn read_segment(&self, segment: &Opened, bounds: &Bounds) -> Result<LimitedRead, LogError> {
         let entry = segment.index.floor(bounds.from);
         let entry = entry.expect("an offset below the log end lies in a segment with batches");

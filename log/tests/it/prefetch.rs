@@ -109,3 +109,22 @@ fn a_search_ends_although_its_prefetches_bring_nothing() {
     disk.evict();
     assert_eq!([(); 3].map(|()| attempts.run(|| log.offset_for_time(i64::MIN + 1)).0.is_ok()), [false, false, true]);
 }
+
+#[test]
+fn a_read_over_small_segments_fills_its_room_without_a_gap_and_without_waiting_for_the_disk() {
+    let (disk, mut dice) = (disk(), Dice(6));
+    let log = written(&disk, &mut dice);
+    let all = read_all(&log);
+    for _ in 0..40 {
+        let (from, upto, max_bytes) = (dice.below(150), 150 + dice.below(151), 100_000 + dice.below(600_000) as usize);
+        let mut expected: Vec<u8> = Vec::new();
+        for batch in &all[from as usize..upto as usize] {
+            if expected.len() + batch.len() > max_bytes {
+                break;
+            }
+            expected.extend_from_slice(batch);
+        }
+        let read = without_waiting(&disk, || log.read_spanning(from, max_bytes, upto, 0));
+        assert!(read.batches == expected, "{max_bytes} bytes of {from}..{upto}: got {}", read.batches.len());
+    }
+}

@@ -89,7 +89,7 @@ impl Partition {
         if upto <= query.offset {
             return Ok(LimitedRead::default());
         }
-        let read = self.log.read_limited(query.offset, max_bytes, upto, first_max);
+        let read = self.log.read_spanning(query.offset, max_bytes, upto, first_max);
         // A read of stable records may yet have to be repeated, so `aborted_among` counts it.
         if !query.stable_only {
             self.load.count_read(read.as_ref().map_or(0, |read| read.batches.len()));

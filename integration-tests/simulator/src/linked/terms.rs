@@ -1,21 +1,18 @@
 //! The operator's changes of a link's terms: its throttle, its bound and its patterns.
 
 use super::Side;
-use super::laws::{is_outside, link_in, linked_partitions};
+use super::laws::{is_outside, link_in};
 use super::operator::NAME;
 use super::pair::Pair;
 use super::plan::LATE;
 use super::variations::Variation;
-use crate::plan::EVENTS;
 use protocol::metadata::links::Patterns;
-use protocol::rpc::pb::admin::v1::{DeleteTopicRequest, ResourceKind};
+use protocol::rpc::pb::admin::v1::DeleteTopicRequest;
 use protocol::rpc::pb::links::v1::coordinator_request::Request;
 use protocol::rpc::pb::links::v1::{AlterLinkRequest, PatternList};
-use std::collections::BTreeSet;
 
 /// The pattern of groups and transactional ids that comes and goes.
 const SPARE: &str = "spare-*";
-const LARGE_SEGMENT_BYTES: u64 = 1 << 20;
 
 fn toggled(old: &Patterns, pattern: &str) -> Option<PatternList> {
     let mut patterns: Vec<_> = old.0.iter().filter(|it| *it != pattern).cloned().collect();
@@ -41,33 +38,17 @@ impl Pair {
             self.alter(side, AlterLinkRequest { max_lag_ms: Some(bound_ms), ..Default::default() });
         }
         if self.must_keep_up && !self.is_quiet {
-            self.speed_up();
+            self.lift_throttle();
         }
         if self.has(Variation::Patterns) {
             self.change_patterns();
         }
     }
 
-    /// Lifts the throttle, and enlarges the owner's segments, because a fetch brings at most one of each partition.
-    fn speed_up(&mut self) {
+    fn lift_throttle(&mut self) {
         let owner = self.laws.owner();
-        let image = &self.worlds[owner].quorum.image;
-        let tiny: BTreeSet<String> = linked_partitions(image)
-            .filter(|(at, _)| image.topic_config(at.topic).segment_bytes < LARGE_SEGMENT_BYTES)
-            .map(|(_, topic)| topic.name.clone())
-            // One such segment would overfill the small disk for which this topic stands.
-            .filter(|name| name != EVENTS)
-            .collect();
-        if link_in(image).is_some_and(|link| link.terms.throttle.is_some()) {
+        if link_in(&self.worlds[owner].quorum.image).is_some_and(|link| link.terms.throttle.is_some()) {
             self.alter(owner, AlterLinkRequest { throttle: Some(0), ..Default::default() });
-        }
-        for name in tiny {
-            self.worlds[owner].set(
-                ResourceKind::ResourceTopic,
-                &name,
-                "segment.bytes",
-                LARGE_SEGMENT_BYTES.to_string(),
-            );
         }
     }
 
