@@ -43,6 +43,7 @@ mod role;
 mod shared;
 mod short_copies;
 mod shown_epochs;
+mod skips;
 mod steering;
 mod surveys;
 mod switch_commands;

@@ -19,7 +19,7 @@ use crate::context::Out;
 use crate::effects::Record;
 use crate::limits::DELETED_LINKS_MAX;
 use crate::stored::{
-    Deleted, Head, InventoryRow, Memo, Part, Starts, StoredCut, Switch, Tails, Witness, WitnessedTopic,
+    Deleted, FirstStarts, Head, InventoryRow, Memo, Part, Starts, StoredCut, Switch, Tails, Witness, WitnessedTopic,
 };
 
 /// The version of all values.
@@ -49,10 +49,11 @@ pub(crate) enum Kind {
     UnheldUntil = 14,
     Tails = 15,
     Mark = 16,
+    FirstStarts = 17,
 }
 
 /// In the order in which they are removed: a head goes before its parts.
-const OF_A_LINK: [Kind; 15] = [
+const OF_A_LINK: [Kind; 16] = [
     Kind::Memo,
     Kind::Switch,
     Kind::Head,
@@ -68,6 +69,7 @@ const OF_A_LINK: [Kind; 15] = [
     Kind::UnheldUntil,
     Kind::Tails,
     Kind::Mark,
+    Kind::FirstStarts,
 ];
 
 pub(crate) fn key(kind: Kind, link: LinkId, name: &[u8]) -> Bytes {
@@ -132,6 +134,7 @@ impl Store {
             () if is(Kind::UnheldUntil) => decode::<i64>(value).map(drop),
             () if is(Kind::Tails) => decode::<Tails>(value).map(drop),
             () if is(Kind::Mark) => decode::<Mark>(value).map(drop),
+            () if is(Kind::FirstStarts) => decode::<FirstStarts>(value).map(drop),
             () => Err(format!("no key of {} bytes begins with {:?}", record.key.len(), record.key.first())),
         }
     }

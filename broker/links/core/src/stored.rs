@@ -233,6 +233,37 @@ pub(crate) struct Loss {
     /// The message warns that deleted keys may remain. Releases before 0.4 do not set it, so their warning may be repeated once.
     #[prost(bool, tag = "4")]
     pub(crate) warns_of_deleted_keys: bool,
+    /// The offsets that the message names.
+    #[prost(message, optional, tag = "5")]
+    pub(crate) skipped: Option<Skipped>,
+    /// No copy was given up for it, so it does not delay a new one.
+    #[prost(bool, tag = "6")]
+    pub(crate) allows_recopy: bool,
+}
+
+/// Offsets that the source has deleted before they were copied.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct Skipped {
+    #[prost(uint32, tag = "1")]
+    pub(crate) partition: u32,
+    #[prost(uint64, tag = "2")]
+    pub(crate) from: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) end: u64,
+    /// How many other partitions of the topic have skipped some at the same time.
+    #[prost(uint64, tag = "4")]
+    pub(crate) others: u64,
+    /// It replaces a report about other offsets.
+    #[prost(bool, tag = "5")]
+    pub(crate) has_earlier: bool,
+}
+
+/// Where the logs of a topic began at the source when the link first saw them.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct FirstStarts {
+    /// By partition. -1: not seen yet.
+    #[prost(sint64, repeated, tag = "1")]
+    pub(crate) offsets: Vec<i64>,
 }
 
 /// A partition has to be copied anew, by the rewind with this number.

@@ -10,22 +10,23 @@ use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::{AwaitPartitions, PartitionRewind, RewindPartitions, change_link_request::Change};
 use protocol::rpc::pb::links::v1::{CopyState, PartitionOutcome, SwitchKind};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::copying::Copying;
 use super::problems::first_of;
 use super::shared::Shared;
+use super::skips::{self, Origins};
 use super::tombstones::{Watches, tombstone_ms};
 use super::{lost_rewinds, orphans, shown_epochs};
 use crate::context::{Cx, name_of, numbered, partitions_of, topics_of};
 use crate::limits::{PARTITIONS_PER_COMMAND, PROBLEM_AFTER_MS};
 use crate::pending::Pending;
-use crate::stored::Loss;
 use crate::survey::Log;
 
 #[derive(Debug, Default)]
 pub(super) struct Repairs {
     watches: Watches,
+    origins: Origins,
     /// What a resync waits for.
     pub(super) unresolved: Option<String>,
     /// The partitions in which this resync has found nothing left that the owner lacks. Retention may overtake them again and again.
@@ -73,28 +74,12 @@ fn records(log: &Log) -> u64 {
     log.end.high_watermark.saturating_sub(log.end.log_start)
 }
 
-/// Whether a mirror's log has got beyond where it began, even if all its records are deleted. In a resync they may have been its own.
-fn has_copied(cx: &Cx, at: TopicPartition, log: &Log) -> bool {
-    let began = match cx.image.links.foreign_log(at).rewind.map(|rewind| rewind.to) {
-        Some(RewindTo::Empty(start)) => start,
-        _ => 0,
-    };
-    cx.link.state != LinkState::Resyncing && log.end.high_watermark > began
-}
-
-/// Whether a log that begins anew at `start` skips records that the link was to copy. A first copy may begin anywhere, but what lies
-/// beyond the stored cut was written while the topic was linked.
-fn skips_records(cx: &Cx, shared: &Shared, at: TopicPartition, log: &Log, start: u64) -> bool {
-    let is_in_cut = shared.cut.as_ref().is_some_and(|cut| cut.topics.contains_key(&at.topic));
-    start > log.end.high_watermark
-        && (records(log) > 0 || has_copied(cx, at, log) || (is_in_cut && start > shared.cut_end(at)))
-}
-
 impl Repairs {
     /// Acts on a survey. Returns whether the next one should follow soon.
     pub(super) fn repair(&mut self, cx: &mut Cx, shared: &mut Shared, copying: &Copying) -> bool {
         assert!(cx.link.state.copies(), "only a mirror gives up records for the sake of its source");
         let (image, link) = (cx.image, cx.link);
+        self.origins.note(cx, shared, copying.queue.newest());
         if link.terms.is_paused || !shared.peer.is_present(cx.now) || !shared.peer.is_owner(link) {
             return false;
         }
@@ -106,7 +91,7 @@ impl Repairs {
         }
         let recopies = recopies(cx, shared);
         let (mut rewinds, mut outcomes, mut released) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut overtaken, mut diverged) = (BTreeMap::new(), Vec::new());
+        let (mut skipped, mut diverged) = (Vec::new(), Vec::new());
         let is_any_wanted = link.state == LinkState::Resyncing || !recopies.is_empty();
         let has_fault = |id| shared.surveys.seen.faulty.contains(&id) || image.outline(id).first_waiting.is_some();
         for topic in topics_of(image, link.id).filter(|topic| is_any_wanted || has_fault(topic.id)) {
@@ -126,24 +111,14 @@ impl Repairs {
                     diverged.push(at);
                 } else if is_overtaken || recopies.contains(&at) {
                     rewinds.push((at, RewindTo::Empty(start)));
-                    if skips_records(cx, shared, at, log, start) {
-                        overtaken.entry(topic.id).or_insert((at, log.end.high_watermark, start, 0)).3 += 1;
-                    }
+                }
+                let missing = self.origins.first_missing(at, log)..start;
+                if rewinds.last() == Some(&(at, RewindTo::Empty(start))) && !missing.is_empty() {
+                    skipped.push((at, missing));
                 }
             }
         }
-        for (&topic, &(at, from, to, count)) in &overtaken {
-            let others =
-                if count > 1 { format!(", and others of {} more partitions,", count - 1) } else { String::new() };
-            let lost = format!("the records of {} from offset {from} to {}{others}", name_of(image, at), to - 1);
-            let is_unmended = |loss: &Loss| loss.warns_of_deleted_keys && loss.topic_id == topic.0.as_bytes()[..];
-            let warns = shared.memo.losses.iter().any(is_unmended);
-            let also = if warns { ", and the topic may have keys that were deleted" } else { "" };
-            shared.note_loss(cx, topic, format!("the source has deleted {lost} before they were copied{also}"), warns);
-        }
-        if !overtaken.is_empty() {
-            shared.save_losses(cx);
-        }
+        skips::report(cx, shared, &skipped);
         let has_diverged = !outcomes.is_empty();
         lost_rewinds::note_tails(cx, shared, &diverged, &mut outcomes);
         for warning in resync_warnings(cx, shared, &diverged) {

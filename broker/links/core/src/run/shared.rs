@@ -122,7 +122,7 @@ impl Shared {
     pub(super) fn note_loss(&mut self, cx: &Cx, topic: TopicId, message: String, warns_of_deleted_keys: bool) {
         let (topic_id, losses) = (topic_id_bytes(topic), &mut self.memo.losses);
         losses.retain(|loss| loss.topic_id != topic_id);
-        losses.push(Loss { topic_id, wall: cx.now.wall, message, warns_of_deleted_keys });
+        losses.push(Loss { topic_id, wall: cx.now.wall, message, warns_of_deleted_keys, ..Loss::default() });
     }
 
     /// Stores the memo. However many losses there are, each stays while it is reported or asks for a new copy.
@@ -130,7 +130,7 @@ impl Shared {
         let losses = &mut self.memo.losses;
         let latest = losses.split_off(losses.len().saturating_sub(LOSS_TEXTS_MAX));
         losses.retain_mut(|loss| {
-            loss.message = String::new();
+            (loss.message, loss.skipped) = (String::new(), None);
             let exists = topic_id(&loss.topic_id).is_ok_and(|id| cx.image.topics.get(id).is_some());
             exists && (loss.warns_of_deleted_keys || since_wall(loss.wall, cx.now) < LOSS_SHOWN_MS)
         });

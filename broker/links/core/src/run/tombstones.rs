@@ -21,7 +21,7 @@ use super::copying::Copying;
 use super::problems::first_of;
 use super::shared::Shared;
 use crate::context::{Cx, Moment, mix, name_of, numbered, seconds, since_wall, topics_of};
-use crate::limits::{OUTCOMES_MAX, RECOPY_LAG_MS_MIN, RECOPY_PAUSE_MS, WATCHED_TOPICS_MAX};
+use crate::limits::{LOSS_SHOWN_MS, OUTCOMES_MAX, RECOPY_LAG_MS_MIN, RECOPY_PAUSE_MS, WATCHED_TOPICS_MAX};
 use crate::pending::Pending;
 use crate::stored::{CatchUp, Loss, Recopy, StoredCut, Watched};
 
@@ -291,6 +291,11 @@ fn missed_by_lag(
     (!moved.is_empty()).then_some((moved, why))
 }
 
+/// Whether it is too soon after a loss to set the topic's logs aside again.
+pub(super) fn delays_recopy(cx: &Cx, loss: &Loss) -> bool {
+    !loss.allows_recopy && since_wall(loss.wall, cx.now) < RECOPY_PAUSE_MS
+}
+
 fn copy_anew_or_warn(
     cx: &Cx,
     shared: &mut Shared,
@@ -302,7 +307,8 @@ fn copy_anew_or_warn(
     let (topic_id, name) = (topic_id_bytes(topic.id), &topic.name);
     let last_loss = shared.memo.losses.iter().find(|loss| loss.topic_id == topic_id);
     let recent = last_loss.filter(|loss| since_wall(loss.wall, cx.now) < RECOPY_PAUSE_MS);
-    if recent.is_some() || is_futile || catch_up(shared, topic.id).is_some_and(|noted| noted.is_recopy) {
+    let is_too_soon = last_loss.is_some_and(|loss| delays_recopy(cx, loss));
+    if is_too_soon || is_futile || catch_up(shared, topic.id).is_some_and(|noted| noted.is_recopy) {
         let warning = format!("the compacted topic {name} may have keys that were deleted: {why}");
         let message = match recent {
             Some(loss) if loss.warns_of_deleted_keys => return,
@@ -340,7 +346,10 @@ pub(super) fn copy_anew(cx: &Cx, shared: &mut Shared, topic: &Topic, partitions:
     shared.memo.catch_ups.retain(|noted| noted.topic_id != topic_id);
     shared.memo.catch_ups.push(CatchUp { topic_id, wall: cx.now.wall, is_recopy: true });
     let kind = if tombstone_ms(cx.image, topic.id).is_some() { "the compacted topic" } else { "topic" };
-    shared.note_loss(cx, topic.id, format!("{kind} {name} is copied anew: {why}"), false);
+    let last = shared.memo.losses.iter().find(|loss| loss.topic_id == topic.id.0.as_bytes()[..]);
+    let skip = last.filter(|loss| loss.allows_recopy && since_wall(loss.wall, cx.now) < LOSS_SHOWN_MS);
+    let before = skip.map(|loss| format!("; before that, {}", text_of(cx.image, loss))).unwrap_or_default();
+    shared.note_loss(cx, topic.id, format!("{kind} {name} is copied anew: {why}{before}"), false);
 }
 
 /// Call before `next` replaces the stored cut, whose time is all that the next coordinator would know about a topic's lag.

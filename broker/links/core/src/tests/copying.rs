@@ -278,6 +278,36 @@ fn a_log_in_the_cut_is_reported_if_it_is_overtaken_before_its_first_record() {
 }
 
 #[test]
+fn a_first_copy_names_all_that_the_source_has_deleted_since_it_was_linked() {
+    for (first, refuses_rewinds) in [(0, false), (10, false), (10, true)] {
+        let mut world = World::new();
+        world.run(1_000);
+        world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(first);
+        world.stalled.insert(orders(0));
+        world.sites[1].refuses_rewinds = refuses_rewinds;
+        world.create(&terms()).unwrap();
+        world.run(6_000);
+        assert!(!has(&mut world, 1, "link-overtaken"));
+        world.sites[1].refuses_rewinds = false;
+        for _ in 0..2 {
+            world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(u64::MAX);
+            world.restart(1);
+            world.run(6_000);
+            assert!(names_skipped(&mut world, first), "{first}, {refuses_rewinds}");
+        }
+    }
+}
+
+#[test]
+fn a_report_about_an_empty_log_does_not_delay_a_new_copy_and_outlasts_it() {
+    let mut world = stalled_first_copy();
+    world.run(3_000);
+    world.sites[0].logs.get_mut(&orders(1)).unwrap().trim(5);
+    world.run_until(30_000, |world| rewinds(world) > 0);
+    assert!(world.describe(1).problems.iter().any(|it| it.message.contains("from offset 0 to 4")));
+}
+
+#[test]
 fn a_new_copy_that_begins_beyond_the_log_names_the_skipped_offsets() {
     let mut world = stalled_first_copy();
     world.run(3_000);

@@ -19,7 +19,7 @@ use crate::catalog::testing::{Cluster, id};
 use crate::context::Out;
 use crate::store::{Kind, Store, key};
 use crate::stored::{CatchUp, CutTopic, Head, Loss, Memo, Recopy, Starts, StoredCut, Switch, Tally};
-use crate::stored::{ConfigWait, InventoryRow, RecoveryLoss, Witness, WitnessedTopic};
+use crate::stored::{ConfigWait, FirstStarts, InventoryRow, RecoveryLoss, Skipped, Witness, WitnessedTopic};
 
 /// Reads hexadecimal bytes. `L` stands for the link's id, and `T` for a topic's.
 fn bytes(text: &str) -> Bytes {
@@ -50,7 +50,7 @@ fn a_memo() {
         forgotten_turn: 2,
         turn: 3,
         confirmed_wall: 4,
-        losses: vec![Loss { topic_id: bytes("T"), wall: 5, message: "m".to_owned(), warns_of_deleted_keys: false }],
+        losses: vec![Loss { topic_id: bytes("T"), wall: 5, message: "m".to_owned(), ..Loss::default() }],
         recopies: vec![Recopy { topic_id: bytes("T"), partition: 6, number: 7 }],
         disputed_turn: 8,
         catch_ups: vec![CatchUp { topic_id: bytes("T"), wall: 9, is_recopy: true }],
@@ -329,4 +329,13 @@ fn the_members_in_a_last_cut() {
     let (name, part) = cut.parts().pop_first().unwrap();
     assert_eq!(name, bytes("6d 61 00000000"));
     assert_eq!(prost::Message::encode_to_vec(&part.group.unwrap()), bytes("0a0161 1a06 0a0107 120108"));
+}
+
+#[test]
+fn first_starts_and_skipped_offsets() {
+    let starts = FirstStarts { offsets: vec![-1, 2] };
+    check(key(Kind::FirstStarts, link(), &bytes("T")), starts, record("11 L T", "01 0a020104"));
+    let skipped = Some(Skipped { partition: 1, from: 2, end: 3, others: 4, has_earlier: true });
+    let memo = Memo { losses: vec![Loss { skipped, allows_recopy: true, ..Loss::default() }], ..Memo::default() };
+    check(key(Kind::Memo, link(), &[]), memo, record("01 L", "01 3a0e 2a0a 0801 1002 1803 2004 2801 3001"));
 }

@@ -227,3 +227,16 @@ fn a_mirror_shows_the_epoch_of_its_last_batch_after_an_election_at_the_owner() {
     assert_eq!(world.sites[1].cluster.image.shown_leader_epoch(orders(0)).0, world.sites[0].leader_epoch(orders(0)));
     world.assert_healthy();
 }
+
+#[test]
+fn a_resync_names_the_offsets_that_a_former_owners_empty_log_skips() {
+    let mut world = fenced();
+    let ours = world.sites[0].logs.get_mut(&orders(0)).unwrap();
+    ours.trim(u64::MAX);
+    let from = ours.end();
+    world.sites[1].logs.get_mut(&orders(0)).unwrap().start = from + 10;
+    world.run(3_000);
+    resync(&mut world);
+    let offsets = format!("from offset {from} to {}", from + 9);
+    assert!(world.describe(0).problems.iter().any(|it| it.message.contains(&offsets)));
+}

@@ -13,7 +13,7 @@ use broker_engine::partition::Partition;
 use broker_replica::RoleName;
 use protocol::ids::{Millis, TopicPartition};
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{LinkState, Rewind, RewindTo};
+use protocol::metadata::links::Rewind;
 
 /// What has been removed from a partition, in either cluster.
 #[derive(Debug, Default)]
@@ -27,11 +27,8 @@ pub(super) struct Trimmed {
 #[derive(Debug, Clone, Copy)]
 struct Led {
     rewind: Option<Rewind>,
-    start: u64,
     high_watermark: u64,
     end: u64,
-    /// It has committed nothing since it was fenced or resynced. The order of a resync may take effect after that has ended.
-    is_from_resync: bool,
 }
 
 /// Whether the last records before the start of a log are older than `retention.ms`, in some history.
@@ -81,11 +78,8 @@ impl LinkLaws {
         let (replica, state) = (partition.replica(), world.quorum.image.topics.partition(at));
         let leads = state.is_some_and(|state| replica.role() == RoleName::Leader(state.leader_epoch));
         if let Some(high_watermark) = replica.wire_state().high_watermark.filter(|_| leads) {
-            let link = world.quorum.image.links.of_topic(at.topic);
-            let is_from_resync = link.is_some_and(|it| matches!(it.state, LinkState::Fenced | LinkState::Resyncing))
-                || known.led[side].is_some_and(|led| led.is_from_resync && led.high_watermark == high_watermark);
             let (rewind, end) = (replica.foreign().log.rewind, replica.log_end());
-            known.led[side] = Some(Led { rewind, start, high_watermark, end, is_from_resync });
+            known.led[side] = Some(Led { rewind, high_watermark, end });
         }
         Ok(())
     }
@@ -94,13 +88,7 @@ impl LinkLaws {
     pub(super) fn note_overtaking(&mut self, side: Side, before: &MetadataImage, at: TopicPartition, start: u64) {
         let led = self.trimmed.get(&at).and_then(|known| known.led[side]);
         let Some(led) = led.filter(|led| led.rewind == before.links.foreign_log(at).rewind) else { return };
-        let is_resyncing = before.links.of_topic(at.topic).is_some_and(|link| link.state == LinkState::Resyncing);
-        let began = match led.rewind.map(|rewind| rewind.to) {
-            _ if is_resyncing || led.is_from_resync => led.start,
-            Some(RewindTo::Empty(began)) => began.min(led.start),
-            _ => 0,
-        };
-        if began < led.high_watermark && led.end < start {
+        if led.high_watermark > 0 && led.end < start {
             self.overtaken[side] = Some(at);
         }
     }
