@@ -3,6 +3,7 @@
 //! Truncating to a divergence point never removes a record that both logs have; truncating to a high watermark could.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+use protocol::limits::RESTORE_EPOCH_GAP_MIN;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::PAST_EPOCHS_MAX;
@@ -29,7 +30,21 @@ pub struct EpochEnd {
 pub struct EpochTable {
     entries: Vec<EpochStart>,
     /// The epochs before those, whose records were deleted here or in the log that this one copies.
-    pub(crate) past: Vec<EpochStart>,
+    past: Vec<EpochStart>,
+    /// Of still older epochs, the first and those that may have followed a restore. Their ends are unknown, so logs are never compared by
+    /// them. They lie [`RESTORE_EPOCH_GAP_MIN`] apart, which bounds their number.
+    jumps: Vec<EpochStart>,
+}
+
+/// In a history that is stored or sent, this follows the jumps, if there are any. No batch has such an epoch.
+const OMISSION: EpochStart = EpochStart { epoch: u32::MAX, start: 0 };
+
+/// The jumps of a history, and the epochs after them.
+fn split(history: &[EpochStart]) -> (&[EpochStart], &[EpochStart]) {
+    match history.iter().position(|e| *e == OMISSION) {
+        Some(at) => (&history[..at], &history[at + 1..]),
+        None => (&[], history),
+    }
 }
 
 /// The last of these epochs below `end` that continue each other. An empty log may have inherited a past that its next leader never had.
@@ -120,13 +135,49 @@ impl EpochTable {
     pub fn trim_head(&mut self, start: u64) {
         let covering = self.entries.partition_point(|e| e.start < start).saturating_sub(1);
         self.past.extend(self.entries.drain(..covering));
-        self.past.drain(..self.past.len().saturating_sub(PAST_EPOCHS_MAX));
+        self.shorten_past();
     }
 
-    /// The table of an empty log that continues this [history](Self::history_below) at `start`.
+    fn shorten_past(&mut self) {
+        for old in self.past.drain(..self.past.len().saturating_sub(PAST_EPOCHS_MAX)) {
+            if self.jumps.last().is_none_or(|last| old.epoch.saturating_sub(last.epoch) >= RESTORE_EPOCH_GAP_MIN) {
+                self.jumps.push(old);
+            }
+        }
+    }
+
+    fn with_jumps(&self, later: Vec<EpochStart>) -> Vec<EpochStart> {
+        if self.jumps.is_empty() { later } else { [&self.jumps[..], &[OMISSION][..], &later[..]].concat() }
+    }
+
+    /// All that is known of the epochs before the entries.
+    pub(crate) fn stored_past(&self) -> Vec<EpochStart> {
+        self.with_jumps(self.past.clone())
+    }
+
+    pub(crate) fn load_past(&mut self, stored: &[EpochStart]) {
+        let (jumps, past) = split(stored);
+        (self.jumps, self.past) = (jumps.to_vec(), past.to_vec());
+    }
+
+    /// What a log that begins at `start` inherits: the [history](Self::history_below), and the jumps before it.
+    pub fn inheritance(&self, start: u64) -> Vec<EpochStart> {
+        self.with_jumps(self.history_below(start))
+    }
+
+    /// The part of an [inheritance](Self::inheritance) by which logs can be compared.
+    pub fn comparable(inheritance: &[EpochStart]) -> &[EpochStart] {
+        split(inheritance).1
+    }
+
+    /// The table of an empty log that continues this [inheritance](Self::inheritance) at `start`.
     pub fn after(history: &[EpochStart], start: u64) -> EpochTable {
-        let mut past = unbroken(history.iter(), start);
-        EpochTable { entries: Vec::new(), past: past.split_off(past.len().saturating_sub(PAST_EPOCHS_MAX)) }
+        let (jumps, past) = split(history);
+        let past = unbroken(past.iter(), start);
+        let jumps = unbroken(jumps.iter(), past.first().map_or(start, |first| first.start));
+        let mut table = EpochTable { entries: Vec::new(), past, jumps };
+        table.shorten_past();
+        table
     }
 
     /// The known epochs below `end`, including those of deleted records. Each reaches up to the next, and the last one up to `end`.
@@ -136,19 +187,28 @@ impl EpochTable {
 
     /// Like [`Self::end_offset_for`], but also finds the epochs of deleted records.
     pub fn end_in_history(&self, epoch: u32, log_end: u64) -> EpochEnd {
-        EpochTable { entries: self.history_below(log_end), past: Vec::new() }.end_offset_for(epoch, log_end)
+        EpochTable { entries: self.history_below(log_end), ..EpochTable::new() }.end_offset_for(epoch, log_end)
     }
 
-    /// The first offset that is known to have `epoch` or a later one, even if it was deleted.
+    /// The first offset that is known to have `epoch` or a later one, even if it was deleted. For the epoch to which a restore has
+    /// raised the log, that never changes.
     pub fn start_of(&self, epoch: u32) -> Option<u64> {
         let find = |all: &[EpochStart]| all.get(all.partition_point(|e| e.epoch < epoch)).map(|e| e.start);
         let may_be_past = self.entries.first().is_none_or(|first| first.epoch >= epoch);
-        may_be_past.then(|| find(&self.past)).flatten().or_else(|| find(&self.entries))
+        let may_be_jump = may_be_past && self.past.first().is_none_or(|first| first.epoch >= epoch);
+        let jump = may_be_jump.then(|| find(&self.jumps)).flatten();
+        jump.or_else(|| may_be_past.then(|| find(&self.past)).flatten()).or_else(|| find(&self.entries))
+    }
+
+    /// Whether the log is known to have had a batch of a lower epoch.
+    pub fn began_before(&self, epoch: u32, log_end: u64) -> bool {
+        let history = self.history_below(log_end);
+        [&self.jumps, &history, &self.entries].iter().any(|all| all.first().is_some_and(|first| first.epoch < epoch))
     }
 
     /// Up to where another log has had this one's records, by its history below `their_end`. 0 if they have no epoch in common.
     pub fn shared_with(&self, history: &[EpochStart], their_end: u64, log_end: u64) -> u64 {
-        let theirs = EpochTable { entries: unbroken(history.iter(), their_end), past: Vec::new() };
+        let theirs = EpochTable { entries: unbroken(Self::comparable(history).iter(), their_end), ..EpochTable::new() };
         let shared = |&EpochStart { epoch, start }: &EpochStart| {
             let ours = self.end_offset_for(epoch, log_end);
             let end = ours.end.min(theirs.end_offset_for(epoch, their_end).end);
@@ -203,6 +263,38 @@ mod tests {
         assert_eq!(ours.end_in_history(1, end), EpochEnd { epoch: Some(1), end: 3 });
         let emptied = EpochTable::after(&ours.history_below(end), end);
         assert_eq!((emptied.past.len(), emptied.end_in_history(1, end).epoch), (PAST_EPOCHS_MAX, None));
+    }
+
+    #[test]
+    fn the_end_of_a_restore_is_known_however_many_epochs_are_deleted() {
+        let own_from = 7 + RESTORE_EPOCH_GAP_MIN;
+        for restored in [vec![], vec![7], vec![1, 1, 7]] {
+            let log: Vec<u32> = restored.iter().copied().chain((own_from..).take(PAST_EPOCHS_MAX + 9)).collect();
+            let (mut ours, end) = (table(&log), log.len() as u64);
+            for start in 5..=end {
+                ours.trim_head(start);
+                let mut restarted = EpochTable { entries: ours.entries.clone(), ..EpochTable::new() };
+                restarted.load_past(&ours.stored_past());
+                assert_eq!(restarted, ours);
+                for known in [restarted, EpochTable::after(&ours.inheritance(start), start)] {
+                    assert_eq!(known.start_of(own_from), Some(restored.len() as u64), "from {start}");
+                    assert_eq!(known.began_before(own_from, end), !restored.is_empty());
+                    assert!(known.jumps.len() <= 2);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn forgotten_epochs_do_not_pass_for_a_part_of_the_jump_before_them() {
+        let log: Vec<u32> = (1..).take(2 * PAST_EPOCHS_MAX).collect();
+        let (mut ours, end) = (table(&log), log.len() as u64);
+        ours.trim_head(end);
+        let sent = ours.inheritance(end);
+        assert_eq!(sent[..2], [EpochStart { epoch: 1, start: 0 }, EpochStart { epoch: u32::MAX, start: 0 }]);
+        assert_eq!(EpochTable::comparable(&sent), ours.history_below(end));
+        assert_eq!(table(&[1; 5]).shared_with(&sent, end, 5), 0);
+        assert_eq!(ours.end_in_history(1, end).epoch, None);
     }
 
     proptest! {

@@ -54,6 +54,8 @@ pub const PURGED_COPIES_MAX: usize = 1_000;
 /// The first leader epoch of a restored partition is one of so many, at random, from half of [`LINK_EPOCH_GAP`] above the backup's. That
 /// is above those of the original cluster, and leaves an eighth of the gap below those of its mirror.
 pub const RESTORE_EPOCH_CHOICES: u32 = 3 << 17;
+/// The least by which a restore raises the leader epoch. Logs remember such jumps for ever, so it must not grow.
+pub const RESTORE_EPOCH_GAP_MIN: u32 = LINK_EPOCH_GAP / 2;
 
 /// The highest leader epoch to which a link raises a partition, reached after about 2,000 switches. The rest of Kafka's `i32` is left for
 /// elections and recoveries.

@@ -20,7 +20,7 @@ use std::fmt;
 pub struct Deleted {
     /// The batches that may still be retried.
     pub batches: Vec<StoredBatch>,
-    /// See [`EpochTable::history_below`].
+    /// See [`EpochTable::inheritance`].
     pub epochs: Vec<EpochStart>,
 }
 

@@ -116,7 +116,7 @@ impl Log {
             generation: self.generation,
             upto,
             covering: epochs.entries().iter().filter(|e| e.start < upto).copied().collect(),
-            past: epochs.past,
+            past: epochs.stored_past(),
             flush: if durable { None } else { self.flush_job() },
             gone: below.iter().map(|f| f.identity.base).collect(),
             turn: self.head_jobs.clone(),

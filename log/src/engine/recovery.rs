@@ -487,7 +487,7 @@ impl Scan<'_> {
 
     fn check_epochs(&mut self) -> Result<(), LogError> {
         self.epochs.trim_head(self.state.start);
-        self.epochs.past.clone_from(&self.state.past);
+        self.epochs.load_past(&self.state.past);
         let end = self.end_offset();
         if end < self.state.start {
             let what = format!("log ends at {end}, below its start {}", self.state.start);

@@ -65,7 +65,7 @@ pub(crate) struct DirState {
     /// Stored next, where older versions ignore it, unless it is the default.
     #[serde(skip)]
     pub(crate) basis: Basis,
-    /// The epochs before those in `epochs`. Stored after `basis`, unless there are none.
+    /// The epochs before those in `epochs`, from `EpochTable::stored_past`. Stored after `basis`, unless there are none.
     #[serde(skip)]
     pub(crate) past: Vec<EpochStart>,
     /// See [`crate::Log::had_producer_snapshot`]. Stored after `past`, behind [`SNAPSHOT_FLAG_VERSION`], if it is set.

@@ -170,7 +170,7 @@ impl Log {
             forgotten,
             provenance,
             unfilled,
-            past: epochs.past.clone(),
+            past: epochs.stored_past(),
             ..DirState::new()
         };
         let keep = keep && !self.has_former && self.end > self.start;

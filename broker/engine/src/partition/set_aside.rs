@@ -70,7 +70,7 @@ impl std::fmt::Display for Label {
 
 /// The label for the records from `from` on, which this history of another log does not show.
 pub(super) fn label_against(history: &[EpochStart], their_end: u64, from: u64) -> Label {
-    let known_from = history.first().map_or(their_end, |first| first.start.min(their_end));
+    let known_from = log::EpochTable::comparable(history).first().map_or(their_end, |first| first.start.min(their_end));
     if known_from <= from { Label::None } else { Label::Uncompared }
 }
 

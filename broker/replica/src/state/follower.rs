@@ -367,7 +367,7 @@ impl Following {
         {
             own.log.request_saves(true, effects);
             let forgotten = own.log.forgotten;
-            self.inherited.epochs = own.log.epochs.history_below(start);
+            self.inherited.epochs = own.log.epochs.inheritance(start);
             effects.push(Effect::ResetForCopy { start, forgotten, keep_aside: false, overruled: None });
             return Some(LogOp::ResetForPush(Box::new(push)));
         }

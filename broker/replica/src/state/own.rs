@@ -98,7 +98,7 @@ impl Own {
     }
 
     pub(super) fn deleted(&self, start: u64) -> Deleted {
-        Deleted { batches: self.producers.batches_below(start), epochs: self.log.epochs.history_below(start) }
+        Deleted { batches: self.producers.batches_below(start), epochs: self.log.epochs.inheritance(start) }
     }
 
     /// The log was reset, and continues one that has deleted this.
@@ -109,17 +109,12 @@ impl Own {
 
     /// Forgets the producers of batches that came from a backup. A start or a truncation may have derived them from the log again.
     pub(super) fn forget_restored_producers(&mut self) {
-        let is_restored = |first: &log::EpochStart| first.epoch < self.foreign.log.restored_below.0;
-        let has_restored = || {
-            self.log.epochs.history_below(self.log.end).first().is_some_and(is_restored)
-                || self.log.epochs.entries().first().is_some_and(is_restored)
-        };
         let foreign = self.foreign.log;
         let was_mirror = foreign.own_from > foreign.restored_below || foreign.rewinds() > 1;
         match self.end_below(foreign.restored_below) {
             0 => {}
             // The log has begun after the restored batches, and what lies below its start is inherited.
-            _ if was_mirror && !has_restored() => {}
+            _ if was_mirror && !self.log.epochs.began_before(foreign.restored_below.0, self.log.end) => {}
             end => self.producers.forget_below(end),
         }
     }

@@ -12,7 +12,7 @@ use crate::decide::resources::topics;
 use crate::decide::survival::goals;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{LeaderEpoch, TopicId};
-use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX, RESTORE_EPOCH_CHOICES};
+use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX, RESTORE_EPOCH_CHOICES, RESTORE_EPOCH_GAP_MIN};
 use protocol::metadata::backup::{Restore, RestoreState};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names;
@@ -138,7 +138,7 @@ fn restored_log(partition: &Partition, asked: &wire::RestoredPartition, seed: u6
     if i64::try_from(asked.start).is_err() {
         return Err(ApiError::bad(ErrorCode::InvalidRequest, "start", asked.start, format!("at most {}", i64::MAX)));
     }
-    let gap = LINK_EPOCH_GAP / 2 + (seed % u64::from(RESTORE_EPOCH_CHOICES)) as u32;
+    let gap = RESTORE_EPOCH_GAP_MIN + (seed % u64::from(RESTORE_EPOCH_CHOICES)) as u32;
     let own_from = LeaderEpoch(asked.last_epoch.max(partition.leader_epoch.0) + gap);
     Ok(RestoredLog { start: asked.start, own_from })
 }

@@ -2,7 +2,7 @@
 
 use super::super::foreign::{ForeignAppend, with_real_times};
 use super::super::producers::recover;
-use super::foreign::{SOURCE_EPOCH, in_transaction, marker, plain, stamped};
+use super::foreign::{SOURCE_EPOCH, in_transaction, marker, numbered, plain, stamped};
 use super::*;
 use broker_replica::input::Inheritance;
 use broker_replica::producers::StoredBatch;
@@ -330,6 +330,31 @@ fn a_retry_of_a_deleted_batch_is_recognised_in_a_restored_topic_when_its_epoch_i
         trio.produce_batch(leader, batch(0, "a"), Acks::All);
         trio.settle();
         assert_eq!((trio.log(leader).0, trio.last_outcome()), (4, Some(Ok(2))), "{leader}, {loses_power}");
+    }
+}
+
+#[test]
+fn a_restored_topic_tells_its_own_producers_from_restored_ones_after_any_number_of_deleted_epochs() {
+    let mut trio = Trio::restoring();
+    trio.copy(&[stamped(numbered(8, 0), 0, SOURCE_EPOCH)]);
+    trio.commit(|view| view.foreign.is_restoring = false);
+    assert_eq!(trio.send(numbered(7, 0)), Some(Ok(1)));
+    let end = log::limits::PAST_EPOCHS_MAX as u64 + 10;
+    for _ in 2..end {
+        trio.lead(1);
+        trio.produce(1, "later", 1, Acks::All);
+        trio.wait(100);
+    }
+    trio.with(1, |p, now, out| p.step(Input::Retain { upto: end - 1 }, now, out));
+    trio.settle();
+    trio.replace_disk(3);
+    trio.power_cycle(2);
+    for leader in [2, 3, 1] {
+        trio.lead(leader);
+        trio.wait(1_000);
+        assert_eq!(trio.log(leader).0, end - 1);
+        assert_eq!(trio.send(numbered(7, 0)), Some(Ok(1)), "a retry at broker {leader}");
+        assert_eq!(trio.send(numbered(8, 0)), Some(Ok(end)), "a new batch at broker {leader}");
     }
 }
 
