@@ -56,7 +56,7 @@ pub use history::{Archive, first_object_for, histories};
 pub use keys::Keys;
 pub use listing::ShortName;
 pub use mapping::Mapped;
-pub use pack::PackWriter;
+pub use pack::{PackWriter, begins_pack, records_from};
 pub use pins::{Pinned, check_pin_name};
 pub use records::{Part, Piece};
 pub use rows::{LackCause, label, stored_offset, tail_base, time_text};

@@ -7,6 +7,7 @@ use crate::error::{Result, tolerate};
 use crate::history::Archive;
 use crate::limits::{MENDING_PROBES, OBJECT_BYTES_MAX};
 use crate::names::{Kind, Original};
+use crate::pack::records_from;
 use crate::pb;
 use crate::records::{Part, Piece};
 use crate::rows::{copy_of, stored_offset};
@@ -14,6 +15,7 @@ use crate::spare::as_stand_in;
 use crate::stand_ins::{COPIES, recognize};
 use crate::state::State;
 use futures_util::stream::StreamExt;
+use protocol::batch::Header;
 use protocol::ids::TopicPartition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -53,13 +55,16 @@ impl Sought {
         for info in infos {
             let (batch, end) = (batches.split_to(info.len), info.header.next_offset());
             let Some((_, (place, held))) = self.0.range_mut((at, end)..=(at, u64::MAX)).next() else { break };
-            if place.base < end && held.len() < place.length as usize {
+            // The donor's first batch may still have deleted records that the place lacks.
+            let first_len = Header::announced_len(held).unwrap_or(0);
+            if place.base < end && held.len() < first_len + place.length as usize {
                 held.extend_from_slice(&batch);
             }
             if place.end == end {
                 let whole = mem::take(held);
-                if recognize(place, &whole).is_some() {
-                    found.push((place.position, whole));
+                let trimmed = records_from(&whole, place.base).unwrap_or_default();
+                if let Some(same) = [&whole[..], &trimmed[..]].into_iter().find(|it| recognize(place, it).is_some()) {
+                    found.push((place.position, same.to_vec()));
                     self.0.remove(&(at, end));
                 }
             }

@@ -14,8 +14,9 @@ use crate::rows::topic_id;
 use crate::{messages, pb};
 use bytes::{Buf, Bytes, BytesMut};
 use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
-use protocol::batch::{self, BatchInfo, Limits, Origin};
+use protocol::batch::{self, BatchError, BatchInfo, Compacted, Limits, Origin};
 use protocol::ids::TopicPartition;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
@@ -63,6 +64,12 @@ impl PackWriter {
         Ok(places.into_iter().map(|place| pb::Place { pack: Some(self.reference.clone()), ..place }).collect())
     }
 
+    /// Like [`Self::add`], but leaves out the records below `base`, which are deleted. A batch that cannot be rewritten stays whole, so
+    /// that the backup goes on. Pruning reports it.
+    pub fn add_from(&mut self, at: TopicPartition, batches: &[u8], base: u64) -> Result<Vec<pb::Place>> {
+        self.add(at, &records_from(batches, base).unwrap_or(Cow::Borrowed(batches)), base)
+    }
+
     /// The bytes of its places.
     pub fn len(&self) -> usize {
         self.object.len() - HEADER_LEN
@@ -71,6 +78,30 @@ impl PackWriter {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
+}
+
+/// Takes the records below `base` out of the first batch, as compaction would. Borrows the batches if it has none.
+pub fn records_from(batches: &[u8], base: u64) -> Result<Cow<'_, [u8]>, BatchError> {
+    let header = batch::Header::parse(batches)?;
+    if header.base_offset >= base || header.record_count == 0 {
+        return Ok(Cow::Borrowed(batches));
+    }
+    let (first, rest) = batches.split_at(header.total_len().min(batches.len()));
+    let limits = Limits::with_max_batch_bytes(MAX_BATCH_BYTES_CEILING);
+    // A new checksum must not cover up damage.
+    batch::check(first, &limits, Origin::Cluster)?;
+    let mut left = match batch::compact(first, &limits, None, |record| record.offset >= base)? {
+        Compacted::Whole => return Ok(Cow::Borrowed(batches)),
+        Compacted::Part(part) => part,
+        Compacted::Nothing => batch::without_records(&header),
+    };
+    left.extend_from_slice(rest);
+    Ok(Cow::Owned(left))
+}
+
+/// Whether no other place comes before this one in its pack.
+pub fn begins_pack(place: &pb::Place) -> bool {
+    place.position == HEADER_LEN as u64
 }
 
 /// Divides batches into places, each with its bytes.

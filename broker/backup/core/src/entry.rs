@@ -310,6 +310,9 @@ impl Entry {
         let copy = &mut self.copy;
         (copy.index, copy.first, copy.sealed_bytes) = (sealed.index, copy.first.max(sealed.first), sealed.sealed_bytes);
         copy.trimmed = None;
+        if sealed.is_pruned {
+            copy.pruned_below = sealed.first;
+        }
     }
 
     /// Lets go of an index or a tail that lies wholly below the log start.
@@ -345,8 +348,11 @@ impl Entry {
         }
         let Self { start, end, leader_epoch, rewinds, .. } = *self;
         let first = self.copy.first;
-        let trimmed = self.copy.trimmed.filter(|known| first < known.start);
-        self.copy.trimmed = (first < start).then_some(trimmed.unwrap_or(pb::Trimmed { elapsed_ms, start }));
+        let trimmed = self.copy.trimmed.filter(|known| first < known.start || start == known.start);
+        // Only its packs show whether a copy that begins at the log start has earlier records.
+        let is_doubtful = first == start && self.copy.pruned_below < start && self.copy.index.is_some();
+        self.copy.trimmed =
+            (first < start || is_doubtful).then_some(trimmed.unwrap_or(pb::Trimmed { elapsed_ms, start }));
         let is_same = |row: &pb::Row| {
             (row.start, row.end, row.leader_epoch, row.rewinds) == (start, Some(end), leader_epoch, rewinds)
                 && row.copy.as_ref() == Some(&self.copy)

@@ -77,12 +77,14 @@ pub(crate) async fn earlier_seal(
         return Ok(None);
     };
     let mut stretches = if_readable(archive, archive.read_index(newest).await).await?.unwrap_or_default().earlier;
+    let first_of = |all: &[pb::Stretch]| all.iter().find(|stretch| stretch.end > copy.first).cloned();
+    let current = first_of(&stretches);
     stretches.retain(|stretch| stretch.end > copy.first && is_proven(stretch.index.as_ref(), stretch.end));
     let sealed_bytes = stretches.iter().map(|stretch| stretch.bytes).sum();
     let Some(index) = stretches.pop().and_then(|last| last.index) else { return Ok(None) };
     let mut found = if_readable(archive, archive.read_index(&index).await).await?.unwrap_or_default();
     // It lists the first stretch as that was before the copy was pruned, and those objects may have expired.
-    if found.earlier.iter().find(|stretch| stretch.end > copy.first).is_some_and(|first| first.base < copy.first) {
+    if first_of(&found.earlier).is_some_and(|first| first.base < copy.first || Some(first) != current) {
         return Ok(None);
     }
     let last = found.places.pop();

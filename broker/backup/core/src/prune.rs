@@ -1,13 +1,16 @@
-//! Prunes a copy: rids its sealed stretches of the batches that a trim or retention has deleted, so that their objects can expire.
+//! Prunes a copy: rids its sealed stretches of the records that a trim or retention has deleted, so that their objects can expire.
 //!
 //! * Effects: the rest of the packs that have deleted batches, a new index for the first stretch that is left, and one for the newest.
-//!   They count only once a cut adopts that.
-//! * Invariant: every other batch stays as it was. The log is never read, so neither compaction nor a change of leader matters.
+//!   They count only once a cut adopts that. If no pack has a deleted record, nothing is written.
+//! * Invariant: every other record stays as it was. The log is never read, so neither compaction nor a change of leader matters.
 
+use archive::{begins_pack, records_from};
+use bytes::Bytes;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::TopicPartition;
 use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::archivist::v1::Sealed;
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::mem;
 
@@ -23,19 +26,39 @@ pub(crate) struct Pruning<'a> {
 
 impl Pruning<'_> {
     pub(crate) async fn run(&self, copy: &pb::Copy) -> Result<Sealed, ApiError> {
-        let archive = self.leader.archive;
         let mut newest = self.read_index(copy.index.as_ref()).await?;
-        match newest.earlier.first_mut() {
-            None => self.drop_batches(&mut newest.places).await?,
-            Some(first) if first.base < self.start => {
-                let mut index = self.read_index(first.index.as_ref()).await?;
-                self.drop_batches(&mut index.places).await?;
-                let written = archive.write_index(self.round, &index).await?;
-                *first = stretch(Some(written), &index.places).ok_or_else(|| self.nothing_left())?;
-            }
-            Some(_) => {}
+        let mut oldest = match newest.earlier.first() {
+            Some(first) => Some(self.read_index(first.index.as_ref()).await?),
+            None => None,
+        };
+        let places = &mut oldest.as_mut().unwrap_or(&mut newest).places;
+        let mut outdated = self.outdated_packs(places);
+        places.retain(|place| place.end > self.start);
+        let first = places.first().ok_or_else(|| self.nothing_left())?;
+        let is_whole =
+            records_from(&self.read_rest(first).await?, self.start).map(|left| matches!(left, Cow::Borrowed(_)));
+        if matches!(is_whole, Ok(false)) {
+            outdated.insert(pack_id(first));
         }
-        finish(self.leader, self.round, &newest).await
+        let is_pruned = is_whole.is_ok();
+        // A batch that cannot be rewritten fails only a pruning that has nothing else to remove.
+        if outdated.is_empty() && copy.first >= self.start {
+            if let Err(error) = is_whole {
+                let text = format!(
+                    "the deleted records below offset {} cannot be removed from their batch: {error}",
+                    self.start
+                );
+                return Err(ApiError::new(ErrorCode::CorruptMessage, text));
+            }
+            let (index, first, sealed_bytes) = (copy.index.clone(), copy.first, copy.sealed_bytes);
+            return Ok(Sealed { index, first, sealed_bytes, horizon: None, is_pruned });
+        }
+        self.replace_packs(places, &outdated).await?;
+        if let Some(index) = oldest.filter(|_| !outdated.is_empty()) {
+            let written = self.leader.archive.write_index(self.round, &index).await?;
+            newest.earlier[0] = stretch(Some(written), &index.places).ok_or_else(|| self.nothing_left())?;
+        }
+        Ok(Sealed { is_pruned, ..finish(self.leader, self.round, &newest).await? })
     }
 
     /// Without the earlier stretches that are wholly deleted.
@@ -46,26 +69,37 @@ impl Pruning<'_> {
         Ok(index)
     }
 
-    /// Moves what is left in the packs that have deleted batches to new ones.
-    async fn drop_batches(&self, places: &mut Vec<pb::Place>) -> Result<(), ApiError> {
-        let Leader { archive, tuning, throttle, .. } = self.leader;
-        let outdated: BTreeSet<_> = places.iter().filter(|place| place.base < self.start).map(pack_id).collect();
-        places.retain(|place| place.end > self.start);
+    /// Those with a deleted place, or a part of one. After a trim, release 0.3 sealed the rest of a pack without listing its beginning.
+    fn outdated_packs(&self, places: &[pb::Place]) -> BTreeSet<PackId> {
+        let begun: BTreeSet<_> = places.iter().filter(|place| begins_pack(place)).map(pack_id).collect();
+        places.iter().filter(|place| place.base < self.start || !begun.contains(&pack_id(place))).map(pack_id).collect()
+    }
+
+    /// The batches of a place that are not wholly deleted.
+    async fn read_rest(&self, place: &pb::Place) -> Result<Bytes, ApiError> {
+        let Leader { archive, throttle, .. } = self.leader;
+        let wait_ms = throttle.wait_ms(self.leader.now());
+        if wait_ms > 0 {
+            archive.host().pause(wait_ms).await;
+        }
+        let (batches, infos) = archive.read_place(place).await?;
+        throttle.charge(batches.len(), self.leader.now());
+        let deleted: usize =
+            infos.iter().filter(|info| info.header.next_offset() <= self.start).map(|info| info.len).sum();
+        Ok(batches.slice(deleted..))
+    }
+
+    /// Moves what is left in these packs to new ones.
+    async fn replace_packs(&self, places: &mut Vec<pb::Place>, outdated: &BTreeSet<PackId>) -> Result<(), ApiError> {
+        let Leader { archive, tuning, .. } = self.leader;
         let mut pack = archive.new_pack(self.round);
         for place in mem::take(places) {
             if !outdated.contains(&pack_id(&place)) {
                 places.push(place);
                 continue;
             }
-            let wait_ms = throttle.wait_ms(self.leader.now());
-            if wait_ms > 0 {
-                archive.host().pause(wait_ms).await;
-            }
-            let (batches, infos) = archive.read_place(&place).await?;
-            throttle.charge(batches.len(), self.leader.now());
-            let deleted: usize =
-                infos.iter().filter(|info| info.header.next_offset() <= self.start).map(|info| info.len).sum();
-            places.extend(pack.add(self.at, &batches[deleted..], place.base.max(self.start))?);
+            let batches = self.read_rest(&place).await?;
+            places.extend(pack.add_from(self.at, &batches, place.base.max(self.start))?);
             if pack.len() >= tuning.pack_bytes {
                 archive.write_pack(mem::replace(&mut pack, archive.new_pack(self.round))).await?;
             }
@@ -78,6 +112,8 @@ impl Pruning<'_> {
     }
 }
 
-fn pack_id(place: &pb::Place) -> Option<Vec<u8>> {
+type PackId = Option<Vec<u8>>;
+
+fn pack_id(place: &pb::Place) -> PackId {
     place.pack.as_ref().map(|pack| pack.id.to_vec())
 }

@@ -73,7 +73,7 @@ pub(crate) async fn finish(leader: Leader<'_>, round: u64, index: &pb::Index) ->
     let first = index.earlier.first().map_or(own.base, |stretch| stretch.base);
     let sealed_bytes = own.bytes + index.earlier.iter().map(|stretch| stretch.bytes).sum::<u64>();
     let index = Some(leader.archive.write_index(round, index).await?);
-    Ok(Sealed { index, first, sealed_bytes, horizon: None })
+    Ok(Sealed { index, first, sealed_bytes, ..Sealed::default() })
 }
 
 fn changed() -> ApiError {
@@ -167,7 +167,7 @@ impl Run<'_> {
                 return Err(changed());
             }
             self.horizon = later(self.horizon, horizon_of(&log, self.offset));
-            self.places.extend(self.pack.add(self.at, &log.batches, self.offset)?);
+            self.places.extend(self.pack.add_from(self.at, &log.batches, self.offset)?);
             self.offset = self.places.last().map_or(self.offset, |place| place.end);
             if self.pack.len() >= tuning.pack_bytes {
                 archive.write_pack(mem::replace(&mut self.pack, archive.new_pack(self.round))).await?;

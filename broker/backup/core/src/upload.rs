@@ -481,7 +481,7 @@ impl Run<'_> {
             while let Some((_, next)) = held.next_if(|(_, next)| batches.len() + next.len() <= joined_bytes) {
                 batches.to_mut().extend_from_slice(&next);
             }
-            let places = pack.writer.add(part.at, &batches, base)?;
+            let places = pack.writer.add_from(part.at, &batches, base)?;
             self.places += places.len();
             pack.places.extend(places.into_iter().map(|place| (index, place)));
         }

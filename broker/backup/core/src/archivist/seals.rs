@@ -145,7 +145,7 @@ impl Archivist {
     fn is_pruning_due(&self, row: &pb::Row, settings: &BackupSettings) -> bool {
         let Some((copy, since)) = row.copy.as_ref().and_then(|copy| Some((copy, copy.trimmed?))) else { return false };
         self.work.head.elapsed_ms.saturating_sub(since.elapsed_ms) >= PRUNE_SEAL_PERIODS * settings.seal_ms
-            && (copy.first + 1..tail_base(copy)).contains(&row.start)
+            && (copy.first..tail_base(copy)).contains(&row.start)
             && self.image.cluster.allows(Feature::Pruning)
     }
 

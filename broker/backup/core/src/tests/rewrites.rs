@@ -1,20 +1,20 @@
 //! How the values that compaction has removed, and trimmed records, leave the backup.
 
 use archive::Expiry;
-use archive::testing::block_on;
+use archive::testing::{batch, block_on};
 use protocol::metadata::record::ConfigResource;
 use protocol::rpc::pb::archive::v1 as pb;
-use protocol::rpc::pb::archivist::v1::Sealed;
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
+use protocol::rpc::pb::archivist::v1::{Seal, Sealed};
 use std::collections::BTreeSet;
 
 use super::world::{INTERVAL_MS, Running, SMALL, World, at};
-use crate::Job;
 use crate::entry::Entry;
 use crate::limits::{
     REVIEW_PAUSE_MS, REWRITE_BACKOFF_STEPS, REWRITE_SEAL_PERIODS, REWRITES_MAX, SEAL_RETRY_ROUNDS, SEAL_TROUBLE_MS,
 };
 use crate::proven::earlier_seal;
+use crate::{Job, Throttle, seal};
 
 const SEAL_MS: u64 = 4 * INTERVAL_MS;
 const PERIOD_MS: u64 = REWRITE_SEAL_PERIODS * SEAL_MS;
@@ -307,4 +307,112 @@ fn the_wait_begins_again_after_a_pruning_even_if_the_log_start_had_gone_back() {
     entry.adopt_pruned(Sealed { first: 41, ..Sealed::default() });
     entry.row(0, None, (2, 500), true).unwrap();
     assert_eq!(entry.copy.trimmed, Some(pb::Trimmed { elapsed_ms: 500, start: 42 }));
+}
+
+fn offsets_in(world: &World, places: &[pb::Place]) -> Vec<u64> {
+    let mut offsets = Vec::new();
+    for place in places {
+        let (batches, _) = block_on(world.archive.read_place(place)).unwrap();
+        for one in protocol::batch::batches(&batches) {
+            protocol::batch::keys(&one.unwrap(), |record| offsets.push(record.offset)).unwrap();
+        }
+    }
+    offsets
+}
+
+/// 100 records, of which the first ten are one batch.
+fn produce_with_head(world: &mut World) {
+    world.produce(0, 100);
+    let log = world.log(0);
+    log.head = batch(0, 10, log.epochs[0]);
+}
+
+#[test]
+fn a_trim_within_a_batch_is_erased_whether_it_comes_before_the_upload_the_seal_or_later() {
+    for rounds in [0, 1, 8] {
+        let (mut world, mut running) = stretches(0);
+        produce_with_head(&mut world);
+        for _ in 0..rounds {
+            world.round(&mut running);
+        }
+        world.log(0).start = 4;
+        world.run(&mut running, if rounds == 8 { 4 * SEAL_MS } else { 2 * SEAL_MS });
+        let before = sealed_places(&world);
+        assert_eq!(offsets_in(&world, &before), Vec::from_iter(4..100), "after {rounds} rounds");
+        world.log(0).start = 7;
+        world.run(&mut running, 5 * SEAL_MS);
+        assert_eq!(offsets_in(&world, &sealed_places(&world)), Vec::from_iter(7..100));
+        assert_erased(&mut world, &mut running, &before);
+    }
+}
+
+#[test]
+fn a_copy_that_begins_at_the_log_start_is_examined_once_and_left_alone_if_it_is_clean() {
+    let (mut world, mut running) = stretches(0);
+    produce_with_head(&mut world);
+    world.log(0).start = 4;
+    world.run(&mut running, 2 * SEAL_MS);
+    let before = world.copy(0);
+    assert!(before.index.is_some() && before.trimmed.is_some());
+    world.run(&mut running, 4 * SEAL_MS);
+    let after = world.copy(0);
+    assert_eq!((after.index, after.pruned_below, after.trimmed), (before.index, 4, None));
+}
+
+#[test]
+fn a_batch_without_its_trimmed_records_is_mended_from_the_whole_one() {
+    let (mut world, mut running) = stretches(0);
+    produce_with_head(&mut world);
+    world.run(&mut running, 2 * SEAL_MS);
+    let before = world.store.names();
+    world.log(0).start = 9;
+    world.run(&mut running, 4 * SEAL_MS);
+    for name in world.store.names().iter().filter(|name| name.contains("/packs/") && !before.contains(*name)) {
+        world.store.remove(name);
+    }
+    let place = sealed_places(&world).remove(0);
+    assert!(block_on(world.archive.read_place(&place)).is_err());
+    block_on(world.archive.mend_places(place.pack.as_ref().unwrap(), &[(at(0), place.clone())])).unwrap();
+    assert_eq!(offsets_in(&world, &[place])[0], 9);
+}
+
+/// One pack with each batch, as it is, in a place with the given base.
+fn write_pack(world: &World, batches: &[(u64, Vec<u8>)]) -> Vec<pb::Place> {
+    let mut pack = world.archive.new_pack(1);
+    let places = batches.iter().flat_map(|(base, one)| pack.add(at(0), one, *base).unwrap()).collect();
+    block_on(world.archive.write_pack(pack)).unwrap();
+    places
+}
+
+/// Prunes a stretch of these places. Returns the new ones, and whether they are free of deleted records.
+fn prune(world: &World, places: Vec<pb::Place>, start: u64) -> Result<(Vec<pb::Place>, bool), String> {
+    let (topic_id, first) = (protocol::rpc::convert::topic_id_bytes(at(0).topic), places[0].base);
+    let index = pb::Index { topic_id, places, ..Default::default() };
+    let written = Some(block_on(world.archive.write_index(1, &index)).unwrap());
+    let copy = Some(pb::Copy { first, index: written, ..Default::default() });
+    let order = Seal { round: 2, topic_id: index.topic_id, copy, prune_below: Some(start), ..Default::default() };
+    let sealed = block_on(seal(world.leader(&Throttle::default()), order)).map_err(|error| error.to_string())?;
+    Ok((block_on(world.archive.read_index(&sealed.index.unwrap())).unwrap().places, sealed.is_pruned))
+}
+
+#[test]
+fn what_release_0_3_has_sealed_after_a_trim_is_pruned_without_a_further_trim() {
+    let world = World::new(1, SMALL);
+    let tail = write_pack(&world, &[(0, batch(0, 10, 0)), (10, batch(10, 10, 0))]);
+    let sealed = write_pack(&world, &[(4, batch(0, 10, 0))]);
+    let (places, is_pruned) = prune(&world, vec![sealed[0].clone(), tail[1].clone()], 4).unwrap();
+    assert!(is_pruned && places.iter().all(|place| place.pack != tail[0].pack && place.pack != sealed[0].pack));
+    assert_eq!(offsets_in(&world, &places), Vec::from_iter(4..20));
+}
+
+#[test]
+fn a_batch_that_cannot_be_decoded_is_reported_once_all_before_it_is_pruned() {
+    let (world, mut garbled) = (World::new(1, SMALL), batch(10, 10, 0));
+    garbled[protocol::batch::Header::LEN..].fill(0xff);
+    // This renews the checksum.
+    protocol::batch::set_producer(&mut garbled, 7, 0, 0);
+    let before = write_pack(&world, &[(0, batch(0, 10, 0)), (10, garbled)]);
+    let (places, is_pruned) = prune(&world, before, 14).unwrap();
+    assert_eq!((places.len(), places[0].base, is_pruned), (1, 14, false));
+    assert!(prune(&world, places, 14).unwrap_err().contains("below offset 14"));
 }

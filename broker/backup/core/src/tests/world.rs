@@ -40,7 +40,7 @@ pub(super) fn at(number: u32) -> TopicPartition {
     partition(1, number)
 }
 
-/// Each batch has one record.
+/// Each batch has one record, unless it is the `head`.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Log {
     /// The leader epoch of each batch, also of the deleted ones.
@@ -58,6 +58,8 @@ pub(super) struct Log {
     /// The offsets whose batches another producer has written.
     pub(super) others: std::ops::Range<u64>,
     pub(super) rewinds: u32,
+    /// A batch that takes the place of the first ones.
+    pub(super) head: Vec<u8>,
 }
 
 impl Log {
@@ -71,6 +73,12 @@ impl Log {
             protocol::batch::set_producer(&mut bytes, 7, 0, 0);
         }
         bytes
+    }
+
+    fn batches(&self, from: u64, upto: u64) -> impl Iterator<Item = Vec<u8>> {
+        let head_end = protocol::batch::Header::parse(&self.head).map_or(0, |header| header.next_offset());
+        let head = (from < head_end.min(upto)).then(|| self.head.clone());
+        head.into_iter().chain((from.max(head_end)..upto).map(move |offset| self.batch(offset)))
     }
 
     fn has(&self, position: Position) -> bool {
@@ -92,7 +100,7 @@ impl Logs for AllLogs {
                 answers.push(Err(ApiError::new(ErrorCode::Internal, "a bad sector")));
                 continue;
             }
-            for batch in (request.from..upto).map(|offset| log.batch(offset)) {
+            for batch in log.batches(request.from, upto) {
                 let is_wanted = batches.is_empty() || batches.len() + batch.len() <= request.max_bytes;
                 if !is_wanted || (used > 0 && used + batch.len() > room) {
                     break;
@@ -346,7 +354,8 @@ impl World {
     /// The batches that the logs have now. Empty partitions are left out.
     pub(super) fn records(&self) -> BTreeMap<TopicPartition, Vec<u8>> {
         let logs = self.logs.0.iter().filter(|(_, log)| log.start < log.end());
-        logs.map(|(at, log)| (*at, (log.start..log.end()).flat_map(|offset| log.batch(offset)).collect())).collect()
+        let all = |log: &Log| log.batches(log.start, log.end()).flatten().collect::<Vec<u8>>();
+        logs.map(|(at, log)| (*at, archive::records_from(&all(log), log.start).unwrap().into_owned())).collect()
     }
 
     /// Likewise for a restore of `orders` to this moment.

@@ -1,11 +1,12 @@
 //! Compares the batches that a backup gives back with those that were committed. They have to be the same, byte by byte. Of a compacted
 //! topic, each record has to be one that was written at its offset, and each key has to have the value that it had, or none.
+//! A batch in which the log starts may lack records below that start, and no others.
 
 use super::history::{Batch, History, Record, committed};
 use crate::sometimes::Sometimes;
 use crate::tally::Tally;
 use bytes::Bytes;
-use protocol::batch::Header;
+use protocol::batch::{self, Header, Limits};
 use protocol::extract::Position;
 use std::collections::BTreeMap;
 
@@ -15,6 +16,15 @@ fn latest<'a>(batches: impl IntoIterator<Item = &'a Batch>, start: u64) -> BTree
     records.sort_unstable_by_key(|record| record.offset);
     let keyed = records.into_iter().filter(|record| record.offset >= start);
     keyed.filter_map(|record| Some((record.key.as_ref()?, record))).collect()
+}
+
+/// Whether a batch is the one that was written, but for records below the start.
+fn is_same(written: &Batch, (header, bytes): &(Header, Bytes), start: u64) -> bool {
+    let rest = |bytes: &Bytes| match batch::compact(bytes, &Limits::default(), None, |record| record.offset >= start) {
+        Ok(batch::Compacted::Part(rest)) => Bytes::from(rest),
+        _ => bytes.clone(),
+    };
+    written.bytes == *bytes || (header.base_offset < start && rest(&written.bytes) == rest(bytes))
 }
 
 /// Says how `found` differs from the history between `start` and `end`.
@@ -31,11 +41,11 @@ pub(super) fn compare(
     let mut written = history.before(end);
     written.retain(|batch| counts(&batch.header));
     found.retain(|(header, _)| counts(header));
-    if written.iter().map(|batch| &batch.bytes).eq(found.iter().map(|(_, bytes)| bytes)) {
+    let same = written.iter().zip(&found).take_while(|(written, found)| is_same(written, found, start)).count();
+    if same == written.len().max(found.len()) {
         return Ok(());
     }
     if !history.is_compacted {
-        let same = written.iter().zip(&found).take_while(|(written, found)| written.bytes == found.1).count();
         let (written, found) = (written.get(same).map(|batch| batch.header), found.get(same).map(|batch| batch.0));
         return Err(format!("where the log had {written:?}, there is {found:?}"));
     }
