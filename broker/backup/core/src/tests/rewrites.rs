@@ -409,8 +409,8 @@ fn what_release_0_3_has_sealed_after_a_trim_is_pruned_without_a_further_trim() {
 fn a_batch_that_cannot_be_decoded_is_reported_once_all_before_it_is_pruned() {
     let (world, mut garbled) = (World::new(1, SMALL), batch(10, 10, 0));
     garbled[protocol::batch::Header::LEN..].fill(0xff);
-    // This renews the checksum.
-    protocol::batch::set_producer(&mut garbled, 7, 0, 0);
+    let crc = crc32c::crc32c(&garbled[protocol::batch::Header::CRC_FROM..]);
+    garbled[17..21].copy_from_slice(&crc.to_be_bytes());
     let before = write_pack(&world, &[(0, batch(0, 10, 0)), (10, garbled)]);
     let (places, is_pruned) = prune(&world, before, 14).unwrap();
     assert_eq!((places.len(), places[0].base, is_pruned), (1, 14, false));
