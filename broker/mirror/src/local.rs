@@ -1,6 +1,8 @@
 //! Carries the planner's requests to the shards, in order. Each shard has its own queue here, so a busy one delays no other.
 
-use broker_engine::mailbox::message::{BackupOrder, ExtractOrder, LogShape, Mirror, ProducersOrder, Request};
+use broker_engine::mailbox::message::{
+    BackupOrder, ExtractOrder, LogShape, Mirror, ProducersOrder, Request, SourceEnd,
+};
 use broker_engine::mailbox::{ShardSender, Shards};
 use broker_engine::partition::extract::ExtractRoom;
 use protocol::error::{ApiError, ErrorCode};
@@ -54,6 +56,10 @@ impl LocalLeaders {
             let answer = answer.await.ok().and_then(|mut extracted| extracted.answers.pop());
             answer.unwrap_or_else(|| Err(stopped())).map_or_else(Done::Failed, |log| Done::sampled(&log))
         }
+    }
+
+    pub(crate) fn note_source_end(&self, at: TopicPartition, found: SourceEnd) {
+        self.send(at, Request::SourceEnd { at, found });
     }
 
     pub(crate) fn inherit(&self, inherit: Inherit) -> impl Future<Output = Done> + use<> {

@@ -148,6 +148,7 @@ impl Shell {
                     self.running
                         .push(self.leaders.sample(request).map(move |done| Finished::Local(id, done)).boxed_local());
                 }
+                Effect::SourceEnd { at, found } => self.leaders.note_source_end(at, found),
                 Effect::Inherit(inherit) => {
                     let (id, stored) = (inherit.id, self.leaders.inherit(inherit));
                     self.running.push(stored.map(move |done| Finished::Local(id, done)).boxed_local());

@@ -39,6 +39,7 @@ use broker_replica::transactions::{Confirmation, OpenTransaction, Ruling, Transa
 
 pub use broker_replica::LogShape;
 pub use broker_replica::producers::{Sequence, StoredBatch};
+pub use broker_replica::read::SourceEnd;
 
 /// Completions and orders. `done` is answered once an image is applied, or with whether all logs were closed cleanly.
 #[derive(Debug)]
@@ -98,6 +99,7 @@ pub enum Request {
     OpenTransactions { reply: oneshot::Sender<Vec<(TopicPartition, OpenTransaction, bool)>> },
     ReplaceMarker { at: TopicPartition, open: OpenTransaction, ruling: Ruling },
     Mirror(Mirror),
+    SourceEnd { at: TopicPartition, found: SourceEnd },
     AboutProducers(ProducersOrder),
     // Only a leader answers it.
     LogShape { at: TopicPartition, reply: oneshot::Sender<Result<LogShape, ApiError>> },

@@ -119,6 +119,7 @@ pub struct Partition {
     open_transaction: OpenTransaction,
     writing: WritingState,
     keeps: Keeps,
+    source_end: Option<broker_replica::read::SourceEnd>,
     /// The agreement that this process has stored, and the log's end at that time.
     kept_agreement: Option<(LeaderEpoch, u64)>,
     /// A rewind that has begun.
@@ -177,6 +178,7 @@ impl Partition {
             open_transaction: OpenTransaction::default(),
             writing: WritingState::default(),
             keeps: Keeps::default(),
+            source_end: None,
             kept_agreement: None,
             rewinding: None,
             damage_found: None,

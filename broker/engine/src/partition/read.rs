@@ -149,8 +149,7 @@ impl Partition {
                 self.search(upto, now, out, Log::newest_record)?
             }
             OffsetQuestion::EpochEnd(epoch) => {
-                let cut_end = self.replica.foreign().link.map(|link| self.kept_for(link.id));
-                let found = self.replica.epoch_end(epoch, leader_epoch, cut_end, now)?;
+                let found = self.replica.epoch_end(epoch, leader_epoch, self.copy_goal(), now)?;
                 return Ok(found.map(|(epoch, offset)| FoundOffset {
                     offset,
                     time_ms: -1,

@@ -217,6 +217,7 @@ impl Shard {
             Request::ReplaceMarker { at, open, ruling } => self.core.replace_marker(at, &open, ruling, self.now()),
             Request::AboutProducers(order) => self.on_producers_order(order),
             Request::Mirror(mirror) => self.mirror(mirror),
+            Request::SourceEnd { at, found } => self.core.note_source_end(at, found),
             Request::LogShape { at, reply } => {
                 reply.send(self.core.log_shape(at).map_err(|code| self.core.io.refusal(at, code))).ok();
             }

@@ -1,10 +1,12 @@
 //! What a link does with the answers of the source's leaders, and with those of the shards to its appends.
 
+use broker_engine::mailbox::message::SourceEnd;
 use bytes::Bytes;
 use protocol::batch::Sample;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::extract::ExtractRequest;
-use protocol::ids::{Millis, TopicPartition};
+use protocol::ids::{LeaderEpoch, Millis, TopicPartition};
+use protocol::metadata::links::PeerKind;
 use protocol::rpc::pb::links::v1::CopyState;
 use std::collections::BTreeMap;
 
@@ -126,6 +128,13 @@ impl LinkCopy {
         status.peer_log_start = log_start.or(status.peer_log_start);
         let epoch = partition.leader.map(|leader| leader.epoch);
         let verdict = match (outcome, &mut partition.phase) {
+            (Outcome::Diverged(theirs), Phase::Comparing(search)) if search.asks_for_end => {
+                return self.agree(part, Some(theirs.end), jobs, now);
+            }
+            // Kafka keeps no epochs for old message formats.
+            (Outcome::Records(_) | Outcome::OutOfRange, Phase::Comparing(search)) if search.asks_for_end => {
+                return self.agree(part, None, jobs, now);
+            }
             (Outcome::Records(records), Phase::Comparing(search)) if search.sample_bytes().is_some() => {
                 let run = Run::check(records, part.offset);
                 search.sampled_there(Sample::of(&run.bytes), response.is_rationed && run.stop.is_none())
@@ -179,8 +188,7 @@ impl LinkCopy {
                 jobs.begin(self.id, Pending::Sample(part), |id| Effect::Sample { id, request });
             }
             Verdict::Unknown(why) => self.retry(at, &why, jobs, now),
-            Verdict::Agrees if self.origin.copies => self.inherit_and_copy(part, broker, jobs),
-            Verdict::Agrees => self.conclude(at, CopyState::Agrees, None, jobs, now),
+            Verdict::Agrees => self.agree(part, None, jobs, now),
             Verdict::Overtaken => self.conclude(at, CopyState::Overtaken, None, jobs, now),
             Verdict::Diverged(fork) if self.confirm_divergence(part, now) => {
                 self.conclude(at, CopyState::Diverged, Some(fork), jobs, now);
@@ -193,6 +201,29 @@ impl LinkCopy {
                         .set(CopyState::Unspecified, "the source's leader has an older epoch than this log");
                 }
             }
+        }
+    }
+
+    /// Goes on with a log that agrees. If that was ever rewound, its leader first learns where the source's earlier epochs end at the
+    /// latest. Seawall's high watermark shows that. Kafka's can be lower after an election, so Kafka is asked for its `log_end`.
+    fn agree(&mut self, part: Part, log_end: Option<u64>, jobs: &mut Jobs, now: Millis) {
+        let (at, is_kafka) = (part.at, self.origin.kind == PeerKind::Kafka);
+        let Some(partition) = self.current(part) else { return };
+        let (Phase::Comparing(search), Some(leader)) = (&mut partition.phase, partition.leader) else { return };
+        let (led, end) = (partition.led, log_end.max(partition.status.peer_high_watermark));
+        if led.is_rewound && is_kafka && !search.asks_for_end {
+            search.asks_for_end = true;
+            self.sources.entry(leader.broker).or_default().to_compare.insert(at);
+            return;
+        }
+        if let Some(end) = end.filter(|_| led.is_rewound) {
+            let found = SourceEnd { leader_epoch: led.leader_epoch, source_epoch: LeaderEpoch(leader.epoch), end };
+            jobs.effects.push(Effect::SourceEnd { at, found });
+        }
+        if self.origin.copies {
+            self.inherit_and_copy(part, leader.broker, jobs);
+        } else {
+            self.conclude(at, CopyState::Agrees, None, jobs, now);
         }
     }
 

@@ -32,6 +32,8 @@ pub struct Origin {
 pub struct Led {
     pub leader_epoch: LeaderEpoch,
     pub own_from: LeaderEpoch,
+    /// Its readers may have read records that are gone, so its leader needs to know where the source's log ends.
+    pub is_rewound: bool,
 }
 
 /// The links for which broker `me` has work.
@@ -47,7 +49,8 @@ pub fn assignments(image: &MetadataImage, me: BrokerId) -> BTreeMap<LinkId, Assi
         };
         let foreign = image.links.foreign_log(at);
         if let Some(partition) = image.topics.partition(at).filter(|_| !foreign.is_waiting) {
-            assignment.partitions.insert(at, Led { leader_epoch: partition.leader_epoch, own_from: foreign.own_from });
+            let (own_from, is_rewound) = (foreign.own_from, foreign.rewind.is_some());
+            assignment.partitions.insert(at, Led { leader_epoch: partition.leader_epoch, own_from, is_rewound });
         }
     }
     assignments.retain(|_, assignment| !assignment.partitions.is_empty());

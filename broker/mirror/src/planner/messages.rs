@@ -1,6 +1,6 @@
 //! What the planner asks for, and the answers that it gets. They say what Kafka's messages say, without their encoding.
 
-use broker_engine::mailbox::message::StoredBatch;
+use broker_engine::mailbox::message::{SourceEnd, StoredBatch};
 use bytes::Bytes;
 use log::epochs::{EpochEnd, EpochTable};
 use protocol::batch::{BatchInfo, Sample};
@@ -49,6 +49,8 @@ pub enum Effect {
     Append(Append),
     /// Hand [`Fetched::deleted`] to the local leader. It is answered like an append.
     Inherit(Inherit),
+    /// Tell the local leader of a rewound log how far it has to copy.
+    SourceEnd { at: TopicPartition, found: SourceEnd },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use super::contents::{Contents, jumps};
 use super::messages::Shape;
 use crate::limits::{FETCH_BYTES_MAX, SEARCH_STEPS_MAX};
 
-/// No log reaches this offset, so a Seawall source answers a fetch from it with the end of the reader's epoch.
+/// No log reaches this offset, so a source answers a fetch from it with the end of the reader's epoch.
 const BEYOND_ANY_END: u64 = i64::MAX.unsigned_abs();
 
 #[derive(Debug)]
@@ -38,6 +38,8 @@ pub(super) struct Search {
     contents: Option<Contents>,
     earlier: Option<Compared>,
     tail: Tail,
+    /// The logs agree, and the source is asked where its own ends.
+    pub(super) asks_for_end: bool,
     /// What the log has to inherit if it agrees.
     pub(super) deleted: Vec<StoredBatch>,
 }
@@ -116,6 +118,7 @@ impl Search {
             contents: None,
             earlier,
             tail,
+            asks_for_end: false,
             deleted: Vec::new(),
         }
     }
@@ -131,6 +134,9 @@ impl Search {
 
     /// The offset and the last epoch of the next fetch.
     pub(super) fn position(&self) -> (u64, Option<u32>) {
+        if self.asks_for_end {
+            return (BEYOND_ANY_END, Some(self.leader_epoch));
+        }
         if let Some(offset) = self.contents.as_ref().and_then(Contents::next_offset) {
             return (offset, None);
         }
@@ -197,6 +203,7 @@ impl Search {
     /// The bytes to ask for, if the next fetch is for a batch to compare.
     pub(super) fn sample_bytes(&self) -> Option<usize> {
         match self.tail {
+            _ if self.asks_for_end => None,
             Tail::EmptyHere => Some(FETCH_BYTES_MAX),
             _ => self.contents.as_ref().map(|contents| contents.room),
         }

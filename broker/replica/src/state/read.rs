@@ -43,6 +43,24 @@ pub struct FetchQuery {
     pub stable_only: bool,
 }
 
+/// What a mirror's leader has learned by comparing its log with the source's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SourceEnd {
+    /// The leader epoch here. A rewind raises it, so nothing that was learned about a former log counts.
+    pub leader_epoch: LeaderEpoch,
+    pub source_epoch: LeaderEpoch,
+    /// The source had committed nothing from here on, and has no record of an earlier epoch there.
+    pub end: u64,
+}
+
+/// How far a mirror's log has to reach to have caught up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CopyGoal {
+    pub source: SourceEnd,
+    /// What the link keeps. Mostly that is the end of its last cut, but it can be lower, or be left from a former log.
+    pub kept: u64,
+}
+
 /// Why a client may not read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadRefusal {
@@ -177,20 +195,19 @@ impl Replica {
 
     /// The largest epoch in this log that is at most `epoch`, and its end offset (KIP-320). If the log has no epoch
     /// that low, returns `epoch` itself, ending at the log start. None if no leader has reached `epoch` yet.
-    ///
-    /// `cut_end`: where the log ends in the link's last cut, if that is known.
     pub fn epoch_end(
         &self,
         epoch: LeaderEpoch,
         leader_epoch: Option<LeaderEpoch>,
-        cut_end: Option<u64>,
+        goal: Option<CopyGoal>,
         now: Now,
     ) -> Result<Option<(LeaderEpoch, u64)>, ReadRefusal> {
         let leadership = self.reading(leader_epoch, now)?;
         if self.own.foreign.is_mirror() {
+            let goal = goal.filter(|goal| goal.source.leader_epoch == leadership.epoch());
             match self.own.log.last_epoch().filter(|_| !self.may_be_rewound_unnoticed(leader_epoch)) {
                 Some(last) if epoch < last => {}
-                Some(last) if epoch == last => return Ok(Some((epoch, self.last_copied_end(epoch, cut_end)?))),
+                Some(last) if epoch == last => return Ok(Some((epoch, self.last_copied_end(epoch, goal)?))),
                 _ => return Err(ReadRefusal::Code(ErrorCode::OffsetNotAvailable)),
             }
         }
@@ -203,11 +220,14 @@ impl Replica {
 
     /// Where a mirror's last epoch ends. After a rewind, a reader that is ahead may have read what was set aside, so an epoch that the
     /// source has left has no open end. Its real one is known at the point of the rewind, and once the copy has caught up.
-    fn last_copied_end(&self, epoch: LeaderEpoch, cut_end: Option<u64>) -> Result<u64, ReadRefusal> {
+    fn last_copied_end(&self, epoch: LeaderEpoch, goal: Option<CopyGoal>) -> Result<u64, ReadRefusal> {
         let (foreign, end) = (&self.own.foreign, self.own.log.end);
+        // A source that was set back below the shown epoch may still write in this one.
+        let has_caught_up = goal
+            .is_some_and(|CopyGoal { source, kept }| end >= source.end && (epoch < source.source_epoch || kept == end));
         match foreign.log.rewind.filter(|_| !foreign.is_fenced() && Some(epoch) < foreign.shown_epoch) {
             None => Ok(OPEN_END),
-            Some(rewind) if rewind.to == RewindTo::End(end) || cut_end == Some(end) => Ok(end),
+            Some(rewind) if rewind.to == RewindTo::End(end) || has_caught_up => Ok(end),
             Some(_) => Err(ReadRefusal::Code(ErrorCode::OffsetNotAvailable)),
         }
     }

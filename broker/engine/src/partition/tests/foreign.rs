@@ -7,6 +7,7 @@ use super::compaction::compacted_topic;
 use super::*;
 use crate::limits::{END_SEARCH_STEP_BATCHES, TRANSACTION_OVERDUE_MS};
 use broker_replica::limits::FOREIGN_GAP_MAX;
+use broker_replica::read::SourceEnd;
 use broker_replica::transactions::{Marker, TransactionBatch};
 use protocol::batch::{batches, set_transactional, stamp};
 use protocol::limits::LINK_EPOCH_GAP;
@@ -82,6 +83,11 @@ impl Trio {
         });
         trio.with(1, |_, now, out| out.permit = Some(Permit { turn: 1, confirmed_at: Some(now.at) }));
         trio
+    }
+
+    fn hear_of_source(&mut self, epoch: u32, end: u64) {
+        let found = SourceEnd { leader_epoch: self.view.leader_epoch, source_epoch: LeaderEpoch(epoch), end };
+        self.with(1, |p, _, _| p.note_source_end(found));
     }
 
     fn leader(&self) -> u32 {
@@ -296,8 +302,7 @@ fn a_kafka_consumer_waits_for_a_resync_and_is_then_told_where_the_logs_part() {
             trio.copy(&[old(0)]);
             assert_eq!(trio.offset_and_epoch(check), Err(waits));
             trio.copy(&[old(2)]);
-            let link = trio.view.foreign.link.expect("it is a mirror").id;
-            trio.with(1, |p, _, _| p.keep_from(link, 4));
+            trio.hear_of_source(SOURCE_EPOCH, 4);
         }
         assert_eq!(trio.offset_and_epoch(check), Ok(Some((4, Some(3)))));
         trio.copy(&[plain(4, 4, 10)]);
@@ -312,6 +317,30 @@ fn a_kafka_consumer_waits_for_a_resync_and_is_then_told_where_the_logs_part() {
         let early = trio.with(1, |p, now, _| p.replica().epoch_end(last, Some(raised), None, now));
         assert_eq!(early, Err(waits), "another broker has shown the epoch of the next rewind first");
         assert_eq!(fetch(&mut trio, 4, raised.0), Err(waits));
+    }
+}
+
+#[test]
+fn a_new_copy_that_reaches_the_kept_offset_sets_no_consumer_back() {
+    let old = |base| stamped(plain(base, 2, 10), base, 3);
+    let (check, waits) = (OffsetQuestion::EpochEnd(LeaderEpoch(3)), ReadRefusal::Code(ErrorCode::OffsetNotAvailable));
+    for source_epoch in [SOURCE_EPOCH, 3] {
+        let mut trio = Trio::mirror();
+        let link = trio.view.foreign.link.expect("it is a mirror").id;
+        trio.hear_of_source(source_epoch, 2);
+        trio.copy(&[old(0), old(2)]);
+        trio.rewind_to(protocol::metadata::links::RewindTo::Empty(0));
+        trio.with(1, |p, _, _| p.keep_from(link, 2));
+        trio.copy(&[old(0)]);
+        assert_eq!(trio.offset_and_epoch(check), Err(waits), "both offsets are of the former log");
+        trio.hear_of_source(source_epoch, 4);
+        assert_eq!(trio.offset_and_epoch(check), Err(waits));
+        trio.copy(&[old(2)]);
+        if source_epoch == 3 {
+            assert_eq!(trio.offset_and_epoch(check), Err(waits), "the source may have written on");
+            trio.with(1, |p, _, _| p.keep_from(link, 4));
+        }
+        assert_eq!(trio.offset_and_epoch(check), Ok(Some((4, Some(3)))));
     }
 }
 

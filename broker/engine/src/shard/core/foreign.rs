@@ -14,6 +14,7 @@ use crate::partition::io::Need;
 use broker_replica::effect::ProduceOutcome;
 use broker_replica::input::{Inheritance, Input};
 use broker_replica::lease::Now;
+use broker_replica::read::SourceEnd;
 use broker_replica::{CommittedEnd, LogShape};
 
 /// A partition that cannot do what it was asked, and why.
@@ -47,6 +48,13 @@ impl<Io: CoreIo> ShardCore<Io> {
         };
         partition.inherit(inheritance, now, &mut self.io);
         self.touched.insert(at);
+    }
+
+    /// Tells the leader of a rewound mirror how far it has to copy.
+    pub fn note_source_end(&mut self, at: TopicPartition, found: SourceEnd) {
+        if let Some(partition) = self.partitions.get_mut(&at) {
+            partition.note_source_end(found);
+        }
     }
 
     /// The shape of a log that is led here.

@@ -351,3 +351,15 @@ fn an_ordinary_mirror_needs_no_resync_if_a_source_without_its_past_has_overtaken
     theirs.forget_past();
     assert_eq!(verdict(&mut linked(PeerKind::Seawall, log(&[(1, 4)]).copy(), theirs)), (CopyState::Overtaken, None));
 }
+
+#[test]
+fn a_rewound_log_learns_where_the_earlier_epochs_end_although_kafkas_high_watermark_lags() {
+    for (kind, uncommitted) in [(PeerKind::Seawall, 0), (PeerKind::Kafka, 3)] {
+        let (mut ours, mut theirs) = (log(&[(1, 2)]).copy(), log(&[(1, 8), (2, 0)]));
+        (ours.led.is_rewound, theirs.uncommitted) = (true, uncommitted);
+        let mut world = linked(kind, ours, theirs);
+        world.run_until(3_000, |world| world.is_in_sync(0));
+        let found = world.source_end.unwrap();
+        assert_eq!((found.leader_epoch, found.source_epoch.0, found.end), (world.local(0).led.leader_epoch, 2, 8));
+    }
+}

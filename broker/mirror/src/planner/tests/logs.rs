@@ -166,7 +166,8 @@ pub(super) struct LocalLog {
 
 impl Default for LocalLog {
     fn default() -> Self {
-        let led = Led { leader_epoch: LeaderEpoch(LINK_EPOCH_GAP), own_from: LeaderEpoch(LINK_EPOCH_GAP) };
+        let led =
+            Led { leader_epoch: LeaderEpoch(LINK_EPOCH_GAP), own_from: LeaderEpoch(LINK_EPOCH_GAP), is_rewound: false };
         Self { led, batches: Vec::new(), start: 0, end: 0, epochs: EpochTable::new(), bytes: 0, is_stuck: false }
     }
 }

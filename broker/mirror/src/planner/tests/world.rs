@@ -1,7 +1,7 @@
 //! A planner between model logs, with a network that has delay, bandwidth and faults. Every millisecond, it checks that
 //! the budget covers all the records that are really in memory.
 
-use broker_engine::mailbox::message::StoredBatch;
+use broker_engine::mailbox::message::{SourceEnd, StoredBatch};
 use bytes::Bytes;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{LinkId, Millis, TopicId, TopicPartition};
@@ -80,6 +80,7 @@ pub(super) struct World {
     pub(super) deleted: Vec<StoredBatch>,
     /// The test has to answer it.
     pub(super) inheriting: Option<Inherit>,
+    pub(super) source_end: Option<SourceEnd>,
     pub(super) network: Network,
     pub(super) rng: Rng,
     pub(super) requests: usize,
@@ -109,6 +110,7 @@ impl World {
             locals: BTreeMap::new(),
             deleted: Vec::new(),
             inheriting: None,
+            source_end: None,
             network: Network { round_trip_ms: 150, bytes_per_ms: 125_000, ..Network::default() },
             rng: Rng::new(seed),
             requests: 0,
@@ -251,6 +253,7 @@ impl World {
             Effect::Sample { id, request } => {
                 self.after(1, Event::Done(id, self.locals[&request.at].sample(request.from)))
             }
+            Effect::SourceEnd { found, .. } => self.source_end = Some(found),
             Effect::Inherit(inherit) => self.inheriting = Some(inherit),
             Effect::Append(append) => {
                 assert!(self.origin.copies);

@@ -87,6 +87,7 @@ impl Process {
                         self.extract(&[request], room, now).remove(0).map_or_else(refused, |log| Done::sampled(&log));
                     self.links.copying.done(id, done, moment.at);
                 }
+                Effect::SourceEnd { at, found } => self.core.note_source_end(at, found),
                 Effect::Inherit(Inherit { id, at, leader_epoch, start, batches }) => {
                     let id = self.enter_append(Asker::Copy(id), at);
                     self.core.inherit(at, Inheritance { id, leader_epoch, start, batches }, moment);
