@@ -236,11 +236,17 @@ impl LinkCopy {
     }
 
     fn conclude(&mut self, at: TopicPartition, state: CopyState, fork: Option<Fork>, jobs: &mut Jobs, now: Millis) {
+        let is_hidden = fork.zip(self.partitions.get(&at)).is_some_and(|(fork, partition)| match &partition.phase {
+            Phase::Comparing(search) => search.hides(fork),
+            // The epochs had agreed.
+            _ => true,
+        });
         self.stop(at, state, "", jobs, now);
         if let Some(partition) = self.partitions.get_mut(&at) {
             partition.status.peer_leader_epoch = partition.leader.map(|leader| leader.epoch);
             partition.status.diverges_at = fork.map(|fork| if let Fork::At(offset) = fork { offset } else { 0 });
             (partition.status.is_fork_unknown, partition.failures) = (fork == Some(Fork::Unknown), 0);
+            partition.status.is_fork_hidden = is_hidden;
             partition.diverging_since = partition.diverging_since.filter(|_| fork.is_some());
         }
     }

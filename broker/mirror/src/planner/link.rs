@@ -31,6 +31,8 @@ pub struct Status {
     pub diverges_at: Option<u64>,
     /// Nothing shows where the logs part, so `diverges_at` is 0.
     pub is_fork_unknown: bool,
+    /// The source's leader epochs do not show every reader where the logs part.
+    pub is_fork_hidden: bool,
     /// Some agreement has been found without the last batch. What was copied since does not make up for that.
     pub is_unproven: bool,
     pub detail: String,
@@ -39,6 +41,7 @@ pub struct Status {
 impl Status {
     pub(super) fn set(&mut self, state: CopyState, detail: impl Into<String>) {
         (self.state, self.detail, self.diverges_at, self.is_fork_unknown) = (state, detail.into(), None, false);
+        self.is_fork_hidden = false;
     }
 }
 

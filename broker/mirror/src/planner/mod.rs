@@ -172,6 +172,7 @@ impl Planner {
                 surveyed.peer_log_start = status.peer_log_start;
                 surveyed.diverges_at = status.diverges_at;
                 surveyed.is_fork_unknown = status.is_fork_unknown;
+                surveyed.is_fork_hidden = status.is_fork_hidden;
                 surveyed.is_unproven = status.is_unproven;
                 surveyed.detail.clone_from(&status.detail);
             }

@@ -31,6 +31,8 @@ pub(super) struct Search {
     /// has to confirm it for the id.
     claimed_start: Option<u64>,
     steps: u32,
+    /// The highest end that the source has named for any of our epochs.
+    named_end: u64,
     proof: Proof,
     /// See [`super::Assignment::counts_losses`].
     counts_losses: bool,
@@ -113,6 +115,7 @@ impl Search {
             leader_epoch,
             claimed_start: None,
             steps: 0,
+            named_end: 0,
             proof: Proof::Missing,
             counts_losses,
             contents: None,
@@ -265,12 +268,26 @@ impl Search {
         self.contents.as_ref().map(|contents| contents.lacks_last)
     }
 
+    /// Whether a Kafka consumer beyond this fork can miss it. It asks once where its epoch ends, and compares only that offset.
+    pub(super) fn hides(&self, fork: Fork) -> bool {
+        match fork {
+            Fork::At(fork) => self.tip().epoch.is_some() && self.named_end.max(self.offset) > fork,
+            // Otherwise the source has deleted all that the logs may share, and sends the reader to its start.
+            Fork::Unknown => {
+                self.earlier.is_some_and(|earlier| earlier.difference.is_some()) || self.named_end > self.offset
+            }
+        }
+    }
+
     /// The latest comparison of contents that has ended.
     pub(super) fn compared(&self) -> Option<Compared> {
         self.earlier
     }
 
     pub(super) fn diverged(&mut self, theirs: EpochEnd) -> Verdict {
+        if theirs.epoch.is_some() {
+            self.named_end = self.named_end.max(theirs.end);
+        }
         let to = self.log.epochs.truncation_point(theirs, self.offset);
         let is_shared = theirs.epoch.is_some() && theirs.epoch == self.epoch_before(to);
         match std::mem::replace(&mut self.proof, if is_shared { Proof::Given } else { Proof::Missing }) {

@@ -192,16 +192,17 @@ fn was_mirror(cx: &Cx, shared: &Shared) -> bool {
     shared.switches.running(SwitchKind::Resync).map_or(cx.link.state.copies(), |switch| switch.uses_cut)
 }
 
-/// Kafka's consumers notice a rewind only by a higher epoch than they know. A mirror can show none above its source's.
+/// Kafka's consumers notice a rewind only by a higher epoch than they know. A mirror can show none above its source's. They then
+/// go back only to where their own epoch ends at the source.
 fn unnoticed_rewinds(cx: &Cx, shared: &Shared, partitions: &[TopicPartition]) -> Option<String> {
     let mut unnoticed = partitions.iter().copied().filter(|at| {
         let shown = was_mirror(cx, shared).then(|| cx.image.shown_leader_epoch(*at).0);
         let log = shared.surveys.seen.get(*at).filter(|log| log.state == CopyState::Diverged);
-        log.is_some_and(|log| log.copy.peer_leader_epoch <= log.end.last_epoch.max(shown))
+        log.is_some_and(|log| log.copy.is_fork_hidden || log.copy.peer_leader_epoch <= log.end.last_epoch.max(shown))
     });
     let names = first_of(&name_of(cx.image, unnoticed.next()?), 1 + unnoticed.count());
     Some(format!(
-        "Kafka consumers here may miss the rewind of {names}, because the owner has no newer leader epoch than they know; stop them, and set them back to where the logs part"
+        "Kafka consumers here may miss the rewind of {names}, because the owner's leader epochs do not show it; stop them, and set them back to where the logs part"
     ))
 }
 

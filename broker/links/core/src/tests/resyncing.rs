@@ -162,8 +162,9 @@ fn a_second_rewind_of_a_log_adds_to_the_count_and_a_repeated_order_does_not() {
 
 #[test]
 fn a_resync_shows_consumers_a_newer_epoch_or_warns_that_there_is_none() {
-    for has_new_epoch in [true, false] {
+    for (has_new_epoch, is_hidden) in [(true, false), (false, false), (true, true)] {
         let mut world = World::linked(&super::world::terms());
+        world.hides_forks = is_hidden;
         world.sites[0].logs.get_mut(&orders(0)).unwrap().entries.truncate(2);
         if has_new_epoch {
             world.sites[0].cluster.elect_uncleanly(id(1));
@@ -176,7 +177,7 @@ fn a_resync_shows_consumers_a_newer_epoch_or_warns_that_there_is_none() {
         assert_eq!(world.sites[1].rewound_for_epoch, Some(world.sites[0].leader_epoch(orders(0))));
         for report in [planned, world.last_switch(1)] {
             let warns = report.warnings.iter().any(|it| it.contains("may miss the rewind of shop.orders"));
-            assert_eq!(warns, !has_new_epoch, "{report:?}");
+            assert_eq!(warns, is_hidden || !has_new_epoch, "{report:?}");
         }
     }
 }

@@ -73,6 +73,8 @@ pub(super) struct World {
     pub(super) notices_overtaking: bool,
     /// Partitions whose last batch the fetchers cannot compare.
     pub(super) unproven: BTreeSet<TopicPartition>,
+    /// Logs that differ do so within one leader epoch.
+    pub(super) hides_forks: bool,
     /// A site's coordinator crashes instead of the effect with this number.
     pub(super) crash: Option<(usize, usize)>,
     /// The transactions that were committed, with their site and time.
@@ -103,6 +105,7 @@ impl World {
             stalled: BTreeSet::new(),
             notices_overtaking: true,
             unproven: BTreeSet::new(),
+            hides_forks: false,
             crash: None,
             committed: Vec::new(),
             has_had_two_writers: false,
@@ -338,6 +341,7 @@ impl World {
                 peer_log_start: Some(theirs.start),
                 diverges_at,
                 is_fork_unknown,
+                is_fork_hidden: self.hides_forks,
                 is_unproven: self.unproven.contains(&at),
                 peer_leader_epoch,
                 ..PartitionSurvey::default()

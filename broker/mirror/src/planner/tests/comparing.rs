@@ -363,3 +363,21 @@ fn a_rewound_log_learns_where_the_earlier_epochs_end_although_kafkas_high_waterm
         assert_eq!((found.leader_epoch, found.source_epoch.0, found.end), (world.local(0).led.leader_epoch, 2, 8));
     }
 }
+
+#[test]
+fn a_fork_that_the_end_of_an_epoch_does_not_show_is_reported_as_hidden() {
+    let cases = [
+        ("a failover", log(&[(1, 110)]), log(&[(1, 100), (2, 20)]), false),
+        ("an epoch in between", log(&[(1, 100), (3, 10)]), log(&[(1, 100), (2, 20)]), true),
+        ("a reused epoch that is longer", continued(&[(5, 2, 11)]), continued(&[(30, 2, 10)]), true),
+        ("a reused epoch that is shorter", continued(&[(30, 2, 11)]), continued(&[(5, 2, 10)]), true),
+    ];
+    for (name, ours, mut theirs, is_hidden) in cases {
+        theirs.leader.epoch += 10;
+        for kind in KINDS {
+            let mut world = linked(kind, ours.copy(), theirs.clone());
+            assert_eq!(verdict(&mut world), (CopyState::Diverged, Some(100)), "{name}");
+            assert_eq!(world.status(0).is_fork_hidden, is_hidden, "{name}");
+        }
+    }
+}
