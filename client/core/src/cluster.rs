@@ -87,7 +87,8 @@ impl Cluster {
         Self::with_routes(config, Routes::stationary())
     }
 
-    fn with_routes(config: ClientConfig, routes: Routes) -> Self {
+    fn with_routes(config: ClientConfig, mut routes: Routes) -> Self {
+        (routes.bootstrap, routes.home) = (config.bootstrap.clone(), config.home_cluster);
         let shared = Arc::new(ClusterInner {
             nodes: Nodes::new(config.connects(), config.connect_timeout_ms),
             config,
@@ -194,8 +195,7 @@ impl Cluster {
                 Some(topic) = self.once_known(name) => return Ok(topic),
                 outcome = self.refresh_all(place) => outcome,
             };
-            // The caller needs the rest of its time to use the topic.
-            self.choose_namesake(name, start + within_ms / 2).await;
+            let outcome = self.choose_namesake(name).await.and(outcome);
             if let Some(topic) = self.routes().topic(name) {
                 return Ok(topic.clone());
             }
@@ -219,30 +219,46 @@ impl Cluster {
         }
     }
 
-    /// Asks the first cluster about a topic in no link. Which topic is meant must not depend on whether the client has used a linked
-    /// one before it. But the first cluster may be lost, and the survivor's topics have to work then.
-    async fn choose_namesake(&self, name: &str, deadline: Millis) {
-        if !self.routes().may_have_namesake(name) {
-            return;
+    /// Asks the bootstrap addresses about a topic in no link, until it is clear which cluster's is meant. Only that cluster's answer is
+    /// merged, because another one could lead a reader away from its mirror.
+    async fn choose_namesake(&self, name: &str) -> Result<(), Error> {
+        let routes = self.routes();
+        if !routes.may_have_namesake(name) {
+            return Ok(());
         }
-        let was_led_away = self.0.config.bootstrap.iter().all(|address| self.routing().is_stranger(address));
-        let prefers_first = was_led_away
-            && match tokio::time::timeout_at(self.0.clock.instant(deadline), self.refresh_all(FIRST)).await {
-                Ok(Ok(())) => true,
-                // The bootstrap addresses lead to another cluster now.
-                Ok(Err(Error::OtherCluster { .. })) => false,
-                _ if self.routes().cluster(FIRST).topic(name).is_some() => true,
-                outcome => {
-                    tracing::warn!(
-                        target: LOG_TARGET,
-                        topic = name,
-                        ?outcome,
-                        "cannot ask the bootstrap addresses about a topic in no link; using that of the cluster that the client has moved to"
-                    );
-                    false
-                }
-            };
-        self.edit_routes(|routes| routes.choose_namesake(name, prefers_first));
+        let request = RoutingRequest { topics: vec![name.to_owned()], ..RoutingRequest::default() };
+        // The first cluster's other brokers stand in for bootstrap addresses that are silent.
+        let first = routes.cluster(FIRST).brokers().values().map(|broker| broker.address.clone());
+        let stand_ins: Vec<Endpoint> =
+            first.filter(|at| routes.main() != FIRST && !routes.bootstrap.contains(at)).collect();
+        let strangers: Vec<Endpoint> = routes.strangers().cloned().collect();
+        let (mut heard, mut answers) = (Vec::new(), BTreeMap::new());
+        let mut choice = routes.choose_namesake(name, &heard);
+        for addresses in [strangers, stand_ins] {
+            let mut calls = FuturesUnordered::new();
+            for address in addresses {
+                let Ok(node) = self.0.nodes.node(&address) else { continue };
+                let (request, within) = (request.clone(), self.routing_timeout());
+                calls.push(async move { (address, node.address(), node.routing(request, within).await) });
+            }
+            while matches!(choice, Err(Error::HomeUnreachable { .. })) {
+                let Some((address, node, answer)) = calls.next().await else { break };
+                let mut theirs = Routing::default();
+                let Some(answer) = answer.ok().filter(|answer| theirs.update(answer.clone()).is_ok()) else { continue };
+                answers.insert(theirs.cluster_id(), (node, answer));
+                heard.push((address, theirs));
+                choice = routes.choose_namesake(name, &heard);
+            }
+        }
+        let other = choice?;
+        if let Some((node, answer)) = answers.remove(&other) {
+            self.learn(node, answer, false)?;
+        }
+        if let Some(chosen) = other.or(routes.cluster(routes.main()).cluster_id()) {
+            self.edit_routes(|routes| routes.take_namesake(name, chosen));
+            self.0.changes.send_modify(|n| *n += 1);
+        }
+        Ok(())
     }
 
     /// Waits until the answer of any cluster has made a topic known.
@@ -386,6 +402,14 @@ impl Cluster {
     async fn fetch_routing(&self, cluster: ClusterNo) -> Result<(), Error> {
         let routes = self.routes();
         let routing = routes.cluster(cluster);
+        if routing.cluster_id().is_none() && routes.home.is_some() {
+            // A group or a transactional id in no link belongs there too. Linked topics have to work while that cluster is lost.
+            match self.ask_for_routing(self.candidates_of(routing), routes.home, None).await {
+                Ok((node, answer)) => return self.learn(node, answer, false),
+                Err(Error::OtherCluster { .. }) if !routes.is_stationary() => {}
+                Err(error) => return Err(error),
+            }
+        }
         let ask = |admits_takeover: bool| {
             self.ask_for_routing(
                 self.candidates_of(routing),

@@ -10,6 +10,8 @@
 //! * An admin is stationary: it knows one cluster, and so do the readers and writers that share its routes.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+pub(crate) mod namesakes;
+
 use crate::error::Error;
 use crate::limits::{CLUSTERS_MAX, DELETED_LINKS_MAX};
 use crate::routing::{Claim, Leader, Routing, RoutingError, TopicInfo, cluster_of};
@@ -48,14 +50,27 @@ pub(crate) struct Routes {
     pub(crate) group_topics: BTreeSet<String>,
     /// Empty if the client has none.
     pub(crate) transactional_id: String,
+    pub(crate) bootstrap: Vec<Endpoint>,
+    /// The option `home.cluster`.
+    pub(crate) home: Option<Uuid>,
     is_stationary: bool,
 }
 
 impl Routes {
     pub(crate) fn new() -> Self {
-        let (places, turns, group_topics, transactional_id) = Default::default();
+        let (places, turns, group_topics, transactional_id, bootstrap, home) = Default::default();
         let clusters = vec![Arc::default()];
-        Self { clusters, places, turns, main: FIRST, group_topics, transactional_id, is_stationary: false }
+        Self {
+            clusters,
+            places,
+            turns,
+            main: FIRST,
+            group_topics,
+            transactional_id,
+            bootstrap,
+            home,
+            is_stationary: false,
+        }
     }
 
     /// The routes of a client that stays with the first cluster that answers.
@@ -251,29 +266,12 @@ impl Routes {
         self.places.insert(name.to_owned(), Place { cluster, id: topic.id, link: topic.link.clone(), claim });
     }
 
-    /// Whether a new name is that of a topic in no link, in a cluster to which the client has moved. The first cluster may have another
-    /// topic of that name. A group's topics are always those of its coordinator.
-    pub(crate) fn may_have_namesake(&self, name: &str) -> bool {
-        self.main != FIRST
-            && !self.places.contains_key(name)
-            && !self.group_topics.contains(name)
-            && self.clusters[self.main].topic(name).is_some_and(|topic| topic.claim.turn == 0)
-    }
-
-    /// Chooses between such topics. One with the same id in both clusters has moved along a link that was deleted since.
-    pub(crate) fn choose_namesake(&mut self, name: &str, prefers_first: bool) {
-        if self.may_have_namesake(name) {
-            let [first, main] =
-                [FIRST, self.main].map(|cluster| self.clusters[cluster].topic(name).map(|topic| topic.id));
-            self.settle(name, if prefers_first && first.is_some() && first != main { FIRST } else { self.main });
-        }
-    }
-
     /// The main cluster has no topic of this new name. Takes that of the first other cluster that has one, unless that may be the copy
     /// of a topic which the main cluster has deleted. Once their link is gone, nothing tells such a copy from a local topic. So a
     /// local topic is taken only from the first cluster, where the client would have found it before it moved on.
     pub(crate) fn look_elsewhere(&mut self, name: &str) {
-        let has_local_topics = |cluster| cluster == FIRST && self.has_kept_its_links(FIRST);
+        let is_home = self.home.is_none() || self.home == self.clusters[FIRST].cluster_id();
+        let has_local_topics = |cluster| cluster == FIRST && is_home && self.has_kept_its_links(FIRST);
         let found = (0..self.clusters.len()).find(|&cluster| {
             let claim = self.clusters[cluster].topic(name).map(|topic| topic.claim);
             claim.is_some_and(|claim| claim.is_owner || (claim.turn == 0 && has_local_topics(cluster)))

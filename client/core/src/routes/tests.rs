@@ -197,17 +197,65 @@ fn a_new_name_is_found_in_a_cluster_that_the_client_has_left() {
     assert_eq!((used_in(&routes, "late"), routes.topic("deleted")), (EAST, None));
 }
 
+fn address(host: u128) -> Endpoint {
+    Endpoint { host: host.to_string(), port: 9002 }
+}
+
+/// The cluster whose topic `late` is used after these hosts have answered, or why none is.
+fn choice(routes: &Routes, answers: &[(u128, Said)]) -> Result<u128, &'static str> {
+    assert!(routes.topic("late").is_none() && routes.may_have_namesake("late"));
+    let mut routes = routes.clone();
+    let mut heard = Vec::new();
+    for (host, said) in answers {
+        heard.push((address(*host), Routing::clone(knowing([said.clone()]).cluster(FIRST))));
+        hear(&mut routes, said.clone());
+    }
+    match routes.choose_namesake("late", &heard) {
+        Ok(other) => {
+            let chosen = other.or(routes.cluster(routes.main()).cluster_id()).expect("it has answered");
+            routes.take_namesake("late", chosen);
+            Ok(used_in(&routes, "late"))
+        }
+        Err(Error::AmbiguousTopic { .. }) => Err("ambiguous"),
+        Err(_) => Err("waits"),
+    }
+}
+
 #[test]
 fn a_client_that_has_moved_on_still_means_the_local_topic_of_its_first_cluster() {
-    for (id_in_east, prefers_first, expected) in [(4, true, EAST), (4, false, WEST), (5, true, WEST)] {
-        let mut routes = split();
-        routes.move_coordinator(1);
-        hear(&mut routes, from(WEST).topic("late", 5));
-        hear(&mut routes, from(EAST).topic("late", id_in_east));
-        assert_eq!(routes.topic("late"), None);
-        routes.choose_namesake("late", prefers_first);
-        assert_eq!(used_in(&routes, "late"), expected);
-    }
+    let mut routes = Routes { bootstrap: vec![address(EAST)], ..split() };
+    routes.move_coordinator(1);
+    let west = from(WEST).topic("late", 5);
+    hear(&mut routes, west.clone());
+    assert_eq!(choice(&routes, &[]), Err("waits"));
+    assert_eq!(choice(&routes, &[(EAST, from(EAST).topic("late", 4))]), Ok(EAST));
+    assert_eq!(choice(&routes, &[(EAST, from(EAST).topic("late", 5))]), Ok(WEST), "it has moved along a link");
+    assert_eq!(choice(&routes, &[(EAST, west)]), Ok(WEST), "the address leads there now");
+    routes.group_topics.insert("late".to_owned());
+    assert_eq!(choice(&routes, &[(EAST, from(EAST).topic("late", 4))]), Err("ambiguous"));
+}
+
+#[test]
+fn a_client_with_addresses_of_both_clusters_does_not_guess_whose_local_topic_it_means() {
+    let east = from(EAST).topic("late", 4).owns("dr", 1, WEST).topic("t", 7);
+    let west = |said: Said| [(WEST, said.mirrors("dr", 1, EAST))];
+    let started = |hosts: &[u128], home: Option<u128>| {
+        let bootstrap = hosts.iter().copied().map(address).collect();
+        let mut routes = Routes { bootstrap, home: home.map(Uuid::from_u128), ..Routes::new() };
+        hear(&mut routes, east.clone());
+        routes
+    };
+    let routes = started(&[EAST, WEST, 99], None);
+    assert_eq!((used_in(&routes, "t"), choice(&routes, &[])), (EAST, Err("waits")));
+    assert_eq!(choice(&routes, &west(from(WEST).topic("late", 5))), Err("ambiguous"));
+    assert_eq!(choice(&routes, &west(from(WEST).topic("late", 4))), Err("ambiguous"), "an excluded topic");
+    assert_eq!(choice(&routes, &west(from(WEST).lacks("late"))), Ok(EAST), "although one address is silent");
+    assert_eq!(choice(&started(&[EAST, 99], None), &[(99, east.clone())]), Ok(EAST), "another name of a broker");
+
+    assert_eq!(used_in(&started(&[EAST, WEST], Some(EAST)), "late"), EAST);
+    let routes = started(&[EAST, WEST], Some(WEST));
+    assert_eq!(choice(&routes, &[]), Err("waits"));
+    assert_eq!(choice(&routes, &west(from(WEST).topic("late", 5))), Ok(WEST));
 }
 
 #[test]
