@@ -34,6 +34,12 @@ impl Clock {
     pub(super) fn wall(&self, now: Millis) -> i64 {
         wall(now) + self.wall_error
     }
+
+    /// The latest time by which retention may go. A broker that hears only one controller goes by its own clock. Otherwise it
+    /// extrapolates theirs, at a rate that may be 4 % high.
+    pub(super) fn latest_for_retention(&self, now: Millis) -> i64 {
+        if self.wall_error == 0 { wall(now) } else { self.wall(now).max(wall(now + now / 25)) }
+    }
 }
 
 /// True wall time.

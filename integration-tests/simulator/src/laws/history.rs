@@ -93,6 +93,18 @@ impl History {
         within.map(time).max().filter(|_| offsets.end <= self.end)
     }
 
+    /// The size of the batches that were written at these offsets of a log with these epochs, or None unless all are known.
+    pub(super) fn bytes_in(&self, epochs: &[EpochStart], offsets: std::ops::Range<u64>) -> Option<u64> {
+        let (mut next, mut bytes) = (offsets.start, 0);
+        while next < offsets.end {
+            let epoch = epoch_at(epochs, next)?;
+            let batch = self.written.get(&(epoch, next)).map(|(_, batch)| batch).or_else(|| self.batches.get(&next))?;
+            next = Header::parse(batch).ok().filter(|header| header.leader_epoch == Some(epoch))?.next_offset();
+            bytes += batch.len() as u64;
+        }
+        Some(bytes)
+    }
+
     /// Whether one committed batch begins at `base` and goes on past `offset`, which is not before it.
     pub(super) fn covers(&self, base: u64, offset: u64) -> bool {
         let next = self.batches.get(&base).and_then(|batch| Header::parse(batch).ok()).map(|h| h.next_offset());
@@ -284,4 +296,17 @@ pub(crate) fn from_files(
         (found.first()?.0.leader_epoch == Some(epoch) && found.last()?.0.next_offset() == log.end_offset())
             .then_some(found)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tail_has_a_size_only_if_all_its_batches_are_known() {
+        let (mut history, batch) = (History::default(), Bytes::copy_from_slice(&protocol::batch::gap(0, 2, 7)));
+        history.written.insert((7, 0), (Header::parse(&batch).unwrap(), batch.clone()));
+        let size = |epoch, end| history.bytes_in(&[EpochStart { epoch, start: 0 }], 0..end);
+        assert_eq!([size(7, 2), size(7, 3), size(8, 2)], [Some(batch.len() as u64), None, None]);
+    }
 }

@@ -12,7 +12,6 @@ use super::law::{Law, holds};
 use super::rule::satisfied;
 use super::sites::survives_a_site;
 use super::values::Values;
-use crate::clock::wall;
 use crate::node::Node;
 use crate::plan::DURATION_MAX_MS;
 use crate::process::Process;
@@ -37,6 +36,7 @@ struct Seen {
     /// Its log was compared with history up to here.
     same: u64,
     predates_fork: bool,
+    role: RoleName,
 }
 
 /// End of what was acknowledged under acks=all; and of what was while the topic said `sync`.
@@ -94,14 +94,28 @@ pub(super) enum Trials {
 }
 
 /// What may be removed from the head of a partition.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Default)]
 struct Allowed {
     /// Clients asked for everything below to be deleted.
     asked: u64,
     /// Retention had a limit at some time that a run can reach.
     by_retention: bool,
-    /// Retention was due up to here at a leader from before a fork. Its followers need not be astray themselves.
-    by_former_leader: u64,
+    /// How far the leader of each epoch has rightly trimmed.
+    by_leader: BTreeMap<LeaderEpoch, u64>,
+}
+
+impl Allowed {
+    fn note(&mut self, role: RoleName, start: u64) {
+        if let RoleName::Leader(epoch) = role {
+            self.by_leader.entry(epoch).and_modify(|it| *it = start.max(*it)).or_insert(start);
+        }
+    }
+
+    /// How far a replica may trim unless retention is due in its own log.
+    fn start_of(&self, role: RoleName) -> u64 {
+        let (RoleName::Leader(epoch) | RoleName::Follower(_, epoch)) = role else { return self.asked };
+        self.by_leader.get(&epoch).filter(|_| self.by_retention).map_or(self.asked, |start| self.asked.max(*start))
+    }
 }
 
 impl Replicas {
@@ -199,8 +213,8 @@ impl Replicas {
 
     /// Where the log of a partition may begin at most, if deletes alone say so.
     pub(super) fn allowed_start(&self, at: TopicPartition) -> Option<u64> {
-        let allowed = self.allowed.get(&at).copied().unwrap_or_default();
-        (!allowed.by_retention && !self.is_given_up(at)).then_some(allowed.asked)
+        let has_retention = self.allowed.get(&at).is_some_and(|allowed| allowed.by_retention);
+        (!has_retention && !self.is_given_up(at)).then(|| self.deletion_asked(at))
     }
 
     /// What is committed in a partition, unless it was given up.
@@ -334,13 +348,12 @@ impl Replicas {
                 let history = self.histories.entry(*at).or_default();
                 if history.is_astray(partition) {
                     history.follow(node, *at, partition.log(), 0);
-                    if let Some(allowed) = self.allowed.get_mut(at) {
-                        let most = allowed.asked.max(history.trimmed_to).max(allowed.by_former_leader);
-                        let start = partition.log().start_offset();
-                        let leads = matches!(partition.replica().role(), RoleName::Leader(_));
-                        if leads && start > most && is_retention_due(now, process, partition, history, most) {
-                            allowed.by_former_leader = start;
-                        }
+                    // The followers of a leader from before a fork need not be astray themselves.
+                    if let role @ RoleName::Leader(_) = partition.replica().role() {
+                        let (allowed, start) = (self.allowed.entry(*at).or_default(), partition.log().start_offset());
+                        let most = allowed.start_of(role).max(history.trimmed_to);
+                        let is_due = start <= most || is_retention_due(now, process, partition, history, most);
+                        allowed.note(role, if is_due { start } else { most });
                     }
                     self.seen.remove(&(node.id, *at));
                     continue;
@@ -377,7 +390,8 @@ impl Replicas {
         let who = process.who();
         let (at, id, log) = (partition.at(), who.id, partition.log());
         let (high_watermark, start) = (partition.replica().high_watermark(), log.start_offset());
-        if let RoleName::Leader(epoch) = partition.replica().role() {
+        let (life, role) = (who.life, partition.replica().role());
+        if let RoleName::Leader(epoch) = role {
             // In its first turn it may have appended something.
             let first = log.epochs().last().filter(|last| last.epoch == epoch.0);
             self.counted.leads(at, epoch, id, first.map_or(log.end_offset(), |first| first.start));
@@ -386,28 +400,24 @@ impl Replicas {
         let before = self.seen.get(&(id, at)).copied().filter(|s| (s.life, s.slot) == (who.life, slot));
         let same = before.map_or(start, |s| s.same.min(log.end_offset()).max(start));
         let predates_fork = self.history(at).is_some_and(|history| history.predates_fork(log));
-        let mut now = Seen { life: who.life, slot, generation, high_watermark, start, durable, same, predates_fork };
+        let mut now = Seen { life, slot, generation, high_watermark, start, durable, same, predates_fork, role };
         if before.is_some_and(|before| before == now) {
             return Ok(false);
         }
-        let history = self.histories.entry(at).or_default();
-        let trimmed_before = history.trimmed_to;
-        history.trimmed_to = trimmed_before.max(start);
+        let (history, allowed) = (self.histories.entry(at).or_default(), self.allowed.entry(at).or_default());
+        history.trimmed_to = history.trimmed_to.max(start);
         if let Some(before) = before {
             let (from, to) = (before.high_watermark, high_watermark);
             let what = || format!("{at}: the high watermark of broker {id} went from {from} to {to}");
             // An empty log that begins anew may begin with the batch that covers where it was told to begin, when the
             // disk takes the new beginning and not the batch itself: nothing is lost that it ever had.
-            let led = matches!(partition.replica().role(), RoleName::Leader(_));
+            let led = matches!(role, RoleName::Leader(_));
             let empty = before.start == from && start == log.end_offset() && start == to;
             let anew = empty && history.covers(to, from);
             // A follower that missed tombstones which the leader has removed copies the whole log again. So may one from before a fork.
             let anew = (anew || history.is_compacted || before.predates_fork) && !led && generation > before.generation;
             holds(Law::HighWatermarkRises, to >= from || anew, what)?;
-            if to > from && matches!(partition.replica().role(), RoleName::Leader(_)) {
-                self.counted.risen.push((who, at));
-            }
-            let allowed = self.allowed.get(&at).copied().unwrap_or_default();
+            self.counted.risen.extend((to > from && led).then_some((who, at)));
             // Retention runs at the end of a turn, so it may remove what a leader has committed in that same turn.
             // `WatermarkIsHeld` checks that the ISR holds those records.
             let own = if allowed.by_retention && led && may_commit(process, at) { from.max(to) } else { from };
@@ -415,12 +425,13 @@ impl Replicas {
             let what = || format!("{at}: broker {id} dropped its head up to {start}, committed is {committed}");
             holds(Law::TrimsAreCommitted, start == before.start || start <= committed, what)?;
             // A follower that resets its log begins at its leader's start offset, which is bounded in the same way.
-            let most = allowed.asked.max(if allowed.by_retention { trimmed_before } else { before.start });
-            let most = if led { most } else { most.max(allowed.by_former_leader) };
+            let most = before.start.max(allowed.start_of(before.role)).max(allowed.start_of(role));
             let what = || format!("{at}: broker {id} dropped its head up to {start}, allowed is {most}");
             let is_due = start <= most || is_retention_due(time, process, partition, history, most);
             holds(Law::TrimsAreCommitted, is_due, what)?;
+            allowed.note(before.role, start);
         }
+        allowed.note(role, start);
         self.committed.entry(at).and_modify(|it| *it = high_watermark.max(*it)).or_insert(high_watermark);
         if !tainted && high_watermark > same {
             let mut fresh = Vec::new();
@@ -574,25 +585,26 @@ fn may_commit(process: &Process, at: TopicPartition) -> bool {
 
 /// Whether retention was right to remove the records between an offset and the start of a log.
 fn is_retention_due(now: Millis, process: &Process, partition: &Partition, history: &History, from: u64) -> bool {
-    has_expired(now, process, partition, history, from) || keeps_retention_bytes(process, partition)
+    has_expired(now, process, partition, history, from) || keeps_retention_bytes(process, partition, history)
 }
 
 /// Whether retention has trimmed a log to its start, and left it at least `retention.bytes` of committed batches.
-fn keeps_retention_bytes(process: &Process, partition: &Partition) -> bool {
+fn keeps_retention_bytes(process: &Process, partition: &Partition, history: &History) -> bool {
     let (at, log) = (partition.at(), partition.log());
     let limit = process.image().topic_config(at.topic).retention_bytes;
     let Some((&(start, end, bytes), limit)) = process.retained.get(&at).zip(limit) else { return false };
-    let tail = crate::linked::read(log, partition.replica().high_watermark(), end).unwrap_or_default();
-    let uncommitted: u64 = tail.iter().map(|(_, batch)| batch.len() as u64).sum();
-    start == log.start_offset() && bytes.saturating_sub(uncommitted) >= limit
+    let from = partition.replica().high_watermark();
+    let uncommitted = match crate::linked::read(log, from, end) {
+        Ok(tail) => Some(tail.iter().map(|(_, batch)| batch.len() as u64).sum::<u64>()),
+        Err(_) => history.bytes_in(log.epochs().entries(), from..end),
+    };
+    start == log.start_offset() && uncommitted.is_some_and(|tail| bytes.saturating_sub(tail) >= limit)
 }
 
 /// Whether all batches between an offset and the start of a log are older than `retention.ms`.
 fn has_expired(now: Millis, process: &Process, partition: &Partition, history: &History, from: u64) -> bool {
     let limit = process.image().topic_config(partition.at().topic).retention_ms.filter(|ms| *ms <= DURATION_MAX_MS);
-    // A broker that hears only one controller goes by its own clock. Otherwise it extrapolates theirs, at a rate that may be 4 % high.
-    let clock = process.setup.clock;
-    let time = if clock.wall_error == 0 { wall(now) } else { clock.wall(now).max(wall(now + now / 25)) };
+    let time = process.setup.clock.latest_for_retention(now);
     let newest = history.newest_in(from..partition.log().start_offset());
     limit.zip(newest).is_some_and(|(ms, newest)| newest <= time.saturating_sub_unsigned(ms))
 }
@@ -619,4 +631,19 @@ fn survives(at: TopicPartition, node: &Node, process: &Process, before: u64, tri
     let id = node.id;
     let what = || format!("{at}: broker {id} calls its log durable to {durable}; after a power cut: {found:?}");
     holds(Law::DurableSurvives, found.as_ref().is_ok_and(|end| *end >= durable), what)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_may_trim_only_as_far_as_its_own_leader() {
+        let mut allowed = Allowed { asked: 3, by_retention: true, ..Allowed::default() };
+        let follower = |epoch| RoleName::Follower(BrokerId(2), LeaderEpoch(epoch));
+        allowed.note(RoleName::Leader(LeaderEpoch(10)), 21);
+        allowed.note(follower(11), 21);
+        let roles = [follower(10), follower(11), RoleName::Leaderless];
+        assert_eq!(roles.map(|role| allowed.start_of(role)), [21, 3, 3]);
+    }
 }

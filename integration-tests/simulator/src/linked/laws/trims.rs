@@ -2,7 +2,6 @@
 
 use super::LinkLaws;
 use super::logs::Tree;
-use crate::clock::wall;
 use crate::laws::{Law, holds};
 use crate::linked::Side;
 use crate::plan::{INPUT, LEDGER, TABLE};
@@ -35,9 +34,7 @@ struct Led {
 fn has_expired(tree: &Tree, process: &Process, partition: &Partition, now: Millis) -> bool {
     let limit = process.image().topic_config(partition.at().topic).retention_ms;
     let Some(limit) = limit.filter(|ms| *ms <= crate::plan::DURATION_MAX_MS) else { return false };
-    // A broker goes by its own clock, or extrapolates the controllers' at a rate that may be 4 % high.
-    let (clock, start) = (process.setup.clock, partition.log().start_offset());
-    let time = if clock.wall_error == 0 { wall(now) } else { clock.wall(now).max(wall(now + now / 25)) };
+    let (time, start) = (process.setup.clock.latest_for_retention(now), partition.log().start_offset());
     (0..tree.batches.len()).filter(|last| tree.batches[*last].header.next_offset() == start).any(|last| {
         let records = tree.back_from(Some(last)).map(|it| &tree.batches[it]).find(|it| it.commits.is_none());
         records.is_none_or(|batch| batch.header.max_timestamp <= time.saturating_sub_unsigned(limit))
