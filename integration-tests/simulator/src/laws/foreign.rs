@@ -5,6 +5,7 @@
 //! Never: compares records. Only the laws of links and backups know the histories that they come from.
 
 use super::counted::Counted;
+use super::history::epoch_at;
 use super::law::{Law, holds};
 use super::rule::satisfied;
 use super::sites::survives_a_site;
@@ -14,9 +15,11 @@ use crate::process::{Process, value_of};
 use crate::sometimes::Sometimes;
 use crate::tally::Tally;
 use crate::told::Who;
+use broker_engine::partition::Partition;
 use broker_replica::RoleName;
+use log::EpochStart;
 use protocol::batch::{Limits, records};
-use protocol::ids::{BatchNo, BrokerId, TopicPartition};
+use protocol::ids::{BatchNo, BrokerId, LeaderEpoch, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{ForeignLog, RewindTo};
@@ -44,10 +47,57 @@ struct Seen {
     met_rule: bool,
 }
 
+/// A log after its last turn, without its records.
+#[derive(Debug, Clone)]
+struct Outline {
+    start: u64,
+    end: u64,
+    epochs: Vec<EpochStart>,
+}
+
+/// What decides whether a follower has to reset its log. Outlines are kept from a partition's first marked epoch on.
+#[derive(Debug, Default)]
+struct Outlines {
+    /// How far the records of each epoch have ever been committed.
+    committed: BTreeMap<u32, u64>,
+    replicas: BTreeMap<BrokerId, Outline>,
+    leaders: BTreeMap<LeaderEpoch, Outline>,
+}
+
+impl Outlines {
+    fn note(&mut self, id: BrokerId, partition: &Partition, is_marked: bool) {
+        let (log, upto) = (partition.log(), partition.replica().high_watermark());
+        if let Some(epoch) = upto.checked_sub(1).and_then(|last| log.epochs().epoch_at(last)) {
+            self.committed.entry(epoch).and_modify(|it| *it = upto.max(*it)).or_insert(upto);
+        }
+        if is_marked {
+            let (start, end) = (log.start_offset(), log.end_offset());
+            let outline = Outline { start, end, epochs: log.epochs().history_below(end) };
+            if let RoleName::Leader(epoch) = partition.replica().role() {
+                self.leaders.insert(epoch, outline.clone());
+            }
+            self.replicas.insert(id, outline);
+        }
+    }
+
+    fn has_to_reset(&self, id: BrokerId, epoch: LeaderEpoch, compacts: bool) -> bool {
+        let Some((own, leader)) = self.replicas.get(&id).zip(self.leaders.get(&epoch)) else { return false };
+        let first = own.start.max(leader.start);
+        let shares_record =
+            first < own.end.min(leader.end) && epoch_at(&own.epochs, first) == epoch_at(&leader.epochs, first);
+        let is_lost = |(epoch, end): (&u32, &u64)| {
+            *end > leader.end || epoch_at(&leader.epochs, *end - 1).is_some_and(|found| found != *epoch)
+        };
+        (!shares_record && !own.epochs.is_empty())
+            || ((compacts || !shares_record) && self.committed.iter().any(is_lost))
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Foreign {
     partitions: BTreeMap<TopicPartition, Committed>,
     seen: BTreeMap<(TopicPartition, BrokerId), Seen>,
+    outlines: BTreeMap<TopicPartition, Outlines>,
     /// The leader epochs in which this cluster has written batches of its own.
     own_epochs: BTreeMap<TopicPartition, BTreeSet<u32>>,
     /// How far each leader's log has been searched for refused records.
@@ -92,6 +142,19 @@ impl Foreign {
         self.partitions.keys().copied().collect()
     }
 
+    /// Whether a truncation cannot make a log continue that of the leader of this epoch: they have no record left in common, or
+    /// compaction may have relied on records that are lost. None: no link or restore has filled the partition.
+    pub(super) fn has_to_reset(
+        &self,
+        at: TopicPartition,
+        id: BrokerId,
+        epoch: LeaderEpoch,
+        compacts: bool,
+    ) -> Option<bool> {
+        let has_to = self.outlines.get(&at).is_some_and(|it| it.has_to_reset(id, epoch, compacts));
+        self.partitions.contains_key(&at).then_some(has_to)
+    }
+
     pub(super) fn has_records(&self, at: TopicPartition) -> bool {
         self.partitions.get(&at).is_some_and(|known| known.end > 0)
     }
@@ -107,6 +170,10 @@ impl Foreign {
         let mut risen = Vec::new();
         let Some(process) = &node.process else { return Ok(risen) };
         for at in &process.touched {
+            if let Some(partition) = process.partition(*at) {
+                let is_marked = image.topics.partition(*at).is_some_and(|state| state.unclean_epoch.is_some());
+                self.outlines.entry(*at).or_default().note(node.id, partition, is_marked);
+            }
             if self.follow(node, process, *at, image)? {
                 risen.extend(process.partition(*at).map(|it| (*at, it.replica().high_watermark())));
                 tally.sometimes(Sometimes::CopyFoundDurable);
@@ -258,5 +325,17 @@ mod tests {
             Foreign { partitions, ..Foreign::default() }.member_holds(at, node, image).is_ok()
         });
         assert_eq!(passes, [true, false, false]);
+    }
+
+    #[test]
+    fn a_log_that_shares_a_record_with_its_leader_is_reset_only_if_it_is_compacted_and_records_are_lost() {
+        let log = |start, end| Outline { start, end, epochs: vec![EpochStart { epoch: 1, start: 0 }] };
+        let (id, epoch) = (BrokerId(1), LeaderEpoch(2));
+        let resets = |start: u64, committed: u64| {
+            let (replicas, leaders) = ([(id, log(0, 9))].into(), [(epoch, log(start, 5))].into());
+            let outlines = Outlines { committed: [(1, committed)].into(), replicas, leaders };
+            [false, true].map(|compacts| outlines.has_to_reset(id, epoch, compacts))
+        };
+        assert_eq!([resets(4, 5), resets(4, 6), resets(5, 5)], [[false, false], [false, true], [true, true]]);
     }
 }

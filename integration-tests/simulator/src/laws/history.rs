@@ -267,7 +267,7 @@ impl History {
     }
 }
 
-fn epoch_at(epochs: &[EpochStart], offset: u64) -> Option<u32> {
+pub(super) fn epoch_at(epochs: &[EpochStart], offset: u64) -> Option<u32> {
     epochs.iter().rfind(|it| it.start <= offset).map(|it| it.epoch)
 }
 

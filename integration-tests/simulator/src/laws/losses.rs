@@ -90,10 +90,13 @@ impl Laws {
 
     /// Whether a member has reason to give up its place and reset its log (B21). Either records of that log were lost, or it is from
     /// before a marked epoch or a recovery, and no committed record is left by which to compare it.
-    pub(super) fn has_to_reset(&self, log: &ReportedEnd) -> bool {
+    pub(super) fn has_to_reset(&self, id: BrokerId, log: &ReportedEnd) -> bool {
         let marked = self.commits.image().and_then(|image| image.topics.partition(log.at)?.unclean_epoch);
         let predates_mark = log.last_epoch < marked.map(|epoch| epoch.0);
-        let Some(history) = self.replicas.history(log.at) else { return predates_mark };
+        let Some(history) = self.replicas.history(log.at) else {
+            let has_to = self.foreign.has_to_reset(log.at, id, log.leader_epoch, self.is_compacted(log.at));
+            return predates_mark && has_to != Some(false);
+        };
         let is_incomparable = |last: u32| {
             (predates_mark || is_across_recovery(LeaderEpoch(last), log.leader_epoch)) && !history.retains_epoch(last)
         };

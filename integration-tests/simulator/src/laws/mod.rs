@@ -435,7 +435,7 @@ impl Laws {
         }
         self.strays.note_holders(nodes);
         for (at, id, report) in std::mem::take(&mut self.commits.causes.dropped) {
-            if report.is_some_and(|report| self.has_to_reset(&report)) {
+            if report.is_some_and(|report| self.has_to_reset(id, &report)) {
                 continue;
             }
             let is_durable = !self.unsynced.contains(&at.topic) && self.replicas.committed_end(at) > 0;
