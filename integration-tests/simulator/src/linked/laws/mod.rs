@@ -58,6 +58,7 @@ pub(super) struct LinkLaws {
     bounds: bounds::Bounds,
     pub(super) rights: rights::Rights,
     offsets: BTreeMap<TopicPartition, Vec<reads::Commit>>,
+    lags: BTreeMap<TopicPartition, reads::Lags>,
     /// Values of the input that have to be stored in their order.
     pub(super) in_order: BTreeSet<u64>,
     /// The topics that have ever been outside the link in some cluster, and whether they are now.
@@ -128,6 +129,7 @@ impl LinkLaws {
             bounds: Default::default(),
             rights: Default::default(),
             offsets: BTreeMap::new(),
+            lags: BTreeMap::new(),
             in_order: BTreeSet::new(),
             apart: BTreeMap::new(),
             rewinds: Rewinds::default(),
@@ -270,6 +272,9 @@ impl LinkLaws {
             }
             if link_in(process.image()).is_some_and(|link| !link.holds_back) {
                 self.unheld.insert(*at, tree.batches.len());
+            }
+            if tree.is_compacted {
+                self.lags.entry(*at).or_default().look(side, tree, process, partition, world.now);
             }
             self.judge_start(side, world, process, partition)?;
             self.note_survivors(side, world, process, partition);

@@ -5,11 +5,14 @@ use super::logs::Tree;
 use super::outcome::Surviving;
 use crate::laws::{Law, holds};
 use crate::linked::Side;
+use crate::process::Process;
 use crate::sometimes::Sometimes;
 use crate::told::Who;
+use broker_engine::partition::Partition;
+use broker_replica::RoleName;
 use bytes::Bytes;
 use protocol::batch::Limits;
-use protocol::ids::{BrokerId, Millis, TopicPartition};
+use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
 use std::collections::BTreeSet;
 
 /// An offset that a member has committed, with its time and era.
@@ -22,6 +25,49 @@ pub(in crate::linked) struct Reading {
     at: TopicPartition,
     offset: u64,
     generation: (Who, u32, u64),
+}
+
+/// The batches of a compacted partition that a cluster has got to only after `delete.retention.ms`, by their places in the tree.
+#[derive(Debug, Default)]
+pub(super) struct Lags {
+    /// The first offset of each batch, and when it was written.
+    written: Vec<(u64, Millis)>,
+    /// The newest leader of each cluster, and where its log ends.
+    reached: [(LeaderEpoch, u64); 2],
+    late: [BTreeSet<usize>; 2],
+    /// The lowest and the highest error that a replica's wall clock has had.
+    wall_errors: (i64, i64),
+}
+
+impl Lags {
+    /// A replica has had its turn.
+    pub(super) fn look(&mut self, side: Side, tree: &Tree, process: &Process, partition: &Partition, now: Millis) {
+        let Some(config) = process.image().topic_config(partition.at().topic).compaction else { return };
+        let (known, error) = (self.written.len(), process.setup.clock.wall_error);
+        self.written.extend(tree.batches[known..].iter().map(|batch| (batch.header.base_offset, now)));
+        self.wall_errors = (self.wall_errors.0.min(error), self.wall_errors.1.max(error));
+        // With a wrong clock a broker may extrapolate the controllers', at a rate that is up to 4 % off in either direction.
+        let spread = self.wall_errors.0.abs_diff(self.wall_errors.1);
+        let latest = if spread == 0 { now } else { now + spread + now / 12 };
+        if let RoleName::Leader(epoch) = partition.replica().role() {
+            self.reach(side, (epoch, partition.log().end_offset()), latest.checked_sub(config.delete_retention_ms));
+        }
+    }
+
+    /// `expired`: tombstones that were written by this time may be gone.
+    fn reach(&mut self, side: Side, (epoch, end): (LeaderEpoch, u64), expired: Option<Millis>) {
+        if epoch < self.reached[side].0 {
+            return;
+        }
+        let (_, from) = std::mem::replace(&mut self.reached[side], (epoch, end));
+        let old = self.written.iter().take_while(|(_, time)| from < end && Some(*time) <= expired).enumerate();
+        self.late[side].extend(old.filter(|(_, (base, _))| (from..end).contains(base)).map(|(place, _)| place));
+    }
+
+    /// After a switch, a cluster may have copied the other one's copy.
+    fn is_late(&self, side: Side, has_switched: bool, place: usize) -> bool {
+        self.late[side].contains(&place) || (has_switched && self.late[side.other()].contains(&place))
+    }
 }
 
 /// A record of the compacted topic.
@@ -73,11 +119,11 @@ fn replacing(tree: &Tree, tip: Option<usize>, unheld: usize) -> BTreeSet<usize> 
 }
 
 /// The records that an answer may lack: replaced ones, and tombstones that delete no `served` value. A mirror may have missed any
-/// tombstone in the first `missable` batches.
+/// tombstone in the `missable` batches.
 fn removable(
     all: &[Keyed],
     replacing: &BTreeSet<usize>,
-    missable: usize,
+    missable: impl Fn(usize) -> bool,
     served: &[(u64, u64)],
 ) -> BTreeSet<(u64, u64)> {
     let (mut replaced, mut shown, mut found) = (BTreeSet::<Option<&[u8]>>::new(), BTreeSet::new(), BTreeSet::new());
@@ -90,7 +136,7 @@ fn removable(
         match (served.contains(&record.name), record.is_tombstone) {
             (true, false) => _ = shown.insert(key),
             (true, true) => _ = shown.remove(&key),
-            (false, true) if record.place < missable || !shown.contains(&key) => _ = found.insert(record.name),
+            (false, true) if missable(record.place) || !shown.contains(&key) => _ = found.insert(record.name),
             (false, _) => {}
         }
     }
@@ -150,7 +196,9 @@ impl LinkLaws {
             expected.retain(|(own, value)| (offset..next).contains(own) && found.visible.contains(value));
             if tree.is_compacted && expected.len() > records.len() {
                 let last = tree.back_from(Some(tip)).find(|it| tree.batches[*it].is_committed[side]);
-                let missable = unheld.max(tree.before_copy);
+                let is_late =
+                    |place| self.lags.get(&at).is_some_and(|lags| lags.is_late(side, tree.has_switched, place));
+                let missable = |place: usize| place < unheld.max(tree.before_copy) && is_late(place);
                 let removable = removable(&keyed, &replacing(tree, last, unheld), missable, records);
                 expected.retain(|record| records.contains(record) || !removable.contains(record));
             }
@@ -193,9 +241,26 @@ mod tests {
             is_tombstone: place == 1,
         });
         let both = BTreeSet::from([0, 1]);
-        assert_eq!(removable(&all, &both, 0, &[]), BTreeSet::from([value, tombstone]));
-        assert!(!removable(&all, &BTreeSet::from([0]), 0, &[]).contains(&value), "a failover has lost the tombstone");
-        assert!(!removable(&all, &both, 1, &[value]).contains(&tombstone));
-        assert!(removable(&all, &both, 2, &[value]).contains(&tombstone));
+        assert_eq!(removable(&all, &both, |_| false, &[]), BTreeSet::from([value, tombstone]));
+        assert!(
+            !removable(&all, &BTreeSet::from([0]), |_| false, &[]).contains(&value),
+            "a failover has lost the tombstone"
+        );
+        assert!(!removable(&all, &both, |place| place == 0, &[value]).contains(&tombstone));
+        assert!(removable(&all, &both, |_| true, &[value]).contains(&tombstone));
+    }
+
+    #[test]
+    fn a_mirror_may_miss_a_tombstone_only_if_that_has_expired_when_it_gets_there() {
+        let mut lags = Lags { written: vec![(0, 100), (1, 100), (2, 200)], ..Lags::default() };
+        let mut reach = |end, expired| {
+            lags.reach(Side::West, (LeaderEpoch(1), end), Some(expired));
+            [0, 1, 2].map(|place| lags.is_late(Side::West, false, place))
+        };
+        assert_eq!(reach(1, 99), [false; 3]);
+        assert_eq!(reach(3, 100), [false, true, false]);
+        assert_eq!(reach(0, 200), [false, true, false]);
+        assert_eq!(reach(3, 200), [true; 3], "it has copied the log anew");
+        assert!(!lags.is_late(Side::East, false, 0));
     }
 }
