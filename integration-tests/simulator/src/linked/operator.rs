@@ -292,7 +292,7 @@ impl Pair {
                     cut_at.into_iter().for_each(|before| self.laws.failover_foretold(before));
                     let is_uncovered = report.warnings.iter().any(|warning| warning.contains(NO_BOUND));
                     if !report.is_atomic || (is_uncovered && self.has(Variation::Patterns)) {
-                        self.laws.topics_left_out(&self.worlds[side.other()].quorum.image);
+                        self.laws.topics_left_out(side, &self.worlds, &report);
                         self.laws.tally.saw_if(!may_overlap, Sometimes::BoundedFailoverLeftTopicOut);
                     }
                     let is_partial = report.warnings.iter().any(|warning| warning.contains(HOLDS_BACK));

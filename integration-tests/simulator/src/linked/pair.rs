@@ -235,7 +235,7 @@ impl Pair {
             Outbound::Application(call, heard) => return self.answered(call, heard),
             Outbound::Operator(number, outcome) => self.operator_hears(from, number, outcome),
             Outbound::Request { from: caller, number, to, request } => {
-                self.laws.crosses(&request);
+                self.laws.crosses(&self.worlds[from], self.now, &request);
                 let Some(delay) = self.wan.send(from, self.now, &mut self.rng) else { return Ok(()) };
                 let to = to.or_else(|| self.any_broker(from.other()));
                 let there = &mut self.worlds[from.other()];

@@ -46,6 +46,7 @@ use protocol::metadata::links::{Link, LinkState, RewindTo};
 use protocol::metadata::names::{LINKS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::metadata::topics::Topic;
 use protocol::rpc::pb::link::v1::{PeerRequest, peer_request};
+use protocol::rpc::pb::links::v1::SwitchReport;
 pub(super) use reads::Reading;
 use rewinds::Rewinds;
 pub(super) use rights::USERS;
@@ -161,9 +162,14 @@ impl LinkLaws {
     }
 
     /// A broker sends this to the other cluster.
-    pub(super) fn crosses(&mut self, request: &LinkRequest) {
+    pub(super) fn crosses(&mut self, from: &World, now: Millis, request: &LinkRequest) {
         if let LinkRequest::Peer(PeerRequest { request: Some(peer_request::Request::Sync(sync)) }) = request {
             sync.confirmed.iter().for_each(|cut| self.owners.cut_confirmed(cut.inexact.is_some()));
+            if let Some((cut, age_ms)) = sync.confirmed.as_ref().zip(sync.rpo_ms) {
+                self.bounds.cut_stored(from.start_of_rpo(now, age_ms), |id| {
+                    cut.topics.iter().any(|it| it.topic_id[..] == id.0.as_bytes()[..] && !it.partitions.is_empty())
+                });
+            }
         }
     }
 
@@ -180,13 +186,31 @@ impl LinkLaws {
         self.is_failover_asked.contains(&true) || self.is_failing_over.contains(&true)
     }
 
-    /// The operator fails over to a cut that has the pipelines' topics, but not all those in the owner's `image`.
-    pub(super) fn topics_left_out(&mut self, image: &MetadataImage) {
-        for (at, topic) in
-            linked_partitions(image).filter(|(_, it)| ![INPUT, LEDGER, TABLE].contains(&it.name.as_str()))
-        {
-            self.owners.may_be_left_out(at, topic.name == LATE);
+    /// The operator fails over to this cluster, whose cut has the pipelines' topics, but not all others. `report` is the dry run's.
+    pub(super) fn topics_left_out(&mut self, side: Side, worlds: &[Cluster; 2], report: &SwitchReport) {
+        for (at, topic) in linked_partitions(&worlds[side.other()].quorum.image) {
+            let outcomes = || report.outcomes.iter().filter(|outcome| outcome.topic == topic.name);
+            let is_copied = worlds[side].quorum.image.links.of_topic(at.topic).is_some() && !self.is_apart(at.topic);
+            let is_in_cut = is_copied && outcomes().next().is_some() && outcomes().all(|it| !it.is_incomplete);
+            if !(is_in_cut || self.bounds.has_begun(at.topic) || [INPUT, LEDGER, TABLE].contains(&topic.name.as_str()))
+            {
+                self.owners.may_be_left_out(at, topic.name == LATE);
+            }
         }
+    }
+
+    /// Notes which topics a bound can cover. A change of the owner begins that anew.
+    fn follow_bound(&mut self, worlds: &[Cluster; 2], has_switched: bool, now: Millis) {
+        let [owner, mirror] = [self.owner(), self.owner().other()].map(|side| &worlds[side].quorum.image);
+        let state = |image: &MetadataImage, id: TopicId| {
+            image.topics.get(id).filter(|topic| topic.is_live() && !is_outside(image, &topic.name))?;
+            image.links.of_topic(id).filter(|link| link.terms.max_lag_ms.is_some()).map(|link| link.state)
+        };
+        let is_bound = |id: &TopicId| {
+            !has_switched
+                && state(owner, *id).zip(state(mirror, *id)).is_some_and(|(one, other)| one.owns() && other.copies())
+        };
+        self.bounds.follow_topics(owner.topics.iter().map(|topic| topic.id).filter(is_bound), now);
     }
 
     /// The link has ended, and the copies are deleted with their strays.
@@ -300,6 +324,7 @@ impl LinkLaws {
         let opens = self.follow_switches(side, worlds, was);
         self.count_terms(before, after);
         self.follow_patterns(worlds, opens);
+        self.follow_bound(worlds, opens, world.now);
         self.count_steps(world, before, (was, is));
         if side != self.owner() {
             let discarded = after.topics.deleted().filter(|topic| !topic.is_restorable());
