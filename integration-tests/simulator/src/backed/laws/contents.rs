@@ -11,7 +11,7 @@ use protocol::extract::Position;
 use std::collections::BTreeMap;
 
 /// The last committed record of each key, from an offset on.
-fn latest<'a>(batches: impl IntoIterator<Item = &'a Batch>, start: u64) -> BTreeMap<&'a Bytes, &'a Record> {
+pub(super) fn latest<'a>(batches: impl IntoIterator<Item = &'a Batch>, start: u64) -> BTreeMap<&'a Bytes, &'a Record> {
     let mut records = committed(batches);
     records.sort_unstable_by_key(|record| record.offset);
     let keyed = records.into_iter().filter(|record| record.offset >= start);
@@ -30,8 +30,19 @@ fn is_same(written: &Batch, (header, bytes): &(Header, Bytes), start: u64) -> bo
 /// Says how `found` differs from the history between `start` and `end`.
 pub(super) fn compare(
     history: &History,
+    span: (u64, Position),
+    found: Vec<(Header, Bytes)>,
+    tally: &mut Tally,
+) -> Result<(), String> {
+    compare_except(history, span, found, |_| false, tally)
+}
+
+/// The same, but some keys need not have their latest value.
+pub(super) fn compare_except(
+    history: &History,
     (start, end): (u64, Position),
     mut found: Vec<(Header, Bytes)>,
+    may_differ: impl Fn(&Bytes) -> bool,
     tally: &mut Tally,
 ) -> Result<(), String> {
     if end.offset > start && !history.has_committed(end) {
@@ -58,7 +69,8 @@ pub(super) fn compare(
     }
     let (then, now) = (latest(written, start), latest(&found, start));
     let value = |record: Option<&&Record>| record.filter(|record| !record.is_tombstone).map(|record| record.offset);
-    if let Some(key) = then.keys().chain(now.keys()).find(|key| value(then.get(**key)) != value(now.get(**key))) {
+    let is_wrong = |key: &Bytes| value(then.get(key)) != value(now.get(key)) && !may_differ(key);
+    if let Some(key) = then.keys().chain(now.keys()).find(|key| is_wrong(key)) {
         return Err(format!("key {key:?} had {:?}, and has {:?}", then.get(*key), now.get(*key)));
     }
     tally.sometimes(Sometimes::CompactedCutRead);

@@ -1,68 +1,152 @@
 //! The logs at the end of a run: every replica has what was acknowledged and what was restored. A link's laws judge its own topics.
+//!
+//! A log is compared from its start on, so each trim needs a reason. The core's laws check that, except in restored partitions.
 
-use super::BackupLaws;
-use super::contents::compare;
+use super::contents::{compare, compare_except, latest};
 use super::cuts::span;
-use super::history::{Batch, History};
+use super::history::{Batch, History, committed};
+use super::{BackupLaws, Election};
+use crate::clock::wall;
+use crate::laws::{Law, holds};
 use crate::linked::{is_linked, partitions_in, read};
+use crate::process::Process;
 use crate::world::World;
+use broker_engine::partition::Partition;
 use bytes::Bytes;
 use log::Log;
-use protocol::batch::Header;
+use protocol::batch::{Header, batches};
 use protocol::extract::Position;
 use protocol::ids::TopicPartition;
 use std::collections::BTreeSet;
 
+fn end_of(log: &Log) -> Position {
+    let offset = log.end_offset();
+    Position { offset, epoch: offset.checked_sub(1).and_then(|last| log.epochs().epoch_at(last)) }
+}
+
+impl Election {
+    /// Whether the batch with this end is older than the election, and was not in the elected log.
+    fn gives_up(&self, history: &History, end: Position) -> bool {
+        end.epoch < self.epoch && !history.leads(end, Position { offset: self.log_end, epoch: self.last_epoch })
+    }
+}
+
+/// Whether a key has lost a record or its commit marker from before this epoch, and has not been written since.
+fn is_key_lost(history: &History, span: (u64, Position), key: &Bytes, epoch: Option<u32>) -> bool {
+    let since = committed(history.before(span.1).into_iter().filter(|batch| batch.header.leader_epoch >= epoch));
+    let mut all = history.batches().flat_map(|batch| &batch.records).filter(|it| it.key.as_ref() == Some(key));
+    since.iter().all(|it| it.key.as_ref() != Some(key)) && all.any(|it| history.has_lost(span, it.value, epoch))
+}
+
+/// Compares each batch that a damaged log still gives out.
+fn judge_readable(history: &History, log: &Log) -> Result<(), String> {
+    let (start, end) = (log.start_offset(), end_of(log));
+    let written = history.before(end);
+    for batch in written.iter().filter(|it| it.header.next_offset() > start && it.header.record_count > 0) {
+        let Ok(bytes) = log.read(batch.header.base_offset.max(start), 1, end.offset, true) else { continue };
+        let found = batches(&bytes).next().transpose().map_err(|error| error.to_string())?;
+        let Some(found) = found.filter(|found| *found != batch.bytes) else { continue };
+        let found = Batch::new(Header::parse(&found).map_err(|error| error.to_string())?, found);
+        let is_rest = found.records.iter().all(|record| written.iter().any(|it| it.records.contains(record)));
+        if !(history.is_compacted && is_rest) {
+            return Err(format!("where the log had {:?}, there is {:?}", batch.header, found.header));
+        }
+    }
+    Ok(())
+}
+
+/// The offsets of the values that count in a compacted log, from `start` on. None: it is damaged.
+fn table_of(log: &Log, start: u64) -> Option<BTreeSet<u64>> {
+    let found = read(log, start, log.end_offset()).ok()?;
+    let found: Vec<_> = found.into_iter().map(|(header, bytes)| Batch::new(header, bytes)).collect();
+    Some(latest(&found, start).values().filter(|it| !it.is_tombstone).map(|it| it.offset).collect())
+}
+
 impl BackupLaws {
+    /// A replica has had its turn. In a restored partition, only a request or retention may have trimmed it beyond `from`.
+    pub(super) fn judge_start(
+        &mut self,
+        world: &World,
+        process: &Process,
+        partition: &Partition,
+        from: u64,
+    ) -> Result<(), String> {
+        let (at, who, start) = (partition.at(), process.who(), partition.log().start_offset());
+        let (first_seen, by) = self.shown.entry(at).or_insert_with(|| (world.now, Default::default()));
+        // A process may have been killed in the turn in which it trimmed.
+        let has_restarted = by.insert(who.id, who) != Some(who);
+        let (from, arrival, image) = (from.max(world.laws.deletion_asked(at)), wall(*first_seen), process.image());
+        if start <= from
+            || has_restarted
+            || !self.restored.contains_key(&at)
+            || image.links.of_topic(at.topic).is_some()
+        {
+            return Ok(());
+        }
+        let written = self.histories[&at].before(end_of(partition.log()));
+        let between = |after: u64, upto: u64| {
+            written.iter().filter(move |it| (after + 1..=upto).contains(&it.header.next_offset()))
+        };
+        let kept: u64 = between(start, partition.replica().high_watermark()).map(|it| it.bytes.len() as u64).sum();
+        // The timestamps of a lost cluster may lie in its successor's future.
+        let restored_below = Some(image.links.foreign_log(at).restored_below.0);
+        let times = between(from, start).filter(|it| !it.records.is_empty()).map(|it| {
+            it.header.max_timestamp.min(if it.header.leader_epoch < restored_below { arrival } else { i64::MAX })
+        });
+        let (newest, config) = (times.max(), image.topic_config(at.topic));
+        let now = process.setup.clock.latest_for_retention(world.now);
+        let has_expired = config.retention_ms.is_some_and(|ms| newest <= Some(now.saturating_sub_unsigned(ms)));
+        let what = || format!("{at}: broker {} drops {from}..{start} of {newest:?} ms, and keeps {kept} bytes", who.id);
+        holds(Law::TrimsAreCommitted, has_expired || config.retention_bytes.is_some_and(|limit| kept >= limit), what)
+    }
+
     pub(in crate::backed) fn judge_logs(&mut self, world: &World) -> Result<(), String> {
         let image = &world.quorum.image;
         for (at, topic) in partitions_in(image).filter(|(_, it)| world.plan.link.is_none() || !is_linked(&it.name)) {
+            let mut tables = BTreeSet::new();
             for id in topic.partition(at.partition).into_iter().flat_map(|it| &it.replicas) {
                 let Some(log) = world.process(*id).and_then(|process| process.log_of(at)) else { continue };
-                let judged = match read(log, log.start_offset(), log.end_offset()) {
-                    Err(_) if world.nodes[id].damaged.contains(&at) => continue,
-                    found => found.and_then(|found| self.judge_log(at, log, found)),
-                };
-                judged.map_err(|how| {
+                self.judge_log(at, log, world.nodes[id].damaged.contains(&at)).map_err(|how| {
                     self.law_of_writes(at).broken(format!("{} ({at}) on broker {id}: {how}", topic.name))
                 })?;
+                let history = self.histories.get(&at).filter(|it| it.is_compacted && self.unclean.contains_key(&at));
+                tables.extend(history.and_then(|history| table_of(log, history.deleted_to)));
             }
+            holds(Law::ReplicasAgree, tables.len() <= 1, || format!("the replicas of {at} have values at {tables:?}"))?;
         }
         Ok(())
     }
 
-    fn judge_log(&mut self, at: TopicPartition, log: &Log, found: Vec<(Header, Bytes)>) -> Result<(), String> {
-        let (start, offset, unwritten) = (log.start_offset(), log.end_offset(), History::default());
+    fn judge_log(&mut self, at: TopicPartition, log: &Log, is_damaged: bool) -> Result<(), String> {
+        let (start, end, unwritten) = (log.start_offset(), end_of(log), History::default());
         let history = self.histories.get(&at).unwrap_or(&unwritten);
-        let end = Position { offset, epoch: offset.checked_sub(1).and_then(|last| log.epochs().epoch_at(last)) };
-        let election = self.image.topics.last_unclean(at);
+        let elections = self.unclean.get(&at).map(Vec::as_slice).unwrap_or_default();
         // The elected log may have been compacted for the sake of records that it lacked.
-        if election.is_none() || !history.is_compacted {
-            compare(history, (start, end), found, &mut self.tally)?;
+        let may_differ = |key: &Bytes| elections.iter().any(|it| is_key_lost(history, (start, end), key, it.epoch));
+        match read(log, start, end.offset) {
+            Err(_) if is_damaged => judge_readable(history, log)?,
+            found => compare_except(history, (start, end), found?, may_differ, &mut self.tally)?,
         }
+        let given_up = history.batches().filter(|batch| {
+            let end = Position { offset: batch.header.next_offset(), epoch: batch.header.leader_epoch };
+            elections.iter().any(|election| election.gives_up(history, end))
+        });
         let written = history.before(end);
-        if let Some(election) = election {
-            let at_risk = history.batches().filter(|it| it.header.leader_epoch < election.leader_epoch.map(|it| it.0));
-            return self.judge_acknowledged(at, start, written.into_iter().chain(at_risk));
+        let records = written.iter().copied().chain(given_up).flat_map(|batch| &batch.records);
+        let records: BTreeSet<_> = records.map(|it| (it.offset, it.value)).collect();
+        let restored_below = self.restored.get(&at).map(|_| self.image.links.foreign_log(at).restored_below.0);
+        let restored = history.batches().filter(|batch| batch.header.leader_epoch < restored_below);
+        let restored = restored.flat_map(|batch| &batch.records).map(|it| (it.offset, it.value));
+        let owed = self.acknowledged.get(&at).into_iter().flatten().copied().chain(restored);
+        if let Some((offset, value)) = owed.filter(|it| it.0 >= start && !records.contains(it)).min() {
+            return Err(format!("{value} was acknowledged or restored at offset {offset}, and is not there"));
         }
-        self.judge_acknowledged(at, start, written.iter().copied())?;
+        if !elections.is_empty() {
+            return Ok(());
+        }
         // Later writes may have replaced restored values in the log, but not in its history.
         let written = written.iter().map(|batch| (batch.header, batch.bytes.clone())).collect();
         self.judge_origin(at, start, written)
-    }
-
-    fn judge_acknowledged<'a>(
-        &self,
-        at: TopicPartition,
-        start: u64,
-        batches: impl IntoIterator<Item = &'a Batch>,
-    ) -> Result<(), String> {
-        let records: BTreeSet<_> =
-            batches.into_iter().flat_map(|it| &it.records).map(|it| (it.offset, it.value)).collect();
-        let lost = self.acknowledged.get(&at).into_iter().flatten().find(|it| it.0 >= start && !records.contains(*it));
-        lost.map_or(Ok(()), |(offset, value)| {
-            Err(format!("{value} was acknowledged at offset {offset}, and is not there"))
-        })
     }
 
     /// Compares the batches of a restored partition with its cut, from the start of its log on.
@@ -74,5 +158,19 @@ impl BackupLaws {
         found.retain(|(header, _)| header.base_offset < end.offset);
         compare(history, (start.max(first), end), found, &mut self.tally)
             .map_err(|how| format!("{how}; from {origin:?}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_election_gives_up_only_older_batches_that_the_elected_log_lacks() {
+        let place = |epoch, offset| Position { offset, epoch: Some(epoch) };
+        let history = History::with_epochs(&[Position::default(), place(0, 3), place(1, 5)]);
+        let election = Election { log_end: 5, last_epoch: Some(1), cuts: 0, epoch: Some(2) };
+        let ends = [place(0, 3), place(0, 4), place(1, 5), place(1, 6), place(2, 6)];
+        assert_eq!(ends.map(|end| election.gives_up(&history, end)), [false, true, false, true, false]);
     }
 }

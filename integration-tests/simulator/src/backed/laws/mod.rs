@@ -55,6 +55,7 @@ pub(super) struct Transaction {
 #[derive(Debug)]
 struct Election {
     log_end: u64,
+    last_epoch: Option<u32>,
     cuts: u64,
     epoch: Option<u32>,
 }
@@ -96,6 +97,8 @@ pub(crate) struct BackupLaws {
     /// By cut: where the RPO began. Each is judged again until every log has shown which of its doubted records it has kept.
     stated_rpos: BTreeMap<u64, Millis>,
     removed: BTreeMap<(BrokerId, TopicPartition), Removed>,
+    /// When each partition was first seen, and the process that has last shown each of its replicas.
+    shown: BTreeMap<TopicPartition, (Millis, BTreeMap<BrokerId, Who>)>,
     restored: BTreeMap<TopicPartition, restores::Origin>,
     /// The controllers' image, as last seen.
     image: MetadataImage,
@@ -159,7 +162,9 @@ impl BackupLaws {
             let Some(history) = self.history(image, at) else { continue };
             let high_watermark = partition.replica().high_watermark();
             history.look(&world.nodes[&process.who().id], partition, high_watermark)?;
-            history.deleted_to = history.deleted_to.max(partition.log().start_offset());
+            let deleted_to = history.deleted_to;
+            history.deleted_to = deleted_to.max(partition.log().start_offset());
+            self.judge_start(world, process, partition, deleted_to)?;
             if self.is_copy {
                 continue;
             }
@@ -207,7 +212,8 @@ impl BackupLaws {
                 self.image.topics.last_unclean(at).filter(|new| Some(*new) != before.topics.last_unclean(at))
             {
                 let (cuts, epoch) = (self.cuts.written.len() as u64, new.leader_epoch.map(|it| it.0));
-                self.unclean.entry(at).or_default().push(Election { log_end: new.log_end, cuts, epoch });
+                let election = Election { log_end: new.log_end, last_epoch: new.last_epoch, cuts, epoch };
+                self.unclean.entry(at).or_default().push(election);
                 let is_output = self.transactions.iter().flat_map(|it| &it.parts).any(|(output, _)| *output == at);
                 self.tally.saw_if(is_output, Sometimes::TransactionMetUncleanElection);
             }
