@@ -156,7 +156,8 @@ impl World {
         }
         if let Some(forecast) = forecast {
             let helped = self.helped_by_copies(&site, first_image, &repaired);
-            self.judge_forecast(&forecast, &writes, &helped)?;
+            let rescued = self.rescued_by_copies(&site, first_image);
+            self.judge_forecast(&forecast, &writes, &helped, &rescued)?;
         }
         self.settling_writes = false;
         self.await_applications(&promised, began + drill.lasts_ms)?;
@@ -292,21 +293,32 @@ impl World {
         self.partitions().into_iter().filter(is_helped).map(|(at, _)| at).collect()
     }
 
+    /// The partitions that have a leader only because a copy joined the ISR between the forecast and the fencing of the site.
+    fn rescued_by_copies(&self, site: &[BrokerId], first_image: usize) -> Vec<TopicPartition> {
+        let images = &self.quorum.images[first_image - 1..];
+        let is_left = |id: BrokerId| !site.contains(&id) && self.quorum.image.brokers.is_active(id);
+        let states = |at: TopicPartition| images.iter().filter_map(move |image| image.topics.partition(at));
+        self.leaders().into_keys().filter(|at| is_rescued(states(*at), is_left)).collect()
+    }
+
     fn judge_forecast(
         &mut self,
         forecast: &Forecast,
         writes: &BTreeMap<TopicPartition, Writes>,
         helped: &[TopicPartition],
+        rescued: &[TopicPartition],
     ) -> Result<(), String> {
         for foretold in &forecast.partitions {
             let Some(found) = writes.get(&foretold.at).copied() else { continue };
-            let may_be_better = helped.contains(&foretold.at);
+            let was_rescued = foretold.after == Writes::Offline && rescued.contains(&foretold.at);
+            let may_be_better = was_rescued || helped.contains(&foretold.at);
+            let is_only_copy = foretold.is_only_copy && !was_rescued;
             let is_right = found == foretold.after || (may_be_better && found < foretold.after);
             let what = || format!("foretold: {foretold:?}, found: {found:?}; {}", self.unsettled());
-            holds(Law::ForecastComesTrue, is_right && (found == Writes::Offline || !foretold.is_only_copy), what)?;
+            holds(Law::ForecastComesTrue, is_right && (found == Writes::Offline || !is_only_copy), what)?;
             self.laws.tally.forecasts_bettered += u64::from(found < foretold.after);
             if !found.go_on() {
-                let what = if foretold.is_only_copy { Sometimes::OnlyCopyForetold } else { Sometimes::StopForetold };
+                let what = if is_only_copy { Sometimes::OnlyCopyForetold } else { Sometimes::StopForetold };
                 self.laws.tally.sometimes(what);
             }
         }
@@ -359,9 +371,42 @@ fn is_new_copy(id: BrokerId, old: &Partition, new: &Partition) -> bool {
     !old.isr.contains(&id) && !old.before_move().contains(&id) && (new.replicas.contains(&id) || is_new_observer)
 }
 
+/// Whether the first leader among the brokers that are left was elected cleanly, when only new copies could be. `states` are those of one
+/// partition, from the forecast on.
+fn is_rescued<'a>(mut states: impl Iterator<Item = &'a Partition>, is_left: impl Fn(BrokerId) -> bool) -> bool {
+    let Some(old) = states.next() else { return false };
+    let Some(new) = states.find(|state| state.leader.is_some_and(&is_left)) else { return false };
+    let mut eligible = new.isr.iter().chain(&new.elr).copied().filter(|id| is_left(*id));
+    new.unclean_epoch == old.unclean_epoch && eligible.all(|id| !old.elr.contains(&id) && is_new_copy(id, old, new))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use protocol::ids::LeaderEpoch;
+
+    #[test]
+    fn only_the_clean_election_of_a_new_copy_rescues_a_partition() {
+        let ids = |ids: &[u32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();
+        // Broker 1 is lost, 2 is a follower, and 3 is being added.
+        let state = |isr: &[u32], elr: &[u32]| Partition {
+            replicas: ids(&[1, 2, 3]),
+            adding: ids(&[3]),
+            leader: isr.first().copied().map(BrokerId),
+            isr: ids(isr),
+            elr: ids(elr),
+            ..Partition::default()
+        };
+        let rescued = |states: &[Partition]| is_rescued(states.iter(), |id| id != BrokerId(1));
+        assert!(rescued(&[state(&[1], &[]), state(&[1, 3], &[]), state(&[3], &[1]), state(&[3, 2], &[])]));
+        assert!(!rescued(&[state(&[1], &[]), state(&[], &[1])]));
+        assert!(!rescued(&[state(&[1, 3], &[]), state(&[3], &[1])]));
+        assert!(!rescued(&[state(&[1], &[3]), state(&[3], &[1])]));
+        assert!(!rescued(&[state(&[1, 2], &[]), state(&[3, 2], &[])]));
+        assert!(!rescued(&[state(&[1], &[2]), state(&[3], &[1, 2])]));
+        let unclean = Partition { unclean_epoch: Some(LeaderEpoch(1)), ..state(&[3], &[]) };
+        assert!(!rescued(&[state(&[1], &[]), unclean]));
+    }
 
     #[test]
     fn a_forecast_answers_for_followers_observers_and_newcomers_that_are_in_sync() {
