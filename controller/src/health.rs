@@ -70,7 +70,7 @@ fn condition(report: &NodeReport, arrived: Millis) -> Condition {
             .map(|allowed| Descriptors { used: report.descriptors_used, allowed }),
         rtt_ms: known(report.max_inter_dc_rtt_ms),
         stalled_transactions: report.stalled_transactions,
-        set_aside: report.any_set_aside().cloned().filter(crate::disk_counters::is_counted).map(kept),
+        set_aside: report.set_aside.clone().filter(crate::disk_counters::is_counted).map(kept),
         recent_tails: report.recent_tails.clone().filter(|tails| tails.partitions > 0).map(kept),
         log_notices: LogNotice::all_in(report),
         certificates: report.certificates.iter().map(certificate).collect(),

@@ -180,7 +180,7 @@ impl Heartbeats {
         let (image, broker) = (self.context.feed.image(), heartbeat.broker);
         let wall = match &request.report {
             Some(report) if self.context.health.heard(&image, broker, heartbeat.epoch, report) => {
-                self.context.disk_counters.on_set_aside(broker, report.any_set_aside());
+                self.context.disk_counters.on_set_aside(broker, report.set_aside.as_ref());
                 report.wall_clock_ms
             }
             _ => 0,

@@ -6,7 +6,6 @@ pub mod commands;
 pub mod convert;
 pub mod details;
 pub mod links;
-mod node_report;
 pub mod topics;
 
 /// Messages and services as generated from `proto/`.

@@ -252,6 +252,8 @@ impl LifecycleTask {
             disk_full: !self.parts.handles.disk.has_room(),
             descriptors_used: open.0,
             descriptors_allowed: open.1,
+            // Sent even if it counts no records: a controller of release 0.3 then shows a wrong count, but it does warn.
+            set_aside: self.parts.handles.controllers.history.set_aside(),
             recent_tails: self.parts.handles.controllers.history.recent_tails(),
             max_inter_dc_rtt_ms: self.parts.timers.rtt_ms,
             stalled_transactions: self.parts.handles.stalled.load(Ordering::Relaxed),
@@ -264,7 +266,6 @@ impl LifecycleTask {
             has_slow_links: vitals.has_slow_links,
             shard_stall_ms: vitals.shard_stall_ms,
             unreachable: vitals.unreachable.iter().take(limits::UNREACHABLE_REPORTED_MAX).map(unreachable).collect(),
-            ..NodeReport::of_set_aside(self.parts.handles.controllers.history.set_aside())
         }
     }
 

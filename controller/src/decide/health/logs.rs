@@ -18,11 +18,7 @@ pub(crate) struct LogNotice {
 
 impl LogNotice {
     pub(crate) fn all_in(report: &NodeReport) -> Vec<Self> {
-        let kept = report
-            .any_set_aside()
-            .into_iter()
-            .chain(&report.recent_tails)
-            .map(|kept| (&kept.notices, &kept.directory[..]));
+        let kept = report.set_aside.iter().chain(&report.recent_tails).map(|kept| (&kept.notices, &kept.directory[..]));
         let mut found = Vec::new();
         for (notices, directory) in kept.chain([(&report.compaction, "")]) {
             found.extend(notices.iter().map(|notice| Self {
@@ -120,7 +116,7 @@ mod tests {
         let notices =
             vec![wire::LogNotice { kind: kind.into(), count: 2, examples: vec!["t/0 (offset 5)".to_owned()] }];
         let set_aside = Some(wire::SetAside { notices, directory: "/d".to_owned(), ..Default::default() });
-        LogNotice::all_in(&NodeReport::of_set_aside(set_aside))[0].finding(BrokerId(1))
+        LogNotice::all_in(&NodeReport { set_aside, ..Default::default() })[0].finding(BrokerId(1))
     }
 
     #[test]
