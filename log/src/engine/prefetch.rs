@@ -14,7 +14,7 @@ use super::loaded::{Finalized, LoadedIndexes};
 use super::read::Opened;
 use crate::error::LogError;
 use crate::limits::{MAX_STATE_FILE_BYTES, PREFETCH_CHUNK_BYTES};
-use crate::segment::{EndMark, Identity, SegmentIndex, segment_path};
+use crate::segment::{EndMark, Identity, SegmentIndex, index_path, segment_path};
 use crate::storage::{Storage, StorageFile};
 
 /// Brings what a read needs from the disk into memory. `Send`; run it on a thread that may wait. It has no open file until then.
@@ -127,11 +127,19 @@ impl Log {
         })
     }
 
-    /// Asks for one prefetch for all these offsets and sizes, because each attempt starts from the beginning.
+    /// Asks for one prefetch for all these base offsets and sizes, because each attempt starts from the beginning.
     pub(super) fn expect_reads(&self, reads: &[(u64, usize)], upto: u64) -> Result<(), LogError> {
         expect_cached(|| {
-            let parts: Vec<_> = reads.iter().filter_map(|&(from, bytes)| self.prefetch(from, bytes, upto)).collect();
-            (!parts.is_empty()).then(|| Prefetch { parts, ..self.prefetch_of(&self.dir, 0..0) })
+            let mut parts: Vec<_> =
+                reads.iter().filter_map(|&(from, bytes)| self.prefetch(from, bytes, upto)).collect();
+            if parts.is_empty() {
+                return None;
+            }
+            // The other indexes may push out those that are loaded now.
+            let frozen = reads.iter().filter_map(|(base, _)| self.frozen.get(base));
+            let loaded = frozen.filter_map(|it| self.loaded.get(&it.identity, &it.mark));
+            parts.extend(loaded.map(|index| self.prefetch_of(&index_path(&self.dir, index.base), 0..u64::MAX)));
+            Some(Prefetch { parts, ..self.prefetch_of(&self.dir, 0..0) })
         })
     }
 

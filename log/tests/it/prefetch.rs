@@ -124,6 +124,8 @@ fn a_read_over_small_segments_fills_its_room_without_a_gap_and_without_waiting_f
             }
             expected.extend_from_slice(batch);
         }
+        // This leaves an index loaded, whose file then drops out of the page cache.
+        log.read(upto - 1, 1, upto, true).expect("a sound log");
         let read = without_waiting(&disk, || log.read_spanning(from, max_bytes, upto, 0));
         assert!(read.batches == expected, "{max_bytes} bytes of {from}..{upto}: got {}", read.batches.len());
     }
