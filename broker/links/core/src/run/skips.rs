@@ -1,7 +1,7 @@
 //! Reports the offsets that a mirror skips because the source has deleted them.
 //!
-//! It never reports those that were gone before their topic was linked. To tell them apart, it stores where each log of the source
-//! began when the link first saw it.
+//! To leave out those that were gone before their topic was linked, it stores where each log of the source began when the link first
+//! saw it. A topic that may have been linked from its first record on counts from offset 0.
 
 use bytes::Bytes;
 use protocol::ids::{TopicId, TopicPartition};
