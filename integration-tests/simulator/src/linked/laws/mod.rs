@@ -186,14 +186,13 @@ impl LinkLaws {
         self.is_failover_asked.contains(&true) || self.is_failing_over.contains(&true)
     }
 
-    /// The operator fails over to this cluster, whose cut has the pipelines' topics, but not all others. `report` is the dry run's.
+    /// The operator fails over to this cluster, whose cut leaves out some topics. `report` is the dry run's.
     pub(super) fn topics_left_out(&mut self, side: Side, worlds: &[Cluster; 2], report: &SwitchReport) {
         for (at, topic) in linked_partitions(&worlds[side.other()].quorum.image) {
             let outcomes = || report.outcomes.iter().filter(|outcome| outcome.topic == topic.name);
             let is_copied = worlds[side].quorum.image.links.of_topic(at.topic).is_some() && !self.is_apart(at.topic);
             let is_in_cut = is_copied && outcomes().next().is_some() && outcomes().all(|it| !it.is_incomplete);
-            if !(is_in_cut || self.bounds.has_begun(at.topic) || [INPUT, LEDGER, TABLE].contains(&topic.name.as_str()))
-            {
+            if !(is_in_cut || self.bounds.has_begun(at.topic)) {
                 self.owners.may_be_left_out(at, topic.name == LATE);
             }
         }

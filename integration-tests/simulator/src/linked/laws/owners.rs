@@ -175,7 +175,11 @@ impl Owners {
                 it.at.filter(|at| self.openings[it.era].has_partial_cut && !self.tied.contains(at)).map(|at| at.topic),
             )
         };
-        let is_bound = |it: &Promise| it.at.is_none_or(|at| !self.left_out.contains(&(it.era, at.topic)));
+        let is_bound = |it: &Promise| {
+            let has_joined = |at: &TopicPartition| !self.left_out.contains(&(it.era, at.topic));
+            // A commit is lost with its records.
+            it.at.as_ref().map_or_else(|| self.tied.iter().all(has_joined), has_joined)
+        };
         let mut first = BTreeMap::new();
         for (promise @ Promise { era, answered_at, .. }, name) in lost {
             let is_by_failover = self.openings.get(era + 1).is_some_and(|opening| opening.is_failover);
@@ -233,6 +237,20 @@ mod tests {
         owners.rpo_stated(None, 2_001);
         owners.rpo_stated(None, 1_000);
         assert_eq!(broken(owners.judge_by_rpo(&lost).map(drop)), Some(Law::FailoverKeepsItsRpo));
+    }
+
+    #[test]
+    fn commits_are_bound_unless_a_topic_of_theirs_has_not_joined_the_cut() {
+        let [output, other] =
+            [1, 2].map(|id| TopicPartition { topic: TopicId(uuid::Uuid::from_u128(id)), partition: 0 });
+        for (left_out, expected) in [(output, None), (other, Some(Law::BoundHolds))] {
+            let mut owners = Owners::new(1_000);
+            owners.tied.insert(output);
+            owners.may_be_left_out(left_out, false);
+            let lost = [2_000, 8_000].map(|at| (owners.promise(Side::East, at, at), String::new()));
+            owners.opened(Side::West, 20_000, true, Some(5_000));
+            assert_eq!(broken(owners.judge_losses(&lost)), expected);
+        }
     }
 
     #[test]
