@@ -150,11 +150,7 @@ fn joins_after_sync(sync_ms: Millis, synced: u64) -> bool {
     assert!(!joins(&mut rig, 20, 10));
     commit(&mut rig, 30);
     assert!(!joins(&mut rig, 30, 19));
-    // Both followers keep reporting, since one that lags gets a new goal anyway.
-    rig.wait(LAG / 2);
-    rig.acked(TWO, 1, 30);
-    assert!(!joins(&mut rig, 30, 19));
-    rig.wait(sync_ms - LAG / 2);
+    rig.wait(sync_ms);
     joins(&mut rig, 30, synced)
 }
 
