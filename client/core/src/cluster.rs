@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     fn with_routes(config: ClientConfig, mut routes: Routes) -> Self {
-        (routes.bootstrap, routes.home) = (config.bootstrap.clone(), config.home_cluster);
+        routes.bootstrap.clone_from(&config.bootstrap);
         let shared = Arc::new(ClusterInner {
             nodes: Nodes::new(config.connects(), config.connect_timeout_ms),
             config,
@@ -195,7 +195,8 @@ impl Cluster {
                 Some(topic) = self.once_known(name) => return Ok(topic),
                 outcome = self.refresh_all(place) => outcome,
             };
-            let outcome = self.choose_namesake(name).await.and(outcome);
+            // The caller needs the rest of its time to use the topic.
+            let outcome = self.choose_namesake(name, start + within_ms / 2).await.and(outcome);
             if let Some(topic) = self.routes().topic(name) {
                 return Ok(topic.clone());
             }
@@ -219,46 +220,64 @@ impl Cluster {
         }
     }
 
-    /// Asks the bootstrap addresses about a topic in no link, until it is clear which cluster's is meant. Only that cluster's answer is
-    /// merged, because another one could lead a reader away from its mirror.
-    async fn choose_namesake(&self, name: &str) -> Result<(), Error> {
-        let routes = self.routes();
-        if !routes.may_have_namesake(name) {
+    /// Finds out whose topic in no link a new name means, from the answers that come before the deadline.
+    async fn choose_namesake(&self, name: &str, deadline: Millis) -> Result<(), Error> {
+        if !self.routes().may_have_namesake(name) {
             return Ok(());
         }
-        let request = RoutingRequest { topics: vec![name.to_owned()], ..RoutingRequest::default() };
-        // The first cluster's other brokers stand in for bootstrap addresses that are silent.
-        let first = routes.cluster(FIRST).brokers().values().map(|broker| broker.address.clone());
-        let stand_ins: Vec<Endpoint> =
-            first.filter(|at| routes.main() != FIRST && !routes.bootstrap.contains(at)).collect();
-        let strangers: Vec<Endpoint> = routes.strangers().cloned().collect();
-        let (mut heard, mut answers) = (Vec::new(), BTreeMap::new());
-        let mut choice = routes.choose_namesake(name, &heard);
-        for addresses in [strangers, stand_ins] {
-            let mut calls = FuturesUnordered::new();
-            for address in addresses {
-                let Ok(node) = self.0.nodes.node(&address) else { continue };
-                let (request, within) = (request.clone(), self.routing_timeout());
-                calls.push(async move { (address, node.address(), node.routing(request, within).await) });
+        let (checked, prefers_first) =
+            tokio::join!(self.check_namesakes(name, deadline), self.prefers_first(name, deadline));
+        checked?;
+        self.edit_routes(|routes| routes.choose_namesake(name, prefers_first));
+        Ok(())
+    }
+
+    /// Asks the bootstrap addresses that may be another cluster's, except those that have failed lately and would delay each new
+    /// topic. The answers are not merged, because they could lead a reader away from its mirror.
+    async fn check_namesakes(&self, name: &str, deadline: Millis) -> Result<(), Error> {
+        let (routes, now) = (self.routes(), self.0.clock.now());
+        let mut calls = FuturesUnordered::new();
+        for address in routes.possible_peers() {
+            let failed = self.0.failed.lock().get(&address).copied();
+            if failed.is_some_and(|at| now.saturating_sub(at) < self.0.config.metadata_max_age_ms) {
+                continue;
             }
-            while matches!(choice, Err(Error::HomeUnreachable { .. })) {
-                let Some((address, node, answer)) = calls.next().await else { break };
-                let mut theirs = Routing::default();
-                let Some(answer) = answer.ok().filter(|answer| theirs.update(answer.clone()).is_ok()) else { continue };
-                answers.insert(theirs.cluster_id(), (node, answer));
-                heard.push((address, theirs));
-                choice = routes.choose_namesake(name, &heard);
+            let Ok(node) = self.0.nodes.node(&address) else { continue };
+            let request = RoutingRequest { topics: vec![name.to_owned()], ..RoutingRequest::default() };
+            let answer = node.routing(request, self.routing_timeout());
+            calls.push(async move { (address, answer.await) });
+        }
+        let (mut heard, deadline) = (Vec::new(), self.0.clock.instant(deadline));
+        while let Ok(Some((address, answer))) = tokio::time::timeout_at(deadline, calls.next()).await {
+            self.record_outcome(&address, answer.as_ref().err());
+            let mut theirs = Routing::default();
+            if answer.is_ok_and(|answer| theirs.update(answer).is_ok()) {
+                heard.push(theirs);
+                routes.check_namesakes(name, &heard)?;
             }
-        }
-        let other = choice?;
-        if let Some((node, answer)) = answers.remove(&other) {
-            self.learn(node, answer, false)?;
-        }
-        if let Some(chosen) = other.or(routes.cluster(routes.main()).cluster_id()) {
-            self.edit_routes(|routes| routes.take_namesake(name, chosen));
-            self.0.changes.send_modify(|n| *n += 1);
         }
         Ok(())
+    }
+
+    /// Asks the first cluster about a topic in no link. Which topic is meant must not depend on whether the client has used a linked
+    /// one before it. But the first cluster may be lost, and the survivor's topics have to work then.
+    async fn prefers_first(&self, name: &str, deadline: Millis) -> bool {
+        self.routes().was_led_away()
+            && match tokio::time::timeout_at(self.0.clock.instant(deadline), self.refresh_all(FIRST)).await {
+                Ok(Ok(())) => true,
+                // The bootstrap addresses lead to another cluster now.
+                Ok(Err(Error::OtherCluster { .. })) => false,
+                _ if self.routes().cluster(FIRST).topic(name).is_some() => true,
+                outcome => {
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        topic = name,
+                        ?outcome,
+                        "cannot ask the bootstrap addresses about a topic in no link; using that of the cluster that the client has moved to"
+                    );
+                    false
+                }
+            }
     }
 
     /// Waits until the answer of any cluster has made a topic known.
@@ -402,14 +421,6 @@ impl Cluster {
     async fn fetch_routing(&self, cluster: ClusterNo) -> Result<(), Error> {
         let routes = self.routes();
         let routing = routes.cluster(cluster);
-        if routing.cluster_id().is_none() && routes.home.is_some() {
-            // A group or a transactional id in no link belongs there too. Linked topics have to work while that cluster is lost.
-            match self.ask_for_routing(self.candidates_of(routing), routes.home, None).await {
-                Ok((node, answer)) => return self.learn(node, answer, false),
-                Err(Error::OtherCluster { .. }) if !routes.is_stationary() => {}
-                Err(error) => return Err(error),
-            }
-        }
         let ask = |admits_takeover: bool| {
             self.ask_for_routing(
                 self.candidates_of(routing),

@@ -29,10 +29,6 @@ impl Coordinator {
         call: impl Fn(Node, Q, Duration) -> F,
     ) -> Result<A, ApiError> {
         let within = Duration::from_millis(self.cluster.config().request_timeout_ms.min(COORDINATOR_TIMEOUT_MS));
-        if self.cluster.config().home_cluster.is_some() && self.cluster.routing().cluster_id().is_none() {
-            // A bootstrap address may be another cluster's. If none answers, the call below reports that.
-            self.cluster.refresh().await.ok();
-        }
         let mut hints = 0;
         loop {
             let node = self.node()?;

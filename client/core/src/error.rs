@@ -81,14 +81,13 @@ pub enum Error {
         topics.join(", ")
     )]
     SpansClusters { kind: &'static str, name: String, cluster: Uuid, topics: Vec<String> },
-    /// Several of the client's clusters have a topic of this name, and no link says which one is meant.
-    #[error("topic {topic} is in no link, and clusters {} and {} each have one; set home.cluster to the one that you mean", clusters[0], clusters[1])]
-    AmbiguousTopic { topic: String, clusters: [Uuid; 2] },
-    /// A cluster has this topic in no link, but the name may stand for a topic of another cluster, which does not answer.
+    /// The bootstrap addresses lead to two clusters that each have a topic of this name, and no link says which one is meant.
     #[error(
-        "topic {topic} is in no link, and may mean that of a cluster which does not answer at {asked}; to use that of cluster {cluster}, set home.cluster to this id"
+        "topic {topic} is in no link, and clusters {} and {} each have one; use a client with the bootstrap addresses of only one",
+        clusters[0],
+        clusters[1]
     )]
-    HomeUnreachable { topic: String, cluster: Uuid, asked: String },
+    AmbiguousTopic { topic: String, clusters: [Uuid; 2] },
     /// A node's answer does not follow the protocol.
     #[error("{node} sent an invalid answer to {request}: {what}")]
     Malformed { request: &'static str, node: String, what: String },
@@ -147,10 +146,7 @@ impl Error {
     pub fn is_retriable(&self) -> bool {
         match self {
             Error::Refused { error, .. } => error.code.next() != Next::GiveUp,
-            Error::Unreachable { .. }
-            | Error::HomeUnreachable { .. }
-            | Error::Timeout { .. }
-            | Error::BufferFull { .. } => true,
+            Error::Unreachable { .. } | Error::Timeout { .. } | Error::BufferFull { .. } => true,
             _ => false,
         }
     }

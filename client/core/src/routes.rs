@@ -10,7 +10,7 @@
 //! * An admin is stationary: it knows one cluster, and so do the readers and writers that share its routes.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-pub(crate) mod namesakes;
+mod namesakes;
 
 use crate::error::Error;
 use crate::limits::{CLUSTERS_MAX, DELETED_LINKS_MAX};
@@ -51,26 +51,14 @@ pub(crate) struct Routes {
     /// Empty if the client has none.
     pub(crate) transactional_id: String,
     pub(crate) bootstrap: Vec<Endpoint>,
-    /// The option `home.cluster`.
-    pub(crate) home: Option<Uuid>,
     is_stationary: bool,
 }
 
 impl Routes {
     pub(crate) fn new() -> Self {
-        let (places, turns, group_topics, transactional_id, bootstrap, home) = Default::default();
+        let (places, turns, group_topics, transactional_id, bootstrap) = Default::default();
         let clusters = vec![Arc::default()];
-        Self {
-            clusters,
-            places,
-            turns,
-            main: FIRST,
-            group_topics,
-            transactional_id,
-            bootstrap,
-            home,
-            is_stationary: false,
-        }
+        Self { clusters, places, turns, main: FIRST, group_topics, transactional_id, bootstrap, is_stationary: false }
     }
 
     /// The routes of a client that stays with the first cluster that answers.
@@ -270,8 +258,7 @@ impl Routes {
     /// of a topic which the main cluster has deleted. Once their link is gone, nothing tells such a copy from a local topic. So a
     /// local topic is taken only from the first cluster, where the client would have found it before it moved on.
     pub(crate) fn look_elsewhere(&mut self, name: &str) {
-        let is_home = self.home.is_none() || self.home == self.clusters[FIRST].cluster_id();
-        let has_local_topics = |cluster| cluster == FIRST && is_home && self.has_kept_its_links(FIRST);
+        let has_local_topics = |cluster| cluster == FIRST && self.has_kept_its_links(FIRST);
         let found = (0..self.clusters.len()).find(|&cluster| {
             let claim = self.clusters[cluster].topic(name).map(|topic| topic.claim);
             claim.is_some_and(|claim| claim.is_owner || (claim.turn == 0 && has_local_topics(cluster)))

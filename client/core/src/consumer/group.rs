@@ -139,8 +139,6 @@ pub(super) struct Group {
     /// Wakes the task: the application is done with a record, or leaves the group.
     wake: Notify,
     is_leaving: AtomicBool,
-    /// Why an assigned topic cannot be told from that of another cluster. It ends the membership.
-    ambiguity: std::sync::OnceLock<Error>,
 }
 
 /// Joins a group, and returns when the coordinator has accepted the member. Errors: a permanent refusal, or no success within
@@ -160,7 +158,6 @@ pub(super) async fn join(shared: &Arc<ConsumerInner>, topics: Topics, name: &str
         late_offsets: LateOffsets::default(),
         wake: Notify::new(),
         is_leaving: AtomicBool::new(false),
-        ambiguity: Default::default(),
     });
     let settings = Settings {
         max_poll_interval_ms: config.max_poll_interval_ms,
@@ -399,11 +396,6 @@ impl Group {
         shared.cluster.edit_routes(|routes| routes.group_topics.extend(names.iter().map(|name| name.to_string())));
         let leaders = names.iter().map(|name| shared.cluster.topic(name, config.request_timeout_ms));
         let known = join_all(leaders).await;
-        for topic in &known {
-            if let Err(error @ (Error::AmbiguousTopic { .. } | Error::HomeUnreachable { .. })) = topic {
-                self.ambiguity.set(error.clone()).ok();
-            }
-        }
         let known: BTreeSet<&Arc<str>> =
             names.iter().zip(known).filter(|(_, topic)| topic.is_ok()).map(|(name, _)| name).collect();
         parts.retain(|part| known.contains(&part.key.topic));
@@ -716,7 +708,7 @@ impl Task {
                 join_all(group.topics.names().iter().map(|name| cluster.topic(name, within_ms))).await;
             });
         }
-        self.group.ambiguity.get().cloned().map_or_else(|| routes.check_group(&self.group.name), Err)
+        routes.check_group(&self.group.name)
     }
 
     /// Fails if the membership cannot continue.

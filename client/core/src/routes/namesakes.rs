@@ -1,79 +1,67 @@
 //! Decides which cluster's topic a new name stands for, if the main cluster has one in no link. Pure.
 //!
-//! It is that of `home.cluster` or, without that option, of the bootstrap addresses. The choice never depends on which cluster answers
-//! first or is down: where it would, the name is refused.
+//! It is that of the bootstrap addresses. The name is refused only if those are shown to lead to two clusters that each have such a
+//! topic. A silent address shows nothing, because the survivor's topics have to work while a region is lost.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::{FIRST, Routes};
 use crate::error::Error;
 use crate::routing::Routing;
 use protocol::metadata::record::Endpoint;
-use uuid::Uuid;
-
-/// What the cluster at an address has just said about the name.
-pub(crate) type Heard = (Endpoint, Routing);
 
 impl Routes {
-    /// Whether a new name is that of a topic in no link in the main cluster, and may mean that of another cluster.
+    /// Whether a new name is that of a topic in no link in the main cluster, and may mean that of another cluster. A group's topics are
+    /// always those of its coordinator.
     pub(crate) fn may_have_namesake(&self, name: &str) -> bool {
+        !self.places.contains_key(name)
+            && !self.group_topics.contains(name)
+            && self.clusters[self.main].topic(name).is_some_and(|topic| topic.claim.turn == 0)
+            && (self.main != FIRST || !self.possible_peers().is_empty())
+    }
+
+    /// Whether a link has led the client to a cluster that advertises none of its bootstrap addresses.
+    pub(crate) fn was_led_away(&self) -> bool {
+        self.main != FIRST && !self.lists_main()
+    }
+
+    fn lists_main(&self) -> bool {
+        self.bootstrap.iter().any(|address| !self.clusters[self.main].is_stranger(address))
+    }
+
+    /// If the bootstrap addresses may be of two linked clusters, those that the main one does not advertise.
+    pub(crate) fn possible_peers(&self) -> Vec<Endpoint> {
         let main = &self.clusters[self.main];
-        let is_local = main.topic(name).is_some_and(|topic| topic.claim.turn == 0);
-        if !is_local || self.places.contains_key(name) {
-            return false;
+        let are_of_one = self.bootstrap.len() < 2
+            || self.clusters.iter().any(|routing| self.bootstrap.iter().all(|address| !routing.is_stranger(address)));
+        if are_of_one || self.is_stationary || main.links.is_empty() {
+            return Vec::new();
         }
-        if self.home.is_some() {
-            return self.home != main.cluster_id();
-        }
-        let may_list_peer = self.bootstrap.len() > 1 && !main.links.is_empty() && self.strangers().next().is_some();
-        self.main != FIRST || (may_list_peer && !self.is_stationary)
+        self.bootstrap.iter().filter(|address| main.is_stranger(address)).cloned().collect()
     }
 
-    /// The bootstrap addresses that are not known as those of the main cluster's brokers.
-    pub(crate) fn strangers(&self) -> impl Iterator<Item = &Endpoint> {
-        self.bootstrap.iter().filter(|address| self.clusters[self.main].is_stranger(address))
-    }
-
-    /// The cluster that is meant. None: that is the main one. [`Error::HomeUnreachable`]: it takes further answers.
-    pub(crate) fn choose_namesake(&self, name: &str, heard: &[Heard]) -> Result<Option<Uuid>, Error> {
+    /// Refuses a name that these answers of bootstrap addresses prove to be ambiguous.
+    pub(crate) fn check_namesakes(&self, name: &str, heard: &[Routing]) -> Result<(), Error> {
         let main = &self.clusters[self.main];
-        let (Some(ours), Some(topic)) = (main.cluster_id(), main.topic(name)) else { return Ok(None) };
-        let others = || heard.iter().map(|(_, theirs)| theirs).filter(|theirs| theirs.cluster_id() != Some(ours));
-        let is_heard = |id: Option<Uuid>| id == Some(ours) || others().any(|theirs| theirs.cluster_id() == id);
-        let is_silent =
-            |address: &&Endpoint| heard.iter().all(|(at, theirs)| at != *address && theirs.is_stranger(address));
-        let silent: Vec<String> =
-            self.strangers().filter(is_silent).map(|at| format!("{}:{}", at.host, at.port)).collect();
-        let asked = if silent.is_empty() { "any bootstrap address".to_owned() } else { silent.join(",") };
-        let unreachable = Err(Error::HomeUnreachable { topic: name.to_owned(), cluster: ours, asked });
-        if self.home.is_some() {
-            return if is_heard(self.home) { Ok(self.home.filter(|home| *home != ours)) } else { unreachable };
+        let (Some(ours), Some(topic)) = (main.cluster_id(), main.topic(name)) else { return Ok(()) };
+        let is_main_listed = self.lists_main() || heard.iter().any(|theirs| theirs.cluster_id() == Some(ours));
+        let rival = heard.iter().find_map(|theirs| {
+            let other = theirs.topic(name)?;
+            // A topic that was excluded from a link keeps its id in both clusters.
+            let is_excluded = other.claim.turn == 0 && main.links.keys().any(|link| theirs.links.contains_key(link));
+            theirs.cluster_id().filter(|id| *id != ours && (other.id != topic.id || is_excluded))
+        });
+        match rival.filter(|_| is_main_listed) {
+            Some(rival) => Err(Error::AmbiguousTopic { topic: name.to_owned(), clusters: [ours, rival] }),
+            None => Ok(()),
         }
-        // The same id in both: the topic has moved along a link that is gone, or was excluded from one that is left.
-        let is_linked = |theirs: &Routing| main.links.keys().any(|link| theirs.links.contains_key(link));
-        let is_rival =
-            |theirs: &&Routing| theirs.topic(name).is_some_and(|other| other.id != topic.id || is_linked(theirs));
-        let Some(rival) = others().find(is_rival) else {
-            let has_all_peers = is_heard(self.clusters[FIRST].cluster_id())
-                && main.links.keys().all(|link| others().any(|theirs| theirs.links.contains_key(link)));
-            return if silent.is_empty() || has_all_peers { Ok(None) } else { unreachable };
-        };
-        let is_main_listed =
-            self.main == FIRST || self.strangers().count() < self.bootstrap.len() || others().count() < heard.len();
-        let is_copy = rival.topic(name).is_some_and(|other| other.id == topic.id);
-        let has_third = others().filter(is_rival).any(|theirs| theirs.cluster_id() != rival.cluster_id());
-        // A group's coordinator assigns the topic of its own cluster.
-        if is_main_listed || is_copy || has_third || self.group_topics.contains(name) {
-            let clusters = [ours, rival.cluster_id().unwrap_or_default()];
-            return Err(Error::AmbiguousTopic { topic: name.to_owned(), clusters });
-        }
-        if silent.is_empty() { Ok(rival.cluster_id()) } else { unreachable }
     }
 
-    /// Uses the topic of the chosen cluster, if that has one and the name is still new.
-    pub(crate) fn take_namesake(&mut self, name: &str, chosen: Uuid) {
-        let cluster = self.clusters.iter().position(|routing| routing.cluster_id() == Some(chosen));
-        if let Some(cluster) = cluster.filter(|_| !self.places.contains_key(name)) {
-            self.settle(name, cluster);
+    /// Chooses between namesakes. One with the same id in both clusters has moved along a link that was deleted since.
+    pub(crate) fn choose_namesake(&mut self, name: &str, prefers_first: bool) {
+        if self.may_have_namesake(name) {
+            let [first, main] =
+                [FIRST, self.main].map(|cluster| self.clusters[cluster].topic(name).map(|topic| topic.id));
+            self.settle(name, if prefers_first && first.is_some() && first != main { FIRST } else { self.main });
         }
     }
 }

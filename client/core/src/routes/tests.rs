@@ -197,65 +197,17 @@ fn a_new_name_is_found_in_a_cluster_that_the_client_has_left() {
     assert_eq!((used_in(&routes, "late"), routes.topic("deleted")), (EAST, None));
 }
 
-fn address(host: u128) -> Endpoint {
-    Endpoint { host: host.to_string(), port: 9002 }
-}
-
-/// The cluster whose topic `late` is used after these hosts have answered, or why none is.
-fn choice(routes: &Routes, answers: &[(u128, Said)]) -> Result<u128, &'static str> {
-    assert!(routes.topic("late").is_none() && routes.may_have_namesake("late"));
-    let mut routes = routes.clone();
-    let mut heard = Vec::new();
-    for (host, said) in answers {
-        heard.push((address(*host), Routing::clone(knowing([said.clone()]).cluster(FIRST))));
-        hear(&mut routes, said.clone());
-    }
-    match routes.choose_namesake("late", &heard) {
-        Ok(other) => {
-            let chosen = other.or(routes.cluster(routes.main()).cluster_id()).expect("it has answered");
-            routes.take_namesake("late", chosen);
-            Ok(used_in(&routes, "late"))
-        }
-        Err(Error::AmbiguousTopic { .. }) => Err("ambiguous"),
-        Err(_) => Err("waits"),
-    }
-}
-
 #[test]
 fn a_client_that_has_moved_on_still_means_the_local_topic_of_its_first_cluster() {
-    let mut routes = Routes { bootstrap: vec![address(EAST)], ..split() };
-    routes.move_coordinator(1);
-    let west = from(WEST).topic("late", 5);
-    hear(&mut routes, west.clone());
-    assert_eq!(choice(&routes, &[]), Err("waits"));
-    assert_eq!(choice(&routes, &[(EAST, from(EAST).topic("late", 4))]), Ok(EAST));
-    assert_eq!(choice(&routes, &[(EAST, from(EAST).topic("late", 5))]), Ok(WEST), "it has moved along a link");
-    assert_eq!(choice(&routes, &[(EAST, west)]), Ok(WEST), "the address leads there now");
-    routes.group_topics.insert("late".to_owned());
-    assert_eq!(choice(&routes, &[(EAST, from(EAST).topic("late", 4))]), Err("ambiguous"));
-}
-
-#[test]
-fn a_client_with_addresses_of_both_clusters_does_not_guess_whose_local_topic_it_means() {
-    let east = from(EAST).topic("late", 4).owns("dr", 1, WEST).topic("t", 7);
-    let west = |said: Said| [(WEST, said.mirrors("dr", 1, EAST))];
-    let started = |hosts: &[u128], home: Option<u128>| {
-        let bootstrap = hosts.iter().copied().map(address).collect();
-        let mut routes = Routes { bootstrap, home: home.map(Uuid::from_u128), ..Routes::new() };
-        hear(&mut routes, east.clone());
-        routes
-    };
-    let routes = started(&[EAST, WEST, 99], None);
-    assert_eq!((used_in(&routes, "t"), choice(&routes, &[])), (EAST, Err("waits")));
-    assert_eq!(choice(&routes, &west(from(WEST).topic("late", 5))), Err("ambiguous"));
-    assert_eq!(choice(&routes, &west(from(WEST).topic("late", 4))), Err("ambiguous"), "an excluded topic");
-    assert_eq!(choice(&routes, &west(from(WEST).lacks("late"))), Ok(EAST), "although one address is silent");
-    assert_eq!(choice(&started(&[EAST, 99], None), &[(99, east.clone())]), Ok(EAST), "another name of a broker");
-
-    assert_eq!(used_in(&started(&[EAST, WEST], Some(EAST)), "late"), EAST);
-    let routes = started(&[EAST, WEST], Some(WEST));
-    assert_eq!(choice(&routes, &[]), Err("waits"));
-    assert_eq!(choice(&routes, &west(from(WEST).topic("late", 5))), Ok(WEST));
+    for (id_in_east, prefers_first, expected) in [(4, true, EAST), (4, false, WEST), (5, true, WEST)] {
+        let mut routes = split();
+        routes.move_coordinator(1);
+        hear(&mut routes, from(WEST).topic("late", 5));
+        hear(&mut routes, from(EAST).topic("late", id_in_east));
+        assert_eq!(routes.topic("late"), None);
+        routes.choose_namesake("late", prefers_first);
+        assert_eq!(used_in(&routes, "late"), expected);
+    }
 }
 
 #[test]
@@ -355,4 +307,49 @@ fn the_memory_of_deleted_links_is_bounded_and_never_costs_an_existing_one() {
     routes.turns.extend((0..2 * DELETED_LINKS_MAX).map(|number| (id(number as u128), 1)));
     hear(&mut routes, from(EAST).owns("dr", 1, WEST));
     assert_eq!((routes.turns.len(), routes.turns[&Bytes::from("dr")]), (DELETED_LINKS_MAX + 1, 2));
+}
+
+fn east_with_local() -> Said {
+    from(EAST).topic("local", 4).owns("dr", 1, WEST).topic("t", 7)
+}
+
+/// A client with these bootstrap hosts, which east has answered first.
+fn started_at(hosts: &[u128]) -> Routes {
+    let bootstrap = hosts.iter().map(|host| Endpoint { host: host.to_string(), port: 9002 }).collect();
+    let mut routes = Routes { bootstrap, ..Routes::new() };
+    hear(&mut routes, east_with_local());
+    routes
+}
+
+#[test]
+fn a_local_topic_is_refused_only_if_two_clusters_of_the_bootstrap_addresses_show_one() {
+    let west = |number| from(WEST).topic("local", number).mirrors("dr", 1, EAST);
+    let cases = [
+        ("a lost region", [EAST, WEST], vec![], false),
+        ("a dead alias", [98, 99], vec![east_with_local()], false),
+        ("no namesake", [EAST, WEST], vec![from(WEST).lacks("local")], false),
+        ("just linked", [EAST, WEST], vec![from(WEST).mirrors("dr", 1, EAST).topic("local", 4)], false),
+        ("aliases that have moved", [98, 99], vec![west(5), west(5)], false),
+        ("a namesake", [EAST, WEST], vec![west(5)], true),
+        ("a namesake behind aliases", [98, 99], vec![west(5), east_with_local()], true),
+        ("an excluded topic", [EAST, WEST], vec![west(4)], true),
+    ];
+    for (case, hosts, answers, is_refused) in cases {
+        let mut routes = started_at(&hosts);
+        assert_eq!((used_in(&routes, "t"), routes.topic("local"), routes.was_led_away()), (EAST, None, false));
+        let heard: Vec<Routing> =
+            answers.into_iter().map(|said| Routing::clone(knowing([said]).cluster(FIRST))).collect();
+        assert_eq!(routes.check_namesakes("local", &heard).is_err(), is_refused, "{case}");
+        if !is_refused {
+            routes.choose_namesake("local", false);
+            assert_eq!(used_in(&routes, "local"), EAST, "{case}");
+        }
+    }
+}
+
+#[test]
+fn a_client_with_the_addresses_of_one_cluster_asks_for_no_namesake() {
+    for routes in [started_at(&[99]), started_at(&[EAST, EAST])] {
+        assert_eq!(used_in(&routes, "local"), EAST);
+    }
 }

@@ -83,11 +83,10 @@ async fn commit(producer: &mut Producer, topics: &[&str]) -> Result<(), Transact
 fn a_transactional_producer_follows_a_failover_although_it_has_used_a_topic_outside_the_link() {
     let (pair, runtime) = (with_namesakes(), runtime());
     let Pair { east, west, .. } = &pair;
-    let home = east.id().to_string();
+    // So that the producer begins in east.
     west.kill_all();
     let mut producer = runtime.block_on(in_time(async {
         let config = ProducerConfig::new(&[east.bootstrap(), west.bootstrap()].join(",")).expect("addresses");
-        let config = config.set("home.cluster", &home).expect("an id");
         let mut producer = Producer::new(config.set("transactional.id", "shop.till").expect("a name"));
         commit(&mut producer, &TOPICS).await.expect("both are here");
         producer
@@ -103,33 +102,39 @@ fn a_transactional_producer_follows_a_failover_although_it_has_used_a_topic_outs
     assert_eq!((west.consume_all("shop.orders").len(), west.consume_all("stock").len()), (101, 0));
 }
 
-async fn write(producer: &Producer, topic: &str, number: u32) -> Result<(), Error> {
-    producer.prepare(&topic.into(), Duration::from_secs(3)).await?;
-    let sent = producer.send(ProducerRecord::new(topic, number.to_string())).await;
-    sent.expect("it is taken").await.expect("it is written");
-    Ok(())
-}
-
 #[test]
-fn a_client_that_cannot_know_whose_local_topic_it_means_needs_a_home_cluster() {
+fn a_client_whose_bootstrap_addresses_are_silent_uses_the_local_topics_of_the_survivor() {
     let (pair, runtime) = (with_namesakes(), runtime());
-    let (east, home) = (pair.east.bootstrap(), pair.west.id().to_string());
-    let both = [east.clone(), pair.west.bootstrap()].join(",");
-    let config = |bootstrap: &str| ProducerConfig::new(bootstrap).expect("addresses");
+    let bootstrap = pair.east.bootstrap();
     pair.west.switch_over();
-    let led_away = runtime.block_on(in_time(async {
-        let refused = write(&Producer::new(config(&both)), "stock", 1).await;
-        assert!(matches!(refused, Err(Error::AmbiguousTopic { .. })), "{refused:?}");
-        let producer = Producer::new(config(&east));
-        write(&producer, "shop.orders", 100).await.expect("it is linked");
+    let producer = runtime.block_on(in_time(async {
+        let producer = Producer::new(ProducerConfig::new(&bootstrap).expect("an address"));
+        let sent = producer.send(ProducerRecord::new("shop.orders", "100".to_owned())).await;
+        sent.expect("it is taken").await.expect("it is written");
         producer
     }));
     pair.east.kill_all();
     runtime.block_on(in_time(async {
-        let refused = write(&led_away, "stock", 2).await;
-        assert!(matches!(refused, Err(Error::HomeUnreachable { .. })), "{refused:?}");
-        let producer = Producer::new(config(&both).set("home.cluster", &home).expect("an id"));
-        write(&producer, "stock", 101).await.expect("that of west is meant");
+        let sent = producer.send(ProducerRecord::new("stock", "101".to_owned())).await;
+        sent.expect("it is taken").await.expect("it is written");
+    }));
+    assert_eq!(pair.west.consume_all("stock"), numbers(101..102));
+}
+
+#[test]
+fn a_client_with_addresses_of_both_clusters_refuses_only_a_namesake_that_it_has_seen() {
+    let (pair, runtime) = (with_namesakes(), runtime());
+    let both = [pair.east.bootstrap(), pair.west.bootstrap()].join(",");
+    let start = || Producer::new(ProducerConfig::new(&both).expect("addresses"));
+    runtime.block_on(in_time(async {
+        let refused = start().prepare(&"stock".into(), Duration::from_secs(30)).await;
+        assert!(matches!(refused, Err(Error::AmbiguousTopic { .. })), "{refused:?}");
+    }));
+    pair.east.kill_all();
+    runtime.block_on(in_time(async {
+        let producer = start();
+        let sent = producer.send(ProducerRecord::new("stock", "101".to_owned())).await;
+        sent.expect("it is taken").await.expect("it is written");
     }));
     assert_eq!(pair.west.consume_all("stock"), numbers(101..102));
 }
