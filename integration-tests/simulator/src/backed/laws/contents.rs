@@ -1,6 +1,6 @@
 //! Compares the batches that a backup gives back with those that were committed. They have to be the same, byte by byte. Of a compacted
 //! topic, each record has to be one that was written at its offset, and each key has to have the value that it had, or none.
-//! A batch in which the log starts may lack records below that start, and no others.
+//! A batch from a backup may lack its first records, up to the start of the cut.
 
 use super::history::{Batch, History, Record, committed};
 use crate::sometimes::Sometimes;
@@ -18,13 +18,20 @@ pub(super) fn latest<'a>(batches: impl IntoIterator<Item = &'a Batch>, start: u6
     keyed.filter_map(|record| Some((record.key.as_ref()?, record))).collect()
 }
 
-/// Whether a batch is the one that was written, but for records below the start.
-fn is_same(written: &Batch, (header, bytes): &(Header, Bytes), start: u64) -> bool {
-    let rest = |bytes: &Bytes| match batch::compact(bytes, &Limits::default(), None, |record| record.offset >= start) {
-        Ok(batch::Compacted::Part(rest)) => Bytes::from(rest),
-        _ => bytes.clone(),
-    };
-    written.bytes == *bytes || (header.base_offset < start && rest(&written.bytes) == rest(bytes))
+/// Whether a batch is the one that was written, or exactly its rest from an offset of at most `erased_to`.
+fn is_same(written: &Bytes, found: &Bytes, erased_to: u64) -> bool {
+    if written == found {
+        return true;
+    }
+    let limits = Limits::default();
+    let decode = |bytes: &Bytes| batch::records(bytes, &limits).ok()?.collect::<Result<Vec<_>, _>>().ok();
+    let Some((all, left)) = decode(written).zip(decode(found)) else { return false };
+    let from = left.first().map_or(0, |first| first.offset.min(erased_to));
+    let rest = batch::compact(written, &limits, None, |record| record.offset >= from);
+    // The backup calls `compact` too, so the records are also compared without it.
+    left.len() < all.len()
+        && all.iter().filter(|record| record.offset >= from).eq(&left)
+        && matches!(rest, Ok(batch::Compacted::Part(rest)) if rest[..] == found[..])
 }
 
 /// Says how `found` differs from the history between `start` and `end`.
@@ -34,13 +41,14 @@ pub(super) fn compare(
     found: Vec<(Header, Bytes)>,
     tally: &mut Tally,
 ) -> Result<(), String> {
-    compare_except(history, span, found, |_| false, tally)
+    compare_except(history, span, span.0, found, |_| false, tally)
 }
 
-/// The same, but some keys need not have their latest value.
+/// The same, but only records below `erased_to` may have been erased, and some keys need not have their latest value.
 pub(super) fn compare_except(
     history: &History,
     (start, end): (u64, Position),
+    erased_to: u64,
     mut found: Vec<(Header, Bytes)>,
     may_differ: impl Fn(&Bytes) -> bool,
     tally: &mut Tally,
@@ -52,7 +60,8 @@ pub(super) fn compare_except(
     let mut written = history.before(end);
     written.retain(|batch| counts(&batch.header));
     found.retain(|(header, _)| counts(header));
-    let same = written.iter().zip(&found).take_while(|(written, found)| is_same(written, found, start)).count();
+    let same =
+        written.iter().zip(&found).take_while(|(written, found)| is_same(&written.bytes, &found.1, erased_to)).count();
     if same == written.len().max(found.len()) {
         return Ok(());
     }
@@ -76,4 +85,26 @@ pub(super) fn compare_except(
     tally.sometimes(Sometimes::CompactedCutRead);
     tally.saw_if(then.len() > now.len(), Sometimes::ForgottenKeyStayedDeleted);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_may_lack_only_its_first_records_and_only_erased_ones() {
+        let of = |epoch: u32, kept: &[u64]| {
+            let whole = archive::testing::batch(0, 4, epoch);
+            match batch::compact(&whole, &Limits::default(), None, |record| kept.contains(&record.offset)) {
+                Ok(batch::Compacted::Part(part)) => Bytes::from(part),
+                _ => Bytes::from(whole),
+            }
+        };
+        let (whole, rest) = (of(0, &[0, 1, 2, 3]), of(0, &[2, 3]));
+        assert_eq!([0, 1, 2, 3].map(|erased_to| is_same(&whole, &rest, erased_to)), [false, false, true, true]);
+        for wrong in [of(0, &[0, 2, 3]), of(0, &[2]), of(1, &[2, 3])] {
+            assert!(!is_same(&whole, &wrong, 2));
+        }
+        assert!(!is_same(&rest, &whole, 2));
+    }
 }

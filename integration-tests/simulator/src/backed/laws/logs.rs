@@ -2,7 +2,7 @@
 //!
 //! A log is compared from its start on, so each trim needs a reason. The core's laws check that, except in restored partitions.
 
-use super::contents::{compare, compare_except, latest};
+use super::contents::{compare_except, latest};
 use super::cuts::span;
 use super::history::{Batch, History, committed};
 use super::{BackupLaws, Election};
@@ -125,7 +125,7 @@ impl BackupLaws {
         let may_differ = |key: &Bytes| elections.iter().any(|it| is_key_lost(history, (start, end), key, it.epoch));
         match read(log, start, end.offset) {
             Err(_) if is_damaged => judge_readable(history, log)?,
-            found => compare_except(history, (start, end), found?, may_differ, &mut self.tally)?,
+            found => compare_except(history, (start, end), 0, found?, may_differ, &mut self.tally)?,
         }
         let given_up = history.batches().filter(|batch| {
             let end = Position { offset: batch.header.next_offset(), epoch: batch.header.leader_epoch };
@@ -156,7 +156,7 @@ impl BackupLaws {
         let sources = self.lost_histories.as_ref().unwrap_or(&self.histories);
         let ((first, end), history) = row.zip(sources.get(&origin.at)).ok_or("the cut has no row")?;
         found.retain(|(header, _)| header.base_offset < end.offset);
-        compare(history, (start.max(first), end), found, &mut self.tally)
+        compare_except(history, (start.max(first), end), first, found, |_| false, &mut self.tally)
             .map_err(|how| format!("{how}; from {origin:?}"))
     }
 }
