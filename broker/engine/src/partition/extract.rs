@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use log::LogError;
-use protocol::batch::{self, Header};
+use protocol::batch::{self, Header, Limits};
 use protocol::error::ErrorCode;
 use protocol::extract::{Extract, ExtractRequest, Position};
 
@@ -127,9 +127,38 @@ impl Partition {
 /// Whether some offset between `from` and the end of these batches has no record.
 fn lacks_offsets(batches: &Bytes, from: u64) -> bool {
     let mut next = from;
-    let mut headers = batch::batches(batches).filter_map(Result::ok).filter_map(|batch| Header::parse(&batch).ok());
-    headers.any(|header| {
+    batch::batches(batches).filter_map(Result::ok).any(|one| {
+        let Ok(header) = Header::parse(&one) else { return false };
         let follows_gap = header.base_offset > std::mem::replace(&mut next, header.next_offset());
-        follows_gap || header.record_count <= header.last_offset_delta
+        follows_gap || (header.record_count <= header.last_offset_delta && !is_only_trimmed(&one, &header, from))
     })
+}
+
+/// Whether a batch lacks only its first records, all below `from`. A restored log can begin with one. At most one record is decoded.
+fn is_only_trimmed(one: &Bytes, header: &Header, from: u64) -> bool {
+    let first = header.next_offset() - u64::from(header.record_count);
+    first <= from
+        && batch::records(one, &Limits::default())
+            .is_ok_and(|mut records| matches!(records.next(), Some(Ok(record)) if record.offset == first))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::batch::{BatchBuilder, Compacted, Compression};
+
+    #[test]
+    fn records_that_a_backup_has_erased_do_not_pass_for_compacted_ones() {
+        let mut builder = BatchBuilder::new(Compression::None);
+        for time in 0..4 {
+            builder.push(time, None, None, &[]).expect("a small record");
+        }
+        let whole = builder.build().expect("a small batch");
+        for (kept, expected) in [([2, 3], [true, false]), ([0, 3], [true, true]), ([1, 2], [true, true])] {
+            let left = batch::compact(&whole, &Limits::default(), None, |record| kept.contains(&record.offset));
+            let Ok(Compacted::Part(left)) = left else { panic!("two records are left") };
+            let left = Bytes::from(left);
+            assert_eq!([1, 2].map(|from| lacks_offsets(&left, from)), expected, "{kept:?}");
+        }
+    }
 }
