@@ -11,9 +11,11 @@ use crate::told::Who;
 use controller::decide::command::{Command, Reply, ReportedEnd};
 use protocol::error::ApiError;
 use protocol::ids::{BatchNo, BrokerEpoch, BrokerId, LeaderEpoch, Millis, TopicPartition};
+use protocol::limits::RECOVERY_GAP;
 use protocol::metadata::batch::MetadataBatch;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::{Fact, LossCause};
+use protocol::metadata::recovery::is_across_recovery;
 use protocol::metadata::topics::Partition;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
@@ -34,10 +36,8 @@ pub(super) struct Commits {
     /// Brokers that a batch fences whose fate is open.
     fencing: BTreeSet<BrokerId>,
     /// Replicas that have reported their log in a leader epoch. If it has a leader, they have asked to leave the ISR and ELR.
-    /// Each has the log ends that it has named.
-    reported: BTreeMap<(TopicPartition, LeaderEpoch, BrokerId), BTreeSet<u64>>,
-    /// The last report of each.
-    last_report: BTreeMap<(TopicPartition, LeaderEpoch, BrokerId), ReportedEnd>,
+    /// Each has its reports, oldest first.
+    reported: BTreeMap<(TopicPartition, LeaderEpoch, BrokerId), Vec<ReportedEnd>>,
     pub(super) causes: Causes,
     /// Members to look at: a place was gained, or a restart was proved.
     pub(super) gained: Vec<(TopicPartition, BrokerId)>,
@@ -171,11 +171,12 @@ impl Commits {
                         let ends_move = old.is_moving() && !new.is_moving();
                         let with_factor = ends_move.then(|| with_next_factor(batch, fact, at, after)).flatten();
                         let after = with_factor.as_ref().unwrap_or(after);
-                        elected(at, old, new, |b| self.reported.get(&(at, old.leader_epoch, b)))?;
+                        let reports = |b: BrokerId| self.reported.get(&(at, old.leader_epoch, b));
+                        elected(at, old, new, before.cluster.lossless_since, reports)?;
                         let has_left =
                             |b| old.leader.is_some() && self.reported.contains_key(&(at, old.leader_epoch, b));
                         let dropped = eligible(at, old, new, before, after, has_left)?;
-                        let report = |b| old.leader.and(self.last_report.get(&(at, old.leader_epoch, b))).copied();
+                        let report = |b| old.leader.and(reports(b)).and_then(|all| all.last().copied());
                         self.causes.dropped.extend(dropped.into_iter().map(|b| (at, b, report(b))));
                         moved(at, old, new, before, after)?;
                         degraded_by_policy(at, old, new, after)?;
@@ -241,8 +242,9 @@ impl Commits {
         for (command, _) in decided {
             if let Command::ReportLogEnds(report) = command {
                 for end in &report.ends {
-                    self.last_report.insert((end.at, end.leader_epoch, report.broker), *end);
-                    self.reported.entry((end.at, end.leader_epoch, report.broker)).or_default().insert(end.log_end);
+                    let reports = self.reported.entry((end.at, end.leader_epoch, report.broker)).or_default();
+                    reports.push(*end);
+                    reports.dedup();
                 }
             }
         }
@@ -282,18 +284,32 @@ fn elected<'a>(
     at: TopicPartition,
     old: &Partition,
     new: &Partition,
-    reported: impl Fn(BrokerId) -> Option<&'a BTreeSet<u64>>,
+    lossless_since: Option<LeaderEpoch>,
+    reported: impl Fn(BrokerId) -> Option<&'a Vec<ReportedEnd>>,
 ) -> Result<(), String> {
     let rises = new.leader_epoch >= old.leader_epoch && new.partition_epoch > old.partition_epoch;
     holds(Law::OneLeaderPerEpoch, rises, || format!("{at}: its epochs do not rise: {old:?} to {new:?}"))?;
     let Some(leader) = new.leader.filter(|_| new.leader_epoch > old.leader_epoch) else { return Ok(()) };
     let member = old.isr.contains(&leader) || old.elr.contains(&leader);
     let what = || format!("{at}: broker {leader} leads, from outside of ISR {:?} and ELR {:?}", old.isr, old.elr);
-    // Such a leader must have exposed a member's log as too short, and still has to hold everything acknowledged.
-    let mut members = old.isr.iter().chain(&old.elr).filter_map(|b| reported(*b)).flatten();
-    let exposes = reported(leader).and_then(BTreeSet::last).is_some_and(|own| members.any(|end| end < own));
+    // Such a leader must have exposed a member's log as too short or outdated, and still has to hold everything acknowledged.
+    let members = || old.isr.iter().chain(&old.elr).filter_map(|b| reported(*b)).flatten();
+    let beats_a_member =
+        |own: &ReportedEnd| members().any(|end| end.log_end < own.log_end || supersedes(own, end, lossless_since));
+    let exposes = reported(leader).into_iter().flatten().any(beats_a_member);
     let is_marked = new.unclean_epoch == Some(new.leader_epoch);
     holds(Law::ElectedFromMembers, member || (is_marked && exposes), what)
+}
+
+/// Whether a log wins by its epoch, because a recovery may have lost its joining (docs/operations/recover-controllers.md, "Which log wins").
+fn supersedes(own: &ReportedEnd, member: &ReportedEnd, lossless_since: Option<LeaderEpoch>) -> bool {
+    let Some(last) = own.last_epoch.map(LeaderEpoch) else { return false };
+    let predates_loss = is_across_recovery(last, own.leader_epoch) && lossless_since.is_none_or(|since| last < since);
+    // Recoveries add whole gaps, and the end of a leadership adds one.
+    let known_since = own.leader_epoch.0.saturating_sub(last.0) % RECOVERY_GAP;
+    let has_successor = (2..=RECOVERY_GAP / 2).contains(&known_since);
+    let is_usable = !own.damaged && own.log_start >= member.log_start;
+    own.last_epoch > member.last_epoch && predates_loss && !has_successor && is_usable
 }
 
 /// The image with the replication factor that the same batch gives a partition after `fact`, if it does. A move that changes the number of
@@ -352,4 +368,30 @@ fn eligible(
     let what = || format!("{at}: broker {lost:?} is not eligible any more, and ISR {:?} does not suffice", new.isr);
     holds(Law::EligibleStay, lost.is_none(), what)?;
     Ok(old.isr.iter().chain(&old.elr).filter(|b| !keeps(b)).copied().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shorter_log_wins_only_by_an_epoch_that_a_recovery_may_have_lost() {
+        let at = TopicPartition { topic: protocol::ids::TopicId(Uuid::nil()), partition: 0 };
+        let log = |last: u32, log_end: u64| ReportedEnd {
+            at,
+            leader_epoch: LeaderEpoch(70_008),
+            last_epoch: Some(last),
+            log_end,
+            log_start: 0,
+            damaged: false,
+        };
+        let (own, member) = (log(40_009, 16), log(40_007, 19));
+        assert!(supersedes(&own, &member, None));
+        assert!(!supersedes(&own, &member, Some(LeaderEpoch(40_000))), "nothing was lost");
+        assert!(!supersedes(&log(40_007, 16), &member, None), "the same epoch");
+        assert!(!supersedes(&log(70_007, 16), &member, None), "from after the recovery");
+        assert!(!supersedes(&log(40_006, 16), &log(40_005, 19), None), "a later leader is known");
+        assert!(!supersedes(&ReportedEnd { damaged: true, ..own }, &member, None));
+        assert!(!supersedes(&own, &ReportedEnd { log_start: 1, ..member }, None));
+    }
 }
