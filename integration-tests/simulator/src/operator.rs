@@ -313,6 +313,17 @@ impl World {
             && partition.hosts().all(|id| is_gone(id) || self.quorum.image.brokers.is_active(id))
     }
 
+    /// Whether a partition that requires one copy has lost its last member, which was an observer with a damaged log. Disk faults do not
+    /// spare an observer, and it can be promoted before anybody has read the damage.
+    fn was_left_to_damaged_observer(&self, at: protocol::ids::TopicPartition, partition: &Partition) -> bool {
+        let is_hit = |id: &BrokerId| self.nodes.get(id).is_some_and(|node| node.tainted && node.damaged.contains(&at));
+        self.laws.has_lost_a_disk(at)
+            && partition.isr.is_empty()
+            && partition.elr.is_empty()
+            && partition.promoted.iter().any(is_hit)
+            && Rule::of(&self.quorum.image, at).replicas == 1
+    }
+
     /// Makes any replica the leader of each partition that has none, whatever is lost by that.
     fn elect_rashly(&mut self) {
         for (at, state) in self.partitions().into_iter().filter(|(_, state)| state.leader.is_none()) {
@@ -346,7 +357,7 @@ impl World {
                 let is_wiped_out = self.was_any_destroyed(&p.electable().collect::<Vec<_>>())
                     && self.laws.has_lost_a_disk(at)
                     && p.elr.iter().all(|id| self.gone.contains(id));
-                let strict = strict && !is_wiped_out;
+                let strict = strict && !is_wiped_out && !self.was_left_to_damaged_observer(at, p);
                 if p.leader.is_none() && (!strict || !self.laws.has_acked(at)) {
                     let able = |b: &&BrokerId| image.brokers.get(**b).is_some_and(|b| b.is_active() && b.proved);
                     let able = p.isr.iter().chain(&p.elr).find(able);
