@@ -137,8 +137,9 @@ fn lacks_offsets(batches: &Bytes, from: u64) -> bool {
 /// Whether a batch lacks only its first records, all below `from`. A restored log can begin with one. At most one record is decoded.
 fn is_only_trimmed(one: &Bytes, header: &Header, from: u64) -> bool {
     let first = header.next_offset() - u64::from(header.record_count);
+    let limits = Limits { max_decompressed_bytes: log::limits::SEARCH_DECOMPRESSED_BYTES_MAX, ..Limits::default() };
     first <= from
-        && batch::records(one, &Limits::default())
+        && batch::records(one, &limits)
             .is_ok_and(|mut records| matches!(records.next(), Some(Ok(record)) if record.offset == first))
 }
 
