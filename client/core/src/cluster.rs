@@ -244,12 +244,16 @@ impl Cluster {
             }
             let Ok(node) = self.0.nodes.node(&address) else { continue };
             let request = RoutingRequest { topics: vec![name.to_owned()], ..RoutingRequest::default() };
-            let answer = node.routing(request, self.routing_timeout());
-            calls.push(async move { (address, answer.await) });
+            let (cluster, answer) = (self.clone(), node.routing(request, self.routing_timeout()));
+            // A task notes the silence even if the caller has given up, so that its next attempt does not wait again.
+            calls.push(tokio::spawn(async move {
+                let answer = answer.await;
+                cluster.record_outcome(&address, answer.as_ref().err());
+                answer
+            }));
         }
         let (mut heard, deadline) = (Vec::new(), self.0.clock.instant(deadline));
-        while let Ok(Some((address, answer))) = tokio::time::timeout_at(deadline, calls.next()).await {
-            self.record_outcome(&address, answer.as_ref().err());
+        while let Ok(Some(Ok(answer))) = tokio::time::timeout_at(deadline, calls.next()).await {
             let mut theirs = Routing::default();
             if answer.is_ok_and(|answer| theirs.update(answer).is_ok()) {
                 heard.push(theirs);
