@@ -89,7 +89,7 @@ pub const CONFIRMATION_STORED_MS: u64 = 60_000;
 /// Lag that an election or a restart can cause, ms. A mirror of Kafka only warns of tombstones that it may have missed within it,
 /// because a new copy would be no better.
 pub const RECOPY_LAG_MS_MIN: u64 = 15_000;
-/// Shortest time between two new copies of a compacted topic, ms. Each sets a whole log aside.
+/// Shortest time between two new copies of a compacted topic whose source does not hold back, ms. Each sets a whole log aside.
 pub const RECOPY_PAUSE_MS: u64 = 3_600_000;
 /// Topics of which the next coordinator is told what their source had forgotten. All of them are in one record, of 340 KB at most.
 pub(crate) const WATCHED_TOPICS_MAX: usize = 10_000;

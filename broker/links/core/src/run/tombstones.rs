@@ -25,6 +25,9 @@ use crate::limits::{LOSS_SHOWN_MS, OUTCOMES_MAX, RECOPY_LAG_MS_MIN, RECOPY_PAUSE
 use crate::pending::Pending;
 use crate::stored::{CatchUp, Loss, Recopy, StoredCut, Watched};
 
+/// Joins a report to the one that it replaces.
+const BEFORE: &str = "; before that, ";
+
 /// How long this cluster keeps the tombstones of a topic. None if it is not compacted.
 pub(super) fn tombstone_ms(image: &MetadataImage, topic: TopicId) -> Option<Millis> {
     image.topic_config(topic).compaction.map(|compaction| compaction.delete_retention_ms)
@@ -308,12 +311,15 @@ fn copy_anew_or_warn(
     let last_loss = shared.memo.losses.iter().find(|loss| loss.topic_id == topic_id);
     let recent = last_loss.filter(|loss| since_wall(loss.wall, cx.now) < RECOPY_PAUSE_MS);
     let is_too_soon = last_loss.is_some_and(|loss| delays_recopy(cx, loss));
-    if is_too_soon || is_futile || catch_up(shared, topic.id).is_some_and(|noted| noted.is_recopy) {
+    let is_repeated = is_too_soon || catch_up(shared, topic.id).is_some_and(|noted| noted.is_recopy);
+    // A source that holds back forgets no more. Its new leader had compacted further than the old one, so the next copy can succeed.
+    let skips_pause = source_holds_back(shared) && recent.is_none_or(|loss| !loss.warns_of_deleted_keys);
+    if is_futile || (is_repeated && !skips_pause) {
         let warning = format!("the compacted topic {name} may have keys that were deleted: {why}");
         let message = match recent {
             Some(loss) if loss.warns_of_deleted_keys => return,
             // The report about a log that is set aside must stay.
-            Some(loss) => format!("{warning}; before that, {}", text_of(cx.image, loss)),
+            Some(loss) => format!("{warning}{BEFORE}{}", text_of(cx.image, loss)),
             None => warning,
         };
         return shared.note_loss(cx, topic.id, message, true);
@@ -332,6 +338,17 @@ pub(super) fn is_ordered(shared: &Shared, topic: TopicId) -> bool {
     shared.memo.recopies.iter().any(|recopy| recopy.topic_id == topic.0.as_bytes()[..])
 }
 
+/// What a loss still has to say about skipped offsets, which a new copy does not bring back.
+fn skip_in(cx: &Cx, loss: &Loss) -> Option<String> {
+    if loss.warns_of_deleted_keys || since_wall(loss.wall, cx.now) >= LOSS_SHOWN_MS {
+        None
+    } else if loss.allows_recopy || loss.skipped.is_some() {
+        Some(text_of(cx.image, loss))
+    } else {
+        loss.message.split_once(BEFORE).map(|(_, skip)| skip.to_owned())
+    }
+}
+
 /// The caller stores the order, with [`Shared::save_losses`].
 pub(super) fn copy_anew(cx: &Cx, shared: &mut Shared, topic: &Topic, partitions: &[TopicPartition], why: &str) {
     let (topic_id, name) = (topic_id_bytes(topic.id), &topic.name);
@@ -347,8 +364,7 @@ pub(super) fn copy_anew(cx: &Cx, shared: &mut Shared, topic: &Topic, partitions:
     shared.memo.catch_ups.push(CatchUp { topic_id, wall: cx.now.wall, is_recopy: true });
     let kind = if tombstone_ms(cx.image, topic.id).is_some() { "the compacted topic" } else { "topic" };
     let last = shared.memo.losses.iter().find(|loss| loss.topic_id == topic.id.0.as_bytes()[..]);
-    let skip = last.filter(|loss| loss.allows_recopy && since_wall(loss.wall, cx.now) < LOSS_SHOWN_MS);
-    let before = skip.map(|loss| format!("; before that, {}", text_of(cx.image, loss))).unwrap_or_default();
+    let before = last.and_then(|loss| skip_in(cx, loss)).map(|skip| format!("{BEFORE}{skip}")).unwrap_or_default();
     shared.note_loss(cx, topic.id, format!("{kind} {name} is copied anew: {why}{before}"), false);
 }
 

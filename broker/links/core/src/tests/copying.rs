@@ -565,6 +565,17 @@ fn a_first_copy_is_made_anew_if_another_leader_of_the_source_has_forgotten_more(
 }
 
 #[test]
+fn a_new_copy_begins_again_if_a_source_that_holds_back_elects_a_leader_that_has_forgotten_more() {
+    let mut world = forgetful(false, Some(orders(0)));
+    for (forgotten, copies) in [(20, 1), (30, 2), (30, 2)] {
+        world.sites[0].forgotten = Some(forgotten);
+        world.run(5_000);
+        assert_eq!(rewinds(&world), copies);
+    }
+    assert!(!world.describe(1).problems.iter().any(|problem| problem.message.contains("keys that were deleted")));
+}
+
+#[test]
 fn what_the_source_forgets_between_two_coordinators_counts_as_missed() {
     for (is_short_of_room, stalled) in [(true, None), (false, Some(orders(1)))] {
         let mut world = forgetful(is_short_of_room, stalled);
