@@ -29,6 +29,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// How long a caller waits for the answer to a command, ms.
 const PATIENCE_MS: Millis = 300;
+/// A sync or a message that takes longer counts as held up, ms.
+pub(super) const STALL_MS: Millis = 300;
 
 impl World {
     pub(super) fn carry(&mut self, id: BrokerId, life: u64, out: Out) {
@@ -75,6 +77,14 @@ impl World {
         (opens.unwrap_or(self.now) + self.net.delay(a, b, &mut self.rng), opens.is_some())
     }
 
+    /// Notes when a message or a sync that a partition needs will be done, if that is late.
+    pub(super) fn note_stall(&mut self, at: TopicPartition, done_at: Millis) {
+        if done_at > self.now + STALL_MS {
+            let until = self.replication_stalled_until.entry(at).or_default();
+            *until = done_at.max(*until);
+        }
+    }
+
     fn clogged(&mut self, follower: BrokerId, leader: BrokerId) {
         self.laws.tally.sometimes(Sometimes::StreamClogged);
         let generation = self.streams.get(follower, leader).generation;
@@ -98,6 +108,7 @@ impl World {
             return;
         }
         let (at, generation) = (stream.arrives_down(arrival), stream.generation);
+        self.note_stall(to.at, at);
         let Some(life) = self.nodes.get(&to.follower).map(|n| n.life) else { return };
         let stream = Some((to.follower, leader, generation));
         let message = ToBroker::Partition { at: to.at, input: Box::new(input), payload, stream };
@@ -141,6 +152,7 @@ impl World {
             ToLeader::Ack(ack) => Input::Ack(ack),
         };
         let (due, generation) = (stream.arrives_up(arrival), stream.generation);
+        self.note_stall(at, due);
         let stream = Some((id, leader, generation));
         let message = ToBroker::Partition { at, input: Box::new(input), payload: VecDeque::new(), stream };
         self.at(due, Event::Broker { id: leader, life: leader_life, message });

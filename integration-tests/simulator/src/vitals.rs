@@ -85,6 +85,13 @@ impl World {
         if let Some(node) = self.nodes.get_mut(&id).filter(|_| self.plan.vitals) {
             node.monitor.syncs.push((self.now, node.hangs_until.max(self.now + delay)));
         }
+        let done_at = self.nodes.get(&id).map_or(0, |node| node.hangs_until).max(self.now + delay);
+        if done_at > self.now + crate::traffic::STALL_MS {
+            let hosted: Vec<_> = self.quorum.image.topics.replicas_on(id).collect();
+            for at in hosted {
+                self.note_stall(at, done_at);
+            }
+        }
         delay
     }
 

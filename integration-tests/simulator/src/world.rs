@@ -110,6 +110,8 @@ pub(super) struct World {
     pub(super) gone: BTreeSet<BrokerId>,
     /// By topic: until when a commit waits because the network has lost or held up a marker, or the answer to one.
     pub(super) commits_stalled_until: BTreeMap<String, Millis>,
+    /// Until when a slow network or disk holds up the replication of each partition.
+    pub(super) replication_stalled_until: BTreeMap<TopicPartition, Millis>,
     /// Brokers whose disks were destroyed with their data centre, until they have caught up.
     pub(super) destroyed: BTreeSet<BrokerId>,
     /// The last plan of the balancer.
@@ -183,6 +185,7 @@ impl World {
             spares,
             gone: BTreeSet::new(),
             commits_stalled_until: BTreeMap::new(),
+            replication_stalled_until: BTreeMap::new(),
             destroyed: BTreeSet::new(),
             balancer: Default::default(),
             outages: Vec::new(),

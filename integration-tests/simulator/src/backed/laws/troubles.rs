@@ -4,9 +4,10 @@ use super::{BackupLaws, is_mirror};
 use crate::laws::{Law, holds};
 use crate::world::World;
 use archive::State;
-use protocol::ids::{BatchNo, Millis};
+use protocol::ids::{BatchNo, Millis, TopicPartition};
 use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::rpc::convert::topic_id;
+use protocol::rpc::pb::cuts::v1::Inexact;
 use std::collections::BTreeMap;
 
 /// How long leaders and coordinators may take to settle after a trouble.
@@ -16,6 +17,7 @@ const SETTLES_IN_MS: Millis = 2_000;
 pub(in crate::backed) struct Troubles {
     last_at: Millis,
     commits_stalled_until: BTreeMap<String, Millis>,
+    replication_stalled_until: BTreeMap<TopicPartition, Millis>,
     /// The newest batch at the last look. A later one may still be on its way to a sound broker.
     batch_no: BatchNo,
     /// When the archivist last asked for a hold.
@@ -36,6 +38,7 @@ impl Troubles {
     pub(in crate::backed) fn look(&mut self, world: &World) {
         let (image, now) = (&world.quorum.image, world.now);
         self.commits_stalled_until.clone_from(&world.commits_stalled_until);
+        self.replication_stalled_until.clone_from(&world.replication_stalled_until);
         let due = std::mem::replace(&mut self.batch_no, image.batch_no)..=image.batch_no;
         let all_serve = world.nodes.values().all(|node| {
             let process = node.process.as_ref().filter(|_| node.frozen_until <= now);
@@ -50,6 +53,13 @@ impl Troubles {
     }
 }
 
+/// Whether the cut lacks only what the coordinator of this partition decides, because that is loading.
+fn awaits_load(inexact: &Inexact, topic: &str, partition: u32) -> bool {
+    inexact.reason.contains(&format!("partition {partition} of {topic}: its coordinator is loading"))
+        && !inexact.everything
+        && (topic != OFFSETS_TOPIC || inexact.topic_ids.is_empty())
+}
+
 impl BackupLaws {
     /// Mirrors and their groups also depend on the other cluster.
     pub(super) fn judge_inexactness(&mut self, state: &State, now: Millis) -> Result<(), String> {
@@ -57,6 +67,11 @@ impl BackupLaws {
         let since = if head.was_queued { begun_at } else { written_at };
         self.troubles.cut_at = [now, since];
         let Some(inexact) = head.inexact.as_ref().filter(|_| !self.troubles.any_since(since)) else { return Ok(()) };
+        // A coordinator loads only once its partition has committed a record.
+        let is_load_stalled = self.troubles.replication_stalled_until.iter().any(|(at, until)| {
+            since <= until.saturating_add(SETTLES_IN_MS)
+                && self.image.topics.get(at.topic).is_some_and(|it| awaits_load(inexact, &it.name, at.partition))
+        });
         // The coordinator sends a lost marker again only once it has given up on the answer.
         let awaits_marker = |topic: &str| {
             inexact.reason.contains("does not take the marker")
@@ -75,7 +90,7 @@ impl BackupLaws {
                 self.troubles.last_at, head.number
             )
         };
-        holds(Law::CutsResume, is_explained, what)
+        holds(Law::CutsResume, is_explained || is_load_stalled, what)
     }
 }
 
@@ -83,7 +98,6 @@ impl BackupLaws {
 mod tests {
     use super::*;
     use archive::testing::Scribe;
-    use protocol::rpc::pb::cuts::v1::Inexact;
 
     #[test]
     fn a_cut_that_began_long_after_the_last_trouble_has_to_be_exact() {
@@ -95,6 +109,15 @@ mod tests {
             laws.judge_inexactness(&scribe.state, now).is_ok()
         });
         assert_eq!(verdicts, [true, true, false]);
+    }
+
+    #[test]
+    fn a_stalled_partition_explains_only_the_load_of_its_own_coordinator() {
+        let reason = "broker 1: partition 0 of __consumer_offsets: its coordinator is loading".to_owned();
+        let inexact = Inexact { groups: true, reason, ..Inexact::default() };
+        assert!(awaits_load(&inexact, OFFSETS_TOPIC, 0));
+        assert!(!awaits_load(&inexact, OFFSETS_TOPIC, 1) && !awaits_load(&inexact, "orders", 0));
+        assert!(!awaits_load(&Inexact { everything: true, ..inexact }, OFFSETS_TOPIC, 0));
     }
 
     #[test]
