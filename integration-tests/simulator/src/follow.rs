@@ -17,6 +17,8 @@ const POSITION_MS: Millis = 1_000;
 /// The controller's end of a broker's feed.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Following {
+    /// The process that opened the stream. The controller may go on writing after its end, but nothing reaches its successor.
+    life: u64,
     stream: u64,
     source: usize,
     /// Batches sent, counted from the first.
@@ -56,7 +58,7 @@ impl World {
         let member = &self.quorum.members[source];
         let stalls_at = stalls.then(|| member.applied.saturating_sub(1).max(member.feed_from).max(1));
         let following =
-            Following { stream, source, sent, stalls_at, last: self.now, told_at, pending: true, look_at: 0 };
+            Following { life, stream, source, sent, stalls_at, last: self.now, told_at, pending: true, look_at: 0 };
         if let Some(node) = self.nodes.get_mut(&id) {
             node.following = following;
         }
@@ -92,12 +94,12 @@ impl World {
         if wait > self.now {
             // What is written into a way that is closed arrives when it opens, or never.
             if wait > self.now + self.timers.session_timeout_ms || self.rng.chance(10) {
-                return self.to_broker(id, life, 500, ToBroker::FeedBroke(stream, "it fell silent"));
+                return self.to_broker(id, following.life, 500, ToBroker::FeedBroke(stream, "it fell silent"));
             }
             return self.look_again(id, life, stream, wait - self.now);
         }
         if Point::FeedBreaks.is_on(self.plan.buggify) && self.faults && self.rng.chance(1) {
-            return self.to_broker(id, life, 3, ToBroker::FeedBroke(stream, "it ended the stream"));
+            return self.to_broker(id, following.life, 3, ToBroker::FeedBroke(stream, "it ended the stream"));
         }
         let applied = self.quorum.members[following.source].applied.min(following.stalls_at.unwrap_or(usize::MAX));
         if following.sent > applied && Point::OldSnapshots.is_on(self.plan.buggify) && self.faults {
@@ -108,7 +110,7 @@ impl World {
         if following.sent >= applied {
             if self.now >= following.told_at + POSITION_MS {
                 let batch_no = self.quorum.images[applied].batch_no.0;
-                self.feed_item(id, life, (from, to), Item::Position(FeedPosition { batch_no }));
+                self.feed_item(id, (from, to), Item::Position(FeedPosition { batch_no }));
                 if let Some(node) = self.nodes.get_mut(&id) {
                     node.following.told_at = self.now;
                 }
@@ -156,7 +158,7 @@ impl World {
             for _ in 0..times {
                 let (after, data) = (&self.quorum.images[number + 1], self.quorum.log[number].clone());
                 let batch = FeedBatch { batch_no: after.batch_no.0, chain_hash: after.chain_hash, data };
-                self.feed_item(id, life, way, Item::Batch(batch));
+                self.feed_item(id, way, Item::Batch(batch));
             }
         }
         self.sent_upto(id, upto);
@@ -173,17 +175,17 @@ impl World {
             let last = number + 1 == count;
             let (batch_no, chain_hash) = (image.batch_no.0, image.chain_hash);
             let chunk = FeedSnapshot { batch_no, chain_hash, data, last, crc32c: if last { crc32c } else { 0 } };
-            self.feed_item(id, life, way, Item::Snapshot(chunk));
+            self.feed_item(id, way, Item::Snapshot(chunk));
         }
         let stream = self.nodes.get(&id).map_or(0, |n| n.following.stream);
         self.look_again(id, life, stream, POSITION_MS);
     }
 
-    fn feed_item(&mut self, id: BrokerId, life: u64, (from, to): (Site, Site), item: Item) {
+    fn feed_item(&mut self, id: BrokerId, (from, to): (Site, Site), item: Item) {
         let arrives = self.now + self.net.delay(from, to, &mut self.rng);
         let Some(node) = self.nodes.get_mut(&id) else { return };
         node.following.last = node.following.last.max(arrives);
-        let (stream, at) = (node.following.stream, node.following.last);
+        let Following { life, stream, last: at, .. } = node.following;
         let message = ToBroker::Feed { stream, item: FeedItem { item: Some(item) } };
         self.at(at, Event::Broker { id, life, message });
     }
@@ -200,5 +202,33 @@ impl World {
             return self.to_broker(id, life, 1, late);
         }
         self.after(20, Event::CatchUp { id, life, goal, until });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::draw::basic_plan;
+    use crate::plan::Plan;
+    use crate::trace::{Detail, Trace};
+
+    #[test]
+    fn a_feed_reaches_only_the_process_that_opened_it() {
+        for restarts in [0, 1] {
+            let (brokers, controllers, clocks) = (vec![0; 3], vec![0; 3], vec![1_000; 6]);
+            let plan = Plan { brokers, controllers, clocks, buggify: 0, faults_from_ms: 40_000, ..basic_plan(1) };
+            let (id, mut world) = (BrokerId(1), World::new(plan, Trace::new("", Detail::None)));
+            world.begin();
+            assert_eq!(world.go(1), Ok(()));
+            // The controller that the broker asks first does not answer.
+            let asked = world.process(id).expect("it has started").feed.source;
+            world.quorum.members[asked % 3].frozen_until = 40_000;
+            let (source, node) = ((asked + 1) % 3, world.nodes.get_mut(&id).expect("it is in the plan"));
+            node.following = Following { life: node.life - restarts, source, ..Following::default() };
+            world.feed_news(source);
+            assert_eq!(world.go(world.timers.session_timeout_ms), Ok(()));
+            let is_fed = world.process(id).expect("it runs").image().batch_no > BatchNo(0);
+            assert_eq!(is_fed, restarts == 0);
+        }
     }
 }
