@@ -77,9 +77,8 @@ impl Status<'_> {
             role => (self.shared.has_timed_cut, uncovered_topics(self.shared, role.catalog(), image, link).is_empty()),
         };
         let covers_all = covers_all && short.is_empty();
-        let advance =
-            self.shared.cut.as_ref().filter(|_| link.state.copies()).and_then(|cut| cut.head.advance.as_ref());
-        let advance_age_ms = advance.map(|advance| since_wall(advance.asked_wall, now));
+        let cut = self.shared.cut.as_ref().filter(|cut| link.state.copies() && !cut.omits_all_topics());
+        let advance_age_ms = cut.and_then(|cut| Some(since_wall(cut.head.advance.as_ref()?.asked_wall, now)));
         let has_outcomes = request.with_partitions || !request.name.is_empty();
         LinkDescription {
             link: Some(link.into()),

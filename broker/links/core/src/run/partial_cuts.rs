@@ -137,13 +137,17 @@ pub(super) fn confirmed_part(cut: &Cut) -> Option<PartialCut> {
     Some(PartialCut { id: cut.id, topic_ids: named.filter(|id| !held.contains(id)).cloned().collect() })
 }
 
-/// Says to which topics the RPO applies. None if the stored cut is whole.
+/// Says to which topics the RPO applies. None if the stored cut is whole, or leaves out every topic.
 pub(super) fn summary(shared: &Shared, link: &Link, now: Now) -> Option<String> {
-    let advance = shared.cut.as_ref().filter(|_| !link.state.owns())?.head.advance.as_ref()?;
+    let cut = shared.cut.as_ref().filter(|cut| !link.state.owns() && !cut.omits_all_topics())?;
+    let advance = cut.head.advance.as_ref()?;
     let mut held = advance.held_topics.clone();
     let unlisted = advance.held_count.saturating_sub(held.len() as u64);
     held.extend((unlisted > 0).then(|| format!("{unlisted} more topics")));
     held.extend((!link.terms.groups.0.is_empty()).then(|| "the offsets of groups".to_owned()));
     let age = seconds(since_wall(advance.asked_wall, now));
-    (!held.is_empty()).then(|| format!("the RPO applies only to {}; for the other topics it is {age}", held.join(", ")))
+    let except = if cut.incomplete.is_empty() { "" } else { "; no RPO holds for a topic that the cut leaves out" };
+    (!held.is_empty()).then(|| {
+        format!("the RPO applies only to {}; for the other topics in the cut it is {age}{except}", held.join(", "))
+    })
 }

@@ -485,6 +485,29 @@ fn nobody_states_an_rpo_while_the_cuts_leave_out_a_topic() {
 }
 
 #[test]
+fn a_partial_cut_states_no_rpo_for_the_topics_that_it_leaves_out() {
+    let mut world = World::linked(&Terms { max_lag_ms: Some(8_000), ..terms() });
+    let at = TopicPartition { topic: id(2), partition: 0 };
+    world.sites[0].cluster.create(at.topic, "stock");
+    world.sites[0].logs.entry(at).or_default().entries.push(Entry { epoch: 0, transaction: 0, is_commit: false });
+    world.stalled.insert(at);
+    world.run(3_000);
+    let topics = Some(PatternList { patterns: vec!["shop.*".to_owned(), "stock".to_owned()] });
+    world.alter(1, AlterLinkRequest { topics, ..Default::default() }).unwrap();
+    world.run(4_000);
+    world.stalled.insert(orders(0));
+    world.run(500);
+    world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(u64::MAX);
+    world.run(10_000);
+    assert!(failover_warns(&mut world, "neither an RPO nor a bound") && !failover_warns(&mut world, "other topics"));
+    assert_eq!(world.describe(1).partial_rpo_ms, None);
+    world.stalled.remove(&at);
+    world.run(5_000);
+    assert!(failover_warns(&mut world, "no RPO holds for a topic that the cut leaves out"));
+    assert!(world.describe(1).partial_rpo_ms.is_some());
+}
+
+#[test]
 fn a_mirror_does_not_pass_the_time_of_another_clock_for_its_own() {
     for set_back_ms in [20_000, 60_000] {
         let mut world = World::linked(&terms());
