@@ -35,21 +35,19 @@ impl Pruning<'_> {
         let mut outdated = self.outdated_packs(places);
         places.retain(|place| place.end > self.start);
         let first = places.first().ok_or_else(|| self.nothing_left())?;
-        let is_whole =
-            records_from(&self.read_rest(first).await?, self.start).map(|left| matches!(left, Cow::Borrowed(_)));
+        let is_whole = match self.read_rest(first).await {
+            Err(error) if !matches!(error.code, ErrorCode::BackupDamaged | ErrorCode::WrongBackupKey) => {
+                return Err(error);
+            }
+            read => read.and_then(|batches| self.is_whole(&batches)),
+        };
         if matches!(is_whole, Ok(false)) {
             outdated.insert(pack_id(first));
         }
         let is_pruned = is_whole.is_ok();
-        // A batch that cannot be rewritten fails only a pruning that has nothing else to remove.
+        // What comes before a batch that cannot be read or rewritten is removed first. The next pruning reports that batch.
         if outdated.is_empty() && copy.first >= self.start {
-            if let Err(error) = is_whole {
-                let text = format!(
-                    "the deleted records below offset {} cannot be removed from their batch: {error}",
-                    self.start
-                );
-                return Err(ApiError::new(ErrorCode::CorruptMessage, text));
-            }
+            is_whole?;
             let (index, first, sealed_bytes) = (copy.index.clone(), copy.first, copy.sealed_bytes);
             return Ok(Sealed { index, first, sealed_bytes, horizon: None, is_pruned });
         }
@@ -59,6 +57,15 @@ impl Pruning<'_> {
             newest.earlier[0] = stretch(Some(written), &index.places).ok_or_else(|| self.nothing_left())?;
         }
         Ok(Sealed { is_pruned, ..finish(self.leader, self.round, &newest).await? })
+    }
+
+    /// Whether the first of these batches has no deleted record.
+    fn is_whole(&self, batches: &[u8]) -> Result<bool, ApiError> {
+        let start = self.start;
+        records_from(batches, start).map(|left| matches!(left, Cow::Borrowed(_))).map_err(|error| {
+            let text = format!("the deleted records below offset {start} cannot be removed from their batch: {error}");
+            ApiError::new(ErrorCode::CorruptMessage, text)
+        })
     }
 
     /// Without the earlier stretches that are wholly deleted.

@@ -416,3 +416,14 @@ fn a_batch_that_cannot_be_decoded_is_reported_once_all_before_it_is_pruned() {
     assert_eq!((places.len(), places[0].base, is_pruned), (1, 14, false));
     assert!(prune(&world, places, 14).unwrap_err().contains("below offset 14"));
 }
+
+#[test]
+fn a_lost_pack_is_reported_once_the_packs_before_it_are_pruned() {
+    let world = World::new(1, SMALL);
+    let deleted = write_pack(&world, &[(0, batch(0, 10, 0))]);
+    let before = world.store.names();
+    let lost = write_pack(&world, &[(10, batch(10, 10, 0))]);
+    world.store.names().iter().filter(|name| !before.contains(*name)).for_each(|name| world.store.remove(name));
+    assert_eq!(prune(&world, [deleted, lost.clone()].concat(), 10), Ok((lost.clone(), false)));
+    prune(&world, lost, 10).unwrap_err();
+}
