@@ -2,6 +2,7 @@
 //!
 //! A Seawall source says below which offset each log has *forgotten* tombstones. None is missed as long as that offset rises only over
 //! records that the mirror is known to have had by then. Kafka and older releases do not say, so their mirrors go by the lag.
+//! Each replica forgets on its own, so the mirror assumes the worst of a leader that no cut has shown.
 //!
 //! Invariant: every compacted topic has a time from which its lag is counted, also during its first copy and for the next
 //! coordinator. A copy that was ordered here is begun again only if the source holds back, since it might otherwise never end.
@@ -12,6 +13,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{LinkState, RewindTo};
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
+use protocol::rpc::pb::cuts::v1::PartitionEnd;
 use protocol::rpc::pb::link::v1::{Catalog, CatalogTopic};
 use protocol::rpc::pb::links::v1::SwitchKind;
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,12 +74,25 @@ struct Watch {
     copied: u64,
     /// The mirror's end at some time. It counts as copied once a cut from after that time has shown no loss.
     mark: (Millis, u64),
+    /// The source's leader epoch at the last cut, and whether it held back then.
+    epoch: u32,
+    was_held: bool,
+    /// No replica of the source can have forgotten anything from this offset on.
+    reach: u64,
+    /// When the mirror was last far enough behind to miss a tombstone. None once a later cut has been checked.
+    exposed_at: Option<Millis>,
 }
 
 impl Watch {
     /// `is_as_noted`: whether the source has forgotten the same as when the topic was last watched, if it was.
-    fn begin(cx: &Cx, shared: &Shared, at: TopicPartition, forgotten: u64, is_as_noted: Option<bool>) -> Option<Self> {
-        let ours = shared.surveys.seen.get(at)?.end;
+    fn begin(
+        cx: &Cx,
+        shared: &Shared,
+        at: TopicPartition,
+        theirs: &PartitionEnd,
+        is_as_noted: Option<bool>,
+    ) -> Option<Self> {
+        let (ours, forgotten) = (shared.surveys.seen.get(at)?.end, theirs.forgotten());
         let (forgotten, copied) = match is_as_noted {
             _ if ours.log_start == ours.high_watermark => (forgotten, ours.high_watermark),
             Some(true) => (forgotten, shared.cut_end(at)),
@@ -89,7 +104,16 @@ impl Watch {
             }
             None => (0, shared.cut_end(at)),
         };
-        Some(Self { rewinds: cx.image.links.foreign_log(at).rewinds(), forgotten, copied, mark: (0, copied) })
+        Some(Self {
+            rewinds: cx.image.links.foreign_log(at).rewinds(),
+            forgotten,
+            copied,
+            mark: (0, copied),
+            epoch: theirs.leader_epoch,
+            was_held: source_holds_back(shared),
+            reach: theirs.high_watermark,
+            exposed_at: None,
+        })
     }
 
     fn heed_rewind(&mut self, image: &MetadataImage, at: TopicPartition) {
@@ -103,10 +127,23 @@ impl Watch {
         (self.rewinds, self.mark) = (rewind.number, (0, self.copied));
     }
 
+    /// Takes a cut's leader. Returns whether an earlier one may have served the mirror without tombstones, unseen by any cut.
+    fn check_leader(&mut self, theirs: &PartitionEnd, is_held: bool) -> bool {
+        let stays_held = is_held && self.was_held;
+        if !stays_held {
+            self.reach = theirs.high_watermark;
+        }
+        // Unless it held back, the last cut's leader may itself have forgotten more before it went.
+        let is_unseen = theirs.leader_epoch.saturating_sub(self.epoch) > u32::from(stays_held);
+        (self.epoch, self.was_held) = (theirs.leader_epoch, is_held);
+        is_unseen && self.exposed_at.is_some() && self.copied < self.reach
+    }
+
     /// Takes what a cut says and when it was asked for, and the mirror's end now. Returns whether a tombstone may have been missed.
     fn check(&mut self, (asked, forgotten): (Millis, u64), (now, end): (Millis, Option<u64>)) -> bool {
         let has_missed = forgotten > self.forgotten.max(self.copied);
         self.forgotten = forgotten;
+        self.exposed_at = self.exposed_at.filter(|at| asked <= *at);
         if let Some(end) = end.filter(|_| asked >= self.mark.0) {
             (self.copied, self.mark) = (self.mark.1.min(end), (now, end));
         }
@@ -155,8 +192,9 @@ impl Watches {
                     self.noted.remove(&topic.id);
                     None
                 }
-                Some(_) if ends.iter().all(|end| end.forgotten.is_some()) => {
-                    self.missed_by_offsets(cx, shared, newest, topic)
+                Some(kept_ms) if ends.iter().all(|end| end.forgotten.is_some()) => {
+                    let is_late = !is_held && lag(cx, shared, copying, topic) > kept_ms;
+                    self.missed_by_offsets(cx, shared, newest, topic, is_late)
                 }
                 Some(_) if is_held || is_ordered => None,
                 Some(kept_ms) => missed_by_lag(cx, shared, copying, newest, topic, kept_ms),
@@ -177,10 +215,19 @@ impl Watches {
         self.save(cx, shared);
     }
 
-    fn missed_by_offsets(&mut self, cx: &Cx, shared: &Shared, newest: &Pending, topic: &Topic) -> Option<Missed> {
+    fn missed_by_offsets(
+        &mut self,
+        cx: &Cx,
+        shared: &Shared,
+        newest: &Pending,
+        topic: &Topic,
+        is_late: bool,
+    ) -> Option<Missed> {
+        let is_held = source_holds_back(shared);
+        let is_in_cut = shared.cut.as_ref().is_some_and(|cut| cut.topics.contains_key(&topic.id));
+        let is_exposed = is_late || !(is_in_cut || (is_held && is_former_owner(shared)));
         // The source then compacts only below what the mirror has confirmed.
-        let is_spared =
-            source_holds_back(shared) && shared.cut.as_ref().is_some_and(|cut| cut.topics.contains_key(&topic.id));
+        let is_spared = is_held && is_in_cut;
         if is_spared && self.partitions.is_empty() && self.noted.is_empty() {
             self.noted.remove(&topic.id);
             return None;
@@ -190,30 +237,35 @@ impl Watches {
         let is_as_noted = self.noted.get(&topic.id).map(|noted| *noted == hash);
         let (mut missed, mut has_seen_all): (Option<Missed>, _) = (None, true);
         for (at, _) in numbered(topic) {
-            let Some(forgotten) = newest.end(at).and_then(|end| end.forgotten) else { continue };
+            let Some(theirs) = newest.end(at) else { continue };
             let Some(mut watch) =
-                self.partitions.remove(&at).or_else(|| Watch::begin(cx, shared, at, forgotten, is_as_noted))
+                self.partitions.remove(&at).or_else(|| Watch::begin(cx, shared, at, theirs, is_as_noted))
             else {
                 has_seen_all = false;
                 continue;
             };
             watch.heed_rewind(cx.image, at);
-            if is_spared {
-                watch.copied = watch.copied.max(shared.cut_end(at));
-            }
+            watch.exposed_at = is_exposed.then_some(cx.now.mono).or(watch.exposed_at);
+            // A topic can join the cut with records from a leader that only a later cut shows.
+            let is_elected = watch.exposed_at.is_some() && theirs.leader_epoch != watch.epoch;
+            let forgotten = theirs.forgotten();
+            let is_harmless = is_spared && !is_elected && forgotten <= shared.cut_end(at);
             let (copied, end) = (watch.copied, shared.surveys.seen.get(at).map(|log| log.end.high_watermark));
-            if watch.check((newest.asked.mono, forgotten), (cx.now.mono, end)) {
+            let is_unseen = watch.check_leader(theirs, is_held);
+            let is_shown = watch.check((newest.asked.mono, forgotten), (cx.now.mono, end)) && !is_harmless;
+            if is_shown || is_unseen {
                 let name = name_of(cx.image, at);
-                let why = format!(
-                    "its source has removed tombstones of {name} below offset {forgotten}, and only those below {copied} \
-                     were surely copied"
-                );
+                let cause = match is_shown {
+                    true => format!("its source has removed tombstones of {name} below offset {forgotten}"),
+                    false => format!("a former leader at its source may have removed tombstones of {name}"),
+                };
+                let why = format!("{cause}, and only those below {copied} were surely copied");
                 missed.get_or_insert((Vec::new(), why)).0.push(at);
             }
-            self.partitions.extend((!is_spared).then_some((at, watch)));
+            self.partitions.extend((!is_spared || watch.exposed_at.is_some()).then_some((at, watch)));
         }
         // A source that holds back forgets only what its former owner has, so a change says nothing.
-        if is_spared || (source_holds_back(shared) && is_former_owner(shared)) {
+        if is_spared || (is_held && is_former_owner(shared)) {
             self.noted.remove(&topic.id);
         } else if has_seen_all {
             self.noted.insert(topic.id, hash);

@@ -5,7 +5,7 @@ use protocol::ids::{BatchNo, LinkId, TopicPartition};
 use protocol::metadata::backup::{Restore, Tenure};
 use protocol::metadata::links::LinkState::{Mirroring, Owning};
 use protocol::metadata::links::{Link, Terms};
-use protocol::metadata::record::{ConfigResource, Fact, TopicLinked};
+use protocol::metadata::record::{ConfigResource, Fact, PartitionChange, PartitionsChanged, TopicLinked};
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::admin::v1::LinkRecord;
 use protocol::rpc::pb::cuts::v1::Cut;
@@ -596,6 +596,44 @@ fn a_new_copy_begins_again_if_a_source_that_holds_back_elects_a_leader_that_has_
         assert_eq!(rewinds(&world), copies);
     }
     assert!(!world.describe(1).problems.iter().any(|problem| problem.message.contains("keys that were deleted")));
+}
+
+fn elect_at_source(world: &mut World, times: u32) {
+    for _ in 0..times {
+        let changes = vec![PartitionChange { bump_leader_epoch: true, ..Default::default() }];
+        world.sites[0].cluster.apply(Fact::PartitionsChanged(PartitionsChanged { topic: id(1), changes }));
+    }
+}
+
+#[test]
+fn a_leader_that_no_cut_has_shown_costs_a_copy_only_if_it_could_have_spoiled_one() {
+    let (behind, other) = (Some(orders(0)), Some(orders(1)));
+    for case @ (is_short_of_room, stalled, elections, copies) in [
+        (false, behind, 2, 1),
+        (false, behind, 1, 0),
+        (true, behind, 1, 1),
+        (false, other, 2, 0),
+        (false, None, 2, 0),
+        (true, None, 2, 0),
+    ] {
+        let mut world = forgetful(is_short_of_room, stalled);
+        elect_at_source(&mut world, elections);
+        world.run(5_000);
+        assert_eq!(rewinds(&world), copies, "{case:?}");
+    }
+}
+
+#[test]
+fn a_copy_that_ends_under_a_new_leader_is_checked_by_the_next_cut() {
+    for phase_ms in [0, 250, 500, 750] {
+        let mut world = forgetful(false, Some(orders(0)));
+        world.run(phase_ms);
+        elect_at_source(&mut world, 1);
+        world.sites[0].forgotten = Some(20);
+        world.stalled.clear();
+        world.run(5_000);
+        assert_eq!(rewinds(&world), 1, "{phase_ms}");
+    }
 }
 
 #[test]
