@@ -99,9 +99,12 @@ impl Partition {
         let plan = self.plan_compaction(&config, self.compaction_limit(now, out), wall_ms)?;
         // The first compaction that reaches a tombstone only records how long it must stay.
         let replicated = self.replica.replicated_to().min(plan.from);
+        // `wall_ms` may be behind, and leap ahead at a restart. So a tombstone's stay counts from the latest time that it may be.
+        let behind_ms = u64::try_from(out.arrival().latest.saturating_sub(wall_ms)).unwrap_or(0);
+        let kept_ms = config.delete_retention_ms;
         let rules = CompactionRules {
             now_ms: wall_ms,
-            delete_retention_ms: config.delete_retention_ms,
+            delete_retention_ms: if kept_ms == 0 { 0 } else { kept_ms.saturating_add(behind_ms) },
             replicated,
             producers: self.replica.producers_last_offsets(now).collect(),
             keys_bytes: transport::memory::share(log::limits::COMPACTION_KEYS_BYTES),

@@ -223,6 +223,25 @@ fn overruled_records_are_reported_though_the_leader_has_forgotten_later_tombston
 }
 
 #[test]
+fn a_tombstone_that_is_compacted_under_a_slow_clock_stays_for_its_time_after_the_correction() {
+    let mut config = compacted_topic();
+    config.compaction.as_mut().expect("compacted").delete_retention_ms = 100;
+    // The wall clock is corrected but not yet believed, or only the controller's is right.
+    for clocks in [(5_000, 0), (1, 4_999)] {
+        let mut trio = Trio::deleted_without_3();
+        for (believed_ms, forgotten) in [(1, 0), (5_099, 0), (5_100, 3)] {
+            let compaction = trio.with(1, |p, now, out| {
+                (out.wall_ms, out.ahead_ms) = clocks;
+                p.begin_compaction(&config, believed_ms, now, out)
+            });
+            assert!(trio.finish(1, compaction.expect("there is something to compact")));
+            assert_eq!(trio.forgotten(1), forgotten, "{clocks:?}, {believed_ms}");
+            trio.finalize_segment();
+        }
+    }
+}
+
+#[test]
 fn a_replica_that_comes_back_in_time_goes_on_where_it_was() {
     let mut trio = Trio::deleted_without_3();
     trio.compact(1, 1);
