@@ -77,9 +77,10 @@ impl World {
         (opens.unwrap_or(self.now) + self.net.delay(a, b, &mut self.rng), opens.is_some())
     }
 
-    /// Notes when a message or a sync that a partition needs will be done, if that is late.
-    pub(super) fn note_stall(&mut self, at: TopicPartition, done_at: Millis) {
-        if done_at > self.now + STALL_MS {
+    /// Notes when a message or a sync of a replica will be done, if that is late. Nobody waits for an observer.
+    pub(super) fn note_stall(&mut self, at: TopicPartition, id: BrokerId, done_at: Millis) {
+        if done_at > self.now + STALL_MS && self.quorum.image.topics.partition(at).is_some_and(|it| it.is_electable(id))
+        {
             let until = self.replication_stalled_until.entry(at).or_default();
             *until = done_at.max(*until);
         }
@@ -108,7 +109,7 @@ impl World {
             return;
         }
         let (at, generation) = (stream.arrives_down(arrival), stream.generation);
-        self.note_stall(to.at, at);
+        self.note_stall(to.at, to.follower, at);
         let Some(life) = self.nodes.get(&to.follower).map(|n| n.life) else { return };
         let stream = Some((to.follower, leader, generation));
         let message = ToBroker::Partition { at: to.at, input: Box::new(input), payload, stream };
@@ -152,7 +153,7 @@ impl World {
             ToLeader::Ack(ack) => Input::Ack(ack),
         };
         let (due, generation) = (stream.arrives_up(arrival), stream.generation);
-        self.note_stall(at, due);
+        self.note_stall(at, id, due);
         let stream = Some((id, leader, generation));
         let message = ToBroker::Partition { at, input: Box::new(input), payload: VecDeque::new(), stream };
         self.at(due, Event::Broker { id: leader, life: leader_life, message });

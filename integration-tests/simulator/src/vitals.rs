@@ -89,7 +89,7 @@ impl World {
         if done_at > self.now + crate::traffic::STALL_MS {
             let hosted: Vec<_> = self.quorum.image.topics.replicas_on(id).collect();
             for at in hosted {
-                self.note_stall(at, done_at);
+                self.note_stall(at, id, done_at);
             }
         }
         delay

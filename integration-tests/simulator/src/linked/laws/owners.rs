@@ -93,6 +93,10 @@ impl Owners {
         }
     }
 
+    pub(super) fn joined_cut(&mut self, topic: TopicId) {
+        self.left_out.remove(&(self.era(), topic));
+    }
+
     /// A topic is outside the link, so no bound stops its writes.
     pub(super) fn forget(&mut self, topic: TopicId) {
         self.last_write.retain(|(_, at), _| at.topic != topic);
@@ -243,10 +247,12 @@ mod tests {
     fn commits_are_bound_unless_a_topic_of_theirs_has_not_joined_the_cut() {
         let [output, other] =
             [1, 2].map(|id| TopicPartition { topic: TopicId(uuid::Uuid::from_u128(id)), partition: 0 });
-        for (left_out, expected) in [(output, None), (other, Some(Law::BoundHolds))] {
+        for (joined, expected) in [(other, None), (output, Some(Law::BoundHolds))] {
             let mut owners = Owners::new(1_000);
             owners.tied.insert(output);
-            owners.may_be_left_out(left_out, false);
+            owners.may_be_left_out(output, false);
+            owners.may_be_left_out(other, false);
+            owners.joined_cut(joined.topic);
             let lost = [2_000, 8_000].map(|at| (owners.promise(Side::East, at, at), String::new()));
             owners.opened(Side::West, 20_000, true, Some(5_000));
             assert_eq!(broken(owners.judge_losses(&lost)), expected);
