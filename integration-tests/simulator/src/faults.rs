@@ -506,6 +506,7 @@ impl World {
             if let Some((fault, felt)) = self.splits.get_mut(&cause).filter(|(_, felt)| !felt) {
                 *felt = true;
                 let fault = *fault;
+                self.trace.line(self.now, None, &format!("felt: {}", fault.name()));
                 self.struck(fault);
             }
         }

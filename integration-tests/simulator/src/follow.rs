@@ -219,7 +219,7 @@ mod tests {
             let plan = Plan { brokers, controllers, clocks, buggify: 0, faults_from_ms: 40_000, ..basic_plan(1) };
             let (id, mut world) = (BrokerId(1), World::new(plan, Trace::new("", Detail::None)));
             world.begin();
-            assert_eq!(world.go(1), Ok(()));
+            assert_eq!(world.go(world.now + 1), Ok(()));
             // The controller that the broker asks first does not answer.
             let asked = world.process(id).expect("it has started").feed.source;
             world.quorum.members[asked % 3].frozen_until = 40_000;
