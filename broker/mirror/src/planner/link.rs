@@ -70,7 +70,7 @@ pub(super) enum Phase {
     Resting { until: Millis },
     FindingLeader,
     ReadingShape,
-    Comparing(Search),
+    Comparing(Box<Search>),
     Copying(Stream),
 }
 
@@ -322,7 +322,8 @@ impl LinkCopy {
         let Some(leader) = partition.leader.filter(|_| shape.leader_epoch == partition.led.leader_epoch) else {
             return self.retry(part.at, "the leader epoch here is changing", jobs, now);
         };
-        partition.phase = Phase::Comparing(Search::new(shape, kind, leader.epoch, partition.compared, counts_losses));
+        partition.phase =
+            Phase::Comparing(Box::new(Search::new(shape, kind, leader.epoch, partition.compared, counts_losses)));
         self.sources.entry(leader.broker).or_default().to_compare.insert(part.at);
     }
 }
