@@ -502,11 +502,11 @@ impl StoredCut {
         self.topics.contains_key(&id) || is_younger()
     }
 
-    /// Takes out a topic whose logs no longer have its ends. A bound goes on holding for it.
-    pub(crate) fn leave_out(&mut self, topic: TopicId, terms: &Terms) {
+    /// Takes out a topic whose logs no longer have its ends. A bound applies to it, even one that is set later.
+    pub(crate) fn leave_out(&mut self, topic: TopicId) {
         self.topics.remove(&topic);
         self.incomplete.insert(topic);
-        self.head.rewound_topics.extend(terms.max_lag_ms.map(|_| topic_id_bytes(topic)));
+        self.head.rewound_topics.push(topic_id_bytes(topic));
     }
 
     /// Whether a topic is known to be older than the cut.

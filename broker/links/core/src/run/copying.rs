@@ -180,7 +180,7 @@ impl Copying {
         }
         let mut cut = cut.clone();
         for topic in &void {
-            cut.leave_out(*topic, &link.terms);
+            cut.leave_out(*topic);
             self.current_at.remove(topic);
         }
         note_catch_ups(cx, shared, &cut);
@@ -253,8 +253,9 @@ impl Copying {
             partial_cuts::hold_back(cx, stored, &reached, held, &mut cut);
         }
         note_older_topics(following, &mut cut);
-        let still_owed = owed.iter().filter(|id| reached.names(id) && cut.incomplete.contains(*id));
-        cut.head.rewound_topics = still_owed.map(|id| topic_id_bytes(*id)).collect();
+        let rewound = partial_cuts::rewound_topics(cx, shared);
+        let still_out = rewound.iter().filter(|id| reached.names(id) && cut.incomplete.contains(*id));
+        cut.head.rewound_topics = still_out.map(|id| topic_id_bytes(*id)).collect();
         assert!(cut.incomplete.iter().all(|id| !cut.topics.contains_key(id)), "a topic is in a cut or left out");
         note_catch_ups(cx, shared, &cut);
         cx.store.write_cut(cx.out, link.id, &mut cut);

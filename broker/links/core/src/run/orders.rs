@@ -310,6 +310,8 @@ fn warnings_about(cx: &Cx, shared: &Shared, new: &Terms) -> Vec<String> {
             warnings.push(format!("while the link is paused, the owner stops taking writes after {}", seconds(bound)));
         } else if !old.is_paused && shared.confirmed.is_some_and(|asked| asked.age(cx.now) > bound / 2) {
             warnings.push("the mirror is so far behind that the owner will slow down or refuse writes".to_owned());
+        } else if link.state.copies() && shared.cut.as_ref().is_some_and(|cut| !cut.head.rewound_topics.is_empty()) {
+            warnings.push("the owner may refuse writes until the mirror's rewound topics have caught up".to_owned());
         }
     }
     let leaving = topics_of(cx.image, link.id).filter(|topic| !new.selects_topic(&topic.name)).count();

@@ -38,18 +38,19 @@ pub(super) fn are_urgent(cx: &Cx, shared: &Shared) -> bool {
     asked.age(cx.now) + PARTIAL_CUTS_LEAD_MS >= bound / 2
 }
 
-/// Under a bound, a topic that a rewind has taken out of the cut counts as failing until it has caught up, so that its writes stop.
-/// Without partial cuts, or for the topic of the schemas, that would stop those of all topics.
+/// The topics that a rewind has taken out of the cut. They are remembered without a bound too, since one may be set before they are back.
+pub(super) fn rewound_topics(cx: &Cx, shared: &Shared) -> BTreeSet<TopicId> {
+    let rewound = shared.cut.iter().flat_map(|cut| &cut.head.rewound_topics).filter_map(|id| topic_id(id).ok());
+    rewound.filter(|id| cx.image.links.of_topic(*id).is_some_and(|of| of.id == cx.link.id)).collect()
+}
+
+/// Under a bound, a rewound topic counts as failing until it has caught up. So its writes stop, and there is no whole cut by which a
+/// new bound could be trusted. Without partial cuts, any rewind would stop the writes of all topics.
 pub(super) fn owed_topics(cx: &Cx, shared: &Shared) -> BTreeSet<TopicId> {
-    let applies = cx.link.terms.max_lag_ms.is_some() && cx.image.cluster.allows(Feature::PartialCuts);
-    let heads = shared.cut.iter().map(|cut| &cut.head).filter(|head| applies && head.ties_history != 0);
-    let rewound = heads.flat_map(|head| &head.rewound_topics).filter_map(|id| topic_id(id).ok());
-    let has_no_schemas =
-        |id: &TopicId| cx.image.topics.get(*id).is_some_and(|it| cx.image.cut_order(it) != CutOrder::After);
-    rewound
-        .filter(has_no_schemas)
-        .filter(|id| cx.image.links.of_topic(*id).is_some_and(|of| of.id == cx.link.id))
-        .collect()
+    let applies = cx.link.terms.max_lag_ms.is_some()
+        && cx.image.cluster.allows(Feature::PartialCuts)
+        && shared.cut.as_ref().is_some_and(|cut| cut.head.ties_history != 0);
+    if applies { rewound_topics(cx, shared) } else { BTreeSet::new() }
 }
 
 /// The topics that keep their stored ends, given those that fail here. None: no topic can go on.

@@ -347,7 +347,7 @@ fn note_lost_topics(cx: &mut Cx, witness: &Witness) {
     if let Some(mut cut) = cx.store.load_cut(cx.out, cx.link.id) {
         lost.retain(|id| cut.topics.contains_key(id));
         if !lost.is_empty() {
-            lost.into_iter().for_each(|id| cut.leave_out(id, &cx.link.terms));
+            lost.into_iter().for_each(|id| cut.leave_out(id));
             cx.store.write_cut(cx.out, cx.link.id, &mut cut);
         }
     }

@@ -455,7 +455,7 @@ fn plan_of_failover(world: &mut World) -> SwitchReport {
     world.switch_with(1, request).unwrap()
 }
 
-fn failover_warns(world: &mut World, text: &str) -> bool {
+pub(super) fn failover_warns(world: &mut World, text: &str) -> bool {
     plan_of_failover(world).warnings.iter().any(|warning| warning.contains(text))
 }
 

@@ -5,8 +5,9 @@ use protocol::metadata::links::Terms;
 use protocol::metadata::record::{ConfigResource, Fact, TopicLinked};
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::cuts::v1::TiedTopics;
-use protocol::rpc::pb::links::v1::{SwitchKind, SwitchReport};
+use protocol::rpc::pb::links::v1::{AlterLinkRequest, SwitchKind, SwitchReport};
 
+use super::copying::failover_warns;
 use super::world::{World, orders, terms};
 use crate::catalog::testing::id;
 
@@ -187,14 +188,51 @@ fn the_lag_of_a_topic_that_is_offline_at_the_owner_is_not_known() {
     assert_eq!((described.lag_records, lags), (None, vec![Some(0), None]));
 }
 
-#[test]
-fn the_bound_stops_a_rewound_topic_until_it_has_caught_up_whoever_coordinates() {
-    let mut world = World::linked(&Terms { max_lag_ms: Some(8_000), ..terms() });
-    create(&mut world, 2, "shop.other");
+/// Adds a second topic, and makes the mirror rewind the orders, which then stay behind.
+fn overtake_orders(world: &mut World) {
+    create(world, 2, "shop.other");
     world.run(4_000);
     world.stalled.insert(orders(0));
     world.run(500);
     world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(u64::MAX);
+}
+
+#[test]
+fn a_bound_that_is_set_after_a_rewind_stops_the_topic_and_is_promised_once_that_has_caught_up() {
+    for site in 0..2 {
+        let mut world = World::linked(&terms());
+        overtake_orders(&mut world);
+        world.run(10_000);
+        world.restart(1);
+        world.run(5_000);
+        let altered = world.alter(site, AlterLinkRequest { max_lag_ms: Some(8_000), ..Default::default() }).unwrap();
+        assert!(site == 0 || altered.warnings.iter().any(|warning| warning.contains("rewound topics")));
+        world.run(12_000);
+        assert!(failover_warns(&mut world, "more than that may be lost"));
+        assert_eq!([1, 2].map(|topic| takes_writes(&world, topic)), [false, true]);
+        world.stalled.clear();
+        world.run(5_000);
+        assert!(takes_writes(&world, 1) && !failover_warns(&mut world, "more than that may be lost"));
+    }
+}
+
+#[test]
+fn the_bound_stops_all_topics_until_rewound_schemas_have_caught_up() {
+    let mut world = World::linked(&Terms { max_lag_ms: Some(8_000), ..terms() });
+    world.sites[0].cluster.set(ConfigResource::Topic(id(1)), "cut.order", "after");
+    overtake_orders(&mut world);
+    world.run(8_100);
+    assert_eq!(world.sites[1].cluster.image.links.foreign_log(orders(0)).rewinds(), 1);
+    assert_eq!([1, 2].map(|topic| takes_writes(&world, topic)), [false, false]);
+    world.stalled.clear();
+    world.run(5_000);
+    assert_eq!([1, 2].map(|topic| takes_writes(&world, topic)), [true, true]);
+}
+
+#[test]
+fn the_bound_stops_a_rewound_topic_until_it_has_caught_up_whoever_coordinates() {
+    let mut world = World::linked(&Terms { max_lag_ms: Some(8_000), ..terms() });
+    overtake_orders(&mut world);
     for _ in 0..2 {
         world.run(8_100);
         assert_eq!(world.sites[1].cluster.image.links.foreign_log(orders(0)).rewinds(), 1);

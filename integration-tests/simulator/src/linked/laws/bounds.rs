@@ -11,7 +11,7 @@ pub(super) struct Bounds {
     known: [BTreeMap<Option<Millis>, Millis>; 2],
     /// For each failover that was asked for since the last change of the owner, the time of its cut. None: there was a warning.
     asked: Vec<Option<Millis>>,
-    /// Since when each topic has been mirrored under a bound, and whether it has been in a cut since.
+    /// Since when each topic has been mirrored, and whether it has been in a cut since.
     topics: BTreeMap<TopicId, (Millis, bool)>,
 }
 
@@ -20,7 +20,7 @@ impl Bounds {
         self.known[side].insert(bound_ms, now);
     }
 
-    /// Both clusters now have exactly these topics in a link with a bound.
+    /// Both clusters now have exactly these topics in the link.
     pub(super) fn follow_topics(&mut self, topics: impl Iterator<Item = TopicId>, now: Millis) {
         self.topics = topics.map(|id| (id, self.topics.get(&id).copied().unwrap_or((now, false)))).collect();
     }
@@ -32,7 +32,7 @@ impl Bounds {
         }
     }
 
-    /// Whether the bound has begun for a topic. It goes on if a rewind takes that out of the cut.
+    /// Whether a bound covers a topic, whenever it is set. It still does if a rewind takes the topic out of the cut.
     pub(super) fn has_begun(&self, topic: TopicId) -> bool {
         self.topics.get(&topic).is_some_and(|(_, has_joined)| *has_joined)
     }

@@ -204,12 +204,12 @@ impl LinkLaws {
         }
     }
 
-    /// Notes which topics a bound can cover. A change of the owner begins that anew.
+    /// Notes which topics a bound can cover, even one that is set later. A change of the owner begins that anew.
     fn follow_bound(&mut self, worlds: &[Cluster; 2], has_switched: bool, now: Millis) {
         let [owner, mirror] = [self.owner(), self.owner().other()].map(|side| &worlds[side].quorum.image);
         let state = |image: &MetadataImage, id: TopicId| {
             image.topics.get(id).filter(|topic| topic.is_live() && !is_outside(image, &topic.name))?;
-            image.links.of_topic(id).filter(|link| link.terms.max_lag_ms.is_some()).map(|link| link.state)
+            image.links.of_topic(id).map(|link| link.state)
         };
         let is_bound = |id: &TopicId| {
             !has_switched
