@@ -75,6 +75,8 @@ pub(crate) struct Memo {
     pub(crate) fence_wait: Option<FenceWait>,
     #[prost(message, repeated, tag = "30")]
     pub(crate) watched: Vec<Watched>,
+    #[prost(message, repeated, tag = "62")]
+    pub(crate) checked: Vec<Checked>,
     /// Topics whose logs may have other records than the source under the same leader epochs.
     #[prost(bytes = "bytes", repeated, tag = "31")]
     pub(crate) unproven: Vec<Bytes>,
@@ -98,6 +100,49 @@ pub(crate) struct Watched {
     /// A hash of the offsets of all its partitions.
     #[prost(uint64, tag = "3")]
     pub(crate) forgotten: u64,
+}
+
+/// How much of a compacted partition's copy is known to lack no tombstone.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Checked {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) topic_id: Bytes,
+    #[prost(uint32, tag = "2")]
+    pub(crate) partition: u32,
+    #[prost(uint64, tag = "3")]
+    pub(crate) turn: u64,
+    #[prost(uint32, tag = "4")]
+    pub(crate) rewinds: u32,
+    /// What the source had forgotten at the last cut.
+    #[prost(uint64, tag = "5")]
+    pub(crate) forgotten: u64,
+    /// The mirror has missed no tombstone below this offset.
+    #[prost(uint64, tag = "6")]
+    pub(crate) copied: u64,
+    /// The source's leader epoch at the last cut.
+    #[prost(uint32, tag = "7")]
+    pub(crate) epoch: u32,
+    /// Whether the source held back then.
+    #[prost(bool, tag = "8")]
+    pub(crate) was_held: bool,
+    /// No replica of the source can have forgotten anything from this offset on.
+    #[prost(uint64, tag = "9")]
+    pub(crate) reach: u64,
+    /// What came from earlier leaders that had forgotten more, shortest first.
+    #[prost(message, repeated, tag = "10")]
+    pub(crate) prefixes: Vec<Prefix>,
+    /// The offset to which the copy last had to go back.
+    #[prost(uint64, optional, tag = "11")]
+    pub(crate) kept: Option<u64>,
+}
+
+/// A leader that has forgotten no more than this can continue the copy from `end`.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Prefix {
+    #[prost(uint64, tag = "1")]
+    pub(crate) forgotten: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) end: u64,
 }
 
 /// How far a mirror has seen its owner's metadata.
@@ -275,6 +320,9 @@ pub(crate) struct Recopy {
     pub(crate) partition: u32,
     #[prost(uint32, tag = "3")]
     pub(crate) number: u32,
+    /// The records below this offset may stay.
+    #[prost(uint64, optional, tag = "4")]
+    pub(crate) kept: Option<u64>,
 }
 
 /// The latest switch of a link. While it has not ended, it is the order that the coordinator carries out.

@@ -197,7 +197,7 @@ fn rewound(out: &mut Decisions, round: &Round<'_>, name: &str, fact: &Partitions
     for partition in &fact.partitions {
         let (offset, reason) = match partition.rewind.to {
             RewindTo::End(offset) if copies => {
-                (offset, "its log differs from the owner's, so later records are set aside")
+                (offset, "its log differs from the owner's or may lack tombstones, so later records are set aside")
             }
             RewindTo::End(offset) => (offset, "a failover sets later records aside, because they are beyond its cut"),
             RewindTo::Empty(offset) => (offset, "its link cannot continue the log, which begins anew"),

@@ -8,7 +8,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::cuts::v1::{CommittedOffset, GroupOffsets, PartitionEnd};
-use protocol::rpc::pb::link::v1::SyncResponse;
+use protocol::rpc::pb::link::v1::{Catalog, SyncResponse};
 use protocol::rpc::pb::links::v1::{CopyState, SwitchKind};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,6 +36,8 @@ pub(super) struct Copying {
     pub(super) current_at: BTreeMap<TopicId, Moment>,
     /// How long the source keeps the tombstones of its compacted topics.
     pub(super) tombstone_ms: BTreeMap<TopicId, Millis>,
+    /// The source's leader epochs from before a compacted topic was created here, until it joins a cut.
+    pub(super) first_epochs: BTreeMap<TopicId, Vec<u32>>,
     /// For each topic that is behind, the ends that it is to reach next.
     targets: BTreeMap<TopicId, (Moment, Vec<u64>)>,
     /// The offsets of the stored cut have not been imported.
@@ -117,7 +119,7 @@ impl Copying {
     ) {
         let link = cx.link;
         if let Some(catalog) = &response.catalog {
-            self.tombstone_ms = tombstone_ms_at_source(catalog);
+            self.note_compacted(cx.image, catalog);
         }
         let was_set_back = marks::note(cx, shared, &response);
         let deleted = following.received(cx, response.catalog, &theirs.unwrap_or(link).terms);
@@ -164,6 +166,17 @@ impl Copying {
             self.targets.clear();
         }
         shared.surveys.begin_by(0);
+    }
+
+    fn note_compacted(&mut self, image: &MetadataImage, catalog: &Catalog) {
+        self.tombstone_ms = tombstone_ms_at_source(catalog);
+        self.first_epochs.retain(|id, _| self.tombstone_ms.contains_key(id));
+        for topic in &catalog.topics {
+            let Ok(id) = topic_id(&topic.topic_id) else { continue };
+            if self.tombstone_ms.contains_key(&id) && image.topics.get(id).is_none() {
+                self.first_epochs.entry(id).or_insert_with(|| topic.leader_epochs.clone());
+            }
+        }
     }
 
     /// Takes topics out of the stored cut that have been rewound since.
@@ -247,6 +260,7 @@ impl Copying {
         let Some((reached, topics, held)) = whole.or(partial) else { return };
         let link = cx.link;
         let mut cut = to_store(cx.image, &reached, |topic| topics.contains(topic));
+        self.first_epochs.retain(|id, _| !topics.contains(id));
         cut.members.clone_from(&reached.members);
         carry_over_absent_topics(cx, shared, following, &reached, &mut cut);
         if let Some((held, stored)) = held.as_ref().zip(shared.cut.as_ref()) {

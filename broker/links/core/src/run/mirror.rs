@@ -32,7 +32,7 @@ impl Mirror {
         Self {
             following: Following::load(cx),
             copying: Copying::resume(shared, cx.now),
-            repairs: Repairs::default(),
+            repairs: Repairs::resume(cx, shared),
             trims: Trims::default(),
             importer: Importer::default(),
             fence: Fence { from: cx.now.mono.saturating_sub(fence_wait::passed_ms(cx, shared)) },

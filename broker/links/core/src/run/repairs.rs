@@ -10,13 +10,13 @@ use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::{AwaitPartitions, PartitionRewind, RewindPartitions, change_link_request::Change};
 use protocol::rpc::pb::links::v1::{CopyState, PartitionOutcome, SwitchKind};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::copying::Copying;
 use super::problems::first_of;
 use super::shared::Shared;
 use super::skips::{self, Origins};
-use super::tombstones::{Watches, tombstone_ms};
+use super::tombstones::{Watches, may_keep, tombstone_ms};
 use super::{lost_rewinds, orphans, shown_epochs};
 use crate::context::{Cx, name_of, numbered, partitions_of, topics_of};
 use crate::limits::{PARTITIONS_PER_COMMAND, PROBLEM_AFTER_MS};
@@ -75,6 +75,10 @@ fn records(log: &Log) -> u64 {
 }
 
 impl Repairs {
+    pub(super) fn resume(cx: &Cx, shared: &Shared) -> Self {
+        Self { watches: Watches::resume(cx, shared), ..Self::default() }
+    }
+
     /// Acts on a survey. Returns whether the next one should follow soon.
     pub(super) fn repair(&mut self, cx: &mut Cx, shared: &mut Shared, copying: &Copying) -> bool {
         assert!(cx.link.state.copies(), "only a mirror gives up records for the sake of its source");
@@ -109,8 +113,10 @@ impl Repairs {
                     rewinds.push((at, to));
                     outcomes.push(outcome);
                     diverged.push(at);
-                } else if is_overtaken || recopies.contains(&at) {
-                    rewinds.push((at, RewindTo::Empty(start)));
+                } else if is_overtaken || recopies.contains_key(&at) {
+                    let kept = recopies.get(&at).copied().flatten();
+                    let kept = kept.filter(|end| !is_overtaken && may_keep(cx, shared, at, *end));
+                    rewinds.push((at, kept.map_or(RewindTo::Empty(start), RewindTo::End)));
                 }
                 let missing = self.origins.first_missing(at, log)..start;
                 if rewinds.last() == Some(&(at, RewindTo::Empty(start))) && !missing.is_empty() {
@@ -257,18 +263,21 @@ pub(super) fn resync_of(
     Some((to, outcome(end, rewound_records)))
 }
 
-/// The partitions that still have to be copied anew.
-fn recopies(cx: &mut Cx, shared: &mut Shared) -> BTreeSet<TopicPartition> {
-    let (image, mut open) = (cx.image, BTreeSet::new());
+/// The partitions that still have to be copied anew, and from which offset if not wholly.
+fn recopies(cx: &mut Cx, shared: &mut Shared) -> BTreeMap<TopicPartition, Option<u64>> {
+    let (image, mut open) = (cx.image, BTreeMap::new());
     let before = shared.memo.recopies.len();
     shared.memo.recopies.retain(|recopy| {
         let Ok(topic) = topic_id(&recopy.topic_id) else { return false };
         let at = TopicPartition { topic, partition: recopy.partition };
         let log = image.links.foreign_log(at);
         // A rewind to a divergence that has taken the number leaves the order open.
-        let is_done =
-            log.rewind.is_some_and(|last| last.number >= recopy.number && matches!(last.to, RewindTo::Empty(_)));
-        !is_done && image.links.of_topic(topic).is_some() && open.insert(at)
+        let is_enough = |to: RewindTo| match to {
+            RewindTo::End(end) => Some(end) <= recopy.kept,
+            RewindTo::Empty(_) => true,
+        };
+        let is_done = log.rewind.is_some_and(|last| last.number >= recopy.number && is_enough(last.to));
+        !is_done && image.links.of_topic(topic).is_some() && open.insert(at, recopy.kept).is_none()
     });
     if shared.memo.recopies.len() != before {
         shared.save_memo(cx);

@@ -2,7 +2,7 @@
 //!
 //! A Seawall source says below which offset each log has *forgotten* tombstones. None is missed as long as that offset rises only over
 //! records that the mirror is known to have had by then. Kafka and older releases do not say, so their mirrors go by the lag.
-//! Each replica forgets on its own, so the mirror assumes the worst of a leader that no cut has shown.
+//! Each replica forgets on its own, so the mirror gives up what a leader may have served that no cut has shown, and keeps the rest.
 //!
 //! Invariant: every compacted topic has a time from which its lag is counted, also during its first copy and for the next
 //! coordinator. A copy that was ordered here is begun again only if the source holds back, since it might otherwise never end.
@@ -23,9 +23,12 @@ use super::copying::Copying;
 use super::problems::first_of;
 use super::shared::Shared;
 use crate::context::{Cx, Moment, mix, name_of, numbered, seconds, since_wall, topics_of};
-use crate::limits::{LOSS_SHOWN_MS, OUTCOMES_MAX, RECOPY_LAG_MS_MIN, RECOPY_PAUSE_MS, WATCHED_TOPICS_MAX};
+use crate::limits::{
+    CHECKED_PARTITIONS_MAX, CHECKED_PREFIXES_MAX, CHECKED_STORED_MS, LOSS_SHOWN_MS, OUTCOMES_MAX, RECOPY_LAG_MS_MIN,
+    RECOPY_PAUSE_MS, WATCHED_TOPICS_MAX,
+};
 use crate::pending::Pending;
-use crate::stored::{CatchUp, Loss, Recopy, StoredCut, Watched};
+use crate::stored::{CatchUp, Checked, Loss, Prefix, Recopy, StoredCut, Watched};
 
 /// Joins a report to the one that it replaces.
 const BEFORE: &str = "; before that, ";
@@ -65,20 +68,11 @@ fn lag(cx: &Cx, shared: &Shared, copying: &Copying, topic: &Topic) -> Millis {
 }
 
 /// What is known of one partition while its source may forget tombstones before they are copied.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct Watch {
-    rewinds: u32,
-    /// What the source had forgotten at the last cut.
-    forgotten: u64,
-    /// The mirror has missed no tombstone below this offset.
-    copied: u64,
+    checked: Checked,
     /// The mirror's end at some time. It counts as copied once a cut from after that time has shown no loss.
     mark: (Millis, u64),
-    /// The source's leader epoch at the last cut, and whether it held back then.
-    epoch: u32,
-    was_held: bool,
-    /// No replica of the source can have forgotten anything from this offset on.
-    reach: u64,
     /// When the mirror was last far enough behind to miss a tombstone. None once a later cut has been checked.
     exposed_at: Option<Millis>,
 }
@@ -104,50 +98,139 @@ impl Watch {
             }
             None => (0, shared.cut_end(at)),
         };
-        Some(Self {
+        let checked = Checked {
+            topic_id: topic_id_bytes(at.topic),
+            partition: at.partition,
+            turn: cx.link.turn,
             rewinds: cx.image.links.foreign_log(at).rewinds(),
             forgotten,
             copied,
-            mark: (0, copied),
             epoch: theirs.leader_epoch,
             was_held: source_holds_back(shared),
             reach: theirs.high_watermark,
-            exposed_at: None,
-        })
+            ..Checked::default()
+        };
+        Some(Self { checked, mark: (0, copied), exposed_at: None })
     }
 
-    fn heed_rewind(&mut self, image: &MetadataImage, at: TopicPartition) {
-        let Some(rewind) = image.links.foreign_log(at).rewind.filter(|last| last.number != self.rewinds) else {
+    /// For a log that was copied without a check: any leader from `epoch` on may have served the records from `end` on.
+    fn doubt(&mut self, shared: &Shared, at: TopicPartition, epoch: u32, end: u64) {
+        if shared.surveys.seen.get(at).is_some_and(|log| log.end.log_start < log.end.high_watermark) {
+            (self.checked.epoch, self.checked.was_held) = (epoch, false);
+            self.shorten(end);
+        }
+    }
+
+    fn shorten(&mut self, end: u64) {
+        self.checked.copied = self.checked.copied.min(end);
+        self.checked.prefixes.iter_mut().for_each(|prefix| prefix.end = prefix.end.min(end));
+        self.mark = (0, self.checked.copied);
+    }
+
+    fn heed_rewind(&mut self, cx: &Cx, at: TopicPartition) {
+        let checked = &mut self.checked;
+        let Some(rewind) = cx.image.links.foreign_log(at).rewind.filter(|last| last.number != checked.rewinds) else {
             return;
         };
+        let (RewindTo::End(end) | RewindTo::Empty(end)) = rewind.to;
+        let went_back = cx.link.state != LinkState::Resyncing && checked.kept.is_some_and(|kept| kept <= end);
         match rewind.to {
-            RewindTo::Empty(start) => self.copied = start,
-            RewindTo::End(end) => (self.forgotten, self.copied) = (self.forgotten.min(end), self.copied.min(end)),
+            RewindTo::End(_) if went_back => {}
+            RewindTo::End(_) => (checked.forgotten, checked.prefixes) = (checked.forgotten.min(end), Vec::new()),
+            RewindTo::Empty(_) => (checked.copied, checked.prefixes, checked.kept) = (end, Vec::new(), None),
         }
-        (self.rewinds, self.mark) = (rewind.number, (0, self.copied));
+        checked.rewinds = rewind.number;
+        self.shorten(end);
     }
 
     /// Takes a cut's leader. Returns whether an earlier one may have served the mirror without tombstones, unseen by any cut.
     fn check_leader(&mut self, theirs: &PartitionEnd, is_held: bool) -> bool {
-        let stays_held = is_held && self.was_held;
+        let checked = &mut self.checked;
+        let stays_held = is_held && checked.was_held;
         if !stays_held {
-            self.reach = theirs.high_watermark;
+            checked.reach = theirs.high_watermark;
         }
         // Unless it held back, the last cut's leader may itself have forgotten more before it went.
-        let is_unseen = theirs.leader_epoch.saturating_sub(self.epoch) > u32::from(stays_held);
-        (self.epoch, self.was_held) = (theirs.leader_epoch, is_held);
-        is_unseen && self.exposed_at.is_some() && self.copied < self.reach
+        let is_unseen = theirs.leader_epoch.saturating_sub(checked.epoch) > u32::from(stays_held);
+        (checked.epoch, checked.was_held) = (theirs.leader_epoch, is_held);
+        is_unseen && self.exposed_at.is_some() && checked.copied < checked.reach
     }
 
-    /// Takes what a cut says and when it was asked for, and the mirror's end now. Returns whether a tombstone may have been missed.
-    fn check(&mut self, (asked, forgotten): (Millis, u64), (now, end): (Millis, Option<u64>)) -> bool {
-        let has_missed = forgotten > self.forgotten.max(self.copied);
-        self.forgotten = forgotten;
+    /// Takes what a cut's leader has forgotten. If it cannot continue the copy, returns the end of the part that it can continue.
+    fn check_forgotten(&mut self, forgotten: u64) -> Option<u64> {
+        let checked = &mut self.checked;
+        let has_missed = forgotten > checked.forgotten.max(checked.copied);
+        let sound = checked.prefixes.iter().rfind(|it| it.forgotten >= forgotten).map_or(0, |it| it.end);
+        checked.prefixes.retain(|prefix| prefix.forgotten > forgotten);
+        if forgotten < checked.forgotten && checked.prefixes.len() < CHECKED_PREFIXES_MAX {
+            checked.prefixes.push(Prefix { forgotten: checked.forgotten, end: checked.copied });
+        }
+        checked.forgotten = forgotten;
+        has_missed.then_some(sound)
+    }
+
+    /// Takes when a checked cut was asked for, and the mirror's end now.
+    fn advance(&mut self, asked: Millis, now: Millis, end: Option<u64>) {
         self.exposed_at = self.exposed_at.filter(|at| asked <= *at);
         if let Some(end) = end.filter(|_| asked >= self.mark.0) {
-            (self.copied, self.mark) = (self.mark.1.min(end), (now, end));
+            (self.checked.copied, self.mark) = (self.mark.1.min(end), (now, end));
         }
-        has_missed
+    }
+
+    /// Checks a cut, and orders the copy back to its sound part if it must. If no part can stay, returns why.
+    fn check(
+        &mut self,
+        cx: &Cx,
+        shared: &mut Shared,
+        at: TopicPartition,
+        newest: &Pending,
+        is_spared: bool,
+    ) -> Option<String> {
+        let theirs = newest.end(at)?;
+        let (copied, forgotten) = (self.checked.copied, theirs.forgotten());
+        // A topic can join the cut with records from a leader that only a later cut shows.
+        let is_elected = self.exposed_at.is_some() && theirs.leader_epoch != self.checked.epoch;
+        let is_harmless = is_spared && !is_elected && forgotten <= shared.cut_end(at);
+        let is_unseen = self.check_leader(theirs, source_holds_back(shared));
+        let shown = self.check_forgotten(forgotten).filter(|_| !is_harmless);
+        let sound = shown.or(is_unseen.then_some(copied));
+        if let Some(end) = sound.filter(|end| may_keep(cx, shared, at, *end)) {
+            go_back(cx, shared, at, end);
+            self.checked.kept = Some(end);
+            self.shorten(end);
+            return None;
+        }
+        let is_going_back = self.checked.kept.is_some() && shared.memo.recopies.iter().any(|it| is_for(it, at));
+        let end = shared.surveys.seen.get(at).filter(|_| !is_going_back).map(|log| log.end.high_watermark);
+        self.advance(newest.asked.mono, cx.now.mono, end);
+        let name = sound.map(|_| name_of(cx.image, at))?;
+        let cause = match shown {
+            Some(_) => format!("its source has removed tombstones of {name} below offset {forgotten}"),
+            None => format!("a former leader at its source may have removed tombstones of {name}"),
+        };
+        Some(format!("{cause}, and only those below {copied} were surely copied"))
+    }
+}
+
+/// Whether a log can go back to `end`: no replica here has compacted it for the sake of later records.
+pub(super) fn may_keep(cx: &Cx, shared: &Shared, at: TopicPartition, end: u64) -> bool {
+    let has = |ours: &PartitionEnd| ours.log_start < end && (ours.compacted_to..=ours.high_watermark).contains(&end);
+    let is_held = cx.link.holds_back && shared.cut_end(at) <= end;
+    // The rewind waits for a survey that shows the log, and this is then asked again.
+    is_held && shared.surveys.seen.get(at).map_or(end > 0, |log| has(&log.end))
+}
+
+fn is_for(recopy: &Recopy, at: TopicPartition) -> bool {
+    recopy.partition == at.partition && recopy.topic_id == at.topic.0.as_bytes()[..]
+}
+
+/// Orders a partition to be copied again from `end`, unless an open order goes back further.
+fn go_back(cx: &Cx, shared: &mut Shared, at: TopicPartition, end: u64) {
+    let (number, kept) = (cx.image.links.foreign_log(at).rewinds() + 1, Some(end));
+    let recopies = &mut shared.memo.recopies;
+    match recopies.iter_mut().find(|open| is_for(open, at)) {
+        Some(open) => (open.number, open.kept) = (number, open.kept.min(kept)),
+        None => recopies.push(Recopy { topic_id: topic_id_bytes(at.topic), partition: at.partition, number, kept }),
     }
 }
 
@@ -156,9 +239,34 @@ pub(super) struct Watches {
     partitions: BTreeMap<TopicPartition, Watch>,
     /// What [`Watched`] stores.
     noted: BTreeMap<TopicId, u64>,
+    /// Topics that were copied under an earlier coordinator, and that this one has yet to check.
+    inherited: BTreeSet<TopicId>,
+    /// That coordinator may have had more checks than it could store.
+    lacked_room: bool,
+    stored_at: Millis,
 }
 
 impl Watches {
+    /// Goes on with what the last coordinator has checked.
+    pub(super) fn resume(cx: &Cx, shared: &Shared) -> Self {
+        let watch = |checked: &Checked| {
+            let at = TopicPartition { topic: topic_id(&checked.topic_id).ok()?, partition: checked.partition };
+            // The metadata shows only the last rewind.
+            let is_current =
+                matches!(cx.image.links.foreign_log(at).rewinds().checked_sub(checked.rewinds), Some(0 | 1));
+            let watch = Watch { checked: checked.clone(), mark: (0, checked.copied), exposed_at: Some(cx.now.mono) };
+            (is_current && checked.turn == cx.link.turn).then_some((at, watch))
+        };
+        // The logs of a former owner are its own.
+        let are_copies = shared.cut.is_some() || cx.link.turn == 1;
+        Self {
+            partitions: shared.memo.checked.iter().filter_map(watch).collect(),
+            inherited: topics_of(cx.image, cx.link.id).filter(|_| are_copies).map(|topic| topic.id).collect(),
+            lacked_room: shared.memo.checked.len() >= CHECKED_PARTITIONS_MAX,
+            ..Self::default()
+        }
+    }
+
     fn load(&mut self, cx: &Cx, shared: &Shared, newest: &Pending) {
         let stored = shared.memo.watched.iter().filter(|it| it.turn == cx.link.turn);
         let stored = stored.filter_map(|it| Some((topic_id(&it.topic_id).ok()?, it.forgotten)));
@@ -166,13 +274,24 @@ impl Watches {
         self.partitions.retain(|at, _| newest.names(&at.topic));
     }
 
-    fn save(&self, cx: &mut Cx, shared: &mut Shared) {
+    fn save(&mut self, cx: &mut Cx, shared: &mut Shared) {
         let row = |(topic, hash): (&TopicId, &u64)| Watched {
             topic_id: topic_id_bytes(*topic),
             turn: cx.link.turn,
             forgotten: *hash,
         };
         shared.memo.watched = self.noted.iter().take(WATCHED_TOPICS_MAX).map(row).collect();
+        let exposed = self.partitions.values().filter(|watch| watch.exposed_at.is_some());
+        let checked: Vec<_> = exposed.take(CHECKED_PARTITIONS_MAX).map(|watch| watch.checked.clone()).collect();
+        let is_progress = |(old, new): (&Checked, &Checked)| {
+            let reach = if new.was_held { new.reach } else { old.reach };
+            old.copied <= new.copied && *old == Checked { copied: old.copied, reach, ..new.clone() }
+        };
+        let stored = &mut shared.memo.checked;
+        let can_wait = stored.len() == checked.len() && stored.iter().zip(&checked).all(is_progress);
+        if !can_wait || cx.now.mono >= self.stored_at + CHECKED_STORED_MS {
+            (*stored, self.stored_at) = (checked, cx.now.mono);
+        }
         shared.save_losses(cx);
     }
 
@@ -185,16 +304,20 @@ impl Watches {
         let due = due_repairs(cx, shared);
         for topic in topics_of(image, link.id) {
             let Some(ends) = newest.topics.get(&topic.id) else { continue };
-            let is_ordered = is_ordered(shared, topic.id);
+            let is_whole = |it: &Recopy| it.kept.is_none() && it.topic_id == topic.id.0.as_bytes()[..];
+            let is_ordered = shared.memo.recopies.iter().any(is_whole);
+            let is_inherited = self.inherited.remove(&topic.id);
             let at_source = copying.tombstone_ms.get(&topic.id).copied();
             let missed = match at_source.into_iter().chain(tombstone_ms(image, topic.id)).min() {
                 None => {
-                    self.noted.remove(&topic.id);
+                    if self.noted.remove(&topic.id).is_some() {
+                        self.partitions.retain(|at, _| at.topic != topic.id);
+                    }
                     None
                 }
                 Some(kept_ms) if ends.iter().all(|end| end.forgotten.is_some()) => {
                     let is_late = !is_held && lag(cx, shared, copying, topic) > kept_ms;
-                    self.missed_by_offsets(cx, shared, newest, topic, is_late)
+                    self.missed_by_offsets(cx, shared, copying, newest, topic, (is_late, is_inherited))
                 }
                 Some(_) if is_held || is_ordered => None,
                 Some(kept_ms) => missed_by_lag(cx, shared, copying, newest, topic, kept_ms),
@@ -218,10 +341,11 @@ impl Watches {
     fn missed_by_offsets(
         &mut self,
         cx: &Cx,
-        shared: &Shared,
+        shared: &mut Shared,
+        copying: &Copying,
         newest: &Pending,
         topic: &Topic,
-        is_late: bool,
+        (is_late, is_inherited): (bool, bool),
     ) -> Option<Missed> {
         let is_held = source_holds_back(shared);
         let is_in_cut = shared.cut.as_ref().is_some_and(|cut| cut.topics.contains_key(&topic.id));
@@ -229,43 +353,47 @@ impl Watches {
         // The source then compacts only below what the mirror has confirmed.
         let is_spared = is_held && is_in_cut;
         if is_spared && self.partitions.is_empty() && self.noted.is_empty() {
-            self.noted.remove(&topic.id);
             return None;
         }
         let ends = newest.topics.get(&topic.id)?.iter().filter(|end| end.forgotten() > 0);
         let hash = ends.fold(0, |hash, end| mix(mix(hash ^ u64::from(end.partition)) ^ end.forgotten()));
         let is_as_noted = self.noted.get(&topic.id).map(|noted| *noted == hash);
         let (mut missed, mut has_seen_all): (Option<Missed>, _) = (None, true);
+        let lacked_room = is_inherited
+            && self.lacked_room
+            && (is_as_noted.is_some() || shared.memo.watched.len() >= WATCHED_TOPICS_MAX);
+        let mut is_watched = lacked_room;
         for (at, _) in numbered(topic) {
             let Some(theirs) = newest.end(at) else { continue };
-            let Some(mut watch) =
-                self.partitions.remove(&at).or_else(|| Watch::begin(cx, shared, at, theirs, is_as_noted))
-            else {
+            let known = self.partitions.remove(&at);
+            let is_unchecked = known.is_none() && (!is_spared || lacked_room);
+            let Some(mut watch) = known.or_else(|| Watch::begin(cx, shared, at, theirs, is_as_noted)) else {
                 has_seen_all = false;
                 continue;
             };
-            watch.heed_rewind(cx.image, at);
+            let first_epoch = copying.first_epochs.get(&topic.id).and_then(|epochs| epochs.get(at.partition as usize));
+            if is_unchecked && is_inherited {
+                // If there was no room for the check, even the records in the stored cut may be unchecked.
+                let cut = shared.cut.as_ref().filter(|_| !lacked_room);
+                let (epoch, end) = (cut.and_then(|cut| cut.last_epoch(at)), cut.and_then(|cut| cut.end(at)));
+                watch.doubt(shared, at, epoch.unwrap_or(0), end.unwrap_or(0));
+                watch.exposed_at = lacked_room.then_some(cx.now.mono);
+            } else if let Some(epoch) = first_epoch.filter(|epoch| is_unchecked && **epoch < theirs.leader_epoch) {
+                watch.doubt(shared, at, *epoch, 0);
+            }
+            watch.heed_rewind(cx, at);
             watch.exposed_at = is_exposed.then_some(cx.now.mono).or(watch.exposed_at);
-            // A topic can join the cut with records from a leader that only a later cut shows.
-            let is_elected = watch.exposed_at.is_some() && theirs.leader_epoch != watch.epoch;
-            let forgotten = theirs.forgotten();
-            let is_harmless = is_spared && !is_elected && forgotten <= shared.cut_end(at);
-            let (copied, end) = (watch.copied, shared.surveys.seen.get(at).map(|log| log.end.high_watermark));
-            let is_unseen = watch.check_leader(theirs, is_held);
-            let is_shown = watch.check((newest.asked.mono, forgotten), (cx.now.mono, end)) && !is_harmless;
-            if is_shown || is_unseen {
-                let name = name_of(cx.image, at);
-                let cause = match is_shown {
-                    true => format!("its source has removed tombstones of {name} below offset {forgotten}"),
-                    false => format!("a former leader at its source may have removed tombstones of {name}"),
-                };
-                let why = format!("{cause}, and only those below {copied} were surely copied");
+            if let Some(why) = watch.check(cx, shared, at, newest, is_spared) {
                 missed.get_or_insert((Vec::new(), why)).0.push(at);
             }
-            self.partitions.extend((!is_spared || watch.exposed_at.is_some()).then_some((at, watch)));
+            if !is_spared || watch.exposed_at.is_some() || lacked_room {
+                is_watched = true;
+                self.partitions.insert(at, watch);
+            }
         }
+        self.inherited.extend((is_inherited && !has_seen_all).then_some(topic.id));
         // A source that holds back forgets only what its former owner has, so a change says nothing.
-        if is_spared || (is_held && is_former_owner(shared)) {
+        if (is_spared && !is_watched) || (is_held && is_former_owner(shared)) {
             self.noted.remove(&topic.id);
         } else if has_seen_all {
             self.noted.insert(topic.id, hash);
@@ -409,7 +537,7 @@ pub(super) fn copy_anew(cx: &Cx, shared: &mut Shared, topic: &Topic, partitions:
     shared.memo.recopies.retain(|old| !is_replaced(old));
     let recopy = |at: &TopicPartition| {
         let number = cx.image.links.foreign_log(*at).rewinds() + 1;
-        Recopy { topic_id: topic_id.clone(), partition: at.partition, number }
+        Recopy { topic_id: topic_id.clone(), partition: at.partition, number, kept: None }
     };
     shared.memo.recopies.extend(partitions.iter().map(recopy));
     shared.memo.catch_ups.retain(|noted| noted.topic_id != topic_id);

@@ -4,7 +4,7 @@ use protocol::error::ErrorCode;
 use protocol::ids::{BatchNo, LinkId, TopicPartition};
 use protocol::metadata::backup::{Restore, Tenure};
 use protocol::metadata::links::LinkState::{Mirroring, Owning};
-use protocol::metadata::links::{Link, Terms};
+use protocol::metadata::links::{Link, RewindTo, Terms};
 use protocol::metadata::record::{ConfigResource, Fact, PartitionChange, PartitionsChanged, TopicLinked};
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::admin::v1::LinkRecord;
@@ -637,10 +637,64 @@ fn a_copy_that_ends_under_a_new_leader_is_checked_by_the_next_cut() {
 }
 
 #[test]
+fn a_copy_that_ends_under_a_new_leader_is_checked_by_the_next_coordinator() {
+    for (elections, forgotten, copies) in [(1, 20, 1), (2, 10, 1), (1, 10, 0), (1, 5, 0)] {
+        for moves_after_ms in [0, 250, 500, 750] {
+            let mut world = forgetful(false, Some(orders(0)));
+            elect_at_source(&mut world, elections);
+            world.sites[0].forgotten = Some(forgotten);
+            world.stalled.clear();
+            world.run(moves_after_ms);
+            world.restart(1);
+            world.run(5_000);
+            assert_eq!(rewinds(&world), copies, "{elections} {forgotten} {moves_after_ms}");
+        }
+    }
+}
+
+#[test]
+fn repeated_elections_leave_a_copy_what_was_checked_whoever_coordinates() {
+    for moves in [false, true] {
+        let mut world = forgetful(false, Some(orders(0)));
+        world.stalled.insert(orders(1));
+        // The one new beginning, under the replica that has forgotten the most.
+        world.sites[0].forgotten = Some(40);
+        world.run(5_000);
+        let entries = world.sites[0].log(orders(0)).entries.clone();
+        let copy_to = |world: &mut World, end: usize| {
+            world.sites[1].logs.entry(orders(0)).or_default().entries = entries[..end].to_vec();
+            world.run(10_000);
+        };
+        let elect = |world: &mut World, times: u32, forgotten: u64| {
+            elect_at_source(world, times);
+            world.sites[0].forgotten = Some(forgotten);
+            if moves {
+                world.restart(1);
+            }
+            world.run(5_000);
+            let last = world.sites[1].cluster.image.links.foreign_log(orders(0)).rewind.unwrap();
+            (last.number, last.to)
+        };
+        copy_to(&mut world, 3);
+        assert_eq!(elect(&mut world, 2, 40), (2, RewindTo::End(3)), "no cut has shown one leader");
+        copy_to(&mut world, 5);
+        assert_eq!(elect(&mut world, 1, 30).0, 2);
+        copy_to(&mut world, 7);
+        assert_eq!(elect(&mut world, 1, 20).0, 2);
+        copy_to(&mut world, 9);
+        assert_eq!(elect(&mut world, 1, 30), (3, RewindTo::End(7)));
+        assert_eq!(elect(&mut world, 1, 40), (4, RewindTo::End(5)));
+        assert_eq!(elect(&mut world, 1, 41), (5, RewindTo::Empty(0)));
+    }
+}
+
+#[test]
 fn what_the_source_forgets_between_two_coordinators_counts_as_missed() {
     for (is_short_of_room, stalled) in [(true, None), (false, Some(orders(1)))] {
         let mut world = forgetful(is_short_of_room, stalled);
-        world.sites[0].forgotten = Some(20);
+        world.produce();
+        // Of a first copy, the next coordinator knows how far it was checked.
+        world.sites[0].forgotten = Some(if stalled.is_some() { world.sites[0].log(orders(0)).end() } else { 20 });
         world.restart(1);
         world.run(5_000);
         assert_eq!(rewinds(&world), 1);

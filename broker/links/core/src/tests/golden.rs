@@ -51,7 +51,7 @@ fn a_memo() {
         turn: 3,
         confirmed_wall: 4,
         losses: vec![Loss { topic_id: bytes("T"), wall: 5, message: "m".to_owned(), ..Loss::default() }],
-        recopies: vec![Recopy { topic_id: bytes("T"), partition: 6, number: 7 }],
+        recopies: vec![Recopy { topic_id: bytes("T"), partition: 6, number: 7, kept: None }],
         disputed_turn: 8,
         catch_ups: vec![CatchUp { topic_id: bytes("T"), wall: 9, is_recopy: true }],
         ..Memo::default()
@@ -277,6 +277,28 @@ fn the_rows_that_outlast_a_recovery() {
     let tails = vec![crate::stored::Tail { number: 1, from: 2, last_epoch: 3, earlier_records: 4 }];
     let golden = record("0f L T 00000001", "01 0a08 0801 1002 1803 2004");
     check(key(Kind::Tails, link(), &bytes("T 00000001")), crate::stored::Tails { tails }, golden);
+}
+
+#[test]
+fn a_memo_with_a_checked_partition() {
+    let checked = vec![crate::stored::Checked {
+        topic_id: bytes("T"),
+        partition: 1,
+        turn: 2,
+        rewinds: 3,
+        forgotten: 4,
+        copied: 5,
+        epoch: 6,
+        was_held: true,
+        reach: 7,
+        prefixes: vec![crate::stored::Prefix { forgotten: 8, end: 9 }],
+        kept: Some(1),
+    }];
+    check(
+        key(Kind::Memo, link(), &[]),
+        Memo { checked, ..Memo::default() },
+        record("01 L", "01 f2032a 0a10T 1001 1802 2003 2804 3005 3806 4001 4807 5204 0808 1009 5801"),
+    );
 }
 
 #[test]
