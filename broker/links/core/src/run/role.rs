@@ -47,6 +47,7 @@ impl Role {
         (shared.memo.fence_ms, shared.memo.is_fence_sure) = (0, false);
         (shared.memo.catalog_incarnation, shared.memo.cut_incarnation) = (None, None);
         shared.memo.recopies.clear();
+        shared.memo.checked.clear();
         shared.memo.unproven.clear();
         shared.memo.own_deletions.clear();
         shared.memo.catch_ups.clear();

@@ -653,6 +653,21 @@ fn a_copy_that_ends_under_a_new_leader_is_checked_by_the_next_coordinator() {
 }
 
 #[test]
+fn a_late_coordinator_without_stored_checks_goes_back_to_its_cut_after_an_election() {
+    let mut world = forgetful(true, None);
+    world.is_disconnected = true;
+    world.run(30_000);
+    world.produce();
+    elect_at_source(&mut world, 1);
+    world.restart(1);
+    let end = world.sites[1].log(orders(0)).end();
+    world.is_disconnected = false;
+    world.run(15_000);
+    let last = world.sites[1].cluster.image.links.foreign_log(orders(0)).rewind.unwrap();
+    assert!(last.number == 1 && matches!(last.to, RewindTo::End(kept) if kept <= end), "{last:?}");
+}
+
+#[test]
 fn repeated_elections_leave_a_copy_what_was_checked_whoever_coordinates() {
     for moves in [false, true] {
         let mut world = forgetful(false, Some(orders(0)));
