@@ -171,6 +171,9 @@ impl Pair {
         if let Some(side) = sides.iter().copied().find(|side| !self.worlds[*side].is_healed()) {
             return Some(format!("{side} has not healed: {}", self.worlds[side].unsettled()));
         }
+        if let Some(unfinished) = sides.iter().find_map(|side| self.unfinished_rewind(*side)) {
+            return Some(unfinished);
+        }
         let ends = |side: Side, at: TopicPartition| -> Vec<Option<(u64, u64)>> {
             let world = &self.worlds[side];
             let Some(partition) = world.quorum.image.topics.partition(at) else { return vec![None] };
@@ -181,6 +184,21 @@ impl Pair {
             let end = all[0].first().copied().flatten().map_or(0, |(end, _)| end);
             let are_level = all.iter().flatten().all(|ends| *ends == Some((end, end)));
             (!are_level).then(|| format!("{}/{} has the ends and high watermarks {all:?}", topic.name, at.partition))
+        })
+    }
+
+    /// A log can be level with its source while an order to rewind it is on its way.
+    fn unfinished_rewind(&self, side: Side) -> Option<String> {
+        let world = &self.worlds[side];
+        linked_partitions(&world.quorum.image).find_map(|(at, topic)| {
+            let number = world.quorum.image.links.foreign_log(at).rewinds();
+            let id = topic.partition(at.partition)?.hosts().find(|id| {
+                world.process(*id).is_some_and(|process| {
+                    process.image().links.foreign_log(at).rewinds() < number
+                        || process.partition(at).is_some_and(|it| it.replica().rewind_due().is_some())
+                })
+            })?;
+            Some(format!("broker {id} of {side} has yet to rewind {}/{}", topic.name, at.partition))
         })
     }
 
