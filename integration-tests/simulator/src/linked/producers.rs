@@ -1,7 +1,7 @@
 //! Idempotent producers. Most follow the owner, sooner or later, and send their last batch again wherever they arrive. Each cluster
 //! also has one that never leaves it, so that mirrors and old owners are always offered writes.
 //!
-//! Each has one batch in flight, with acks=all, and never gives it up.
+//! Each has one batch in flight, with acks=all, and never gives its sequence numbers to other records.
 
 use super::Side;
 use super::laws::{link_in, linked_partitions};
@@ -33,6 +33,8 @@ pub(super) struct Producer {
     /// Where it has written under this id while the topic was outside the link. One cluster lacks those batches.
     apart: BTreeSet<TopicPartition>,
     batch: Option<(TopicPartition, Vec<u64>)>,
+    /// Batches of this id that were unanswered when their topic was deleted. A restored topic may have them.
+    postponed: BTreeMap<TopicPartition, Vec<u64>>,
     /// When a batch was last acknowledged.
     pub(super) written_at: Millis,
 }
@@ -49,6 +51,7 @@ impl Producer {
             sequences: BTreeMap::new(),
             apart: BTreeSet::new(),
             batch: None,
+            postponed: BTreeMap::new(),
             written_at: 0,
         }
     }
@@ -56,6 +59,26 @@ impl Producer {
     /// Whether its writes have to succeed while this cluster is the owner.
     pub(super) fn is_served_by(&self, owner: Side) -> bool {
         self.follows || self.side == owner
+    }
+
+    fn postpone_batch_if(&mut self, is_deleted: impl FnOnce(TopicPartition) -> bool) {
+        self.postponed.extend(self.batch.take_if(|(at, _)| is_deleted(*at)));
+    }
+
+    /// Replaces a new batch with the postponed one of its partition, which has the next sequence numbers.
+    fn resume_postponed_batch(&mut self) {
+        if let Some((at, values)) = &mut self.batch
+            && let Some(postponed) = self.postponed.remove(at)
+        {
+            *values = postponed;
+        }
+    }
+
+    fn start_anew(&mut self, id: Option<i64>) {
+        self.id = id;
+        self.sequences.clear();
+        self.apart.clear();
+        self.postponed.clear();
     }
 }
 
@@ -108,7 +131,7 @@ impl Pair {
     fn prepare_batch(&mut self, number: usize) {
         // A resync deletes a topic if the new owner has created another of its name.
         let topics = &self.worlds[Side::East].quorum.image.topics;
-        self.producers[number].batch.take_if(|(at, _)| topics.get(at.topic).is_none_or(|topic| !topic.is_live()));
+        self.producers[number].postpone_batch_if(|at| topics.get(at.topic).is_none_or(|topic| !topic.is_live()));
         if self.producers[number].batch.is_none() {
             let east = &self.worlds[Side::East].quorum.image;
             let all = linked_partitions(east).filter(|(at, topic)| topic.name != LEDGER || at.partition == 0);
@@ -122,10 +145,10 @@ impl Pair {
             }
         }
         if self.producers[number].id.is_none() {
-            self.producers[number].id = self.new_producer_id(self.producers[number].side);
-            self.producers[number].sequences.clear();
-            self.producers[number].apart.clear();
+            let id = self.new_producer_id(self.producers[number].side);
+            self.producers[number].start_anew(id);
         }
+        self.producers[number].resume_postponed_batch();
     }
 
     pub(super) fn new_producer_id(&mut self, side: Side) -> Option<i64> {
@@ -174,5 +197,31 @@ impl Pair {
             self.producers[number].side = self.followed(Application::Producer(number), side, 50);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::ids::TopicId;
+
+    #[test]
+    fn a_restored_topic_gets_its_unanswered_batch_again_under_the_same_id() {
+        let at = TopicPartition { topic: TopicId(uuid::Uuid::nil()), partition: 0 };
+        let other = TopicPartition { partition: 1, ..at };
+        for (has_new_id, first) in [(false, 1), (true, 3)] {
+            let mut producer = Producer::new(0);
+            producer.batch = Some((at, vec![1]));
+            producer.postpone_batch_if(|_| true);
+            assert_eq!(producer.batch, None);
+            if has_new_id {
+                producer.start_anew(Some(7));
+            }
+            for (to, drawn, sent) in [(other, 2, 2), (at, 3, first), (at, 4, 4)] {
+                producer.batch = Some((to, vec![drawn]));
+                producer.resume_postponed_batch();
+                assert_eq!(producer.batch, Some((to, vec![sent])));
+            }
+        }
     }
 }
