@@ -61,6 +61,7 @@ pub(super) enum PairEvent {
 struct Call {
     application: Application,
     side: Side,
+    to: Option<BrokerId>,
     /// The batch that it brings.
     batch: Option<(TopicPartition, Vec<u64>)>,
 }
@@ -262,10 +263,10 @@ impl Pair {
 
     /// An answer to an application has left its broker. Some are lost, so that what has succeeded is tried again.
     fn answered(&mut self, number: u64, heard: Heard) -> Result<(), String> {
-        if let Some((Call { side, batch: Some((at, values)), .. }, Heard::Leader(Answer::Written { base }))) =
+        if let Some((Call { side, to, batch: Some((at, values)), .. }, Heard::Leader(Answer::Written { base }))) =
             self.calls.get(&number).map(|call| (call, &heard))
         {
-            self.laws.acknowledged((*side, self.now), *at, *base, values)?;
+            self.laws.acknowledged((*side, self.now), *to, *at, *base, values)?;
         }
         if !(self.has_faults && self.rng.chance(1)) {
             let delay = self.rng.between(1, 6) + self.calls.get(&number).map_or(0, |call| call.application.queued_ms());
@@ -326,7 +327,7 @@ impl Pair {
             }
             _ => None,
         };
-        self.calls.insert(number, Call { application, side, batch });
+        self.calls.insert(number, Call { application, side, to, batch });
         let world = &mut self.worlds[side];
         if let Some(outside) = &mut world.outside {
             outside.waited_for.insert(number);

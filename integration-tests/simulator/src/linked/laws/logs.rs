@@ -44,6 +44,8 @@ struct Cursor {
     next: u64,
     last: Option<usize>,
     uncommitted: VecDeque<usize>,
+    /// Below this offset, the log may lack committed batches of its history.
+    skipped_to: u64,
 }
 
 #[derive(Debug, Default)]
@@ -129,7 +131,8 @@ impl Tree {
             ((who, partition.instance().slot, log.generation()), log.start_offset(), log.end_offset());
         let known = self.cursors.remove(&(side, who.id));
         let known = known.filter(|cursor| cursor.of == of && (start..=end).contains(&cursor.next));
-        let mut cursor = known.unwrap_or(Cursor { of, next: start, last: None, uncommitted: VecDeque::new() });
+        let mut cursor =
+            known.unwrap_or(Cursor { of, next: start, last: None, uncommitted: VecDeque::new(), skipped_to: 0 });
         let found = match read(log, cursor.next, end) {
             Err(_) if is_damaged => self.read_past_damage(node, partition, &mut cursor).unwrap_or_default(),
             found => found?,
@@ -153,7 +156,8 @@ impl Tree {
         }
         let high_watermark = partition.replica().high_watermark();
         self.highest[side] = self.highest[side].max(high_watermark);
-        self.skipped_to[side] = self.skipped_to[side].max(if self.is_compacted { high_watermark } else { start });
+        cursor.skipped_to = if self.is_compacted { high_watermark } else { start };
+        self.skipped_to[side] = self.skipped_to[side].max(cursor.skipped_to);
         while let Some(number) = cursor.uncommitted.pop_front_if(|n| self.end_of(*n) <= high_watermark) {
             self.commit(side, number, tally);
         }
@@ -320,9 +324,54 @@ impl Tree {
         sums.into_iter().max().unwrap_or(0)
     }
 
-    /// The batch that has these values from `base` on, and that this cluster has committed.
-    pub(super) fn committed_with(&self, side: Side, base: u64, values: &[u64]) -> Option<usize> {
+    /// Whether a replica's log goes on from a batch that the other cluster has committed, and removed before it was copied.
+    fn has_skipped(&self, side: Side, broker: BrokerId, number: usize) -> bool {
+        self.batches[number].is_committed[side.other()]
+            && self.cursors.get(&(side, broker)).is_some_and(|cursor| self.end_of(number) <= cursor.skipped_to)
+            && self.tip(side, broker).is_some_and(|tip| self.leads_to(number, tip))
+    }
+
+    /// The batch that has these values from `base` on, and that this cluster has committed or this broker has skipped.
+    pub(super) fn committed_with(
+        &self,
+        side: Side,
+        broker: Option<BrokerId>,
+        base: u64,
+        values: &[u64],
+    ) -> Option<usize> {
         let wanted: Vec<(u64, u64)> = (base..).zip(values.iter().copied()).collect();
-        self.batches.iter().rposition(|batch| batch.values == wanted && batch.is_committed[side])
+        (0..self.batches.len()).rfind(|number| {
+            let batch = &self.batches[*number];
+            batch.values == wanted
+                && (batch.is_committed[side] || broker.is_some_and(|id| self.has_skipped(side, id, *number)))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retry_may_name_a_batch_that_was_never_copied_only_if_the_log_goes_on_from_it() {
+        let mut tree = Tree::default();
+        // Each batch has its number as its value. The first is of a history that was lost.
+        for (number, (base, epoch)) in [(0, 0), (0, 1), (1, 1)].into_iter().enumerate() {
+            let bytes = Bytes::from(archive::testing::batch(base, 1, epoch));
+            tree.take(Side::East, &bytes, Header::parse(&bytes).unwrap(), None, 0);
+            tree.batches[number].values = vec![(base, number as u64)];
+            tree.commit(Side::East, number, &mut Tally::default());
+        }
+        let id = BrokerId(1);
+        let of = (Who { id, life: 1 }, 0, 0);
+        // The log starts at offset 1. It is empty, or has a copy that is not committed yet.
+        for (next, last) in [(1, None), (2, Some(2))] {
+            let cursor = Cursor { of, next, last, uncommitted: last.into_iter().collect(), skipped_to: 1 };
+            tree.cursors.insert((Side::West, id), cursor);
+            assert_eq!(tree.committed_with(Side::West, Some(id), 0, &[1]), Some(1));
+            assert_eq!(tree.committed_with(Side::West, Some(id), 0, &[0]), None);
+            assert_eq!(tree.committed_with(Side::West, Some(id), 1, &[2]), None);
+            assert_eq!(tree.committed_with(Side::West, Some(BrokerId(2)), 0, &[1]), None);
+        }
     }
 }

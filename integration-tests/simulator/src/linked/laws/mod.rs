@@ -455,6 +455,7 @@ impl LinkLaws {
     pub(super) fn acknowledged(
         &mut self,
         (side, now): (Side, Millis),
+        broker: Option<BrokerId>,
         at: TopicPartition,
         base: u64,
         values: &[u64],
@@ -467,7 +468,7 @@ impl LinkLaws {
         }
         self.owners.may_write(side).map_err(|text| format!("{text}: {values:?} in {at}"))?;
         let tree = self.trees.entry(at).or_default();
-        let Some(number) = tree.committed_with(side, base, values) else {
+        let Some(number) = tree.committed_with(side, broker, base, values) else {
             let what = format!("{at}: {values:?} were acknowledged at offset {base}, and are not stored there");
             return Err(Law::SwitchoverLosesNothing.broken(what));
         };
