@@ -59,16 +59,25 @@ pub(crate) fn cluster_id(image: &MetadataImage) -> String {
     if image.cluster.allows(Feature::KafkaClusterId) { kafka_form(id) } else { id.to_string() }
 }
 
+/// A name for each pattern that no narrower pattern matches.
+fn samples(patterns: &Patterns) -> Vec<String> {
+    let sample = |one: &String| one.strip_suffix('*').map_or_else(|| one.clone(), |prefix| format!("{prefix}\0"));
+    patterns.0.iter().map(sample).collect()
+}
+
+/// The patterns of the topics that `new` selects and `old` does not.
+pub(crate) fn added_topics(old: &Terms, new: &Terms) -> Vec<String> {
+    let names = samples(&new.topics).into_iter().chain(samples(&old.excluded_topics));
+    names
+        .filter(|name| new.selects_topic(name) && !old.selects_topic(name))
+        .map(|name| name.replace('\0', "*"))
+        .collect()
+}
+
 /// Whether `new` selects a topic, group or transactional id that `old` does not.
 pub(crate) fn selects_more(old: &Terms, new: &Terms) -> bool {
-    // A name for each pattern that no narrower pattern matches.
-    let samples = |patterns: &Patterns| -> Vec<String> {
-        let sample = |one: &String| one.strip_suffix('*').map_or_else(|| one.clone(), |prefix| format!("{prefix}\0"));
-        patterns.0.iter().map(sample).collect()
-    };
     let adds = |old: &Patterns, new: &Patterns| samples(new).iter().any(|name| !old.matches(name));
-    let topics = [samples(&new.topics), samples(&old.excluded_topics)].concat();
-    topics.iter().any(|name| new.selects_topic(name) && !old.selects_topic(name))
+    !added_topics(old, new).is_empty()
         || adds(&old.groups, &new.groups)
         || adds(&old.transactional_ids, &new.transactional_ids)
 }

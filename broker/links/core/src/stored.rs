@@ -541,13 +541,14 @@ impl StoredCut {
 
     /// The same for a topic that need not exist here.
     pub(crate) fn covers_named(&self, id: TopicId, name: &str) -> bool {
-        let is_younger = || {
-            let (topics, excluded_topics) = (self.head.topics.clone(), self.head.excluded_topics.clone());
-            let terms =
-                Terms { topics: Patterns(topics), excluded_topics: Patterns(excluded_topics), ..Terms::default() };
-            terms.selects_topic(name) && !self.knows(id)
-        };
+        let is_younger = || self.selection().selects_topic(name) && !self.knows(id);
         self.topics.contains_key(&id) || is_younger()
+    }
+
+    /// The terms by which the source chose the topics.
+    pub(crate) fn selection(&self) -> Terms {
+        let (topics, excluded_topics) = (self.head.topics.clone(), self.head.excluded_topics.clone());
+        Terms { topics: Patterns(topics), excluded_topics: Patterns(excluded_topics), ..Terms::default() }
     }
 
     /// Takes out a topic whose logs no longer have its ends. A bound applies to it, even one that is set later.

@@ -21,7 +21,7 @@ use super::shared::Shared;
 use super::short_copies;
 use super::switch_progress::awaited;
 use crate::catalog::findings::shown;
-use crate::catalog::suspension;
+use crate::catalog::{added_topics, suspension};
 use crate::context::{Cx, numbered, seconds, since_wall, topics_of};
 use crate::effects::Now;
 use crate::limits::SILENCE_MS;
@@ -197,6 +197,22 @@ fn delayed_changes(mirror: &Mirror, image: &MetadataImage, link: &Link) -> Vec<S
 /// The topics of the source of which a mirror may lack records from before its cut. No RPO holds for them.
 fn uncovered_topics(shared: &Shared, catalog: Option<&Catalog>, image: &MetadataImage, link: &Link) -> Vec<String> {
     let Some(cut) = &shared.cut else { return Vec::new() };
+    let mut uncovered = known_uncovered_topics(cut, catalog, image, link);
+    // The source may not have said yet which topics these patterns match.
+    for pattern in added_topics(&cut.selection(), &link.terms) {
+        if !uncovered.contains(&pattern) {
+            uncovered.push(pattern);
+        }
+    }
+    uncovered
+}
+
+fn known_uncovered_topics(
+    cut: &StoredCut,
+    catalog: Option<&Catalog>,
+    image: &MetadataImage,
+    link: &Link,
+) -> Vec<String> {
     let discarded = deleted_copies::discarded_topics(image, link, catalog).into_iter().map(|topic| topic.name.clone());
     let Some(catalog) = catalog else {
         let here = topics_of(image, link.id).filter(|topic| !cut.covers(topic)).map(|topic| topic.name.clone());

@@ -485,6 +485,28 @@ fn nobody_states_an_rpo_while_the_cuts_leave_out_a_topic() {
 }
 
 #[test]
+fn a_mirror_states_no_rpo_for_added_topics_that_the_owner_has_not_listed() {
+    let list = |all: &[&str]| Some(PatternList { patterns: patterns(all).0 });
+    for (added, request) in [
+        ("stock.*", AlterLinkRequest { topics: list(&["shop.*", "stock.*"]), ..Default::default() }),
+        ("shop.cards", AlterLinkRequest { excluded_topics: list(&[]), ..Default::default() }),
+    ] {
+        let mut world = World::linked(&Terms { excluded_topics: patterns(&["shop.cards"]), ..terms() });
+        world.alter(1, request).unwrap();
+        world.is_disconnected = true;
+        for _ in 0..2 {
+            assert_eq!((world.describe(1).rpo_ms, plan_of_failover(&mut world).rpo_ms), (None, None));
+            assert!(failover_warns(&mut world, &format!("nor a bound holds for topic {added}, which")));
+            world.restart(1);
+            world.run(12_000);
+        }
+        world.is_disconnected = false;
+        world.run(15_000);
+        assert!(world.describe(1).rpo_ms.is_some());
+    }
+}
+
+#[test]
 fn a_partial_cut_states_no_rpo_for_the_topics_that_it_leaves_out() {
     let mut world = World::linked(&Terms { max_lag_ms: Some(8_000), ..terms() });
     let at = TopicPartition { topic: id(2), partition: 0 };
