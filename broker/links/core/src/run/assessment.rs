@@ -17,6 +17,7 @@ use super::role::Role;
 use super::shared::Shared;
 use super::switches::add_outcomes;
 use super::{deleted_copies, hand_back, is_kafka, lost_creation, partial_cuts, trims};
+use crate::catalog::added_topics;
 use crate::catalog::findings::shown;
 use crate::context::{Cx, Out, name_of, seconds, topics_of};
 use crate::effects::{JobId, RequestId};
@@ -174,6 +175,9 @@ fn tears(cx: &Cx, shared: &Shared, catalog: Option<&Catalog>, options: Options, 
         // Without a catalog, nothing says that a topic which is unknown here has been deleted.
         let unknown = cut.incomplete.iter().find(|id| catalog.is_none() && cx.image.topics.get(**id).is_none());
         let left_out = left_out.or_else(|| unknown.map(ToString::to_string));
+        // The source may not have listed these yet. A cluster that takes its link back has them all.
+        let added = added_topics(&cut.selection(), &cx.link.terms).into_iter().next();
+        let left_out = left_out.or_else(|| added.filter(|_| !hand_back::is_taken_back(shared, cx.link)));
         torn.extend(left_out.map(|topic| format!("the cut leaves out topic {topic}, which has not caught up")));
     }
     torn.extend(plan.short.map(|at| format!("{} has lost records of the cut", name_of(cx.image, at))));

@@ -16,7 +16,7 @@ use super::copying::Copying;
 use super::problems::first_of;
 use super::shared::Shared;
 use super::skips::{self, Origins};
-use super::tombstones::{Watches, may_keep, tombstone_ms};
+use super::tombstones::{Watches, keep_nothing, may_keep, tombstone_ms};
 use super::{lost_rewinds, orphans, shown_epochs};
 use crate::context::{Cx, name_of, numbered, partitions_of, topics_of};
 use crate::limits::{PARTITIONS_PER_COMMAND, PROBLEM_AFTER_MS};
@@ -95,7 +95,7 @@ impl Repairs {
         }
         let recopies = recopies(cx, shared);
         let (mut rewinds, mut outcomes, mut released) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut skipped, mut diverged) = (Vec::new(), Vec::new());
+        let (mut skipped, mut diverged, mut unkept) = (Vec::new(), Vec::new(), Vec::new());
         let is_any_wanted = link.state == LinkState::Resyncing || !recopies.is_empty();
         let has_fault = |id| shared.surveys.seen.faulty.contains(&id) || image.outline(id).first_waiting.is_some();
         for topic in topics_of(image, link.id).filter(|topic| is_any_wanted || has_fault(topic.id)) {
@@ -114,8 +114,9 @@ impl Repairs {
                     outcomes.push(outcome);
                     diverged.push(at);
                 } else if is_overtaken || recopies.contains_key(&at) {
-                    let kept = recopies.get(&at).copied().flatten();
-                    let kept = kept.filter(|end| !is_overtaken && may_keep(cx, shared, at, *end));
+                    let ordered = recopies.get(&at).copied().flatten().filter(|_| !is_overtaken);
+                    let kept = ordered.filter(|end| may_keep(cx, shared, at, *end));
+                    unkept.extend((kept != ordered).then_some(at));
                     rewinds.push((at, kept.map_or(RewindTo::Empty(start), RewindTo::End)));
                 }
                 let missing = self.origins.first_missing(at, log)..start;
@@ -124,6 +125,7 @@ impl Repairs {
                 }
             }
         }
+        keep_nothing(cx, shared, &unkept);
         skips::report(cx, shared, &skipped);
         let has_diverged = !outcomes.is_empty();
         lost_rewinds::note_tails(cx, shared, &diverged, &mut outcomes);

@@ -234,6 +234,23 @@ fn go_back(cx: &Cx, shared: &mut Shared, at: TopicPartition, end: u64) {
     }
 }
 
+/// Orders and reports new copies of partitions that can no longer go back. Those of a topic must follow each other.
+pub(super) fn keep_nothing(cx: &mut Cx, shared: &mut Shared, partitions: &[TopicPartition]) {
+    for of_topic in partitions.chunk_by(|one, other| one.topic == other.topic) {
+        let Some(topic) = cx.image.topics.get(of_topic[0].topic) else { continue };
+        // Such a warning may be about other partitions, so it must stay.
+        let warns = |loss: &Loss| loss.warns_of_deleted_keys && loss.topic_id == topic.id.0.as_bytes()[..];
+        if !shared.memo.losses.iter().any(warns) {
+            let name = name_of(cx.image, of_topic[0]);
+            let why = format!("{name} may have missed tombstones, and cannot go back to the part that was checked");
+            copy_anew(cx, shared, topic, of_topic, &why);
+        }
+    }
+    if !partitions.is_empty() {
+        shared.save_losses(cx);
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     partitions: BTreeMap<TopicPartition, Watch>,

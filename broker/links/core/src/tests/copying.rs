@@ -497,6 +497,7 @@ fn a_mirror_states_no_rpo_for_added_topics_that_the_owner_has_not_listed() {
         for _ in 0..2 {
             assert_eq!((world.describe(1).rpo_ms, plan_of_failover(&mut world).rpo_ms), (None, None));
             assert!(failover_warns(&mut world, &format!("nor a bound holds for topic {added}, which")));
+            assert!(!plan_of_failover(&mut world).is_atomic);
             world.restart(1);
             world.run(12_000);
         }
@@ -687,6 +688,26 @@ fn a_late_coordinator_without_stored_checks_goes_back_to_its_cut_after_an_electi
     world.run(15_000);
     let last = world.sites[1].cluster.image.links.foreign_log(orders(0)).rewind.unwrap();
     assert!(last.number == 1 && matches!(last.to, RewindTo::End(kept) if kept <= end), "{last:?}");
+}
+
+#[test]
+fn a_copy_that_can_no_longer_go_back_is_reported_when_it_begins_again() {
+    let mut world = forgetful(false, Some(orders(0)));
+    let entries = world.sites[0].log(orders(0)).entries[..3].to_vec();
+    world.sites[1].logs.entry(orders(0)).or_default().entries = entries;
+    world.run(10_000);
+    world.sites[1].refuses_rewinds = true;
+    elect_at_source(&mut world, 2);
+    world.run(3_000);
+    assert!(!has(&mut world, 1, "link-overtaken"));
+    world.sites[1].compacted_to = 4;
+    world.run(3_000);
+    world.sites[1].refuses_rewinds = false;
+    world.restart(1);
+    world.run(5_000);
+    let last = world.sites[1].cluster.image.links.foreign_log(orders(0)).rewind.unwrap();
+    assert_eq!((last.number, last.to), (1, RewindTo::Empty(0)));
+    assert!(world.describe(1).problems.iter().any(|problem| problem.message.contains("cannot go back")));
 }
 
 #[test]
