@@ -18,7 +18,7 @@ use super::peer::added_users;
 use super::role::Role;
 use super::shared::Shared;
 use super::switches::wrong_state;
-use super::{is_kafka, late_imports};
+use super::{is_kafka, late_imports, partial_cuts};
 use crate::catalog::{selects_more, suspension};
 use crate::context::{Cx, Out, seconds, topics_of};
 use crate::creation::check_bound;
@@ -310,7 +310,7 @@ fn warnings_about(cx: &Cx, shared: &Shared, new: &Terms) -> Vec<String> {
             warnings.push(format!("while the link is paused, the owner stops taking writes after {}", seconds(bound)));
         } else if !old.is_paused && shared.confirmed.is_some_and(|asked| asked.age(cx.now) > bound / 2) {
             warnings.push("the mirror is so far behind that the owner will slow down or refuse writes".to_owned());
-        } else if link.state.copies() && shared.cut.as_ref().is_some_and(|cut| !cut.head.rewound_topics.is_empty()) {
+        } else if link.state.copies() && !partial_cuts::owed_under_bound(cx, shared).is_empty() {
             warnings.push("the owner may refuse writes until the mirror's rewound topics have caught up".to_owned());
         }
     }

@@ -47,8 +47,12 @@ pub(super) fn rewound_topics(cx: &Cx, shared: &Shared) -> BTreeSet<TopicId> {
 /// Under a bound, a rewound topic counts as failing until it has caught up. So its writes stop, and there is no whole cut by which a
 /// new bound could be trusted. Without partial cuts, any rewind would stop the writes of all topics.
 pub(super) fn owed_topics(cx: &Cx, shared: &Shared) -> BTreeSet<TopicId> {
-    let applies = cx.link.terms.max_lag_ms.is_some()
-        && cx.image.cluster.allows(Feature::PartialCuts)
+    if cx.link.terms.max_lag_ms.is_some() { owed_under_bound(cx, shared) } else { BTreeSet::new() }
+}
+
+/// The same for a bound that is about to be set.
+pub(super) fn owed_under_bound(cx: &Cx, shared: &Shared) -> BTreeSet<TopicId> {
+    let applies = cx.image.cluster.allows(Feature::PartialCuts)
         && shared.cut.as_ref().is_some_and(|cut| cut.head.ties_history != 0);
     if applies { rewound_topics(cx, shared) } else { BTreeSet::new() }
 }

@@ -1,6 +1,7 @@
 //! What a failover keeps of `shop.orders` after `shop.scratch` has been offline for a while.
 
 use protocol::ids::TopicPartition;
+use protocol::metadata::features::Feature;
 use protocol::metadata::links::Terms;
 use protocol::metadata::record::{ConfigResource, Fact, TopicLinked};
 use protocol::rpc::convert::topic_id_bytes;
@@ -214,6 +215,18 @@ fn a_bound_that_is_set_after_a_rewind_stops_the_topic_and_is_promised_once_that_
         world.run(5_000);
         assert!(takes_writes(&world, 1) && !failover_warns(&mut world, "more than that may be lost"));
     }
+}
+
+#[test]
+fn a_new_bound_warns_of_no_rewound_topic_below_version_9() {
+    let mut world = World::linked(&terms());
+    let image = &mut world.sites[1].cluster.image;
+    (image.cluster.metadata_version, image.batch_no) = (Feature::PartialCuts.since() - 1, image.batch_no.next());
+    overtake_orders(&mut world);
+    world.run(10_000);
+    assert_eq!(world.sites[1].cluster.image.links.foreign_log(orders(0)).rewinds(), 1);
+    let altered = world.alter(1, AlterLinkRequest { max_lag_ms: Some(60_000), ..Default::default() }).unwrap();
+    assert!(altered.warnings.is_empty(), "{altered:?}");
 }
 
 #[test]
