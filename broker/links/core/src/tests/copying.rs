@@ -517,9 +517,10 @@ fn a_partial_cut_states_no_rpo_for_the_topics_that_it_leaves_out() {
     world.run(3_000);
     let topics = Some(PatternList { patterns: vec!["shop.*".to_owned(), "stock".to_owned()] });
     world.alter(1, AlterLinkRequest { topics, ..Default::default() }).unwrap();
-    world.run(4_000);
+    // No cut may be pending at the trim, or the rewound log would have reached that one.
+    world.run(4_600);
     world.stalled.insert(orders(0));
-    world.run(500);
+    world.run(100);
     world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(u64::MAX);
     world.run(10_000);
     assert!(failover_warns(&mut world, "neither an RPO nor a bound") && !failover_warns(&mut world, "other topics"));

@@ -219,9 +219,11 @@ fn a_bound_that_is_set_after_a_rewind_stops_the_topic_and_is_promised_once_that_
 
 #[test]
 fn a_new_bound_warns_of_no_rewound_topic_below_version_9() {
-    let mut world = World::linked(&terms());
+    let mut world = World::new();
     let image = &mut world.sites[1].cluster.image;
     (image.cluster.metadata_version, image.batch_no) = (Feature::PartialCuts.since() - 1, image.batch_no.next());
+    world.create(&terms()).unwrap();
+    world.run(3_000);
     overtake_orders(&mut world);
     world.run(10_000);
     assert_eq!(world.sites[1].cluster.image.links.foreign_log(orders(0)).rewinds(), 1);
