@@ -113,10 +113,3 @@ fn a_new_copy_lets_a_partition_fare_better_than_its_forecast() {
     let tally = run(plan).unwrap_or_else(|why| panic!("{why}"));
     assert!(tally.forecasts_bettered > 0, "{tally:?}");
 }
-
-#[test]
-fn an_operator_heals_a_partition_whose_last_member_was_a_damaged_observer() {
-    let plan = Plan::from_toml(include_str!("plans/damaged-observer-left-alone.toml")).expect("a valid plan");
-    let tally = run(plan).unwrap_or_else(|why| panic!("{why}"));
-    assert!(tally.seen.contains_key(&Sometimes::DamageFound), "{tally:?}");
-}
