@@ -58,6 +58,11 @@ pub(super) fn distrust_all(cx: &Cx, memo: &mut Memo) {
     memo.unproven.dedup();
 }
 
+/// Whether the link has deleted a copy because the source had deleted the topic.
+pub(super) fn is_own_deletion(shared: &Shared, topic: TopicId) -> bool {
+    shared.memo.own_deletions.binary_search_by(|id| id[..].cmp(&topic.0.as_bytes()[..])).is_ok()
+}
+
 fn is_unproven(shared: &Shared, topic: TopicId) -> bool {
     shared.memo.unproven.binary_search_by(|id| id[..].cmp(&topic.0.as_bytes()[..])).is_ok()
 }

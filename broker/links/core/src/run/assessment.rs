@@ -15,6 +15,7 @@ use super::probe::{Options, Plan, Probe, may_be_compacted};
 use super::problems::first_of;
 use super::role::Role;
 use super::shared::Shared;
+use super::short_copies::without_copy;
 use super::switches::add_outcomes;
 use super::{deleted_copies, hand_back, is_kafka, lost_creation, partial_cuts, trims};
 use crate::catalog::added_topics;
@@ -172,9 +173,7 @@ fn tears(cx: &Cx, shared: &Shared, catalog: Option<&Catalog>, options: Options, 
     if let Some(cut) = cut {
         let left_out = plan.outcomes.iter().find(|outcome| outcome.is_incomplete).map(|outcome| outcome.topic.clone());
         let left_out = left_out.or_else(|| topics_left_out(catalog, cx.image, cut).into_iter().next());
-        // Without a catalog, nothing says that a topic which is unknown here has been deleted.
-        let unknown = cut.incomplete.iter().find(|id| catalog.is_none() && cx.image.topics.get(**id).is_none());
-        let left_out = left_out.or_else(|| unknown.map(ToString::to_string));
+        let left_out = left_out.or_else(|| without_copy(shared, catalog, cx.image, cx.link).into_values().next());
         // The source may not have listed these yet. A cluster that takes its link back has them all.
         let added = added_topics(&cut.selection(), &cx.link.terms).into_iter().next();
         let left_out = left_out.or_else(|| added.filter(|_| !hand_back::is_taken_back(shared, cx.link)));

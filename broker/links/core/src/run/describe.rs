@@ -197,35 +197,21 @@ fn delayed_changes(mirror: &Mirror, image: &MetadataImage, link: &Link) -> Vec<S
 /// The topics of the source of which a mirror may lack records from before its cut. No RPO holds for them.
 fn uncovered_topics(shared: &Shared, catalog: Option<&Catalog>, image: &MetadataImage, link: &Link) -> Vec<String> {
     let Some(cut) = &shared.cut else { return Vec::new() };
-    let mut uncovered = known_uncovered_topics(cut, catalog, image, link);
-    // The source may not have said yet which topics these patterns match.
-    for pattern in added_topics(&cut.selection(), &link.terms) {
-        if !uncovered.contains(&pattern) {
-            uncovered.push(pattern);
-        }
-    }
-    uncovered
-}
-
-fn known_uncovered_topics(
-    cut: &StoredCut,
-    catalog: Option<&Catalog>,
-    image: &MetadataImage,
-    link: &Link,
-) -> Vec<String> {
-    let discarded = deleted_copies::discarded_topics(image, link, catalog).into_iter().map(|topic| topic.name.clone());
-    let Some(catalog) = catalog else {
-        let here = topics_of(image, link.id).filter(|topic| !cut.covers(topic)).map(|topic| topic.name.clone());
-        let unknown = cut.incomplete.iter().filter(|id| image.topics.get(**id).is_none());
-        return here.chain(unknown.map(ToString::to_string)).chain(discarded).collect();
-    };
     let is_uncovered = |topic: &&CatalogTopic| {
         topic_id(&topic.topic_id).is_ok_and(|id| !cut.covers_named(id, &topic.name))
             && link.terms.selects_topic(&topic.name)
     };
-    let listed: Vec<_> = catalog.topics.iter().filter(is_uncovered).map(|topic| shown(&topic.name)).collect();
-    let others = discarded.filter(|name| !listed.contains(name)).collect();
-    [listed, others].concat()
+    let mut uncovered: Vec<String> = match catalog {
+        Some(catalog) => catalog.topics.iter().filter(is_uncovered).map(|topic| shown(&topic.name)).collect(),
+        None => topics_of(image, link.id).filter(|topic| !cut.covers(topic)).map(|topic| topic.name.clone()).collect(),
+    };
+    uncovered.extend(short_copies::without_copy(shared, catalog, image, link).into_values());
+    uncovered.extend(deleted_copies::discarded_topics(image, link, catalog).iter().map(|topic| topic.name.clone()));
+    // The source may not have said yet which topics these patterns match.
+    uncovered.extend(added_topics(&cut.selection(), &link.terms));
+    let mut named = BTreeSet::new();
+    uncovered.retain(|name| named.insert(name.clone()));
+    uncovered
 }
 
 /// States a failover's RPO, or says for which topics there is none.

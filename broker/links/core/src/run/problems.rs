@@ -99,8 +99,8 @@ impl Faults {
             false => self.old_terms.clear(),
         }
         let short = short_copies::topics(shared, role, image, link);
-        match short.first().and_then(|id| image.topics.get(*id)) {
-            Some(first) => self.short.note(now, first_of(&first.name, short.len())),
+        match short.first().map(|id| image.topics.get(*id).map_or_else(|| id.to_string(), |topic| topic.name.clone())) {
+            Some(first) => self.short.note(now, first_of(&first, short.len())),
             None => self.short.clear(),
         }
         self.lags = lags;

@@ -1,16 +1,19 @@
-//! Finds the topics of which the mirror has lost records that its cut names, by an unclean election, a recovery or a rewind. No RPO
-//! holds for them in either cluster.
+//! Finds the topics of which the mirror has lost records that its cut names, by an unclean election, a recovery or a rewind, or
+//! because the topic has been outside the link meanwhile. No RPO holds for them in either cluster.
 //!
 //! Nothing is stored, and the cut stays as it is: a log that has caught up makes it whole again.
 
 use protocol::ids::{LeaderEpoch, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
-use std::collections::BTreeSet;
+use protocol::rpc::pb::link::v1::Catalog;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::adoptions;
 use super::copying::rewinds;
 use super::role::Role;
 use super::shared::Shared;
+use crate::catalog::findings::shown;
 use crate::stored::CutTopic;
 
 /// An owner goes by its mirror's last call.
@@ -25,10 +28,44 @@ pub(super) fn topics(shared: &Shared, role: &Role, image: &MetadataImage, link: 
                 (link.state.copies() && is_rewound(shared, image, **id, topic))
                     || may_end_before(shared, image, link, **id, &topic.ends)
             });
-            short.map(|(id, _)| *id).filter(is_linked).collect()
+            let gone = without_copy(shared, role.catalog(), image, link).into_keys();
+            let gone = gone.filter(|id| shared.cut.as_ref().is_some_and(|cut| cut.topics.contains_key(id)));
+            short.map(|(id, _)| *id).filter(is_linked).chain(gone).collect()
         }
         Role::Fenced(_) => BTreeSet::new(),
     }
+}
+
+/// The topics that the source had at the cut and may still have, but that are not in the link here. One whose name is unknown is
+/// shown by its id.
+pub(super) fn without_copy(
+    shared: &Shared,
+    catalog: Option<&Catalog>,
+    image: &MetadataImage,
+    link: &Link,
+) -> BTreeMap<TopicId, String> {
+    let Some(cut) = &shared.cut else { return BTreeMap::new() };
+    let is_absent = |id: &&TopicId| image.links.of_topic(**id).is_none_or(|of| of.id != link.id);
+    let absent: Vec<TopicId> = cut.topics.keys().chain(&cut.incomplete).filter(is_absent).copied().collect();
+    let catalog = catalog.filter(|_| !absent.is_empty());
+    let listed = catalog.into_iter().flat_map(|catalog| &catalog.topics);
+    let listed: BTreeMap<&[u8], &String> = listed.map(|topic| (&topic.topic_id[..], &topic.name)).collect();
+    let deleted: BTreeSet<&[u8]> = catalog.into_iter().flat_map(|it| &it.deleted_topics).map(|id| &id[..]).collect();
+    let with_name = |id: TopicId| {
+        let bytes = &id.0.as_bytes()[..];
+        // A topic that the cut leaves out may have been restored at the source since the link deleted its copy.
+        let has_followed = || cut.topics.contains_key(&id) && adoptions::is_own_deletion(shared, id);
+        let name = match listed.get(bytes) {
+            Some(name) => Some(*name),
+            None if deleted.contains(bytes) || has_followed() => return None,
+            None => image.topics.get(id).map(|topic| &topic.name),
+        };
+        match name {
+            Some(name) => link.terms.selects_topic(name).then(|| (id, shown(name))),
+            None => Some((id, id.to_string())),
+        }
+    };
+    absent.into_iter().filter_map(with_name).collect()
 }
 
 /// Counts from the order on. The topic leaves the stored cut only when the next survey ends.

@@ -450,7 +450,7 @@ fn a_new_topic_is_waited_for_and_one_that_an_operator_adds_joins_when_it_has_cau
     assert_eq!(world.problems(1), ["link-rpo"]);
 }
 
-fn plan_of_failover(world: &mut World) -> SwitchReport {
+pub(super) fn plan_of_failover(world: &mut World) -> SwitchReport {
     let request = SwitchLinkRequest { kind: SwitchKind::Failover.into(), dry_run: true, ..Default::default() };
     world.switch_with(1, request).unwrap()
 }

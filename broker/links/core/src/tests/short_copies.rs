@@ -1,9 +1,13 @@
 //! What both clusters state once the mirror has lost records of its cut.
 
 use protocol::metadata::links::{Rewind, RewindTo};
+use protocol::metadata::record::{Fact, TopicLinked};
+use protocol::rpc::convert::topic_id_bytes;
+use protocol::rpc::pb::links::v1::{AlterLinkRequest, PatternList};
 
+use super::copying::{failover_warns, plan_of_failover};
 use super::world::{World, orders, terms};
-use crate::catalog::testing::id;
+use crate::catalog::testing::{id, patterns};
 
 fn states_rpo(world: &mut World) -> [bool; 2] {
     [0, 1].map(|site| world.describe(site).rpo_ms.is_some())
@@ -44,4 +48,79 @@ fn no_rpo_is_stated_after_a_rewind_although_no_new_cut_follows() {
     assert_eq!(world.describe(1).rpo_ms, None, "before any survey");
     world.run(4_000);
     assert_eq!(states_rpo(&mut world), [false; 2]);
+}
+
+/// A link that also has the topic `shop.stock`, and that has made no cut for a while.
+fn without_new_cuts() -> World {
+    let mut world = World::new();
+    world.sites[0].cluster.create(id(2), "shop.stock");
+    world.create(&terms()).unwrap();
+    world.run(3_000);
+    world.is_disconnected = true;
+    world.run(3_000);
+    world
+}
+
+fn exclude(world: &mut World, topics: &[&str]) {
+    let excluded_topics = Some(PatternList { patterns: patterns(topics).0 });
+    world.alter(1, AlterLinkRequest { excluded_topics, allow_wider_access: true, ..Default::default() }).unwrap();
+}
+
+#[test]
+fn no_rpo_is_stated_for_a_topic_that_has_left_the_link_and_is_selected_again() {
+    for (is_deleted, is_purged) in [(false, false), (true, false), (true, true)] {
+        let mut world = without_new_cuts();
+        exclude(&mut world, &["shop.stock"]);
+        world.sites[1].cluster.apply(Fact::TopicLinked(TopicLinked { topic: id(2), link: None }));
+        if is_deleted {
+            world.sites[1].cluster.delete(id(2));
+        }
+        let plan = plan_of_failover(&mut world);
+        assert!(plan.rpo_ms.is_some() && plan.is_atomic, "an excluded topic does not count: {plan:?}");
+        if is_purged {
+            world.sites[1].purge(&[topic_id_bytes(id(2))]);
+        }
+        exclude(&mut world, &[]);
+        for has_catalog in [true, false] {
+            let plan = plan_of_failover(&mut world);
+            assert_eq!((world.describe(1).rpo_ms, plan.rpo_ms, plan.is_atomic), (None, None, false));
+            let name = if is_purged && !has_catalog { id(2).to_string() } else { "shop.stock".to_owned() };
+            assert!(failover_warns(&mut world, &format!("nor a bound holds for topic {name}, which")));
+            world.restart(1);
+            world.run(12_000);
+        }
+    }
+}
+
+#[test]
+fn the_owner_learns_that_a_topic_of_the_cut_has_no_copy() {
+    let mut world = without_new_cuts();
+    world.sites[0].offline.insert(orders(1));
+    world.sites[0].is_transaction_log_down = true;
+    world.sites[1].cluster.delete(id(2));
+    world.sites[1].refuses_all_but_rights = true;
+    world.is_disconnected = false;
+    world.run(20_000);
+    for site in 0..2 {
+        let described = world.describe(site);
+        let is_named = described.problems.iter().any(|it| it.message.contains("any age of topic shop.stock"));
+        assert!(is_named && described.rpo_ms.is_none(), "{described:?}");
+    }
+}
+
+#[test]
+fn a_topic_that_the_owner_has_deleted_since_the_cut_costs_no_rpo() {
+    let mut world = without_new_cuts();
+    world.sites[0].offline.insert(orders(1));
+    world.sites[0].is_transaction_log_down = true;
+    world.sites[0].cluster.delete(id(2));
+    world.is_disconnected = false;
+    world.run_until(15_000, |world| world.sites[1].cluster.image.links.of_topic(id(2)).is_none());
+    world.is_disconnected = true;
+    for _ in 0..2 {
+        let plan = plan_of_failover(&mut world);
+        assert!(plan.rpo_ms.is_some() && plan.is_atomic, "{plan:?}");
+        world.restart(1);
+        world.run(12_000);
+    }
 }
