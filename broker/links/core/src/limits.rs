@@ -93,9 +93,7 @@ pub const RECOPY_LAG_MS_MIN: u64 = 15_000;
 pub const RECOPY_PAUSE_MS: u64 = 3_600_000;
 /// Topics of which the next coordinator is told what their source had forgotten. All of them are in one record, of 340 KB at most.
 pub(crate) const WATCHED_TOPICS_MAX: usize = 10_000;
-/// Partitions of which the next coordinator is told how far their copies were checked. They add about 100 KB to that record.
-pub const CHECKED_PARTITIONS_MAX: usize = 2_000;
-/// Interval at which the mere progress of those checks is stored, ms. The next coordinator may copy that much again.
+/// Interval at which the mere progress of a compacted copy's check is stored, ms. The next coordinator may copy that much again.
 pub(crate) const CHECKED_STORED_MS: u64 = 5_000;
 /// Earlier leaders whose part of a copy is remembered: enough for five replicas.
 pub(crate) const CHECKED_PREFIXES_MAX: usize = 4;

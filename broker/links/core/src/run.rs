@@ -12,6 +12,7 @@ mod adoptions;
 mod answering;
 mod assessment;
 mod calling;
+mod checks;
 mod copying;
 mod deleted_copies;
 mod describe;

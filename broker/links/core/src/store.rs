@@ -19,7 +19,8 @@ use crate::context::Out;
 use crate::effects::Record;
 use crate::limits::DELETED_LINKS_MAX;
 use crate::stored::{
-    Deleted, FirstStarts, Head, InventoryRow, Memo, Part, Starts, StoredCut, Switch, Tails, Witness, WitnessedTopic,
+    CheckedRow, Deleted, FirstStarts, Head, InventoryRow, Memo, Part, Starts, StoredCut, Switch, Tails, Witness,
+    WitnessedTopic,
 };
 
 /// The version of all values.
@@ -32,6 +33,7 @@ const GENERATION: usize = 8;
 /// The first byte of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
+    /// With a name, it is the check of one partition.
     Memo = 1,
     Switch = 2,
     Head = 3,
@@ -118,6 +120,7 @@ impl Store {
         self.records.insert(Bytes::copy_from_slice(&record.key), Bytes::copy_from_slice(value));
         let is = |kind: Kind| record.key.len() >= PREFIX && record.key[0] == kind as u8;
         match () {
+            () if is(Kind::Memo) && record.key.len() > PREFIX => decode::<CheckedRow>(value).map(drop),
             () if is(Kind::Memo) => decode::<Memo>(value).map(drop),
             () if is(Kind::Switch) => decode::<Switch>(value).map(drop),
             () if is(Kind::Head) => decode::<Head>(value).map(drop),
@@ -182,6 +185,12 @@ impl Store {
         if self.records.get(&key) != Some(&value) {
             self.write(out, vec![Record { key, value: Some(value) }]);
         }
+    }
+
+    /// Appends a record for each key, or a tombstone if it has no value.
+    pub(crate) fn change<M: Message>(&mut self, out: &mut Out, changes: Vec<(Bytes, Option<M>)>) {
+        let records = changes.into_iter().map(|(key, message)| Record { key, value: message.as_ref().map(encode) });
+        self.write(out, records.collect());
     }
 
     /// Makes these the only values of their kind, by appending the difference.

@@ -75,8 +75,6 @@ pub(crate) struct Memo {
     pub(crate) fence_wait: Option<FenceWait>,
     #[prost(message, repeated, tag = "30")]
     pub(crate) watched: Vec<Watched>,
-    #[prost(message, repeated, tag = "62")]
-    pub(crate) checked: Vec<Checked>,
     /// Topics whose logs may have other records than the source under the same leader epochs.
     #[prost(bytes = "bytes", repeated, tag = "31")]
     pub(crate) unproven: Vec<Bytes>,
@@ -100,6 +98,13 @@ pub(crate) struct Watched {
     /// A hash of the offsets of all its partitions.
     #[prost(uint64, tag = "3")]
     pub(crate) forgotten: u64,
+}
+
+/// It shares its kind with [`Memo`], which therefore must not use this tag.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct CheckedRow {
+    #[prost(message, optional, tag = "62")]
+    pub(crate) checked: Option<Checked>,
 }
 
 /// How much of a compacted partition's copy is known to lack no tombstone.

@@ -38,7 +38,7 @@ fn is_of_mirror(state: LinkState) -> bool {
 
 impl Role {
     /// Begins the role for the link's state, and clears what the previous one has left in `shared`.
-    pub(super) fn begin(cx: &Cx, shared: &mut Shared) -> Self {
+    pub(super) fn begin(cx: &mut Cx, shared: &mut Shared) -> Self {
         (shared.confirmed, shared.peer.partition_counts) = (None, None);
         shared.peer.topic_names.clear();
         if is_of_mirror(cx.link.state) {
@@ -47,7 +47,7 @@ impl Role {
         (shared.memo.fence_ms, shared.memo.is_fence_sure) = (0, false);
         (shared.memo.catalog_incarnation, shared.memo.cut_incarnation) = (None, None);
         shared.memo.recopies.clear();
-        shared.memo.checked.clear();
+        super::checks::remove_all(cx);
         shared.memo.unproven.clear();
         shared.memo.own_deletions.clear();
         shared.memo.catch_ups.clear();
@@ -63,7 +63,7 @@ impl Role {
     }
 
     /// The link has a new state or turn.
-    pub(super) fn state_changed(&mut self, cx: &Cx, shared: &mut Shared) {
+    pub(super) fn state_changed(&mut self, cx: &mut Cx, shared: &mut Shared) {
         match self {
             _ if !self.fits(cx.link.state) => *self = Self::begin(cx, shared),
             Self::Owner(owner) => owner.offline = OfflinePartitions::default(),

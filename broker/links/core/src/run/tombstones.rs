@@ -19,13 +19,13 @@ use protocol::rpc::pb::links::v1::SwitchKind;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::adoptions;
+use super::checks::StoredChecks;
 use super::copying::Copying;
 use super::problems::first_of;
 use super::shared::Shared;
 use crate::context::{Cx, Moment, mix, name_of, numbered, seconds, since_wall, topics_of};
 use crate::limits::{
-    CHECKED_PARTITIONS_MAX, CHECKED_PREFIXES_MAX, CHECKED_STORED_MS, LOSS_SHOWN_MS, OUTCOMES_MAX, RECOPY_LAG_MS_MIN,
-    RECOPY_PAUSE_MS, WATCHED_TOPICS_MAX,
+    CHECKED_PREFIXES_MAX, LOSS_SHOWN_MS, OUTCOMES_MAX, RECOPY_LAG_MS_MIN, RECOPY_PAUSE_MS, WATCHED_TOPICS_MAX,
 };
 use crate::pending::Pending;
 use crate::stored::{CatchUp, Checked, Loss, Prefix, Recopy, StoredCut, Watched};
@@ -258,16 +258,14 @@ pub(super) struct Watches {
     noted: BTreeMap<TopicId, u64>,
     /// Topics that were copied under an earlier coordinator, and that this one has yet to check.
     inherited: BTreeSet<TopicId>,
-    /// That coordinator may have had more checks than it could store.
-    lacked_room: bool,
-    stored_at: Millis,
+    stored: StoredChecks,
 }
 
 impl Watches {
     /// Goes on with what the last coordinator has checked.
     pub(super) fn resume(cx: &Cx, shared: &Shared) -> Self {
-        let watch = |checked: &Checked| {
-            let at = TopicPartition { topic: topic_id(&checked.topic_id).ok()?, partition: checked.partition };
+        let stored = StoredChecks::load(cx);
+        let watch = |(&at, checked): (&TopicPartition, &Checked)| {
             // The metadata shows only the last rewind.
             let is_current =
                 matches!(cx.image.links.foreign_log(at).rewinds().checked_sub(checked.rewinds), Some(0 | 1));
@@ -277,10 +275,10 @@ impl Watches {
         // The logs of a former owner are its own.
         let are_copies = shared.cut.is_some() || cx.link.turn == 1;
         Self {
-            partitions: shared.memo.checked.iter().filter_map(watch).collect(),
+            partitions: stored.iter().filter_map(watch).collect(),
             inherited: topics_of(cx.image, cx.link.id).filter(|_| are_copies).map(|topic| topic.id).collect(),
-            lacked_room: shared.memo.checked.len() >= CHECKED_PARTITIONS_MAX,
-            ..Self::default()
+            noted: BTreeMap::new(),
+            stored,
         }
     }
 
@@ -298,18 +296,9 @@ impl Watches {
             forgotten: *hash,
         };
         shared.memo.watched = self.noted.iter().take(WATCHED_TOPICS_MAX).map(row).collect();
-        let exposed = self.partitions.values().filter(|watch| watch.exposed_at.is_some());
-        let checked: Vec<_> = exposed.take(CHECKED_PARTITIONS_MAX).map(|watch| watch.checked.clone()).collect();
-        let is_progress = |(old, new): (&Checked, &Checked)| {
-            let reach = if new.was_held { new.reach } else { old.reach };
-            old.copied <= new.copied && *old == Checked { copied: old.copied, reach, ..new.clone() }
-        };
-        let stored = &mut shared.memo.checked;
-        let can_wait = stored.len() == checked.len() && stored.iter().zip(&checked).all(is_progress);
-        if !can_wait || cx.now.mono >= self.stored_at + CHECKED_STORED_MS {
-            (*stored, self.stored_at) = (checked, cx.now.mono);
-        }
         shared.save_losses(cx);
+        let exposed = self.partitions.iter().filter(|(_, watch)| watch.exposed_at.is_some());
+        self.stored.replace(cx, &exposed.map(|(at, watch)| (*at, &watch.checked)).collect());
     }
 
     /// Decides to copy compacted topics anew if they may have missed tombstones, or else reports that. It must run before the survey
@@ -376,25 +365,20 @@ impl Watches {
         let hash = ends.fold(0, |hash, end| mix(mix(hash ^ u64::from(end.partition)) ^ end.forgotten()));
         let is_as_noted = self.noted.get(&topic.id).map(|noted| *noted == hash);
         let (mut missed, mut has_seen_all): (Option<Missed>, _) = (None, true);
-        let lacked_room = is_inherited
-            && self.lacked_room
-            && (is_as_noted.is_some() || shared.memo.watched.len() >= WATCHED_TOPICS_MAX);
-        let mut is_watched = lacked_room;
+        let mut is_watched = false;
         for (at, _) in numbered(topic) {
             let Some(theirs) = newest.end(at) else { continue };
             let known = self.partitions.remove(&at);
-            let is_unchecked = known.is_none() && (!is_spared || lacked_room);
+            let is_unchecked = known.is_none() && !is_spared;
             let Some(mut watch) = known.or_else(|| Watch::begin(cx, shared, at, theirs, is_as_noted)) else {
                 has_seen_all = false;
                 continue;
             };
             let first_epoch = copying.first_epochs.get(&topic.id).and_then(|epochs| epochs.get(at.partition as usize));
             if is_unchecked && is_inherited {
-                // If there was no room for the check, even the records in the stored cut may be unchecked.
-                let cut = shared.cut.as_ref().filter(|_| !lacked_room);
+                let cut = shared.cut.as_ref();
                 let (epoch, end) = (cut.and_then(|cut| cut.last_epoch(at)), cut.and_then(|cut| cut.end(at)));
                 watch.doubt(shared, at, epoch.unwrap_or(0), end.unwrap_or(0));
-                watch.exposed_at = lacked_room.then_some(cx.now.mono);
             } else if let Some(epoch) = first_epoch.filter(|epoch| is_unchecked && **epoch < theirs.leader_epoch) {
                 watch.doubt(shared, at, *epoch, 0);
             }
@@ -403,7 +387,7 @@ impl Watches {
             if let Some(why) = watch.check(cx, shared, at, newest, is_spared) {
                 missed.get_or_insert((Vec::new(), why)).0.push(at);
             }
-            if !is_spared || watch.exposed_at.is_some() || lacked_room {
+            if !is_spared || watch.exposed_at.is_some() {
                 is_watched = true;
                 self.partitions.insert(at, watch);
             }

@@ -748,6 +748,46 @@ fn repeated_elections_leave_a_copy_what_was_checked_whoever_coordinates() {
 }
 
 #[test]
+fn the_next_coordinator_goes_on_with_the_checks_of_thousands_of_copies() {
+    let (mut world, last) = (World::new(), orders(2_099));
+    let source = &mut world.sites[0];
+    source.cluster.grow(id(1), 2_100);
+    source.cluster.set(ConfigResource::Topic(id(1)), "cleanup.policy", "compact");
+    source.forgotten = Some(0);
+    let changes = vec![PartitionChange { partition: last.partition, bump_leader_epoch: true, ..Default::default() }];
+    source.cluster.apply(Fact::PartitionsChanged(PartitionsChanged { topic: id(1), changes }));
+    source.logs.entry(last).or_default().entries = vec![Entry { epoch: 1, transaction: 0, is_commit: false }; 3];
+    world.stalled.insert(orders(0));
+    world.produce();
+    world.create(&terms()).unwrap();
+    world.run(8_000);
+    let rewind = |world: &World| world.sites[1].cluster.image.links.foreign_log(last).rewind.map(|last| last.to);
+    assert_eq!((world.sites[1].log(last).end(), rewind(&world)), (3, None));
+
+    world.restart(1);
+    world.run(3_000);
+    assert_eq!(rewind(&world), None);
+}
+
+#[test]
+fn checks_leave_the_log_when_their_copy_has_caught_up_or_the_cluster_takes_over() {
+    for takes_over in [false, true] {
+        let mut world = forgetful(false, Some(orders(0)));
+        let stored = |world: &World| {
+            let records = world.sites[1].coordinator.snapshot(None, usize::MAX);
+            records.iter().filter(|record| record.key[0] == Kind::Memo as u8).count() - 1
+        };
+        assert_eq!(stored(&world), 2);
+        if takes_over {
+            world.switch(1, SwitchKind::Failover).unwrap();
+        }
+        world.stalled.clear();
+        world.run(5_000);
+        assert_eq!(stored(&world), 0);
+    }
+}
+
+#[test]
 fn what_the_source_forgets_between_two_coordinators_counts_as_missed() {
     for (is_short_of_room, stalled) in [(true, None), (false, Some(orders(1)))] {
         let mut world = forgetful(is_short_of_room, stalled);

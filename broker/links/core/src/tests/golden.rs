@@ -280,8 +280,8 @@ fn the_rows_that_outlast_a_recovery() {
 }
 
 #[test]
-fn a_memo_with_a_checked_partition() {
-    let checked = vec![crate::stored::Checked {
+fn a_checked_partition() {
+    let checked = Some(crate::stored::Checked {
         topic_id: bytes("T"),
         partition: 1,
         turn: 2,
@@ -293,12 +293,12 @@ fn a_memo_with_a_checked_partition() {
         reach: 7,
         prefixes: vec![crate::stored::Prefix { forgotten: 8, end: 9 }],
         kept: Some(1),
-    }];
-    check(
-        key(Kind::Memo, link(), &[]),
-        Memo { checked, ..Memo::default() },
-        record("01 L", "01 f2032a 0a10T 1001 1802 2003 2804 3005 3806 4001 4807 5204 0808 1009 5801"),
-    );
+    });
+    let golden =
+        record("01 L T 00000001", "01 f2032a 0a10T 1001 1802 2003 2804 3005 3806 4001 4807 5204 0808 1009 5801");
+    // Release 0.3 reads it as a memo.
+    assert_eq!(<Memo as prost::Message>::decode(&golden.value.as_ref().unwrap()[1..]), Ok(Memo::default()));
+    check(key(Kind::Memo, link(), &bytes("T 00000001")), crate::stored::CheckedRow { checked }, golden);
 }
 
 #[test]
