@@ -168,21 +168,23 @@ async fn a_position_outside_the_log_is_an_error_unless_a_reset_is_configured() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_consumer_that_waits_at_the_end_notices_a_truncation_before_its_first_record() {
-    let fake = Fake::start(2).await;
-    fill(&fake, 1, 100);
-    let mut consumer = Consumer::new(config(&fake));
-    consumer.assign("t", None, Start::Latest).await.unwrap();
-    eventually(|| consumer.position("t", 0) == Some(100)).await;
-    let (_, ends) = consumer.offsets_with_epochs("t", None, Start::Latest).await.unwrap();
-    assert_eq!(consumer.reached("t", 0), Some(ends[&0]));
-    fake.with("t", 0, |p| {
-        p.batches.truncate(7);
-        p.cut_at = Some(70);
-    });
-    fake.lead("t", 0, 2);
-    fake.append("t", 0, &batch(900..950));
-    let error = next_error(&mut consumer).await;
-    assert!(matches!(error, Error::LogTruncated { offset: 100, diverged_at: Some(70), .. }), "{error}");
+    for start in [Start::Latest, Start::Offset(100)] {
+        let fake = Fake::start(2).await;
+        fill(&fake, 1, 100);
+        let mut consumer = Consumer::new(config(&fake));
+        consumer.assign("t", None, start).await.unwrap();
+        let (_, ends) = consumer.offsets_with_epochs("t", None, Start::Latest).await.unwrap();
+        eventually(|| consumer.reached("t", 0) == Some(ends[&0])).await;
+        // The fetch that was sent before the epoch was known may still be waiting, so the election has to come first.
+        fake.lead("t", 0, 2);
+        fake.with("t", 0, |p| {
+            p.batches.truncate(7);
+            p.cut_at = Some(70);
+        });
+        fake.append("t", 0, &batch(900..950));
+        let error = next_error(&mut consumer).await;
+        assert!(matches!(error, Error::LogTruncated { offset: 100, diverged_at: Some(70), .. }), "{error}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

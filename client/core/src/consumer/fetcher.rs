@@ -115,6 +115,8 @@ type BrokerResponse = (Source, Vec<(Work, Answer)>);
 pub(super) struct Fetcher {
     shared: Arc<ConsumerInner>,
     calls: FuturesUnordered<BoxFuture<'static, BrokerResponse>>,
+    /// Lookups of the epoch before a position. They hold up no fetch.
+    epoch_lookups: FuturesUnordered<BoxFuture<'static, Vec<(Work, Answer)>>>,
     /// Number of unanswered requests.
     unanswered: BTreeMap<Source, usize>,
 }
@@ -123,7 +125,8 @@ impl Fetcher {
     /// Runs until the consumer is dropped.
     pub(super) async fn run(shared: Arc<ConsumerInner>) {
         let mut changes = shared.cluster.changes();
-        let mut fetcher = Self { shared, calls: FuturesUnordered::new(), unanswered: BTreeMap::new() };
+        let (calls, epoch_lookups) = (FuturesUnordered::new(), FuturesUnordered::new());
+        let mut fetcher = Self { shared, calls, epoch_lookups, unanswered: BTreeMap::new() };
         let clock = fetcher.shared.cluster.clock();
         loop {
             let now = clock.now();
@@ -138,6 +141,7 @@ impl Fetcher {
             let wait = clock.instant(next.unwrap_or(now + limits::IDLE_MS).max(now + 1));
             tokio::select! {
                 Some(done) = fetcher.calls.next(), if !fetcher.calls.is_empty() => fetcher.finish(done),
+                Some(ends) = fetcher.epoch_lookups.next(), if !fetcher.epoch_lookups.is_empty() => fetcher.ends_found(ends),
                 () = fetcher.shared.wake.notified() => {}
                 Ok(()) = changes.changed() => fetcher.shared.state.lock().positions.unblock_all(),
                 () = tokio::time::sleep_until(wait) => {}
@@ -227,12 +231,14 @@ impl Fetcher {
         }
         let now = self.shared.cluster.clock().now();
         let node = format!("broker {}", source.broker);
+        let mut without_epoch = Vec::new();
         let mut state = self.shared.state.lock();
         for (work, answer) in answers {
             match answer {
                 Answer::Offset(found, _) => state.positions.resolved_at(&work, found),
                 Answer::Records(bytes, aborted, marks) => {
                     state.positions.fetched_without(&work, bytes, &aborted, marks);
+                    without_epoch.extend(state.positions.asks_for_epoch(&work).then_some(work));
                 }
                 Answer::Failed(error, marks) => {
                     tracing::debug!(target: LOG_TARGET, topic = %work.key.topic, partition = work.key.partition, %error, "fetch failed");
@@ -252,6 +258,35 @@ impl Fetcher {
             }
         }
         waker.into_iter().for_each(Waker::wake);
+        if !without_epoch.is_empty() {
+            self.look_up_epochs(&source, without_epoch);
+        }
+    }
+
+    /// Asks the broker that has just answered these fetches where their logs end.
+    fn look_up_epochs(&mut self, source: &Source, fetches: Vec<Work>) {
+        let (cluster, mut routed) = (&self.shared.cluster, Vec::new());
+        let routes = cluster.routes();
+        for work in fetches {
+            let is_there =
+                |leader: &Leader| (routes.place(&work.key.topic), leader.broker) == (source.cluster, source.broker);
+            match routes.leader(&work.key.topic, work.key.partition).filter(is_there) {
+                Some(leader) => routed.push((Work { ask: Ask::Offset(Start::Latest), ..work }, leader)),
+                None => self.shared.state.lock().positions.end_found(&work, None),
+            }
+        }
+        let options =
+            pb::ListOffsetsRequest { committed_only: self.shared.config.committed_only, ..Default::default() };
+        self.epoch_lookups.push(Box::pin(list_offsets(cluster.clone(), routed, options)));
+    }
+
+    /// A failure is not reported here, since the next fetch meets its cause.
+    fn ends_found(&self, answers: Vec<(Work, Answer)>) {
+        let mut state = self.shared.state.lock();
+        for (work, answer) in answers {
+            let end = if let Answer::Offset(end, _) = answer { end } else { None };
+            state.positions.end_found(&work, end);
+        }
     }
 }
 

@@ -123,6 +123,8 @@ struct Position {
     fetch: u64,
     /// Leader epoch of the last fetched batch.
     last_epoch: Option<u32>,
+    /// The epoch before `fetch` is being looked up, or the leader does not know it.
+    has_asked_epoch: bool,
     /// The records at the position were deleted, so a new position is being looked up: the old one, and the start of the log.
     overtaken: Option<(u64, u64)>,
     marks: Marks,
@@ -391,6 +393,25 @@ impl Positions {
                 }));
             }
             None => position.start = Some(Start::Latest),
+        }
+    }
+
+    /// Whether to look up the end of the log after this fetch, for the epoch before it. A position that the application has named
+    /// has none until a batch arrives, and could wait at the end for days without noticing a truncation.
+    pub(super) fn asks_for_epoch(&mut self, work: &Work) -> bool {
+        let Some(position) = self.asked_for(work) else { return false };
+        let is_unchanged = work.ask == Ask::Records { offset: position.fetch, last_epoch: None };
+        let lacks_epoch = is_unchanged && position.last_epoch.is_none() && position.fetch > 0;
+        lacks_epoch && !std::mem::replace(&mut position.has_asked_epoch, true)
+    }
+
+    /// Takes the answer to that lookup. Unless the log has ended at the position, the next empty fetch causes another one.
+    pub(super) fn end_found(&mut self, work: &Work, end: Option<Reached>) {
+        let Some(position) = self.asked_for(work) else { return };
+        let is_waiting = position.start.is_none() && position.last_epoch.is_none();
+        match end.filter(|end| is_waiting && (end.offset, end.offset) == (position.fetch, position.deliver)) {
+            Some(end) => (position.last_epoch, position.deliver_epoch) = (end.epoch, end.epoch),
+            None => position.has_asked_epoch = false,
         }
     }
 

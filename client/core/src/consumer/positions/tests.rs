@@ -80,6 +80,32 @@ fn the_epoch_before_a_starting_point_is_fetched_with_and_committed() {
 }
 
 #[test]
+fn a_named_position_takes_the_epoch_before_it_once_the_log_is_seen_to_end_there() {
+    let mut positions = positions();
+    positions.seek(key(0), Start::Offset(5));
+    let work = only_work(&positions, 0);
+    let end = |offset, epoch| Some(Reached { offset, epoch });
+    for unhelpful in [None, end(4, Some(1)), end(6, Some(3))] {
+        positions.fetched(&work, Bytes::new(), marks(5));
+        assert!(positions.asks_for_epoch(&work) && !positions.asks_for_epoch(&work), "one lookup at a time");
+        positions.end_found(&work, unhelpful);
+        assert_eq!(positions.reached(&key(0)), end(5, None));
+    }
+    assert!(positions.asks_for_epoch(&work));
+    positions.end_found(&work, end(5, Some(2)));
+    assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 5, last_epoch: Some(2) });
+    assert_eq!(positions.reached(&key(0)), end(5, Some(2)));
+
+    positions.seek(key(0), Start::Offset(5));
+    positions.end_found(&work, end(5, Some(2)));
+    assert_eq!(positions.reached(&key(0)), end(5, None), "an answer from before the seek");
+    let work = only_work(&positions, 0);
+    assert!(positions.asks_for_epoch(&work));
+    positions.end_found(&work, end(5, None));
+    assert!(!positions.asks_for_epoch(&work), "a leader that does not know is not asked again");
+}
+
+#[test]
 fn skipping_an_undecodable_batch_keeps_its_epoch() {
     for (offset, last_epoch) in [(8, Some(3)), (9, None)] {
         let (mut positions, before) = (positions(), Reached { offset: 5, epoch: Some(2) });
