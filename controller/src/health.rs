@@ -13,11 +13,12 @@ use crate::limits::{MEMBER_ANSWER_DEADLINE, MEMBER_POLL_INTERVAL};
 use crate::quorum::{Member, VoterId};
 use crate::rpc::Context;
 use crate::rpc::derived::CachedScan;
-use crate::succession::absentees::absentees;
+use crate::succession::absentees::{absentees, is_left_behind};
 use crate::succession::voter_wire;
 use parking_lot::Mutex;
 use protocol::error::ApiError;
 use protocol::ids::{BrokerEpoch, BrokerId, ControllerId, Millis};
+use protocol::metadata::brokers::Broker;
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::pb::admin::v1::LinkReport;
 use protocol::rpc::pb::common::v1::{ExpiringCertificate, NodeReport};
@@ -171,6 +172,9 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
         let reported = own.get(id).filter(|(epoch, _)| image.brokers.get(*id).is_some_and(|b| b.epoch == *epoch));
         *condition = reported.map(|(_, condition)| condition.clone()).unwrap_or_default();
     }
+    let is_unheard = |broker: &&Broker| {
+        own.get(&broker.id).is_none_or(|(epoch, _)| *epoch != broker.epoch) || is_left_behind(image, broker)
+    };
     let fatal = status.verdicts.iter().filter(|v| !v.continues && status.verdicts.len() > 1);
     context.health.links.lock().expect(image.links.iter(), now);
     let links = context.health.links.lock().clone();
@@ -187,6 +191,7 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
             absentees: absentees(image, &context.succession.lineage().unwrap_or_default(), &voters),
         },
         set_aside_on: context.disk_counters.set_aside_on(),
+        unheard: image.brokers.iter().filter(is_unheard).map(|broker| broker.id).collect(),
         stuck_repairs: context.balancer.stuck(),
         critical_data_centres: fatal.map(|verdict| (verdict.dc.clone(), verdict.text.clone())).collect(),
         links,

@@ -1,19 +1,24 @@
 //! Names the nodes of earlier incarnations that have neither joined this one nor been replaced. Only they can have begun a rival.
 
 use protocol::limits::RECOVERY_GAP;
+use protocol::metadata::brokers::Broker;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::recovery::epoch_floor;
 use protocol::rpc::pb::recovery::v1::{Lineage, Voter};
 
 /// `voters` are the present ones.
 pub(crate) fn absentees(image: &MetadataImage, lineage: &Lineage, voters: &[Voter]) -> Vec<String> {
-    // An older program's recovery has skipped only one gap, and may have stayed below the floor.
-    let skipped = image.cluster.last_broker_epoch.0 / u64::from(RECOVERY_GAP) * u64::from(RECOVERY_GAP);
-    let floor = skipped.min(epoch_floor(image.cluster.incarnation).0.into());
-    let brokers = image.brokers.iter().filter(|broker| broker.epoch.0 < floor);
+    let brokers = image.brokers.iter().filter(|broker| is_left_behind(image, broker));
     let mut names = controllers(image, lineage, voters);
     names.extend(brokers.map(|broker| format!("broker {}", broker.id)));
     names
+}
+
+/// Whether a broker has not registered since the last recovery or failover.
+pub(crate) fn is_left_behind(image: &MetadataImage, broker: &Broker) -> bool {
+    // An older program's recovery has skipped only one gap, and may have stayed below the floor.
+    let skipped = image.cluster.last_broker_epoch.0 / u64::from(RECOVERY_GAP) * u64::from(RECOVERY_GAP);
+    broker.epoch.0 < skipped.min(epoch_floor(image.cluster.incarnation).0.into())
 }
 
 fn controllers(image: &MetadataImage, lineage: &Lineage, voters: &[Voter]) -> Vec<String> {

@@ -251,6 +251,29 @@ fn a_broker_from_a_snapshot_that_starts_first_after_a_power_failure_waits_for_a_
 }
 
 #[test]
+fn health_says_when_the_last_report_of_a_stopped_broker_may_be_lost() {
+    let cluster = TestCluster::start(program(), &Options::default());
+    cluster.run("topic create events --partitions 1 --replicas 3");
+    cluster.produce("events", 0..100);
+    let has_caution = || {
+        eventually("health names the stopped broker", || {
+            let said = String::from_utf8_lossy(&cluster.cli("cluster health").stdout).into_owned();
+            if said.contains("broker 3 is fenced") { Ok(said.contains("strays/acknowledged")) } else { Err(said) }
+        })
+    };
+    cluster.kill(NodeName::broker(3));
+    assert!(!has_caution());
+
+    let controllers = cluster.of_role(Role::Controller);
+    cluster.kill_together(&controllers);
+    for controller in &controllers {
+        std::fs::remove_file(cluster.data_dir(*controller).join("disk-counters")).ok();
+    }
+    cluster.start_nodes(&controllers);
+    assert!(has_caution());
+}
+
+#[test]
 fn a_snapshot_of_the_only_replica_leads_only_on_command_even_after_a_power_failure() {
     let cluster = TestCluster::start(program(), &Options::default());
     cluster.run("topic create events --partitions 1 --replicas 1");

@@ -45,6 +45,12 @@ fn inactive(image: &MetadataImage, reports: &Reports, broker: &Broker) -> Findin
     let state = if leaves { "is shutting down" } else { "is fenced" };
     let why = reports.brokers.get(&broker.id).map(|report| report.why.join("; ")).filter(|why| !why.is_empty());
     let kind = if replicas == 0 { Kind::EmptyBrokerDown } else { Kind::BrokerDown };
+    let caution = match reports.unheard.contains(&broker.id) && !reports.set_aside_on.contains(&broker.id) {
+        true => {
+            "; this controller may lack its last report, so look for records in its folder `strays/acknowledged` before you give up its disk"
+        }
+        false => "",
+    };
     Finding {
         why: why.unwrap_or_else(|| if leaves { "it was asked to stop" } else { "it does not answer" }.to_owned()),
         cost: match replicas {
@@ -54,8 +60,10 @@ fn inactive(image: &MetadataImage, reports: &Reports, broker: &Broker) -> Findin
         },
         next: match (leaves, replicas) {
             (true, _) => "it stops once other brokers lead its partitions".to_owned(),
-            (_, 0) => format!("it has no replicas; if it is gone for good, `seawall broker remove {}`", broker.id),
-            _ => format!("start it; if it is gone for good, `seawall broker drain {}`", broker.id),
+            (_, 0) => {
+                format!("it has no replicas; if it is gone for good, `seawall broker remove {}`{caution}", broker.id)
+            }
+            _ => format!("start it; if it is gone for good, `seawall broker drain {}`{caution}", broker.id),
         },
         ..Finding::of(kind, &name, state)
     }

@@ -35,6 +35,8 @@ pub(crate) struct Reports {
     pub(crate) brokers: BTreeMap<BrokerId, BrokerReport>,
     /// Brokers whose last report had set-aside records, even if this process has not heard it.
     pub(crate) set_aside_on: BTreeSet<BrokerId>,
+    /// Brokers whose last report this process may not have heard. They can have set-aside records without being in `set_aside_on`.
+    pub(crate) unheard: BTreeSet<BrokerId>,
     /// Brokers whose vitals are bad, or were a short while ago.
     pub(crate) unwell: Vec<Unwell>,
     pub(crate) links: LinksHeard,
