@@ -306,9 +306,14 @@ impl Cleaner {
         if (has_batches && !has_horizon) || is_commit(batch).is_none() {
             return BatchRetention::Retain;
         }
-        // Another log's horizon is moved on until this log has lost the transaction's batches too.
-        let is_running = has_horizon && !has_batches && header.next_offset() <= self.from;
-        if !has_batches && self.is_expired(header) && (is_running || self.rules.delete_retention_ms == 0) {
+        if has_batches {
+            // The horizon is another log's. It could be over when this log loses the batches, and the compaction that removes them
+            // may be cancelled before it gets here.
+            let plain = batch::marker_without_horizon(batch, &self.limits);
+            return plain.map_or(BatchRetention::Retain, |plain| batch::Compacted::Part(plain).into());
+        }
+        let is_running = has_horizon && header.next_offset() <= self.from;
+        if self.is_expired(header) && (is_running || self.rules.delete_retention_ms == 0) {
             self.markers.push(header.base_offset);
             self.forgotten = self.forgotten.max(header.next_offset());
             return BatchRetention::Delete;

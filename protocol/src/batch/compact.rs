@@ -122,6 +122,14 @@ fn rewrite(batch: &[u8], header: Header, kept: &[bool], limits: &Limits) -> Resu
     if size > limit { Err(BatchError::TooLarge { size, limit }) } else { Ok(assemble(header, &body).0) }
 }
 
+/// A transaction marker as it was before a compaction gave it a horizon.
+pub fn marker_without_horizon(batch: &[u8], limits: &Limits) -> Result<Vec<u8>, BatchError> {
+    let header = Header::parse(batch)?;
+    let attributes = Attributes(header.attributes.0 & !DELETE_HORIZON);
+    let original = Header { attributes, base_timestamp: header.max_timestamp, record_count: 1, ..header };
+    rewrite(batch, original, &[true], limits)
+}
+
 /// An empty batch with this header, which preserves the producer's last sequence number.
 pub fn without_records(header: &Header) -> Vec<u8> {
     let attributes = Attributes(header.attributes.0 & !(CODEC | DELETE_HORIZON));

@@ -37,7 +37,7 @@ pub use check::{
     BatchInfo, Origin, batches, check, check_parts, clear_ignored_fields, set_max_timestamp, set_producer,
     set_transactional, stamp,
 };
-pub use compact::{Compacted, RecordKey, compact, gap, keys, without_records};
+pub use compact::{Compacted, RecordKey, compact, gap, keys, marker_without_horizon, without_records};
 pub use compression::Compression;
 pub use contents::{check_compressed, check_records};
 pub use error::BatchError;

@@ -870,8 +870,8 @@ fn a_copied_tombstones_clock_starts_when_the_last_unreadable_batch_before_it_is_
 
 #[test]
 fn a_copied_markers_clock_starts_when_this_log_loses_the_records_of_its_transaction() {
-    // Aborted records go at once, committed ones when their key is written again.
-    for (commits, gone_ms) in [(false, 1_000), (true, 5_000)] {
+    // Aborted records go at once, committed ones when their key is written again. The next compaction starts the clock.
+    for (commits, started_ms) in [(false, 1_001), (true, 5_001)] {
         let in_transaction = Write { producer: Some((5, 0)), is_transactional: true, ..one(1, true) };
         let (_, mut source, mut history) = written(&[in_transaction]);
         history.append_marker(&mut source, 5, commits, 1).expect("append");
@@ -882,11 +882,15 @@ fn a_copied_markers_clock_starts_when_this_log_loses_the_records_of_its_transact
         let (mut log, _) = open(&disk(), tiny());
         log.append(0, &batches[0]).expect("append");
         log.append(1, &marker).expect("append");
-        for (now_ms, key) in [(1_000, 200), (1_099, 200), (1_100, 200), (5_000, 1), (5_099, 200), (5_100, 200)] {
+        for now_ms in [1_000, 1_001, 1_100, 1_101, 5_000, 5_001, 5_100, 5_101] {
+            let key = if now_ms == 5_000 { 1 } else { 200 };
             History::default().append(&mut log, &one(key, true)).expect("append");
             finalize_segment(&mut log);
             compact(&mut log, patient(now_ms)).expect("a sound disk");
-            assert_eq!(offsets(&log).contains(&1), now_ms < gone_ms + 100, "commits: {commits}, at {now_ms}");
+            assert_eq!(offsets(&log).contains(&1), now_ms < started_ms + 100, "commits: {commits}, at {now_ms}");
+            if now_ms < started_ms {
+                assert!(read_all(&log).contains(&batches[1]), "no horizon is left that could pass for this log's");
+            }
         }
     }
 }
