@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::rpc::convert::uuid_bytes;
 use protocol::rpc::pb::data::v1 as pb;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
 use std::task::Waker;
@@ -275,9 +275,11 @@ impl Fetcher {
                 None => self.shared.state.lock().positions.end_found(&work, None),
             }
         }
-        let options =
-            pb::ListOffsetsRequest { committed_only: self.shared.config.committed_only, ..Default::default() };
-        self.epoch_lookups.push(Box::pin(list_offsets(cluster.clone(), routed, options)));
+        // A reader of committed records can wait at the last stable offset, or at the high watermark.
+        for committed_only in BTreeSet::from([false, self.shared.config.committed_only]) {
+            let options = pb::ListOffsetsRequest { committed_only, ..Default::default() };
+            self.epoch_lookups.push(Box::pin(list_offsets(cluster.clone(), routed.clone(), options)));
+        }
     }
 
     /// A failure is not reported here, since the next fetch meets its cause.
