@@ -22,7 +22,6 @@ use crate::lease::{Guard, Now};
 use log::epochs::EpochEnd;
 use protocol::error::ErrorCode;
 use protocol::ids::{BrokerId, LeaderEpoch};
-use protocol::metadata::links::RewindTo;
 
 /// The end of a mirror's last epoch: the largest offset that Kafka's protocol has. The epoch may go on in the other cluster, so a reader
 /// that is ahead has lost nothing. "Not available" would stop all readers of an idle partition whenever its leader changes.
@@ -219,7 +218,8 @@ impl Replica {
     }
 
     /// Where a mirror's last epoch ends. After a rewind, a reader that is ahead may have read what was set aside, so an epoch that the
-    /// source has left has no open end. Its real one is known at the point of the rewind, and once the copy has caught up.
+    /// source has left has no open end. Its real one is known once the copy has caught up. The point of the rewind says
+    /// nothing, since a compacted copy can go back to the middle of an epoch.
     fn last_copied_end(&self, epoch: LeaderEpoch, goal: Option<CopyGoal>) -> Result<u64, ReadRefusal> {
         let (foreign, end) = (&self.own.foreign, self.own.log.end);
         // A source that was set back below the shown epoch may still write in this one.
@@ -227,7 +227,7 @@ impl Replica {
             .is_some_and(|CopyGoal { source, kept }| end >= source.end && (epoch < source.source_epoch || kept == end));
         match foreign.log.rewind.filter(|_| !foreign.is_fenced() && Some(epoch) < foreign.shown_epoch) {
             None => Ok(OPEN_END),
-            Some(rewind) if rewind.to == RewindTo::End(end) || has_caught_up => Ok(end),
+            Some(_) if has_caught_up => Ok(end),
             Some(_) => Err(ReadRefusal::Code(ErrorCode::OffsetNotAvailable)),
         }
     }

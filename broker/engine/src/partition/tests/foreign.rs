@@ -302,8 +302,9 @@ fn a_kafka_consumer_waits_for_a_resync_and_is_then_told_where_the_logs_part() {
             trio.copy(&[old(0)]);
             assert_eq!(trio.offset_and_epoch(check), Err(waits));
             trio.copy(&[old(2)]);
-            trio.hear_of_source(SOURCE_EPOCH, 4);
         }
+        assert_eq!(trio.offset_and_epoch(check), Err(waits), "the source may have more records of that epoch");
+        trio.hear_of_source(SOURCE_EPOCH, 4);
         assert_eq!(trio.offset_and_epoch(check), Ok(Some((4, Some(3)))));
         trio.copy(&[plain(4, 4, 10)]);
         assert_eq!(fetch(&mut trio, 6, 3), Err(ReadRefusal::Code(ErrorCode::FencedLeaderEpoch)));
