@@ -86,6 +86,9 @@ pub(crate) struct Memo {
     /// Those of `unproven` that no comparison can prove any more.
     #[prost(bytes = "bytes", repeated, tag = "61")]
     pub(crate) unprovable: Vec<Bytes>,
+    /// The [`CheckedRow`]s are up to date. A coordinator of release 0.3 leaves those as they are, and drops this field.
+    #[prost(bool, tag = "63")]
+    pub(crate) has_current_checks: bool,
 }
 
 /// What the source had forgotten of a compacted topic when the mirror last looked for missed tombstones.

@@ -275,7 +275,7 @@ impl Watches {
         // The logs of a former owner are its own.
         let are_copies = shared.cut.is_some() || cx.link.turn == 1;
         Self {
-            partitions: stored.iter().filter_map(watch).collect(),
+            partitions: stored.iter().filter(|_| shared.memo.has_current_checks).filter_map(watch).collect(),
             inherited: topics_of(cx.image, cx.link.id).filter(|_| are_copies).map(|topic| topic.id).collect(),
             noted: BTreeMap::new(),
             stored,
@@ -299,6 +299,9 @@ impl Watches {
         shared.save_losses(cx);
         let exposed = self.partitions.iter().filter(|(_, watch)| watch.exposed_at.is_some());
         self.stored.replace(cx, &exposed.map(|(at, watch)| (*at, &watch.checked)).collect());
+        if !std::mem::replace(&mut shared.memo.has_current_checks, true) {
+            shared.save_memo(cx);
+        }
     }
 
     /// Decides to copy compacted topics anew if they may have missed tombstones, or else reports that. It must run before the survey

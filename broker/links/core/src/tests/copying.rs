@@ -1,5 +1,6 @@
 //! Creating, altering and deleting links, the rounds of a mirror, and what both ends report.
 
+use bytes::Bytes;
 use protocol::error::ErrorCode;
 use protocol::ids::{BatchNo, LinkId, TopicPartition};
 use protocol::metadata::backup::{Restore, Tenure};
@@ -19,10 +20,11 @@ use super::site::Entry;
 use super::switching::with_every_crash;
 use super::world::{World, orders, terms};
 use crate::catalog::testing::{id, patterns};
+use crate::effects::Record;
 use crate::inspect;
 use crate::limits::{LOSS_SHOWN_MS, RECOPY_PAUSE_MS};
 use crate::state_topics::offsets_in_other_links;
-use crate::store::Kind;
+use crate::store::{Kind, key};
 
 fn delete(world: &mut World, site: usize, force: bool) -> Result<(), ErrorCode> {
     world
@@ -785,6 +787,24 @@ fn checks_leave_the_log_when_their_copy_has_caught_up_or_the_cluster_takes_over(
         world.run(5_000);
         assert_eq!(stored(&world), 0);
     }
+}
+
+#[test]
+fn checks_that_a_coordinator_of_an_older_release_has_left_behind_cost_no_copy() {
+    let mut world = forgetful(false, Some(orders(0)));
+    let (memos, checks): (Vec<_>, Vec<_>) = (world.sites[1].coordinator.snapshot(None, usize::MAX).into_iter())
+        .filter(|record| record.key[0] == Kind::Memo as u8)
+        .partition(|record| record.key.len() == key(Kind::Memo, LinkId::default(), &[]).len());
+    world.stalled.clear();
+    world.run(5_000);
+    elect_at_source(&mut world, 2);
+    world.run(5_000);
+    // That release keeps the checks of the first copy, and writes a memo without the newer fields.
+    let old_memo = Record { value: Some(Bytes::from_static(&[1])), ..memos[0].clone() };
+    world.sites[1].records.extend(checks.into_iter().chain([old_memo]));
+    world.restart(1);
+    world.run(5_000);
+    assert_eq!(rewinds(&world), 0);
 }
 
 #[test]

@@ -299,6 +299,8 @@ fn a_checked_partition() {
     // Release 0.3 reads it as a memo.
     assert_eq!(<Memo as prost::Message>::decode(&golden.value.as_ref().unwrap()[1..]), Ok(Memo::default()));
     check(key(Kind::Memo, link(), &bytes("T 00000001")), crate::stored::CheckedRow { checked }, golden);
+    let memo = Memo { has_current_checks: true, ..Memo::default() };
+    check(key(Kind::Memo, link(), &[]), memo, record("01 L", "01 f80301"));
 }
 
 #[test]
