@@ -1,7 +1,6 @@
 //! What both clusters state once the mirror has lost records of its cut.
 
 use protocol::metadata::links::{Rewind, RewindTo};
-use protocol::metadata::record::{Fact, TopicLinked};
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::links::v1::{AlterLinkRequest, PatternList};
 
@@ -71,7 +70,6 @@ fn no_rpo_is_stated_for_a_topic_that_has_left_the_link_and_is_selected_again() {
     for (is_deleted, is_purged) in [(false, false), (true, false), (true, true)] {
         let mut world = without_new_cuts();
         exclude(&mut world, &["shop.stock"]);
-        world.sites[1].cluster.apply(Fact::TopicLinked(TopicLinked { topic: id(2), link: None }));
         if is_deleted {
             world.sites[1].cluster.delete(id(2));
         }
@@ -95,10 +93,9 @@ fn no_rpo_is_stated_for_a_topic_that_has_left_the_link_and_is_selected_again() {
 #[test]
 fn the_owner_learns_that_a_topic_of_the_cut_has_no_copy() {
     let mut world = without_new_cuts();
-    world.sites[0].offline.insert(orders(1));
-    world.sites[0].is_transaction_log_down = true;
+    // A paused link calls the owner, but asks for no cut.
+    world.alter(1, AlterLinkRequest { is_paused: Some(true), ..Default::default() }).unwrap();
     world.sites[1].cluster.delete(id(2));
-    world.sites[1].refuses_all_but_rights = true;
     world.is_disconnected = false;
     world.run(20_000);
     for site in 0..2 {
@@ -112,7 +109,6 @@ fn the_owner_learns_that_a_topic_of_the_cut_has_no_copy() {
 fn a_topic_that_the_owner_has_deleted_since_the_cut_costs_no_rpo() {
     let mut world = without_new_cuts();
     world.sites[0].offline.insert(orders(1));
-    world.sites[0].is_transaction_log_down = true;
     world.sites[0].cluster.delete(id(2));
     world.is_disconnected = false;
     world.run_until(15_000, |world| world.sites[1].cluster.image.links.of_topic(id(2)).is_none());

@@ -428,10 +428,13 @@ impl Site {
                 .logs
                 .get(&at)
                 .and_then(|log| Some(log.start + log.entries.iter().position(|it| it.epoch >= own_from)? as u64));
-            let partitions = vec![PartitionSurvey { end: Some(self.end(at)), rewinds, own_start, ..copy }];
-            TopicSurvey { topic_id: topic_id_bytes(at.topic), partitions }
+            PartitionSurvey { end: Some(self.end(at)), rewinds, own_start, ..copy }
         };
-        self.online().into_iter().map(of).collect()
+        let of_topic = |partitions: &[TopicPartition]| TopicSurvey {
+            topic_id: topic_id_bytes(partitions[0].topic),
+            partitions: partitions.iter().copied().map(of).collect(),
+        };
+        self.online().chunk_by(|one, other| one.topic == other.topic).map(of_topic).collect()
     }
 
     fn find_name(&self, terms: &Terms) -> Result<String, ApiError> {
