@@ -76,7 +76,7 @@ impl Pair {
         }
     }
 
-    /// An owner that takes its link back has forgotten the members, as after a failover.
+    /// A failover forgets the members, and so does an owner that takes its link back.
     pub(super) fn let_members_rejoin(&mut self) {
         self.members.iter_mut().for_each(|member| member.confirmed = None);
     }

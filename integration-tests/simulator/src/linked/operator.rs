@@ -359,8 +359,9 @@ impl Pair {
             let is_behind_split = runs && other.is_some_and(|link| link.state == Owning) && self.wan.is_split(self.now);
             tally.saw_if(is_behind_split && self.plan.max_lag_ms.is_some(), Sometimes::BoundedFailoverBehindSplit);
         }
-        if matches!(is, Stopping | Owning) {
-            self.operator.fails_over.take_if(|failing| *failing == side);
+        if matches!(is, Stopping | Owning) && self.operator.fails_over.take_if(|failing| *failing == side).is_some() {
+            // If the owner has just handed the link over, the laws allow no loss. But the mirror may not know that yet.
+            self.let_members_rejoin();
         }
         if was.is_some_and(|was| was != is) && self.has(Variation::LostSwitches) && self.rng.chance(15) {
             let longest = *self.rng.one_of(&[100, 1_000, 4_000]);
