@@ -124,9 +124,11 @@ fn rewrite(batch: &[u8], header: Header, kept: &[bool], limits: &Limits) -> Resu
 
 /// A transaction marker as it was before a compaction gave it a horizon.
 pub fn marker_without_horizon(batch: &[u8], limits: &Limits) -> Result<Vec<u8>, BatchError> {
-    let header = Header::parse(batch)?;
+    let (header, mut records) = RecordStream::open(batch)?;
+    // The largest timestamp may be the time of the append instead.
+    let base_timestamp = records.next_head()?.timestamp;
     let attributes = Attributes(header.attributes.0 & !DELETE_HORIZON);
-    let original = Header { attributes, base_timestamp: header.max_timestamp, record_count: 1, ..header };
+    let original = Header { attributes, base_timestamp, record_count: 1, ..header };
     rewrite(batch, original, &[true], limits)
 }
 

@@ -39,7 +39,10 @@ impl Sample {
         if ours.crc == theirs.crc {
             return Some(true);
         }
-        Some(self.fingerprint? == other.fingerprint?)
+        let is_same = self.fingerprint? == other.fingerprint?;
+        // Kafka's cleaner gives the record of such a marker the time of its append. Without its horizon, it then looks like an original.
+        let may_be_rewritten = |h: &Header| h.attributes.is_control() && h.attributes.is_log_append_time();
+        (is_same || !may_be_rewritten(ours) || !may_be_rewritten(theirs)).then_some(is_same)
     }
 }
 
@@ -58,6 +61,28 @@ mod tests {
 
     fn matches(one: &[u8], other: &[u8]) -> Option<bool> {
         Sample::of(one).unwrap().matches(&Sample::of(other).unwrap())
+    }
+
+    /// A marker that was made at `made_ms`, and appended at 9 to a topic with `LogAppendTime`.
+    fn appended_marker(made_ms: i64) -> Vec<u8> {
+        let mut builder = BatchBuilder::new(Compression::None);
+        builder.push(made_ms, Some(&[0, 0, 0, 1]), Some(&[0; 6]), &[]).unwrap();
+        let mut marker = builder.build().unwrap();
+        batch::set_producer(&mut marker, 7, 0, -1);
+        batch::set_transactional(&mut marker, true);
+        let len = marker.len();
+        batch::check::set_append_time(&mut marker, len, 9);
+        marker
+    }
+
+    #[test]
+    fn a_marker_that_has_lost_its_horizon_does_not_differ_from_its_original() {
+        let (original, limits) = (appended_marker(5), Limits::default());
+        let Ok(Compacted::Part(with_horizon)) = batch::compact(&original, &limits, Some(50), |_| true) else {
+            panic!("the marker gets a horizon")
+        };
+        assert_eq!(batch::marker_without_horizon(&with_horizon, &limits).unwrap(), original);
+        assert_eq!(matches(&original, &appended_marker(9)), None, "Kafka's cleaner keeps only the time of the append");
     }
 
     #[test]
