@@ -28,7 +28,7 @@ use std::time::Duration;
 
 #[derive(Default)]
 pub(crate) struct Health {
-    brokers: Mutex<BTreeMap<BrokerId, (BrokerEpoch, Condition)>>,
+    brokers: Mutex<BTreeMap<BrokerId, LastReport>>,
     controllers: Mutex<BTreeMap<VoterId, Condition>>,
     /// The voters that a failover has sealed, each with the data centre that was taken for lost.
     seals: Mutex<BTreeMap<VoterId, String>>,
@@ -39,6 +39,26 @@ pub(crate) struct Health {
     /// The last findings about each broker.
     of_brokers: Mutex<BTreeMap<BrokerId, Vec<String>>>,
     problems: CachedScan<Arc<PartitionProblems>>,
+}
+
+/// What a broker has said in its last heartbeat.
+#[derive(Clone)]
+struct LastReport {
+    epoch: BrokerEpoch,
+    condition: Condition,
+    /// False while the broker has not been able to count the records that it has set aside.
+    has_counted: bool,
+}
+
+impl LastReport {
+    fn new(epoch: BrokerEpoch, report: &NodeReport, condition: Condition) -> Self {
+        Self { epoch, condition, has_counted: report.set_aside.as_ref().is_none_or(crate::disk_counters::is_counted) }
+    }
+
+    /// Whether it says what this registration of the broker has set aside.
+    fn covers(&self, epoch: BrokerEpoch) -> bool {
+        self.epoch == epoch && self.has_counted
+    }
 }
 
 /// `arrived`: by this controller's wall clock.
@@ -101,7 +121,7 @@ impl Health {
         if counts {
             let condition =
                 with_trend(condition(report, clock::wall()), self.broker_disks.lock().entry(broker).or_default());
-            self.brokers.lock().insert(broker, (epoch, condition));
+            self.brokers.lock().insert(broker, LastReport::new(epoch, report, condition));
         }
         counts
     }
@@ -169,11 +189,11 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
     });
     let mut known = Reports::of_sessions(image, &sessions, now);
     for (id, BrokerReport { condition, .. }) in &mut known.brokers {
-        let reported = own.get(id).filter(|(epoch, _)| image.brokers.get(*id).is_some_and(|b| b.epoch == *epoch));
-        *condition = reported.map(|(_, condition)| condition.clone()).unwrap_or_default();
+        let reported = own.get(id).filter(|last| image.brokers.get(*id).is_some_and(|b| b.epoch == last.epoch));
+        *condition = reported.map(|last| last.condition.clone()).unwrap_or_default();
     }
     let is_unheard = |broker: &&Broker| {
-        own.get(&broker.id).is_none_or(|(epoch, _)| *epoch != broker.epoch) || is_left_behind(image, broker)
+        own.get(&broker.id).is_none_or(|last| !last.covers(broker.epoch)) || is_left_behind(image, broker)
     };
     let fatal = status.verdicts.iter().filter(|v| !v.continues && status.verdicts.len() > 1);
     context.health.links.lock().expect(image.links.iter(), now);
@@ -250,5 +270,14 @@ mod tests {
         let condition = condition(&report, 8_000);
         assert_eq!((condition.clock_ahead_ms, condition.rtt_ms), (Some(-7_000), Some(7)));
         assert_eq!(condition.disk.map(|disk| disk.full), Some(true));
+    }
+
+    #[test]
+    fn a_report_from_before_the_count_says_nothing_about_set_aside_records() {
+        let covers = |set_aside, epoch| {
+            let report = NodeReport { set_aside, ..NodeReport::default() };
+            LastReport::new(BrokerEpoch(3), &report, Condition::default()).covers(BrokerEpoch(epoch))
+        };
+        assert_eq!([covers(None, 3), covers(None, 4), covers(Some(Default::default()), 3)], [true, false, false]);
     }
 }
