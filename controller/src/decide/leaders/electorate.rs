@@ -230,7 +230,10 @@ impl<'a> Electorate<'a> {
         let isr: Vec<_> =
             target.iter().chain(&old.promoted).filter(|b| old.isr.contains(b)).filter(active).copied().collect();
         let arrived = old.adding.iter().all(|b| isr.contains(b));
-        let safe = self.rule_after_move(old).holds(self.image, &isr);
+        // A replica that works is not given up for members that hang or are cut off: writes would stop.
+        let drops_working = old.removing.iter().any(|b| old.isr.contains(b) && active(&b) && !self.is_stuck(*b));
+        let counted: Vec<_> = isr.iter().copied().filter(|b| !(drops_working && self.is_stuck(*b))).collect();
+        let safe = self.rule_after_move(old).holds(self.image, &counted);
         let leader = self.isr_candidate(old, &isr)?;
         if !arrived || !safe {
             return None;

@@ -145,6 +145,22 @@ fn avoided_brokers_lead_only_if_no_other_can() {
 }
 
 #[test]
+fn a_move_does_not_give_up_a_working_replica_for_one_that_is_cut_off() {
+    let (world, at) = world();
+    let (topic, old) = live(&world.image, at).expect("live");
+    let all = bs(&[1, 2, 3]);
+    let old = Partition { replicas: all.clone(), isr: all, adding: bs(&[2]), removing: bs(&[3]), ..old.clone() };
+    let ends = |blocked: &[u32]| {
+        let unwell = blocked.iter().map(|id| (b(*id), Fitness::Blocked)).collect();
+        let standing = Standing { unwell, ..Standing::default() };
+        Electorate::new(&world.image, topic).knowing(&standing).finish_move(0, &old).is_some()
+    };
+    assert!(ends(&[]) && ends(&[3]));
+    assert!(!ends(&[1]) && !ends(&[2]));
+    assert!(ends(&[2, 3]), "the replica that leaves is of no help");
+}
+
+#[test]
 fn the_elr_depends_on_data_centres_too() {
     let mut world = World::at(&["eu/a/1", "eu/a/2", "eu/b/1"]);
     let at = world.topic("dcs", 1, 3, &[("min.insync.replicas", "2"), ("min.insync.dcs", "2")]);
