@@ -168,12 +168,14 @@ async fn a_position_outside_the_log_is_an_error_unless_a_reset_is_configured() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_consumer_that_waits_at_the_end_notices_a_truncation_before_its_first_record() {
-    for start in [Start::Latest, Start::Offset(100)] {
+    let starts = [Start::Latest, Start::Offset(100)];
+    for (start, lists_epochs) in starts.into_iter().flat_map(|start| [(start, true), (start, false)]) {
         let fake = Fake::start(2).await;
         fill(&fake, 1, 100);
+        let (_, ends) = Consumer::new(config(&fake)).offsets_with_epochs("t", None, Start::Latest).await.unwrap();
+        fake.world.lock().omits_epoch_before = !lists_epochs;
         let mut consumer = Consumer::new(config(&fake));
         consumer.assign("t", None, start).await.unwrap();
-        let (_, ends) = consumer.offsets_with_epochs("t", None, Start::Latest).await.unwrap();
         eventually(|| consumer.reached("t", 0) == Some(ends[&0])).await;
         // The fetch that was sent before the epoch was known may still be waiting, so the election has to come first.
         fake.lead("t", 0, 2);

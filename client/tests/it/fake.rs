@@ -117,6 +117,8 @@ pub(crate) struct World {
     /// The next request for a producer id reaches something that is not a broker.
     pub(crate) misroutes_init: bool,
     pub(crate) fetch_requests: u64,
+    /// Offsets are listed as by release 0.3.
+    pub(crate) omits_epoch_before: bool,
     /// The broker and the leader epoch of all fetches.
     pub(crate) fetched: Vec<(u32, i64)>,
     pub(crate) cut_off: Option<CutOff>,
@@ -210,6 +212,7 @@ impl Fake {
             producer_ids: Some(0),
             misroutes_init: false,
             fetch_requests: 0,
+            omits_epoch_before: false,
             fetched: Vec::new(),
             cut_off: None,
             link_turn: 0,
@@ -474,7 +477,7 @@ impl data::data_server::Data for Node {
         request: Request<data::ListOffsetsRequest>,
     ) -> Result<Response<data::ListOffsetsResponse>, Status> {
         let mut world = self.fake.world.lock();
-        let mut partitions = Vec::new();
+        let (mut partitions, omits_epoch) = (Vec::new(), world.omits_epoch_before);
         for asked in request.into_inner().partitions {
             let (topic_id, partition) = (asked.topic_id.clone(), asked.partition);
             let mut listed = data::ListedOffset { topic_id, partition, offset: -1, ..Default::default() };
@@ -499,7 +502,7 @@ impl data::data_server::Data for Node {
                     };
                     let mut headers = state.batches.iter().filter_map(|batch| Header::parse(batch).ok());
                     let before = headers.rfind(|header| (header.base_offset as i64) < listed.offset);
-                    listed.epoch_before = before.and_then(|header| header.leader_epoch);
+                    listed.epoch_before = before.and_then(|header| header.leader_epoch).filter(|_| !omits_epoch);
                 }
             }
             partitions.push(listed);

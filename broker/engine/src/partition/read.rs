@@ -162,7 +162,7 @@ impl Partition {
             offset,
             time_ms,
             leader_epoch: self.epoch_at(offset),
-            epoch_before: epoch_before(&self.log, offset).map(LeaderEpoch),
+            epoch_before: self.epoch_before(offset),
         }))
     }
 
@@ -190,6 +190,14 @@ impl Partition {
             Ok(found) => Ok(found.filter(|(offset, _)| *offset < upto)),
             Err(error) => Err(ReadRefusal::Code(self.read_failed(error, now, out))),
         }
+    }
+
+    /// Epoch of the record before an offset. An empty log knows it even if it began its copy after that was deleted. What a log with
+    /// records has inherited may come from another history than those.
+    fn epoch_before(&self, offset: u64) -> Option<LeaderEpoch> {
+        let is_empty = self.log.start_offset() == self.log.end_offset();
+        let inherited = || self.log.epochs().history_below(offset).last().filter(|_| is_empty).map(|past| past.epoch);
+        epoch_before(&self.log, offset).or_else(inherited).map(LeaderEpoch)
     }
 
     /// Epoch of the record at an offset, or the current one at the end of the log.

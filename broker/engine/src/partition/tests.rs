@@ -479,17 +479,25 @@ fn a_replica_with_an_empty_disk_copies_a_log_that_starts_inside_a_batch() {
     trio.with(1, |p, now, out| p.step(Input::DeleteRecords { id: RequestId(0), before, deadline }, now, out));
     trio.settle();
     assert_eq!(trio.nodes[&BrokerId(1)].out.deletes, [Ok(90)]);
-    trio.commit(|view| {
-        view.isr.remove(&BrokerId(3));
-        view.members.get_mut(&BrokerId(3)).expect("a member").broker_epoch = Some(BrokerEpoch(9));
-    });
-    trio.format(BrokerId(3));
-    trio.assign_all();
-    trio.settle();
-    trio.wait(1_000);
+    trio.replace_disk(3);
     trio.assert_equal(160);
     assert_eq!(trio.log(3).0, 90);
     assert_eq!(trio.view.isr.len(), 3, "and is in sync again");
+}
+
+#[test]
+fn a_leader_names_the_epoch_before_its_log_start_although_it_never_had_that_record() {
+    let mut trio = Trio::new();
+    trio.produce(1, "a", 4, Acks::All);
+    trio.settle();
+    let (before, deadline) = (Some(4), trio.now.at + 1_000);
+    trio.with(1, |p, now, out| p.step(Input::DeleteRecords { id: RequestId(0), before, deadline }, now, out));
+    trio.settle();
+    trio.replace_disk(3);
+    trio.lead(3);
+    trio.settle();
+    let found = trio.with(3, |p, now, out| p.offset_for(OffsetQuestion::Earliest, None, now, out)).expect("it leads");
+    assert_eq!(found.map(|found| (found.offset, found.epoch_before)), Some((4, Some(LeaderEpoch(1)))));
 }
 
 #[test]

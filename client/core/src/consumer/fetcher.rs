@@ -3,8 +3,9 @@
 //! shares with the consumer.
 
 use super::aborted::Aborted;
+use super::epoch_lookup;
 use super::group::GroupState;
-use super::positions::{After, Ask, Key, Marks, Positions, Reached, Work};
+use super::positions::{After, Ask, Before, Key, Marks, Positions, Reached, Work};
 use super::record::{ConsumerRecord, Skipped, Start};
 use crate::cluster::{Cluster, Refused};
 use crate::config::ConsumerConfig;
@@ -116,7 +117,7 @@ pub(super) struct Fetcher {
     shared: Arc<ConsumerInner>,
     calls: FuturesUnordered<BoxFuture<'static, BrokerResponse>>,
     /// Lookups of the epoch before a position. They hold up no fetch.
-    epoch_lookups: FuturesUnordered<BoxFuture<'static, Vec<(Work, Answer)>>>,
+    epoch_lookups: FuturesUnordered<BoxFuture<'static, Vec<(Work, Before)>>>,
     /// Number of unanswered requests.
     unanswered: BTreeMap<Source, usize>,
 }
@@ -141,7 +142,7 @@ impl Fetcher {
             let wait = clock.instant(next.unwrap_or(now + limits::IDLE_MS).max(now + 1));
             tokio::select! {
                 Some(done) = fetcher.calls.next(), if !fetcher.calls.is_empty() => fetcher.finish(done),
-                Some(ends) = fetcher.epoch_lookups.next(), if !fetcher.epoch_lookups.is_empty() => fetcher.ends_found(ends),
+                Some(found) = fetcher.epoch_lookups.next(), if !fetcher.epoch_lookups.is_empty() => fetcher.epochs_found(found),
                 () = fetcher.shared.wake.notified() => {}
                 Ok(()) = changes.changed() => fetcher.shared.state.lock().positions.unblock_all(),
                 () = tokio::time::sleep_until(wait) => {}
@@ -155,7 +156,7 @@ impl Fetcher {
         let routes = cluster.routes();
         let mut offsets: BTreeMap<Source, Vec<Routed>> = BTreeMap::new();
         let mut fetches: BTreeMap<Source, Vec<Routed>> = BTreeMap::new();
-        let mut waker = None;
+        let (mut waker, mut prompt) = (None, BTreeSet::new());
         let mut state = self.shared.state.lock();
         state.add_new_partitions(&routes);
         for work in state.positions.work(now) {
@@ -180,6 +181,9 @@ impl Fetcher {
                 waker = state.waker.take().or(waker);
                 continue;
             }
+            if state.positions.is_unconfirmed(&work) {
+                prompt.insert(source.clone());
+            }
             let group = if matches!(work.ask, Ask::Offset(_)) { &mut offsets } else { &mut fetches };
             group.entry(source).or_default().push((work, leader));
         }
@@ -192,7 +196,10 @@ impl Fetcher {
             self.call(source, list_offsets(cluster.clone(), work, options));
         }
         for (source, work) in fetches {
-            let request = self.fetch_request(routes.cluster(source.cluster), &work);
+            let mut request = self.fetch_request(routes.cluster(source.cluster), &work);
+            if prompt.contains(&source) {
+                request.max_wait_ms = 0;
+            }
             self.call(source, fetch(cluster.clone(), work, request));
         }
     }
@@ -235,10 +242,13 @@ impl Fetcher {
         let mut state = self.shared.state.lock();
         for (work, answer) in answers {
             match answer {
-                Answer::Offset(found, _) => state.positions.resolved_at(&work, found),
+                Answer::Offset(found, _) => {
+                    state.positions.resolved_at(&work, found);
+                    without_epoch.extend(state.positions.epoch_lookup(&work));
+                }
                 Answer::Records(bytes, aborted, marks) => {
                     state.positions.fetched_without(&work, bytes, &aborted, marks);
-                    without_epoch.extend(state.positions.asks_for_epoch(&work).then_some(work));
+                    without_epoch.extend(state.positions.epoch_lookup(&work));
                 }
                 Answer::Failed(error, marks) => {
                     tracing::debug!(target: LOG_TARGET, topic = %work.key.topic, partition = work.key.partition, %error, "fetch failed");
@@ -263,7 +273,7 @@ impl Fetcher {
         }
     }
 
-    /// Asks the broker that has just answered these fetches where their logs end.
+    /// Asks the broker that has just answered for these partitions what precedes their positions.
     fn look_up_epochs(&mut self, source: &Source, fetches: Vec<Work>) {
         let (cluster, mut routed) = (&self.shared.cluster, Vec::new());
         let routes = cluster.routes();
@@ -271,24 +281,22 @@ impl Fetcher {
             let is_there =
                 |leader: &Leader| (routes.place(&work.key.topic), leader.broker) == (source.cluster, source.broker);
             match routes.leader(&work.key.topic, work.key.partition).filter(is_there) {
-                Some(leader) => routed.push((Work { ask: Ask::Offset(Start::Latest), ..work }, leader)),
-                None => self.shared.state.lock().positions.end_found(&work, None),
+                Some(leader) => routed.push((work, leader)),
+                None => self.shared.state.lock().positions.looked_up(&work, Before::Unanswered),
             }
         }
-        // A reader of committed records can wait at the last stable offset, or at the high watermark.
-        for committed_only in BTreeSet::from([false, self.shared.config.committed_only]) {
-            let options = pb::ListOffsetsRequest { committed_only, ..Default::default() };
-            self.epoch_lookups.push(Box::pin(list_offsets(cluster.clone(), routed.clone(), options)));
-        }
+        let request = self.fetch_request(routes.cluster(source.cluster), &routed);
+        self.epoch_lookups.push(Box::pin(epoch_lookup::look_up(cluster.clone(), routed, request)));
     }
 
-    /// A failure is not reported here, since the next fetch meets its cause.
-    fn ends_found(&self, answers: Vec<(Work, Answer)>) {
+    fn epochs_found(&self, found: Vec<(Work, Before)>) {
         let mut state = self.shared.state.lock();
-        for (work, answer) in answers {
-            let end = if let Answer::Offset(end, _) = answer { end } else { None };
-            state.positions.end_found(&work, end);
+        for (work, before) in found {
+            state.positions.looked_up(&work, before);
         }
+        let waker = state.waker.take();
+        drop(state);
+        waker.into_iter().for_each(Waker::wake);
     }
 }
 
@@ -356,7 +364,7 @@ async fn ask<P, F: Future<Output = Result<Vec<P>, ApiError>>>(
     work.into_iter().map(answer).collect()
 }
 
-async fn fetch(cluster: Cluster, work: Vec<Routed>, request: pb::FetchRequest) -> Vec<(Work, Answer)> {
+pub(super) async fn fetch(cluster: Cluster, work: Vec<Routed>, request: pb::FetchRequest) -> Vec<(Work, Answer)> {
     let wait_ms = u64::from(request.max_wait_ms);
     // The answer may contain a batch of the largest size and come over a slow link.
     let within = Duration::from_millis(wait_ms + cluster.config().request_timeout_ms + MESSAGE_ARRIVAL_MS);

@@ -4,6 +4,7 @@
 //! partition until a seek; the other partitions continue.
 
 mod aborted;
+mod epoch_lookup;
 mod fetcher;
 mod group;
 mod membership;

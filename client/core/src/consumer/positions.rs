@@ -84,6 +84,19 @@ pub struct Reached {
     pub epoch: Option<u32>,
 }
 
+/// What a leader has said about the record before a position.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Before {
+    /// It has this leader epoch.
+    Epoch(u32),
+    /// The log starts at the position, and the leader names no epoch before it. So no earlier record is younger than its own epoch.
+    LogStart { leader_epoch: u32 },
+    /// The leader cannot tell.
+    Unknown,
+    /// Nothing so far. The next empty fetch causes another lookup.
+    Unanswered,
+}
+
 /// What the caller should do after a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum After {
@@ -100,6 +113,8 @@ enum State {
     Ready,
     /// A request is unanswered.
     Asked,
+    /// The epoch before the position has to be checked before anything more is fetched.
+    Checking,
     /// Ask again at this time.
     Waiting(Millis),
     /// Failed for good; waits for a seek.
@@ -125,6 +140,10 @@ struct Position {
     last_epoch: Option<u32>,
     /// The epoch before `fetch` is being looked up, or the leader does not know it.
     has_asked_epoch: bool,
+    /// A leader has answered for this position.
+    is_confirmed: bool,
+    /// The leader epoch in which the log was seen to start at the position, without an epoch before it.
+    log_start_seen_in: Option<u32>,
     /// The records at the position were deleted, so a new position is being looked up: the old one, and the start of the log.
     overtaken: Option<(u64, u64)>,
     marks: Marks,
@@ -148,6 +167,17 @@ impl Position {
         if next > self.deliver {
             (self.deliver, self.deliver_epoch) = (next, epoch);
         }
+    }
+
+    /// Whether a log that had started at the position now starts before it. Either this replica has yet to delete those records, or its
+    /// log was shorter and they are new.
+    fn has_earlier_start(&self, marks: Marks) -> bool {
+        self.log_start_seen_in.is_some() && self.last_epoch.is_none() && marks.log_start < self.fetch
+    }
+
+    fn truncated(&self, key: &Key) -> Error {
+        let (topic, partition) = (key.topic.to_string(), key.partition);
+        Error::LogTruncated { topic, partition, offset: self.fetch, diverged_at: None }
     }
 
     /// Queues fetched batches, without those before the next offset to fetch.
@@ -303,7 +333,7 @@ impl Positions {
             let due = match p.state {
                 State::Ready => true,
                 State::Waiting(until) => until <= now,
-                State::Asked | State::Stopped => false,
+                State::Asked | State::Checking | State::Stopped => false,
             };
             let room = p.queued < self.settings.partition_bytes && self.queued < self.settings.queued_bytes;
             let ask = match p.start {
@@ -384,6 +414,7 @@ impl Positions {
                     (position.deliver, position.deliver_epoch) = (offset, epoch);
                 }
                 (position.fetch, position.last_epoch) = (offset, epoch);
+                (position.has_asked_epoch, position.is_confirmed, position.log_start_seen_in) = (false, true, None);
                 let Key { topic, partition } = work.key.clone();
                 self.skipped.extend(overtaken.map(|(from, began)| {
                     // The log may start later by now. An answer to `Start::Earliest` is exactly its start.
@@ -396,22 +427,49 @@ impl Positions {
         }
     }
 
-    /// Whether to look up the end of the log after this fetch, for the epoch before it. A position that the application has named
-    /// has none until a batch arrives, and could wait at the end for days without noticing a truncation.
-    pub(super) fn asks_for_epoch(&mut self, work: &Work) -> bool {
-        let Some(position) = self.asked_for(work) else { return false };
-        let is_unchanged = work.ask == Ask::Records { offset: position.fetch, last_epoch: None };
-        let lacks_epoch = is_unchanged && position.last_epoch.is_none() && position.fetch > 0;
-        lacks_epoch && !std::mem::replace(&mut position.has_asked_epoch, true)
+    /// Whether this is the first fetch from an offset without an epoch. It must not wait for records, since the lookup of that follows it.
+    pub(super) fn is_unconfirmed(&mut self, work: &Work) -> bool {
+        self.asked_for(work).is_some_and(|p| !p.is_confirmed && p.last_epoch.is_none() && p.fetch > 0)
     }
 
-    /// Takes the answer to that lookup. Unless the log has ended at the position, the next empty fetch causes another one.
-    pub(super) fn end_found(&mut self, work: &Work, end: Option<Reached>) {
-        let Some(position) = self.asked_for(work) else { return };
-        let is_waiting = position.start.is_none() && position.last_epoch.is_none();
-        match end.filter(|end| is_waiting && (end.offset, end.offset) == (position.fetch, position.deliver)) {
-            Some(end) => (position.last_epoch, position.deliver_epoch) = (end.epoch, end.epoch),
-            None => position.has_asked_epoch = false,
+    /// After the answer to this work, the fetch for whose offset the epoch before has to be looked up, if any. Otherwise a position could
+    /// wait for its first batch for days, and not notice a truncation.
+    pub(super) fn epoch_lookup(&mut self, work: &Work) -> Option<Work> {
+        let position = self.asked_for(work).filter(|p| matches!(p.state, State::Ready | State::Checking))?;
+        let lacks_epoch = position.start.is_none() && position.last_epoch.is_none() && position.fetch > 0;
+        let is_due = lacks_epoch && !std::mem::replace(&mut position.has_asked_epoch, true);
+        is_due.then(|| Work { ask: Ask::Records { offset: position.fetch, last_epoch: None }, ..work.clone() })
+    }
+
+    /// Takes the outcome of that lookup, unless the position has moved meanwhile.
+    pub(super) fn looked_up(&mut self, lookup: &Work, before: Before) {
+        let Some(position) = self.asked_for(lookup) else { return };
+        let has_stayed = lookup.ask == Ask::Records { offset: position.fetch, last_epoch: position.last_epoch };
+        let is_checking = matches!(position.state, State::Checking);
+        let is_lost = match before {
+            Before::Epoch(epoch) => position.log_start_seen_in.is_some_and(|seen_in| epoch > seen_in),
+            Before::Unknown => true,
+            Before::LogStart { .. } | Before::Unanswered => false,
+        };
+        if is_checking {
+            position.state = State::Ready;
+        }
+        match before {
+            _ if !has_stayed || position.start.is_some() => position.has_asked_epoch = false,
+            _ if is_checking && is_lost => {
+                (position.state, position.report) = (State::Stopped, Some(position.truncated(&lookup.key)));
+            }
+            // The answer to the next fetch leads to a check.
+            Before::Epoch(_) if is_lost => position.has_asked_epoch = false,
+            Before::Epoch(epoch) => {
+                position.last_epoch = Some(epoch);
+                if position.deliver == position.fetch {
+                    position.deliver_epoch = Some(epoch);
+                }
+            }
+            Before::LogStart { leader_epoch } => _ = position.log_start_seen_in.get_or_insert(leader_epoch),
+            Before::Unknown => {}
+            Before::Unanswered => position.has_asked_epoch = false,
         }
     }
 
@@ -434,6 +492,11 @@ impl Positions {
         position.failures = 0;
         position.unknown_since = None;
         position.marks = marks;
+        position.is_confirmed = true;
+        if position.has_earlier_start(marks) {
+            (position.state, position.has_asked_epoch) = (State::Checking, false);
+            return;
+        }
         let before = position.queued;
         let outcome = position.enqueue(&bytes, aborted, check_crcs);
         let added = position.queued - before;
@@ -456,6 +519,9 @@ impl Positions {
         let pause = now + settings.backoff.pause(position.failures, &mut dice);
         let (mut after, mut stop) = (After::Nothing, None);
         match error.code {
+            ErrorCode::OffsetOutOfRange if marks.is_some_and(|marks| position.has_earlier_start(marks)) => {
+                stop = Some(position.truncated(&work.key));
+            }
             ErrorCode::OffsetOutOfRange => match reset(work, &error, position.marks, settings.reset) {
                 Ok(start) => {
                     position.start = Some(start);

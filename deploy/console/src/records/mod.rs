@@ -176,6 +176,7 @@ async fn tail_step(user: &User, listing: &Listing) -> Result<(Tail, Option<u32>)
     let _turn = turn(&READS, "reads").await?;
     let records = reader.read(&mut cursor, limit, TAIL_TIME).await?;
     let truncated = reader.truncated(false).await?;
+    reader.report_unwatched(&ends);
     let mut skipped = cursor.offsets_left();
     for (partition, offsets) in news {
         skipped += positions.pass(partition, offsets, reader.left_out.get(&partition).copied().unwrap_or(0));

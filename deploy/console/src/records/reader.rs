@@ -169,6 +169,12 @@ impl Reader {
         Ok(None)
     }
 
+    /// Reports the partitions with these ends in which [`Self::truncated`] could not notice a loss.
+    pub(super) fn report_unwatched(&mut self, ends: &BTreeMap<u32, u64>) {
+        let state = "not checked for lost records until a new one is shown: the leader names no epoch for the last one";
+        self.report_partitions(&self.seen.without_epoch(ends), state);
+    }
+
     /// Reads one round. Returns the partitions whose leaders have fallen silent.
     async fn fill(&mut self, windows: &mut [(u32, Window)]) -> Result<Vec<u32>, Error> {
         let (mut consumer, first) = (self.consumer()?, windows.first().map(|(partition, _)| *partition));

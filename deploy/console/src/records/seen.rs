@@ -18,6 +18,12 @@ impl Seen {
         *end = offset.max(*end);
     }
 
+    /// The partitions with these ends that have had records, but of which no epoch is known. A loss cannot be noticed there.
+    pub(super) fn without_epoch(&self, ends: &BTreeMap<u32, u64>) -> Vec<u32> {
+        let unknown = ends.iter().filter(|(partition, end)| **end > 0 && !self.0.contains_key(partition));
+        unknown.map(|(partition, _)| *partition).collect()
+    }
+
     /// What to check next in each partition.
     pub(super) fn oldest(&self) -> BTreeMap<u32, Reached> {
         let oldest = self.0.iter().filter_map(|(partition, ends)| {
@@ -46,5 +52,13 @@ mod tests {
         }
         assert_eq!((seen.oldest()[&0], seen.confirm(0)), (at(10, 1), true));
         assert_eq!((seen.confirm(0), seen.oldest()[&0]), (false, at(15, 2)));
+    }
+
+    #[test]
+    fn only_a_partition_that_has_had_records_lacks_an_epoch() {
+        let mut seen = Seen::default();
+        seen.note(0, Some(Reached { offset: 7, epoch: Some(1) }));
+        seen.note(1, Some(Reached { offset: 7, epoch: None }));
+        assert_eq!(seen.without_epoch(&[(0, 7), (1, 7), (2, 0)].into()), [1]);
     }
 }

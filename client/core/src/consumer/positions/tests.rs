@@ -80,29 +80,87 @@ fn the_epoch_before_a_starting_point_is_fetched_with_and_committed() {
 }
 
 #[test]
-fn a_named_position_takes_the_epoch_before_it_once_the_log_is_seen_to_end_there() {
+fn a_named_position_takes_the_epoch_before_it_from_a_lookup() {
     let mut positions = positions();
     positions.seek(key(0), Start::Offset(5));
     let work = only_work(&positions, 0);
-    let end = |offset, epoch| Some(Reached { offset, epoch });
-    for unhelpful in [None, end(4, Some(1)), end(6, Some(3))] {
+    let at = |epoch| Some(Reached { offset: 5, epoch });
+    for (before, epoch) in [(Before::Unanswered, None), (Before::Epoch(2), Some(2))] {
         positions.fetched(&work, Bytes::new(), marks(5));
-        assert!(positions.asks_for_epoch(&work) && !positions.asks_for_epoch(&work), "one lookup at a time");
-        positions.end_found(&work, unhelpful);
-        assert_eq!(positions.reached(&key(0)), end(5, None));
+        assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
+        assert_eq!(positions.epoch_lookup(&work), None, "one lookup at a time");
+        positions.looked_up(&work, before);
+        assert_eq!(positions.reached(&key(0)), at(epoch));
     }
-    assert!(positions.asks_for_epoch(&work));
-    positions.end_found(&work, end(5, Some(2)));
     assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 5, last_epoch: Some(2) });
-    assert_eq!(positions.reached(&key(0)), end(5, Some(2)));
 
     positions.seek(key(0), Start::Offset(5));
-    positions.end_found(&work, end(5, Some(2)));
-    assert_eq!(positions.reached(&key(0)), end(5, None), "an answer from before the seek");
+    positions.looked_up(&work, Before::Epoch(2));
+    assert_eq!(positions.reached(&key(0)), at(None), "an answer from before the seek");
     let work = only_work(&positions, 0);
-    assert!(positions.asks_for_epoch(&work));
-    positions.end_found(&work, end(5, None));
-    assert!(!positions.asks_for_epoch(&work), "a leader that does not know is not asked again");
+    assert!(positions.epoch_lookup(&work).is_some());
+    positions.looked_up(&work, Before::Unknown);
+    assert_eq!(positions.epoch_lookup(&work), None, "a leader that does not know is not asked again");
+}
+
+#[test]
+fn a_lookup_does_not_replace_the_epoch_of_a_batch_that_has_overtaken_it() {
+    let mut positions = positions();
+    positions.seek(key(0), Start::Latest);
+    let work = only_work(&positions, 0);
+    positions.resolved(&work, Some(5));
+    let lookup = positions.epoch_lookup(&work).expect("the answer has named no epoch");
+    positions.fetched(&only_work(&positions, 0), batch(5, 7, 3).into(), marks(7));
+    positions.looked_up(&lookup, Before::Epoch(2));
+    assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 7, last_epoch: Some(3) });
+}
+
+#[test]
+fn the_first_fetch_from_a_named_offset_does_not_wait() {
+    let mut positions = positions();
+    positions.seek(key(0), Start::Offset(5));
+    let work = only_work(&positions, 0);
+    assert!(positions.is_unconfirmed(&work));
+    positions.fetched(&work, Bytes::new(), marks(5));
+    assert!(!positions.is_unconfirmed(&work));
+}
+
+/// It waits at offset 40, where the log of the leader in epoch 2 starts.
+fn at_log_start_without_epoch() -> (Positions, Work) {
+    let mut positions = Positions::new(Settings { reset: OffsetReset::Latest, ..settings() }, 1);
+    positions.seek(key(0), Start::Offset(40));
+    let work = only_work(&positions, 0);
+    positions.looked_up(&work, Before::LogStart { leader_epoch: 2 });
+    (positions, work)
+}
+
+fn is_truncated_at_40(positions: &mut Positions) -> bool {
+    matches!(positions.take_next(), Some(Err(Error::LogTruncated { offset: 40, diverged_at: None, .. })))
+}
+
+#[test]
+fn records_that_appear_before_a_log_start_are_new_if_their_epoch_is() {
+    for (before, is_lost) in [(Before::Epoch(2), false), (Before::Epoch(3), true), (Before::Unknown, true)] {
+        let (mut positions, work) = at_log_start_without_epoch();
+        for answer in [Before::Unanswered, before] {
+            positions.fetched(&only_work(&positions, 0), batch(40, 42, 3).into(), marks(42));
+            assert!(positions.take_next().is_none() && positions.work(0).is_empty(), "it checks first");
+            assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
+            positions.looked_up(&work, answer);
+        }
+        assert_eq!(is_truncated_at_40(&mut positions), is_lost, "{before:?}");
+        if !is_lost {
+            positions.fetched(&only_work(&positions, 0), batch(40, 42, 3).into(), marks(42));
+            assert_eq!(offsets(&mut positions), [40, 41]);
+        }
+    }
+}
+
+#[test]
+fn a_log_that_ends_before_the_start_of_its_predecessor_is_no_reason_for_a_reset() {
+    let (mut positions, work) = at_log_start_without_epoch();
+    positions.failed(&work, ApiError::new(ErrorCode::OffsetOutOfRange, "outside"), Some(marks(20)), "broker 2", 0);
+    assert!(is_truncated_at_40(&mut positions));
 }
 
 #[test]
