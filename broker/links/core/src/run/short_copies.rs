@@ -58,7 +58,8 @@ pub(super) fn without_copy(
         let name = match listed.get(bytes) {
             Some(name) => Some(*name),
             None if deleted.contains(bytes) || has_followed() => return None,
-            None => image.topics.get(id).map(|topic| &topic.name),
+            // The copy may have been restored under another name, which says nothing about the source's topic.
+            None => image.topics.get(id).map(|topic| &topic.name).filter(|name| cut.selection().selects_topic(name)),
         };
         match name {
             Some(name) => link.terms.selects_topic(name).then(|| (id, shown(name))),
