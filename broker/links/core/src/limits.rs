@@ -140,7 +140,7 @@ pub const PARTIAL_CUTS_AFTER_MS: u64 = 3 * ROUND_MS;
 pub(crate) const PARTIAL_CUTS_LEAD_MS: u64 = 3 * ROUND_MS / 2;
 /// Inherited configs that one command removes from their topics. Each is a fact in one metadata batch.
 pub const CONFIGS_PER_COMMAND: usize = 500;
-/// Topics that are named as held back in a partial cut, so that the message fits a few lines.
+/// Topics that are named as held back in a partial cut, or as left out of one, so that the message fits a few lines.
 pub const HELD_TOPICS_NAMED_MAX: usize = 8;
 /// Deleted topics that an owner goes on naming to its mirror after they are purged. Each adds to every catalog and stored cut.
 pub const DELETED_TOPICS_MAX: usize = 1_000;

@@ -14,6 +14,7 @@ use super::variations::Variation;
 use crate::plan::{EVENTS, INPUT, LEDGER, TABLE};
 use crate::sometimes::Sometimes;
 use crate::wire::Event;
+use protocol::error::Effect;
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::links::LinkState;
 use protocol::metadata::names::LINKS_TOPIC;
@@ -71,6 +72,7 @@ pub(super) enum Action {
 enum Asked {
     Command,
     Switchover,
+    Failover,
     Reopen,
     /// At this time.
     DryRun(Millis),
@@ -86,6 +88,8 @@ pub(super) struct Operator {
     next_incident_at: Millis,
     /// The cluster that should fail over.
     fails_over: Option<Side>,
+    /// The commands for a failover that have not been refused, with their clusters.
+    failover_calls: BTreeMap<u64, Side>,
     /// An incident whose switchover has not been accepted yet, and until when the operator asks for it.
     switches_over: Option<(Incident, Millis)>,
     /// When a paused link should go on.
@@ -98,7 +102,9 @@ pub(super) struct Operator {
 fn covers_pipelines(report: &SwitchReport) -> bool {
     let is_used = |text: &str| [INPUT, LEDGER, TABLE, POSITIONS].iter().any(|name| text.contains(name));
     let mut reasons = report.warnings.iter().filter(|warning| warning.contains(NOT_ATOMIC));
-    reasons.all(|reason| reason.contains(LEAVES_OUT) && !is_used(reason))
+    // A topic whose name the mirror does not know is shown by its id.
+    let has_unnamed = |text: &str| text.split([' ', ',']).any(|word| uuid::Uuid::try_parse(word).is_ok());
+    reasons.all(|reason| reason.contains(LEAVES_OUT) && !is_used(reason) && !has_unnamed(reason))
         && !report.outcomes.iter().any(|outcome| outcome.is_incomplete && is_used(&outcome.topic))
 }
 
@@ -228,6 +234,7 @@ impl Pair {
         let asked = match kind {
             _ if dry_run => Asked::DryRun(self.now),
             SwitchKind::Switchover => Asked::Switchover,
+            SwitchKind::Failover => Asked::Failover,
             SwitchKind::Reopen => Asked::Reopen,
             _ => Asked::Command,
         };
@@ -264,6 +271,9 @@ impl Pair {
         let to = self.any_broker(side).and_then(|id| self.worlds[side].process(id));
         let Some(to) = to.map(|process| process.who()) else { return };
         self.operator.last_call += 1;
+        if matches!(asked, Asked::Failover) {
+            self.operator.failover_calls.insert(self.operator.last_call, side);
+        }
         self.operator.asked.insert(self.operator.last_call, asked);
         let request = LinkRequest::Command(CoordinatorRequest { request: Some(request) });
         let message = LinkMessage::request(Return::Operator(self.operator.last_call), request);
@@ -272,6 +282,9 @@ impl Pair {
 
     pub(super) fn operator_hears(&mut self, side: Side, number: u64, outcome: LinkOutcome) {
         let Some(asked) = self.operator.asked.remove(&number) else { return };
+        if outcome.as_ref().is_err_and(|error| error.code.effect() == Effect::None) {
+            self.operator.failover_calls.remove(&number);
+        }
         let response = match outcome {
             Ok(LinkResponse::Coordinator(CoordinatorResponse { response: Some(response) })) => response,
             other => return self.note(format_args!("{side} answers the operator's {asked:?} with {other:?}")),
@@ -359,9 +372,12 @@ impl Pair {
             let is_behind_split = runs && other.is_some_and(|link| link.state == Owning) && self.wan.is_split(self.now);
             tally.saw_if(is_behind_split && self.plan.max_lag_ms.is_some(), Sometimes::BoundedFailoverBehindSplit);
         }
-        if matches!(is, Stopping | Owning) && self.operator.fails_over.take_if(|failing| *failing == side).is_some() {
-            // If the owner has just handed the link over, the laws allow no loss. But the mirror may not know that yet.
-            self.let_members_rejoin();
+        if matches!(is, Stopping | Owning) {
+            self.operator.fails_over.take_if(|failing| *failing == side);
+            if self.operator.failover_calls.extract_if(.., |_, asked| *asked == side).count() > 0 {
+                // If the owner has just handed the link over, the laws allow no loss. But the mirror may not know that yet.
+                self.let_members_rejoin();
+            }
         }
         if was.is_some_and(|was| was != is) && self.has(Variation::LostSwitches) && self.rng.chance(15) {
             let longest = *self.rng.one_of(&[100, 1_000, 4_000]);

@@ -22,7 +22,7 @@ use crate::catalog::added_topics;
 use crate::catalog::findings::shown;
 use crate::context::{Cx, Out, name_of, seconds, topics_of};
 use crate::effects::{JobId, RequestId};
-use crate::limits::{DRY_RUNS_MAX, OFFLINE_PATIENCE_MS};
+use crate::limits::{DRY_RUNS_MAX, HELD_TOPICS_NAMED_MAX, OFFLINE_PATIENCE_MS};
 use crate::state_topics::{compacted_offsets, lost_schemas, offsets_in_other_links};
 use crate::stored::Switch;
 use crate::survey::Answer;
@@ -171,16 +171,29 @@ fn tears(cx: &Cx, shared: &Shared, catalog: Option<&Catalog>, options: Options, 
         Some(_) => {}
     }
     if let Some(cut) = cut {
-        let left_out = plan.outcomes.iter().find(|outcome| outcome.is_incomplete).map(|outcome| outcome.topic.clone());
-        let left_out = left_out.or_else(|| topics_left_out(catalog, cx.image, cut).into_iter().next());
-        let left_out = left_out.or_else(|| without_copy(shared, catalog, cx.image, cx.link).into_values().next());
+        let incomplete = plan.outcomes.iter().filter(|outcome| outcome.is_incomplete);
+        let mut left_out: BTreeSet<String> = incomplete.map(|outcome| shown(&outcome.topic)).collect();
+        left_out.extend(topics_left_out(catalog, cx.image, cut).iter().map(|name| shown(name)));
+        left_out.extend(without_copy(shared, catalog, cx.image, cx.link).into_values());
         // The source may not have listed these yet. A cluster that takes its link back has them all.
-        let added = added_topics(&cut.selection(), &cx.link.terms).into_iter().next();
-        let left_out = left_out.or_else(|| added.filter(|_| !hand_back::is_taken_back(shared, cx.link)));
-        torn.extend(left_out.map(|topic| format!("the cut leaves out topic {topic}, which has not caught up")));
+        if !hand_back::is_taken_back(shared, cx.link) {
+            left_out.extend(added_topics(&cut.selection(), &cx.link.terms));
+        }
+        torn.extend(leaves_out(&left_out));
     }
     torn.extend(plan.short.map(|at| format!("{} has lost records of the cut", name_of(cx.image, at))));
     torn.iter().map(|why| format!("this failover is not atomic, and may tear transactions: {why}")).collect()
+}
+
+/// Names all of these topics, or says how many more there are: the operator judges by them which applications are at risk.
+fn leaves_out(topics: &BTreeSet<String>) -> Option<String> {
+    let named: Vec<&str> = topics.iter().take(HELD_TOPICS_NAMED_MAX).map(String::as_str).collect();
+    let list = first_of(&named.join(", "), 1 + topics.len() - named.len());
+    match topics.len() {
+        0 => None,
+        1 => Some(format!("the cut leaves out topic {list}, which has not caught up")),
+        _ => Some(format!("the cut leaves out topics {list}, which have not caught up")),
+    }
 }
 
 /// Corrects the report of a running failover if a later pass finds a loss, as after a recovery or an unclean election.

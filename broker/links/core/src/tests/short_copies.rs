@@ -91,6 +91,28 @@ fn no_rpo_is_stated_for_a_topic_that_has_left_the_link_and_is_selected_again() {
 }
 
 #[test]
+fn a_copy_that_was_restored_under_another_name_does_not_stand_for_its_topic() {
+    let mut world = without_new_cuts();
+    exclude(&mut world, &["shop.stock"]);
+    world.sites[1].cluster.delete(id(2));
+    world.sites[1].cluster.restore(id(2), "old-stock");
+    exclude(&mut world, &[]);
+    world.restart(1);
+    world.run(12_000);
+    let plan = plan_of_failover(&mut world);
+    assert_eq!((world.describe(1).rpo_ms, plan.rpo_ms, plan.is_atomic), (None, None, false));
+}
+
+#[test]
+fn a_failover_names_every_topic_whose_transactions_it_may_tear() {
+    let mut world = without_new_cuts();
+    exclude(&mut world, &["shop.orders", "shop.stock"]);
+    [1, 2].into_iter().for_each(|topic| world.sites[1].cluster.delete(id(topic)));
+    exclude(&mut world, &[]);
+    assert!(failover_warns(&mut world, "the cut leaves out topics shop.orders, shop.stock, which have not"));
+}
+
+#[test]
 fn the_owner_learns_that_a_topic_of_the_cut_has_no_copy() {
     let mut world = without_new_cuts();
     // A paused link calls the owner, but asks for no cut.
