@@ -15,6 +15,8 @@ use controller::decide::survival::foresight::{Forecast, Writes, foresee};
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::configs::BALANCE_PAUSED;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::record::{ConfigResource, LossCause};
+use protocol::metadata::survival::Goal;
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::pb::admin::v1::ResourceKind;
 use std::collections::{BTreeMap, BTreeSet};
@@ -141,7 +143,9 @@ impl World {
         }
         self.go(began + RESUMES_IN_MS)?;
         let mut writes = self.try_writes()?;
-        let promised = self.promised(&before, drill.fault, victim, down);
+        let mut promised = self.promised(&before, drill.fault, victim, down);
+        let exposed = self.exposed_by_moves(first_image, |image| self.promised(image, drill.fault, victim, down));
+        promised.retain(|at| !exposed.contains(at));
         let stopped: Vec<_> =
             promised.iter().filter(|at| writes.get(*at).is_some_and(|writes| !writes.go_on())).collect();
         let what = || format!("{drill:?} on broker {victim}: {stopped:?} take no writes; {}", self.unsettled());
@@ -244,6 +248,29 @@ impl World {
             .filter(|(at, partition)| losses.iter().all(|lost| survives(*at, partition, lost)))
             .map(|(at, _)| at)
             .collect()
+    }
+
+    /// The partitions that had too few replicas left when a site was declared cut off, because a move had just taken one from another site.
+    ///
+    /// Until then the controllers cannot know which side of a split will go on. Only the goal of surviving a data centre binds such a move.
+    fn exposed_by_moves(
+        &self,
+        first_image: usize,
+        promised: impl Fn(&MetadataImage) -> Vec<TopicPartition>,
+    ) -> Vec<TopicPartition> {
+        let images = &self.quorum.images[first_image - 1..];
+        let is_cut_off = |image: &MetadataImage| image.cluster.lost_dcs.iter().any(|it| it.cause == LossCause::CutOff);
+        let Some(declared) = images.iter().position(is_cut_off).filter(|index| *index > 0) else { return Vec::new() };
+        let (first, unaware) = (&images[0], &images[declared - 1]);
+        let still_promised = promised(unaware);
+        let is_exposed = |at: &TopicPartition| {
+            let Some((old, new)) = first.topics.partition(*at).zip(unaware.topics.partition(*at)) else { return false };
+            let was_dropped = |id: &BrokerId| !new.is_electable(*id) && images[declared].loss_around(*id).is_none();
+            old.replicas.iter().any(was_dropped)
+                && !still_promised.contains(at)
+                && first.goal(ConfigResource::Topic(at.topic)) != Some(Goal::DataCentre)
+        };
+        self.leaders().into_keys().filter(is_exposed).collect()
     }
 
     /// What becomes of writes to each partition. Only coordinators write to internal topics, so those are judged by their ISR.

@@ -255,7 +255,7 @@ fn partitions(image: &MetadataImage) -> impl Iterator<Item = TopicPartition> {
     })
 }
 
-fn members(image: &MetadataImage, at: TopicPartition) -> BTreeSet<BrokerId> {
+pub(super) fn members(image: &MetadataImage, at: TopicPartition) -> BTreeSet<BrokerId> {
     image.topics.partition(at).into_iter().flat_map(|it| it.isr.iter().chain(&it.elr)).copied().collect()
 }
 

@@ -440,6 +440,9 @@ impl Laws {
             }
             let is_durable = !self.unsynced.contains(&at.topic) && self.replicas.committed_end(at) > 0;
             nodes.get(&id).map_or(Ok(()), |node| self.commits.causes.judge_dropped(at, node, is_durable))?;
+            if let Some(image) = self.commits.image() {
+                self.replicas.distrust(at, id, &losses::members(image, at));
+            }
         }
         self.doubt_lone_snapshots(nodes);
         for (at, id) in std::mem::take(&mut self.commits.gained) {

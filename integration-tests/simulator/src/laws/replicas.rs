@@ -138,6 +138,15 @@ impl Replicas {
         self.history(at).and_then(|it| it.doubt.as_ref()).is_some_and(|doubt| !doubt.trusted.contains(&id))
     }
 
+    /// A member was dropped because it may have lost records. It can still win with a better log than the `members` that are left, so
+    /// it is trusted no more than they are.
+    pub(super) fn distrust(&mut self, at: TopicPartition, id: BrokerId, members: &BTreeSet<BrokerId>) {
+        let doubt = self.histories.get_mut(&at).and_then(|history| history.doubt.as_mut());
+        if let Some(doubt) = doubt.filter(|doubt| !members.is_subset(&doubt.trusted)) {
+            doubt.trusted.remove(&id);
+        }
+    }
+
     /// A replica that joins the ISR under the leader of the last fork needs the committed records again. Returns whether one has.
     pub(super) fn trust_new_members(&mut self, before: &MetadataImage, after: &MetadataImage) -> bool {
         let mut has_any = false;
@@ -645,5 +654,17 @@ mod tests {
         allowed.note(follower(11), 21);
         let roles = [follower(10), follower(11), RoleName::Leaderless];
         assert_eq!(roles.map(|role| allowed.start_of(role)), [21, 3, 3]);
+    }
+
+    #[test]
+    fn a_dropped_member_is_doubted_only_if_one_that_stays_is() {
+        let at = TopicPartition { topic: protocol::ids::TopicId(uuid::Uuid::nil()), partition: 0 };
+        let is_doubted = |stays| {
+            let mut replicas = Replicas::default();
+            replicas.doubt(at, LeaderEpoch(1), BTreeSet::from([BrokerId(1), BrokerId(2)]));
+            replicas.distrust(at, BrokerId(1), &BTreeSet::from([BrokerId(stays)]));
+            replicas.is_doubted(at, BrokerId(1))
+        };
+        assert_eq!([2, 3].map(is_doubted), [false, true]);
     }
 }

@@ -243,9 +243,11 @@ impl World {
         Some(*self.work.all.get_mut(&number)?.connections.entry(to).or_insert(new))
     }
 
-    /// The broker that a question goes to, as some broker's image has it, which may be old.
+    /// The broker that a question goes to, as some broker's image has it, which may be old. A frozen broker tells nobody what its
+    /// image has, but others may still name it.
     fn whom_it_asks(&mut self, number: u64, says: &Says) -> Option<(BrokerId, u64)> {
-        let running: Vec<_> = self.nodes.values().filter_map(|node| node.process.as_ref()).collect();
+        let awake = self.nodes.values().filter(|node| node.frozen_until <= self.now);
+        let running: Vec<_> = awake.filter_map(|node| node.process.as_ref()).collect();
         if running.is_empty() {
             return None;
         }
