@@ -20,8 +20,8 @@ LIMIT_BYTES = 512 << 20
 CONSUMERS, PARTITIONS, RECORDS, KEYS, VALUE_BYTES = 20, 24, 24_000, 240, 25_000
 SECONDS = 600
 COMPACTED = "--config cleanup.policy=compact --config segment.ms=2000 --config min.cleanable.dirty.ratio=0.01"
-# glibc sizes its heap by the cores of the machine, and not by the container. This is what it does on 64 of them.
-LARGE_MACHINE = {"MALLOC_ARENA_MAX": "512"}
+# jemalloc has four arenas for each core that a process may run on, whatever the quota of its container. This is what it does on 64.
+LARGE_MACHINE = {"_RJEM_MALLOC_CONF": "narenas:256"}
 
 
 def limited_cluster(options: argparse.Namespace, folder: Path, cleanup: ExitStack) -> Dev:

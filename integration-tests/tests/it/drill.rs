@@ -108,7 +108,9 @@ fn a_burst_of_connections_costs_a_drill_no_threads() {
         // Whether it is closed or reset, the proxy has dealt with it.
         let _ = connection.shutdown(Shutdown::Write).and_then(|()| connection.read(&mut [0]));
     }
-    let threads = std::fs::read_dir(format!("/proc/{}/task", process.id())).expect("Linux").count();
+    let threads = std::fs::read_dir(format!("/proc/{}/task", process.id())).expect("Linux").flatten();
+    let names = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("comm")).ok());
+    let threads = names.filter(|name| !name.starts_with("jemalloc")).count();
     kill_process(Pid::from_child(&process), Signal::INT).expect("it runs");
     assert_eq!(process.wait().expect("our child").code(), Some(1));
     // About six of its own, and one that waits for each node.

@@ -118,10 +118,6 @@ pub const BENCH_MUCH_BYTES: u64 = 128 * 1024 * 1024;
 /// filled, as in a log whose size is limited by retention. Without syncs, small segments would only cause more syncs.
 pub const BENCH_SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 
-/// Size of the block that a broker frees at its start, so that glibc keeps up to twice as much freed memory. Larger than the largest batch
-/// of a topic with default settings, and smaller than an idle node may use.
-pub const FREED_BLOCK_BYTES: usize = 8 * 1024 * 1024;
-
 /// Pause of `seawall backup copy --follow` between two passes. Each pass lists a few folders, which costs as much as creating an object,
 /// and by default a cut is written every 5 s.
 pub const BACKUP_FOLLOW_PAUSE: Duration = Duration::from_secs(5);

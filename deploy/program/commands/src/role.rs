@@ -66,7 +66,7 @@ pub(crate) fn run_on(disk: Disk, role: Role, args: &RoleArgs) -> Result<Exit, Fa
 }
 
 fn start_and_serve(disk: Disk, role: Role, args: &RoleArgs, settings: &Settings) -> Result<(), Failure> {
-    let render = prepare_process(role, settings)?;
+    let render = prepare_process(settings)?;
     block_on(async {
         match role {
             Role::Controller => controller(disk, settings, render).await,
@@ -76,7 +76,7 @@ fn start_and_serve(disk: Disk, role: Role, args: &RoleArgs, settings: &Settings)
 }
 
 /// Sets up logging, metrics and limits for a process that runs a node.
-pub(crate) fn prepare_process(role: Role, settings: &Settings) -> Result<Render, Failure> {
+pub(crate) fn prepare_process(settings: &Settings) -> Result<Render, Failure> {
     let get = |key: &str| settings.values.get(key).map(String::as_str);
     let (format, filter) = logging::settings(get("log.format"), get("log.level")).map_err(wrong)?;
     logging::install(format, filter);
@@ -88,9 +88,6 @@ pub(crate) fn prepare_process(role: Role, settings: &Settings) -> Result<Render,
     let render = metrics::install().map_err(failed)?;
     limit_connections();
     transport::dns::import(std::env::var(KNOWN_ADDRESSES).unwrap_or_default().lines());
-    if matches!(role, Role::Broker) {
-        keep_freed_memory();
-    }
     Ok(render)
 }
 
@@ -102,13 +99,6 @@ pub(crate) fn block_on(nodes: impl Future<Output = Result<(), Failure>>) -> Resu
     let outcome = runtime.block_on(nodes);
     runtime.shutdown_timeout(limits::RUNTIME_STOP);
     outcome
-}
-
-/// Makes glibc keep freed memory instead of returning it to the kernel after each large batch, which would take a quarter of a broker's
-/// processor time with batches of 1 MiB. glibc keeps twice the size of the largest block that was ever freed (mallopt(3),
-/// `M_MMAP_THRESHOLD`), so one is allocated and freed here. It has no effect with other allocators.
-fn keep_freed_memory() {
-    drop(std::hint::black_box(Vec::<u8>::with_capacity(limits::FREED_BLOCK_BYTES)));
 }
 
 /// Raises the limit of file descriptors, and reserves a share of them for files, so that connections cannot use them all.

@@ -64,7 +64,7 @@ pub(crate) fn run(args: &StandaloneArgs) -> Result<Exit, Failure> {
     let began = Instant::now();
     let named = |failure: Failure| Failure { text: format!("cannot start: {}", failure.text), ..failure };
     let plan = read_plan(args).map_err(wrong).map_err(named)?;
-    let outcome = role::prepare_process(Role::Broker, &plan.broker).and_then(|render| {
+    let outcome = role::prepare_process(&plan.broker).and_then(|render| {
         plan.notes.iter().for_each(|note| tracing::warn!("{note}"));
         role::block_on(serve(args, &plan, render, began))
     });
