@@ -158,5 +158,5 @@ pub(crate) fn waits_for(image: &MetadataImage, topic: &Topic, state: &Partition)
     if !Electorate::new(image, topic).rule_after_move(state).holds(image, &stays) {
         return format!("an ISR that satisfies the rule without those that leave: now {}", broker_list(&stays));
     }
-    "the next check of the controller".to_owned()
+    "the next check of the controller at which the replicas that stay neither hang nor are cut off".to_owned()
 }

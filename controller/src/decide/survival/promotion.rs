@@ -47,7 +47,7 @@ impl Electorate<'_> {
         if old.promoted.is_empty() {
             return None;
         }
-        let is_sound = |b: &BrokerId| !old.promoted.contains(b) && !self.is_out(*b, isr);
+        let is_sound = |b: &BrokerId| !old.promoted.contains(b) && !self.is_out(*b, isr) && !self.is_stuck(*b);
         let replicas: Vec<_> = isr.iter().copied().filter(is_sound).collect();
         if !self.full_rule(old).holds(self.image, &replicas) {
             return None;

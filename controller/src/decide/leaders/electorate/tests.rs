@@ -161,6 +161,21 @@ fn a_move_does_not_give_up_a_working_replica_for_one_that_is_cut_off() {
 }
 
 #[test]
+fn an_observer_is_not_demoted_for_a_replica_that_has_stopped() {
+    let (world, at) = world();
+    let (topic, old) = live(&world.image, at).expect("live");
+    let (replicas, isr) = (bs(&[1, 2]), bs(&[1, 2, 3]));
+    let old = Partition { replicas, isr, observers: bs(&[3]), promoted: bs(&[3]), ..old.clone() };
+    let is_demoted = |standing: &Standing| {
+        Electorate::new(&world.image, topic).knowing(standing).leader_after_demotion(&old, &old.isr, b(1)).is_some()
+    };
+    let mut standing = Standing::default();
+    assert!(is_demoted(&standing));
+    standing.triage.stopped.insert(b(2), Fitness::Blocked);
+    assert!(!is_demoted(&standing));
+}
+
+#[test]
 fn the_elr_depends_on_data_centres_too() {
     let mut world = World::at(&["eu/a/1", "eu/a/2", "eu/b/1"]);
     let at = world.topic("dcs", 1, 3, &[("min.insync.replicas", "2"), ("min.insync.dcs", "2")]);
