@@ -42,11 +42,10 @@ pub(super) async fn look_up(cluster: Cluster, fetches: Vec<Routed>, request: pb:
 /// What the answer to a fetch from `offset` says about the record there. A failure is not reported, since the next fetch meets its cause.
 fn read_at(offset: u64, leader_epoch: u32, answer: &Answer) -> Before {
     match answer {
-        Answer::Records(batches, ..) => match Header::parse(batches) {
-            Ok(header) if header.base_offset <= offset => header.leader_epoch.map_or(Before::Unknown, Before::Epoch),
-            // Compaction has removed it.
-            Ok(_) => Before::Unknown,
-            Err(_) => Before::Unanswered,
+        Answer::Records(batches, ..) => match Header::parse(batches).map(|it| (it.base_offset, it.leader_epoch)) {
+            Ok((base, Some(epoch))) if base <= offset => Before::Epoch(epoch),
+            Ok((_, Some(next_epoch))) => Before::Gap { next_epoch },
+            Ok((_, None)) | Err(_) => Before::Unanswered,
         },
         Answer::Failed(error, Some(marks))
             if error.code == ErrorCode::OffsetOutOfRange && marks.log_start == offset + 1 =>

@@ -282,7 +282,7 @@ impl Fetcher {
                 |leader: &Leader| (routes.place(&work.key.topic), leader.broker) == (source.cluster, source.broker);
             match routes.leader(&work.key.topic, work.key.partition).filter(is_there) {
                 Some(leader) => routed.push((work, leader)),
-                None => self.shared.state.lock().positions.looked_up(&work, Before::Unanswered),
+                None => self.shared.state.lock().positions.looked_up(&work, Before::Unanswered, cluster.clock().now()),
             }
         }
         let request = self.fetch_request(routes.cluster(source.cluster), &routed);
@@ -290,9 +290,9 @@ impl Fetcher {
     }
 
     fn epochs_found(&self, found: Vec<(Work, Before)>) {
-        let mut state = self.shared.state.lock();
+        let (now, mut state) = (self.shared.cluster.clock().now(), self.shared.state.lock());
         for (work, before) in found {
-            state.positions.looked_up(&work, before);
+            state.positions.looked_up(&work, before, now);
         }
         let waker = state.waker.take();
         drop(state);

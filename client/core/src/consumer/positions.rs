@@ -10,7 +10,7 @@ use super::aborted::Aborted;
 use super::record::{ConsumerRecord, Skipped, Start};
 use crate::config::OffsetReset;
 use crate::error::Error;
-use crate::limits::{UNKNOWN_TOPIC_PATIENCE_MS, of_format};
+use crate::limits::{LEADERLESS_PAUSE_MS, UNKNOWN_TOPIC_PATIENCE_MS, of_format};
 use crate::retry::{Backoff, Dice};
 use bytes::Bytes;
 use protocol::batch::{BatchError, Header, Origin, Records, batches, check, records};
@@ -91,8 +91,8 @@ pub(super) enum Before {
     Epoch(u32),
     /// The log starts at the position, and the leader names no epoch before it. So no earlier record is younger than its own epoch.
     LogStart { leader_epoch: u32 },
-    /// The leader cannot tell.
-    Unknown,
+    /// Compaction has removed it. The next record has this epoch, so no earlier one has a later epoch.
+    Gap { next_epoch: u32 },
     /// Nothing so far. The next empty fetch causes another lookup.
     Unanswered,
 }
@@ -442,17 +442,19 @@ impl Positions {
     }
 
     /// Takes the outcome of that lookup, unless the position has moved meanwhile.
-    pub(super) fn looked_up(&mut self, lookup: &Work, before: Before) {
+    pub(super) fn looked_up(&mut self, lookup: &Work, before: Before, now: Millis) {
         let Some(position) = self.asked_for(lookup) else { return };
         let has_stayed = lookup.ask == Ask::Records { offset: position.fetch, last_epoch: position.last_epoch };
         let is_checking = matches!(position.state, State::Checking);
         let is_lost = match before {
-            Before::Epoch(epoch) => position.log_start_seen_in.is_some_and(|seen_in| epoch > seen_in),
-            Before::Unknown => true,
+            Before::Epoch(epoch) | Before::Gap { next_epoch: epoch } => {
+                position.log_start_seen_in.is_some_and(|seen_in| epoch > seen_in)
+            }
             Before::LogStart { .. } | Before::Unanswered => false,
         };
         if is_checking {
-            position.state = State::Ready;
+            let is_unanswered = before == Before::Unanswered;
+            position.state = if is_unanswered { State::Waiting(now + LEADERLESS_PAUSE_MS) } else { State::Ready };
         }
         match before {
             _ if !has_stayed || position.start.is_some() => position.has_asked_epoch = false,
@@ -460,7 +462,7 @@ impl Positions {
                 (position.state, position.report) = (State::Stopped, Some(position.truncated(&lookup.key)));
             }
             // The answer to the next fetch leads to a check.
-            Before::Epoch(_) if is_lost => position.has_asked_epoch = false,
+            _ if is_lost => position.has_asked_epoch = false,
             Before::Epoch(epoch) => {
                 position.last_epoch = Some(epoch);
                 if position.deliver == position.fetch {
@@ -468,7 +470,7 @@ impl Positions {
                 }
             }
             Before::LogStart { leader_epoch } => _ = position.log_start_seen_in.get_or_insert(leader_epoch),
-            Before::Unknown => {}
+            Before::Gap { .. } => position.log_start_seen_in = None,
             Before::Unanswered => position.has_asked_epoch = false,
         }
     }

@@ -89,18 +89,18 @@ fn a_named_position_takes_the_epoch_before_it_from_a_lookup() {
         positions.fetched(&work, Bytes::new(), marks(5));
         assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
         assert_eq!(positions.epoch_lookup(&work), None, "one lookup at a time");
-        positions.looked_up(&work, before);
+        positions.looked_up(&work, before, 0);
         assert_eq!(positions.reached(&key(0)), at(epoch));
     }
     assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 5, last_epoch: Some(2) });
 
     positions.seek(key(0), Start::Offset(5));
-    positions.looked_up(&work, Before::Epoch(2));
+    positions.looked_up(&work, Before::Epoch(2), 0);
     assert_eq!(positions.reached(&key(0)), at(None), "an answer from before the seek");
     let work = only_work(&positions, 0);
     assert!(positions.epoch_lookup(&work).is_some());
-    positions.looked_up(&work, Before::Unknown);
-    assert_eq!(positions.epoch_lookup(&work), None, "a leader that does not know is not asked again");
+    positions.looked_up(&work, Before::Gap { next_epoch: 3 }, 0);
+    assert_eq!(positions.epoch_lookup(&work), None, "the record is gone, so nobody is asked again");
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_lookup_does_not_replace_the_epoch_of_a_batch_that_has_overtaken_it() {
     positions.resolved(&work, Some(5));
     let lookup = positions.epoch_lookup(&work).expect("the answer has named no epoch");
     positions.fetched(&only_work(&positions, 0), batch(5, 7, 3).into(), marks(7));
-    positions.looked_up(&lookup, Before::Epoch(2));
+    positions.looked_up(&lookup, Before::Epoch(2), 0);
     assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 7, last_epoch: Some(3) });
 }
 
@@ -130,7 +130,7 @@ fn at_log_start_without_epoch() -> (Positions, Work) {
     let mut positions = Positions::new(Settings { reset: OffsetReset::Latest, ..settings() }, 1);
     positions.seek(key(0), Start::Offset(40));
     let work = only_work(&positions, 0);
-    positions.looked_up(&work, Before::LogStart { leader_epoch: 2 });
+    positions.looked_up(&work, Before::LogStart { leader_epoch: 2 }, 0);
     (positions, work)
 }
 
@@ -140,13 +140,14 @@ fn is_truncated_at_40(positions: &mut Positions) -> bool {
 
 #[test]
 fn records_that_appear_before_a_log_start_are_new_if_their_epoch_is() {
-    for (before, is_lost) in [(Before::Epoch(2), false), (Before::Epoch(3), true), (Before::Unknown, true)] {
+    let gap = |next_epoch| Before::Gap { next_epoch };
+    for (before, is_lost) in [(Before::Epoch(2), false), (Before::Epoch(3), true), (gap(2), false), (gap(3), true)] {
         let (mut positions, work) = at_log_start_without_epoch();
         for answer in [Before::Unanswered, before] {
-            positions.fetched(&only_work(&positions, 0), batch(40, 42, 3).into(), marks(42));
+            positions.fetched(&only_work(&positions, LEADERLESS_PAUSE_MS), batch(40, 42, 3).into(), marks(42));
             assert!(positions.take_next().is_none() && positions.work(0).is_empty(), "it checks first");
             assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
-            positions.looked_up(&work, answer);
+            positions.looked_up(&work, answer, 0);
         }
         assert_eq!(is_truncated_at_40(&mut positions), is_lost, "{before:?}");
         if !is_lost {
