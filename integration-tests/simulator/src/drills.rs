@@ -144,7 +144,7 @@ impl World {
         self.go(began + RESUMES_IN_MS)?;
         let mut writes = self.try_writes()?;
         let mut promised = self.promised(&before, drill.fault, victim, down);
-        let exposed = self.exposed_by_moves(first_image, |image| self.promised(image, drill.fault, victim, down));
+        let exposed = self.exposed_by_moves(first_image, down, |image| self.promised(image, drill.fault, victim, down));
         promised.retain(|at| !exposed.contains(at));
         let stopped: Vec<_> =
             promised.iter().filter(|at| writes.get(*at).is_some_and(|writes| !writes.go_on())).collect();
@@ -256,6 +256,7 @@ impl World {
     fn exposed_by_moves(
         &self,
         first_image: usize,
+        down: Option<BrokerId>,
         promised: impl Fn(&MetadataImage) -> Vec<TopicPartition>,
     ) -> Vec<TopicPartition> {
         let images = &self.quorum.images[first_image - 1..];
@@ -266,7 +267,7 @@ impl World {
         let is_exposed = |at: &TopicPartition| {
             let Some((old, new)) = first.topics.partition(*at).zip(unaware.topics.partition(*at)) else { return false };
             let was_dropped = |id: &BrokerId| !new.is_electable(*id) && images[declared].loss_around(*id).is_none();
-            old.replicas.iter().any(was_dropped)
+            old.isr.iter().filter(|id| old.replicas.contains(id) && Some(**id) != down).any(was_dropped)
                 && !still_promised.contains(at)
                 && first.goal(ConfigResource::Topic(at.topic)) != Some(Goal::DataCentre)
         };
