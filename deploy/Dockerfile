@@ -35,6 +35,8 @@ RUN install -d -o seawall -g seawall /etc/confluent/docker && cd /etc/confluent/
 COPY --from=build /seawall /usr/local/bin/seawall
 # `seawall standalone` then listens on all addresses, and keeps its data in /var/lib/seawall.
 ENV SEAWALL_CONTAINER=true
+# Transparent huge pages would make the allocator keep much more memory.
+ENV _RJEM_MALLOC_CONF=thp:never
 USER 10001:10001
 # Mount a volume at the node's `data.dir`, below here; nothing else is written, the root may be read-only.
 WORKDIR /var/lib/seawall
