@@ -303,6 +303,17 @@ async fn a_new_topic_of_the_same_name_is_an_error() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn offsets_are_those_of_the_topic_that_has_the_name_now() {
+    let fake = Fake::start(1).await;
+    let consumer = Consumer::new(config(&fake));
+    for records in [20, 50] {
+        fill(&fake, 1, records);
+        let ends = consumer.offsets("t", None, Start::Latest).await.unwrap();
+        assert_eq!(ends.found, [(0, Some(records))].into());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_topic_that_lacks_the_partition_is_an_error() {
     let fake = Fake::start(1).await;
     fill(&fake, 2, 20);

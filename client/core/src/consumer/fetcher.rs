@@ -4,8 +4,9 @@
 
 use super::aborted::Aborted;
 use super::epoch_lookup;
+use super::epoch_search::Before;
 use super::group::GroupState;
-use super::positions::{After, Ask, Before, Key, Marks, Positions, Reached, Work};
+use super::positions::{After, Ask, Key, Marks, Positions, Reached, Work};
 use super::record::{ConsumerRecord, Skipped, Start};
 use crate::cluster::{Cluster, Refused};
 use crate::config::ConsumerConfig;
@@ -93,11 +94,11 @@ impl State {
 /// Work, and the leader to ask.
 pub(super) type Routed = (Work, Leader);
 
-/// The answer for one partition.
+/// The answer for one partition. The number at the end is the leader epoch that the broker has shown with it.
 pub(super) enum Answer {
     /// The offset with the epoch before it, and whether the leader had a lease.
-    Offset(Option<Reached>, bool),
-    Records(Bytes, Aborted, Marks),
+    Offset(Option<Reached>, bool, u32),
+    Records(Bytes, Aborted, Marks, u32),
     Failed(ApiError, Option<Marks>),
 }
 
@@ -117,7 +118,7 @@ pub(super) struct Fetcher {
     shared: Arc<ConsumerInner>,
     calls: FuturesUnordered<BoxFuture<'static, BrokerResponse>>,
     /// Lookups of the epoch before a position. They hold up no fetch.
-    epoch_lookups: FuturesUnordered<BoxFuture<'static, Vec<(Work, Before)>>>,
+    epoch_lookups: FuturesUnordered<BoxFuture<'static, Vec<(Routed, Before)>>>,
     /// Number of unanswered requests.
     unanswered: BTreeMap<Source, usize>,
 }
@@ -181,6 +182,7 @@ impl Fetcher {
                 waker = state.waker.take().or(waker);
                 continue;
             }
+            state.positions.note_leader_epoch(&work, leader.epoch);
             if state.positions.is_unconfirmed(&work) {
                 prompt.insert(source.clone());
             }
@@ -242,13 +244,15 @@ impl Fetcher {
         let mut state = self.shared.state.lock();
         for (work, answer) in answers {
             match answer {
-                Answer::Offset(found, _) => {
+                Answer::Offset(found, _, shown) => {
+                    state.positions.note_shown_epoch(&work, shown);
                     state.positions.resolved_at(&work, found);
-                    without_epoch.extend(state.positions.epoch_lookup(&work));
+                    without_epoch.extend(state.positions.epoch_lookup(&work).map(|lookup| (lookup, shown)));
                 }
-                Answer::Records(bytes, aborted, marks) => {
+                Answer::Records(bytes, aborted, marks, shown) => {
+                    state.positions.note_shown_epoch(&work, shown);
                     state.positions.fetched_without(&work, bytes, &aborted, marks);
-                    without_epoch.extend(state.positions.epoch_lookup(&work));
+                    without_epoch.extend(state.positions.epoch_lookup(&work).map(|lookup| (lookup, shown)));
                 }
                 Answer::Failed(error, marks) => {
                     tracing::debug!(target: LOG_TARGET, topic = %work.key.topic, partition = work.key.partition, %error, "fetch failed");
@@ -273,26 +277,29 @@ impl Fetcher {
         }
     }
 
-    /// Asks the broker that has just answered for these partitions what precedes their positions.
-    fn look_up_epochs(&mut self, source: &Source, fetches: Vec<Work>) {
+    /// Asks the broker that has just answered for these partitions what precedes their positions. Each comes with the leader epoch that
+    /// the answer has shown, which at a mirror can be ahead of the routing.
+    fn look_up_epochs(&mut self, source: &Source, fetches: Vec<(Work, u32)>) {
         let (cluster, mut routed) = (&self.shared.cluster, Vec::new());
         let routes = cluster.routes();
-        for work in fetches {
+        for (work, shown) in fetches {
             let is_there =
                 |leader: &Leader| (routes.place(&work.key.topic), leader.broker) == (source.cluster, source.broker);
             match routes.leader(&work.key.topic, work.key.partition).filter(is_there) {
-                Some(leader) => routed.push((work, leader)),
-                None => self.shared.state.lock().positions.looked_up(&work, Before::Unanswered, cluster.clock().now()),
+                Some(leader) => routed.push((work, Leader { epoch: leader.epoch.max(shown), ..leader })),
+                None => {
+                    self.shared.state.lock().positions.looked_up(&work, Before::Unanswered, 0, cluster.clock().now());
+                }
             }
         }
         let request = self.fetch_request(routes.cluster(source.cluster), &routed);
         self.epoch_lookups.push(Box::pin(epoch_lookup::look_up(cluster.clone(), routed, request)));
     }
 
-    fn epochs_found(&self, found: Vec<(Work, Before)>) {
+    fn epochs_found(&self, found: Vec<(Routed, Before)>) {
         let (now, mut state) = (self.shared.cluster.clock().now(), self.shared.state.lock());
-        for (work, before) in found {
-            state.positions.looked_up(&work, before, now);
+        for ((work, leader), before) in found {
+            state.positions.looked_up(&work, before, leader.epoch, now);
         }
         let waker = state.waker.take();
         drop(state);
@@ -371,9 +378,10 @@ pub(super) async fn fetch(cluster: Cluster, work: Vec<Routed>, request: pb::Fetc
     let call = |node: Node| async move { node.fetch(request, within).await.map(|answer| answer.partitions) };
     let read = |fetched: pb::FetchedPartition| {
         let marks = fetched.state.as_ref().map(marks);
+        let shown = fetched.state.map_or(0, |state| state.leader_epoch);
         let answer = match fetched.error {
             Some(error) => Answer::Failed(error.into(), marks),
-            None => Answer::Records(fetched.batches, fetched.aborted.into(), marks.unwrap_or_default()),
+            None => Answer::Records(fetched.batches, fetched.aborted.into(), marks.unwrap_or_default(), shown),
         };
         ((fetched.topic_id, fetched.partition), answer)
     };
@@ -440,8 +448,8 @@ pub(super) async fn list_offsets(
             Some(error) => Answer::Failed(error.into(), listed.state.as_ref().map(marks)),
             None => {
                 let leased = listed.state.is_none_or(|state| !state.unleased);
-                let epoch = listed.epoch_before;
-                Answer::Offset(u64::try_from(listed.offset).ok().map(|offset| Reached { offset, epoch }), leased)
+                let (epoch, shown) = (listed.epoch_before, listed.state.map_or(0, |state| state.leader_epoch));
+                Answer::Offset(u64::try_from(listed.offset).ok().map(|offset| Reached { offset, epoch }), leased, shown)
             }
         };
         ((listed.topic_id, listed.partition), answer)

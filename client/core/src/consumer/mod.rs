@@ -5,6 +5,7 @@
 
 mod aborted;
 mod epoch_lookup;
+mod epoch_search;
 mod fetcher;
 mod group;
 mod membership;
@@ -27,7 +28,7 @@ use futures_util::Stream;
 use group::GroupState;
 use parking_lot::Mutex;
 use positions::{Key, Positions, Reached, Settings};
-use protocol::error::{ApiError, Next};
+use protocol::error::{ApiError, ErrorCode, Next};
 use protocol::rpc::pb::data::v1::ListOffsetsRequest;
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -287,6 +288,23 @@ impl Consumer {
         start: Start,
         current_only: bool,
     ) -> Result<(Offsets, BTreeMap<u32, Reached>), Error> {
+        let (cluster, within_ms) = (&self.shared.cluster, self.shared.config.client.request_timeout_ms);
+        let known = cluster.topic(topic, within_ms).await?.id;
+        let outcome = self.ask_leaders(topic, partitions, start, current_only).await;
+        let is_gone = outcome.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopic));
+        if is_gone && cluster.current_topic(topic, within_ms).await?.id != known {
+            return self.ask_leaders(topic, partitions, start, current_only).await;
+        }
+        outcome
+    }
+
+    async fn ask_leaders(
+        &self,
+        topic: &str,
+        partitions: Option<&[u32]>,
+        start: Start,
+        current_only: bool,
+    ) -> Result<(Offsets, BTreeMap<u32, Reached>), Error> {
         let cluster = &self.shared.cluster;
         let mut open = self.partitions(topic, partitions).await?;
         let name: Arc<str> = topic.into();
@@ -306,11 +324,11 @@ impl Consumer {
                 let partition = work.key.partition;
                 match answer {
                     // A stale log start offset is harmless, so it is accepted from a leader without a lease.
-                    Answer::Offset(found, leased) if leased || start == Start::Earliest => {
+                    Answer::Offset(found, leased, _) if leased || start == Start::Earliest => {
                         offsets.found.insert(partition, found.map(|found| found.offset));
                         positions.extend(found.map(|found| (partition, found)));
                     }
-                    Answer::Offset(found, _) if clock.now() - begun >= lease_wait_ms => {
+                    Answer::Offset(found, ..) if clock.now() - begun >= lease_wait_ms => {
                         offsets.found.insert(partition, found.map(|found| found.offset));
                         positions.extend(found.map(|found| (partition, found)));
                         offsets.unleased.insert(partition);

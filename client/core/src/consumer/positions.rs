@@ -7,6 +7,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::aborted::Aborted;
+use super::epoch_search::{Before, EpochSearch};
 use super::record::{ConsumerRecord, Skipped, Start};
 use crate::config::OffsetReset;
 use crate::error::Error;
@@ -56,6 +57,13 @@ pub struct Work {
     pub ask: Ask,
 }
 
+impl Work {
+    /// Whether it is a fetch that names no epoch, so that the leader cannot check the records before it.
+    fn is_unchecked(&self) -> bool {
+        matches!(self.ask, Ask::Records { offset: 1.., last_epoch: None })
+    }
+}
+
 /// What to ask.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the comments on the variants say it")]
@@ -82,19 +90,6 @@ pub struct Reached {
     pub offset: u64,
     /// Leader epoch of the batch before, if known.
     pub epoch: Option<u32>,
-}
-
-/// What a leader has said about the record before a position.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Before {
-    /// It has this leader epoch.
-    Epoch(u32),
-    /// The log starts at the position, and the leader names no epoch before it. So no earlier record is younger than its own epoch.
-    LogStart { leader_epoch: u32 },
-    /// Compaction has removed it. The next record has this epoch, so no earlier one has a later epoch.
-    Gap { next_epoch: u32 },
-    /// Nothing so far. The next empty fetch causes another lookup.
-    Unanswered,
 }
 
 /// What the caller should do after a failure.
@@ -138,12 +133,10 @@ struct Position {
     fetch: u64,
     /// Leader epoch of the last fetched batch.
     last_epoch: Option<u32>,
-    /// The epoch before `fetch` is being looked up, or the leader does not know it.
-    has_asked_epoch: bool,
-    /// A leader has answered for this position.
-    is_confirmed: bool,
-    /// The leader epoch in which the log was seen to start at the position, without an epoch before it.
-    log_start_seen_in: Option<u32>,
+    /// Leader epoch in the latest request, or the one that its answer has shown if that is higher.
+    leader_epoch: u32,
+    /// Matters only while `last_epoch` is missing.
+    search: EpochSearch,
     /// The records at the position were deleted, so a new position is being looked up: the old one, and the start of the log.
     overtaken: Option<(u64, u64)>,
     marks: Marks,
@@ -169,10 +162,14 @@ impl Position {
         }
     }
 
-    /// Whether a log that had started at the position now starts before it. Either this replica has yet to delete those records, or its
-    /// log was shorter and they are new.
-    fn has_earlier_start(&self, marks: Marks) -> bool {
-        self.log_start_seen_in.is_some() && self.last_epoch.is_none() && marks.log_start < self.fetch
+    /// Whether a fetch has no epoch to name, although there may be records before it.
+    fn lacks_epoch(&self) -> bool {
+        self.start.is_none() && self.last_epoch.is_none() && self.fetch > 0
+    }
+
+    /// Whether a log that refuses the position as out of range has lost records that an earlier leader had.
+    fn has_shrunk(&self, marks: Marks) -> bool {
+        self.search != EpochSearch::Unseen && marks.log_start < self.fetch
     }
 
     fn truncated(&self, key: &Key) -> Error {
@@ -367,6 +364,21 @@ impl Positions {
         true
     }
 
+    /// Notes the leader epoch that the request names.
+    pub(super) fn note_leader_epoch(&mut self, work: &Work, leader_epoch: u32) {
+        if let Some(position) = self.asked_for(work) {
+            position.leader_epoch = leader_epoch;
+        }
+    }
+
+    /// Notes the leader epoch that an answer shows, before that is used. A mirror answers whatever epoch a request names, so only this
+    /// tells that it has been rewound, or has copied batches of a later epoch.
+    pub(super) fn note_shown_epoch(&mut self, work: &Work, shown: u32) {
+        if let Some(position) = self.asked_for(work) {
+            position.leader_epoch = position.leader_epoch.max(shown);
+        }
+    }
+
     /// Stops the partition with an error if it was read from another topic than this one. Returns whether it did.
     pub(super) fn stop_if_replaced(&mut self, work: &Work, topic: Uuid) -> bool {
         let Some(position) = self.asked_for(work) else { return false };
@@ -414,7 +426,7 @@ impl Positions {
                     (position.deliver, position.deliver_epoch) = (offset, epoch);
                 }
                 (position.fetch, position.last_epoch) = (offset, epoch);
-                (position.has_asked_epoch, position.is_confirmed, position.log_start_seen_in) = (false, true, None);
+                position.search = EpochSearch::Due { seen_in: position.leader_epoch };
                 let Key { topic, partition } = work.key.clone();
                 self.skipped.extend(overtaken.map(|(from, began)| {
                     // The log may start later by now. An answer to `Start::Earliest` is exactly its start.
@@ -429,49 +441,43 @@ impl Positions {
 
     /// Whether this is the first fetch from an offset without an epoch. It must not wait for records, since the lookup of that follows it.
     pub(super) fn is_unconfirmed(&mut self, work: &Work) -> bool {
-        self.asked_for(work).is_some_and(|p| !p.is_confirmed && p.last_epoch.is_none() && p.fetch > 0)
+        self.asked_for(work).is_some_and(|p| p.lacks_epoch() && p.search == EpochSearch::Unseen)
     }
 
     /// After the answer to this work, the fetch for whose offset the epoch before has to be looked up, if any. Otherwise a position could
     /// wait for its first batch for days, and not notice a truncation.
     pub(super) fn epoch_lookup(&mut self, work: &Work) -> Option<Work> {
         let position = self.asked_for(work).filter(|p| matches!(p.state, State::Ready | State::Checking))?;
-        let lacks_epoch = position.start.is_none() && position.last_epoch.is_none() && position.fetch > 0;
-        let is_due = lacks_epoch && !std::mem::replace(&mut position.has_asked_epoch, true);
+        let is_due = position.lacks_epoch() && position.search.begin_lookup();
         is_due.then(|| Work { ask: Ask::Records { offset: position.fetch, last_epoch: None }, ..work.clone() })
     }
 
-    /// Takes the outcome of that lookup, unless the position has moved meanwhile.
-    pub(super) fn looked_up(&mut self, lookup: &Work, before: Before, now: Millis) {
-        let Some(position) = self.asked_for(lookup) else { return };
-        let has_stayed = lookup.ask == Ask::Records { offset: position.fetch, last_epoch: position.last_epoch };
-        let is_checking = matches!(position.state, State::Checking);
-        let is_lost = match before {
-            Before::Epoch(epoch) | Before::Gap { next_epoch: epoch } => {
-                position.log_start_seen_in.is_some_and(|seen_in| epoch > seen_in)
-            }
-            Before::LogStart { .. } | Before::Unanswered => false,
+    /// Takes the outcome of that lookup from the leader in `leader_epoch`, unless the position has moved meanwhile.
+    pub(super) fn looked_up(&mut self, lookup: &Work, before: Before, leader_epoch: u32, now: Millis) {
+        self.next_generation += 1;
+        let next_generation = self.next_generation;
+        let has_stayed = |p: &&mut Position| {
+            p.lacks_epoch()
+                && !matches!(p.state, State::Stopped)
+                && lookup.ask == Ask::Records { offset: p.fetch, last_epoch: None }
         };
-        if is_checking {
+        let Some(position) = self.asked_for(lookup).filter(has_stayed) else { return };
+        if position.search.shows_loss(before, leader_epoch) {
+            // A fetch may be under way, and must not start the partition again.
+            (position.state, position.generation) = (State::Stopped, next_generation);
+            position.report = Some(position.truncated(&lookup.key));
+            return;
+        }
+        position.search.end_lookup(before, leader_epoch);
+        if matches!(position.state, State::Checking) {
             let is_unanswered = before == Before::Unanswered;
             position.state = if is_unanswered { State::Waiting(now + LEADERLESS_PAUSE_MS) } else { State::Ready };
         }
-        match before {
-            _ if !has_stayed || position.start.is_some() => position.has_asked_epoch = false,
-            _ if is_checking && is_lost => {
-                (position.state, position.report) = (State::Stopped, Some(position.truncated(&lookup.key)));
+        if let Before::Epoch(epoch) = before {
+            position.last_epoch = Some(epoch);
+            if position.deliver == position.fetch {
+                position.deliver_epoch = Some(epoch);
             }
-            // The answer to the next fetch leads to a check.
-            _ if is_lost => position.has_asked_epoch = false,
-            Before::Epoch(epoch) => {
-                position.last_epoch = Some(epoch);
-                if position.deliver == position.fetch {
-                    position.deliver_epoch = Some(epoch);
-                }
-            }
-            Before::LogStart { leader_epoch } => _ = position.log_start_seen_in.get_or_insert(leader_epoch),
-            Before::Gap { .. } => position.log_start_seen_in = None,
-            Before::Unanswered => position.has_asked_epoch = false,
         }
     }
 
@@ -494,9 +500,11 @@ impl Positions {
         position.failures = 0;
         position.unknown_since = None;
         position.marks = marks;
-        position.is_confirmed = true;
-        if position.has_earlier_start(marks) {
-            (position.state, position.has_asked_epoch) = (State::Checking, false);
+        if work.is_unchecked() && !position.search.accepts_answer(position.leader_epoch) {
+            // If the epoch was found meanwhile, the next fetch has the new leader check it.
+            if position.last_epoch.is_none() {
+                position.state = State::Checking;
+            }
             return;
         }
         let before = position.queued;
@@ -521,7 +529,9 @@ impl Positions {
         let pause = now + settings.backoff.pause(position.failures, &mut dice);
         let (mut after, mut stop) = (After::Nothing, None);
         match error.code {
-            ErrorCode::OffsetOutOfRange if marks.is_some_and(|marks| position.has_earlier_start(marks)) => {
+            ErrorCode::OffsetOutOfRange
+                if work.is_unchecked() && marks.is_some_and(|marks| position.has_shrunk(marks)) =>
+            {
                 stop = Some(position.truncated(&work.key));
             }
             ErrorCode::OffsetOutOfRange => match reset(work, &error, position.marks, settings.reset) {

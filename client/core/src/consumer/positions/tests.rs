@@ -89,17 +89,18 @@ fn a_named_position_takes_the_epoch_before_it_from_a_lookup() {
         positions.fetched(&work, Bytes::new(), marks(5));
         assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
         assert_eq!(positions.epoch_lookup(&work), None, "one lookup at a time");
-        positions.looked_up(&work, before, 0);
+        positions.looked_up(&work, before, 0, 0);
         assert_eq!(positions.reached(&key(0)), at(epoch));
     }
     assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 5, last_epoch: Some(2) });
 
     positions.seek(key(0), Start::Offset(5));
-    positions.looked_up(&work, Before::Epoch(2), 0);
+    positions.looked_up(&work, Before::Epoch(2), 0, 0);
     assert_eq!(positions.reached(&key(0)), at(None), "an answer from before the seek");
     let work = only_work(&positions, 0);
+    positions.fetched(&work, Bytes::new(), marks(5));
     assert!(positions.epoch_lookup(&work).is_some());
-    positions.looked_up(&work, Before::Gap { next_epoch: 3 }, 0);
+    positions.looked_up(&work, Before::Gap { next_epoch: 3 }, 0, 0);
     assert_eq!(positions.epoch_lookup(&work), None, "the record is gone, so nobody is asked again");
 }
 
@@ -111,7 +112,7 @@ fn a_lookup_does_not_replace_the_epoch_of_a_batch_that_has_overtaken_it() {
     positions.resolved(&work, Some(5));
     let lookup = positions.epoch_lookup(&work).expect("the answer has named no epoch");
     positions.fetched(&only_work(&positions, 0), batch(5, 7, 3).into(), marks(7));
-    positions.looked_up(&lookup, Before::Epoch(2), 0);
+    positions.looked_up(&lookup, Before::Epoch(2), 0, 0);
     assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 7, last_epoch: Some(3) });
 }
 
@@ -125,43 +126,100 @@ fn the_first_fetch_from_a_named_offset_does_not_wait() {
     assert!(!positions.is_unconfirmed(&work));
 }
 
-/// It waits at offset 40, where the log of the leader in epoch 2 starts.
-fn at_log_start_without_epoch() -> (Positions, Work) {
+/// The leader in epoch 2 has had offset 40 in its log, and has given this answer to the lookup, if any.
+fn at_40_without_epoch(before: Option<Before>) -> (Positions, Work) {
     let mut positions = Positions::new(Settings { reset: OffsetReset::Latest, ..settings() }, 1);
     positions.seek(key(0), Start::Offset(40));
     let work = only_work(&positions, 0);
-    positions.looked_up(&work, Before::LogStart { leader_epoch: 2 }, 0);
+    positions.note_leader_epoch(&work, 2);
+    positions.fetched(&work, Bytes::new(), marks(40));
+    assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
+    if let Some(before) = before {
+        positions.looked_up(&work, before, 2, 0);
+    }
+    positions.note_leader_epoch(&work, 3);
     (positions, work)
 }
+
+const WITHOUT_EPOCH: [Option<Before>; 3] = [None, Some(Before::Unanswered), Some(Before::LogStart)];
 
 fn is_truncated_at_40(positions: &mut Positions) -> bool {
     matches!(positions.take_next(), Some(Err(Error::LogTruncated { offset: 40, diverged_at: None, .. })))
 }
 
 #[test]
-fn records_that_appear_before_a_log_start_are_new_if_their_epoch_is() {
+fn a_new_leader_has_to_show_what_precedes_a_position_without_an_epoch() {
     let gap = |next_epoch| Before::Gap { next_epoch };
-    for (before, is_lost) in [(Before::Epoch(2), false), (Before::Epoch(3), true), (gap(2), false), (gap(3), true)] {
-        let (mut positions, work) = at_log_start_without_epoch();
-        for answer in [Before::Unanswered, before] {
-            positions.fetched(&only_work(&positions, LEADERLESS_PAUSE_MS), batch(40, 42, 3).into(), marks(42));
-            assert!(positions.take_next().is_none() && positions.work(0).is_empty(), "it checks first");
-            assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
-            positions.looked_up(&work, answer, 0);
-        }
-        assert_eq!(is_truncated_at_40(&mut positions), is_lost, "{before:?}");
-        if !is_lost {
-            positions.fetched(&only_work(&positions, 0), batch(40, 42, 3).into(), marks(42));
-            assert_eq!(offsets(&mut positions), [40, 41]);
+    let kept = [Before::Epoch(2), gap(2), Before::LogStart].map(|before| (before, false));
+    for (before, is_lost) in kept.into_iter().chain([(Before::Epoch(3), true), (gap(3), true)]) {
+        for first in WITHOUT_EPOCH {
+            let (mut positions, work) = at_40_without_epoch(first);
+            for answer in [Before::Unanswered, before] {
+                positions.fetched(&only_work(&positions, LEADERLESS_PAUSE_MS), batch(40, 42, 3).into(), marks(42));
+                assert!(positions.take_next().is_none() && positions.work(0).is_empty(), "it checks first");
+                assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
+                positions.looked_up(&work, answer, 3, 0);
+            }
+            assert_eq!(is_truncated_at_40(&mut positions), is_lost, "{first:?}, {before:?}");
+            if !is_lost {
+                positions.fetched(&only_work(&positions, 0), batch(40, 42, 3).into(), marks(42));
+                assert_eq!(offsets(&mut positions), [40, 41]);
+            }
         }
     }
 }
 
 #[test]
-fn a_log_that_ends_before_the_start_of_its_predecessor_is_no_reason_for_a_reset() {
-    let (mut positions, work) = at_log_start_without_epoch();
-    positions.failed(&work, ApiError::new(ErrorCode::OffsetOutOfRange, "outside"), Some(marks(20)), "broker 2", 0);
+fn a_mirror_that_shows_a_later_epoch_than_the_routing_is_checked_like_a_new_leader() {
+    let (mut positions, work) = at_40_without_epoch(Some(Before::LogStart));
+    positions.note_leader_epoch(&work, 2);
+    positions.note_shown_epoch(&work, 3);
+    positions.fetched(&work, batch(40, 42, 3).into(), marks(42));
+    assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
+    positions.looked_up(&work, Before::Epoch(3), 3, 0);
     assert!(is_truncated_at_40(&mut positions));
+}
+
+#[test]
+fn records_of_the_epoch_that_a_mirror_has_shown_are_no_loss_when_the_routing_catches_up() {
+    let mut positions = positions();
+    positions.seek(key(0), Start::Offset(40));
+    let work = only_work(&positions, 0);
+    positions.note_leader_epoch(&work, 2);
+    positions.note_shown_epoch(&work, 3);
+    positions.fetched(&work, Bytes::new(), marks(40));
+    assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
+    positions.looked_up(&work, Before::Epoch(3), 3, 0);
+    assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 40, last_epoch: Some(3) });
+}
+
+#[test]
+fn a_log_that_ends_before_a_position_that_its_predecessor_had_is_no_reason_for_a_reset() {
+    for first in WITHOUT_EPOCH {
+        let (mut positions, work) = at_40_without_epoch(first);
+        positions.failed(&work, ApiError::new(ErrorCode::OffsetOutOfRange, "outside"), Some(marks(20)), "broker 2", 0);
+        assert!(is_truncated_at_40(&mut positions), "{first:?}");
+    }
+}
+
+#[test]
+fn a_fetch_that_is_under_way_when_the_epoch_is_found_is_repeated_with_it_at_a_new_leader() {
+    let (mut positions, work) = at_40_without_epoch(None);
+    positions.asked(&work, TOPIC);
+    positions.looked_up(&work, Before::Epoch(1), 2, 0);
+    positions.fetched(&work, batch(40, 42, 3).into(), marks(42));
+    assert!(positions.take_next().is_none());
+    assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 40, last_epoch: Some(1) });
+}
+
+#[test]
+fn a_fetch_that_is_under_way_when_a_loss_is_found_returns_nothing() {
+    let (mut positions, work) = at_40_without_epoch(None);
+    positions.asked(&work, TOPIC);
+    positions.looked_up(&work, Before::Epoch(3), 3, 0);
+    positions.fetched(&work, batch(40, 42, 3).into(), marks(42));
+    assert!(is_truncated_at_40(&mut positions));
+    assert!(positions.take_next().is_none() && positions.work(0).is_empty());
 }
 
 #[test]
