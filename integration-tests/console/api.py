@@ -238,13 +238,13 @@ def lost_records(cluster: Cluster, console: Console, _: Tab) -> None:
         step.update(console.post("records/tail", topic="lossy", cursor=step["cursor"]))
         return bool(step[field])
 
-    cluster.dev("stop broker-1")
+    cluster.dev("kill broker-1")
     cluster.command("produce lossy", stdin=b"lost 1\nlost 2\n")
     cluster.wait("the new records", lambda: tail("records"))
     equal((len(step["records"]), step["restarted"]), (2, False))
     cursor = console.post("records", topic="lossy", limit=1)["cursor"]
 
-    cluster.dev("stop broker-2")
+    cluster.dev("kill broker-2")
     unconfirmed = "Partition 0 is unconfirmed: no leader has said that the listed records still exist."
     assert unconfirmed in console.post("records", topic="lossy", cursor=cursor)["problems"]
 

@@ -5,7 +5,7 @@
 
 use crate::clock::Clock;
 use crate::config::ClientConfig;
-use crate::error::Error;
+use crate::error::{Effect, Error};
 use crate::limits;
 use crate::nodes::{Node, Nodes};
 use crate::routes::{ClusterNo, FIRST, Routes};
@@ -218,6 +218,27 @@ impl Cluster {
                 }
             }
         }
+    }
+
+    /// Like [`Cluster::topic`], but refreshes a known routing first: the topic may have grown, or its name may belong to another one.
+    pub(crate) async fn current_topic(&self, name: &str, within_ms: u64) -> Result<Arc<TopicInfo>, Error> {
+        if self.routes().topic(name).is_some() {
+            self.0.topics.lock().insert(name.to_owned(), self.0.clock.now());
+            let (place, mut last) = (self.routes().place(name), "no broker has sent the routing".to_owned());
+            let refreshing = async {
+                loop {
+                    match self.refresh_all(place).await {
+                        Err(error) if error.is_retriable() => last = error.to_string(),
+                        outcome => return outcome,
+                    }
+                    tokio::time::sleep(Duration::from_millis(limits::LEADERLESS_PAUSE_MS)).await;
+                }
+            };
+            let outcome = tokio::time::timeout(Duration::from_millis(within_ms), refreshing).await;
+            let (request, waited_ms, effect) = ("routing", within_ms, Effect::NotWritten);
+            outcome.unwrap_or(Err(Error::Timeout { request, waited_ms, effect, last }))?;
+        }
+        self.topic(name, within_ms).await
     }
 
     /// Finds out whose topic in no link a new name means, from the answers that come before the deadline.

@@ -133,6 +133,16 @@ async fn records_are_deleted_at_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_are_deleted_in_the_topic_that_has_the_name_now() {
+    let fake = Fake::start(1).await;
+    let admin = admin(&fake);
+    for before in [5, 7] {
+        fake.topic("t", 1);
+        assert_eq!(admin.delete_records("t", 0, Some(before)).await.unwrap(), before);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topic_that_is_no_longer_used_leaves_the_routing() {
     let fake = Fake::start(1).await;
     fake.topic("t", 1);

@@ -41,13 +41,19 @@ impl Admin {
         Ok(self.query("fetch committed offsets", request, Node::fetch_committed).await?.offsets)
     }
 
-    /// Commits offsets for a group without members. Errors: `GroupInUse`; unknown partitions. Some offsets may be committed then.
+    /// Commits offsets for a group without members. Errors: `GroupInUse`; unknown partitions; `OutcomeUnknown` if only some of the
+    /// offsets were committed.
     pub async fn commit_offsets(&self, group: &str, offsets: &[Offset]) -> Result<(), Error> {
+        let mut committed = 0;
         for some in offsets.chunks(COMMITTED_TOGETHER) {
             let request = CommitRequest { group: group.to_owned(), offsets: some.to_vec(), ..Default::default() };
             let mut attempts = Attempts::default();
             let answer = self.call("commit offsets", request, &mut attempts, Node::commit).await;
-            first_refusal("commit offsets", answer.map_err(|error| attempts.final_error(error))?.refused)?;
+            let outcome = answer.and_then(|answer| {
+                committed += some.len().saturating_sub(answer.refused.len());
+                first_refusal("commit offsets", answer.refused)
+            });
+            outcome.map_err(|error| after_committing(committed, offsets.len(), attempts.final_error(error)))?;
         }
         Ok(())
     }
@@ -68,7 +74,7 @@ impl Admin {
     pub async fn delete_offsets(&self, group: &str, topic: &str) -> Result<usize, Error> {
         let committed = self.committed_offsets(group).await?;
         let of_topic = committed.iter().filter(|offset| offset.topic == topic).count();
-        let info = match self.cluster.topic(topic, self.timeout_ms).await {
+        let info = match self.cluster.current_topic(topic, self.timeout_ms).await {
             Err(error) if error.code() == Some(ErrorCode::UnknownTopic) => return Ok(0),
             info => info?,
         };
@@ -93,5 +99,29 @@ fn first_refusal(request: &'static str, partitions: Vec<RefusedPartition>) -> Re
     match partitions.into_iter().find_map(|partition| partition.error) {
         Some(error) => Err(refused(request, "the group's coordinator".to_owned(), ApiError::from(error))),
         None => Ok(()),
+    }
+}
+
+/// The error of a commit that has stored `committed` of `all` offsets. Whoever takes it for a mere refusal would shift those again.
+fn after_committing(committed: usize, all: usize, error: Error) -> Error {
+    if committed == 0 {
+        return error;
+    }
+    let message = format!("{committed} of {all} offsets were committed, but then: {error}");
+    refused("commit offsets", "the group's coordinator".to_owned(), ApiError::new(ErrorCode::OutcomeUnknown, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::Effect;
+
+    #[test]
+    fn a_commit_that_has_stored_some_offsets_does_not_claim_that_nothing_was_written() {
+        let refusal = refused("commit offsets", "broker 1".to_owned(), ApiError::new(ErrorCode::UnknownTopic, "no"));
+        assert_eq!(after_committing(0, 3, refusal.clone()).code(), Some(ErrorCode::UnknownTopic));
+        let partly = after_committing(2, 3, refusal);
+        assert_eq!(partly.effect(), Effect::Unknown);
+        assert!(partly.to_string().contains("2 of 3 offsets were committed"), "{partly}");
     }
 }

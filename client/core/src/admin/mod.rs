@@ -389,7 +389,7 @@ impl Admin {
     /// Deletes the records of a partition below `before` (`None` = the high watermark). Returns the new log start. Errors: unknown topic
     /// or partition, `OffsetOutOfRange` above the high watermark.
     pub async fn delete_records(&self, topic: &str, partition: u32, before: Option<u64>) -> Result<u64, Error> {
-        let info = self.cluster.topic(topic, self.timeout_ms).await?;
+        let info = self.cluster.current_topic(topic, self.timeout_ms).await?;
         let request = data::DeleteRecordsRequest {
             topic_id: protocol::rpc::convert::uuid_bytes(info.id),
             partition,
