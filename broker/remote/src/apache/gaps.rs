@@ -12,6 +12,7 @@ use crate::limits::{CONFIGS_READ_MAX, GAPS_PER_KIND_MAX};
 use access::Operation;
 use kafka::error::KafkaError;
 use kafka::messages::*;
+use protocol::limits::GROUP_ID_BYTES_MAX;
 use protocol::metadata::links::{Patterns, Terms};
 use protocol::rpc::pb::link::v1::{Catalog, Gap};
 use std::collections::BTreeMap;
@@ -188,6 +189,10 @@ impl Evidence<'_> {
             Err(why) => return report.note("unchecked", "groups", why),
         };
         for (name, group) in groups {
+            if name.len() > GROUP_ID_BYTES_MAX {
+                let message = format!("its id has more than {GROUP_ID_BYTES_MAX} bytes, so its offsets are not copied");
+                report.note("group-id", name, message);
+            }
             match group.kind.as_str() {
                 "share" => report.note("share-group", name, "Seawall has no share groups; their consumers cannot move"),
                 "streams" => {

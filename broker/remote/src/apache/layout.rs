@@ -8,8 +8,10 @@ use crate::limits::{ABSENT_MAX, BROKERS_MAX, GAPS_PER_KIND_MAX};
 use crate::peer::address_of;
 use kafka::error::KafkaError;
 use kafka::messages::{
-    ListGroupsResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
+    FindCoordinatorResponse, ListGroupsResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse,
+    MetadataResponseTopic,
 };
+use protocol::limits::GROUP_ID_BYTES_MAX;
 use protocol::metadata::configs::CLEANUP_POLICY;
 use protocol::metadata::configs::cut_order::{CutOrder, SCHEMA_TOPIC_DEFAULT};
 use protocol::metadata::links::Terms;
@@ -191,9 +193,19 @@ pub(super) fn groups(layout: &Layout, answers: Vec<(i32, ListGroupsResponse)>) -
     Ok(groups)
 }
 
-/// The groups whose offsets a link with these terms copies. Share groups have none.
+/// Takes the answer about groups that are no longer listed. They are deleted or hidden, unless they lack a coordinator.
+pub(super) fn check_vanished(answer: &FindCoordinatorResponse) -> Result<(), String> {
+    let settled = [KafkaError::None.code(), KafkaError::GroupAuthorizationFailed.code()];
+    answer.coordinators.iter().find(|found| !settled.contains(&found.error_code)).map_or(Ok(()), |found| {
+        Err(format!("Kafka has no coordinator for group {}: {}", quoted(&found.key), code_name(found.error_code)))
+    })
+}
+
+/// The groups whose offsets a link with these terms copies. Share groups have none, and Seawall has no groups with longer ids.
 pub(super) fn selected<'a>(groups: &'a Groups, terms: &'a Terms) -> impl Iterator<Item = (&'a String, &'a Group)> {
-    groups.iter().filter(|(name, group)| terms.groups.matches(name) && group.kind != "share")
+    groups
+        .iter()
+        .filter(|(name, group)| terms.groups.matches(name) && group.kind != "share" && name.len() <= GROUP_ID_BYTES_MAX)
 }
 
 #[cfg(test)]

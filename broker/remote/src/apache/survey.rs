@@ -1,5 +1,6 @@
 //! Reads all that a link needs to know about Kafka apart from offsets, in two round trips: Metadata first, and then everything else at
-//! once. Configs of groups take a third, if any group can have some. Only a failure of Metadata fails the survey.
+//! once. Configs of groups take another, if any group can have some, and so do groups that have vanished. Only a failure of Metadata
+//! fails the survey.
 
 use super::calls;
 use super::catalog::{self, Configs, Parts};
@@ -9,7 +10,7 @@ use crate::pool::Pool;
 use bytes::Bytes;
 use kafka::error::KafkaError;
 use kafka::frame::Request;
-use kafka::messages::{DescribeClientQuotasRequest, ListGroupsRequest, MetadataRequest};
+use kafka::messages::{DescribeClientQuotasRequest, FindCoordinatorRequest, ListGroupsRequest, MetadataRequest};
 use protocol::error::ApiError;
 use protocol::ids::Millis;
 use protocol::metadata::links::Terms;
@@ -40,6 +41,8 @@ pub(super) struct Survey {
     pub(super) configs: Configs,
     /// All groups, or why some may be missing.
     pub(super) groups: Result<Groups, String>,
+    /// The link's groups when they were last all listed.
+    known_groups: BTreeSet<String>,
     group_configs: BTreeMap<String, Vec<ConfigEntry>>,
     pub(super) catalog: Catalog,
 }
@@ -65,17 +68,22 @@ impl Survey {
             .map(|last| (last.absent.clone(), last.configs.clone(), last.group_configs.clone()))
             .unwrap_or_default();
         absent.update(last.map(|last| &last.layout), &layout, terms);
+        let of_same_cluster = last.filter(|last| last.layout.cluster_id == layout.cluster_id);
+        let mut known_groups = of_same_cluster.map(|last| last.known_groups.clone()).unwrap_or_default();
+        known_groups.retain(|group| terms.groups.matches(group));
+        let wants_groups = purpose == Purpose::Inspect || !terms.groups.0.is_empty();
         let (fates, described, acls, quotas, groups) = tokio::join!(
             if_any(pool, &informant, absent.question()),
             if_any(pool, &informant, configs.question(&layout)),
             calls::at(pool, &informant, catalog::all_acls()),
             calls::at(pool, &informant, DescribeClientQuotasRequest::default()),
-            list_groups(pool, &layout, purpose == Purpose::Inspect || !terms.groups.0.is_empty()),
+            list_groups(pool, &layout, &informant, &known_groups, wants_groups),
         );
         let at = clock::now();
         absent.answered(&fates);
         configs.answered(&layout, described, at);
         if let Ok(groups) = &groups {
+            known_groups = layout::selected(groups, terms).map(|(name, _)| name.clone()).collect();
             group_configs.retain(|group, _| terms.groups.matches(group) && groups.contains_key(group));
             // Only Kafka 4 has such groups, and older versions refuse to describe a group.
             let question = {
@@ -90,7 +98,8 @@ impl Survey {
         let parts =
             Parts { layout: &layout, configs: &configs, group_configs: &group_configs, authorization, acls, quotas };
         let catalog = parts.catalog();
-        Ok(Self { at, terms: terms.clone(), informant, layout, absent, configs, groups, group_configs, catalog })
+        let terms = terms.clone();
+        Ok(Self { at, terms, informant, layout, absent, configs, groups, known_groups, group_configs, catalog })
     }
 
     /// The catalog, in which those of these topics are deleted whose ids Kafka denies. It has another error for one that an ACL hides.
@@ -118,10 +127,24 @@ pub(super) async fn if_any<R: Request>(pool: &Pool, address: &Endpoint, request:
     })
 }
 
-async fn list_groups(pool: &Pool, layout: &Layout, is_wanted: bool) -> Result<Groups, String> {
+/// A login that may not describe `__consumer_offsets` learns of an offline partition there only by asking about a `known` group.
+async fn list_groups(
+    pool: &Pool,
+    layout: &Layout,
+    informant: &Endpoint,
+    known: &BTreeSet<String>,
+    is_wanted: bool,
+) -> Result<Groups, String> {
     if !is_wanted {
         return Ok(Groups::new());
     }
     let requests = layout.brokers.keys().map(|broker| (*broker, ListGroupsRequest::default())).collect();
-    layout::groups(layout, calls::each(pool, layout, requests).await?)
+    let groups = layout::groups(layout, calls::each(pool, layout, requests).await?)?;
+    let coordinator_keys: Vec<String> = known.iter().filter(|group| !groups.contains_key(*group)).cloned().collect();
+    if !coordinator_keys.is_empty() {
+        let question = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
+        let answer = calls::at(pool, informant, question).await.map_err(|error| error.message)?;
+        layout::check_vanished(&answer)?;
+    }
+    Ok(groups)
 }

@@ -158,6 +158,33 @@ async fn a_lost_permission_deletes_nothing_and_stops_cuts() {
 }
 
 #[tokio::test]
+async fn there_is_no_cut_while_a_group_that_has_vanished_lacks_a_coordinator() {
+    for settled in [KafkaError::None, KafkaError::GroupAuthorizationFailed] {
+        let (mock, remotes) = kafka().await;
+        sync(&remotes, request("mirroring")).await;
+        mock.state.lock().groups.remove("shop.billing");
+        mock.state.lock().coordinator_error = KafkaError::CoordinatorNotAvailable.code();
+        for _ in 0..2 {
+            let response = sync(&remotes, request("taking-over")).await;
+            assert!(response.cut.is_none() && response.no_cut.contains("group shop.billing"), "{response:?}");
+        }
+        mock.state.lock().coordinator_error = settled.code();
+        let cut = sync(&remotes, request("taking-over")).await.cut.expect("the group is deleted or hidden");
+        assert_eq!(cut.groups.len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn a_group_whose_id_is_too_long_is_a_gap_and_in_no_cut() {
+    let (mock, remotes) = kafka().await;
+    let long: &'static str = format!("shop.{}", "x".repeat(protocol::limits::GROUP_ID_BYTES_MAX)).leak();
+    mock.state.lock().groups.insert(long, ("classic", 1));
+    let cut = sync(&remotes, request("mirroring")).await.cut.expect("every partition has a leader");
+    assert_eq!(cut.groups.len(), 2);
+    assert!(check(&remotes, terms()).await.gaps.iter().any(|gap| gap.kind == "group-id"));
+}
+
+#[tokio::test]
 async fn the_offsets_of_a_topic_that_is_created_anew_never_pass_for_those_of_the_old_one() {
     let (mock, remotes) = kafka().await;
     mock.state.lock().recreates_topics = true;

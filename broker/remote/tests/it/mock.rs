@@ -60,6 +60,8 @@ pub(crate) struct State {
     pub(crate) topics: BTreeMap<&'static str, Topic>,
     /// Type, and offset in every topic.
     pub(crate) groups: BTreeMap<&'static str, (&'static str, i64)>,
+    /// The error for every group whose coordinator is looked up.
+    pub(crate) coordinator_error: i16,
     /// The error of requests that need a permission on the cluster.
     pub(crate) cluster_error: i16,
     /// Every high watermark rises whenever offsets are listed.
@@ -158,6 +160,7 @@ impl State {
             ListOffsetsRequest::KEY => reply(frame, |asked: ListOffsetsRequest| self.list_offsets(&asked)),
             OffsetFetchRequest::KEY => reply(frame, |asked: OffsetFetchRequest| self.fetch_offsets(&asked)),
             ListGroupsRequest::KEY => reply(frame, |_: ListGroupsRequest| self.list_groups()),
+            FindCoordinatorRequest::KEY => reply(frame, |asked: FindCoordinatorRequest| self.find_coordinators(asked)),
             DescribeConfigsRequest::KEY => reply(frame, |asked: DescribeConfigsRequest| self.configs(asked)),
             DescribeAclsRequest::KEY => reply(frame, |_: DescribeAclsRequest| acls(error_code)),
             DescribeClientQuotasRequest::KEY => reply(frame, |_: DescribeClientQuotasRequest| quotas(error_code)),
@@ -355,6 +358,12 @@ impl State {
             ..Default::default()
         });
         ListGroupsResponse { groups: groups.collect(), ..Default::default() }
+    }
+
+    fn find_coordinators(&self, asked: FindCoordinatorRequest) -> FindCoordinatorResponse {
+        let found = |key| Coordinator { key, error_code: self.coordinator_error, ..Default::default() };
+        let coordinators = asked.coordinator_keys.into_iter().map(found).collect();
+        FindCoordinatorResponse { coordinators, ..Default::default() }
     }
 
     fn configs(&self, asked: DescribeConfigsRequest) -> DescribeConfigsResponse {
