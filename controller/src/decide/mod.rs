@@ -56,9 +56,7 @@ pub fn decide(
         Command::Execute(request) => {
             let before = links::uncompared::Before::of(draft);
             let outcome = execute(&mut Deciding { draft, sessions, now, request })?;
-            if !matches!(request.command, AdminCommand::ChangeLink(_)) {
-                before.suspend_new_rights(draft)?;
-            }
+            before.suspend_new_rights(draft, &request.command)?;
             Ok(Reply::Executed(outcome))
         }
     }

@@ -44,6 +44,8 @@ pub(crate) struct Pending {
     pub(crate) why_partial: Option<String>,
     /// Topics of the source that are missing from `topics`, because they have no exact ends.
     pub(crate) lacking: BTreeSet<TopicId>,
+    /// Some offsets are missing, or a commit with offsets lacks a marker.
+    pub(crate) lacks_groups: bool,
     /// A transaction coordinator has taken no part, so the cut may tear transactions, and lacks some ties.
     pub(crate) lacks_hold: bool,
     /// Only if the mirror has offered to take a partial cut.
@@ -157,6 +159,7 @@ impl Pending {
             open_transactions,
             deleted: BTreeSet::new(),
             enforced: None,
+            lacks_groups: cut.inexact.as_ref().is_some_and(|inexact| inexact.groups),
             why_partial: cut.inexact.map(|inexact| shortened(&inexact.reason)),
             lacking,
             lacks_hold: cut.lacks_only_hold,

@@ -391,6 +391,29 @@ fn neither_removing_an_acl_nor_allowing_by_default_opens_a_mirror() {
 }
 
 #[test]
+fn a_denial_that_one_link_removes_opens_no_other_link() {
+    let mut world = guarded_mirror("false", &["allow * shop.-"]);
+    let id = LinkId(Uuid::from_u128(10));
+    let by_other = |world: &mut World, change: Change| {
+        let step = world.image.links.get(id).map_or(0, |link| link.step);
+        let asked = wire::ChangeLinkRequest { link_id: links::link_id_bytes(id), step, ..request(world, change) };
+        world.execute(asked).expect("the change is legal");
+    };
+    let terms = Terms { topics: patterns("*"), excluded_topics: patterns("shop.*"), ..Terms::default() };
+    let other = Link { id, name: "rest".to_owned(), terms, ..link(LinkState::Mirroring, 1) };
+    by_other(&mut world, Change::Set((&other).into()));
+    let (resource, name) = (Some(access::ResourceType::Topic), Some("*".to_owned()));
+    let filter = access::AclFilter { resource, name, effect: Some(access::Effect::Deny), ..Default::default() };
+    let removal = wire::AlterAclsRequest { remove: vec![(&filter).into()], ..Default::default() };
+    for acls in [adding(&["deny eve *"]), removal] {
+        by_other(&mut world, Change::MirrorAccess(wire::MirrorAccess { acls: Some(acls), ..Default::default() }));
+        assert!(!reads(&world, "eve", "shop.orders"));
+    }
+    change(&mut world, compared());
+    assert!(reads(&world, "eve", "shop.orders"));
+}
+
+#[test]
 fn so_many_permissions_that_a_mirror_would_lock_everybody_out_are_refused() {
     let mut world = guarded_mirror("false", &["allow ann shop.orders"]);
     let add = (0..120).map(|user| reading(&format!("allow u{user} *"))).collect();

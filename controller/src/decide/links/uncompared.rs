@@ -9,6 +9,8 @@ use protocol::metadata::draft::Draft;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, Terms, is_exempt};
 use protocol::metadata::record::Fact;
+use protocol::rpc::commands::AdminCommand;
+use protocol::rpc::links::link_id;
 use std::collections::BTreeSet;
 
 /// A draft before a command is decided on it.
@@ -23,14 +25,25 @@ impl Before {
     }
 
     /// Suspends whatever has been allowed since. Refuses so much of it that a link would have to suspend all ACLs.
-    pub(in crate::decide) fn suspend_new_rights(&self, draft: &mut Draft<MetadataImage>) -> Result<(), ApiError> {
+    ///
+    /// A link has compared its own changes, but a denial that it removes may have reached another link. It is never refused, since that
+    /// would hold up its revocations.
+    pub(in crate::decide) fn suspend_new_rights(
+        &self,
+        draft: &mut Draft<MetadataImage>,
+        command: &AdminCommand,
+    ) -> Result<(), ApiError> {
+        let by_link = match command {
+            AdminCommand::ChangeLink(change) => Some(link_id(&change.link_id)?),
+            _ => None,
+        };
         let (image, facts) = (draft.state(), &draft.facts()[self.facts..]);
         // A link suspends `is_open` whenever its source may refuse somebody.
         let guarded = image.links.iter().filter(|link| link.state.copies() && link.access.suspended.is_open);
         let mut changed = Vec::new();
-        for link in guarded.filter(|link| link.access.is_guarded) {
+        for link in guarded.filter(|link| link.access.is_guarded && Some(link.id) != by_link) {
             let Some(mut next) = self.restrict(link, &image.access.authorizer, facts) else { continue };
-            if next.access.suspended.has_all_acls() && !link.access.suspended.has_all_acls() {
+            if by_link.is_none() && next.access.suspended.has_all_acls() && !link.access.suspended.has_all_acls() {
                 let limit = format!(
                     "fewer than {LINK_WIDER_ACLS_MAX} for link {} to suspend; change them at its owner",
                     link.name

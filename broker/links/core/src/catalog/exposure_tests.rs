@@ -259,6 +259,22 @@ fn removing_a_suspended_acl_does_not_open_a_topic() {
 }
 
 #[test]
+fn a_link_does_not_rely_on_a_denial_that_another_link_can_remove() {
+    let wide = "deny eve read topic *";
+    for at_source in [&["allow * read topic shop.a", wide][..], &["allow root all topic shop.a"]] {
+        let (mut source, mut mirror) = permissive_pair();
+        let rest = Terms { topics: patterns(&["*"]), excluded_topics: patterns(&["shop.*"]), ..Terms::default() };
+        let other = Link { id: LinkId(id(100).0), name: "rest".to_owned(), terms: rest, ..mirror.link() };
+        mirror.apply(Fact::LinkSet(other));
+        mirror.add_acls(&[wide]);
+        source.add_acls(at_source);
+        mirror.follow(&source.catalog(), 0);
+        revoke(&mut mirror, wide);
+        assert!(!reads(&mirror, "eve", "shop.a"), "{at_source:?}");
+    }
+}
+
+#[test]
 fn a_suspension_lasts_until_the_acls_have_followed() {
     for acls in [&[][..], &["allow eve read topic shop.a"]] {
         let (mut source, mut mirror) = permissive_pair();

@@ -9,7 +9,7 @@ use super::acls::{self, Fit};
 use super::entry;
 use super::exposure::{Source, is_closing_acl};
 use super::findings::{Findings, Kind};
-use super::seen::{Fingerprints, Right, Seen, surplus};
+use super::seen::{Fingerprints, Right, Seen, own_wide_denials, surplus};
 use crate::limits::ACCESS_CHANGES_MAX;
 use access::limits::PRINCIPAL_BYTES_MAX;
 use access::quotas::{Entity, Name};
@@ -105,6 +105,15 @@ impl<'a> Comparison<'a> {
 
     fn is_protected(&self, acl: &Acl) -> bool {
         acl.principal != Principal::everyone() && self.protected.contains(&acl.principal)
+    }
+
+    /// Whether this is a denial that another link has copied although it reaches too far. That link removes it when its own source does.
+    fn is_of_another_link(&self, acl: &Acl) -> bool {
+        let is_copy = |terms: &Terms| acls::narrow(terms, acl).1.contains(acl);
+        let mut mirrored = self.image.links.iter().filter(|link| !link.state.owns());
+        acl.effect == Effect::Deny
+            && mirrored.any(|link| acls::reaches_excluded(&link.terms, &acl.pattern) && is_copy(&link.terms))
+            && !is_copy(self.terms)
     }
 
     fn users(&mut self, seen: &mut Fingerprints) -> Option<wire::AlterUsersRequest> {
@@ -230,9 +239,10 @@ impl<'a> Comparison<'a> {
         let (here, source) = (&self.image.access.authorizer, Source::new(self.terms, self.catalog));
         let is_complete =
             self.catalog.acls_missing.is_empty() && self.catalog.authorization() != Authorization::NoAuthorizer;
+        let of_other_links: BTreeSet<Acl> = here.acls.iter().filter(|acl| self.is_of_another_link(acl)).collect();
         // A former owner has the wide ACLs whose narrowed forms come back to it. Those would outlive them if they were added.
         let (mut in_effect, mut local, mut closing_acls) = (BTreeSet::new(), Vec::new(), BTreeSet::new());
-        for acl in here.acls.iter().filter(|acl| !self.is_protected(acl)) {
+        for acl in here.acls.iter().filter(|acl| !self.is_protected(acl) && !of_other_links.contains(acl)) {
             let (fit, taken) = acls::narrow(self.terms, &acl);
             // What the source does allow of a suspended ACL needs a copy of its own.
             if !taken.contains(&acl) && self.image.links.iter().any(|link| link.access.suspended.acls.contains(&acl)) {
@@ -248,7 +258,9 @@ impl<'a> Comparison<'a> {
         }
         let mut add: Vec<Acl> = listed.difference(&in_effect).cloned().collect();
         self.withhold_from_old_copies(&mut add);
+        let own = own_wide_denials(seen, self.image, self.terms);
         let mut remove = surplus(seen, &listed, local.into_iter(), is_complete);
+        seen.retain(|right| !own.contains(right));
         remove.retain(|acl| !self.protects_unlisted(acl));
         // The operator is told to remove a suspended ACL, so it must not be all that closes a resource.
         let is_suspended = |acl: &Acl| self.image.links.iter().any(|link| link.access.suspended.has_acl(acl));
@@ -257,7 +269,8 @@ impl<'a> Comparison<'a> {
             .iter()
             .filter(|acl| acl.effect == Effect::Allow && is_suspended(acl) && !listed.contains(acl))
             .collect();
-        let others = changed(&here.acls, &add, remove.iter().chain(&closing_acls).chain(&suspended));
+        let passing = remove.iter().chain(&closing_acls).chain(&suspended).chain(&of_other_links);
+        let others = changed(&here.acls, &add, passing);
         let wanted = source.closing_acls(here, &others, &self.unlisted);
         add.extend(wanted.difference(&closing_acls).cloned());
         remove.extend(closing_acls.difference(&wanted).cloned());

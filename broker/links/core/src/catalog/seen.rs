@@ -2,14 +2,16 @@
 //!
 //! Each is known by a fingerprint. These are stored in the link's inventory, so they must be the same in every release.
 
+use super::acls::{Fit, narrow};
 use access::quotas::{Entity, QuotaKind};
 use access::scram::ScramMechanism;
-use access::{Acl, Acls};
+use access::{Acl, Acls, Effect};
 use bytes::Bytes;
 use prost::Message;
 use protocol::metadata::batch::chain;
 use protocol::metadata::configs::groups::GROUP_SCHEMA;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::Terms;
 use protocol::rpc::access::quota_wire;
 use protocol::rpc::pb::admin::v1 as wire;
 use std::collections::BTreeSet;
@@ -68,6 +70,13 @@ impl Seen {
         }
     }
 
+    /// Adds what the owner had copied from this cluster, and has removed since.
+    pub(crate) fn add_removed(&mut self, names: &[Bytes], image: &MetadataImage, terms: &Terms) {
+        let own = own_wide_denials(&self.acls, image, terms);
+        self.add_named(names);
+        self.acls.retain(|right| !own.contains(right));
+    }
+
     /// Each kind with the letter under which it is stored.
     fn kinds(&mut self) -> [(u8, &mut Fingerprints); 4] {
         [(b'a', &mut self.acls), (b'u', &mut self.passwords), (b'q', &mut self.quotas), (b'g', &mut self.group_configs)]
@@ -102,6 +111,14 @@ impl Right for (String, &'static str) {
     fn fingerprint(&self) -> u64 {
         chain(chain(0, self.0.as_bytes()), self.1.as_bytes())
     }
+}
+
+/// The denials that also hold for topics outside the link, and that the link has not added. They must never count as seen: their
+/// removal at the source would then open those topics here.
+pub(super) fn own_wide_denials(seen: &Fingerprints, image: &MetadataImage, terms: &Terms) -> Fingerprints {
+    let all = image.access.authorizer.acls.iter();
+    let wide = all.filter(|acl| acl.effect == Effect::Deny && narrow(terms, acl).0 == Fit::Inexact);
+    wide.map(|acl| acl.fingerprint()).filter(|right| !seen.contains(right)).collect()
 }
 
 /// Returns what has to be removed of `local`, and remembers `listed`. `local` also says of each item whether its absence is enough.

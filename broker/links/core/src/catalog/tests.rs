@@ -272,6 +272,26 @@ fn no_copied_acl_allows_anything_outside_the_link_and_no_denial_is_lost() {
 }
 
 #[test]
+fn a_denial_that_also_guards_a_local_topic_is_removed_only_if_the_link_has_added_it() {
+    let (mut source, mut mirror) = pair();
+    let terms = Terms { excluded_topics: patterns(&["shop.local"]), ..terms() };
+    mirror.set_link(LinkState::Mirroring, terms.clone());
+    let [own, copied] = ["deny eve read topic shop.*", "deny bob read topic shop.*"];
+    mirror.add_acls(&[own]);
+    source.add_acls(&[own, copied]);
+    mirror.follow(&source.catalog(), 0);
+    assert_acls(&mirror, &[own, copied]);
+    for text in [own, copied] {
+        source.apply(Fact::AccessChanged(AccessChange::AclRemoved(acl(text))));
+    }
+    // As a former owner hears of it.
+    let removed: Vec<_> = seen::Seen::of_image(&mirror.image).names().into_iter().collect();
+    mirror.follower.seen.add_removed(&removed, &mirror.image, &terms);
+    mirror.follow(&source.catalog(), 0);
+    assert_acls(&mirror, &[own]);
+}
+
+#[test]
 fn a_former_owner_does_not_take_back_the_narrowed_form_of_its_own_acl() {
     let (mut source, mut mirror) = pair();
     source.add_acls(&["allow ops all topic shop.*"]);

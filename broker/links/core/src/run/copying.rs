@@ -242,6 +242,9 @@ impl Copying {
                     whole = Some((cut.clone(), topics, None));
                     break;
                 }
+                Ok(it) if it.failing.is_empty() && partial_cuts::may_be_first(cx, shared, cut, &it.topics) => {
+                    partial.get_or_insert_with(|| (cut.clone(), it.topics, None));
+                }
                 Ok(Reached { topics, failing, why_failing }) => {
                     behind = why_failing.or(behind);
                     let held = || partial_cuts::held_back(cx, shared, cut, failing);
@@ -263,13 +266,12 @@ impl Copying {
         self.first_epochs.retain(|id, _| !topics.contains(id));
         cut.members.clone_from(&reached.members);
         carry_over_absent_topics(cx, shared, following, &reached, &mut cut);
-        if let Some((held, stored)) = held.as_ref().zip(shared.cut.as_ref()) {
-            partial_cuts::hold_back(cx, stored, &reached, held, &mut cut);
+        match held.as_ref().zip(shared.cut.as_ref()) {
+            Some((held, stored)) => partial_cuts::hold_back(cx, stored, &reached, held, &mut cut),
+            None => cut.incomplete.extend(&reached.lacking),
         }
         note_older_topics(following, &mut cut);
-        let rewound = partial_cuts::rewound_topics(cx, shared);
-        let still_out = rewound.iter().filter(|id| reached.names(id) && cut.incomplete.contains(*id));
-        cut.head.rewound_topics = still_out.map(|id| topic_id_bytes(*id)).collect();
+        carry_over_rewound_topics(cx, shared, &reached, &mut cut);
         assert!(cut.incomplete.iter().all(|id| !cut.topics.contains_key(id)), "a topic is in a cut or left out");
         note_catch_ups(cx, shared, &cut);
         cx.store.write_cut(cx.out, link.id, &mut cut);
@@ -388,6 +390,13 @@ fn note_older_topics(following: &Following, cut: &mut StoredCut) -> bool {
         older.filter_map(|topic| topic_id(&topic.topic_id).ok()).filter(|id| !cut.knows(*id)).collect();
     cut.deleted.extend(&unknown);
     !unknown.is_empty()
+}
+
+/// Tells the next cut which of the topics that it leaves out were rewound.
+fn carry_over_rewound_topics(cx: &Cx, shared: &Shared, reached: &Pending, cut: &mut StoredCut) {
+    let rewound = partial_cuts::rewound_topics(cx, shared);
+    let still_out = rewound.iter().filter(|id| reached.names(id) && cut.incomplete.contains(*id));
+    cut.head.rewound_topics = still_out.map(|id| topic_id_bytes(*id)).collect();
 }
 
 /// Whether a partition is not being copied at all.

@@ -77,7 +77,8 @@ impl Following {
         }
         // The owner names them only until it hears that this catalog has arrived.
         if let Some(catalog) = catalog.as_ref().filter(|catalog| !catalog.removed_rights.is_empty()) {
-            self.follower.seen.add_named(&catalog.removed_rights);
+            let terms = without_own_topics(cx.image, &cx.link.terms);
+            self.follower.seen.add_removed(&catalog.removed_rights, cx.image, &terms);
             inventory::save(cx, &mut self.follower, catalog);
         }
         if catalog.is_some() {

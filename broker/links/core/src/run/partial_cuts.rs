@@ -6,8 +6,10 @@
 //!
 //! If a transaction coordinator is missing, or ties may be forgotten, every topic that a transaction has touched since is held back.
 //!
-//! Invariants: the stored cut tears no transaction, and its time is that of its oldest part. It is confirmed only for the topics that are
-//! not held back, so a bound still stops the writes of those that are.
+//! A mirror's first cut has no earlier ends to keep. It *leaves out* the topics that fail at the owner, which then join like added ones.
+//!
+//! Invariants: the stored cut tears no transaction among its topics, and its time is that of its oldest part. It is confirmed only for the
+//! topics that are not held back, so a bound still stops the writes of those that are.
 
 use protocol::ids::TopicId;
 use protocol::metadata::configs::cut_order::CutOrder;
@@ -26,10 +28,24 @@ use crate::pending::Pending;
 use crate::stored::{Advance, CutTopic, StoredCut};
 
 pub(super) fn are_wanted(cx: &Cx, shared: &Shared) -> bool {
-    cx.link.state == LinkState::Mirroring
-        && shared.cut.as_ref().is_some_and(|cut| cut.head.ties_history != 0)
-        && cx.image.cluster.allows(Feature::PartialCuts)
-        && (are_urgent(cx, shared) || shared.confirmed.is_some_and(|asked| asked.age(cx.now) >= PARTIAL_CUTS_AFTER_MS))
+    let is_old = shared.confirmed.is_some_and(|asked| asked.age(cx.now) >= PARTIAL_CUTS_AFTER_MS);
+    let is_due = match &shared.cut {
+        Some(cut) => cut.head.ties_history != 0 && (is_old || are_urgent(cx, shared)),
+        // A bound needs a cut in which every broker has taken part.
+        None => cx.link.terms.max_lag_ms.is_none() && cx.now.mono >= shared.state_since + PARTIAL_CUTS_AFTER_MS,
+    };
+    is_due && cx.link.state == LinkState::Mirroring && cx.image.cluster.allows(Feature::PartialCuts)
+}
+
+/// Whether a partial cut can be the first, with only these `topics`. It needs all offsets, since a stored cut cannot leave out a
+/// group: a failover would start that group without any, and call itself atomic.
+pub(super) fn may_be_first(cx: &Cx, shared: &Shared, cut: &Pending, topics: &BTreeSet<TopicId>) -> bool {
+    let lacks_schemas = || {
+        topics_of(cx.image, cx.link.id)
+            .any(|topic| cx.image.cut_order(topic) == CutOrder::After && !topics.contains(&topic.id))
+    };
+    let is_usable = shared.cut.is_none() && !cut.lacks_hold && !cut.lacks_groups && !topics.is_empty();
+    is_usable && are_wanted(cx, shared) && !lacks_schemas()
 }
 
 /// Whether the bound is about to slow down the producers of all topics, which it does from half of its time on.

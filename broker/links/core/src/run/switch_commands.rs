@@ -11,13 +11,14 @@ use super::assessment::DryRuns;
 use super::following::topics_left_out;
 use super::importer::may_be_committing;
 use super::mirror::Mirror;
-use super::problems::Faults;
+use super::problems::{Faults, first_of};
 use super::repairs::{resync_of, resync_warnings};
 use super::role::Role;
 use super::shared::Shared;
 use super::switches::{add_ends, add_outcomes, new_switch, wrong_state};
 use super::tombstones::deleted_keys;
 use super::{claims, deleted_copies, hand_back, inventory, is_kafka, lost_cut, orphans};
+use crate::catalog::findings::shown;
 use crate::catalog::suspension;
 use crate::context::{Cx, name_of, numbered, partitions_of, seconds, topics_of};
 use crate::effects::RequestId;
@@ -221,6 +222,19 @@ fn delayed_changes(cx: &Cx, role: &Role, are_kept: bool) -> Vec<String> {
     changes.iter().map(|change| format!("this delayed change {fate}: {change}")).collect()
 }
 
+/// The warning for groups that Kafka no longer shows. It may have newer offsets for them.
+fn unlisted_groups(link: &Link, shared: &Shared, role: &Role) -> Option<String> {
+    let (stored, newest) = (shared.cut.as_ref()?, role.newest_cut()?);
+    let is_unlisted = |group: &&String| link.terms.groups.matches(group) && !newest.groups.contains_key(*group);
+    let mut unlisted = stored.groups.keys().filter(is_unlisted);
+    let first = shown(unlisted.next()?);
+    let names = first_of(&first, 1 + unlisted.count());
+    Some(format!(
+        "Kafka no longer shows offsets in linked topics for group {names}, which keeps those that were last copied; unless they \
+         were deleted or have expired, or their topics have left the link, check the link's permissions and Kafka's __consumer_offsets"
+    ))
+}
+
 fn plan_switchover(
     cx: &mut Cx,
     shared: &Shared,
@@ -253,6 +267,7 @@ fn plan_switchover(
     warnings.extend(deleted_copies::warning(cx, role.catalog(), SwitchKind::Switchover));
     if is_kafka(link) {
         warnings.push("Kafka cannot be closed: its producers and consumers must be stopped, and stay so".to_owned());
+        warnings.extend(unlisted_groups(link, shared, role));
     }
     Ok(switch)
 }
@@ -301,7 +316,9 @@ fn plan_failover(cx: &mut Cx, shared: &Shared, role: &Role, request: &SwitchLink
         return Err(wrong_state(format!("link {} has no cut to go back to; leave out --at-cut", link.name)));
     }
     // Some logs may be rewound and others not, and the markers of this cluster's last commits are no longer written.
-    if shared.switches.is_resyncing_former_owner() && shared.cut.is_none() && !request.keep_all {
+    // Under a bound, a cut does not wait for the topics that have diverged.
+    let is_covered = shared.cut.as_ref().is_some_and(|cut| topics_of(cx.image, link.id).all(|topic| cut.covers(topic)));
+    if shared.switches.is_resyncing_former_owner() && !is_covered && !request.keep_all {
         return Err(wrong_state(format!(
             "link {} cannot fail over in the middle of its resync; if the owner is lost, use --keep-all, which may tear \
              transactions of either cluster",

@@ -258,3 +258,65 @@ fn the_bound_stops_a_rewound_topic_until_it_has_caught_up_whoever_coordinates() 
     world.run(5_000);
     assert!(takes_writes(&world, 1) && world.describe(1).rpo_ms.unwrap() < 2_000);
 }
+
+/// Creates the link while `shop.scratch` is offline at the owner.
+fn link_during_outage(prepare: fn(&mut World)) -> World {
+    let mut world = World::new();
+    world.sites[0].cluster.create(id(2), "shop.scratch");
+    world.sites[0].offline.insert(TopicPartition { topic: id(2), partition: 0 });
+    prepare(&mut world);
+    world.create(&terms()).unwrap();
+    world
+}
+
+#[test]
+fn the_first_cut_leaves_out_a_topic_that_is_offline_at_the_owner_until_it_is_back() {
+    let mut world = link_during_outage(|_| {});
+    world.run(20_000);
+    for site in 0..2 {
+        let described = world.describe(site);
+        let in_cut: Vec<_> = described.topic_status.iter().map(|topic| topic.is_complete).collect();
+        assert_eq!((described.rpo_ms, in_cut), (None, vec![true, false]), "site {site}");
+    }
+    assert!(world.describe(1).partial_rpo_ms.is_some_and(|rpo_ms| rpo_ms < 2_000));
+    assert!(world.problems(1).contains(&"link-incomplete".to_owned()));
+    assert!(world.switch(1, SwitchKind::Switchover).is_err());
+    world.sites[0].offline.clear();
+    world.run(8_000);
+    world.assert_healthy();
+}
+
+#[test]
+fn a_failover_names_the_topic_that_the_first_cut_has_left_out_and_keeps_the_others() {
+    let mut world = link_during_outage(|_| {});
+    let (report, lost) = fail_over_later(&mut world);
+    assert!(lost == 0 && !report.is_atomic && report.rpo_ms.is_none(), "{lost} records are lost: {report:?}");
+    for text in ["the cut leaves out topic shop.scratch", "of any age; the other topics lose at most"] {
+        assert!(report.warnings.iter().any(|warning| warning.contains(text)), "{report:?}");
+    }
+    assert!(world.sites[1].offset().is_some());
+}
+
+#[test]
+fn the_first_cut_waits_for_coordinators_and_schemas() {
+    let outages: [fn(&mut World); 3] = [
+        |world| world.sites[0].refuses_holds = true,
+        // No broker answers for the second partition of the offsets.
+        |world| world.sites[0].cluster.grow(id(50), 2),
+        |world| world.sites[0].cluster.set(ConfigResource::Topic(id(2)), "cut.order", "after"),
+    ];
+    for (number, outage) in outages.into_iter().enumerate() {
+        let mut world = link_during_outage(outage);
+        world.run(20_000);
+        assert!(failover_warns(&mut world, "there is no cut"), "outage {number}");
+    }
+}
+
+#[test]
+fn the_first_cut_under_a_bound_waits_for_an_offline_topic() {
+    let mut world = link_during_outage(|_| {});
+    world.run(1_000);
+    world.alter(1, AlterLinkRequest { max_lag_ms: Some(60_000), ..Default::default() }).unwrap();
+    world.run(20_000);
+    assert!(failover_warns(&mut world, "there is no cut"));
+}

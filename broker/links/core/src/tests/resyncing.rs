@@ -5,7 +5,7 @@ use protocol::metadata::features::Feature;
 use protocol::metadata::links::LinkState::{Mirroring, Resyncing};
 use protocol::metadata::record::{Fact, TopicLinked};
 use protocol::rpc::pb::links::v1::SwitchKind::{Failover, Resync, Switchover};
-use protocol::rpc::pb::links::v1::SwitchLinkRequest;
+use protocol::rpc::pb::links::v1::{AlterLinkRequest, SwitchLinkRequest};
 
 use super::switching::{command, commit_to, fenced, fenced_after, with_every_crash};
 use super::world::{World, orders};
@@ -125,6 +125,19 @@ fn a_failover_in_the_middle_of_a_resync_needs_keep_all() {
     world.switch_with(0, SwitchLinkRequest { kind: Failover.into(), keep_all: true, ..Default::default() }).unwrap();
     world.run_until(5_000, |world| world.takes_writes(0));
     assert!(!world.last_switch(0).is_atomic);
+}
+
+#[test]
+fn a_cut_that_leaves_out_diverged_topics_allows_no_failover_in_the_middle_of_a_resync() {
+    let mut world = fenced();
+    world.alter(1, AlterLinkRequest { max_lag_ms: Some(60_000), ..Default::default() }).unwrap();
+    world.run(3_000);
+    world.sites[0].refuses_rewinds = true;
+    world.switch(0, Resync).unwrap();
+    world.run(5_000);
+    assert!(world.sites[0].link().is_some_and(|link| link.state == Resyncing && link.terms.max_lag_ms.is_some()));
+    world.is_disconnected = true;
+    assert!(world.switch(0, Failover).unwrap_err().message.contains("middle of its resync"));
 }
 
 #[test]

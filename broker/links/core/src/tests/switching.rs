@@ -947,6 +947,19 @@ fn a_switchover_from_kafka_needs_it_to_stand_still_and_says_what_has_moved() {
 }
 
 #[test]
+fn a_switchover_names_a_group_that_kafka_no_longer_shows() {
+    let mut world = from_kafka();
+    world.is_producing = false;
+    for is_hidden in [false, true] {
+        world.sites[0].groups.retain(|_| !is_hidden);
+        world.run(3_000);
+        let request = SwitchLinkRequest { kind: Switchover.into(), dry_run: true, ..Default::default() };
+        let warnings = world.switch_with(1, request).unwrap().warnings.concat();
+        assert_eq!(warnings.contains("offsets in linked topics for group shop.billing"), is_hidden, "{warnings}");
+    }
+}
+
+#[test]
 fn a_failover_from_kafka_says_that_it_is_not_atomic() {
     let mut world = from_kafka();
     world.is_disconnected = true;
