@@ -1,7 +1,7 @@
 //! Makes a new log from what is intact in a damaged one, and says exactly what is missing. The damaged log is never changed.
 //!
-//! Records keep their offsets. A transaction's records before a hole are left out if its producer goes on after it: the hole may have
-//! had an abort marker, and the next marker would then commit them.
+//! Records keep their offsets and dates. A transaction's records before a hole are left out if its producer goes on after it: the hole
+//! may have had an abort marker, and the next marker would then commit them.
 
 mod reader;
 
@@ -16,10 +16,10 @@ use serde::Serialize;
 
 use crate::engine::shared::{DirState, load_state};
 use crate::error::{Damage, LogError};
-use crate::segment::{segment_base, segment_path};
+use crate::segment::{Dates, segment_base, segment_path};
 use crate::storage::Storage;
 use crate::{Basis, EpochStart, HeaderTimes, Log, LogConfig, Provenance};
-use reader::{Intact, Reached, Reader};
+use reader::{Intact, Reached, Reader, read_header};
 
 /// No log has this basis. So a replica with it copies anew as a follower, and makes all others copy from it as a leader.
 const UNIQUE_BASIS: Basis = Basis { end: u64::MAX, epoch: 0, edition: 0 };
@@ -176,6 +176,20 @@ impl<'a> DamagedFiles<'a> {
         Ok(found)
     }
 
+    /// The offsets of the segments that still have their dates, in order.
+    fn dated(&self) -> Result<Vec<(Range<u64>, Dates)>, LogError> {
+        let resets = self.state.as_ref().map_or(0, |state| state.reset_count);
+        let mut dated = Vec::new();
+        for &base in &self.bases {
+            let path = segment_path(self.dir, base);
+            let file = self.storage.open(&path).map_err(LogError::read(&path))?;
+            let (identity, mark) = read_header(&*file, base);
+            let mark = mark.filter(|_| identity.is_some_and(|identity| identity.reset_count >= resets));
+            dated.extend(mark.and_then(|mark| Some((base..mark.next, mark.trusted_dates()?))));
+        }
+        Ok(dated)
+    }
+
     /// Writes what [`Self::examine`] has found to a new log in `to`. Errors: the disk now returns something else; no room.
     pub fn write(&self, examined: &Salvage, to: &Path) -> Result<Log, LogError> {
         let config = LogConfig { max_batch_bytes: MAX_BATCH_BYTES_CEILING, ..LogConfig::default() };
@@ -187,6 +201,7 @@ impl<'a> DamagedFiles<'a> {
         };
         begin_at(&mut log, start)?;
         log.expect_times(HeaderTimes::Unchecked);
+        let mut dated = self.dated()?.into_iter().peekable();
         let found = self.walk(&mut |Intact { header, bytes, .. }| {
             let (base, epoch) = (header.base_offset, header.leader_epoch.unwrap_or(0));
             if base < start {
@@ -195,9 +210,15 @@ impl<'a> DamagedFiles<'a> {
             log.append_gap(base, epoch)?;
             let next_undecided = examined.undecided.partition_point(|offsets| offsets.end <= base);
             match examined.undecided.get(next_undecided).is_some_and(|offsets| offsets.contains(&base)) {
-                true => log.append(base, &batch::gap(base, header.next_offset(), epoch)),
-                false => log.append(base, bytes),
+                true => log.append(base, &batch::gap(base, header.next_offset(), epoch))?,
+                false => log.append(base, bytes)?,
             }
+            while dated.next_if(|(offsets, _)| offsets.end <= base).is_some() {}
+            // A batch whose own dates are lost has arrived before the next segment began.
+            let later = |dates: Dates| Dates { newest: dates.newest.max(dates.began), ..dates };
+            let own = dated.peek().map(|(offsets, dates)| if offsets.contains(&base) { *dates } else { later(*dates) });
+            log.date_last_batch(own);
+            Ok(())
         })?;
         if found != *examined {
             return Err(Damage::new(self.dir, 0, "two reads of the log differ; copy it to a sound disk first").into());

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::Log;
 use super::segments::{Active, Frozen};
+use crate::compaction::join_dates;
 use crate::error::LogError;
 use crate::retention::{Arrival, counts_from};
 use crate::segment::{Dates, EndMark};
@@ -44,6 +45,15 @@ impl Log {
         }
         let written = self.write_dates();
         self.shared.guard(written)
+    }
+
+    /// Counts the dates that the last batch had in another log. `None` leaves its segment to [`Log::date_segments`], so no batch with
+    /// dates may follow.
+    pub(crate) fn date_last_batch(&mut self, dates: Option<Dates>) {
+        if let Some(active) = &mut self.active {
+            let index = Arc::make_mut(&mut active.index);
+            index.dates = join_dates(index.dates, dates).or(dates);
+        }
     }
 
     /// Persists the dates of a single segment, because after an upgrade there may be many, and each file has to be

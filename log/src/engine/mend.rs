@@ -5,12 +5,13 @@
 
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
 use protocol::batch::{self, Header, Limits, Origin};
 
 use super::Log;
+use super::shared::SharedLogState;
 use crate::error::{Damage, LogError};
 use crate::segment::{ChainPoint, Identity, chain_next, finalized_page, segment_path};
 use crate::storage::StorageFile;
@@ -21,6 +22,8 @@ pub struct Flaw {
     pub damage: Damage,
     pub(super) place: Place,
     pub(super) identity: Identity,
+    /// A later log in the same directory can have the same generation and identities, with other batches.
+    pub(super) log: Weak<SharedLogState>,
     pub(super) generation: u64,
 }
 
@@ -90,12 +93,13 @@ impl WrittenPatch {
 }
 
 impl Log {
-    /// Whether the log still needs the place of a flaw, and has certainly not changed it since the scrub began.
+    /// Whether the flaw is of this log, which still needs its place, and has certainly not changed it since the scrub began.
     pub fn has(&self, flaw: &Flaw) -> bool {
         let frozen = self.frozen.get(&flaw.identity.base).map(|frozen| (frozen.identity, frozen.mark.next));
         let segment = frozen.or(self.active.as_ref().map(|active| (active.file.identity, active.index.next)));
         // A job that deletes segments may have removed the file, or hand it to another log at any moment.
-        flaw.generation == self.generation
+        flaw.log.ptr_eq(&Arc::downgrade(&self.shared))
+            && flaw.generation == self.generation
             && Arc::strong_count(&self.head_jobs) == 1
             && segment.is_some_and(|(identity, end)| {
                 identity == flaw.identity && flaw.needs().map_or(end, |(offsets, _)| offsets.end) > self.start

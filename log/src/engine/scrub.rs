@@ -4,11 +4,12 @@
 //! after its segment was truncated, replaced or deleted. What it finds counts only if [`Log::has`] says so afterwards.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use super::Log;
 use super::loaded::{Finalized, LoadedIndexes};
 use super::mend::{Flaw, Place, check_batches};
+use super::shared::SharedLogState;
 use crate::error::{Damage, LogError};
 use crate::limits::{SCAN_CHUNK_BYTES, SEGMENT_HEADER_BYTES};
 use crate::segment::{ChainPoint, EndMark, Identity, SegmentIndex, identity_of, marks_of, segment_base, segment_path};
@@ -21,6 +22,7 @@ pub struct Scrub {
     dir: PathBuf,
     identity: Identity,
     mark: EndMark,
+    log: Weak<SharedLogState>,
     generation: u64,
     log_start: u64,
     log_end: u64,
@@ -70,6 +72,7 @@ impl Log {
             dir: self.dir.clone(),
             identity,
             mark,
+            log: Arc::downgrade(&self.shared),
             generation: self.generation,
             log_start: self.start,
             log_end: self.end,
@@ -187,6 +190,6 @@ impl Scrub {
     }
 
     fn flaw(&self, damage: Damage, place: Place) -> Flaw {
-        Flaw { damage, place, identity: self.identity, generation: self.generation }
+        Flaw { damage, place, identity: self.identity, log: self.log.clone(), generation: self.generation }
     }
 }

@@ -57,13 +57,18 @@ fn read_around_errors(file: &dyn StorageFile, position: u64, len: usize) -> Vec<
     padded(read_up_to(file, position, len).unwrap_or_else(by_pages), len)
 }
 
+/// What the segment's header says, as far as it is intact.
+pub(super) fn read_header(file: &dyn StorageFile, base: u64) -> (Option<Identity>, Option<EndMark>) {
+    let page = read_around_errors(file, 0, SEGMENT_HEADER_BYTES as usize);
+    let identity = identity_of(&page).ok().filter(|identity| identity.base == base);
+    (identity, identity.and_then(|identity| marks_of(&page, &identity).first().map(|(_, mark)| *mark)))
+}
+
 impl Reader {
     pub(super) fn open(storage: &dyn Storage, path: &Path, base: u64, next_base: u64) -> Result<Self, LogError> {
         let file = storage.open(path).map_err(LogError::read(path))?;
         let len = file.len().map_err(LogError::read(path))?;
-        let page = read_around_errors(&*file, 0, SEGMENT_HEADER_BYTES as usize);
-        let identity = identity_of(&page).ok().filter(|identity| identity.base == base);
-        let mark = identity.and_then(|identity| marks_of(&page, &identity).first().map(|(_, mark)| *mark));
+        let (identity, mark) = read_header(&*file, base);
         let mut reader = Self {
             file,
             identity,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use log::epochs::EpochStart;
 use log::limits::{SALVAGE_STRETCH_BATCHES, SEGMENT_HEADER_BYTES};
+use log::retention::Arrival;
 use log::salvage::{DamagedFiles, Salvage};
 use log::storage::Storage;
 use log::storage::memory::MemStorage;
@@ -168,6 +169,26 @@ fn missing_files_are_reported_and_deleted_records_stay_deleted() {
     open(&sound, tiny()).0.drop_head(5).expect("a sound disk");
     let expected = Salvage { offsets: 5..48, has_state: true, is_end_known: true, ..Salvage::default() };
     assert_eq!(salvaged(&sound).0, expected);
+}
+
+#[test]
+fn salvaged_records_age_from_their_arrival_as_before() {
+    const NOW: i64 = 1_700_000_000_000;
+    let sound = disk();
+    let (mut log, _) = open(&sound, tiny());
+    for (late, batch) in (0..).zip(numbered()) {
+        log.append_arrived(log.end_offset(), [&batch, &[]], Arrival::at(NOW + late)).expect("append");
+    }
+    let second_began = log.segments()[1].began;
+    log.close_clean().expect("close");
+    let (headless, first) = (sound.fork(), log_dir().join(format!("{:020}.log", 0)));
+    headless.open(&first).and_then(|file| file.write_at(0, &[0; SEGMENT_HEADER_BYTES as usize])).expect("it exists");
+    for (disk, began) in [(sound, Some(NOW)), (headless, second_began)] {
+        salvaged(&disk);
+        let (log, _) = Log::open(Arc::new(disk), Path::new("/data/new"), tiny()).expect("it is sound");
+        let dates: Vec<_> = log.segments().iter().map(|segment| (segment.began, segment.newest)).collect();
+        assert_eq!(dates, [(began, Some(NOW + 23))]);
+    }
 }
 
 fn of_producer(base: u64, producer: i64, is_marker: bool, value: &[u8]) -> Vec<u8> {

@@ -1,7 +1,7 @@
 //! Scrubs find damage, and patches bring back exactly the bytes that were there.
 
-use log::storage::Storage;
 use log::storage::memory::MemStorage;
+use log::storage::{Storage, remove_tree};
 use log::{Flaw, Log, LogConfig, LogError, Scrub};
 
 use crate::common::*;
@@ -85,6 +85,21 @@ fn a_late_patch_does_not_overwrite_what_was_appended_after_a_truncation() {
     (1..200).for_each(|offset| log.append(offset, &batch(offset, 2, 1, 1_000, 7)).expect("append"));
     let patch = flaw.patch(copy_for(&flaw, &source)).expect("they are the same batches");
     assert!(log.mend(patch).expect("nothing is written").is_none() && flaws(&log).is_empty());
+}
+
+#[test]
+fn a_scrub_and_a_patch_of_a_replaced_log_do_not_count_for_its_successor() {
+    let ((disk, old), (_, source)) = (written(1 << 20, 0), written(1 << 20, 0));
+    flip(&disk, 0, 100_000);
+    let (flaw, unfinished) = (flaws(&old).remove(0), old.scrub(0).expect("it has records"));
+    old.discard();
+    remove_tree(&disk, &log_dir()).expect("remove");
+    let (mut log, _) = open(&disk, config(1 << 20));
+    (0..200).for_each(|offset| log.append(offset, &batch(offset, 1, 1, 1_000, 7)).expect("append"));
+    let patch = flaw.patch(copy_for(&flaw, &source)).expect("they are the same batches");
+    assert!(log.mend(patch).expect("nothing is written").is_none() && flaws(&log).is_empty());
+    let found = finish(unfinished);
+    assert!(!found.is_empty() && found.iter().all(|flaw| !log.has(flaw)));
 }
 
 #[test]
