@@ -115,7 +115,8 @@ pub(crate) async fn status(context: &Context, preview: bool) -> Result<DescribeB
         false => context.balancer.current.plan(context, Duration::ZERO, balance::plan).await?,
     };
     let image = context.feed.image();
-    off_thread(move || describe(&image, &plan, preview)).await
+    let standing = context.decider.sessions().lock().standing().clone();
+    off_thread(move || describe(&image, &standing, &plan, preview)).await
 }
 
 /// Runs until the controller stops.

@@ -211,7 +211,8 @@ impl Admin for AdminService {
 
     async fn list_reassignments(&self, _: Request<ListReassignmentsRequest>) -> Answer<ListReassignmentsResponse> {
         let image = self.0.readable()?;
-        let moves = machine::blocking(move || admin_wire::reassignments(&image)).await;
+        let standing = self.0.decider.sessions().lock().standing().clone();
+        let moves = machine::blocking(move || admin_wire::reassignments(&image, &standing)).await;
         let moves = moves.map_err(|e| ApiError::new(ErrorCode::ShuttingDown, e.to_string()))?;
         self.0.readable()?;
         Ok(Response::new(moves))

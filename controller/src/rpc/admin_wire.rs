@@ -4,6 +4,7 @@ use crate::decide::admin::to_u32;
 use crate::decide::health::{Finding, is_under_replicated};
 use crate::decide::leaders::leader_preference::preferred_leader;
 use crate::decide::membership::brokers::why_fenced;
+use crate::decide::membership::standing::Standing;
 use crate::decide::replicas::{drain, moves};
 use crate::decide::sessions::Sessions;
 use crate::quorum::guard::DcVerdict;
@@ -204,9 +205,9 @@ pub(super) fn voter_wire(spec: VoterSpec) -> wire::VoterDescription {
 }
 
 /// All moves and drains that are under way.
-pub(super) fn reassignments(image: &MetadataImage) -> wire::ListReassignmentsResponse {
+pub(super) fn reassignments(image: &MetadataImage, standing: &Standing) -> wire::ListReassignmentsResponse {
     wire::ListReassignmentsResponse {
-        moving: moves::describe(image),
+        moving: moves::describe(image, standing),
         total: to_u32(image.topics.moving_count()),
         draining: drain::describe(image),
     }

@@ -3,6 +3,7 @@
 use super::{BrokerShare, Mode, Plan, Share, Step, Stuck, is_paused};
 use crate::decide::limits::{BALANCE_MOVING_LISTED_MAX, MOVES_LISTED_MAX};
 use crate::decide::lookup::live;
+use crate::decide::membership::standing::Standing;
 use crate::decide::replicas::moves;
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::convert;
@@ -25,7 +26,12 @@ pub(super) fn state(image: &MetadataImage, plan: &Plan) -> &'static str {
     }
 }
 
-pub(crate) fn describe(image: &MetadataImage, plan: &Plan, with_steps: bool) -> wire::DescribeBalanceResponse {
+pub(crate) fn describe(
+    image: &MetadataImage,
+    standing: &Standing,
+    plan: &Plan,
+    with_steps: bool,
+) -> wire::DescribeBalanceResponse {
     let planned = |step: &Step| {
         Some(wire::PlannedMove {
             topic: live(image, step.at)?.0.name.clone(),
@@ -37,7 +43,7 @@ pub(crate) fn describe(image: &MetadataImage, plan: &Plan, with_steps: bool) -> 
         })
     };
     let listed = if with_steps { MOVES_LISTED_MAX } else { 0 };
-    let mut moving = moves::describe(image);
+    let mut moving = moves::describe(image, standing);
     moving.truncate(BALANCE_MOVING_LISTED_MAX);
     wire::DescribeBalanceResponse {
         mode: Mode::of(image).name().to_owned(),

@@ -12,7 +12,7 @@ use crate::decide::limits::{
     BALANCE_REPAIRS_PER_BROKER,
 };
 use crate::decide::lookup::live;
-use crate::decide::replicas::moves::is_stuck;
+use crate::decide::replicas::moves::cannot_copy;
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::image::MetadataImage;
 use std::collections::BTreeMap;
@@ -30,7 +30,9 @@ impl Copies {
         let mut copies = Self::default();
         let moving = image.topics.moving().filter_map(|at| live(image, at));
         // A stuck move copies nothing, and must not keep the others from beginning.
-        for (_, partition) in moving.filter(|(_, p)| !is_stuck(image, p) && p.adding.iter().any(|b| p.is_copying(*b))) {
+        for (_, partition) in
+            moving.filter(|(_, p)| !cannot_copy(image, p) && p.adding.iter().any(|b| p.is_copying(*b)))
+        {
             copies.add(partition.leader, partition.adding.iter().copied());
         }
         copies

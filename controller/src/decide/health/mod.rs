@@ -56,7 +56,7 @@ pub(crate) fn verdict(image: &MetadataImage, reports: &Reports, now: Millis) -> 
     links::findings(image.links.iter(), &reports.links, now, &mut found);
     backup::findings(image, &reports.backup, now, &mut found);
     balancer::findings(reports, &mut found);
-    partitions::findings(image, &reports.problems, &mut found);
+    partitions::findings(image, &reports.standing, &reports.problems, &mut found);
     found.sort_by_key(|finding| (finding.kind.severity(), finding.kind));
     found
 }

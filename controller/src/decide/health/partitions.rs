@@ -1,11 +1,12 @@
 //! Findings about partitions, moves and drains. They need a scan over all partitions, which is made once for each
-//! image.
+//! image. Moves are judged for each verdict, because a broker can begin to hang without a change of the image.
 
 use super::finding::{Finding, Kind};
 use super::site_lag::SiteLag;
 use super::sites::Exposure;
 use crate::decide::limits::HEALTH_NAMED_MAX;
 use crate::decide::membership::replaced_disks;
+use crate::decide::membership::standing::Standing;
 use crate::decide::replicas::{drain, moves};
 use crate::decide::text::{counted, some_of};
 use protocol::ids::BrokerId;
@@ -41,9 +42,6 @@ pub struct PartitionProblems {
     at_the_limit: usize,
     pub(super) exposure: Exposure,
     pub(super) site_lag: SiteLag,
-    stuck_moves: PartitionSample,
-    /// What the first stuck move is waiting for.
-    stuck_on: String,
     draining: Vec<wire::Draining>,
     short_of_goals: Vec<Finding>,
     empty_leader_areas: Option<Finding>,
@@ -81,12 +79,6 @@ pub fn problems(image: &MetadataImage) -> PartitionProblems {
             }
         }
     }
-    for (topic, number, state) in moves::moving(image).filter(|(.., state)| moves::is_stuck(image, state)) {
-        found.stuck_moves.add(|| format!("{}/{number}", topic.name));
-        if found.stuck_moves.count == 1 {
-            found.stuck_on = moves::waits_for(image, topic, state);
-        }
-    }
     found.draining = drain::describe(image);
     found.short_of_goals = super::goals::findings(image);
     found.empty_leader_areas = super::leader_areas::finding(image);
@@ -102,7 +94,12 @@ fn is_at_the_limit(image: &MetadataImage, topic: &Topic, partition: &Partition) 
     })
 }
 
-pub(super) fn findings(image: &MetadataImage, problems: &PartitionProblems, found: &mut Vec<Finding>) {
+pub(super) fn findings(
+    image: &MetadataImage,
+    standing: &Standing,
+    problems: &PartitionProblems,
+    found: &mut Vec<Finding>,
+) {
     let first = |named: &PartitionSample| named.names.first().cloned().unwrap_or_default();
     let explain = |named: &PartitionSample| format!("`seawall explain partition {}`", first(named));
     let about = |kind, named: &PartitionSample, why: &str| {
@@ -123,24 +120,31 @@ pub(super) fn findings(image: &MetadataImage, problems: &PartitionProblems, foun
     let missing =
         about(Kind::PartitionsUnderReplicated, &problems.under_replicated, "a replica is missing or not in sync");
     found.extend(missing.map(|f| Finding { cost: "their records have fewer copies".to_owned(), next_loss, ..f }));
-    let stuck = about(Kind::ReassignmentsStuck, &problems.stuck_moves, &format!("waits for {}", problems.stuck_on));
-    found.extend(stuck.map(|f| Finding {
-        what: format!(
-            "{} stuck: {}",
-            if problems.stuck_moves.count == 1 {
-                "1 reassignment is".to_owned()
-            } else {
-                format!("{} reassignments are", problems.stuck_moves.count)
-            },
-            f.what
-        ),
-        next: format!("start the missing brokers, or `seawall partition cancel {}`", first(&problems.stuck_moves)),
-        ..f
-    }));
+    found.extend(stuck_moves(image, standing));
     found.extend(problems.draining.iter().map(|drain| drained(image, drain)));
     found.extend(problems.short_of_goals.iter().cloned());
     found.extend(problems.empty_leader_areas.clone());
     found.extend(problems.deferred.clone());
+}
+
+fn stuck_moves(image: &MetadataImage, standing: &Standing) -> Option<Finding> {
+    let (mut stuck, mut waits_for) = (PartitionSample::default(), None);
+    for (topic, number, state) in moves::moving(image) {
+        if moves::is_stuck(image, standing, topic, state) {
+            stuck.add(|| format!("{}/{number}", topic.name));
+            waits_for = waits_for.or_else(|| Some(moves::waits_for(image, standing, topic, state)));
+        }
+    }
+    let (first, waits_for) = stuck.names.first().zip(waits_for)?;
+    let subject = match stuck.count {
+        1 => "1 reassignment is".to_owned(),
+        count => format!("{count} reassignments are"),
+    };
+    Some(Finding {
+        why: format!("waits for {waits_for}"),
+        next: format!("start or repair the brokers that it needs, or `seawall partition cancel {first}`"),
+        ..Finding::new(Kind::ReassignmentsStuck, format!("{subject} stuck: {}", some_of(&stuck.names, stuck.count)))
+    })
 }
 
 fn drained(image: &MetadataImage, drain: &wire::Draining) -> Finding {

@@ -6,6 +6,7 @@ use super::links::LinksHeard;
 use super::partitions::PartitionProblems;
 use crate::decide::membership::avoidance::Unwell;
 use crate::decide::membership::brokers::why_fenced;
+use crate::decide::membership::standing::Standing;
 use crate::decide::sessions::{BackupHeard, Sessions};
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::image::MetadataImage;
@@ -39,9 +40,11 @@ pub(crate) struct Reports {
     pub(crate) unheard: BTreeSet<BrokerId>,
     /// Brokers whose vitals are bad, or were a short while ago.
     pub(crate) unwell: Vec<Unwell>,
+    /// The judgement of the brokers by which moves end or wait.
+    pub(crate) standing: Standing,
     pub(crate) links: LinksHeard,
     pub(crate) backup: BackupHeard,
-    /// Problems with partitions and moves in the same image.
+    /// Problems with partitions and drains in the same image.
     pub(crate) problems: Arc<PartitionProblems>,
 }
 
@@ -59,6 +62,7 @@ impl Reports {
             observers_without_room: sessions.observers_without_room(),
             brokers: brokers.collect(),
             unwell: sessions.unwell(),
+            standing: sessions.standing().clone(),
             backup: sessions.backup.clone(),
             ..Self::default()
         }

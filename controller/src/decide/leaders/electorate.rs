@@ -230,9 +230,7 @@ impl<'a> Electorate<'a> {
         let isr: Vec<_> =
             target.iter().chain(&old.promoted).filter(|b| old.isr.contains(b)).filter(active).copied().collect();
         let arrived = old.adding.iter().all(|b| isr.contains(b));
-        // A replica that works is not given up for members that hang or are cut off: writes would stop.
-        let drops_working = old.removing.iter().any(|b| old.isr.contains(b) && active(&b) && !self.is_stuck(*b));
-        let counted: Vec<_> = isr.iter().copied().filter(|b| !(drops_working && self.is_stuck(*b))).collect();
+        let counted: Vec<_> = isr.iter().copied().filter(|b| self.counts_after_move(old, *b)).collect();
         let safe = self.rule_after_move(old).holds(self.image, &counted);
         let leader = self.isr_candidate(old, &isr)?;
         if !arrived || !safe {
@@ -254,6 +252,14 @@ impl<'a> Electorate<'a> {
             protection: is_restored.then_some(full),
             ..change
         })
+    }
+
+    /// Whether a move can rely on this broker, which stays. One that hangs or is cut off cannot catch up, and a replica that works is not
+    /// given up for it: writes would stop.
+    pub(crate) fn counts_after_move(&self, old: &Partition, broker: BrokerId) -> bool {
+        let is_active = |b: BrokerId| self.image.brokers.is_active(b);
+        let drops_working = || old.removing.iter().any(|b| old.isr.contains(b) && is_active(*b) && !self.is_stuck(*b));
+        is_active(broker) && (!self.is_stuck(broker) || (old.isr.contains(&broker) && !drops_working()))
     }
 
     /// Whether a replica that holds every committed record can lead now.

@@ -9,7 +9,7 @@ use crate::decide::leaders::electorate::Electorate;
 use crate::decide::leaders::leader_preference::preferred_leader;
 use crate::decide::limits::{DRAIN_MOVES_MAX, MOVE_REDIRECT_MS, MOVES_LISTED_MAX};
 use crate::decide::lookup::live;
-use crate::decide::membership::standing::Fitness;
+use crate::decide::membership::standing::{Fitness, Standing};
 use crate::decide::sessions::Sessions;
 use crate::decide::text::broker_list;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
@@ -116,47 +116,74 @@ pub(crate) fn moving(image: &MetadataImage) -> impl Iterator<Item = (&Topic, u32
 }
 
 /// The partitions that are moving, each with what its move is waiting for.
-pub(crate) fn describe(image: &MetadataImage) -> Vec<wire::Moving> {
+pub(crate) fn describe(image: &MetadataImage, standing: &Standing) -> Vec<wire::Moving> {
     let described = moving(image).map(|(topic, number, state)| wire::Moving {
         topic: topic.name.clone(),
         topic_id: convert::topic_id_bytes(topic.id),
         state: Some(partition_state(image, topic, number, state)),
-        waits_for: waits_for(image, topic, state),
+        waits_for: waits_for(image, standing, topic, state),
     });
     described.collect()
 }
 
-/// Whether a move is stuck: there is no leader to copy from, or a target broker that has not caught up is not active.
-pub(crate) fn is_stuck(image: &MetadataImage, state: &Partition) -> bool {
+/// Whether a move cannot copy: there is no leader to copy from, or a target broker that has not caught up is not active.
+pub(crate) fn cannot_copy(image: &MetadataImage, state: &Partition) -> bool {
     let away = |b: &BrokerId| !state.isr.contains(b) && !image.brokers.is_active(*b);
     state.leader.is_none() || state.adding.iter().any(away)
 }
 
+/// Whether a move is stuck: it has no leader, or waits for a broker that is not active, hangs or is cut off.
+pub(crate) fn is_stuck(image: &MetadataImage, standing: &Standing, topic: &Topic, state: &Partition) -> bool {
+    state.leader.is_none() || !holding_up(&Electorate::new(image, topic).knowing(standing), state).is_empty()
+}
+
+/// The new replicas that are not in sync yet.
+fn copying(state: &Partition) -> Vec<BrokerId> {
+    state.adding.iter().copied().filter(|b| !state.isr.contains(b)).collect()
+}
+
+/// The brokers that the next step of a move needs and cannot rely on: for the copies, or then for the rule.
+fn holding_up(electorate: &Electorate<'_>, state: &Partition) -> Vec<BrokerId> {
+    let counts = |b: &BrokerId| electorate.counts_after_move(state, *b);
+    let copying = copying(state);
+    if !copying.is_empty() {
+        return copying.into_iter().filter(|b| !counts(b)).collect();
+    }
+    let staying = state.target().into_iter().chain(state.promoted.iter().copied());
+    let (counted, others): (Vec<_>, Vec<_>) = staying.partition(counts);
+    if electorate.rule_after_move(state).holds(electorate.image, &counted) { Vec::new() } else { others }
+}
+
 /// One sentence about a move.
-pub(crate) fn describe_move(image: &MetadataImage, topic: &Topic, state: &Partition) -> String {
+pub(crate) fn describe_move(image: &MetadataImage, standing: &Standing, topic: &Topic, state: &Partition) -> String {
     let part = |what: &str, brokers: &[BrokerId]| {
         if brokers.is_empty() { String::new() } else { format!("{what} {}, ", broker_list(brokers)) }
     };
     let (adding, removing) = (part("adding", &state.adding), part("removing", &state.removing));
-    format!("its replicas are moving: {adding}{removing}waits for {}", waits_for(image, topic, state))
+    format!("its replicas are moving: {adding}{removing}waits for {}", waits_for(image, standing, topic, state))
 }
 
 /// What a move waits for. Released clients look for "a leader" and "not active" in this text.
-pub(crate) fn waits_for(image: &MetadataImage, topic: &Topic, state: &Partition) -> String {
+pub(crate) fn waits_for(image: &MetadataImage, standing: &Standing, topic: &Topic, state: &Partition) -> String {
     if state.leader.is_none() {
         return "a leader: there is none to copy from".to_owned();
     }
-    let copying: Vec<_> = state.adding.iter().copied().filter(|b| !state.isr.contains(b)).collect();
-    let (away, active): (Vec<_>, Vec<_>) = copying.into_iter().partition(|b| !image.brokers.is_active(*b));
-    if !away.is_empty() {
+    let (electorate, copying) = (Electorate::new(image, topic).knowing(standing), copying(state));
+    let (blocked, away): (Vec<_>, Vec<_>) =
+        holding_up(&electorate, state).into_iter().partition(|b| image.brokers.is_active(*b));
+    if !copying.is_empty() && !away.is_empty() {
         return format!("broker {}, which is not active; start it, or cancel the move", broker_list(&away));
     }
-    if !active.is_empty() {
-        return format!("the copy to broker {}", broker_list(&active));
+    if !blocked.is_empty() {
+        return format!("broker {}, which hangs or is cut off", broker_list(&blocked));
     }
-    let stays: Vec<_> = state.target().into_iter().filter(|b| state.isr.contains(b)).collect();
-    if !Electorate::new(image, topic).rule_after_move(state).holds(image, &stays) {
+    if !copying.is_empty() {
+        return format!("the copy to broker {}", broker_list(&copying));
+    }
+    let staying = state.target().into_iter().chain(state.promoted.iter().copied());
+    let stays: Vec<_> = staying.filter(|b| state.isr.contains(b) && electorate.counts_after_move(state, *b)).collect();
+    if !electorate.rule_after_move(state).holds(image, &stays) {
         return format!("an ISR that satisfies the rule without those that leave: now {}", broker_list(&stays));
     }
-    "the next check of the controller at which the replicas that stay neither hang nor are cut off".to_owned()
+    "the next check of the controller".to_owned()
 }

@@ -9,6 +9,7 @@ use crate::decide::leaders::unclean::reported;
 use crate::decide::limits::VERDICTS_MAX;
 use crate::decide::lookup;
 use crate::decide::membership::replaced_disks;
+use crate::decide::membership::standing::Standing;
 use crate::decide::replicas::{moves, placement};
 use crate::decide::sessions::Sessions;
 use protocol::error::ApiError;
@@ -34,8 +35,11 @@ pub(crate) fn explain_partition(
     let topic = lookup::topic(image, topic)?;
     let state = lookup::partition(topic, number)?;
     let at = TopicPartition { topic: topic.id, partition: number };
-    let mut findings =
-        [findings(image, topic, state), crate::decide::leaders::unclean::history(image, topic, number)].concat();
+    let mut findings = [
+        findings(image, sessions.standing(), topic, state),
+        crate::decide::leaders::unclean::history(image, topic, number),
+    ]
+    .concat();
     if let Some(why) =
         crate::decide::leaders::comparison::compare(image, sessions, now, at).and_then(|outcome| outcome.why_waiting())
     {
@@ -57,7 +61,7 @@ pub(crate) fn explain_partition(
     })
 }
 
-fn findings(image: &MetadataImage, topic: &Topic, state: &Partition) -> Vec<String> {
+fn findings(image: &MetadataImage, standing: &Standing, topic: &Topic, state: &Partition) -> Vec<String> {
     let mut found = vec![leadership(image, state), durability(image, topic, state)];
     if state.protection.degraded.is_some() {
         let text =
@@ -68,7 +72,7 @@ fn findings(image: &MetadataImage, topic: &Topic, state: &Partition) -> Vec<Stri
         found.push("the last election was unclean, and no ISR that satisfies the rule has formed since".to_owned());
     }
     if state.is_moving() {
-        found.push(moves::describe_move(image, topic, state));
+        found.push(moves::describe_move(image, standing, topic, state));
     }
     let absent = state.replicas.iter().filter(|b| !state.isr.contains(b));
     found.extend(absent.map(|b| why_absent(image, state, *b)));

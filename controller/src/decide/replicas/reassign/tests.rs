@@ -1,12 +1,15 @@
 //! Moves of replicas: by command and by drains.
 
 use super::*;
+use crate::decide::health::{self, Kind, Reports};
 use crate::decide::limits::{DRAIN_BLOCKED_MS, DRAIN_MOVES_MAX, DRAIN_SCAN_MAX, MOVE_REDIRECT_MS};
+use crate::decide::membership::standing::{Fitness, Standing};
 use crate::decide::replicas::{drain, moves};
 use crate::decide::sessions::Sessions;
 use crate::decide::survival::explain::explain_partition;
 use crate::decide::tests::world::*;
-use protocol::metadata::record::Fact;
+use protocol::metadata::draft::Fold;
+use protocol::metadata::record::{Fact, PartitionsChanged};
 
 /// A move to these brokers, or a cancellation.
 fn request(topic: &str, partition: u32, to: &[u32]) -> wire::Move {
@@ -96,9 +99,9 @@ fn a_move_does_not_end_while_the_remaining_isr_is_below_the_rule() {
     world.set_isr_through(at, &[1, 4]);
     assert_eq!(lists(&world, at), (vec![4, 2, 3, 1], vec![4], vec![1]), "4 alone would not satisfy the rule");
     assert!(
-        moves::describe(&world.image)[0].waits_for.contains("satisfies the rule"),
+        moves::describe(&world.image, world.sessions.standing())[0].waits_for.contains("satisfies the rule"),
         "{:?}",
-        moves::describe(&world.image)
+        moves::describe(&world.image, world.sessions.standing())
     );
     world.restart(2, 2);
     world.prove(2, &[]);
@@ -106,6 +109,29 @@ fn a_move_does_not_end_while_the_remaining_isr_is_below_the_rule() {
     let proposal = world.proposal(at, &[1, 2, 4]);
     assert_eq!(world.alter(1, proposal).error, None);
     assert_eq!((lists(&world, at).0, world.roles(at).1), (vec![4, 2, 3], vec![2, 4]));
+}
+
+#[test]
+fn a_move_that_waits_for_brokers_which_hang_is_stuck_and_names_them() {
+    let (mut world, at) = scene();
+    moved(&mut world, &[4, 2, 3]);
+    let check = |isr: &[u32], blocked: &[u32], expected: &str, is_stuck: bool| {
+        let mut image = world.image.clone();
+        let changes = vec![PartitionChange { isr: Some(bs(isr)), ..PartitionChange::default() }];
+        image.fold(&Fact::PartitionsChanged(PartitionsChanged { topic: at.topic, changes }));
+        let unwell = blocked.iter().map(|id| (b(*id), Fitness::Blocked)).collect();
+        let standing = Standing { unwell, ..Standing::default() };
+        assert_eq!(moves::describe(&image, &standing)[0].waits_for, expected);
+        let found = health::verdict(&image, &Reports { standing, ..Reports::default() }, 0);
+        let why = found.into_iter().find(|finding| finding.kind == Kind::ReassignmentsStuck).map(|finding| finding.why);
+        assert_eq!(why, is_stuck.then(|| format!("waits for {expected}")));
+    };
+    let both = format!("broker {}, which hangs or is cut off", broker_list(&bs(&[2, 3])));
+    check(&[1, 2, 3, 4], &[2, 3], &both, true);
+    check(&[1, 4], &[2, 3], &both, true);
+    check(&[1, 2, 3], &[4], "broker 4, which hangs or is cut off", true);
+    check(&[1, 2, 3], &[2], "the copy to broker 4", false);
+    check(&[1, 2, 3, 4], &[2], "the next check of the controller", false);
 }
 
 #[test]
@@ -308,7 +334,9 @@ fn a_dead_broker_can_be_drained_and_a_move_to_a_dead_one_is_redirected() {
     world.pass(300, &[1, 3, 4, 5, 6]);
     assert_eq!(lists(&world, at), (vec![1, 5, 3, 2], vec![5], vec![2]));
     world.kill(&[2, 5]);
-    assert!(moves::describe(&world.image)[0].waits_for.contains("broker 5, which is not active"));
+    assert!(
+        moves::describe(&world.image, world.sessions.standing())[0].waits_for.contains("broker 5, which is not active")
+    );
     world.start(8, "eu/dc2/r1", 1);
     world.pass(MOVE_REDIRECT_MS / 2, &[1, 3, 4, 6, 8]);
     assert_eq!(lists(&world, at).1, vec![5], "broker 5 may return");
