@@ -61,7 +61,9 @@ struct Pace {
 
 #[derive(Debug, Default)]
 struct Known {
+    /// The configured ones, and then the others in the order in which they were learned.
     endpoints: Vec<Endpoint>,
+    configured: usize,
     turn: usize,
     /// A controller that has more than the source of the metadata feed.
     ahead: Option<Endpoint>,
@@ -81,7 +83,7 @@ pub struct Controllers {
 
 impl Controllers {
     pub fn new(endpoints: Vec<Endpoint>, dialer: Dialer, history: History) -> Self {
-        let known = Arc::new(Mutex::new(Known { endpoints, ..Known::default() }));
+        let known = Arc::new(Mutex::new(Known { configured: endpoints.len(), endpoints, ..Known::default() }));
         let (active, voters) = (Arc::new(watch::Sender::new(None)), Arc::new(watch::Sender::new(Vec::new())));
         Self { known, active, voters, dialer, history }
     }
@@ -119,12 +121,22 @@ impl Controllers {
         self.known.lock().ahead.take()
     }
 
-    /// Adds a controller learned from a hint or a membership change.
+    /// Adds a controller learned from a hint or a membership change. At the limit, it replaces the one that was learned first, among
+    /// those that neither vote nor are active.
     pub fn learn(&self, endpoint: Endpoint) {
+        let (active, voters) = (self.active(), self.voters.borrow().clone());
         let mut known = self.known.lock();
-        if !known.endpoints.contains(&endpoint) && known.endpoints.len() < limits::CONTROLLERS_MAX {
-            known.endpoints.push(endpoint);
+        if known.endpoints.contains(&endpoint) {
+            return;
         }
+        if known.endpoints.len() >= limits::CONTROLLERS_MAX {
+            let is_unused = |it: &Endpoint| !voters.contains(it) && active.as_ref() != Some(it);
+            let oldest = (known.configured..known.endpoints.len()).find(|at| is_unused(&known.endpoints[*at]));
+            let Some(oldest) = oldest else { return };
+            let forgotten = known.endpoints.remove(oldest);
+            known.calls.remove(&forgotten);
+        }
+        known.endpoints.push(endpoint);
     }
 
     pub fn set_voters(&self, voters: Vec<Endpoint>) {
@@ -332,6 +344,19 @@ mod tests {
         assert!(!controllers.is_voter(&endpoint(1)), "nobody has said who votes");
         controllers.set_voters(vec![endpoint(9)]);
         assert_eq!([1, 9].map(|port| controllers.is_voter(&endpoint(port))), [false, true]);
+    }
+
+    #[test]
+    fn a_new_controller_takes_the_place_of_a_former_one_at_the_limit() {
+        let controllers = controllers();
+        controllers.set_voters(vec![endpoint(4)]);
+        controllers.set_active(&endpoint(5));
+        (4..=100).for_each(|port| controllers.learn(endpoint(port)));
+        let ports: Vec<u16> = controllers.all().iter().map(|known| known.port).collect();
+        assert_eq!(
+            (ports.len(), &ports[..5], ports.last()),
+            (limits::CONTROLLERS_MAX, &[1, 2, 3, 4, 5][..], Some(&100))
+        );
     }
 
     /// Two controllers that accept connections and answer nothing themselves.

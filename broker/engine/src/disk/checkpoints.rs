@@ -5,6 +5,7 @@
 use log::storage::reserve::Reserve;
 use log::storage::{Shortage, if_exists};
 use protocol::ids::{LeaderEpoch, TopicPartition};
+use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -20,6 +21,8 @@ pub trait Checkpoints: Send + Sync {
     fn recall(&self, at: TopicPartition) -> Option<Checkpoint>;
     /// Remembers values. Failing is allowed and silent: the next start is slower.
     fn remember(&self, values: &[(TopicPartition, Checkpoint)]);
+    /// Removes the values of partitions whose logs were deleted. That may fail too.
+    fn forget(&self, _gone: &[TopicPartition]) {}
 }
 
 /// Remembers nothing. For tests, simulations, and disks on which sled cannot be opened.
@@ -150,30 +153,50 @@ impl Checkpoints for SledCheckpoints {
             tracing::warn!("checkpoints were not written; the next start is slower");
         }
     }
+
+    fn forget(&self, gone: &[TopicPartition]) {
+        let removed = catch_unwind(AssertUnwindSafe(|| {
+            for at in gone {
+                self.tree.remove(key(*at))?;
+            }
+            self.tree.flush().map(drop)
+        }));
+        if !matches!(removed, Ok(Ok(()))) {
+            tracing::warn!("the checkpoints of deleted replicas were not removed");
+        }
+    }
 }
+
+/// The newest checkpoint of each partition that has changed. None: its log was deleted.
+pub(crate) type Changes = BTreeMap<TopicPartition, Option<Checkpoint>>;
 
 /// Writes checkpoints on a thread of its own, so that no shard waits for files. If its queue is full they are dropped.
 #[derive(Debug, Clone)]
 pub struct CheckpointWriter {
-    queue: Sender<Vec<(TopicPartition, Checkpoint)>>,
+    queue: Sender<Changes>,
 }
 
 impl CheckpointWriter {
     /// Starts the thread; it ends when every clone is dropped and the queue is empty.
     pub fn start(checkpoints: Box<dyn Checkpoints>) -> Result<(Self, Worker), SpawnError> {
-        let (queue, mut values) = channel::<Vec<_>>(limits::CHECKPOINT_QUEUE);
+        let (queue, mut waiting) = channel::<Changes>(limits::CHECKPOINT_QUEUE);
         let work = async move {
-            while let Some(values) = values.recv().await {
+            while let Some(changes) = waiting.recv().await {
+                let values: Vec<_> = changes.iter().filter_map(|(at, value)| Some((*at, (*value)?))).collect();
                 checkpoints.remember(&values);
+                let gone: Vec<_> = changes.iter().filter(|(_, value)| value.is_none()).map(|(at, _)| *at).collect();
+                if !gone.is_empty() {
+                    checkpoints.forget(&gone);
+                }
             }
         };
         let thread = Worker::start("checkpoints", move || Ok::<_, SpawnError>(work))?;
         Ok((Self { queue }, thread))
     }
 
-    pub(crate) fn remember(&self, values: Vec<(TopicPartition, Checkpoint)>) {
-        if !values.is_empty() {
-            self.queue.try_send(values).ok();
+    pub(crate) fn write(&self, changes: Changes) {
+        if !changes.is_empty() {
+            self.queue.try_send(changes).ok();
         }
     }
 }

@@ -22,7 +22,7 @@ use super::core::CoreIo;
 use super::followers::Followers;
 use super::leaders::Leaders;
 use super::waiters::Waiters;
-use crate::disk::checkpoints::CheckpointWriter;
+use crate::disk::checkpoints::{Changes, CheckpointWriter};
 use crate::disk::compactor::Compactor;
 use crate::disk::damage::KnownDamage;
 use crate::disk::flush_pool::FlushPool;
@@ -79,7 +79,7 @@ pub(super) struct ShardIo {
     pub(super) waiters: Waiters,
     /// Waiting `read_committed` readers.
     pub(super) stable_waiters: Waiters,
-    checkpoints: BTreeMap<TopicPartition, Checkpoint>,
+    checkpoints: Changes,
     checkpoint_at: Millis,
     copy_rates: CopyRates,
     pub(super) copy_turns: CopyLanes,
@@ -216,7 +216,7 @@ impl ShardIo {
     }
 
     pub(super) fn save_checkpoints(&mut self) {
-        self.services.checkpoints.remember(std::mem::take(&mut self.checkpoints).into_iter().collect());
+        self.services.checkpoints.write(std::mem::take(&mut self.checkpoints));
     }
 
     /// Hands the work back to this shard once the prefetch has ended.
@@ -483,7 +483,7 @@ impl PartitionIo for ShardIo {
     fn moved(&mut self, at: TopicPartition, checkpoint: Option<Checkpoint>) {
         match checkpoint {
             Some(checkpoint) => {
-                self.checkpoints.insert(at, checkpoint);
+                self.checkpoints.insert(at, Some(checkpoint));
                 self.stable_waiters.note(at);
             }
             // The leader may have changed, which also concerns `read_committed` readers.
@@ -530,6 +530,7 @@ impl CoreIo for ShardIo {
 
     fn removed(&mut self, at: TopicPartition) {
         self.services.registry.record(at, Event::Removed);
+        self.checkpoints.insert(at, None);
     }
 
     fn wake_remover(&mut self) {
@@ -577,6 +578,7 @@ impl CoreIo for ShardIo {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disk::checkpoints::{Checkpoints, SledCheckpoints};
     use crate::mailbox::watch::Watch;
     use crate::shard::tests::services;
     use crate::tests::{at, data_dir};
@@ -597,6 +599,24 @@ mod tests {
         let arrival = io.arrival();
         assert!(arrival.earliest < own + day && arrival.latest > own + 29 * day, "{arrival:?}");
         assert!(io.wall_ms() < own + day);
+    }
+
+    #[tokio::test]
+    async fn the_checkpoint_of_a_deleted_log_is_removed() {
+        let (dir, mut io) = (tempfile::tempdir().expect("a temporary directory"), io());
+        let open = || SledCheckpoints::open(dir.path()).expect("the directory opens");
+        let (writer, thread) = CheckpointWriter::start(Box::new(open())).expect("a thread");
+        io.services.checkpoints = writer;
+        let checkpoint = Checkpoint { high_watermark: 1, epoch: LeaderEpoch(1) };
+        io.moved(at(0), Some(checkpoint));
+        io.moved(at(1), Some(checkpoint));
+        io.save_checkpoints();
+        io.removed(at(0));
+        io.save_checkpoints();
+        drop(io);
+        assert!(thread.join().await);
+        let stored = open();
+        assert_eq!([0, 1].map(|number| stored.recall(at(number))), [None, Some(checkpoint)]);
     }
 
     #[test]

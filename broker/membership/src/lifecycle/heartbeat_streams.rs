@@ -28,7 +28,7 @@ pub(super) struct HeartbeatStreams {
     events: mpsc::Sender<Event>,
     /// The stream to each controller, by the number that this broker assigns to the controller locally.
     streams: BTreeMap<ControllerId, (Endpoint, mpsc::Sender<wire::HeartbeatRequest>)>,
-    /// The streams' tasks, which are aborted on drop.
+    /// The streams' tasks. Each ends when its stream is removed, and all are aborted on drop.
     tasks: JoinSet<()>,
 }
 
@@ -37,13 +37,17 @@ impl HeartbeatStreams {
         Self { parts, events, streams: BTreeMap::new(), tasks: JoinSet::new() }
     }
 
-    /// Sends a heartbeat to one controller or to all. Opens streams to controllers that have none.
+    /// Sends a heartbeat to one controller or to all. Opens streams to controllers that have none, and closes those to forgotten ones.
     pub(super) fn send(&mut self, request: &wire::HeartbeatRequest, only: Option<ControllerId>) {
-        for endpoint in self.parts.handles.controllers.all() {
-            if self.number(&endpoint).is_none() {
-                self.open(endpoint);
+        let known = self.parts.handles.controllers.all();
+        for endpoint in &known {
+            if self.number(endpoint).is_none() {
+                self.open(endpoint.clone());
             }
         }
+        // A controller is forgotten only for a newer one, which has a higher number by now. So no number is used twice.
+        self.streams.retain(|_, (endpoint, _)| known.contains(endpoint));
+        while self.tasks.try_join_next().is_some() {}
         for (_, (_, queue)) in self.streams.iter().filter(|(number, _)| only.is_none_or(|only| only == **number)) {
             // If the queue is full, the stream is not open yet or is stuck.
             queue.try_send(request.clone()).ok();
@@ -80,7 +84,7 @@ impl Stream {
         let first = Duration::from_millis(broker_engine::limits::RETRY_PAUSE_MS_MIN);
         let longest = Duration::from_millis(self.parts.timers.broker_heartbeat_ms).max(first);
         let mut pause = first;
-        loop {
+        while !queue.is_closed() {
             if self.run_once(&mut queue).await.is_ok() {
                 pause = first;
             }
