@@ -14,6 +14,8 @@ use client_core::limits::{FAILOVER_DOUBT_MS, FAILOVER_POLL_MS};
 use protocol::ids::TopicPartition;
 use protocol::locality::DataCentre;
 use protocol::metadata::failover::{Doubt, Plan, Refusal, Surveyed, blocked, judge, stranded};
+use protocol::metadata::image::MetadataImage;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use survey::Survey;
 use tokio::time::Instant;
@@ -111,9 +113,16 @@ async fn fail_over(
             // The quorum may have come back while the question was open.
             survey.refresh().await;
             let plan = allowed(judge(lost, &survey.nodes()?, arguments.overrule), arguments)?;
+            if !arguments.yes {
+                still_holds(view, &report_on(survey, arguments, &plan).await?.0)?;
+            }
             steps::seal(survey, &plan, lost).await?;
             // Only now are the logs final.
             let plan = allowed(judge(lost, &survey.nodes()?, arguments.overrule), arguments)?;
+            if view.provably_safe && !plan.doubts.is_empty() {
+                (view.provably_safe, view.verdict) = (false, verdict_text(&plan, &survey.nodes()?, arguments));
+                eprintln!("warning: the verdict has changed, and --force accepts that: {}", view.verdict);
+            }
             steps::begin(survey, &plan, lost).await?
         }
     };
@@ -155,39 +164,74 @@ fn advice(refusal: &Refusal) -> &'static str {
     }
 }
 
+/// Refuses to go on if the failover would now cost more than the operator has confirmed.
+fn still_holds(confirmed: &FailoverReport, now: &FailoverReport) -> Result<(), Failure> {
+    let added = |then: &[String], now: &[String]| {
+        let then: BTreeSet<&String> = then.iter().collect();
+        now.iter().find(|partition| !then.contains(partition)).cloned()
+    };
+    let change = if confirmed.provably_safe && !now.provably_safe {
+        now.verdict.clone()
+    } else if let Some(partition) = added(&confirmed.stranded, &now.stranded) {
+        format!("{partition} would be offline")
+    } else if let Some(partition) = added(&confirmed.blocked, &now.blocked) {
+        format!("{partition} would refuse acks=all")
+    } else {
+        return Ok(());
+    };
+    Err(Failure::new(Exit::Refused, format!("the verdict has changed since it was shown: {change}"))
+        .advise("nothing was done; run the command again"))
+}
+
 async fn report(
     survey: &Survey,
     arguments: &Arguments,
     verdict: &Result<Plan, Refusal>,
 ) -> Result<FailoverReport, Failure> {
+    let (view, image) = match verdict {
+        Ok(plan) => report_on(survey, arguments, plan).await?,
+        Err(refusal) => return Ok(FailoverReport { verdict: refusal.to_string(), ..surveyed(survey, arguments)? }),
+    };
+    if let Some(warning) = super::recover::lost_schemas(&image) {
+        eprintln!("warning: {warning}");
+    }
+    Ok(view)
+}
+
+/// A report that only lists the nodes.
+fn surveyed(survey: &Survey, arguments: &Arguments) -> Result<FailoverReport, Failure> {
     let nodes = survey.nodes()?;
     let shown =
         survey.answers.iter().zip(&nodes).map(|((node, _), surveyed)| FailoverNode::new(surveyed, node.address()));
-    let mut view = FailoverReport {
+    Ok(FailoverReport {
         lost: arguments.lost.to_string(),
         nodes: shown.collect(),
         silent: survey.silent.clone(),
         ..FailoverReport::default()
-    };
-    let plan = match verdict {
-        Ok(plan) => plan,
-        Err(refusal) => return Ok(FailoverReport { verdict: refusal.to_string(), ..view }),
-    };
+    })
+}
+
+/// The report on a plan, and the metadata that it rests on.
+async fn report_on(
+    survey: &Survey,
+    arguments: &Arguments,
+    plan: &Plan,
+) -> Result<(FailoverReport, MetadataImage), Failure> {
     let copied = survey.answers[plan.founder].0.copy_image().await;
     let image = copied.map_err(|error| Failure::new(Exit::Unreachable, error.message))?;
     let names = |partitions: Vec<TopicPartition>| {
         let name = |at: TopicPartition| Some(format!("{}/{}", image.topics.get(at.topic)?.name, at.partition));
         partitions.into_iter().filter_map(name).collect()
     };
-    if let Some(warning) = super::recover::lost_schemas(&image) {
-        eprintln!("warning: {warning}");
-    }
-    view.stranded = names(stranded(&image, &arguments.lost));
-    view.blocked = names(blocked(&image, &arguments.lost));
-    view.provably_safe = plan.doubts.is_empty();
-    view.allowed = view.provably_safe || arguments.force;
-    view.verdict = verdict_text(plan, &nodes, arguments);
-    Ok(view)
+    let view = FailoverReport {
+        stranded: names(stranded(&image, &arguments.lost)),
+        blocked: names(blocked(&image, &arguments.lost)),
+        provably_safe: plan.doubts.is_empty(),
+        allowed: plan.doubts.is_empty() || arguments.force,
+        verdict: verdict_text(plan, &survey.nodes()?, arguments),
+        ..surveyed(survey, arguments)?
+    };
+    Ok((view, image))
 }
 
 fn verdict_text(plan: &Plan, nodes: &[Surveyed], arguments: &Arguments) -> String {
@@ -232,4 +276,32 @@ fn text(view: &FailoverReport) -> String {
         text.push_str(&format!("\n{address} did not answer: {why}"));
     }
     format!("{}\n{text}", facts(&lines))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failover_is_refused_if_it_costs_more_than_was_confirmed() {
+        let partitions = |names: &[&str]| names.iter().map(ToString::to_string).collect();
+        let report = |provably_safe, stranded: &[&str], blocked: &[&str]| FailoverReport {
+            provably_safe,
+            verdict: "a survivor is silent".to_owned(),
+            stranded: partitions(stranded),
+            blocked: partitions(blocked),
+            ..FailoverReport::default()
+        };
+        let confirmed = report(true, &["orders/0"], &["audit/0"]);
+        assert!(still_holds(&confirmed, &confirmed).is_ok());
+        assert!(still_holds(&confirmed, &report(true, &[], &[])).is_ok());
+        for (now, change) in [
+            (report(false, &["orders/0"], &["audit/0"]), "a survivor is silent"),
+            (report(true, &["orders/1"], &["audit/0"]), "orders/1 would be offline"),
+            (report(true, &["orders/0"], &["audit/0", "audit/1"]), "audit/1 would refuse"),
+        ] {
+            let outcome = format!("{:?}", still_holds(&confirmed, &now));
+            assert!(outcome.contains(change), "{outcome}");
+        }
+    }
 }

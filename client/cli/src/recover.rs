@@ -2,6 +2,7 @@
 //! incarnation of the cluster. Every node that answers has to consent to the recovery, so that there cannot be two at a time.
 
 mod copies;
+mod successor;
 mod verdict;
 
 use super::context::{Context, Globals};
@@ -25,7 +26,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use uuid::Uuid;
-use verdict::{Log, Plan, Refusal, Survivor, decide, may_lose_link, possible_rival, silent_rival, voters};
+use verdict::{Log, Plan, Refusal, Survivor, decide, may_lose_link, possible_rival, silent_rival, superseded, voters};
 
 pub(super) const HELP: &str = "\
 Use this if so many controllers lost their disks that the others cannot elect a leader. Brokers have a copy of the metadata.
@@ -52,7 +53,7 @@ pub struct Arguments {
     /// Data directory of a broker that has stopped or restarted, or a copy of its file `metadata`; can be repeated
     #[arg(long, value_name = "PATH")]
     broker_data: Vec<PathBuf>,
-    /// Go on although brokers that may have newer metadata are missing, or cannot be asked
+    /// Go on although newer metadata may be missing: that of silent brokers, or of a newer incarnation
     #[arg(long)]
     force: bool,
     /// Go on although that may overrule a rival incarnation which does not answer
@@ -195,6 +196,7 @@ fn survivor((node, answer): &(Node, SurveyResponse)) -> Survivor {
         active: answer.active,
         rivals: answer.rivals.iter().map(|rival| rival.incarnation).collect(),
         absentees: answer.absentees.clone(),
+        sealed_for: answer.seal.as_ref().map(|seal| seal.lost.clone()),
         last: (answer.last_term, answer.last_index),
         voter_sets: answer
             .voter_sets
@@ -206,6 +208,7 @@ fn survivor((node, answer): &(Node, SurveyResponse)) -> Survivor {
         name: name(answer),
         address: node.address(),
         incarnation: answer.cluster.as_ref().map_or(0, |c| c.incarnation),
+        successor: answer.successor,
         batch_no: answer.batch_no,
         hashes: answer.chain_hashes.clone(),
         complete_ms_ago: u64::try_from(answer.complete_ms_ago).ok(),
@@ -238,7 +241,12 @@ fn risks(nodes: &[Survivor], plan: &Plan, survivors: &Survivors) -> Vec<Risk> {
         advice: "give the brokers' data with --broker-data, or accept that with --force",
         is_accepted: survivors.is_forced,
     });
-    rival.into_iter().chain(link).collect()
+    let outdated = superseded(nodes, plan).map(|cost| Risk {
+        cost,
+        advice: "start a controller of that incarnation, or give its brokers' data with --broker-data; if all its nodes are lost, add --force",
+        is_accepted: survivors.is_forced,
+    });
+    outdated.into_iter().chain(rival).chain(link).collect()
 }
 
 /// Assesses the nodes. Fails if they belong to different clusters.
@@ -259,12 +267,11 @@ fn assess(survivors: &Survivors) -> Result<Assessment, Failure> {
     }
     let copy =
         decided.as_ref().ok().and_then(|plan| survivors.copies.get(plan.source.checked_sub(survivors.answers.len())?));
-    if let Some(why) = copy.filter(|_| !survivors.is_forced).and_then(|copy| copies::doubt(copy, survivors)) {
-        decided = Err(Refusal::Doubtful(why));
-    }
+    let doubt = copy.filter(|_| !survivors.is_forced).and_then(|copy| copies::doubt(copy, survivors));
     let risks = decided.as_ref().map(|plan| risks(&nodes, plan, survivors)).unwrap_or_default();
-    let unaccepted: Vec<_> =
-        risks.iter().filter(|risk| !risk.is_accepted).map(|risk| format!("{}; {}", risk.cost, risk.advice)).collect();
+    // One option can accept several of these, so they are all named at once.
+    let open = risks.iter().filter(|risk| !risk.is_accepted).map(|risk| format!("{}; {}", risk.cost, risk.advice));
+    let unaccepted: Vec<_> = doubt.into_iter().chain(open).collect();
     if !unaccepted.is_empty() {
         decided = Err(Refusal::Doubtful(unaccepted.join("; also, ")));
     }
@@ -366,20 +373,35 @@ fn refused(text: String) -> Failure {
 }
 
 /// Asks all nodes for their consent. A node that consented refuses other recoveries for ten minutes, so they are first asked again
-/// whether the recovery is still allowed.
-async fn agree(ask: impl AsyncFn(&str) -> Survivors, recovery: &str) -> Result<(Survivors, Plan), Failure> {
-    allowed(&ask("").await, recovery)?;
+/// whether the recovery is still allowed. `shown` are the nodes of the verdict that the operator has confirmed.
+async fn agree(
+    ask: impl AsyncFn(&str) -> Survivors,
+    shown: &[SurvivingNode],
+    recovery: &str,
+) -> Result<(Survivors, Plan), Failure> {
+    allowed(&ask("").await, shown, recovery)?;
     let survivors = ask(recovery).await;
-    let plan = allowed(&survivors, recovery)?;
+    let plan = allowed(&survivors, shown, recovery)?;
     if let Some((_, other)) = survivors.answers.iter().find(|(_, a)| a.consented_to != recovery) {
         return Err(refused(format!("{} does not consent to the recovery", name(other))));
     }
     Ok((survivors, plan))
 }
 
-/// The plan, unless the state of the nodes or another recovery forbids it.
-fn allowed(survivors: &Survivors, recovery: &str) -> Result<Plan, Failure> {
-    let Assessment { decided, verdict, .. } = assess(survivors)?;
+/// The plan, unless the state of the nodes or another recovery forbids it, or it may lose more than was shown.
+fn allowed(survivors: &Survivors, shown: &[SurvivingNode], recovery: &str) -> Result<Plan, Failure> {
+    let Assessment { nodes, decided, verdict } = assess(survivors)?;
+    let is_kept = |then: &SurvivingNode| {
+        nodes
+            .iter()
+            .any(|now| now.name == then.node && (now.incarnation, now.batch_no) >= (then.incarnation, then.batch_no))
+    };
+    if let Some(gone) = shown.iter().find(|then| then.batch_no > 0 && !is_kept(then)) {
+        let text =
+            format!("{} no longer answers with its metadata, so more may be lost than the verdict says", gone.node);
+        return Err(refused(text)
+            .advise("run the command again for a new verdict; a broker that has stopped needs --broker-data"));
+    }
     let plan = decided.map_err(|_| refused(verdict))?;
     let rival = |a: &SurveyResponse| !a.consented_to.is_empty() && a.consented_to != recovery;
     if let Some((_, other)) = survivors.answers.iter().find(|(_, a)| rival(a)) {
@@ -415,12 +437,16 @@ pub async fn prepare_succession(
         arguments.yes,
     )?;
     let (survivors, plan) =
-        agree(async |name: &str| ask_survivors(&config, arguments.given(&copies), name).await, recovery).await?;
+        agree(async |name: &str| ask_survivors(&config, arguments.given(&copies), name).await, &view.nodes, recovery)
+            .await?;
     let image = survivors.image(plan.source).await?;
     if let Some(warning) = lost_schemas(&image) {
         eprintln!("warning: {warning}");
     }
     let nodes = survivors.all();
+    for Risk { cost, .. } in risks(&nodes, &plan, &survivors).iter().filter(|risk| !view.verdict.contains(&risk.cost)) {
+        eprintln!("warning: the verdict has changed, and your options accept this too: {cost}");
+    }
     let incarnation = next_incarnation(image.cluster.incarnation, Uuid::new_v4().as_u64_pair().0);
     let others = survivors.answers.iter().flat_map(|(_, answer)| &answer.others);
     let mut former: BTreeSet<Endpoint> = others.filter_map(|other| Endpoint::try_from(other.clone()).ok()).collect();
@@ -447,6 +473,21 @@ mod tests {
         assert!(lost_schemas(&image).is_some_and(|warning| warning.contains("_schemas, ids of lost schemas")));
     }
 
+    #[test]
+    fn a_recovery_is_refused_if_a_node_of_the_confirmed_verdict_is_gone() {
+        let shown = SurvivingNode {
+            node: "broker 2".to_owned(),
+            address: String::new(),
+            incarnation: 1,
+            batch_no: 12,
+            last_term: None,
+            last_index: None,
+            complete_at: None,
+        };
+        let outcome = allowed(&Survivors::default(), &[shown], "controller 1");
+        assert!(format!("{outcome:?}").contains("broker 2 no longer answers"), "{outcome:?}");
+    }
+
     #[tokio::test]
     async fn consent_is_not_asked_for_if_the_recovery_is_refused() {
         let asked = RefCell::new(Vec::new());
@@ -454,7 +495,7 @@ mod tests {
             asked.borrow_mut().push(name.to_owned());
             Survivors::default()
         };
-        assert!(agree(ask, "controller 1").await.is_err(), "no node answers");
+        assert!(agree(ask, &[], "controller 1").await.is_err(), "no node answers");
         assert_eq!(*asked.borrow(), [""]);
     }
 }

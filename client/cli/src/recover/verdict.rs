@@ -2,7 +2,7 @@
 //! controllers work, or could work by themselves, and if there is another recovery. Pure.
 
 use protocol::metadata::recovery::{Absentees, SilentRival, follows};
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use uuid::Uuid;
 
 /// A voter: its id, and that of its data directory.
@@ -15,6 +15,8 @@ pub(super) struct Survivor {
     pub(super) name: String,
     pub(super) address: String,
     pub(super) incarnation: u64,
+    /// The newer incarnation that it has heard of, but has no metadata of. 0 for none.
+    pub(super) successor: u64,
     /// Number of its last metadata batch.
     pub(super) batch_no: u64,
     /// Chain hashes of its last batches; the last hash belongs to `batch_no`.
@@ -38,6 +40,8 @@ pub(super) struct Log {
     pub(super) rivals: Vec<u64>,
     /// The names of the nodes of earlier incarnations that have not joined its own.
     pub(super) absentees: Vec<String>,
+    /// The data centre for whose loss a failover has sealed it. It does not vote meanwhile.
+    pub(super) sealed_for: Option<String>,
 }
 
 impl Survivor {
@@ -62,7 +66,7 @@ pub(super) enum Refusal {
     Alive(String),
     /// No node that answered has any metadata.
     NoSurvivor,
-    /// A broker that was not asked may have newer metadata, or a rival could be overruled.
+    /// A broker that was not asked may have newer metadata, a rival could be overruled, or a failover is half done.
     Doubtful(String),
     /// There were two recoveries of the same incarnation.
     Rivals(String),
@@ -85,6 +89,20 @@ pub(super) fn voters(nodes: &[Survivor]) -> u16 {
     // If there are two sets, the last one is the result of the change.
     let set = newest.and_then(|(_, log)| log.voter_sets.last());
     set.map_or(0, |set| u16::try_from(set.len()).unwrap_or(u16::MAX))
+}
+
+/// A node which knows that a newer incarnation has replaced this one.
+fn witness_of_successor(nodes: &[Survivor], incarnation: u64) -> Option<&Survivor> {
+    nodes.iter().find(|node| follows(node.successor, incarnation))
+}
+
+/// What it costs if this plan begins with the metadata of an incarnation that has been replaced.
+pub(super) fn superseded(nodes: &[Survivor], plan: &Plan) -> Option<String> {
+    let Survivor { name, successor, .. } = witness_of_successor(nodes, nodes[plan.source].incarnation)?;
+    Some(format!(
+        "{name} knows of the newer incarnation {successor}, whose metadata no node has shown: all its changes would be missing, \
+         and its brokers would not join with their records"
+    ))
 }
 
 /// The rival that this plan would overrule.
@@ -116,6 +134,32 @@ pub(super) fn may_lose_link(nodes: &[Survivor], plan: &Plan) -> bool {
     !plan.lossless && !peers.any(|node| node.log.is_none() && node.complete_ms_ago.is_some())
 }
 
+/// Refuses if the controllers among `sources` are a majority, or would be one without their seals. One that has left for a newer
+/// incarnation never votes again: [`superseded`] then says what to do.
+fn check_no_majority(sources: &[&Survivor], newest: &Log, is_replaced: bool) -> Result<(), Refusal> {
+    let has_left = |node: &Survivor| follows(node.successor, node.incarnation);
+    let staying: Vec<(&str, &Log)> =
+        sources.iter().filter(|n| !has_left(n)).filter_map(|n| Some((n.name.as_str(), n.log.as_ref()?))).collect();
+    let is_majority = |group: &[(&str, &Log)]| {
+        let is_in_group = |voter: &&Voter| group.iter().any(|(_, log)| log.voter == **voter);
+        newest.voter_sets.iter().all(|set| set.iter().filter(is_in_group).count() > set.len() / 2)
+    };
+    let voting: Vec<(&str, &Log)> = staying.iter().copied().filter(|(_, log)| log.sealed_for.is_none()).collect();
+    if is_majority(&voting) {
+        let names = voting.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
+        return Err(Refusal::Alive(format!("{names} are a majority and will elect a leader by themselves")));
+    }
+    // A failover that has begun its incarnation cannot be cancelled.
+    let can_unseal = is_majority(&staying) && !is_replaced;
+    match staying.iter().find_map(|(name, log)| Some((*name, log.sealed_for.as_ref()?))) {
+        Some((name, lost)) if can_unseal => Err(Refusal::Doubtful(format!(
+            "a majority of the controllers answers, but a failover has sealed {name}, so it does not vote: \
+             finish with `seawall dc failover --lost {lost}`, or add --cancel to that"
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// Decides. If a node has heard from an active controller within `quiet_ms`, that one may still be running, even if it did not answer.
 pub(super) fn decide(nodes: &[Survivor], quiet_ms: u64) -> Result<Plan, Refusal> {
     let incarnation = nodes.iter().map(|n| n.incarnation).max().unwrap_or(0);
@@ -143,18 +187,16 @@ pub(super) fn decide(nodes: &[Survivor], quiet_ms: u64) -> Result<Plan, Refusal>
     let Some(log) = controller.and_then(|at| nodes[at].log.as_ref()) else {
         return Ok(Plan { source, lossless: false, complete_ms_ago });
     };
-    let answering: BTreeMap<Voter, &str> =
-        sources().filter_map(|(_, n)| Some((n.log.as_ref()?.voter, n.name.as_str()))).collect();
-    let missing = |set: &Vec<Voter>| set.iter().filter(|voter| !answering.contains_key(voter)).count();
+    let answering: BTreeSet<Voter> = sources().filter_map(|(_, n)| Some(n.log.as_ref()?.voter)).collect();
+    let missing = |set: &Vec<Voter>| set.iter().filter(|voter| !answering.contains(voter)).count();
     let majority = |set: &Vec<Voter>| set.len() / 2 + 1;
-    let could_work = log.voter_sets.iter().all(|set| set.len() - missing(set) >= majority(set));
-    if could_work && broker.is_none() {
-        let names = answering.values().copied().collect::<Vec<_>>().join(", ");
-        return Err(Refusal::Alive(format!("{names} are a majority and will elect a leader by themselves")));
+    let is_replaced = witness_of_successor(nodes, incarnation).is_some();
+    if broker.is_none() {
+        check_no_majority(&sources().map(|(_, n)| n).collect::<Vec<_>>(), log, is_replaced)?;
     }
     // A change is confirmed by a majority of every set. If fewer are missing in one of the sets, a survivor has it.
-    let lossless = broker.is_none() && log.voter_sets.iter().any(|set| missing(set) < majority(set));
-    Ok(Plan { source, lossless, complete_ms_ago })
+    let has_all = broker.is_none() && log.voter_sets.iter().any(|set| missing(set) < majority(set));
+    Ok(Plan { source, lossless: has_all && !is_replaced, complete_ms_ago })
 }
 
 #[cfg(test)]
@@ -275,6 +317,32 @@ mod tests {
         let nodes = [stale, node("broker 1".to_owned(), 10), broker(2, 12, 60_000)];
         assert_eq!([1, 2, 3].map(|count| may_lose(&nodes[..count])), [true, true, false]);
         assert!(!may_lose(&[controller(1, 2, (4, 20), 10)]));
+    }
+
+    #[test]
+    fn a_controller_that_has_heard_of_a_newer_incarnation_proves_that_its_metadata_is_outdated() {
+        let successor = next_incarnation(1, 7);
+        let newer = Survivor { incarnation: successor, ..broker(1, 10_020, 60_000) };
+        let nodes = [Survivor { successor, ..controller(1, 2, (4, 20), 10) }, newer];
+        assert_eq!(decide(&nodes[..1], QUIET), plan(0, false, None), "although every old majority has a survivor");
+        let cost = |nodes: &[Survivor]| superseded(nodes, &decide(nodes, QUIET).expect("the majority is lost"));
+        assert!(cost(&nodes[..1]).is_some_and(|why| why.starts_with("controller 1 knows of the newer incarnation")));
+        assert_eq!(cost(&nodes), None, "the broker has the metadata of that one");
+    }
+
+    #[test]
+    fn sealed_or_replaced_controllers_are_not_expected_to_elect_a_leader() {
+        let mut nodes = [1, 2, 3].map(|id| controller(id, 3, (4, 20), 10));
+        nodes[0].log.as_mut().expect("a controller").sealed_for = Some("eu/dc2".to_owned());
+        let others = "controller 2, controller 3 are a majority";
+        assert!(matches!(decide(&nodes, QUIET), Err(Refusal::Alive(why)) if why.starts_with(others)));
+        let advice = "dc failover --lost eu/dc2";
+        assert!(matches!(decide(&nodes[..2], QUIET), Err(Refusal::Doubtful(why)) if why.contains(advice)));
+        nodes[1].successor = next_incarnation(1, 7);
+        for replaced in [&nodes[..], &nodes[1..]] {
+            let plan = decide(replaced, QUIET).expect("only one of three votes");
+            assert!(!plan.lossless && superseded(replaced, &plan).is_some());
+        }
     }
 
     #[test]
