@@ -2,7 +2,7 @@
 //!
 //! Each cut is written after everything that it needs, and a pin after its cut. So the copy is a usable archive at every moment, and its
 //! newest cut tells where to continue. Nothing is deleted, and only the first floor is copied: the copy has a window of its own, which no
-//! expiry of the source can shorten.
+//! expiry of the source can shorten. Its own expiry spares a cut only once the pin has arrived, so what that cut lacks then is copied again.
 
 use crate::calls::concurrently;
 use crate::error::{ArchiveError, Result, tolerate};
@@ -35,8 +35,9 @@ pub struct Copied {
 
 impl Copied {
     fn note(&mut self, damage: &ArchiveError) {
-        if self.damage.len() < FINDINGS_MAX {
-            self.damage.push(damage.to_string());
+        let text = damage.to_string();
+        if self.damage.len() < FINDINGS_MAX && !self.damage.contains(&text) {
+            self.damage.push(text);
         }
     }
 
@@ -122,29 +123,16 @@ impl Copier {
         };
         self.has_begun = true;
         for pin in &pins {
-            let floor = stores.to.floor().await?;
-            if pin.cut < floor {
-                let (needed, damage) = stores.from.cuts_of_pin(pin.cut, floor - 1).await?;
-                let mut walk = Walk::begin(&stores.from, needed.clone(), 0).await?;
-                while stores.copy_steps(&mut walk, None, copied).await?.is_some() {}
-                // It has the spare of the last one, unless release 0.3 has expired it.
-                if needed.end() + 1 < floor {
-                    let outcome = stores.copy_object(&stores.from.names().cut(needed.end() + 1)).await?;
-                    copied.add(Outcome { damage: None, ..outcome });
-                }
-                stores.from.confirm_damage(needed, floor - 1, damage).await?;
-            }
+            stores.copy_pinned(pin.cut, copied).await?;
         }
         let first = position.next;
         while let Some(last) = stores.copy_steps(&mut position.walk, Some(position.next), copied).await? {
             position.next = position.next.max(last + 1);
             progress(copied.copied.progress(position.next - first, (newest + 1).saturating_sub(first)));
         }
-        for NewPin { objects, .. } in pins {
-            for name in objects {
-                copied.add(stores.copy_object(&name).await?);
-                self.pins.insert(name);
-            }
+        for pin in pins {
+            stores.copy_pin(&pin, copied).await?;
+            self.pins.extend(pin.objects);
         }
         if self.mapped < position.walk.mapped {
             stores.copy_maps(self.mapped + 1..=position.walk.mapped, copied).await?;
@@ -185,7 +173,7 @@ impl Copier {
                 if !is_copied {
                     settled.retain(|name| !objects.contains(name));
                     let released = from.releases(&pinning.name).await?;
-                    pins.push(NewPin { cut, objects: [released, objects].concat() });
+                    pins.push(NewPin { cut, released, objects });
                 }
             }
             self.pins.extend(settled);
@@ -194,9 +182,11 @@ impl Copier {
     }
 }
 
-/// A pinned cut, with the releases of its name, its pin and then its witness.
+/// A pinned cut, with the releases of its name.
 struct NewPin {
     cut: u64,
+    released: Vec<String>,
+    /// Its pin and then its witness.
     objects: Vec<String>,
 }
 
@@ -260,6 +250,42 @@ impl Stores {
             return Err(ArchiveError::Conflict(format!(
                 "the copy has cut {number}, and the source has another cut with this number; copy to an empty place"
             )));
+        }
+        Ok(())
+    }
+
+    /// Copies what a pinned cut needs from before the copy's window.
+    async fn copy_pinned(&self, cut: u64, copied: &mut Copied) -> Result<()> {
+        let floor = self.to.floor().await?;
+        if cut >= floor {
+            return Ok(());
+        }
+        let (needed, damage) = self.from.cuts_of_pin(cut, floor - 1).await?;
+        let mut walk = Walk::begin(&self.from, needed.clone(), 0).await?;
+        while self.copy_steps(&mut walk, None, copied).await?.is_some() {}
+        // It has the spare of the last one, unless release 0.3 has expired it.
+        if needed.end() + 1 < floor {
+            let outcome = self.copy_object(&self.from.names().cut(needed.end() + 1)).await?;
+            copied.add(Outcome { damage: None, ..outcome });
+        }
+        self.from.confirm_damage(needed, floor - 1, damage).await
+    }
+
+    /// Like whoever pins, it reads the floor after writing the pin. The witness comes last, so a pass that fails in between is repeated.
+    async fn copy_pin(&self, pin: &NewPin, copied: &mut Copied) -> Result<()> {
+        for name in &pin.released {
+            copied.add(self.copy_object(name).await?);
+        }
+        let mut is_kept = false;
+        for name in &pin.objects {
+            let outcome = self.copy_object(name).await?;
+            // A pin that the copy had already may be for an earlier use of the name. Then only the witness keeps this cut.
+            let is_new = !outcome.written.is_empty();
+            copied.add(outcome);
+            if !is_kept {
+                self.copy_pinned(pin.cut, copied).await?;
+            }
+            is_kept |= is_new;
         }
         Ok(())
     }

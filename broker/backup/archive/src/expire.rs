@@ -4,6 +4,8 @@
 //!   newest complete cut. So neither a wrong clock nor a stopped backup shortens the window, and nothing that a broker writes does.
 //! * The pin of a restore also lapses only by both clocks.
 //! * The floor is written before anything is deleted, and the pins are read after that. An interrupted expiry leaves only garbage.
+//! * `copy` brings pins for cuts below the floor. It writes the pin and then looks for the objects, and expiry deletes and then reads the
+//!   pins again. So what such a cut loses is either copied again or warned of.
 //! * Objects of rounds that a future cut may still name stay, so it cannot race with an upload.
 //! * If it cannot tell what a damaged or missing object needs, everything up to that object's round stays.
 //! * No single answer of the store proves that something is absent: a listing has to confirm a missing object, pins are listed twice,
@@ -128,13 +130,15 @@ impl Archive {
         if floor > old_floor && !expiry.is_dry_run {
             self.write_floor(floor).await?;
         }
-        let mut needed = Needed { warnings: self.witness_pins(expiry).await?, ..Needed::default() };
+        let mut needed = Needed { warnings: self.witness_pins(expiry, old_floor).await?, ..Needed::default() };
         let (mut small, mut pinned) = self.judge_small_objects(floor, &newest, &mut needed).await?;
+        let mut spared = None;
         if new_floor.is_some() {
             needed.from_round = floor.min(newest.oldest_round);
             self.find_needed(floor..=newest.number, Some(floor), &mut needed).await?;
             // The pin of a restore has no witness, so only another listing can show that the first has left one out.
             pinned.extend(self.judge_small_objects(floor, &newest, &mut needed).await?.1);
+            spared = (!expiry.is_dry_run).then(|| pinned.clone());
             for cut in pinned.into_iter().take_while(|cut| *cut < floor) {
                 let (cuts, damage) = self.cuts_of_pin(cut, newest.number).await?;
                 if let Some(damage) = damage {
@@ -161,6 +165,9 @@ impl Archive {
                 let done = (newest.number / passes).saturating_mul(passes_done) + round / passes;
                 progress(expired.deleted.progress(done, newest.number));
             }
+        }
+        if let Some(spared) = spared {
+            expired.warnings.extend(self.late_pins(floor, &spared).await?);
         }
         small.extend(self.list(&self.names().releases()).await?.objects.into_iter().map(|release| (true, release)));
         small.push((true, self.describe(&self.names().history()).await?));
@@ -196,18 +203,40 @@ impl Archive {
     }
 
     /// Writes the witnesses that lasting pins lack, such as those of release 0.3. Returns warnings about pins.
-    async fn witness_pins(&self, expiry: &Expiry) -> Result<Vec<String>> {
+    async fn witness_pins(&self, expiry: &Expiry, old_floor: u64) -> Result<Vec<String>> {
         let mut warnings = Vec::new();
         for pinning in self.pinnings().await? {
             let replacement = self.replacement(&pinning).await?;
             let Pinning { name, pin, witnesses, .. } = pinning;
             match replacement.map_or(pin, Err) {
                 Ok(pin) if pin.lasts_ms > 0 || expiry.is_dry_run || witnesses.contains_key(&pin.cut) => {}
-                Ok(pin) => match self.add_witness(&pin).await {
-                    Err(ArchiveError::Refused(why)) => warnings.push(format!("pin {name} has no witness: {why}")),
-                    outcome => outcome?,
-                },
+                Ok(pin) => {
+                    // A witness vouches for the cut, and an earlier expiry may have missed this pin.
+                    if pin.cut < old_floor && pin.hash.is_some() && !Box::pin(self.is_whole(pin.cut)).await? {
+                        warnings.push(format!("pin {name} has not kept all of cut {}; unpin it", pin.cut));
+                        continue;
+                    }
+                    match self.add_witness(&pin).await {
+                        Err(ArchiveError::Refused(why)) => warnings.push(format!("pin {name} has no witness: {why}")),
+                        outcome => outcome?,
+                    }
+                }
                 Err(damage) => warnings.push(format!("{damage}; its cut stays until `seawall backup unpin {name}`")),
+            }
+        }
+        warnings.truncate(WARNINGS_MAX);
+        Ok(warnings)
+    }
+
+    /// Warnings about lasting pins that have come too late for their cuts to be spared.
+    async fn late_pins(&self, floor: u64, spared: &BTreeSet<u64>) -> Result<Vec<String>> {
+        let mut warnings = Vec::new();
+        for pinning in self.pinnings().await? {
+            for cut in pinning.lasting_cuts().into_iter().filter(|cut| *cut < floor && !spared.contains(cut)) {
+                warnings.push(format!(
+                    "pin {} has come during this expiry, which may have deleted parts of cut {cut}; run `seawall backup verify`",
+                    pinning.name
+                ));
             }
         }
         warnings.truncate(WARNINGS_MAX);

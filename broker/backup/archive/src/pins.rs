@@ -1,7 +1,7 @@
 //! Pins, which keep single cuts from expiring, and the floor, below which all other cuts have expired.
 //!
 //! Expiry writes the floor and then reads the pins. Whoever pins writes the pin and then reads the floor. So one of them always sees the
-//! other: either the cut is kept, or the pin is refused.
+//! other: either the cut is kept, or the pin is refused. A refused pin stays in the store, but gets no witness unless its cut is whole.
 
 use crate::completion::Completion;
 use crate::error::{ArchiveError, Result};
@@ -92,10 +92,33 @@ impl Archive {
         }
         let object = self.names().pin(&pin.name);
         self.replacement_by_pin(&object, existing).await?.map_or(Ok(()), Err)?;
-        let pinned_ms = self.describe(&object).await?.created_ms;
-        let floors = self.floors().await?;
-        let is_older_than_floors = floors.iter().all(|(cut, entry)| *cut <= pin.cut || entry.created_ms > pinned_ms);
-        if is_older_than_floors { Ok(()) } else { self.check_kept(pin).await }
+        let entry = self.describe(&object).await?;
+        let is_kept = if existing.lasts_ms > 0 || existing.hash.is_none() {
+            self.is_older_than_floors(pin.cut, &entry).await?
+        } else {
+            let witnesses = self.witnesses().await?.remove(&pin.name).unwrap_or_default();
+            let own = Pinning { name: pin.name.clone(), pin: Ok(existing.clone()), entry: Some(entry), witnesses };
+            pin.cut >= self.floor().await? || self.has_kept(&own, pin.cut).await?
+        };
+        if is_kept { Ok(()) } else { self.check_kept(pin).await }
+    }
+
+    async fn is_older_than_floors(&self, cut: u64, pin: &Entry) -> Result<bool> {
+        Ok(self.floors().await?.iter().all(|(floor, entry)| *floor <= cut || entry.created_ms > pin.created_ms))
+    }
+
+    /// Whether a lasting pin has kept this cut, which is below the floor. One without a witness may have been refused. If it is older
+    /// than the floors, the expiry that may have missed it has ended, and what is left of the cut tells.
+    async fn has_kept(&self, pinning: &Pinning, cut: u64) -> Result<bool> {
+        if pinning.witnesses.contains_key(&cut) {
+            return Ok(true);
+        }
+        let (Ok(pin), Some(entry)) = (&pinning.pin, &pinning.entry) else { return Ok(false) };
+        if pin.cut != cut || pin.lasts_ms > 0 {
+            return Ok(false);
+        }
+        // Release 0.3 writes neither hashes nor witnesses.
+        Ok(pin.hash.is_none() || (self.is_older_than_floors(cut, entry).await? && Box::pin(self.is_whole(cut)).await?))
     }
 
     /// Each name with the cut that it leads to.
@@ -212,9 +235,14 @@ impl Archive {
         if pin.cut >= floor {
             return Ok(());
         }
-        let pinnings = self.pinnings().await?;
-        if pinnings.iter().any(|other| other.name != pin.name && other.lasting_cuts().contains(&pin.cut)) {
-            return Ok(());
+        for other in self.pinnings().await? {
+            if other.name == pin.name || !other.lasting_cuts().contains(&pin.cut) {
+                continue;
+            }
+            // A restore finds out by itself if objects are missing, and must not wait for a witness that a copy has never got.
+            if pin.lasts_ms > 0 || self.has_kept(&other, pin.cut).await? {
+                return Ok(());
+            }
         }
         Err(ArchiveError::NotInBackup(format!("cut {} has expired; the window begins at cut {floor}", pin.cut)))
     }

@@ -111,6 +111,20 @@ impl Archive {
         };
         Ok(Verified { oldest, newest, cuts, objects: checked.objects, bytes: checked.bytes, damage, omitted, warnings })
     }
+
+    /// Whether the store has every object that a cut below the floor needs.
+    pub(crate) async fn is_whole(&self, cut: u64) -> Result<bool> {
+        let (floor, newest) = (self.floor().await?, self.newest_cut().await?.unwrap_or(0).max(cut));
+        let (needed, damage) = self.cuts_of_pin(cut, newest).await?;
+        if damage.is_some() {
+            return Ok(false);
+        }
+        let (checked, findings) = (Amount::default(), Findings::default());
+        let mut verifier =
+            Verifier { archive: self, read_data: false, progress: &|_| {}, floor, cuts: 0, checked, findings };
+        verifier.check(needed).await?;
+        Ok(verifier.findings.listed.is_empty())
+    }
 }
 
 impl Archive {

@@ -36,7 +36,7 @@ use protocol::rpc::backup::history_id_bytes;
 use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::archivist::v1::{BrokerRequest, BrokerResponse, broker_request::Request};
 use protocol::rpc::pb::cuts::v1::Cut;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
 use crate::check::Object;
@@ -146,6 +146,9 @@ pub struct Archivist {
     has_written: bool,
     /// The highest cut that it may have created before it last had to load the history. None until the first load.
     own_upto: Option<u64>,
+    /// The latest objects that were found damaged, each with the newest cut at that time. The history may have to be loaded again
+    /// without a cut that says so.
+    damaged: VecDeque<(Depth, Object, u64)>,
     work: Work,
     status: Status,
     last_job: u64,
@@ -168,6 +171,7 @@ impl Archivist {
             was_hurried: false,
             has_written: false,
             own_upto: None,
+            damaged: VecDeque::new(),
             work: Work::default(),
             status: Status::new(now.mono),
             last_job: 0,
@@ -346,6 +350,7 @@ impl Archivist {
             ..Work::default()
         };
         self.load_anchor(anchored.as_ref());
+        self.recheck_damage();
         self.step = Step::Idle;
     }
 

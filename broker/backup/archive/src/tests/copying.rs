@@ -76,6 +76,43 @@ fn a_copy_follows_through_an_outage_and_keeps_what_the_source_expires() {
 }
 
 #[test]
+fn a_pinned_cut_that_expires_in_the_copy_before_its_pin_arrives_is_copied_again() {
+    let (mut story, to) = (Story::long(20), MemoryStore::new());
+    copy(&story.scribe.archive, &to).unwrap();
+    let second = story.open(&to).unwrap();
+    story.pin("early", 7, 0);
+    story.go_on(4);
+    to.set_time(100_000);
+    let mut copier = story.scribe.archive.copier(to.clone());
+    block_on(copier.catch_up(&|_| drop(expire(&second, 1000).unwrap()))).unwrap();
+    assert_eq!(block_on(second.floor()), Ok(17));
+    story.assert_restores(&second, [7]);
+    assert_eq!(verify(&second, true), []);
+}
+
+#[test]
+fn the_cut_of_a_name_that_is_pinned_again_is_copied_again_if_it_expires_before_its_witness_arrives() {
+    let (mut story, to) = (Story::long(20), MemoryStore::new());
+    story.pin("nightly", 3, 0);
+    copy(&story.scribe.archive, &to).unwrap();
+    block_on(story.scribe.archive.unpin("nightly")).unwrap();
+    story.pin("nightly", 7, 0);
+    story.go_on(4);
+    to.set_time(100_000);
+    let second = story.open(&to).unwrap();
+    let (expiring, witness) = (second.clone(), second.names().witness("nightly", 7));
+    story.scribe.store.set_faults(move |op, name| {
+        if op == Op::Read && name == witness {
+            expire(&expiring, 1000).unwrap();
+        }
+        None
+    });
+    copy(&story.scribe.archive, &to).unwrap();
+    assert!(block_on(second.floor()).unwrap() > 7);
+    story.assert_restores(&second, [3, 7]);
+}
+
+#[test]
 fn damage_of_the_source_is_reported_and_the_copy_is_as_good_as_the_source() {
     let (story, to) = (Story::long(12), MemoryStore::new());
     let (store, archive) = story.fork();

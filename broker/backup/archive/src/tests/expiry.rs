@@ -108,6 +108,47 @@ fn the_pin_of_a_restore_that_has_lost_the_race_is_no_damage_and_vouches_for_noth
 }
 
 #[test]
+fn a_lasting_pin_that_has_lost_the_race_vouches_for_nothing_and_one_that_has_lost_its_witness_does() {
+    let mut story = Story::long(40);
+    story.pin("kept", 7, 0);
+    let (store, archive) = (story.scribe.store.clone(), story.scribe.archive.clone());
+    let (earlier_store, earlier) = story.fork();
+    let pin = |archive: &Archive, name: &str, cut: u64| {
+        block_on(archive.pin(&pb::Pin { name: name.to_owned(), cut, lasts_ms: 0, hash: None }))
+    };
+    story.go_on(1);
+    expire(&archive, KEEP_MS).unwrap();
+    // The object of cut 20 stays for the tails of later ones, but not all that it needs.
+    pin(&earlier, "late", 20).unwrap();
+    let name = archive.names().pin("late");
+    store.put(&name, earlier_store.get(&name).unwrap());
+    assert_eq!(block_on(archive.is_present(20)), Ok(true));
+    for _ in 0..2 {
+        assert_not_in_backup(pin(&archive, "second", 20), "has expired");
+        assert_not_in_backup(pin(&archive, "late", 20), "has expired");
+        story.go_on(8);
+        assert!(expire(&archive, KEEP_MS).unwrap().warnings[0].contains("pin late has not kept"));
+    }
+    let witness = archive.names().witness("kept", 7);
+    store.remove(&witness);
+    assert_eq!(pin(&archive, "third", 7), Ok(()));
+    expire(&archive, KEEP_MS).unwrap();
+    assert!(store.get(&witness).is_some());
+}
+
+#[test]
+fn an_expiry_warns_of_a_pin_that_comes_while_it_deletes() {
+    let story = Story::long(40);
+    let (store, archive) = story.fork();
+    story.pin("late", 7, 0);
+    let name = archive.names().pin("late");
+    let object = story.scribe.store.get(&name).unwrap();
+    let expiry = Expiry { keep_ms: KEEP_MS, is_dry_run: false, lock_until_ms: None };
+    let expired = block_on(archive.expire(&expiry, &|_| store.put(&name, object.clone()))).unwrap();
+    assert!(expired.warnings.concat().contains("pin late has come during this expiry"), "{expired:?}");
+}
+
+#[test]
 fn a_pin_has_one_cut_and_may_lapse() {
     let mut story = Story::long(10);
     let archive = story.scribe.archive.clone();

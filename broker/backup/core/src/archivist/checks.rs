@@ -40,6 +40,8 @@ pub(super) struct Pass {
     catalog: Option<pb::ObjectRef>,
     /// Each with the cut that has to be written before its second check.
     suspects: VecDeque<(Object, u64)>,
+    /// Whether it has begun with damage from before the history was loaded, and has not judged all of that yet.
+    is_rechecking: bool,
     /// An object that could not be judged, and when it is tried again. Further ones have to wait for the next pass.
     failed: Option<(Object, Millis)>,
     trouble: Option<Trouble>,
@@ -89,6 +91,10 @@ impl Checks {
         for pass in &mut self.passes {
             pass.trouble.take_if(|trouble| trouble.latest.code != ErrorCode::WrongBackupKey);
         }
+    }
+
+    pub(super) fn is_rechecking(&self) -> bool {
+        self.passes.iter().any(|pass| pass.is_rechecking)
     }
 
     pub(super) fn troubles(&self) -> impl Iterator<Item = &Trouble> {
@@ -274,6 +280,7 @@ impl Archivist {
         if pass.failed.take_if(|(failed, _)| failed == object).is_some() {
             pass.trouble = None;
         }
+        pass.is_rechecking &= pass.failed.is_some() || pass.suspects.front().is_some_and(|(_, cut)| *cut == 0);
         pass.add_named(checked.named);
         match checked.damaged.and_then(|(object, why)| Some((pass.follow(state, object)?, why))) {
             Some((object, why)) if is_suspect => self.note_damage(depth, &object, why),
@@ -283,7 +290,32 @@ impl Archivist {
         }
     }
 
+    /// After a load. One check decides, since the store may have gone back to a sound object, or the loaded cut may be repaired.
+    pub(super) fn recheck_damage(&mut self) {
+        let state = &self.work.state;
+        // What only lost cuts have named is not missed, and their numbers are used again.
+        self.damaged.retain(|(_, object, _)| match object {
+            Object::Pack { named_by: Namer::Cut(cut), .. } => *cut <= state.head().number,
+            _ => object.round() <= state.head().number,
+        });
+        for (depth, object, found_in) in &self.damaged {
+            // A copy that has begun again since then has other stretches.
+            let copy = object.stretch().and_then(|stretch| live_copy(state, stretch.at));
+            if copy.is_some_and(|(_, copy)| copy.generation > *found_in) {
+                continue;
+            }
+            let pass = &mut self.work.checks.passes[*depth as usize];
+            if let Some(object) = pass.follow(state, object.clone()) {
+                pass.suspects.push_back((object, 0));
+                pass.is_rechecking = true;
+            }
+        }
+    }
+
     fn note_damage(&mut self, depth: Depth, object: &Object, why: String) {
+        self.damaged.retain(|(_, known, _)| known != object);
+        self.damaged.push_front((depth, object.clone(), self.work.state.head().number));
+        self.damaged.truncate(SUSPECTS_MAX);
         let state = &self.work.state;
         self.work.checks.reviews[depth as usize].suspect(object, state.head().number, depth);
         let hurt: Vec<(TopicPartition, u64)> = match object {

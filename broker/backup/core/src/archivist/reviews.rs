@@ -423,6 +423,14 @@ impl Archivist {
         rounds.into_iter().take(FINDINGS_MAX).collect()
     }
 
+    /// Whether the window has damage that could not be mended, in an object that may be of this round or an earlier one.
+    pub(super) fn has_window_damage(&self, upto: u64) -> bool {
+        let findings = self.work.checks.reviews.iter().flat_map(|reviews| &reviews.findings);
+        findings
+            .filter(|one| one.why.is_some() && one.review.keeper() == Some(&Keeper::Window))
+            .any(|one| one.review.round().is_none_or(|round| round <= upto))
+    }
+
     pub(super) fn mending_problem(&self) -> Option<BackupProblem> {
         let round = self.work.checks.reviews.iter().filter_map(|reviews| reviews.mending.first()).min()?;
         let message = format!(

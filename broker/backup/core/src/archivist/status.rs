@@ -89,6 +89,8 @@ pub(super) struct Status {
     age: Option<Age>,
     /// Its [`Age::lag_ms`]. A successor needs that even if this archivist cannot tell its age.
     complete_lag_ms: u64,
+    /// It needs no object of a later round.
+    completed_by: u64,
     /// Earlier cuts may be another cluster's, or be unreadable.
     pub(super) taken_over: u64,
     /// Since when there could have been a complete cut.
@@ -151,6 +153,7 @@ impl Status {
     pub(super) fn loaded(&mut self, head: &pb::Cut, state: Option<&State>, now: Now) {
         self.forget_cuts();
         self.newest_complete = CutLabel { number: head.complete, time_ms: head.complete_time_ms };
+        self.completed_by = head.number;
         self.taken_over = if state.is_some() { head.taken_over } else { head.number + 1 };
         let has_complete = head.complete >= self.taken_over.max(head.damaged_before).max(1);
         self.complete_lag_ms = if has_complete { head.link_lag_ms } else { 0 };
@@ -205,6 +208,7 @@ impl Status {
         if let Some(index) = self.watched.iter().rposition(|(cut, _)| matches!(cut.verdict(), Verdict::Complete)) {
             (self.newest_complete, self.age) = (self.watched[index].0.cut(), Some(self.watched[index].1));
             self.complete_lag_ms = self.watched[index].1.lag_ms();
+            self.completed_by = state.head().number;
             self.watched.drain(..=index);
             self.obstacle = None;
         }
@@ -238,7 +242,8 @@ pub(super) fn problem(kind: &str, is_critical: bool, message: String, cure: &str
 
 impl Archivist {
     pub fn report(&self, now: Now) -> BackupReport {
-        let rpo_ms = self.status.age.filter(|_| !self.lacks_key()).map(|age| age.now(now.mono));
+        let is_in_doubt = self.lacks_key() || self.work.checks.is_rechecking() || self.may_be_damaged(now.mono);
+        let rpo_ms = self.status.age.filter(|_| !is_in_doubt).map(|age| age.now(now.mono));
         BackupReport {
             term: self.term.number,
             rpo_ms,
@@ -247,6 +252,16 @@ impl Archivist {
             anchor: self.wanted_anchor(),
             problems: self.problems(now.mono).into_iter().chain(self.unread_problem(now)).collect(),
         }
+    }
+
+    /// Whether the complete cut may need damage of the window. The checks of the newest cut stand for it only while it is close behind.
+    fn may_be_damaged(&self, now: Millis) -> bool {
+        let (status, interval_ms) = (&self.status, self.image.backup_settings().interval_ms);
+        status
+            .age
+            .is_some_and(|age| age.now(now).saturating_sub(age.link_lag_ms).saturating_sub(interval_ms) >= BEHIND_MS)
+            && self.work.head.number > status.newest_complete.number + 1
+            && self.has_window_damage(status.completed_by)
     }
 
     /// All but what any broker knows: the record, the stores and the archivist's number. A restore is not its concern.
@@ -388,6 +403,9 @@ impl Archivist {
             return None;
         }
         let what = match status.age {
+            Some(_) if self.may_be_damaged(now) => {
+                format!("the backup's newest complete cut is {} s old, and may be damaged", age_ms / 1_000)
+            }
             Some(_) => format!("the backup's newest complete cut is {} s old", age_ms / 1_000),
             None => "the backup has no complete cut yet".to_owned(),
         };

@@ -9,7 +9,7 @@ use protocol::rpc::pb::archive::v1::Pin;
 use super::world::{Running, World, at};
 use crate::Tuning;
 use crate::check::{Object, additions};
-use crate::limits::{CHECK_PAUSE_MS, CHECK_TROUBLE_MS, REVIEW_PAUSE_MS, UNREAD_MS};
+use crate::limits::{BEHIND_MS, CHECK_PAUSE_MS, CHECK_TROUBLE_MS, REVIEW_PAUSE_MS, UNREAD_MS};
 
 /// Long enough for both passes to come round, and for the repair.
 const PATIENCE_MS: u64 = 4 * CHECK_PAUSE_MS;
@@ -95,6 +95,44 @@ fn there_is_no_rpo_from_the_discovery_until_the_repair_and_only_that_partition_b
     assert!(reports.contains(&(vec!["backup-damaged".to_owned()], None)));
     assert_restorable(&world, &running, "an index");
     assert_eq!(world.copy(1), other);
+}
+
+#[test]
+fn damage_that_no_cut_records_is_not_forgotten_when_the_history_is_loaded_again() {
+    let (mut world, mut running) = backed_up();
+    let before = world.copy(0);
+    world.store.put(&names(&world, "/index")[0], vec![0; 9].into());
+    let is_found = (0..PATIENCE_MS / 100).any(|_| {
+        world.run(&mut running, 100);
+        world.problems(&running).contains(&"backup-damaged".to_owned())
+    });
+    assert!(is_found);
+    world.store.remove(&names(&world, "/cuts/").pop().unwrap());
+    for _ in 0..PATIENCE_MS / 100 {
+        world.run(&mut running, 100);
+        let has_rpo = running.archivist.report(world.now).rpo_ms.is_some();
+        assert!(!has_rpo || world.copy(0).generation > before.generation);
+    }
+    assert!(running.archivist.report(world.now).rpo_ms.is_some());
+}
+
+#[test]
+fn an_old_complete_cut_gives_no_rpo_while_the_window_has_damage_that_it_may_need() {
+    let (mut world, mut running) = backed_up();
+    // No later cut needs an index, and none is complete.
+    world.log(0).start = world.log(0).end();
+    world.produce(1, 1);
+    world.log(1).damaged_below = u64::MAX;
+    world.run(&mut running, 2 * BEHIND_MS);
+    assert!(running.archivist.report(world.now).rpo_ms > Some(BEHIND_MS));
+    remove_all(&world, "/stand-ins/");
+    remove_all(&world, "/index");
+    world.run(&mut running, 3 * REVIEW_PAUSE_MS);
+    assert!(world.problems(&running).contains(&WINDOW.to_owned()));
+    assert_eq!(running.archivist.report(world.now).rpo_ms, None);
+    world.log(1).damaged_below = 0;
+    world.run(&mut running, PATIENCE_MS);
+    assert!(running.archivist.report(world.now).rpo_ms.is_some());
 }
 
 #[test]
