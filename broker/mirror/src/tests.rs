@@ -205,7 +205,15 @@ impl Broker {
             while let Some(request) = queues.requests.recv().await {
                 match request {
                     ShardRequest::LogShape { reply, .. } => {
-                        reply.send(Ok(LogShape { leader_epoch, start: 0, end: 0, epochs: EpochTable::new() })).ok();
+                        reply
+                            .send(Ok(LogShape {
+                                leader_epoch,
+                                start: 0,
+                                end: 0,
+                                epochs: EpochTable::new(),
+                                open: [].into(),
+                            }))
+                            .ok();
                     }
                     ShardRequest::Mirror(mirror) => drop(appended.send(mirror)),
                     other => panic!("{other:?}"),

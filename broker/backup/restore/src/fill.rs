@@ -143,9 +143,9 @@ impl Pass<'_> {
         // A former leader may have skipped records, and died before it could say so.
         let is_outgrown = extent.is_outgrown(shape.start, shape.end);
         let read = self.notes.with(self.restore, |notes| notes.of(at).read);
-        let lane = Lane::new(at, extent, shape, if skips && !is_outgrown { read } else { u64::MAX });
         // The first batch may begin before the start, and a follower may have missed the trim.
         let needs_trim = !is_outgrown && (shape.start < extent.start || extent.start > 0 && shape.end < extent.end);
+        let lane = Lane::new(at, extent, shape, (skips && !is_outgrown).then_some(read));
         self.lanes.insert(led.source, Filling { lane, bytes: 0, needs_trim });
         Ok(())
     }
@@ -190,13 +190,13 @@ impl Pass<'_> {
         let Some(Filling { lane, .. }) = self.lanes.get_mut(&source) else { return source };
         let (outcome, skipped) = match part {
             Part::Piece(piece) => (lane.take(piece.from, &piece.batches, &piece.infos), None),
-            Part::Skipped { base, end, .. } => (lane.skip(base, end).map(|()| None), Some((base, end))),
+            Part::Skipped { base, end, .. } => (lane.skip(base, end).map(|()| None), Some(base..end)),
         };
         self.notes.with(self.restore, |notes| {
             let note = notes.of(lane.at);
             note.read = note.read.max(lane.read);
-            if let Some((base, end)) = skipped.filter(|(base, end)| base < end) {
-                note.skip(base, end);
+            for offsets in skipped.into_iter().chain(lane.take_aborted()).filter(|offsets| !offsets.is_empty()) {
+                note.skip(offsets.start, offsets.end);
             }
         });
         self.send(source, outcome);
@@ -312,7 +312,8 @@ mod tests {
         let (host, logs, notes, at) = (TestHost::new(1), Logs::default(), Notes::default(), partition(1, 0));
         logs.0.lock().is_frozen = true;
         let (leader_epoch, restore) = (LeaderEpoch(1), RestoreId::default());
-        let lane = Lane::new(at, Extent::default(), Shape { leader_epoch, start: 0, end: 0 }, u64::MAX);
+        let lane =
+            Lane::new(at, Extent::default(), Shape { leader_epoch, start: 0, end: 0, open: BTreeMap::new() }, None);
         let (lanes, in_flight) =
             (BTreeMap::from([(at, Filling { lane, bytes: 0, needs_trim: false })]), Default::default());
         let mut pass = Pass {

@@ -10,9 +10,11 @@ use bytes::Bytes;
 use protocol::batch::{self, BatchInfo, Limits, Origin};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{LeaderEpoch, TopicPartition};
+use std::ops::Range;
 
 use crate::goal::Extent;
 use crate::target::{Append, Shape};
+use crate::undecided::Transactions;
 
 #[derive(Debug)]
 pub(crate) struct Lane {
@@ -23,6 +25,8 @@ pub(crate) struct Lane {
     pub(crate) read: u64,
     tip: u64,
     is_empty: bool,
+    /// Only if damage is skipped.
+    transactions: Option<Transactions>,
 }
 
 fn damaged(text: String) -> ApiError {
@@ -30,10 +34,13 @@ fn damaged(text: String) -> ApiError {
 }
 
 impl Lane {
-    /// The backup is read from the end of the log, or from `read_again` if that is earlier.
-    pub(crate) fn new(at: TopicPartition, extent: Extent, shape: Shape, read_again: u64) -> Self {
-        let (read, is_empty) = (shape.end.min(read_again).max(extent.start), shape.start == shape.end);
-        Self { at, leader_epoch: shape.leader_epoch, extent, read, tip: shape.end, is_empty }
+    /// The backup is read from the end of the log. If damage is skipped, `checked` is the offset below which this process has seen all
+    /// of it. Reading then begins no later than there, nor than the log's oldest open transaction.
+    pub(crate) fn new(at: TopicPartition, extent: Extent, shape: Shape, checked: Option<u64>) -> Self {
+        let Shape { leader_epoch, start, end, open } = shape;
+        let from = checked.map_or(end, |checked| open.values().copied().fold(checked.min(end), u64::min));
+        let transactions = checked.map(|_| Transactions::new(open, end));
+        Self { at, leader_epoch, extent, read: from.max(extent.start), tip: end, is_empty: start == end, transactions }
     }
 
     /// Takes the batches for the offsets from `from` on, and returns those that the log lacks.
@@ -43,7 +50,10 @@ impl Lane {
         if end > self.extent.end {
             return Err(damaged(format!("a batch ends at offset {end}, after the cut's end {}", self.extent.end)));
         }
-        self.skip(from, end)?;
+        self.pass(from, end)?;
+        let restored = self.transactions.as_mut().map(|open| open.read(batches, infos)).transpose();
+        let changed = restored.map_err(|error| damaged(format!("a marker before offset {end}: {error}")))?.flatten();
+        let (batches, infos) = changed.as_ref().map_or((batches, infos), |(batches, infos)| (batches, &infos[..]));
         // An empty batch only stands for a gap, and the leader fills what is left of that.
         let is_old = |info: &BatchInfo| {
             info.header.next_offset() <= self.tip || info.header.record_count == 0 && info.header.base_offset < self.tip
@@ -59,6 +69,18 @@ impl Lane {
 
     /// Takes note of offsets for which there are no batches.
     pub(crate) fn skip(&mut self, base: u64, end: u64) -> Result<(), ApiError> {
+        if let Some(transactions) = self.transactions.as_mut().filter(|_| end > self.read) {
+            transactions.skip(end);
+        }
+        self.pass(base, end)
+    }
+
+    /// The offsets of the records that have lost their chance of a commit to a skipped range, since the last call.
+    pub(crate) fn take_aborted(&mut self) -> Vec<Range<u64>> {
+        self.transactions.as_mut().map(Transactions::take_aborted).unwrap_or_default()
+    }
+
+    fn pass(&mut self, base: u64, end: u64) -> Result<(), ApiError> {
         if base > self.read {
             return Err(self.lacks(base));
         }

@@ -28,6 +28,7 @@ mod tally;
 mod target;
 #[cfg(test)]
 mod tests;
+mod undecided;
 
 pub use cancel::cancel;
 pub use cluster::{Asker, Cluster};

@@ -35,7 +35,7 @@ pub const RATE_WINDOW_MS: Millis = 15_000;
 pub const TROUBLE_MS: Millis = 10_000;
 /// Problems in one report. With many brokers, they mostly have one cause.
 pub const PROBLEMS_MAX: usize = 10;
-/// Skipped ranges that are named for one partition. `seawall backup verify` names all.
+/// Skipped ranges that are named for one partition. `seawall backup verify` names all that are damaged.
 pub const PARTITION_SKIPS_NAMED_MAX: usize = 8;
 /// Skipped ranges that are named for a restore.
 pub const SKIPS_NAMED_MAX: usize = 100;

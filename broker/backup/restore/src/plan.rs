@@ -65,15 +65,16 @@ pub async fn plan(
     let mut draft = Draft::new(cluster, &*source.host, &image, asker, is_whole);
     let found = choice::find(source, &mut draft, request, running).await?;
     // A whole restore has applied these before it began, and an operator may have changed them since.
-    if !is_whole || running.is_none() {
+    let sets_rules = !is_whole || running.is_none();
+    if sets_rules {
         let catalog = found.chosen.state.catalog();
         rights::users(&mut draft, catalog, request)?;
         rights::quotas(&mut draft, catalog, request).await?;
         configs::plan(&mut draft, catalog, request).await?;
         rights::acls(&mut draft, catalog, request).await?;
     }
-    if running.is_none() && !found.names.is_empty() {
-        readers::check(&mut draft, &found, request)?;
+    if !found.names.is_empty() {
+        readers::check(&mut draft, &found, request, sets_rules && (is_whole || request.acls))?;
     }
     let resets = groups::plan(&mut draft, &found, request).await?;
     let creation = topics::plan(&mut draft, &found, request, running).await?;

@@ -5,15 +5,18 @@ use futures_util::future::BoxFuture;
 use protocol::batch::BatchInfo;
 use protocol::error::ApiError;
 use protocol::ids::{LeaderEpoch, TopicPartition};
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 /// A leader's log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shape {
     pub leader_epoch: LeaderEpoch,
     pub start: u64,
     /// The offset after its last record, committed or not.
     pub end: u64,
+    /// Where each open transaction begins, by its producer.
+    pub open: BTreeMap<i64, u64>,
 }
 
 /// Batches that keep their offsets and epochs. The leader refuses them unless it has this epoch and its log ends at `from`.

@@ -17,7 +17,7 @@ use crate::producers::transactions::{Marker, TransactionBatch, TransactionStep};
 use log::epochs::EpochTable;
 use protocol::error::ErrorCode;
 use protocol::ids::LeaderEpoch;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What a leader's log looks like, for whoever copies another cluster's log into it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,6 +27,8 @@ pub struct LogShape {
     /// Offset after the last record, committed or not.
     pub end: u64,
     pub epochs: EpochTable,
+    /// Where each open transaction begins, by its producer.
+    pub open: BTreeMap<i64, u64>,
 }
 
 /// Where the committed records of a partition end, as its leader knows under its lease.
@@ -122,7 +124,15 @@ impl Replica {
     pub fn log_shape(&self) -> Result<LogShape, ErrorCode> {
         let Role::Leader(leadership) = &self.role else { return Err(self.not_leading()) };
         let log = &self.own.log;
-        Ok(LogShape { leader_epoch: leadership.epoch(), start: log.start, end: log.end, epochs: log.epochs.clone() })
+        let producers = self.own.producers.transactions().producers();
+        let open = producers.filter_map(|(producer, known)| Some((producer, known.open?))).collect();
+        Ok(LogShape {
+            leader_epoch: leadership.epoch(),
+            start: log.start,
+            end: log.end,
+            epochs: log.epochs.clone(),
+            open,
+        })
     }
 
     /// Where the committed records end, if this replica leads, has a lease, and knows its high watermark.

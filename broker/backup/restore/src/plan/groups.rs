@@ -82,6 +82,15 @@ fn successor(image: &MetadataImage, id: TopicId, name: &str) -> Option<TopicId> 
     (!image.backup.is_restoring(topic.id)).then_some(topic.id)
 }
 
+/// Whether a topic that has its id from the cut may have other records than the cut means. A whole restore keeps the ids, and its logs
+/// part from the originals at its own cut.
+fn may_have_parted(image: &MetadataImage, found: &Found, topic: TopicId) -> bool {
+    let at = TopicPartition { topic, partition: 0 };
+    let restored_below = image.links.foreign_log(at).restored_below.0;
+    let is_cut_since = found.is_own && found.chosen.state.row(at).is_some_and(|row| row.leader_epoch >= restored_below);
+    restored_below > 0 && !is_cut_since
+}
+
 /// The groups' offsets at the cut, in the partitions that exist now.
 fn chosen(draft: &mut Draft<'_>, found: &Found, patterns: &Patterns) -> Result<Vec<GroupOffsets>, ApiError> {
     let (image, state, mut groups) = (draft.image, &found.chosen.state, Vec::new());
@@ -108,7 +117,7 @@ fn chosen(draft: &mut Draft<'_>, found: &Found, patterns: &Patterns) -> Result<V
                 None => draft
                     .report
                     .warn(&format!("topic {name} is gone, so offsets in it are left out; --topic restores both")),
-                Some(here) if *here != id => draft.report.warn(&format!(
+                Some(here) if *here != id || may_have_parted(image, found, id) => draft.report.warn(&format!(
                     "topic {name} was restored from a backup; the offsets are right only if it has the same records"
                 )),
                 Some(_) => {}

@@ -38,10 +38,17 @@ fn keeps_name(image: &MetadataImage, id: TopicId, name: &str) -> bool {
     original.is_some_and(|original| original.is_live() || others.all(|other| other.name != name))
 }
 
-pub(super) fn check(draft: &mut Draft<'_>, found: &Found, request: &RestoreBackupRequest) -> Result<(), ApiError> {
+/// Judges the topics that the plan creates. That includes a plan which continues a restore: the metadata has only the number of the
+/// topics that are still to come, so this request chooses them and their names.
+pub(super) fn check(
+    draft: &mut Draft<'_>,
+    found: &Found,
+    request: &RestoreBackupRequest,
+    restores_acls: bool,
+) -> Result<(), ApiError> {
     let (state, mut acls) = (&found.chosen.state, draft.image.access.authorizer.acls.clone());
     let stored: Vec<Acl> = state.catalog().acls.iter().map(convert::acl).collect::<Result<_, _>>().map_err(damaged)?;
-    if draft.is_whole || request.acls {
+    if restores_acls {
         stored.iter().for_each(|acl| _ = acls.insert(acl));
     }
     let (then, after) =
@@ -49,6 +56,9 @@ pub(super) fn check(draft: &mut Draft<'_>, found: &Found, request: &RestoreBacku
     let is_same_cluster =
         found.is_own || found.archive.history().cluster_id == kafka_form(draft.image.cluster.cluster_id);
     for (id, topic, name) in found.names.iter().filter_map(|(id, name)| Some((*id, state.topic(*id)?, name))) {
+        if draft.image.topics.by_name(name).is_some_and(|here| draft.image.backup.is_restoring(here.id)) {
+            continue;
+        }
         let former = &topic.name;
         let is_restricted = topic.has_suspended_rights || (is_same_cluster && draft.image.has_suspended_rights(former));
         if is_restricted && !request.allow_wider_access {

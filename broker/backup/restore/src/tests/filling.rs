@@ -143,8 +143,8 @@ fn a_log_that_has_been_open_is_not_touched() {
 }
 
 fn lane(start: u64, end: u64, log_end: u64) -> Lane {
-    let shape = Shape { leader_epoch: LeaderEpoch(9), start, end: log_end };
-    Lane::new(partition(1, 0), Extent { start, end, epoch: 0, bytes: 0 }, shape, u64::MAX)
+    let shape = Shape { leader_epoch: LeaderEpoch(9), start, end: log_end, open: [].into() };
+    Lane::new(partition(1, 0), Extent { start, end, epoch: 0, bytes: 0 }, shape, None)
 }
 
 fn piece(base: u64, records: u32) -> (Bytes, Vec<BatchInfo>) {

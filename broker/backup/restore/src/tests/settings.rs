@@ -6,7 +6,7 @@ use archive::testing::{TestHost, block_on, keys, partition};
 use protocol::cluster_id::kafka_form;
 use protocol::error::ErrorCode;
 use protocol::metadata::names::OFFSETS_TOPIC;
-use protocol::metadata::record::{ConfigResource, Fact, TopicDeleted};
+use protocol::metadata::record::{ConfigResource, Fact, RestoreEnded, TopicDeleted};
 use protocol::rpc::access as rights;
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::admin::v1 as wire;
@@ -98,6 +98,31 @@ fn a_topic_that_was_closed_is_not_restored_as_an_open_one() {
     world.site.0.lock().apply(Fact::AccessChanged(access::Change::AclAdded(rights::acl(&acl("eve")).unwrap())));
     assert_eq!(world.refusal(&topic("orders", "")).code, ErrorCode::RefusedBySafetyRule);
     assert!(warns(&world.restore(&accepting).unwrap(), "User:eve may read orders"));
+}
+
+#[test]
+fn an_interrupted_restore_is_not_continued_under_a_name_with_more_readers() {
+    let mut world = World::new(3);
+    world.back_up_settings(&PERMISSIVE);
+    let closing = wire::Acl { name: "wide".to_owned(), ..acl("bob") };
+    world.scribe.catalog.acls = vec![closing.clone()];
+    // Its configs make it too large to share a command.
+    world.scribe.create_topic(2, "wide", 1);
+    let padding = format!("{}1", " ".repeat(200_000));
+    world.scribe.catalog.topics[1].configs = entries(&[("segment.jitter.ms", &padding)]);
+    world.round();
+    PERMISSIVE.iter().for_each(|(key, value)| world.site.0.lock().set(CLUSTER, key, value));
+    world.site.0.lock().apply(Fact::AccessChanged(access::Change::AclAdded(rights::acl(&closing).unwrap())));
+    let both = |name: &str| {
+        let topics = [topic("orders", "").topics, topic("wide", name).topics].concat();
+        RestoreBackupRequest { topics, ..whole() }
+    };
+    world.site.0.lock().changes_max = Some(1);
+    assert_eq!(world.restore(&both("")).unwrap_err().code, ErrorCode::Timeout);
+    world.site.0.lock().changes_max = None;
+    assert_eq!(world.image().backup.restoring.size(), 1);
+    assert_eq!(world.refusal(&both("open")).code, ErrorCode::RefusedBySafetyRule);
+    assert!(world.restore(&both("")).unwrap().is_continued);
 }
 
 #[test]
@@ -222,4 +247,18 @@ fn offsets_do_not_go_to_a_new_topic_with_the_old_name() {
     let response = world.restore(&RestoreBackupRequest { groups: vec!["bill*".to_owned()], ..whole() }).unwrap();
     assert!(warns(&response, "topic orders is gone"));
     assert_eq!(world.site.0.lock().changes, 0);
+}
+
+#[test]
+fn offsets_for_a_topic_that_a_whole_restore_has_brought_back_come_with_a_warning() {
+    let mut world = World::new(3);
+    world.round();
+    world.restore(&whole()).unwrap();
+    let id = world.image().backup.running_restore().unwrap().id;
+    let ended = RestoreEnded { id, is_cancelled: false, skipped_records: 0, at_ms: 1 };
+    world.site.0.lock().apply(Fact::RestoreEnded(ended));
+    world.scribe.commit("billing", partition(1, 0), 15);
+    world.round();
+    let plan = world.plan(&RestoreBackupRequest { groups: vec!["billing".to_owned()], ..whole() }).unwrap();
+    assert!(warns(&plan.response(), "only if it has the same records"));
 }

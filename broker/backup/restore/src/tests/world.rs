@@ -290,7 +290,7 @@ impl Target for Logs {
             return ready(Err(ApiError::new(ErrorCode::NotLeader, "not open"))).boxed();
         }
         let Log { start, end, .. } = self.log(at);
-        ready(Ok(Shape { leader_epoch: self.0.lock().epochs[&at], start, end })).boxed()
+        ready(Ok(Shape { leader_epoch: self.0.lock().epochs[&at], start, end, open: BTreeMap::new() })).boxed()
     }
 
     fn append(&self, append: Append) -> BoxFuture<'static, Result<u64, ApiError>> {

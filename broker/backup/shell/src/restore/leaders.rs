@@ -31,7 +31,7 @@ impl Target for Leaders {
         let context = self.context.clone();
         Box::pin(async move {
             let log = backup_partitions::shape(&context, at).await?;
-            Ok(Shape { leader_epoch: log.leader_epoch, start: log.start, end: log.end })
+            Ok(Shape { leader_epoch: log.leader_epoch, start: log.start, end: log.end, open: log.open })
         })
     }
 

@@ -77,7 +77,7 @@ impl Process {
                 Effect::Disconnect(_) => {}
                 Effect::Shape { id, at } => {
                     let shape =
-                        |LogShape { leader_epoch, start, end, epochs }| Shape { leader_epoch, start, end, epochs };
+                        |LogShape { leader_epoch, start, end, epochs, .. }| Shape { leader_epoch, start, end, epochs };
                     let done = self.core.log_shape(at).map(shape).map_or_else(refused, Done::Shape);
                     self.links.copying.done(id, done, moment.at);
                 }
