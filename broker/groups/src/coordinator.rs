@@ -184,12 +184,10 @@ impl Coordinator {
             self.transactions.opened(producer, &name);
         }
         let is_full = self.is_full_for(&name) && !self.has_reserve_for(&name, &request);
+        let has_seen_topics = self.interests.has_seen(topics);
         self.on_group(&name, topics, now, |group, step| {
             step.is_full = is_full;
-            // Its topic may have been restored since the last tick, and the group is then back too.
-            if group.is_gone()
-                && matches!(request, Request::Describe(_) | Request::Delete(_) | Request::DeleteOffsets(_))
-            {
+            if misses_restored_topic(group, &request, topics, has_seen_topics) {
                 group.follow_topics(step);
             }
             answer::answer(group, step, id, client, request);
@@ -437,6 +435,16 @@ impl Coordinator {
         self.expiry_cursor = None;
         self.next_expiry_at = now.mono + self.settings.retention_check_interval_ms;
         effects
+    }
+}
+
+/// Whether the answer would be wrong about a topic that has been restored since the last tick.
+fn misses_restored_topic(group: &Group, request: &Request, topics: &dyn Topics, has_seen_topics: bool) -> bool {
+    match request {
+        // The group may be back with its topic.
+        Request::Describe(_) | Request::Delete(_) | Request::DeleteOffsets(_) => group.is_gone(),
+        Request::FetchOffsets(..) => !has_seen_topics && group.has_renamed_topic(topics),
+        _ => false,
     }
 }
 

@@ -79,9 +79,14 @@ impl Interests {
         }
     }
 
+    /// Whether these are the topics that were seen last.
+    pub(crate) fn has_seen(&self, topics: &dyn Topics) -> bool {
+        self.version == Some(topics.version())
+    }
+
     /// Compares the topics with those that were seen last. Returns the groups that the changes concern.
     pub(crate) fn see(&mut self, topics: &dyn Topics) -> BTreeSet<String> {
-        if self.version == Some(topics.version()) {
+        if self.has_seen(topics) {
             return BTreeSet::new();
         }
         self.version = Some(topics.version());

@@ -360,7 +360,8 @@ impl Group {
     pub(crate) fn expire_offsets(&mut self, step: &mut Step<'_>) -> usize {
         let (Some(mut in_use), Some(settled)) = (self.topics_in_use(), self.settled_since()) else { return 1 };
         // If the transaction aborts, its consumer goes back to the committed offsets.
-        in_use.extend(self.pending.keys().map(|of| of.topic.clone()));
+        let pending = self.pending.values().flat_map(BTreeMap::values);
+        in_use.extend(pending.filter_map(|value| Some(step.topics.by_id(value.topic_id)?.name.to_owned())));
         let (now, retention_ms) = (step.now.wall, step.settings.offsets_retention_ms);
         let mut seen = 1;
         let mut expired = Vec::new();
@@ -407,6 +408,13 @@ impl Group {
     pub(crate) fn has_hidden_offsets(&self, topics: &dyn Topics) -> bool {
         let named = self.offsets.values().flat_map(BTreeMap::values).map(|value| value.topic_id);
         named.chain(self.deleted_topic_offsets.keys().copied()).any(|id| topics.is_restorable(id))
+    }
+
+    /// Whether it has offsets under the former name of a topic that was restored under another one.
+    pub(crate) fn has_renamed_topic(&self, topics: &dyn Topics) -> bool {
+        self.offsets.iter().any(|(name, offsets)| {
+            offsets.values().filter_map(|value| topics.by_id(value.topic_id)).any(|topic| topic.name != name.as_str())
+        })
     }
 
     /// All partitions for which something may be committed, as a request names them.
@@ -468,8 +476,8 @@ impl Group {
         Ok(())
     }
 
-    /// Stores an offset under its topic's name. If the topic has been deleted meanwhile, the offset is stored with the
-    /// deleted topic's other offsets.
+    /// Stores an offset under the name that its topic has now; `name` is the one under which it was sent. If the topic has
+    /// been deleted meanwhile, the offset is stored with the deleted topic's other offsets.
     pub(crate) fn place(&mut self, step: &mut Step<'_>, name: &str, partition: i32, value: OffsetCommitValue) {
         let (topics, id) = (step.topics, value.topic_id);
         if let Some(topic) = topics.by_name(name).filter(|topic| is_for(&value, *topic)) {
@@ -481,7 +489,12 @@ impl Group {
             if older.is_some_and(|older| older.topic_id == id) {
                 self.write(step, Change::Offset(name.to_owned(), partition, None));
             }
-            self.write(step, Change::DeletedTopicOffset(id, partition, Some(value)));
+            if let Some(renamed) = topics.by_id(id) {
+                self.preserve_deleted_topic_offset(step, renamed, partition);
+                self.write(step, Change::Offset(renamed.name.to_owned(), partition, Some(value)));
+            } else {
+                self.write(step, Change::DeletedTopicOffset(id, partition, Some(value)));
+            }
         }
     }
 

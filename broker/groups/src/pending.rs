@@ -268,8 +268,7 @@ impl Group {
 
     /// Whether an open transaction has a pending offset for the partition.
     pub(crate) fn is_unstable(&self, topic: Topic<'_>, partition: i32) -> bool {
-        let mut of_topic = self.pending.iter().filter(|(of, _)| of.topic == topic.name);
-        of_topic.any(|(_, offsets)| offsets.get(&partition).is_some_and(|value| value.topic_id == topic.id))
+        self.pending_for(topic.id, partition).next().is_some()
     }
 
     /// Discards the partition's pending offsets when its offset is committed or deleted outside a transaction. The

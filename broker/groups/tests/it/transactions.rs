@@ -224,6 +224,42 @@ fn an_older_offset_does_not_replace_one_that_is_committed_just_after_its_topic_w
     assert_eq!(world.committed(0).committed_offset, 8);
 }
 
+/// The error and the offset that a reader of partition 0 of `renamed` gets.
+fn stable_in_renamed(world: &mut World) -> (i16, i64) {
+    let topics =
+        vec![OffsetFetchRequestTopics { name: "renamed".into(), partition_indexes: vec![0], ..Default::default() }];
+    let request = OffsetFetchRequestGroup { group_id: "g".into(), topics: Some(topics), ..Default::default() };
+    let response: OffsetFetchResponseGroup = world.ask(8, Request::FetchOffsets(request, true));
+    let partition = &response.topics[0].partitions[0];
+    (partition.error_code, partition.committed_offset)
+}
+
+#[test]
+fn pending_offsets_follow_a_topic_that_is_restored_under_another_name() {
+    for (is_committed, expected) in [(true, 8), (false, 5)] {
+        let mut world = World::new();
+        assert_eq!(world.commit(8, commit("", -1, 0, 5)), 0);
+        world.transact(0, 8);
+        let id = world.topics.hide("events");
+        world.topics.restore(id, "renamed");
+        world.tick();
+        world.pass(8 * 24 * 3_600_000);
+        assert_eq!(stable_in_renamed(&mut world), (UNSTABLE, -1));
+        assert_eq!(world.end(marker(0, 1, is_committed)), KafkaError::None);
+        assert_eq!(stable_in_renamed(&mut world), (0, expected));
+    }
+}
+
+#[test]
+fn a_topic_has_its_offsets_under_its_new_name_before_the_coordinator_has_looked() {
+    let mut world = World::new();
+    assert_eq!(world.commit(8, commit("", -1, 0, 5)), 0);
+    world.tick();
+    let id = world.topics.hide("events");
+    world.topics.restore(id, "renamed");
+    assert_eq!(stable_in_renamed(&mut world), (0, 5));
+}
+
 /// Otherwise the client could begin its next transaction, and ask for the offset before it counts.
 #[test]
 fn a_marker_is_answered_once_its_offsets_count() {
