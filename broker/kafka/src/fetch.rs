@@ -1,13 +1,14 @@
 //! Fetch: reads the partitions of a request or of its session, and tells the client what it needs to go on: how far
 //! each log reaches, a nearer replica, or the new leader.
 
+mod aborted;
 mod deleted;
 
 use access::quotas::QuotaKind;
 use kafka::error::KafkaError;
 use kafka::messages::{
-    AbortedTransaction, FetchRequest, FetchResponse, FetchResponseEpochEndOffset, FetchResponseLeaderIdAndEpoch,
-    FetchResponseNodeEndpoint, FetchResponsePartitionData, FetchableTopicResponse, LINK_SOFTWARE,
+    FetchRequest, FetchResponse, FetchResponseEpochEndOffset, FetchResponseLeaderIdAndEpoch, FetchResponseNodeEndpoint,
+    FetchResponsePartitionData, FetchableTopicResponse, LINK_SOFTWARE,
 };
 use kafka::wire::Records;
 use protocol::error::{ApiError, ErrorCode};
@@ -273,9 +274,8 @@ fn partition_response(
             return partition;
         }
         (Ok(Batches { bytes, aborted, has_right_times, .. }), _) => {
+            partition.aborted_transactions = is_committed_only.then(|| aborted::list(&aborted, &bytes));
             (partition.records, partition.has_right_times) = (Records(bytes), has_right_times);
-            partition.aborted_transactions =
-                is_committed_only.then(|| aborted.iter().map(aborted_transaction).collect());
             return partition;
         }
     };
@@ -294,10 +294,6 @@ fn partition_response(
         }
     }
     partition
-}
-
-fn aborted_transaction(aborted: &broker_replica::aborted::AbortedTransaction) -> AbortedTransaction {
-    AbortedTransaction { producer_id: aborted.producer, first_offset: known_or_minus_one(Some(aborted.first)) }
 }
 
 /// Where the client's history diverges from the log. A client that sends `last_fetched_epoch` expects this in the
@@ -350,7 +346,7 @@ mod tests {
     use broker_engine::mailbox::ShardQueues;
     use broker_engine::mailbox::message::{PartitionRead, ProducersOrder, Request, Sequence, StoredBatch};
     use broker_requests::testing::{STATE, context};
-    use kafka::messages::{FetchPartition as Partition, FetchTopic};
+    use kafka::messages::{AbortedTransaction, FetchPartition as Partition, FetchTopic};
 
     type Outcome = Result<Batches, ApiError>;
 
@@ -439,9 +435,11 @@ mod tests {
     #[tokio::test]
     async fn readers_of_committed_records_learn_of_aborted_transactions_and_others_do_not() {
         let aborted = broker_replica::aborted::AbortedTransaction { first: 6, producer: 7, marker: 8 };
+        let mut stored = broker_requests::testing::batch_in_transaction();
+        protocol::batch::stamp(&mut stored, 6, 0);
         let outcome = |read: &PartitionRead| {
             let aborted = if read.query.stable_only { vec![aborted] } else { Vec::new() };
-            Ok(Batches { bytes: batch(10), aborted, ..Batches::default() })
+            Ok(Batches { bytes: stored.clone().into(), aborted, ..Batches::default() })
         };
         let requests = [0, READ_COMMITTED].map(|isolation_level| FetchRequest { isolation_level, ..request(&[0]) });
         let responses = answered(requests, outcome).await;

@@ -5,6 +5,7 @@ use kafka::messages::{
     DescribeProducersRequest, DescribeProducersRequestTopicRequest, DescribeProducersResponse, InitProducerIdRequest,
     InitProducerIdResponse, PartitionResponse, ProducerState, TopicResponse,
 };
+use protocol::error::{ApiError, Next};
 use protocol::rpc::convert::known_or_minus_one;
 
 use super::transactions;
@@ -35,8 +36,13 @@ pub(crate) async fn init_producer_id(
         Ok(producer_id) => {
             InitProducerIdResponse { producer_id, producer_epoch: producers::FIRST_EPOCH, ..Default::default() }
         }
-        Err(error) => refused(code(&error)),
+        Err(error) => refused(init_error(&error)),
     }
+}
+
+/// Older Java producers ask again only after the errors of a coordinator. After any other they fail all their records for good.
+fn init_error(error: &ApiError) -> KafkaError {
+    if error.code.next() == Next::GiveUp { code(error) } else { KafkaError::CoordinatorLoadInProgress }
 }
 
 /// Lists the producers that have written to partitions lately. Only a partition's leader answers.
@@ -79,5 +85,24 @@ fn state(producer: ProducerDescription) -> ProducerState {
         last_timestamp: producer.max_timestamp.unwrap_or(-1),
         coordinator_epoch: producer.coordinator_epoch.unwrap_or(-1),
         current_txn_start_offset: known_or_minus_one(producer.transaction_start),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use broker_requests::Caller;
+    use broker_requests::testing::context;
+    use protocol::error::ErrorCode;
+    use std::sync::Arc;
+
+    #[tokio::test]
+    async fn a_producer_that_asks_a_starting_broker_for_its_id_asks_again() {
+        let (mut context, _queues) = context();
+        context.images = Arc::default();
+        let error = producers::init_producer(&context, &Caller::client()).expect_err("it has no metadata");
+        assert_eq!(init_error(&error), KafkaError::CoordinatorLoadInProgress);
+        let denied = ApiError::new(ErrorCode::NotAuthorized, "");
+        assert_eq!(init_error(&denied), KafkaError::ClusterAuthorizationFailed);
     }
 }
