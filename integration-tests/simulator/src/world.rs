@@ -419,7 +419,7 @@ impl World {
             let delay = self.begin_sync(id);
             self.to_broker(id, life, delay, ToBroker::RunFlush(number));
         }
-        finished.into_iter().for_each(|number| self.report_flush(id, life, number));
+        finished.into_iter().for_each(|(number, at)| self.report_flush(id, life, number, at));
         for number in delayed {
             let slow = Point::SlowReaders.is_on(self.plan.buggify) && self.rng.chance(20);
             let delay = if slow { self.rng.between(1, 1_500) } else { 0 };
@@ -447,13 +447,14 @@ impl World {
         Ok(())
     }
 
-    /// Tells a broker that a flush is done, sometimes much later.
-    fn report_flush(&mut self, id: BrokerId, life: u64, number: u64) {
+    /// Tells a broker that a flush is done, sometimes much later. To its partition, that is a slow sync.
+    fn report_flush(&mut self, id: BrokerId, life: u64, number: u64, at: TopicPartition) {
         let is_late = self.faults && self.rng.chance(40);
         if is_late {
             self.laws.tally.sometimes(Sometimes::FlushReportedLate);
         }
         let delay = if is_late { self.rng.between(1, 2_500) } else { 1 };
+        self.note_stall(at, id, self.now + delay);
         self.to_broker(id, life, delay, ToBroker::HearFlush(number));
     }
 
@@ -564,4 +565,32 @@ fn is_ack(message: &ToBroker) -> bool {
 
 pub(super) fn uuid(rng: &mut Random) -> Uuid {
     Uuid::from_u64_pair(rng.number(), rng.number() | 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::draw::{basic_plan, durable_topic};
+    use crate::plan::MAIN;
+    use crate::trace::Detail;
+
+    #[test]
+    fn a_flush_that_is_reported_late_holds_up_only_its_own_partition() {
+        let (brokers, controllers, clocks) = (vec![0; 3], vec![0; 3], vec![1_000; 6]);
+        let topics = vec![durable_topic(MAIN, 2)];
+        let plan = Plan { brokers, controllers, clocks, topics, buggify: 0, faults_from_ms: 40_000, ..basic_plan(1) };
+        let (id, mut world) = (BrokerId(1), World::new(plan, Trace::new("", Detail::None)));
+        world.begin();
+        assert_eq!(world.go(8_000), Ok(()));
+        let at = world.quorum.image.topics.replicas_on(id).next().expect("every broker has replicas");
+        for is_late in [false, true] {
+            world.faults = is_late;
+            world.replication_stalled_until.clear();
+            for number in 0..50 {
+                world.report_flush(id, 1, number, at);
+            }
+            let stalled: Vec<_> = world.replication_stalled_until.keys().copied().collect();
+            assert_eq!(stalled, if is_late { vec![at] } else { Vec::new() });
+        }
+    }
 }

@@ -13,6 +13,7 @@ use crate::sometimes::Sometimes;
 use protocol::ids::{Millis, TopicPartition};
 use protocol::metadata::links::LinkState;
 use protocol::rpc::pb::admin::v1::{LinkProblem, LinkTerms};
+use protocol::rpc::pb::links::v1::CopyState;
 
 /// Longer than any run goes on.
 const FOR_GOOD_MS: Millis = 86_400_000;
@@ -38,7 +39,8 @@ impl Simulation {
         let since = self.now;
         self.wait_for_link(Law::LinkComesToRest, |pair| {
             let unequal = || pair.unequal_topics().or_else(|| pair.unequal_logs(&Side::BOTH));
-            pair.unsettled_roles().or_else(unequal).or_else(|| pair.reported_problem(since))
+            let reported = || pair.reported_problem(since).or_else(|| pair.pending_divergence());
+            pair.unsettled_roles().or_else(unequal).or_else(reported)
         })?;
         self.wait_for_link(Law::MirrorGivesNoRight, |it| it.laws.rights.wider(it.laws.owner().other(), Millis::MAX))?;
         self.link.iter_mut().try_for_each(|pair| pair.laws.judge(&pair.worlds))
@@ -199,6 +201,19 @@ impl Pair {
                 })
             })?;
             Some(format!("broker {id} of {side} has yet to rewind {}/{}", topic.name, at.partition))
+        })
+    }
+
+    /// A log that has diverged can be level with its source, and the mirror takes seconds to be sure of the divergence.
+    /// One that the mirror says agrees is not waited for, and breaks `mirror-is-a-prefix`.
+    fn pending_divergence(&self) -> Option<String> {
+        let mirror = self.laws.owner().other();
+        let (_, said) = self.operator.described[mirror].as_ref()?;
+        linked_partitions(&self.worlds[mirror].quorum.image).find_map(|(at, topic)| {
+            let statuses = &said.topic_status.iter().find(|it| it.name == topic.name)?.partitions;
+            let status = statuses.iter().find(|it| it.partition == at.partition)?;
+            (status.state() != CopyState::Agrees && self.laws.ends_differently(&self.worlds, at))
+                .then(|| format!("{mirror} does not report that {}/{} has diverged", topic.name, at.partition))
         })
     }
 

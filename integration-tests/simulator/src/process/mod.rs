@@ -154,8 +154,8 @@ pub(super) struct Process {
     pub(super) touched: BTreeSet<TopicPartition>,
     /// Flushes begun in this turn; the world says when they run.
     pub(super) started: Vec<u64>,
-    /// Flushes that are done; the world says when they are heard of.
-    pub(super) finished: Vec<u64>,
+    /// Flushes that are done, with their partitions; the world says when they are heard of.
+    pub(super) finished: Vec<(u64, TopicPartition)>,
     /// Answers that leave later; the world says when.
     pub(super) delayed: Vec<u64>,
     /// Answers that left in this turn.
@@ -372,7 +372,7 @@ impl Process {
             match outcome {
                 Ok(flushed) if self.is(Point::LateFlushes) => {
                     self.flushed.insert(number, (instance, flushed));
-                    self.finished.push(number);
+                    self.finished.push((number, instance.at));
                 }
                 outcome => self.core.flushed(instance, outcome, self.now(now)),
             }

@@ -539,6 +539,15 @@ impl LinkLaws {
         self.trees.get(&at)?.tip(self.owner(), leader)
     }
 
+    /// Whether the mirror's leader has records, and they end with another history than those of the owner's leader.
+    pub(super) fn ends_differently(&self, worlds: &[Cluster; 2], at: TopicPartition) -> bool {
+        let side = self.owner().other();
+        let Some(id) = worlds[side].quorum.image.topics.partition(at).and_then(|it| it.leader) else { return false };
+        let partition = worlds[side].process(id).and_then(|process| process.partition(at));
+        partition.is_some_and(|it| it.log().start_offset() < it.log().end_offset())
+            && self.trees.get(&at).and_then(|tree| tree.tip(side, id)) != self.tip(worlds, at)
+    }
+
     /// Describes a transaction that is open at one of the owner's replicas, if there is any.
     pub(super) fn open_transaction(&self, worlds: &[Cluster; 2]) -> Option<String> {
         let mut replicas = worlds[self.owner()].nodes.values().flat_map(|node| {
