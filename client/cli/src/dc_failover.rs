@@ -111,16 +111,21 @@ async fn fail_over(
             let question = format!("this declares {lost} lost, and goes on with copies in one data centre");
             confirm(&question, arguments.yes)?;
             // The quorum may have come back while the question was open.
-            survey.refresh().await;
+            let silent = survey.refresh().await;
             let plan = allowed(judge(lost, &survey.nodes()?, arguments.overrule), arguments)?;
             if !arguments.yes {
+                let mut survivors = plan.survivors.iter().map(|index| survey::name(&survey.answers[*index].1));
+                if let Some(gone) = survivors.find(|name| silent.contains(name)) {
+                    return Err(changed(&format!("{gone} no longer answers")));
+                }
                 still_holds(view, &report_on(survey, arguments, &plan).await?.0)?;
             }
             steps::seal(survey, &plan, lost).await?;
             // Only now are the logs final.
             let plan = allowed(judge(lost, &survey.nodes()?, arguments.overrule), arguments)?;
-            if view.provably_safe && !plan.doubts.is_empty() {
-                (view.provably_safe, view.verdict) = (false, verdict_text(&plan, &survey.nodes()?, arguments));
+            let verdict = verdict_text(&plan, &survey.nodes()?, arguments);
+            if !plan.doubts.is_empty() && verdict != view.verdict {
+                (view.provably_safe, view.verdict) = (false, verdict);
                 eprintln!("warning: the verdict has changed, and --force accepts that: {}", view.verdict);
             }
             steps::begin(survey, &plan, lost).await?
@@ -164,13 +169,13 @@ fn advice(refusal: &Refusal) -> &'static str {
     }
 }
 
-/// Refuses to go on if the failover would now cost more than the operator has confirmed.
+/// Refuses to go on if the verdict is not the one that the operator has confirmed, or more partitions would suffer.
 fn still_holds(confirmed: &FailoverReport, now: &FailoverReport) -> Result<(), Failure> {
     let added = |then: &[String], now: &[String]| {
         let then: BTreeSet<&String> = then.iter().collect();
         now.iter().find(|partition| !then.contains(partition)).cloned()
     };
-    let change = if confirmed.provably_safe && !now.provably_safe {
+    let change = if now.verdict != confirmed.verdict {
         now.verdict.clone()
     } else if let Some(partition) = added(&confirmed.stranded, &now.stranded) {
         format!("{partition} would be offline")
@@ -179,8 +184,12 @@ fn still_holds(confirmed: &FailoverReport, now: &FailoverReport) -> Result<(), F
     } else {
         return Ok(());
     };
-    Err(Failure::new(Exit::Refused, format!("the verdict has changed since it was shown: {change}"))
-        .advise("nothing was done; run the command again"))
+    Err(changed(&change))
+}
+
+fn changed(what: &str) -> Failure {
+    Failure::new(Exit::Refused, format!("the verdict has changed since it was shown: {what}"))
+        .advise("nothing was done; run the command again")
 }
 
 async fn report(
@@ -285,20 +294,19 @@ mod tests {
     #[test]
     fn a_failover_is_refused_if_it_costs_more_than_was_confirmed() {
         let partitions = |names: &[&str]| names.iter().map(ToString::to_string).collect();
-        let report = |provably_safe, stranded: &[&str], blocked: &[&str]| FailoverReport {
-            provably_safe,
-            verdict: "a survivor is silent".to_owned(),
+        let report = |verdict: &str, stranded: &[&str], blocked: &[&str]| FailoverReport {
+            verdict: verdict.to_owned(),
             stranded: partitions(stranded),
             blocked: partitions(blocked),
             ..FailoverReport::default()
         };
-        let confirmed = report(true, &["orders/0"], &["audit/0"]);
+        let confirmed = report("safe", &["orders/0"], &["audit/0"]);
         assert!(still_holds(&confirmed, &confirmed).is_ok());
-        assert!(still_holds(&confirmed, &report(true, &[], &[])).is_ok());
+        assert!(still_holds(&confirmed, &report("safe", &[], &[])).is_ok());
         for (now, change) in [
-            (report(false, &["orders/0"], &["audit/0"]), "a survivor is silent"),
-            (report(true, &["orders/1"], &["audit/0"]), "orders/1 would be offline"),
-            (report(true, &["orders/0"], &["audit/0", "audit/1"]), "audit/1 would refuse"),
+            (report("a rival may run", &["orders/0"], &["audit/0"]), "a rival may run"),
+            (report("safe", &["orders/1"], &["audit/0"]), "orders/1 would be offline"),
+            (report("safe", &["orders/0"], &["audit/0", "audit/1"]), "audit/1 would refuse"),
         ] {
             let outcome = format!("{:?}", still_holds(&confirmed, &now));
             assert!(outcome.contains(change), "{outcome}");

@@ -56,13 +56,16 @@ fn set_aside_copy(directory: &Path) -> Option<String> {
 
 /// Why a copy may not be the source of a recovery. It cannot tell by itself whether the cluster has gone on since, or still runs.
 pub(super) fn doubt(source: &DiskCopy, survivors: &Survivors) -> Option<String> {
-    if let Some(address) = survivors.refusing.first() {
-        return Some(format!("the node at {address} runs but cannot be asked; check the login and TLS, or stop it"));
-    }
+    let refusing = survivors.refusing.first();
+    let refusing = refusing
+        .map(|address| format!("the node at {address} runs but cannot be asked; check the login and TLS, or stop it"));
     let answering = survivors.answers.iter().map(|(_, answer)| answer.broker_id);
     let known: BTreeSet<u32> = answering.chain(survivors.copies.iter().map(|other| other.copy.broker.0)).collect();
-    let missing = source.image().brokers.iter().find(|broker| !known.contains(&broker.id.0))?;
-    Some(format!("broker {} may have newer metadata; give its data too, or use --force if that is lost", missing.id))
+    let missing = source.image().brokers.iter().filter(|broker| !known.contains(&broker.id.0)).map(|broker| {
+        format!("broker {} may have newer metadata; give its data too, or use --force if that is lost", broker.id)
+    });
+    let reasons: Vec<String> = refusing.into_iter().chain(missing).collect();
+    (!reasons.is_empty()).then(|| reasons.join("; also, "))
 }
 
 impl DiskCopy {
