@@ -52,7 +52,15 @@ pub(in crate::backed) struct Cuts {
 
 /// Where a cut's row begins and ends.
 pub(super) fn span(state: &State, at: TopicPartition) -> Option<(u64, Position)> {
-    state.row(at).map(|row| (row.start, row.end.unwrap_or_default().into()))
+    let row = state.row(at)?;
+    let mut end = row.end.unwrap_or_default();
+    // A link's cut has no epoch for a log that the owner has emptied. The mirror may still have the records, and a restore then
+    // takes those that are stored.
+    if end.epoch.is_none() && row.start < end.offset {
+        let stored = row.copy.as_ref().and_then(|copy| copy.stored);
+        end = stored.filter(|stored| stored.offset == end.offset).unwrap_or(end);
+    }
+    Some((row.start, end.into()))
 }
 
 /// Whether a cut has a topic, and calls its ends exact.
