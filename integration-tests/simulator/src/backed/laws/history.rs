@@ -89,6 +89,10 @@ impl History {
                 committed_to: 0,
                 batches: Vec::new(),
             });
+            // The log that showed this epoch first may have deleted all records before it, while a mirror still has them.
+            if epoch.began.epoch.is_none() && epoch.began.offset == began.offset {
+                epoch.began = began;
+            }
             epoch.committed_to = epoch.committed_to.max(end.min(high_watermark));
             if epoch.end < end {
                 let from = epoch.end.max(log.start_offset());
