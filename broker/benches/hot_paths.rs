@@ -159,6 +159,7 @@ impl Leader {
             bytes: 100,
             sequence: None,
             append_time_ms: None,
+            objection: None,
             transaction: None,
         }));
         self.step(Input::Appended);

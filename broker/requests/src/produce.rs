@@ -42,15 +42,36 @@ pub struct Produce {
     pub batch: Bytes,
 }
 
+/// What [`check`] has found out about a batch that goes on to its shard.
+#[derive(Debug)]
+pub(crate) struct Examined {
+    pub(crate) info: BatchInfo,
+    /// See [`Append::objection`].
+    objection: Option<Box<Refusal>>,
+}
+
+impl Examined {
+    /// A batch that keeps all rules.
+    pub(crate) fn sound(info: BatchInfo) -> Self {
+        Self { info, objection: None }
+    }
+
+    /// A batch that breaks a rule which changes with time, configs or the log. An idempotent producer's earlier attempt may have kept
+    /// the rule and be stored, which only the replica knows.
+    fn breaking_rule(info: BatchInfo, refusal: Refusal) -> Result<Self, Refusal> {
+        if info.header.producer_id < 0 { Err(refusal) } else { Ok(Self { info, objection: Some(Box::new(refusal)) }) }
+    }
+}
+
 /// Checks a batch and hands it to its shard, which answers. Waits for the shard's queue and for the budget, so that the
 /// connection waits too. Batches of transactions are refused: see [`crate::transactions::produce`].
 pub async fn produce(context: &Context, caller: &Caller, mut request: Produce, reply: ProduceReply) {
     match check(context, caller, &mut request).await {
-        Ok(info) if info.header.attributes.is_transactional() => {
+        Ok(examined) if examined.info.header.attributes.is_transactional() => {
             let limit = "one that belongs to no transaction, in a request without a transactional id";
             reply.refuse(ApiError::bad(ErrorCode::UnsupportedBatch, "batch", "a transactional one", limit));
         }
-        Ok(info) => append(context, request, info, None, reply).await,
+        Ok(examined) => append(context, request, examined, None, reply).await,
         Err(error) => reply.refuse(error),
     }
 }
@@ -71,11 +92,12 @@ pub(crate) fn budget_units(bytes: usize) -> u32 {
 pub(crate) async fn append(
     context: &Context,
     request: Produce,
-    info: BatchInfo,
+    examined: Examined,
     transaction: Option<TransactionBatch>,
     reply: ProduceReply,
 ) {
     let Produce { at, acks, timeout_ms, leader_epoch, batch } = request;
+    let Examined { info, objection } = examined;
     // A batch that is larger than the budget takes all of it.
     let units = budget_units(
         batch.len().min(transport::memory::share(limits::PRODUCE_BUDGET_BYTES) - limits::BUDGET_UNIT_BYTES),
@@ -84,28 +106,41 @@ pub(crate) async fn append(
         return reply.refuse(stopping());
     };
     let deadline = clock::now() + timeout_ms.clamp(1, broker_engine::limits::PRODUCE_TIMEOUT_MS_MAX);
-    let append = Append { at, acks, deadline, leader_epoch, info, batch, transaction, budget, reply };
+    let append = Append { at, acks, deadline, leader_epoch, info, batch, transaction, objection, budget, reply };
     context.shards.of(at).request(Request::Append(append)).await;
 }
 
 /// Checks the batch, corrects its header, and compresses it anew if the topic asks for another codec.
-pub(crate) async fn check(context: &Context, caller: &Caller, request: &mut Produce) -> Result<BatchInfo, Refusal> {
+pub(crate) async fn check(context: &Context, caller: &Caller, request: &mut Produce) -> Result<Examined, Refusal> {
     caller.expect_client()?;
     let (at, batch) = (request.at, &mut request.batch);
     let image = context.image_for(caller, at).await?;
     caller.expect_writable(&image, at.topic)?;
     let config = configs::topic_config(&image, at.topic);
     let mut info = check_batch(batch, &config)?;
-    records::check(&context.compressed_checks, (&mut *batch, &mut info), &config, context.wall.time()).await?;
+    let checked =
+        records::check(&context.compressed_checks, (&mut *batch, &mut info), &config, context.wall.time()).await;
+    match checked {
+        Err(refused) if !refused.records.is_empty() => return Examined::breaking_rule(info, refused),
+        other => other?,
+    }
     if let Some(codec) = config.compression.filter(|codec| info.header.attributes.compression() != Ok(*codec)) {
         let compressed = compress_anew(&context.compressed_checks, batch, &info, codec, &config).await;
-        (*batch, info) = compressed.map_err(|_| stopping())?.map_err(|e| refusal(&e))?;
+        match compressed.map_err(|_| stopping())? {
+            Ok(compressed) => (*batch, info) = compressed,
+            Err(error) => return Examined::breaking_rule(info, refusal(&error).into()),
+        }
     }
     if configs::is_schema_topic(&image, at.topic) {
         // Boxed, so that writes to other topics need no memory for it.
-        Box::pin(schema_ids::admit(context, &image, at, batch.clone())).await?;
+        match Box::pin(schema_ids::admit(context, &image, at, batch.clone())).await {
+            Err(error) if error.code == ErrorCode::UnsupportedBatch => {
+                return Examined::breaking_rule(info, error.into());
+            }
+            other => other?,
+        }
     }
-    Ok(info)
+    Ok(Examined::sound(info))
 }
 
 /// Size of the largest batch to pass on. For idempotent producers the replica decides: it knows whether this is a retry of
@@ -192,8 +227,10 @@ async fn compress_anew(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::batch::BatchBuilder;
+    use broker_engine::testing::{at, image};
+    use protocol::batch::{BatchBuilder, Violation};
     use protocol::metadata::image::MetadataImage;
+    use protocol::metadata::record::ConfigResource;
 
     fn config() -> TopicConfig {
         MetadataImage::default().topic_config(protocol::ids::TopicId::default())
@@ -223,6 +260,35 @@ mod tests {
         let mut numbered = batch(3_000, 5);
         batch::set_producer(&mut numbered, 7, 0, 0);
         assert!(check_batch(&numbered, &config).is_ok(), "its replica decides");
+    }
+
+    #[tokio::test]
+    async fn only_the_replica_refuses_an_idempotent_batch_for_a_rule_that_can_change() {
+        for (key, value, violation) in [
+            ("cleanup.policy", "compact", Violation::NoKey),
+            ("message.timestamp.before.max.ms", "1000", Violation::TooEarly(5)),
+        ] {
+            let ((context, mut queues), at) = (crate::testing::context(), at(10, 0));
+            let changes = [(key.to_owned(), Some(value.to_owned()))].into();
+            context.images.publish(Arc::new(image().with_configs(ConfigResource::Topic(at.topic), &changes)));
+            let request = |batch: Vec<u8>| Produce {
+                at,
+                acks: Acks::All,
+                timeout_ms: 1,
+                leader_epoch: None,
+                batch: batch.into(),
+            };
+
+            let (reply, mut answered) = ProduceReply::single();
+            produce(&context, &Caller::client(), request(batch(100, 5)), reply).await;
+            assert!(answered.try_recv().expect("it cannot be a retry").base_offset.is_err());
+
+            let mut numbered = batch(100, 5);
+            batch::set_producer(&mut numbered, 7, 0, 0);
+            produce(&context, &Caller::client(), request(numbered), ProduceReply::single().0).await;
+            let Ok(Request::Append(append)) = queues.requests.try_recv() else { panic!("{key}: no shard was asked") };
+            assert_eq!(append.objection.map(|refused| refused.records), Some(vec![(0, violation)]));
+        }
     }
 
     #[test]

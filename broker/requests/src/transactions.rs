@@ -5,7 +5,7 @@ use access::ResourceType;
 use futures_util::future::join_all;
 use kafka::error::KafkaError;
 use kafka::messages::{AddPartitionsToTxnResult, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction};
-use protocol::batch::{self, BatchInfo, Limits, Origin};
+use protocol::batch::{self, Limits, Origin};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{Millis, TopicPartition};
 use protocol::metadata::features::Feature;
@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use transactions::{Position, topic_ids};
 
 use crate::context::{stopping, unknown_topics_deadline};
-use crate::produce::{self, Acks, Produce, ProduceReply, budget_units};
+use crate::produce::{self, Acks, Examined, Produce, ProduceReply, budget_units};
 use crate::{Caller, Context, has_metadata, limits};
 use broker_engine::mailbox::message::{Confirm, Request};
 use broker_engine::partition::markers;
@@ -84,14 +84,14 @@ pub struct Transaction {
 #[derive(Debug)]
 struct Checked {
     request: Produce,
-    info: BatchInfo,
+    examined: Examined,
     reply: ProduceReply,
 }
 
 impl Checked {
     /// Id and epoch of the producer, if the batch belongs to a transaction.
     fn producer(&self) -> Option<(i64, i16)> {
-        let header = &self.info.header;
+        let header = &self.examined.info.header;
         header.attributes.is_transactional().then_some((header.producer_id, header.producer_epoch))
     }
 }
@@ -112,7 +112,7 @@ pub async fn produce(
     let mut checked = Vec::with_capacity(batches.len());
     for (mut request, reply) in batches {
         match produce::check(context, caller, &mut request).await {
-            Ok(info) => checked.push(Checked { request, info, reply }),
+            Ok(examined) => checked.push(Checked { request, examined, reply }),
             Err(error) => reply.refuse(error),
         }
     }
@@ -130,7 +130,7 @@ pub async fn produce(
         }
         _ => BTreeMap::new(),
     };
-    for (Checked { request, info, reply }, needs) in checked.into_iter().zip(needs) {
+    for (Checked { request, examined, reply }, needs) in checked.into_iter().zip(needs) {
         let batch = needs.and_then(|batch| match refusals.get(&request.at) {
             None => Ok(batch),
             // It will come again, which the replica has to know.
@@ -140,7 +140,7 @@ pub async fn produce(
             Some(refusal) => Err(refusal.clone()),
         });
         match batch {
-            Ok(batch) => produce::append(context, request, info, batch, reply).await,
+            Ok(batch) => produce::append(context, request, examined, batch, reply).await,
             Err(error) => reply.refuse(error),
         }
     }
@@ -306,7 +306,7 @@ pub(crate) async fn write_marker(
     let (reply, answered) = ProduceReply::single();
     let request = Produce { at, acks: Acks::All, timeout_ms, leader_epoch: None, batch };
     let transaction = TransactionBatch::Marker { marker, bumps_epoch };
-    produce::append(context, request, info, Some(transaction), reply).await;
+    produce::append(context, request, Examined::sound(info), Some(transaction), reply).await;
     let unknown = |_| ApiError::new(ErrorCode::OutcomeUnknown, "the partition was closed before it answered");
     let produced = answered.await.map_err(unknown)?;
     let offset = produced.base_offset?;

@@ -200,6 +200,7 @@ impl Fixture {
             bytes: 100,
             sequence: None,
             append_time_ms: None,
+            objection: None,
             transaction: None,
         };
         self.partition.produce(request, bytes, self.now, &mut self.io);

@@ -190,6 +190,7 @@ impl Attacked {
             bytes: u32::try_from(batch.len()).unwrap_or(0),
             sequence: None,
             append_time_ms: None,
+            objection: None,
             transaction: None,
         };
         let now = self.now();

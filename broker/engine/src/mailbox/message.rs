@@ -121,6 +121,8 @@ pub struct Append {
     pub batch: Bytes,
     /// The batch's role in a transaction, if any.
     pub transaction: Option<TransactionBatch>,
+    /// The answer unless the batch is a retry of a stored one. With it, the batch is never appended.
+    pub objection: Option<Box<Refusal>>,
     /// The batch's share of the broker's budget for bytes being written.
     pub budget: OwnedSemaphorePermit,
     pub reply: ProduceReply,
@@ -242,7 +244,7 @@ pub trait ProduceReplies: fmt::Debug + Send + Sync {
     fn name_records(&self, _tag: u64, _records: &[(u32, Violation)]) {}
 }
 
-/// Why a batch is refused before it reaches its replica.
+/// Why a batch is refused by the checks that need no replica.
 #[derive(Debug)]
 pub struct Refusal {
     pub error: ApiError,
@@ -278,7 +280,7 @@ impl ProduceReply {
         self.to.answer(self.tag, answer, self.in_flight);
     }
 
-    /// Refuses the request without asking a replica.
+    /// Refuses the request for a reason that no replica has found.
     pub fn refuse(self, refusal: impl Into<Refusal>) {
         let Refusal { error, records } = refusal.into();
         if !records.is_empty() {

@@ -253,6 +253,7 @@ impl Trio {
             bytes,
             sequence: Sequence::of(&header),
             append_time_ms: None,
+            objection: None,
             transaction,
         };
         // A connection holds the buffer, too. So the header of a large batch is stamped in a copy, and the batch is in

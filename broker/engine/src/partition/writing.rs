@@ -180,6 +180,7 @@ impl Partition {
             bytes: u32::try_from(batch.len()).unwrap_or(u32::MAX),
             sequence: None,
             append_time_ms: None,
+            objection: None,
             transaction: Some(TransactionBatch::Marker { marker: *marker, bumps_epoch: false }),
         };
         self.append_own(request, batch, now, out);

@@ -34,7 +34,7 @@ use crate::fatal::{Fatal, Halt};
 use crate::limits;
 use crate::mailbox::ShardSender;
 use crate::mailbox::answer::{self, ReplicaState};
-use crate::mailbox::message::{Control, Prefetched, ProduceReply, Produced};
+use crate::mailbox::message::{Control, Prefetched, ProduceReply, Produced, Refusal};
 use crate::metadata::images::Images;
 use crate::metrics::{ISR_CHANGES, REASSIGNMENT_BYTES_OUT, ShardMetrics};
 use crate::partition::Partition;
@@ -61,7 +61,13 @@ use broker_replica::read::{ReadRefusal, WireState};
 
 #[derive(Debug)]
 pub(super) enum Open {
-    Produce { reply: ProduceReply, budget: OwnedSemaphorePermit, began: Millis, bytes: u64 },
+    Produce {
+        reply: ProduceReply,
+        objection: Option<Box<Refusal>>,
+        budget: OwnedSemaphorePermit,
+        began: Millis,
+        bytes: u64,
+    },
     Delete(oneshot::Sender<Result<(u64, ReplicaState), ApiError>>),
     Mirror(oneshot::Sender<Result<u64, ApiError>>),
     LeaderCheck(oneshot::Sender<Result<u64, ApiError>>),
@@ -325,8 +331,8 @@ impl ShardIo {
 impl PartitionIo for ShardIo {
     fn reply(&mut self, at: TopicPartition, id: RequestId, outcome: ProduceOutcome, known: WireState) {
         let now = self.services.lease.now();
-        let (reply, budget, began, bytes) = match self.open.remove(&id) {
-            Some(Open::Produce { reply, budget, began, bytes }) => (reply, budget, began, bytes),
+        let (reply, objection, budget, began, bytes) = match self.open.remove(&id) {
+            Some(Open::Produce { reply, objection, budget, began, bytes }) => (reply, objection, budget, began, bytes),
             Some(Open::Mirror(reply) | Open::LeaderCheck(reply)) => {
                 reply.send(answer::produced(outcome, &now).map_err(|code| self.refusal(at, code))).ok();
                 return;
@@ -340,6 +346,9 @@ impl PartitionIo for ShardIo {
         let outcome = answer::produced(outcome, &now);
         self.metrics.produced(bytes, now.at.saturating_sub(began), outcome.err());
         drop(budget);
+        if let Some(refusal) = objection.filter(|refusal| outcome == Err(refusal.error.code)) {
+            return reply.refuse(*refusal);
+        }
         let base_offset = outcome.map_err(|code| self.refusal(at, code));
         reply.answer(Produced { base_offset, state: Some(self.state(known, now.lease)), append_time_ms });
     }

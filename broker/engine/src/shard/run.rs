@@ -230,15 +230,26 @@ impl Shard {
     }
 
     fn append(&mut self, append: Append) {
-        let Append { at, acks, deadline, leader_epoch, info, batch, transaction, budget, reply } = append;
+        let Append { at, acks, deadline, leader_epoch, info, batch, transaction, objection, budget, reply } = append;
         let (now, bytes) = (self.now(), batch.len());
-        let open = Open::Produce { reply, budget, began: now.at, bytes: bytes as u64 };
+        let code = objection.as_ref().map(|refusal| refusal.error.code);
+        let open = Open::Produce { reply, objection, budget, began: now.at, bytes: bytes as u64 };
         let id = self.core.io.enter(open);
         let offsets = info.header.last_offset_delta.saturating_add(1);
         let (bytes, sequence) = (u32::try_from(bytes).unwrap_or(u32::MAX), Sequence::of(&info.header));
         let append_time_ms = None;
-        let request =
-            Produce { id, acks, deadline, leader_epoch, offsets, bytes, sequence, append_time_ms, transaction };
+        let request = Produce {
+            id,
+            acks,
+            deadline,
+            leader_epoch,
+            offsets,
+            bytes,
+            sequence,
+            append_time_ms,
+            transaction,
+            objection: code,
+        };
         self.core.produce(at, request, batch, now);
         self.measure_strain(at, now.at);
     }

@@ -7,7 +7,7 @@ use log::resource_usage::ResourceUsage;
 use log::storage::memory::MemStorage;
 use log::storage::reserve::Reserve;
 use protocol::batch::{self, BatchBuilder, Compression, Limits, Origin};
-use protocol::error::ErrorCode;
+use protocol::error::{ApiError, ErrorCode};
 use protocol::extract::ExtractRequest;
 use protocol::ids::{BrokerEpoch, BrokerId, TopicPartition};
 use protocol::vitals::SlowLinkOrder;
@@ -27,7 +27,7 @@ use crate::disk::removal::Remover;
 use crate::disk::room::DiskRoom;
 use crate::fatal::Halt;
 use crate::mailbox::message::{
-    Append, BackupOrder, Control, ExtractOrder, ListOffset, PartitionRead, ProduceReply, Read, Request,
+    Append, BackupOrder, Control, ExtractOrder, ListOffset, PartitionRead, ProduceReply, Read, Refusal, Request,
 };
 use crate::mailbox::room::{Exceeding, Room};
 use crate::mailbox::{ShardSender, Shards};
@@ -91,15 +91,26 @@ async fn start_with(disk: &MemStorage, vitals: Arc<Monitor>) -> ShardSender {
 }
 
 async fn append(shard: &ShardSender, at: TopicPartition, acks: Acks) -> Result<u64, ErrorCode> {
-    let mut builder = BatchBuilder::new(Compression::None);
+    send(shard, at, acks, BatchBuilder::new(Compression::None), None).await.map_err(|error| error.code)
+}
+
+async fn send(
+    shard: &ShardSender,
+    at: TopicPartition,
+    acks: Acks,
+    mut builder: BatchBuilder,
+    objection: Option<ApiError>,
+) -> Result<u64, ApiError> {
+    let objection = objection.map(|error| Box::new(Refusal::from(error)));
     builder.push(0, None, Some(&[7; 1_000]), &[]).expect("a small record");
     let batch = Bytes::from(builder.build().expect("a small batch"));
     let info = batch::check(&batch, &Limits::default(), Origin::Client).expect("a good batch");
     let budget = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("nobody else has it");
     let ((reply, answer), deadline) = (ProduceReply::single(), u64::MAX / 2);
-    let append = Append { at, acks, deadline, leader_epoch: None, info, batch, transaction: None, budget, reply };
+    let append =
+        Append { at, acks, deadline, leader_epoch: None, info, batch, transaction: None, objection, budget, reply };
     shard.request(Request::Append(append)).await;
-    answer.await.expect("the shard runs").base_offset.map_err(|error| error.code)
+    answer.await.expect("the shard runs").base_offset
 }
 
 fn assert_only_others_waited(disk: &MemStorage, times: usize) {
@@ -175,4 +186,17 @@ async fn only_a_partition_that_is_being_drained_refuses_records_that_wait_for_no
     assert_eq!(append(&shard, at(10, 1), Acks::Leader).await, Ok(1));
     vitals.take_order(None);
     assert_eq!(append(&shard, at(10, 0), Acks::Leader).await, Ok(1));
+}
+
+#[tokio::test]
+async fn a_batch_that_breaks_a_rule_gets_its_offset_if_it_is_stored_and_the_whole_refusal_if_not() {
+    let shard = start(&MemStorage::new()).await;
+    let late = ApiError::bad(ErrorCode::InvalidRequest, "base_timestamp", 0, "at least 5");
+    for (sequence, objection, expected) in
+        [(0, None, Ok(1)), (0, Some(late.clone()), Ok(1)), (1, Some(late.clone()), Err(late)), (1, None, Ok(2))]
+    {
+        let mut builder = BatchBuilder::new(Compression::None);
+        builder.set_producer(7, 0, sequence);
+        assert_eq!(send(&shard, at(10, 0), Acks::All, builder, objection).await, expected);
+    }
 }

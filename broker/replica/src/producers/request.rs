@@ -2,6 +2,7 @@
 
 use super::transactions::TransactionBatch;
 use crate::producers::Sequence;
+use protocol::error::ErrorCode;
 use protocol::ids::{LeaderEpoch, Millis};
 
 /// Identifies a request. The caller chooses it; it is unique in the process while the request is unanswered.
@@ -41,4 +42,6 @@ pub struct Produce {
     pub append_time_ms: Option<i64>,
     /// The batch's role in a transaction; None if it belongs to none.
     pub transaction: Option<TransactionBatch>,
+    /// The batch breaks a rule that an earlier attempt may have kept. It is never appended, and gets this error unless the log has it.
+    pub objection: Option<ErrorCode>,
 }

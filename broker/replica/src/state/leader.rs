@@ -162,9 +162,13 @@ impl Leadership {
             verdict == Verdict::Append && request.sequence.is_some_and(|batch| own.producers.is_paced(batch.producer));
         let too_soon = (is_paced && !self.producer_pace.permits(now.at)).then_some(ErrorCode::Overloaded);
         if let Some(code) = self.produce_refusal(&request, verdict, now).or(too_soon) {
-            own.refused(&request, now.at);
+            // A batch that breaks a rule does not come again, so the next one need not wait for it.
+            let breaks_rule = request.objection == Some(code);
+            if !breaks_rule {
+                own.refused(&request, now.at);
+            }
             // These blame the producer for a batch or a marker that is missing here. A successor may have it.
-            if matches!(code, ErrorCode::OutOfOrderSequence | ErrorCode::NotInTransaction) {
+            if breaks_rule || matches!(code, ErrorCode::OutOfOrderSequence | ErrorCode::NotInTransaction) {
                 self.checks.hold(request.id, Subject::Batch(Box::new(request), code), now, effects);
             } else {
                 effects.push(Effect::Reply { id: request.id, outcome: ProduceOutcome::Refused(code) });

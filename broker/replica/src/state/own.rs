@@ -154,7 +154,8 @@ impl Own {
             let after_foreign = self.producers.judge_after_foreign(&batch, self.foreign_end(), now.at);
             after_foreign.unwrap_or_else(|| self.producers.judge(&batch, now.at))
         });
-        match transactions.refusal(request, leader_epoch).or_else(|| self.unconfirmed(request, leader_epoch, now)) {
+        let refusal = request.objection.or_else(|| transactions.refusal(request, leader_epoch));
+        match refusal.or_else(|| self.unconfirmed(request, leader_epoch, now)) {
             Some(code) if !matches!(verdict, Verdict::Stored(_)) => Verdict::Refuse(code),
             _ => verdict,
         }

@@ -18,7 +18,7 @@ use transport::{clock, machine};
 use crate::context::stopping;
 use crate::fetch::{Fetch, FetchPartition, fetch};
 use crate::limits::{SCHEMA_CONTEXTS_MAX, SCHEMA_SKIP_MS, SCHEMA_SKIP_RETRY_MS};
-use crate::produce::{self, Acks, Produce, ProduceReply};
+use crate::produce::{self, Acks, Examined, Produce, ProduceReply};
 use crate::schema_scan::{self, Scan, Term};
 use crate::{Caller, Context};
 use broker_coordinators::limits::READ_BYTES;
@@ -185,7 +185,7 @@ async fn skip(
     let (at, leader_epoch) = (term.at, Some(term.epoch));
     let request = Produce { at, acks: Acks::All, timeout_ms: SCHEMA_SKIP_MS, leader_epoch, batch };
     let (reply, answered) = ProduceReply::single();
-    produce::append(context, request, info, None, reply).await;
+    produce::append(context, request, Examined::sound(info), None, reply).await;
     answered.await.map_err(|_| stopping())?.base_offset?;
     tracing::info!(topic, id, "schemas may have been lost, so a skip record skips the ids up to this one");
     read_on(context, scan).await?;

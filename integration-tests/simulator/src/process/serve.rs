@@ -284,8 +284,18 @@ impl Process {
         let id = self.enter(asker, What::Produce { acks, epoch: self.leader_epoch(at), values });
         let (deadline, bytes) = (moment.at + patience, u32::try_from(batch.len()).unwrap_or(u32::MAX));
         let append_time_ms = None;
-        let request =
-            Produce { id, acks, deadline, leader_epoch, offsets, bytes, sequence, append_time_ms, transaction };
+        let request = Produce {
+            id,
+            acks,
+            deadline,
+            leader_epoch,
+            offsets,
+            bytes,
+            sequence,
+            append_time_ms,
+            transaction,
+            objection: None,
+        };
         self.core.produce(at, request, batch, moment);
     }
 

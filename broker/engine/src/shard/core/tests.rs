@@ -433,6 +433,7 @@ fn produce_one(core: &mut Core, at: TopicPartition) -> u64 {
         bytes,
         sequence: None,
         append_time_ms: None,
+        objection: None,
         transaction: None,
     };
     core.produce(at, request, batch, LEASED);

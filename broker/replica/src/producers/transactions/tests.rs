@@ -134,6 +134,7 @@ fn request(transaction: TransactionBatch) -> Produce {
         bytes: 100,
         sequence: None,
         append_time_ms: None,
+        objection: None,
         transaction: Some(transaction),
     }
 }

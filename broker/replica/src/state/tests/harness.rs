@@ -147,6 +147,7 @@ impl Rig {
             bytes: 100,
             sequence: None,
             append_time_ms: None,
+            objection: None,
             transaction: None,
         }
     }

@@ -317,3 +317,29 @@ fn a_new_leader_paces_a_flood_of_producers_but_not_retries_or_the_latest_writers
     }
     assert_eq!(refusals(&send(&mut rig, of(count + 1, 0))), [ErrorCode::Overloaded]);
 }
+
+/// Sends a batch that breaks a rule of the topic.
+fn send_objected(rig: &mut Rig, batch: Sequence) -> Vec<Effect> {
+    let (request, objection) = (rig.request(Acks::All, 1), Some(ErrorCode::InvalidRequest));
+    rig.step(Input::Produce(Produce { sequence: Some(batch), objection, ..request }))
+}
+
+#[test]
+fn a_retry_is_recognised_although_it_breaks_a_rule_by_now() {
+    let mut rig = three();
+    send(&mut rig, batch(0, 0, 1));
+    let retry = send_objected(&mut rig, batch(0, 0, 1));
+    assert_eq!((refusals(&retry), written(&retry), appended(&retry)), (vec![], vec![], false));
+    assert_eq!(written(&commit(&mut rig, 1)), [(1, 0), (2, 0)]);
+}
+
+#[test]
+fn a_new_batch_that_breaks_a_rule_is_refused_once_no_successor_can_have_it() {
+    let mut rig = three();
+    let held = send_objected(&mut rig, batch(0, 0, 1));
+    assert_eq!((refusals(&held), appended(&held)), (vec![], false));
+    assert_eq!(refusals(&rig.renew_lease()), [ErrorCode::InvalidRequest]);
+    assert_eq!(refusals(&send(&mut rig, batch(0, 1, 1))), [ErrorCode::UnknownProducer], "nothing waits for the first");
+    rig.lease.valid_until = 0;
+    assert_eq!(refusals(&send_objected(&mut rig, batch(0, 1, 1))), [ErrorCode::LeaseExpired]);
+}

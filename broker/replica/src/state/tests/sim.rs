@@ -568,6 +568,7 @@ impl Sim {
             bytes: 100,
             sequence: batch.sequence,
             append_time_ms: None,
+            objection: None,
             transaction: None,
         };
         self.step(id, Input::Produce(produce), Some(&[batch]));
