@@ -1,7 +1,11 @@
-//! Guards a position until the leader epoch of the record before it is known. Pure; `epoch_lookup` asks the brokers.
+//! Guards a position until the leader epoch of the record before it is known. Pure; `fetcher` and `epoch_lookup` ask the brokers.
 //!
-//! The first leader that has the position in its log gives a bound: no record before the position is from a later epoch than that
-//! leader's own. Nothing is taken from another leader until it has shown that this still holds.
+//! The first fetch from a named offset *looks back*: it begins one record earlier, so that the answer which confirms the position
+//! also has its epoch. If a position is confirmed without an epoch, that is looked up at the same leader. Should another one take over
+//! first, only a record of the first leader's own epoch proves that their logs agree. Anything else counts as a loss.
+//!
+//! A leader that has removed the record cannot tell its epoch at all. That may last for days, in which clean elections must not fail
+//! the consumer. So there the leader's own epoch serves as a bound: no record before the position is from a later one.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 /// What a leader has said about the record before a position.
@@ -17,56 +21,92 @@ pub(super) enum Before {
     Unanswered,
 }
 
-/// How far the search has got. `seen_in` is the epoch of the leader whose answers are trusted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum EpochSearch {
+enum Step {
     /// No leader has answered for the position.
     #[default]
     Unseen,
+    /// A fetch that looks back is unanswered.
+    LookingBack,
     /// The record before has to be looked up.
-    Due { seen_in: u32 },
+    Due,
     /// That lookup is unanswered.
-    Asked { seen_in: u32 },
-    /// This leader has told what it knows.
-    Answered { seen_in: u32 },
+    Asked,
+    /// The trusted leader has told what it knows.
+    Answered,
+}
+
+/// How far the search has got.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct EpochSearch {
+    step: Step,
+    /// The epoch of the leader whose answers are trusted.
+    seen_in: Option<u32>,
+    /// The epoch of the latest leader that was asked to look back.
+    looked_back_in: Option<u32>,
+    /// A trusted leader has answered a lookup, so no better evidence than the bound was missed.
+    has_bound: bool,
 }
 
 impl EpochSearch {
-    fn seen_in(self) -> Option<u32> {
-        match self {
-            Self::Unseen => None,
-            Self::Due { seen_in } | Self::Asked { seen_in } | Self::Answered { seen_in } => Some(seen_in),
+    /// For a position that the leader in this epoch has named.
+    pub(super) fn named_by(leader_epoch: u32) -> Self {
+        Self { step: Step::Due, seen_in: Some(leader_epoch), ..Self::default() }
+    }
+
+    /// Whether a leader has had the position in its log.
+    pub(super) fn is_confirmed(self) -> bool {
+        self.seen_in.is_some()
+    }
+
+    /// Returns whether the fetch from this leader has to look back. Each is asked only once, since it may be unable to read that record.
+    pub(super) fn begin_look_back(&mut self, leader_epoch: u32) -> bool {
+        let is_due = self.step == Step::Unseen && self.looked_back_in != Some(leader_epoch);
+        if is_due {
+            (self.step, self.looked_back_in) = (Step::LookingBack, Some(leader_epoch));
         }
+        is_due
+    }
+
+    /// Returns whether the fetch that has just ended looked back.
+    pub(super) fn end_look_back(&mut self) -> bool {
+        let looked_back = self.step == Step::LookingBack;
+        if looked_back {
+            self.step = Step::Unseen;
+        }
+        looked_back
     }
 
     /// Whether the answer to a fetch without an epoch may be used. If not, a lookup is due.
     pub(super) fn accepts_answer(&mut self, leader_epoch: u32) -> bool {
-        let seen_in = self.seen_in().unwrap_or(leader_epoch);
-        if *self == Self::Unseen || seen_in != leader_epoch {
-            *self = Self::Due { seen_in };
+        if self.seen_in != Some(leader_epoch) {
+            self.step = Step::Due;
         }
-        seen_in == leader_epoch
+        *self.seen_in.get_or_insert(leader_epoch) == leader_epoch
     }
 
     /// Returns whether a lookup is due, which the caller then has to send.
     pub(super) fn begin_lookup(&mut self) -> bool {
-        let Self::Due { seen_in } = *self else { return false };
-        *self = Self::Asked { seen_in };
-        true
+        let is_due = self.step == Step::Due;
+        if is_due {
+            self.step = Step::Asked;
+        }
+        is_due
     }
 
-    /// Whether a later leader has records before the position that the trusted one cannot have had.
+    /// Whether a later leader has records before the position that may differ from those of the trusted one.
     pub(super) fn shows_loss(self, before: Before, leader_epoch: u32) -> bool {
         let (Before::Epoch(epoch) | Before::Gap { next_epoch: epoch }) = before else { return false };
-        self.seen_in().is_some_and(|seen_in| seen_in != leader_epoch && epoch > seen_in)
+        let Some(seen_in) = self.seen_in.filter(|seen_in| *seen_in != leader_epoch) else { return false };
+        if self.has_bound { epoch > seen_in } else { epoch != seen_in }
     }
 
     /// Takes an answer that shows no loss.
     pub(super) fn end_lookup(&mut self, before: Before, leader_epoch: u32) {
-        match (before, *self) {
-            (Before::Unanswered, Self::Asked { seen_in }) => *self = Self::Due { seen_in },
-            (Before::Unanswered, _) => {}
-            _ => *self = Self::Answered { seen_in: leader_epoch },
+        if before != Before::Unanswered {
+            (self.step, self.seen_in, self.has_bound) = (Step::Answered, Some(leader_epoch), true);
+        } else if self.step == Step::Asked {
+            self.step = Step::Due;
         }
     }
 }

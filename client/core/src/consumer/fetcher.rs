@@ -157,7 +157,7 @@ impl Fetcher {
         let routes = cluster.routes();
         let mut offsets: BTreeMap<Source, Vec<Routed>> = BTreeMap::new();
         let mut fetches: BTreeMap<Source, Vec<Routed>> = BTreeMap::new();
-        let (mut waker, mut prompt) = (None, BTreeSet::new());
+        let (mut waker, mut prompt, mut looking_back) = (None, BTreeSet::new(), BTreeSet::new());
         let mut state = self.shared.state.lock();
         state.add_new_partitions(&routes);
         for work in state.positions.work(now) {
@@ -186,6 +186,9 @@ impl Fetcher {
             if state.positions.is_unconfirmed(&work) {
                 prompt.insert(source.clone());
             }
+            if state.positions.begin_look_back(&work) {
+                looking_back.insert(work.key.clone());
+            }
             let group = if matches!(work.ask, Ask::Offset(_)) { &mut offsets } else { &mut fetches };
             group.entry(source).or_default().push((work, leader));
         }
@@ -199,6 +202,9 @@ impl Fetcher {
         }
         for (source, work) in fetches {
             let mut request = self.fetch_request(routes.cluster(source.cluster), &work);
+            for (wanted, (work, _)) in request.partitions.iter_mut().zip(&work) {
+                wanted.offset -= u64::from(looking_back.contains(&work.key));
+            }
             if prompt.contains(&source) {
                 request.max_wait_ms = 0;
             }

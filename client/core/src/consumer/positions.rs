@@ -169,7 +169,7 @@ impl Position {
 
     /// Whether a log that refuses the position as out of range has lost records that an earlier leader had.
     fn has_shrunk(&self, marks: Marks) -> bool {
-        self.search != EpochSearch::Unseen && marks.log_start < self.fetch
+        self.search.is_confirmed() && marks.log_start < self.fetch
     }
 
     fn truncated(&self, key: &Key) -> Error {
@@ -177,18 +177,41 @@ impl Position {
         Error::LogTruncated { topic, partition, offset: self.fetch, diverged_at: None }
     }
 
+    fn learn_epoch_before(&mut self, epoch: u32) {
+        self.last_epoch = Some(epoch);
+        if self.deliver == self.fetch {
+            self.deliver_epoch = Some(epoch);
+        }
+    }
+
+    /// Takes the epoch from the answer to a fetch that has looked back. Returns whether that answer holds for the position too, which
+    /// may be just past the end of the log.
+    fn take_look_back(&mut self, bytes: &Bytes, marks: Marks) -> bool {
+        let Ok(first) = Header::parse(bytes) else {
+            return bytes.is_empty() && marks.high_watermark.is_some_and(|end| end >= self.fetch);
+        };
+        if let Some(epoch) = first.leader_epoch.filter(|_| first.base_offset < self.fetch) {
+            self.learn_epoch_before(epoch);
+        }
+        true
+    }
+
     /// Queues fetched batches, without those before the next offset to fetch.
     fn enqueue(&mut self, bytes: &Bytes, aborted: &Aborted, check_crcs: bool) -> Result<(), BatchError> {
-        for batch in batches(bytes) {
+        for (index, batch) in batches(bytes).enumerate() {
             let batch = match batch {
                 // A full answer may end within a batch; the next fetch begins with it.
-                Err(BatchError::Truncated { .. }) if !self.queue.is_empty() => return Ok(()),
+                Err(BatchError::Truncated { .. }) if index > 0 || !self.queue.is_empty() => return Ok(()),
                 batch => batch?,
             };
-            let header = match check_crcs {
-                true => check(&batch, &of_format(), Origin::Cluster)?.header,
-                false => Header::parse(&batch)?,
-            };
+            let header = Header::parse(&batch)?;
+            // A seek gets past a damaged batch, so the one that a fetch has looked back at is not verified.
+            if index == 0 && header.next_offset() == self.fetch {
+                continue;
+            }
+            if check_crcs {
+                check(&batch, &of_format(), Origin::Cluster)?;
+            }
             if header.next_offset() <= self.fetch {
                 continue;
             }
@@ -426,11 +449,14 @@ impl Positions {
                     (position.deliver, position.deliver_epoch) = (offset, epoch);
                 }
                 (position.fetch, position.last_epoch) = (offset, epoch);
-                position.search = EpochSearch::Due { seen_in: position.leader_epoch };
+                position.search = EpochSearch::named_by(position.leader_epoch);
+                let from_start = work.ask == Ask::Offset(Start::Earliest);
+                if from_start {
+                    position.search.end_lookup(Before::LogStart, position.leader_epoch);
+                }
                 let Key { topic, partition } = work.key.clone();
                 self.skipped.extend(overtaken.map(|(from, began)| {
                     // The log may start later by now. An answer to `Start::Earliest` is exactly its start.
-                    let from_start = work.ask == Ask::Offset(Start::Earliest);
                     let log_start = if from_start { offset } else { began.min(offset) };
                     Skipped { topic, partition, from, to: offset, log_start }
                 }));
@@ -439,9 +465,14 @@ impl Positions {
         }
     }
 
-    /// Whether this is the first fetch from an offset without an epoch. It must not wait for records, since the lookup of that follows it.
+    /// Whether this is the first fetch from an offset without an epoch. It must not wait for records, since a lookup of that may follow it.
     pub(super) fn is_unconfirmed(&mut self, work: &Work) -> bool {
-        self.asked_for(work).is_some_and(|p| p.lacks_epoch() && p.search == EpochSearch::Unseen)
+        self.asked_for(work).is_some_and(|p| p.lacks_epoch() && !p.search.is_confirmed())
+    }
+
+    /// Returns whether this fetch has to begin one record before its offset, so that the answer shows the epoch there.
+    pub(super) fn begin_look_back(&mut self, work: &Work) -> bool {
+        self.asked_for(work).is_some_and(|p| p.lacks_epoch() && p.search.begin_look_back(p.leader_epoch))
     }
 
     /// After the answer to this work, the fetch for whose offset the epoch before has to be looked up, if any. Otherwise a position could
@@ -474,10 +505,7 @@ impl Positions {
             position.state = if is_unanswered { State::Waiting(now + LEADERLESS_PAUSE_MS) } else { State::Ready };
         }
         if let Before::Epoch(epoch) = before {
-            position.last_epoch = Some(epoch);
-            if position.deliver == position.fetch {
-                position.deliver_epoch = Some(epoch);
-            }
+            position.learn_epoch_before(epoch);
         }
     }
 
@@ -500,6 +528,9 @@ impl Positions {
         position.failures = 0;
         position.unknown_since = None;
         position.marks = marks;
+        if position.search.end_look_back() && !position.take_look_back(&bytes, marks) {
+            return;
+        }
         if work.is_unchecked() && !position.search.accepts_answer(position.leader_epoch) {
             // If the epoch was found meanwhile, the next fetch has the new leader check it.
             if position.last_epoch.is_none() {
@@ -524,6 +555,12 @@ impl Positions {
         let settings = self.settings;
         let mut dice = self.dice.clone();
         let Some(position) = self.asked_for(work) else { return After::Nothing };
+        let is_final = error.code == ErrorCode::OffsetOutOfRange || error.code.next() == Next::GiveUp;
+        if position.search.end_look_back() && is_final {
+            // The refusal may apply only to the record before the position.
+            position.state = State::Ready;
+            return After::Nothing;
+        }
         position.failures += 1;
         position.marks = marks.unwrap_or(position.marks);
         let pause = now + settings.backoff.pause(position.failures, &mut dice);

@@ -170,6 +170,86 @@ fn a_new_leader_has_to_show_what_precedes_a_position_without_an_epoch() {
 }
 
 #[test]
+fn an_earlier_epoch_at_a_new_leader_is_a_loss_unless_the_first_leader_could_not_tell_its_own() {
+    for before in [Before::Epoch(1), Before::Gap { next_epoch: 1 }] {
+        for first in WITHOUT_EPOCH {
+            let (mut positions, work) = at_40_without_epoch(first);
+            positions.fetched(&work, batch(40, 42, 3).into(), marks(42));
+            assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
+            positions.looked_up(&work, before, 3, 0);
+            assert_eq!(is_truncated_at_40(&mut positions), first != Some(Before::LogStart), "{first:?}, {before:?}");
+        }
+    }
+}
+
+#[test]
+fn a_new_leader_may_still_have_records_before_the_earliest_one_of_its_predecessor() {
+    let mut positions = positions();
+    positions.seek(key(0), Start::Earliest);
+    let work = only_work(&positions, 0);
+    positions.note_leader_epoch(&work, 2);
+    positions.resolved(&work, Some(40));
+    assert_eq!(positions.epoch_lookup(&work), None, "the leader has nothing before its log start");
+    let work = only_work(&positions, 0);
+    positions.note_leader_epoch(&work, 3);
+    positions.fetched(&work, batch(40, 42, 3).into(), marks(42));
+    assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
+    positions.looked_up(&work, Before::Epoch(1), 3, 0);
+    assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 40, last_epoch: Some(1) });
+}
+
+/// The first fetch for offset 40 is under way to the leader in epoch 2.
+fn looking_back_from_40() -> (Positions, Work) {
+    let mut positions = positions();
+    positions.seek(key(0), Start::Offset(40));
+    let work = only_work(&positions, 0);
+    positions.asked(&work, TOPIC);
+    positions.note_leader_epoch(&work, 2);
+    assert!(positions.begin_look_back(&work));
+    (positions, work)
+}
+
+#[test]
+fn the_first_answer_for_a_named_offset_brings_the_epoch_before_it() {
+    let mut damaged = batch(30, 40, 1);
+    *damaged.last_mut().unwrap() ^= 1;
+    let mut cut = [batch(30, 40, 1), batch(40, 42, 2)].concat();
+    cut.pop();
+    for bytes in [batch(30, 40, 1), damaged, cut] {
+        let (mut positions, work) = looking_back_from_40();
+        positions.fetched(&work, bytes.into(), marks(42));
+        assert!(positions.take_next().is_none());
+        assert_eq!(positions.reached(&key(0)), Some(Reached { offset: 40, epoch: Some(1) }));
+        assert_eq!(positions.epoch_lookup(&work), None);
+        assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 40, last_epoch: Some(1) });
+    }
+    let (mut positions, work) = looking_back_from_40();
+    positions.fetched(&work, [batch(30, 40, 1), batch(40, 42, 2)].concat().into(), marks(42));
+    assert_eq!(offsets(&mut positions), [40, 41]);
+}
+
+#[test]
+fn a_position_is_not_refused_because_the_record_before_it_is() {
+    let (mut positions, work) = looking_back_from_40();
+    let log = Marks { high_watermark: Some(42), log_start: 40 };
+    positions.failed(&work, ApiError::new(ErrorCode::OffsetOutOfRange, "outside"), Some(log), "b", 0);
+    assert!(positions.take_next().is_none());
+    assert_eq!(only_work(&positions, 0), work);
+    assert!(!positions.begin_look_back(&work), "this leader was asked already");
+    positions.note_leader_epoch(&work, 3);
+    assert!(positions.begin_look_back(&work));
+}
+
+#[test]
+fn looking_back_does_not_confirm_a_position_just_past_the_end() {
+    let (mut positions, work) = looking_back_from_40();
+    positions.fetched(&work, Bytes::new(), marks(39));
+    assert!(!positions.begin_look_back(&work));
+    positions.failed(&work, ApiError::new(ErrorCode::OffsetOutOfRange, "outside"), Some(marks(39)), "b", 0);
+    assert!(matches!(positions.take_next(), Some(Err(Error::OffsetOutOfRange { offset: 40, .. }))));
+}
+
+#[test]
 fn a_mirror_that_shows_a_later_epoch_than_the_routing_is_checked_like_a_new_leader() {
     let (mut positions, work) = at_40_without_epoch(Some(Before::LogStart));
     positions.note_leader_epoch(&work, 2);
