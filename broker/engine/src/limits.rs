@@ -239,6 +239,8 @@ pub const EXTRACT_STEP_BYTES: usize = 1024 * 1024;
 pub const EXTRACT_STEP_PARTITIONS: usize = 256;
 /// Days for which health mentions a truncated tail, after the day (UTC) on which it was truncated.
 pub const RECENT_TAIL_DAYS: u64 = 1;
+/// Least time for which health mentions such a tail or lost values, by the monotonic clock, ms: their day may come from a wrong clock.
+pub(crate) const LOSS_NOTED_MS: Millis = 86_400_000;
 
 /// How long reads may keep finding damage before the replica gives way to another, ms: enough to ask all replicas a few times.
 pub const REPAIR_PATIENCE_MS: u64 = 30_000;

@@ -24,6 +24,7 @@ use crate::limits::{
 };
 use broker_engine::metadata::images::Images;
 use broker_engine::partition::notices::{self, Notice};
+use broker_engine::partition::recent_tails::RecentTails;
 use broker_engine::partition::unknown_outcomes::UnknownOutcome;
 use broker_engine::partition::{set_aside, strays};
 
@@ -80,6 +81,7 @@ pub struct Succession {
     stored: Mutex<Announced>,
     /// Locked while set-aside records are counted or dismissed, so that an old count never replaces a newer one.
     counting: Mutex<()>,
+    tails: Mutex<RecentTails>,
 }
 
 fn disk_error(error: &LogError) -> ApiError {
@@ -105,7 +107,8 @@ fn with_failure(last: Option<SetAside>, error: &LogError) -> Option<SetAside> {
 impl Succession {
     /// `stored` is what [`Announced::load`] has returned. Blocks to count the set-aside records for the first heartbeat.
     pub fn new(controllers: Controllers, data: Arc<DataDir>, images: Arc<Images>, stored: Announced) -> Arc<Self> {
-        let succession = Self { controllers, data, images, stored: Mutex::default(), counting: Mutex::default() };
+        let (counting, tails) = (Mutex::default(), Mutex::default());
+        let succession = Self { controllers, data, images, stored: Mutex::default(), counting, tails };
         succession.use_controllers(&stored);
         *succession.stored.lock() = stored;
         // An empty report says that they are not counted yet. It stays while a shortage prevents that.
@@ -173,8 +176,8 @@ impl Succession {
 
     /// Counts the recent tails for heartbeats to report. Blocks.
     fn count_tails(&self) -> Result<(), LogError> {
-        let tails = set_aside::recent_tails(&self.data, clock::wall_ms())?;
-        let torn = notices::of_last_writes(&self.data, clock::wall_ms())?;
+        let recent = self.tails.lock().list(&self.data, clock::wall_ms(), clock::now())?;
+        let (tails, torn) = (set_aside::truncated(&recent), notices::of_last_writes(&self.data, &recent)?);
         self.controllers.history.report_recent_tails(self.report(&tails, &[], torn, &strays::tails_dir(&self.data)));
         Ok(())
     }

@@ -238,6 +238,8 @@ listed! {
         RewindDropsTail,
         /// An owner that has restarted takes writes before it has heard its peer's turn.
         PermitWithoutPeer,
+        /// A link ends its report about skipped records a day after its date, even if a wrong clock gave that.
+        ReportExpiresByItsDate,
         /// A leader does not tell the backup that compaction has removed some of the records that it reads.
         HorizonNotReported,
         /// A copy in the backup goes on although its log has removed tombstones that it lacks.

@@ -85,6 +85,7 @@ const BUGS: &[Bug] = &[
     Bug::VitalsIgnored,
     Bug::SlowDisksNotCompared,
     Bug::OutageCountsAsGone,
+    Bug::ReportExpiresByItsDate,
 ];
 
 /// Features that make a run slower or its checks weaker. A hunt has them only if its bug needs them.

@@ -5,6 +5,7 @@
 //! subscribes that is further behind than those present at its start.
 
 use log::{Compaction, CompactionPlan, CompactionRules, LogError};
+use protocol::ids::Millis;
 use protocol::metadata::configs::{CompactionConfig, TopicConfig};
 
 use super::compaction_flaws::KnownFlaws;
@@ -24,6 +25,8 @@ pub(super) struct CompactionState {
     tried: Option<Task>,
     /// None until the page has been read.
     pub(super) flaws: KnownFlaws,
+    /// Since when health is told of the lost values in `flaws`.
+    pub(super) loss_noted_since: Option<Millis>,
 }
 
 #[derive(Debug, Clone, Copy)]

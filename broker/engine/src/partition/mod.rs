@@ -27,6 +27,7 @@ pub mod notices;
 pub(crate) mod producers;
 mod pump;
 mod read;
+pub mod recent_tails;
 mod rewind;
 pub mod set_aside;
 mod stalled;

@@ -12,7 +12,7 @@ use std::ops::Range;
 
 use super::damaged_logs::Losses;
 use super::last_writes::{Fate, LastWrite};
-use super::set_aside::{DAMAGED, Label, MOVED, PURGED, TORN, acknowledged_dir, dismissed_dir, names, parse};
+use super::set_aside::{DAMAGED, Label, MOVED, PURGED, TORN, acknowledged_dir, names, parse};
 use crate::limits::NOTICE_EXAMPLES;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,12 +74,11 @@ fn kind_of(name: &str, at: TopicPartition, image: &MetadataImage) -> Kind {
     }
 }
 
-/// The [last writes](super::last_writes) that were recently lost.
-pub fn of_last_writes(data: &DataDir, wall_ms: i64) -> Result<Vec<Notice>, LogError> {
+/// The [last writes](super::last_writes) that were recently lost. It takes the names of the [recent tails](super::recent_tails).
+pub fn of_last_writes(data: &DataDir, recent: &[String]) -> Result<Vec<Notice>, LogError> {
     // On a full disk, they may not have reached the kept tails.
     let waiting = LastWrite::list(data)?.into_iter().filter(|write| write.fate == Fate::Lost);
-    let names = names(data, dismissed_dir(data))?;
-    let recent = names.iter().filter(|name| name.ends_with(TORN) && Label::of(name).is_recent(wall_ms));
+    let recent = recent.iter().filter(|name| name.ends_with(TORN));
     let notice = |(at, offsets)| Notice { kind: Kind::LastWrite, at, offsets: describe(&offsets) };
     Ok(recent
         .filter_map(|name| parse(name))

@@ -181,16 +181,11 @@ pub fn acknowledged(data: &DataDir) -> Result<BTreeMap<TopicPartition, u64>, Log
     Ok(found)
 }
 
-/// How many offsets each partition has recently truncated, apart from those that [`acknowledged`] counts.
-pub fn recent_tails(data: &DataDir, wall_ms: i64) -> Result<BTreeMap<TopicPartition, u64>, LogError> {
-    let mut names = names(data, strays::tails_dir(data))?;
-    names.retain(|name| Label::of(name).is_recent(wall_ms) && !name.ends_with(TORN));
-    Ok(count_offsets(&names))
-}
-
-fn count_offsets(names: &[String]) -> BTreeMap<TopicPartition, u64> {
+/// How many offsets each partition has recently truncated, apart from those that [`acknowledged`] counts. It takes the names of the
+/// [recent tails](super::recent_tails).
+pub fn truncated(recent: &[String]) -> BTreeMap<TopicPartition, u64> {
     let mut found = BTreeMap::new();
-    for (at, offsets) in names.iter().filter_map(|name| parse(name)) {
+    for (at, offsets) in recent.iter().filter(|name| !name.ends_with(TORN)).filter_map(|name| parse(name)) {
         *found.entry(at).or_default() += offsets.end - offsets.start;
     }
     found

@@ -636,7 +636,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             needs.extend(partition.compaction_need(config, believed).map(|need| (need, *at)));
             if config.compaction.is_some() {
                 partition.keep_flaws(&mut self.io);
-                notices.extend(partition.compaction_notices(self.io.wall_ms()));
+                notices.extend(partition.compaction_notices(self.io.wall_ms(), now.at));
             }
             self.touched.insert(*at);
         }

@@ -40,6 +40,7 @@ mod probe;
 mod problems;
 mod recovery_losses;
 mod repairs;
+mod reports;
 mod role;
 mod shared;
 mod short_copies;
@@ -246,6 +247,7 @@ impl Run {
         assert!(self.role.fits(cx.link.state), "a step begins by giving the link the role of its state");
         self.lanes().for_each(|lane| lane.pump(cx));
         let (shared, role) = (&mut self.shared, &mut self.role);
+        reports::end_due(cx, shared);
         self.orders.advance(cx, shared);
         if let Role::Mirror(mirror) = role {
             mirror.following.advance(cx, shared);

@@ -191,6 +191,7 @@ pub(crate) struct RecoveryLoss {
     /// The one that the recovery began.
     #[prost(uint64, tag = "1")]
     pub(crate) incarnation: u64,
+    /// 0 once the report has ended.
     #[prost(int64, tag = "2")]
     pub(crate) wall: i64,
     #[prost(string, repeated, tag = "3")]
@@ -278,6 +279,7 @@ pub(crate) struct CatchUp {
 pub(crate) struct Loss {
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) topic_id: Bytes,
+    /// 0 once the report has ended.
     #[prost(int64, tag = "2")]
     pub(crate) wall: i64,
     /// Empty in all but the latest losses.

@@ -7,6 +7,7 @@ mod golden;
 mod inventory;
 mod partial_cuts;
 mod recovery;
+mod reports;
 mod resyncing;
 mod short_copies;
 mod site;

@@ -1,6 +1,7 @@
 //! Compacted logs with replicas that copy them, were away, or had other records.
 
 use super::*;
+use crate::limits::LOSS_NOTED_MS;
 use broker_replica::limits::ABORTED_PER_PAGE;
 use log::Progress;
 use protocol::batch::{batches, records};
@@ -84,9 +85,9 @@ impl Trio {
     }
 
     fn notices(&mut self, id: u32) -> Vec<notices::Kind> {
-        self.with(id, |p, _, out| {
+        self.with(id, |p, now, out| {
             p.keep_flaws(out);
-            p.compaction_notices(out.wall_ms).map(|notice| notice.kind).collect()
+            p.compaction_notices(out.wall_ms, now.at).map(|notice| notice.kind).collect()
         })
     }
 
@@ -341,6 +342,12 @@ fn after_a_rewind_below_a_compaction_all_replicas_have_the_leaders_values() {
         assert_eq!((trio.values(1).get("key").map(String::as_str), trio.view.isr.len()), (expected, 3));
         assert_eq!(trio.kept(2).0 > 0, expected.is_none(), "the last copy of the value is set aside");
         assert_eq!(trio.notices(leader) == [notices::Kind::ValuesLost], expected.is_none());
+        let mut is_noted_after = |ms: u64| {
+            let corrected_ms = 400 * 86_400_000;
+            trio.with(leader, |p, now, out| p.compaction_notices(out.wall_ms + corrected_ms, now.at + ms).count() > 0)
+        };
+        assert_eq!(is_noted_after(LOSS_NOTED_MS - 1), expected.is_none(), "a corrected clock does not end the note");
+        assert!(!is_noted_after(LOSS_NOTED_MS));
 
         let generations = |trio: &Trio| ids().map(|id| trio.nodes[&id].partition.log.generation());
         let before = generations(&trio);

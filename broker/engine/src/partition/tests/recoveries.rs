@@ -1,6 +1,7 @@
 //! A replica returns after a recovery of the cluster, with records that the new leader lacks.
 
-use super::super::set_aside::{acknowledged, acknowledged_dir, dismiss, dismissed_dir, recent_tails};
+use super::super::recent_tails::RecentTails;
+use super::super::set_aside::{acknowledged, acknowledged_dir, dismiss, dismissed_dir, truncated};
 use super::*;
 use crate::limits::DISK_FLOOR_BYTES;
 use protocol::limits::RECOVERY_GAP;
@@ -316,7 +317,9 @@ fn records_above_a_lost_high_watermark_are_reported_for_a_day_after_an_election_
         }
         trio.reconnect();
         trio.power_cycle(1);
-        let after = |hours: i64| recent_tails(trio.data(1), hours * 3_600_000).expect("a sound disk");
+        let after = |hours: i64| {
+            truncated(&RecentTails::default().list(trio.data(1), hours * 3_600_000, 0).expect("a sound disk"))
+        };
         assert_eq!([after(0), after(24), after(48)], [[(AT, 2)].into(), [(AT, 2)].into(), [].into()]);
         assert_eq!(trio.kept(1), (0, 1));
     }

@@ -13,6 +13,7 @@ use super::following::topics_left_out;
 use super::late_imports;
 use super::lost_creation;
 use super::mirror::Mirror;
+use super::reports::is_shown;
 use super::role::Role;
 use super::shared::Shared;
 use super::switch_progress::awaited;
@@ -20,9 +21,9 @@ use super::tombstones::{is_unmended, text_of};
 use super::{claims, deleted_copies, hand_back, is_kafka, lost_cut, partial_cuts, recovery_losses, short_copies};
 use crate::catalog::findings::ACCESS_WIDER;
 use crate::catalog::suspension;
-use crate::context::{Cx, Trouble, is_refusal, name_of, numbered, seconds, since_wall, topics_of};
+use crate::context::{Cx, Trouble, is_refusal, name_of, numbered, seconds, topics_of};
 use crate::effects::Now;
-use crate::limits::{LOSS_SHOWN_MS, PROBLEM_AFTER_MS, RPO_PROBLEM_MS};
+use crate::limits::{PROBLEM_AFTER_MS, RPO_PROBLEM_MS};
 use crate::state_topics;
 use crate::state_topics::Concern;
 
@@ -169,7 +170,7 @@ pub(super) fn problems(
         let message = format!("the mirror may have lost records of any age of topic {names}, so no RPO holds for it");
         list.add("link-incomplete", false, message, "wait with a failover until they have been copied again");
     }
-    of_losses(shared, &mut list, image, now);
+    of_losses(shared, &mut list, image);
     for alike in faults.state_topics.chunk_by(|one, other| one.what == other.what) {
         let Concern { topic, what, cure } = &alike[0];
         list.add("link-state-topic", false, format!("topic {} {what}", first_of(topic, alike.len())), cure);
@@ -390,12 +391,12 @@ fn of_state(shared: &Shared, role: &Role, list: &mut List, image: &MetadataImage
 }
 
 /// Records that were set aside stay so, whichever cluster owns the link.
-fn of_losses(shared: &Shared, list: &mut List, image: &MetadataImage, now: Now) {
-    if let Some(lost) = recovery_losses::summary(shared.memo.own_recovery.as_ref(), now) {
+fn of_losses(shared: &Shared, list: &mut List, image: &MetadataImage) {
+    if let Some(lost) = recovery_losses::summary(shared.memo.own_recovery.as_ref()) {
         let cure = "check the terms with `seawall link describe {}`; this is shown for a day";
         list.add("link-recovered", false, format!("a recovery of the controllers has lost {lost}"), cure);
     }
-    if let Some(lost) = recovery_losses::summary(shared.memo.owner_recovery.as_ref(), now) {
+    if let Some(lost) = recovery_losses::summary(shared.memo.owner_recovery.as_ref()) {
         let cure = "set them again at the owner, unless they were removed on purpose; this is shown for a day, and `seawall link describe {} --partitions` lists them all";
         list.add(
             "link-owner-recovered",
@@ -405,11 +406,8 @@ fn of_losses(shared: &Shared, list: &mut List, image: &MetadataImage, now: Now) 
         );
     }
     let will_mend = list.link.state.copies() && !is_kafka(list.link);
-    let losses = shared
-        .memo
-        .losses
-        .iter()
-        .filter(|loss| since_wall(loss.wall, now) < LOSS_SHOWN_MS || (will_mend && is_unmended(image, loss)));
+    let losses =
+        shared.memo.losses.iter().filter(|loss| is_shown(loss.wall) || (will_mend && is_unmended(image, loss)));
     if let Some(loss) = losses.clone().next_back() {
         let cure = "the old logs are in strays/ on the brokers here; keep records for longer at the source, or the lag shorter";
         list.add("link-overtaken", false, first_of(&text_of(image, loss), losses.count()), cure);

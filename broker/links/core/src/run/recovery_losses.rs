@@ -13,25 +13,35 @@ use protocol::rpc::pb::cuts::v1::CommittedOffset;
 use protocol::rpc::pb::link::v1::Catalog;
 use protocol::rpc::pb::links::v1::DescribeLinksRequest;
 
+use super::reports::{date, is_shown};
 use super::shared::Shared;
 use crate::catalog::findings::shown;
 use crate::catalog::rights::removals;
-use crate::context::{Cx, name_of, since_wall};
+use crate::context::{Cx, name_of};
 use crate::effects::Now;
-use crate::limits::{LOSS_SHOWN_MS, RECOVERY_LOSSES_MAX};
+use crate::limits::RECOVERY_LOSSES_MAX;
 use crate::pending::Pending;
 use crate::store::{Kind, Store};
 use crate::stored::{RecoveryLoss, StoredCut};
 
-/// Adds to the report about the recovery that began `incarnation`.
-pub(super) fn report(loss: &mut Option<RecoveryLoss>, incarnation: u64, now: Now, items: Vec<String>) {
+/// Adds to the report about the recovery that began `incarnation`. Returns whether that was news, with which its day begins anew.
+pub(super) fn report(loss: &mut Option<RecoveryLoss>, incarnation: u64, now: Now, items: Vec<String>) -> bool {
+    let mut is_news = false;
     for item in items.iter().map(|item| shown(item)) {
         loss.take_if(|older| older.incarnation != incarnation);
-        let loss = loss.get_or_insert_with(|| RecoveryLoss { incarnation, wall: now.wall, ..RecoveryLoss::default() });
-        if !loss.items.contains(&item) {
+        let loss = loss.get_or_insert_with(|| RecoveryLoss { incarnation, ..RecoveryLoss::default() });
+        if !loss.has_more && !loss.items.contains(&item) {
+            (loss.wall, is_news) = (date(now), true);
             loss.has_more = loss.items.len() >= RECOVERY_LOSSES_MAX;
             loss.items.extend((!loss.has_more).then_some(item));
         }
+    }
+    is_news
+}
+
+fn report_of_owner(shared: &mut Shared, incarnation: u64, now: Now, items: Vec<String>) {
+    if report(&mut shared.memo.owner_recovery, incarnation, now, items) {
+        shared.reports.owner_recovery = Some(now.mono);
     }
 }
 
@@ -55,8 +65,8 @@ pub(super) fn listed(store: &Store, link: LinkId, request: &DescribeLinksRequest
 }
 
 /// The report in words, for as long as it is shown.
-pub(super) fn summary(loss: Option<&RecoveryLoss>, now: Now) -> Option<String> {
-    let loss = loss.filter(|loss| since_wall(loss.wall, now) < LOSS_SHOWN_MS)?;
+pub(super) fn summary(loss: Option<&RecoveryLoss>) -> Option<String> {
+    let loss = loss.filter(|loss| is_shown(loss.wall))?;
     Some(loss.items.join("; ") + if loss.has_more { "; and more" } else { "" })
 }
 
@@ -84,7 +94,7 @@ pub(super) fn note_changes(cx: &mut Cx, shared: &mut Shared, catalog: &Catalog, 
             if let Change::MirrorAccess(access) = change {
                 let lost = removals(cx.image, access);
                 keep(cx, incarnation, &lost);
-                report(&mut memo.owner_recovery, incarnation, cx.now, lost);
+                report_of_owner(shared, incarnation, cx.now, lost);
             }
         }
     }
@@ -103,7 +113,7 @@ pub(super) fn note_cut(cx: &mut Cx, shared: &mut Shared, catalog: &Catalog, cut:
         let each = lost.iter().flat_map(|(group, places)| places.iter().map(move |place| text(group, place)));
         keep(cx, incarnation, &each.collect::<Vec<_>>());
         let groups = lost.iter().map(|(group, places)| text(group, &places.join(", ")));
-        report(&mut shared.memo.owner_recovery, incarnation, cx.now, groups.collect());
+        report_of_owner(shared, incarnation, cx.now, groups.collect());
     }
     shared.save_memo(cx);
 }

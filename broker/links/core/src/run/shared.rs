@@ -10,13 +10,14 @@ use std::collections::BTreeMap;
 
 use super::fence::widen_fence;
 use super::peer::Peer;
+use super::reports::{ReportTimes, date, is_shown};
 use super::surveys::Surveys;
 use super::switches::Switches;
 use crate::context::{Cx, Moment, since_wall};
 use crate::effects::Now;
 use crate::grants::Grants;
 use crate::lane::Lane;
-use crate::limits::{CONFIRMATION_STORED_MS, LOSS_SHOWN_MS, LOSS_TEXTS_MAX};
+use crate::limits::{CONFIRMATION_STORED_MS, LOSS_TEXTS_MAX};
 use crate::pending::Pending;
 use crate::store::{Kind, key};
 use crate::stored::{Loss, Memo, StoredCut};
@@ -33,6 +34,7 @@ pub(super) struct Shared {
     pub(super) unheld_since: Millis,
 
     pub(super) memo: Memo,
+    pub(super) reports: ReportTimes,
     pub(super) switches: Switches,
     /// An owner has one only for partitions that a failover has left waiting, and while it hands the link over.
     pub(super) cut: Option<StoredCut>,
@@ -122,7 +124,8 @@ impl Shared {
     pub(super) fn note_loss(&mut self, cx: &Cx, topic: TopicId, message: String, warns_of_deleted_keys: bool) {
         let (topic_id, losses) = (topic_id_bytes(topic), &mut self.memo.losses);
         losses.retain(|loss| loss.topic_id != topic_id);
-        losses.push(Loss { topic_id, wall: cx.now.wall, message, warns_of_deleted_keys, ..Loss::default() });
+        self.reports.losses.insert(topic_id.clone(), cx.now.mono);
+        losses.push(Loss { topic_id, wall: date(cx.now), message, warns_of_deleted_keys, ..Loss::default() });
     }
 
     /// Stores the memo. However many losses there are, each stays while it is reported or asks for a new copy.
@@ -132,7 +135,7 @@ impl Shared {
         losses.retain_mut(|loss| {
             (loss.message, loss.skipped) = (String::new(), None);
             let exists = topic_id(&loss.topic_id).is_ok_and(|id| cx.image.topics.get(id).is_some());
-            exists && (loss.warns_of_deleted_keys || since_wall(loss.wall, cx.now) < LOSS_SHOWN_MS)
+            exists && (loss.warns_of_deleted_keys || is_shown(loss.wall))
         });
         losses.extend(latest);
         self.save_memo(cx);

@@ -11,10 +11,10 @@ use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use super::reports::is_shown;
 use super::shared::Shared;
 use super::tombstones::delays_recopy;
-use crate::context::{Cx, name_of, numbered, since_wall, topics_of};
-use crate::limits::LOSS_SHOWN_MS;
+use crate::context::{Cx, name_of, numbered, topics_of};
 use crate::pending::Pending;
 use crate::store::Kind;
 use crate::stored::{FirstStarts, Skipped};
@@ -99,7 +99,7 @@ fn report_topic(cx: &Cx, shared: &mut Shared, topic: TopicId, skips: &[(TopicPar
     let mut new = Skipped { partition: at.partition, from, end, others: skips.len() as u64 - 1, has_earlier: false };
     let last = shared.memo.losses.iter().find(|loss| loss.topic_id == topic.0.as_bytes()[..]);
     // A topic has one report, and a log can be overtaken again before it has copied anything.
-    if let Some(old) = last.filter(|loss| since_wall(loss.wall, cx.now) < LOSS_SHOWN_MS).and_then(|loss| loss.skipped) {
+    if let Some(old) = last.filter(|loss| is_shown(loss.wall)).and_then(|loss| loss.skipped) {
         let continues = old.partition == at.partition && (old.from..=old.end).contains(&from);
         new.from = if continues { old.from } else { from };
         new.has_earlier = old.has_earlier || !continues || old.others > new.others;

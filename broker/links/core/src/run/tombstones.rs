@@ -22,11 +22,10 @@ use super::adoptions;
 use super::checks::StoredChecks;
 use super::copying::Copying;
 use super::problems::first_of;
+use super::reports::is_shown;
 use super::shared::Shared;
 use crate::context::{Cx, Moment, mix, name_of, numbered, seconds, since_wall, topics_of};
-use crate::limits::{
-    CHECKED_PREFIXES_MAX, LOSS_SHOWN_MS, OUTCOMES_MAX, RECOPY_LAG_MS_MIN, RECOPY_PAUSE_MS, WATCHED_TOPICS_MAX,
-};
+use crate::limits::{CHECKED_PREFIXES_MAX, OUTCOMES_MAX, RECOPY_LAG_MS_MIN, RECOPY_PAUSE_MS, WATCHED_TOPICS_MAX};
 use crate::pending::Pending;
 use crate::stored::{CatchUp, Checked, Loss, Prefix, Recopy, StoredCut, Watched};
 
@@ -524,7 +523,7 @@ pub(super) fn is_ordered(shared: &Shared, topic: TopicId) -> bool {
 
 /// What a loss still has to say about skipped offsets, which a new copy does not bring back.
 fn skip_in(cx: &Cx, loss: &Loss) -> Option<String> {
-    if loss.warns_of_deleted_keys || since_wall(loss.wall, cx.now) >= LOSS_SHOWN_MS {
+    if loss.warns_of_deleted_keys || !is_shown(loss.wall) {
         None
     } else if loss.allows_recopy || loss.skipped.is_some() {
         Some(text_of(cx.image, loss))

@@ -22,7 +22,7 @@ fn image(world: &World, site: usize) -> MetadataImage {
     world.sites[site].cluster.image.clone()
 }
 
-fn recover(world: &mut World, site: usize, mut survivor: MetadataImage) {
+pub(super) fn recover(world: &mut World, site: usize, mut survivor: MetadataImage) {
     let lost = image(world, site);
     (survivor.cluster.incarnation, survivor.batch_no) = (lost.cluster.incarnation + 1, lost.batch_no.next());
     survivor.mark_links_unchecked();

@@ -5,9 +5,15 @@ use super::recoveries::{noticed, recovered_image, reported};
 use super::*;
 use crate::disk::checkpoints::{Checkpoints, NoCheckpoints};
 use crate::disk::recovery::{recover, recover_keeping};
-use crate::partition::notices::{Kind, of_last_writes};
+use crate::partition::notices::{Kind, Notice, of_last_writes};
+use crate::partition::recent_tails::RecentTails;
 use crate::partition::{damaged_logs, moved_logs, set_aside};
 use log::registry::Registry;
+
+fn lost_writes(core: &Core) -> Vec<Notice> {
+    let recent = RecentTails::default().list(&core.data, core.io.wall_ms(), 0).expect("lists");
+    of_last_writes(&core.data, &recent).expect("lists")
+}
 
 fn damage(core: &Core, disk: &MemStorage, file: &str, position: u64) {
     let path = core.data.partition_dir(at(10, 0).topic.0, 0).join(file);
@@ -292,7 +298,7 @@ fn a_damaged_last_write_is_kept_and_reported_unless_another_replica_takes_over()
                 PartitionChange { isr: Some(vec![ME, BrokerId(2)]), elr: Some(Vec::new()), ..elect(leader) },
             );
             tick(&mut core);
-            let notices = BTreeSet::from_iter(of_last_writes(&core.data, core.io.wall_ms()).expect("lists"));
+            let notices = BTreeSet::from_iter(lost_writes(&core));
             assert!(notices.iter().map(|notice| &notice.offsets[..]).eq(expected), "{witness:?}: {notices:?}");
             let kept = places(&disk, &set_aside::dismissed_dir(&core.data), "second");
             assert_eq!(kept.is_empty(), witness == Witness::HighWatermark, "{witness:?}");
@@ -311,7 +317,7 @@ fn refuse_among_strays(disk: &MemStorage, op: DiskOp) {
 fn the_note_of_a_last_write_needs_no_room_and_outlasts_a_power_failure_right_after_the_election() {
     let disk = MemStorage::new();
     let mut core = after_lost_write(&disk, Witness::Segment, &[]);
-    let notes = |core: &Core| of_last_writes(&core.data, core.io.wall_ms()).expect("lists").len();
+    let notes = |core: &Core| lost_writes(core).len();
     assert_eq!(notes(&core), 0);
     assert!(core.data.strays().expect("lists").iter().all(|path| damaged_logs::is_unjudged(path)));
     refuse_among_strays(&disk, DiskOp::Rename);
@@ -337,7 +343,7 @@ fn a_full_disk_hides_no_damaged_last_write_even_if_its_broker_hands_the_leadersh
         for leader in [1, 2] {
             change(&mut core, elect(leader));
             tick(&mut core);
-            let notices = of_last_writes(&core.data, core.io.wall_ms()).expect("lists");
+            let notices = lost_writes(&core);
             assert_eq!(notices.first().map(|notice| &notice.offsets[..]), Some("offsets 4 to 5"), "{witness:?}");
         }
     }

@@ -2,7 +2,8 @@
 
 use super::recoveries::find;
 use super::*;
-use crate::partition::set_aside::recent_tails;
+use crate::partition::recent_tails::RecentTails;
+use crate::partition::set_aside::truncated;
 
 /// Changes partition 0 of topic 10.
 pub(super) fn change(core: &mut Core, change: PartitionChange) {
@@ -61,7 +62,8 @@ fn a_shard_leaves_the_disk_alone_during_a_truncation_and_an_election_meanwhile_t
     run_lent(&mut core);
     assert_eq!((core.has_lent(), end(&core, first)), (false, Some(0)));
     assert!(matches!(core.partition(first).expect("it is back").replica().role(), RoleName::Leader(_)));
-    assert_eq!(recent_tails(&core.data, clock::wall_ms()).expect("a sound disk"), [(first, 1)].into());
+    let recent = RecentTails::default().list(&core.data, clock::wall_ms(), 0).expect("a sound disk");
+    assert_eq!(truncated(&recent), [(first, 1)].into());
 }
 
 #[test]
