@@ -93,6 +93,8 @@ pub struct ForeignView {
     pub backup: Option<BackupView>,
     /// Its records are being restored from a backup, and it serves no client.
     pub is_restoring: bool,
+    /// That restore leaves out what it cannot read, so two leaders may put different batches at one offset and epoch.
+    pub skips_damaged: bool,
     /// The log may have foreign batches, and this cluster has at some time had a recovery that may have lost records.
     pub had_lossy_recovery: bool,
 }
@@ -104,6 +106,7 @@ impl ForeignView {
         let backup = image.backup.running().filter(|_| image.is_backed_up(topic));
         let (log, cluster) = (image.links.foreign_log(at), &image.cluster);
         let is_lossy = epoch_floor(cluster.incarnation).0 > 0 && cluster.lossless_since != Some(LeaderEpoch(0));
+        let is_restoring = image.backup.is_restoring(at.topic);
         Self {
             log,
             had_lossy_recovery: is_lossy && log.own_from.0 > 0,
@@ -111,7 +114,8 @@ impl ForeignView {
             shown_epoch,
             topic_created_ms: topic.created_ms,
             backup: backup.map(|backup| BackupView { history: backup.history, holds_back: backup.holds_back }),
-            is_restoring: image.backup.is_restoring(at.topic),
+            is_restoring,
+            skips_damaged: is_restoring && image.backup.running_restore().is_some_and(|restore| restore.skips_damaged),
         }
     }
 

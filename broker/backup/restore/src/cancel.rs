@@ -26,7 +26,7 @@ pub async fn cancel(cluster: &dyn Cluster, image: &MetadataImage, id: RestoreId)
     let Some(at) = written else { return Ok(()) };
     Err(refusal(&format!(
         "it had ended before the controllers were recovered, and {} was written to since. Its topics are open again; `seawall \
-         topic delete` removes them. The count of any damaged records that it left out is lost",
+         topic delete` removes them. The count of any records that it left out is lost",
         named(image, at)
     )))
 }

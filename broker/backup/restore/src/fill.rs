@@ -2,7 +2,7 @@
 //!
 //! A *pass* asks each log where it ends, reads the backup from there, and appends without waiting for commits. A partition that fails,
 //! or commits nothing for a while, is left to the next pass, so it holds up no other. Progress is in the logs alone, so a pass can be
-//! dropped at any moment.
+//! dropped at any moment. If damage is skipped, a pass also compares what the log has with the backup, to find the holes of earlier ones.
 //!
 //! Invariants: uncommitted batches stay within [`IN_FLIGHT_BYTES`] and one piece. A partition is noted as filled only after all its
 //! appends were committed and its log was trimmed to the cut's start.
@@ -11,16 +11,19 @@ use archive::{Archive, Chosen, Host, Part};
 use futures_util::future::{BoxFuture, Either, join_all, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use protocol::batch::{self, Header};
 use protocol::error::{ApiError, ErrorCode};
+use protocol::extract::ExtractRequest;
 use protocol::ids::{RestoreId, TopicPartition};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::goal::Goal;
 use crate::lane::Lane;
 use crate::limits::{
     APPENDS_IN_FLIGHT, BACKOFF_MS_MAX, BACKOFF_MS_MIN, IN_FLIGHT_BYTES, PARTITION_IN_FLIGHT_BYTES, PARTITIONS_AT_ONCE,
-    SHAPE_ATTEMPTS, STALL_MS, WASTED_BYTES_MAX,
+    READ_BACK_BYTES, SHAPE_ATTEMPTS, STALL_MS, WASTED_BYTES_MAX,
 };
 use crate::notes::Notes;
 use crate::pin::explain;
@@ -140,12 +143,12 @@ impl Pass<'_> {
 
     fn enter(&mut self, at: TopicPartition, led: Led, shape: Shape, goal: &Goal, skips: bool) -> Result<(), ApiError> {
         let extent = goal.extent(led.source)?;
-        // A former leader may have skipped records, and died before it could say so.
         let is_outgrown = extent.is_outgrown(shape.start, shape.end);
-        let read = self.notes.with(self.restore, |notes| notes.of(at).read);
+        let checked = (skips && !is_outgrown)
+            .then(|| self.notes.with(self.restore, |notes| notes.of(at).begin_pass(shape.leader_epoch, shape.end)));
         // The first batch may begin before the start, and a follower may have missed the trim.
         let needs_trim = !is_outgrown && (shape.start < extent.start || extent.start > 0 && shape.end < extent.end);
-        let lane = Lane::new(at, extent, shape, (skips && !is_outgrown).then_some(read));
+        let lane = Lane::new(at, extent, shape, checked);
         self.lanes.insert(led.source, Filling { lane, bytes: 0, needs_trim });
         Ok(())
     }
@@ -160,6 +163,7 @@ impl Pass<'_> {
                 Part::Piece(piece) if !self.lanes.contains_key(&piece.at) => piece.batches.len(),
                 _ => 0,
             };
+            self.recall(&part).await;
             let source = self.take(part);
             if wasted >= WASTED_BYTES_MAX {
                 (parts, wasted) = (archive.records(chosen, &self.unread(), skips_damaged), 0);
@@ -181,6 +185,24 @@ impl Pass<'_> {
         unread.map(|(source, filling)| (*source, filling.lane.read)).collect()
     }
 
+    /// Shows a lane what its log already has in the place of a part.
+    async fn recall(&mut self, part: &Part) {
+        let (source, offsets) = match part {
+            Part::Piece(piece) => {
+                (piece.at, piece.from..piece.infos.last().map_or(piece.from, |last| last.header.next_offset()))
+            }
+            Part::Skipped { at, base, end } => (*at, *base..*end),
+        };
+        while let Some(Filling { lane, .. }) = self.lanes.get_mut(&source)
+            && let Some(logged) = lane.to_recall(&offsets)
+        {
+            match read_back(self.target, lane, &logged).await {
+                Ok(headers) => lane.recall(&headers, logged.end, &expected(part)),
+                Err(error) => self.fail(source, error),
+            }
+        }
+    }
+
     /// Appends a part, unless its partition has failed. Returns that partition.
     fn take(&mut self, part: Part) -> TopicPartition {
         let source = match &part {
@@ -188,14 +210,14 @@ impl Pass<'_> {
             Part::Skipped { at, .. } => *at,
         };
         let Some(Filling { lane, .. }) = self.lanes.get_mut(&source) else { return source };
-        let (outcome, skipped) = match part {
-            Part::Piece(piece) => (lane.take(piece.from, &piece.batches, &piece.infos), None),
-            Part::Skipped { base, end, .. } => (lane.skip(base, end).map(|()| None), Some(base..end)),
+        let outcome = match part {
+            Part::Piece(piece) => lane.take(piece.from, &piece.batches, &piece.infos),
+            Part::Skipped { base, end, .. } => lane.skip(base, end).map(|()| None),
         };
         self.notes.with(self.restore, |notes| {
             let note = notes.of(lane.at);
             note.read = note.read.max(lane.read);
-            for offsets in skipped.into_iter().chain(lane.take_aborted()).filter(|offsets| !offsets.is_empty()) {
+            for offsets in lane.take_left_out() {
                 note.skip(offsets.start, offsets.end);
             }
         });
@@ -288,6 +310,35 @@ impl Pass<'_> {
                 }
             });
         }
+    }
+}
+
+/// The headers of the first batches that a log has at these offsets. The last one ends after the first offset.
+async fn read_back(target: &dyn Target, lane: &Lane, offsets: &Range<u64>) -> Result<Vec<Header>, ApiError> {
+    let (at, from, upto) = (lane.at, offsets.start, offsets.end);
+    let request =
+        ExtractRequest { at, from, upto, max_bytes: READ_BACK_BYTES, checks: Vec::new(), with_aborted: false };
+    let extract = target.read_back(request).await?;
+    if extract.leader_epoch != lane.leader_epoch {
+        let text = format!("the leader epoch is {}, and no longer {}", extract.leader_epoch, lane.leader_epoch);
+        return Err(ApiError::new(ErrorCode::FencedLeaderEpoch, text));
+    }
+    let headers: Vec<Header> =
+        batch::batches(&extract.batches).map_while(|one| Header::parse(&one.ok()?).ok()).collect();
+    if headers.last().is_none_or(|last| last.next_offset() <= from) {
+        return Err(ApiError::new(ErrorCode::OffsetNotAvailable, format!("offset {from} is not committed yet")));
+    }
+    Ok(headers)
+}
+
+/// The offsets at which a part has records, or may have.
+fn expected(part: &Part) -> Vec<Range<u64>> {
+    match part {
+        Part::Piece(piece) => {
+            let headers = piece.infos.iter().map(|info| &info.header).filter(|header| header.record_count > 0);
+            headers.map(|header| header.base_offset..header.next_offset()).collect()
+        }
+        Part::Skipped { base, end, .. } => std::iter::once(*base..*end).collect(),
     }
 }
 

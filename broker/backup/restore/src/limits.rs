@@ -35,6 +35,8 @@ pub const RATE_WINDOW_MS: Millis = 15_000;
 pub const TROUBLE_MS: Millis = 10_000;
 /// Problems in one report. With many brokers, they mostly have one cause.
 pub const PROBLEMS_MAX: usize = 10;
+/// One read of a log whose holes are looked for, bytes: little enough not to hold up its shard.
+pub const READ_BACK_BYTES: usize = 1 << 20;
 /// Skipped ranges that are named for one partition. `seawall backup verify` names all that are damaged.
 pub const PARTITION_SKIPS_NAMED_MAX: usize = 8;
 /// Skipped ranges that are named for a restore.

@@ -17,15 +17,30 @@ pub(crate) struct Note {
     /// The leader epoch in which everything was appended, committed and trimmed.
     pub(crate) filled_in: Option<LeaderEpoch>,
     pub(crate) error: Option<ApiError>,
-    /// This process has seen all damage below this offset.
+    /// The leader epoch that `read` and `has_skipped` are about.
+    read_in: Option<LeaderEpoch>,
+    /// How far any pass has come.
     pub(crate) read: u64,
+    /// Whether any pass has left something out. Its appends may have reached the log or not.
+    has_skipped: bool,
     /// The end of each skipped range, by its base. No two touch.
     skipped: BTreeMap<u64, u64>,
 }
 
 impl Note {
-    /// A range may be skipped again in a later attempt, and counts once.
+    /// Begins a pass that skips damage, and finds all holes anew. Returns the offset below which the log is known to have none.
+    pub(crate) fn begin_pass(&mut self, epoch: LeaderEpoch, log_end: u64) -> u64 {
+        if self.read_in.replace(epoch) != Some(epoch) {
+            (self.read, self.has_skipped) = (0, false);
+        }
+        self.filled_in = None;
+        self.skipped.clear();
+        if self.has_skipped || self.read < log_end { 0 } else { log_end }
+    }
+
+    /// Ranges that touch or overlap count as one.
     pub(crate) fn skip(&mut self, mut base: u64, mut end: u64) {
+        self.has_skipped = true;
         while let Some((&first, &last)) = self.skipped.range(..=end).next_back().filter(|(_, last)| **last >= base) {
             self.skipped.remove(&first);
             (base, end) = (base.min(first), end.max(last));

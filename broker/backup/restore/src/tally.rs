@@ -39,7 +39,7 @@ impl Unfilled {
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     rows: BTreeMap<TopicPartition, Row>,
-    /// The most offsets that any leader has reported as skipped, and the first ranges.
+    /// How many offsets are left out, and the first ranges. They are from the same report as `filled_in`.
     skipped: BTreeMap<TopicPartition, (u64, Vec<SkippedRange>)>,
     pub(crate) bytes: u64,
     pub(crate) bytes_done: u64,
@@ -92,8 +92,10 @@ impl Tally {
         let was_open = extent.is_outgrown(end.log_start, end.high_watermark) && is_own_tail;
         self.were_open |= was_open;
         row.filled_in = (report.is_filled && (has_all || was_open)).then_some(end.leader_epoch);
-        if report.skipped_records > self.skipped.get(&at).map_or(0, |(count, _)| *count) {
+        if report.skipped_records > 0 {
             self.skipped.insert(at, (report.skipped_records, report.skipped.clone()));
+        } else if !was_open {
+            self.skipped.remove(&at);
         }
         Some(at)
     }

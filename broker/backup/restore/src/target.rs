@@ -4,6 +4,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use protocol::batch::BatchInfo;
 use protocol::error::ApiError;
+use protocol::extract::{Extract, ExtractRequest};
 use protocol::ids::{LeaderEpoch, TopicPartition};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -33,6 +34,9 @@ pub struct Append {
 /// Every call ends within a bounded time.
 pub trait Target: Debug + Send + Sync {
     fn shape(&self, at: TopicPartition) -> BoxFuture<'static, Result<Shape, ApiError>>;
+
+    /// Reads committed batches back.
+    fn read_back(&self, request: ExtractRequest) -> BoxFuture<'static, Result<Extract, ApiError>>;
 
     /// The call itself queues the batches, so a partition gets them in the order of the calls. Ready once they are committed.
     fn append(&self, append: Append) -> BoxFuture<'static, Result<u64, ApiError>>;

@@ -19,36 +19,36 @@ enum Open {
     Undecided,
 }
 
-/// The open transactions of one partition, as far as it has been read.
-#[derive(Debug)]
+/// The open transactions of one partition, as far as it has been read. Reading must begin no later than any of them.
+#[derive(Debug, Default)]
 pub(crate) struct Transactions {
     open: BTreeMap<i64, Open>,
-    /// Where the transactions begin that were open at `log_end`. An earlier pass may have skipped other ranges than this one does.
-    open_in_log: BTreeMap<i64, u64>,
-    /// Where the log ended when this pass began.
-    log_end: u64,
-    aborted: Vec<Range<u64>>,
+    left_out: Vec<Range<u64>>,
 }
 
 impl Transactions {
-    /// Reading must begin no later than any transaction that is open in the log.
-    pub(crate) fn new(open_in_log: BTreeMap<i64, u64>, log_end: u64) -> Self {
-        Self { open: BTreeMap::new(), open_in_log, log_end, aborted: Vec::new() }
-    }
-
-    /// The offsets from those read so far up to `end` are skipped.
-    pub(crate) fn skip(&mut self, end: u64) {
-        let logged = self.open_in_log.iter().filter(|(_, first)| **first < end).map(|(producer, _)| producer);
-        let producers: Vec<i64> = self.open.keys().chain(logged).copied().collect();
-        for producer in producers {
-            self.give_up(producer);
+    /// These offsets, which follow those read so far, are missing in the log.
+    pub(crate) fn skip(&mut self, offsets: Range<u64>) {
+        if offsets.is_empty() {
+            return;
         }
+        for open in self.open.values_mut() {
+            if let Open::Whole(records) = std::mem::replace(open, Open::Undecided) {
+                self.left_out.extend(records);
+            }
+        }
+        extend(&mut self.left_out, offsets);
     }
 
-    /// The offsets of the records that were given up since the last call. They are aborted by their producer's next marker, or when
-    /// the topic opens.
-    pub(crate) fn take_aborted(&mut self) -> Vec<Range<u64>> {
-        std::mem::take(&mut self.aborted)
+    /// The offsets that were skipped since the last call, and those of the records that were given up. These are aborted by their
+    /// producer's next marker, or when the topic opens.
+    pub(crate) fn take_left_out(&mut self) -> Vec<Range<u64>> {
+        std::mem::take(&mut self.left_out)
+    }
+
+    /// Takes note of a batch that is in the log already.
+    pub(crate) fn recall(&mut self, header: &Header) {
+        self.ends_undecided(header);
     }
 
     /// Reads the next batches. If they are not restored as they are, returns those that take their place.
@@ -84,24 +84,11 @@ impl Transactions {
         if !header.attributes.is_control() {
             match self.open.entry(producer).or_insert(Open::Whole(Vec::new())) {
                 Open::Whole(whole) => extend(whole, offsets),
-                Open::Undecided => extend(&mut self.aborted, offsets),
+                Open::Undecided => extend(&mut self.left_out, offsets),
             }
             return false;
         }
-        if offsets.start >= self.log_end {
-            self.open_in_log.remove(&producer);
-        } else if self.open_in_log.get(&producer).is_some_and(|first| *first < offsets.start) {
-            // The log lacks this marker, because an earlier pass could not read it.
-            self.give_up(producer);
-            return false;
-        }
         matches!(self.open.remove(&producer), Some(Open::Undecided))
-    }
-
-    fn give_up(&mut self, producer: i64) {
-        if let Some(Open::Whole(offsets)) = self.open.insert(producer, Open::Undecided) {
-            self.aborted.extend(offsets);
-        }
     }
 }
 
@@ -165,8 +152,14 @@ mod tests {
         Lane::new(partition(1, 0), Extent { start: 0, end: 10, epoch: 1, bytes: 0 }, shape, Some(checked))
     }
 
-    fn aborted(lane: &mut Lane) -> Vec<u64> {
-        lane.take_aborted().into_iter().flatten().collect()
+    fn left_out(lane: &mut Lane) -> Vec<u64> {
+        lane.take_left_out().into_iter().flatten().collect()
+    }
+
+    /// Compares a log with a backup that has, or may have, records at all offsets below `upto`.
+    fn recall(lane: &mut Lane, log: &[Vec<u8>], upto: u64) {
+        let headers: Vec<Header> = log.iter().map(|one| Header::parse(one).unwrap()).collect();
+        lane.recall(&headers, upto, std::slice::from_ref(&(0..upto)));
     }
 
     /// The offsets below 3. The transaction of producer 7 stays open.
@@ -186,38 +179,38 @@ mod tests {
             let mut lane = lane(0, &[], 0);
             assert_eq!(take(&mut lane, &before()), Some(before().concat()));
             lane.skip(3, 4).unwrap();
-            assert_eq!(aborted(&mut lane), [1], "no further marker may come");
+            assert_eq!(left_out(&mut lane), [1, 3], "no further marker may come");
             assert_eq!(take(&mut lane, &after(outcome)), Some(after(ABORT).concat()));
-            assert_eq!(aborted(&mut lane), [4]);
+            assert_eq!(left_out(&mut lane), [4]);
         }
     }
 
     #[test]
-    fn a_later_pass_goes_by_the_transactions_that_are_open_in_the_log() {
+    fn a_later_pass_goes_by_the_holes_of_the_log_although_the_backup_is_whole_again() {
+        let mut lane = lane(5, &[(7, 1)], 0);
+        recall(&mut lane, &[before(), vec![stored(4, 7, None)]].concat(), 5);
         let all = [before(), vec![stored(3, 7, Some(ABORT))], after(COMMIT)].concat();
-        // An earlier pass has skipped offset 3, and appended offset 4. Now another range is unreadable, or none.
-        for unreadable in [3..4, 1..2, 5..5] {
-            let mut lane = lane(5, &[(7, 1)], 5);
-            assert_eq!(lane.read, 1);
-            let mut appended = Vec::new();
-            for offset in 1..10 {
-                if unreadable.contains(&offset) {
-                    lane.skip(offset, offset + 1).unwrap();
-                } else {
-                    appended.extend(take(&mut lane, &all[usize::try_from(offset).unwrap()..][..1]));
-                }
-            }
-            assert_eq!(appended, after(ABORT)[1..], "{unreadable:?}");
-            let reported = if unreadable.contains(&1) { vec![4] } else { vec![1, 4] };
-            assert_eq!(aborted(&mut lane), reported, "{unreadable:?}");
-        }
+        assert_eq!(take(&mut lane, &all), Some(after(ABORT)[1..].concat()));
+        assert_eq!(left_out(&mut lane), [1, 3, 4]);
     }
 
     #[test]
-    fn a_transaction_that_is_open_in_the_log_commits_if_nothing_of_it_was_skipped() {
-        let mut lane = lane(5, &[(7, 4)], 0);
-        assert_eq!(take(&mut lane, &[before(), vec![stored(3, 7, Some(ABORT))]].concat()), None);
-        assert_eq!(take(&mut lane, &after(COMMIT)), Some(after(COMMIT)[1..].concat()));
-        assert!(aborted(&mut lane).is_empty());
+    fn a_transaction_that_is_open_in_the_log_commits_if_the_log_has_all_of_it() {
+        let mut lane = lane(3, &[(7, 1)], 3);
+        assert_eq!(lane.read, 1);
+        recall(&mut lane, &before()[1..], 3);
+        lane.skip(1, 3).unwrap();
+        let rest = [vec![stored(3, 7, None)], after(COMMIT)].concat();
+        assert_eq!(take(&mut lane, &rest), Some(rest.concat()));
+        assert!(left_out(&mut lane).is_empty());
+    }
+
+    #[test]
+    fn a_transaction_that_is_open_in_the_log_is_aborted_by_a_later_hole() {
+        let mut lane = lane(3, &[(7, 1)], 3);
+        recall(&mut lane, &before()[1..], 3);
+        lane.skip(3, 4).unwrap();
+        assert_eq!(take(&mut lane, &after(COMMIT)), Some(after(ABORT).concat()));
+        assert_eq!(left_out(&mut lane), [1, 3, 4]);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Foreign batches keep their offsets and epochs. The leader tests them as a follower tests a push, and never judges their producers.
 //! Its own epoch is far above theirs, so an epoch and an offset still name one batch, and the logs of its followers are compared as
-//! always.
+//! always. A restore that skips damage keeps that true by appending only what continues the log of every replica.
 
 use super::leader::{Leadership, epoch_refusal};
 use super::own::{LogOp, Own};
@@ -184,7 +184,7 @@ impl Leadership {
         let checks = [
             (own.foreign.copies(), ErrorCode::WrongLinkState),
             (now.permits(Guard::Grace), ErrorCode::LeaseExpired),
-            (self.rule_satisfied, ErrorCode::NotEnoughReplicas),
+            (self.rule_satisfied && !self.may_contradict_a_replica(own), ErrorCode::NotEnoughReplicas),
             (!self.has_too_many_waiting(), ErrorCode::Overloaded),
             (foreign.from == own.log.end, ErrorCode::OffsetOutOfRange),
             (continues(&foreign.batches, own), ErrorCode::CorruptMessage),
@@ -198,6 +198,16 @@ impl Leadership {
         ];
         let failed = checks.into_iter().find(|(holds, _)| !holds).map(|(_, code)| code);
         epoch_refusal(Some(foreign.leader_epoch), self.epoch()).or(failed)
+    }
+
+    /// Whether a replica may have an uncommitted tail with other holes than this leader would leave. Epochs would not show that once
+    /// this log is as long. So the first append of every leader but the first waits until all replicas, in the ISR or not, have
+    /// subscribed, and so have truncated such a tail.
+    fn may_contradict_a_replica(&self, own: &Own) -> bool {
+        own.foreign.skips_damaged
+            && self.epoch() != own.foreign.log.restored_below
+            && own.log.end <= self.epoch_start
+            && self.view.members.keys().any(|id| *id != own.id.me && self.positions.reported(*id).is_none())
     }
 
     fn append_foreign(&self, foreign: Box<ForeignBatches>, own: &Own, effects: &mut Vec<Effect>) -> LogOp {

@@ -328,6 +328,14 @@ impl restore::Target for Broker {
         })
     }
 
+    fn read_back(&self, request: ExtractRequest) -> BoxFuture<'static, Result<Extract, ApiError>> {
+        self.port.here(move |process, now| {
+            let (at, room) = (request.at, request.max_bytes);
+            let answer = process.extract(&[request], room, now).pop().expect("every request has an answer");
+            answer.map_err(|code| refusal(at, code))
+        })
+    }
+
     fn append(&self, append: Append) -> BoxFuture<'static, Result<u64, ApiError>> {
         self.write(BackupOrder::Append(append))
     }

@@ -30,12 +30,20 @@ fn filled(world: &World) -> Vec<bool> {
     survey(world).partitions.iter().map(|one| one.is_filled).collect()
 }
 
-/// Takes a cut whose pack is then lost.
-fn lose_a_round(world: &mut World) {
+/// Takes a cut whose pack is then lost. Returns the pack and its name.
+fn lose_a_round(world: &mut World) -> (String, Bytes) {
     let before = world.scribe.store.names();
     world.round();
     let mut names = world.scribe.store.names().into_iter();
-    world.scribe.store.remove(&names.find(|name| name.contains("packs/") && !before.contains(name)).unwrap());
+    let name = names.find(|name| name.contains("packs/") && !before.contains(name)).unwrap();
+    let pack = world.scribe.store.get(&name).unwrap();
+    world.scribe.store.remove(&name);
+    (name, pack)
+}
+
+fn left_out(world: &World) -> Vec<Vec<(u64, u64)>> {
+    let partitions = survey(world).partitions;
+    partitions.iter().map(|one| one.skipped.iter().map(|range| (range.base, range.end)).collect()).collect()
 }
 
 #[test]
@@ -128,6 +136,42 @@ fn skipped_records_are_counted_also_by_a_leader_that_finds_the_log_complete() {
         assert_eq!((ranges, report.skipped_records), (vec![(10, 20), (30, 40)], 20));
         assert_eq!(world.logs.log(partition(1, 0)).end, 40);
     }
+}
+
+#[test]
+fn the_report_names_the_holes_of_the_log_however_the_damage_changes() {
+    let mut world = rounds(1);
+    let (name, pack) = lose_a_round(&mut world);
+    world.round();
+    world.restore(&RestoreBackupRequest { skip_damaged: true, ..whole() }).unwrap();
+    // Both partitions skip the pack, but only the hole of the second reaches its log before the pack is back.
+    world.logs.0.lock().refusing.insert(partition(1, 0));
+    assert!(!world.fill());
+    world.logs.0.lock().refusing.clear();
+    world.scribe.store.put(&name, pack);
+    assert!(world.fill());
+    assert_eq!(world.logs.log(partition(1, 0)).bytes, world.scribe.log(partition(1, 0)));
+    assert_eq!(left_out(&world), [vec![], vec![(10, 20)]]);
+    for is_lost_again in [false, true] {
+        if is_lost_again {
+            world.scribe.store.remove(&name);
+        }
+        world.notes = Notes::default();
+        assert!(world.fill());
+        assert_eq!(left_out(&world), [vec![], vec![(10, 20)]], "a new leader; lost again: {is_lost_again}");
+    }
+}
+
+#[test]
+fn a_batch_within_which_the_log_ends_is_left_out_if_damage_is_skipped() {
+    let shape = Shape { leader_epoch: LeaderEpoch(9), start: 0, end: 9, open: [].into() };
+    let mut lane = Lane::new(partition(1, 0), Extent { start: 0, end: 10, epoch: 0, bytes: 0 }, shape, Some(0));
+    let gap = batches::Header::parse(&batches::gap(0, 9, 0)).unwrap();
+    lane.recall(&[gap], 9, std::slice::from_ref(&(0..10)));
+    let (bytes, infos) = piece(0, 10);
+    assert!(lane.take(0, &bytes, &infos).unwrap().is_none());
+    assert_eq!(lane.take_left_out().into_iter().flatten().count(), 10);
+    assert_eq!(lane.close().unwrap().unwrap().from, 9);
 }
 
 #[test]

@@ -6,7 +6,9 @@ use archive::testing::{Scribe, TestHost, block_on, keys, partition};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, pending, ready};
 use parking_lot::Mutex;
+use protocol::batch::{self, Header};
 use protocol::error::{ApiError, ErrorCode};
+use protocol::extract::{Extract, ExtractRequest};
 use protocol::ids::{BrokerEpoch, BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use protocol::limits::LINK_EPOCH_GAP;
 use protocol::metadata::configs::synonyms::resolve;
@@ -291,6 +293,14 @@ impl Target for Logs {
         }
         let Log { start, end, .. } = self.log(at);
         ready(Ok(Shape { leader_epoch: self.0.lock().epochs[&at], start, end, open: BTreeMap::new() })).boxed()
+    }
+
+    /// Gives one batch at a time.
+    fn read_back(&self, request: ExtractRequest) -> BoxFuture<'static, Result<Extract, ApiError>> {
+        let all = bytes::Bytes::from(self.log(request.at).bytes);
+        let is_wanted = |one: &bytes::Bytes| Header::parse(one).unwrap().next_offset() > request.from;
+        let batches = batch::batches(&all).map(Result::unwrap).find(is_wanted).unwrap_or_default();
+        ready(Ok(Extract { leader_epoch: self.0.lock().epochs[&request.at], batches, ..Extract::default() })).boxed()
     }
 
     fn append(&self, append: Append) -> BoxFuture<'static, Result<u64, ApiError>> {

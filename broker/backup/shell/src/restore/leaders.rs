@@ -3,6 +3,7 @@
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use protocol::error::{ApiError, ErrorCode};
+use protocol::extract::{Extract, ExtractRequest};
 use protocol::ids::TopicPartition;
 use tokio::sync::{mpsc, oneshot};
 
@@ -32,6 +33,14 @@ impl Target for Leaders {
         Box::pin(async move {
             let log = backup_partitions::shape(&context, at).await?;
             Ok(Shape { leader_epoch: log.leader_epoch, start: log.start, end: log.end, open: log.open })
+        })
+    }
+
+    fn read_back(&self, request: ExtractRequest) -> BoxFuture<'static, Result<Extract, ApiError>> {
+        let (context, room) = (self.context.clone(), request.max_bytes);
+        Box::pin(async move {
+            let mut answers = backup_partitions::extract(&context, vec![request], room).await;
+            answers.pop().expect("every request has an answer")
         })
     }
 

@@ -232,6 +232,25 @@ fn no_replica_waits_for_a_restored_transaction_whose_records_were_trimmed() {
 }
 
 #[test]
+fn a_new_leader_of_a_restore_that_skips_damage_appends_only_once_no_replica_has_another_tail() {
+    let mut trio = Trio::restoring();
+    trio.commit(|view| view.foreign.skips_damaged = true);
+    assert_eq!(trio.copy(&[plain(0, 1, 10)]), Some(Ok(1)));
+    // Broker 3 gets a hole at offset 1, which broker 2 can read when it leads.
+    trio.cut_off.insert(BrokerId(2));
+    assert_eq!(trio.copy(&[plain(2, 1, 10)]), None);
+    trio.cut_off.clear();
+    trio.cut_off.insert(BrokerId(3));
+    trio.lead(2);
+    trio.wait(1_000);
+    let whole = [plain(1, 1, 10), plain(2, 1, 10)];
+    assert_eq!(trio.copy(&whole), Some(Err(ErrorCode::NotEnoughReplicas)));
+    trio.reconnect();
+    assert_eq!(trio.copy(&whole), Some(Ok(3)));
+    trio.assert_equal(3);
+}
+
+#[test]
 fn a_live_producers_batch_never_passes_for_a_retry_of_a_restored_one() {
     for restarts in [false, true] {
         let mut trio = Trio::restoring();
