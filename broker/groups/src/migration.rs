@@ -33,6 +33,7 @@ pub(crate) fn upgrade(group: &mut Group, step: &mut Step<'_>) -> Result<(), &'st
             step.reply_now(request, Response::Sync(SyncGroupResponse { error_code, ..SyncGroupResponse::default() }));
         }
     }
+    let ranks: Vec<_> = classic.members.iter().map(|(id, member)| (id.clone(), member.newest_commit)).collect();
     group.write(step, Change::ClassicGroup(None));
     let epoch = ConsumerGroupMetadataValue { epoch: generation, ..ConsumerGroupMetadataValue::default() };
     let target_epoch = ConsumerGroupTargetAssignmentMetadataValue {
@@ -43,6 +44,10 @@ pub(crate) fn upgrade(group: &mut Group, step: &mut Step<'_>) -> Result<(), &'st
     group.write(step, Change::TargetEpoch(Some(target_epoch)));
     members.into_iter().flatten().for_each(|change| group.write(step, change));
     if let Some(consumer) = &mut group.consumer {
+        // The records lack these, and the members keep their generation, so a delayed commit would be taken.
+        for (id, rank) in ranks {
+            consumer.members.entry(id).and_modify(|member| member.newest_commit = rank);
+        }
         consumer.begin(step.settings, step.now);
         step.wake_at(step.now.mono);
     }
@@ -157,16 +162,19 @@ fn partitions(assignment: &Bytes, topics: &dyn Topics) -> Option<Vec<Partition>>
 /// since from now on one of them computes the assignment.
 pub(crate) fn downgrade(group: &mut Group, step: &mut Step<'_>) {
     let Some(consumer) = &group.consumer else { return };
-    let value = restored(consumer, step);
+    let mut classic = ClassicGroup::restored(restored(consumer, step));
+    for (id, member) in &mut classic.members {
+        member.newest_commit = consumer.members.get(id).map_or(0, |former| former.newest_commit);
+    }
     let tombstones = consumer.tombstones();
     tombstones.into_iter().for_each(|change| group.write(step, change));
-    group.write(step, Change::ClassicGroup(Some(value)));
-    if let Some(classic) = &mut group.classic {
-        classic.begin(step.now);
-        step.wake_at(step.now.mono);
-        classic.protocol = None;
-        classic.prepare(step);
-    }
+    // A coordinator that took the group for stable would leave the partitions of the members that have gone without a reader.
+    classic.save_rebalance(step);
+    classic.begin(step.now);
+    step.wake_at(step.now.mono);
+    classic.protocol = None;
+    classic.prepare(step);
+    group.classic = Some(classic);
 }
 
 /// The group's record under the classic protocol.

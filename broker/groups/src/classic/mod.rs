@@ -196,7 +196,16 @@ impl ClassicGroup {
 
     /// Writes the group into the log.
     pub(crate) fn save(&mut self, step: &mut Step<'_>) {
-        let saved = self.value(self.protocol.as_deref());
+        self.save_as(step, self.value(self.protocol.as_deref()));
+    }
+
+    /// Writes the group into the log so that a coordinator which replays it begins a rebalance.
+    pub(crate) fn save_rebalance(&mut self, step: &mut Step<'_>) {
+        let saved = self.unfinished_rebalance().unwrap_or_else(|| self.value(self.protocol.as_deref()));
+        self.save_as(step, saved);
+    }
+
+    fn save_as(&mut self, step: &mut Step<'_>, saved: GroupMetadataValue) {
         step.record(&Change::ClassicGroup(Some(saved.clone())));
         self.saved = Some(saved);
     }

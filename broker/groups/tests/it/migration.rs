@@ -101,6 +101,49 @@ fn a_group_is_migrated_member_by_member_and_back() {
     assert_eq!(world.committed(0).committed_offset, 42);
 }
 
+/// Lets both members reach their halves of the partitions.
+fn share(world: &mut World, old: &mut Classic, new: &mut Member) {
+    for _ in 0..3 {
+        old.beat(world);
+        new.beat(world);
+    }
+    assert_eq!((old.reads.len(), new.reads.len()), (2, 2));
+}
+
+#[test]
+fn a_group_that_goes_back_to_the_classic_protocol_rebalances_also_after_a_failover() {
+    let mut world = World::new();
+    let mut old = Classic::alone(&mut world);
+    let mut new = Member::join(&mut world, "new");
+    share(&mut world, &mut old, &mut new);
+    assert_eq!(new.leave(&mut world, -1), 0);
+    world.fail_over();
+    assert_eq!(world.beat(&old.id, old.generation, None), 27, "two partitions have no reader");
+    assert_eq!(world.commit(8, commit(&old.id, old.generation, 0, 42)), 0);
+    let joined: JoinGroupResponse = world.ask(5, Request::Join(old.request()));
+    assert_eq!((&joined.leader, joined.members.len()), (&old.id, 1));
+}
+
+#[test]
+fn a_delayed_commit_is_recognised_across_a_change_of_protocol() {
+    let commit_on = |world: &mut World, member: &Classic, accepted_at, offset| {
+        world.connection = Some(protocol::ids::ConnectionId { accepted_at, port: 1 });
+        world.commit(8, commit(&member.id, member.generation, 0, offset))
+    };
+    let mut world = World::new();
+    let mut old = Classic::alone(&mut world);
+    assert_eq!(commit_on(&mut world, &old, 2, 20), 0);
+    let mut new = Member::join(&mut world, "new");
+    assert_eq!(commit_on(&mut world, &old, 1, 10), groups::OUTDATED_CONNECTION.code());
+    assert_eq!(world.committed(0).committed_offset, 20);
+
+    share(&mut world, &mut old, &mut new);
+    assert_eq!(commit_on(&mut world, &old, 4, 40), 0);
+    assert_eq!(new.leave(&mut world, -1), 0);
+    assert_eq!(commit_on(&mut world, &old, 3, 30), groups::OUTDATED_CONNECTION.code());
+    assert_eq!(world.committed(0).committed_offset, 40);
+}
+
 #[test]
 fn a_migration_does_not_give_away_what_a_member_may_still_read() {
     let mut world = World::new();
