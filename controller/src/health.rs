@@ -196,7 +196,7 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
         own.get(&broker.id).is_none_or(|last| !last.covers(broker.epoch)) || is_left_behind(image, broker)
     };
     let fatal = status.verdicts.iter().filter(|v| !v.continues && status.verdicts.len() > 1);
-    context.health.links.lock().expect(image.links.iter(), now);
+    context.health.links.lock().expect(image.links.iter(), known.active_since, now);
     let links = context.health.links.lock().clone();
     let voters: Vec<_> = status.voters.iter().map(|voter| voter_wire(voter.voter, &voter.node)).collect();
     Reports {

@@ -116,7 +116,7 @@ impl Sessions {
         self.fenced_in.clear();
         self.outages = presence::Outages::of(image, now);
         self.unconfirmed = Unconfirmed::of(image);
-        self.backup = BackupHeard::default();
+        self.backup = BackupHeard::at_takeover(image);
         self.active_since = Some(now);
         self.fences_from = now + self.timers.takeover_quiet_ms;
         self.last_awake = now;

@@ -176,6 +176,29 @@ fn only_the_archivist_is_believed_and_only_for_a_while() {
 }
 
 #[test]
+fn a_new_controller_does_not_call_a_backup_healthy_before_its_first_report() {
+    let all = |world: &World| {
+        let reports = health::Reports::of_sessions(&world.image, &world.sessions, world.mono);
+        let kinds = health::verdict(&world.image, &reports, world.mono).into_iter().map(|finding| finding.kind);
+        kinds.filter(|kind| *kind == Kind::NotHeardYet || kind.name().starts_with("backup-")).collect::<Vec<_>>()
+    };
+    let mut world = backed_up();
+    world.pass(100, ALL);
+    assert_eq!(all(&world), [], "a backup that has just been started has hidden nothing");
+    let from = archivist(&world);
+    report(&mut world, from, 0, vec![wire::BackupProblem { is_critical: true, ..Default::default() }]);
+    assert_eq!(all(&world), [Kind::BackupBroken]);
+    world.sessions.takeover(&world.image, world.mono);
+    assert_eq!(all(&world), [Kind::NotHeardYet]);
+    world.pass(1_000, ALL);
+    assert_eq!(all(&world), [Kind::NotHeardYet]);
+    world.pass(BACKUP_SILENT_MS, ALL);
+    assert_eq!(all(&world), [Kind::BackupUnreported]);
+    report(&mut world, from, 0, Vec::new());
+    assert_eq!(all(&world), []);
+}
+
+#[test]
 fn a_restored_topic_is_guarded_until_all_topics_exist_and_open() {
     let mut world = World::of(3);
     for _ in 0..2 {

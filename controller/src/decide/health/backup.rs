@@ -21,6 +21,7 @@ pub(super) fn findings(image: &MetadataImage, heard: &BackupHeard, now: Millis, 
     }
     let Some(term) = image.backup.term() else { return };
     match heard.silent_ms(now) {
+        ..BACKUP_SILENT_MS if heard.is_inherited() => found.push(not_heard_yet(term)),
         ..BACKUP_SILENT_MS => found.extend(heard.report().problems.iter().map(reported)),
         silent_ms => found.push(unreported(term, silent_ms)),
     }
@@ -72,6 +73,14 @@ fn reported(problem: &BackupProblem) -> Finding {
         reported_kind: Some(problem.kind.clone()),
         next: problem.cure.clone(),
         ..Finding::new(kind, problem.message.clone())
+    }
+}
+
+fn not_heard_yet(term: &Term) -> Finding {
+    Finding {
+        why: format!("broker {} is the archivist, and has not reported since the controller took over", term.broker),
+        next: "ask again in a moment".to_owned(),
+        ..Finding::new(Kind::NotHeardYet, "the state of backup and restore is not known yet")
     }
 }
 

@@ -14,13 +14,19 @@ use std::collections::BTreeMap;
 
 /// What this controller has heard about each link.
 #[derive(Debug, Clone, Default)]
-pub struct LinksHeard(BTreeMap<LinkId, Heard>);
+pub struct LinksHeard {
+    links: BTreeMap<LinkId, Heard>,
+    /// The time of the takeover after which the links were last looked at.
+    active_since: Option<Millis>,
+}
 
 #[derive(Debug, Clone)]
 struct Heard {
     /// When the report arrived, or since when the controller has been waiting for the first one.
     at: Millis,
     report: Option<LinkReport>,
+    /// The link is older than the takeover, and has no report yet. The former controller may have known of problems.
+    is_inherited: bool,
 }
 
 impl LinksHeard {
@@ -32,25 +38,27 @@ impl LinksHeard {
         }
         for report in reports {
             if let Some(link) = image.links.by_name(&report.name) {
-                self.0.insert(link.id, Heard { at: now, report: Some(report.clone()) });
+                self.links.insert(link.id, Heard { at: now, report: Some(report.clone()), is_inherited: false });
             }
         }
     }
 
-    /// Begins to wait for reports of new links, and forgets the links that are gone.
-    pub(crate) fn expect<'a>(&mut self, links: impl Iterator<Item = &'a Link>, now: Millis) {
-        let mut before = std::mem::take(&mut self.0);
-        let heard = |link: &Link| (link.id, before.remove(&link.id).unwrap_or(Heard { at: now, report: None }));
-        self.0 = links.map(heard).collect();
+    /// Begins to wait for reports of new links, and forgets the links that are gone. `active_since`: when this controller took over.
+    pub(crate) fn expect<'a>(&mut self, links: impl Iterator<Item = &'a Link>, active_since: Millis, now: Millis) {
+        let is_inherited = self.active_since.replace(active_since) != Some(active_since);
+        let mut before = std::mem::take(&mut self.links);
+        let heard =
+            |link: &Link| (link.id, before.remove(&link.id).unwrap_or(Heard { at: now, report: None, is_inherited }));
+        self.links = links.map(heard).collect();
     }
 
     /// For how long the coordinator has said nothing about a link.
     fn silent_ms(&self, link: &Link, now: Millis) -> Millis {
-        self.0.get(&link.id).map_or(0, |heard| now.saturating_sub(heard.at))
+        self.links.get(&link.id).map_or(0, |heard| now.saturating_sub(heard.at))
     }
 
     fn fresh(&self, link: &Link, now: Millis) -> Option<&LinkReport> {
-        self.0.get(&link.id)?.report.as_ref().filter(|_| self.silent_ms(link, now) < LINK_SILENT_MS)
+        self.links.get(&link.id)?.report.as_ref().filter(|_| self.silent_ms(link, now) < LINK_SILENT_MS)
     }
 
     /// The fresh report, unless this cluster has changed sides since. A mirror's figures say nothing once it is the owner.
@@ -89,6 +97,8 @@ pub(super) fn findings<'a>(
         }
         if heard.silent_ms(link, now) >= LINK_SILENT_MS {
             found.push(unreported(link, heard.silent_ms(link, now)));
+        } else if heard.links.get(&link.id).is_some_and(|of_link| of_link.is_inherited) {
+            found.push(not_heard_yet(link));
         }
         let problems = heard.fresh(link, now).into_iter().flat_map(|report| &report.problems);
         let problems = problems.filter(|problem| problem.kind != Kind::LinkFenced.name());
@@ -116,6 +126,14 @@ fn fenced(link: &Link) -> Finding {
              would set aside"
         ),
         ..Finding::new(Kind::LinkFenced, format!("link {name} is fenced"))
+    }
+}
+
+fn not_heard_yet(link: &Link) -> Finding {
+    Finding {
+        why: format!("the leader of {LINKS_TOPIC}/0 coordinates links, and has not reported to this controller"),
+        next: "ask again in a moment".to_owned(),
+        ..Finding::new(Kind::NotHeardYet, format!("the state of link {} is not known yet", link.name))
     }
 }
 
@@ -149,7 +167,12 @@ mod tests {
         };
         let problems = problems.iter().map(problem).collect();
         let report = LinkReport { lag_records: Some(5), rpo_ms: Some(900), problems, ..LinkReport::default() };
-        LinksHeard([(LinkId::default(), Heard { at: 0, report: Some(report) })].into())
+        having(report)
+    }
+
+    fn having(report: LinkReport) -> LinksHeard {
+        let heard = Heard { at: 0, report: Some(report), is_inherited: false };
+        LinksHeard { links: [(LinkId::default(), heard)].into(), active_since: None }
     }
 
     fn found(link: &Link, heard: &LinksHeard, now: Millis) -> Vec<Finding> {
@@ -176,7 +199,7 @@ mod tests {
     fn a_new_owner_does_not_show_the_figures_that_it_had_as_a_mirror() {
         let state = LinkState::Mirroring.name().to_owned();
         let report = LinkReport { state, lag_records: Some(0), rpo_ms: Some(900), ..LinkReport::default() };
-        let heard = LinksHeard([(LinkId::default(), Heard { at: 0, report: Some(report) })].into());
+        let heard = having(report);
         let shown = |state| heard.figures([&link(state)].into_iter(), 0).pop().map(|it| (it.lag_records, it.rpo_ms));
         assert_eq!(shown(LinkState::Mirroring), Some((Some(0), Some(900))));
         assert_eq!(shown(LinkState::Owning), Some((None, None)));
@@ -185,13 +208,28 @@ mod tests {
     #[test]
     fn the_wait_for_a_first_report_begins_when_the_link_is_noticed() {
         let (link, mut heard) = (link(LinkState::Owning), LinksHeard::default());
+        heard.expect(std::iter::empty(), 0, 0);
         for now in [50_000, 49_999 + LINK_SILENT_MS] {
-            heard.expect([&link].into_iter(), now);
+            heard.expect([&link].into_iter(), 0, now);
             assert!(found(&link, &heard, now).is_empty());
         }
         assert_eq!(kinds(&found(&link, &heard, 50_000 + LINK_SILENT_MS)), [Kind::LinkUnreported]);
-        heard.expect(std::iter::empty(), 0);
-        assert!(heard.0.is_empty());
+        heard.expect(std::iter::empty(), 0, 0);
+        assert!(heard.links.is_empty());
+    }
+
+    #[test]
+    fn a_new_controller_does_not_call_a_link_healthy_before_its_first_report() {
+        let link = link(LinkState::Mirroring);
+        let kinds_at = |heard: &mut LinksHeard, now| {
+            heard.expect([&link].into_iter(), 100, now);
+            kinds(&found(&link, heard, now))
+        };
+        let mut restarted = LinksHeard::default();
+        assert_eq!(kinds_at(&mut restarted, 100), [Kind::NotHeardYet]);
+        assert_eq!(kinds_at(&mut restarted, 99 + LINK_SILENT_MS), [Kind::NotHeardYet]);
+        assert_eq!(kinds_at(&mut restarted, 100 + LINK_SILENT_MS), [Kind::LinkUnreported]);
+        assert!(kinds_at(&mut heard(&[]), 100).is_empty(), "it has had a report as a standby");
     }
 
     #[test]

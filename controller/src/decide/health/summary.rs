@@ -28,7 +28,7 @@ pub struct Summary {
 impl Summary {
     /// As the active controller with these sessions would answer.
     pub fn of(image: &MetadataImage, sessions: &Sessions, links: &mut LinksHeard, now: Now) -> Self {
-        links.expect(image.links.iter(), now.mono);
+        links.expect(image.links.iter(), sessions.active_since().unwrap_or(now.mono), now.mono);
         let reports = Reports {
             wall_ms: now.wall,
             links: links.clone(),

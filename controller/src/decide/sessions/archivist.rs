@@ -15,6 +15,8 @@ pub(crate) struct BackupHeard {
     /// When the last report arrived, or since when the controller has been waiting for the first one.
     heard_at: Millis,
     report: BackupReport,
+    /// The backup or restore ran before the takeover, and no report has come since. The former controller may have known of problems.
+    is_inherited: bool,
     /// The last known age of the newest complete cut, and when it had that age. While none is known, 0 at the beginning of the wait.
     rpo: (Millis, Millis),
     /// When there was last no margin for holding deletions back.
@@ -24,12 +26,23 @@ pub(crate) struct BackupHeard {
 }
 
 impl BackupHeard {
+    /// What a controller knows when it becomes active with this image.
+    pub(super) fn at_takeover(image: &MetadataImage) -> Self {
+        Self { is_inherited: image.backup.term().is_some(), ..Self::default() }
+    }
+
     /// Begins anew if the image has another backup than before.
     pub(in crate::decide) fn follow(&mut self, image: &MetadataImage, now: Millis) {
         let watched = image.backup.term().map(|_| image.backup.running().map(|backup| backup.history));
         if self.watched != watched {
-            *self = Self { watched, heard_at: now, rpo: (0, now), pressed_at: now, ..Self::default() };
+            let is_inherited = self.is_inherited && self.watched.is_none();
+            *self = Self { watched, heard_at: now, is_inherited, rpo: (0, now), pressed_at: now, ..Self::default() };
         }
+    }
+
+    /// Whether the first report since the takeover is still missing, of a backup or restore that ran before it.
+    pub(in crate::decide) fn is_inherited(&self) -> bool {
+        self.is_inherited
     }
 
     /// For how long there has been no report.
@@ -69,6 +82,6 @@ impl Sessions {
         let heard = &mut self.backup;
         heard.follow(image, now);
         heard.rpo = report.rpo_ms.map_or(heard.rpo, |age| (age, now));
-        (heard.heard_at, heard.report) = (now, report);
+        (heard.heard_at, heard.report, heard.is_inherited) = (now, report, false);
     }
 }
