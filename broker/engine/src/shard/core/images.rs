@@ -51,11 +51,12 @@ impl<Io: CoreIo> ShardCore<Io> {
 
     fn plan(&mut self, scope: Scope<'_>, purged: &BTreeSet<TopicId>, now: Now) {
         let image = self.image.clone();
-        let Some(epoch) = self.epoch else { return };
-        let proved = image.brokers.get(self.me).is_some_and(|b| b.epoch == epoch && b.proved);
-        if !proved {
+        let proved = image.brokers.get(self.me).filter(|broker| broker.proved).map(|broker| broker.epoch);
+        let Some(epoch) = self.epoch.filter(|epoch| proved == Some(*epoch)) else {
+            // No later image names these topics, so the first plan would keep their logs as strays.
+            self.unpurged.extend(purged);
             return;
-        }
+        };
         let (index, count) = self.shard;
         let me = Me { id: self.me, epoch };
         let purged = &self.unpurged | purged;

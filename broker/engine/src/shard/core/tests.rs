@@ -255,6 +255,21 @@ fn a_purge_that_comes_with_the_first_image_deletes_the_data() {
     assert_eq!(strays.len(), 0, "nothing is kept for an operator: {strays:?}");
 }
 
+#[test]
+fn a_purge_that_comes_before_the_registration_deletes_the_data_afterwards() {
+    let mut core = core(&MemStorage::new());
+    let gone = at(12, 0);
+    write(&core, gone);
+    core.local.insert(gone, Local::Closed);
+    core.epoch = None;
+    let removed = |core: &Core| core.data.removed().expect("lists").len();
+    let change = Change { purged: BTreeSet::from([gone.topic]), ..Change::default() };
+    core.take_image(Arc::new(image()), &change, NOW);
+    assert_eq!(removed(&core), 0, "the directories stay as the start found them");
+    core.register(EPOCH, NOW);
+    assert_eq!((removed(&core), core.data.strays().expect("lists").len()), (1, 0));
+}
+
 /// A shard on a slow disk that has just learned of the purge of three partitions of topic 12, each with a record.
 fn purging_slowly() -> Core {
     let mut core = core(&MemStorage::new());
