@@ -157,6 +157,7 @@ fn take_topic(
     let mut doubt = (is_mirror && awaits_rewind(image, topic))
         .then(|| format!("a failover has yet to rewind topic {}", topic.name));
     let is_owned = doubt.is_some() && image.links.of_topic(topic.id).is_some_and(|link| link.state.owns());
+    let is_compacted = image.cleanup_policy(topic.id).1;
     // The cutter lists them in order, each once.
     let mut ends = ends.iter().peekable();
     for (partition, state) in (0..).zip(&image.outline(topic.id).partitions) {
@@ -166,6 +167,7 @@ fn take_topic(
             let start = reported.map_or(0, |end| end.log_start);
             Entry::new(start, state.leader_epoch.0, state.rewinds)
         });
+        entry.was_compacted |= is_compacted;
         let mut lacks = |what: &str| {
             doubt.get_or_insert_with(|| format!("partition {partition} of topic {} {what}", topic.name));
         };

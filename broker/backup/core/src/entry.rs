@@ -52,6 +52,8 @@ pub(crate) struct Entry {
     pub(crate) log_bytes: u64,
     /// The leader's compaction has left at most one record of each key below this offset.
     pub(crate) log_deduplicated: u64,
+    /// Whether its topic was a compacted one in any cut of this archivist.
+    pub(crate) was_compacted: bool,
     /// The `elapsed_ms` at which a leader last reported on its log.
     pub(crate) reported_ms: u64,
     /// No seal is ordered from an earlier cut.

@@ -61,11 +61,11 @@ impl Archivist {
         });
         for (at, state) in all.filter(|(_, state)| state.leader == Some(to)) {
             let Some(entry) = work.entries.get(&at) else { continue };
-            // Compaction also changes a log that nobody writes to.
+            // Compaction also changes a log that nobody writes to, and may have been switched off since.
             let is_report_due = || {
                 work.head.elapsed_ms.saturating_sub(entry.reported_ms) >= seal_ms
                     && entry.copy.index.is_some()
-                    && image.cleanup_policy(at.topic).1
+                    && entry.was_compacted
             };
             let has_work = if is_first { !entry.is_at_end() || is_report_due() } else { entry.is_behind() };
             let is_current = entry.is_current_in(state.leader_epoch, state.rewinds);

@@ -56,6 +56,18 @@ fn an_idle_partition_is_rewritten_once_after_a_compaction() {
 }
 
 #[test]
+fn an_idle_partition_is_rewritten_although_compaction_was_switched_off_again() {
+    let (mut world, mut running) = stretches(1);
+    let topic = ConfigResource::Topic(at(0).topic);
+    world.configure(topic, "cleanup.policy", "compact");
+    world.round(&mut running);
+    compact_below(&mut world, 10);
+    world.configure(topic, "cleanup.policy", "delete");
+    world.run(&mut running, 2 * WITHIN_MS);
+    world.assert_backed_up();
+}
+
+#[test]
 fn a_busy_partition_is_rewritten_once_in_each_period_under_changing_archivists() {
     let (mut world, mut running) = tables(1);
     let mut times = BTreeSet::new();
