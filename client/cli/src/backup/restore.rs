@@ -31,7 +31,7 @@ Examples:
   seawall backup restore --store far --pin before-upgrade --group billing --acls --configs topic:orders
 
 Exit codes: 0 done, 3 the backup is damaged or the restore is stuck, 4 not in the backup, 6 the cluster is not fit for it, 8 interrupted,
-or damaged records were left out";
+or records were left out because of damage";
 
 /// The options that describe a restore.
 const CHOICES: [&str; 18] = [

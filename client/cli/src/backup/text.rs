@@ -86,7 +86,7 @@ fn section(head: &[&str], rows: Vec<Vec<String>>) -> String {
 }
 
 fn left_out(progress: &RestoreProgress) -> Vec<(&'static str, String)> {
-    let all = (progress.skipped_records > 0).then(|| counted(progress.skipped_records, "damaged record"));
+    let all = (progress.skipped_records > 0).then(|| counted(progress.skipped_records, "record"));
     all.into_iter().chain(progress.skipped.iter().cloned()).map(|text| ("LEFT OUT", text)).collect()
 }
 

@@ -239,8 +239,10 @@ fn restore_ended(out: &mut Decisions, restore: Option<&Restore>, end: &RestoreEn
     match end.skipped_records {
         _ if end.is_cancelled => out.warn("restore-ended", subject, "it was cancelled, and its topics are deleted"),
         0 => out.info("restore-ended", subject, "all topics are complete, and open to clients"),
-        skipped => {
-            out.warn("restore-ended", subject, &format!("the topics are open; damaged records left out: {skipped}"))
-        }
+        skipped => out.warn(
+            "restore-ended",
+            subject,
+            &format!("the topics are open; records left out because of damage: {skipped}"),
+        ),
     }
 }
