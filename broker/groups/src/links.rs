@@ -12,7 +12,7 @@ use crate::change::{Change, OFFSETS_RANK};
 use crate::classic::ClassicGroupState;
 use crate::consumer;
 use crate::group::Group;
-use crate::limits::CARRIED_EPOCH_MAX;
+use crate::limits::{CARRIED_EPOCH_MAX, RENEWALS_PER_RETENTION};
 use crate::requests::{Record, Request};
 use crate::step::Step;
 use crate::topics::Topics;
@@ -256,17 +256,17 @@ impl Group {
     }
 
     /// Takes the place of expiry in a frozen group. An offset that stands still is not imported again, and would otherwise expire right
-    /// after a failover, before the members are back. Returns how many offsets it has looked at.
+    /// after a failover, before the members are back. It is dated ahead, to its next renewal, so that all of its retention is left
+    /// whenever the failover comes. Returns how many offsets it has looked at.
     pub(crate) fn renew_offsets(&mut self, step: &mut Step<'_>) -> usize {
-        let (now, retention_ms) = (step.now.wall, step.settings.offsets_retention_ms);
+        let now = step.now.wall;
+        let commit_timestamp = now.saturating_add(step.settings.offsets_retention_ms / RENEWALS_PER_RETENTION);
         let (mut seen, mut renewed) = (1, Vec::new());
         for (topic, offsets) in &self.offsets {
             seen += offsets.len();
-            let is_old = |value: &OffsetCommitValue| {
-                value.expire_timestamp >= 0 || now.saturating_sub(value.commit_timestamp) >= retention_ms / 2
-            };
+            let is_old = |value: &OffsetCommitValue| value.expire_timestamp >= 0 || value.commit_timestamp <= now;
             for (partition, value) in offsets.iter().filter(|(_, value)| is_old(value)) {
-                let value = OffsetCommitValue { commit_timestamp: now, expire_timestamp: -1, ..value.clone() };
+                let value = OffsetCommitValue { commit_timestamp, expire_timestamp: -1, ..value.clone() };
                 renewed.push(Change::Offset(topic.clone(), *partition, Some(value)));
             }
         }

@@ -181,18 +181,20 @@ fn a_late_import_changes_nothing() {
 }
 
 #[test]
-fn imported_offsets_do_not_expire_at_the_mirror_or_right_after_a_failover() {
-    let mut world = World::new();
-    let retention_ms = world.settings.offsets_retention_ms.cast_unsigned();
-    world.link(LinkState::Mirroring);
-    let offsets = world.offsets_in("events", &[(0, 7)]);
-    assert_eq!(world.import(1, &[("g", &offsets)]), IMPORTED);
-    world.pass(3 * retention_ms);
-    world.link(LinkState::Owning);
-    world.pass(retention_ms / 3);
-    assert_eq!(world.committed(0).committed_offset, 7);
-    world.pass(retention_ms);
-    assert_eq!(world.committed(0).committed_offset, -1);
+fn imported_offsets_do_not_expire_at_the_mirror_and_have_their_whole_retention_after_a_failover() {
+    for percent_at_mirror in [45, 300] {
+        let mut world = World::new();
+        let percent_ms = world.settings.offsets_retention_ms.cast_unsigned() / 100;
+        world.link(LinkState::Mirroring);
+        let offsets = world.offsets_in("events", &[(0, 7)]);
+        assert_eq!(world.import(1, &[("g", &offsets)]), IMPORTED);
+        world.pass(percent_at_mirror * percent_ms);
+        world.link(LinkState::Owning);
+        world.pass(99 * percent_ms);
+        assert_eq!(world.committed(0).committed_offset, 7);
+        world.pass(12 * percent_ms);
+        assert_eq!(world.committed(0).committed_offset, -1);
+    }
 }
 
 /// Closes the link, and gives its last cut to a mirror that is taking over.
