@@ -228,8 +228,13 @@ impl Leadership {
                 Verdict::Append | Verdict::Stored(_) | Verdict::Marked { .. } => return None,
             };
             // Without a lease the refusal may be wrong: another leader may have accepted the batches that are missing
-            // here.
-            Some(if now.permits(Guard::Lease) { code } else { ErrorCode::LeaseExpired })
+            // here. That for a broken rule is held until the ISR rules this out, or one bad record would block its producer
+            // for as long as the controllers are away.
+            Some(if now.permits(Guard::Lease) || request.objection == Some(code) {
+                code
+            } else {
+                ErrorCode::LeaseExpired
+            })
         }
     }
 

@@ -22,7 +22,7 @@ fn pings(effects: &[Effect]) -> Vec<(BrokerId, u64)> {
     effects.iter().filter_map(one).collect()
 }
 
-fn answer_ping(rig: &mut Rig, follower: BrokerId, ping: u64) -> Vec<Effect> {
+pub(super) fn answer_ping(rig: &mut Rig, follower: BrokerId, ping: u64) -> Vec<Effect> {
     rig.step(Input::Ack(FollowerLog { ping, ..rig.ack(follower, 1, 0, 0) }))
 }
 

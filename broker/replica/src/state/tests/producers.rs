@@ -2,6 +2,7 @@
 
 use super::follower::{copying, diverge, start};
 use super::harness::*;
+use super::leader_check::answer_ping;
 use crate::effect::{Effect, ProduceOutcome};
 use crate::foreign::LinkView;
 use crate::input::{Acks, BatchSpan, FollowerLog, Input, Produce, RecoveredLog, RequestId, SubscriptionId};
@@ -340,6 +341,13 @@ fn a_new_batch_that_breaks_a_rule_is_refused_once_no_successor_can_have_it() {
     assert_eq!((refusals(&held), appended(&held)), (vec![], false));
     assert_eq!(refusals(&rig.renew_lease()), [ErrorCode::InvalidRequest]);
     assert_eq!(refusals(&send(&mut rig, batch(0, 1, 1))), [ErrorCode::UnknownProducer], "nothing waits for the first");
+}
+
+#[test]
+fn a_batch_that_breaks_a_rule_is_refused_without_the_controllers_once_the_isr_has_answered() {
+    let mut rig = three();
     rig.lease.valid_until = 0;
-    assert_eq!(refusals(&send_objected(&mut rig, batch(0, 1, 1))), [ErrorCode::LeaseExpired]);
+    assert_eq!(refusals(&send_objected(&mut rig, batch(0, 0, 1))), []);
+    assert_eq!(refusals(&answer_ping(&mut rig, TWO, 1)), []);
+    assert_eq!(refusals(&answer_ping(&mut rig, THREE, 1)), [ErrorCode::InvalidRequest]);
 }
