@@ -124,7 +124,8 @@ impl Pass<'_> {
                 let shapes: Vec<_> = some.iter().map(|(at, _)| self.target.shape(*at)).collect();
                 let shapes = join_all(shapes).await;
                 for (&(at, led), shape) in some.iter().zip(shapes) {
-                    match shape {
+                    let end = goal.extent(led.source)?.end;
+                    match shape.and_then(|shape| check_replicas(shape, end)) {
                         Ok(shape) => self.enter(at, led, shape, goal, share.restore.skips_damaged)?,
                         Err(error) => {
                             self.notes.with(self.restore, |notes| notes.of(at).error = Some(error));
@@ -313,6 +314,16 @@ impl Pass<'_> {
     }
 }
 
+/// Refuses a log that cannot be brought to `end` yet. Otherwise every pass would read all of its backup, and then fail to append.
+fn check_replicas(shape: Shape, end: u64) -> Result<Shape, ApiError> {
+    if shape.awaits_replicas && shape.end < end {
+        let text =
+            "damage is skipped, so the new leader waits for all replicas; start the missing broker, or restore again";
+        return Err(ApiError::new(ErrorCode::NotEnoughReplicas, text));
+    }
+    Ok(shape)
+}
+
 /// The headers of the first batches that a log has at these offsets. The last one ends after the first offset.
 async fn read_back(target: &dyn Target, lane: &Lane, offsets: &Range<u64>) -> Result<Vec<Header>, ApiError> {
     let (at, from, upto) = (lane.at, offsets.start, offsets.end);
@@ -363,8 +374,7 @@ mod tests {
         let (host, logs, notes, at) = (TestHost::new(1), Logs::default(), Notes::default(), partition(1, 0));
         logs.0.lock().is_frozen = true;
         let (leader_epoch, restore) = (LeaderEpoch(1), RestoreId::default());
-        let lane =
-            Lane::new(at, Extent::default(), Shape { leader_epoch, start: 0, end: 0, open: BTreeMap::new() }, None);
+        let lane = Lane::new(at, Extent::default(), Shape { leader_epoch, ..Shape::default() }, None);
         let (lanes, in_flight) =
             (BTreeMap::from([(at, Filling { lane, bytes: 0, needs_trim: false })]), Default::default());
         let mut pass = Pass {

@@ -40,7 +40,7 @@ impl Lane {
     /// The backup is read from the end of the log. If damage is skipped, `checked` is the offset below which the log is known to have no
     /// hole. Reading then begins no later than there, nor than the log's oldest open transaction.
     pub(crate) fn new(at: TopicPartition, extent: Extent, shape: Shape, checked: Option<u64>) -> Self {
-        let Shape { leader_epoch, start, end, open } = shape;
+        let Shape { leader_epoch, start, end, open, .. } = shape;
         let from = checked.map_or(end, |checked| open.into_values().fold(checked.min(end), u64::min).max(start));
         let (is_empty, transactions) = (start == end, checked.map(|_| Transactions::default()));
         let logged = if checked.is_some() && !is_empty { end } else { 0 };

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 /// A leader's log.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shape {
     pub leader_epoch: LeaderEpoch,
     pub start: u64,
@@ -18,6 +18,8 @@ pub struct Shape {
     pub end: u64,
     /// Where each open transaction begins, by its producer.
     pub open: BTreeMap<i64, u64>,
+    /// It refuses appends until all its replicas have connected.
+    pub awaits_replicas: bool,
 }
 
 /// Batches that keep their offsets and epochs. The leader refuses them unless it has this epoch and its log ends at `from`.

@@ -147,8 +147,12 @@ mod tests {
     }
 
     fn lane(log_end: u64, open: &[(i64, u64)], checked: u64) -> Lane {
-        let shape =
-            Shape { leader_epoch: LeaderEpoch(9), start: 0, end: log_end, open: open.iter().copied().collect() };
+        let shape = Shape {
+            leader_epoch: LeaderEpoch(9),
+            end: log_end,
+            open: open.iter().copied().collect(),
+            ..Shape::default()
+        };
         Lane::new(partition(1, 0), Extent { start: 0, end: 10, epoch: 1, bytes: 0 }, shape, Some(checked))
     }
 

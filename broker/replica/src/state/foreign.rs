@@ -29,6 +29,8 @@ pub struct LogShape {
     pub epochs: EpochTable,
     /// Where each open transaction begins, by its producer.
     pub open: BTreeMap<i64, u64>,
+    /// A restore that skips damage may not append before all replicas have subscribed.
+    pub awaits_replicas: bool,
 }
 
 /// Where the committed records of a partition end, as its leader knows under its lease.
@@ -132,6 +134,7 @@ impl Replica {
             end: log.end,
             epochs: log.epochs.clone(),
             open,
+            awaits_replicas: leadership.may_contradict_a_replica(&self.own),
         })
     }
 

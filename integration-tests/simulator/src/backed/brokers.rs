@@ -324,7 +324,8 @@ impl restore::Target for Broker {
     fn shape(&self, at: TopicPartition) -> BoxFuture<'static, Result<Shape, ApiError>> {
         self.port.here(move |process, _| {
             let shape = process.shard().log_shape(at).map_err(|code| refusal(at, code))?;
-            Ok(Shape { leader_epoch: shape.leader_epoch, start: shape.start, end: shape.end, open: shape.open })
+            let (leader_epoch, awaits_replicas) = (shape.leader_epoch, shape.awaits_replicas);
+            Ok(Shape { leader_epoch, start: shape.start, end: shape.end, open: shape.open, awaits_replicas })
         })
     }
 

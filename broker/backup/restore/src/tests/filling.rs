@@ -100,6 +100,22 @@ fn a_log_that_is_not_open_is_reported_only_once_the_others_are_filled() {
 }
 
 #[test]
+fn a_leader_that_waits_for_its_replicas_is_left_alone_unless_its_log_is_complete() {
+    let mut world = rounds(4);
+    world.restore(&RestoreBackupRequest { skip_damaged: true, ..whole() }).unwrap();
+    world.logs.0.lock().awaits_replicas = true;
+    assert!(!world.fill());
+    assert_eq!(world.logs.0.lock().appends, 0);
+    assert!(survey(&world).partitions[0].error.is_some());
+
+    world.logs.0.lock().awaits_replicas = false;
+    assert!(world.fill());
+    world.logs.0.lock().awaits_replicas = true;
+    world.notes = Notes::default();
+    assert!(world.fill());
+}
+
+#[test]
 fn appends_do_not_wait_for_commits_and_nothing_is_filled_without_them() {
     let world = rounds(4);
     world.restore(&whole()).unwrap();
@@ -164,7 +180,7 @@ fn the_report_names_the_holes_of_the_log_however_the_damage_changes() {
 
 #[test]
 fn a_batch_within_which_the_log_ends_is_left_out_if_damage_is_skipped() {
-    let shape = Shape { leader_epoch: LeaderEpoch(9), start: 0, end: 9, open: [].into() };
+    let shape = Shape { leader_epoch: LeaderEpoch(9), end: 9, ..Shape::default() };
     let mut lane = Lane::new(partition(1, 0), Extent { start: 0, end: 10, epoch: 0, bytes: 0 }, shape, Some(0));
     let gap = batches::Header::parse(&batches::gap(0, 9, 0)).unwrap();
     lane.recall(&[gap], 9, std::slice::from_ref(&(0..10)));
@@ -187,7 +203,7 @@ fn a_log_that_has_been_open_is_not_touched() {
 }
 
 fn lane(start: u64, end: u64, log_end: u64) -> Lane {
-    let shape = Shape { leader_epoch: LeaderEpoch(9), start, end: log_end, open: [].into() };
+    let shape = Shape { leader_epoch: LeaderEpoch(9), start, end: log_end, ..Shape::default() };
     Lane::new(partition(1, 0), Extent { start, end, epoch: 0, bytes: 0 }, shape, None)
 }
 

@@ -250,6 +250,7 @@ pub(crate) struct LogsState {
     pub(crate) epochs: BTreeMap<TopicPartition, LeaderEpoch>,
     pub(crate) refusing: BTreeSet<TopicPartition>,
     pub(crate) unopened: BTreeSet<TopicPartition>,
+    pub(crate) awaits_replicas: bool,
     /// Appends are taken, and never committed.
     pub(crate) is_frozen: bool,
     pub(crate) appends: usize,
@@ -292,7 +293,9 @@ impl Target for Logs {
             return ready(Err(ApiError::new(ErrorCode::NotLeader, "not open"))).boxed();
         }
         let Log { start, end, .. } = self.log(at);
-        ready(Ok(Shape { leader_epoch: self.0.lock().epochs[&at], start, end, open: BTreeMap::new() })).boxed()
+        let state = self.0.lock();
+        let (leader_epoch, awaits_replicas) = (state.epochs[&at], state.awaits_replicas);
+        ready(Ok(Shape { leader_epoch, start, end, open: BTreeMap::new(), awaits_replicas })).boxed()
     }
 
     /// Gives one batch at a time.

@@ -32,7 +32,8 @@ impl Target for Leaders {
         let context = self.context.clone();
         Box::pin(async move {
             let log = backup_partitions::shape(&context, at).await?;
-            Ok(Shape { leader_epoch: log.leader_epoch, start: log.start, end: log.end, open: log.open })
+            let (leader_epoch, awaits_replicas) = (log.leader_epoch, log.awaits_replicas);
+            Ok(Shape { leader_epoch, start: log.start, end: log.end, open: log.open, awaits_replicas })
         })
     }
 

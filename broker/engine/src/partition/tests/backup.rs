@@ -245,6 +245,7 @@ fn a_new_leader_of_a_restore_that_skips_damage_appends_only_once_no_replica_has_
     trio.wait(1_000);
     let whole = [plain(1, 1, 10), plain(2, 1, 10)];
     assert_eq!(trio.copy(&whole), Some(Err(ErrorCode::NotEnoughReplicas)));
+    assert_eq!(trio.with(2, |p, _, _| p.replica().log_shape().map(|shape| shape.awaits_replicas)), Ok(true));
     trio.reconnect();
     assert_eq!(trio.copy(&whole), Some(Ok(3)));
     trio.assert_equal(3);
