@@ -44,7 +44,7 @@ pub(super) struct EpochSearch {
     seen_in: Option<u32>,
     /// The epoch of the latest leader that was asked to look back.
     looked_back_in: Option<u32>,
-    /// A trusted leader has answered a lookup, so no better evidence than the bound was missed.
+    /// A leader has told all that it knows of the record before, so no better evidence than the bound was missed.
     has_bound: bool,
 }
 
@@ -59,7 +59,7 @@ impl EpochSearch {
         self.seen_in.is_some()
     }
 
-    /// Returns whether the fetch from this leader has to look back. Each is asked only once, since it may be unable to read that record.
+    /// Returns whether the fetch from this leader has to look back. One that cannot read that record is not asked again.
     pub(super) fn begin_look_back(&mut self, leader_epoch: u32) -> bool {
         let is_due = self.step == Step::Unseen && self.looked_back_in != Some(leader_epoch);
         if is_due {
@@ -75,6 +75,16 @@ impl EpochSearch {
             self.step = Step::Unseen;
         }
         looked_back
+    }
+
+    /// The fetch that looked back has failed for a reason that passes.
+    pub(super) fn look_back_again(&mut self) {
+        self.looked_back_in = None;
+    }
+
+    /// The fetch that looked back has shown that the log starts at the position.
+    pub(super) fn note_log_start(&mut self) {
+        self.has_bound = true;
     }
 
     /// Whether the answer to a fetch without an epoch may be used. If not, a lookup is due.

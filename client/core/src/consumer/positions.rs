@@ -196,6 +196,20 @@ impl Position {
         true
     }
 
+    /// Takes the refusal of a fetch that has looked back. Returns whether it is a final one, which may apply only to the record before
+    /// the position, so that a plain fetch has to follow.
+    fn take_refused_look_back(&mut self, code: ErrorCode, marks: Option<Marks>) -> bool {
+        let is_outside = code == ErrorCode::OffsetOutOfRange;
+        if is_outside && marks.is_some_and(|marks| marks.log_start == self.fetch) {
+            self.search.note_log_start();
+        }
+        let is_final = is_outside || code.next() == Next::GiveUp;
+        if !is_final && code != ErrorCode::LogDamaged {
+            self.search.look_back_again();
+        }
+        is_final
+    }
+
     /// Queues fetched batches, without those before the next offset to fetch.
     fn enqueue(&mut self, bytes: &Bytes, aborted: &Aborted, check_crcs: bool) -> Result<(), BatchError> {
         for (index, batch) in batches(bytes).enumerate() {
@@ -555,9 +569,7 @@ impl Positions {
         let settings = self.settings;
         let mut dice = self.dice.clone();
         let Some(position) = self.asked_for(work) else { return After::Nothing };
-        let is_final = error.code == ErrorCode::OffsetOutOfRange || error.code.next() == Next::GiveUp;
-        if position.search.end_look_back() && is_final {
-            // The refusal may apply only to the record before the position.
+        if position.search.end_look_back() && position.take_refused_look_back(error.code, marks) {
             position.state = State::Ready;
             return After::Nothing;
         }

@@ -241,6 +241,26 @@ fn a_position_is_not_refused_because_the_record_before_it_is() {
 }
 
 #[test]
+fn a_fetch_looks_back_again_after_an_error_that_passes() {
+    for (code, again) in [(ErrorCode::OffsetNotAvailable, true), (ErrorCode::LogDamaged, false)] {
+        let (mut positions, work) = looking_back_from_40();
+        positions.failed(&work, ApiError::new(code, "refused"), None, "b", 0);
+        assert_eq!(positions.begin_look_back(&work), again, "{code:?}");
+    }
+}
+
+#[test]
+fn a_new_leader_may_still_have_records_before_a_named_offset_at_which_its_predecessor_started() {
+    let (mut positions, work) = looking_back_from_40();
+    let log = Marks { high_watermark: Some(40), log_start: 40 };
+    positions.failed(&work, ApiError::new(ErrorCode::OffsetOutOfRange, "outside"), Some(log), "b", 0);
+    positions.fetched(&work, Bytes::new(), log);
+    assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
+    positions.looked_up(&work, Before::Epoch(1), 3, 0);
+    assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 40, last_epoch: Some(1) });
+}
+
+#[test]
 fn looking_back_does_not_confirm_a_position_just_past_the_end() {
     let (mut positions, work) = looking_back_from_40();
     positions.fetched(&work, Bytes::new(), marks(39));
