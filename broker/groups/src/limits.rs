@@ -80,3 +80,5 @@ pub const CARRIED_EPOCH_MAX: i32 = i32::MAX / 2;
 /// How often a mirror writes an offset that stands still again within `offsets.retention.minutes`. After a switch, such an offset is
 /// kept longer by up to one of these periods.
 pub const RENEWALS_PER_RETENTION: i64 = 10;
+/// The longest such period, ms. It bounds the delay also if a very long retention is lowered later.
+pub const RENEWAL_MS_MAX: i64 = 86_400_000;

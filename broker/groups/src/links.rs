@@ -12,7 +12,7 @@ use crate::change::{Change, OFFSETS_RANK};
 use crate::classic::ClassicGroupState;
 use crate::consumer;
 use crate::group::Group;
-use crate::limits::{CARRIED_EPOCH_MAX, RENEWALS_PER_RETENTION};
+use crate::limits::{CARRIED_EPOCH_MAX, RENEWAL_MS_MAX, RENEWALS_PER_RETENTION};
 use crate::requests::{Record, Request};
 use crate::step::Step;
 use crate::topics::Topics;
@@ -260,7 +260,8 @@ impl Group {
     /// whenever the failover comes. Returns how many offsets it has looked at.
     pub(crate) fn renew_offsets(&mut self, step: &mut Step<'_>) -> usize {
         let now = step.now.wall;
-        let commit_timestamp = now.saturating_add(step.settings.offsets_retention_ms / RENEWALS_PER_RETENTION);
+        let commit_timestamp =
+            now.saturating_add((step.settings.offsets_retention_ms / RENEWALS_PER_RETENTION).min(RENEWAL_MS_MAX));
         let (mut seen, mut renewed) = (1, Vec::new());
         for (topic, offsets) in &self.offsets {
             seen += offsets.len();

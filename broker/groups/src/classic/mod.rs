@@ -14,7 +14,7 @@ pub(crate) use members::{heartbeat, leave};
 pub(crate) use sync::sync;
 
 use crate::change::{Change, detached};
-use crate::limits::MEMBER_BYTES;
+use crate::limits::{GROUP_BYTES_MAX, MEMBER_BYTES};
 use crate::requests::{Now, RequestId};
 use crate::step::{Step, millis};
 use bytes::Bytes;
@@ -199,10 +199,11 @@ impl ClassicGroup {
         self.save_as(step, self.value(self.protocol.as_deref()));
     }
 
-    /// Writes the group into the log so that a coordinator which replays it begins a rebalance.
+    /// Writes the group into the log so that a coordinator which replays it begins a rebalance, unless it is too large for that.
     pub(crate) fn save_rebalance(&mut self, step: &mut Step<'_>) {
-        let saved = self.unfinished_rebalance().unwrap_or_else(|| self.value(self.protocol.as_deref()));
-        self.save_as(step, saved);
+        // The additional member can double the record, which has to fit a batch.
+        let rebalance = self.unfinished_rebalance().filter(|_| self.bytes() <= GROUP_BYTES_MAX / 2);
+        self.save_as(step, rebalance.unwrap_or_else(|| self.value(self.protocol.as_deref())));
     }
 
     fn save_as(&mut self, step: &mut Step<'_>, saved: GroupMetadataValue) {
