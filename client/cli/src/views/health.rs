@@ -75,7 +75,7 @@ impl Health {
             false if has("broken") => "BROKEN: something cannot be written or read",
             false if has("weak") => "WEAK: everything can be written and read, but the next failure may stop something",
             false if self.findings.iter().any(|f| f.kind == "controllers-electing") => "UNKNOWN: ask again in a moment",
-            false => "UNKNOWN: the active controller waits to hear from every node",
+            false => "UNKNOWN: the active controller has not had all reports yet",
         }
     }
 

@@ -34,6 +34,7 @@ impl BackupHeard {
     /// Begins anew if the image has another backup than before.
     pub(in crate::decide) fn follow(&mut self, image: &MetadataImage, now: Millis) {
         let watched = image.backup.term().map(|_| image.backup.running().map(|backup| backup.history));
+        self.is_inherited &= watched.is_some();
         if self.watched != watched {
             let is_inherited = self.is_inherited && self.watched.is_none();
             *self = Self { watched, heard_at: now, is_inherited, rpo: (0, now), pressed_at: now, ..Self::default() };

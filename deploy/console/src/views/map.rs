@@ -38,7 +38,7 @@ impl Status {
             () if has("weak") => {
                 ("weak", "Everything can be written and read, but the next failure may stop something.")
             }
-            () => ("unknown", "The controllers have not heard from every node yet."),
+            () => ("unknown", "The controllers have not had all reports yet."),
         };
         // Only a controller fences brokers and takes their partitions away, so without one the metadata goes on looking healthy.
         let counted = |count: u32| overview.has_controller().then_some(count);

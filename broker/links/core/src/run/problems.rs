@@ -393,11 +393,11 @@ fn of_state(shared: &Shared, role: &Role, list: &mut List, image: &MetadataImage
 /// Records that were set aside stay so, whichever cluster owns the link.
 fn of_losses(shared: &Shared, list: &mut List, image: &MetadataImage) {
     if let Some(lost) = recovery_losses::summary(shared.memo.own_recovery.as_ref()) {
-        let cure = "check the terms with `seawall link describe {}`; this is shown for a day";
+        let cure = "check the terms with `seawall link describe {}`; this is shown for at least a day";
         list.add("link-recovered", false, format!("a recovery of the controllers has lost {lost}"), cure);
     }
     if let Some(lost) = recovery_losses::summary(shared.memo.owner_recovery.as_ref()) {
-        let cure = "set them again at the owner, unless they were removed on purpose; this is shown for a day, and `seawall link describe {} --partitions` lists them all";
+        let cure = "set them again at the owner, unless they were removed on purpose; this is shown for at least a day, and `seawall link describe {} --partitions` lists them all";
         list.add(
             "link-owner-recovered",
             false,
