@@ -9,7 +9,7 @@ use crate::limits::LOSS_SHOWN_MS;
 const DAY_MS: i64 = 86_400_000;
 
 /// Lets this time pass without a step, and gives the link a while to get over that.
-fn sleep(world: &mut World, ms: Millis) {
+fn skip_time(world: &mut World, ms: Millis) {
     world.now += ms;
     world.run(5_000);
 }
@@ -22,9 +22,9 @@ fn assert_lasts_a_day(world: &mut World, kind: &str, step_ms: i64) {
     world.run(1_000);
     assert!(is_shown(world), "after a step of {step_ms} ms");
     world.restart(1);
-    sleep(world, LOSS_SHOWN_MS - 60_000);
+    skip_time(world, LOSS_SHOWN_MS - 60_000);
     assert!(is_shown(world), "under the next coordinator, after a step of {step_ms} ms");
-    sleep(world, 60_000);
+    skip_time(world, 60_000);
     assert!(!is_shown(world), "a day after a step of {step_ms} ms");
     world.restart(1);
     world.run(1_000);
@@ -68,11 +68,11 @@ fn what_a_recovery_has_cost_is_reported_for_a_day_whatever_clock_has_dated_the_r
 #[test]
 fn the_day_of_a_report_begins_when_it_is_made() {
     let mut world = World::linked(&terms());
-    sleep(&mut world, LOSS_SHOWN_MS / 2);
+    skip_time(&mut world, LOSS_SHOWN_MS / 2);
     world.run(30_000);
     overtake(&mut world);
     world.is_producing = false;
     world.wall_origin += 400 * DAY_MS;
-    sleep(&mut world, LOSS_SHOWN_MS - 60_000);
+    skip_time(&mut world, LOSS_SHOWN_MS - 60_000);
     assert!(world.problems(1).iter().any(|kind| kind == "link-overtaken"));
 }
