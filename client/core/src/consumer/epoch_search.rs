@@ -63,7 +63,8 @@ impl EpochSearch {
     pub(super) fn begin_look_back(&mut self, leader_epoch: u32) -> bool {
         let is_due = self.step == Step::Unseen && self.looked_back_in != Some(leader_epoch);
         if is_due {
-            (self.step, self.looked_back_in) = (Step::LookingBack, Some(leader_epoch));
+            // This leader may have the record that an earlier one had removed.
+            (self.step, self.looked_back_in, self.has_bound) = (Step::LookingBack, Some(leader_epoch), false);
         }
         is_due
     }

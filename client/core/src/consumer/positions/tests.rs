@@ -261,6 +261,19 @@ fn a_new_leader_may_still_have_records_before_a_named_offset_at_which_its_predec
 }
 
 #[test]
+fn the_log_start_of_one_leader_is_no_bound_for_the_next() {
+    let (mut positions, work) = looking_back_from_40();
+    let log = Marks { high_watermark: Some(40), log_start: 40 };
+    positions.failed(&work, ApiError::new(ErrorCode::OffsetOutOfRange, "outside"), Some(log), "b", 0);
+    positions.note_leader_epoch(&work, 3);
+    assert!(positions.begin_look_back(&work));
+    positions.fetched(&work, Bytes::new(), marks(40));
+    assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
+    positions.looked_up(&work, Before::Epoch(1), 4, 0);
+    assert!(is_truncated_at_40(&mut positions));
+}
+
+#[test]
 fn looking_back_does_not_confirm_a_position_just_past_the_end() {
     let (mut positions, work) = looking_back_from_40();
     positions.fetched(&work, Bytes::new(), marks(39));
