@@ -130,8 +130,9 @@ impl ClassicGroup {
         let id = &joining.request.member_id;
         let is_known = self.members.contains_key(id) || self.pending.contains_key(id);
         let offered = joining.request.protocols.iter().map(|protocol| protocol.name.len() + protocol.metadata.len());
+        let replaced = self.members.get(id).map_or(0, Member::protocol_bytes);
         (is_known || self.members.len() + self.pending.len() < MEMBERS_MAX)
-            && self.bytes() + offered.sum::<usize>() <= GROUP_BYTES_MAX
+            && self.bytes() - replaced + offered.sum::<usize>() <= GROUP_BYTES_MAX
     }
 
     /// Whether the member supports a protocol that all other members support, too.

@@ -14,13 +14,13 @@ pub(crate) use members::{heartbeat, leave};
 pub(crate) use sync::sync;
 
 use crate::change::{Change, detached};
-use crate::limits::{GROUP_BYTES_MAX, MEMBER_BYTES};
+use crate::limits::MEMBER_BYTES;
 use crate::requests::{Now, RequestId};
 use crate::step::{Step, millis};
 use bytes::Bytes;
 use kafka::error::KafkaError;
 use kafka::messages::*;
-use kafka::records::read_subscription;
+use kafka::records::{read_subscription, write_subscription};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The protocol type of consumers. Other applications, such as Connect, use groups with types of their own.
@@ -93,9 +93,12 @@ impl Member {
             .unwrap_or_default()
     }
 
+    fn protocol_bytes(&self) -> usize {
+        self.protocols.iter().map(|(name, metadata)| name.len() + metadata.len()).sum()
+    }
+
     fn bytes(&self) -> usize {
-        let protocols = self.protocols.iter().map(|(name, metadata)| name.len() + metadata.len()).sum::<usize>();
-        MEMBER_BYTES + self.client_id.len() + self.client_host.len() + protocols + self.assignment.len()
+        MEMBER_BYTES + self.client_id.len() + self.client_host.len() + self.protocol_bytes() + self.assignment.len()
     }
 }
 
@@ -199,11 +202,10 @@ impl ClassicGroup {
         self.save_as(step, self.value(self.protocol.as_deref()));
     }
 
-    /// Writes the group into the log so that a coordinator which replays it begins a rebalance, unless it is too large for that.
+    /// Writes the group into the log so that a coordinator which replays it begins a rebalance.
     pub(crate) fn save_rebalance(&mut self, step: &mut Step<'_>) {
-        // The additional member can double the record, which has to fit a batch.
-        let rebalance = self.unfinished_rebalance().filter(|_| self.bytes() <= GROUP_BYTES_MAX / 2);
-        self.save_as(step, rebalance.unwrap_or_else(|| self.value(self.protocol.as_deref())));
+        let saved = self.unfinished_rebalance().unwrap_or_else(|| self.value(self.protocol.as_deref()));
+        self.save_as(step, saved);
     }
 
     fn save_as(&mut self, step: &mut Step<'_>, saved: GroupMetadataValue) {
@@ -215,6 +217,7 @@ impl ClassicGroup {
     /// commit. None if no member has had a generation yet.
     ///
     /// Kafka's record has no phase. So it gets one more member, whose session ends at once, also after the log was replayed.
+    /// It subscribes to nothing, so that the record still fits a batch. No leader gets that subscription, whatever the protocol type.
     pub(crate) fn unfinished_rebalance(&self) -> Option<GroupMetadataValue> {
         let is_common = |name: &String| {
             self.members.values().all(|member| member.protocols.iter().any(|(offered, _)| offered == name))
@@ -224,12 +227,12 @@ impl ClassicGroup {
         // A new member has nothing to commit, and may not know its id.
         value.members.retain(|member| !self.members[&member.member_id].is_new);
         let (member_id, model) = (REBALANCE_MEMBER.to_owned(), value.members.first()?.clone());
-        let assignment = Bytes::new();
         value.members.push(MemberMetadata {
             member_id,
             group_instance_id: None,
             session_timeout: 0,
-            assignment,
+            subscription: write_subscription(&ConsumerProtocolSubscription::default(), 0),
+            assignment: Bytes::new(),
             ..model
         });
         Some(value)

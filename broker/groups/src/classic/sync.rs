@@ -34,8 +34,7 @@ impl ClassicGroup {
             return Err(KafkaError::RebalanceInProgress);
         }
         let leads = self.leader.as_ref() == Some(&request.member_id);
-        let assigned = request.assignments.iter().map(|part| part.assignment.len()).sum::<usize>();
-        if leads && self.phase == ClassicGroupState::CompletingRebalance && self.bytes() + assigned > GROUP_BYTES_MAX {
+        if leads && self.phase == ClassicGroupState::CompletingRebalance && !self.can_store(&request.assignments) {
             return Err(KafkaError::UnknownServerError);
         }
         if let Some(member) = self.members.get_mut(&request.member_id) {
@@ -57,6 +56,13 @@ impl ClassicGroup {
             self.propagate_assignment(step);
         }
         Ok(())
+    }
+
+    /// Whether there is room for this assignment in place of the last one.
+    fn can_store(&self, assignments: &[SyncGroupRequestAssignment]) -> bool {
+        let replaced = self.members.values().map(|member| member.assignment.len()).sum::<usize>();
+        let assigned = assignments.iter().map(|part| part.assignment.len()).sum::<usize>();
+        self.bytes() - replaced + assigned <= GROUP_BYTES_MAX
     }
 
     /// Takes the leader's assignment. Members that it left out get nothing.

@@ -306,3 +306,16 @@ fn a_group_takes_no_more_members_and_bytes_than_it_may() {
     let refused: JoinGroupResponse = world.ask(3, Request::Join(huge));
     assert_eq!(refused.error_code, 81);
 }
+
+#[test]
+fn an_assignment_has_the_room_of_the_one_that_it_replaces() {
+    let mut world = World::new();
+    let (ids, _) = world.classic_members(1);
+    let large = limits::GROUP_BYTES_MAX - 4_096;
+    for (bytes, error_code) in [(large, 0), (large, 0), (limits::GROUP_BYTES_MAX, -1)] {
+        let joined: JoinGroupResponse = world.ask(5, Request::Join(join(&ids[0], None)));
+        let part = SyncGroupRequestAssignment { member_id: ids[0].clone(), assignment: Bytes::from(vec![0; bytes]) };
+        let request = SyncGroupRequest { assignments: vec![part], ..sync(&ids[0], joined.generation_id, &[]) };
+        assert_eq!(world.ask::<SyncGroupResponse>(5, Request::Sync(request)).error_code, error_code);
+    }
+}

@@ -4,6 +4,7 @@ use crate::consumer::{Member, first_beat};
 use crate::support::*;
 use bytes::Bytes;
 use groups::Request;
+use groups::limits::GROUP_BYTES_MAX;
 use kafka::messages::*;
 use kafka::records::{read_assignment, write_assignment, write_subscription};
 use std::collections::BTreeSet;
@@ -122,6 +123,27 @@ fn a_group_that_goes_back_to_the_classic_protocol_rebalances_also_after_a_failov
     assert_eq!(world.commit(8, commit(&old.id, old.generation, 0, 42)), 0);
     let joined: JoinGroupResponse = world.ask(5, Request::Join(old.request()));
     assert_eq!((&joined.leader, joined.members.len()), (&old.id, 1));
+}
+
+#[test]
+fn the_largest_group_that_goes_back_to_the_classic_protocol_rebalances_also_after_a_failover() {
+    let mut world = World::new();
+    let old = Classic::alone(&mut world);
+    let (topics, user_data) = (vec!["events".to_owned()], Some(Bytes::from(vec![0; GROUP_BYTES_MAX - 4_096])));
+    let mut large = old.request();
+    large.protocols[0].metadata =
+        write_subscription(&ConsumerProtocolSubscription { topics, user_data, ..Default::default() }, 1);
+    let joined: JoinGroupResponse = world.ask(5, Request::Join(large.clone()));
+    let synced: SyncGroupResponse = world.ask(5, Request::Sync(sync(&old.id, joined.generation_id, &[])));
+    assert_eq!((joined.error_code, synced.error_code), (0, 0));
+
+    let new = Member::join(&mut world, "new");
+    assert_eq!(new.leave(&mut world, -1), 0);
+    assert!(world.log.iter().filter_map(|record| record.value.as_ref()).all(|value| value.len() <= GROUP_BYTES_MAX));
+    world.fail_over();
+    assert_eq!(world.state(), "PreparingRebalance");
+    let joined: JoinGroupResponse = world.ask(5, Request::Join(large));
+    assert_eq!((joined.error_code, &joined.leader, joined.members.len()), (0, &old.id, 1));
 }
 
 #[test]
