@@ -109,12 +109,18 @@ fn report_topic(cx: &Cx, shared: &mut Shared, topic: TopicId, skips: &[(TopicPar
     let wastes_copy =
         cx.link.state != LinkState::Resyncing && logs.any(|log| log.end.high_watermark > log.end.log_start);
     let allows_recopy = !(warns || wastes_copy || last.is_some_and(|loss| delays_recopy(cx, loss)));
-    let others =
-        if new.others > 0 { format!(", and others of {} more partitions,", new.others) } else { String::new() };
-    let lost = format!("the records of {} from offset {} to {}{others}", name_of(cx.image, at), new.from, end - 1);
-    let earlier = if new.has_earlier { ", as it did with others of that topic earlier" } else { "" };
     let keys = if warns { ", and the topic may have keys that were deleted" } else { "" };
-    shared.note_loss(cx, topic, format!("the source has deleted {lost} before they were copied{earlier}{keys}"), warns);
+    shared.note_loss(cx, topic, in_words(cx, topic, new) + keys, warns);
     let loss = shared.memo.losses.last_mut().expect("a loss was just noted");
     (loss.skipped, loss.allows_recopy) = (Some(new), allows_recopy);
+}
+
+/// The sentence that names a topic's skipped offsets.
+pub(super) fn in_words(cx: &Cx, topic: TopicId, skipped: Skipped) -> String {
+    let Skipped { partition, from, end, others, has_earlier } = skipped;
+    let name = name_of(cx.image, TopicPartition { topic, partition });
+    let others = if others > 0 { format!(", and others of {others} more partitions,") } else { String::new() };
+    let lost = format!("the records of {name} from offset {from} to {}{others}", end - 1);
+    let earlier = if has_earlier { ", as it did with others of that topic earlier" } else { "" };
+    format!("the source has deleted {lost} before they were copied{earlier}")
 }

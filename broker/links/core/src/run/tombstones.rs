@@ -24,6 +24,7 @@ use super::copying::Copying;
 use super::problems::first_of;
 use super::reports::is_shown;
 use super::shared::Shared;
+use super::skips;
 use crate::context::{Cx, Moment, mix, name_of, numbered, seconds, since_wall, topics_of};
 use crate::limits::{CHECKED_PREFIXES_MAX, OUTCOMES_MAX, RECOPY_LAG_MS_MIN, RECOPY_PAUSE_MS, WATCHED_TOPICS_MAX};
 use crate::pending::Pending;
@@ -503,7 +504,7 @@ fn copy_anew_or_warn(
             Some(loss) if loss.warns_of_deleted_keys => return,
             // The report about a log that is set aside must stay.
             Some(loss) => format!("{warning}{BEFORE}{}", text_of(cx.image, loss)),
-            None => warning,
+            None => warning + &earlier_skip(cx, shared, topic.id),
         };
         return shared.note_loss(cx, topic.id, message, true);
     }
@@ -521,15 +522,16 @@ pub(super) fn is_ordered(shared: &Shared, topic: TopicId) -> bool {
     shared.memo.recopies.iter().any(|recopy| recopy.topic_id == topic.0.as_bytes()[..])
 }
 
-/// What a loss still has to say about skipped offsets, which a new copy does not bring back.
-fn skip_in(cx: &Cx, loss: &Loss) -> Option<String> {
-    if loss.warns_of_deleted_keys || !is_shown(loss.wall) {
-        None
-    } else if loss.allows_recopy || loss.skipped.is_some() {
-        Some(text_of(cx.image, loss))
-    } else {
-        loss.message.split_once(BEFORE).map(|(_, skip)| skip.to_owned())
-    }
+/// The clause with which a topic's next report goes on naming its skipped offsets, since nothing brings them back. Empty if none are shown.
+fn earlier_skip(cx: &Cx, shared: &Shared, topic: TopicId) -> String {
+    let last = shared.memo.losses.iter().find(|loss| loss.topic_id == topic.0.as_bytes()[..] && is_shown(loss.wall));
+    let skip = last.and_then(|loss| match loss.skipped {
+        Some(skipped) => Some(skips::in_words(cx, topic, skipped)),
+        None if loss.warns_of_deleted_keys => None,
+        None if loss.allows_recopy => Some(text_of(cx.image, loss)),
+        None => loss.message.split_once(BEFORE).map(|(_, skip)| skip.to_owned()),
+    });
+    skip.map(|skip| format!("{BEFORE}{skip}")).unwrap_or_default()
 }
 
 /// The caller stores the order, with [`Shared::save_losses`].
@@ -546,8 +548,7 @@ pub(super) fn copy_anew(cx: &Cx, shared: &mut Shared, topic: &Topic, partitions:
     shared.memo.catch_ups.retain(|noted| noted.topic_id != topic_id);
     shared.memo.catch_ups.push(CatchUp { topic_id, wall: cx.now.wall, is_recopy: true });
     let kind = if tombstone_ms(cx.image, topic.id).is_some() { "the compacted topic" } else { "topic" };
-    let last = shared.memo.losses.iter().find(|loss| loss.topic_id == topic.id.0.as_bytes()[..]);
-    let before = last.and_then(|loss| skip_in(cx, loss)).map(|skip| format!("{BEFORE}{skip}")).unwrap_or_default();
+    let before = earlier_skip(cx, shared, topic.id);
     shared.note_loss(cx, topic.id, format!("{kind} {name} is copied anew: {why}{before}"), false);
 }
 

@@ -310,6 +310,34 @@ fn a_report_about_an_empty_log_does_not_delay_a_new_copy_and_outlasts_it() {
 }
 
 #[test]
+fn skipped_offsets_outlast_later_warnings_about_deleted_keys_and_the_copy_that_ends_them() {
+    // How often the report warns, announces a new copy, and names the offsets.
+    let said = |world: &mut World| {
+        let report = world.describe(1).problems.into_iter().find(|it| it.kind == "link-overtaken").unwrap();
+        ["keys that were deleted", "is copied anew", "from offset 0 to 4"].map(|it| report.message.matches(it).count())
+    };
+    let mut world = stalled_first_copy();
+    world.run(3_000);
+    world.sites[0].logs.get_mut(&orders(1)).unwrap().trim(5);
+    world.run_until(30_000, |world| rewinds(world) > 0);
+    world.run(25_000);
+    assert_eq!(said(&mut world), [1, 1, 1]);
+    for _ in 0..2 {
+        world.wall_origin += RECOPY_PAUSE_MS as i64;
+        world.restart(1);
+        world.run(6_000);
+        assert_eq!(said(&mut world), [1, 0, 1]);
+    }
+    world.stalled.clear();
+    world.run(30_000);
+    world.wall_origin += RECOPY_PAUSE_MS as i64;
+    world.run(3_000);
+    world.stalled.insert(orders(1));
+    world.run_until(60_000, |world| rewinds(world) > 1);
+    assert_eq!(said(&mut world), [0, 1, 1]);
+}
+
+#[test]
 fn a_new_copy_that_begins_beyond_the_log_names_the_skipped_offsets() {
     let mut world = stalled_first_copy();
     world.run(3_000);
