@@ -55,7 +55,8 @@ pub const LOADS_REPEATED_MS: Millis = 600_000;
 pub const UNREACHABLE_REPORTED_MAX: usize = 1_000;
 /// Reports of cluster links are sent for this long after they were made, ms. Their coordinator renews them every second.
 pub const LINK_REPORTS_FRESH_MS: Millis = 5_000;
-/// Problems of one link that a heartbeat names. Every heartbeat repeats them, and `seawall link describe` has all.
+/// Problems of one link that a heartbeat names, unless it takes more to name one of each kind. Every heartbeat repeats
+/// them, and `seawall link describe` has all.
 pub const LINK_PROBLEMS_REPORTED_MAX: usize = 8;
 /// Characters of such a problem's message, and of its cure: a few lines. Messages may quote the other cluster.
 pub const LINK_PROBLEM_CHARS_MAX: usize = 600;

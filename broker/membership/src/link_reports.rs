@@ -5,6 +5,7 @@
 use arc_swap::ArcSwapOption;
 use protocol::ids::Millis;
 use protocol::rpc::pb::admin::v1::LinkReport;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::limits::{LINK_PROBLEM_CHARS_MAX, LINK_PROBLEMS_REPORTED_MAX, LINK_REPORTS_FRESH_MS};
@@ -32,10 +33,19 @@ impl LinkReports {
     }
 }
 
-/// Keeps the worst problems, and the beginning of their texts.
+/// Keeps the worst problem of every kind, others while there is room, and the beginning of their texts. Critical ones come first.
 fn shorten(report: &mut LinkReport) {
     report.problems.sort_by_key(|problem| !problem.is_critical);
-    report.problems.truncate(LINK_PROBLEMS_REPORTED_MAX);
+    let mut unnamed: BTreeSet<String> = report.problems.iter().map(|problem| problem.kind.clone()).collect();
+    let mut room = LINK_PROBLEMS_REPORTED_MAX.saturating_sub(unnamed.len());
+    report.problems.retain(|problem| {
+        if unnamed.remove(&problem.kind) {
+            return true;
+        }
+        let fits = room > 0;
+        room = room.saturating_sub(1);
+        fits
+    });
     report.problems.iter_mut().flat_map(|problem| [&mut problem.message, &mut problem.cure]).for_each(shorten_text);
 }
 
@@ -64,6 +74,20 @@ mod tests {
         let cell = LinkReports::default();
         cell.set_at(vec![LinkReport { rpo_ms: Some(700), ..LinkReport::default() }], 100);
         assert_eq!(cell.for_heartbeat(4_100)[0].rpo_ms, Some(4_700));
+    }
+
+    #[test]
+    fn no_kind_of_problem_is_crowded_out() {
+        let problem =
+            |kind: &str, is_critical| LinkProblem { kind: kind.to_owned(), is_critical, ..Default::default() };
+        let lesser: Vec<_> =
+            (0..LINK_PROBLEMS_REPORTED_MAX).map(|number| problem(&number.to_string(), false)).collect();
+        let (wider, waiting) = (problem("link-access-wider", false), problem("link-partitions-waiting", true));
+        let mut problems = [lesser.clone(), lesser.clone(), vec![wider.clone()]].concat();
+        problems.extend(vec![waiting.clone(); LINK_PROBLEMS_REPORTED_MAX]);
+        let cell = LinkReports::default();
+        cell.set_at(vec![LinkReport { problems, ..LinkReport::default() }], 0);
+        assert_eq!(cell.for_heartbeat(0)[0].problems, [vec![waiting], lesser, vec![wider]].concat());
     }
 
     #[test]
