@@ -66,9 +66,9 @@ impl Links {
 }
 
 fn report(described: &LinkDescription) -> LinkReport {
-    let LinkRecord { name, state, .. } = described.link.clone().unwrap_or_default();
+    let LinkRecord { id, name, state, .. } = described.link.clone().unwrap_or_default();
     let LinkDescription { lag_records, rpo_ms, .. } = *described;
-    LinkReport { name, state, lag_records, rpo_ms, problems: described.problems.clone() }
+    LinkReport { link_id: id, name, state, lag_records, rpo_ms, problems: described.problems.clone() }
 }
 
 /// A link has no RPO while its cuts leave a topic out. That must not silence the alerts for the other topics.

@@ -9,6 +9,7 @@ use protocol::ids::{BrokerId, LinkId, Millis};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::metadata::names::LINKS_TOPIC;
+use protocol::rpc::links::link_id_bytes;
 use protocol::rpc::pb::admin::v1::{LinkProblem, LinkReport};
 use std::collections::BTreeMap;
 
@@ -37,7 +38,7 @@ impl LinksHeard {
             return;
         }
         for report in reports {
-            if let Some(link) = image.links.by_name(&report.name) {
+            if let Some(link) = image.links.by_name(&report.name).filter(|link| is_about(report, link)) {
                 self.links.insert(link.id, Heard { at: now, report: Some(report.clone()), is_inherited: false });
             }
         }
@@ -71,6 +72,7 @@ impl LinksHeard {
     /// has grown by the report's age, since no later cut is known.
     pub(crate) fn figures<'a>(&self, links: impl Iterator<Item = &'a Link>, now: Millis) -> Vec<LinkReport> {
         let of = |link: &Link| LinkReport {
+            link_id: link_id_bytes(link.id),
             name: link.name.clone(),
             state: link.state.name().to_owned(),
             lag_records: self.of_present_role(link, now).and_then(|report| report.lag_records),
@@ -83,6 +85,11 @@ impl LinksHeard {
         figures.sort_by(|a, b| a.name.cmp(&b.name));
         figures
     }
+}
+
+/// Heartbeats may repeat the report of a deleted link after another has taken its name. Earlier releases send only the name.
+fn is_about(report: &LinkReport, link: &Link) -> bool {
+    report.link_id.is_empty() || report.link_id == link_id_bytes(link.id)
 }
 
 pub(super) fn findings<'a>(
@@ -152,6 +159,10 @@ fn unreported(link: &Link, silent_ms: Millis) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::decide::tests::world::World;
+    use protocol::metadata::record::Fact;
+    use protocol::testing::applied;
+    use uuid::Uuid;
 
     fn link(state: LinkState) -> Link {
         Link { name: "dr".to_owned(), state, ..Link::default() }
@@ -203,6 +214,24 @@ mod tests {
         let shown = |state| heard.figures([&link(state)].into_iter(), 0).pop().map(|it| (it.lag_records, it.rpo_ms));
         assert_eq!(shown(LinkState::Mirroring), Some((Some(0), Some(900))));
         assert_eq!(shown(LinkState::Owning), Some((None, None)));
+    }
+
+    #[test]
+    fn a_link_does_not_show_the_figures_of_a_deleted_one_with_its_name() {
+        let [old, new] = [1, 2].map(|number| LinkId(Uuid::from_u128(number)));
+        let mut world = World::of(3);
+        world.topic(LINKS_TOPIC, 1, 3, &[]);
+        let created = Link { id: new, turn: 1, step: 1, ..link(LinkState::Mirroring) };
+        let (image, _) = applied(&world.image, &[Fact::LinkSet(created)]);
+        let coordinator = image.topics.by_name(LINKS_TOPIC).unwrap().partition(0).unwrap().leader.unwrap();
+        let rpo_after = |link_id| {
+            let report = LinkReport { link_id, name: "dr".to_owned(), rpo_ms: Some(900), ..LinkReport::default() };
+            let mut heard = LinksHeard::default();
+            heard.record(&image, coordinator, &[report], 0);
+            heard.figures(image.links.iter(), 0)[0].rpo_ms
+        };
+        let ids = [link_id_bytes(old), link_id_bytes(new), Default::default()];
+        assert_eq!(ids.map(rpo_after), [None, Some(900), Some(900)]);
     }
 
     #[test]

@@ -36,8 +36,8 @@ impl Reporting {
         let topics = links.iter().flat_map(|link| &link.topic_status);
         self.covered = topics.filter(|topic| topic.is_complete).map(|topic| topic.name.clone()).collect();
         let report = |LinkDescription { link, lag_records, rpo_ms, problems, .. }| {
-            let LinkRecord { name, state, .. } = link.unwrap_or_default();
-            LinkReport { name, state, lag_records, rpo_ms, problems }
+            let LinkRecord { id, name, state, .. } = link.unwrap_or_default();
+            LinkReport { link_id: id, name, state, lag_records, rpo_ms, problems }
         };
         self.reports.set_at(links.into_iter().map(report).collect(), self.asked_at);
     }
