@@ -15,6 +15,7 @@ mod anchors;
 mod backlog;
 mod census;
 mod checks;
+mod erasure;
 mod inventory;
 mod maps;
 mod orders;
@@ -33,6 +34,7 @@ use protocol::metadata::backup::Term;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::recovery::follows;
 use protocol::rpc::backup::history_id_bytes;
+use protocol::rpc::pb::admin::v1::BackupProblem;
 use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::archivist::v1::{BrokerRequest, BrokerResponse, broker_request::Request};
 use protocol::rpc::pb::cuts::v1::Cut;
@@ -51,6 +53,7 @@ use crate::review::Review;
 use anchors::Anchors;
 use backlog::Backlog;
 use checks::{Checks, Depth};
+pub use erasure::ERASURE_LATE;
 use maps::Maps;
 use orders::Peer;
 use reviews::Cause;
@@ -124,6 +127,8 @@ struct Work {
     /// Places that are stored, and in no cut yet.
     waiting_places: usize,
     seals: BTreeMap<TopicPartition, Sealing>,
+    /// Found once for each cut, because that takes a look at every row.
+    late_erasure: Option<BackupProblem>,
     peers: BTreeMap<BrokerId, Peer>,
     asked: BTreeMap<JobId, Asked>,
 }

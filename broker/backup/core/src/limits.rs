@@ -77,6 +77,8 @@ pub const PRUNE_SEAL_PERIODS: u64 = 3;
 pub const REWRITES_MAX: usize = SEALS_RUNNING_MAX / 2;
 /// The wait after a failed upload of a whole partition doubles at most this often: up to an hour by default.
 pub const REWRITE_BACKOFF_STEPS: u32 = 7;
+/// Erased records are due to be out of new cuts within this many `backup.seal.ms`: one for the leader's report, and a period of rewrites.
+pub const ERASURE_SEAL_PERIODS: u64 = REWRITE_SEAL_PERIODS + 1;
 /// Rounds after which a seal that has failed is ordered again: half a minute by default.
 pub const SEAL_RETRY_ROUNDS: u64 = 6;
 

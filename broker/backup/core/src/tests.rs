@@ -2,6 +2,7 @@
 
 mod anchors;
 mod checks;
+mod erasure;
 mod history;
 mod leaders;
 mod mirrors;

@@ -251,7 +251,13 @@ impl Backups {
                 return Err(wrong_state(format!("nothing was pinned: {}", problem.message)));
             }
             if clock::now() >= deadline {
-                let of_older_cuts = [backup::MENDING, backup::PIN_DAMAGED, backup::UNREAD, backup::WINDOW_DAMAGED];
+                let of_older_cuts = [
+                    backup::ERASURE_LATE,
+                    backup::MENDING,
+                    backup::PIN_DAMAGED,
+                    backup::UNREAD,
+                    backup::WINDOW_DAMAGED,
+                ];
                 let why = known
                     .problems
                     .iter()

@@ -361,6 +361,7 @@ impl Archivist {
         }
         self.ask_for_anchor(&cut);
         self.order_seals();
+        self.work.late_erasure = self.erasure_problem();
         self.send_keeps(now.mono);
         self.order_map(&cut, now);
         Ok(())

@@ -311,6 +311,7 @@ impl Archivist {
             .into_iter()
             .flatten()
             .chain(self.review_problems())
+            .chain(self.work.late_erasure.clone())
             .collect()
     }
 
