@@ -4,7 +4,7 @@
 //! replicas").
 
 use super::isr::{Isr, Members};
-use super::leader_check::{LeaderChecks, Subject};
+use super::leader_check::{LeaderChecks, Subject, refusal_needs_proof};
 use super::own::{LogOp, Own, ProducedBatch};
 use super::positions::{Follower, Positions};
 use super::waiting::{WaitingDelete, WaitingDeletes, WaitingProduce, WaitingProduces};
@@ -163,12 +163,10 @@ impl Leadership {
         let too_soon = (is_paced && !self.producer_pace.permits(now.at)).then_some(ErrorCode::Overloaded);
         if let Some(code) = self.produce_refusal(&request, verdict, now).or(too_soon) {
             // A batch that breaks a rule does not come again, so the next one need not wait for it.
-            let breaks_rule = request.objection == Some(code);
-            if !breaks_rule {
+            if request.objection != Some(code) {
                 own.refused(&request, now.at);
             }
-            // These blame the producer for a batch or a marker that is missing here. A successor may have it.
-            if breaks_rule || matches!(code, ErrorCode::OutOfOrderSequence | ErrorCode::NotInTransaction) {
+            if refusal_needs_proof(&request, code) {
                 self.checks.hold(request.id, Subject::Batch(Box::new(request), code), now, effects);
             } else {
                 effects.push(Effect::Reply { id: request.id, outcome: ProduceOutcome::Refused(code) });
@@ -228,13 +226,9 @@ impl Leadership {
                 Verdict::Append | Verdict::Stored(_) | Verdict::Marked { .. } => return None,
             };
             // Without a lease the refusal may be wrong: another leader may have accepted the batches that are missing
-            // here. That for a broken rule is held until the ISR rules this out, or one bad record would block its producer
-            // for as long as the controllers are away.
-            Some(if now.permits(Guard::Lease) || request.objection == Some(code) {
-                code
-            } else {
-                ErrorCode::LeaseExpired
-            })
+            // here. The ISR can rule that out too, so one bad batch does not block its producer while the controllers are away.
+            let may_refuse = now.permits(Guard::Lease) || refusal_needs_proof(request, code);
+            Some(if may_refuse { code } else { ErrorCode::LeaseExpired })
         }
     }
 

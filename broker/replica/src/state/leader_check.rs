@@ -28,6 +28,15 @@ pub(super) enum Subject {
     Batch(Box<Produce>, ErrorCode),
 }
 
+/// Whether the refusal would be wrong if a successor had this batch, or a batch or a marker that is missing here.
+pub(super) fn refusal_needs_proof(request: &Produce, code: ErrorCode) -> bool {
+    match code {
+        ErrorCode::OutOfOrderSequence | ErrorCode::NotInTransaction => true,
+        ErrorCode::MessageTooLarge if request.sequence.is_some() => true,
+        _ => request.objection == Some(code),
+    }
+}
+
 #[derive(Debug, Clone)]
 struct HeldAnswer {
     id: RequestId,
@@ -94,11 +103,12 @@ impl Leadership {
                     guard: Guard::Nothing,
                     append_time_ms: None,
                 },
-                Subject::Batch(request, code) if own.judge(request, self.epoch(), now) == Verdict::Refuse(*code) => {
-                    ProduceOutcome::Refused(*code)
-                }
-                // What was missing has arrived meanwhile, so the producer only has to send the batch again.
-                Subject::Batch(..) => ProduceOutcome::Refused(ErrorCode::Overloaded),
+                Subject::Batch(request, code) => ProduceOutcome::Refused(match own.judge(request, self.epoch(), now) {
+                    Verdict::Refuse(again) if again == *code => *code,
+                    Verdict::Append if *code == ErrorCode::MessageTooLarge => *code,
+                    // What was missing has arrived meanwhile, so the producer only has to send the batch again.
+                    _ => ErrorCode::Overloaded,
+                }),
             };
             self.checks.has_inherited |= is_proved && matches!(subject, Subject::Inheritance);
             self.checks.held.pop_front();

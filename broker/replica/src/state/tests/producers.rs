@@ -7,7 +7,7 @@ use crate::effect::{Effect, ProduceOutcome};
 use crate::foreign::LinkView;
 use crate::input::{Acks, BatchSpan, FollowerLog, Input, Produce, RecoveredLog, RequestId, SubscriptionId};
 use crate::lease::Guard;
-use crate::limits::{PRODUCER_IDLE_MS, PRODUCER_PACE_MS, PRODUCERS_SLACK, PRODUCERS_UNPACED};
+use crate::limits::{LEADER_CHECK_MS, PRODUCER_IDLE_MS, PRODUCER_PACE_MS, PRODUCERS_SLACK, PRODUCERS_UNPACED};
 use crate::producers::Sequence;
 use crate::view::PartitionView;
 use protocol::error::{Effect as ErrorEffect, ErrorCode};
@@ -199,11 +199,13 @@ fn below_the_rule_a_retry_waits_although_new_batches_are_refused() {
 }
 
 #[test]
-fn a_leader_without_a_lease_does_not_judge_what_is_missing() {
+fn a_leader_without_a_lease_or_an_answer_of_the_isr_does_not_judge_what_is_missing() {
     let mut rig = three();
     send(&mut rig, batch(0, 0, 1));
+    commit(&mut rig, 1);
     rig.lease.valid_until = 0;
-    assert_eq!(refusals(&send(&mut rig, batch(0, 2, 1))), [ErrorCode::LeaseExpired]);
+    assert_eq!(refusals(&send(&mut rig, batch(0, 2, 1))), []);
+    assert_eq!(refusals(&rig.wait(LEADER_CHECK_MS)), [ErrorCode::LeaseExpired]);
     assert!(appended(&send(&mut rig, batch(0, 1, 1))));
 }
 
@@ -218,11 +220,10 @@ fn a_retry_is_recognised_although_the_topic_permits_only_smaller_batches_by_now(
     let mut smaller = PartitionView { partition_epoch: PartitionEpoch(2), ..view() };
     smaller.config.max_batch_bytes = 800;
     rig.assign(smaller);
-    assert_eq!(refusals(&send(&mut rig, 1)), [ErrorCode::MessageTooLarge], "so it was not written");
+    assert_eq!(refusals(&send(&mut rig, 1)), [], "a successor may have it");
+    assert_eq!(refusals(&rig.renew_lease()), [ErrorCode::MessageTooLarge], "so it was not written");
     let retry = send(&mut rig, 0);
     assert_eq!((refusals(&retry), appended(&retry)), (vec![], false));
-    rig.lease.valid_until = 0;
-    assert_eq!(refusals(&send(&mut rig, 1)), [ErrorCode::LeaseExpired], "another leader may have it");
 }
 
 #[test]
@@ -350,4 +351,19 @@ fn a_batch_that_breaks_a_rule_is_refused_without_the_controllers_once_the_isr_ha
     assert_eq!(refusals(&send_objected(&mut rig, batch(0, 0, 1))), []);
     assert_eq!(refusals(&answer_ping(&mut rig, TWO, 1)), []);
     assert_eq!(refusals(&answer_ping(&mut rig, THREE, 1)), [ErrorCode::InvalidRequest]);
+}
+
+#[test]
+fn a_bad_batch_does_not_block_the_next_one_while_the_controllers_are_away() {
+    let (too_large, invalid) = (ErrorCode::MessageTooLarge, ErrorCode::InvalidRequest);
+    for (bytes, objection, code) in [(1_001, None, too_large), (100, Some(invalid), invalid)] {
+        let mut rig = three();
+        send(&mut rig, batch(0, 0, 1));
+        rig.lease.valid_until = 0;
+        let bad = Produce { sequence: Some(batch(0, 1, 1)), bytes, objection, ..rig.request(Acks::All, 1) };
+        assert_eq!(refusals(&rig.step(Input::Produce(bad))), []);
+        assert_eq!(refusals(&send(&mut rig, batch(0, 2, 1))), []);
+        assert_eq!(refusals(&answer_ping(&mut rig, TWO, 2)), []);
+        assert_eq!(refusals(&answer_ping(&mut rig, THREE, 2)), [code, ErrorCode::OutOfOrderSequence]);
+    }
 }
