@@ -20,10 +20,15 @@ fn batch(epoch: i16, first: i32, records: i32) -> Sequence {
     Sequence { producer: 7, epoch, first, last: first + records - 1, max_timestamp: 5, is_append_time: false }
 }
 
+/// Sends a batch, and renews the lease, which releases a refusal that is held.
 fn send(rig: &mut Rig, batch: Sequence) -> Vec<Effect> {
+    [send_without_renewal(rig, batch), rig.renew_lease()].concat()
+}
+
+fn send_without_renewal(rig: &mut Rig, batch: Sequence) -> Vec<Effect> {
     let offsets = u32::try_from(batch.last - batch.first + 1).expect("a batch has records");
     let request = rig.request(Acks::All, offsets);
-    [rig.step(Input::Produce(Produce { sequence: Some(batch), ..request })), rig.renew_lease()].concat()
+    rig.step(Input::Produce(Produce { sequence: Some(batch), ..request }))
 }
 
 /// All replicas have everything up to here on disk.
@@ -204,7 +209,7 @@ fn a_leader_without_a_lease_or_an_answer_of_the_isr_does_not_judge_what_is_missi
     send(&mut rig, batch(0, 0, 1));
     commit(&mut rig, 1);
     rig.lease.valid_until = 0;
-    assert_eq!(refusals(&send(&mut rig, batch(0, 2, 1))), []);
+    assert_eq!(refusals(&send_without_renewal(&mut rig, batch(0, 2, 1))), []);
     assert_eq!(refusals(&rig.wait(LEADER_CHECK_MS)), [ErrorCode::LeaseExpired]);
     assert!(appended(&send(&mut rig, batch(0, 1, 1))));
 }
@@ -362,7 +367,7 @@ fn a_bad_batch_does_not_block_the_next_one_while_the_controllers_are_away() {
         rig.lease.valid_until = 0;
         let bad = Produce { sequence: Some(batch(0, 1, 1)), bytes, objection, ..rig.request(Acks::All, 1) };
         assert_eq!(refusals(&rig.step(Input::Produce(bad))), []);
-        assert_eq!(refusals(&send(&mut rig, batch(0, 2, 1))), []);
+        assert_eq!(refusals(&send_without_renewal(&mut rig, batch(0, 2, 1))), []);
         assert_eq!(refusals(&answer_ping(&mut rig, TWO, 2)), []);
         assert_eq!(refusals(&answer_ping(&mut rig, THREE, 2)), [code, ErrorCode::OutOfOrderSequence]);
     }
