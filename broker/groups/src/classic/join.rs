@@ -127,7 +127,9 @@ impl ClassicGroup {
     }
 
     fn has_room_for(&self, joining: &JoinAttempt<'_>) -> bool {
-        let id = &joining.request.member_id;
+        let JoinGroupRequest { member_id, group_instance_id, .. } = &joining.request;
+        // A static member that has restarted does not know its id.
+        let id = group_instance_id.as_deref().and_then(|instance| self.id_of_instance(instance)).unwrap_or(member_id);
         let is_known = self.members.contains_key(id) || self.pending.contains_key(id);
         let offered = joining.request.protocols.iter().map(|protocol| protocol.name.len() + protocol.metadata.len());
         let replaced = self.members.get(id).map_or(0, Member::protocol_bytes);

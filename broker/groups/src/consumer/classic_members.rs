@@ -95,11 +95,12 @@ impl ConsumerGroup {
     ) -> Result<ConsumerProtocolSubscription, KafkaError> {
         let request = &joining.request;
         let instance = request.group_instance_id.as_deref();
-        let is_known = self.members.contains_key(&request.member_id)
-            || instance.is_some_and(|instance| self.id_of_instance(instance).is_some());
-        let offered = request.protocols.iter().map(|protocol| protocol.metadata.len()).sum::<usize>();
-        if !is_known && (self.members.len() >= MEMBERS_MAX || step.is_full) || self.bytes() + offered > GROUP_BYTES_MAX
-        {
+        let id = instance.and_then(|instance| self.id_of_instance(instance)).unwrap_or(&request.member_id);
+        let known = self.members.get(id);
+        let replaced = known.into_iter().flat_map(Member::classic_protocols).map(|protocol| protocol.metadata.len());
+        let offered = request.protocols.iter().map(|protocol| protocol.metadata.len());
+        let bytes = self.bytes() - replaced.sum::<usize>() + offered.sum::<usize>();
+        if known.is_none() && (self.members.len() >= MEMBERS_MAX || step.is_full) || bytes > GROUP_BYTES_MAX {
             return Err(KafkaError::GroupMaxSizeReached);
         }
         let others = self.members.iter().filter(|(id, member)| **id != request.member_id && member.is_classic());

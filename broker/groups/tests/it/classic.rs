@@ -319,3 +319,16 @@ fn an_assignment_has_the_room_of_the_one_that_it_replaces() {
         assert_eq!(world.ask::<SyncGroupResponse>(5, Request::Sync(request)).error_code, error_code);
     }
 }
+
+#[test]
+fn a_static_member_that_restarts_has_the_room_of_its_former_subscription() {
+    let mut world = World::new();
+    let metadata = Bytes::from(vec![0; limits::GROUP_BYTES_MAX - 4_096]);
+    let protocols = vec![JoinGroupRequestProtocol { name: "range".to_owned(), metadata }];
+    let large = JoinGroupRequest { protocols, ..join("", Some("static")) };
+    for _ in 0..2 {
+        let request = world.send(5, Request::Join(large.clone()));
+        world.pass(4_000);
+        assert_eq!(world.answer::<JoinGroupResponse>(request).map(|joined| joined.error_code), Some(0));
+    }
+}

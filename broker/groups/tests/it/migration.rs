@@ -138,6 +138,8 @@ fn the_largest_group_that_goes_back_to_the_classic_protocol_rebalances_also_afte
     assert_eq!((joined.error_code, synced.error_code), (0, 0));
 
     let new = Member::join(&mut world, "new");
+    let again: JoinGroupResponse = world.ask(5, Request::Join(large.clone()));
+    assert_eq!(again.error_code, 0, "the subscription replaces an equal one");
     assert_eq!(new.leave(&mut world, -1), 0);
     assert!(world.log.iter().filter_map(|record| record.value.as_ref()).all(|value| value.len() <= GROUP_BYTES_MAX));
     world.fail_over();
