@@ -68,7 +68,8 @@ pub(crate) fn note(cx: &mut Cx) {
     // A mirror remembers a deletion until it purges the topic, because it may take over before that.
     let is_deleted = |id| image.topics.get(id).map_or(!link.state.copies(), |topic| !topic.is_live());
     let mut deleted = stored_topics(cx);
-    deleted.retain(|(id, row)| is_deleted(*id) && link.terms.selects_topic(&row.name));
+    // A noted deletion outlasts an exclusion, which the mirror may never hear of.
+    deleted.retain(|(id, row)| is_deleted(*id) && (row.deleted_wall.is_some() || link.terms.selects_topic(&row.name)));
     for (_, row) in &mut deleted {
         row.deleted_wall.get_or_insert(cx.now.wall);
     }
@@ -152,14 +153,16 @@ fn purged(cx: &Cx) -> Vec<(TopicId, WitnessedTopic)> {
     rows
 }
 
+/// Leaves out excluded topics, because the mirror keeps its copies of those.
 pub(super) fn purged_topics(cx: &Cx) -> Vec<Bytes> {
-    purged(cx).into_iter().map(|(id, _)| topic_id_bytes(id)).collect()
+    let selected = purged(cx).into_iter().filter(|(_, row)| cx.link.terms.selects_topic(&row.name));
+    selected.map(|(id, _)| topic_id_bytes(id)).collect()
 }
 
 /// Call once the mirror has followed all deletions. The latest stay, in case a recovery there brings the topics back.
 pub(super) fn forget_old_purges(cx: &mut Cx) {
     let mut rows = purged(cx);
-    rows.sort_by_key(|(_, row)| row.deleted_wall);
+    rows.sort_by_key(|(_, row)| (cx.link.terms.selects_topic(&row.name), row.deleted_wall));
     for (id, _) in rows.into_iter().rev().skip(DELETED_TOPICS_MAX) {
         let key = topic_key(cx, id);
         cx.store.remove(cx.out, &key);

@@ -3,7 +3,7 @@
 use access::Change as AccessChange;
 use protocol::ids::TopicPartition;
 use protocol::metadata::record::{ConfigChosen, ConfigResource, Fact, TopicLinked, TopicPurged, TopicUndeleted};
-use protocol::rpc::pb::links::v1::SwitchKind;
+use protocol::rpc::pb::links::v1::{AlterLinkRequest, PatternList, SwitchKind};
 
 use super::site::Entry;
 use super::world::{World, terms};
@@ -170,6 +170,49 @@ fn a_topic_that_is_purged_and_created_again_while_no_coordinator_looks_is_replac
     world.run(8_000);
     assert_eq!(world.sites[1].cluster.image.topics.by_name("shop.old").unwrap().id, id(3));
     world.assert_healthy();
+}
+
+/// Purges `shop.old` at the owner and excludes it there, while the mirror hears nothing.
+fn purged_and_excluded() -> World {
+    let mut world = World::new();
+    world.sites[0].cluster.create(id(2), "shop.old");
+    world.create(&terms()).unwrap();
+    world.run(3_000);
+    world.is_disconnected = true;
+    world.sites[0].cluster.delete(id(2));
+    world.run(1_000);
+    world.sites[0].cluster.apply(Fact::TopicPurged(TopicPurged { topic: id(2) }));
+    exclude_at_owner(&mut world, &["shop.old"]);
+    world
+}
+
+fn exclude_at_owner(world: &mut World, topics: &[&str]) {
+    let excluded_topics = Some(PatternList { patterns: topics.iter().map(|name| (*name).to_owned()).collect() });
+    world.alter(0, AlterLinkRequest { excluded_topics, allow_wider_access: true, ..Default::default() }).unwrap();
+    world.run(1_000);
+}
+
+#[test]
+fn a_purged_topic_is_replaced_although_it_was_excluded_for_a_time_that_the_mirror_has_missed() {
+    let mut world = purged_and_excluded();
+    exclude_at_owner(&mut world, &[]);
+    let owner = &mut world.sites[0].cluster;
+    owner.create(id(3), "shop.old");
+    owner.apply(Fact::TopicLinked(TopicLinked { topic: id(3), link: Some(owner.link().id) }));
+    world.is_disconnected = false;
+    world.run(15_000);
+    assert_eq!(world.sites[1].cluster.image.topics.by_name("shop.old").unwrap().id, id(3));
+    world.assert_healthy();
+}
+
+#[test]
+fn the_mirror_keeps_a_purged_topic_that_is_still_excluded() {
+    let mut world = purged_and_excluded();
+    world.is_disconnected = false;
+    world.run(15_000);
+    let mirror = &world.sites[1].cluster.image;
+    assert_eq!(mirror.topics.by_name("shop.old").unwrap().id, id(2));
+    assert!(mirror.links.of_topic(id(2)).is_none());
 }
 
 #[test]
