@@ -267,6 +267,7 @@ pub const LINK_SILENT_MS: Millis = 15_000;
 /// Silence of the archivist after which that is reported. Another one is appointed and has begun to report well before.
 pub const BACKUP_SILENT_MS: Millis = 15_000;
 /// Age of the newest complete cut above which the backup counts as behind, unless three intervals are longer. A healthy one is seconds old.
+/// It is also the time that the backup gets for a cut when deletions wait for it again.
 pub const BACKUP_BEHIND_MS: Millis = 60_000;
 /// Deletions stop waiting for a backup that is behind when a disk has less than this free, in percent: before the disk counts as almost full.
 pub const BACKUP_YIELD_FREE_PERCENT: u64 = 15;

@@ -149,6 +149,21 @@ fn it_yields_only_if_it_is_behind_and_a_disk_is_low_and_resumes_with_a_margin() 
 }
 
 #[test]
+fn a_backup_that_deletions_wait_for_again_has_time_to_complete_a_cut() {
+    let mut world = backed_up();
+    set_free(&mut world, 14);
+    world.pass(BACKUP_BEHIND_MS + 1_000, ALL);
+    assert!(!world.image.backup.holds_back());
+    set_free(&mut world, 21);
+    world.pass(BACKUP_RESUME_MS + 200, ALL);
+    set_free(&mut world, 14);
+    world.pass(BACKUP_BEHIND_MS - 1_000, ALL);
+    assert!(world.image.backup.holds_back());
+    world.pass(2_000, ALL);
+    assert!(!world.image.backup.holds_back());
+}
+
+#[test]
 fn it_does_not_yield_for_what_a_broker_reported_before_its_restart() {
     let mut world = backed_up();
     world.kill(&[3]);

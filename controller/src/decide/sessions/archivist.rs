@@ -21,6 +21,8 @@ pub(crate) struct BackupHeard {
     rpo: (Millis, Millis),
     /// When there was last no margin for holding deletions back.
     pub(in crate::decide) pressed_at: Millis,
+    /// When this controller last made deletions wait again.
+    pub(in crate::decide) resumed_at: Option<Millis>,
     /// What a broker has found of a backup that the image lacks, and when it last said so.
     pub(in crate::decide) lost_start: Option<(BackupProblem, Millis)>,
 }
