@@ -13,7 +13,7 @@ use crate::names::Kind;
 use crate::pack::{bytes_of, open_place};
 use crate::pb;
 use crate::route::Route;
-use crate::rows::{copy_of, tail_base};
+use crate::rows::{copy_of, stored_offset, tail_base};
 use crate::tails::{Cursor, Need, Tails};
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::future::{self, BoxFuture, FutureExt};
@@ -54,21 +54,33 @@ impl Archive {
         skip_damaged: bool,
     ) -> BoxStream<'static, Result<Part>> {
         let topics = chosen.topics.iter().filter_map(|id| Some((*id, chosen.state.topic(*id)?.name.clone()))).collect();
-        let fetcher = Arc::new(Fetcher { archive: self.clone(), topics, skip_damaged });
-        let reads = match Planner::new(self, chosen, from) {
-            Ok(planner) => stream::unfold(planner, Planner::step).boxed(),
-            Err(error) => return stream::iter([Err(error)]).boxed(),
+        match Planner::new(self, chosen, from) {
+            Ok(planner) => Fetcher { archive: self.clone(), topics, skip_damaged }.run(planner),
+            Err(error) => stream::iter([Err(error)]).boxed(),
+        }
+    }
+
+    /// The whole tails of these rows of a cut, whether or not a restore could use them. What cannot be read is skipped.
+    pub fn tail_records(
+        &self,
+        cut: &pb::Cut,
+        hash: CutHash,
+        rows: &BTreeMap<TopicPartition, pb::Row>,
+    ) -> BoxStream<'static, Result<Part>> {
+        let mut tails = Tails::new(self);
+        for (at, row) in rows {
+            tails.want(*at, row, cut.number, 0..stored_offset(copy_of(row)));
+        }
+        let planner = Planner {
+            archive: self.clone(),
+            waiting: VecDeque::new(),
+            lanes: Vec::new(),
+            route: Route::new(self, &tails, cut.number, cut.mapped),
+            tails,
+            expected: Some((cut.number, hash)),
+            ready: VecDeque::new(),
         };
-        let fetch = move |read: Result<Read>| -> BoxFuture<'static, Vec<Result<Part>>> {
-            let fetcher = fetcher.clone();
-            async move { fetcher.parts(read).await.unwrap_or_else(|error| vec![Err(error)]) }.boxed()
-        };
-        let parts = reads.map(fetch).buffered(CALLS_IN_FLIGHT).flat_map(stream::iter);
-        let until_error = |has_failed: &mut bool, part: Result<Part>| {
-            let is_over = std::mem::replace(has_failed, part.is_err());
-            future::ready((!is_over).then_some(part))
-        };
-        parts.scan(false, until_error).fuse().boxed()
+        Fetcher { archive: self.clone(), topics: BTreeMap::new(), skip_damaged: true }.run(planner)
     }
 }
 
@@ -249,6 +261,21 @@ struct Fetcher {
 }
 
 impl Fetcher {
+    fn run(self, planner: Planner) -> BoxStream<'static, Result<Part>> {
+        let fetcher = Arc::new(self);
+        let fetch = move |read: Result<Read>| -> BoxFuture<'static, Vec<Result<Part>>> {
+            let fetcher = fetcher.clone();
+            async move { fetcher.parts(read).await.unwrap_or_else(|error| vec![Err(error)]) }.boxed()
+        };
+        let reads = stream::unfold(planner, Planner::step).boxed();
+        let parts = reads.map(fetch).buffered(CALLS_IN_FLIGHT).flat_map(stream::iter);
+        let until_error = |has_failed: &mut bool, part: Result<Part>| {
+            let is_over = std::mem::replace(has_failed, part.is_err());
+            future::ready((!is_over).then_some(part))
+        };
+        parts.scan(false, until_error).fuse().boxed()
+    }
+
     async fn parts(&self, read: Result<Read>) -> Result<Vec<Result<Part>>> {
         let read = read?;
         let mut pieces = self.pieces(&read).await?;

@@ -3,7 +3,8 @@
 //! * State: the fold of the cuts that are written, an [`Entry`] for each partition with what has come since, and the step of the round.
 //! * Inputs: images, the results of its jobs, and the time.
 //! * Effects: jobs. A round takes a cut, orders uploads and writes the cut (`rounds`). Seals (`seals`) and keeps (`orders`) follow from
-//!   the written cut. Beside the rounds it reads back what is stored (`checks`, `reviews`, `census`), and writes `maps`.
+//!   the written cut. Beside the rounds it reads back what is stored (`checks`, `reviews`, `census`), writes `maps`, and
+//!   repacks the tails of deleted topics (`erasure`).
 //! * Invariants:
 //!   * It continues only a cut of its own cluster, and only with the next number, which one writer can create. If another has been
 //!     faster, it forgets all that is in no cut, and loads the history again. So there is one chain.
@@ -49,6 +50,7 @@ use crate::leader::Tuning;
 use crate::limits::{RELOAD_MS_MAX, RETRY_MS};
 use crate::offsets::Known;
 use crate::proven::KnownAnchors;
+use crate::repack::Repacked;
 use crate::review::Review;
 use anchors::Anchors;
 use backlog::Backlog;
@@ -98,6 +100,7 @@ enum Asked {
     Check { depth: Depth, object: Box<Object>, is_suspect: bool },
     Review { depth: Depth, review: Review, cause: Cause },
     Map { is_check: bool },
+    Repack { round: u64, marks: BTreeMap<TopicPartition, (u64, Mark)> },
 }
 
 /// The state that builds on the loaded cut. It is discarded if the store turns out to have another newest cut.
@@ -238,6 +241,10 @@ impl Archivist {
                 Ok(StoreDone::Mapped(mapped)) => self.mapped(is_check, mapped, now),
                 _ => self.map_failed(now),
             },
+            (Some(Asked::Repack { marks, .. }), Done::Store(_, answer)) => match answer {
+                Ok(StoreDone::Repacked(places)) => self.repacked(&marks, places, None),
+                other => self.repacked(&marks, Repacked::new(), other.err()),
+            },
             (Some(Asked::Links), Done::Links(_, answer)) => self.links_answered(answer.ok(), now),
             (Some(Asked::Store), Done::Store(_, Ok(done))) => self.stored(done, now),
             (Some(Asked::Store), Done::Store(_, Err(error))) => self.store_failed(error, now),
@@ -290,7 +297,8 @@ impl Archivist {
                 | StoreDone::Encoded(_)
                 | StoreDone::Checked(_)
                 | StoreDone::Reviewed(_)
-                | StoreDone::Mapped(_),
+                | StoreDone::Mapped(_)
+                | StoreDone::Repacked(_),
                 _,
             ) => self.load_again(),
         }

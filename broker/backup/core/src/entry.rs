@@ -66,8 +66,18 @@ pub(crate) struct Entry {
     pub(crate) rewrite_from: u64,
     /// The copy of a seal that has run out of time, with the number and the `elapsed_ms` of its cut.
     pub(crate) unsealed: Option<Box<(pb::Copy, (u64, u64))>>,
+    pub(crate) repack_failure: Option<Box<RepackFailure>>,
     /// The keep that its replicas were last sent, and the partition's epoch at that time.
     pub(crate) keep_sent: Option<(pb::Position, PartitionEpoch)>,
+}
+
+/// The last attempt to repack a tail has failed.
+#[derive(Debug, Clone)]
+pub(crate) struct RepackFailure {
+    pub(crate) reason: String,
+    /// The `elapsed_ms` from which it is tried again, and the most tails that this job may have.
+    pub(crate) retry_ms: u64,
+    pub(crate) tails_max: usize,
 }
 
 /// The copy for which an upload was ordered.
@@ -315,6 +325,18 @@ impl Entry {
         if sealed.is_pruned {
             copy.pruned_below = sealed.first;
         }
+    }
+
+    /// Whether the copy is that of a written cut which had this generation and mark.
+    pub(crate) fn is_as_written(&self, generation: u64, mark: Mark) -> bool {
+        !self.is_new && self.places.is_empty() && (self.copy.generation, self.mark()) == (generation, mark)
+    }
+
+    /// Replaces the tail with the same batches in packs of its own. A generation names each offset once, so that begins a new one.
+    pub(crate) fn adopt_repacked(&mut self, places: Vec<pb::Place>) {
+        self.copy.tail_bytes = places.iter().map(|place| u64::from(place.length)).sum();
+        (self.is_new, self.reusable, self.repack_failure) = (true, places.clone(), None);
+        self.places = places;
     }
 
     /// Lets go of an index or a tail that lies wholly below the log start.

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use crate::check::{self, Check, Checked};
 use crate::proven::KnownAnchors;
+use crate::repack::{self, Repack, Repacked};
 use crate::review::{self, Attempt, Reviewed};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,6 +67,7 @@ pub enum StoreJob {
         cuts: RangeInclusive<u64>,
         section_bytes: usize,
     },
+    Repack(Box<Repack>),
 }
 
 #[derive(Debug)]
@@ -81,6 +83,7 @@ pub enum StoreDone {
     Checked(Box<Checked>),
     Reviewed(Reviewed),
     Mapped(Mapped),
+    Repacked(Repacked),
 }
 
 /// Where the history stands.
@@ -124,6 +127,7 @@ async fn attempt(archive: &Archive, job: StoreJob) -> Result<StoreDone, ApiError
         StoreJob::Check(order) => StoreDone::Checked(Box::new(check::run(archive, *order).await?)),
         StoreJob::Review(order) => StoreDone::Reviewed(review::run(archive, &order).await?),
         StoreJob::Map { cuts, section_bytes } => StoreDone::Mapped(archive.map_cuts(cuts, section_bytes).await?),
+        StoreJob::Repack(order) => StoreDone::Repacked(repack::run(archive, &order).await?),
         StoreJob::Write(cut) => write(archive, &cut).await?,
     })
 }

@@ -25,6 +25,7 @@ mod offsets;
 mod pace;
 mod proven;
 mod prune;
+mod repack;
 mod review;
 mod seal;
 #[cfg(test)]

@@ -79,6 +79,12 @@ pub const REWRITES_MAX: usize = SEALS_RUNNING_MAX / 2;
 pub const REWRITE_BACKOFF_STEPS: u32 = 7;
 /// Erased records are due to be out of new cuts within this many `backup.seal.ms`: one for the leader's report, and a period of rewrites.
 pub const ERASURE_SEAL_PERIODS: u64 = REWRITE_SEAL_PERIODS + 1;
+/// The tail of a deleted topic is repacked at this age, in `backup.seal.ms`. By default, the topic is purged before that.
+pub const REPACK_SEAL_PERIODS: u64 = 3;
+/// Most tails that are repacked together. They share one pass over the cuts, and each takes a request for its pack.
+pub const REPACK_PARTITIONS_MAX: usize = 1_024;
+/// A repack that the store has failed is tried so often in each `backup.seal.ms`. Every attempt reads its cuts again.
+pub const REPACK_ATTEMPTS: u64 = 4;
 /// Rounds after which a seal that has failed is ordered again: half a minute by default.
 pub const SEAL_RETRY_ROUNDS: u64 = 6;
 

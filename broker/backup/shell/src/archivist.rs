@@ -120,7 +120,7 @@ impl Backups {
         let archive = self.archive(backup).await?;
         match job {
             // It decrypts whole packs, and the steps of a cut must not wait for that.
-            StoreJob::Check(_) | StoreJob::Review(_) | StoreJob::Map { .. } => {
+            StoreJob::Check(_) | StoreJob::Review(_) | StoreJob::Map { .. } | StoreJob::Repack(_) => {
                 self.off_shard(async move { run_store_job(&archive, job).await }).await
             }
             _ => run_store_job(&archive, job).await,

@@ -1,20 +1,31 @@
-//! Reports the tails that keep erased records of other partitions in the store beyond the deadline.
+//! Keeps deleted topics from delaying the erasure of other topics' records, and reports what still delays it.
 //!
-//! A tail shares its packs until it is sealed, and only the leader of a live topic's partition can seal it. Nothing here gives a tail up:
-//! the backup may have the last copy of those records.
+//! A tail shares its packs until it is sealed, and only a leader can seal it. So the old tail of a deleted topic is repacked within the
+//! store. That would not help a live partition without a leader: no cut is complete meanwhile, and expiry keeps the last one that was.
+//!
+//! Invariants: one job runs at a time. Its places count only for the copy that they were made from. Nothing here gives a tail up: the
+//! backup may have the last copy of those records.
 
 use archive::{stored_offset, tail_base};
+use protocol::error::ApiError;
 use protocol::ids::{Millis, TopicPartition};
 use protocol::rpc::pb::admin::v1::BackupProblem;
 use protocol::rpc::pb::archive::v1 as pb;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::status::problem;
-use super::{Archivist, named};
-use crate::limits::{ERASURE_SEAL_PERIODS, SEAL_TROUBLE_MS};
+use super::{Archivist, Asked};
+use crate::entry::{Mark, RepackFailure};
+use crate::jobs::{Job, StoreJob};
+use crate::limits::{
+    ERASURE_SEAL_PERIODS, REPACK_ATTEMPTS, REPACK_PARTITIONS_MAX, REPACK_SEAL_PERIODS, SEAL_TROUBLE_MS,
+};
+use crate::repack::{Repack, Repacked};
 
-/// The kind of the problem that a tail which nobody can seal is older than the deadline for erasure.
+/// The kind of the problem that erased records may stay in the store beyond their deadline.
 pub const ERASURE_LATE: &str = "backup-erasure-late";
+
+const HOUR_MS: Millis = 3_600_000;
 
 /// How long the row has had a tail, if some of that is in packs that other partitions may share.
 fn shared_ms(row: &pb::Row, elapsed_ms: u64) -> Option<Millis> {
@@ -24,37 +35,133 @@ fn shared_ms(row: &pb::Row, elapsed_ms: u64) -> Option<Millis> {
 }
 
 impl Archivist {
-    /// As of the newest cut. It names the oldest such tail.
-    pub(super) fn erasure_problem(&self) -> Option<BackupProblem> {
-        let (image, work) = (&self.image, &self.work);
-        let deadline_ms = (ERASURE_SEAL_PERIODS * image.backup_settings().seal_ms).max(SEAL_TROUBLE_MS);
-        let is_stranded = |at: TopicPartition| {
-            image.topics.get(at.topic).is_some_and(|topic| {
-                !topic.is_live() || topic.partition(at.partition).is_some_and(|state| state.leader.is_none())
-            })
-        };
+    fn is_deleted(&self, at: TopicPartition) -> bool {
+        self.image.topics.get(at.topic).is_some_and(|topic| !topic.is_live())
+    }
+
+    /// The tails of deleted topics in the newest cut that have shared packs for at least this long. The oldest come first.
+    fn deleted_tails(&self, least_ms: Millis) -> Vec<(Millis, TopicPartition)> {
+        let work = &self.work;
         let tails = work.state.rows().iter().filter_map(|(at, row)| Some((shared_ms(row, work.head.elapsed_ms)?, *at)));
-        let late: Vec<_> = tails.filter(|(age_ms, at)| *age_ms >= deadline_ms && is_stranded(*at)).collect();
-        let (age_ms, at) = late.iter().copied().max()?;
-        let topic = image.topics.get(at.topic)?;
-        let (who, cure) = match topic.is_live() {
-            true => (format!("{}, which has no leader,", named(image, at)), "give the partition a leader"),
-            false => (
-                format!("the deleted topic {}", topic.name),
-                "restore the topic until it is sealed, or let it be purged; a lower `delete.grace.ms` purges all deleted topics sooner",
-            ),
+        let mut old: Vec<_> = tails.filter(|(age_ms, at)| *age_ms >= least_ms && self.is_deleted(*at)).collect();
+        old.sort_unstable_by(|one, other| other.cmp(one));
+        old
+    }
+
+    /// After a cut was written. The tails of a job fit into one pack together, unless it has only one.
+    pub(super) fn order_repack(&mut self) {
+        let (settings, work) = (self.image.backup_settings(), &self.work);
+        if work.asked.values().any(|asked| matches!(asked, Asked::Repack { .. })) {
+            return;
+        }
+        let (mut rows, mut marks, mut bytes, mut most) = (BTreeMap::new(), BTreeMap::new(), 0, REPACK_PARTITIONS_MAX);
+        let mut due = self.deleted_tails(REPACK_SEAL_PERIODS * settings.seal_ms);
+        // Those that keep failing take turns with the others.
+        due.sort_by_key(|(_, at)| Some(work.entries.get(at)?.repack_failure.as_ref()?.retry_ms));
+        for (_, at) in due {
+            let Some((entry, row)) = work.entries.get(&at).zip(work.state.row(at)) else { continue };
+            let (generation, mark, failure) = (entry.copy.generation, entry.mark(), entry.repack_failure.as_ref());
+            let must_wait = failure.is_some_and(|failure| work.head.elapsed_ms < failure.retry_ms);
+            if must_wait || !entry.is_as_written(generation, mark) {
+                continue;
+            }
+            bytes += entry.copy.tail_bytes;
+            most = failure.map_or(most, |failure| failure.tails_max.min(most));
+            if !rows.is_empty() && (rows.len() >= most || bytes > self.tuning.pack_bytes as u64) {
+                break;
+            }
+            rows.insert(at, row.clone());
+            marks.insert(at, (generation, mark));
+        }
+        if rows.is_empty() {
+            return;
+        }
+        let (cut, hash, bytes_per_second) = (work.head.clone(), work.hash, settings.upload_bytes_per_second);
+        let id = self.begin_job(Asked::Repack { round: cut.number + 1, marks });
+        let order = Repack { cut, hash, rows, bytes_per_second, tuning: self.tuning };
+        self.jobs.push(Job::Store { id, job: StoreJob::Repack(Box::new(order)) });
+    }
+
+    /// Takes the result of a job that was ordered for copies with these generations and marks.
+    pub(super) fn repacked(
+        &mut self,
+        marks: &BTreeMap<TopicPartition, (u64, Mark)>,
+        mut repacked: Repacked,
+        error: Option<ApiError>,
+    ) {
+        let (seal_ms, elapsed_ms) = (self.image.backup_settings().seal_ms, self.work.head.elapsed_ms);
+        let failure = match error {
+            // A single object may be the cause, so ever smaller groups are tried.
+            Some(error) => RepackFailure {
+                reason: error.message,
+                retry_ms: elapsed_ms + seal_ms / REPACK_ATTEMPTS,
+                tails_max: marks.len().div_ceil(2),
+            },
+            // Only an operator can put the objects back, and each attempt leaves packs that no cut names.
+            None => RepackFailure {
+                reason: "some of them are damaged".to_owned(),
+                retry_ms: elapsed_ms + REPACK_SEAL_PERIODS * seal_ms,
+                tails_max: REPACK_PARTITIONS_MAX,
+            },
         };
-        let topics: BTreeSet<_> = late.iter().map(|(_, at)| at.topic).collect();
+        for (at, (generation, mark)) in marks {
+            // The leader of a restored topic seals the tail, and may still complete earlier cuts in this generation.
+            let is_deleted = self.is_deleted(*at);
+            let Some(entry) = self.work.entries.get_mut(at).filter(|_| is_deleted) else { continue };
+            match repacked.remove(at) {
+                Some(places) if entry.is_as_written(*generation, *mark) => {
+                    self.work.waiting_places += places.len();
+                    entry.adopt_repacked(places);
+                }
+                Some(_) => {}
+                None => entry.repack_failure = Some(Box::new(failure.clone())),
+            }
+        }
+    }
+
+    /// As of the newest cut.
+    pub(super) fn erasure_problem(&self) -> Option<BackupProblem> {
+        let (cause, cure) = self.stalled_expiry().or_else(|| self.failing_repack())?;
+        let message = format!("erased records may stay in the store beyond their deadline: {cause}");
+        Some(problem(ERASURE_LATE, false, message, cure))
+    }
+
+    /// The window of an expiry counts from the newest complete cut.
+    fn stalled_expiry(&self) -> Option<(String, &'static str)> {
+        let (head, settings) = (&self.work.head, self.image.backup_settings());
+        // The times of cuts come from wall clocks, so their number has to confirm the age.
+        let by_number = head.number.saturating_sub(head.complete).saturating_mul(settings.interval_ms);
+        let age_ms = head.time_ms.saturating_sub(head.complete_time_ms).min(by_number);
+        (head.complete > 0 && age_ms >= settings.seal_ms.max(SEAL_TROUBLE_MS)).then(|| {
+            let hours = age_ms / HOUR_MS;
+            let cause =
+                format!("no cut has been complete for {hours} h, and nothing after the last one that was can expire");
+            (
+                cause,
+                "`seawall backup status` says what the cuts lack; give every partition a leader, or delete its topic",
+            )
+        })
+    }
+
+    /// Names the deleted topic with the oldest such tail.
+    fn failing_repack(&self) -> Option<(String, &'static str)> {
+        let deadline_ms = (ERASURE_SEAL_PERIODS * self.image.backup_settings().seal_ms).max(SEAL_TROUBLE_MS);
+        let failed = |(age_ms, at)| Some((age_ms, at, self.work.entries.get(&at)?.repack_failure.as_ref()?));
+        let late: Vec<_> = self.deleted_tails(deadline_ms).into_iter().filter_map(failed).collect();
+        let (age_ms, at, failure) = *late.first()?;
+        let topics: BTreeSet<_> = late.iter().map(|(_, at, _)| at.topic).collect();
         let rest = match topics.len() - 1 {
             0 => String::new(),
-            others => format!("; {others} more topic(s) cannot be sealed either"),
+            others => format!("; the same holds for {others} more topic(s)"),
         };
-        let hours = age_ms / 3_600_000;
-        let message = format!(
-            "erased records of other topics may stay in the store beyond their deadline: {who} has had unsealed records in \
-             shared packs for {hours} h{rest}"
+        let (name, hours, reason) = (&self.image.topics.get(at.topic)?.name, age_ms / HOUR_MS, &failure.reason);
+        let cause = format!(
+            "the deleted topic {name} has had unsealed records in shared packs for {hours} h, and they cannot be moved: {reason}{rest}"
         );
-        Some(problem(ERASURE_LATE, false, message, cure))
+        Some((
+            cause,
+            "restore the topic until it is sealed, or let it be purged; a lower `delete.grace.ms` purges all deleted topics sooner",
+        ))
     }
 }
 

@@ -1,7 +1,7 @@
 //! A round: takes a cut, waits for its uploads, and writes it.
 //!
 //! Invariants: rows, offsets and catalog of a cut are all of one image. Its time is not before its last answer, so it has
-//! nothing that happened later. `oldest_round` never passes an upload or a seal that a later cut may still name.
+//! nothing that happened later. `oldest_round` never passes an upload, a seal or a repack that a later cut may still name.
 
 use archive::EncodedCut;
 use bytes::Bytes;
@@ -260,7 +260,7 @@ impl Archivist {
         let catalog = self.changed_catalog(&image);
         let (work, complete) = (&self.work, self.status.newest_complete);
         let under_way = work.asked.values().filter_map(|asked| match asked {
-            Asked::Upload { round, .. } => Some(*round),
+            Asked::Upload { round, .. } | Asked::Repack { round, .. } => Some(*round),
             _ => None,
         });
         let oldest_round = under_way.chain(work.seals.values().map(|seal| seal.order.round)).fold(number, u64::min);
@@ -361,6 +361,7 @@ impl Archivist {
         }
         self.ask_for_anchor(&cut);
         self.order_seals();
+        self.order_repack();
         self.work.late_erasure = self.erasure_problem();
         self.send_keeps(now.mono);
         self.order_map(&cut, now);

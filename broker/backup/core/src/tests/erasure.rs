@@ -1,24 +1,64 @@
-//! What the archivist says about tails that nobody can seal.
+//! How the tails of deleted topics leave the shared packs, and what the archivist says if erasure is late.
 
+use archive::Expiry;
+use archive::store::StoreError;
+use archive::testing::{Fault, Op, block_on};
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::record::*;
 
-use super::world::{INTERVAL_MS, Running, SMALL, World, at};
-use crate::ERASURE_LATE;
-use crate::limits::{ERASURE_SEAL_PERIODS, SEAL_TROUBLE_MS};
+use super::world::{Running, SMALL, World, at};
+use crate::limits::{ERASURE_SEAL_PERIODS, REPACK_SEAL_PERIODS, SEAL_TROUBLE_MS};
+use crate::{ERASURE_LATE, Job, StoreJob, Tuning};
 
 const SEAL_MS: Millis = SEAL_TROUBLE_MS / 6;
+const REPACK_MS: Millis = REPACK_SEAL_PERIODS * SEAL_MS;
 const DEADLINE_MS: Millis = ERASURE_SEAL_PERIODS * SEAL_MS;
+const ROUND_MS: Millis = 60_000;
 
-/// A partition with a tail, in a backup that takes a cut a minute.
-fn unsealed() -> (World, Running) {
-    let mut world = World::new(1, SMALL);
+/// Partitions 0 and 2 have tails in the same packs, whose names it returns. The backup takes a cut a minute.
+fn unsealed() -> (World, Running, Vec<String>) {
+    let mut world = World::new(3, SMALL);
     world.configure(ConfigResource::Cluster, "backup.seal.ms", &SEAL_MS.to_string());
-    world.configure(ConfigResource::Cluster, "backup.interval.ms", "60000");
-    world.produce(0, 3);
+    world.configure(ConfigResource::Cluster, "backup.interval.ms", &ROUND_MS.to_string());
+    world.configure(ConfigResource::Cluster, "backup.check.bytes.per.second", "0");
     let mut running = world.appoint();
+    for _ in 0..4 {
+        world.produce(0, 10);
+        world.produce(2, 1);
+        world.run(&mut running, ROUND_MS);
+    }
     world.anchor_all(&mut running);
-    (world, running)
+    let shared = packs(&world);
+    assert_eq!(shared.len(), 4);
+    (world, running, shared)
+}
+
+fn packs(world: &World) -> Vec<String> {
+    world.store.names().into_iter().filter(|name| name.contains("/pack")).collect()
+}
+
+fn delete(world: &mut World) {
+    world.fold(Fact::TopicDeleted(TopicDeleted { topic: at(0).topic, at_ms: 1 }));
+}
+
+fn set_leader(world: &mut World, partition: u32, leader: LeaderChange) {
+    let changes = vec![PartitionChange { partition, leader, ..Default::default() }];
+    world.fold(Fact::PartitionsChanged(PartitionsChanged { topic: at(0).topic, changes }));
+    world.log(partition).leader_epoch = world.image.topics.partition(at(partition)).unwrap().leader_epoch.0;
+}
+
+fn restore(world: &mut World) {
+    world.fold(Fact::TopicUndeleted(TopicUndeleted { topic: at(0).topic, name: "orders".to_owned() }));
+    (0..3).for_each(|partition| set_leader(world, partition, LeaderChange::Broker(BrokerId(1))));
+}
+
+/// Expires all but the last cuts.
+fn expire(world: &mut World, running: &mut Running) {
+    for _ in 0..3 {
+        world.store.set_time(world.now.wall);
+        world.run(running, ROUND_MS);
+    }
+    block_on(world.archive.expire(&Expiry { keep_ms: 1, is_dry_run: false, lock_until_ms: None }, &|_| {})).unwrap();
 }
 
 fn late(world: &World, running: &Running) -> Option<String> {
@@ -26,17 +66,68 @@ fn late(world: &World, running: &Running) -> Option<String> {
     problems.into_iter().find(|problem| problem.kind == ERASURE_LATE).map(|problem| problem.message)
 }
 
+fn is_repack(job: &Job) -> bool {
+    matches!(job, Job::Store { job: StoreJob::Repack(_), .. })
+}
+
 #[test]
-fn a_deleted_topic_that_delays_erasure_is_named_by_every_archivist_until_it_is_purged() {
-    let (mut world, mut running) = unsealed();
-    world.fold(Fact::TopicDeleted(TopicDeleted { topic: at(0).topic, at_ms: 1 }));
+fn the_packs_that_a_deleted_topic_shared_expire_and_it_keeps_every_record() {
+    let (mut world, mut running, shared) = unsealed();
+    delete(&mut world);
+    world.run(&mut running, REPACK_MS + ROUND_MS);
+    expire(&mut world, &mut running);
+    assert!(packs(&world).iter().all(|name| !shared.contains(name)));
+
+    restore(&mut world);
+    // Only the store has the records now, apart from the last one, by which the leader recognises the copy.
+    world.log(0).damaged_below = 39;
+    world.produce(0, 1);
+    world.run(&mut running, 2 * ROUND_MS);
+    world.assert_backed_up();
+}
+
+#[test]
+fn a_slow_repack_holds_up_expiry_and_counts_only_if_the_topic_is_still_deleted() {
+    for is_restored in [false, true] {
+        let (mut world, mut running, _) = unsealed();
+        let before = world.copy(2).generation;
+        delete(&mut world);
+        running.archivist.set_image(world.image.clone());
+        world.run_until(&mut running, REPACK_MS + SEAL_MS, is_repack);
+        let answer = world.carry_out(running.jobs.pop_front().unwrap());
+        if is_restored {
+            restore(&mut world);
+            world.produce(2, 1);
+        }
+        expire(&mut world, &mut running);
+        running.jobs.extend(running.archivist.done(answer, world.now));
+        world.run(&mut running, ROUND_MS);
+        assert_eq!(world.copy(2).generation == before, is_restored);
+
+        if !is_restored {
+            restore(&mut world);
+        }
+        world.run(&mut running, ROUND_MS);
+        world.assert_backed_up();
+    }
+}
+
+#[test]
+fn a_deleted_topic_that_cannot_be_repacked_is_named_by_every_archivist_until_it_is_purged() {
+    let (mut world, mut running, shared) = unsealed();
+    delete(&mut world);
+    world.run(&mut running, ROUND_MS);
+    world.store.remove(&shared[1]);
+    let before = world.copy(0);
     world.run(&mut running, DEADLINE_MS - SEAL_MS);
     assert_eq!(late(&world, &running), None);
     world.run(&mut running, SEAL_MS);
-    assert!(late(&world, &running).unwrap().contains("the deleted topic orders"));
+    let message = late(&world, &running).unwrap();
+    assert!(message.contains("the deleted topic orders") && message.contains("are damaged"), "{message}");
+    assert_eq!(world.copy(0).generation, before.generation);
 
     running = world.appoint();
-    world.run(&mut running, INTERVAL_MS);
+    world.run(&mut running, ROUND_MS);
     assert!(late(&world, &running).unwrap().contains("the deleted topic orders"));
 
     world.fold(Fact::TopicPurged(TopicPurged { topic: at(0).topic }));
@@ -46,20 +137,34 @@ fn a_deleted_topic_that_delays_erasure_is_named_by_every_archivist_until_it_is_p
 }
 
 #[test]
-fn a_partition_that_delays_erasure_is_named_until_it_has_a_leader() {
-    let (mut world, mut running) = unsealed();
-    let set_leader = |world: &mut World, leader| {
-        let changes = vec![PartitionChange { leader, ..Default::default() }];
-        world.fold(Fact::PartitionsChanged(PartitionsChanged { topic: at(0).topic, changes }));
-        world.log(0).leader_epoch = world.image.topics.partition(at(0)).unwrap().leader_epoch.0;
-    };
-    set_leader(&mut world, LeaderChange::Nobody);
-    world.run(&mut running, DEADLINE_MS + SEAL_MS);
-    assert!(late(&world, &running).unwrap().contains("partition 0 of orders, which has no leader"));
-
-    set_leader(&mut world, LeaderChange::Broker(BrokerId(1)));
+fn a_pack_that_the_store_does_not_give_holds_up_only_the_tails_in_it() {
+    let (mut world, mut running, shared) = unsealed();
+    world.produce(1, 1);
+    world.run(&mut running, ROUND_MS);
+    let before = [0, 1].map(|partition| world.copy(partition).generation);
+    delete(&mut world);
+    let refusal = Fault::Before(StoreError::Refused("a bad sector".to_owned()));
+    world.store.set_faults(move |op, name| (op == Op::ReadRange && name == shared[1]).then(|| refusal.clone()));
+    world.run(&mut running, REPACK_MS / 10);
+    // All tails become due at once, and fit into one job.
+    world.tuning = Tuning::default();
+    running = world.appoint();
+    world.configure(ConfigResource::Cluster, "backup.seal.ms", &(SEAL_MS / 10).to_string());
     world.run(&mut running, SEAL_MS);
+    assert_eq!([0, 1].map(|partition| world.copy(partition).generation > before[partition as usize]), [false, true]);
+}
+
+#[test]
+fn a_partition_without_a_leader_delays_erasure_even_if_it_has_no_tail() {
+    let (mut world, mut running, _) = unsealed();
+    set_leader(&mut world, 1, LeaderChange::Nobody);
+    world.run(&mut running, SEAL_TROUBLE_MS - 2 * ROUND_MS);
     assert_eq!(late(&world, &running), None);
-    assert_eq!(world.copy(0).sealed.unwrap().offset, 3);
+    world.run(&mut running, 4 * ROUND_MS);
+    assert!(late(&world, &running).unwrap().contains("no cut has been complete for 1 h"));
+
+    set_leader(&mut world, 1, LeaderChange::Broker(BrokerId(1)));
+    world.run(&mut running, 3 * ROUND_MS);
+    assert_eq!(late(&world, &running), None);
     world.assert_backed_up();
 }
