@@ -83,18 +83,26 @@ impl Electorate<'_> {
         let survives = |b: &BrokerId| site(b).is_some_and(|site| sites.contains(&site));
         let survivors: Vec<_> = members.iter().copied().filter(survives).collect();
         let full = self.full_rule(partition);
+        let replicas: Vec<_> = survivors.iter().copied().filter(|b| partition.replicas.contains(b)).collect();
         // A leader on the side that was given up must never commit alone.
-        if survivors.len() == members.len() || !survives(&leader) || full.holds(self.image, &survivors) {
+        if survivors.len() == members.len() || !survives(&leader) || full.holds(self.image, &replicas) {
             return None;
         }
         if self.standing.expects_observers && full.holds(self.image, &self.usable(partition, isr)) {
             return None;
         }
-        let remaining = members.iter().filter(|b| self.image.loss_around(**b).is_none()).count();
+        // An observer only stands in for a replica. If it counted too, the rule would depend on which of them was lost first.
+        let remains = |b: &&BrokerId| partition.replicas.contains(b) && self.image.loss_around(**b).is_none();
+        let remaining = members.iter().filter(remains).count();
         let most = if self.may_lower_replicas() { remaining.max(DEGRADED_REPLICAS_MIN) } else { usize::MAX };
         let min_replicas = as_limit(full.min_replicas.min(most));
         let degraded = Some(Degraded { min_replicas, min_dcs: as_limit(sites.len()), since_ms });
         let rule = self.rule_with(partition, Protection { degraded, ..partition.protection });
+        if full.holds(self.image, &survivors) {
+            // Observers make up for the lost site, unless one of them is needed for a replica that is down as well.
+            let working: Vec<_> = survivors.iter().copied().filter(|b| !self.is_out(*b, isr)).collect();
+            return degraded.filter(|_| !full.holds(self.image, &working) && rule.holds(self.image, &working));
+        }
         // There may be enough copies only with observers, which are promoted next.
         let is_spare =
             |b: &&BrokerId| !survivors.contains(b) && self.image.brokers.is_active(**b) && !self.is_out(**b, isr);

@@ -166,6 +166,22 @@ fn a_lone_replica_goes_on_if_it_needs_both_an_observer_and_a_degraded_rule() {
 }
 
 #[test]
+fn an_observer_that_stands_in_for_a_replica_does_not_raise_the_degraded_rule() {
+    for losses in [[&[1][..], &[3, 4]], [&[3, 4], &[1]]] {
+        let mut scene = Scene::at(&[&TWO_BY_TWO[..], &["eu/dc1/r3"]].concat());
+        let configs = [("min.insync.replicas", "3"), ("dc.loss.policy", "degrade"), ("observers", "eu/dc1:1")];
+        let at = scene.topic("t", &[2, 3, 1], &configs);
+        let change = PartitionChange { observers: Some(bs(&[5])), ..PartitionChange::default() };
+        scene.world.apply(vec![Fact::PartitionsChanged(PartitionsChanged { topic: at.topic, changes: vec![change] })]);
+        for lost in losses {
+            scene.kill(lost);
+            scene.pass(1_100);
+        }
+        assert_eq!((scene.roles(at).1, scene.takes_writes(at)), (vec![2, 5], true), "{losses:?}");
+    }
+}
+
+#[test]
 fn a_move_to_an_observer_makes_it_a_replica() {
     let (mut scene, at) = observed();
     let moves = vec![wire::Move { topic: "t".to_owned(), to: vec![1, 3, 2, 5], ..Default::default() }];
