@@ -100,6 +100,13 @@ impl<'a> DamagedFiles<'a> {
         self.state.as_ref().map(|state| state.start).or(self.bases.first().copied()).unwrap_or(0)
     }
 
+    fn reader(&self, base: u64, next_base: u64) -> Result<Reader, LogError> {
+        let mut reader = Reader::open(&**self.storage, &segment_path(self.dir, base), base, next_base)?;
+        let mut deleted = self.state.iter().flat_map(|state| state.past.iter().chain(&state.epochs));
+        reader.least_epoch = deleted.rfind(|epoch| epoch.start < base).map(|epoch| epoch.epoch);
+        Ok(reader)
+    }
+
     /// None if the state file is gone or damaged.
     pub fn provenance(&self) -> Option<Provenance> {
         self.state.as_ref().map(|state| state.provenance)
@@ -114,7 +121,7 @@ impl<'a> DamagedFiles<'a> {
             if shared.is_some() || (their_end == 0 && end.is_some()) {
                 break;
             }
-            let mut reader = Reader::open(&**self.storage, &segment_path(self.dir, base), base, next_base)?;
+            let mut reader = self.reader(base, next_base)?;
             let mut reached = Reached { offset: base, epoch: None };
             while let Some(Intact { header, .. }) = reader.next_after(reached) {
                 reached = Reached { offset: header.next_offset(), epoch: header.leader_epoch };
@@ -142,7 +149,7 @@ impl<'a> DamagedFiles<'a> {
         let (mut reached, mut transactions) = (Reached { offset: 0, epoch: None }, Transactions::default());
         for (number, &base) in self.bases.iter().enumerate() {
             let next_base = self.bases.get(number + 1).copied().unwrap_or(u64::MAX);
-            let mut reader = Reader::open(&**self.storage, &segment_path(self.dir, base), base, next_base)?;
+            let mut reader = self.reader(base, next_base)?;
             // A compaction or a reset has replaced such a segment.
             if base < reached.offset || reader.identity.is_some_and(|identity| identity.reset_count < resets) {
                 continue;

@@ -35,6 +35,8 @@ pub(super) struct Reader {
     pub(super) is_confirmed: bool,
     /// Whether anything but zeros follows the last batch above the end mark.
     pub(super) has_torn_end: bool,
+    /// The epoch of a deleted record before the segment. A header with an earlier one discredits no other batch.
+    pub(super) least_epoch: Option<u32>,
     salt: Salt,
     chain: u64,
     /// The position and length of a batch that only the chain hash shows to be damaged.
@@ -77,6 +79,7 @@ impl Reader {
             salt: identity.map_or(Salt::NONE, |identity| identity.salt),
             chain: identity.map_or(0, |identity| identity.chain),
             has_torn_end: false,
+            least_epoch: None,
             altered: None,
             next_base,
             position: SEGMENT_HEADER_BYTES,
@@ -190,7 +193,7 @@ impl Reader {
         let is_continued = self.fits(&next, end, after, false);
         let is_too_late = header.leader_epoch > next.leader_epoch
             || (header.base_offset > reached.offset && after.offset > next.base_offset);
-        (is_continued, is_too_late && self.fits(&next, end, reached, true))
+        (is_continued, is_too_late && next.leader_epoch >= self.least_epoch && self.fits(&next, end, reached, true))
     }
 
     pub(super) fn next_after(&mut self, reached: Reached) -> Option<Intact> {

@@ -228,6 +228,19 @@ fn a_last_write_whose_offset_is_erased_does_not_take_the_place_of_lost_records()
 }
 
 #[test]
+fn a_fallen_epoch_in_the_last_write_does_not_cost_the_first_batch_after_deleted_records() {
+    let (disk, written) = (disk(), [0, 1, 2].map(|base| batch(base, 5, 1, 20, 7)));
+    let (mut log, _) = open(&disk, tiny());
+    log.append(0, &written[0]).expect("append");
+    log.roll().and_then(|_| log.drop_head(1)).expect("a sound disk");
+    written[1..].iter().for_each(|batch| log.append(log.end_offset(), batch).expect("append"));
+    let (disk, file) = (disk.fork(), log_dir().join(format!("{:020}.log", 1)));
+    disk.flip(&file, SEGMENT_HEADER_BYTES + written[1].len() as u64 + 15, 2).expect("it exists");
+    let (found, kept) = salvaged(&disk);
+    assert_eq!((kept, found.is_end_known), (vec![written[1].clone()], false));
+}
+
+#[test]
 fn a_batch_inside_a_damaged_record_is_not_taken() {
     let written = [of_producer(0, 7, false, &batch(0, 1, 1, 10, 9)), batch(1, 1, 1, 10, 7)];
     let (disk, files) = stored(&written);
