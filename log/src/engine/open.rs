@@ -112,10 +112,24 @@ impl Log {
         if has_producers && !self.has_producer_snapshot {
             self.store_producer_snapshot(&[])?;
         }
+        self.finalize_stragglers()?;
         if names_unsynced || recovery.kept_bytes > 0 || recovery.truncation.is_some() {
             self.sync()?;
             // Sync the end mark as well, so that the next start does not have to repeat this work.
             self.idle_mark()?;
+        }
+        Ok(())
+    }
+
+    /// Finalizes the segments that have lost their final marks, to a failed sync or to damage, although a later one has its own. Flushes
+    /// look only at the last segments, and neither retention nor compaction passes one that is not finalized.
+    fn finalize_stragglers(&mut self) -> Result<(), LogError> {
+        let newest_first = self.frozen.values_mut().rev();
+        for frozen in newest_first.skip_while(|frozen| frozen.pending.is_some()) {
+            if let Some((file, index)) = frozen.pending.take() {
+                file.sync()?;
+                self.shared.finalize(self.generation, &file, &index)?;
+            }
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use bytes::Bytes;
 use log::inspect::inspect;
+use log::limits::{SLOT_A_AT, SLOT_B_AT};
 use log::storage::Storage;
 use log::storage::memory::{Call, Fault, MemStorage, Op};
 use log::{Log, LogConfig, LogError, Verify};
@@ -408,4 +409,24 @@ fn one_failed_read_is_not_damage_but_two_are() {
     }
     disk.set_hook(None);
     assert_eq!(read_checked(&log).expect("the disk was never harmed"), batches);
+}
+
+/// A failed sync has the same effect, if the power fails after the restart.
+#[test]
+fn a_segment_that_has_lost_its_final_mark_is_finalized_again_so_that_retention_passes_it() {
+    let sound = disk();
+    let (mut log, _) = open(&sound, tiny());
+    (0..12).for_each(|base| log.append(base, &batch(base, 1, 1, 600, 7)).expect("append"));
+    log.close_clean().expect("close");
+    for slot in [SLOT_A_AT, SLOT_B_AT] {
+        let disk = sound.fork();
+        disk.flip(&log_dir().join(format!("{:020}.log", 0)), slot + 9, 0).expect("it exists");
+        for _ in 0..2 {
+            let (log, _) = open(&disk, tiny());
+            let segments = log.segments();
+            assert!(segments.len() > 2 && segments.iter().rev().skip(1).all(|it| it.finalized), "{segments:?}");
+            assert_eq!(read_all(&log).len(), 12);
+            disk.crash(&mut || false);
+        }
+    }
 }
