@@ -120,6 +120,10 @@ planted::listed! {
         SingleReplicaMoves,
         /// Operators change the survival goal, `dc.loss.policy` and the observers of single topics.
         GoalsChange,
+        /// The active controller serves its feeds as soon as it has applied a batch. Without this, they wait up to a second.
+        PromptFeeds,
+        /// The answers to a mirror's fetches keep to the sizes that those ask for.
+        FetchSizesCount,
     }
 }
 
@@ -138,16 +142,20 @@ impl Point {
         bits & self.bit() != 0
     }
 
-    /// Whether it is switched on by a [`super::Feature`] only. These points would dominate every run that had them.
-    pub(super) fn is_for_one_feature(self) -> bool {
-        matches!(
-            self,
-            Self::LateIsrChanges
-                | Self::WeakenedFlushPolicy
-                | Self::StaleAcks
-                | Self::LongOutages
-                | Self::DamageIsMended
-        )
+    /// The points that only make the model do what the product usually does. Half of all plans have each, whatever their features.
+    pub(super) const USUAL: [Self; 2] = [Self::PromptFeeds, Self::FetchSizesCount];
+
+    /// Whether it is drawn with the other rare points. Those that a [`super::Feature`] switches on would dominate every run.
+    pub(super) fn is_rare(self) -> bool {
+        !Self::USUAL.contains(&self)
+            && !matches!(
+                self,
+                Self::LateIsrChanges
+                    | Self::WeakenedFlushPolicy
+                    | Self::StaleAcks
+                    | Self::LongOutages
+                    | Self::DamageIsMended
+            )
     }
 }
 

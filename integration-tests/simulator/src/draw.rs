@@ -29,7 +29,7 @@ pub(super) fn basic_plan(seed: u64) -> Plan {
     let rates: &[u64] = if stream(seed, "slow clocks").chance(15) { &[SLOWEST_LEASE_CLOCK, 1_000] } else { &[1_000] };
     let clock = |_| if is_skewed { rng.between(960, 1_040) } else { *rng.one_of(rates) };
     let clocks = (0..brokers.len() + CONTROLLERS).map(clock).collect();
-    let is_on = |point: &Point| !point.is_for_one_feature() && stream(seed, &format!("point {point:?}")).chance(25);
+    let is_on = |point: &Point| point.is_rare() && stream(seed, &format!("point {point:?}")).chance(25);
     Plan {
         seed,
         rtt_ms: 20,

@@ -68,7 +68,9 @@ impl World {
             let rests = self.quorum.active.is_some()
                 && !self.quorum.is_writing()
                 && self.quorum.image.topics.moving().next().is_none();
-            if awake && rests && self.is_healed() && self.avoided().is_empty() && self.are_all_logs_open() {
+            // A message that an earlier split has held up can still cost a follower its place in the ISR.
+            let flows = self.replication_stalled_until.values().all(|until| *until < self.now);
+            if awake && flows && rests && self.is_healed() && self.avoided().is_empty() && self.are_all_logs_open() {
                 return Ok(true);
             }
             self.go(self.now + 200)?;
@@ -261,7 +263,9 @@ impl World {
     ) -> Vec<TopicPartition> {
         let images = &self.quorum.images[first_image - 1..];
         let is_cut_off = |image: &MetadataImage| image.cluster.lost_dcs.iter().any(|it| it.cause == LossCause::CutOff);
-        let Some(declared) = images.iter().position(is_cut_off).filter(|index| *index > 0) else { return Vec::new() };
+        let Some(declared) = images.iter().position(|image| is_cut_off(image)).filter(|index| *index > 0) else {
+            return Vec::new();
+        };
         let (first, unaware) = (&images[0], &images[declared - 1]);
         let still_promised = promised(unaware);
         let is_exposed = |at: &TopicPartition| {

@@ -1,6 +1,7 @@
 //! How a run ends: faults stop, everything heals, and the logs of all replicas are compared.
 
 use super::laws::{Law, Rule, holds, setting};
+use super::operator::UNCLEAN_AFTER_MS;
 use super::plan::{LEDGER, LOOSE, TABLE};
 use super::process::Process;
 use super::sometimes::Sometimes;
@@ -18,6 +19,8 @@ const WRITES_AFTER_MS: Millis = 3_000;
 const WRITABLE_IN_MS: Millis = 30_000;
 /// How long groups may take after that to assign all their partitions: a session timeout and a few rebalances.
 const GROUPS_REST_IN_MS: Millis = 30_000;
+/// How long the operator's first unclean elections may take.
+const ELECTED_IN_MS: Millis = 10_000;
 
 impl World {
     /// Ends a run without a link or a backup, once its faults are over.
@@ -29,7 +32,7 @@ impl World {
         self.settle_workers()?;
         self.settling_writes = false;
         let end = self.healed_at + plan.heal_ms;
-        while self.now < plan.until_ms || (self.now < end && !self.is_settled()) {
+        while self.now < plan.until_ms || (self.now < end && (!self.is_settled() || self.awaits_operator())) {
             self.go(self.now + 200)?;
         }
         if self.is_settled() {
@@ -48,6 +51,12 @@ impl World {
         self.judge()?;
         self.nodes.values().try_for_each(|node| self.laws.judge_strays(node))?;
         self.lose_for_good()
+    }
+
+    /// Whether the operator has yet to try an election for a partition without a sound copy. The final checks must not race it.
+    fn awaits_operator(&self) -> bool {
+        self.now < self.healed_at + UNCLEAN_AFTER_MS + ELECTED_IN_MS
+            && self.lost().iter().any(|(_, state)| state.leader.is_none())
     }
 
     /// Checks that no transaction stays open at a leader, also where its marker was lost.

@@ -346,7 +346,7 @@ impl Feature {
 /// Switches further buggify points on in each cluster.
 fn add_points(plan: &mut Plan, rng: &mut Random) {
     for buggify in plan.link.iter_mut().map(|link| &mut link.west.buggify).chain([&mut plan.buggify]) {
-        *buggify |= Point::bits(Point::ALL.into_iter().filter(|point| !point.is_for_one_feature() && rng.chance(10)));
+        *buggify |= Point::bits(Point::ALL.into_iter().filter(|point| point.is_rare() && rng.chance(10)));
     }
 }
 
@@ -464,6 +464,10 @@ impl Selection {
             feature.add_faults_to(&mut plan);
             plan.link.iter_mut().for_each(|link| link.vary_for(feature));
         }
+        let usual =
+            Point::bits(Point::USUAL.into_iter().filter(|point| stream(seed, &format!("{point:?}")).chance(50)));
+        plan.buggify |= usual;
+        plan.link.iter_mut().for_each(|link| link.west.buggify |= usual);
         plan
     }
 

@@ -22,7 +22,7 @@ use protocol::rpc::pb::admin::v1 as wire;
 use uuid::Uuid;
 
 /// How long operators wait after the faults before they ask for unclean elections, ms.
-const UNCLEAN_AFTER_MS: Millis = 30_000;
+pub(super) const UNCLEAN_AFTER_MS: Millis = 30_000;
 
 /// How long a deleted topic can be restored in the simulation, ms.
 const DELETE_GRACE_MS: Millis = 3_000;
@@ -117,7 +117,8 @@ impl World {
                 self.set(wire::ResourceKind::ResourceCluster, "", key, value.to_string());
             }
         }
-        let missing = |t: &&TopicPlan| self.quorum.image.topics.by_name(&t.name).is_none();
+        let is_wanted = |name: &String| self.unwanted_until.get(name).is_none_or(|until| *until <= self.now);
+        let missing = |t: &&TopicPlan| self.quorum.image.topics.by_name(&t.name).is_none() && is_wanted(&t.name);
         let missing: Vec<_> = self.plan.topics.iter().filter(missing).cloned().collect();
         for topic in missing {
             let was_it = |t: &&Topic| t.name == topic.name && t.is_restorable();

@@ -301,7 +301,7 @@ impl Plan {
 
     pub(super) fn validate_cluster(&self) -> Result<(), String> {
         let (brokers, nodes) = (self.brokers.len() as u64, (self.brokers.len() + self.controllers.len()) as u64);
-        within("the number of brokers", brokers, 3..=9)?;
+        within("the number of brokers", brokers, 3..=24)?;
         within("the number of controllers", self.controllers.len() as u64, 3..=6)?;
         within("spare_brokers", self.spare_brokers as u64, 0..=brokers - 3)?;
         if !self.racks.is_empty() {

@@ -30,6 +30,7 @@ use protocol::metadata::image::{ApplyError, MetadataImage};
 use protocol::metadata::record::{BrokerRef, Fact};
 use protocol::timers::Timers;
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// Commands that wait at most.
 const QUEUE_MAX: usize = 64;
@@ -78,7 +79,7 @@ pub(super) struct Quorum {
     /// Encoded batches, in order from batch 1.
     pub(super) log: Vec<Bytes>,
     /// The image after so many batches.
-    pub(super) images: Vec<MetadataImage>,
+    pub(super) images: Vec<Arc<MetadataImage>>,
     pub(super) members: Vec<Controller>,
     pub(super) active: Option<usize>,
     next_active_at: Millis,
@@ -118,7 +119,7 @@ impl Quorum {
         Self {
             image: MetadataImage::default(),
             log: Vec::new(),
-            images: vec![MetadataImage::default()],
+            images: vec![Arc::default()],
             members: clocks.iter().map(member).collect(),
             active: None,
             next_active_at: 0,
@@ -148,7 +149,7 @@ impl Quorum {
                 laws.observe(now, &Told::Committed { batch: &batch, before: &self.image, after: &image })?;
                 watch(&self.image, &image, &batch, laws);
                 self.image = image.clone();
-                self.images.push(image);
+                self.images.push(Arc::new(image));
                 self.log.push(bytes);
                 Ok(true)
             }
@@ -230,7 +231,7 @@ impl Quorum {
         let length = usize::try_from(first.batch_no.0).expect("batches are counted here");
         // Nobody asks for the numbers that were left out: whoever follows begins with a snapshot.
         self.log.resize(length, Bytes::new());
-        self.images.resize(length + 1, first.clone());
+        self.images.resize(length + 1, Arc::new(first.clone()));
         self.image = first;
         self.end_zombie();
         (self.active, self.in_flight, self.unheard) = (None, None, None);
@@ -331,6 +332,11 @@ impl Quorum {
 
     pub(super) fn stream_reset(&mut self, to: usize, broker: BrokerId, stream: u64) {
         self.members[to].sessions.on_reset(broker, stream);
+    }
+
+    /// The image after each batch.
+    pub(super) fn history(&self) -> impl DoubleEndedIterator<Item = &MetadataImage> {
+        self.images.iter().map(Arc::as_ref)
     }
 
     /// A standby applies what has come; true if it moved.

@@ -60,7 +60,7 @@ impl World {
             amended.backup.terms.clone_from(&newest.backup.terms);
             comparable(&amended, newest) && !self.endangers_coordinators(image)
         };
-        let oldest = self.quorum.images.iter().rev().take_while(fits).last();
+        let oldest = self.quorum.history().rev().take_while(fits).last();
         self.recover_from(
             oldest.filter(|it| it.backup.anchors != newest.backup.anchors && self.outages.is_empty()).cloned(),
         )
@@ -79,7 +79,7 @@ impl World {
             (amended.links, amended.configs) = (newest.links.clone(), newest.configs.clone());
             kept(image) == kept(newest) && comparable(&amended, newest) && !self.endangers_coordinators(image)
         };
-        let older = self.quorum.images.iter().rev().take_while(fits).filter(|image| image.links != newest.links);
+        let older = self.quorum.history().rev().take_while(fits).filter(|image| image.links != newest.links);
         let older: Vec<_> = older.filter(|image| self.outages.is_empty() && is_wanted(image)).collect();
         let survivor = self.rng.shuffled(&older).pop().cloned();
         self.recover_from(survivor)
@@ -128,7 +128,7 @@ impl World {
     fn old_copy(&mut self) -> Option<MetadataImage> {
         let (newest, lacks) = (&self.quorum.image, usize::try_from(self.rng.between(1, LOST_BATCHES_MAX)).ok()?);
         let from = self.quorum.images.len().saturating_sub(lacks + 1);
-        let old = self.quorum.images[from..].iter().find(|it| it.cluster.incarnation == newest.cluster.incarnation)?;
+        let old = self.quorum.history().skip(from).find(|it| it.cluster.incarnation == newest.cluster.incarnation)?;
         let (tally, now) = (&mut self.laws.tally, places(newest));
         tally.saw_if(old.configs != newest.configs, Sometimes::RecoveryLostConfig);
         tally.saw_if(registrations(old) != registrations(newest), Sometimes::RecoveryLostRegistration);
@@ -196,7 +196,7 @@ mod tests {
         let mut world = World::new(plan, Trace::new("", Detail::None));
         world.begin();
         assert_eq!(world.go(8_000), Ok(()));
-        let survivor = world.quorum.images.iter().rfind(|image| image.topics.by_name(MAIN).is_none()).cloned();
+        let survivor = world.quorum.history().rfind(|image| image.topics.by_name(MAIN).is_none()).cloned();
         assert_eq!((world.recover_from(survivor), world.go(18_000)), (Ok(true), Ok(())));
         let node = &world.nodes[&BrokerId(1)];
         assert_eq!(world.laws.judge_strays(node), Ok(()));

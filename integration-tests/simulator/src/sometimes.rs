@@ -396,6 +396,8 @@ planted::listed! {
         CutWithNewKey,
         DamagedObjectRead,
         ObjectMended,
+        /// The tail of a deleted topic got packs of its own.
+        TailRepacked,
         MapRead,
         MapSectionSkipped,
         /// A new archivist had a log compared with what was uploaded since an anchor.

@@ -80,6 +80,8 @@ planted::listed! {
         MembersTransact,
         /// Under `transaction.version` 1, a request to add a partition or offsets arrives after its producer has given it up.
         LateAdditions,
+        /// The cluster has three times as many brokers, and its first topic has 24 partitions.
+        LargeCluster,
     }
 }
 
@@ -113,6 +115,7 @@ impl Twist {
                 (plan.recovery_percent, plan.fault_pause_ms, plan.faults_until_ms) = (80, (3_000, 7_000), 120_000);
             }
             Self::HastyRecoveries => plan.recovery_percent = plan.recovery_percent.max(25),
+            Self::LargeCluster => enlarge(plan),
             Self::TwoRegions => {
                 plan.brokers
                     .iter_mut()
@@ -133,6 +136,19 @@ impl Twist {
             }
         }
     }
+}
+
+/// Gives each of the first brokers two more in the same place, with the same rate of their clocks.
+fn enlarge(plan: &mut Plan) {
+    fn triple<T: Copy>(items: &mut Vec<T>, count: usize) {
+        let first: Vec<T> = items.iter().copied().take(count).collect();
+        items.splice(..0, first.repeat(2));
+    }
+    let count = plan.first_brokers().len();
+    triple(&mut plan.brokers, count);
+    triple(&mut plan.racks, count);
+    triple(&mut plan.clocks, count);
+    plan.topics[0].partitions = 24;
 }
 
 pub(super) fn add_twists(plan: &mut Plan) {

@@ -102,6 +102,8 @@ pub(super) struct World {
     pub(super) deleted: BTreeSet<String>,
     /// When an operator last asked for a single copy.
     pub(super) fewer_asked_at: Option<Millis>,
+    /// Deleted topics that the operator neither restores nor creates again, and until when.
+    pub(super) unwanted_until: BTreeMap<String, Millis>,
     /// Brokers whose metadata feed is held up, and until when.
     pub(super) slow_feeds: BTreeMap<BrokerId, Millis>,
     /// Machines that have not joined the cluster yet.
@@ -181,6 +183,7 @@ impl World {
             shown: BatchNo::default(),
             deleted: BTreeSet::new(),
             fewer_asked_at: None,
+            unwanted_until: BTreeMap::new(),
             slow_feeds: BTreeMap::new(),
             spares,
             gone: BTreeSet::new(),
@@ -516,6 +519,7 @@ impl World {
         self.count_felt();
         self.nodes.values().for_each(Node::squeeze);
         self.find_majority();
+        let applied: Vec<_> = self.quorum.members.iter().map(|member| member.applied).collect();
         let answers = self.quorum.turn(self.now, &mut self.rng, &mut self.laws)?;
         self.laws.after_commits(self.now, &self.nodes)?;
         self.send(answers);
@@ -524,8 +528,10 @@ impl World {
             let answers = self.quorum.depose(self.now, &mut self.rng, &mut self.laws);
             self.send(answers);
         }
-        for controller in 0..self.quorum.members.len() {
-            if self.quorum.catch_up(controller, self.now, &mut self.rng) {
+        for (controller, applied) in applied.into_iter().enumerate() {
+            let is_woken =
+                Point::PromptFeeds.is_on(self.plan.buggify) && self.quorum.members[controller].applied > applied;
+            if self.quorum.catch_up(controller, self.now, &mut self.rng) || is_woken {
                 self.feed_news(controller);
             }
         }

@@ -98,8 +98,17 @@ impl Backed {
 
     /// The size of a broker's log of the topic that only retention keeps small. It stands for the whole disk.
     pub(super) fn disk_bytes(&self, id: BrokerId) -> u64 {
-        let at = self.image().topics.by_name(EVENTS).map(|topic| TopicPartition { topic: topic.id, partition: 0 });
-        at.and_then(|at| self.world.process(id)?.log_of(at)).map_or(0, log::Log::size_bytes)
+        self.growing_log(id).map_or(0, log::Log::size_bytes)
+    }
+
+    /// What makes up those sizes, for the text of a failure.
+    pub(super) fn segments_on_disks(&self) -> Vec<(BrokerId, Vec<log::retention::SegmentMeta>)> {
+        self.world.nodes.keys().filter_map(|id| Some((*id, self.growing_log(*id)?.segments()))).collect()
+    }
+
+    fn growing_log(&self, id: BrokerId) -> Option<&log::Log> {
+        let topic = self.image().topics.by_name(EVENTS)?.id;
+        self.world.process(id)?.log_of(TopicPartition { topic, partition: 0 })
     }
 
     fn measure_disk(&mut self, id: BrokerId) {

@@ -47,7 +47,9 @@ impl Simulation {
         self.wait_for_backups(Law::RestoredTopicEqualsItsCut, |run| run.laws.hanging_transaction(&run.world))?;
         self.wait_for_backups(Law::CutsResume, |run| run.laws.missing_in_newest_cut(&run.world))?;
         self.wait_for_backups(Law::CutsResume, |run| {
-            (!run.image().backup.holds_back()).then(|| "retention does not wait for the backup".to_owned())
+            let what =
+                || format!("retention does not wait for the backup; the disks have {:?}", run.segments_on_disks());
+            (!run.image().backup.holds_back()).then(what)
         })?;
         self.judge_backed_logs()?;
         for run in self.clusters().filter_map(Cluster::backed) {
@@ -159,7 +161,8 @@ impl Backed {
         let is_whole = |at| {
             self.image().topics.partition(at).is_some_and(|it| it.leader.is_some() && it.isr.len() == it.replicas.len())
         };
-        partitions_in(self.image()).any(|(at, _)| !is_whole(at)).then(|| self.world.unsettled())
+        let is_missing = self.world.unwanted_until.keys().any(|name| self.image().topics.by_name(name).is_none());
+        (is_missing || partitions_in(self.image()).any(|(at, _)| !is_whole(at))).then(|| self.world.unsettled())
     }
 
     fn lagging_replica(&self) -> Option<String> {

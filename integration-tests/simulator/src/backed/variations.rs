@@ -2,6 +2,7 @@
 
 use super::cluster::Backed;
 use super::copies::copy;
+use super::plan::SINGLE;
 use super::store::flipped;
 use crate::faults::Fault;
 use crate::linked::is_drawn;
@@ -54,6 +55,8 @@ planted::listed! {
         PipelinesDie,
         /// Applications go on in the cluster into which a lost one was restored.
         SuccessorServes,
+        /// Without a link, a topic stays deleted until its unsealed records have been repacked.
+        LongDeletions,
     }
 }
 
@@ -70,6 +73,9 @@ pub(crate) const VARIED: &[Sometimes] = &[
 const DAY_MS: u64 = 86_400_000;
 /// How many anchors of the archivist an image has under [`Variation::ForgottenAnchors`].
 const FEW_ANCHORS: usize = 8;
+/// `backup.seal.ms` under [`Variation::LongDeletions`], and the longest time for which a topic stays deleted.
+const SHORT_SEAL_MS: u64 = 4_000;
+const LONG_DELETION_MS: u64 = (backup::limits::REPACK_SEAL_PERIODS + 1) * SHORT_SEAL_MS;
 
 pub(crate) fn add_variations(plan: &mut Plan) {
     let seed = plan.seed;
@@ -88,6 +94,10 @@ pub(crate) fn add_variations(plan: &mut Plan) {
             backup.tuning.anchor_ms = 1_500;
         }
     }
+    if plan.link.is_none() && plan.backups().any(|backup| backup.has(Variation::LongDeletions)) {
+        let configs = [("backup.seal.ms", SHORT_SEAL_MS), ("delete.grace.ms", 2 * LONG_DELETION_MS)];
+        plan.configs.extend(configs.map(|(key, value)| (key.to_owned(), value.to_string())));
+    }
     if plan.link.is_none() && is_drawn(seed, "sites") {
         plan.brokers = (0..3).cycle().take(plan.brokers.len()).collect();
         (plan.controllers, plan.net.far_ms) = (vec![0, 1, 2], 4);
@@ -100,6 +110,7 @@ impl Backed {
         for variation in self.plan.variations.clone() {
             match variation {
                 Variation::Changes if self.world.plan.link.is_none() => self.repeat(Self::change_metadata),
+                Variation::LongDeletions if self.world.plan.link.is_none() => self.repeat(Self::delete_for_long),
                 Variation::NewKey => self.hand_out_key(),
                 Variation::LostAnchors => self.repeat(Self::lose_anchors),
                 Variation::ForgottenAnchors => self.world.quorum.anchor_padding = ANCHORS_KEPT / FEW_ANCHORS - 1,
@@ -131,6 +142,15 @@ impl Backed {
                 run.repeat(action);
             }
         });
+    }
+
+    /// The topic is missed again at about the time when its tail is repacked.
+    fn delete_for_long(&mut self) {
+        if self.image().topics.by_name(SINGLE).is_some() && self.rng.chance(50) {
+            self.world.operate(wire::DeleteTopicRequest { name: SINGLE.to_owned(), ..Default::default() });
+            let until = self.world.now + self.rng.between(LONG_DELETION_MS / 2, LONG_DELETION_MS);
+            self.world.unwanted_until.insert(SINGLE.to_owned(), until);
+        }
     }
 
     fn change_metadata(&mut self) {

@@ -18,6 +18,7 @@ use protocol::metadata::record::{Fact, LossCause};
 use protocol::metadata::recovery::is_across_recovery;
 use protocol::metadata::topics::Partition;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use uuid::Uuid;
 
 /// A broker let in: who, under which registration, and the batch that its image must hold.
@@ -26,7 +27,7 @@ pub(super) type LetIn = (BrokerId, BrokerEpoch, BatchNo);
 #[derive(Debug, Default)]
 pub(super) struct Commits {
     /// By batch number.
-    images: Vec<MetadataImage>,
+    images: Vec<Arc<MetadataImage>>,
     /// Last batch that registered or fenced a broker.
     called_at: BTreeMap<BrokerId, BatchNo>,
     /// When a heartbeat was last answered with "you take part".
@@ -51,7 +52,7 @@ pub(super) struct Commits {
 impl Commits {
     /// The controllers' image.
     pub(super) fn image(&self) -> Option<&MetadataImage> {
-        self.images.last()
+        self.images.last().map(Arc::as_ref)
     }
 
     /// A process began.
@@ -84,7 +85,7 @@ impl Commits {
     pub(super) fn image_of(&self, who: Who, before: BatchNo, image: &MetadataImage) -> Result<(), String> {
         let (id, at) = (who.id, image.batch_no);
         holds(Law::ImageNeverFalls, at >= before, || format!("broker {id} went from batch {before} back to {at}"))?;
-        let fold = usize::try_from(at.0).ok().and_then(|at| self.images.get(at));
+        let fold = usize::try_from(at.0).ok().and_then(|at| self.images.get(at)).map(Arc::as_ref);
         let what = || format!("broker {id} has another image of batch {at} than the fold of the log");
         let begun = !self.images.is_empty() || at > BatchNo::default();
         holds(Law::ImageIsTheFold, !begun || fold == Some(image), what)
@@ -93,7 +94,7 @@ impl Commits {
     /// Controllers have begun anew with this image, which leaves numbers out.
     pub(super) fn begin_again(&mut self, first: &MetadataImage) {
         let length = usize::try_from(first.batch_no.0).map_or(0, |last| last + 1);
-        self.images.resize(length, first.clone());
+        self.images.resize(length, Arc::new(first.clone()));
         self.fencing.clear();
         self.gained.clear();
         self.let_in.clear();
@@ -110,9 +111,9 @@ impl Commits {
         let (base, at) = (batch.base, before.batch_no);
         holds(Law::DecidedOnWhatItChanges, base == at, || format!("a batch decided on {base} was folded into {at}"))?;
         if self.images.is_empty() {
-            self.images.push(before.clone());
+            self.images.push(Arc::new(before.clone()));
         }
-        self.images.push(after.clone());
+        self.images.push(Arc::new(after.clone()));
         let mut image = before.clone();
         for fact in &batch.facts {
             let step = MetadataBatch { base: image.batch_no, facts: vec![fact.clone()] };
@@ -177,7 +178,10 @@ impl Commits {
                             |b| old.leader.is_some() && self.reported.contains_key(&(at, old.leader_epoch, b));
                         let dropped = eligible(at, old, new, before, after, has_left)?;
                         let report = |b| old.leader.and(reports(b)).and_then(|all| all.last().copied());
-                        self.causes.dropped.extend(dropped.into_iter().map(|b| (at, b, report(b))));
+                        // Brokers have removed the logs of a deleted topic that was discarded for room.
+                        if after.topics.get(at.topic).is_some_and(|topic| topic.is_live() || topic.is_restorable()) {
+                            self.causes.dropped.extend(dropped.into_iter().map(|b| (at, b, report(b))));
+                        }
                         moved(at, old, new, before, after)?;
                         degraded_by_policy(at, old, new, after)?;
                         self.left_alone.extend(lone_member(old, new, before).map(|id| (at, new.leader_epoch, id)));

@@ -130,8 +130,13 @@ impl Pair {
 
     fn prepare_batch(&mut self, number: usize) {
         // A resync deletes a topic if the new owner has created another of its name.
-        let topics = &self.worlds[Side::East].quorum.image.topics;
-        self.producers[number].postpone_batch_if(|at| topics.get(at.topic).is_none_or(|topic| !topic.is_live()));
+        let lacks = |side: Side, at: TopicPartition| {
+            self.worlds[side].quorum.image.topics.get(at.topic).is_none_or(|topic| !topic.is_live())
+        };
+        // The other cluster may be lost for good, and never hear that the owner has deleted a topic.
+        let side = self.producers[number].side;
+        let is_owner = link_in(&self.worlds[side].quorum.image).is_some_and(|link| link.state.takes_writes());
+        self.producers[number].postpone_batch_if(|at| lacks(Side::East, at) || (is_owner && lacks(side, at)));
         if self.producers[number].batch.is_none() {
             let east = &self.worlds[Side::East].quorum.image;
             let all = linked_partitions(east).filter(|(at, topic)| topic.name != LEDGER || at.partition == 0);

@@ -17,6 +17,7 @@ use protocol::batch::Header;
 use protocol::extract::Position;
 use protocol::ids::{HistoryId, Millis, TopicId, TopicPartition};
 use protocol::rpc::convert::topic_id_bytes;
+use protocol::rpc::pb::archive::v1::Row;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -216,6 +217,11 @@ impl BackupLaws {
         let changed = state.rows().iter().filter(|(at, row)| before.and_then(|it| it.row(**at)) != Some(*row));
         let rows: Vec<_> = changed.map(|(at, row)| (at, row.start, row.end, &row.copy)).collect();
         let (number, complete, inexact) = (head.number, head.complete, &head.inexact);
+        let is_repacked = |(at, row): (&TopicPartition, &Row)| {
+            let is_deleted = state.topic(at.topic).is_some_and(|topic| topic.last_live_cut.is_some());
+            is_deleted && !row.reusable.is_empty() && row.copy.as_ref().is_some_and(|copy| copy.generation == number)
+        };
+        self.tally.saw_if(state.rows().iter().any(is_repacked), Sometimes::TailRepacked);
         world.trace.note(world.now, None, format_args!("cut {number}, complete: {complete}, {inexact:?}"));
         if world.trace.is_read() {
             rows.iter().for_each(|row| world.trace.line(world.now, None, &format!("  row {row:?}")));

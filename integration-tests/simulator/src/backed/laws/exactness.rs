@@ -11,6 +11,7 @@ use crate::laws::{Law, holds};
 use crate::plan::{INPUT, LEDGER, LOOSE, TABLE};
 use crate::sometimes::Sometimes;
 use archive::State;
+use protocol::extract::Position;
 use protocol::ids::TopicPartition;
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::convert::topic_id_bytes;
@@ -55,11 +56,18 @@ impl BackupLaws {
         let [input, ledger] = [input, ledger].map(|topic| TopicPartition { topic, partition: 0 });
         let written: BTreeSet<_> = self.transactions.iter().flat_map(|it| &it.parts).map(|(at, _)| *at).collect();
         let outputs: Vec<_> = self.histories.iter().filter(|(at, _)| written.contains(*at)).collect();
+        let mut last_ends: BTreeMap<TopicPartition, Position> = BTreeMap::new();
         for (state, _) in self.cuts.written.iter().filter(|(it, _)| !self.cuts.of_clone.contains(&it.head().number)) {
             let inexact = state.head().inexact.clone().unwrap_or_default();
             let (mut visible, mut is_within) = (BTreeSet::new(), false);
             for (at, history) in &outputs {
-                let batches = history.before_with_deleted(span(state, **at).unwrap_or_default());
+                let (start, end) = span(state, **at).unwrap_or_default();
+                // A mirror's log that began anew and is still empty has no epoch. An earlier cut says which history has led there.
+                let last = last_ends.entry(**at).or_default();
+                if end.epoch.is_some() || end.offset != last.offset {
+                    *last = end;
+                }
+                let batches = history.before_with_deleted((start, *last));
                 is_within |=
                     batches.last().is_some_and(|it| it.header.attributes.is_transactional() && it.commits.is_none());
                 visible.extend(committed(batches).into_iter().map(|record| record.value));

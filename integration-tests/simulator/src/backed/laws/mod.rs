@@ -190,6 +190,7 @@ impl BackupLaws {
         !is_mirror(&self.image, at.topic)
             && !foreign.is_waiting
             && image.links.foreign_log(at) == foreign
+            && partition.log().provenance().rewinds == foreign.rewinds()
             && (election.is_none() || (leads && image.topics.last_unclean(at) == election))
     }
 

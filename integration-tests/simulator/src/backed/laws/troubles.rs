@@ -6,7 +6,8 @@ use crate::world::World;
 use archive::State;
 use protocol::ids::{BatchNo, Millis, TopicPartition};
 use protocol::metadata::names::OFFSETS_TOPIC;
-use protocol::rpc::convert::topic_id;
+use protocol::metadata::topics::Topic;
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::cuts::v1::Inexact;
 use std::collections::BTreeMap;
 
@@ -41,7 +42,7 @@ impl Troubles {
         self.replication_stalled_until.clone_from(&world.replication_stalled_until);
         let due = std::mem::replace(&mut self.batch_no, image.batch_no)..=image.batch_no;
         let all_serve = world.nodes.values().all(|node| {
-            let process = node.process.as_ref().filter(|_| node.frozen_until <= now);
+            let process = node.process.as_ref().filter(|_| node.frozen_until <= now && node.full_until == 0);
             process.is_some_and(|it| it.lease_runs(now) && !it.full && due.contains(&it.shard().image().batch_no))
         });
         let mut partitions = image.topics.iter().filter(|it| it.is_live()).flat_map(|topic| topic.partitions.iter());
@@ -60,6 +61,13 @@ fn awaits_load(inexact: &Inexact, topic: &str, partition: u32) -> bool {
         && (topic != OFFSETS_TOPIC || inexact.topic_ids.is_empty())
 }
 
+/// Whether the cut lacks only the topics of a commit that waits for its markers, and this is one of them.
+fn awaits_own_marker(inexact: &Inexact, topic: &Topic) -> bool {
+    let is_named =
+        inexact.topic_ids.contains(&topic_id_bytes(topic.id)) || (inexact.groups && topic.name == OFFSETS_TOPIC);
+    inexact.reason.contains("does not take the marker") && !inexact.everything && is_named
+}
+
 impl BackupLaws {
     /// Mirrors and their groups also depend on the other cluster.
     pub(super) fn judge_inexactness(&mut self, state: &State, now: Millis) -> Result<(), String> {
@@ -67,10 +75,11 @@ impl BackupLaws {
         let since = if head.was_queued { begun_at } else { written_at };
         self.troubles.cut_at = [now, since];
         let Some(inexact) = head.inexact.as_ref().filter(|_| !self.troubles.any_since(since)) else { return Ok(()) };
-        // A coordinator loads only once its partition has committed a record.
-        let is_load_stalled = self.troubles.replication_stalled_until.iter().any(|(at, until)| {
-            since <= until.saturating_add(SETTLES_IN_MS)
-                && self.image.topics.get(at.topic).is_some_and(|it| awaits_load(inexact, &it.name, at.partition))
+        // A coordinator loads only once its partition has committed a record, and a marker has to be committed too.
+        let is_stalled = self.troubles.replication_stalled_until.iter().any(|(at, until)| {
+            let is_cause =
+                |topic: &Topic| awaits_load(inexact, &topic.name, at.partition) || awaits_own_marker(inexact, topic);
+            since <= until.saturating_add(SETTLES_IN_MS) && self.image.topics.get(at.topic).is_some_and(is_cause)
         });
         // The coordinator sends a lost marker again only once it has given up on the answer.
         let awaits_marker = |topic: &str| {
@@ -90,7 +99,7 @@ impl BackupLaws {
                 self.troubles.last_at, head.number
             )
         };
-        holds(Law::CutsResume, is_explained || is_load_stalled, what)
+        holds(Law::CutsResume, is_explained || is_stalled, what)
     }
 }
 

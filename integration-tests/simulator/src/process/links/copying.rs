@@ -6,6 +6,7 @@
 use super::super::Process;
 use super::super::serve::Asker;
 use super::{PATIENCE_MS, Purpose};
+use crate::buggify::Point;
 use crate::linked::outside::{LinkOut, LinkOutcome, LinkRequest, LinkResponse, Return};
 use broker_engine::partition::OffsetQuestion;
 use broker_engine::partition::foreign::ForeignAppend;
@@ -165,8 +166,21 @@ impl Process {
 
     /// Answers a fetch, or lets it wait until `until` if it finds nothing.
     fn fetch(&mut self, from: Return, fetch: Fetch, until: Millis, now: Millis) {
-        let answers = fetch.partitions.iter().map(|wanted| (wanted.at, self.read_for_link(wanted, now)));
-        let partitions: BTreeMap<_, _> = answers.collect();
+        let (keeps_sizes, mut taken) = (Point::FetchSizesCount.is_on(self.setup.buggify), 0);
+        let mut partitions = BTreeMap::new();
+        for wanted in &fetch.partitions {
+            let left = fetch.max_bytes.saturating_sub(taken);
+            let room = if keeps_sizes { wanted.max_bytes.map_or(left, |own| own.min(left)) } else { usize::MAX };
+            let mut answer = self.read_for_link(wanted, room, now);
+            if let Outcome::Records(records) = &mut answer.outcome {
+                // Only the first batch of a response may be larger.
+                if taken > 0 && records.len() > room {
+                    records.clear();
+                }
+                taken += records.len();
+            }
+            partitions.insert(wanted.at, answer);
+        }
         let is_empty = |answer: &Answer| matches!(&answer.outcome, Outcome::Records(records) if records.is_empty());
         if self.now(now).at < until && partitions.values().all(is_empty) {
             return self.links.copying.polls.push((from, fetch, until));
@@ -179,7 +193,7 @@ impl Process {
         self.links.respond(from, Ok(LinkResponse::Copy(Done::Fetched(fetched))));
     }
 
-    fn read_for_link(&mut self, wanted: &Wanted, now: Millis) -> Answer {
+    fn read_for_link(&mut self, wanted: &Wanted, room: usize, now: Millis) -> Answer {
         let query = FetchQuery {
             offset: wanted.offset,
             leader_epoch: Some(LeaderEpoch(wanted.leader_epoch)),
@@ -188,7 +202,7 @@ impl Process {
             stable_only: false,
         };
         let max_bytes = if self.links.serves_large_fetches { LARGE_PARTITION_BYTES } else { PARTITION_BYTES };
-        let (read, known) = self.core.read(wanted.at, &query, max_bytes, self.now(now));
+        let (read, known) = self.core.read(wanted.at, &query, max_bytes.min(room).max(1), self.now(now));
         let outcome = match read {
             Ok(records) => Outcome::Records(records),
             Err(ReadRefusal::Diverged { epoch, end }) => {
