@@ -105,6 +105,8 @@ pub(super) enum Asks {
     Link,
     /// The broker itself, about transactions that may have lost their markers.
     Inquiry,
+    /// The broker itself, before it acknowledges a commit.
+    Acknowledgement,
     /// Whoever did has given up.
     Nobody,
 }

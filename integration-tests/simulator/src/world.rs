@@ -489,7 +489,7 @@ impl World {
         match asks {
             Asks::Member(member) => self.members.wait_for(member, call),
             Asks::Worker(worker) => self.work.wait_for(worker, call),
-            Asks::Marker | Asks::Link | Asks::Inquiry | Asks::Nobody => true,
+            Asks::Marker | Asks::Link | Asks::Inquiry | Asks::Acknowledgement | Asks::Nobody => true,
         }
     }
 

@@ -208,6 +208,11 @@ impl History {
         first.is_some_and(|header| header.leader_epoch <= Some(epoch))
     }
 
+    /// Whether some replica has deleted the record at this offset, so that a log which ends there cannot be continued from it.
+    pub(super) fn has_deleted(&self, offset: u64) -> bool {
+        offset < self.trimmed_to
+    }
+
     /// Whether a replica still takes records for committed that a fork has removed.
     pub(super) fn is_astray(&self, partition: &Partition) -> bool {
         let (replica, log) = (partition.replica(), partition.log());

@@ -98,7 +98,8 @@ impl Laws {
             return predates_mark && has_to != Some(false);
         };
         let is_incomparable = |last: u32| {
-            (predates_mark || is_across_recovery(LeaderEpoch(last), log.leader_epoch)) && !history.retains_epoch(last)
+            (predates_mark || is_across_recovery(LeaderEpoch(last), log.leader_epoch))
+                && (!history.retains_epoch(last) || history.has_deleted(log.log_end))
         };
         history.may_have_lost_from(log.last_epoch) || log.last_epoch.is_some_and(is_incomparable)
     }

@@ -365,7 +365,10 @@ impl Laws {
                 && !history.is_astray(partition)
             {
                 self.transactions.follow(now, *at, history, &mut self.tally)?;
-                self.transactions.look(process.who(), partition)?;
+                // A process that is killed while it resets a log never learns of the new start.
+                if !partition.log().is_poisoned() {
+                    self.transactions.look(process.who(), partition)?;
+                }
             }
         }
         Ok(())

@@ -331,6 +331,7 @@ impl Process {
             ToBroker::Ask { op, at, ask } => self.ask(op, at, ask, now, laws)?,
             ToBroker::AskGroup(question) => self.ask_coordinator::<groups::Coordinator>(*question, now),
             ToBroker::AskTransactions(question) => {
+                self.note_commit(&question, now);
                 let request = self.with_permits(question.request);
                 self.ask_coordinator::<transactions::Coordinator>(Question { request, ..*question }, now);
             }
@@ -345,6 +346,7 @@ impl Process {
         self.inquire(now, laws)?;
         self.run_coordinators(now, laws)?;
         self.end_turn(now, laws)?;
+        self.check_acknowledgements(now);
         self.take_own_answers();
         self.take_answers_for_inquiries();
         self.take_answers_for_links(now);

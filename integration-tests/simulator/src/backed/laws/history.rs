@@ -151,10 +151,10 @@ impl History {
         let has_value = |batch: &Batch| batch.records.iter().any(|record| record.value == value);
         let mut older = self.batches().filter(|batch| batch.header.leader_epoch < epoch);
         let Some(part) = kept.iter().find(|batch| has_value(batch)) else { return older.any(has_value) };
+        // The marker may be in a history that lacks the part, so offsets alone do not say which came first.
+        let order = |batch: &Batch| (batch.header.leader_epoch, batch.header.base_offset);
         let ends_it = |batch: &Batch| {
-            batch.commits.is_some()
-                && batch.header.producer_id == part.header.producer_id
-                && batch.header.base_offset > part.header.base_offset
+            batch.commits.is_some() && batch.header.producer_id == part.header.producer_id && order(batch) > order(part)
         };
         older.filter(|batch| batch.commits == Some(true) && ends_it(batch)).any(|marker| {
             let place = Position { offset: marker.header.base_offset, epoch: marker.header.leader_epoch };

@@ -3,6 +3,7 @@
 //!
 //! Never: decides anything about a link. Invariant: every call has one outcome, within a bounded time.
 
+mod commits;
 mod copying;
 mod inquiries;
 mod orders;
@@ -79,6 +80,7 @@ pub(crate) struct LinkShell {
     last_number: u64,
     orders: Orders,
     copying: Copying,
+    commits: commits::Commits,
     inquiries: inquiries::Inquiries,
     pub(crate) reporting: reports::Reporting,
     /// What the broker says about its disk.
