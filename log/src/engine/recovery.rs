@@ -262,9 +262,12 @@ impl Scan<'_> {
             segments.push((base, segment));
         }
         // Discard segments below the log start whose removal was not durable. Only finalized segments are ever removed, so
-        // each of them has a successor.
+        // each of them has a successor. One may come back without its final mark, if the sync of that had failed.
         while segments.len() > 1 && segments[1].0 <= self.state.start {
-            if segments[0].1.as_ref().is_ok_and(|s| !s.mark().finalized) {
+            let has_advanced = |s: &SegmentFile| s.mark().finalized || s.mark().next > s.identity.base;
+            let is_passed =
+                |s: &SegmentFile| s.mark().next <= segments[1].0 && segments[1].1.as_ref().is_ok_and(has_advanced);
+            if segments[0].1.as_ref().is_ok_and(|s| !s.mark().finalized && !is_passed(s)) {
                 break;
             }
             let (base, _) = segments.remove(0);

@@ -430,3 +430,20 @@ fn a_segment_that_has_lost_its_final_mark_is_finalized_again_so_that_retention_p
         }
     }
 }
+
+#[test]
+fn a_deleted_segment_that_comes_back_without_its_final_mark_is_not_damage() {
+    let (sound, first) = (disk(), log_dir().join(format!("{:020}.log", 0)));
+    let (mut log, _) = open(&sound, tiny());
+    (0..12).for_each(|base| log.append(base, &batch(base, 1, 1, 600, 7)).expect("append"));
+    log.sync().expect("sync");
+    let bytes = sound.contents(&first).expect("it exists");
+    assert_eq!(log.drop_head(6).expect("a sound disk").segments, 2);
+    log.close_clean().expect("close");
+    for slot in [SLOT_A_AT, SLOT_B_AT] {
+        let disk = sound.fork();
+        disk.create(&first).and_then(|file| file.write_at(0, &bytes)).expect("there is room");
+        disk.flip(&first, slot + 9, 0).expect("it exists");
+        assert_eq!(read_all(&open(&disk, tiny()).0).len(), 6);
+    }
+}
