@@ -100,7 +100,7 @@ enum Asked {
     Check { depth: Depth, object: Box<Object>, is_suspect: bool },
     Review { depth: Depth, review: Review, cause: Cause },
     Map { is_check: bool },
-    Repack { round: u64, marks: BTreeMap<TopicPartition, (u64, Mark)> },
+    Repack { round: u64, began_ms: u64, marks: BTreeMap<TopicPartition, (u64, Mark)> },
 }
 
 /// The state that builds on the loaded cut. It is discarded if the store turns out to have another newest cut.

@@ -77,7 +77,7 @@ impl Archivist {
             return;
         }
         let (cut, hash, bytes_per_second) = (work.head.clone(), work.hash, settings.upload_bytes_per_second);
-        let id = self.begin_job(Asked::Repack { round: cut.number + 1, marks });
+        let id = self.begin_job(Asked::Repack { round: cut.number + 1, began_ms: cut.elapsed_ms, marks });
         let order = Repack { cut, hash, rows, bytes_per_second, tuning: self.tuning };
         self.jobs.push(Job::Store { id, job: StoreJob::Repack(Box::new(order)) });
     }
@@ -119,50 +119,45 @@ impl Archivist {
         }
     }
 
-    /// As of the newest cut.
-    pub(super) fn erasure_problem(&self) -> Option<BackupProblem> {
-        let (cause, cure) = self.stalled_expiry().or_else(|| self.failing_repack())?;
-        let message = format!("erased records may stay in the store beyond their deadline: {cause}");
-        Some(problem(ERASURE_LATE, false, message, cure))
-    }
-
     /// The window of an expiry counts from the newest complete cut.
-    fn stalled_expiry(&self) -> Option<(String, &'static str)> {
-        let (head, settings) = (&self.work.head, self.image.backup_settings());
-        // The times of cuts come from wall clocks, so their number has to confirm the age.
-        let by_number = head.number.saturating_sub(head.complete).saturating_mul(settings.interval_ms);
-        let age_ms = head.time_ms.saturating_sub(head.complete_time_ms).min(by_number);
-        (head.complete > 0 && age_ms >= settings.seal_ms.max(SEAL_TROUBLE_MS)).then(|| {
+    pub(super) fn stalled_expiry(&self, now: Millis) -> Option<BackupProblem> {
+        let (age_ms, settings) = (self.status.without_complete_cut_ms(now), self.image.backup_settings());
+        (age_ms.saturating_sub(settings.interval_ms) >= settings.seal_ms.max(SEAL_TROUBLE_MS)).then(|| {
             let hours = age_ms / HOUR_MS;
-            let cause =
-                format!("no cut has been complete for {hours} h, and nothing after the last one that was can expire");
-            (
-                cause,
-                "`seawall backup status` says what the cuts lack; give every partition a leader, or delete its topic",
-            )
+            let cause = format!("no cut has been complete for {hours} h, and nothing that is newer can expire");
+            late(&cause, "`seawall backup status` says what the cuts lack; delete a topic that cannot be brought back")
         })
     }
 
-    /// Names the deleted topic with the oldest such tail.
-    fn failing_repack(&self) -> Option<(String, &'static str)> {
-        let deadline_ms = (ERASURE_SEAL_PERIODS * self.image.backup_settings().seal_ms).max(SEAL_TROUBLE_MS);
-        let failed = |(age_ms, at)| Some((age_ms, at, self.work.entries.get(&at)?.repack_failure.as_ref()?));
-        let late: Vec<_> = self.deleted_tails(deadline_ms).into_iter().filter_map(failed).collect();
-        let (age_ms, at, failure) = *late.first()?;
-        let topics: BTreeSet<_> = late.iter().map(|(_, at, _)| at.topic).collect();
+    /// As of the newest cut. It names the deleted topic with the oldest such tail.
+    pub(super) fn failing_repack(&self) -> Option<BackupProblem> {
+        let (seal_ms, work) = (self.image.backup_settings().seal_ms, &self.work);
+        let is_slow = |asked: &Asked| matches!(asked, Asked::Repack { began_ms, .. } if began_ms + seal_ms <= work.head.elapsed_ms);
+        let slowness = work.asked.values().any(is_slow).then_some("the repacking is slow");
+        let with_reason = |(age_ms, at)| {
+            let failure = work.entries.get(&at)?.repack_failure.as_ref();
+            Some((age_ms, at, failure.map(|failure| failure.reason.as_str()).or(slowness)?))
+        };
+        let old = self.deleted_tails((ERASURE_SEAL_PERIODS * seal_ms).max(SEAL_TROUBLE_MS));
+        let old: Vec<_> = old.into_iter().filter_map(with_reason).collect();
+        let (age_ms, at, reason) = *old.first()?;
+        let topics: BTreeSet<_> = old.iter().map(|(_, at, _)| at.topic).collect();
         let rest = match topics.len() - 1 {
             0 => String::new(),
             others => format!("; the same holds for {others} more topic(s)"),
         };
-        let (name, hours, reason) = (&self.image.topics.get(at.topic)?.name, age_ms / HOUR_MS, &failure.reason);
-        let cause = format!(
-            "the deleted topic {name} has had unsealed records in shared packs for {hours} h, and they cannot be moved: {reason}{rest}"
-        );
-        Some((
-            cause,
+        let (name, hours) = (&self.image.topics.get(at.topic)?.name, age_ms / HOUR_MS);
+        let cause =
+            format!("the deleted topic {name} has had unsealed records in shared packs for {hours} h: {reason}{rest}");
+        Some(late(
+            &cause,
             "restore the topic until it is sealed, or let it be purged; a lower `delete.grace.ms` purges all deleted topics sooner",
         ))
     }
+}
+
+fn late(cause: &str, cure: &str) -> BackupProblem {
+    problem(ERASURE_LATE, false, format!("erased records may stay in the store beyond their deadline: {cause}"), cure)
 }
 
 #[cfg(test)]

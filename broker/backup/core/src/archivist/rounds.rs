@@ -362,7 +362,7 @@ impl Archivist {
         self.ask_for_anchor(&cut);
         self.order_seals();
         self.order_repack();
-        self.work.late_erasure = self.erasure_problem();
+        self.work.late_erasure = self.failing_repack();
         self.send_keeps(now.mono);
         self.order_map(&cut, now);
         Ok(())

@@ -125,6 +125,11 @@ impl Status {
         (self.age, self.watched, self.figures) = (None, Vec::new(), DescribeBackupResponse::default());
     }
 
+    /// The age of the newest complete cut. If that is unknown, it is at least the time for which this archivist has run.
+    pub(super) fn without_complete_cut_ms(&self, now: Millis) -> Millis {
+        self.age.map_or(now.saturating_sub(self.began_at), |age| age.now(now).saturating_sub(age.link_lag_ms))
+    }
+
     /// Of the newest complete cut.
     pub(super) fn link_lag_ms(&self) -> u64 {
         self.age.map_or(0, |age| age.link_lag_ms)
@@ -311,7 +316,7 @@ impl Archivist {
             .into_iter()
             .flatten()
             .chain(self.review_problems())
-            .chain(self.work.late_erasure.clone())
+            .chain(self.stalled_expiry(now).or_else(|| self.work.late_erasure.clone()))
             .collect()
     }
 

@@ -168,3 +168,19 @@ fn a_partition_without_a_leader_delays_erasure_even_if_it_has_no_tail() {
     assert_eq!(late(&world, &running), None);
     world.assert_backed_up();
 }
+
+#[test]
+fn erasure_is_late_if_no_cut_was_ever_complete_but_not_because_cuts_are_rare() {
+    for has_leader in [true, false] {
+        let mut world = World::new(1, SMALL);
+        world.configure(ConfigResource::Cluster, "backup.seal.ms", &SEAL_MS.to_string());
+        world.configure(ConfigResource::Cluster, "backup.interval.ms", &SEAL_TROUBLE_MS.to_string());
+        world.configure(ConfigResource::Cluster, "backup.check.bytes.per.second", "0");
+        if !has_leader {
+            set_leader(&mut world, 0, LeaderChange::Nobody);
+        }
+        let mut running = world.appoint();
+        world.run(&mut running, 3 * SEAL_TROUBLE_MS - 1);
+        assert_eq!(late(&world, &running).is_none(), has_leader);
+    }
+}
