@@ -14,7 +14,7 @@ use crate::random::Random;
 use log::storage::memory::{self, Call, Op};
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
-use protocol::metadata::topics::Partition;
+use protocol::metadata::topics::{Partition, Topic};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -223,7 +223,8 @@ impl World {
             let holds = p.is_electable(id);
             !holds || (rule >= 2 && p.target().len() >= 2 && p.isr.iter().any(|b| *b != id))
         };
-        image.topics.iter().filter(|t| t.is_live()).all(|topic| {
+        let may_return = |topic: &Topic| topic.is_restorable() && self.unwanted_until.contains_key(&topic.name);
+        image.topics.iter().filter(|t| t.is_live() || may_return(t)).all(|topic| {
             let config = image.topic_config(topic.id);
             let strict = counts(config.flush_policy);
             (0..).zip(topic.partitions.iter()).all(|(partition, p)| {

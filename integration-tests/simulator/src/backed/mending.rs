@@ -86,6 +86,18 @@ impl Backed {
     }
 }
 
+/// Whether this is a catalog from before the window that neither its first cut nor a pinned one names. It belongs to a cut that only
+/// completes a pinned one.
+fn is_idle_catalog(view: &Archive, object: &str) -> bool {
+    let name = object.rsplit_once('/').filter(|(folder, _)| folder.contains("/catalogs/"));
+    let round = name.and_then(|(_, name)| name.split_once('-')?.0.parse::<u64>().ok());
+    let Some(round) = round else { return false };
+    let (Ok(floor), Ok(pins)) = (block_on(view.floor()), block_on(view.pins())) else { return false };
+    let names_another =
+        |cut| block_on(view.read_cut(cut)).is_ok_and(|it| it.cut.catalog.is_some_and(|named| named.round != round));
+    round < floor && pins.iter().map(|it| it.pin.cut).chain([floor]).all(names_another)
+}
+
 /// Damage that the cluster has yet to mend or, if it cannot, to report. Or a report that it has yet to withdraw.
 fn open_damage(view: &Archive, laws: &BackupLaws, is_reported: bool) -> Result<Option<String>, String> {
     let verified =
@@ -101,7 +113,8 @@ fn open_damage(view: &Archive, laws: &BackupLaws, is_reported: bool) -> Result<O
     };
     let is_settled = |damage: &Damage| {
         let is_lost = lacks_spare(damage) || damage.records.as_ref().is_some_and(|lost| laws.may_be_gone(lost));
-        let is_unneeded = damage.cuts.is_none() && damage.object.contains("/packs/");
+        let is_unneeded =
+            damage.cuts.is_none() && (damage.object.contains("/packs/") || is_idle_catalog(view, &damage.object));
         is_unneeded || (is_lost && is_reported)
     };
     if is_reported && verified.damage.is_empty() {
