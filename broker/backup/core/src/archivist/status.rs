@@ -125,9 +125,12 @@ impl Status {
         (self.age, self.watched, self.figures) = (None, Vec::new(), DescribeBackupResponse::default());
     }
 
-    /// The age of the newest complete cut. If that is unknown, it is at least the time for which this archivist has run.
+    /// The age of the newest complete cut. If that is unknown, it is at least the time for which this archivist has run. That time also
+    /// counts in its first hour, in which it may yet complete one.
     pub(super) fn without_complete_cut_ms(&self, now: Millis) -> Millis {
-        self.age.map_or(now.saturating_sub(self.began_at), |age| age.now(now).saturating_sub(age.link_lag_ms))
+        let running_ms = now.saturating_sub(self.began_at);
+        let age = self.age.filter(|_| running_ms >= SEAL_TROUBLE_MS);
+        age.map_or(running_ms, |age| age.now(now).saturating_sub(age.link_lag_ms))
     }
 
     /// Of the newest complete cut.
