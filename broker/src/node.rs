@@ -460,7 +460,13 @@ fn registrant(config: &Config, data: &DataDir, addresses: &Addresses, clients_at
 
 /// What answers recoveries. Records that were set aside are counted now, and then in the background.
 fn recovery(config: &Config, handles: &Handles, data: &Arc<DataDir>, announced: Announced) -> RecoveryService {
-    let succession = Succession::new(handles.controllers.clone(), data.clone(), handles.images.clone(), announced);
+    let succession = Succession::new(
+        handles.controllers.clone(),
+        data.clone(),
+        handles.images.clone(),
+        handles.wall.clone(),
+        announced,
+    );
     tokio::spawn(succession.clone().watch_set_aside(handles.stop.clone()));
     RecoveryService {
         me: config.node_id,

@@ -107,8 +107,9 @@ impl Decider {
             unresolved = None;
             self.sessions.lock().takeover(&self.quorum.committed(), transport::clock::now());
             self.active.send_replace(Some(term));
-            self.recorder.take_over(&self.quorum.committed(), self.quorum.me().id, term, clock::wall());
-            self.log_events(clock::wall());
+            let now_ms = self.date();
+            self.recorder.take_over(&self.quorum.committed(), self.quorum.me().id, term, now_ms);
+            self.log_events(now_ms);
             let ended = self.decide_in(term, &mut lead).await;
             self.active.send_replace(None);
             self.sessions.lock().step_down();
@@ -241,7 +242,7 @@ impl Decider {
                 self.sessions.lock().batch_finished(true);
                 decided.into_iter().zip(replies).for_each(|(request, outcome)| reply(request, outcome));
                 self.recorder = recorder;
-                self.log_events(clock::wall());
+                self.log_events(self.date());
                 if is_unwritten && !self.waiting.is_empty() {
                     tokio::time::sleep(UNWRITTEN_BATCH_PAUSE).await;
                 }
@@ -271,6 +272,11 @@ impl Decider {
             recorder.append_to(&round, &mut plan.facts);
         }
         (plan, recorder)
+    }
+
+    /// The time by the clock that dates events.
+    fn date(&self) -> Millis {
+        self.sessions.lock().date(clock::now())
     }
 
     /// Logs new events, and the totals of those that took several batches and are over at this time.

@@ -201,7 +201,7 @@ fn reports(context: &Context, image: &MetadataImage, problems: Arc<PartitionProb
     let voters: Vec<_> = status.voters.iter().map(|voter| voter_wire(voter.voter, &voter.node)).collect();
     Reports {
         timers: context.timers,
-        wall_ms: clock::wall(),
+        wall_ms: sessions.time_reached(clock::now()),
         controllers: controllers.collect(),
         joint: status.joint,
         incarnations: Incarnations {

@@ -27,6 +27,7 @@ use broker_engine::partition::notices::{self, Notice};
 use broker_engine::partition::recent_tails::RecentTails;
 use broker_engine::partition::unknown_outcomes::UnknownOutcome;
 use broker_engine::partition::{set_aside, strays};
+use broker_engine::time::wall_clock::WallClock;
 
 /// The file in the data directory with the last announcement.
 const FILE: &str = "announced";
@@ -82,6 +83,8 @@ pub struct Succession {
     /// Locked while set-aside records are counted or dismissed, so that an old count never replaces a newer one.
     counting: Mutex<()>,
     tails: Mutex<RecentTails>,
+    /// The clock that has dated the tails.
+    wall: WallClock,
 }
 
 fn disk_error(error: &LogError) -> ApiError {
@@ -106,9 +109,15 @@ fn with_failure(last: Option<SetAside>, error: &LogError) -> Option<SetAside> {
 
 impl Succession {
     /// `stored` is what [`Announced::load`] has returned. Blocks to count the set-aside records for the first heartbeat.
-    pub fn new(controllers: Controllers, data: Arc<DataDir>, images: Arc<Images>, stored: Announced) -> Arc<Self> {
+    pub fn new(
+        controllers: Controllers,
+        data: Arc<DataDir>,
+        images: Arc<Images>,
+        wall: WallClock,
+        stored: Announced,
+    ) -> Arc<Self> {
         let (counting, tails) = (Mutex::default(), Mutex::default());
-        let succession = Self { controllers, data, images, stored: Mutex::default(), counting, tails };
+        let succession = Self { controllers, data, images, stored: Mutex::default(), counting, tails, wall };
         succession.use_controllers(&stored);
         *succession.stored.lock() = stored;
         // An empty report says that they are not counted yet. It stays while a shortage prevents that.
@@ -176,7 +185,7 @@ impl Succession {
 
     /// Counts the recent tails for heartbeats to report. Blocks.
     fn count_tails(&self) -> Result<(), LogError> {
-        let recent = self.tails.lock().list(&self.data, clock::wall_ms(), clock::now())?;
+        let recent = self.tails.lock().list(&self.data, self.wall.time().ms, clock::now())?;
         let (tails, torn) = (set_aside::truncated(&recent), notices::of_last_writes(&self.data, &recent)?);
         self.controllers.history.report_recent_tails(self.report(&tails, &[], torn, &strays::tails_dir(&self.data)));
         Ok(())
@@ -265,7 +274,7 @@ mod tests {
     fn start(data: &Arc<DataDir>) -> Arc<Succession> {
         let stored = Announced::load(data).expect("a sound disk");
         let controllers = Controllers::new(Vec::new(), Dialer::plain(), History::of(stored.incarnation.max(1)));
-        Succession::new(controllers, Arc::clone(data), Arc::default(), stored)
+        Succession::new(controllers, Arc::clone(data), Arc::default(), WallClock::default(), stored)
     }
 
     fn announced(incarnation: u64, host: &str) -> Announced {

@@ -15,7 +15,7 @@ pub use clocks::ClockOwner;
 pub use contact::Contact;
 pub use reports::Loads;
 
-use super::command::{Heartbeat, HeartbeatAnswer, ReportedEnd};
+use super::command::{Heartbeat, HeartbeatAnswer, Now, ReportedEnd};
 use super::leaders::unconfirmed::Unconfirmed;
 use super::limits::{BROKERS_MAX, FAR_BEHIND_SESSIONS, PREFERRED_HOLD_MS};
 use super::lookup;
@@ -297,6 +297,16 @@ impl Sessions {
         } else if self.short_of_room.len() < BROKERS_MAX {
             self.short_of_room.insert(broker);
         }
+    }
+
+    /// The time to record for something that is decided now. It is this controller's, unless most clocks disagree.
+    pub(crate) fn date(&self, now: Now) -> Millis {
+        self.clocks.event_date(now, now.wall)
+    }
+
+    /// The time by which such dates age. One clock that is ahead does not advance it.
+    pub(crate) fn time_reached(&self, now: Now) -> Millis {
+        self.clocks.time_passed(now).unwrap_or(now.wall)
     }
 
     /// Records another node's wall clock, in ms since 1970. 0 means that it was not reported.

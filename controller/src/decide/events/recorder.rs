@@ -67,7 +67,7 @@ impl Recorder {
 
     /// Records the decisions that these facts stand for.
     pub(crate) fn record(&mut self, round: &Round<'_>, facts: &[Fact]) {
-        self.add(facts::describe(round, facts), round.now.wall);
+        self.add(facts::describe(round, facts), round.sessions.date(round.now));
     }
 
     fn add(&mut self, decisions: Decisions, now_ms: Millis) {

@@ -19,7 +19,7 @@ pub(crate) struct Reports {
     /// Since when this controller is active. All times are monotonic, in ms.
     pub(crate) active_since: Millis,
     pub(crate) timers: Timers,
-    /// The exception: the time of the verdict, in ms since 1970.
+    /// The exception: the time of the verdict by the clocks of all nodes, in ms since 1970.
     pub(crate) wall_ms: Millis,
     /// Every voter, this controller included.
     pub(crate) controllers: Vec<ControllerReport>,

@@ -30,7 +30,7 @@ impl Summary {
     pub fn of(image: &MetadataImage, sessions: &Sessions, links: &mut LinksHeard, now: Now) -> Self {
         links.expect(image.links.iter(), sessions.active_since().unwrap_or(now.mono), now.mono);
         let reports = Reports {
-            wall_ms: now.wall,
+            wall_ms: sessions.time_reached(now),
             links: links.clone(),
             problems: Arc::new(problems(image)),
             ..Reports::of_sessions(image, sessions, now.mono)

@@ -131,7 +131,7 @@ pub(crate) fn elect(
             last_epoch: end.last_epoch,
             log_end: end.log_end,
             forced_now,
-            at_ms,
+            at_ms: sessions.clocks.event_date(now, at_ms),
         }));
         // If the leader alone satisfies the durability rule, this clears the partition's "recovering" mark. There may
         // be no later ISR change that would clear it.

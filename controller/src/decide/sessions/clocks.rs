@@ -49,7 +49,7 @@ impl Clocks {
     }
 
     /// A time that has certainly been reached, even if one clock is wrong. None if no other node's clock is known yet.
-    fn time_passed(&self, now: Now) -> Option<Millis> {
+    pub(super) fn time_passed(&self, now: Now) -> Option<Millis> {
         (!self.offsets.is_empty()).then(|| self.medians(now).0)
     }
 
@@ -81,6 +81,12 @@ impl Clocks {
         let median = self.medians(now).1;
         let agrees = self.offsets.is_empty() || read.abs_diff(median) <= CLOCK_AHEAD_MS_MAX;
         if agrees { read } else { median }
+    }
+
+    /// Like [`Self::date`], but if the clocks are evenly split, this controller's decides. A later date protects nothing here.
+    pub(in crate::decide) fn event_date(&self, now: Now, read: Millis) -> Millis {
+        let (low, high) = self.medians(now);
+        if (low..=high).contains(&read) { read } else { self.date(now, read) }
     }
 }
 
@@ -126,5 +132,7 @@ mod tests {
         assert_eq!(clocks(&[right]).date(wrong, 0), right);
         assert_eq!(clocks(&[right, right]).date(wrong, 0), right);
         assert_eq!(clocks(&[right + 7, right]).date(NOW, right - 5), right - 5, "unchanged, since it is about right");
+        assert_eq!(clocks(&[right, right]).event_date(wrong, 0), right);
+        assert_eq!(clocks(&[right + 48 * HOUR]).event_date(NOW, right), right, "either clock may be wrong");
     }
 }

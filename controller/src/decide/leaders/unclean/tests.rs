@@ -1,7 +1,9 @@
 //! Elections that may lose records.
 
 use super::*;
+use crate::decide::batch::run_batch;
 use crate::decide::command::{Command, Heartbeat};
+use crate::decide::events::Round;
 use crate::decide::health;
 use crate::decide::tests::world::*;
 use protocol::ids::{BrokerEpoch, LeaderEpoch};
@@ -384,6 +386,28 @@ fn a_topic_without_syncs_recovers_from_a_power_failure_once_all_replicas_have_re
     };
     assert!(notes(world.now().wall).ends_with("t/0 at offset 9"));
     assert_eq!(notes(world.now().wall + crate::decide::limits::UNCLEAN_SHOWN_MS), "");
+}
+
+/// Health shows the election for a day from that date.
+#[test]
+fn a_controller_with_a_wrong_clock_neither_misdates_an_unclean_election_nor_ends_its_note() {
+    let (mut world, at) = after_power_failure(World::of(3), &[UNSYNCED], &[]);
+    world.mono += slow(600_000);
+    world.pass(3_000, &[1, 2, 3]);
+    world.sessions.progress.unclean_check_at = world.mono + UNCLEAN_CHECK_MS;
+    (1..=3).for_each(|id| report_end(&mut world, id, at, Some(0), 5, false));
+    world.listen(1_000, &[1, 2, 3]);
+    let right = world.now();
+    let behind = Now { wall: 0, ..right };
+    let plan = run_batch(&world.image, &mut world.sessions, behind, &[Command::Tick]);
+    let round = Round { image: &world.image, sessions: &world.sessions, now: behind, commands: Vec::new() };
+    world.recorder.take_new();
+    world.recorder.record(&round, &plan.facts);
+    let dates: BTreeSet<_> = world.recorder.take_new().iter().map(|event| event.at_ms).collect();
+    world.apply(plan.facts);
+    assert_eq!(dates, [right.wall].into());
+    assert_eq!(world.image.topics.last_unclean(at).map(|election| election.at_ms), Some(right.wall));
+    assert_eq!(world.sessions.time_reached(Now { wall: 2 * right.wall, ..right }), right.wall);
 }
 
 #[test]
