@@ -12,7 +12,7 @@ use crate::engine::shared::load_state;
 use crate::error::{Damage, LogError};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::segment::walk::{Stop, Walker};
-use crate::segment::{SegmentFile, SegmentIndex, segment_base, segment_path};
+use crate::segment::{Salt, SegmentFile, SegmentIndex, identity_of, marks_of, salt_at, segment_base, segment_path};
 use crate::storage::{Storage, read_up_to};
 
 /// A batch in a segment file.
@@ -27,6 +27,32 @@ pub struct StoredBatch<'a> {
     pub bytes: &'a [u8],
     /// Whether it is above the end mark. Opening the log keeps it, but it may not be durable.
     pub above_mark: bool,
+}
+
+/// The first page of a segment, for tools that work on the file's bytes.
+#[derive(Debug, Clone, Copy)]
+pub struct SegmentHeader {
+    salt: Salt,
+    /// The position up to which the end mark covers the file.
+    pub marked_end: u64,
+}
+
+impl SegmentHeader {
+    /// `None` unless these bytes begin with a valid header.
+    pub fn parse(file: &[u8]) -> Option<SegmentHeader> {
+        let identity = identity_of(file).ok()?;
+        Some(SegmentHeader { salt: identity.salt, marked_end: marks_of(file, &identity).first()?.1.end })
+    }
+
+    /// Turns one batch into the bytes that this segment stores for it.
+    pub fn add_salt(&self, batch: &mut [u8]) {
+        self.salt.combine(batch);
+    }
+
+    /// Turns stored bytes that begin with a batch into batches.
+    pub fn remove_salt(&self, stored: &mut [u8]) {
+        self.salt.restore(stored);
+    }
 }
 
 /// What a segment contains.
@@ -122,9 +148,7 @@ pub fn torn_bytes(storage: &dyn Storage, cut: &Truncation) -> Result<(Vec<u8>, u
     let file = storage.open(&cut.file).map_err(LogError::read(&cut.file))?;
     let (position, len) = (cut.position.max(SEGMENT_HEADER_BYTES), cut.bytes.min(MAX_BATCH_BYTES_CEILING as u64));
     let mut bytes = read_up_to(&*file, position, len as usize).map_err(LogError::read(&cut.file))?;
-    if let Ok(segment) = SegmentFile::open(storage, &cut.file)? {
-        segment.identity.salt.restore(&mut bytes);
-    }
+    salt_at(storage, &cut.file).restore(&mut bytes);
     let (mut at, mut records) = (0, 0);
     while let Some(header) = bytes.get(at..).and_then(|rest| Header::parse(rest).ok()) {
         // Either field may be the damaged one.

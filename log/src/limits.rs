@@ -4,8 +4,8 @@
 /// Version of the formats of segments and indexes.
 pub const FORMAT_VERSION: u32 = 1;
 
-/// Version of segments in reused files: their identity has a salt, which their batches are combined with.
-pub const REUSED_SEGMENT_VERSION: u32 = 2;
+/// Version of segments whose identity has a salt, which their batches are combined with.
+pub const SALTED_SEGMENT_VERSION: u32 = 2;
 
 /// Version of segments that compaction has written: offsets may be missing between their batches.
 pub const COMPACTED_SEGMENT_VERSION: u32 = 3;
@@ -235,3 +235,7 @@ pub const DESCRIPTOR_TRIES: u32 = 1_000;
 
 /// Pause between those attempts, in ms. Most descriptors are held only briefly, so one should soon be free.
 pub const DESCRIPTOR_PAUSE_MS: u64 = 10;
+
+/// How far beyond its base offset a salvage looks for a batch that shows the salt of a segment. That is far more than a segment has,
+/// even a compacted one, and only one random offset in 30,000 lies within it.
+pub const SALVAGE_SEGMENT_OFFSETS_MAX: u64 = 1 << 48;

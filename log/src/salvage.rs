@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use crate::engine::shared::{DirState, load_state};
 use crate::error::{Damage, LogError};
-use crate::segment::{Dates, segment_base, segment_path};
+use crate::segment::{Dates, Owner, segment_base, segment_path};
 use crate::storage::Storage;
 use crate::{Basis, EpochStart, HeaderTimes, Log, LogConfig, Provenance};
 use reader::{Intact, Reached, Reader, read_header};
@@ -190,7 +190,7 @@ impl<'a> DamagedFiles<'a> {
         for &base in &self.bases {
             let path = segment_path(self.dir, base);
             let file = self.storage.open(&path).map_err(LogError::read(&path))?;
-            let (identity, mark) = read_header(&*file, base);
+            let (identity, mark) = read_header(&*file, &path, base);
             let mark = mark.filter(|_| identity.is_some_and(|identity| identity.reset_count >= resets));
             dated.extend(mark.and_then(|mark| Some((base..mark.next, mark.trusted_dates()?))));
         }
@@ -201,6 +201,7 @@ impl<'a> DamagedFiles<'a> {
     pub fn write(&self, examined: &Salvage, to: &Path) -> Result<Log, LogError> {
         let config = LogConfig { max_batch_bytes: MAX_BATCH_BYTES_CEILING, ..LogConfig::default() };
         let (mut log, _) = Log::open(self.storage.clone(), to, config)?;
+        log.owner = Owner::of_dir(self.dir);
         let (state, start) = (self.state.clone().unwrap_or_else(DirState::new), examined.offsets.start);
         let begin_at = |log: &mut Log, offset| {
             log.expect_history(&[&state.past[..], &state.epochs[..]].concat());

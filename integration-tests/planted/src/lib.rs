@@ -190,6 +190,8 @@ listed! {
         FailedReadStarvesFollower,
         /// A read returns batches that the chain hash has not confirmed, such as those of a misdirected write.
         UnconfirmedBatchesServed,
+        /// All partitions have the same salt, so a start keeps misdirected batches above the end mark.
+        PartitionsShareASalt,
         /// A controller keeps the session of a registration that never committed, and ignores the broker's real one.
         LostRegistrationRemembered,
         /// A broker that is not registered yet stays with a metadata feed that has fallen behind.

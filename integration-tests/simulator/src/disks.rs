@@ -11,7 +11,9 @@ use super::twists::Twist;
 use super::wire::Event;
 use super::world::{World, uuid};
 use crate::random::Random;
+use log::inspect::SegmentHeader;
 use log::storage::memory::{self, Call, Op};
+use protocol::batch::Header;
 use protocol::ids::{BrokerId, Millis, TopicPartition};
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::topics::{Partition, Topic};
@@ -360,7 +362,10 @@ impl World {
         let Some(path) = path.cloned() else { return Ok(false) };
         let Ok(mut bytes) = disk.contents(&path) else { return Ok(false) };
         if fault == Fault::MisdirectedWrite {
-            let Some(foreign) = source.and_then(|source| disk.contents(source).ok()) else { return Ok(false) };
+            let Some(mut foreign) = source.and_then(|source| disk.contents(source).ok()) else { return Ok(false) };
+            if is_aligned {
+                share_salt(&bytes, &mut foreign);
+            }
             misdirect(&mut self.rng, &mut bytes, &foreign, is_aligned);
         } else {
             for _ in 0..self.rng.between(1, 8) {
@@ -448,6 +453,21 @@ impl World {
 
 fn first_segment(files: &[PathBuf]) -> Option<&PathBuf> {
     files.iter().find(|path| path.extension().is_some_and(|extension| extension == "log"))
+}
+
+/// Gives the batches of another segment the salt of `file`, as far as the end mark of `file` goes. Compacted segments and those of
+/// earlier releases share a salt, so only the chain hash tells their batches apart.
+fn share_salt(file: &[u8], foreign: &mut [u8]) {
+    let Some((own, theirs)) = SegmentHeader::parse(file).zip(SegmentHeader::parse(foreign)) else { return };
+    let [mut at, end] = [FIRST_BATCH_AT, own.marked_end].map(|position| usize::try_from(position).unwrap_or(0));
+    while let Some(stored) = foreign.get_mut(at..at + Header::LEN) {
+        let mut front = stored.to_vec();
+        theirs.remove_salt(&mut front);
+        let Some(header) = Header::parse(&front).ok().filter(|header| at + header.total_len() <= end) else { return };
+        own.add_salt(&mut front);
+        stored.copy_from_slice(&front);
+        at += header.total_len();
+    }
 }
 
 /// Overwrites some sectors of a file with sectors of another. If `is_aligned`, they are those of the first batches in both.

@@ -73,6 +73,7 @@ const BUGS: &[Bug] = &[
     Bug::AllInSyncAfterRecovery,
     Bug::FailedReadStarvesFollower,
     Bug::UnconfirmedBatchesServed,
+    Bug::PartitionsShareASalt,
     Bug::LostRegistrationRemembered,
     Bug::StalledFeedKept,
     Bug::TrimmedLogStartsOver,

@@ -159,6 +159,7 @@ impl Log {
     /// Makes room for `len` bytes at the end of the active segment, or begins a new one.
     fn make_room(&mut self, len: u64) -> Result<(), LogError> {
         let full = |a: &Active| !a.is_empty() && a.index.end + len > self.config.segment_bytes;
+        let lacks_salt = |a: &Active| a.file.identity.salt.is_none() && !Salt::of_new_file(self.owner).is_none();
         self.reopen()?;
         match &self.active {
             None => self.begin_segment(false)?,
@@ -172,6 +173,8 @@ impl Log {
             Some(active) if active.file.identity.compacted.is_some() && !active.is_empty() => {
                 self.begin_segment(false)?
             }
+            // Without a salt, recovery could not tell another log's batches above the end mark from this log's.
+            Some(active) if lacks_salt(active) && !active.is_empty() => self.begin_segment(false)?,
             Some(_) => {}
         }
         if self.config.preallocate { self.reserve(len) } else { Ok(()) }
@@ -215,8 +218,8 @@ impl Log {
             Some(active) => (active.index.chain, active.index.epoch()),
             None => (chain_seed(self.end), None),
         };
-        let identity =
-            Identity { reset_count: self.reset_count, base: self.end, chain, epoch, salt: Salt::NONE, compacted: None };
+        let (reset_count, owner, salt) = (self.reset_count, self.owner, Salt::of_new_file(self.owner));
+        let identity = Identity { reset_count, base: self.end, chain, epoch, salt, owner, compacted: None };
         let reserve = if self.config.preallocate { FIRST_PREALLOCATION_BYTES } else { 0 };
         let (file, allocated, old_bytes) = match self.reuse(identity, was_full)? {
             Some((file, len)) => (file, len, OldBytes::in_file(len)),

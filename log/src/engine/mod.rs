@@ -41,7 +41,7 @@ use self::times::TimesChecks;
 use crate::epochs::{EpochStart, EpochTable};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::retention::SegmentMeta;
-use crate::segment::{EndMark, Identity};
+use crate::segment::{EndMark, Identity, Owner};
 use crate::spares::Spares;
 use crate::storage::Storage;
 
@@ -50,6 +50,8 @@ use crate::storage::Storage;
 pub struct Log {
     storage: Arc<dyn Storage>,
     dir: PathBuf,
+    /// What new segments name as their owner. `None` in a salvage of a log whose partition is unknown.
+    pub(crate) owner: Option<Owner>,
     config: LogConfig,
     shared: Arc<SharedLogState>,
     frozen: BTreeMap<u64, Frozen>,

@@ -19,7 +19,7 @@ use super::{Log, dates};
 use crate::error::{Damage, LogError};
 use crate::limits::{FIRST_PREALLOCATION_BYTES, SEGMENT_HEADER_BYTES};
 use crate::segment::walk::Walker;
-use crate::segment::{SegmentFile, SegmentIndex, identity_of, marks_of};
+use crate::segment::{Owner, SegmentFile, SegmentIndex, identity_of, marks_of};
 use crate::storage::{Storage, read_up_to, remove_if_exists};
 
 impl Log {
@@ -51,6 +51,7 @@ impl Log {
             shared: Arc::new(SharedLogState::new(storage.clone(), dir, state.clone())),
             storage,
             dir: dir.to_owned(),
+            owner: Some(Owner::of_dir(dir).unwrap_or(Owner::NO_PARTITION)),
             config,
             undated: dates::undated(&frozen, active.as_ref()),
             start: state.start,

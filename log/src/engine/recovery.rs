@@ -424,7 +424,7 @@ impl Scan<'_> {
         }
         if stop != Stop::Limit {
             self.recovery.old_bytes |= file.is_reused();
-            let left = behind(&*file.file, file.identity.salt, &index);
+            let left = behind(&*file.file, &file.identity, &index);
             let left = left.map_err(|e| unreadable(&file, index.end, &e))?;
             if left.bytes > 0 {
                 self.recovery.truncation = Some(Truncation {
@@ -452,7 +452,7 @@ impl Scan<'_> {
         for &base in bases {
             let path = segment_path(self.dir, base);
             let file = self.storage.open(&path).map_err(LogError::read(&path))?;
-            let (left, is_reused) = in_dropped(&*file).map_err(LogError::read(&path))?;
+            let (left, is_reused) = in_dropped(&*file, &path).map_err(LogError::read(&path))?;
             self.recovery.old_bytes |= is_reused;
             self.discard(base);
             if left.bytes == 0 {

@@ -16,7 +16,7 @@ use super::frame::{self, ChainPosition, Content, Found, Frame};
 use super::write_back::{UNFINISHED, parse_file_name};
 use crate::error::{Damage, LogError};
 use crate::limits::{JOURNAL_GROUP_ALIGN, JOURNAL_VERSION, SEGMENT_HEADER_BYTES};
-use crate::segment::{SegmentEnd, SegmentFile, segment_path};
+use crate::segment::{SegmentEnd, SegmentFile, salt_at, segment_path};
 use crate::state_file::StateFile;
 use crate::storage::{ensure_dir, if_exists, read_up_to, remove_if_exists};
 
@@ -238,7 +238,9 @@ impl Journal {
         for mut body in contents.iter().map(|(_, groups)| &groups.torn_body[..]) {
             while let Some(Frame { log, content, bytes }) = frame::take_frame(&mut body) {
                 if let Content::Range { end, .. } = content {
-                    on_torn(&self.root.join(log), end.next, bytes)?;
+                    let (dir, mut batches) = (self.root.join(log), bytes.to_vec());
+                    salt_at(&*self.storage, &segment_path(&dir, end.base)).restore(&mut batches);
+                    on_torn(&dir, end.next, &batches)?;
                 }
             }
         }

@@ -10,8 +10,10 @@ use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
 use protocol::batch::{self, Header, Limits, Origin};
 
 use crate::error::LogError;
-use crate::limits::{PAGE_BYTES, SALVAGE_STRETCH_BATCHES, SCAN_CHUNK_BYTES, SEGMENT_HEADER_BYTES};
-use crate::segment::{EndMark, Identity, Mismatch, Salt, chain_next, identity_of, marks_of};
+use crate::limits::{
+    PAGE_BYTES, SALVAGE_SEGMENT_OFFSETS_MAX, SALVAGE_STRETCH_BATCHES, SCAN_CHUNK_BYTES, SEGMENT_HEADER_BYTES,
+};
+use crate::segment::{EndMark, Identity, Mismatch, Owner, Salt, chain_next, identity_of, marks_of, own_identity_of};
 use crate::storage::{Storage, StorageFile, read_up_to};
 
 /// The offset after the last batch that was taken, and its epoch.
@@ -60,9 +62,9 @@ fn read_around_errors(file: &dyn StorageFile, position: u64, len: usize) -> Vec<
 }
 
 /// What the segment's header says, as far as it is intact.
-pub(super) fn read_header(file: &dyn StorageFile, base: u64) -> (Option<Identity>, Option<EndMark>) {
+pub(super) fn read_header(file: &dyn StorageFile, path: &Path, base: u64) -> (Option<Identity>, Option<EndMark>) {
     let page = read_around_errors(file, 0, SEGMENT_HEADER_BYTES as usize);
-    let identity = identity_of(&page).ok().filter(|identity| identity.base == base);
+    let identity = own_identity_of(&page, path).ok().filter(|identity| identity.base == base);
     (identity, identity.and_then(|identity| marks_of(&page, &identity).first().map(|(_, mark)| *mark)))
 }
 
@@ -70,7 +72,7 @@ impl Reader {
     pub(super) fn open(storage: &dyn Storage, path: &Path, base: u64, next_base: u64) -> Result<Self, LogError> {
         let file = storage.open(path).map_err(LogError::read(path))?;
         let len = file.len().map_err(LogError::read(path))?;
-        let (identity, mark) = read_header(&*file, base);
+        let (identity, mark) = read_header(&*file, path, base);
         let mut reader = Self {
             file,
             identity,
@@ -87,7 +89,7 @@ impl Reader {
             buffer: (0, Vec::new()),
         };
         if identity.is_none() {
-            reader.find_salt(base);
+            reader.find_salt(Salt::of_new_file(Owner::of_segment(path)), base);
         }
         reader.find_altered_header(base);
         Ok(reader)
@@ -131,12 +133,34 @@ impl Reader {
         self.altered.filter(|(at, _)| *at == position).map(|(_, len)| len)
     }
 
-    fn find_salt(&mut self, base: u64) {
-        let front = self.bytes(self.position, 8).first_chunk().copied();
-        self.salt = front.map_or(Salt::NONE, |front| Salt::of_batch(front, base));
-        if self.header_at(self.position).and_then(|header| self.checked(&header)).is_none() {
-            self.salt = Salt::NONE;
+    /// Finds the salt of a segment without a header. `own` is that of the log's new files.
+    ///
+    /// The first batch shows it, unless that is damaged, or has come with the header of another segment. The salt of a reused file is
+    /// then lost.
+    fn find_salt(&mut self, own: Salt, base: u64) {
+        let foreign = identity_of(self.bytes(0, SEGMENT_HEADER_BYTES as usize)).ok().map(|identity| identity.salt);
+        let shown = self.bytes(self.position, 8).first_chunk().map(|front| Salt::of_batch(*front, base));
+        let shown = shown.filter(|salt| Some(*salt) != foreign && self.batch_len(*salt, base).is_some());
+        self.salt = shown.unwrap_or_else(|| if self.has_batch_with(own, base) { own } else { Salt::NONE });
+        self.position = SEGMENT_HEADER_BYTES;
+    }
+
+    /// Moves on until it finds a batch with this salt. Skips batches that have none.
+    fn has_batch_with(&mut self, salt: Salt, base: u64) -> bool {
+        while self.position < self.len && self.batch_len(salt, base).is_none() {
+            self.position += self.batch_len(Salt::NONE, base).unwrap_or(1);
         }
+        self.position < self.len
+    }
+
+    /// Takes this salt, and returns the length of the batch at the position, if that is intact and has offsets of this segment.
+    fn batch_len(&mut self, salt: Salt, base: u64) -> Option<u64> {
+        self.salt = salt;
+        let header = self.header_at(self.position)?;
+        // Checksums take time, and random bytes mostly give an absurd offset, even in the last segment.
+        let end = self.next_base.min(base.saturating_add(SALVAGE_SEGMENT_OFFSETS_MAX));
+        let fits = base <= header.base_offset && header.next_offset() <= end;
+        fits.then(|| self.checked(&header)).flatten().map(|bytes| bytes.len() as u64)
     }
 
     fn bytes(&mut self, position: u64, len: usize) -> &[u8] {
@@ -153,6 +177,9 @@ impl Reader {
             return None;
         }
         let mut front: [u8; Header::LEN] = *self.bytes(position, Header::LEN).first_chunk()?;
+        if front == [0; Header::LEN] {
+            return None;
+        }
         self.salt.combine(&mut front);
         Header::parse(&front).ok().filter(|header| header.total_len() <= MAX_BATCH_BYTES_CEILING)
     }

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::batch::Header;
 
-use super::header::{EndMark, FIRST_SEQ, Identity, encode_slot, identity_of, marks_of, slot_at};
+use super::header::{EndMark, FIRST_SEQ, Identity, encode_slot, marks_of, own_identity_of, slot_at};
+use super::salt::{Owner, Salt};
 use crate::error::{Damage, LogError};
 use crate::limits::{PAGE_BYTES, SEGMENT_HEADER_BYTES, SLOT_A_AT};
 use crate::storage::{Shortage, Storage, StorageFile, read_up_to};
@@ -57,6 +58,12 @@ pub(crate) fn index_path(dir: &Path, base: u64) -> PathBuf {
 pub(crate) fn segment_base(name: &str, extension: &str) -> Option<u64> {
     let stem = name.strip_suffix(extension)?.strip_suffix('.')?;
     (stem.len() == 20 && stem.bytes().all(|b| b.is_ascii_digit())).then(|| stem.parse().ok())?
+}
+
+/// The salt of the segment at `path`. If its header cannot be read, the one that a new file would have there.
+pub(crate) fn salt_at(storage: &dyn Storage, path: &Path) -> Salt {
+    let segment = SegmentFile::open(storage, path).ok().and_then(Result::ok);
+    segment.map_or_else(|| Salt::of_new_file(Owner::of_segment(path)), |segment| segment.identity.salt)
 }
 
 impl SegmentFile {
@@ -144,7 +151,7 @@ impl SegmentFile {
             let what = format!("segment header is cut off after {} bytes", page.len());
             return Ok(Err(Damage::new(path, page.len() as u64, what)));
         }
-        let identity = match identity_of(&page) {
+        let identity = match own_identity_of(&page, path) {
             Ok(identity) => identity,
             Err(what) => return Ok(Err(Damage::new(path, 0, what))),
         };
@@ -161,7 +168,7 @@ impl SegmentFile {
 
     /// Whether the file held another segment before this one.
     pub(crate) fn is_reused(&self) -> bool {
-        !self.identity.salt.is_none()
+        self.identity.is_reused()
     }
 
     /// This segment supersedes all segments whose base offset is above its own and below the returned offset.

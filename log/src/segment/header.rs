@@ -1,15 +1,18 @@
-//! The first page of a segment file: its identity and two end marks.
+//! The first page of a segment file: its identity, its owner and two end marks.
 //!
 //! The identity is written once. End marks carry a growing sequence number and alternate between two slots, so that the
 //! slot being rewritten is never the only good one. A mark describes only bytes that a completed sync covers.
 
+use std::num::NonZeroU64;
+use std::path::Path;
+
 use serde::{Deserialize, Serialize};
 
 use super::chain::mix;
-use super::salt::Salt;
+use super::salt::{Owner, Salt};
 use super::times::Times;
 use crate::limits::{
-    COMPACTED_SEGMENT_VERSION, FORMAT_VERSION, REUSED_SEGMENT_VERSION, SEGMENT_HEADER_BYTES, SLOT_A_AT, SLOT_B_AT,
+    COMPACTED_SEGMENT_VERSION, FORMAT_VERSION, SALTED_SEGMENT_VERSION, SEGMENT_HEADER_BYTES, SLOT_A_AT, SLOT_B_AT,
 };
 
 const IDENTITY_MAGIC: u64 = u64::from_le_bytes(*b"SEAWSEGM");
@@ -18,6 +21,9 @@ const SPARE_MAGIC: u64 = u64::from_le_bytes(*b"SEAWSPAR");
 const DATES_MAGIC: u64 = u64::from_le_bytes(*b"SEAWDATE");
 /// The digit is the version of what follows.
 const TIMES_MAGIC: u64 = u64::from_le_bytes(*b"SEAWTIM1");
+const OWNER_MAGIC: u64 = u64::from_le_bytes(*b"SEAWOWN1");
+/// In the identity's sector, so that a power failure keeps both or neither.
+const OWNER_AT: usize = 128;
 const SLOT_BYTES: usize = 8 * 9 + 4;
 /// Position of a mark's [`Times`] relative to the start of its slot. They follow the mark's dates.
 const TIMES_AT: usize = SLOT_BYTES + 8 * 5 + 4;
@@ -37,8 +43,10 @@ pub(crate) struct Identity {
     pub(crate) chain: u64,
     /// Leader epoch of the batch before the first one.
     pub(crate) epoch: Option<u32>,
-    /// XORed into the segment's batch headers if the file is a reused one.
+    /// XORed into the segment's batch headers.
     pub(crate) salt: Salt,
+    /// `None` if it is unknown, as in segments of releases up to 0.3.
+    pub(crate) owner: Option<Owner>,
     /// Set if compaction wrote the segment, which may then have offset gaps and has its own chain hash.
     pub(crate) compacted: Option<Compacted>,
 }
@@ -168,14 +176,14 @@ pub(crate) fn decode<const N: usize>(bytes: &[u8]) -> Option<[u64; N]> {
 
 impl Identity {
     fn encode(&self) -> Vec<u8> {
-        let Identity { reset_count, base, chain, epoch, salt, compacted } = *self;
+        let Identity { reset_count, base, chain, epoch, salt, compacted, .. } = *self;
         let words = |version: u32| [IDENTITY_MAGIC, version.into(), reset_count, base, chain, epoch_word(epoch)];
         match compacted {
             Some(Compacted { upto, chain }) => {
                 encode(&[&words(COMPACTED_SEGMENT_VERSION)[..], &[upto, chain]].concat())
             }
             None if salt.is_none() => encode(&words(FORMAT_VERSION)),
-            None => encode(&[&words(REUSED_SEGMENT_VERSION)[..], &[salt.0]].concat()),
+            None => encode(&[&words(SALTED_SEGMENT_VERSION)[..], &[salt.0]].concat()),
         }
     }
 
@@ -194,8 +202,16 @@ impl Identity {
         let mut page = vec![0; SEGMENT_HEADER_BYTES as usize];
         let mut put = |at: u64, bytes: Vec<u8>| page[at as usize..at as usize + bytes.len()].copy_from_slice(&bytes);
         put(0, self.encode());
+        if let Some(Owner(owner)) = self.owner {
+            put(OWNER_AT as u64, encode(&[OWNER_MAGIC, owner.get()]));
+        }
         (FIRST_SEQ..FIRST_SEQ + slots).for_each(|seq| put(slot_at(seq), encode_slot(self, seq, mark)));
         page
+    }
+
+    /// Whether the file held another segment before this one. Assumed if the owner is damaged, which is the safe side.
+    pub(crate) fn is_reused(&self) -> bool {
+        !self.salt.is_none() && self.salt != Salt::of_new_file(self.owner)
     }
 
     /// Whether compaction wrote the segment, and nothing was cut off since. `mark` is its end mark.
@@ -233,12 +249,12 @@ impl Identity {
 pub(crate) fn identity_of(page: &[u8]) -> Result<Identity, String> {
     // A longer format has an extra field where a shorter format has its checksum, so the version decides which one
     // applies.
-    let [reused, compacted] = [REUSED_SEGMENT_VERSION, COMPACTED_SEGMENT_VERSION].map(u64::from);
-    let shortest = decode::<6>(page).filter(|words| ![reused, compacted].contains(&words[1]));
+    let [salted, compacted] = [SALTED_SEGMENT_VERSION, COMPACTED_SEGMENT_VERSION].map(u64::from);
+    let shortest = decode::<6>(page).filter(|words| ![salted, compacted].contains(&words[1]));
     let (words, expected, salt, compacted) = if let Some(words) = shortest {
         (words, u64::from(FORMAT_VERSION), Salt::NONE, None)
     } else if let Some([words @ .., salt]) = decode::<7>(page).filter(|words| words[1] != compacted) {
-        (words, reused, Salt(salt), None)
+        (words, salted, Salt(salt), None)
     } else {
         let [words @ .., upto, chain] = decode::<8>(page).ok_or("segment identity does not match its checksum")?;
         (words, compacted, Salt::NONE, Some(Compacted { upto, chain }))
@@ -253,7 +269,18 @@ pub(crate) fn identity_of(page: &[u8]) -> Result<Identity, String> {
         ));
     }
     let epoch = word_epoch(epoch).ok_or("segment identity has an impossible epoch")?;
-    Ok(Identity { reset_count, base, chain, epoch, salt, compacted })
+    let owner = page.get(OWNER_AT..).and_then(decode).filter(|[magic, _]| *magic == OWNER_MAGIC);
+    let owner = owner.and_then(|[_, owner]| NonZeroU64::new(owner)).map(Owner);
+    Ok(Identity { reset_count, base, chain, epoch, salt, owner, compacted })
+}
+
+/// Like [`identity_of`], but refuses the page of another log if the file is in the directory of a partition.
+pub(crate) fn own_identity_of(page: &[u8], path: &Path) -> Result<Identity, String> {
+    let identity = identity_of(page)?;
+    match identity.owner.zip(Owner::of_segment(path)) {
+        Some((found, expected)) if found != expected => Err("segment header belongs to another log".into()),
+        _ => Ok(identity),
+    }
 }
 
 pub(crate) fn spare_page() -> Vec<u8> {
@@ -339,10 +366,25 @@ pub(crate) fn marks_of(page: &[u8], identity: &Identity) -> Vec<(u64, EndMark)> 
 mod tests {
     use super::*;
 
+    const PLAIN: Identity =
+        Identity { reset_count: 3, base: 70, chain: 5, epoch: Some(2), salt: Salt::NONE, owner: None, compacted: None };
+
+    /// The file also fixes how an owner is derived from a directory's name.
+    #[test]
+    fn the_owner_is_stored_as_in_the_golden_file_and_without_it_the_file_counts_as_reused() {
+        let owner = Owner::of_dir(Path::new("00000000-0000-0001-0000-000000000002-3"));
+        let identity = Identity { salt: Salt::of_new_file(owner), owner, ..PLAIN };
+        let mut page = identity.first_page();
+        let hex: String = page[..OWNER_AT + 20].iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, include_str!("../../tests/golden/segment-owner-1.hex").trim());
+        assert_eq!((identity_of(&page), identity.is_reused()), (Ok(identity), false));
+        page[OWNER_AT + 9] ^= 1;
+        assert_eq!(identity_of(&page).map(|it| (it.salt, it.is_reused())), Ok((identity.salt, true)));
+    }
+
     #[test]
     fn dates_are_read_only_with_the_mark_they_were_written_with() {
-        let identity =
-            Identity { reset_count: 3, base: 70, chain: 5, epoch: Some(2), salt: Salt::NONE, compacted: None };
+        let identity = PLAIN;
         let mut page = identity.first_page();
         let mut write = |seq: u64, mark: &EndMark| {
             let (at, slot) = (slot_at(seq) as usize, encode_slot(&identity, seq, mark));
@@ -358,8 +400,7 @@ mod tests {
     /// The salt is where the shorter form has its checksum.
     #[test]
     fn an_identity_is_read_back_whatever_its_salt() {
-        let identity =
-            |salt| Identity { reset_count: 3, base: 70, chain: 5, epoch: Some(2), salt: Salt(salt), compacted: None };
+        let identity = |salt| Identity { salt: Salt(salt), ..PLAIN };
         let words = identity(1).encode();
         let unlucky = u64::from(crc32c::crc32c(&words[..6 * 8]));
         for salt in [0, 1, unlucky, unlucky | (9 << 32), u64::MAX] {
@@ -372,7 +413,7 @@ mod tests {
     fn an_identity_is_read_back_whatever_compaction_has_noted() {
         let identity = |upto, chain| {
             let compacted = Some(Compacted { upto, chain });
-            Identity { reset_count: 3, base: 70, chain: 5, epoch: Some(2), salt: Salt::NONE, compacted }
+            Identity { compacted, ..PLAIN }
         };
         let checksum = |words: &[u8]| u64::from(crc32c::crc32c(words));
         let first = checksum(&identity(0, 0).encode()[..6 * 8]);
@@ -385,8 +426,7 @@ mod tests {
 
     #[test]
     fn times_are_stored_as_in_the_golden_file_and_read_only_with_their_mark() {
-        let identity =
-            Identity { reset_count: 3, base: 70, chain: 5, epoch: Some(2), salt: Salt::NONE, compacted: None };
+        let identity = PLAIN;
         let in_records = Times::InRecords { newest: 1_700_000_000_000 };
         let slot = encode_slot(&identity, 2, &EndMark { times: in_records, ..identity.initial_mark() });
         let hex: String = slot[TIMES_AT..].iter().map(|byte| format!("{byte:02x}")).collect();

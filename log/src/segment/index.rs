@@ -250,7 +250,7 @@ impl SegmentIndex {
 
     fn identity(&self) -> Identity {
         let (reset_count, base, chain, epoch) = (self.reset_count, self.base, self.base_chain, self.base_epoch);
-        Identity { reset_count, base, chain, epoch, salt: Salt::NONE, compacted: None }
+        Identity { reset_count, base, chain, epoch, salt: Salt::NONE, owner: None, compacted: None }
     }
 
     /// The end mark for a segment of which everything is durable.
@@ -357,7 +357,7 @@ mod tests {
     }
 
     const IDENTITY: Identity =
-        Identity { reset_count: 1, base: 5, chain: 9, epoch: None, salt: Salt::NONE, compacted: None };
+        Identity { reset_count: 1, base: 5, chain: 9, epoch: None, salt: Salt::NONE, owner: None, compacted: None };
 
     fn index() -> SegmentIndex {
         let entries = vec![entry(5, SEGMENT_HEADER_BYTES), entry(8, 5_000)];

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!    0 identity: magic, version, reset count, base offset, chain hash and epoch before it, more by version, checksum
+//!  128 owner: the partition that the segment belongs to
 //! 1024 end mark with an odd sequence number, the segment's dates, and whether its headers have the right timestamps
 //! 2048 the same with an even one
 //! 4096 batches, back to back
@@ -9,7 +10,7 @@
 //! | version | more | batches |
 //! |---|---|---|
 //! | 1 | | follow each other without missing offsets |
-//! | 2, in a reused file | salt | the same; bytes of an earlier segment may follow the last one |
+//! | 2 | salt | the same; unless the salt is the owner's, bytes of an earlier segment may follow the last one |
 //! | 3, by compaction | offset up to which it went, chain hash after the last batch | offsets may be missing |
 
 mod chain;
@@ -22,10 +23,11 @@ mod times;
 pub(crate) mod walk;
 
 pub(crate) use chain::{Mismatch, chain_next, chain_seed, mix};
-pub(crate) use file::{SegmentFile, index_path, segment_base, segment_path};
+pub(crate) use file::{SegmentFile, index_path, salt_at, segment_base, segment_path};
 pub(crate) use header::{
-    Compacted, Dates, EndMark, Identity, SegmentEnd, decode, encode, finalized_page, identity_of, marks_of, spare_page,
+    Compacted, Dates, EndMark, Identity, SegmentEnd, decode, encode, finalized_page, identity_of, marks_of,
+    own_identity_of, spare_page,
 };
 pub(crate) use index::{ChainPoint, Entry, SegmentIndex, read_index, write_index};
-pub(crate) use salt::Salt;
+pub(crate) use salt::{Owner, Salt};
 pub(crate) use times::Times;

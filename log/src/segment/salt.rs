@@ -1,16 +1,40 @@
-//! The salt of a reused segment file, which distinguishes the segment's batches from stale ones left by an earlier
-//! segment.
+//! The salt of a segment file, which distinguishes the segment's batches from those that do not belong there: stale ones
+//! that an earlier segment has left in a reused file, and those of another partition that the disk has misdirected.
 //!
 //! The first bytes of each batch, up to and including the checksum, are XORed with a stream derived from the salt. A
-//! stale batch therefore decodes with a wrong offset and a wrong checksum, even if the start of a new batch was written
-//! over it, so a torn write can never turn stale data into a record. In newly created files, batches are stored exactly
-//! as they are on the wire.
+//! batch with another salt therefore decodes with a wrong offset and a wrong checksum, even if the start of a new batch
+//! was written over it, so a torn write can never turn stale data into a record.
+
+use std::num::NonZeroU64;
+use std::path::Path;
 
 use protocol::batch::Header;
 
 use super::chain::{mix, unmix};
+use crate::data_dir::parse_partition;
 
-/// Zero in a newly created file, nonzero in a reused one.
+/// The partition that a segment belongs to, as a hash of its topic's id and its number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Owner(pub(crate) NonZeroU64);
+
+impl Owner {
+    /// Of the registry and the Raft log. Their batches have no salt.
+    pub(crate) const NO_PARTITION: Owner = Owner(NonZeroU64::MAX);
+
+    /// The partition that a log's directory is named after. Directories that were set aside have a suffix after a dot.
+    pub(crate) fn of_dir(dir: &Path) -> Option<Owner> {
+        let (topic, partition) = parse_partition(dir.file_name()?.to_str()?.split('.').next()?)?;
+        let (high, low) = topic.as_u64_pair();
+        let hash = [high, low, partition.into()].into_iter().fold(0x5ea3_a11c_4a1b_0002, mix);
+        Some(Owner(NonZeroU64::new(hash).unwrap_or(NonZeroU64::MIN)))
+    }
+
+    pub(crate) fn of_segment(path: &Path) -> Option<Owner> {
+        Owner::of_dir(path.parent()?)
+    }
+}
+
+/// Zero if batches are stored exactly as they are on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Salt(pub(crate) u64);
 
@@ -19,6 +43,11 @@ impl Salt {
 
     pub(crate) fn is_none(self) -> bool {
         self == Salt::NONE
+    }
+
+    /// The salt of a newly created file. Logs that are no partitions have none.
+    pub(crate) fn of_new_file(owner: Option<Owner>) -> Salt {
+        owner.filter(|owner| *owner != Owner::NO_PARTITION).map_or(Salt::NONE, |owner| Salt(owner.0.get()))
     }
 
     /// Derives the salt for the next segment in the same file from this salt, the data directory's id, and the final
@@ -82,6 +111,15 @@ mod tests {
         assert_eq!((&part[..len], &part[len..]), (&plain[..len], &stored[len..len + 30]));
         salt.restore(&mut stored);
         assert_eq!(stored, plain);
+    }
+
+    #[test]
+    fn a_directory_that_was_set_aside_keeps_its_owner() {
+        let owner = |name: &str| Owner::of_dir(&Path::new("/data").join(name));
+        let topic = uuid::Uuid::from_u128(7);
+        assert_eq!(owner(&format!("{topic}-1.0.damaged")), owner(&format!("{topic}-1")));
+        assert_ne!(owner(&format!("{topic}-1")), owner(&format!("{topic}-2")));
+        assert_eq!((owner("log"), owner("former")), (None, None));
     }
 
     #[test]

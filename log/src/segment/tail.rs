@@ -5,13 +5,14 @@
 //! looks like stale data, so nothing can be proved ([`crate::Recovery::old_bytes`]).
 
 use std::io;
+use std::path::Path;
 
 use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
 use protocol::batch::{self, Header, Limits, Origin};
 
-use super::header::{Identity, identity_of, is_spare};
+use super::header::{Identity, is_spare, own_identity_of};
 use super::walk::{Walker, does_not_continue};
-use super::{Salt, SegmentIndex};
+use super::{Owner, Salt, SegmentIndex};
 use crate::limits::{SCAN_CHUNK_BYTES, SEGMENT_HEADER_BYTES};
 use crate::storage::{StorageFile, read_up_to};
 
@@ -30,22 +31,32 @@ impl DiscardedTail {
     const NONE: DiscardedTail = DiscardedTail { bytes: 0, whole_batches: 0, one_unfinished: true };
 }
 
-/// What follows the end of `index` in its file, whose batches have this salt.
-pub(crate) fn behind(file: &dyn StorageFile, salt: Salt, index: &SegmentIndex) -> io::Result<DiscardedTail> {
-    if salt.is_none() { up_to_zeros(file, index.end) } else { unfinished_batch(file, salt, index) }
-}
-
-/// Examines a segment that is discarded entirely. Also returns whether its file is a reused one.
-pub(crate) fn in_dropped(file: &dyn StorageFile) -> io::Result<(DiscardedTail, bool)> {
-    let page = read_up_to(file, 0, SEGMENT_HEADER_BYTES as usize)?;
-    match identity_of(&page) {
-        Ok(identity) if !identity.salt.is_none() => Ok((all_batches(file, &identity)?, true)),
-        _ if is_spare(&page) => Ok((DiscardedTail::NONE, true)),
-        _ => Ok((up_to_zeros(file, SEGMENT_HEADER_BYTES)?, false)),
+/// What follows the end of `index` in its file.
+pub(crate) fn behind(file: &dyn StorageFile, identity: &Identity, index: &SegmentIndex) -> io::Result<DiscardedTail> {
+    match identity.is_reused() {
+        true => unfinished_batch(file, identity.salt, index),
+        false => {
+            let left = up_to_zeros(file, identity.salt, index.end)?;
+            // Under a salt, foreign bytes can look like the header of a very long batch.
+            let is_own = left.bytes < Header::LEN as u64 || unfinished_batch(file, identity.salt, index)?.bytes > 0;
+            Ok(DiscardedTail { one_unfinished: left.one_unfinished && is_own, ..left })
+        }
     }
 }
 
-/// The next batch of a reused file, if its header was written.
+/// Examines a segment that is discarded entirely. Also returns whether its file is a reused one.
+pub(crate) fn in_dropped(file: &dyn StorageFile, path: &Path) -> io::Result<(DiscardedTail, bool)> {
+    let page = read_up_to(file, 0, SEGMENT_HEADER_BYTES as usize)?;
+    let salt = match own_identity_of(&page, path) {
+        Ok(identity) if identity.is_reused() => return Ok((all_batches(file, &identity)?, true)),
+        Ok(identity) => identity.salt,
+        Err(_) if is_spare(&page) => return Ok((DiscardedTail::NONE, true)),
+        Err(_) => Salt::of_new_file(Owner::of_segment(path)),
+    };
+    Ok((up_to_zeros(file, salt, SEGMENT_HEADER_BYTES)?, false))
+}
+
+/// The next batch, if its header was written.
 fn unfinished_batch(file: &dyn StorageFile, salt: Salt, index: &SegmentIndex) -> io::Result<DiscardedTail> {
     let mut front = read_up_to(file, index.end, Header::LEN)?;
     salt.restore(&mut front);
@@ -68,7 +79,7 @@ fn all_batches(file: &dyn StorageFile, identity: &Identity) -> io::Result<Discar
 }
 
 /// Everything from `position` on in a file that was created for its segment.
-fn up_to_zeros(file: &dyn StorageFile, position: u64) -> io::Result<DiscardedTail> {
+fn up_to_zeros(file: &dyn StorageFile, salt: Salt, position: u64) -> io::Result<DiscardedTail> {
     let len = file.len()?;
     let mut bytes = 0;
     let mut at = position;
@@ -87,7 +98,7 @@ fn up_to_zeros(file: &dyn StorageFile, position: u64) -> io::Result<DiscardedTai
     }
     let limits = Limits { max_batch_bytes: MAX_BATCH_BYTES_CEILING, ..Limits::default() };
     let mut whole_batches = 0;
-    let mut walker = Walker::plain(file, len);
+    let mut walker = Walker::with_salt(file, salt, len);
     let mut at = position;
     let mut first_len = None;
     while at < position + bytes {

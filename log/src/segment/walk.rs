@@ -36,12 +36,12 @@ pub(crate) struct Walker<'a> {
 impl<'a> Walker<'a> {
     /// A walker over the first `limit` bytes of a segment.
     pub(crate) fn new(file: &'a dyn StorageFile, identity: &Identity, limit: u64) -> Walker<'a> {
-        Walker { salt: identity.salt, has_gaps: identity.compacted.is_some(), ..Walker::plain(file, limit) }
+        Walker { has_gaps: identity.compacted.is_some(), ..Walker::with_salt(file, identity.salt, limit) }
     }
 
-    /// A walker over the first `limit` bytes of a file that has no salt.
-    pub(super) fn plain(file: &'a dyn StorageFile, limit: u64) -> Walker<'a> {
-        Walker { file, limit, salt: Salt::NONE, has_gaps: false, buffer: Vec::new(), buffer_at: 0 }
+    /// A walker over the first `limit` bytes of a file whose header may be lost.
+    pub(super) fn with_salt(file: &'a dyn StorageFile, salt: Salt, limit: u64) -> Walker<'a> {
+        Walker { file, limit, salt, has_gaps: false, buffer: Vec::new(), buffer_at: 0 }
     }
 
     /// Takes over the read-ahead buffer of an earlier walker over the same segment.

@@ -9,9 +9,9 @@ use log::storage::{Storage, create_dir_durably};
 use log::{Log, LogConfig, Recovery};
 use protocol::batch::{self, BatchBuilder, Compression, Header};
 
-/// Directory of the log under test; its parent exists durably.
+/// Directory of the log under test, which is named as a partition's; its parent exists durably.
 pub(crate) fn log_dir() -> PathBuf {
-    PathBuf::from("/data/log")
+    PathBuf::from("/data/00000000-0000-0000-0000-000000000001-0")
 }
 
 /// A simulated disk with `/data`.

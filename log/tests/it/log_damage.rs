@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::SeqCst;
 
 use bytes::Bytes;
+use log::inspect::SegmentHeader;
 use log::inspect::inspect;
 use log::limits::{SLOT_A_AT, SLOT_B_AT};
 use log::storage::Storage;
@@ -212,16 +213,18 @@ fn good_bytes_in_the_wrong_place_are_detected() {
     let files = healthy.disk.files_below(&log_dir()).expect("files");
     let first = files.iter().find(|f| f.extension().is_some_and(|e| e == "log")).expect("a segment");
     let good = healthy.disk.contents(first).expect("contents");
-    let mut at = 4096;
+    let (segment, mut plain, mut at) = (SegmentHeader::parse(&good).expect("a header"), good.clone(), 4096);
+    segment.remove_salt(&mut plain[at..]);
     let header = loop {
-        let header = Header::parse(&good[at..]).expect("a batch");
+        let header = Header::parse(&plain[at..]).expect("a batch");
         if header.base_offset >= 6 {
             break header;
         }
         at += header.total_len();
     };
-    // A batch of another log with the same offset, length and epoch.
-    let foreign = batch(header.base_offset, header.leader_epoch.expect("stamped"), 2, 20, 0xe);
+    // A batch of another log with the same offset, length, epoch and salt.
+    let mut foreign = batch(header.base_offset, header.leader_epoch.expect("stamped"), 2, 20, 0xe);
+    segment.add_salt(&mut foreign);
     assert_eq!(foreign.len(), header.total_len());
     let mut bad = good.clone();
     bad[at..at + foreign.len()].copy_from_slice(&foreign);
@@ -300,7 +303,9 @@ fn misdirected(victim: u64, shift: i64, config: &LogConfig) -> (MemStorage, Log,
     let base = bases.iter().map(|segment| segment.base).rfind(|base| *base <= victim).expect("one holds it");
     let path = log_dir().join(format!("{base:020}.log"));
     let mut bytes = disk.contents(&path).expect("contents");
-    let other = batch(victim, 1, 1, (50 + shift) as usize, 200);
+    let mut other = batch(victim, 1, 1, (50 + shift) as usize, 200);
+    // Compacted segments, and those of earlier releases, all have the same salt.
+    SegmentHeader::parse(&bytes).expect("a header").add_salt(&mut other);
     let at = 4096 + mine[base as usize..victim as usize].iter().map(Bytes::len).sum::<usize>();
     bytes.resize(bytes.len().max(at + other.len()), 0);
     bytes[at..at + other.len()].copy_from_slice(&other);

@@ -13,6 +13,7 @@ mod log_damage;
 mod log_model;
 mod log_stories;
 mod log_threads;
+mod misdirected;
 mod no_room;
 #[cfg(feature = "power-loss")]
 mod power_loss;

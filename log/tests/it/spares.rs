@@ -124,9 +124,10 @@ fn a_power_failure_brings_back_no_batch_of_an_earlier_segment() {
         for (offset, bytes) in (0..).zip(&batches) {
             assert_eq!(bytes, &batch(offset, 1, 1, PAYLOAD, NEW), "seed {seed}, offset {offset}");
         }
-        // An old batch that has the right offset and checksum.
+        // An old batch that would have the right offset and checksum, but for its salt.
         let next = &stored[4096 + log.segments().last().expect("it has one").bytes as usize..];
-        tempted += u32::from(next.starts_with(&batch(found, 1, 1, PAYLOAD, OLD)));
+        let old = batch(found, 1, 1, PAYLOAD, OLD);
+        tempted += u32::from(next.get(Header::CRC_FROM..old.len()) == Some(&old[Header::CRC_FROM..]));
     }
     assert!(tempted >= 5, "only {tempted} of the cuts left an old batch where the next one belongs");
 }

@@ -11,6 +11,7 @@ use crate::process::value_of;
 use broker_engine::partition::Partition;
 use broker_replica::RoleName;
 use bytes::Bytes;
+use log::inspect::SegmentHeader;
 use log::{EpochStart, Log};
 use protocol::batch::{Header, Limits, batches, records};
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
@@ -284,16 +285,23 @@ pub(crate) fn from_files(
     from: u64,
     epoch: u32,
 ) -> Option<Vec<(Header, Bytes)>> {
-    let (dir, mut stored) = (node.process.as_ref()?.dir_of(at), Vec::new());
+    let (dir, mut segments) = (node.process.as_ref()?.dir_of(at), Vec::new());
     for segment in log.segments().iter().filter(|segment| segment.next > from) {
         let file = node.disk.contents(&dir.join(format!("{:020}.log", segment.base))).ok()?;
-        stored.extend(
-            file.into_iter().skip(usize::try_from(FIRST_BATCH_AT).ok()?).take(usize::try_from(segment.bytes).ok()?),
-        );
+        let first = usize::try_from(FIRST_BATCH_AT).ok()?;
+        let stored: Vec<u8> = file.iter().copied().skip(first).take(usize::try_from(segment.bytes).ok()?).collect();
+        segments.push((SegmentHeader::parse(&file), stored));
     }
-    let stored = Bytes::from(stored);
-    (0..stored.len()).rev().filter(|start| stored[*start..].starts_with(&from.to_be_bytes())).find_map(|start| {
-        let rest = stored.slice(start..);
+    let unsalted = |header: &Option<SegmentHeader>, stored: &[u8]| {
+        let mut batches = stored.to_vec();
+        header.iter().for_each(|header| header.remove_salt(&mut batches));
+        batches
+    };
+    let ((header, first), later) = segments.split_first()?;
+    let later: Vec<u8> = later.iter().flat_map(|(header, stored)| unsalted(header, stored)).collect();
+    let fronts = first.windows(Header::LEN).enumerate().rev();
+    fronts.filter(|(_, front)| unsalted(header, front).starts_with(&from.to_be_bytes())).find_map(|(start, _)| {
+        let rest = Bytes::from([&unsalted(header, &first[start..])[..], &later].concat());
         let found: Vec<_> = batches(&rest)
             .map_while(Result::ok)
             .map_while(|batch| Some((Header::parse(&batch).ok()?, batch)))
