@@ -249,7 +249,7 @@ impl World {
             if whole && admitted && !waits && !node.latent && node.hurt_under != epoch && epoch.is_some() {
                 (node.tainted, node.is_from_snapshot) = (false, false);
                 node.torn.clear();
-                if image.topics.deleted_replicas_on(node.id).next().is_none() {
+                if image.topics.deleted_partitions_after(None).all(|(_, state)| !state.is_electable(node.id)) {
                     self.destroyed.remove(&node.id);
                 }
             }

@@ -4,6 +4,7 @@
 //! The history forgets batches only in a [fork](super::losses). It skips what a log cannot read, because other laws deal with damage.
 
 use super::law::{Law, holds};
+use super::tables::keys_in;
 use crate::disks::FIRST_BATCH_AT;
 use crate::node::Node;
 
@@ -89,9 +90,22 @@ impl History {
                 false => arrival,
             }
         };
-        let headers = self.batches.range(..offsets.end).rev().filter_map(|(_, batch)| Header::parse(batch).ok());
-        let within = headers.take_while(|header| header.next_offset() > offsets.start);
-        within.map(time).max().filter(|_| offsets.end <= self.end)
+        let batches =
+            self.batches.range(..offsets.end).rev().filter_map(|(_, batch)| Some((Header::parse(batch).ok()?, batch)));
+        let within = batches.take_while(|(header, _)| header.next_offset() > offsets.start);
+        let times = within
+            .map(|(header, batch)| if self.may_be_compacted_away(&header, batch) { i64::MIN } else { time(header) });
+        times.max().filter(|_| offsets.end <= self.end)
+    }
+
+    /// Whether a batch has only tombstones and outdated values. A replica that has copied the log without it cannot know its age.
+    fn may_be_compacted_away(&self, header: &Header, batch: &Bytes) -> bool {
+        if !self.is_compacted || header.attributes.is_control() {
+            return false;
+        }
+        let later = keys_in(self.batches_from(header.next_offset()));
+        let mut own = records(batch, &Limits::default()).into_iter().flatten().flatten().map(|stored| stored.record);
+        own.all(|record| record.value.is_none() || record.key.is_some_and(|key| later.contains(&key)))
     }
 
     /// The size of the batches that were written at these offsets of a log with these epochs, or None unless all are known.

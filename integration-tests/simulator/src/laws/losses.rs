@@ -45,6 +45,15 @@ impl Laws {
         }
     }
 
+    /// That version does not record which replicas of a deleted topic are complete, so a restore needs an unclean election.
+    pub(super) fn doubt_deleted_at_version_1(&mut self, before: &MetadataImage, after: &MetadataImage) {
+        if after.cluster.allows(Feature::TopicRestore) && !before.cluster.allows(Feature::TopicRestore) {
+            for (at, state) in after.topics.deleted_partitions_after(None) {
+                self.doubt(at, state.leader_epoch, BTreeSet::new(), after);
+            }
+        }
+    }
+
     pub(crate) fn is_in_doubt(&self, at: TopicPartition) -> bool {
         self.replicas.history(at).is_some_and(|history| history.doubt.is_some())
     }

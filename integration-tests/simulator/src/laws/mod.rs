@@ -46,7 +46,7 @@ use alters::Alters;
 use broker_engine::metadata::feed::{FeedFault, FeedReader};
 use broker_engine::partition::Partition;
 use broker_replica::input::Acks;
-use commits::Commits;
+use commits::{Commits, LoneMember};
 use counted::Wanted;
 pub(super) use goals::Goals;
 pub(super) use history::from_files;
@@ -202,6 +202,7 @@ impl Laws {
     ) -> Result<(), String> {
         let topics = after.topics.iter().map(|topic| topic.id);
         self.unsynced.extend(topics.filter(|id| after.topic_config(*id).flush_policy != FlushPolicy::Sync));
+        self.doubt_deleted_at_version_1(before, after);
         for fact in &batch.facts {
             if let Fact::UncleanElection(unclean) = fact {
                 let at = TopicPartition { topic: unclean.topic, partition: unclean.partition };
@@ -216,7 +217,11 @@ impl Laws {
                     .topics
                     .partition(at)
                     .is_some_and(|old| old.hosts().any(|id| self.commits.causes.may_have_forgotten(at, id)));
-                let asked = self.unclean_asked.contains(&at) || (is_by_policy && has_cause);
+                // A restarted member with an empty log may be a snapshot from before the first write (rule B20).
+                let has_nothing_to_lose = self.replicas.committed_end(at) == 0
+                    && unclean.log_end > 0
+                    && before.topics.partition(at).is_some_and(|old| old.elr.len() == 1);
+                let asked = self.unclean_asked.contains(&at) || (is_by_policy && (has_cause || has_nothing_to_lose));
                 let what = || format!("{at}: an unclean election that nobody asked for");
                 holds(Law::ElectedFromMembers, asked, what)?;
                 let epoch = after.topics.partition(at).map(|new| new.leader_epoch).unwrap_or_default();
@@ -458,11 +463,15 @@ impl Laws {
         Ok(())
     }
 
-    /// A marked election may lose records if a failover has given up all members but a snapshot that has passed the restart proof.
+    /// A marked election may lose records if a failover has given up all members but a snapshot that has passed the restart proof. If a
+    /// power failure has dropped them instead, it may lose only those that were acknowledged without a sync.
     fn doubt_lone_snapshots(&mut self, nodes: &BTreeMap<BrokerId, Node>) {
-        for (at, epoch, member) in std::mem::take(&mut self.commits.left_alone) {
-            let is_snapshot = nodes.get(&member).is_some_and(|node| node.is_from_snapshot);
-            if let Some(image) = self.commits.image().filter(|_| is_snapshot).cloned() {
+        for (at, epoch, LoneMember { id, by_failover }) in std::mem::take(&mut self.commits.left_alone) {
+            let Some(node) = nodes.get(&id).filter(|node| node.is_from_snapshot) else { continue };
+            let log = node.process.as_ref().and_then(|process| process.log_of(at));
+            let has_all_synced = self.unsynced.contains(&at.topic)
+                && log.is_some_and(|log| log.end_offset() >= self.replicas.acked_under_sync(at));
+            if let Some(image) = self.commits.image().filter(|_| by_failover || has_all_synced).cloned() {
                 self.doubt(at, epoch, BTreeSet::new(), &image);
             }
         }

@@ -420,7 +420,10 @@ impl World {
         while self.now < until && idle(self).is_some() {
             self.go(self.now + 100)?;
         }
-        let what = || format!("producer {:?} does not get on: {:#?}", idle(self), self.work.all);
+        let what = || {
+            let offline: Vec<_> = self.partitions().into_iter().filter(|(_, state)| state.leader.is_none()).collect();
+            format!("producer {:?} does not get on; offline: {offline:?}; {:#?}", idle(self), self.work.all)
+        };
         holds(
             Law::TransactionsEnd,
             idle(self).is_none() || self.has_lost_for_coordinators() || self.laws.transactions.are_excused,

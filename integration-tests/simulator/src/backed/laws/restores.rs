@@ -4,7 +4,8 @@
 use super::contents::compare;
 use super::cuts::{is_exact_for, live_rows, span};
 use super::exactness::offsets_in;
-use super::{BackupLaws, PIPELINE};
+use super::history::History;
+use super::{BackupLaws, Election, PIPELINE};
 use crate::backed::cluster::Backed;
 use crate::laws::{Law, holds};
 use crate::linked::read;
@@ -181,8 +182,17 @@ impl Backed {
         // In a mixed run a synced topic may lose records too, and the core's laws judge whether it had the right to.
         let may_lose =
             self.world.plan.is_mixed() || self.image().topic_config(at.topic).flush_policy != FlushPolicy::Sync;
-        let is_excused =
-            may_lose && self.laws.unclean.get(&at).into_iter().flatten().any(|it| it.log_end < acknowledged_to);
+        let previous = self.laws.histories.get(&at).into_iter().flat_map(History::batches).map(|batch| batch.header);
+        let previous: Vec<_> = previous
+            .filter(|header| header.next_offset() == acknowledged_to)
+            .filter(|header| header.base_sequence.checked_add_unsigned(header.record_count) == Some(sequence))
+            .collect();
+        // A log that is long enough lacks the batch too, if it ends in an earlier epoch.
+        let has_lost = |it: &Election| {
+            it.log_end < acknowledged_to
+                || previous.iter().any(|header| it.last_epoch < header.leader_epoch && header.leader_epoch < it.epoch)
+        };
+        let is_excused = may_lose && self.laws.unclean.get(&at).into_iter().flatten().any(has_lost);
         self.check(holds(self.laws.law_of_writes(at), is_excused, || {
             format!("{at} refuses a producer's batch {sequence} as out of order")
         }));

@@ -170,6 +170,8 @@ impl Process {
         let mut partitions = BTreeMap::new();
         for wanted in &fetch.partitions {
             let left = fetch.max_bytes.saturating_sub(taken);
+            // A comparison asks for one batch. A megabyte in its place would use up a throttle for minutes.
+            let keeps_sizes = keeps_sizes || (self.links.serves_large_fetches && wanted.max_bytes.is_some());
             let room = if keeps_sizes { wanted.max_bytes.map_or(left, |own| own.min(left)) } else { usize::MAX };
             let mut answer = self.read_for_link(wanted, room, now);
             if let Outcome::Records(records) = &mut answer.outcome {
