@@ -210,9 +210,11 @@ impl Pair {
         let mirror = self.laws.owner().other();
         let (_, said) = self.operator.described[mirror].as_ref()?;
         linked_partitions(&self.worlds[mirror].quorum.image).find_map(|(at, topic)| {
-            let statuses = &said.topic_status.iter().find(|it| it.name == topic.name)?.partitions;
-            let status = statuses.iter().find(|it| it.partition == at.partition)?;
-            (status.state() != CopyState::Agrees && self.laws.ends_differently(&self.worlds, at))
+            // The description may be from before the link had the topic.
+            let mut statuses =
+                said.topic_status.iter().filter(|it| it.name == topic.name).flat_map(|it| &it.partitions);
+            let agrees = statuses.any(|it| it.partition == at.partition && it.state() == CopyState::Agrees);
+            (!agrees && self.laws.ends_differently(&self.worlds, at))
                 .then(|| format!("{mirror} does not report that {}/{} has diverged", topic.name, at.partition))
         })
     }
