@@ -106,8 +106,8 @@ const PARTITIONS: &str = "partitions";
 const STRAYS: &str = "strays";
 /// Created when it is first needed.
 const REMOVED: &str = "removed";
-const REGISTRY: &str = "registry";
-const RAFT: &str = "raft";
+pub(crate) const REGISTRY: &str = "registry";
+pub(crate) const RAFT: &str = "raft";
 const CACHE: &str = "cache";
 const INCARNATION: &str = "incarnation";
 

@@ -12,7 +12,9 @@ use super::cleaner::BatchRetention;
 use super::reader::Source;
 use crate::error::LogError;
 use crate::limits::{COMPACTION_SYNC_BYTES, SCAN_CHUNK_BYTES, SEGMENT_HEADER_BYTES};
-use crate::segment::{Compacted, Dates, EndMark, Identity, Salt, SegmentIndex, Times, chain_seed, mix, segment_path};
+use crate::segment::{
+    Compacted, Dates, EndMark, Identity, Owner, Salt, SegmentIndex, Times, chain_seed, mix, segment_path,
+};
 use crate::storage::{Storage, StorageFile, remove_if_exists};
 
 /// Suffix of unfinished files, which are deleted at startup or by a later compaction.
@@ -51,7 +53,8 @@ impl Output {
         // Seed the chain hash differently for each compaction, so that the index of another version of the segment
         // cannot match.
         let chain = mix(chain_seed(base), upto);
-        let identity = Identity { chain, salt: Salt::NONE, compacted: None, ..first.identity };
+        let owner = Owner::of_dir(dir).or(first.identity.owner);
+        let identity = Identity { chain, salt: Salt::NONE, owner, compacted: None, ..first.identity };
         Ok(Output {
             path,
             file,

@@ -43,6 +43,8 @@ pub(super) struct Reader {
     chain: u64,
     /// The position and length of a batch that only the chain hash shows to be damaged.
     altered: Option<(u64, u64)>,
+    /// The batches before this position are those of another segment, whose header has come with them.
+    foreign_to: u64,
     /// The base offset of the next file.
     next_base: u64,
     position: u64,
@@ -83,6 +85,7 @@ impl Reader {
             has_torn_end: false,
             least_epoch: None,
             altered: None,
+            foreign_to: 0,
             next_base,
             position: SEGMENT_HEADER_BYTES,
             len: mark.filter(|mark| mark.finalized).map_or(len, |mark| mark.end.min(len)),
@@ -138,11 +141,25 @@ impl Reader {
     /// The first batch shows it, unless that is damaged, or has come with the header of another segment. The salt of a reused file is
     /// then lost.
     fn find_salt(&mut self, own: Salt, base: u64) {
-        let foreign = identity_of(self.bytes(0, SEGMENT_HEADER_BYTES as usize)).ok().map(|identity| identity.salt);
+        let foreign = self.skip_foreign();
         let shown = self.bytes(self.position, 8).first_chunk().map(|front| Salt::of_batch(*front, base));
         let shown = shown.filter(|salt| Some(*salt) != foreign && self.batch_len(*salt, base).is_some());
         self.salt = shown.unwrap_or_else(|| if self.has_batch_with(own, base) { own } else { Salt::NONE });
         self.position = SEGMENT_HEADER_BYTES;
+    }
+
+    /// If the file has the header of another segment, returns its salt, and hides the batches that its end mark proves to be foreign.
+    fn skip_foreign(&mut self) -> Option<Salt> {
+        let page = self.bytes(0, SEGMENT_HEADER_BYTES as usize);
+        let identity = identity_of(page).ok()?;
+        if let Some((_, mark)) = marks_of(page, &identity).first().copied() {
+            self.salt = identity.salt;
+            let headers = self.headers(SEGMENT_HEADER_BYTES, mark.end);
+            if headers.fold(identity.chain, |chain, (_, header)| chain_next(chain, &header)) == mark.chain {
+                self.foreign_to = mark.end;
+            }
+        }
+        Some(identity.salt)
     }
 
     /// Moves on until it finds a batch with this salt. Skips batches that have none.
@@ -173,7 +190,7 @@ impl Reader {
     }
 
     fn header_at(&mut self, position: u64) -> Option<Header> {
-        if self.altered_len(position).is_some() {
+        if position < self.foreign_to || self.altered_len(position).is_some() {
             return None;
         }
         let mut front: [u8; Header::LEN] = *self.bytes(position, Header::LEN).first_chunk()?;

@@ -274,7 +274,7 @@ pub(crate) fn identity_of(page: &[u8]) -> Result<Identity, String> {
     Ok(Identity { reset_count, base, chain, epoch, salt, owner, compacted })
 }
 
-/// Like [`identity_of`], but refuses the page of another log if the file is in the directory of a partition.
+/// Like [`identity_of`], but refuses the page of another log than the one that `path` is in.
 pub(crate) fn own_identity_of(page: &[u8], path: &Path) -> Result<Identity, String> {
     let identity = identity_of(page)?;
     match identity.owner.zip(Owner::of_segment(path)) {

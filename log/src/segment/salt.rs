@@ -11,7 +11,7 @@ use std::path::Path;
 use protocol::batch::Header;
 
 use super::chain::{mix, unmix};
-use crate::data_dir::parse_partition;
+use crate::data_dir::{RAFT, REGISTRY, parse_partition};
 
 /// The partition that a segment belongs to, as a hash of its topic's id and its number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,8 +21,11 @@ impl Owner {
     /// Of the registry and the Raft log. Their batches have no salt.
     pub(crate) const NO_PARTITION: Owner = Owner(NonZeroU64::MAX);
 
-    /// The partition that a log's directory is named after. Directories that were set aside have a suffix after a dot.
+    /// The owner of a log, as far as its path tells. Partitions that were set aside have a suffix after a dot.
     pub(crate) fn of_dir(dir: &Path) -> Option<Owner> {
+        if dir.parent().is_some_and(|parent| parent.ends_with(REGISTRY) || parent.ends_with(RAFT)) {
+            return Some(Owner::NO_PARTITION);
+        }
         let (topic, partition) = parse_partition(dir.file_name()?.to_str()?.split('.').next()?)?;
         let (high, low) = topic.as_u64_pair();
         let hash = [high, low, partition.into()].into_iter().fold(0x5ea3_a11c_4a1b_0002, mix);
@@ -120,6 +123,7 @@ mod tests {
         assert_eq!(owner(&format!("{topic}-1.0.damaged")), owner(&format!("{topic}-1")));
         assert_ne!(owner(&format!("{topic}-1")), owner(&format!("{topic}-2")));
         assert_eq!((owner("log"), owner("former")), (None, None));
+        assert_eq!([owner("raft/log"), owner("registry/log-0")], [Some(Owner::NO_PARTITION); 2]);
     }
 
     #[test]

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use log::inspect::SegmentHeader;
 use log::limits::SEGMENT_HEADER_BYTES;
 use log::salvage::DamagedFiles;
-use log::storage::Storage;
 use log::storage::memory::MemStorage;
+use log::storage::{Storage, create_dir_durably};
 use log::{Log, LogConfig, LogError};
 use protocol::batch::Header;
 
@@ -99,6 +99,27 @@ fn the_header_of_another_log_is_damage_and_a_salvage_takes_none_of_its_batches()
         }
         assert_eq!(salvage(disk), ((0..hit as u64).collect(), own[hit..].to_vec()), "from {other:?}");
     }
+}
+
+#[test]
+fn a_salvage_takes_no_unsalted_batches_that_have_replaced_a_whole_segment() {
+    let (disk, [_, other]) = (disk(), others());
+    let own = write(&disk, &log_dir(), BATCHES, 1);
+    write(&disk, &other, BATCHES, 2);
+    misdirect(&disk, &other, 0..FIRST + own.concat().len());
+    assert_eq!(salvage(disk).1, Vec::<Vec<u8>>::new());
+}
+
+#[test]
+fn the_header_of_a_partition_is_damage_in_the_raft_log_and_truncates_nothing() {
+    let (disk, raft) = (disk(), Path::new("/data/raft/log"));
+    create_dir_durably(&disk, Path::new("/data/raft")).expect("there is room");
+    write(&disk, raft, BATCHES, 1);
+    write(&disk, &log_dir(), 0, 2);
+    let header = &disk.contents(&first_segment(&log_dir())).expect("it exists")[..FIRST];
+    disk.open(&first_segment(raft)).and_then(|file| file.write_at(0, header)).expect("it exists");
+    let opened = Log::open(Arc::new(disk), raft, LogConfig::default());
+    assert!(matches!(opened, Err(LogError::Damaged(_))), "{opened:?}");
 }
 
 /// As in a reused file, the salt is not the partition's, so only the first batch shows it.
