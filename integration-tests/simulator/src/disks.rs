@@ -249,7 +249,11 @@ impl World {
             if whole && admitted && !waits && !node.latent && node.hurt_under != epoch && epoch.is_some() {
                 (node.tainted, node.is_from_snapshot) = (false, false);
                 node.torn.clear();
-                if image.topics.deleted_partitions_after(None).all(|(_, state)| !state.is_electable(node.id)) {
+                let is_wiped_out =
+                    |state: &Partition| state.is_electable(node.id) && state.isr.is_empty() && state.elr.is_empty();
+                if image.topics.deleted_replicas_on(node.id).next().is_none()
+                    && !image.topics.deleted_partitions_after(None).any(|(_, state)| is_wiped_out(state))
+                {
                     self.destroyed.remove(&node.id);
                 }
             }

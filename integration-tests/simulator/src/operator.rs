@@ -354,7 +354,7 @@ impl World {
             let strict = self.plan.topics.iter().any(|p| p.name == topic.name && p.is_sync());
             for (number, p) in (0u32..).zip(topic.partitions.iter()) {
                 let at = protocol::ids::TopicPartition { topic: topic.id, partition: number };
-                let strict = strict && !self.laws.is_in_doubt(at);
+                let strict = strict && !self.laws.is_in_doubt(at) && !self.laws.without_members.contains(&at);
                 let is_wiped_out = self.was_any_destroyed(&p.electable().collect::<Vec<_>>())
                     && self.laws.has_lost_a_disk(at)
                     && p.elr.iter().all(|id| self.gone.contains(id));

@@ -194,6 +194,12 @@ impl Commits {
         Ok(())
     }
 
+    /// Whether a partition's only member is in its ELR, and has reported an empty log.
+    pub(super) fn has_only_empty_member(&self, at: TopicPartition, state: &Partition) -> bool {
+        let ([], &[member]) = (&state.isr[..], &state.elr[..]) else { return false };
+        self.reported.get(&(at, state.leader_epoch, member)).into_iter().flatten().any(|end| end.log_end == 0)
+    }
+
     fn joined(&mut self, at: TopicPartition, id: BrokerId, image: &MetadataImage) {
         self.gained.push((at, id));
         self.causes.reinstated.remove(&(at, id));

@@ -4,7 +4,6 @@
 //! The history forgets batches only in a [fork](super::losses). It skips what a log cannot read, because other laws deal with damage.
 
 use super::law::{Law, holds};
-use super::tables::keys_in;
 use crate::disks::FIRST_BATCH_AT;
 use crate::node::Node;
 
@@ -39,6 +38,8 @@ pub(super) struct History {
     pub(super) is_compacted: bool,
     /// The last comparison has met a gap, or a batch that compaction has changed.
     pub(super) met_rewritten: bool,
+    /// The first offsets of batches that a log was seen without. A replica that has copied such a log cannot know their age.
+    compacted_away: BTreeSet<u64>,
     /// The highest log start offset that any replica has had.
     pub(super) trimmed_to: u64,
     /// When a log was first seen to end at each offset.
@@ -90,22 +91,15 @@ impl History {
                 false => arrival,
             }
         };
-        let batches =
-            self.batches.range(..offsets.end).rev().filter_map(|(_, batch)| Some((Header::parse(batch).ok()?, batch)));
-        let within = batches.take_while(|(header, _)| header.next_offset() > offsets.start);
-        let times = within
-            .map(|(header, batch)| if self.may_be_compacted_away(&header, batch) { i64::MIN } else { time(header) });
+        let headers = self.batches.range(..offsets.end).rev().filter_map(|(_, batch)| Header::parse(batch).ok());
+        let within = headers.take_while(|header| header.next_offset() > offsets.start);
+        let times = within.map(|it| if self.compacted_away.contains(&it.base_offset) { i64::MIN } else { time(it) });
         times.max().filter(|_| offsets.end <= self.end)
     }
 
-    /// Whether a batch has only tombstones and outdated values. A replica that has copied the log without it cannot know its age.
-    fn may_be_compacted_away(&self, header: &Header, batch: &Bytes) -> bool {
-        if !self.is_compacted || header.attributes.is_control() {
-            return false;
-        }
-        let later = keys_in(self.batches_from(header.next_offset()));
-        let mut own = records(batch, &Limits::default()).into_iter().flatten().flatten().map(|stored| stored.record);
-        own.all(|record| record.value.is_none() || record.key.is_some_and(|key| later.contains(&key)))
+    /// Notes that a log has no records at these offsets.
+    fn note_compacted_away(&mut self, offsets: std::ops::Range<u64>) {
+        self.compacted_away.extend(self.batches.range(offsets).map(|(base, _)| *base));
     }
 
     /// The size of the batches that were written at these offsets of a log with these epochs, or None unless all are known.
@@ -149,6 +143,9 @@ impl History {
                 let what = || format!("its log goes from {next} to {base}: a hole");
                 holds(Law::ReplicasAgree, base <= next || self.is_compacted, what)?;
                 self.met_rewritten |= base > next;
+                self.note_compacted_away(
+                    next..next.max(if header.record_count == 0 { header.next_offset() } else { base }),
+                );
                 match self.batches.get(&base) {
                     Some(known) if *known == batch => {}
                     None if committed && base >= self.end => self.take(&header, &batch, fresh),

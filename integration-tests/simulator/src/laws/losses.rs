@@ -46,12 +46,11 @@ impl Laws {
     }
 
     /// That version does not record which replicas of a deleted topic are complete, so a restore needs an unclean election.
-    pub(super) fn doubt_deleted_at_version_1(&mut self, before: &MetadataImage, after: &MetadataImage) {
+    pub(super) fn note_deleted_at_version_1(&mut self, before: &MetadataImage, after: &MetadataImage) {
         if after.cluster.allows(Feature::TopicRestore) && !before.cluster.allows(Feature::TopicRestore) {
-            for (at, state) in after.topics.deleted_partitions_after(None) {
-                self.doubt(at, state.leader_epoch, BTreeSet::new(), after);
-            }
+            self.without_members.extend(after.topics.deleted_partitions_after(None).map(|(at, _)| at));
         }
+        self.without_members.retain(|at| after.topics.partition(*at).is_none_or(|state| state.leader.is_none()));
     }
 
     pub(crate) fn is_in_doubt(&self, at: TopicPartition) -> bool {

@@ -79,6 +79,8 @@ pub(super) struct Laws {
     leaders: BTreeMap<(TopicPartition, LeaderEpoch), Who>,
     /// Unclean elections that an operator has asked for, until the partition has a leader.
     unclean_asked: BTreeSet<TopicPartition>,
+    /// Partitions that were deleted under `metadata.version` 1, and have had no leader since.
+    pub(crate) without_members: BTreeSet<TopicPartition>,
     /// The topics that have had another flush policy than `sync`.
     unsynced: BTreeSet<TopicId>,
 
@@ -202,7 +204,7 @@ impl Laws {
     ) -> Result<(), String> {
         let topics = after.topics.iter().map(|topic| topic.id);
         self.unsynced.extend(topics.filter(|id| after.topic_config(*id).flush_policy != FlushPolicy::Sync));
-        self.doubt_deleted_at_version_1(before, after);
+        self.note_deleted_at_version_1(before, after);
         for fact in &batch.facts {
             if let Fact::UncleanElection(unclean) = fact {
                 let at = TopicPartition { topic: unclean.topic, partition: unclean.partition };
@@ -218,9 +220,10 @@ impl Laws {
                     .partition(at)
                     .is_some_and(|old| old.hosts().any(|id| self.commits.causes.may_have_forgotten(at, id)));
                 // A restarted member with an empty log may be a snapshot from before the first write (rule B20).
-                let has_nothing_to_lose = self.replicas.committed_end(at) == 0
+                let has_nothing_to_lose = !self.replicas.is_given_up(at)
+                    && self.replicas.committed_end(at) == 0
                     && unclean.log_end > 0
-                    && before.topics.partition(at).is_some_and(|old| old.elr.len() == 1);
+                    && before.topics.partition(at).is_some_and(|old| self.commits.has_only_empty_member(at, old));
                 let asked = self.unclean_asked.contains(&at) || (is_by_policy && (has_cause || has_nothing_to_lose));
                 let what = || format!("{at}: an unclean election that nobody asked for");
                 holds(Law::ElectedFromMembers, asked, what)?;
@@ -467,11 +470,14 @@ impl Laws {
     /// power failure has dropped them instead, it may lose only those that were acknowledged without a sync.
     fn doubt_lone_snapshots(&mut self, nodes: &BTreeMap<BrokerId, Node>) {
         for (at, epoch, LoneMember { id, by_failover }) in std::mem::take(&mut self.commits.left_alone) {
-            let Some(node) = nodes.get(&id).filter(|node| node.is_from_snapshot) else { continue };
-            let log = node.process.as_ref().and_then(|process| process.log_of(at));
-            let has_all_synced = self.unsynced.contains(&at.topic)
-                && log.is_some_and(|log| log.end_offset() >= self.replicas.acked_under_sync(at));
-            if let Some(image) = self.commits.image().filter(|_| by_failover || has_all_synced).cloned() {
+            let is_snapshot = nodes.get(&id).is_some_and(|node| node.is_from_snapshot);
+            let Some(image) = self.commits.image().filter(|_| is_snapshot).cloned() else { continue };
+            let Some(state) = image.topics.partition(at) else { continue };
+            let leader = state.leader.and_then(|leader| nodes.get(&leader)?.process.as_ref()?.log_of(at));
+            let by_power_failure = self.unsynced.contains(&at.topic)
+                && state.electable().all(|other| other == id || self.commits.causes.may_have_forgotten(at, other))
+                && leader.is_some_and(|log| log.end_offset() >= self.replicas.acked_under_sync(at));
+            if by_failover || by_power_failure {
                 self.doubt(at, epoch, BTreeSet::new(), &image);
             }
         }

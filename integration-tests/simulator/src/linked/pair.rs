@@ -190,7 +190,7 @@ impl Pair {
             let before = std::mem::replace(&mut self.images[side], world.quorum.image.clone());
             self.laws.committed(side, &self.worlds, &before)?;
             if self.has(Variation::Rights) {
-                self.laws.rights.committed(side, &self.images[side], self.now, &mut self.laws.tally)?;
+                self.laws.rights.committed(side, [&before, &self.images[side]], self.now, &mut self.laws.tally)?;
             }
             self.tell_changes(side, &before);
             self.count_topic_changes(side, &before);

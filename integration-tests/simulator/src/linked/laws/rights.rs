@@ -36,8 +36,6 @@ pub(in crate::linked) struct Rights {
     /// What each cluster allows by its own authority, and as a mirror.
     own: [BTreeSet<Right>; 2],
     copied: [BTreeSet<Right>; 2],
-    /// Whether each cluster has the link, and does not copy.
-    is_owner: [bool; 2],
     /// When a cluster has last allowed each by its own authority.
     given_at: BTreeMap<Right, Millis>,
     /// The start of the latest RPO that each cluster has stated while it was healthy.
@@ -58,17 +56,17 @@ impl Rights {
     pub(in crate::linked) fn committed(
         &mut self,
         side: Side,
-        image: &MetadataImage,
+        [former, image]: [&MetadataImage; 2],
         now: Millis,
         tally: &mut Tally,
     ) -> Result<(), String> {
         self.given_at.extend(std::mem::take(&mut self.own[side]).into_iter().map(|right| (right, now)));
         let (before, mut rights) = (std::mem::take(&mut self.copied[side]), allowed(image));
-        let was_owner =
-            std::mem::replace(&mut self.is_owner[side], link_in(image).is_some_and(|link| !link.state.copies()));
-        if was_owner && !self.is_owner[side] {
+        if link_in(former).zip(link_in(image)).is_some_and(|(was, is)| !was.state.copies() && is.state.copies()) {
             // The batch that hands the link over may begin with the owner's last change of its ACLs.
-            self.given_at.extend(rights.iter().map(|right| (*right, now)));
+            let mut last = former.clone();
+            last.access = image.access.clone();
+            self.given_at.extend(allowed(&last).into_iter().map(|right| (right, now)));
         }
         if link_in(image).is_none_or(|link| !link.state.copies()) {
             // The link is created once authorization is on.
