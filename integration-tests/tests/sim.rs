@@ -103,7 +103,8 @@ fn the_controllers_recognise_a_snapshot_by_its_counter() {
 #[test]
 fn the_records_that_a_snapshot_lacks_after_a_failover_are_set_aside() {
     let plan = Plan::from_toml(include_str!("plans/snapshot-after-failover.toml")).expect("a valid plan");
-    let mut tallies = (plan.seed..100).map(|seed| run(plan.with_seed(seed)).unwrap_or_else(|why| panic!("{why}")));
+    let seeds = plan.seed..plan.seed + 100;
+    let mut tallies = seeds.map(|seed| run(plan.with_seed(seed)).unwrap_or_else(|why| panic!("{why}")));
     assert!(tallies.any(|tally| tally.seen.contains_key(&Sometimes::LostRecordsFoundAside)));
 }
 
