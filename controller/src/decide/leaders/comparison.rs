@@ -50,8 +50,8 @@ pub(crate) fn compare(image: &MetadataImage, sessions: &Sessions, now: Now, at: 
         || logs.ends.iter().filter(|(b, end)| *b != member && is_witness(*b) && logs.rank(end) <= logs.rank(&own));
     let has_witness = witnesses().next().is_some();
     let outsiders = Outsiders { logs: &logs, sessions, member, own };
-    let extends = |b: BrokerId, end: &ReportedEnd| !has_witness && is_well(sessions, b) && logs.extends(end, &own);
-    let longest = electorate.fittest(old, &logs.longest(extends)).unwrap_or(member);
+    let is_better = |b: BrokerId, end: &ReportedEnd| !has_witness && is_well(sessions, b) && logs.beats(end, &own);
+    let longest = electorate.fittest(old, &logs.longest(is_better)).unwrap_or(member);
     let (leader, best) = outsiders.best_or(longest, &electorate)?;
 
     let is_starting = |b: BrokerId| is_starting(image, sessions, now, b);
@@ -200,11 +200,36 @@ impl Logs<'_> {
         counted().filter(|(_, end)| Some(self.rank(end)) == best).map(|(b, _)| *b).collect()
     }
 
-    /// Whether a log has all of a member's log and more, and nothing that was deleted or given up. A later epoch does not show that:
-    /// its records may never have been committed, and the member's may.
+    /// Whether a log leads instead of that of a member whom no other member confirms.
+    fn beats(&self, end: &ReportedEnd, member: &ReportedEnd) -> bool {
+        self.extends(end, member) || self.succeeds(end, member)
+    }
+
+    /// Whether a log has all of a member's log and more, and nothing that was deleted or given up.
     fn extends(&self, end: &ReportedEnd, member: &ReportedEnd) -> bool {
         let continues = member.log_end == 0 || (end.last_epoch == member.last_epoch && end.log_start < end.log_end);
         continues && end.log_end > member.log_end && self.may_replace(end, member)
+    }
+
+    /// Whether a log ends in a later epoch than a member's, and has every record of the member that is still committed.
+    ///
+    /// The epoch alone does not show that, because an even later leader may have committed the member's records in place of this log's.
+    /// So there must have been no such leader, or an unclean election must have given up those records before.
+    fn succeeds(&self, end: &ReportedEnd, member: &ReportedEnd) -> bool {
+        let (Some(last), Some(own)) = (end.last_epoch.map(LeaderEpoch), member.last_epoch.map(LeaderEpoch)) else {
+            return false;
+        };
+        let is_settled = match self.old.unclean_epoch.filter(|marked| *marked > own) {
+            // An election that was only marked gives nothing up: the member may have stayed eligible with a better log.
+            Some(marked) => {
+                self.image.topics.last_unclean(member.at).is_some_and(|unclean| unclean.leader_epoch == Some(marked))
+                    && !is_across_recovery(marked, self.old.leader_epoch)
+            }
+            None => last.next() == self.old.leader_epoch,
+        };
+        // Lower epochs are those of a link's source or of a backup.
+        let own_from = self.image.links.foreign_log(member.at).own_from;
+        own_from <= own && own < last && is_settled && self.may_replace(end, member)
     }
 
     /// Whether a log is sound, and brings back nothing that was deleted or given up.

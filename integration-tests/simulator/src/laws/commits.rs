@@ -43,8 +43,8 @@ pub(super) struct Commits {
     /// Members to look at: a place was gained, or a restart was proved.
     pub(super) gained: Vec<(TopicPartition, BrokerId)>,
     pub(super) let_in: Vec<LetIn>,
-    /// Marked elections, each with the only member that was left.
-    pub(super) left_alone: Vec<(TopicPartition, LeaderEpoch, LoneMember)>,
+    /// Marked elections, each with the only member that a failover has left.
+    pub(super) left_alone: Vec<(TopicPartition, LeaderEpoch, BrokerId)>,
     /// Brokers that were fenced, and the registration that ended with it.
     pub(super) fenced: Vec<(BrokerId, BrokerEpoch)>,
 }
@@ -184,7 +184,7 @@ impl Commits {
                         }
                         moved(at, old, new, before, after)?;
                         degraded_by_policy(at, old, new, after)?;
-                        self.left_alone.extend(lone_member(old, new, before).map(|lone| (at, new.leader_epoch, lone)));
+                        self.left_alone.extend(lone_member(old, new, before).map(|id| (at, new.leader_epoch, id)));
                     }
                     new.isr.iter().filter(|b| !old.isr.contains(b)).for_each(|b| self.joined(at, *b, after));
                 }
@@ -282,20 +282,12 @@ impl Commits {
     }
 }
 
-/// The last member of a partition's ISR and ELR.
-#[derive(Debug)]
-pub(super) struct LoneMember {
-    pub(super) id: BrokerId,
-    /// There are others, but a failover has given them up.
-    pub(super) by_failover: bool,
-}
-
-/// If this change is a marked election and one member is left, that one.
-fn lone_member(old: &Partition, new: &Partition, image: &MetadataImage) -> Option<LoneMember> {
+/// If this change is a marked election and a failover has given up all members but one, that one.
+fn lone_member(old: &Partition, new: &Partition, image: &MetadataImage) -> Option<BrokerId> {
     let is_given_up = |id: &BrokerId| image.loss_around(*id).is_some_and(|loss| loss.cause == LossCause::Failover);
     let (given_up, left): (Vec<_>, Vec<_>) = old.isr.iter().chain(&old.elr).copied().partition(is_given_up);
     let is_marked = new.leader_epoch > old.leader_epoch && new.unclean_epoch == Some(new.leader_epoch);
-    (is_marked && left.len() == 1).then(|| LoneMember { id: left[0], by_failover: !given_up.is_empty() })
+    (is_marked && !given_up.is_empty() && left.len() == 1).then(|| left[0])
 }
 
 fn elected<'a>(
@@ -312,8 +304,13 @@ fn elected<'a>(
     let what = || format!("{at}: broker {leader} leads, from outside of ISR {:?} and ELR {:?}", old.isr, old.elr);
     // Such a leader must have exposed a member's log as too short or outdated, and still has to hold everything acknowledged.
     let members = || old.isr.iter().chain(&old.elr).filter_map(|b| reported(*b)).flatten();
-    let beats_a_member =
-        |own: &ReportedEnd| members().any(|end| end.log_end < own.log_end || supersedes(own, end, lossless_since));
+    let is_newer = |own: &ReportedEnd, member: &ReportedEnd| {
+        let milestones = [old.leader_epoch.0.checked_sub(1), old.unclean_epoch.map(|epoch| epoch.0)];
+        milestones.iter().any(|epoch| member.last_epoch < *epoch && *epoch <= own.last_epoch)
+    };
+    let beats_a_member = |own: &ReportedEnd| {
+        members().any(|end| end.log_end < own.log_end || is_newer(own, end) || supersedes(own, end, lossless_since))
+    };
     let exposes = reported(leader).into_iter().flatten().any(beats_a_member);
     let is_marked = new.unclean_epoch == Some(new.leader_epoch);
     holds(Law::ElectedFromMembers, member || (is_marked && exposes), what)

@@ -46,7 +46,7 @@ use alters::Alters;
 use broker_engine::metadata::feed::{FeedFault, FeedReader};
 use broker_engine::partition::Partition;
 use broker_replica::input::Acks;
-use commits::{Commits, LoneMember};
+use commits::Commits;
 use counted::Wanted;
 pub(super) use goals::Goals;
 pub(super) use history::from_files;
@@ -466,20 +466,12 @@ impl Laws {
         Ok(())
     }
 
-    /// A marked election may lose records if a failover has given up all members but a snapshot that has passed the restart proof. If a
-    /// power failure has dropped them instead, it may lose only those that were acknowledged without a sync.
+    /// A marked election may lose records if a failover has given up all members but a snapshot that has passed the restart proof.
     fn doubt_lone_snapshots(&mut self, nodes: &BTreeMap<BrokerId, Node>) {
-        for (at, epoch, LoneMember { id, by_failover }) in std::mem::take(&mut self.commits.left_alone) {
+        for (at, epoch, id) in std::mem::take(&mut self.commits.left_alone) {
             let is_snapshot = nodes.get(&id).is_some_and(|node| node.is_from_snapshot);
             let Some(image) = self.commits.image().filter(|_| is_snapshot).cloned() else { continue };
-            let Some(state) = image.topics.partition(at) else { continue };
-            let leader = state.leader.and_then(|leader| nodes.get(&leader)?.process.as_ref()?.log_of(at));
-            let by_power_failure = self.unsynced.contains(&at.topic)
-                && state.electable().all(|other| other == id || self.commits.causes.may_have_forgotten(at, other))
-                && leader.is_some_and(|log| log.end_offset() >= self.replicas.acked_under_sync(at));
-            if by_failover || by_power_failure {
-                self.doubt(at, epoch, BTreeSet::new(), &image);
-            }
+            self.doubt(at, epoch, BTreeSet::new(), &image);
         }
     }
 

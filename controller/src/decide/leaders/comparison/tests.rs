@@ -176,6 +176,50 @@ fn the_only_member_gives_way_to_a_replica_that_has_its_log_and_more() {
     }
 }
 
+/// Restarts all three brokers with logs that have these last epochs and ends.
+fn all_come_back(world: &mut World, at: TopicPartition, ends: [(u32, u64); 3]) -> Option<(u32, bool)> {
+    (1..=3).for_each(|id| restart(world, at, id));
+    (1..).zip(ends).for_each(|(id, end)| report(world, at, id, end));
+    world.pass(2_000, &[1, 2, 3]);
+    elected(world, at)
+}
+
+#[test]
+fn the_only_member_gives_way_to_a_replica_with_records_of_the_last_leader() {
+    for log_end in [80, 150] {
+        let (mut world, at) = led_by_1("1");
+        world.kill(&[1]);
+        let last = world.partition(at).leader_epoch.0;
+        world.set_isr(at, &[2]);
+        world.kill(&[1, 2, 3]);
+        assert_eq!(all_come_back(&mut world, at, [(0, 100), (0, 100), (last, log_end)]), Some((3, true)));
+    }
+}
+
+#[test]
+fn the_only_member_leads_if_a_later_leader_may_have_committed_its_older_records() {
+    let (mut world, at) = led_by_1("1");
+    world.kill(&[1]);
+    let earlier = world.partition(at).leader_epoch.0;
+    world.kill(&[1, 2]);
+    world.kill(&[1, 2, 3]);
+    assert_eq!(all_come_back(&mut world, at, [(0, 100), (earlier, 150), (0, 100)]), Some((3, true)));
+}
+
+#[test]
+fn the_only_member_gives_way_if_its_log_is_from_before_an_unclean_election() {
+    let (mut world, at) = led_by_1("1");
+    world.set_isr(at, &[1]);
+    world.kill(&[1]);
+    world.report_end(at, 2, 100);
+    world.elect(wire::ElectLeadersRequest { unclean: true, now: true, ..election("t") });
+    let unclean = world.partition(at).leader_epoch.0;
+    world.set_isr(at, &[2, 3]);
+    world.kill(&[1, 2]);
+    world.kill(&[1, 2, 3]);
+    assert_eq!(all_come_back(&mut world, at, [(0, 120), (unclean, 110), (0, 120)]), Some((2, true)));
+}
+
 #[test]
 fn a_single_replica_waits_for_nobody() {
     let mut world = World::of(1);
