@@ -97,6 +97,9 @@ pub const CONFIGS_READ_MAX: usize = 5_000;
 /// Groups in one OffsetFetch, so that the response stays within [`RESPONSE_ELEMENTS_MAX`] with 1,000 partitions for each.
 pub const GROUPS_PER_REQUEST: usize = 1_000;
 
+/// Partitions of Kafka's `__consumer_offsets` that are checked if the login may not describe it. Kafka's default is 50.
+pub const OFFSETS_PARTITIONS_MAX: u32 = 500;
+
 /// Topics of a link that are no longer listed and whose fate is asked about: all that a cluster can have.
 pub const ABSENT_MAX: usize = 100_000;
 

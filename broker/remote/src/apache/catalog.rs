@@ -214,6 +214,7 @@ pub(super) struct Parts<'a> {
     pub(super) authorization: Authorization,
     pub(super) acls: Result<Vec<Acl>, String>,
     pub(super) quotas: Result<Vec<Quota>, String>,
+    pub(super) groups_unchecked: &'a str,
 }
 
 impl Parts<'_> {
@@ -239,6 +240,7 @@ impl Parts<'_> {
             authorization: self.authorization.into(),
             state_topics_left_out: self.layout.state_topics_left_out.iter().cloned().collect(),
             credentials_missing: "Kafka reveals no passwords".to_owned(),
+            groups_unchecked: self.groups_unchecked.to_owned(),
             ..Default::default()
         };
         match self.acls {

@@ -188,6 +188,10 @@ impl Evidence<'_> {
             Ok(groups) => groups,
             Err(why) => return report.note("unchecked", "groups", why),
         };
+        if !self.catalog.groups_unchecked.is_empty() {
+            let message = format!("{}; until then a switchover is refused", self.catalog.groups_unchecked);
+            report.note("permission", "groups", message);
+        }
         for (name, group) in groups {
             if name.len() > GROUP_ID_BYTES_MAX {
                 let message = format!("its id has more than {GROUP_ID_BYTES_MAX} bytes, so its offsets are not copied");

@@ -8,8 +8,7 @@ use crate::limits::{ABSENT_MAX, BROKERS_MAX, GAPS_PER_KIND_MAX};
 use crate::peer::address_of;
 use kafka::error::KafkaError;
 use kafka::messages::{
-    FindCoordinatorResponse, ListGroupsResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse,
-    MetadataResponseTopic,
+    ListGroupsResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
 use protocol::limits::GROUP_ID_BYTES_MAX;
 use protocol::metadata::configs::CLEANUP_POLICY;
@@ -27,8 +26,8 @@ pub(super) struct Layout {
     pub(super) brokers: BTreeMap<i32, Endpoint>,
     /// Those that the terms select.
     pub(super) topics: BTreeMap<Uuid, Topic>,
-    /// Whether a partition of `__consumer_offsets` is known to have no leader, so that nobody lists its groups.
-    pub(super) lacks_coordinator: bool,
+    /// Whether a partition of `__consumer_offsets` has no leader, so that nobody lists its groups. None if that topic is not listed.
+    pub(super) lacks_coordinator: Option<bool>,
     /// Some topics that seem to hold offsets or schemas, and that the terms do not mention.
     pub(super) state_topics_left_out: BTreeSet<String>,
 }
@@ -67,7 +66,7 @@ impl Layout {
         for topic in &answer.topics {
             let name = topic.name.as_deref().unwrap_or_default();
             if name == "__consumer_offsets" {
-                layout.lacks_coordinator = topic.partitions.iter().any(|partition| partition.leader_id < 0);
+                layout.lacks_coordinator = Some(topic.partitions.iter().any(|partition| partition.leader_id < 0));
             }
             if !topic.is_internal && !is_of_a_cluster(name) {
                 layout.note_if_left_out(name, terms);
@@ -175,7 +174,7 @@ pub(super) type Groups = BTreeMap<String, Group>;
 
 /// All groups, from the answers of all brokers. The error says why some may be missing.
 pub(super) fn groups(layout: &Layout, answers: Vec<(i32, ListGroupsResponse)>) -> Result<Groups, String> {
-    if layout.lacks_coordinator {
+    if layout.lacks_coordinator == Some(true) {
         return Err("a partition of Kafka's __consumer_offsets has no leader".to_owned());
     }
     let mut groups = Groups::new();
@@ -191,14 +190,6 @@ pub(super) fn groups(layout: &Layout, answers: Vec<(i32, ListGroupsResponse)>) -
         }
     }
     Ok(groups)
-}
-
-/// Takes the answer about groups that are no longer listed. They are deleted or hidden, unless they lack a coordinator.
-pub(super) fn check_vanished(answer: &FindCoordinatorResponse) -> Result<(), String> {
-    let settled = [KafkaError::None.code(), KafkaError::GroupAuthorizationFailed.code()];
-    answer.coordinators.iter().find(|found| !settled.contains(&found.error_code)).map_or(Ok(()), |found| {
-        Err(format!("Kafka has no coordinator for group {}: {}", quoted(&found.key), code_name(found.error_code)))
-    })
 }
 
 /// The groups whose offsets a link with these terms copies. Share groups have none, and Seawall has no groups with longer ids.

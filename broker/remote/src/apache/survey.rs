@@ -1,16 +1,18 @@
 //! Reads all that a link needs to know about Kafka apart from offsets, in two round trips: Metadata first, and then everything else at
-//! once. Configs of groups take another, if any group can have some, and so do groups that have vanished. Only a failure of Metadata
+//! once. Configs of groups take another, if any group can have some, and so do the lookups of coordinators. Only a failure of Metadata
 //! fails the survey.
 
-use super::calls;
 use super::catalog::{self, Configs, Parts};
 use super::layout::{self, Absent, Groups, Layout};
+use super::{calls, coordinators};
 use crate::errors::refused;
 use crate::pool::Pool;
 use bytes::Bytes;
 use kafka::error::KafkaError;
 use kafka::frame::Request;
-use kafka::messages::{DescribeClientQuotasRequest, FindCoordinatorRequest, ListGroupsRequest, MetadataRequest};
+use kafka::messages::{
+    DescribeClientQuotasRequest, FindCoordinatorRequest, FindCoordinatorResponse, ListGroupsRequest, MetadataRequest,
+};
 use protocol::error::ApiError;
 use protocol::ids::Millis;
 use protocol::metadata::links::Terms;
@@ -79,6 +81,12 @@ impl Survey {
             calls::at(pool, &informant, DescribeClientQuotasRequest::default()),
             list_groups(pool, &layout, &informant, &known_groups, wants_groups),
         );
+        let probed = match &groups {
+            Ok(groups) => probe_coordinators(pool, &layout, &informant, groups, terms).await,
+            Err(_) => Ok(Probed::Online),
+        };
+        let groups_unchecked = if probed == Ok(Probed::Unknown) { coordinators::UNCHECKED } else { "" };
+        let groups = probed.and(groups);
         let at = clock::now();
         absent.answered(&fates);
         configs.answered(&layout, described, at);
@@ -95,8 +103,15 @@ impl Survey {
         }
         let authorization = catalog::authorization(acls.as_ref().ok());
         let (acls, quotas) = (catalog::acls(acls), catalog::quotas(quotas));
-        let parts =
-            Parts { layout: &layout, configs: &configs, group_configs: &group_configs, authorization, acls, quotas };
+        let parts = Parts {
+            layout: &layout,
+            configs: &configs,
+            group_configs: &group_configs,
+            authorization,
+            acls,
+            quotas,
+            groups_unchecked,
+        };
         let catalog = parts.catalog();
         let terms = terms.clone();
         Ok(Self { at, terms, informant, layout, absent, configs, groups, known_groups, group_configs, catalog })
@@ -127,7 +142,7 @@ pub(super) async fn if_any<R: Request>(pool: &Pool, address: &Endpoint, request:
     })
 }
 
-/// A login that may not describe `__consumer_offsets` learns of an offline partition there only by asking about a `known` group.
+/// A `known` group that is no longer listed may have lost its coordinator since Metadata was answered.
 async fn list_groups(
     pool: &Pool,
     layout: &Layout,
@@ -140,11 +155,56 @@ async fn list_groups(
     }
     let requests = layout.brokers.keys().map(|broker| (*broker, ListGroupsRequest::default())).collect();
     let groups = layout::groups(layout, calls::each(pool, layout, requests).await?)?;
-    let coordinator_keys: Vec<String> = known.iter().filter(|group| !groups.contains_key(*group)).cloned().collect();
-    if !coordinator_keys.is_empty() {
-        let question = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
-        let answer = calls::at(pool, informant, question).await.map_err(|error| error.message)?;
-        layout::check_vanished(&answer)?;
-    }
+    look_up(pool, informant, known.iter().filter(|group| !groups.contains_key(*group)).cloned().collect()).await?;
     Ok(groups)
+}
+
+/// What is known of the coordinators that may have groups of the link.
+#[derive(Debug, PartialEq, Eq)]
+enum Probed {
+    Online,
+    Unknown,
+}
+
+/// Fails if a coordinator is offline, and Metadata has hidden that from the link's login.
+async fn probe_coordinators(
+    pool: &Pool,
+    layout: &Layout,
+    informant: &Endpoint,
+    groups: &Groups,
+    terms: &Terms,
+) -> Result<Probed, String> {
+    if layout.lacks_coordinator.is_some() || terms.groups.0.is_empty() {
+        return Ok(Probed::Online);
+    }
+    let topic = calls::at(pool, informant, coordinators::about_offsets_topic()).await.map_err(|error| error.message)?;
+    if !coordinators::is_hidden(&topic) {
+        return Ok(Probed::Online);
+    }
+    // The topic may not exist. A lookup would make Kafka create it, and a link changes nothing there.
+    if groups.is_empty() {
+        return Ok(Probed::Unknown);
+    }
+    look_up(pool, informant, coordinators::unlisted(groups, terms)).await?;
+    let trials = coordinators::trial_probes(groups, terms);
+    if trials.is_empty() {
+        return Ok(Probed::Online);
+    }
+    let tried = look_up(pool, informant, trials).await?;
+    let Some(probes) = coordinators::found(&tried).next().map(coordinators::all_probes) else {
+        return Ok(Probed::Unknown);
+    };
+    let asked = probes.len();
+    let found = coordinators::found(&look_up(pool, informant, probes).await?).count();
+    Ok(if found == asked { Probed::Online } else { Probed::Unknown })
+}
+
+/// Fails if one of these groups lacks a coordinator.
+async fn look_up(pool: &Pool, informant: &Endpoint, groups: Vec<String>) -> Result<FindCoordinatorResponse, String> {
+    if groups.is_empty() {
+        return Ok(FindCoordinatorResponse::default());
+    }
+    let question = FindCoordinatorRequest { coordinator_keys: groups, ..Default::default() };
+    let answer = calls::at(pool, informant, question).await.map_err(|error| error.message)?;
+    coordinators::check(&answer).map(|()| answer)
 }

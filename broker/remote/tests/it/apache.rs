@@ -5,7 +5,8 @@ use crate::setup::{inspect, remotes};
 use broker_remote::Remotes;
 use kafka::error::KafkaError;
 use kafka::frame::Request;
-use kafka::messages::{ListOffsetsRequest, MetadataRequest, OffsetFetchRequest};
+use kafka::messages::{FindCoordinatorRequest, ListOffsetsRequest, MetadataRequest, OffsetFetchRequest};
+use protocol::metadata::names::{OFFSETS_TOPIC, coordinator_index};
 use protocol::rpc::pb::admin::v1::{ConfigEntry, LinkRecord, LinkTerms};
 use protocol::rpc::pb::link::v1::{
     InspectResponse, PeerRequest, SyncRequest, SyncResponse, peer_request, peer_response,
@@ -171,6 +172,53 @@ async fn there_is_no_cut_while_a_group_that_has_vanished_lacks_a_coordinator() {
         mock.state.lock().coordinator_error = settled.code();
         let cut = sync(&remotes, request("taking-over")).await.cut.expect("the group is deleted or hidden");
         assert_eq!(cut.groups.len(), 1);
+    }
+}
+
+async fn kafka_that_hides_its_offsets_topic(allowed_groups: &'static str) -> (Mock, Remotes) {
+    let (mock, remotes) = kafka().await;
+    mock.state.lock().topics.insert(OFFSETS_TOPIC, Topic { id: 9, is_hidden: true, ..Topic::default() });
+    mock.state.lock().allowed_groups = allowed_groups;
+    (mock, remotes)
+}
+
+#[tokio::test]
+async fn a_login_that_may_not_see_the_offsets_topic_finds_each_offline_partition_there() {
+    // The second prefix is longer than the link's.
+    for allowed_groups in ["shop.", "shop.a"] {
+        let (mock, remotes) = kafka_that_hides_its_offsets_topic(allowed_groups).await;
+        for offline in (0..50).map(Some).chain([None]) {
+            mock.state.lock().offline_coordinator = offline;
+            let response = sync(&remotes, request("taking-over")).await;
+            assert_eq!(response.no_cut.contains("no coordinator for some groups"), offline.is_some(), "{response:?}");
+            assert_eq!(response.cut.is_some(), offline.is_none());
+            assert_eq!(response.catalog.expect("the mirror has none").groups_unchecked, "");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_link_that_names_its_groups_in_full_needs_only_their_coordinators() {
+    let (mock, remotes) = kafka_that_hides_its_offsets_topic("shop.").await;
+    let mut request = request("taking-over");
+    let groups = vec!["shop.billing".to_owned(), "shop.unlisted".to_owned()];
+    request.link.as_mut().expect("it has one").terms = Some(LinkTerms { groups, ..terms() });
+    for (group, has_cut) in [("shop.unlisted", false), ("x", true)] {
+        mock.state.lock().offline_coordinator = Some(coordinator_index(group, 50));
+        assert_eq!(sync(&remotes, request.clone()).await.cut.is_some(), has_cut, "{group}");
+    }
+}
+
+#[tokio::test]
+async fn coordinators_that_cannot_be_checked_are_reported_and_cuts_go_on() {
+    for has_groups in [true, false] {
+        let (mock, remotes) = kafka_that_hides_its_offsets_topic(if has_groups { "none" } else { "" }).await;
+        mock.state.lock().groups.retain(|_, _| has_groups);
+        let response = sync(&remotes, request("mirroring")).await;
+        assert!(response.cut.is_some() && response.catalog.is_some_and(|it| it.groups_unchecked.contains("Describe")));
+        assert!(gaps(&check(&remotes, terms()).await).contains(&("permission", "groups", false)));
+        let has_looked_up = mock.state.lock().asked.contains(&FindCoordinatorRequest::KEY);
+        assert_eq!(has_looked_up, has_groups, "a lookup would create the topic");
     }
 }
 

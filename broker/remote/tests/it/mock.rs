@@ -11,6 +11,7 @@ use kafka::wire::{Records, Secret};
 use parking_lot::Mutex;
 use prost::Message;
 use protocol::error::ApiError;
+use protocol::metadata::names::coordinator_index;
 use protocol::metadata::record::Endpoint;
 use protocol::rpc::pb::link::v1::{InspectResponse, PeerResponse, peer_response};
 use std::collections::BTreeMap;
@@ -62,6 +63,10 @@ pub(crate) struct State {
     pub(crate) groups: BTreeMap<&'static str, (&'static str, i64)>,
     /// The error for every group whose coordinator is looked up.
     pub(crate) coordinator_error: i16,
+    /// One of the 50 partitions of `__consumer_offsets` that has no leader.
+    pub(crate) offline_coordinator: Option<u32>,
+    /// The login may look up only the groups that begin with this.
+    pub(crate) allowed_groups: &'static str,
     /// The error of requests that need a permission on the cluster.
     pub(crate) cluster_error: i16,
     /// Every high watermark rises whenever offsets are listed.
@@ -361,7 +366,14 @@ impl State {
     }
 
     fn find_coordinators(&self, asked: FindCoordinatorRequest) -> FindCoordinatorResponse {
-        let found = |key| Coordinator { key, error_code: self.coordinator_error, ..Default::default() };
+        let error_code = |group: &str| match group.starts_with(self.allowed_groups) {
+            false => KafkaError::GroupAuthorizationFailed.code(),
+            true if self.offline_coordinator == Some(coordinator_index(group, 50)) => {
+                KafkaError::CoordinatorNotAvailable.code()
+            }
+            true => self.coordinator_error,
+        };
+        let found = |key: String| Coordinator { error_code: error_code(&key), key, ..Default::default() };
         let coordinators = asked.coordinator_keys.into_iter().map(found).collect();
         FindCoordinatorResponse { coordinators, ..Default::default() }
     }

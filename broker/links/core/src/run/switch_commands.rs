@@ -188,6 +188,9 @@ fn obstacle(cx: &Cx, shared: &Shared, mirror: &Mirror, faults: &Faults) -> Optio
     {
         return Some(fault);
     }
+    if let Some(catalog) = mirror.following.catalog.as_ref().filter(|catalog| !catalog.groups_unchecked.is_empty()) {
+        return Some(catalog.groups_unchecked.clone());
+    }
     // The owner would hand the link over, and this cluster could not open.
     if let Some(why) = leaderless_coordinator(cx).or(mirror.importer.offsets.trouble.lasting(now).map(str::to_owned)) {
         return Some(format!("its groups or transactional ids cannot be stored here ({why})"));
@@ -327,6 +330,11 @@ fn plan_failover(cx: &mut Cx, shared: &Shared, role: &Role, request: &SwitchLink
     }
     switch.report.warnings.extend(check_own_commits(cx, shared, role, request.keep_all)?);
     switch.report.warnings.extend(delayed_changes(cx, role, false));
+    if role.catalog().is_some_and(|catalog| !catalog.groups_unchecked.is_empty()) {
+        let warning = "the offsets of some groups may be older than the cut, because the link's login could not see whether all of \
+                       Kafka's __consumer_offsets was online";
+        switch.report.warnings.push(warning.to_owned());
+    }
     switch.report.warnings.extend(shared.cut.iter().flat_map(|cut| &cut.head.unmarked_topics).map(|topic| {
             format!("a transaction was committed after topic {topic} had been deleted; if you restore that here, it is aborted in it")
         }));

@@ -960,6 +960,17 @@ fn a_switchover_names_a_group_that_kafka_no_longer_shows() {
 }
 
 #[test]
+fn a_switchover_is_refused_and_a_failover_warns_if_kafka_may_hide_groups() {
+    let mut world = from_kafka();
+    (world.is_producing, world.groups_unchecked) = (false, "allow it Describe");
+    world.run(3_000);
+    assert!(world.switch(1, Switchover).unwrap_err().message.ends_with("because allow it Describe"));
+    world.is_disconnected = true;
+    let warnings = world.switch(1, Failover).unwrap().warnings.concat();
+    assert!(warnings.contains("offsets of some groups may be older"), "{warnings}");
+}
+
+#[test]
 fn a_failover_from_kafka_says_that_it_is_not_atomic() {
     let mut world = from_kafka();
     world.is_disconnected = true;

@@ -62,6 +62,8 @@ pub(super) struct World {
     /// Calls between the sites fail at once.
     pub(super) refuses_calls: bool,
     pub(super) is_kafka: bool,
+    /// What Kafka's catalog has in the field of this name.
+    pub(super) groups_unchecked: &'static str,
     pub(super) is_producing: bool,
     /// False: the owner runs a release without `cut.order`.
     pub(super) orders_cuts: bool,
@@ -99,6 +101,7 @@ impl World {
             is_disconnected: false,
             refuses_calls: false,
             is_kafka: false,
+            groups_unchecked: "",
             is_producing: true,
             orders_cuts: true,
             judges_offers: true,
@@ -261,6 +264,7 @@ impl World {
         let terms = links::link(request.link.as_ref().unwrap()).unwrap().terms;
         let mut catalog = catalog::of_image(&source.cluster.image, &terms, None, &OVER_TLS);
         catalog.deleted_topics.retain(|id| request.unlisted_topics.contains(id));
+        catalog.groups_unchecked = self.groups_unchecked.to_owned();
         catalog::set_hash(&mut catalog);
         let cut =
             Cut { id, topics: source.ends(&[orders(0), orders(1)]), groups: source.groups.clone(), ..Cut::default() };
