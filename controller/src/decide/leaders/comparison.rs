@@ -211,7 +211,7 @@ impl Logs<'_> {
         continues && end.log_end > member.log_end && self.may_replace(end, member)
     }
 
-    /// Whether a log ends in a later epoch than a member's, and has every record of the member that is still committed.
+    /// Whether a log ends in a later epoch than a member's, and reaches beyond all of the member's committed records.
     ///
     /// The epoch alone does not show that, because an even later leader may have committed the member's records in place of this log's.
     /// So there must have been no such leader, or an unclean election must have given up those records before.

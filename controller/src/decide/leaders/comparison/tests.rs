@@ -218,6 +218,25 @@ fn the_only_member_gives_way_if_its_log_is_from_before_an_unclean_election() {
     world.kill(&[1, 2]);
     world.kill(&[1, 2, 3]);
     assert_eq!(all_come_back(&mut world, at, [(0, 120), (unclean, 110), (0, 120)]), Some((2, true)));
+    assert_eq!(world.partition(at).unclean_epoch, Some(world.partition(at).leader_epoch));
+}
+
+#[test]
+fn a_later_epoch_proves_nothing_if_its_leader_has_won_a_marked_election_without_the_member() {
+    let (mut world, at) = after_power_failure("2", &[1, 2]);
+    come_back(&mut world, at, 1, 50);
+    world.pass(COMPARISON_WAIT_MS_MAX + 2_000, &[1]);
+    assert_eq!(elected(&world, at), Some((1, true)));
+    let marked = world.partition(at).leader_epoch.0;
+    world.kill(&[1, 2, 3]);
+    world.restart(1, 3);
+    world.prove(1, &[]);
+    world.unfence(1);
+    report(&mut world, at, 1, (marked, 60));
+    come_back(&mut world, at, 3, 50);
+    come_back(&mut world, at, 2, 100);
+    world.pass(2_000, &[1, 2, 3]);
+    assert_eq!(elected(&world, at), Some((2, true)));
 }
 
 #[test]
