@@ -100,6 +100,12 @@ pub const GROUPS_PER_REQUEST: usize = 1_000;
 /// Partitions of Kafka's `__consumer_offsets` that are checked if the login may not describe it. Kafka's default is 50.
 pub const OFFSETS_PARTITIONS_MAX: u32 = 500;
 
+/// Time between two such checks, ms. Each costs Kafka a thousand authorizations.
+pub const PROBE_MS: u64 = 60_000;
+
+/// Listed groups whose names are tried as the prefix of the probes. Kafka logs each one that it denies.
+pub const TRIAL_GROUPS_MAX: usize = 100;
+
 /// Topics of a link that are no longer listed and whose fate is asked about: all that a cluster can have.
 pub const ABSENT_MAX: usize = 100_000;
 

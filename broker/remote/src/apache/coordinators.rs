@@ -7,7 +7,7 @@
 
 use super::layout::{self, Groups};
 use crate::errors::{code_name, quoted};
-use crate::limits::OFFSETS_PARTITIONS_MAX;
+use crate::limits::{OFFSETS_PARTITIONS_MAX, TRIAL_GROUPS_MAX};
 use kafka::error::KafkaError;
 use kafka::messages::{FindCoordinatorResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse};
 use protocol::metadata::links::Terms;
@@ -20,15 +20,15 @@ const PROBE: &str = "seawall-probe";
 const HASH_BASE: u32 = 31;
 
 pub(super) const UNCHECKED: &str = "the link's login cannot see whether Kafka has groups in offline partitions of __consumer_offsets; \
-                                    allow it Describe on that topic";
+                                    allow it Describe on that topic, or take the groups out of the link";
 
-/// Kafka's answer tells a topic that an ACL hides from one that does not exist.
+/// Kafka denies this request to a login without the permission, whether the topic exists or not.
 pub(super) fn about_offsets_topic() -> MetadataRequest {
     let topic = MetadataRequestTopic { name: Some(OFFSETS_TOPIC.to_owned()), ..Default::default() };
     MetadataRequest { topics: Some(vec![topic]), allow_auto_topic_creation: false, ..Default::default() }
 }
 
-pub(super) fn is_hidden(answer: &MetadataResponse) -> bool {
+pub(super) fn is_denied(answer: &MetadataResponse) -> bool {
     answer.topics.iter().any(|topic| topic.error_code == KafkaError::TopicAuthorizationFailed.code())
 }
 
@@ -42,7 +42,7 @@ pub(super) fn trial_probes(groups: &Groups, terms: &Terms) -> Vec<String> {
     let mut prefixes: Vec<&str> = terms.groups.0.iter().filter_map(|pattern| pattern.strip_suffix('*')).collect();
     if !prefixes.is_empty() {
         // The ACL may be for a longer prefix than the pattern's.
-        prefixes.extend(layout::selected(groups, terms).next().map(|(name, _)| name.as_str()));
+        prefixes.extend(layout::selected(groups, terms).take(TRIAL_GROUPS_MAX).map(|(name, _)| name.as_str()));
     }
     prefixes.into_iter().map(|prefix| format!("{prefix}{PROBE}")).collect()
 }

@@ -58,6 +58,9 @@ async fn ask(pool: &Pool, survey: &Survey, orders: &Orders, is_switching: bool) 
             "the link's login may no longer see {topics}; allow it Read there, or exclude them from the link"
         ));
     }
+    if is_switching && !survey.catalog.groups_unchecked.is_empty() {
+        return Err(survey.catalog.groups_unchecked.clone());
+    }
     // Stable offsets are refused while any transaction has one pending, which in a running pipeline is most of the time. The others are
     // the last committed ones, and only a switchover needs to know that none will follow.
     let requests = match &survey.groups {

@@ -11,6 +11,7 @@ mod ends;
 mod gaps;
 mod inspect;
 mod layout;
+mod probes;
 mod survey;
 
 use crate::limits::SURVEY_MS;
@@ -60,6 +61,7 @@ impl Kafka {
             return Ok(SyncResponse { identity: Some(inspect::identity(pool).await?), ..Default::default() });
         }
         let is_switching = link.state == LinkState::TakingOver || request.switchover != 0;
+        let purpose = if is_switching { Purpose::Switchover } else { Purpose::Sync };
         let kept = self.surveys.lock().get(&link.id).cloned();
         let mut recent = kept.filter(|kept| {
             !is_switching && kept.terms == link.terms && clock::now().saturating_sub(kept.at) < SURVEY_MS
@@ -67,7 +69,7 @@ impl Kafka {
         loop {
             let (survey, is_fresh) = match recent.take() {
                 Some(survey) => (survey, false),
-                None => (self.survey(pool, &link).await?, true),
+                None => (self.survey(pool, &link, purpose).await?, true),
             };
             let mut response = SyncResponse { identity: Some(survey.layout.identity()), ..Default::default() };
             // Another cluster knows none of the link's topics, which must not look like their deletion.
@@ -90,9 +92,9 @@ impl Kafka {
         }
     }
 
-    async fn survey(&self, pool: &Pool, link: &Link) -> Result<Arc<Survey>, ApiError> {
+    async fn survey(&self, pool: &Pool, link: &Link, purpose: Purpose) -> Result<Arc<Survey>, ApiError> {
         let last = self.surveys.lock().get(&link.id).cloned();
-        let survey = Arc::new(Survey::take(pool, &link.terms, Purpose::Sync, last.as_deref()).await?);
+        let survey = Arc::new(Survey::take(pool, &link.terms, purpose, last.as_deref()).await?);
         if survey.layout.cluster_id == link.peer_cluster {
             self.keep(link.id, Arc::clone(&survey));
         }

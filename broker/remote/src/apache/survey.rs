@@ -4,15 +4,14 @@
 
 use super::catalog::{self, Configs, Parts};
 use super::layout::{self, Absent, Groups, Layout};
+use super::probes::{Probed, look_up};
 use super::{calls, coordinators};
 use crate::errors::refused;
 use crate::pool::Pool;
 use bytes::Bytes;
 use kafka::error::KafkaError;
 use kafka::frame::Request;
-use kafka::messages::{
-    DescribeClientQuotasRequest, FindCoordinatorRequest, FindCoordinatorResponse, ListGroupsRequest, MetadataRequest,
-};
+use kafka::messages::{DescribeClientQuotasRequest, ListGroupsRequest, MetadataRequest};
 use protocol::error::ApiError;
 use protocol::ids::Millis;
 use protocol::metadata::links::Terms;
@@ -28,6 +27,8 @@ use uuid::Uuid;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Sync,
+    /// Probes the coordinators again, however recently that was done.
+    Switchover,
     /// Also asks what the login may do, and lists groups even if the link has none.
     Inspect,
 }
@@ -45,6 +46,7 @@ pub(super) struct Survey {
     pub(super) groups: Result<Groups, String>,
     /// The link's groups when they were last all listed.
     known_groups: BTreeSet<String>,
+    probed: Probed,
     group_configs: BTreeMap<String, Vec<ConfigEntry>>,
     pub(super) catalog: Catalog,
 }
@@ -81,12 +83,11 @@ impl Survey {
             calls::at(pool, &informant, DescribeClientQuotasRequest::default()),
             list_groups(pool, &layout, &informant, &known_groups, wants_groups),
         );
-        let probed = match &groups {
-            Ok(groups) => probe_coordinators(pool, &layout, &informant, groups, terms).await,
-            Err(_) => Ok(Probed::Online),
-        };
-        let groups_unchecked = if probed == Ok(Probed::Unknown) { coordinators::UNCHECKED } else { "" };
-        let groups = probed.and(groups);
+        let mut probed = of_same_cluster.map(|last| last.probed).unwrap_or_default();
+        if purpose == Purpose::Switchover || last.is_some_and(|last| last.terms.groups != terms.groups) {
+            probed.again_at = 0;
+        }
+        let groups = probed.check(pool, &layout, &informant, terms, groups).await;
         let at = clock::now();
         absent.answered(&fates);
         configs.answered(&layout, described, at);
@@ -110,11 +111,11 @@ impl Survey {
             authorization,
             acls,
             quotas,
-            groups_unchecked,
+            groups_unchecked: if probed.is_unchecked { coordinators::UNCHECKED } else { "" },
         };
         let catalog = parts.catalog();
         let terms = terms.clone();
-        Ok(Self { at, terms, informant, layout, absent, configs, groups, known_groups, group_configs, catalog })
+        Ok(Self { at, terms, informant, layout, absent, configs, groups, known_groups, probed, group_configs, catalog })
     }
 
     /// The catalog, in which those of these topics are deleted whose ids Kafka denies. It has another error for one that an ACL hides.
@@ -157,54 +158,4 @@ async fn list_groups(
     let groups = layout::groups(layout, calls::each(pool, layout, requests).await?)?;
     look_up(pool, informant, known.iter().filter(|group| !groups.contains_key(*group)).cloned().collect()).await?;
     Ok(groups)
-}
-
-/// What is known of the coordinators that may have groups of the link.
-#[derive(Debug, PartialEq, Eq)]
-enum Probed {
-    Online,
-    Unknown,
-}
-
-/// Fails if a coordinator is offline, and Metadata has hidden that from the link's login.
-async fn probe_coordinators(
-    pool: &Pool,
-    layout: &Layout,
-    informant: &Endpoint,
-    groups: &Groups,
-    terms: &Terms,
-) -> Result<Probed, String> {
-    if layout.lacks_coordinator.is_some() || terms.groups.0.is_empty() {
-        return Ok(Probed::Online);
-    }
-    let topic = calls::at(pool, informant, coordinators::about_offsets_topic()).await.map_err(|error| error.message)?;
-    if !coordinators::is_hidden(&topic) {
-        return Ok(Probed::Online);
-    }
-    // The topic may not exist. A lookup would make Kafka create it, and a link changes nothing there.
-    if groups.is_empty() {
-        return Ok(Probed::Unknown);
-    }
-    look_up(pool, informant, coordinators::unlisted(groups, terms)).await?;
-    let trials = coordinators::trial_probes(groups, terms);
-    if trials.is_empty() {
-        return Ok(Probed::Online);
-    }
-    let tried = look_up(pool, informant, trials).await?;
-    let Some(probes) = coordinators::found(&tried).next().map(coordinators::all_probes) else {
-        return Ok(Probed::Unknown);
-    };
-    let asked = probes.len();
-    let found = coordinators::found(&look_up(pool, informant, probes).await?).count();
-    Ok(if found == asked { Probed::Online } else { Probed::Unknown })
-}
-
-/// Fails if one of these groups lacks a coordinator.
-async fn look_up(pool: &Pool, informant: &Endpoint, groups: Vec<String>) -> Result<FindCoordinatorResponse, String> {
-    if groups.is_empty() {
-        return Ok(FindCoordinatorResponse::default());
-    }
-    let question = FindCoordinatorRequest { coordinator_keys: groups, ..Default::default() };
-    let answer = calls::at(pool, informant, question).await.map_err(|error| error.message)?;
-    coordinators::check(&answer).map(|()| answer)
 }

@@ -185,7 +185,7 @@ async fn kafka_that_hides_its_offsets_topic(allowed_groups: &'static str) -> (Mo
 #[tokio::test]
 async fn a_login_that_may_not_see_the_offsets_topic_finds_each_offline_partition_there() {
     // The second prefix is longer than the link's.
-    for allowed_groups in ["shop.", "shop.a"] {
+    for allowed_groups in ["shop.", "shop.b"] {
         let (mock, remotes) = kafka_that_hides_its_offsets_topic(allowed_groups).await;
         for offline in (0..50).map(Some).chain([None]) {
             mock.state.lock().offline_coordinator = offline;
@@ -210,7 +210,7 @@ async fn a_link_that_names_its_groups_in_full_needs_only_their_coordinators() {
 }
 
 #[tokio::test]
-async fn coordinators_that_cannot_be_checked_are_reported_and_cuts_go_on() {
+async fn coordinators_that_cannot_be_checked_are_reported_and_stop_only_a_switchover() {
     for has_groups in [true, false] {
         let (mock, remotes) = kafka_that_hides_its_offsets_topic(if has_groups { "none" } else { "" }).await;
         mock.state.lock().groups.retain(|_, _| has_groups);
@@ -219,7 +219,18 @@ async fn coordinators_that_cannot_be_checked_are_reported_and_cuts_go_on() {
         assert!(gaps(&check(&remotes, terms()).await).contains(&("permission", "groups", false)));
         let has_looked_up = mock.state.lock().asked.contains(&FindCoordinatorRequest::KEY);
         assert_eq!(has_looked_up, has_groups, "a lookup would create the topic");
+        let response = sync(&remotes, request("taking-over")).await;
+        assert!(response.cut.is_none() && response.no_cut.contains("Describe"), "{response:?}");
     }
+}
+
+#[tokio::test]
+async fn a_failure_of_kafka_does_not_end_the_report_of_unchecked_coordinators() {
+    let (mock, remotes) = kafka_that_hides_its_offsets_topic("none").await;
+    sync(&remotes, request("mirroring")).await;
+    mock.state.lock().brokers.push(crate::mock::listen().await.1);
+    let response = sync(&remotes, request("taking-over")).await;
+    assert!(response.catalog.is_some_and(|catalog| catalog.groups_unchecked.contains("Describe")));
 }
 
 #[tokio::test]

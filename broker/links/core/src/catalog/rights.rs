@@ -95,6 +95,10 @@ impl<'a> Comparison<'a> {
                 self.findings.add(Kind::Incomplete, subject, &format!("not all are copied: {reason}"));
             }
         }
+        if !catalog.groups_unchecked.is_empty() {
+            let message = format!("a switchover is refused, because {}", catalog.groups_unchecked);
+            self.findings.add(Kind::Incomplete, "groups", &message);
+        }
     }
 
     fn is_copied(&self, user: &str) -> bool {

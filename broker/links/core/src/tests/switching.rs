@@ -964,6 +964,7 @@ fn a_switchover_is_refused_and_a_failover_warns_if_kafka_may_hide_groups() {
     let mut world = from_kafka();
     (world.is_producing, world.groups_unchecked) = (false, "allow it Describe");
     world.run(3_000);
+    assert_eq!(world.problems(1), ["link-access-incomplete"]);
     assert!(world.switch(1, Switchover).unwrap_err().message.ends_with("because allow it Describe"));
     world.is_disconnected = true;
     let warnings = world.switch(1, Failover).unwrap().warnings.concat();
