@@ -39,8 +39,13 @@ pub struct GroupsService {
 
 impl GroupsService {
     async fn ask(&self, caller: &Caller, group: &str, version: i16, question: Question) -> Result<Answer, ApiError> {
-        if matches!(question, Question::ConsumerHeartbeat(_) | Question::Commit(_)) {
-            self.links.admit(caller, Named::Group(group), Use::Write).await?;
+        let using = match question {
+            Question::ConsumerHeartbeat(_) | Question::Commit(_) => Some(Use::Write),
+            Question::FetchOffsets(_, true) => Some(Use::Resume),
+            _ => None,
+        };
+        if let Some(using) = using {
+            self.links.admit(caller, Named::Group(group), using).await?;
         }
         ask(&self.coordinators, &self.admin, caller, group, (version, question)).await
     }

@@ -1,9 +1,10 @@
 //! Sends Kafka clients to the cluster that owns their link. `broker_links::steering` decides who goes; this says it in a way that
 //! Java, librdkafka and franz-go act on without a restart (docs/decisions/0021-cluster-links.md).
 //!
-//! Metadata and FindCoordinator name the owner's brokers, and Produce is refused with the owner's leaders as hints. Other
-//! requests are only held: coordinators refuse them by themselves, and reads are correct at a mirror too. The connection is
-//! closed soon afterwards, because a client keeps using it for a broker id that has moved.
+//! Metadata and FindCoordinator name the owner's brokers, and Produce is refused with the owner's leaders as hints. OffsetFetch
+//! is refused too, because a mirror's offsets lag behind. Other requests are only held: coordinators refuse them by themselves, and
+//! reads are correct at a mirror too. The connection is closed soon afterwards, because a client keeps using it for a broker id that
+//! has moved.
 
 mod responses;
 
@@ -23,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::closed::Closed;
+use crate::handlers::group_offsets::refuse_fetch;
 use crate::handlers::groups::{GROUP_KEY, KEYS_SINCE, TRANSACTION_KEY};
 use crate::limits::REDIRECTED_CLOSE_MS;
 use crate::service::Service;
@@ -91,6 +93,9 @@ impl Redirect {
         if key == OffsetCommitRequest::KEY {
             return self.commit(service, caller, frame).await;
         }
+        if key == OffsetFetchRequest::KEY {
+            return self.fetch_offsets(service, caller, frame).await;
+        }
         if let Some((header, using, subject)) = subject(key, frame)? {
             let caller = Caller { client_id: header.client_id, ..caller };
             if let Some(link) = link_of(service, &caller, &subject) {
@@ -107,6 +112,28 @@ impl Redirect {
         let response = responses::commit(&self.steer(service, link, &caller, Use::Write).await, request);
         Ok(response
             .map(|response| frame::response::<OffsetCommitRequest>(header.version, header.correlation_id, &response)))
+    }
+
+    /// Consumers ask for one group, and those of pipelines for stable offsets. Tools see the offsets that this cluster has.
+    async fn fetch_offsets(
+        &self,
+        service: &Service,
+        caller: Caller,
+        frame: &Bytes,
+    ) -> Result<Option<Vec<Bytes>>, Closed> {
+        let (header, request) = table::read::<OffsetFetchRequest>(frame.clone())?;
+        let caller = Caller { client_id: header.client_id, ..caller };
+        let group = match &request.groups[..] {
+            [] => request.group_id.clone(),
+            [only] => only.group_id.clone(),
+            _ => return Ok(None),
+        };
+        let Some(link) = link_of(service, &caller, &Subject::Group(group)) else { return Ok(None) };
+        let using = if request.require_stable { Use::Resume } else { Use::Read };
+        if self.steer(service, link, &caller, using).await == Course::Here {
+            return Ok(None);
+        }
+        Ok(Some(frame::response::<OffsetFetchRequest>(header.version, header.correlation_id, &refuse_fetch(request))))
     }
 
     async fn metadata(&self, service: &Service, caller: Caller, frame: &Bytes) -> Result<Option<Vec<Bytes>>, Closed> {

@@ -5,6 +5,7 @@ The exit code is 1 if an outcome is wrong, and 3 if only a goal for a figure is 
 import argparse
 import sys
 
+import abort
 import benchmark
 import failover
 import from_kafka
@@ -20,6 +21,7 @@ EVENTS: dict[str, Event] = {
     "failover": failover.run,
     "follow": failover.follow,
     "many-groups": many_groups.run,
+    "abort": abort.run,
     "scale": scale.run,
     "rewinds": scale.rewinds,
     "from-kafka": from_kafka.run,

@@ -136,12 +136,7 @@ pub(crate) async fn fetch_committed(
         let groups = each(groups, |group| fetch_group(service, asked, group, require_stable, is_current)).await;
         return OffsetFetchResponse { groups, ..Default::default() };
     }
-    let wanted = |OffsetFetchRequestTopic { name, partition_indexes }| OffsetFetchRequestTopics {
-        name,
-        partition_indexes,
-        ..Default::default()
-    };
-    let topics: Option<Vec<_>> = topics.map(|topics| topics.into_iter().map(wanted).collect());
+    let topics = among_groups(topics);
     let group = OffsetFetchRequestGroup { group_id, topics: topics.clone(), ..Default::default() };
     let mut answer = fetch_group(service, asked, group, require_stable, is_current).await;
     if let Some(error) = KafkaError::from_code(answer.error_code).filter(|error| *error != KafkaError::None) {
@@ -150,6 +145,29 @@ pub(crate) async fn fetch_committed(
     }
     let topics = answer.topics.into_iter().map(alone).collect();
     OffsetFetchResponse { topics, error_code: answer.error_code, ..Default::default() }
+}
+
+/// The response that makes a client look up the coordinator of its group again, in the formats of all versions.
+pub(crate) fn refuse_fetch(request: OffsetFetchRequest) -> OffsetFetchResponse {
+    let (error, OffsetFetchRequest { topics, groups, require_stable, .. }) = (KafkaError::NotCoordinator, request);
+    let groups = groups.into_iter().map(|group| unanswered(group.group_id, group.topics, error, require_stable));
+    let topics = without_any_offsets(among_groups(topics), in_partitions(error, require_stable)).into_iter().map(alone);
+    OffsetFetchResponse {
+        groups: groups.collect(),
+        topics: topics.collect(),
+        error_code: error.code(),
+        ..Default::default()
+    }
+}
+
+/// Converts topics to the format of the versions that have several groups.
+fn among_groups(topics: Option<Vec<OffsetFetchRequestTopic>>) -> Option<Vec<OffsetFetchRequestTopics>> {
+    let topic = |OffsetFetchRequestTopic { name, partition_indexes }| OffsetFetchRequestTopics {
+        name,
+        partition_indexes,
+        ..Default::default()
+    };
+    topics.map(|topics| topics.into_iter().map(topic).collect())
 }
 
 /// Converts a topic to the format of the versions that have a single group.

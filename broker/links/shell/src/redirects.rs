@@ -48,7 +48,7 @@ impl Links {
             Named::TransactionalId(id) => (image.links.of_transactional_id(id), ResourceType::TransactionalId, id),
         };
         // These clients have no id on most requests, so a reader could not be told from a writer on the same host.
-        let is_steered = |link: &&Link| using == Use::Write || link.terms.redirects;
+        let is_steered = |link: &&Link| matches!(using, Use::Write | Use::Resume) || link.terms.redirects;
         let link =
             link.filter(is_steered).filter(|link| self.is_in_doubt(link) && caller.may_see(&image, resource, name));
         let Some(link) = link else { return Ok(()) };

@@ -5,6 +5,7 @@
 //!
 //! * Nobody is sent to an owner that has not answered lately, because clients take minutes to give up on a silent one.
 //! * Without `--redirect`, a client that only reads stays, and a cluster that has never been the owner sends nobody away.
+//! * Where writers are sent away, nobody resumes a group from this cluster's offsets: the writers may have committed later ones.
 //! * A client is sent away only for a request that names something of the link, so links in both directions can share hosts.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -25,6 +26,8 @@ pub enum Use {
     Write,
     /// It reads records.
     Read,
+    /// It asks for the offsets from which a group's consumer goes on.
+    Resume,
     /// It asks which broker serves.
     Lookup,
 }
@@ -103,13 +106,17 @@ impl Steering {
         using: Use,
         now: Millis,
     ) -> Course {
+        let using = match using {
+            Use::Resume if has_outdated_offsets(link) => Use::Write,
+            using => using,
+        };
         if link.state.owns() || link.state == LinkState::Stopping {
             // Whatever was known of the other cluster is from before this one's turn.
             self.owners.entry(link.id).or_default().open_until = 0;
             let waits = using == Use::Write && link.writing(permit, now) == Writing::Closed;
             return if waits { Course::Hold } else { Course::Here };
         }
-        let sends_writers = link.terms.redirects || link.turn > 1 || link.state == LinkState::Fenced;
+        let sends_writers = sends_writers(link);
         if using == Use::Write && sends_writers {
             self.follow(link.id, visitor, now);
             if !sends_everything(link, visitor) && self.unshared.len() < FOLLOWING_MAX {
@@ -125,7 +132,7 @@ impl Steering {
             (_, Use::Write) => Course::Hold,
             // Right after a switch, the epochs that this cluster would show are lower than those that the client has seen.
             (None, Use::Lookup) if is_sent && now < owner.start_hold(link.turn, now) => Course::Hold,
-            (_, Use::Read | Use::Lookup) => Course::Here,
+            (_, Use::Read | Use::Resume | Use::Lookup) => Course::Here,
         }
     }
 
@@ -158,6 +165,23 @@ impl Owner {
         let since = self.missed.filter(|(missed, _)| *missed == turn).map_or(now, |(_, since)| since);
         self.missed = Some((turn, since));
         since + HOLD_MS
+    }
+}
+
+/// Whether a cluster that does not own the link sends writers to the owner, instead of refusing them.
+fn sends_writers(link: &Link) -> bool {
+    link.terms.redirects || link.turn > 1 || link.state == LinkState::Fenced
+}
+
+/// Whether an application that calls this cluster can commit offsets which that does not have yet. A pipeline that went back to the
+/// older ones would process its input twice.
+fn has_outdated_offsets(link: &Link) -> bool {
+    match link.state {
+        LinkState::Owning | LinkState::Draining => false,
+        LinkState::Mirroring => sends_writers(link),
+        LinkState::Closed | LinkState::TakingOver | LinkState::Stopping | LinkState::Fenced | LinkState::Resyncing => {
+            true
+        }
     }
 }
 
@@ -208,6 +232,24 @@ mod tests {
         assert_eq!(course("writer", Use::Lookup), Course::Here);
         assert_eq!(course("writer", Use::Write), away);
         assert_eq!([course("writer", Use::Lookup), course("reader", Use::Lookup)], [away, Course::Here]);
+    }
+
+    #[test]
+    fn a_consumer_resumes_only_from_the_offsets_of_the_owner_or_of_a_plain_mirror() {
+        use LinkState::{Closed, Draining, Fenced, Mirroring, Owning, Stopping, TakingOver};
+        let courses = |state, turn, redirects| {
+            let link = Link { is_mirrored: true, ..link(state, turn, redirects) };
+            [1, OWNER_BELIEVED_MS].map(|now| told().0.course(&link, None, &visitor("app"), Use::Resume, now))
+        };
+        for (state, turn, redirects) in [(Mirroring, 2, false), (Mirroring, 1, true), (Fenced, 1, false)] {
+            assert_eq!(courses(state, turn, redirects), [told().1, Course::Hold], "{state:?}");
+        }
+        for state in [Closed, TakingOver, Stopping] {
+            assert_eq!(courses(state, 1, false), [Course::Hold, Course::Hold], "{state:?}");
+        }
+        for (state, turn) in [(Mirroring, 1), (Owning, 2), (Draining, 2)] {
+            assert_eq!(courses(state, turn, false), [Course::Here, Course::Here], "{state:?}");
+        }
     }
 
     #[test]

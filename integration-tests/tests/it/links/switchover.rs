@@ -5,9 +5,13 @@ use client::{Consumer, ConsumerConfig, Producer, ProducerConfig, ProducerRecord}
 use deploy::dev::layout::NodeName;
 use deploy::dev::wan::Conditions;
 use integration_tests::kit::{Pair, TestCluster, eventually, runtime};
+use integration_tests::wire;
+use protocol::redirect::Owner;
+use protocol::rpc::pb::groups::v1::{FetchCommittedRequest, TopicPartitions};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use transport::channel::{Traffic, groups_client};
 
 #[test]
 fn a_link_copies_switches_over_and_back() {
@@ -49,6 +53,24 @@ fn a_link_copies_switches_over_and_back() {
     assert_eq!(west.consume_all("shop.orders"), numbers(0..250));
     east.await_sound("owning");
     west.await_sound("mirroring");
+}
+
+#[test]
+fn a_former_owner_shows_its_offsets_to_tools_and_sends_consumers_to_the_owner() {
+    let (pair, runtime) = (linked(""), runtime());
+    pair.east.run("consume shop.orders --group shop.billing --from earliest --count 60");
+    let fetch = |cluster: &TestCluster, partitions: Vec<TopicPartitions>| {
+        let request = FetchCommittedRequest { group: "shop.billing".to_owned(), partitions };
+        let channel = || wire::channel(&cluster.bootstrap(), Traffic::Control);
+        runtime.block_on(async { wire::ask(groups_client(channel()).fetch_committed(request)).await })
+    };
+    pair.west.switch_over();
+    pair.east.await_sound("mirroring");
+    let offsets = fetch(&pair.east, Vec::new()).expect("a tool is served").offsets;
+    let named = TopicPartitions { topic_id: offsets[0].topic_id.clone(), partitions: vec![0, 1], ..Default::default() };
+    assert_eq!(fetch(&pair.west, vec![named.clone()]).expect("it is the owner").offsets, offsets);
+    let refusal = fetch(&pair.east, vec![named]).expect_err("its offsets may be outdated");
+    assert_eq!(Owner::named_by(&refusal).map(|owner| owner.cluster), Some(pair.west.id()), "{refusal}");
 }
 
 #[test]
