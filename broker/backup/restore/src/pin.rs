@@ -69,14 +69,12 @@ pub(crate) async fn explain(source: &Source, restore: &Restore, error: ApiError)
     error
 }
 
-/// Writes one further pin for each day of the restore, however often it is called.
+/// Writes one pin for each day of the restore, however often it is called. The store may have refused the first.
 pub async fn renew_pin(source: &Source, restore: &Restore, wall_ms: u64) -> Result<(), ApiError> {
     // The clock that dated the restore may have been ahead.
     let day = wall_ms.abs_diff(restore.began_ms) / PIN_RENEWAL_MS;
-    if day == 0 {
-        return Ok(());
-    }
-    let pin = Pin { name: format!("{}-{day}", pin_name(restore)), cut: restore.cut, lasts_ms: PIN_MS, hash: None };
+    let name = if day == 0 { pin_name(restore) } else { format!("{}-{day}", pin_name(restore)) };
+    let pin = Pin { name, cut: restore.cut, lasts_ms: PIN_MS, hash: None };
     let archive = source.open(restore.history).await?;
     // Not with the hash of the cut that the store has now, which may have replaced that of the restore.
     let hash = archive.pins_of(&pin_name(restore), restore.cut).await?.into_iter().find_map(|earlier| earlier.hash);

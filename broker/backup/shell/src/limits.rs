@@ -41,3 +41,5 @@ pub const RESTORE_STORE_RETRY_MS: Millis = 5_000;
 pub const RESTORE_IMAGE_PAUSE_MS: Millis = 100;
 /// Time between two attempts to renew the pin of a restore, ms: many fit into the days that a pin lasts.
 pub const RESTORE_PIN_MS: Millis = 3_600_000;
+/// The same after a failure, ms. The cut may have no pin at all.
+pub const RESTORE_PIN_RETRY_MS: Millis = 60_000;

@@ -137,6 +137,9 @@ async fn expire(port: &Port, archive: &Archive, keep_ms: Millis) {
             run.note(format_args!("expiry has led to {outcome:?}"));
             let verdict = run.laws.judge_window(&run.world, keep_ms);
             run.check(verdict);
+            if run.laws.has_restore_lost_its_cut(&run.world) {
+                run.cancel_restore();
+            }
         });
         judged.await;
     }

@@ -130,8 +130,8 @@ impl Backed {
         holds(Law::RestoredTopicEqualsItsCut, is_right, what)
     }
 
-    fn cancel_restore(&mut self) -> Option<()> {
-        let who = self.any_broker().filter(|_| self.world.faults)?;
+    pub(super) fn cancel_restore(&mut self) -> Option<()> {
+        let who = self.any_broker().filter(|_| self.world.faults || self.laws.has_restore_lost_its_cut(&self.world))?;
         let broker = self.duties.get(&who.id)?.broker.clone();
         self.tasks.spawn(&broker.port.clone(), async move {
             let image = broker.image().await;

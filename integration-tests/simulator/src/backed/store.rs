@@ -174,6 +174,10 @@ impl Store for Remote {
         self.call(move |run, _| {
             if run.bucket.is_full && run.world.faults {
                 run.laws.tally.fault("store full");
+                run.laws
+                    .cuts
+                    .refused_restore_pins
+                    .extend(name.split_once("/pins/restore-").map(|(_, id)| id.to_owned()));
                 return Err(StoreError::Refused("the store is full".to_owned()));
             }
             if run.bucket.damaged.get(&name) == Some(&None) {

@@ -304,6 +304,19 @@ fn a_cut_that_could_not_be_pinned_and_expires_fills_nothing_and_the_cause_is_nam
     }
 }
 
+#[test]
+fn a_pin_that_the_store_has_refused_is_written_as_soon_as_it_allows_that() {
+    let mut world = rounds(2);
+    restore_without_a_pin(&world, &whole(), false);
+    let restore = world.share().restore;
+    block_on(crate::renew_pin(&world.source, &restore, restore.began_ms)).unwrap();
+    world.scribe.remove_topic(1);
+    (0..5).for_each(|_| _ = world.scribe.cut(true));
+    let expiry = Expiry { keep_ms: 1, is_dry_run: false, lock_until_ms: None };
+    block_on(world.scribe.archive.expire(&expiry, &|_| {})).unwrap();
+    assert!(world.fill());
+}
+
 fn assert_expiry_stops(mut world: World) {
     world.scribe.remove_topic(1);
     (0..5).for_each(|_| _ = world.scribe.cut(true));

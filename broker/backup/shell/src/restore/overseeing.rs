@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use transport::clock;
 
-use crate::limits::{RESTORE_PIN_MS, RESTORE_STORE_RETRY_MS};
+use crate::limits::{RESTORE_PIN_MS, RESTORE_PIN_RETRY_MS, RESTORE_STORE_RETRY_MS};
 use crate::parts::Backups;
 use broker_requests::Caller;
 use restore::{Done, Goal, Job, Overseer};
@@ -70,14 +70,17 @@ impl Backups {
 
     /// Never ends.
     async fn keep_pinned(&self, restore: &Restore) {
+        let mut has_failed = false;
         loop {
             let wall_ms = u64::try_from(clock::wall_ms()).unwrap_or(0);
             let renewing =
                 async { restore::renew_pin(&self.source(&restore.store, false).await?, restore, wall_ms).await };
-            if let Err(error) = renewing.await {
-                tracing::warn!(cut = restore.cut, %error, "the restore cannot renew its pin; do not let its cut expire");
+            let failure = renewing.await.err();
+            if let Some(error) = failure.as_ref().filter(|_| !has_failed) {
+                tracing::warn!(cut = restore.cut, %error, "the restore cannot pin its cut; do not let that expire");
             }
-            sleep(Duration::from_millis(RESTORE_PIN_MS)).await;
+            has_failed = failure.is_some();
+            sleep(Duration::from_millis(if has_failed { RESTORE_PIN_RETRY_MS } else { RESTORE_PIN_MS })).await;
         }
     }
 

@@ -47,6 +47,8 @@ pub(in crate::backed) struct Cuts {
     /// The cut that a restore took when so many were written.
     latest: Option<(usize, u64)>,
     pub(in crate::backed) pins: BTreeMap<String, u64>,
+    /// The ids of the restores whose pin a full store has refused.
+    pub(in crate::backed) refused_restore_pins: BTreeSet<String>,
     /// The objects that expiry has deleted.
     pub(in crate::backed) deleted: BTreeSet<String>,
 }
@@ -421,7 +423,9 @@ impl BackupLaws {
             self.tally.saw_if(number < floor, Sometimes::PinnedCutOutlivedWindow);
         }
         let backup = &world.quorum.image.backup;
-        let Some(restore) = backup.running_restore() else { return Ok(()) };
+        let Some(restore) = backup.running_restore().filter(|_| !self.has_restore_lost_its_cut(world)) else {
+            return Ok(());
+        };
         let chosen = block_on(archive.chosen(
             restore.cut,
             restore.through,
@@ -430,6 +434,13 @@ impl BackupLaws {
         ));
         let read = chosen.and_then(|chosen| complete_partitions(&archive, &chosen));
         read.map(drop).map_err(|error| self.cuts.broken("the cut of the restore", &error))
+    }
+
+    /// Whether the cut of the running restore has left the window, after a full store has refused its pin.
+    pub(in crate::backed) fn has_restore_lost_its_cut(&self, world: &World) -> bool {
+        world.quorum.image.backup.running_restore().is_some_and(|restore| {
+            self.cuts.refused_restore_pins.contains(&restore.id.to_string()) && self.cuts.has_expired(restore.cut)
+        })
     }
 
     /// Reads every cut in the window, unless it was read before and nothing has been deleted. Then the whole history has to verify, and a
