@@ -96,7 +96,8 @@ step_links() {
   local runs=2
   if is_late "one run of each event of a link"; then runs=1; fi
   if_possible kafka "applications across switches of a link: the clients cannot be installed here" \
-    "$CLIENTS/links/run" --runs "$runs" --outcomes-only --program "$SEAWALL" switchover failover follow many-groups abort
+    "$CLIENTS/links/run" --runs "$runs" --outcomes-only --program "$SEAWALL" \
+    switchover failover follow many-groups abort streams-state
 }
 
 # `backup_cases CASE...`: runs these cases of backup and restore against MinIO.

@@ -1,12 +1,13 @@
 //! Sends Kafka clients to the cluster that owns their link. `broker_links::steering` decides who goes; this says it in a way that
 //! Java, librdkafka and franz-go act on without a restart (docs/decisions/0021-cluster-links.md).
 //!
-//! Metadata and FindCoordinator name the owner's brokers, and Produce is refused with the owner's leaders as hints. OffsetFetch
-//! is refused too, because a mirror's offsets lag behind. Other requests are only held: coordinators refuse them by themselves, and
-//! reads are correct at a mirror too. The connection is closed soon afterwards, because a client keeps using it for a broker id that
-//! has moved.
+//! Metadata and FindCoordinator name the owner's brokers, and Produce is refused with the owner's leaders as hints. Requests for
+//! what an application resumes from are refused too, because a mirror lags behind.
+//! Other requests are only held: coordinators refuse them by themselves, and other reads are correct at a mirror too. The connection
+//! is closed soon afterwards, because a client keeps using it for a broker id that has moved.
 
 mod responses;
+mod state;
 
 use access::ResourceType;
 use bytes::Bytes;
@@ -96,8 +97,12 @@ impl Redirect {
         if key == OffsetFetchRequest::KEY {
             return self.fetch_offsets(service, caller, frame).await;
         }
+        if key == ListOffsetsRequest::KEY {
+            return self.list_offsets(service, caller, frame).await;
+        }
         if let Some((header, using, subject)) = subject(key, frame)? {
             let caller = Caller { client_id: header.client_id, ..caller };
+            let using = if using == Use::Read && state::is_restore_consumer(&caller) { Use::Resume } else { using };
             if let Some(link) = link_of(service, &caller, &subject) {
                 self.steer(service, link, &caller, using).await;
             }
@@ -136,6 +141,26 @@ impl Redirect {
         Ok(Some(frame::response::<OffsetFetchRequest>(header.version, header.correlation_id, &refuse_fetch(request))))
     }
 
+    async fn list_offsets(
+        &self,
+        service: &Service,
+        caller: Caller,
+        frame: &Bytes,
+    ) -> Result<Option<Vec<Bytes>>, Closed> {
+        let (header, request) = table::read::<ListOffsetsRequest>(frame.clone())?;
+        let caller = Caller { client_id: header.client_id, ..caller };
+        if !state::is_admin(&caller) {
+            return Ok(None);
+        }
+        let topics = state::ends_asked_for(&service.context.images.load(), &request);
+        let Some(link) = link_of(service, &caller, &Subject::Topics(topics)) else { return Ok(None) };
+        if self.steer(service, link, &caller, Use::Resume).await == Course::Here {
+            return Ok(None);
+        }
+        let response = state::refuse_ends(request);
+        Ok(Some(frame::response::<ListOffsetsRequest>(header.version, header.correlation_id, &response)))
+    }
+
     async fn metadata(&self, service: &Service, caller: Caller, frame: &Bytes) -> Result<Option<Vec<Bytes>>, Closed> {
         let (header, request) = table::read::<MetadataRequest>(frame.clone())?;
         let caller = Caller { client_id: header.client_id, ..caller };
@@ -147,7 +172,9 @@ impl Redirect {
             let user = caller.session.principal.name();
             let of_user = image.links.iter().find(|link| link.terms.redirects && link.terms.users.matches(user));
             let sent_for = *self.sent_for.lock();
-            sent_for.or(of_user.map(|link| link.id))
+            // Java's admin client learns the addresses of brokers only from such a request.
+            let is_followed = |link: &&Link| state::is_admin(&caller) && service.links.is_following(link.id, &caller);
+            sent_for.or(of_user.or_else(|| image.links.iter().find(is_followed)).map(|link| link.id))
         } else {
             link_of(service, &caller, &Subject::Topics(named))
         };

@@ -1,6 +1,9 @@
 // The pipeline on Kafka Streams; see applications.py. It also counts the numbers of each key, in a store and in the topic NAME.counts.
+// Each line on stdin adds a thread, which restores the stores of the tasks that it takes over.
 
+import java.io.BufferedReader;
 import java.io.IOException;
+import java.io.InputStreamReader;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Properties;
@@ -38,6 +41,16 @@ public class StreamsPipeline {
             Numbers.say("pipeline", "ended", Numbers.explained(error));
             return StreamThreadExceptionResponse.SHUTDOWN_CLIENT;
         });
+        streams.setStateListener((state, before) -> {
+            if (state == KafkaStreams.State.RUNNING) {
+                var busy = streams.metadataForLocalThreads().stream().filter(thread -> !thread.activeTasks().isEmpty());
+                Numbers.say("threads", "done", Long.toString(busy.count()));
+            }
+        });
         streams.start();
+        var lines = new BufferedReader(new InputStreamReader(System.in));
+        while (lines.readLine() != null) {
+            streams.addStreamThread();
+        }
     }
 }

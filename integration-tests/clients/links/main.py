@@ -12,6 +12,7 @@ import from_kafka
 import little_memory
 import many_groups
 import scale
+import streams_state
 import switchover
 import wan
 from testkit.report import Event, parse, run_all
@@ -22,6 +23,7 @@ EVENTS: dict[str, Event] = {
     "follow": failover.follow,
     "many-groups": many_groups.run,
     "abort": abort.run,
+    "streams-state": streams_state.run,
     "scale": scale.run,
     "rewinds": scale.rewinds,
     "from-kafka": from_kafka.run,

@@ -18,7 +18,7 @@ use broker_requests::offsets::{self, DeleteRecords, EpochQuery, FoundOffset, Off
 use broker_requests::{Caller, known_partition, read_parts, topic_id};
 
 /// Timestamps that stand for an offset.
-const LATEST: i64 = -1;
+pub(crate) const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;

@@ -67,11 +67,7 @@ impl Links {
 
     /// What to do with a request that uses something of this link. [`Course::Hold`] means that the wait for an owner has timed out.
     pub async fn steer(&self, link: LinkId, caller: &Caller, using: Use) -> Course {
-        let visitor = Visitor::new(
-            caller.address.map(|address| address.ip()),
-            caller.session.principal.name(),
-            caller.client_id.as_deref().unwrap_or_default(),
-        );
+        let visitor = visitor(caller);
         let deadline = Instant::now() + Duration::from_millis(HOLD_MS);
         let (mut applied, mut granted) = (self.parts.context.images.subscribe(), self.granted.subscribe());
         loop {
@@ -87,6 +83,11 @@ impl Links {
         }
     }
 
+    /// Whether this client has lately tried to write to the link.
+    pub fn is_following(&self, link: LinkId, caller: &Caller) -> bool {
+        self.steering.lock().is_following(link, &visitor(caller), clock::now())
+    }
+
     fn course(&self, link: LinkId, visitor: &Visitor, using: Use) -> Course {
         let context = &self.parts.context;
         let image = context.images.load();
@@ -98,6 +99,11 @@ impl Links {
         }
         course
     }
+}
+
+fn visitor(caller: &Caller) -> Visitor {
+    let (address, client_id) = (caller.address.map(|address| address.ip()), caller.client_id.as_deref());
+    Visitor::new(address, caller.session.principal.name(), client_id.unwrap_or_default())
 }
 
 /// The refusal of a write to a mirror.

@@ -5,7 +5,7 @@
 //!
 //! * Nobody is sent to an owner that has not answered lately, because clients take minutes to give up on a silent one.
 //! * Without `--redirect`, a client that only reads stays, and a cluster that has never been the owner sends nobody away.
-//! * Where writers are sent away, nobody resumes a group from this cluster's offsets: the writers may have committed later ones.
+//! * Where writers are sent away, no application resumes from this cluster's offsets or state: it may have written later ones.
 //! * A client is sent away only for a request that names something of the link, so links in both directions can share hosts.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -26,7 +26,7 @@ pub enum Use {
     Write,
     /// It reads records.
     Read,
-    /// It asks for the offsets from which a group's consumer goes on.
+    /// It asks for what an application goes on from: the offsets of its group, or its state in a topic.
     Resume,
     /// It asks which broker serves.
     Lookup,
@@ -107,7 +107,7 @@ impl Steering {
         now: Millis,
     ) -> Course {
         let using = match using {
-            Use::Resume if has_outdated_offsets(link) => Use::Write,
+            Use::Resume if may_be_outdated(link) => Use::Write,
             using => using,
         };
         if link.state.owns() || link.state == LinkState::Stopping {
@@ -154,7 +154,7 @@ impl Steering {
         assert!(self.following.len() <= FOLLOWING_MAX, "the clients that are remembered are bounded");
     }
 
-    fn is_following(&self, link: LinkId, visitor: &Visitor, now: Millis) -> bool {
+    pub(crate) fn is_following(&self, link: LinkId, visitor: &Visitor, now: Millis) -> bool {
         !self.following.is_empty() && self.following.get(&(link, visitor.clone())).is_some_and(|until| now < *until)
     }
 }
@@ -173,9 +173,9 @@ fn sends_writers(link: &Link) -> bool {
     link.terms.redirects || link.turn > 1 || link.state == LinkState::Fenced
 }
 
-/// Whether an application that calls this cluster can commit offsets which that does not have yet. A pipeline that went back to the
-/// older ones would process its input twice.
-fn has_outdated_offsets(link: &Link) -> bool {
+/// Whether an application that calls this cluster may have written offsets or state that have not arrived here. Going on from older ones,
+/// it would process input twice, or lose updates.
+fn may_be_outdated(link: &Link) -> bool {
     match link.state {
         LinkState::Owning | LinkState::Draining => false,
         LinkState::Mirroring => sends_writers(link),
