@@ -218,6 +218,7 @@ fn view() -> PartitionView {
             lag_max_ms: 5_000,
             compacts: false,
             takes_gaps: false,
+            has_snapshots: false,
             replaces_markers: false,
         },
     }

@@ -44,6 +44,8 @@ pub struct ReplicaConfig {
     pub lag_max_ms: u64,
     /// Whether `cleanup.policy` has `compact`.
     pub compacts: bool,
+    /// Whether it is a coordinator's topic, whose old records are deleted because a later snapshot repeats their state.
+    pub has_snapshots: bool,
     /// Whether every node takes logs with gaps between offsets, which compaction leaves.
     pub takes_gaps: bool,
     /// Whether brokers ask the coordinators for the outcomes of transactions whose markers are lost.
@@ -149,6 +151,7 @@ impl PartitionView {
                 lag_max_ms,
                 compacts: config.compaction.is_some(),
                 takes_gaps: image.cluster.allows(Feature::Compaction),
+                has_snapshots: topic.is_internal(),
                 replaces_markers: image.cluster.allows(Feature::TransactionOutcomes),
             },
         })

@@ -235,7 +235,7 @@ impl Following {
                 let to = own.log.epochs.truncation_point(theirs, own.log.end);
                 if to < own.log.end {
                     // If the logs have nothing in common, the leader's may start earlier than this one.
-                    if !self.stays_comparable(to, own) && self.may_be_overruled(own) {
+                    if (!self.stays_comparable(to, own) && self.may_be_overruled(own)) || self.loses_snapshot(to, own) {
                         return self.truncate(0, true, own, now, effects);
                     }
                     return self.truncate(to, to < own.log.start, own, now, effects);
@@ -283,6 +283,14 @@ impl Following {
     /// Whether this log may have records that an earlier incarnation acknowledged, and that the leader never had.
     fn may_be_overruled(&self, own: &Own) -> bool {
         own.agreed_epoch().is_some_and(|epoch| self.view.may_lack(epoch))
+    }
+
+    /// Whether a truncation to `to` may remove the snapshot for which this log has deleted its first records. The leader's state then
+    /// rests on those records, and only it has them.
+    fn loses_snapshot(&self, to: u64, own: &Own) -> bool {
+        // A restart may have lowered the high watermark.
+        let loses_committed = to < own.high_watermark.get() || own.agreed_epoch() < self.view.unclean.given_up_in;
+        self.view.config.has_snapshots && own.log.start > 0 && loses_committed
     }
 
     /// Whether the log still has an epoch to compare with the leader's after a truncation to `to`. A log that is truncated to

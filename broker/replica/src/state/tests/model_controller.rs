@@ -49,6 +49,7 @@ impl Controller {
             lag_max_ms: 150,
             compacts: false,
             takes_gaps: false,
+            has_snapshots: false,
             replaces_markers: false,
         };
         let current = PartitionView {

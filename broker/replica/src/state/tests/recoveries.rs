@@ -77,6 +77,23 @@ fn a_compacted_log_that_loses_all_its_committed_records_is_copied_from_the_begin
 }
 
 #[test]
+fn the_log_of_a_coordinator_is_copied_from_the_beginning_if_it_may_lose_its_snapshot() {
+    let unclean = Some(LeaderEpoch(3));
+    for (end, high_watermark, given_up_in, starts_over) in
+        [(83, 196, None, true), (110, 196, None, true), (110, 97, unclean, true), (110, 110, None, false)]
+    {
+        let log = RecoveredLog { start: 97, ..Rig::log(&[(0, 196, 1)]) };
+        let (mut rig, mut view) = (Rig::over(log, high_watermark), following(TWO, 3));
+        (view.config.has_snapshots, view.unclean.given_up_in, view.isr) = (true, given_up_in, [TWO].into());
+        let subscription = subscribed(&rig.assign(view)).expect("a subscription").subscription;
+        let answer = ToFollower::Diverged { leader_epoch: LeaderEpoch(3), epoch: Some(LeaderEpoch(1)), end };
+        let effects = rig.step(Input::Answered { subscription, answer });
+        let is_reset = effects.iter().any(|effect| matches!(effect, Effect::Reset { start: 0, .. }));
+        assert_eq!(is_reset, starts_over, "{end}, {high_watermark}: {effects:?}");
+    }
+}
+
+#[test]
 fn a_member_resets_its_log_only_after_it_has_left_isr_and_elr() {
     let outside = PartitionView { isr: [TWO].into(), ..following(TWO, NOW.0) };
     let answer = ToFollower::Diverged { leader_epoch: NOW, epoch: Some(LeaderEpoch(30_000)), end: 500 };
