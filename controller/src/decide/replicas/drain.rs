@@ -81,20 +81,25 @@ fn next_move(
     broker: BrokerId,
 ) -> Option<PartitionChange> {
     let (topic, old) = live(image, at).filter(|(_, old)| !old.observers.contains(&broker))?;
-    if old.is_moving() {
-        // A move that the drain did not start is left to finish. The drain's own move is redirected if its target
-        // broker has been down for too long.
-        let keeps_count = old.before_move().len() == old.target().len();
-        let is_own = keeps_count && old.adding.len() == 1 && old.removing.contains(&broker);
-        let has_lost_target = is_own && old.adding.iter().all(|b| is_gone(image, sessions, now, *b));
-        // A cancelled move can wait for the drained broker to be in sync again, which it may never be.
-        let is_cancelled = keeps_count && old.adding.is_empty() && !old.removing.contains(&broker);
-        if !(has_lost_target || (is_cancelled && is_gone(image, sessions, now, broker))) {
-            return None;
-        }
-    }
-    let to = targets.without(image, topic, old, at, broker).ok()?;
+    let before = match old.is_moving() {
+        true => stuck_target(old, broker, |b| is_gone(image, sessions, now, b))?,
+        false => old.target(),
+    };
+    let to = targets.without(image, topic, old, at, (&before, broker)).ok()?;
     begin(at.partition, old, &to)
+}
+
+/// The target of a move that cannot take the drained broker's replica away, with that broker in the place that needs another one. The
+/// rest of the move goes on. None if the move can finish by itself, or changes the number of replicas.
+fn stuck_target(old: &Partition, drained: BrokerId, is_gone: impl Fn(BrokerId) -> bool) -> Option<Vec<BrokerId>> {
+    let target = Some(old.target()).filter(|target| target.len() == old.before_move().len())?;
+    if let Some(pair) = old.removing.iter().position(|b| *b == drained) {
+        let successor = old.adding.get(pair).copied().filter(|b| is_gone(*b))?;
+        return Some(target.into_iter().map(|b| if b == successor { drained } else { b }).collect());
+    }
+    // With nothing left to copy, the move waits for the drained broker to be in sync again, which it may never be.
+    let has_copied = old.adding.iter().all(|b| old.isr.contains(b));
+    (has_copied && !old.isr.contains(&drained) && is_gone(drained)).then_some(target)
 }
 
 /// The brokers that accept new replicas, by data centre.
@@ -125,27 +130,26 @@ impl<'i> Targets<'i> {
             && image.brokers.get(broker).is_some_and(|b| !self.staying.contains(&b.locality.data_centre()))
     }
 
-    /// The partition's replica list with `broker` replaced by another broker, or the reason why the replica cannot
-    /// move.
+    /// The replicas `before` with `broker` replaced by another broker, or the reason why its replica cannot move.
     fn without(
         &self,
         image: &MetadataImage,
         topic: &Topic,
         old: &Partition,
         at: TopicPartition,
-        broker: BrokerId,
+        (before, broker): (&[BrokerId], BrokerId),
     ) -> Result<Vec<BrokerId>, String> {
         if old.leader.is_none() {
             return Err("the partition has no leader to copy from".to_owned());
         }
-        let before = old.before_move();
         let others: Vec<_> = before.iter().copied().filter(|b| *b != broker).collect();
-        let (covered, is_vacated) = (coverage(image, &before), self.is_vacated(image, broker));
+        let (covered, is_vacated) = (coverage(image, before), self.is_vacated(image, broker));
         let kept: BTreeSet<_> = image.localities(&others).into_iter().map(|locality| locality.data_centre()).collect();
         // Filtering by data centre rules out most replicas that cannot move, without checking each broker.
         let fits = |dc: &(&str, &str)| is_vacated || kept.len() >= covered || !kept.contains(dc);
+        let former = old.before_move();
         // A replica that a cancelled move has left over may stay after all.
-        let free = |b: &&&Broker| !before.contains(&b.id) && !old.adding.contains(&b.id);
+        let free = |b: &&&Broker| !former.contains(&b.id) && !old.adding.contains(&b.id);
         let candidates = self.by_dc.iter().filter(|(dc, _)| fits(dc)).flat_map(|(_, brokers)| brokers).filter(free);
         let candidates: Vec<&Broker> = candidates.copied().collect();
         let too_few_dcs = || Err(format!("no other broker keeps the replicas in {covered} data centres"));
@@ -160,8 +164,7 @@ impl<'i> Targets<'i> {
         if coverage(image, &to) < covered && !goal.unwrap_or(Goal::DataCentre).is_met_by(image.localities(&to)) {
             return too_few_dcs();
         }
-        if let Some(met) =
-            goals::met_by(image, goal, &before).filter(|met| goals::met_by(image, goal, &to) < Some(*met))
+        if let Some(met) = goals::met_by(image, goal, before).filter(|met| goals::met_by(image, goal, &to) < Some(*met))
         {
             let failure = goals::failure(met);
             return Err(format!(
@@ -188,7 +191,7 @@ pub(crate) fn describe(image: &MetadataImage) -> Vec<wire::Draining> {
             let Some((topic, old)) = live(image, at).filter(|(_, old)| !old.is_moving()) else { continue };
             let why = match old.observers.contains(&broker) {
                 true => observers::why_needed(old, broker).map(str::to_owned),
-                false => targets.without(image, topic, old, at, broker).err(),
+                false => targets.without(image, topic, old, at, (&old.replicas, broker)).err(),
             };
             let Some(why) = why else { continue };
             drain.blocked_total += 1;

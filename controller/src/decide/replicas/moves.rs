@@ -97,8 +97,9 @@ pub(in crate::decide) fn finish(work: &mut Work<'_>) -> bool {
 /// How many moves are making progress. Counting stops at `DRAIN_MOVES_MAX`, where the controller starts no more.
 pub(crate) fn under_way(image: &MetadataImage) -> usize {
     let progresses = |at: &TopicPartition| {
-        live(image, *at)
-            .is_some_and(|(_, p)| p.leader.is_some() && p.adding.iter().all(|b| image.brokers.is_active(*b)))
+        let Some((_, p)) = live(image, *at) else { return false };
+        let awaited = if copying(p).is_empty() { p.target() } else { p.adding.clone() };
+        p.leader.is_some() && awaited.iter().all(|b| image.brokers.is_active(*b))
     };
     image.topics.moving().filter(progresses).take(DRAIN_MOVES_MAX).count()
 }

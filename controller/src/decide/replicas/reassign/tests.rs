@@ -348,6 +348,28 @@ fn a_dead_broker_can_be_drained_and_a_move_to_a_dead_one_is_redirected() {
 }
 
 #[test]
+fn a_drain_replaces_a_dead_broker_that_another_move_keeps_and_waits_for() {
+    let mut world = World::of(6);
+    (3..=6).for_each(|id| world.place(id, "closed"));
+    // So many that they would leave no room for another move, if they counted as being under way.
+    let count = u32::try_from(DRAIN_MOVES_MAX).expect("a small number");
+    let at = world.topic("t", count, 2, &[("min.insync.replicas", "2")]);
+    (4..=5).for_each(|id| world.place(id, "open"));
+    results(&mut world, (0..count).map(|partition| request("t", partition, &[4, 2])).collect(), false);
+    world.kill(&[2]);
+    (0..count).for_each(|partition| world.set_isr(TopicPartition { partition, ..at }, &[1, 4]));
+    world.place(2, "drain");
+    world.pass(MOVE_REDIRECT_MS + 2 * DRAIN_BLOCKED_MS, &[1, 3, 4, 5, 6]);
+    assert_eq!(world.partition(at).target(), bs(&[4, 5]));
+    world.kill(&[2, 5]);
+    world.place(6, "open");
+    world.pass(MOVE_REDIRECT_MS + 2 * DRAIN_BLOCKED_MS, &[1, 3, 4, 6]);
+    assert_eq!(world.partition(at).target(), bs(&[4, 6]), "only the dead target is replaced");
+    world.set_isr_through(at, &[1, 4, 6]);
+    assert_eq!(lists(&world, at), (vec![4, 6], vec![], vec![]));
+}
+
+#[test]
 fn a_move_never_takes_an_isr_below_the_rule() {
     let (mut world, at) = scene();
     moved(&mut world, &[4, 5, 6]);
