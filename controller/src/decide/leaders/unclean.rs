@@ -105,7 +105,7 @@ pub(crate) fn elect(
     }
     let would = if request.dry_run { "would be" } else { "was" };
     if Electorate::new(image, topic).has_candidate(old) && !is_contradicted(image, sessions, at) {
-        let change = choose_member(image, sessions, now, at, request.now)?;
+        let change = choose_member(image, sessions, now, at, request)?;
         let text = match change.recovery {
             Some(RecoveryState::Recovering) => format!(
                 "a leader {would} elected whose log could not be confirmed; replicas that have more records will set them aside"
@@ -147,7 +147,7 @@ fn choose_member(
     sessions: &Sessions,
     now: Now,
     at: TopicPartition,
-    skips_wait: bool,
+    request: &wire::ElectLeadersRequest,
 ) -> Result<PartitionChange, ApiError> {
     let (topic, old) = lookup::live_partition(image, at)?;
     let confirmed = Electorate::new(image, topic).doubting(&sessions.unconfirmed).elect(at.partition, old, None);
@@ -157,8 +157,19 @@ fn choose_member(
     let outcome = compare(image, sessions, now, at).ok_or_else(|| {
         ApiError::new(ErrorCode::EligibleLeadersNotAvailable, "no eligible replica has reported its log yet; try again")
     })?;
+    // Any confirmed log will do, but an unconfirmed one may come from an old copy of a disk, which the operator wants to avoid.
+    let chosen = u32::try_from(request.chosen).ok().and_then(convert::maybe_broker);
+    let is_unconfirmed = outcome.change.recovery == Some(RecoveryState::Recovering);
+    if let Some(chosen) = chosen.filter(|chosen| is_unconfirmed && *chosen != outcome.leader) {
+        let leader = outcome.leader;
+        let text = format!(
+            "broker {leader} would be elected instead of broker {chosen}, and no other replica confirms its log; stop broker {leader}, \
+             or the controller elects it once it has waited for the others; to accept it now, name no broker"
+        );
+        return Err(ApiError::new(ErrorCode::RefusedBySafetyRule, text));
+    }
     match outcome.why_waiting() {
-        Some(why) if !skips_wait => Err(ApiError::new(ErrorCode::RefusedBySafetyRule, why)),
+        Some(why) if !request.now => Err(ApiError::new(ErrorCode::RefusedBySafetyRule, why)),
         _ => Ok(outcome.change),
     }
 }

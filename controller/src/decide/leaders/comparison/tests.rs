@@ -166,6 +166,17 @@ fn an_operator_can_end_the_wait() {
 }
 
 #[test]
+fn an_operator_who_names_a_broker_does_not_get_the_unconfirmed_log_of_another() {
+    let (mut world, at) = after_power_failure("2", &[1, 2, 3]);
+    come_back(&mut world, at, 1, 0);
+    for (chosen, expected) in [(2, None), (1, Some((1, true)))] {
+        let result = world.elect(wire::ElectLeadersRequest { unclean: true, now: true, chosen, ..election("t") });
+        let is_refused = result.error.is_some_and(|error| error.message.contains("instead of broker 2"));
+        assert_eq!((elected(&world, at), is_refused), (expected, expected.is_none()));
+    }
+}
+
+#[test]
 fn the_only_member_gives_way_to_a_replica_that_has_its_log_and_more() {
     for (log_end, expected) in [(100, (1, false)), (200, (3, true))] {
         let (mut world, at) = after_power_failure("1", &[1]);
