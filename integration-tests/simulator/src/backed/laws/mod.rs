@@ -32,6 +32,7 @@ use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
 use protocol::metadata::backup::RestoreState;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{LinkState, RewindTo};
+use protocol::metadata::topics::Topic;
 use std::collections::{BTreeMap, VecDeque};
 
 /// What the names of the pipelines' groups and transactional ids begin with.
@@ -205,7 +206,12 @@ impl BackupLaws {
         self.note_mirror();
         self.images.note(&self.image);
         self.timeline.follow(before, &self.image, &self.histories);
-        self.troubles.note_if(self.image.backup.anchors == before.backup.anchors, world.now);
+        // A batch that adds an anchor counts as trouble only if it also changes partitions.
+        let has_changed =
+            |topic: &Topic| before.topics.get(topic.id).is_none_or(|was| was.partitions != topic.partitions);
+        let is_trouble =
+            self.image.backup.anchors == before.backup.anchors || self.image.topics.iter().any(has_changed);
+        self.troubles.note_if(is_trouble, world.now);
         let oldest = before.backup.anchors.first().zip(after.anchors.first());
         self.tally.saw_if(oldest.is_some_and(|(was, is)| was.after < is.after), Sometimes::AnchorForgotten);
         for (at, _) in partitions_in(&self.image) {
