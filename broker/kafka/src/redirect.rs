@@ -2,7 +2,7 @@
 //! Java, librdkafka and franz-go act on without a restart (docs/decisions/0021-cluster-links.md).
 //!
 //! Metadata and FindCoordinator name the owner's brokers, and Produce is refused with the owner's leaders as hints. Requests for
-//! what an application resumes from are refused too, because a mirror lags behind.
+//! the offsets from which an application resumes are refused too, because a mirror lags behind.
 //! Other requests are only held: coordinators refuse them by themselves, and other reads are correct at a mirror too. The connection
 //! is closed soon afterwards, because a client keeps using it for a broker id that has moved.
 
@@ -119,7 +119,7 @@ impl Redirect {
             .map(|response| frame::response::<OffsetCommitRequest>(header.version, header.correlation_id, &response)))
     }
 
-    /// Consumers ask for one group, and those of pipelines for stable offsets. Tools see the offsets that this cluster has.
+    /// Consumers ask for one group, and those of pipelines for stable offsets. Other requests count as reads.
     async fn fetch_offsets(
         &self,
         service: &Service,
@@ -149,12 +149,19 @@ impl Redirect {
     ) -> Result<Option<Vec<Bytes>>, Closed> {
         let (header, request) = table::read::<ListOffsetsRequest>(frame.clone())?;
         let caller = Caller { client_id: header.client_id, ..caller };
-        if !state::is_admin(&caller) {
+        if !state::is_admin(&caller) && !state::is_restore_consumer(&caller) {
             return Ok(None);
         }
-        let topics = state::ends_asked_for(&service.context.images.load(), &request);
+        let image = service.context.images.load();
+        let topics = state::ends_asked_for(&image, &request);
         let Some(link) = link_of(service, &caller, &Subject::Topics(topics)) else { return Ok(None) };
-        if self.steer(service, link, &caller, Use::Resume).await == Course::Here {
+        // An application that also uses topics outside the link cannot have moved to the owner.
+        let is_linked = |topic: &ListOffsetsTopic| {
+            link_of_topic(&image, &caller, &topic.name, Uuid::nil()).is_some_and(|other| other.id == link)
+        };
+        if !request.topics.iter().all(is_linked)
+            || self.steer(service, link, &caller, Use::Resume).await == Course::Here
+        {
             return Ok(None);
         }
         let response = state::refuse_ends(request);

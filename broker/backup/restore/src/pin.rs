@@ -73,9 +73,11 @@ pub(crate) async fn explain(source: &Source, restore: &Restore, error: ApiError)
 pub async fn renew_pin(source: &Source, restore: &Restore, wall_ms: u64) -> Result<(), ApiError> {
     // The clock that dated the restore may have been ahead.
     let day = wall_ms.abs_diff(restore.began_ms) / PIN_RENEWAL_MS;
-    let name = if day == 0 { pin_name(restore) } else { format!("{}-{day}", pin_name(restore)) };
-    let pin = Pin { name, cut: restore.cut, lasts_ms: PIN_MS, hash: None };
     let archive = source.open(restore.history).await?;
+    if day == 0 {
+        return pin(&archive, restore).await?.map_or(Ok(()), |warning| Err(ArchiveError::Refused(warning).into()));
+    }
+    let pin = Pin { name: format!("{}-{day}", pin_name(restore)), cut: restore.cut, lasts_ms: PIN_MS, hash: None };
     // Not with the hash of the cut that the store has now, which may have replaced that of the restore.
     let hash = archive.pins_of(&pin_name(restore), restore.cut).await?.into_iter().find_map(|earlier| earlier.hash);
     Ok(archive.renew_pin(&Pin { hash, ..pin }).await?)

@@ -15,10 +15,12 @@ use crate::handlers::offsets::LATEST;
 
 /// Whether this may be the admin client that asks how far the state has to be read.
 pub(super) fn is_admin(caller: &Caller) -> bool {
-    caller.client_id.as_deref().is_some_and(|id| id.ends_with("-admin"))
+    let is_of_connector =
+        |id: &str| ["connector-adminclient-", "connector-worker-adminclient-"].iter().any(|it| id.starts_with(it));
+    caller.client_id.as_deref().is_some_and(|id| id.ends_with("-admin") || is_of_connector(id))
 }
 
-/// Whether this is a consumer with which Streams reads changelogs.
+/// Whether this is a consumer with which Streams reads changelogs. Older versions also ask for their ends with it.
 pub(super) fn is_restore_consumer(caller: &Caller) -> bool {
     caller.client_id.as_deref().is_some_and(|id| id.ends_with("-restore-consumer"))
 }

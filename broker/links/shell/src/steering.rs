@@ -4,8 +4,8 @@
 //! Input: what a request names. Invariants:
 //!
 //! * Nobody is sent to an owner that has not answered lately, because clients take minutes to give up on a silent one.
-//! * Without `--redirect`, a client that only reads stays, and a cluster that has never been the owner sends nobody away.
-//! * Where writers are sent away, no application resumes from this cluster's offsets or state: it may have written later ones.
+//! * Where writers are sent away, so is a client that asks where to resume: its application may have got further at the owner.
+//! * Without `--redirect`, other clients that only read stay, and a cluster that has never been the owner sends nobody away.
 //! * A client is sent away only for a request that names something of the link, so links in both directions can share hosts.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -178,10 +178,8 @@ fn sends_writers(link: &Link) -> bool {
 fn may_be_outdated(link: &Link) -> bool {
     match link.state {
         LinkState::Owning | LinkState::Draining => false,
-        LinkState::Mirroring => sends_writers(link),
-        LinkState::Closed | LinkState::TakingOver | LinkState::Stopping | LinkState::Fenced | LinkState::Resyncing => {
-            true
-        }
+        LinkState::Mirroring | LinkState::Resyncing => sends_writers(link),
+        LinkState::Closed | LinkState::TakingOver | LinkState::Stopping | LinkState::Fenced => true,
     }
 }
 
@@ -236,7 +234,7 @@ mod tests {
 
     #[test]
     fn a_consumer_resumes_only_from_the_offsets_of_the_owner_or_of_a_plain_mirror() {
-        use LinkState::{Closed, Draining, Fenced, Mirroring, Owning, Stopping, TakingOver};
+        use LinkState::{Closed, Draining, Fenced, Mirroring, Owning, Resyncing, Stopping, TakingOver};
         let courses = |state, turn, redirects| {
             let link = Link { is_mirrored: true, ..link(state, turn, redirects) };
             [1, OWNER_BELIEVED_MS].map(|now| told().0.course(&link, None, &visitor("app"), Use::Resume, now))
@@ -247,7 +245,7 @@ mod tests {
         for state in [Closed, TakingOver, Stopping] {
             assert_eq!(courses(state, 1, false), [Course::Hold, Course::Hold], "{state:?}");
         }
-        for (state, turn) in [(Mirroring, 1), (Owning, 2), (Draining, 2)] {
+        for (state, turn) in [(Mirroring, 1), (Resyncing, 1), (Owning, 2), (Draining, 2)] {
             assert_eq!(courses(state, turn, false), [Course::Here, Course::Here], "{state:?}");
         }
     }

@@ -36,7 +36,7 @@ pub(crate) enum Kind {
     Quota,
     /// A quota that is for more than the link's users.
     OutsideQuota,
-    /// The source could not list its ACLs, passwords or quotas.
+    /// The source could not list its ACLs, passwords or quotas, or may have left out groups.
     Incomplete,
 }
 
