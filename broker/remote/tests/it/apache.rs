@@ -228,7 +228,9 @@ async fn coordinators_that_cannot_be_checked_are_reported_and_stop_only_a_switch
 async fn a_failure_of_kafka_does_not_end_the_report_of_unchecked_coordinators() {
     let (mock, remotes) = kafka_that_hides_its_offsets_topic("none").await;
     sync(&remotes, request("mirroring")).await;
-    mock.state.lock().brokers.push(crate::mock::listen().await.1);
+    let (listener, dead) = crate::mock::listen().await;
+    drop(listener);
+    mock.state.lock().brokers.push(dead);
     let response = sync(&remotes, request("taking-over")).await;
     assert!(response.catalog.is_some_and(|catalog| catalog.groups_unchecked.contains("Describe")));
 }
