@@ -4,6 +4,7 @@ import ctypes
 import os
 import time
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
 
 from .checks import Failure
@@ -61,4 +62,9 @@ def peak_mib(pids: Iterable[int]) -> float:
 
 
 def descriptors(pid: int) -> int:
-    return len(os.listdir(f"/proc/{pid}/fd"))
+    """Without one for each partition's log. A broker opens those as records arrive, and closes the idle ones."""
+    targets = []
+    for link in Path(f"/proc/{pid}/fd").iterdir():
+        with suppress(FileNotFoundError):
+            targets.append(link.readlink())
+    return len(targets) - len({file.parent for file in targets if file.match("partitions/*/*.log")})
