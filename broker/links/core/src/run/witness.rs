@@ -68,8 +68,11 @@ pub(crate) fn note(cx: &mut Cx) {
     // A mirror remembers a deletion until it purges the topic, because it may take over before that.
     let is_deleted = |id| image.topics.get(id).map_or(!link.state.copies(), |topic| !topic.is_live());
     let mut deleted = stored_topics(cx);
-    // A noted deletion outlasts an exclusion, which the mirror may never hear of.
-    deleted.retain(|(id, row)| is_deleted(*id) && (row.deleted_wall.is_some() || link.terms.selects_topic(&row.name)));
+    // A deletion outlasts an exclusion, which the mirror may never hear of. One image can bring both.
+    deleted.retain(|(id, row)| {
+        let is_certain = row.deleted_wall.is_some() || image.topics.get(*id).is_some();
+        is_deleted(*id) && (is_certain || link.terms.selects_topic(&row.name))
+    });
     for (_, row) in &mut deleted {
         row.deleted_wall.get_or_insert(cx.now.wall);
     }

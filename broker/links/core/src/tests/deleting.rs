@@ -1,12 +1,13 @@
 //! For how long a mirror keeps a topic that its owner has deleted. Its own `delete.grace.ms` is over from the start.
 
 use protocol::metadata::configs::FOLLOW_KAFKA_DELETIONS;
+use protocol::metadata::links::{Link, Terms};
 use protocol::metadata::record::{ConfigResource, Fact, TopicDiscarded, TopicLinked};
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::links::v1::SwitchKind::{Failover, Resync, Switchover};
 
 use super::world::{World, orders, terms};
-use crate::catalog::testing::id;
+use crate::catalog::testing::{id, patterns};
 use crate::limits::DELETED_TOPICS_MAX;
 
 fn deleted() -> World {
@@ -156,6 +157,27 @@ fn an_owner_forgets_old_purges_only_once_its_mirror_has_followed_them() {
     world.run(8_000);
     assert!(world.sites[1].cluster.image.topics.get(id(1)).is_none());
     assert!(world.sites[0].coordinator.snapshot(None, usize::MAX).len() < DELETED_TOPICS_MAX + 100);
+}
+
+#[test]
+fn a_mirror_that_has_missed_an_exclusion_follows_the_deletion_just_before_it() {
+    let mut world = World::linked(&terms());
+    (world.is_producing, world.refuses_calls) = (false, true);
+    world.run(2_000);
+    let set_excluded = |world: &mut World, names: &[&str]| {
+        let (owner, excluded_topics) = (&mut world.sites[0].cluster, patterns(names));
+        let old = owner.link();
+        let terms = Terms { revision: old.terms.revision + 1, excluded_topics, ..old.terms.clone() };
+        owner.apply(Fact::LinkSet(Link { terms, step: old.step + 1, ..old }));
+        world.run(1_000);
+    };
+    world.sites[0].cluster.delete(id(1));
+    set_excluded(&mut world, &["shop.orders"]);
+    world.sites[0].purge(&[topic_id_bytes(id(1))]);
+    set_excluded(&mut world, &[]);
+    world.refuses_calls = false;
+    world.run(8_000);
+    assert!(world.sites[1].cluster.image.topics.get(id(1)).is_none());
 }
 
 #[test]
