@@ -245,7 +245,10 @@ impl World {
         let replicas: Vec<_> = processes.flat_map(|p| p.describe(self.now)).collect();
         let (states, replicas) = (states.join("\n  "), replicas.join("\n  "));
         let (lost, avoided) = (&self.quorum.image.cluster.lost_dcs, self.avoided());
-        format!("lost: {lost:?}, avoided: {avoided:?}, brokers: {brokers:?}\n  {states}\n  {replicas}")
+        let health = &self.health.troubles;
+        format!(
+            "health: {health:?}, lost: {lost:?}, avoided: {avoided:?}, brokers: {brokers:?}\n  {states}\n  {replicas}"
+        )
     }
 
     /// A partition without a sound copy may have no leader, and a read may report damage. Otherwise its leader must have everything

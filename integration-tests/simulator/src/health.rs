@@ -52,6 +52,8 @@ pub(super) fn links_coordinator(image: &MetadataImage) -> Option<BrokerId> {
 pub(super) struct Health {
     asked_at: Millis,
     goals: Goals,
+    /// What was wrong, for the report of a run that does not heal. None: no controller has answered.
+    pub(super) troubles: Option<Vec<String>>,
     /// The mirror has what these topics had acknowledged before this time.
     pub(super) mirrored_before: Option<(Millis, Arc<[String]>)>,
     /// What was committed before this time can be restored.
@@ -66,7 +68,9 @@ impl World {
             return Ok(());
         }
         self.health.asked_at = self.now;
-        let Some((active, summary)) = self.quorum.health(self.now).filter(|(_, summary)| summary.is_healthy) else {
+        let answer = self.quorum.health(self.now);
+        self.health.troubles = answer.as_ref().map(|(_, summary)| summary.troubles.clone());
+        let Some((active, summary)) = answer.filter(|(_, summary)| summary.is_healthy) else {
             self.health.goals = Goals::default();
             return Ok(());
         };

@@ -17,6 +17,8 @@ use std::sync::Arc;
 pub struct Summary {
     /// There are no findings, or only notes.
     pub is_healthy: bool,
+    /// What is wrong, and why.
+    pub troubles: Vec<String>,
     /// The notes about topics whose settings keep them from their survival goal.
     pub overridden_goals: Vec<String>,
     /// The state, lag and RPO of each link.
@@ -36,8 +38,11 @@ impl Summary {
             ..Reports::of_sessions(image, sessions, now.mono)
         };
         let found = verdict(image, &reports, now.mono);
+        let troubles = found.iter().filter(|finding| finding.kind.severity() != Severity::Note);
+        let troubles: Vec<_> = troubles.map(|finding| format!("{}: {}", finding.what, finding.why)).collect();
         Self {
-            is_healthy: found.iter().all(|finding| finding.kind.severity() == Severity::Note),
+            is_healthy: troubles.is_empty(),
+            troubles,
             overridden_goals: found
                 .into_iter()
                 .filter(|it| it.kind == Kind::GoalOverridden)
