@@ -44,6 +44,7 @@ impl Simulation {
     pub(crate) fn finish_backups(&mut self) -> Result<(), String> {
         self.clusters().filter_map(Cluster::backed).for_each(|run| run.is_quiet = true);
         self.wait_for_backups(Law::EverythingHeals, |run| Some(format!("{} goes on", run.progress.keys().next()?)))?;
+        self.wait_for_backups(Law::EverythingHeals, |run| run.operator.is_pinning.then(|| "a pin goes on".to_owned()))?;
         self.wait_for_backups(Law::RestoredTopicEqualsItsCut, |run| run.laws.hanging_transaction(&run.world))?;
         self.wait_for_backups(Law::CutsResume, |run| run.laws.missing_in_newest_cut(&run.world))?;
         self.wait_for_backups(Law::CutsResume, |run| {

@@ -43,6 +43,8 @@ pub(super) struct Operator {
     pub(super) copy: Option<Arc<MemoryStore>>,
     /// Requests for restores that have no outcome yet.
     pub(super) restores_planned: usize,
+    /// A pin is on its way. The laws do not know yet whether it counts.
+    pub(super) is_pinning: bool,
     /// What the archivist and the overseer have said last.
     pub(super) report: Option<BackupReport>,
     pub(super) restore_progress: Option<RestoreProgress>,
@@ -150,9 +152,19 @@ async fn pin(port: &Port, archive: &Archive) {
     for number in 0..2 {
         port.rest(4_000, 14_000).await;
         let Ok(floor) = archive.floor().await else { continue };
-        let pin = Pin { name: format!("{PIN}{number}"), cut: floor + port.between(0, 3), lasts_ms: 0, hash: None };
-        if archive.pin(&pin).await.is_ok() {
-            port.with(move |run| _ = run.laws.cuts.pins.insert(pin.name, pin.cut)).await;
+        let may_begin = port.with(|run| {
+            run.operator.is_pinning = !run.is_quiet;
+            run.operator.is_pinning
+        });
+        if !may_begin.await {
+            return;
         }
+        let pin = Pin { name: format!("{PIN}{number}"), cut: floor + port.between(0, 3), lasts_ms: 0, hash: None };
+        let pinned = archive.pin(&pin).await.ok().map(|()| (pin.name, pin.cut));
+        let noted = port.with(move |run| {
+            run.laws.cuts.pins.extend(pinned);
+            run.operator.is_pinning = false;
+        });
+        noted.await;
     }
 }
