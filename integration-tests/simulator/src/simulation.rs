@@ -136,7 +136,16 @@ impl Simulation {
 
     /// Goes on until nothing is amiss any more. The law is broken if that takes too long.
     pub(super) fn wait_for(&mut self, law: Law, amiss: impl Fn(&mut Self) -> Option<String>) -> Result<(), String> {
-        let patience_ms = if self.plan.is_mixed() { self.plan.heal_ms } else { HEALS_IN_MS };
+        self.wait_longer_for(law, 0, amiss)
+    }
+
+    pub(super) fn wait_longer_for(
+        &mut self,
+        law: Law,
+        extra_ms: Millis,
+        amiss: impl Fn(&mut Self) -> Option<String>,
+    ) -> Result<(), String> {
+        let patience_ms = extra_ms + if self.plan.is_mixed() { self.plan.heal_ms } else { HEALS_IN_MS };
         let until = self.now + patience_ms;
         while let Some(what) = amiss(self) {
             if self.now >= until {

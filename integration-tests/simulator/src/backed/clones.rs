@@ -8,9 +8,11 @@ use super::plan::HOUR_MS;
 use super::variations::Variation;
 use crate::draw::stream;
 use crate::laws::Law;
+use crate::linked::partitions_in;
 use crate::simulation::Simulation;
 use crate::sometimes::Sometimes;
 use crate::trace::{Detail, Trace};
+use log::Log;
 use protocol::ids::Millis;
 
 /// For how long both take writes before a late clone reaches the store, at least.
@@ -58,7 +60,8 @@ impl Simulation {
 
     /// Waits for a complete cut from after this time. The operator takes the history over if the original has halted.
     fn resume_cuts(&mut self, original: usize, since: Millis) -> Result<(), String> {
-        self.wait_for(Law::CutsResume, |all| {
+        let upload_ms = self.backed(original).time_to_upload_everything();
+        self.wait_longer_for(Law::CutsResume, upload_ms, |all| {
             let run = all.backed(original);
             if run.has_halted() {
                 run.start_backup(true);
@@ -82,6 +85,13 @@ impl Simulation {
 }
 
 impl Backed {
+    /// At the rate that the operator allows. After a takeover, no earlier upload may be trusted.
+    fn time_to_upload_everything(&self) -> Millis {
+        let size = |at| self.world.process(self.image().topics.partition(at)?.leader?)?.log_of(at).map(Log::size_bytes);
+        let bytes: u64 = partitions_in(self.image()).filter_map(|(at, _)| size(at)).sum();
+        self.image().backup_settings().upload_bytes_per_second.map_or(0, |rate| 1_000 * bytes / rate)
+    }
+
     fn has_halted(&self) -> bool {
         let term = self.image().backup.term().map(|term| term.number);
         let report = self.operator.report.iter().filter(|report| Some(report.term) == term);
