@@ -76,6 +76,10 @@ pub const REQUEST_RETRY_MS: Millis = 500;
 pub const PIN_MS: Millis = 7 * 86_400_000;
 /// How often a restore pins its cut again, ms. Each pin is an object, and several in a row may fail.
 pub const PIN_RENEWAL_MS: Millis = 86_400_000;
+/// Time between two attempts to renew the pin of a restore, ms: many fit into the days that a pin lasts.
+pub const PIN_ATTEMPT_MS: Millis = 3_600_000;
+/// The same after a failure, ms. The cut may have no pin at all.
+pub const PIN_RETRY_MS: Millis = 60_000;
 /// A plan warns of retention once the cut is older than `retention.ms` divided by this.
 pub const RETENTION_WARNING_DIVISOR: u64 = 100;
 /// Topics that a plan suggests for `--except`. The text may be that of an error, which has to fit into the headers of a response.

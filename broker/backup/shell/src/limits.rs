@@ -39,7 +39,3 @@ pub const APPLIED_MS: Millis = 2_000;
 pub const RESTORE_STORE_RETRY_MS: Millis = 5_000;
 /// Least time between two looks at which partitions of a restore a broker leads, ms. Each goes through all of them.
 pub const RESTORE_IMAGE_PAUSE_MS: Millis = 100;
-/// Time between two attempts to renew the pin of a restore, ms: many fit into the days that a pin lasts.
-pub const RESTORE_PIN_MS: Millis = 3_600_000;
-/// The same after a failure, ms. The cut may have no pin at all.
-pub const RESTORE_PIN_RETRY_MS: Millis = 60_000;

@@ -12,7 +12,7 @@ use crate::sometimes::Sometimes;
 use crate::vitals::Room;
 use archive::Host;
 use backup::{Archivist, Done, Job};
-use futures_util::future::{BoxFuture, Either, select};
+use futures_util::future::{BoxFuture, Either, join, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use protocol::ids::{BrokerId, HistoryId, Millis, RestoreId, TopicPartition};
@@ -21,6 +21,7 @@ use protocol::metadata::image::MetadataImage;
 use protocol::rpc::commands::AdminRequest;
 use protocol::rpc::pb::admin::v1::ChangeBackupRequest;
 use protocol::rpc::pb::archivist::v1::RestartCause;
+use restore::limits::{PIN_ATTEMPT_MS, PIN_RETRY_MS};
 use restore::{Overseer, Share};
 use std::sync::Arc;
 
@@ -78,7 +79,9 @@ impl Backed {
                 let Duties { broker, archivist, overseer, filling } = &mut duties;
                 archivist
                     .follow(self, broker, term.zip(history.map(|it| it.history)), |b, why| archive(b, why).boxed());
-                overseer.follow(self, broker, term.zip(restore.map(|it| it.id)), |b, _| oversee(b).boxed());
+                overseer.follow(self, broker, term.zip(restore.map(|it| it.id)), |b, _| {
+                    join(oversee(b.clone()), keep_pinned(b)).map(drop).boxed()
+                });
                 filling.follow(self, broker, Share::of(&image, id), |b, share| fill(b, share).boxed());
             }
             self.duties.insert(id, duties);
@@ -215,6 +218,19 @@ async fn oversee(broker: Broker) {
         let progress = overseer.progress(now);
         broker.port.with(move |run| run.operator.restore_progress = Some(progress)).await;
         done = next_done(&broker, &mut jobs, overseer.next_deadline()).await;
+    }
+}
+
+async fn keep_pinned(broker: Broker) {
+    let Some(restore) = broker.image().await.backup.running_restore().cloned() else { return };
+    loop {
+        let wall_ms = broker.port.with(|run| wall(run.world.now).unsigned_abs()).await;
+        let is_pinned = restore::renew_pin(&broker.source(), &restore, wall_ms).await.is_ok();
+        if is_pinned {
+            let id = restore.id.to_string();
+            broker.port.with(move |run| _ = run.laws.cuts.refused_restore_pins.remove(&id)).await;
+        }
+        broker.port.timer(if is_pinned { PIN_ATTEMPT_MS } else { PIN_RETRY_MS }).await;
     }
 }
 

@@ -14,9 +14,10 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use transport::clock;
 
-use crate::limits::{RESTORE_PIN_MS, RESTORE_PIN_RETRY_MS, RESTORE_STORE_RETRY_MS};
+use crate::limits::RESTORE_STORE_RETRY_MS;
 use crate::parts::Backups;
 use broker_requests::Caller;
+use restore::limits::{PIN_ATTEMPT_MS, PIN_RETRY_MS};
 use restore::{Done, Goal, Job, Overseer};
 
 impl Backups {
@@ -80,7 +81,7 @@ impl Backups {
                 tracing::warn!(cut = restore.cut, %error, "the restore cannot pin its cut; do not let that expire");
             }
             has_failed = failure.is_some();
-            sleep(Duration::from_millis(if has_failed { RESTORE_PIN_RETRY_MS } else { RESTORE_PIN_MS })).await;
+            sleep(Duration::from_millis(if has_failed { PIN_RETRY_MS } else { PIN_ATTEMPT_MS })).await;
         }
     }
 

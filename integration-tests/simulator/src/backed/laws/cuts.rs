@@ -436,7 +436,7 @@ impl BackupLaws {
         read.map(drop).map_err(|error| self.cuts.broken("the cut of the restore", &error))
     }
 
-    /// Whether the cut of the running restore has left the window, after a full store has refused its pin.
+    /// Whether the cut of the running restore has left the window, after a full store has refused its pin and before a retry has succeeded.
     pub(in crate::backed) fn has_restore_lost_its_cut(&self, world: &World) -> bool {
         world.quorum.image.backup.running_restore().is_some_and(|restore| {
             self.cuts.refused_restore_pins.contains(&restore.id.to_string()) && self.cuts.has_expired(restore.cut)
