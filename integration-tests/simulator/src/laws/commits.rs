@@ -173,7 +173,7 @@ impl Commits {
                         let with_factor = ends_move.then(|| with_next_factor(batch, fact, at, after)).flatten();
                         let after = with_factor.as_ref().unwrap_or(after);
                         let reports = |b: BrokerId| self.reported.get(&(at, old.leader_epoch, b));
-                        elected(at, old, new, before.cluster.lossless_since, reports)?;
+                        elected(at, old, new, before, reports)?;
                         let has_left =
                             |b| old.leader.is_some() && self.reported.contains_key(&(at, old.leader_epoch, b));
                         let dropped = eligible(at, old, new, before, after, has_left)?;
@@ -294,7 +294,7 @@ fn elected<'a>(
     at: TopicPartition,
     old: &Partition,
     new: &Partition,
-    lossless_since: Option<LeaderEpoch>,
+    before: &MetadataImage,
     reported: impl Fn(BrokerId) -> Option<&'a Vec<ReportedEnd>>,
 ) -> Result<(), String> {
     let rises = new.leader_epoch >= old.leader_epoch && new.partition_epoch > old.partition_epoch;
@@ -304,8 +304,10 @@ fn elected<'a>(
     let what = || format!("{at}: broker {leader} leads, from outside of ISR {:?} and ELR {:?}", old.isr, old.elr);
     // Such a leader must have exposed a member's log as too short or outdated, and still has to hold everything acknowledged.
     let members = || old.isr.iter().chain(&old.elr).filter_map(|b| reported(*b)).flatten();
+    let (unclean, lossless_since) =
+        (before.topics.last_unclean(at).and_then(|it| it.leader_epoch), before.cluster.lossless_since);
     let is_newer = |own: &ReportedEnd, member: &ReportedEnd| {
-        let milestones = [old.leader_epoch.0.checked_sub(1), old.unclean_epoch.map(|epoch| epoch.0)];
+        let milestones = [old.leader_epoch.0.checked_sub(1), unclean.map(|epoch| epoch.0)];
         milestones.iter().any(|epoch| member.last_epoch < *epoch && *epoch <= own.last_epoch)
     };
     let beats_a_member = |own: &ReportedEnd| {
