@@ -172,7 +172,10 @@ impl BackupLaws {
             if self.has_current_log(image, partition) {
                 let highest = self.committed_to.entry(at).or_default();
                 *highest = high_watermark.max(*highest);
-                self.timeline.note(&self.image, partition, world.now);
+                // A restored topic is closed until its broker hears that the restore has ended.
+                if !image.backup.is_restoring(at.topic) {
+                    self.timeline.note(&self.image, partition, world.now);
+                }
             }
             let before = self.removed.get(&(process.who().id, at)).map_or((0, 0), |it| (it.start, it.compacted));
             self.judge_removals(process, partition)?;
