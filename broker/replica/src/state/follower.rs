@@ -230,17 +230,8 @@ impl Following {
                 self.give_up(now, effects);
             }
             ToFollower::Diverged { leader_epoch, epoch, end } if leader_epoch == self.epoch() => {
-                // The end of the last record that both logs may share.
                 let theirs = EpochEnd { epoch: epoch.map(|e| e.0), end };
-                let to = own.log.epochs.truncation_point(theirs, own.log.end);
-                if to < own.log.end {
-                    // If the logs have nothing in common, the leader's may start earlier than this one.
-                    if (!self.stays_comparable(to, own) && self.may_be_overruled(own)) || self.loses_snapshot(to, own) {
-                        return self.truncate(0, true, own, now, effects);
-                    }
-                    return self.truncate(to, to < own.log.start, own, now, effects);
-                }
-                self.give_up(now, effects);
+                return self.diverged(theirs, own, now, effects);
             }
             ToFollower::BeginAt { leader_epoch, log_start } if leader_epoch == self.epoch() => {
                 return self.truncate(log_start, true, own, now, effects);
@@ -268,6 +259,37 @@ impl Following {
             _ => {}
         }
         None
+    }
+
+    /// Removes what the leader lacks. `theirs` is the end of the last record that both logs may share.
+    fn diverged(&mut self, theirs: EpochEnd, own: &mut Own, now: Now, effects: &mut Vec<Effect>) -> Option<LogOp> {
+        let (start, to) = (own.log.start, own.log.epochs.truncation_point(theirs, own.log.end));
+        if to >= own.log.end {
+            self.give_up(now, effects);
+            return None;
+        }
+        // If the logs have nothing in common, the leader's may start earlier than this one.
+        let has_nothing_in_common = !self.stays_comparable(to, own) && self.may_be_overruled(own);
+        let loses_snapshot = self.loses_snapshot(to, own);
+        if has_nothing_in_common || (loses_snapshot && to <= start) {
+            return self.truncate(0, true, own, now, effects);
+        }
+        let loses_latest_values = self.view.config.compacts && (start..own.high_watermark.get()).contains(&to);
+        if !loses_snapshot && !loses_latest_values {
+            return self.truncate(to, to < start, own, now, effects);
+        }
+        if self.is_member(own) {
+            self.withdraw(own, now, effects);
+            return None;
+        }
+        // Unless this log has the leader's epoch, the two may part earlier. After a reset, no further comparison will show that.
+        let has_epoch = |epoch: u32| own.log.epochs.end_offset_for(epoch, own.log.end).epoch == Some(epoch);
+        let overruled = Some(if theirs.epoch.is_some_and(has_epoch) { to } else { start });
+        if loses_snapshot {
+            return self.copy_anew(0, 0, overruled, own, effects);
+        }
+        self.inherited = own.deleted(start);
+        self.copy_anew(start, 0, overruled, own, effects)
     }
 
     /// Whether this replica is outside the ISR, and may join it.
@@ -334,17 +356,12 @@ impl Following {
             own.log.start < own.log.end && own.agreed_epoch().is_some_and(|epoch| self.view.predates_unclean(epoch))
         };
         let keep_aside = overruled || predates_unclean || self.may_be_overruled(own);
-        let copies_anew = overruled && !reset && self.view.config.compacts;
         // An empty mirror starts earlier if the first foreign batch reaches below its start.
         let has_nothing_to_lose = own.foreign.has_foreign_epochs() && own.log.start == own.log.end;
-        let starts_over = (copies_anew || (reset && keep_aside)) && !has_nothing_to_lose;
+        let starts_over = reset && keep_aside && !has_nothing_to_lose;
         if starts_over && self.is_member(own) {
             self.withdraw(own, now, effects);
             return None;
-        }
-        if copies_anew {
-            self.inherited = own.deleted(own.log.start);
-            return self.copy_anew(own.log.start, 0, Some(to), own, effects);
         }
         if reset {
             own.log.request_saves(true, effects);

@@ -79,17 +79,35 @@ fn a_compacted_log_that_loses_all_its_committed_records_is_copied_from_the_begin
 #[test]
 fn the_log_of_a_coordinator_is_copied_from_the_beginning_if_it_may_lose_its_snapshot() {
     let unclean = Some(LeaderEpoch(3));
-    for (end, high_watermark, given_up_in, starts_over) in
-        [(83, 196, None, true), (110, 196, None, true), (110, 97, unclean, true), (110, 110, None, false)]
-    {
+    let loses_only_its_tail = Effect::ResetForCopy { start: 0, forgotten: 0, keep_aside: true, overruled: Some(110) };
+    for (end, high_watermark, given_up_in, expected) in [
+        (83, 196, None, Effect::Reset { start: 0, keep_aside: true }),
+        (110, 196, None, loses_only_its_tail.clone()),
+        (110, 97, unclean, loses_only_its_tail),
+        (110, 110, None, Effect::Truncate { to: 110, keep_aside: false }),
+    ] {
         let log = RecoveredLog { start: 97, ..Rig::log(&[(0, 196, 1)]) };
         let (mut rig, mut view) = (Rig::over(log, high_watermark), following(TWO, 3));
         (view.config.has_snapshots, view.unclean.given_up_in, view.isr) = (true, given_up_in, [TWO].into());
         let subscription = subscribed(&rig.assign(view)).expect("a subscription").subscription;
         let answer = ToFollower::Diverged { leader_epoch: LeaderEpoch(3), epoch: Some(LeaderEpoch(1)), end };
         let effects = rig.step(Input::Answered { subscription, answer });
-        let is_reset = effects.iter().any(|effect| matches!(effect, Effect::Reset { start: 0, .. }));
-        assert_eq!(is_reset, starts_over, "{end}, {high_watermark}: {effects:?}");
+        assert!(effects.contains(&expected), "{end}, {high_watermark}: {effects:?}");
+    }
+}
+
+#[test]
+fn a_compacted_log_is_set_aside_whole_unless_it_is_certain_where_the_leaders_parts_from_it() {
+    // A leader that has epoch 2 may lack epoch 1 as well.
+    for (epoch, end, overruled) in [(1, 15, 15), (2, 25, 0)] {
+        let log = Rig::log(&[(0, 10, 0), (10, 20, 1), (20, 30, 3)]);
+        let (mut rig, mut view) = (Rig::over(log, 30), following(TWO, 4));
+        (view.config.compacts, view.isr) = (true, [TWO].into());
+        let subscription = subscribed(&rig.assign(view)).expect("a subscription").subscription;
+        let answer = ToFollower::Diverged { leader_epoch: LeaderEpoch(4), epoch: Some(LeaderEpoch(epoch)), end };
+        let effects = rig.step(Input::Answered { subscription, answer });
+        let reset = Effect::ResetForCopy { start: 0, forgotten: 0, keep_aside: true, overruled: Some(overruled) };
+        assert!(effects.contains(&reset), "epoch {epoch}: {effects:?}");
     }
 }
 
