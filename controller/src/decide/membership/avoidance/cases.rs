@@ -217,6 +217,8 @@ impl Cases {
         });
         self.avoided = to_avoid(reports, &symptoms, &self.avoided);
         self.triage = self.sort_out(reports, &symptoms, &failing, now);
+        // A restart is how most faults are repaired, so a new process starts without a hold, and without relapses.
+        self.brokers.retain(|id, case| image.brokers.get(*id).is_some_and(|broker| broker.epoch == case.epoch));
         for id in self.avoided.iter().chain(self.triage.stopped.keys()) {
             let mut hold = self.brokers.get(id).map(|case| case.hold).unwrap_or_default();
             // The peers of a broker that hung go on reporting it for a moment, which must not replace the real cause.
@@ -225,14 +227,9 @@ impl Cases {
             hold.begin(now);
             self.brokers.insert(*id, Case { epoch: reports[id].broker.epoch, cause, hold });
         }
-        self.brokers.retain(|id, _| image.brokers.get(*id).is_some());
         for (id, case) in self.brokers.iter_mut().filter(|(_, case)| case.hold.lasts()) {
             let is_well = reports.contains_key(id) && !self.suspected_since.contains_key(id);
             case.hold.observe(is_well, self.patience_ms, now);
-            // A restart is how most faults are repaired, so a new process starts without a hold.
-            if image.brokers.get(*id).is_some_and(|broker| broker.epoch != case.epoch) {
-                case.hold.ended_at = Some(now);
-            }
         }
         self.symptoms = symptoms;
     }

@@ -302,6 +302,28 @@ fn a_flapping_disk_moves_leaders_a_bounded_number_of_times() {
 }
 
 #[test]
+fn trouble_after_a_restart_is_no_relapse() {
+    let (mut scene, _) = three();
+    for process in 2..5 {
+        scene.hang(1);
+        scene.pass(2_500);
+        scene.hangs.clear();
+        scene.kill(&[1]);
+        scene.world.restart(1, process);
+        scene.revive(&[1]);
+        scene.pass(1_000);
+        assert!(scene.avoided().is_empty());
+    }
+    scene.hang(1);
+    scene.pass(2_500);
+    scene.hangs.clear();
+    scene.pass(5_000);
+    assert_eq!(scene.avoided(), [1]);
+    scene.pass(6_000);
+    assert!(scene.avoided().is_empty());
+}
+
+#[test]
 fn a_broker_is_taken_back_only_on_recent_good_vitals_and_leads_again_later() {
     let (mut scene, at) = three();
     scene.hang(1);
