@@ -32,6 +32,8 @@ pub(super) struct Groups {
     offsets: BTreeMap<(usize, Partition), Vec<(Millis, i64)>>,
     /// Topics that were deleted, perhaps to be restored: their offsets may be gone.
     deleted: BTreeSet<TopicId>,
+    /// When a recovery last lost a partition of `__consumer_offsets`. Answers from before that may still be on their way.
+    lost_at: Millis,
 }
 
 impl Known {
@@ -47,12 +49,21 @@ impl Groups {
 
     /// Coordinators have lost records, and with them members, generations and offsets.
     pub(super) fn forget(&mut self) {
-        *self = Self { deleted: std::mem::take(&mut self.deleted), ..Self::default() };
+        *self = Self { deleted: std::mem::take(&mut self.deleted), lost_at: self.lost_at, ..Self::default() };
+    }
+
+    pub(super) fn coordinator_lost(&mut self, now: Millis) {
+        self.lost_at = now;
     }
 
     /// Hears of what concerns it, and nothing else.
     pub(super) fn observe(&mut self, now: Millis, told: &Told<'_>, tally: &mut Tally) -> Result<(), String> {
         match *told {
+            Told::MemberConfirmed { taken_at: at, .. } | Told::OffsetHeard { asked_at: at, .. }
+                if at < self.lost_at =>
+            {
+                Ok(())
+            }
             Told::MemberConfirmed { member, taken_at } => {
                 let known = self.members.entry(member).or_default();
                 let before = known.confirmed_at.replace(taken_at);

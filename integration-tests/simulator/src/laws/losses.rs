@@ -194,6 +194,9 @@ impl Laws {
             self.doubt(at, since, BTreeSet::new(), first);
             self.fork(at, since, None);
             self.groups.topic_deleted(at.topic);
+            if lost.topics.get(at.topic).is_some_and(|topic| topic.name == OFFSETS_TOPIC) {
+                self.groups.coordinator_lost(now);
+            }
             let is_internal = lost.topics.get(at.topic).is_some_and(Topic::is_internal);
             self.transactions.are_excused |= is_internal && !first.cluster.allows(Feature::TransactionOutcomes);
             if !first.cluster.allows(Feature::DataCentreLoss) && first.topics.get(at.topic).is_some() {
