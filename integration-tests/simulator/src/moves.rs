@@ -102,6 +102,27 @@ impl World {
             if self.quorum.image.placement(id) != Placement::Drain && self.has_only_stranded_observers(id) {
                 self.place(id, "drain");
             }
+            if self.now > self.plan.faults_until_ms + self.plan.heal_ms / 2 {
+                self.move_stranded_replicas(id);
+            }
+        }
+    }
+
+    /// A topic that was created after the loss of a broker can need more brokers in that data centre than are left. No planner weakens
+    /// its survival goal, so the operator does.
+    fn move_stranded_replicas(&mut self, gone: BrokerId) {
+        let (image, dc) = (self.quorum.image.clone(), |id: BrokerId| self.net.dc(self.net.broker(id)));
+        let stranded = image.topics.replicas_on(gone).filter_map(|at| {
+            let (topic, partition) = (image.topics.get(at.topic)?, image.topics.partition(at)?);
+            let free: Vec<_> = self.nodes.keys().copied().filter(|id| !partition.replicas.contains(id)).collect();
+            let to: Vec<_> = partition.replicas.iter().filter(|id| **id != gone).chain(free.first()).copied().collect();
+            let is_stranded = !partition.is_moving() && free.iter().all(|id| dc(*id) != dc(gone));
+            let (topic, to) = (topic.name.clone(), brokers_wire(&to));
+            is_stranded.then_some(wire::Move { topic, partition: at.partition, to, take_back: false })
+        });
+        let moves: Vec<_> = stranded.collect();
+        if !moves.is_empty() {
+            self.reassign(moves);
         }
     }
 
