@@ -303,13 +303,14 @@ fn a_flapping_disk_moves_leaders_a_bounded_number_of_times() {
 
 #[test]
 fn trouble_after_a_restart_is_no_relapse() {
-    let (mut scene, _) = three();
+    let (mut scene, at) = three();
     for process in 2..5 {
         scene.hang(1);
         scene.pass(2_500);
         scene.hangs.clear();
         scene.kill(&[1]);
         scene.world.restart(1, process);
+        scene.world.prove(1, &[at]);
         scene.revive(&[1]);
         scene.pass(1_000);
         assert!(scene.avoided().is_empty());
