@@ -5,6 +5,8 @@ use super::sometimes::Sometimes;
 use super::world::World;
 use protocol::ids::BrokerId;
 use protocol::metadata::configs::{PLACEMENT, Placement};
+use protocol::metadata::record::ConfigResource;
+use protocol::metadata::survival::Goal;
 use protocol::rpc::convert::brokers_wire;
 use protocol::rpc::pb::admin::v1 as wire;
 
@@ -116,7 +118,10 @@ impl World {
             let (topic, partition) = (image.topics.get(at.topic)?, image.topics.partition(at)?);
             let free: Vec<_> = self.nodes.keys().copied().filter(|id| !partition.replicas.contains(id)).collect();
             let to: Vec<_> = partition.replicas.iter().filter(|id| **id != gone).chain(free.first()).copied().collect();
-            let is_stranded = !partition.is_moving() && free.iter().all(|id| dc(*id) != dc(gone));
+            let needs_its_site = image.goal(ConfigResource::Topic(at.topic)) == Some(Goal::DataCentre);
+            let is_room_elsewhere = !free.is_empty() && free.iter().all(|id| dc(*id) != dc(gone));
+            let is_stranded =
+                needs_its_site && is_room_elsewhere && partition.replicas.contains(&gone) && !partition.is_moving();
             let (topic, to) = (topic.name.clone(), brokers_wire(&to));
             is_stranded.then_some(wire::Move { topic, partition: at.partition, to, take_back: false })
         });
