@@ -89,9 +89,14 @@ impl Following {
     }
 
     fn subscribe(&mut self, own: &mut Own, effects: &mut Vec<Effect>) {
+        let log = self.next_subscription(own);
+        self.send(ToLeader::Subscribe(log), effects);
+    }
+
+    fn next_subscription(&mut self, own: &mut Own) -> FollowerLog {
         let subscription = own.next_subscription();
         (self.phase, self.ping, self.inherited) = (Phase::Subscribing(subscription), 0, Deleted::default());
-        self.send(ToLeader::Subscribe(self.describe(subscription, own)), effects);
+        self.describe(subscription, own)
     }
 
     fn describe(&self, subscription: SubscriptionId, own: &Own) -> FollowerLog {
@@ -282,14 +287,24 @@ impl Following {
             self.withdraw(own, now, effects);
             return None;
         }
-        // Unless this log has the leader's epoch, the two may part earlier. After a reset, no further comparison will show that.
-        let has_epoch = |epoch: u32| own.log.epochs.end_offset_for(epoch, own.log.end).epoch == Some(epoch);
-        let overruled = Some(if theirs.epoch.is_some_and(has_epoch) { to } else { start });
+        // Unless this log has the leader's epoch, the two may part earlier. After the reset, no comparison would show that.
+        let ours = theirs.epoch.and_then(|epoch| own.log.epochs.end_offset_for(epoch, own.log.end).epoch);
+        if let Some(earlier) = ours.filter(|_| ours != theirs.epoch) {
+            self.ask_for_end_of(LeaderEpoch(earlier), own, effects);
+            return None;
+        }
         if loses_snapshot {
-            return self.copy_anew(0, 0, overruled, own, effects);
+            return self.copy_anew(0, 0, Some(to), own, effects);
         }
         self.inherited = own.deleted(start);
-        self.copy_anew(start, 0, overruled, own, effects)
+        self.copy_anew(start, 0, Some(to), own, effects)
+    }
+
+    /// Asks where an epoch ends in the leader's log, without truncating to it first. The subscription names a log end that no leader
+    /// can continue, so it never starts, and none of it counts as a report.
+    fn ask_for_end_of(&mut self, epoch: LeaderEpoch, own: &mut Own, effects: &mut Vec<Effect>) {
+        let log = self.next_subscription(own);
+        self.send(ToLeader::Subscribe(FollowerLog { last_epoch: Some(epoch), log_end: u64::MAX, ..log }), effects);
     }
 
     /// Whether this replica is outside the ISR, and may join it.

@@ -97,18 +97,21 @@ fn the_log_of_a_coordinator_is_copied_from_the_beginning_if_it_may_lose_its_snap
 }
 
 #[test]
-fn a_compacted_log_is_set_aside_whole_unless_it_is_certain_where_the_leaders_parts_from_it() {
-    // A leader that has epoch 2 may lack epoch 1 as well.
-    for (epoch, end, overruled) in [(1, 15, 15), (2, 25, 0)] {
-        let log = Rig::log(&[(0, 10, 0), (10, 20, 1), (20, 30, 3)]);
-        let (mut rig, mut view) = (Rig::over(log, 30), following(TWO, 4));
-        (view.config.compacts, view.isr) = (true, [TWO].into());
-        let subscription = subscribed(&rig.assign(view)).expect("a subscription").subscription;
+fn a_compacted_log_is_copied_anew_only_once_its_divergence_point_is_certain() {
+    let log = Rig::log(&[(0, 10, 0), (10, 20, 1), (20, 30, 3)]);
+    let (mut rig, mut view) = (Rig::over(log, 30), following(TWO, 4));
+    (view.config.compacts, view.isr) = (true, [TWO].into());
+    let diverged = |subscription, epoch, end| {
         let answer = ToFollower::Diverged { leader_epoch: LeaderEpoch(4), epoch: Some(LeaderEpoch(epoch)), end };
-        let effects = rig.step(Input::Answered { subscription, answer });
-        let reset = Effect::ResetForCopy { start: 0, forgotten: 0, keep_aside: true, overruled: Some(overruled) };
-        assert!(effects.contains(&reset), "epoch {epoch}: {effects:?}");
-    }
+        Input::Answered { subscription, answer }
+    };
+    // The leader has epoch 2 from offset 10 on, and so lacks epoch 1 as well as 3.
+    let first = subscribed(&rig.assign(view)).expect("a subscription").subscription;
+    let question = subscribed(&rig.step(diverged(first, 2, 25))).expect("a question");
+    assert_eq!((question.last_epoch, question.log_end), (Some(LeaderEpoch(1)), u64::MAX));
+    let effects = rig.step(diverged(question.subscription, 0, 10));
+    let reset = Effect::ResetForCopy { start: 0, forgotten: 0, keep_aside: true, overruled: Some(10) };
+    assert!(effects.contains(&reset), "{effects:?}");
 }
 
 #[test]
