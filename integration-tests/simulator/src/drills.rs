@@ -67,7 +67,8 @@ impl World {
                 && self.quorum.members.iter().all(|member| member.frozen_until <= self.now);
             let rests = self.quorum.active.is_some()
                 && !self.quorum.is_writing()
-                && self.quorum.image.topics.moving().next().is_none();
+                && self.quorum.image.topics.moving().next().is_none()
+                && !self.quorum.image.topics.iter().any(is_changing_its_factor);
             // A message that an earlier split has held up can still cost a follower its place in the ISR.
             let flows = self.replication_stalled_until.values().all(|until| *until < self.now);
             if awake && flows && rests && self.is_healed() && self.avoided().is_empty() && self.are_all_logs_open() {
@@ -252,7 +253,8 @@ impl World {
             .collect()
     }
 
-    /// The partitions that had too few replicas left when a site was declared cut off, because a move had just taken one from another site.
+    /// The partitions that had too few replicas left when a site was declared cut off, because a move had just taken one, or an observer,
+    /// from another site.
     ///
     /// Until then the controllers cannot know which side of a split will go on. Only the goal of surviving a data centre binds such a move.
     fn exposed_by_moves(
@@ -271,7 +273,9 @@ impl World {
         let is_exposed = |at: &TopicPartition| {
             let Some((old, new)) = first.topics.partition(*at).zip(unaware.topics.partition(*at)) else { return false };
             let was_dropped = |id: &BrokerId| !new.is_electable(*id) && images[declared].loss_around(*id).is_none();
-            old.isr.iter().filter(|id| old.replicas.contains(id) && Some(**id) != down).any(was_dropped)
+            let in_sync = old.isr.iter().filter(|id| old.replicas.contains(id));
+            let surplus_observers = old.observers.iter().filter(|id| !new.observers.contains(id));
+            in_sync.chain(surplus_observers).filter(|id| Some(**id) != down).any(was_dropped)
                 && !still_promised.contains(at)
                 && first.goal(ConfigResource::Topic(at.topic)) != Some(Goal::DataCentre)
         };
@@ -387,6 +391,12 @@ impl World {
     }
 }
 
+/// Whether some partitions have got the topic's new replication factor, and the moves of the others are still to come.
+fn is_changing_its_factor(topic: &Topic) -> bool {
+    let mut counts = topic.partitions.iter().filter(|it| it.own_factor.is_none()).map(|it| it.replicas.len());
+    topic.is_live() && counts.next().is_some_and(|first| counts.any(|count| count != first))
+}
+
 /// Whether a broker is an observer in an area that had too few in the old state of a partition, and has not too many in the new one.
 fn fills_gap(image: &MetadataImage, at: TopicPartition, id: BrokerId, old: &Partition, new: &Partition) -> bool {
     let is_gap = |(area, wanted): (&str, usize)| {
@@ -407,9 +417,14 @@ fn is_new_copy(id: BrokerId, old: &Partition, new: &Partition) -> bool {
 /// partition, from the forecast on.
 fn is_rescued<'a>(mut states: impl Iterator<Item = &'a Partition>, is_left: impl Fn(BrokerId) -> bool) -> bool {
     let Some(old) = states.next() else { return false };
+    let mut were_in_sync = BTreeSet::<BrokerId>::new();
+    let mut states =
+        states.inspect(|state| were_in_sync.extend(state.isr.iter().filter(|id| Some(**id) != state.leader)));
     let Some(new) = states.find(|state| state.leader.is_some_and(&is_left)) else { return false };
+    // After `dc failover`, the election of a former member is marked too.
+    let is_clean = new.unclean_epoch == old.unclean_epoch || new.leader.is_some_and(|id| were_in_sync.contains(&id));
     let mut eligible = new.isr.iter().chain(&new.elr).copied().filter(|id| is_left(*id));
-    new.unclean_epoch == old.unclean_epoch && eligible.all(|id| !old.elr.contains(&id) && is_new_copy(id, old, new))
+    is_clean && eligible.all(|id| !old.elr.contains(&id) && is_new_copy(id, old, new))
 }
 
 #[cfg(test)]
@@ -437,6 +452,7 @@ mod tests {
         assert!(!rescued(&[state(&[1, 2], &[]), state(&[3, 2], &[])]));
         assert!(!rescued(&[state(&[1], &[2]), state(&[3], &[1, 2])]));
         let unclean = Partition { unclean_epoch: Some(LeaderEpoch(1)), ..state(&[3], &[]) };
+        assert!(rescued(&[state(&[1], &[]), state(&[1, 3], &[]), state(&[], &[1, 3]), unclean.clone()]));
         assert!(!rescued(&[state(&[1], &[]), unclean]));
     }
 
