@@ -219,10 +219,11 @@ impl Laws {
                     .topics
                     .partition(at)
                     .is_some_and(|old| old.hosts().any(|id| self.commits.causes.may_have_forgotten(at, id)));
-                // A restarted member with an empty log may be a snapshot from before the first write (rule B20).
+                // A restarted member with an empty log may be a snapshot from before the first write (rule B20). Under a rule of two
+                // replicas, the controller cannot tell a second member's failed proof from a rule that was raised meanwhile.
                 let has_nothing_to_lose = !self.replicas.is_given_up(at)
                     && self.replicas.committed_end(at) == 0
-                    && unclean.log_end > 0
+                    && (unclean.log_end > 0 || Rule::of(before, at).replicas > 1)
                     && before.topics.partition(at).is_some_and(|old| self.commits.has_only_empty_member(at, old));
                 let asked = self.unclean_asked.contains(&at) || (is_by_policy && (has_cause || has_nothing_to_lose));
                 let what = || format!("{at}: an unclean election that nobody asked for");
