@@ -100,6 +100,8 @@ impl Backed {
                 });
             }
             Incident::DeleteTopic => {
+                // The operator may restore it at once, so its only copy has to be spared.
+                self.world.unwanted_until.entry(SINGLE.to_owned()).or_insert(0);
                 self.world.operate(wire::DeleteTopicRequest { name: SINGLE.to_owned(), ..Default::default() })
             }
             Incident::WrongClocks => {
