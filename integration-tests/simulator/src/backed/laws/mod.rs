@@ -158,6 +158,7 @@ impl BackupLaws {
         }
         let Some(process) = broker.and_then(|id| world.process(id)).filter(|_| !self.is_clone()) else { return Ok(()) };
         self.images.note(process.shard().image());
+        self.timeline.note_applied(process.shard().image());
         for partition in process.touched.iter().filter_map(|at| process.partition(*at)) {
             let (at, image) = (partition.at(), process.image());
             let Some(history) = self.history(image, at) else { continue };
@@ -172,10 +173,7 @@ impl BackupLaws {
             if self.has_current_log(image, partition) {
                 let highest = self.committed_to.entry(at).or_default();
                 *highest = high_watermark.max(*highest);
-                // A restored topic is closed until its broker hears that the restore has ended.
-                if !image.backup.is_restoring(at.topic) {
-                    self.timeline.note(&self.image, partition, world.now);
-                }
+                self.timeline.note(&self.image, partition, world.now);
             }
             let before = self.removed.get(&(process.who().id, at)).map_or((0, 0), |it| (it.start, it.compacted));
             self.judge_removals(process, partition)?;

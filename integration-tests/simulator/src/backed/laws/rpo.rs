@@ -44,17 +44,30 @@ impl Rises {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Timeline(BTreeMap<TopicPartition, Rises>);
+pub(super) struct Timeline {
+    rises: BTreeMap<TopicPartition, Rises>,
+    /// The newest image that a broker has. Until that has a restored or mirrored topic, no client can read it here.
+    applied: MetadataImage,
+}
 
 fn is_backed_up(image: &MetadataImage, at: TopicPartition) -> bool {
     image.topics.get(at.topic).is_some_and(|topic| topic.is_live() && image.is_backed_up(topic))
 }
 
 impl Timeline {
+    pub(super) fn note_applied(&mut self, image: &MetadataImage) {
+        if image.batch_no > self.applied.batch_no {
+            self.applied = image.clone();
+        }
+    }
+
     pub(super) fn note(&mut self, image: &MetadataImage, partition: &Partition, now: Millis) {
         let (at, offset) = (partition.at(), partition.replica().high_watermark());
-        let rises = &mut self.0.entry(at).or_default().sure;
-        if rises.last().is_none_or(|(_, last)| last.offset < offset) && is_backed_up(image, at) {
+        let rises = &mut self.rises.entry(at).or_default().sure;
+        if rises.last().is_none_or(|(_, last)| last.offset < offset)
+            && is_backed_up(image, at)
+            && is_backed_up(&self.applied, at)
+        {
             let epoch = offset.checked_sub(1).and_then(|last| partition.log().epochs().epoch_at(last));
             rises.push((now, Position { offset, epoch }));
         }
@@ -70,7 +83,7 @@ impl Timeline {
     ) {
         let at = partition.at();
         let election = theirs.topics.last_unclean(at).and_then(|it| it.leader_epoch);
-        let (rises, is_waiting) = (self.0.entry(at).or_default(), theirs.links.foreign_log(at).is_waiting);
+        let (rises, is_waiting) = (self.rises.entry(at).or_default(), theirs.links.foreign_log(at).is_waiting);
         if is_waiting || rises.election < election {
             rises.election = election.max(rises.election);
             rises.doubt(history);
@@ -86,7 +99,7 @@ impl Timeline {
         let role = |image: &MetadataImage, at: TopicPartition| {
             image.links.of_topic(at.topic).map(|link| (link.state.owns(), link.state.copies()))
         };
-        self.0.retain(|at, rises| {
+        self.rises.retain(|at, rises| {
             if let Some(new) =
                 after.topics.last_unclean(*at).filter(|new| Some(*new) != before.topics.last_unclean(*at))
             {
@@ -103,11 +116,11 @@ impl Timeline {
     /// The last sure rise of each partition before this time.
     fn before(&self, time: Millis) -> Vec<(TopicPartition, Rise)> {
         let last = |rises: &Rises| rises.sure.iter().rfind(|(when, end)| *when < time && end.offset > 0).copied();
-        self.0.iter().filter_map(|(at, rises)| Some((*at, last(rises)?))).collect()
+        self.rises.iter().filter_map(|(at, rises)| Some((*at, last(rises)?))).collect()
     }
 
     fn survivors(&self, histories: &Histories, time: Millis) -> Vec<(TopicPartition, Rise)> {
-        self.0.iter().filter_map(|(at, rises)| Some((*at, rises.survivor(&histories[at], time)?))).collect()
+        self.rises.iter().filter_map(|(at, rises)| Some((*at, rises.survivor(&histories[at], time)?))).collect()
     }
 }
 
@@ -130,7 +143,7 @@ impl BackupLaws {
     /// The cluster says that it is healthy, and that what was committed before this time can be restored.
     pub(in crate::backed) fn judge_rpo(&mut self, before: Millis) -> Result<(), String> {
         let sure = self.timeline.before(before);
-        let has_doubts = self.timeline.0.values().any(|rises| !rises.doubted.is_empty());
+        let has_doubts = self.timeline.rises.values().any(|rises| !rises.doubted.is_empty());
         if self.is_copy || (sure.is_empty() && !has_doubts) {
             return Ok(());
         }
@@ -144,7 +157,7 @@ impl BackupLaws {
             expect_in(&self.cuts.get(*cut).expect("a restore would have taken it").0, &survivors, *before)?;
             self.tally.saw_if(!survivors.is_empty(), Sometimes::BackupRpoCoveredSurvivors);
         }
-        if self.timeline.0.values().all(|rises| !rises.sure.is_empty() || rises.doubted.is_empty()) {
+        if self.timeline.rises.values().all(|rises| !rises.sure.is_empty() || rises.doubted.is_empty()) {
             self.stated_rpos.clear();
         }
         Ok(())
