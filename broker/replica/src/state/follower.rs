@@ -40,6 +40,8 @@ pub(super) struct Following {
     lags_from: Millis,
     /// The last ping of the current subscription.
     ping: u64,
+    /// The leader lacks committed records of this log, and the current subscription only asks from where on.
+    is_overruled: bool,
     /// What to remember if this subscription ends in a reset: see [`Input::Deleted`].
     pub(super) inherited: Deleted,
 }
@@ -48,8 +50,17 @@ impl Following {
     /// Begins to follow and subscribes at once.
     pub(super) fn new(view: PartitionView, leader: BrokerId, own: &mut Own, effects: &mut Vec<Effect>) -> Self {
         let (phase, inherited) = (Phase::Truncating, Deleted::default());
-        let mut following =
-            Self { view, leader, phase, failures: 0, retry_start: None, lags_from: 0, ping: 0, inherited };
+        let mut following = Self {
+            view,
+            leader,
+            phase,
+            failures: 0,
+            retry_start: None,
+            lags_from: 0,
+            ping: 0,
+            is_overruled: false,
+            inherited,
+        };
         following.subscribe(own, effects);
         following
     }
@@ -96,6 +107,7 @@ impl Following {
     fn next_subscription(&mut self, own: &mut Own) -> FollowerLog {
         let subscription = own.next_subscription();
         (self.phase, self.ping, self.inherited) = (Phase::Subscribing(subscription), 0, Deleted::default());
+        self.is_overruled = false;
         self.describe(subscription, own)
     }
 
@@ -273,8 +285,12 @@ impl Following {
             self.give_up(now, effects);
             return None;
         }
+        let ours = theirs.epoch.and_then(|epoch| own.log.epochs.end_offset_for(epoch, own.log.end).epoch);
+        // Unless this log has the leader's epoch, the two may part before `to`. After a reset, no comparison would show that.
+        let may_part_earlier = ours != theirs.epoch;
         // If the logs have nothing in common, the leader's may start earlier than this one.
-        let has_nothing_in_common = !self.stays_comparable(to, own) && self.may_be_overruled(own);
+        let has_nothing_in_common =
+            (!self.stays_comparable(to, own) && self.may_be_overruled(own)) || (to < start && may_part_earlier);
         let loses_snapshot = self.loses_snapshot(to, own);
         if has_nothing_in_common || (loses_snapshot && to <= start) {
             return self.truncate(0, true, own, now, effects);
@@ -287,9 +303,7 @@ impl Following {
             self.withdraw(own, now, effects);
             return None;
         }
-        // Unless this log has the leader's epoch, the two may part earlier. After the reset, no comparison would show that.
-        let ours = theirs.epoch.and_then(|epoch| own.log.epochs.end_offset_for(epoch, own.log.end).epoch);
-        if let Some(earlier) = ours.filter(|_| ours != theirs.epoch) {
+        if let Some(earlier) = ours.filter(|_| may_part_earlier) {
             self.ask_for_end_of(LeaderEpoch(earlier), own, effects);
             return None;
         }
@@ -304,6 +318,7 @@ impl Following {
     /// can continue, so it never starts, and none of it counts as a report.
     fn ask_for_end_of(&mut self, epoch: LeaderEpoch, own: &mut Own, effects: &mut Vec<Effect>) {
         let log = self.next_subscription(own);
+        self.is_overruled = true;
         self.send(ToLeader::Subscribe(FollowerLog { last_epoch: Some(epoch), log_end: u64::MAX, ..log }), effects);
     }
 
@@ -363,7 +378,7 @@ impl Following {
     }
 
     fn truncate(&mut self, to: u64, reset: bool, own: &mut Own, now: Now, effects: &mut Vec<Effect>) -> Option<LogOp> {
-        let overruled = to < own.high_watermark.get();
+        let overruled = self.is_overruled || to < own.high_watermark.get();
         let predates_unclean = if to < own.log.end {
             own.agreed_epoch() < self.view.unclean.epoch
         } else {

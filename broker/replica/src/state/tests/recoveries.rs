@@ -115,6 +115,30 @@ fn a_compacted_log_is_copied_anew_only_once_its_divergence_point_is_certain() {
 }
 
 #[test]
+fn a_loss_that_one_answer_has_shown_is_set_aside_even_if_the_next_finds_nothing_to_compare() {
+    let log = Rig::log(&[(0, 10, 0), (10, 20, 1), (20, 45, 3)]);
+    let (mut rig, mut view) = (Rig::over(log, 30), following(TWO, 4));
+    (view.config.compacts, view.isr) = (true, [TWO].into());
+    let subscription = subscribed(&rig.assign(view)).expect("a subscription").subscription;
+    let answer = ToFollower::Diverged { leader_epoch: LeaderEpoch(4), epoch: Some(LeaderEpoch(2)), end: 50 };
+    let subscription =
+        subscribed(&rig.step(Input::Answered { subscription, answer })).expect("a question").subscription;
+    let answer = ToFollower::BeginAt { leader_epoch: LeaderEpoch(4), log_start: 40 };
+    let effects = rig.step(Input::Answered { subscription, answer });
+    assert!(effects.contains(&Effect::Reset { start: 40, keep_aside: true }), "{effects:?}");
+}
+
+#[test]
+fn a_log_that_lacks_the_leaders_epoch_below_its_start_is_copied_from_the_leaders_start() {
+    let log = RecoveredLog { start: 100, ..Rig::log(&[(50, 120, 3)]) };
+    let (mut rig, view) = (Rig::over(log, 120), PartitionView { isr: [TWO].into(), ..following(TWO, 4) });
+    let subscription = subscribed(&rig.assign(view)).expect("a subscription").subscription;
+    let answer = ToFollower::Diverged { leader_epoch: LeaderEpoch(4), epoch: Some(LeaderEpoch(2)), end: 60 };
+    let effects = rig.step(Input::Answered { subscription, answer });
+    assert!(effects.contains(&Effect::Reset { start: 0, keep_aside: true }), "{effects:?}");
+}
+
+#[test]
 fn a_member_resets_its_log_only_after_it_has_left_isr_and_elr() {
     let outside = PartitionView { isr: [TWO].into(), ..following(TWO, NOW.0) };
     let answer = ToFollower::Diverged { leader_epoch: NOW, epoch: Some(LeaderEpoch(30_000)), end: 500 };
