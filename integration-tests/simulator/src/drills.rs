@@ -273,11 +273,12 @@ impl World {
         let is_exposed = |at: &TopicPartition| {
             let Some((old, new)) = first.topics.partition(*at).zip(unaware.topics.partition(*at)) else { return false };
             let was_dropped = |id: &BrokerId| !new.is_electable(*id) && images[declared].loss_around(*id).is_none();
-            let in_sync = old.isr.iter().filter(|id| old.replicas.contains(id));
+            let is_bound = first.goal(ConfigResource::Topic(at.topic)) == Some(Goal::DataCentre);
+            let in_sync = old.isr.iter().filter(|id| old.replicas.contains(id) && !is_bound);
+            // The topic's `observers` decide about these, whatever its goal.
             let surplus_observers = old.observers.iter().filter(|id| !new.observers.contains(id));
             in_sync.chain(surplus_observers).filter(|id| Some(**id) != down).any(was_dropped)
                 && !still_promised.contains(at)
-                && first.goal(ConfigResource::Topic(at.topic)) != Some(Goal::DataCentre)
         };
         self.leaders().into_keys().filter(is_exposed).collect()
     }
