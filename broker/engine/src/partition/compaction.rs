@@ -10,7 +10,7 @@ use protocol::metadata::configs::{CompactionConfig, TopicConfig};
 
 use super::compaction_flaws::KnownFlaws;
 use super::io::PartitionIo;
-use super::{Partition, aborted, former};
+use super::{Partition, aborted};
 use crate::partition::compaction_choice::{Need, need};
 use broker_replica::input::Input;
 use broker_replica::lease::Now;
@@ -160,21 +160,6 @@ impl Partition {
                 false
             }
         }
-    }
-
-    /// Removes the former log that a fresh copy of the leader's log has replaced, once that copy is in the ISR. On a
-    /// full disk, a later call tries again.
-    pub(super) fn remove_former(&mut self) -> Result<(), LogError> {
-        if !former::try_settling(&mut self.log, &self.data, self.at)? {
-            return Ok(());
-        }
-        let Some(former) = self.log.former().filter(|_| self.replica.is_redundant()) else { return Ok(()) };
-        match self.data.remove_former(self.at.topic.0, self.at.partition, &former) {
-            Ok(()) => self.log.former_is_gone(),
-            Err(error) if error.shortage().is_some() => {}
-            Err(error) => return Err(error),
-        }
-        Ok(())
     }
 
     /// Compaction has removed these markers.

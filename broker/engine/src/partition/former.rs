@@ -1,18 +1,56 @@
 //! Sets a whole log aside by renaming its segments, which needs no room. They first become the [former log](Log::former), in one atomic
 //! step with the reset, and that directory then moves to the strays.
 //!
-//! Invariant: a former log is deleted once its replacement is in sync, unless a durable page has *claimed* it for the strays.
+//! Invariant: a former log is deleted once its replacement is in sync, unless a durable page has *claimed* it for the strays, or an
+//! election or a recovery during the copy may have lost some of its records. Then it is compared like a [moved log](super::moved_logs).
 
 use log::data_dir::DataDir;
 use log::{Log, LogConfig, LogError};
-use protocol::ids::TopicPartition;
+use protocol::ids::{LeaderEpoch, TopicPartition};
 use std::ops::Range;
 use std::path::Path;
 
-use super::set_aside::{Label, acknowledged_dir, dismissed_dir, free_name};
+use super::set_aside::{Label, MOVED, acknowledged_dir, dismissed_dir, free_name};
 
 /// The first offset to keep, the first to report, and the label. Another format would need another name.
 const CLAIM_PAGE: &str = "former";
+/// The epoch of an [`Agreement`], and the start and end of its offsets. Another format would need another name.
+const AGREEMENT_PAGE: &str = "former-agreed";
+
+/// The leader of `epoch` had these records of a former log. Any later ones were set aside before the copy began.
+#[derive(Debug, Clone)]
+pub(crate) struct Agreement {
+    pub(crate) epoch: LeaderEpoch,
+    pub(super) offsets: Range<u64>,
+}
+
+impl Agreement {
+    /// Stores it for the former log that the next reset leaves.
+    pub(super) fn store(&self, log: &mut Log) -> Result<(), LogError> {
+        let fields = (self.epoch.0, self.offsets.start, self.offsets.end);
+        log.store_durable_page(AGREEMENT_PAGE, &postcard::to_stdvec(&fields).expect("plain numbers always serialise"))
+    }
+
+    /// None: there is no former log, or all its records are set aside already. Without a readable page, as after an upgrade, the
+    /// former log's own offsets and last epoch count.
+    pub(crate) fn of(log: &Log, data: &DataDir) -> Result<Option<Self>, LogError> {
+        let Some(former) = log.former() else { return Ok(None) };
+        let page = match log.load_durable_page(AGREEMENT_PAGE) {
+            Err(error) if error.shortage().is_some() => return Err(error),
+            page => page.ok().flatten(),
+        };
+        let (offsets, epoch) = match page.and_then(|page| postcard::from_bytes(&page).ok()) {
+            Some((epoch, start, end)) => (start..end, Some(epoch)),
+            None => log::inspect::extent(&**data.storage(), &former)?,
+        };
+        Ok((!offsets.is_empty()).then(|| Self { epoch: LeaderEpoch(epoch.unwrap_or(0)), offsets }))
+    }
+
+    /// Moves the former log, if there still is one, to the strays. Health reports these records as this `kind`.
+    pub(crate) fn report(&self, log: &mut Log, data: &DataDir, at: TopicPartition, kind: &str) -> Result<(), LogError> {
+        rename(log, data, at, &acknowledged_dir(data), &self.offsets, kind)
+    }
+}
 
 /// Claims the former log that the next reset leaves.
 pub(super) fn claim(log: &mut Log, kept_from: u64, reported_from: u64, label: Label) -> Result<(), LogError> {
@@ -69,8 +107,19 @@ pub(super) fn move_aside(
     offsets: &Range<u64>,
     label: Label,
 ) -> Result<(), LogError> {
+    rename(log, data, at, aside, offsets, &format!("{label}.partition"))
+}
+
+fn rename(
+    log: &mut Log,
+    data: &DataDir,
+    at: TopicPartition,
+    aside: &Path,
+    offsets: &Range<u64>,
+    kind: &str,
+) -> Result<(), LogError> {
     let Some(former) = log.former() else { return Ok(()) };
-    let name = free_name(data, aside, at, offsets, &format!("{label}.partition"))?;
+    let name = free_name(data, aside, at, offsets, kind)?;
     let (storage, to) = (data.storage(), aside.join(name));
     storage.rename(&former, &to).map_err(LogError::room("rename", &former, 0))?;
     log.former_is_gone();
@@ -78,11 +127,43 @@ pub(super) fn move_aside(
         let failed = |source| LogError::Io { op: "sync of directory", path: dir.to_owned(), source };
         storage.sync_dir(dir).map_err(failed)?;
     }
-    Ok(())
+    log.remove_snapshot_page(AGREEMENT_PAGE)
 }
 
 impl super::Partition {
     pub(crate) fn settle_former(&mut self) -> Result<(), LogError> {
         settle_claim(&mut self.log, &self.data, self.at)
+    }
+
+    /// See [`Agreement::report`].
+    pub(crate) fn report_former(&mut self, agreement: &Agreement, kind: &str) -> Result<(), LogError> {
+        agreement.report(&mut self.log, &self.data, self.at, kind)
+    }
+
+    /// Has the former log compared with the leader's, if an election or a recovery may have lost its records since the copy began.
+    pub(super) fn keep_former_in_doubt(&mut self) -> Result<(), LogError> {
+        match Agreement::of(&self.log, &self.data)? {
+            Some(agreement) if self.replica.may_have_lost(agreement.epoch) => self.report_former(&agreement, MOVED),
+            _ => Ok(()),
+        }
+    }
+
+    /// Removes the former log that a fresh copy of the leader's log has replaced, once that copy is in the ISR. On a full disk, a later
+    /// call tries again.
+    pub(super) fn remove_former(&mut self) -> Result<(), LogError> {
+        if !try_settling(&mut self.log, &self.data, self.at)? || !self.replica.is_redundant() {
+            return Ok(());
+        }
+        match self.keep_former_in_doubt().and_then(|()| self.delete_former()) {
+            Err(error) if error.shortage().is_some() => Ok(()),
+            other => other,
+        }
+    }
+
+    fn delete_former(&mut self) -> Result<(), LogError> {
+        let Some(former) = self.log.former() else { return Ok(()) };
+        self.data.remove_former(self.at.topic.0, self.at.partition, &former)?;
+        self.log.former_is_gone();
+        self.log.remove_snapshot_page(AGREEMENT_PAGE)
     }
 }

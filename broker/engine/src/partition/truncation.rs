@@ -119,6 +119,8 @@ impl Partition {
         let is_tail = matches!(what, Truncation::Tail);
         if !is_tail && truncating.copy.is_none() {
             self.settle_former()?;
+            // The current log may have records that the former one lacks, and there can be only one former log.
+            self.keep_former_in_doubt()?;
         }
         let mut from = to;
         if let Some(tail) = &truncating.tail {
@@ -146,6 +148,11 @@ impl Partition {
         }
         if is_tail {
             return self.log.truncate(from).map(|_| true);
+        }
+        let (start, end) = (self.log.start_offset(), self.log.end_offset());
+        if renames && self.log.former().is_none() && start < end {
+            let offsets = start..truncating.tail.as_ref().map_or(end, |tail| tail.offsets.start);
+            former::Agreement { epoch: self.replica.wire_state().leader_epoch, offsets }.store(&mut self.log)?;
         }
         self.log.expect_history(self.replica.inherited_epochs());
         if renames {

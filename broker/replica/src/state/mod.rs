@@ -429,8 +429,13 @@ impl Replica {
 
     /// That epoch, if only it shows that a recovery or an unclean election has lost none of these records.
     pub fn agreement_to_keep(&self) -> Option<LeaderEpoch> {
-        let (view, last) = (self.view()?, self.own.log.last_epoch()?);
-        self.own.agreed_in.filter(|agreed| *agreed > last && (view.may_lack(last) || view.predates_unclean(last)))
+        let last = self.own.log.last_epoch()?;
+        self.own.agreed_in.filter(|agreed| *agreed > last && self.may_have_lost(last))
+    }
+
+    /// Whether a recovery or an election is known that may have lost records which the leader of this epoch had.
+    pub fn may_have_lost(&self, epoch: LeaderEpoch) -> bool {
+        self.view().is_some_and(|view| view.may_lack(epoch) || view.predates_unclean(epoch))
     }
 
     /// An earlier process has kept this agreement.

@@ -418,12 +418,120 @@ fn what_a_copy_replaces_stays_until_the_copy_is_in_sync_if_only_the_leader_has_i
     trio.lead(1);
     trio.wait(1_000);
     assert!(trio.is_in_sync(3));
-    let former = |trio: &Trio| trio.nodes[&BrokerId(3)].partition.log.former();
-    let kept = former(&trio).expect("the leader was alone in the ISR");
+    let kept = trio.former(3).expect("the leader was alone in the ISR");
     let retain = |trio: &mut Trio| trio.with(3, |p, now, out| p.retain(&compacted_topic(), 3, now, out));
     retain(&mut trio);
-    assert_eq!(former(&trio), None);
+    assert_eq!(trio.former(3), None);
     assert!(!trio.nodes[&BrokerId(3)].storage.exists(&kept).expect("a sound disk"));
+}
+
+impl Trio {
+    /// Like [`Trio::elect_uncleanly`], with the mark in the image, and while the other brokers are away.
+    fn elect_alone(&mut self, id: u32) {
+        self.cut_off = ids().into_iter().filter(|other| other.0 != id).collect();
+        self.commit(|view| {
+            (view.leader, view.leader_epoch) = (Some(BrokerId(id)), view.leader_epoch.next());
+            (view.isr, view.elr) = ([BrokerId(id)].into(), [].into());
+            (view.rule.min_replicas, view.unclean.epoch) = (1, Some(view.leader_epoch));
+        });
+        self.settle();
+    }
+
+    /// Broker 1 has four records. Broker 2 is elected with three of them, and is lost as soon as broker 1 has reset its log to copy
+    /// it anew. Broker 3 has the first `third_has` records.
+    fn copying_anew(third_has: usize) -> Self {
+        let mut trio = Self::compacted();
+        trio.commit(|view| view.rule.min_replicas = 1);
+        for n in 0..4 {
+            trio.cut_off.extend((n == third_has).then_some(BrokerId(3)));
+            trio.cut_off.extend((n == 3).then_some(BrokerId(2)));
+            trio.put(&format!("key {n}"), Some("value"));
+            trio.wait(600);
+        }
+        trio.elect_alone(2);
+        trio.cut_off.remove(&BrokerId(1));
+        trio.lead(2);
+        for _ in 0..100 {
+            if trio.former(1).is_none() {
+                trio.turn(BrokerId(2));
+                trio.turn(BrokerId(1));
+            }
+        }
+        assert_eq!((trio.former(1).is_some(), trio.log(1).1, trio.kept(1).0), (true, 0, 1));
+        trio
+    }
+
+    fn former(&self, id: u32) -> Option<std::path::PathBuf> {
+        self.nodes[&BrokerId(id)].partition.log.former()
+    }
+
+    fn finish_copy(&mut self, id: u32) {
+        self.reconnect();
+        (0..5).for_each(|_| self.wait(1_000));
+        assert!(self.is_in_sync(id));
+        self.with(id, |p, _, _| p.remove_former()).expect("a sound disk");
+        assert_eq!(self.former(id), None);
+    }
+
+    /// The offsets that a broker reports as lacking once it has compared its strays with the leader's log.
+    fn lacking(&self, id: u32) -> Vec<String> {
+        let (data, image) = (&self.nodes[&BrokerId(id)].partition.data, MetadataImage::default());
+        let leader = &self.nodes[&self.view.leader.expect("somebody leads")].partition;
+        let history = leader.history(self.view.leader_epoch).expect("it knows its high watermark");
+        for moved in moved_logs::list(data).expect("a sound disk") {
+            moved.compare(data, &image, &history).expect("a sound disk");
+        }
+        let noticed = notices::of_set_aside(data, &image).expect("a sound disk");
+        let describe = |notice: notices::Notice| match notice.kind {
+            notices::Kind::Lacking => notice.offsets,
+            other => format!("{} ({other:?})", notice.offsets),
+        };
+        let mut all: Vec<_> = noticed.into_iter().map(describe).collect();
+        all.sort();
+        all
+    }
+}
+
+#[test]
+fn what_a_second_unclean_election_loses_during_a_copy_is_set_aside() {
+    for (third_has, elected, also_lost) in
+        [(1, 3, Some("offsets 1 to 2")), (1, 1, Some("offsets 0 to 2")), (3, 3, None)]
+    {
+        let mut trio = Trio::copying_anew(third_has);
+        trio.power_cycle(1);
+        trio.elect_alone(elected);
+        trio.put("other", Some("new"));
+        trio.finish_copy(1);
+        let expected: Vec<_> = also_lost.into_iter().chain(["offsets 3 to 3"]).collect();
+        assert_eq!(trio.lacking(1), expected, "broker {elected} was elected");
+    }
+}
+
+#[test]
+fn a_copy_that_no_election_interrupts_keeps_nothing_more() {
+    let mut trio = Trio::copying_anew(1);
+    trio.finish_copy(1);
+    assert_eq!(trio.kept(1), (1, 0));
+}
+
+#[test]
+fn an_old_log_that_an_earlier_release_has_kept_is_compared_as_a_whole() {
+    let mut trio = Trio::copying_anew(1);
+    trio.with(1, |p, _, _| p.log.remove_snapshot_page("former-agreed")).expect("a sound disk");
+    trio.elect_alone(3);
+    trio.finish_copy(1);
+    assert_eq!(trio.lacking(1), ["offsets 1 to 3", "offsets 3 to 3"]);
+}
+
+#[test]
+fn an_unfinished_copy_that_has_led_and_its_old_log_are_both_compared_after_a_third_election() {
+    let mut trio = Trio::copying_anew(1);
+    trio.elect_alone(1);
+    trio.put("first", Some("new"));
+    trio.put("second", Some("new"));
+    trio.elect_alone(3);
+    trio.finish_copy(1);
+    assert_eq!(trio.lacking(1), ["offsets 0 to 1 (Uncompared)", "offsets 1 to 2", "offsets 3 to 3"]);
 }
 
 #[test]

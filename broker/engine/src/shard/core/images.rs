@@ -122,8 +122,14 @@ impl<Io: CoreIo> ShardCore<Io> {
 
     pub(super) fn carry_out(&mut self, op: Op, epoch: BrokerEpoch, now: Now) -> Result<(), LogError> {
         self.kept.clear();
+        // At older versions, the epochs do not tell a topic from before a recovery from one that was created after it.
+        let keeps_purged = self.image.cluster.allows(Feature::DataCentreLoss);
         if removal(&op).is_some() {
-            self.settle_former(subject(&op)).inspect_err(|_| self.withdraw(subject(&op), now))?;
+            let kind = match op {
+                Op::Purge(_) => keeps_purged.then_some(set_aside::PURGED),
+                _ => Some(set_aside::MOVED),
+            };
+            self.settle_former(subject(&op), kind).inspect_err(|_| self.withdraw(subject(&op), now))?;
         }
         match op {
             Op::Open(at) => self.open(at, epoch)?,
@@ -142,10 +148,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             }
             Op::SetAside(at) => self.set_aside(at, set_aside::MOVED, now)?,
             Op::Remove(at) if self.overruled_offsets(at).is_some() => self.set_aside(at, set_aside::MOVED, now)?,
-            // At older versions, the epochs do not tell a topic from before a recovery from one that was created after it.
-            Op::Purge(at)
-                if self.image.cluster.allows(Feature::DataCentreLoss) && self.overruled_offsets(at).is_some() =>
-            {
+            Op::Purge(at) if keeps_purged && self.overruled_offsets(at).is_some() => {
                 self.set_aside(at, set_aside::PURGED, now)?;
             }
             Op::Remove(at) => {
@@ -160,14 +163,22 @@ impl<Io: CoreIo> ShardCore<Io> {
         Ok(())
     }
 
-    /// A former log that still waits for its move to the strays must not go with the partition.
-    fn settle_former(&mut self, at: TopicPartition) -> Result<(), LogError> {
+    /// A former log that still waits for its move to the strays must not go with the partition. Neither must one whose records a recovery
+    /// or an election may have lost, if there is a `kind` as which to report it.
+    fn settle_former(&mut self, at: TopicPartition, kind: Option<&str>) -> Result<(), LogError> {
         if self.log_of(at).is_none_or(|log| log.former().is_none()) {
             return Ok(());
         }
         match self.recovered.get_mut(&at) {
-            Some(opened) => former::settle_claim(&mut opened.log, &self.data, at),
-            None => self.partitions.get_mut(&at).map_or(Ok(()), |partition| partition.settle_former()),
+            Some(opened) => former::settle_claim(&mut opened.log, &self.data, at)?,
+            None => self.partitions.get_mut(&at).map_or(Ok(()), |partition| partition.settle_former())?,
+        }
+        let agreement = self.log_of(at).map_or(Ok(None), |log| former::Agreement::of(log, &self.data))?;
+        let in_doubt = agreement.filter(|agreement| self.may_have_lost(at, agreement.epoch));
+        let Some((agreement, kind)) = in_doubt.zip(kind) else { return Ok(()) };
+        match self.recovered.get_mut(&at) {
+            Some(opened) => agreement.report(&mut opened.log, &self.data, at, kind),
+            None => self.partitions.get_mut(&at).map_or(Ok(()), |partition| partition.report_former(&agreement, kind)),
         }
     }
 
