@@ -254,7 +254,7 @@ impl World {
     }
 
     /// The partitions that had too few replicas left when a site was declared cut off, because a move had just taken one, or an observer,
-    /// from another site.
+    /// from another site. If the site was declared down instead, only a removed observer counts.
     ///
     /// Until then the controllers cannot know which side of a split will go on. Only the goal of surviving a data centre binds such a move.
     fn exposed_by_moves(
@@ -265,15 +265,15 @@ impl World {
     ) -> Vec<TopicPartition> {
         let images = &self.quorum.images[first_image - 1..];
         let is_cut_off = |image: &MetadataImage| image.cluster.lost_dcs.iter().any(|it| it.cause == LossCause::CutOff);
-        let Some(declared) = images.iter().position(|image| is_cut_off(image)).filter(|index| *index > 0) else {
-            return Vec::new();
-        };
+        let cut_off = images.iter().position(|image| is_cut_off(image));
+        let declared = cut_off.or_else(|| images.iter().position(|image| !image.cluster.lost_dcs.is_empty()));
+        let Some(declared) = declared.filter(|index| *index > 0) else { return Vec::new() };
         let (first, unaware) = (&images[0], &images[declared - 1]);
         let still_promised = promised(unaware);
         let is_exposed = |at: &TopicPartition| {
             let Some((old, new)) = first.topics.partition(*at).zip(unaware.topics.partition(*at)) else { return false };
             let was_dropped = |id: &BrokerId| !new.is_electable(*id) && images[declared].loss_around(*id).is_none();
-            let is_bound = first.goal(ConfigResource::Topic(at.topic)) == Some(Goal::DataCentre);
+            let is_bound = cut_off.is_none() || first.goal(ConfigResource::Topic(at.topic)) == Some(Goal::DataCentre);
             let in_sync = old.isr.iter().filter(|id| old.replicas.contains(id) && !is_bound);
             // The topic's `observers` decide about these, whatever its goal.
             let surplus_observers = old.observers.iter().filter(|id| !new.observers.contains(id));

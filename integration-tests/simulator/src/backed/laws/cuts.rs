@@ -330,7 +330,8 @@ impl BackupLaws {
         let chosen = block_on(archive.choose(&wanted)).map_err(|error| self.cuts.broken(&name, &error))?;
         let found = complete_partitions(&archive, &chosen).map_err(|error| self.cuts.broken(&name, &error))?;
         let number = chosen.state.head().number;
-        if self.is_clone() && self.cuts.get(number).is_none() {
+        // The other cluster has written it, and this one has written no cut since.
+        if self.cuts.is_shared && self.cuts.get(number).is_none() {
             return Ok(());
         }
         let law = if number <= self.cuts.read_to { Law::NothingNeededExpires } else { Law::CutsRestoreTheirEnds };
