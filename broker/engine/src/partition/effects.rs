@@ -80,6 +80,11 @@ impl Partition {
         self.log.allow_reuse(self.replica.stays_under_sync()).map_err(|error| self.failed("trim", &error))
     }
 
+    /// The registry marks the log that this one replaces as set aside.
+    pub(crate) fn replace_lost_log(&mut self) {
+        self.replaces_lost_log = true;
+    }
+
     /// A log is registered with its first record. An empty one that has made up for a lost log cannot wait for that, because every start
     /// would take it for lost again. It becomes a log that never had records, and so needs no sync to be proved complete.
     pub(super) fn register_replacement(&mut self, out: &mut dyn PartitionIo) {

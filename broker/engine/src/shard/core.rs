@@ -131,6 +131,8 @@ pub struct ShardCore<Io> {
     unpurged: BTreeSet<TopicId>,
     /// The offsets of closed logs that a recovery may have overruled, and whose move to the strays was postponed.
     overruled: BTreeMap<TopicPartition, Range<u64>>,
+    /// Partitions that the registry marks as set aside because the image had no replica of them here, until they have a new log.
+    strayed: BTreeSet<TopicPartition>,
     /// Partitions to look at when the turn ends.
     touched: BTreeSet<TopicPartition>,
     deadlines: BTreeSet<(Millis, TopicPartition)>,
@@ -179,6 +181,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             postponed: false,
             unpurged: BTreeSet::new(),
             overruled: BTreeMap::new(),
+            strayed: BTreeSet::new(),
             touched: BTreeSet::new(),
             deadlines: BTreeSet::new(),
             deadline_of: BTreeMap::new(),

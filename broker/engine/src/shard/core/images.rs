@@ -227,6 +227,7 @@ impl<Io: CoreIo> ShardCore<Io> {
             tracing::warn!(partition = %at, to = %to.display(), "the image has no replica of this partition here: set aside");
         }
         self.overruled.remove(&at);
+        self.strayed.insert(at);
         self.io.set_aside(at);
         Ok(())
     }
@@ -250,7 +251,10 @@ impl<Io: CoreIo> ShardCore<Io> {
                 }
             };
             let slot = self.slots.fetch_add(1, Ordering::Relaxed);
-            let partition = Partition::new(self.me, epoch, slot, opened, self.data.clone());
+            let mut partition = Partition::new(self.me, epoch, slot, opened, self.data.clone());
+            if self.strayed.remove(&at) {
+                partition.replace_lost_log();
+            }
             self.partitions.insert(at, Box::new(partition));
             self.overruled.remove(&at);
         }

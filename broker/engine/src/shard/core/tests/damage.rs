@@ -68,6 +68,16 @@ fn an_empty_log_that_replaces_a_lost_one_counts_as_new_once_it_is_in_the_isr() {
 }
 
 #[test]
+fn an_empty_log_that_replaces_a_stray_counts_as_new_once_it_is_in_the_isr() {
+    let (mut core, first) = (following(&MemStorage::new()), at(10, 0));
+    core.carry_out(Op::SetAside(first), EPOCH, NOW).expect("a sound disk");
+    core.io.saves.clear();
+    core.plan_everything(NOW);
+    tick(&mut core);
+    assert_eq!((end(&core, first), &core.io.saves[..]), (Some(0), &[RegistryEntry::Nothing][..]));
+}
+
+#[test]
 fn a_follower_whose_truncation_meets_damage_keeps_its_log_until_the_next_leader_epoch() {
     let (disk, first) = (MemStorage::new(), at(10, 0));
     let mut core = following(&disk);
