@@ -247,7 +247,7 @@ impl World {
             let epoch = node.process.as_ref().and_then(super::process::Process::epoch);
             let waits = node.armed.as_ref().is_some_and(|(fault, _)| fault.is_of_reads());
             if whole && admitted && !waits && !node.latent && node.hurt_under != epoch && epoch.is_some() {
-                (node.tainted, node.is_from_snapshot) = (false, false);
+                (node.tainted, node.is_from_snapshot, node.set_back_to) = (false, false, None);
                 node.torn.clear();
                 let is_wiped_out =
                     |state: &Partition| state.is_electable(node.id) && state.isr.is_empty() && state.elr.is_empty();
@@ -322,6 +322,7 @@ impl World {
         if let Some(node) = self.nodes.get_mut(&id) {
             (node.disk, node.copy, node.latent, node.armed) = (copy, None, false, None);
             (node.remembered, node.is_from_snapshot, node.may_not_start) = (remembered, has_last_epoch, false);
+            node.set_back_to = Some(under);
         }
         self.laws.tally.sometimes(Sometimes::OldDiskCameBack);
         Ok(true)

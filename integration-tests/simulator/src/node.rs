@@ -115,6 +115,8 @@ pub(super) struct Node {
     pub(super) copy: Option<Snapshot>,
     /// It is tainted because a snapshot of its last registration was put back.
     pub(super) is_from_snapshot: bool,
+    /// The registration of the snapshot that has tainted it. A recovery can make that its last one again.
+    pub(super) set_back_to: Option<BrokerEpoch>,
     /// It may lack what it acknowledged, until it has caught up: no other disk may be hurt.
     pub(super) tainted: bool,
     /// The partitions whose last write a start may take for an unfinished one, because of damage.
@@ -156,6 +158,7 @@ impl Node {
             counted_at: 0,
             copy: None,
             is_from_snapshot: false,
+            set_back_to: None,
             tainted: false,
             torn: BTreeSet::new(),
             may_not_start: false,
@@ -191,7 +194,7 @@ impl Node {
     pub(super) fn format(&mut self, cluster: Uuid, directory: Uuid) {
         (self.disk, self.directory, self.damaged) = (MemStorage::new(), directory, BTreeSet::new());
         self.remembered = Arc::default();
-        (self.copy, self.torn) = (None, BTreeSet::new());
+        (self.copy, self.torn, self.set_back_to) = (None, BTreeSet::new(), None);
         (self.latent, self.is_from_snapshot, self.may_not_start) = (false, false, false);
         (self.armed, self.is_squeezed) = (None, false);
         let storage: Arc<dyn Storage> = Arc::new(self.disk.clone());

@@ -100,6 +100,10 @@ impl World {
         self.laws.tally.fault("controllers lost");
         self.laws.tally.sometimes(Sometimes::ControllersRecovered);
         let back_at = self.now + self.rng.between(100, 3_000);
+        for node in self.nodes.values_mut() {
+            let unfenced = first.brokers.get(node.id).and_then(|broker| broker.last_unfenced_epoch);
+            node.is_from_snapshot |= node.set_back_to.is_some() && unfenced <= node.set_back_to;
+        }
         self.quorum.begin_again(first, self.timers, back_at);
         self.quorum.members.iter_mut().for_each(|member| member.disks = KnownDisks::default());
         // A broker restarts when it meets the new incarnation. Messages that are still under way were meant for the old one.

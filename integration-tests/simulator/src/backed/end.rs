@@ -16,6 +16,8 @@ use protocol::ids::Millis;
 const IDLE_MS: Millis = 15_000;
 /// The longest pauses of producers and of pipelines while the store is away for an hour.
 const SLOW_PAUSES_MS: (Millis, Millis) = (10_000, 20_000);
+/// How long the operator lets a backup catch up before raising its limit for uploads.
+const THROTTLED_MS: Millis = 60_000;
 /// How many objects a plan with damage spoils.
 const DAMAGED_OBJECTS: usize = 8;
 
@@ -90,9 +92,19 @@ impl Simulation {
         self.wait_for_cuts_since(until)
     }
 
+    /// The load may exceed the limit for uploads. If that takes long, the operator raises the limit, as health advises.
     pub(crate) fn wait_for_cuts_since(&mut self, since: Millis) -> Result<(), String> {
-        self.wait_for_backups(Law::CutsResume, |run| {
-            (!run.laws.has_cut_since(since)).then(|| format!("no cut since {since} ms is complete"))
+        let raises_at = self.now + THROTTLED_MS;
+        self.wait_for(Law::CutsResume, |all| {
+            if all.now >= raises_at {
+                for place in all.backups(|_| true) {
+                    let limit = all.backed(place).world.plan.configs.get_mut("backup.upload.bytes.per.second");
+                    limit.into_iter().for_each(|limit| *limit = (1 << 30).to_string());
+                }
+            }
+            all.amiss_in_backups(|run| {
+                (!run.laws.has_cut_since(since)).then(|| format!("no cut since {since} ms is complete"))
+            })
         })
     }
 
@@ -108,11 +120,13 @@ impl Simulation {
         law: Law,
         amiss: impl Fn(&Backed) -> Option<String>,
     ) -> Result<(), String> {
-        self.wait_for(law, |all| {
-            all.clusters().filter_map(Cluster::backed).find_map(|run| {
-                let what = run.world.trace.locate(amiss(run)?);
-                Some(format!("{what}\n  the archivist says {:?}", run.operator.report))
-            })
+        self.wait_for(law, |all| all.amiss_in_backups(&amiss))
+    }
+
+    fn amiss_in_backups(&mut self, amiss: impl Fn(&Backed) -> Option<String>) -> Option<String> {
+        self.clusters().filter_map(Cluster::backed).find_map(|run| {
+            let what = run.world.trace.locate(amiss(run)?);
+            Some(format!("{what}\n  the archivist says {:?}", run.operator.report))
         })
     }
 }

@@ -215,10 +215,13 @@ impl Laws {
                     && before.topics.partition(at).is_some_and(|old| !old.elr.is_empty())
                     && unclean.log_end >= self.replicas.acked_under_sync(at);
                 let is_by_policy = passes_over_member || after.topic_config(at.topic).flush_policy != FlushPolicy::Sync;
-                let has_cause = before
+                // After a recovery from old metadata, an outsider may have the newer log.
+                let is_outdated = self.is_in_doubt(at) && passes_over_member;
+                let has_forgotten = before
                     .topics
                     .partition(at)
                     .is_some_and(|old| old.hosts().any(|id| self.commits.causes.may_have_forgotten(at, id)));
+                let has_cause = is_outdated || has_forgotten;
                 // A restarted member with an empty log may be a snapshot from before the first write (rule B20). Under a rule of two
                 // replicas, the controller cannot tell a second member's failed proof from a rule that was raised meanwhile.
                 let has_nothing_to_lose = !self.replicas.is_given_up(at)

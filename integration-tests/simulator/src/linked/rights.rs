@@ -36,6 +36,12 @@ impl Pair {
             let suspended = &link.access.suspended.acls;
             self.laws.tally.saw_if(!suspended.is_empty(), Sometimes::RightSuspended);
             let mut removed: Vec<Acl> = suspended.iter().filter(|_| self.rng.chance(40)).map(Acl::from).collect();
+            // A link refuses to include a topic to which the mirror gives more rights. The operator does as that error says.
+            if !self.has_faults && link.terms.excluded_topics.matches(LATE) {
+                let theirs: Vec<_> = self.worlds[side.other()].quorum.image.access.authorizer.acls.iter().collect();
+                let only_here = image.access.authorizer.acls.iter().filter(|acl| !theirs.contains(acl));
+                removed.extend(only_here.map(|acl| Acl::from(&acl)).filter(covers_late));
+            }
             let mut add = Vec::new();
             if self.has_faults && self.rng.chance(if link.state.owns() { 50 } else { 8 }) {
                 let all: Vec<Acl> = image.access.authorizer.acls.iter().map(|acl| Acl::from(&acl)).collect();
@@ -80,6 +86,10 @@ impl Pair {
             effect: pick(&["allow", "allow", "deny"]),
         }
     }
+}
+
+fn covers_late(acl: &Acl) -> bool {
+    acl.resource == "topic" && (acl.name == "*" || LATE.starts_with(&acl.name))
 }
 
 fn filter_for(acl: Acl) -> AclFilter {

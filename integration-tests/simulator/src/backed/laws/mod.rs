@@ -226,9 +226,14 @@ impl BackupLaws {
                 self.tally.saw_if(is_output, Sometimes::TransactionMetUncleanElection);
             }
         }
-        // A mirror is backed up only as far as its link's cut, and may be rewound.
-        self.cuts.committed.iter_mut().for_each(|ends| ends.retain(|at, _| !is_mirror(&self.image, at.topic)));
-        self.committed_to.retain(|at, _| !is_mirror(&self.image, at.topic));
+        // A mirror is backed up only as far as its link's cut, and may be rewound. A link can give a purged topic's id to an empty one.
+        let is_purged = |at: &TopicPartition| {
+            before.topics.get(at.topic).is_some_and(|topic| !topic.is_live())
+                && self.image.topics.get(at.topic).is_none()
+        };
+        for ends in self.cuts.committed.iter_mut().chain([&mut self.committed_to]) {
+            ends.retain(|at, _| !is_mirror(&self.image, at.topic) && !is_purged(at));
+        }
         // An unclean election gives up only what lies beyond the new leader's log.
         for (at, committed) in self.cuts.committed.iter_mut().flatten().chain(&mut self.committed_to) {
             let election = self.image.topics.last_unclean(*at);

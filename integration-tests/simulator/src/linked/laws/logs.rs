@@ -34,6 +34,8 @@ pub(super) struct Written {
     pub(super) forgotten_below: u64,
     /// Whether it has been below a high watermark in each cluster.
     pub(super) is_committed: [bool; 2],
+    /// Whether each cluster has committed only later batches, because this one was removed before it was copied.
+    pub(super) is_skipped: [bool; 2],
 }
 
 /// How far a replica's log has been read.
@@ -221,6 +223,7 @@ impl Tree {
             writer,
             forgotten_below: if self.has_switched { log_start } else { 0 },
             is_committed: [false; 2],
+            is_skipped: [false; 2],
         });
     }
 
@@ -284,10 +287,11 @@ impl Tree {
     fn commit(&mut self, side: Side, number: usize, tally: &mut Tally) {
         let mut next = Some(number);
         while let Some(batch) = next.map(|number| &mut self.batches[number]).filter(|batch| !batch.is_committed[side]) {
-            batch.is_committed[side] = true;
+            (batch.is_committed[side], batch.is_skipped[side]) = (true, batch.writer != side);
             tally.saw_if(batch.writer != side, Sometimes::BatchCopied);
             next = batch.parent;
         }
+        self.batches[number].is_skipped[side] = false;
     }
 
     /// The last batch of the history that a replica's log belongs to.

@@ -34,6 +34,8 @@ pub(super) struct Transactions {
 pub(super) struct Surviving {
     /// Values outside of transactions, and in committed ones.
     pub(super) visible: BTreeSet<u64>,
+    /// Values that a mirror never got, because its source had removed them.
+    pub(super) skipped: BTreeSet<u64>,
 }
 
 impl Surviving {
@@ -51,6 +53,7 @@ impl Surviving {
                 holds(Law::SwitchoverLosesNothing, before.is_none(), what)?;
             }
             let (producer, values) = (batch.header.producer_id, batch.values.iter().map(|(_, value)| *value));
+            self.skipped.extend(values.clone().filter(|_| batch.is_skipped.contains(&true)));
             match batch.commits {
                 Some(commits) => self.visible.extend(open.remove(&producer).filter(|_| commits).unwrap_or_default()),
                 None if batch.header.attributes.is_transactional() => open.entry(producer).or_default().extend(values),
@@ -72,7 +75,9 @@ impl Transactions {
         let mut whole = BTreeSet::new();
         for (number, Transaction { values, .. }) in &self.all {
             let (there, missing): (Vec<u64>, Vec<u64>) = values.iter().partition(|v| surviving.visible.contains(*v));
-            if there.is_empty() {
+            // A log that has skipped records can begin beyond the cut. A failover then keeps no part of their transaction.
+            let is_only_skipped = !missing.is_empty() && there.iter().all(|value| surviving.skipped.contains(value));
+            if there.is_empty() || is_only_skipped {
                 continue;
             }
             let what = || format!("of transaction {number}, {there:?} are committed and {missing:?} are not");

@@ -67,7 +67,7 @@ impl LinkLaws {
         {
             let mut found = Surviving::default();
             found.read(at, tip.into_iter().flat_map(|tip| self.trees[&at].committed_up_to(side, tip)))?;
-            eras.extend(found.visible.into_iter().map(|value| (value, era)));
+            eras.extend(found.visible.difference(&found.skipped).map(|value| (*value, era)));
         }
         Ok(eras)
     }
