@@ -123,11 +123,19 @@ fn rename(
     let (storage, to) = (data.storage(), aside.join(name));
     storage.rename(&former, &to).map_err(LogError::room("rename", &former, 0))?;
     log.former_is_gone();
-    for dir in [aside, log.dir()] {
-        let failed = |source| LogError::Io { op: "sync of directory", path: dir.to_owned(), source };
-        storage.sync_dir(dir).map_err(failed)?;
-    }
+    sync_dir(data, aside)?;
+    forget_agreement(log, data)
+}
+
+/// The former log is gone. A power failure must not bring it back without its page.
+fn forget_agreement(log: &Log, data: &DataDir) -> Result<(), LogError> {
+    sync_dir(data, log.dir())?;
     log.remove_snapshot_page(AGREEMENT_PAGE)
+}
+
+fn sync_dir(data: &DataDir, dir: &Path) -> Result<(), LogError> {
+    let failed = |source| LogError::Io { op: "sync of directory", path: dir.to_owned(), source };
+    data.storage().sync_dir(dir).map_err(failed)
 }
 
 impl super::Partition {
@@ -164,6 +172,6 @@ impl super::Partition {
         let Some(former) = self.log.former() else { return Ok(()) };
         self.data.remove_former(self.at.topic.0, self.at.partition, &former)?;
         self.log.former_is_gone();
-        self.log.remove_snapshot_page(AGREEMENT_PAGE)
+        forget_agreement(&self.log, &self.data)
     }
 }

@@ -122,7 +122,7 @@ impl Partition {
             // The current log may have records that the former one lacks, and there can be only one former log.
             self.keep_former_in_doubt()?;
         }
-        let mut from = to;
+        let (mut from, mut is_claimed) = (to, false);
         if let Some(tail) = &truncating.tail {
             let may_rename = |error: &LogError| {
                 !is_tail && self.log.former().is_none() && error.shortage().is_some_and(Shortage::is_disk_space)
@@ -138,7 +138,7 @@ impl Partition {
                     remove_copy(&self.data, &tail.path())?;
                     let label = Label::of(&tail.path().file_name().unwrap_or_default().to_string_lossy());
                     former::claim(&mut self.log, if renames { 0 } else { from }, from, label)?;
-                    renames = true;
+                    (renames, is_claimed) = (true, true);
                     tail.path().with_file_name("")
                 }
                 Err(error) => return Err(error),
@@ -150,7 +150,7 @@ impl Partition {
             return self.log.truncate(from).map(|_| true);
         }
         let (start, end) = (self.log.start_offset(), self.log.end_offset());
-        if renames && self.log.former().is_none() && start < end {
+        if renames && !is_claimed && self.log.former().is_none() && start < end {
             let offsets = start..truncating.tail.as_ref().map_or(end, |tail| tail.offsets.start);
             former::Agreement { epoch: self.replica.wire_state().leader_epoch, offsets }.store(&mut self.log)?;
         }

@@ -70,11 +70,15 @@ fn an_empty_log_that_replaces_a_lost_one_counts_as_new_once_it_is_in_the_isr() {
 #[test]
 fn an_empty_log_that_replaces_a_stray_counts_as_new_once_it_is_in_the_isr() {
     let (mut core, first) = (following(&MemStorage::new()), at(10, 0));
+    change(&mut core, PartitionChange { isr: only(2), bump_leader_epoch: true, ..PartitionChange::default() });
     core.carry_out(Op::SetAside(first), EPOCH, NOW).expect("a sound disk");
     core.io.saves.clear();
     core.plan_everything(NOW);
     tick(&mut core);
-    assert_eq!((end(&core, first), &core.io.saves[..]), (Some(0), &[RegistryEntry::Nothing][..]));
+    assert_eq!((end(&core, first), core.io.saves.len()), (Some(0), 0), "outside the ISR it proves nothing");
+    change(&mut core, PartitionChange { isr: Some(vec![ME, BrokerId(2)]), ..PartitionChange::default() });
+    core.step(first, Input::Tick, NOW);
+    assert_eq!(core.io.saves, [RegistryEntry::Nothing]);
 }
 
 #[test]
