@@ -147,7 +147,8 @@ impl World {
         self.go(began + RESUMES_IN_MS)?;
         let mut writes = self.try_writes()?;
         let mut promised = self.promised(&before, drill.fault, victim, down);
-        let exposed = self.exposed_by_moves(first_image, down, |image| self.promised(image, drill.fault, victim, down));
+        let exposed =
+            self.exposed_by_moves(first_image, (victim, down), |image| self.promised(image, drill.fault, victim, down));
         promised.retain(|at| !exposed.contains(at));
         let stopped: Vec<_> =
             promised.iter().filter(|at| writes.get(*at).is_some_and(|writes| !writes.go_on())).collect();
@@ -254,19 +255,21 @@ impl World {
     }
 
     /// The partitions that had too few replicas left when a site was declared cut off, because a move had just taken one, or an observer,
-    /// from another site. If the site was declared down instead, only a removed observer counts.
+    /// from another site. If the site was declared down instead, or only a broker has failed, only a removed observer counts.
     ///
     /// Until then the controllers cannot know which side of a split will go on. Only the goal of surviving a data centre binds such a move.
     fn exposed_by_moves(
         &self,
         first_image: usize,
-        down: Option<BrokerId>,
+        (victim, down): (BrokerId, Option<BrokerId>),
         promised: impl Fn(&MetadataImage) -> Vec<TopicPartition>,
     ) -> Vec<TopicPartition> {
         let images = &self.quorum.images[first_image - 1..];
         let is_cut_off = |image: &MetadataImage| image.cluster.lost_dcs.iter().any(|it| it.cause == LossCause::CutOff);
         let cut_off = images.iter().position(|image| is_cut_off(image));
         let declared = cut_off.or_else(|| images.iter().position(|image| !image.cluster.lost_dcs.is_empty()));
+        // The loss of a single broker is not declared.
+        let declared = declared.or_else(|| images.iter().position(|image| has_left_an_isr(&images[0], image, victim)));
         let Some(declared) = declared.filter(|index| *index > 0) else { return Vec::new() };
         let (first, unaware) = (&images[0], &images[declared - 1]);
         let still_promised = promised(unaware);
@@ -390,6 +393,11 @@ impl World {
         }
         Ok(())
     }
+}
+
+fn has_left_an_isr(before: &MetadataImage, after: &MetadataImage, id: BrokerId) -> bool {
+    let is_in_sync = |image: &MetadataImage, at| image.topics.partition(at).is_some_and(|it| it.isr.contains(&id));
+    before.topics.replicas_on(id).any(|at| is_in_sync(before, at) && !is_in_sync(after, at))
 }
 
 /// Whether some partitions have got the topic's new replication factor, and the moves of the others are still to come.

@@ -58,6 +58,7 @@ use protocol::metadata::batch::MetadataBatch;
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::record::Fact;
+use protocol::metadata::recovery::epoch_floor;
 use protocol::rpc::pb::metadata::v1::{FeedBatch, FeedItem, feed_item::Item};
 use replicas::{Ack, Replicas, Trials};
 pub(super) use rule::{Rule, may_degrade, setting};
@@ -216,7 +217,8 @@ impl Laws {
                     && unclean.log_end >= self.replicas.acked_under_sync(at);
                 let is_by_policy = passes_over_member || after.topic_config(at.topic).flush_policy != FlushPolicy::Sync;
                 // After a recovery from old metadata, an outsider may have the newer log.
-                let is_outdated = self.is_in_doubt(at) && passes_over_member;
+                let is_recovered = epoch_floor(before.cluster.incarnation).0 > 0;
+                let is_outdated = is_recovered && self.is_in_doubt(at) && passes_over_member;
                 let has_forgotten = before
                     .topics
                     .partition(at)

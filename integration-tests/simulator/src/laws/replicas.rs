@@ -422,7 +422,8 @@ impl Replicas {
             // disk takes the new beginning and not the batch itself: nothing is lost that it ever had.
             let led = matches!(role, RoleName::Leader(_));
             let empty = before.start == from && start == log.end_offset() && start == to;
-            let anew = empty && history.covers(to, from);
+            // One without committed records starts over at 0 if it has no epoch left to compare after a recovery.
+            let anew = empty && (history.covers(to, from) || to == 0);
             // A follower that missed tombstones which the leader has removed copies the whole log again. So may one from before a fork.
             let anew = (anew || history.is_compacted || before.predates_fork) && !led && generation > before.generation;
             holds(Law::HighWatermarkRises, to >= from || anew, what)?;

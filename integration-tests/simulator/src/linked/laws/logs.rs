@@ -34,8 +34,8 @@ pub(super) struct Written {
     pub(super) forgotten_below: u64,
     /// Whether it has been below a high watermark in each cluster.
     pub(super) is_committed: [bool; 2],
-    /// Whether each cluster has committed only later batches, because this one was removed before it was copied.
-    pub(super) is_skipped: [bool; 2],
+    /// Whether the other cluster has had an empty log that starts after it, as a mirror does once its source has overtaken it.
+    pub(super) is_skipped: bool,
 }
 
 /// How far a replica's log has been read.
@@ -133,6 +133,10 @@ impl Tree {
             ((who, partition.instance().slot, log.generation()), log.start_offset(), log.end_offset());
         let known = self.cursors.remove(&(side, who.id));
         let known = known.filter(|cursor| cursor.of == of && (start..=end).contains(&cursor.next));
+        if known.is_none() && start == end {
+            let passed = self.batches.iter_mut().filter(|it| it.writer != side && it.header.next_offset() <= start);
+            passed.for_each(|batch| batch.is_skipped = true);
+        }
         let mut cursor =
             known.unwrap_or(Cursor { of, next: start, last: None, uncommitted: VecDeque::new(), skipped_to: 0 });
         let found = match read(log, cursor.next, end) {
@@ -223,7 +227,7 @@ impl Tree {
             writer,
             forgotten_below: if self.has_switched { log_start } else { 0 },
             is_committed: [false; 2],
-            is_skipped: [false; 2],
+            is_skipped: false,
         });
     }
 
@@ -287,11 +291,10 @@ impl Tree {
     fn commit(&mut self, side: Side, number: usize, tally: &mut Tally) {
         let mut next = Some(number);
         while let Some(batch) = next.map(|number| &mut self.batches[number]).filter(|batch| !batch.is_committed[side]) {
-            (batch.is_committed[side], batch.is_skipped[side]) = (true, batch.writer != side);
+            batch.is_committed[side] = true;
             tally.saw_if(batch.writer != side, Sometimes::BatchCopied);
             next = batch.parent;
         }
-        self.batches[number].is_skipped[side] = false;
     }
 
     /// The last batch of the history that a replica's log belongs to.

@@ -586,7 +586,7 @@ impl LinkLaws {
             self.tally.sometimes(Sometimes::ConnectorLostOffsetWithRecord);
         }
         self.judge_order(&input)?;
-        let whole = self.transactions.judge_wholeness(&surviving)?;
+        let whole = self.transactions.judge_wholeness(&surviving, self.owners.has_failed_over())?;
         self.transactions.judge_pipelines(&whole, &input)?;
         let is_lost = |number: &u64| self.transactions.acknowledged.contains_key(number) && !whole.contains(number);
         if let Some((_, (.., text))) = self.forbidden_commits.iter().find(|(number, _)| is_lost(number)) {

@@ -21,6 +21,12 @@ pub(in crate::linked) struct Transaction {
     pub(in crate::linked) values: Vec<u64>,
 }
 
+impl Transaction {
+    fn repeats(&self, other: &Self) -> bool {
+        self.pipeline == other.pipeline && self.inputs.iter().any(|input| other.inputs.contains(input))
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Transactions {
     all: BTreeMap<u64, Transaction>,
@@ -34,7 +40,7 @@ pub(super) struct Transactions {
 pub(super) struct Surviving {
     /// Values outside of transactions, and in committed ones.
     pub(super) visible: BTreeSet<u64>,
-    /// Values that a mirror never got, because its source had removed them.
+    /// Values that a mirror has skipped or dropped, because its source had removed them.
     pub(super) skipped: BTreeSet<u64>,
 }
 
@@ -53,7 +59,7 @@ impl Surviving {
                 holds(Law::SwitchoverLosesNothing, before.is_none(), what)?;
             }
             let (producer, values) = (batch.header.producer_id, batch.values.iter().map(|(_, value)| *value));
-            self.skipped.extend(values.clone().filter(|_| batch.is_skipped.contains(&true)));
+            self.skipped.extend(values.clone().filter(|_| batch.is_skipped));
             match batch.commits {
                 Some(commits) => self.visible.extend(open.remove(&producer).filter(|_| commits).unwrap_or_default()),
                 None if batch.header.attributes.is_transactional() => open.entry(producer).or_default().extend(values),
@@ -71,21 +77,34 @@ impl Transactions {
     }
 
     /// Checks that each transaction is whole or absent. Returns those that are whole.
-    pub(super) fn judge_wholeness(&self, surviving: &Surviving) -> Result<BTreeSet<u64>, String> {
+    pub(super) fn judge_wholeness(
+        &self,
+        surviving: &Surviving,
+        has_failed_over: bool,
+    ) -> Result<BTreeSet<u64>, String> {
         let mut whole = BTreeSet::new();
         for (number, Transaction { values, .. }) in &self.all {
             let (there, missing): (Vec<u64>, Vec<u64>) = values.iter().partition(|v| surviving.visible.contains(*v));
+            if there.is_empty() {
+                continue;
+            }
+            let what = || format!("transaction {number} with {there:?} is committed, and nobody asked for that");
+            holds(Law::FailoverKeepsTransactionsWhole, self.asked_to_commit.contains(number), what)?;
             // A log that has skipped records can begin beyond the cut. A failover then keeps no part of their transaction.
-            let is_only_skipped = !missing.is_empty() && there.iter().all(|value| surviving.skipped.contains(value));
-            if there.is_empty() || is_only_skipped {
+            if has_failed_over && !missing.is_empty() && there.iter().all(|value| surviving.skipped.contains(value)) {
                 continue;
             }
             let what = || format!("of transaction {number}, {there:?} are committed and {missing:?} are not");
             holds(Law::FailoverKeepsTransactionsWhole, missing.is_empty(), what)?;
-            let what = || format!("transaction {number} with {there:?} is committed, and nobody asked for that");
-            holds(Law::FailoverKeepsTransactionsWhole, self.asked_to_commit.contains(number), what)?;
             whole.insert(*number);
         }
+        // One that has only such records lay beyond the cut if its pipeline has read its input again.
+        let is_skipped = |it: &Transaction| has_failed_over && it.values.iter().all(|v| surviving.skipped.contains(v));
+        let is_repeated =
+            |number: &u64| whole.range(number + 1..).any(|later| self.all[later].repeats(&self.all[number]));
+        let beyond: Vec<u64> =
+            whole.iter().copied().filter(|it| is_skipped(&self.all[it]) && is_repeated(it)).collect();
+        whole.retain(|number| !beyond.contains(number));
         Ok(whole)
     }
 
@@ -111,12 +130,11 @@ impl Transactions {
     ) -> Vec<(Promise, String)> {
         let mut lost = Vec::new();
         for (number, promise) in self.acknowledged.iter().filter(|(number, _)| !whole.contains(*number)) {
-            let (Transaction { pipeline, inputs, values }, mut promise) = (&self.all[number], *promise);
-            promise.era = values.iter().filter_map(|value| eras.get(value).copied()).fold(promise.era, usize::max);
-            let repeats = |other: &Transaction| {
-                other.pipeline == *pipeline && other.inputs.iter().any(|input| inputs.contains(input))
-            };
-            tally.saw_if(whole.iter().any(|other| repeats(&self.all[other])), Sometimes::PipelineRepeatedLostWork);
+            let (transaction, mut promise) = (&self.all[number], *promise);
+            promise.era =
+                transaction.values.iter().filter_map(|value| eras.get(value).copied()).fold(promise.era, usize::max);
+            let is_repeated = whole.iter().any(|other| self.all[other].repeats(transaction));
+            tally.saw_if(is_repeated, Sometimes::PipelineRepeatedLostWork);
             lost.push((promise, format!("the commit of transaction {number}")));
         }
         lost

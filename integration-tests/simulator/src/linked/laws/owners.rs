@@ -171,6 +171,10 @@ impl Owners {
         holds(Law::FailoverKeepsItsRpo, answered_at >= safe, what).map(|()| true)
     }
 
+    pub(super) fn has_failed_over(&self) -> bool {
+        self.openings.iter().any(|opening| opening.is_failover)
+    }
+
     /// Checks that only failovers have lost what was acknowledged, and each no more than the bound allows.
     pub(super) fn judge_losses(&self, lost: &[(Promise, String)]) -> Result<(), String> {
         let window = |it: &Promise| {
