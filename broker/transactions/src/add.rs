@@ -76,9 +76,16 @@ impl Transaction {
         Ok(producer)
     }
 
-    /// Makes the sender retry if it means another topic by a name, or a topic lacks the marker of an earlier transaction.
+    /// Makes the sender retry if it means another topic by a name, or a topic lacks the marker of an earlier transaction. So does a
+    /// partition that is newer than the coordinator's image, because it would get no marker.
     fn admit(&self, step: &Step<'_>, topics: &[AddPartitionsToTxnTopic]) -> Result<(), KafkaError> {
-        if topics.iter().any(|topic| topic_ids::mismatched(&topic.name, step.topics).is_some()) {
+        let has_unknown = |wanted: &AddPartitionsToTxnTopic| {
+            let count = step.topics.by_name(&wanted.name).map(|topic| topic.partitions.len());
+            count.is_some_and(|count| {
+                !wanted.partitions.iter().all(|at| usize::try_from(*at).is_ok_and(|at| at < count))
+            })
+        };
+        if topics.iter().any(|topic| topic_ids::mismatched(&topic.name, step.topics).is_some() || has_unknown(topic)) {
             return Err(KafkaError::UnknownTopicOrPartition);
         }
         let must_wait = with_partitions(topics).any(|topic| self.lacks_marker(step.topic_id(&topic.name)));

@@ -1,6 +1,7 @@
 //! Transactions whose topic `events` is deleted, replaced and restored.
 
 use crate::holds::{hold, of_events};
+use crate::losses::{partitions, register};
 use crate::support::*;
 use kafka::error::KafkaError;
 use kafka::messages::*;
@@ -25,6 +26,8 @@ impl World {
         let (cluster_id, name) = (Uuid::from_u128(9), name.to_owned());
         image.fold(&Fact::ClusterFormed(ClusterFormed { cluster_id, incarnation: 1, metadata_version }));
         image.fold(&Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 1, created_ms: 0 }));
+        register(&mut image);
+        image.fold(&partitions(topic, 3));
         self.settings.topics = image.topics.clone();
         self.coordinator.configure(self.settings.clone(), self.now());
         image
@@ -47,6 +50,15 @@ impl World {
     fn marked_topics(&self) -> Vec<TopicId> {
         self.marks.iter().flat_map(|mark| &mark.partitions).filter_map(|partition| partition.topic_id).collect()
     }
+}
+
+#[test]
+fn a_partition_that_the_coordinator_does_not_know_joins_no_transaction() {
+    let mut world = World::new();
+    world.events_is(ORIGINAL);
+    let producer = world.init(None).expect("it is the first");
+    assert_eq!(world.add(3, producer, 3), KafkaError::UnknownTopicOrPartition.code());
+    assert_eq!((world.state().as_str(), world.add(3, producer, 2)), ("Empty", 0));
 }
 
 #[test]

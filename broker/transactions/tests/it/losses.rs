@@ -22,7 +22,7 @@ const OFFSETS: TopicId = TopicId(Uuid::from_u128(51));
 const OLD: i16 = 3;
 const NEW: i16 = 5;
 
-fn register(image: &mut MetadataImage) {
+pub(crate) fn register(image: &mut MetadataImage) {
     let (broker, epoch, endpoint) = (BrokerId(1), BrokerEpoch(1), Endpoint { host: "b1".to_owned(), port: 9_000 });
     let registered = BrokerRegistered {
         broker,
@@ -42,6 +42,11 @@ fn register(image: &mut MetadataImage) {
     image.fold(&Fact::BrokerUnfenced(BrokerRef { broker, epoch }));
 }
 
+pub(crate) fn partitions(topic: TopicId, count: usize) -> Fact {
+    let assignments = vec![Assignment { replicas: vec![BrokerId(1)], ..Assignment::default() }; count];
+    Fact::PartitionsCreated(PartitionsCreated { topic, first: 0, assignments })
+}
+
 fn image() -> MetadataImage {
     let (mut image, cluster_id) = (MetadataImage::default(), Uuid::from_u128(9));
     image.fold(&Fact::ClusterFormed(ClusterFormed {
@@ -55,8 +60,9 @@ fn image() -> MetadataImage {
     {
         image.fold(&Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 1, created_ms: 0 }));
     }
-    let assignments = vec![Assignment { replicas: vec![BrokerId(1)], ..Assignment::default() }];
-    image.fold(&Fact::PartitionsCreated(PartitionsCreated { topic: STATE, first: 0, assignments }));
+    for (topic, count) in [(STATE, 1), (EVENTS, MARKED_PARTITIONS_MAX + 1), (OFFSETS, 3)] {
+        image.fold(&partitions(topic, count));
+    }
     image
 }
 

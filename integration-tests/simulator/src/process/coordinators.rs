@@ -24,7 +24,6 @@ use broker_replica::read::FetchQuery;
 use broker_requests::coordinators::partition_of;
 use bytes::Bytes;
 use kafka::error::KafkaError;
-use kafka::messages::AddPartitionsToTxnTopic;
 use protocol::batch::{Limits, batches, records};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, Millis, TopicPartition};
@@ -265,20 +264,6 @@ impl Process {
             Some(at) => self.ask_partition::<D>(caller, at, &client, request, now),
             None => D::of(self).answers.push((caller, Err(KafkaError::NotCoordinator))),
         }
-    }
-
-    /// Like the broker's handler, it refuses a partition that was added after its image, to which the coordinator would send no marker.
-    pub(super) fn ask_transactions(&mut self, question: Question<transactions::Request>, now: Millis) {
-        let is_unknown = |wanted: &AddPartitionsToTxnTopic| {
-            let count = self.image().topics.by_name(&wanted.name).map(|topic| topic.partitions.len());
-            count.is_some_and(|count| wanted.partitions.iter().any(|index| usize::try_from(*index).ok() >= Some(count)))
-        };
-        if matches!(&question.request, transactions::Request::AddPartitions(it) if it.topics.iter().any(is_unknown)) {
-            let caller = Caller { asks: question.asks, call: question.call, taken_at: now };
-            let refusal = Err(KafkaError::UnknownTopicOrPartition);
-            return transactions::Coordinator::of(self).answers.push((caller, refusal));
-        }
-        self.ask_coordinator::<transactions::Coordinator>(question, now);
     }
 
     pub(super) fn ask_partition<D: Coordinator>(

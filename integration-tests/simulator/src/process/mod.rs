@@ -333,7 +333,7 @@ impl Process {
             ToBroker::AskTransactions(question) => {
                 self.note_commit(&question, now);
                 let request = self.with_permits(question.request);
-                self.ask_transactions(Question { request, ..*question }, now);
+                self.ask_coordinator::<transactions::Coordinator>(Question { request, ..*question }, now);
             }
             ToBroker::WriteMarkers(call) => self.write_markers(*call, now, laws)?,
             ToBroker::MarkersWritten(answer) => self.markers_written(*answer, now),
