@@ -7,13 +7,16 @@ use std::sync::Arc;
 use protocol::batch::Header;
 use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
 
+use crate::engine::producer_snapshot::page_path;
 use crate::engine::recovery::{Recovery, Truncation, check};
 use crate::engine::shared::load_state;
+use crate::engine::truncate::FORMER;
 use crate::error::{Damage, LogError};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::segment::walk::{Stop, Walker};
 use crate::segment::{Salt, SegmentFile, SegmentIndex, identity_of, marks_of, salt_at, segment_base, segment_path};
-use crate::storage::{Storage, read_up_to};
+use crate::state_file::StateFile;
+use crate::storage::{Storage, if_exists, read_up_to};
 
 /// A batch in a segment file.
 #[derive(Debug)]
@@ -140,6 +143,18 @@ pub fn extent(storage: &dyn Storage, dir: &Path) -> Result<(Range<u64>, Option<u
         }
     }
     Ok((first..last, None))
+}
+
+/// Like [`crate::Log::former`], for the log in `dir`.
+pub fn former(storage: &dyn Storage, dir: &Path) -> Result<Option<PathBuf>, LogError> {
+    let former = dir.join(FORMER);
+    let entries = if_exists(storage.list(&former)).map_err(LogError::read(&former))?;
+    Ok(entries.iter().flatten().any(|entry| segment_base(&entry.name, "log").is_some()).then_some(former))
+}
+
+/// Like [`crate::Log::load_durable_page`], for the log in `dir`.
+pub fn durable_page(storage: &Arc<dyn Storage>, dir: &Path, name: &str) -> Result<Option<Vec<u8>>, LogError> {
+    StateFile::new(storage.clone(), page_path(dir, name)).read()
 }
 
 /// The bytes that a recovery is about to truncate in one segment, up to the size of the largest batch, and how many records their

@@ -17,7 +17,7 @@ pub(crate) mod mend;
 mod newest;
 mod open;
 pub(crate) mod prefetch;
-mod producer_snapshot;
+pub(crate) mod producer_snapshot;
 pub(crate) mod read;
 pub(crate) mod recovery;
 mod rewind;
@@ -26,7 +26,7 @@ mod segments;
 pub(crate) mod shared;
 mod span;
 pub(crate) mod times;
-mod truncate;
+pub(crate) mod truncate;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -20,6 +20,10 @@ use crate::storage::{Shortage, if_exists, read_up_to};
 /// The file name is part of the stored format. Releases that do not know the file ignore it.
 pub(super) const SNAPSHOT_FILE: &str = "note";
 
+pub(crate) fn page_path(dir: &Path, name: &str) -> PathBuf {
+    dir.join(format!("{SNAPSHOT_FILE}.{name}"))
+}
+
 impl Log {
     /// Whether the directory has a producer snapshot.
     pub fn has_producer_snapshot(&self) -> bool {
@@ -51,7 +55,7 @@ impl Log {
     }
 
     fn page(&self, name: &str) -> PathBuf {
-        self.dir.join(format!("{SNAPSHOT_FILE}.{name}"))
+        page_path(&self.dir, name)
     }
 
     /// Reads a page of the snapshot; `None` if there is none of that name. An unreadable file is returned as empty.

@@ -18,7 +18,7 @@ use crate::segment::{EndMark, SegmentEnd, SegmentFile, SegmentIndex, index_path,
 use crate::storage::{Storage, remove_if_exists, remove_tree};
 
 /// Name of the subdirectory that holds the log's previous contents, see `Log::set_aside_for_copy`.
-pub(super) const FORMER: &str = "former";
+pub(crate) const FORMER: &str = "former";
 
 impl Log {
     /// Durably removes everything at or after `to`, and returns the new log end. The new end is lower than `to` if a

@@ -8,8 +8,9 @@ use protocol::ids::{LeaderEpoch, TopicId, TopicPartition};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use super::former::Orphan;
 use super::notices::describe;
-use super::set_aside::{DAMAGED, acknowledged_dir, free_name};
+use super::set_aside::{DAMAGED, MOVED, acknowledged_dir, free_name};
 use crate::limits::NOTICE_RANGES;
 
 /// In the directory of a damaged log. Another format would need another name.
@@ -36,7 +37,7 @@ impl Losses {
 
     /// None unless the reported log of this name was salvaged. If the file is damaged too, the whole log counts again.
     pub(super) fn of(data: &DataDir, name: &str) -> Result<Option<Self>, LogError> {
-        if !name.contains(DAMAGED) {
+        if !name.contains(DAMAGED) && !name.ends_with(MOVED) {
             return Ok(None);
         }
         match StateFile::new(data.storage().clone(), acknowledged_dir(data).join(name).join(LOSSES_FILE)).read() {
@@ -65,6 +66,7 @@ pub(crate) struct DamagedLog {
     pub(crate) at: TopicPartition,
     /// Its last records have this epoch or a later one.
     pub(crate) epoch: LeaderEpoch,
+    pub(crate) former: Option<Orphan>,
     offsets: Range<u64>,
     path: PathBuf,
 }
@@ -97,14 +99,16 @@ pub(crate) fn list(
         let (offsets, epoch) = log::inspect::extent(&**data.storage(), &path)?;
         // A report of no records would look like none.
         let offsets = offsets.start..offsets.end.max(offsets.start.saturating_add(1));
-        found.push(DamagedLog { at, epoch: LeaderEpoch(epoch.unwrap_or(0)), offsets, path });
+        let former = Orphan::find(data, at, &path)?;
+        found.push(DamagedLog { at, epoch: LeaderEpoch(epoch.unwrap_or(0)), former, offsets, path });
     }
     Ok(found)
 }
 
 impl DamagedLog {
-    /// Moves it to its final place. If a power failure undoes that, it is judged again.
-    pub(crate) fn settle(&self, data: &DataDir, is_reported: bool) -> Result<(), LogError> {
+    /// Moves it to its final place, with its former log unless that is reported. If a power failure undoes that, it is judged again.
+    pub(crate) fn settle(&self, data: &DataDir, is_reported: bool, is_former_reported: bool) -> Result<(), LogError> {
+        self.former.iter().filter(|_| is_former_reported).try_for_each(|former| former.report(data))?;
         let (at, strays) = (self.at, data.strays_dir());
         let dir = if is_reported { acknowledged_dir(data) } else { strays.clone() };
         let to = dir.join(match is_reported {

@@ -3,12 +3,13 @@
 //!
 //! Invariant: a former log is deleted once its replacement is in sync, unless a durable page has *claimed* it for the strays, or an
 //! election or a recovery during the copy may have lost some of its records. Then it is compared like a [moved log](super::moved_logs).
+//! The same holds if its replacement is found damaged; see [`Orphan`].
 
 use log::data_dir::DataDir;
 use log::{Log, LogConfig, LogError};
 use protocol::ids::{LeaderEpoch, TopicPartition};
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::set_aside::{Label, MOVED, acknowledged_dir, dismissed_dir, free_name};
 
@@ -34,14 +35,18 @@ impl Agreement {
     /// None: there is no former log, or all its records are set aside already. Without a readable page, as after an upgrade, the
     /// former log's own offsets and last epoch count.
     pub(crate) fn of(log: &Log, data: &DataDir) -> Result<Option<Self>, LogError> {
-        let Some(former) = log.former() else { return Ok(None) };
-        let page = match log.load_durable_page(AGREEMENT_PAGE) {
+        log.former().map_or(Ok(None), |former| Self::read(data, log.dir(), &former))
+    }
+
+    fn read(data: &DataDir, dir: &Path, former: &Path) -> Result<Option<Self>, LogError> {
+        let page = match log::inspect::durable_page(data.storage(), dir, AGREEMENT_PAGE) {
             Err(error) if error.shortage().is_some() => return Err(error),
             page => page.ok().flatten(),
         };
         let (offsets, epoch) = match page.and_then(|page| postcard::from_bytes(&page).ok()) {
             Some((epoch, start, end)) => (start..end, Some(epoch)),
-            None => log::inspect::extent(&**data.storage(), &former)?,
+            // The end mark may lack the last batches, so the log is opened for its offsets.
+            None => (trim(data, former, 0)?, log::inspect::extent(&**data.storage(), former)?.1),
         };
         Ok((!offsets.is_empty()).then(|| Self { epoch: LeaderEpoch(epoch.unwrap_or(0)), offsets }))
     }
@@ -59,11 +64,19 @@ pub(super) fn claim(log: &mut Log, kept_from: u64, reported_from: u64, label: La
     log.store_durable_page(CLAIM_PAGE, &page)
 }
 
-/// Moves a claimed former log to the strays, and ends the claim.
-pub(crate) fn settle_claim(log: &mut Log, data: &DataDir, at: TopicPartition) -> Result<(), LogError> {
-    if let Some(former) = log.former() {
-        let (kept_from, reported_from, label): (u64, u64, Label) = match log.load_durable_page(CLAIM_PAGE) {
-            Ok(None) => return Ok(()),
+/// Where a claimed former log goes.
+struct Claim {
+    aside: PathBuf,
+    offsets: Range<u64>,
+    label: Label,
+}
+
+impl Claim {
+    /// Reads the claim of the log in `dir`, if it has one, and deletes the records that are not claimed.
+    fn prepare(data: &DataDir, at: TopicPartition, dir: &Path, former: &Path) -> Result<Option<Self>, LogError> {
+        let page = log::inspect::durable_page(data.storage(), dir, CLAIM_PAGE);
+        let (kept_from, reported_from, label): (u64, u64, Label) = match page {
+            Ok(None) => return Ok(None),
             Ok(Some(page)) => postcard::from_bytes(&page).unwrap_or((0, 0, Label::Uncompared)),
             Err(error) if error.shortage().is_some() => return Err(error),
             Err(error) => {
@@ -71,11 +84,48 @@ pub(crate) fn settle_claim(log: &mut Log, data: &DataDir, at: TopicPartition) ->
                 (0, 0, Label::Uncompared)
             }
         };
-        let offsets = trim(data, &former, kept_from)?;
+        let offsets = trim(data, former, kept_from)?;
         let aside = if matches!(label, Label::Day(_)) { dismissed_dir(data) } else { acknowledged_dir(data) };
-        move_aside(log, data, at, &aside, &(offsets.start.max(reported_from)..offsets.end), label)?;
+        Ok(Some(Self { aside, offsets: offsets.start.max(reported_from)..offsets.end, label }))
+    }
+}
+
+/// Moves a claimed former log to the strays, and ends the claim.
+pub(crate) fn settle_claim(log: &mut Log, data: &DataDir, at: TopicPartition) -> Result<(), LogError> {
+    if let Some(former) = log.former() {
+        let Some(claim) = Claim::prepare(data, at, log.dir(), &former)? else { return Ok(()) };
+        move_aside(log, data, at, &claim.aside, &claim.offsets, claim.label)?;
     }
     log.remove_snapshot_page(CLAIM_PAGE)
+}
+
+/// The former log of a [damaged log](super::damaged_logs) among the strays. No copy will replace it any more.
+#[derive(Debug)]
+pub(crate) struct Orphan {
+    at: TopicPartition,
+    path: PathBuf,
+    pub(crate) agreement: Agreement,
+}
+
+impl Orphan {
+    /// Looks in the directory of a damaged log. A former log that is claimed needs no judgement, and is moved at once.
+    pub(super) fn find(data: &DataDir, at: TopicPartition, damaged: &Path) -> Result<Option<Self>, LogError> {
+        let Some(path) = log::inspect::former(&**data.storage(), damaged)? else { return Ok(None) };
+        if let Some(Claim { aside, offsets, label }) = Claim::prepare(data, at, damaged, &path)? {
+            rename_dir(data, at, &path, &aside, &offsets, &whole_log(label))?;
+            return sync_dir(data, &aside).and_then(|()| sync_dir(data, damaged)).map(|()| None);
+        }
+        Ok(Agreement::read(data, damaged, &path)?.map(|agreement| Self { at, path, agreement }))
+    }
+
+    /// Has it reported, and compared with the leader's log. Durable on return.
+    pub(super) fn report(&self, data: &DataDir) -> Result<(), LogError> {
+        let aside = acknowledged_dir(data);
+        rename_dir(data, self.at, &self.path, &aside, &self.agreement.offsets, MOVED)?;
+        tracing::warn!(partition = %self.at, "the cluster may lack the records of an old log whose new copy was damaged");
+        sync_dir(data, &aside)?;
+        self.path.parent().map_or(Ok(()), |damaged| sync_dir(data, damaged))
+    }
 }
 
 /// Settles the claim on a former log, if there is one. False: that has to wait for room.
@@ -107,7 +157,12 @@ pub(super) fn move_aside(
     offsets: &Range<u64>,
     label: Label,
 ) -> Result<(), LogError> {
-    rename(log, data, at, aside, offsets, &format!("{label}.partition"))
+    rename(log, data, at, aside, offsets, &whole_log(label))
+}
+
+/// The end of the name of a whole log among the strays.
+fn whole_log(label: Label) -> String {
+    format!("{label}.partition")
 }
 
 fn rename(
@@ -119,12 +174,22 @@ fn rename(
     kind: &str,
 ) -> Result<(), LogError> {
     let Some(former) = log.former() else { return Ok(()) };
-    let name = free_name(data, aside, at, offsets, kind)?;
-    let (storage, to) = (data.storage(), aside.join(name));
-    storage.rename(&former, &to).map_err(LogError::room("rename", &former, 0))?;
+    rename_dir(data, at, &former, aside, offsets, kind)?;
     log.former_is_gone();
     sync_dir(data, aside)?;
     forget_agreement(log, data)
+}
+
+fn rename_dir(
+    data: &DataDir,
+    at: TopicPartition,
+    former: &Path,
+    aside: &Path,
+    offsets: &Range<u64>,
+    kind: &str,
+) -> Result<(), LogError> {
+    let to = aside.join(free_name(data, aside, at, offsets, kind)?);
+    data.storage().rename(former, &to).map_err(LogError::room("rename", former, 0))
 }
 
 /// The former log is gone. A power failure must not bring it back without its page.

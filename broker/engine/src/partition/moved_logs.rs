@@ -47,8 +47,9 @@ pub fn list(data: &DataDir) -> Result<Vec<MovedLog>, LogError> {
     let mut found = Vec::new();
     for name in set_aside::names(data, dir.clone())? {
         // A salvaged log has the same epochs as its leader, whatever it has lost.
-        let is_damaged = name.ends_with(DAMAGED) && Losses::of(data, &name)?.is_none();
-        let parsed = set_aside::parse(&name).filter(|_| is_damaged || name.ends_with(MOVED));
+        let is_damaged = name.ends_with(DAMAGED);
+        let is_due = (is_damaged || name.ends_with(MOVED)) && Losses::of(data, &name)?.is_none();
+        let parsed = set_aside::parse(&name).filter(|_| is_due);
         found.extend(parsed.map(|(at, offsets)| MovedLog { at, offsets, path: dir.join(&name), is_damaged }));
     }
     Ok(found)

@@ -13,6 +13,7 @@ use crate::fatal::Fatal;
 use crate::limits::DISK_COORDINATION_FLOOR_BYTES;
 use crate::mailbox::owner;
 use crate::partition::damaged_logs::{self, DamagedLog};
+use crate::partition::former::Orphan;
 use crate::partition::last_writes::{Fate, LastWrite};
 use broker_replica::effect::LogEndReport;
 use broker_replica::lease::Now;
@@ -103,8 +104,13 @@ impl<Io: CoreIo> ShardCore<Io> {
         };
         let mut waiting = Vec::new();
         for log in logs {
-            match self.is_missed(&log) {
-                Some(is_reported) => log.settle(&self.data, is_reported)?,
+            let is_missed = self.is_missed(log.at, log.epoch);
+            let is_former_missed = match &log.former {
+                Some(former) if is_missed != Some(true) => self.is_former_missed(log.at, former),
+                _ => is_missed,
+            };
+            match is_missed.zip(is_former_missed) {
+                Some((is_missed, is_former_missed)) => log.settle(&self.data, is_missed, is_former_missed)?,
                 None => waiting.push(log),
             }
             self.io.progressed();
@@ -145,15 +151,25 @@ impl<Io: CoreIo> ShardCore<Io> {
         Ok(())
     }
 
-    /// Whether the cluster may lack acknowledged records of this log. None: that depends on the next election.
-    fn is_missed(&self, log: &DamagedLog) -> Option<bool> {
-        if self.may_have_lost(log.at, log.epoch) {
+    /// Whether the cluster may lack acknowledged records that the leader of this epoch had. None: that depends on the next election.
+    fn is_missed(&self, at: TopicPartition, epoch: LeaderEpoch) -> Option<bool> {
+        if self.may_have_lost(at, epoch) {
             return Some(true);
         }
-        let Some(state) = self.image.topics.partition(log.at) else { return Some(false) };
+        let Some(state) = self.image.topics.partition(at) else { return Some(false) };
         match state.leader {
             Some(_) => Some(false),
             None => (state.isr.is_empty() && state.elr.is_empty()).then_some(true),
         }
+    }
+
+    /// Like [`Self::is_missed`]. The log was kept because too few others had its records, so it waits until the new copy is in sync.
+    fn is_former_missed(&self, at: TopicPartition, former: &Orphan) -> Option<bool> {
+        // An observer never joins the ISR.
+        let is_copying = self.image.topics.partition(at).is_some_and(|state| match state.replicas.contains(&self.me) {
+            true => !state.isr.contains(&self.me),
+            false => state.observers.contains(&self.me) && state.isr.len() < state.replicas.len(),
+        });
+        self.is_missed(at, former.agreement.epoch).filter(|is_missed| *is_missed || !is_copying)
     }
 }

@@ -129,8 +129,63 @@ fn a_damaged_log_is_reported_unless_a_complete_replica_takes_over() {
         change(&mut core, next);
         tick(&mut core);
         assert_eq!(reported(&core), expected);
-        assert!(!core.data.strays().expect("lists").iter().any(|path| damaged_logs::is_unjudged(path)));
+        assert!(!has_unjudged(&core));
     }
+}
+
+/// Broker 2 leads alone. This one keeps an old log with the offsets 0 to 3, and the copy that was to replace it is damaged.
+fn with_damaged_copy() -> Core {
+    let mut core = core(&MemStorage::new());
+    let (mut log, _) = core.data.open_partition(at(10, 0).topic.0, 0, LogConfig::default()).expect("a new log");
+    ["first", "second"].into_iter().for_each(|value| append(&mut log, value));
+    log.set_aside_for_copy(0, 4).expect("room");
+    append(&mut log, "copied");
+    log.close_clean().expect("a sound disk");
+    damaged_logs::set_aside(&core.data, at(10, 0)).expect("a sound disk");
+    take(&mut core, changed_image(PartitionChange { isr: only(2), ..elect(2) }));
+    tick(&mut core);
+    core
+}
+
+fn has_unjudged(core: &Core) -> bool {
+    core.data.strays().expect("lists").iter().any(|path| damaged_logs::is_unjudged(path))
+}
+
+#[test]
+fn the_old_log_in_a_damaged_copy_is_reported_and_compared_if_the_leader_is_lost() {
+    let mut core = with_damaged_copy();
+    assert_eq!((reported(&core), has_unjudged(&core)), (0, true));
+    let (leader, isr, elr) = (LeaderChange::Nobody, Some(Vec::new()), Some(Vec::new()));
+    change(&mut core, PartitionChange { leader, isr, elr, ..PartitionChange::default() });
+    tick(&mut core);
+    let history = moved_logs::History { epochs: vec![log::EpochStart { epoch: 1, start: 0 }], high_watermark: 2 };
+    for log in moved_logs::list(&core.data).expect("lists") {
+        log.compare(&core.data, &core.image, &history).expect("reads");
+    }
+    assert_eq!((noticed(&core), has_unjudged(&core)), (vec![(Kind::Lacking, "offsets 2 to 3".to_owned())], false));
+}
+
+#[test]
+fn a_salvaged_old_log_is_not_compared_with_its_own_copy() {
+    let mut core = with_damaged_copy();
+    let (leader, isr, elr) = (LeaderChange::Nobody, Some(Vec::new()), Some(Vec::new()));
+    change(&mut core, PartitionChange { leader, isr, elr, ..PartitionChange::default() });
+    tick(&mut core);
+    let (storage, dir) = (core.data.storage(), set_aside::acknowledged_dir(&core.data));
+    let names = storage.list(&dir).expect("lists");
+    let stray = dir.join(&names.iter().find(|entry| entry.name.ends_with(set_aside::MOVED)).expect("it is kept").name);
+    let found = log::salvage::DamagedFiles::open(storage, &stray).and_then(|files| files.examine()).expect("reads");
+    crate::disk::salvage::put_back(&core.data, at(10, 0), &stray, &found).expect("room");
+    assert!(noticed(&core).iter().any(|(kind, _)| *kind == Kind::Salvaged));
+    assert_eq!(moved_logs::list(&core.data).expect("lists").len(), 1, "only the damaged copy is left to compare");
+}
+
+#[test]
+fn the_old_log_in_a_damaged_copy_is_an_ordinary_stray_once_the_next_copy_is_in_sync() {
+    let mut core = with_damaged_copy();
+    change(&mut core, PartitionChange { isr: Some(vec![ME, BrokerId(2)]), ..PartitionChange::default() });
+    tick(&mut core);
+    assert_eq!((reported(&core), has_unjudged(&core)), (0, false));
 }
 
 #[test]
