@@ -52,6 +52,8 @@ pub struct CutStep {
     response: wire::CutResponse,
     /// The names of the topics of commits that lack a marker.
     torn_topics: BTreeSet<String>,
+    /// The link's deleted topics, each with the groups that have offsets in it.
+    deleted_topics: BTreeMap<TopicId, Vec<String>>,
     /// With their span, if the cut may be partial.
     ties: Option<(Ties, u64)>,
     /// Why the first coordinator has failed.
@@ -112,7 +114,10 @@ impl CutStep {
         let extent = link.as_ref().map_or(0, |(_, extent)| extent.fingerprint());
         let response = wire::CutResponse { batch_no: image.batch_no.0, extent, ..Default::default() };
         let ties = (scope.may_be_partial && step == wire::Step::Hold).then(|| (Ties::default(), u64::MAX));
-        Ok(Self { link, work, led, response, torn_topics: BTreeSet::new(), ties, failure: None })
+        let deleted_in = |link| image.topics.deleted().filter(move |topic| is_restorable_in(image, link, topic));
+        let deleted = holder.filter(|_| step == wire::Step::Offsets).into_iter().flat_map(deleted_in);
+        let deleted_topics = deleted.map(|topic| (topic.id, Vec::new())).collect();
+        Ok(Self { link, work, led, response, torn_topics: BTreeSet::new(), deleted_topics, ties, failure: None })
     }
 
     pub fn work(&self) -> Work {
@@ -146,6 +151,13 @@ impl CutStep {
     fn take_groups(&mut self, response: groups::LinkResponse) -> u64 {
         match (response, &self.link) {
             (groups::LinkResponse::Offsets(groups), Some((_, extent))) => {
+                for (group, state) in &groups {
+                    for topic in &state.topics {
+                        if let Some(readers) = self.deleted_topics.get_mut(&TopicId(*topic)) {
+                            readers.push(group.clone());
+                        }
+                    }
+                }
                 let groups = groups.into_iter().map(|(group, state)| group_offsets(extent, group, state));
                 self.response
                     .groups
@@ -198,7 +210,13 @@ impl CutStep {
             ..wire::Ties::default()
         });
         let inexact = self.inexact(image, |topic| extent.contains(TopicPartition { topic: topic.id, partition: 0 }));
-        Ok(wire::CutResponse { ties, inexact, ..self.response })
+        // Coordinators drop the offsets in a topic that is purged, but the mirror may still restore its copy.
+        let deleted = self.deleted_topics.into_iter();
+        let deleted_topics = deleted
+            .filter(|(id, _)| image.topics.get(*id).is_some_and(Topic::is_restorable))
+            .map(|(id, groups)| wire::DeletedTopic { topic_id: topic_id_bytes(id), groups })
+            .collect();
+        Ok(wire::CutResponse { ties, inexact, deleted_topics, ..self.response })
     }
 
     fn finish_for_backup(self, image: &MetadataImage) -> wire::CutResponse {
@@ -221,6 +239,11 @@ impl CutStep {
         let topic_ids = torn.filter(|topic| is_in_cut(topic)).map(|topic| topic_id_bytes(topic.id)).collect();
         Some(wire::Inexact { everything: false, topic_ids, groups: self.torn_topics.contains(OFFSETS_TOPIC), reason })
     }
+}
+
+/// Whether this is a deleted topic of the link that can be restored.
+pub(crate) fn is_restorable_in(image: &MetadataImage, link: LinkId, topic: &Topic) -> bool {
+    topic.is_restorable() && image.link_purging(topic).is_some_and(|its| its.id == link)
 }
 
 fn led_by(image: &MetadataImage, topic: &str, me: BrokerId) -> BTreeMap<TopicPartition, LeaderEpoch> {

@@ -15,12 +15,12 @@ use protocol::metadata::recovery::is_across_recovery;
 use protocol::rpc::backup::restore_id;
 use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::archivist::v1::RestoreOffsets;
-use protocol::rpc::pb::cuts::v1::CommittedOffset;
+use protocol::rpc::pb::cuts::v1::{CommittedOffset, DeletedTopic};
 use protocol::rpc::pb::links::v1::{ImportOffsets, ImportTransactions};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::core::Answer;
-use crate::cut_step::{groups_outcome, transactions_outcome};
+use crate::cut_step::{groups_outcome, is_restorable_in, transactions_outcome};
 use crate::leaderships::leads;
 use crate::limits::STRING_BYTES_MAX;
 use crate::topics::partition_of;
@@ -54,11 +54,21 @@ pub fn offsets(
     for group in import.groups {
         expect_length("bytes of a group id", &group.group, groups::limits::ID_BYTES_MAX)?;
         let members = group.members.into_iter().map(|member| Record { key: member.key, value: Some(member.value) });
-        named.push((group.group, GroupState { offsets: group_offsets(group.offsets)?, members: members.collect() }));
+        let (offsets, members) = (group_offsets(group.offsets)?, members.collect());
+        named.push((group.group, GroupState { offsets, members, ..GroupState::default() }));
+    }
+    let mut dropped_offsets = BTreeMap::<String, BTreeSet<_>>::new();
+    for DeletedTopic { topic_id: id, groups } in import.dropped_offsets {
+        let id = topic_id(&id)?;
+        if image.topics.get(id).is_some_and(|topic| is_restorable_in(image, link, topic)) {
+            for group in groups {
+                dropped_offsets.entry(group).or_default().insert(id.0);
+            }
+        }
     }
     let asked = (coordinator_epoch, import.asked_at);
     let question = |(at, (groups, is_complete))| {
-        let import = groups::Import { link, asked, groups, is_complete };
+        let import = groups::Import { link, asked, groups, is_complete, dropped_offsets: dropped_offsets.clone() };
         (at, groups::Request::Link(groups::LinkRequest::Import(import)))
     };
     Ok(share_out(image, me, OFFSETS_TOPIC, &import.partitions, named)?.into_iter().map(question).collect())

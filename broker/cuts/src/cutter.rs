@@ -26,7 +26,7 @@ use protocol::metadata::record::ConfigResource;
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes, uuid};
 use protocol::rpc::pb::cuts::v1::{
-    Coordinated, Cut, CutRequest, CutResponse, Order, PartitionEnd, Scope, Step, Ties, TopicEnds,
+    Coordinated, Cut, CutRequest, CutResponse, DeletedTopic, Order, PartitionEnd, Scope, Step, Ties, TopicEnds,
 };
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -310,6 +310,18 @@ impl Cutter {
         self.waiting_for.iter().map(|broker| (*broker, request.clone())).collect()
     }
 
+    /// A topic stays only if every broker names it, because the groups of any other may have offsets in it too.
+    fn take_deleted_topics(&mut self, named: Vec<DeletedTopic>) {
+        if self.answered_from.is_empty() {
+            self.cut.deleted_topics = named;
+            return;
+        }
+        let mut named: BTreeMap<_, _> = named.into_iter().map(|topic| (topic.topic_id, topic.groups)).collect();
+        self.cut
+            .deleted_topics
+            .retain_mut(|topic| named.remove(&topic.topic_id).map(|more| topic.groups.extend(more)).is_some());
+    }
+
     fn take(&mut self, broker: BrokerId, response: CutResponse) -> Result<(), CutError> {
         match &mut self.exactness {
             Some(exactness) if self.scope.may_be_partial && response.extent != self.fingerprint => {
@@ -319,6 +331,9 @@ impl Cutter {
             None => self.expect_agreement(broker, &response)?,
         }
         self.cut.batch_no = self.cut.batch_no.min(response.batch_no);
+        if self.step == Step::Offsets {
+            self.take_deleted_topics(response.deleted_topics);
+        }
         self.answered_from.insert(broker, response.batch_no);
         self.cut.groups.extend(response.groups);
         self.cut.transactional_ids.extend(response.transactional_ids);
@@ -417,6 +432,10 @@ impl Cutter {
             cut.topics.push(TopicEnds { topic_id: topic_id_bytes(topic), partitions });
         }
         cut.groups.sort_by(|one, other| one.group.cmp(&other.group));
+        if cut.inexact.as_ref().is_some_and(|inexact| inexact.groups) || !self.awaited.groups.is_empty() {
+            cut.deleted_topics.clear();
+        }
+        cut.deleted_topics.iter_mut().for_each(|topic| topic.groups.sort());
         cut.transactional_ids.sort_by(|one, other| one.id.cmp(&other.id));
         Ok(cut)
     }

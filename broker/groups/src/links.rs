@@ -51,6 +51,8 @@ pub struct GroupState {
     pub offsets: GroupOffsets,
     /// The records about its members. Empty unless its link is closed.
     pub members: Vec<Record>,
+    /// The topics in which it has offsets, including deleted ones. An import ignores them.
+    pub topics: BTreeSet<Uuid>,
 }
 
 /// Offsets from the other cluster of a link.
@@ -63,6 +65,8 @@ pub struct Import {
     pub groups: BTreeMap<String, GroupState>,
     /// Whether the link's other groups lose their offsets in its topics.
     pub is_complete: bool,
+    /// The deleted topics in which each group loses its offsets.
+    pub dropped_offsets: BTreeMap<String, BTreeSet<Uuid>>,
 }
 
 /// What cuts, links and restores ask of a coordinator. It concerns no single group.
@@ -167,6 +171,12 @@ impl Group {
         found
     }
 
+    /// The topics in which it has offsets, including deleted ones.
+    pub(crate) fn topic_ids(&self) -> BTreeSet<Uuid> {
+        let named = self.offsets.values().flat_map(BTreeMap::values).map(|value| value.topic_id);
+        named.chain(self.deleted_topic_offsets.keys().copied()).collect()
+    }
+
     /// Removes what a frozen group may not have in the state of its link. A closed link can still open again as it was.
     pub(crate) fn freeze(&mut self, step: &mut Step<'_>) {
         // This cluster may turn out to be the owner.
@@ -253,6 +263,18 @@ impl Group {
             }
         }
         has_room
+    }
+
+    /// Deletes a frozen group's offsets in these deleted topics, so that a restore does not bring back a group that the owner has deleted.
+    pub(crate) fn drop_hidden_offsets(&mut self, step: &mut Step<'_>, topics: &BTreeSet<Uuid>) {
+        self.follow_topics(step);
+        let hidden = self.deleted_topic_offsets.iter().filter(|(id, _)| topics.contains(id));
+        let changes =
+            hidden.flat_map(|(id, offsets)| offsets.keys().map(move |at| Change::DeletedTopicOffset(*id, *at, None)));
+        for change in changes.collect::<Vec<_>>() {
+            self.write(step, change);
+            step.may_split();
+        }
     }
 
     /// Takes the place of expiry in a frozen group. An offset that stands still is not imported again, and would otherwise expire right

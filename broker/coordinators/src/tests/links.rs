@@ -9,9 +9,11 @@ use protocol::ids::{LeaderEpoch, LinkId, TopicPartition};
 use protocol::metadata::draft::Fold;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState, Patterns, Permit, Terms};
-use protocol::metadata::record::{Assignment, Fact, PartitionsCreated};
+use protocol::metadata::record::{Assignment, Fact, PartitionsCreated, TopicDeleted, TopicPurged};
 use protocol::rpc::convert::{topic_id_bytes, uuid_bytes};
-use protocol::rpc::pb::cuts::v1::{CommittedOffset, CutRequest, GroupOffsets, Scope, Step, TransactionalId};
+use protocol::rpc::pb::cuts::v1::{
+    CommittedOffset, CutRequest, DeletedTopic, GroupOffsets, Scope, Step, TransactionalId,
+};
 use protocol::rpc::pb::links::v1::{ImportOffsets, ImportTransactions};
 use std::sync::Arc;
 use transactions::{MarkerId, Partition};
@@ -81,11 +83,59 @@ fn offsets_travel_from_the_owner_to_the_mirror_unchanged() {
     }
     let groups = offsets_in_cut(&mut owner, &owning);
     assert_eq!((groups.len(), groups[0].group.as_str(), groups[0].offsets[0].offset), (1, "shop.cart", 42));
-    let import = ImportOffsets { groups: groups.clone(), partitions: vec![0], asked_at: 1 };
+    let import = ImportOffsets { groups: groups.clone(), partitions: vec![0], asked_at: 1, ..Default::default() };
     for (at, request) in imports::offsets(&mirroring, ME, (LINK, 0), import).unwrap() {
         assert_eq!(imports::offsets_answered(at, Ok(ask(&mut mirror, &mirroring, request))), Ok(()));
     }
     assert_eq!(offsets_in_cut(&mut mirror, &mirroring), groups);
+}
+
+fn with_deleted_topic(mut image: MetadataImage) -> MetadataImage {
+    image.fold(&Fact::TopicDeleted(TopicDeleted { topic: at(10, 0).topic, at_ms: 1 }));
+    image.batch_no.0 += 1;
+    image
+}
+
+/// A coordinator at which two groups have offsets in the link's topic.
+fn with_two_groups() -> Coordinator {
+    let owning = linked(LinkState::Owning);
+    let mut coordinator = coordinator(&owning);
+    for group in ["shop.a", "shop.b"] {
+        ask(&mut coordinator, &owning, commit(group, 42, ""));
+    }
+    coordinator
+}
+
+fn deleted_topic(groups: &[&str]) -> Vec<DeletedTopic> {
+    let groups = groups.iter().map(|group| (*group).to_owned()).collect();
+    vec![DeletedTopic { topic_id: topic_id_bytes(at(10, 0).topic), groups }]
+}
+
+#[test]
+fn a_cut_names_the_groups_of_a_deleted_topic_unless_that_is_purged_meanwhile() {
+    let deleted = with_deleted_topic(linked(LinkState::Owning));
+    let mut purged = deleted.clone();
+    purged.fold(&Fact::TopicPurged(TopicPurged { topic: at(10, 0).topic }));
+    for (image, expected) in [(&deleted, deleted_topic(&["shop.a", "shop.b"])), (&purged, Vec::new())] {
+        let mut step = step(&deleted, Step::Offsets);
+        let Work::Groups(partitions, request) = step.work() else { panic!("no group is asked") };
+        step.groups_answered(partitions[0], Ok(ask(&mut with_two_groups(), image, request)));
+        assert_eq!(step.finish(image).unwrap().deleted_topics, expected);
+    }
+}
+
+#[test]
+fn a_restored_copy_brings_back_all_offsets_but_the_dropped_ones() {
+    let (mut mirror, mirroring) = (with_two_groups(), linked(LinkState::Mirroring));
+    let deleted = with_deleted_topic(mirroring.clone());
+    mirror.configure(Coordinator::settings_in(&deleted), NOW);
+    let import =
+        ImportOffsets { partitions: vec![0], dropped_offsets: deleted_topic(&["shop.a"]), ..Default::default() };
+    for (at, request) in imports::offsets(&deleted, ME, (LINK, 0), import).unwrap() {
+        assert_eq!(imports::offsets_answered(at, Ok(ask(&mut mirror, &deleted, request))), Ok(()));
+    }
+    let restored = offsets_in_cut(&mut mirror, &mirroring);
+    assert_eq!(Vec::from_iter(restored.iter().map(|it| (it.group.as_str(), it.offsets[0].offset))), [("shop.b", 42)]);
 }
 
 #[test]
@@ -109,7 +159,7 @@ fn an_import_is_refused_as_a_whole() {
     let sound = CommittedOffset { topic_id: topic_id_bytes(at(10, 0).topic), ..Default::default() };
     let refusal = |state, me, partition, offset: &CommittedOffset| {
         let groups = vec![GroupOffsets { group: "shop".into(), offsets: vec![offset.clone()], ..Default::default() }];
-        let import = ImportOffsets { groups, partitions: vec![partition], asked_at: 1 };
+        let import = ImportOffsets { groups, partitions: vec![partition], asked_at: 1, ..Default::default() };
         imports::offsets(&linked(state), me, (LINK, 0), import).err().map(|error| error.code)
     };
     assert_eq!(refusal(LinkState::Mirroring, ME, 0, &sound), None);

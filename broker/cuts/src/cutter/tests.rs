@@ -374,3 +374,22 @@ fn a_broker_is_asked_for_all_its_ends_only_once() {
     }
     assert_eq!(orders, [Order::Before, Order::Unspecified, Order::After]);
 }
+
+#[test]
+fn a_deleted_topic_is_in_a_cut_only_if_all_group_coordinators_have_named_it() {
+    let mut image = new_cluster();
+    create(&mut image, 50, OFFSETS_TOPIC, &[1, 2]);
+    let deleted = |id: &'static str, groups: &[&str]| DeletedTopic {
+        topic_id: id.into(),
+        groups: groups.iter().map(|group| (*group).to_owned()).collect(),
+    };
+    let (_, cut) = take(&image, 1, |step, to, response| {
+        let deleted_topics = match (step, to) {
+            (Step::Offsets, 1) => vec![deleted("both", &["b"]), deleted("first", &[])],
+            (Step::Offsets, _) => vec![deleted("both", &["a"]), deleted("second", &[])],
+            _ => Vec::new(),
+        };
+        Ok(CutResponse { deleted_topics, ..response })
+    });
+    assert_eq!(cut.unwrap().deleted_topics, [deleted("both", &["a", "b"])]);
+}

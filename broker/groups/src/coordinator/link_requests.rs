@@ -45,7 +45,10 @@ impl Coordinator {
             if members.iter().map(size).sum::<usize>() > GROUP_BYTES_MAX {
                 members.clear();
             }
-            groups.insert(id.clone(), GroupState { offsets: group.committed(topics), members });
+            groups.insert(
+                id.clone(),
+                GroupState { offsets: group.committed(topics), members, topics: group.topic_ids() },
+            );
         }
         groups
     }
@@ -128,6 +131,9 @@ impl Coordinator {
             effects.extend(self.on_group(&id, topics, now, |group, step| {
                 step.is_full = is_full;
                 group.import_members(step, &wanted.members);
+                if let Some(topics) = import.dropped_offsets.get(&id) {
+                    group.drop_hidden_offsets(step, topics);
+                }
                 if !group.import(step, import.link, &wanted.offsets) {
                     outcome = Err(LinkRefusal::Full(id.clone()));
                 }

@@ -50,12 +50,13 @@ impl World {
     }
 
     fn import(&mut self, asked_at: u64, groups: &[(&str, &GroupOffsets)]) -> Linked {
-        let state = |offsets: &GroupOffsets| GroupState { offsets: offsets.clone(), members: Vec::new() };
+        let state = |offsets: &GroupOffsets| GroupState { offsets: offsets.clone(), ..GroupState::default() };
         self.import_cut(asked_at, groups.iter().map(|(group, offsets)| ((*group).to_owned(), state(offsets))).collect())
     }
 
     fn import_cut(&mut self, asked_at: u64, groups: BTreeMap<String, GroupState>) -> Linked {
-        let import = Import { link: LINK, asked: (1, asked_at), groups, is_complete: true };
+        let import =
+            Import { link: LINK, asked: (1, asked_at), groups, is_complete: true, dropped_offsets: BTreeMap::new() };
         self.ask(0, Request::Link(LinkRequest::Import(import)))
     }
 

@@ -5,7 +5,7 @@
 
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, coordinator_index};
-use protocol::rpc::pb::cuts::v1::{GroupOffsets, TransactionalId};
+use protocol::rpc::pb::cuts::v1::{DeletedTopic, GroupOffsets, TransactionalId};
 use protocol::rpc::pb::links::v1::{ImportOffsets, ImportTransactions, broker_request::Request};
 use std::collections::BTreeMap;
 
@@ -17,30 +17,34 @@ use crate::survey::Answer;
 /// What a coordinator of groups or of transactions stores under a name.
 pub(crate) trait Item: prost::Message + Clone + PartialEq {
     const TOPIC: &'static str;
+    /// What all partitions are told besides their items.
+    type Common: std::fmt::Debug + Default + Clone + PartialEq;
     fn name(&self) -> &str;
-    fn request(items: Vec<Self>, partitions: Vec<u32>, now: Now) -> Request;
+    fn request(items: Vec<Self>, common: Self::Common, partitions: Vec<u32>, now: Now) -> Request;
 }
 
 impl Item for GroupOffsets {
     const TOPIC: &'static str = OFFSETS_TOPIC;
+    type Common = Vec<DeletedTopic>;
 
     fn name(&self) -> &str {
         &self.group
     }
 
-    fn request(groups: Vec<Self>, partitions: Vec<u32>, now: Now) -> Request {
-        Request::ImportOffsets(ImportOffsets { groups, partitions, asked_at: now.mono })
+    fn request(groups: Vec<Self>, dropped_offsets: Self::Common, partitions: Vec<u32>, now: Now) -> Request {
+        Request::ImportOffsets(ImportOffsets { groups, partitions, asked_at: now.mono, dropped_offsets })
     }
 }
 
 impl Item for TransactionalId {
     const TOPIC: &'static str = TRANSACTIONS_TOPIC;
+    type Common = ();
 
     fn name(&self) -> &str {
         &self.id
     }
 
-    fn request(ids: Vec<Self>, partitions: Vec<u32>, _: Now) -> Request {
+    fn request(ids: Vec<Self>, (): (), partitions: Vec<u32>, _: Now) -> Request {
         Request::ImportTransactions(ImportTransactions { ids, partitions })
     }
 }
@@ -61,9 +65,10 @@ struct Slot<T> {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Imports<T> {
+pub(crate) struct Imports<T: Item> {
     /// What is wanted, until it has been sorted into slots.
     unsorted: Option<Vec<T>>,
+    common: T::Common,
     slots: Vec<Slot<T>>,
     /// The only partitions that are told anything.
     only: Option<Vec<bool>>,
@@ -76,12 +81,24 @@ impl<T: Item + Default> Imports<T> {
         self.unsorted = Some(items);
     }
 
+    /// Call this before each of the methods that say what is wanted.
+    pub(crate) fn want_common(&mut self, common: T::Common) {
+        if self.common != common {
+            self.common = common;
+            self.tell_all_again();
+        }
+    }
+
     /// Like [`Self::want`], but tells every partition, whatever it is believed to have.
     pub(crate) fn want_anew(&mut self, items: Vec<T>) {
+        self.tell_all_again();
+        self.want(items);
+    }
+
+    fn tell_all_again(&mut self) {
         for slot in &mut self.slots {
             (slot.is_stored, slot.is_sent, slot.retry_at) = (false, false, 0);
         }
-        self.want(items);
     }
 
     /// Like [`Self::want`], but only for the partitions that are marked.
@@ -153,7 +170,7 @@ impl<T: Item + Default> Imports<T> {
             self.nudge_at = cx.now.mono + ROUND_MS;
             self.trouble.note(cx.now, format!("{} does not exist yet", T::TOPIC));
             if let Some(broker) = image.brokers.iter().find(|broker| broker.is_active()) {
-                cx.ask_broker(broker.id, T::request(Vec::new(), Vec::new(), cx.now));
+                cx.ask_broker(broker.id, T::request(Vec::new(), T::Common::default(), Vec::new(), cx.now));
             }
         }
     }
@@ -183,7 +200,7 @@ impl<T: Item + Default> Imports<T> {
                 count += 1;
             }
             let (sent, rest) = numbers.split_at(count);
-            let job = cx.ask_broker(leader, T::request(items, sent.to_vec(), cx.now));
+            let job = cx.ask_broker(leader, T::request(items, self.common.clone(), sent.to_vec(), cx.now));
             for number in sent {
                 let slot = &mut self.slots[*number as usize];
                 assert!(slot.job.is_none(), "a partition has one import under way at a time");

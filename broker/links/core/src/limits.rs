@@ -77,6 +77,8 @@ pub const COMMANDS_MAX: usize = 16;
 pub const PARTITIONS_PER_COMMAND: usize = 2_000;
 /// Size from which an import takes no further partition of an internal topic, bytes.
 pub const IMPORT_BYTES: usize = 1 << 20;
+/// Bytes that a stored cut spends on the deleted topics of its link and the names of their groups. A mirror keeps all offsets in the others.
+pub const DELETED_TOPICS_BYTES_MAX: usize = 64 << 10;
 /// Bytes of records about members in the last cut of a switchover: half of a message, and about 100,000 members.
 pub const CUT_MEMBER_BYTES_MAX: usize = 32 << 20;
 

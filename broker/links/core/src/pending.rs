@@ -7,9 +7,11 @@ use bytes::Bytes;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::limits::GROUP_ID_BYTES_MAX;
-use protocol::metadata::links::Terms;
+use protocol::metadata::links::{Patterns, Terms};
 use protocol::rpc::convert::topic_id;
-use protocol::rpc::pb::cuts::v1::{self as wire, CommittedOffset, Cut, MemberRecord, PartitionEnd, TopicEnds};
+use protocol::rpc::pb::cuts::v1::{
+    self as wire, CommittedOffset, Cut, DeletedTopic, MemberRecord, PartitionEnd, TopicEnds,
+};
 use protocol::rpc::pb::links::v1::CopyState;
 use protocol::ties::Ties;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -38,6 +40,9 @@ pub(crate) struct Pending {
     pub(crate) open_transactions: u64,
     /// Topics that were deleted in either cluster at about its time.
     pub(crate) deleted: BTreeSet<TopicId>,
+    /// The topics that the source can restore, each with those of `source_groups` that have offsets in it.
+    pub(crate) deleted_topics: Vec<DeletedTopic>,
+    pub(crate) source_groups: Patterns,
     /// The turn and the revision of the terms that the owner enforced, if they were the mirror's.
     pub(crate) enforced: Option<(u64, u64)>,
     /// Why it lacks some topics or its groups. None: it is whole.
@@ -136,6 +141,7 @@ impl Pending {
             check_length("transactional_id", id.id.len() + id.record_value.len(), TRANSACTIONAL_ID_BYTES_MAX)?;
             transactional_ids.insert(id.id, id.record_value);
         }
+        cut.deleted_topics.iter().try_for_each(|topic| topic_id(&topic.topic_id).map(drop))?;
         let unmarked: BTreeSet<_> = cut.unmarked_topics.iter().filter(|name| ours.selects_topic(name)).collect();
         let head = Head {
             id: cut.id,
@@ -158,6 +164,8 @@ impl Pending {
             transactional_ids,
             open_transactions,
             deleted: BTreeSet::new(),
+            deleted_topics: cut.deleted_topics,
+            source_groups: theirs.groups.clone(),
             enforced: None,
             lacks_groups: cut.inexact.as_ref().is_some_and(|inexact| inexact.groups),
             why_partial: cut.inexact.map(|inexact| shortened(&inexact.reason)),

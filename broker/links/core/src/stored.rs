@@ -7,7 +7,7 @@ use protocol::metadata::links::{Patterns, Terms};
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::ConfigEntry;
-use protocol::rpc::pb::cuts::v1::{CommittedOffset, GroupOffsets, MemberRecord, TransactionalId};
+use protocol::rpc::pb::cuts::v1::{CommittedOffset, DeletedTopic, GroupOffsets, MemberRecord, TransactionalId};
 use protocol::rpc::pb::links::v1::SwitchReport;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -451,6 +451,12 @@ pub(crate) struct Head {
     /// A recovery has lost a rewind from before the cut, and nothing shows whether a replica has missed it.
     #[prost(bool, tag = "21")]
     pub(crate) has_unknown_rewind: bool,
+    /// The topics that the source can restore, each with the groups that have offsets in it.
+    #[prost(message, repeated, tag = "22")]
+    pub(crate) deleted_topics: Vec<DeletedTopic>,
+    /// Likewise with the groups that had offsets in it, and that the source has deleted.
+    #[prost(message, repeated, tag = "23")]
+    pub(crate) dropped_offsets: Vec<DeletedTopic>,
 }
 
 /// How far the topics have come that no failure holds back.

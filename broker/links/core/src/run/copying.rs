@@ -266,6 +266,7 @@ impl Copying {
         self.first_epochs.retain(|id, _| !topics.contains(id));
         cut.members.clone_from(&reached.members);
         carry_over_absent_topics(cx, shared, following, &reached, &mut cut);
+        super::deleted_groups::note(shared.cut.as_ref(), &reached, &mut cut.head);
         match held.as_ref().zip(shared.cut.as_ref()) {
             Some((held, stored)) => partial_cuts::hold_back(cx, stored, &reached, held, &mut cut),
             None => cut.incomplete.extend(&reached.lacking),

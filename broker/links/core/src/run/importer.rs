@@ -26,6 +26,11 @@ impl Importer {
         self.is_forgetting = false;
     }
 
+    /// Call this before the offsets of the stored cut are wanted.
+    pub(super) fn want_dropped_offsets(&mut self, shared: &Shared) {
+        self.offsets.want_common(shared.cut.iter().flat_map(|cut| &cut.head.dropped_offsets).cloned().collect());
+    }
+
     /// For each coordinator, whether it has yet to confirm what is wanted.
     pub(super) fn silent(&self) -> Option<AwaitedCoordinators> {
         Some(AwaitedCoordinators { groups: self.offsets.silent()?, transactions: self.transactional_ids.silent()? })

@@ -4,6 +4,7 @@ use protocol::metadata::configs::FOLLOW_KAFKA_DELETIONS;
 use protocol::metadata::links::{Link, Terms};
 use protocol::metadata::record::{ConfigResource, Fact, TopicDiscarded, TopicLinked};
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
+use protocol::rpc::pb::cuts::v1::DeletedTopic;
 use protocol::rpc::pb::links::v1::SwitchKind::{Failover, Resync, Switchover};
 
 use super::world::{World, orders, terms};
@@ -44,6 +45,54 @@ fn a_deleted_copy_is_kept_until_the_owner_has_purged_the_topic() {
     world.assert_healthy();
     world.sites[0].purge(&[topic_id_bytes(id(1))]);
     world.run_until(4_000, |world| !is_kept(world));
+}
+
+fn deleted_with(groups: &[&str]) -> Vec<DeletedTopic> {
+    let groups = groups.iter().map(|group| (*group).to_owned()).collect();
+    vec![DeletedTopic { topic_id: topic_id_bytes(id(1)), groups }]
+}
+
+/// The owner has reported these groups for the deleted topic.
+fn deleted_with_groups(groups: &[&str]) -> World {
+    let mut world = deleted();
+    world.sites[0].groups.clear();
+    world.run(4_000);
+    world.sites[0].deleted_topics = deleted_with(groups);
+    world.run(4_000);
+    assert_eq!(world.sites[1].dropped_offsets, [], "the mirror may have groups that the owner never had");
+    world
+}
+
+#[test]
+fn a_group_that_the_owner_deletes_loses_its_offsets_in_a_deleted_copy_under_any_coordinator() {
+    let mut world = deleted_with_groups(&["shop.a", "shop.b"]);
+    world.restart(1);
+    world.sites[0].deleted_topics = deleted_with(&["shop.b"]);
+    world.run_until(6_000, |world| world.sites[1].dropped_offsets == deleted_with(&["shop.a"]));
+    world.is_disconnected = true;
+    world.restart(1);
+    world.sites[1].dropped_offsets.clear();
+    world.run_until(4_000, |world| world.sites[1].dropped_offsets == deleted_with(&["shop.a"]));
+}
+
+#[test]
+fn a_group_that_is_deleted_together_with_its_topic_loses_its_offsets_in_the_copy() {
+    let mut world = World::linked(&terms());
+    world.run(2_000);
+    world.is_producing = false;
+    world.run(2_000);
+    let group = world.sites[0].groups.remove(0).group;
+    world.sites[0].cluster.delete(id(1));
+    world.sites[0].deleted_topics = deleted_with(&[]);
+    world.run_until(6_000, |world| world.sites[1].dropped_offsets == deleted_with(&[&group]));
+}
+
+#[test]
+fn a_group_keeps_its_offsets_in_a_deleted_copy_if_the_owner_no_longer_reports_on_it() {
+    let mut world = deleted_with_groups(&["billing"]);
+    world.sites[0].deleted_topics = deleted_with(&[]);
+    world.run(4_000);
+    assert_eq!(world.sites[1].dropped_offsets, []);
 }
 
 #[test]

@@ -13,7 +13,9 @@ use protocol::rpc::links;
 use protocol::rpc::pb::admin::v1::{
     ChangeLinkRequest, ChangeLinkResponse, EndEpochs, RestoreEpochs, ShowEpochs, change_link_request::Change,
 };
-use protocol::rpc::pb::cuts::v1::{CommittedOffset, Coordinated, CutRequest, CutResponse, GroupOffsets, Ties};
+use protocol::rpc::pb::cuts::v1::{
+    CommittedOffset, Coordinated, CutRequest, CutResponse, DeletedTopic, GroupOffsets, Ties,
+};
 use protocol::rpc::pb::cuts::v1::{PartitionEnd, Step, TopicEnds, TransactionalId};
 use protocol::rpc::pb::links::v1::{BrokerRequest, BrokerResponse, FoundEnd, PartitionSurvey, SurveyResponse};
 use protocol::rpc::pb::links::v1::{TopicOffsets, TopicSurvey, broker_request::Request};
@@ -68,6 +70,10 @@ pub(super) struct Site {
     /// What the fetcher has found.
     pub(super) copies: BTreeMap<TopicPartition, PartitionSurvey>,
     pub(super) groups: Vec<GroupOffsets>,
+    /// What its group coordinators report.
+    pub(super) deleted_topics: Vec<DeletedTopic>,
+    /// What they were last told.
+    pub(super) dropped_offsets: Vec<DeletedTopic>,
     pub(super) transactional_ids: Vec<TransactionalId>,
     pub(super) open_transactions: u64,
     /// Until then a cut holds commits.
@@ -119,6 +125,8 @@ impl Site {
             logs: BTreeMap::new(),
             copies: BTreeMap::new(),
             groups: Vec::new(),
+            deleted_topics: Vec::new(),
+            dropped_offsets: Vec::new(),
             transactional_ids: Vec::new(),
             open_transactions: 0,
             held_until: 0,
@@ -375,6 +383,7 @@ impl Site {
                 let count = self.cluster.image.topics.by_name(OFFSETS_TOPIC).unwrap().partitions.len();
                 self.groups.retain(|old| !import.partitions.contains(&coordinator_index(&old.group, count)));
                 self.groups.extend(import.groups);
+                self.dropped_offsets = import.dropped_offsets;
             }
             Request::ImportTransactions(_) if self.is_transaction_log_down => {
                 return Err(ApiError::new(ErrorCode::CoordinatorLoading, "it is loading"));
@@ -407,7 +416,10 @@ impl Site {
                     ..CutResponse::default()
                 }
             }
-            Step::Offsets => CutResponse { coordinators, groups: self.groups.clone(), ..CutResponse::default() },
+            Step::Offsets => {
+                let (groups, deleted_topics) = (self.groups.clone(), self.deleted_topics.clone());
+                CutResponse { coordinators, groups, deleted_topics, ..CutResponse::default() }
+            }
             Step::Ends => CutResponse { topics: self.ends(&self.online()), ..CutResponse::default() },
             _ => CutResponse { coordinators, ..CutResponse::default() },
         }
