@@ -8,8 +8,8 @@ use protocol::ids::{LeaderEpoch, TopicId, TopicPartition};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use super::former::Orphan;
 use super::notices::describe;
+use super::orphans::Orphan;
 use super::set_aside::{DAMAGED, MOVED, acknowledged_dir, free_name};
 use crate::limits::NOTICE_RANGES;
 
@@ -66,7 +66,6 @@ pub(crate) struct DamagedLog {
     pub(crate) at: TopicPartition,
     /// Its last records have this epoch or a later one.
     pub(crate) epoch: LeaderEpoch,
-    pub(crate) former: Option<Orphan>,
     offsets: Range<u64>,
     path: PathBuf,
 }
@@ -77,9 +76,9 @@ pub(crate) fn set_aside(data: &DataDir, at: TopicPartition) -> Result<PathBuf, L
     data.set_aside_as(at.topic.0, at.partition, &data.strays_dir(), &name)
 }
 
-/// Whether a stray is a damaged log or a last write that has not been judged.
+/// Whether a stray is a damaged log, the former log of one, or a last write that has not been judged.
 pub fn is_unjudged(path: &Path) -> bool {
-    partition_of(path).is_some() || super::last_writes::is_unsettled(path)
+    partition_of(path).is_some() || Orphan::of(path).is_some() || super::last_writes::is_unsettled(path)
 }
 
 fn partition_of(path: &Path) -> Option<TopicPartition> {
@@ -99,16 +98,19 @@ pub(crate) fn list(
         let (offsets, epoch) = log::inspect::extent(&**data.storage(), &path)?;
         // A report of no records would look like none.
         let offsets = offsets.start..offsets.end.max(offsets.start.saturating_add(1));
-        let former = Orphan::find(data, at, &path)?;
-        found.push(DamagedLog { at, epoch: LeaderEpoch(epoch.unwrap_or(0)), former, offsets, path });
+        found.push(DamagedLog { at, epoch: LeaderEpoch(epoch.unwrap_or(0)), offsets, path });
     }
     Ok(found)
 }
 
 impl DamagedLog {
-    /// Moves it to its final place, with its former log unless that is reported. If a power failure undoes that, it is judged again.
-    pub(crate) fn settle(&self, data: &DataDir, is_reported: bool, is_former_reported: bool) -> Result<(), LogError> {
-        self.former.iter().filter(|_| is_former_reported).try_for_each(|former| former.report(data))?;
+    /// Call this before [`Self::settle`].
+    pub(crate) fn detach_former(&self, data: &DataDir) -> Result<Option<Orphan>, LogError> {
+        Orphan::detach(data, self.at, &self.path)
+    }
+
+    /// Moves it to its final place. If a power failure undoes that, it is judged again.
+    pub(crate) fn settle(&self, data: &DataDir, is_reported: bool) -> Result<(), LogError> {
         let (at, strays) = (self.at, data.strays_dir());
         let dir = if is_reported { acknowledged_dir(data) } else { strays.clone() };
         let to = dir.join(match is_reported {

@@ -3,7 +3,7 @@
 //!
 //! Invariant: a former log is deleted once its replacement is in sync, unless a durable page has *claimed* it for the strays, or an
 //! election or a recovery during the copy may have lost some of its records. Then it is compared like a [moved log](super::moved_logs).
-//! The same holds if its replacement is found damaged; see [`Orphan`].
+//! The same holds if its replacement is found damaged; see [`super::orphans`].
 
 use log::data_dir::DataDir;
 use log::{Log, LogConfig, LogError};
@@ -38,7 +38,7 @@ impl Agreement {
         log.former().map_or(Ok(None), |former| Self::read(data, log.dir(), &former))
     }
 
-    fn read(data: &DataDir, dir: &Path, former: &Path) -> Result<Option<Self>, LogError> {
+    pub(super) fn read(data: &DataDir, dir: &Path, former: &Path) -> Result<Option<Self>, LogError> {
         let page = match log::inspect::durable_page(data.storage(), dir, AGREEMENT_PAGE) {
             Err(error) if error.shortage().is_some() => return Err(error),
             page => page.ok().flatten(),
@@ -64,68 +64,36 @@ pub(super) fn claim(log: &mut Log, kept_from: u64, reported_from: u64, label: La
     log.store_durable_page(CLAIM_PAGE, &page)
 }
 
-/// Where a claimed former log goes.
-struct Claim {
-    aside: PathBuf,
-    offsets: Range<u64>,
-    label: Label,
-}
-
-impl Claim {
-    /// Reads the claim of the log in `dir`, if it has one, and deletes the records that are not claimed.
-    fn prepare(data: &DataDir, at: TopicPartition, dir: &Path, former: &Path) -> Result<Option<Self>, LogError> {
-        let page = log::inspect::durable_page(data.storage(), dir, CLAIM_PAGE);
-        let (kept_from, reported_from, label): (u64, u64, Label) = match page {
-            Ok(None) => return Ok(None),
-            Ok(Some(page)) => postcard::from_bytes(&page).unwrap_or((0, 0, Label::Uncompared)),
-            Err(error) if error.shortage().is_some() => return Err(error),
-            Err(error) => {
-                tracing::warn!(partition = %at, %error, "a whole log is reported, since its lost part is not known");
-                (0, 0, Label::Uncompared)
-            }
-        };
-        let offsets = trim(data, former, kept_from)?;
-        let aside = if matches!(label, Label::Day(_)) { dismissed_dir(data) } else { acknowledged_dir(data) };
-        Ok(Some(Self { aside, offsets: offsets.start.max(reported_from)..offsets.end, label }))
-    }
+/// If the log in `dir` has claimed its former log, deletes the records that are not claimed. Returns the directory among the strays, the
+/// offsets to report, and the end of the name.
+pub(super) fn destination(
+    data: &DataDir,
+    at: TopicPartition,
+    dir: &Path,
+    former: &Path,
+) -> Result<Option<(PathBuf, Range<u64>, String)>, LogError> {
+    let page = log::inspect::durable_page(data.storage(), dir, CLAIM_PAGE);
+    let (kept_from, reported_from, label): (u64, u64, Label) = match page {
+        Ok(None) => return Ok(None),
+        Ok(Some(page)) => postcard::from_bytes(&page).unwrap_or((0, 0, Label::Uncompared)),
+        Err(error) if error.shortage().is_some() => return Err(error),
+        Err(error) => {
+            tracing::warn!(partition = %at, %error, "a whole log is reported, since its lost part is not known");
+            (0, 0, Label::Uncompared)
+        }
+    };
+    let offsets = trim(data, former, kept_from)?;
+    let aside = if matches!(label, Label::Day(_)) { dismissed_dir(data) } else { acknowledged_dir(data) };
+    Ok(Some((aside, offsets.start.max(reported_from)..offsets.end, whole_log(label))))
 }
 
 /// Moves a claimed former log to the strays, and ends the claim.
 pub(crate) fn settle_claim(log: &mut Log, data: &DataDir, at: TopicPartition) -> Result<(), LogError> {
     if let Some(former) = log.former() {
-        let Some(claim) = Claim::prepare(data, at, log.dir(), &former)? else { return Ok(()) };
-        move_aside(log, data, at, &claim.aside, &claim.offsets, claim.label)?;
+        let Some((aside, offsets, kind)) = destination(data, at, log.dir(), &former)? else { return Ok(()) };
+        rename(log, data, at, &aside, &offsets, &kind)?;
     }
     log.remove_snapshot_page(CLAIM_PAGE)
-}
-
-/// The former log of a [damaged log](super::damaged_logs) among the strays. No copy will replace it any more.
-#[derive(Debug)]
-pub(crate) struct Orphan {
-    at: TopicPartition,
-    path: PathBuf,
-    pub(crate) agreement: Agreement,
-}
-
-impl Orphan {
-    /// Looks in the directory of a damaged log. A former log that is claimed needs no judgement, and is moved at once.
-    pub(super) fn find(data: &DataDir, at: TopicPartition, damaged: &Path) -> Result<Option<Self>, LogError> {
-        let Some(path) = log::inspect::former(&**data.storage(), damaged)? else { return Ok(None) };
-        if let Some(Claim { aside, offsets, label }) = Claim::prepare(data, at, damaged, &path)? {
-            rename_dir(data, at, &path, &aside, &offsets, &whole_log(label))?;
-            return sync_dir(data, &aside).and_then(|()| sync_dir(data, damaged)).map(|()| None);
-        }
-        Ok(Agreement::read(data, damaged, &path)?.map(|agreement| Self { at, path, agreement }))
-    }
-
-    /// Has it reported, and compared with the leader's log. Durable on return.
-    pub(super) fn report(&self, data: &DataDir) -> Result<(), LogError> {
-        let aside = acknowledged_dir(data);
-        rename_dir(data, self.at, &self.path, &aside, &self.agreement.offsets, MOVED)?;
-        tracing::warn!(partition = %self.at, "the cluster may lack the records of an old log whose new copy was damaged");
-        sync_dir(data, &aside)?;
-        self.path.parent().map_or(Ok(()), |damaged| sync_dir(data, damaged))
-    }
 }
 
 /// Settles the claim on a former log, if there is one. False: that has to wait for room.
@@ -180,16 +148,18 @@ fn rename(
     forget_agreement(log, data)
 }
 
-fn rename_dir(
+/// Returns the new path.
+pub(super) fn rename_dir(
     data: &DataDir,
     at: TopicPartition,
     former: &Path,
     aside: &Path,
     offsets: &Range<u64>,
     kind: &str,
-) -> Result<(), LogError> {
+) -> Result<PathBuf, LogError> {
     let to = aside.join(free_name(data, aside, at, offsets, kind)?);
-    data.storage().rename(former, &to).map_err(LogError::room("rename", former, 0))
+    data.storage().rename(former, &to).map_err(LogError::room("rename", former, 0))?;
+    Ok(to)
 }
 
 /// The former log is gone. A power failure must not bring it back without its page.
@@ -198,7 +168,7 @@ fn forget_agreement(log: &Log, data: &DataDir) -> Result<(), LogError> {
     log.remove_snapshot_page(AGREEMENT_PAGE)
 }
 
-fn sync_dir(data: &DataDir, dir: &Path) -> Result<(), LogError> {
+pub(super) fn sync_dir(data: &DataDir, dir: &Path) -> Result<(), LogError> {
     let failed = |source| LogError::Io { op: "sync of directory", path: dir.to_owned(), source };
     data.storage().sync_dir(dir).map_err(failed)
 }

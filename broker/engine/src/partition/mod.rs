@@ -24,6 +24,7 @@ mod lost_commits;
 pub mod markers;
 pub mod moved_logs;
 pub mod notices;
+pub(crate) mod orphans;
 pub(crate) mod producers;
 mod pump;
 mod read;

@@ -13,8 +13,8 @@ use crate::fatal::Fatal;
 use crate::limits::DISK_COORDINATION_FLOOR_BYTES;
 use crate::mailbox::owner;
 use crate::partition::damaged_logs::{self, DamagedLog};
-use crate::partition::former::Orphan;
 use crate::partition::last_writes::{Fate, LastWrite};
+use crate::partition::orphans::Orphan;
 use broker_replica::effect::LogEndReport;
 use broker_replica::lease::Now;
 
@@ -25,7 +25,7 @@ pub(super) struct Damaged {
     /// Partitions whose log is set aside, until they have a new one.
     pub(super) replaced: BTreeSet<TopicPartition>,
     /// None: the strays have to be listed.
-    unjudged: Option<Vec<DamagedLog>>,
+    unjudged: Option<(Vec<DamagedLog>, Vec<Orphan>)>,
     /// Listed for the first plan, since only a start adds any.
     last_writes: Vec<LastWrite>,
 }
@@ -98,24 +98,33 @@ impl<Io: CoreIo> ShardCore<Io> {
     fn judge_damaged_logs(&mut self) -> Result<(), LogError> {
         let (index, count) = self.shard;
         let is_mine = |at| owner(at, count) == index;
-        let logs = match self.damaged.unjudged.take() {
+        let (logs, mut orphans) = match self.damaged.unjudged.take() {
             Some(unjudged) => unjudged,
-            None => damaged_logs::list(&self.data, self.data.strays()?, is_mine)?,
+            None => {
+                let strays = self.data.strays()?;
+                let orphans = strays.iter().filter_map(|path| Orphan::of(path)).filter(|it| is_mine(it.at)).collect();
+                (damaged_logs::list(&self.data, strays, is_mine)?, orphans)
+            }
         };
-        let mut waiting = Vec::new();
+        let (mut waiting_logs, mut waiting_orphans) = (Vec::new(), Vec::new());
         for log in logs {
-            let is_missed = self.is_missed(log.at, log.epoch);
-            let is_former_missed = match &log.former {
-                Some(former) if is_missed != Some(true) => self.is_former_missed(log.at, former),
-                _ => is_missed,
-            };
-            match is_missed.zip(is_former_missed) {
-                Some((is_missed, is_former_missed)) => log.settle(&self.data, is_missed, is_former_missed)?,
-                None => waiting.push(log),
+            match self.is_missed(log.at, log.epoch) {
+                Some(is_reported) => {
+                    orphans.extend(log.detach_former(&self.data)?);
+                    log.settle(&self.data, is_reported)?;
+                }
+                None => waiting_logs.push(log),
             }
             self.io.progressed();
         }
-        self.damaged.unjudged = Some(waiting);
+        for orphan in orphans {
+            match self.is_orphan_missed(&orphan) {
+                Some(is_reported) => orphan.settle(&self.data, is_reported)?,
+                None => waiting_orphans.push(orphan),
+            }
+            self.io.progressed();
+        }
+        self.damaged.unjudged = Some((waiting_logs, waiting_orphans));
         Ok(())
     }
 
@@ -163,13 +172,13 @@ impl<Io: CoreIo> ShardCore<Io> {
         }
     }
 
-    /// Like [`Self::is_missed`]. The log was kept because too few others had its records, so it waits until the new copy is in sync.
-    fn is_former_missed(&self, at: TopicPartition, former: &Orphan) -> Option<bool> {
-        // An observer never joins the ISR.
-        let is_copying = self.image.topics.partition(at).is_some_and(|state| match state.replicas.contains(&self.me) {
-            true => !state.isr.contains(&self.me),
-            false => state.observers.contains(&self.me) && state.isr.len() < state.replicas.len(),
+    /// Like [`Self::is_missed`]. The log was kept because too few others had its records, so it waits until the next copy is in sync.
+    fn is_orphan_missed(&self, orphan: &Orphan) -> Option<bool> {
+        let is_copying = self.image.topics.partition(orphan.at).is_some_and(|state| {
+            // An observer never joins the ISR, unless it is promoted.
+            let is_needed = state.is_electable(self.me) || (state.observers.contains(&self.me) && state.isr.len() < 2);
+            is_needed && !state.isr.contains(&self.me)
         });
-        self.is_missed(at, former.agreement.epoch).filter(|is_missed| *is_missed || !is_copying)
+        self.is_missed(orphan.at, orphan.agreement.epoch).filter(|is_missed| *is_missed || !is_copying)
     }
 }

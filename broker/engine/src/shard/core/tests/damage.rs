@@ -9,6 +9,7 @@ use crate::partition::notices::{Kind, Notice, of_last_writes};
 use crate::partition::recent_tails::RecentTails;
 use crate::partition::{damaged_logs, moved_logs, set_aside};
 use log::registry::Registry;
+use protocol::metadata::record::{RecoveryState, UncleanElection};
 
 fn lost_writes(core: &Core) -> Vec<Notice> {
     let recent = RecentTails::default().list(&core.data, core.io.wall_ms(), 0).expect("lists");
@@ -166,6 +167,40 @@ fn the_old_log_in_a_damaged_copy_is_reported_and_compared_if_the_leader_is_lost(
 }
 
 #[test]
+fn the_old_log_waits_by_itself_even_if_its_damaged_copy_is_reported() {
+    let mut core = core(&MemStorage::new());
+    let recovery = Some(RecoveryState::Recovering);
+    let mut image = changed_image(PartitionChange { isr: only(2), recovery, ..elect(2) });
+    let epoch = image.topics.partition(at(10, 0)).expect("it exists").leader_epoch;
+    image.fold(&Fact::UncleanElection(UncleanElection {
+        topic: at(10, 0).topic,
+        partition: 0,
+        leader: BrokerId(2),
+        leader_epoch: Some(epoch),
+        last_epoch: Some(1),
+        log_end: 2,
+        forced_now: false,
+        at_ms: 0,
+    }));
+    let (mut log, _) = core.data.open_partition(at(10, 0).topic.0, 0, LogConfig::default()).expect("a new log");
+    append(&mut log, "first");
+    let page = postcard::to_stdvec(&(epoch.0, 0_u64, 2_u64)).expect("plain numbers");
+    log.store_durable_page("former-agreed", &page).expect("room");
+    log.set_aside_for_copy(0, 4).expect("room");
+    log.close_clean().expect("a sound disk");
+    damaged_logs::set_aside(&core.data, at(10, 0)).expect("a sound disk");
+    take(&mut core, image);
+    tick(&mut core);
+    assert_eq!((reported(&core), has_unjudged(&core)), (1, true), "the empty copy counts as one offset");
+    let mut restarted = registered(core.data.clone());
+    take(&mut restarted, (*core.image).clone());
+    let (leader, isr) = (LeaderChange::Nobody, Some(Vec::new()));
+    change(&mut restarted, PartitionChange { leader, isr, ..PartitionChange::default() });
+    tick(&mut restarted);
+    assert_eq!((reported(&restarted), has_unjudged(&restarted)), (3, false));
+}
+
+#[test]
 fn a_salvaged_old_log_is_not_compared_with_its_own_copy() {
     let mut core = with_damaged_copy();
     let (leader, isr, elr) = (LeaderChange::Nobody, Some(Vec::new()), Some(Vec::new()));
@@ -177,7 +212,7 @@ fn a_salvaged_old_log_is_not_compared_with_its_own_copy() {
     let found = log::salvage::DamagedFiles::open(storage, &stray).and_then(|files| files.examine()).expect("reads");
     crate::disk::salvage::put_back(&core.data, at(10, 0), &stray, &found).expect("room");
     assert!(noticed(&core).iter().any(|(kind, _)| *kind == Kind::Salvaged));
-    assert_eq!(moved_logs::list(&core.data).expect("lists").len(), 1, "only the damaged copy is left to compare");
+    assert!(moved_logs::list(&core.data).expect("lists").is_empty());
 }
 
 #[test]
