@@ -454,7 +454,7 @@ pub(crate) struct Head {
     /// The topics that the source can restore, each with the groups that have offsets in it.
     #[prost(message, repeated, tag = "22")]
     pub(crate) deleted_topics: Vec<DeletedTopic>,
-    /// Likewise with the groups that had offsets in it, and that the source has deleted.
+    /// Likewise with the groups whose offsets in it are gone at the source.
     #[prost(message, repeated, tag = "23")]
     pub(crate) dropped_offsets: Vec<DeletedTopic>,
 }

@@ -1,8 +1,9 @@
-//! Finds the groups that the owner has deleted while they had offsets in a deleted topic. No cut carries such offsets, so the mirror keeps
-//! those that it had, for a restore of the topic.
+//! Finds the groups whose offsets in a deleted topic are gone at the owner. No cut carries such offsets, so the mirror keeps those that it
+//! had, for a restore of the topic.
 //!
-//! Invariant: a mirror drops them only if one cut has shown them at the owner, and a later one of the same history shows that they are gone.
-//! Mere absence proves nothing, because a former owner can have offsets that never reached the new one.
+//! Invariant: a mirror drops them only if its stored cut knows of them from the owner, and the next cut shows that they are gone. Mere
+//! absence proves nothing, because a former owner can have offsets that never reached the new one. Nor does a cut from after a recovery,
+//! which may have undone the topic's purge.
 
 use bytes::Bytes;
 use prost::Message;
