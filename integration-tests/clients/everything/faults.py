@@ -154,7 +154,8 @@ def rpo(mirror: Dev) -> Any:
 def restore(world: World) -> None:
     """Restores each backup into a new cluster, while the applications go on."""
     for source in world.clusters:
-        # The backup of a mirror has the records of its link's last cut, which is older than the time that the plan shows.
+        # A pinned cut has all that was acknowledged before the command, or at a mirror before its link's last cut. The time in the plan
+        # is that of the cut's end, and is no such bound.
         pin, now_ms = f"pin-{time.time_ns()}", 1_000 * time.time()
         link_ms = now_ms - 1_000 * source.wait("an RPO", partial(rpo, source)) - RPO_SLACK_MS if source is world.mirror else None
         source.command(f"backup pin {pin}")
@@ -167,7 +168,7 @@ def restore(world: World) -> None:
             new.command(f"backup restore --store far --pin {pin} --execute --yes")
             new.log_in("app", world.password)
             events, rows, kept = world.events.events(), world.rows.events(), Contents(new)
-        excuse(events, rows, kept, link_ms or plan["cut"]["time_ms"])
+        excuse(events, rows, kept, link_ms or now_ms)
         world.judge(events, rows, kept)
         source.command(f"backup unpin {pin} {world.store(source).options}")
 
