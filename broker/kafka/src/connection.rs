@@ -150,6 +150,16 @@ async fn moment_to_end(delay_ms: u64, may_end: &AtomicBool) {
     poll_fn(|_| if may_end.load(Ordering::Relaxed) { Poll::Ready(()) } else { Poll::Pending }).await;
 }
 
+/// Waits for `next`, unless the client has not logged in by `until`. The last request of a login is answered during that wait.
+async fn until_login<T>(requests: &impl Requests, until: Instant, next: impl Future<Output = T>) -> Result<T, Closed> {
+    let mut next = pin!(next);
+    match timeout_at(until, next.as_mut()).await {
+        Ok(next) => Ok(next),
+        Err(_) if requests.login_until().is_none() => Ok(next.await),
+        Err(_) => Err(Closed::LoginFailed),
+    }
+}
+
 /// `may_end` is set while no request has been begun without being queued for its response.
 async fn receive<S: AsyncRead>(
     reader: &mut ReadHalf<S>,
@@ -167,7 +177,7 @@ async fn receive<S: AsyncRead>(
         requests.is_open().await;
         let next = frames.next(|| requests.expects());
         let next = match requests.login_until() {
-            Some(until) => timeout_at(until, next).await.map_err(|_| Closed::LoginFailed)?,
+            Some(until) => until_login(requests, until, next).await?,
             None => next.await,
         };
         let Some(frame) = next? else { return Ok(()) };
@@ -280,6 +290,8 @@ mod tests {
         room: Option<Semaphore>,
         /// Heartbeats have to go to another broker.
         is_left_behind: bool,
+        /// The client has to log in by then. Its first heartbeat stands for that.
+        login_until: Option<Instant>,
     }
 
     impl Fake {
@@ -300,7 +312,7 @@ mod tests {
         async fn is_open(&self) {}
 
         fn login_until(&self) -> Option<Instant> {
-            None
+            self.login_until.filter(|_| self.begun.lock().is_empty())
         }
 
         fn expects(&self) -> Expected {
@@ -370,6 +382,25 @@ mod tests {
         let (client, server) = duplex(1 << 16);
         let stranded = Stranded::default();
         tokio::join!(serve(server, fake, stop, stop, &stranded), story(client)).0
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_may_stay_idle_beyond_the_time_for_its_login_only_if_it_has_logged_in() {
+        for logs_in in [true, false] {
+            let until = Instant::now() + Duration::from_millis(crate::limits::LOGIN_MS_MAX);
+            let (fake, stop) = (Fake { login_until: Some(until), ..Fake::default() }, CancellationToken::new());
+            let story = async |mut client: DuplexStream| {
+                if logs_in {
+                    client.write_all(&heartbeat(1)).await.expect("it is open");
+                    assert_eq!(answered(&mut client).await, Some(1));
+                    tokio::time::sleep_until(until + Duration::from_secs(1)).await;
+                    client.write_all(&heartbeat(2)).await.expect("it is open");
+                }
+                assert_eq!(answered(&mut client).await, logs_in.then_some(2));
+            };
+            let outcome = serve_client(&fake, &stop, story).await;
+            assert_eq!(matches!(outcome, Err(Closed::LoginFailed)), !logs_in, "{outcome:?}");
+        }
     }
 
     #[tokio::test]
