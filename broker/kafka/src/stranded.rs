@@ -37,8 +37,8 @@ pub(crate) struct Stranded {
     is_librdkafka: AtomicBool,
     /// When the client added offsets to a transaction that has not ended since. It calls the group coordinator next.
     added_offsets_at: AtomicU64,
-    /// When it connected during a failover, if it has asked for nothing since. If the transaction coordinator has failed
-    /// too, this is all that its successor sees of a producer that waits.
+    /// When it connected, if it has asked for nothing since. If a producer that waits has lost the connection on which it
+    /// added its offsets, shortly before or after the fencing, this is all that its transaction coordinator sees of it.
     unused_since: AtomicU64,
 }
 
@@ -54,9 +54,8 @@ impl Stranded {
             let name = software_name(frame).unwrap_or_default();
             let is_librdkafka = name.contains("rdkafka") || name.starts_with("confluent-kafka");
             self.is_librdkafka.store(is_librdkafka, Relaxed);
-            let (now, fenced) = (now(), self.fenced_at.load(Relaxed));
-            if is_librdkafka && fenced > 0 && now <= fenced + STRANDED_FAILOVER_MS {
-                self.unused_since.store(now, Relaxed);
+            if is_librdkafka {
+                self.unused_since.store(now(), Relaxed);
             }
         } else if key != SaslHandshakeRequest::KEY && key != SaslAuthenticateRequest::KEY {
             self.unused_since.store(0, Relaxed);
@@ -97,7 +96,8 @@ impl Stranded {
                 sign.store(0, Relaxed);
                 return false;
             }
-            fenced > 0 && since <= fenced + STRANDED_CACHE_MS && now >= due(since, fenced, begins_wait)
+            let window = if begins_wait { STRANDED_CACHE_MS } else { STRANDED_FAILOVER_MS };
+            fenced > 0 && since <= fenced + window && now >= due(since, fenced, begins_wait)
         })
     }
 }
@@ -178,5 +178,15 @@ mod tests {
         let used = connected("librdkafka", FENCED, soon);
         send(&used, HeartbeatRequest::default(), soon);
         assert_eq!(closed_after(&used, soon), None);
+    }
+
+    #[test]
+    fn an_unused_connection_that_was_opened_shortly_before_the_fencing_is_closed_too() {
+        for (before, expected) in [(150, Some(STRANDED_WAIT_MS)), (STRANDED_SIGN_MS, None)] {
+            let connection = connected("librdkafka", 0, FENCED - before);
+            assert!(!connection.check(FENCED - 1));
+            connection.fenced_at.store(FENCED, Relaxed);
+            assert_eq!(closed_after(&connection, FENCED), expected);
+        }
     }
 }
