@@ -1,7 +1,7 @@
 //! The [former log](super::former) of a copy that was found damaged. It waits among the strays, under a name that has its agreement and ends
 //! in `.former`. One rename later makes it a [moved log](super::moved_logs) or an ordinary stray.
 //!
-//! Invariant: it is not compared before records may be lost. A leader that still has them would end the report, and could be lost next.
+//! Invariant: it is not compared while this broker copies from a leader. One that has its records would end the report, and could be lost next.
 
 use log::LogError;
 use log::data_dir::DataDir;

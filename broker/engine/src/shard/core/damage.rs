@@ -109,10 +109,17 @@ impl<Io: CoreIo> ShardCore<Io> {
         let (mut waiting_logs, mut waiting_orphans) = (Vec::new(), Vec::new());
         for log in logs {
             match self.is_missed(log.at, log.epoch) {
-                Some(is_reported) => {
-                    orphans.extend(log.detach_former(&self.data)?);
-                    log.settle(&self.data, is_reported)?;
-                }
+                Some(is_reported) => match log.detach_former(&self.data) {
+                    Ok(orphan) => {
+                        orphans.extend(orphan);
+                        log.settle(&self.data, is_reported)?;
+                    }
+                    Err(error @ (LogError::Read { .. } | LogError::Damaged(_))) if error.shortage().is_none() => {
+                        tracing::warn!(partition = %log.at, %error, "a damaged log is reported, since its old log is unreadable");
+                        log.settle(&self.data, true)?;
+                    }
+                    Err(error) => return Err(error),
+                },
                 None => waiting_logs.push(log),
             }
             self.io.progressed();
@@ -174,11 +181,11 @@ impl<Io: CoreIo> ShardCore<Io> {
 
     /// Like [`Self::is_missed`]. The log was kept because too few others had its records, so it waits until the next copy is in sync.
     fn is_orphan_missed(&self, orphan: &Orphan) -> Option<bool> {
-        let is_copying = self.image.topics.partition(orphan.at).is_some_and(|state| {
-            // An observer never joins the ISR, unless it is promoted.
-            let is_needed = state.is_electable(self.me) || (state.observers.contains(&self.me) && state.isr.len() < 2);
-            is_needed && !state.isr.contains(&self.me)
-        });
-        self.is_missed(orphan.at, orphan.agreement.epoch).filter(|is_missed| *is_missed || !is_copying)
+        let is_missed = self.is_missed(orphan.at, orphan.agreement.epoch);
+        let Some(state) = self.image.topics.partition(orphan.at) else { return is_missed };
+        // An observer never joins the ISR, unless it is promoted.
+        let is_needed = state.is_electable(self.me) || (state.observers.contains(&self.me) && state.isr.len() < 2);
+        let is_copying = is_needed && state.leader.is_some() && !state.isr.contains(&self.me);
+        is_missed.filter(|_| !is_copying)
     }
 }

@@ -166,11 +166,13 @@ fn the_old_log_in_a_damaged_copy_is_reported_and_compared_if_the_leader_is_lost(
     assert_eq!((noticed(&core), has_unjudged(&core)), (vec![(Kind::Lacking, "offsets 2 to 3".to_owned())], false));
 }
 
-#[test]
-fn the_old_log_waits_by_itself_even_if_its_damaged_copy_is_reported() {
-    let mut core = core(&MemStorage::new());
+/// Broker 2 leads alone after an unclean election. Returns its epoch too.
+fn elected_uncleanly() -> (MetadataImage, LeaderEpoch) {
     let recovery = Some(RecoveryState::Recovering);
-    let mut image = changed_image(PartitionChange { isr: only(2), recovery, ..elect(2) });
+    // The test's batches have epoch 1, so the election has to begin a later one.
+    let mut image = changed_image(PartitionChange { bump_leader_epoch: true, ..PartitionChange::default() });
+    let changes = vec![PartitionChange { isr: only(2), recovery, ..elect(2) }];
+    image.fold(&Fact::PartitionsChanged(PartitionsChanged { topic: at(10, 0).topic, changes }));
     let epoch = image.topics.partition(at(10, 0)).expect("it exists").leader_epoch;
     image.fold(&Fact::UncleanElection(UncleanElection {
         topic: at(10, 0).topic,
@@ -182,6 +184,24 @@ fn the_old_log_waits_by_itself_even_if_its_damaged_copy_is_reported() {
         forced_now: false,
         at_ms: 0,
     }));
+    (image, epoch)
+}
+
+#[test]
+fn an_old_log_that_an_unclean_election_may_have_overruled_is_compared_only_once_the_next_copy_is_in_sync() {
+    let mut core = with_damaged_copy();
+    take(&mut core, elected_uncleanly().0);
+    tick(&mut core);
+    assert_eq!((reported(&core), has_unjudged(&core)), (0, true));
+    let (isr, recovery) = (Some(vec![ME, BrokerId(2)]), Some(RecoveryState::Recovered));
+    change(&mut core, PartitionChange { isr, recovery, ..PartitionChange::default() });
+    tick(&mut core);
+    assert_eq!((reported(&core), has_unjudged(&core)), (4, false));
+}
+
+#[test]
+fn the_old_log_waits_by_itself_even_if_its_damaged_copy_is_reported() {
+    let (mut core, (image, epoch)) = (core(&MemStorage::new()), elected_uncleanly());
     let (mut log, _) = core.data.open_partition(at(10, 0).topic.0, 0, LogConfig::default()).expect("a new log");
     append(&mut log, "first");
     let page = postcard::to_stdvec(&(epoch.0, 0_u64, 2_u64)).expect("plain numbers");
