@@ -264,9 +264,7 @@ impl Copying {
         let link = cx.link;
         let mut cut = to_store(cx.image, &reached, |topic| topics.contains(topic));
         self.first_epochs.retain(|id, _| !topics.contains(id));
-        cut.members.clone_from(&reached.members);
-        carry_over_absent_topics(cx, shared, following, &reached, &mut cut);
-        super::deleted_groups::note(shared.cut.as_ref(), &reached, &mut cut.head);
+        complete_groups(cx, shared, following, &reached, &mut cut);
         match held.as_ref().zip(shared.cut.as_ref()) {
             Some((held, stored)) => partial_cuts::hold_back(cx, stored, &reached, held, &mut cut),
             None => cut.incomplete.extend(&reached.lacking),
@@ -417,6 +415,13 @@ fn why_behind(shared: &Shared, image: &MetadataImage, at: TopicPartition, end: &
         }
         Some(_) => format!("{name} has not been compared with the source"),
     }
+}
+
+/// Gives the next cut its groups' members, and what is known of their offsets in the topics that it lacks.
+fn complete_groups(cx: &Cx, shared: &Shared, following: &Following, reached: &Pending, cut: &mut StoredCut) {
+    cut.members.clone_from(&reached.members);
+    carry_over_absent_topics(cx, shared, following, reached, cut);
+    super::deleted_groups::note(shared.cut.as_ref(), reached, &mut cut.head);
 }
 
 /// Marks the mirror topics that the source's cut lacks as incomplete, and keeps their groups' earlier offsets. They may be missing only
