@@ -1,9 +1,10 @@
 //! The basics: start, write, read, kill nodes, stop, start again.
 
 use crate::program;
+use client::{Consumer, ConsumerConfig, Start};
 use deploy::dev::cluster::NodeState;
 use deploy::dev::layout::NodeName;
-use integration_tests::kit::{Options, TestCluster, eventually, stdout};
+use integration_tests::kit::{Options, PATIENCE, TestCluster, eventually, eventually_async, runtime, stdout};
 use std::collections::BTreeSet;
 
 #[test]
@@ -36,12 +37,26 @@ fn acknowledged_records_survive_killed_nodes() {
     assert_eq!(cluster.consume("events"), (0..6_000).collect());
 }
 
+/// A consumer that is sent to the log start of `events` learns the epoch before it without taking a record, and can read with that.
+async fn read_from_log_start(cluster: &TestCluster, log_start: u64) {
+    let mut consumer = Consumer::new(ConsumerConfig::new(&cluster.bootstrap()).expect("addresses of brokers"));
+    consumer.assign("events", None, Start::Offset(log_start)).await.expect("the topic exists");
+    eventually_async("the consumer knows the epoch before the log start", || {
+        let reached = consumer.reached("events", 0);
+        std::future::ready(reached.and_then(|reached| reached.epoch).ok_or_else(|| format!("{reached:?}")))
+    })
+    .await;
+    let record = tokio::time::timeout(PATIENCE, consumer.recv()).await.expect("a record in time");
+    assert_eq!(record.expect("nothing was lost").offset, log_start);
+}
+
 #[test]
 fn trimmed_records_stay_deleted_after_a_change_of_leaders() {
     let cluster = TestCluster::start(program(), &Options::default());
     cluster.run("topic create events --partitions 1 --replicas 3");
     cluster.produce("events", 0..1_000);
     cluster.run("topic trim events --partition 0 --before 400 --yes");
+    runtime().block_on(read_from_log_start(&cluster, 400));
     for broker in (1..=3).map(NodeName::broker) {
         cluster.kill(broker);
         assert_eq!(cluster.consume("events"), (400..1_000).collect());

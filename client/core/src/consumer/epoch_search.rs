@@ -4,8 +4,12 @@
 //! also has its epoch. If a position is confirmed without an epoch, that is looked up at the same leader. Should another one take over
 //! first, only a record of the first leader's own epoch proves that their logs agree. Anything else counts as a loss.
 //!
-//! A leader that has removed the record cannot tell its epoch at all. That may last for days, in which clean elections must not fail
-//! the consumer. So there the leader's own epoch serves as a bound: no record before the position is from a later one.
+//! If the log starts at the position, looking back is refused. The consumer then asks for the log start before it fetches, since
+//! that answer also confirms the position and has its epoch at once.
+//!
+//! A leader that has removed the record may name no epoch: it runs release 0.3, or began its copy after the deletion. That may last
+//! for days, in which clean elections must not fail the consumer. So there, and in a gap that compaction has left, the leader's own
+//! epoch serves as a bound: no record before the position is from a later one.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 /// What a leader has said about the record before a position.
@@ -28,6 +32,8 @@ enum Step {
     Unseen,
     /// A fetch that looks back is unanswered.
     LookingBack,
+    /// That fetch was refused because the log starts at the position, so the leader has to be asked for its log start.
+    AtLogStart,
     /// The record before has to be looked up.
     Due,
     /// That lookup is unanswered.
@@ -63,8 +69,7 @@ impl EpochSearch {
     pub(super) fn begin_look_back(&mut self, leader_epoch: u32) -> bool {
         let is_due = self.step == Step::Unseen && self.looked_back_in != Some(leader_epoch);
         if is_due {
-            // This leader may have the record that an earlier one had removed.
-            (self.step, self.looked_back_in, self.has_bound) = (Step::LookingBack, Some(leader_epoch), false);
+            (self.step, self.looked_back_in) = (Step::LookingBack, Some(leader_epoch));
         }
         is_due
     }
@@ -85,7 +90,17 @@ impl EpochSearch {
 
     /// The fetch that looked back has shown that the log starts at the position.
     pub(super) fn note_log_start(&mut self) {
-        self.has_bound = true;
+        self.step = Step::AtLogStart;
+    }
+
+    /// Whether the leader has to be asked for its log start before the next fetch.
+    pub(super) fn needs_log_start(self) -> bool {
+        self.step == Step::AtLogStart
+    }
+
+    /// The log does not start at the position any more, so that is still unconfirmed.
+    pub(super) fn forget_log_start(&mut self) {
+        self.step = Step::Unseen;
     }
 
     /// Whether the answer to a fetch without an epoch may be used. If not, a lookup is due.

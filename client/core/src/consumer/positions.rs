@@ -197,7 +197,7 @@ impl Position {
     }
 
     /// Takes the refusal of a fetch that has looked back. Returns whether it is a final one, which may apply only to the record before
-    /// the position, so that a plain fetch has to follow.
+    /// the position, so that another request has to follow.
     fn take_refused_look_back(&mut self, code: ErrorCode, marks: Option<Marks>) -> bool {
         let is_outside = code == ErrorCode::OffsetOutOfRange;
         if is_outside && marks.is_some_and(|marks| marks.log_start == self.fetch) {
@@ -372,6 +372,7 @@ impl Positions {
             let room = p.queued < self.settings.partition_bytes && self.queued < self.settings.queued_bytes;
             let ask = match p.start {
                 Some(start) => Ask::Offset(start),
+                None if p.search.needs_log_start() => Ask::Offset(Start::Earliest),
                 None if room => Ask::Records { offset: p.fetch, last_epoch: p.last_epoch },
                 None => return None,
             };
@@ -454,6 +455,11 @@ impl Positions {
         position.state = State::Ready;
         position.topic = position.asked_of;
         position.failures = 0;
+        // The answer must not move a named offset. If that was deleted meanwhile, the next fetch is refused.
+        if position.search.needs_log_start() && found.is_none_or(|start| start.offset != position.fetch) {
+            position.search.forget_log_start();
+            return;
+        }
         match found {
             Some(Reached { offset, epoch }) => {
                 position.start = None;
@@ -466,6 +472,7 @@ impl Positions {
                 position.search = EpochSearch::named_by(position.leader_epoch);
                 let from_start = work.ask == Ask::Offset(Start::Earliest);
                 if from_start {
+                    // If this answer names no epoch, a lookup would not find one either.
                     position.search.end_lookup(Before::LogStart, position.leader_epoch);
                 }
                 let Key { topic, partition } = work.key.clone();

@@ -228,16 +228,72 @@ fn the_first_answer_for_a_named_offset_brings_the_epoch_before_it() {
     assert_eq!(offsets(&mut positions), [40, 41]);
 }
 
-#[test]
-fn a_position_is_not_refused_because_the_record_before_it_is() {
+/// The leader in epoch 2 has refused to look back, since its log starts at 40. The work is the request for its log start.
+fn asking_for_log_start_at_40() -> (Positions, Work) {
     let (mut positions, work) = looking_back_from_40();
     let log = Marks { high_watermark: Some(42), log_start: 40 };
     positions.failed(&work, ApiError::new(ErrorCode::OffsetOutOfRange, "outside"), Some(log), "b", 0);
     assert!(positions.take_next().is_none());
-    assert_eq!(only_work(&positions, 0), work);
-    assert!(!positions.begin_look_back(&work), "this leader was asked already");
+    assert_eq!(positions.position(&key(0)), Some(40));
+    let work = only_work(&positions, 0);
+    assert_eq!(work.ask, Ask::Offset(Start::Earliest));
+    assert!(positions.asked(&work, TOPIC) && !positions.begin_look_back(&work));
+    (positions, work)
+}
+
+#[test]
+fn other_records_from_no_later_epoch_before_a_named_log_start_are_a_loss() {
+    let (mut positions, work) = asking_for_log_start_at_40();
+    positions.resolved_at(&work, Some(Reached { offset: 40, epoch: Some(2) }));
+    let work = only_work(&positions, 0);
+    assert_eq!(work.ask, Ask::Records { offset: 40, last_epoch: Some(2) });
+    // The next leader has records of epoch 1 up to offset 45, which a mere bound would let pass.
     positions.note_leader_epoch(&work, 3);
-    assert!(positions.begin_look_back(&work));
+    let mut error = ApiError::new(ErrorCode::OffsetOutOfRange, "the logs diverge");
+    (error.field, error.limit) = ("last_fetched_epoch".to_owned(), "45".to_owned());
+    positions.failed(&work, error, Some(marks(45)), "b", 0);
+    assert!(matches!(positions.take_next(), Some(Err(Error::LogTruncated { offset: 40, .. }))));
+}
+
+#[test]
+fn a_clean_election_right_after_the_answer_for_a_named_log_start_is_no_loss() {
+    let (mut positions, work) = asking_for_log_start_at_40();
+    let start = Reached { offset: 40, epoch: Some(1) };
+    positions.resolved_at(&work, Some(start));
+    assert_eq!(positions.reached(&key(0)), Some(start));
+    assert_eq!(positions.epoch_lookup(&work), None, "there is no later answer that an election could prevent");
+    let work = only_work(&positions, 0);
+    positions.note_leader_epoch(&work, 3);
+    positions.fetched(&work, batch(40, 42, 3).into(), marks(42));
+    assert_eq!(offsets(&mut positions), [40, 41]);
+}
+
+#[test]
+fn the_next_leader_is_asked_for_the_log_start_if_the_first_one_does_not_answer() {
+    let (mut positions, work) = asking_for_log_start_at_40();
+    assert_eq!(positions.failed(&work, ApiError::new(ErrorCode::NotLeader, "replaced"), None, "b", 0), After::Refresh);
+    positions.unblock_all();
+    assert_eq!(only_work(&positions, 0), work);
+    positions.note_leader_epoch(&work, 3);
+    positions.resolved_at(&work, Some(Reached { offset: 40, epoch: Some(1) }));
+    assert!(positions.take_next().is_none());
+    assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 40, last_epoch: Some(1) });
+}
+
+#[test]
+fn another_log_start_neither_moves_nor_confirms_a_named_offset() {
+    let at = |offset| Some(Reached { offset, epoch: Some(1) });
+    for found in [at(30), at(50), None] {
+        let (mut positions, work) = asking_for_log_start_at_40();
+        positions.resolved_at(&work, found);
+        assert_eq!(positions.reached(&key(0)), Some(Reached { offset: 40, epoch: None }));
+        let work = only_work(&positions, 0);
+        assert_eq!(work.ask, Ask::Records { offset: 40, last_epoch: None });
+        assert!(positions.is_unconfirmed(&work));
+        assert!(!positions.begin_look_back(&work), "this leader was asked already");
+        positions.note_leader_epoch(&work, 3);
+        assert!(positions.begin_look_back(&work));
+    }
 }
 
 #[test]
@@ -250,22 +306,25 @@ fn a_fetch_looks_back_again_after_an_error_that_passes() {
 }
 
 #[test]
-fn a_new_leader_may_still_have_records_before_a_named_offset_at_which_its_predecessor_started() {
-    let (mut positions, work) = looking_back_from_40();
-    let log = Marks { high_watermark: Some(40), log_start: 40 };
-    positions.failed(&work, ApiError::new(ErrorCode::OffsetOutOfRange, "outside"), Some(log), "b", 0);
-    positions.fetched(&work, Bytes::new(), log);
-    assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
-    positions.looked_up(&work, Before::Epoch(1), 3, 0);
-    assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 40, last_epoch: Some(1) });
+fn a_leader_that_names_no_epoch_before_a_named_log_start_gives_a_bound() {
+    for (before, is_lost) in [(Before::Epoch(1), false), (Before::LogStart, false), (Before::Epoch(3), true)] {
+        let (mut positions, work) = asking_for_log_start_at_40();
+        positions.resolved(&work, Some(40));
+        let work = only_work(&positions, 0);
+        positions.note_leader_epoch(&work, 3);
+        positions.fetched(&work, Bytes::new(), marks(40));
+        assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
+        positions.looked_up(&work, before, 3, 0);
+        assert_eq!(is_truncated_at_40(&mut positions), is_lost, "{before:?}");
+    }
 }
 
 #[test]
 fn the_log_start_of_one_leader_is_no_bound_for_the_next() {
-    let (mut positions, work) = looking_back_from_40();
-    let log = Marks { high_watermark: Some(40), log_start: 40 };
-    positions.failed(&work, ApiError::new(ErrorCode::OffsetOutOfRange, "outside"), Some(log), "b", 0);
+    let (mut positions, work) = asking_for_log_start_at_40();
     positions.note_leader_epoch(&work, 3);
+    positions.resolved(&work, Some(30));
+    let work = only_work(&positions, 0);
     assert!(positions.begin_look_back(&work));
     positions.fetched(&work, Bytes::new(), marks(40));
     assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
