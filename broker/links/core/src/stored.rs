@@ -311,12 +311,15 @@ pub(crate) struct Skipped {
     /// It replaces a report about other offsets.
     #[prost(bool, tag = "5")]
     pub(crate) has_earlier: bool,
+    /// Some of these offsets, or of the others, may not be missing.
+    #[prost(bool, tag = "6")]
+    pub(crate) is_upper_bound: bool,
 }
 
 /// Where the logs of a topic began at the source when the link first saw them.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct FirstStarts {
-    /// By partition. -1: not seen yet.
+    /// By partition. -1: not seen yet. -2: assumed to be 0.
     #[prost(sint64, repeated, tag = "1")]
     pub(crate) offsets: Vec<i64>,
 }

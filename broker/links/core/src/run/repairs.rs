@@ -119,9 +119,8 @@ impl Repairs {
                     unkept.extend((kept != ordered).then_some(at));
                     rewinds.push((at, kept.map_or(RewindTo::Empty(start), RewindTo::End)));
                 }
-                let missing = self.origins.first_missing(at, log)..start;
-                if rewinds.last() == Some(&(at, RewindTo::Empty(start))) && !missing.is_empty() {
-                    skipped.push((at, missing));
+                if rewinds.last() == Some(&(at, RewindTo::Empty(start))) {
+                    skipped.extend(self.origins.skip(at, log, start));
                 }
             }
         }

@@ -1,15 +1,16 @@
 //! Reports the offsets that a mirror skips because the source has deleted them.
 //!
 //! To leave out those that were gone before their topic was linked, it stores where each log of the source began when the link first
-//! saw it. A topic that may have been linked from its first record on counts from offset 0.
+//! saw it. A topic that may have been linked from its first record on counts from offset 0. Where it cannot tell which offsets are
+//! missing, it names all that may be, and says so.
 
 use bytes::Bytes;
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::metadata::features::Feature;
 use protocol::metadata::links::LinkState;
+use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use super::reports::is_shown;
 use super::shared::Shared;
@@ -21,6 +22,18 @@ use crate::stored::{FirstStarts, Skipped};
 use crate::survey::Log;
 
 const UNSEEN: i64 = -1;
+/// Counts as offset 0, but the source may have deleted records before the topic was linked.
+const ASSUMED: i64 = -2;
+
+/// The offsets from `from` to before `end`, which a log will not get.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Skip {
+    at: TopicPartition,
+    from: u64,
+    end: u64,
+    /// The log may have had some of them, or they may have been gone before it was linked.
+    is_upper_bound: bool,
+}
 
 /// For each partition, the offset from which the link has to copy it.
 #[derive(Debug, Default)]
@@ -40,21 +53,23 @@ impl Origins {
         self.is_stored &= rows.len() == before;
         for topic in topics_of(image, link.id) {
             let old = rows.get(&topic.id.0.as_bytes()[..]);
-            if old.is_some_and(|row| !row.offsets.contains(&UNSEEN)) {
+            if old.is_some_and(|row| row.offsets.iter().all(|offset| *offset >= 0)) {
                 continue;
             }
-            // It is younger than the cut, or this cluster has owned the link.
-            let is_all_owed = shared.cut.as_ref().map_or(link.turn > 1, |cut| cut.covers(topic));
-            let first = |at: TopicPartition| {
+            let presumed = presumed_origin(cx, shared, topic);
+            let first = |at: TopicPartition, presumed: i64| {
                 let log = shared.surveys.seen.get(at);
-                if is_all_owed || log.is_some_and(|log| log.end.high_watermark > 0) {
-                    return Some(0);
+                if log.is_some_and(|log| log.end.high_watermark > 0) {
+                    return 0;
                 }
                 let start = log.and_then(|log| log.copy.peer_log_start).or_else(|| Some(newest?.end(at)?.log_start));
-                i64::try_from(start?).ok()
+                // A log that is seen to begin at 0 confirms the assumption.
+                let start = start.filter(|start| *start == 0 || presumed == UNSEEN);
+                start.and_then(|start| i64::try_from(start).ok()).unwrap_or(presumed)
             };
             let offsets = numbered(topic).map(|(at, _)| match old.map_or(UNSEEN, |row| row.of(at)) {
-                UNSEEN => first(at).unwrap_or(UNSEEN),
+                UNSEEN => first(at, presumed),
+                ASSUMED => first(at, ASSUMED),
                 known => known,
             });
             let row = FirstStarts { offsets: offsets.collect() };
@@ -67,13 +82,32 @@ impl Origins {
         }
     }
 
-    /// The first offset that the link was to copy and that a log is known not to have got.
-    pub(super) fn first_missing(&self, at: TopicPartition, log: &Log) -> u64 {
-        if log.end.high_watermark > 0 {
-            return log.copy.diverges_at.filter(|_| !log.copy.is_fork_unknown).unwrap_or(log.end.high_watermark);
+    /// The offsets that the link was to copy, and that a log may lack if it begins anew at `end`.
+    pub(super) fn skip(&self, at: TopicPartition, log: &Log, end: u64) -> Option<Skip> {
+        let (from, is_upper_bound) = if log.end.high_watermark > 0 && !log.copy.is_fork_unknown {
+            (log.copy.diverges_at.unwrap_or(log.end.high_watermark), false)
+        } else {
+            let row = self.rows.as_ref().and_then(|rows| rows.get(&at.topic.0.as_bytes()[..]));
+            let origin = row.and_then(|row| u64::try_from(row.of(at)).ok());
+            // After an unknown fork, any of the log's records may be the source's, or none.
+            (origin.unwrap_or(0), origin.is_none() || log.copy.is_fork_unknown)
+        };
+        (from < end).then_some(Skip { at, from, end, is_upper_bound })
+    }
+}
+
+/// The origin of a topic's logs by the stored cut alone: 0, [`ASSUMED`], or [`UNSEEN`] if it is where they are first seen to begin.
+fn presumed_origin(cx: &Cx, shared: &Shared, topic: &Topic) -> i64 {
+    match &shared.cut {
+        Some(cut) if cut.topics.contains_key(&topic.id) => 0,
+        Some(cut) if cut.covers(topic) => {
+            // Kafka does not tell a new topic from one that it has hidden, and a restored log can begin at any offset.
+            let is_new = cut.head.newest_topic_ms > 0 && cx.image.restored_epochs(topic).is_empty();
+            if is_new { 0 } else { ASSUMED }
         }
-        let row = self.rows.as_ref().and_then(|rows| rows.get(&at.topic.0.as_bytes()[..]));
-        row.and_then(|row| u64::try_from(row.of(at)).ok()).unwrap_or(0)
+        // This cluster has owned the link, and nothing shows when the topic has joined it.
+        None if cx.link.turn > 1 => ASSUMED,
+        _ => UNSEEN,
     }
 }
 
@@ -85,27 +119,31 @@ impl FirstStarts {
 }
 
 /// Stores the report about these offsets. Those of a topic must follow each other.
-pub(super) fn report(cx: &mut Cx, shared: &mut Shared, skips: &[(TopicPartition, Range<u64>)]) {
-    for of_topic in skips.chunk_by(|one, other| one.0.topic == other.0.topic) {
-        report_topic(cx, shared, of_topic[0].0.topic, of_topic);
+pub(super) fn report(cx: &mut Cx, shared: &mut Shared, skips: &[Skip]) {
+    for of_topic in skips.chunk_by(|one, other| one.at.topic == other.at.topic) {
+        report_topic(cx, shared, of_topic[0].at.topic, of_topic);
     }
     if !skips.is_empty() {
         shared.save_losses(cx);
     }
 }
 
-fn report_topic(cx: &Cx, shared: &mut Shared, topic: TopicId, skips: &[(TopicPartition, Range<u64>)]) {
-    let (at, Range { start: from, end }) = skips[0].clone();
-    let mut new = Skipped { partition: at.partition, from, end, others: skips.len() as u64 - 1, has_earlier: false };
+fn report_topic(cx: &Cx, shared: &mut Shared, topic: TopicId, skips: &[Skip]) {
+    let Skip { at, from, end, .. } = skips[0];
+    let (others, is_upper_bound) = (skips.len() as u64 - 1, skips.iter().any(|skip| skip.is_upper_bound));
+    let mut new = Skipped { partition: at.partition, from, end, others, has_earlier: false, is_upper_bound };
     let last = shared.memo.losses.iter().find(|loss| loss.topic_id == topic.0.as_bytes()[..]);
     // A topic has one report, and a log can be overtaken again before it has copied anything.
     if let Some(old) = last.filter(|loss| is_shown(loss.wall)).and_then(|loss| loss.skipped) {
         let continues = old.partition == at.partition && (old.from..=old.end).contains(&from);
-        new.from = if continues { old.from } else { from };
+        if continues {
+            (new.from, new.end) = (old.from, old.end.max(end));
+        }
         new.has_earlier = old.has_earlier || !continues || old.others > new.others;
+        new.is_upper_bound |= old.is_upper_bound;
     }
     let warns = last.is_some_and(|loss| loss.warns_of_deleted_keys);
-    let mut logs = skips.iter().filter_map(|(at, _)| shared.surveys.seen.get(*at));
+    let mut logs = skips.iter().filter_map(|skip| shared.surveys.seen.get(skip.at));
     let wastes_copy =
         cx.link.state != LinkState::Resyncing && logs.any(|log| log.end.high_watermark > log.end.log_start);
     let allows_recopy = !(warns || wastes_copy || last.is_some_and(|loss| delays_recopy(cx, loss)));
@@ -117,10 +155,11 @@ fn report_topic(cx: &Cx, shared: &mut Shared, topic: TopicId, skips: &[(TopicPar
 
 /// The sentence that names a topic's skipped offsets.
 pub(super) fn in_words(cx: &Cx, topic: TopicId, skipped: Skipped) -> String {
-    let Skipped { partition, from, end, others, has_earlier } = skipped;
+    let Skipped { partition, from, end, others, has_earlier, is_upper_bound } = skipped;
     let name = name_of(cx.image, TopicPartition { topic, partition });
     let others = if others > 0 { format!(", and others of {others} more partitions,") } else { String::new() };
-    let lost = format!("the records of {name} from offset {from} to {}{others}", end - 1);
+    let at_most = if is_upper_bound { "at most " } else { "" };
+    let lost = format!("{at_most}the records of {name} from offset {from} to {}{others}", end - 1);
     let earlier = if has_earlier { ", as it did with others of that topic earlier" } else { "" };
     format!("the source has deleted {lost} before they were copied{earlier}")
 }

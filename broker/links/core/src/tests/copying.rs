@@ -254,7 +254,8 @@ fn an_overtaken_log_is_reported_although_retention_has_emptied_it() {
 }
 
 fn names_skipped(world: &mut World, from: u64) -> bool {
-    let offsets = format!("from offset {from} to {}", world.sites[0].log(orders(0)).start - 1);
+    let last = world.sites[0].log(orders(0)).start - 1;
+    let offsets = format!("has deleted the records of shop.orders/0 from offset {from} to {last}");
     world.describe(1).problems.iter().any(|it| it.kind == "link-overtaken" && it.message.contains(&offsets))
 }
 
@@ -348,6 +349,32 @@ fn a_new_copy_that_begins_beyond_the_log_names_the_skipped_offsets() {
     world.sites[0].logs.get_mut(&orders(0)).unwrap().trim(u64::MAX);
     world.run_until(30_000, |world| rewinds(world) > 0);
     assert!(names_skipped(&mut world, from));
+}
+
+#[test]
+fn skipped_offsets_are_an_upper_bound_only_if_the_source_may_have_hidden_the_topic() {
+    for (is_kafka, is_seen_empty, at_most) in [(true, false, "at most "), (true, true, ""), (false, false, "")] {
+        let mut world = World::new();
+        world.is_kafka = is_kafka;
+        world.run(1_000);
+        // Cuts tell new topics by the time of the newest one, and the first topics of these tests have none.
+        world.sites[0].cluster.create(id(3), "other");
+        world.create(&terms()).unwrap();
+        world.run(6_000);
+        let cluster = &mut world.sites[0].cluster;
+        cluster.create(id(2), "shop.new");
+        if !is_kafka {
+            cluster.apply(Fact::TopicLinked(TopicLinked { topic: id(2), link: Some(cluster.link().id) }));
+        }
+        if is_seen_empty {
+            world.run(6_000);
+        }
+        world.sites[0].logs.entry(TopicPartition { topic: id(2), partition: 0 }).or_default().start = 10;
+        world.run(6_000);
+        let offsets = format!("has deleted {at_most}the records of shop.new/0 from offset 0 to 9");
+        let problems = world.describe(1).problems;
+        assert!(problems.iter().any(|it| it.message.contains(&offsets)), "{is_kafka}, {is_seen_empty}: {problems:?}");
+    }
 }
 
 #[test]

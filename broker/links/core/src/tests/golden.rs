@@ -367,7 +367,16 @@ fn the_members_in_a_last_cut() {
 fn first_starts_and_skipped_offsets() {
     let starts = FirstStarts { offsets: vec![-1, 2] };
     check(key(Kind::FirstStarts, link(), &bytes("T")), starts, record("11 L T", "01 0a020104"));
-    let skipped = Some(Skipped { partition: 1, from: 2, end: 3, others: 4, has_earlier: true });
+    let skipped = Some(Skipped { partition: 1, from: 2, end: 3, others: 4, has_earlier: true, is_upper_bound: false });
     let memo = Memo { losses: vec![Loss { skipped, allows_recopy: true, ..Loss::default() }], ..Memo::default() };
     check(key(Kind::Memo, link(), &[]), memo, record("01 L", "01 3a0e 2a0a 0801 1002 1803 2004 2801 3001"));
+}
+
+#[test]
+fn an_assumed_first_start_and_an_upper_bound_of_skipped_offsets() {
+    let starts = FirstStarts { offsets: vec![-2] };
+    check(key(Kind::FirstStarts, link(), &bytes("T")), starts, record("11 L T", "01 0a0103"));
+    let skipped = Some(Skipped { is_upper_bound: true, ..Skipped::default() });
+    let memo = Memo { losses: vec![Loss { skipped, ..Loss::default() }], ..Memo::default() };
+    check(key(Kind::Memo, link(), &[]), memo, record("01 L", "01 3a04 2a02 3001"));
 }

@@ -251,6 +251,50 @@ fn a_resync_names_the_offsets_that_a_former_owners_empty_log_skips() {
     world.sites[1].logs.get_mut(&orders(0)).unwrap().start = from + 10;
     world.run(3_000);
     resync(&mut world);
-    let offsets = format!("from offset {from} to {}", from + 9);
-    assert!(world.describe(0).problems.iter().any(|it| it.message.contains(&offsets)));
+    assert_skipped(&mut world, &format!("the records of shop.orders/0 from offset {from} to {}", from + 9));
+}
+
+#[track_caller]
+fn assert_skipped(world: &mut World, records: &str) {
+    let (problems, words) = (world.describe(0).problems, format!("has deleted {records} before"));
+    assert!(problems.iter().any(|it| it.kind == "link-overtaken" && it.message.contains(&words)), "{problems:?}");
+}
+
+#[test]
+fn a_resync_that_cannot_tell_where_the_logs_part_names_all_offsets_that_may_be_missing() {
+    let mut world = fenced();
+    let end = world.sites[0].log(orders(0)).end();
+    world.is_producing = true;
+    world.run_until(10_000, |world| world.sites[1].log(orders(0)).end() > end);
+    world.sites[1].logs.get_mut(&orders(0)).unwrap().trim(end - 1);
+    world.stalled.insert(orders(0));
+    world.run(3_000);
+    resync(&mut world);
+    assert_skipped(&mut world, &format!("at most the records of shop.orders/0 from offset 0 to {}", end - 2));
+    // The offsets that the log skips next are exact, but the report still includes the others.
+    world.sites[1].logs.get_mut(&orders(0)).unwrap().trim(u64::MAX);
+    world.restart(0);
+    world.run(6_000);
+    let last = world.sites[1].log(orders(0)).start - 1;
+    assert_skipped(&mut world, &format!("at most the records of shop.orders/0 from offset 0 to {last}"));
+}
+
+#[test]
+fn a_topic_that_arrives_before_the_first_cut_of_a_resync_counts_from_offset_0_as_an_upper_bound() {
+    let mut world = fenced();
+    create(&mut world, 1, id(2));
+    world.sites[1].logs.entry(first(id(2))).or_default().start = 10;
+    resync(&mut world);
+    world.run(6_000);
+    assert_skipped(&mut world, "at most the records of shop.new/0 from offset 0 to 9");
+}
+
+#[test]
+fn a_resync_names_no_offsets_if_the_owner_has_only_deleted_what_both_had() {
+    let mut world = fenced();
+    world.sites[1].logs.get_mut(&orders(0)).unwrap().trim(10);
+    world.run(3_000);
+    resync(&mut world);
+    assert!(world.sites[0].set_aside > 0);
+    assert!(!world.problems(0).contains(&"link-overtaken".to_owned()));
 }
