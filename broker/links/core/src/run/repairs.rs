@@ -85,6 +85,7 @@ impl Repairs {
         let (image, link) = (cx.image, cx.link);
         self.origins.note(cx, shared, copying.queue.newest());
         if link.terms.is_paused || !shared.peer.is_present(cx.now) || !shared.peer.is_owner(link) {
+            shown_epochs::follow_without_owner(cx, shared);
             return false;
         }
         if let Some(newest) = copying.queue.newest() {

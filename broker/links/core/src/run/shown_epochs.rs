@@ -4,6 +4,7 @@
 //! A mirror shows the epoch of a restored owner at once, and so before the rewind. It must not show a higher one than the owner has,
 //! because its clients could then not move there. So an owner that was set back to a lower one skips ahead.
 
+use protocol::ids::TopicPartition;
 use protocol::limits::ENDED_EPOCHS_MAX;
 use protocol::metadata::features::Feature;
 use protocol::metadata::links::LinkState;
@@ -14,11 +15,36 @@ use protocol::rpc::pb::links::v1::CopyState;
 use super::shared::Shared;
 use crate::context::{Cx, numbered, topics_of};
 use crate::limits::{PARTITIONS_PER_COMMAND, TOPIC_CHANGES_MAX};
+use crate::survey::Log;
 
 /// Java's consumer learns the epoch of a batch when it commits or looks up an offset, and then ignores a leader with a lower one.
 ///
 /// This goes by the batches, so that the source's present epoch is still new to consumers if the log has to be rewound.
 pub(super) fn follow_batches(cx: &Cx, shared: &Shared) -> Vec<Change> {
+    show_last_epochs(cx, shared, |at, log| log.state == CopyState::Agrees || is_copy(cx, shared, at, log))
+}
+
+/// Does the same while the link is paused or has no owner, for the batches that arrived just before.
+pub(super) fn follow_without_owner(cx: &mut Cx, shared: &mut Shared) {
+    if !shared.partition_lane.is_ready(cx) {
+        return;
+    }
+    let changes = show_last_epochs(cx, shared, |at, log| is_copy(cx, shared, at, log));
+    if !changes.is_empty() {
+        shared.partition_lane.submit(cx, changes);
+    }
+}
+
+/// Whether a log that no fetcher vouches for has only batches of the source. It has reached a cut of the source, and has grown since
+/// only while it agreed. So an earlier survey could have shown the same epoch.
+fn is_copy(cx: &Cx, shared: &Shared, at: TopicPartition, log: &Log) -> bool {
+    // The cut with which this cluster has handed the link over is of its own logs.
+    let handed_cut = shared.switches.latest.as_ref().map(|switch| switch.handed_cut);
+    let is_in_cut = shared.cut.as_ref().is_some_and(|cut| Some(cut.head.id) != handed_cut && cut.end(at).is_some());
+    is_in_cut && cx.link.state == LinkState::Mirroring && log.state != CopyState::Diverged
+}
+
+fn show_last_epochs(cx: &Cx, shared: &Shared, is_trusted: impl Fn(TopicPartition, &Log) -> bool) -> Vec<Change> {
     let (image, link) = (cx.image, cx.link);
     // A switchover is about to show higher epochs anyway.
     if link.state == LinkState::TakingOver || link.is_unchecked || !image.cluster.allows(Feature::DistinctEpochs) {
@@ -26,8 +52,7 @@ pub(super) fn follow_batches(cx: &Cx, shared: &Shared) -> Vec<Change> {
     }
     let changes = topics_of(image, link.id).filter_map(|topic| {
         let behind = numbered(topic).filter_map(|(at, _)| {
-            let leader_epoch =
-                shared.surveys.seen.get(at).filter(|log| log.state == CopyState::Agrees)?.end.last_epoch?;
+            let leader_epoch = shared.surveys.seen.get(at).filter(|log| is_trusted(at, log))?.end.last_epoch?;
             let is_due = image.links.foreign_log(at).can_show(leader_epoch);
             is_due.then_some(ShownEpoch { partition: at.partition, leader_epoch })
         });

@@ -242,6 +242,56 @@ fn a_mirror_shows_the_epoch_of_its_last_batch_after_an_election_at_the_owner() {
     world.assert_healthy();
 }
 
+/// Lets the mirror copy a batch of a new leader epoch, and hides that log from surveys before one has seen the batch.
+fn copy_new_epoch_unseen(world: &mut World) -> u32 {
+    use protocol::metadata::record::{PartitionChange, PartitionsChanged};
+
+    let changes = vec![PartitionChange { bump_leader_epoch: true, ..Default::default() }];
+    world.sites[0].cluster.apply(Fact::PartitionsChanged(PartitionsChanged { topic: id(1), changes }));
+    let epoch = world.sites[0].leader_epoch(orders(0));
+    world.run_until(1_000, |world| world.sites[1].end(orders(0)).last_epoch == Some(epoch));
+    world.sites[1].offline.insert(orders(0));
+    epoch
+}
+
+fn shown_epoch(world: &World) -> u32 {
+    world.sites[1].cluster.image.shown_leader_epoch(orders(0)).0
+}
+
+#[test]
+fn a_mirror_shows_the_epoch_of_a_batch_that_arrived_just_before_copying_stopped() {
+    // After 100 ms the owner still counts as present.
+    for (is_paused, unseen_ms) in [(false, 100), (false, 10_000), (true, 2_000)] {
+        let mut world = World::linked(&super::world::terms());
+        let epoch = copy_new_epoch_unseen(&mut world);
+        if is_paused {
+            world.alter(1, AlterLinkRequest { is_paused: Some(true), ..Default::default() }).unwrap();
+        } else {
+            world.is_disconnected = true;
+        }
+        world.run(unseen_ms);
+        assert!(shown_epoch(&world) < epoch);
+        world.sites[1].offline.clear();
+        world.run(6_000);
+        assert_eq!(shown_epoch(&world), epoch, "{is_paused}, {unseen_ms}");
+    }
+}
+
+#[test]
+fn a_mirror_without_its_owner_shows_no_new_epoch_of_a_topic_outside_the_cut() {
+    let mut world = World::new();
+    world.run(1_000);
+    world.stalled.insert(orders(1));
+    world.create(&super::world::terms()).unwrap();
+    world.run(3_000);
+    let epoch = copy_new_epoch_unseen(&mut world);
+    world.is_disconnected = true;
+    world.run(100);
+    world.sites[1].offline.clear();
+    world.run(10_000);
+    assert!(shown_epoch(&world) < epoch);
+}
+
 #[test]
 fn a_resync_names_the_offsets_that_a_former_owners_empty_log_skips() {
     let mut world = fenced();
