@@ -2,7 +2,7 @@
 //!
 //! A *pass* asks each log where it ends, reads the backup from there, and appends without waiting for commits. A partition that fails,
 //! or commits nothing for a while, is left to the next pass, so it holds up no other. Progress is in the logs alone, so a pass can be
-//! dropped at any moment. If damage is skipped, a pass also compares what the log has with the backup, to find the holes of earlier ones.
+//! dropped at any moment. If damage is skipped, a pass first reads the log back, to find the holes of earlier ones.
 //!
 //! Invariants: uncommitted batches stay within [`IN_FLIGHT_BYTES`] and one piece. A partition is noted as filled only after all its
 //! appends were committed and its log was trimmed to the cut's start.
@@ -20,7 +20,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::goal::Goal;
-use crate::lane::Lane;
+use crate::lane::{Lane, Tag};
 use crate::limits::{
     APPENDS_IN_FLIGHT, BACKOFF_MS_MAX, BACKOFF_MS_MIN, IN_FLIGHT_BYTES, PARTITION_IN_FLIGHT_BYTES, PARTITIONS_AT_ONCE,
     READ_BACK_BYTES, SHAPE_ATTEMPTS, STALL_MS, WASTED_BYTES_MAX,
@@ -102,6 +102,9 @@ impl Pass<'_> {
         self.notes.with(self.restore, |notes| notes.chosen = Some(chosen.clone()));
         let goal = Goal { extents: extents(&chosen, &chosen.state), ..Goal::default() };
         self.enter_all(&goal, share).await?;
+        for source in self.lanes.keys().copied().collect::<Vec<_>>() {
+            self.recall(source).await;
+        }
         let copied = self.copy(&archive, &chosen, share.restore.skips_damaged).await;
         for source in self.lanes.keys().copied().collect::<Vec<_>>() {
             self.close(source, copied.is_ok());
@@ -149,7 +152,7 @@ impl Pass<'_> {
             .then(|| self.notes.with(self.restore, |notes| notes.of(at).begin_pass(shape.leader_epoch, shape.end)));
         // The first batch may begin before the start, and a follower may have missed the trim.
         let needs_trim = !is_outgrown && (shape.start < extent.start || extent.start > 0 && shape.end < extent.end);
-        let lane = Lane::new(at, extent, shape, checked);
+        let lane = Lane::new(at, extent, shape, checked.map(|checked| (Tag::of(self.restore), checked)));
         self.lanes.insert(led.source, Filling { lane, bytes: 0, needs_trim });
         Ok(())
     }
@@ -164,7 +167,6 @@ impl Pass<'_> {
                 Part::Piece(piece) if !self.lanes.contains_key(&piece.at) => piece.batches.len(),
                 _ => 0,
             };
-            self.recall(&part).await;
             let source = self.take(part);
             if wasted >= WASTED_BYTES_MAX {
                 (parts, wasted) = (archive.records(chosen, &self.unread(), skips_damaged), 0);
@@ -186,19 +188,16 @@ impl Pass<'_> {
         unread.map(|(source, filling)| (*source, filling.lane.read)).collect()
     }
 
-    /// Shows a lane what its log already has in the place of a part.
-    async fn recall(&mut self, part: &Part) {
-        let (source, offsets) = match part {
-            Part::Piece(piece) => {
-                (piece.at, piece.from..piece.infos.last().map_or(piece.from, |last| last.header.next_offset()))
-            }
-            Part::Skipped { at, base, end } => (*at, *base..*end),
-        };
+    /// Shows a lane what its log already has, if it needs to know.
+    async fn recall(&mut self, source: TopicPartition) {
         while let Some(Filling { lane, .. }) = self.lanes.get_mut(&source)
-            && let Some(logged) = lane.to_recall(&offsets)
+            && let Some(logged) = lane.unrecalled()
         {
             match read_back(self.target, lane, &logged).await {
-                Ok(headers) => lane.recall(&headers, logged.end, &expected(part)),
+                Ok(headers) => {
+                    lane.recall(&headers);
+                    note_progress(self.notes, self.restore, lane);
+                }
                 Err(error) => self.fail(source, error),
             }
         }
@@ -213,15 +212,9 @@ impl Pass<'_> {
         let Some(Filling { lane, .. }) = self.lanes.get_mut(&source) else { return source };
         let outcome = match part {
             Part::Piece(piece) => lane.take(piece.from, &piece.batches, &piece.infos),
-            Part::Skipped { base, end, .. } => lane.skip(base, end).map(|()| None),
+            Part::Skipped { base, end, .. } => lane.skip(base, end),
         };
-        self.notes.with(self.restore, |notes| {
-            let note = notes.of(lane.at);
-            note.read = note.read.max(lane.read);
-            for offsets in lane.take_left_out() {
-                note.skip(offsets.start, offsets.end);
-            }
-        });
+        note_progress(self.notes, self.restore, lane);
         self.send(source, outcome);
         source
     }
@@ -342,15 +335,15 @@ async fn read_back(target: &dyn Target, lane: &Lane, offsets: &Range<u64>) -> Re
     Ok(headers)
 }
 
-/// The offsets at which a part has records, or may have.
-fn expected(part: &Part) -> Vec<Range<u64>> {
-    match part {
-        Part::Piece(piece) => {
-            let headers = piece.infos.iter().map(|info| &info.header).filter(|header| header.record_count > 0);
-            headers.map(|header| header.base_offset..header.next_offset()).collect()
+/// Notes how far a lane has read, and what it has left out since the last call.
+fn note_progress(notes: &Notes, restore: RestoreId, lane: &mut Lane) {
+    notes.with(restore, |notes| {
+        let note = notes.of(lane.at);
+        note.read = note.read.max(lane.read);
+        for offsets in lane.take_left_out() {
+            note.skip(offsets.start, offsets.end);
         }
-        Part::Skipped { base, end, .. } => std::iter::once(*base..*end).collect(),
-    }
+    });
 }
 
 fn starts(lanes: &[Filling]) -> Vec<(TopicPartition, u64)> {

@@ -37,6 +37,8 @@ pub const TROUBLE_MS: Millis = 10_000;
 pub const PROBLEMS_MAX: usize = 10;
 /// One read of a log whose holes are looked for, bytes: little enough not to hold up its shard.
 pub const READ_BACK_BYTES: usize = 1 << 20;
+/// Offsets that are left out at once. They take 2,048 batches, which are built in memory. A leader fills no longer gap either.
+pub const HOLE_OFFSETS_MAX: u64 = 1 << 42;
 /// Skipped ranges that are named for one partition. `seawall backup verify` names all that are damaged.
 pub const PARTITION_SKIPS_NAMED_MAX: usize = 8;
 /// Skipped ranges that are named for a restore.

@@ -16,6 +16,8 @@ pub struct Shape {
     pub start: u64,
     /// The offset after its last record, committed or not.
     pub end: u64,
+    /// The leader epoch of its last batch.
+    pub last_epoch: Option<u32>,
     /// Where each open transaction begins, by its producer.
     pub open: BTreeMap<i64, u64>,
     /// It refuses appends until all its replicas have connected.

@@ -29,9 +29,6 @@ pub(crate) struct Transactions {
 impl Transactions {
     /// These offsets, which follow those read so far, are missing in the log.
     pub(crate) fn skip(&mut self, offsets: Range<u64>) {
-        if offsets.is_empty() {
-            return;
-        }
         for open in self.open.values_mut() {
             if let Open::Whole(records) = std::mem::replace(open, Open::Undecided) {
                 self.left_out.extend(records);
@@ -123,9 +120,9 @@ mod tests {
     use super::*;
     use crate::Shape;
     use crate::goal::Extent;
-    use crate::lane::Lane;
+    use crate::lane::{Lane, Tag};
     use archive::testing::partition;
-    use protocol::ids::LeaderEpoch;
+    use protocol::ids::{LeaderEpoch, RestoreId};
 
     /// A batch of one record of this producer's transaction, or its marker.
     fn stored(offset: u64, producer: i64, marker: Option<&[u8]>) -> Vec<u8> {
@@ -153,17 +150,25 @@ mod tests {
             open: open.iter().copied().collect(),
             ..Shape::default()
         };
-        Lane::new(partition(1, 0), Extent { start: 0, end: 10, epoch: 1, bytes: 0 }, shape, Some(checked))
+        Lane::new(partition(1, 0), Extent { start: 0, end: 10, epoch: 1, bytes: 0 }, shape, Some((tag(), checked)))
+    }
+
+    fn tag() -> Tag {
+        Tag::of(RestoreId::default())
+    }
+
+    fn hole(tag: Tag, offset: u64) -> Vec<u8> {
+        tag.hole(&(offset..offset + 1), 1).unwrap().0
     }
 
     fn left_out(lane: &mut Lane) -> Vec<u64> {
         lane.take_left_out().into_iter().flatten().collect()
     }
 
-    /// Compares a log with a backup that has, or may have, records at all offsets below `upto`.
-    fn recall(lane: &mut Lane, log: &[Vec<u8>], upto: u64) {
+    fn recall(lane: &mut Lane, log: &[Vec<u8>]) {
         let headers: Vec<Header> = log.iter().map(|one| Header::parse(one).unwrap()).collect();
-        lane.recall(&headers, upto, std::slice::from_ref(&(0..upto)));
+        lane.recall(&headers);
+        assert_eq!(lane.unrecalled(), None);
     }
 
     /// The offsets below 3. The transaction of producer 7 stays open.
@@ -182,7 +187,7 @@ mod tests {
         for outcome in [COMMIT, ABORT] {
             let mut lane = lane(0, &[], 0);
             assert_eq!(take(&mut lane, &before()), Some(before().concat()));
-            lane.skip(3, 4).unwrap();
+            assert_eq!(lane.skip(3, 4).unwrap().unwrap().batches.to_vec(), hole(tag(), 3));
             assert_eq!(left_out(&mut lane), [1, 3], "no further marker may come");
             assert_eq!(take(&mut lane, &after(outcome)), Some(after(ABORT).concat()));
             assert_eq!(left_out(&mut lane), [4]);
@@ -192,18 +197,32 @@ mod tests {
     #[test]
     fn a_later_pass_goes_by_the_holes_of_the_log_although_the_backup_is_whole_again() {
         let mut lane = lane(5, &[(7, 1)], 0);
-        recall(&mut lane, &[before(), vec![stored(4, 7, None)]].concat(), 5);
+        recall(&mut lane, &[before(), vec![hole(tag(), 3), stored(4, 7, None)]].concat());
         let all = [before(), vec![stored(3, 7, Some(ABORT))], after(COMMIT)].concat();
         assert_eq!(take(&mut lane, &all), Some(after(ABORT)[1..].concat()));
         assert_eq!(left_out(&mut lane), [1, 3, 4]);
     }
 
     #[test]
+    fn a_transaction_commits_across_a_gap_of_compaction_or_the_hole_of_an_earlier_restore() {
+        let earlier = Tag::of(protocol::rpc::backup::restore_id(&[7; 16]).unwrap());
+        for gap in [batch::gap(3, 4, 1), hole(earlier, 3)] {
+            let mut lane = lane(5, &[(7, 1)], 0);
+            recall(&mut lane, &[before(), vec![gap, stored(4, 7, None)]].concat());
+            // The backup has lost by now what the log was filled from.
+            assert!(lane.skip(0, 5).unwrap().is_none());
+            let rest = after(COMMIT);
+            assert_eq!(take(&mut lane, &rest[1..]), Some(rest[1..].concat()));
+            assert!(left_out(&mut lane).is_empty());
+        }
+    }
+
+    #[test]
     fn a_transaction_that_is_open_in_the_log_commits_if_the_log_has_all_of_it() {
         let mut lane = lane(3, &[(7, 1)], 3);
         assert_eq!(lane.read, 1);
-        recall(&mut lane, &before()[1..], 3);
-        lane.skip(1, 3).unwrap();
+        recall(&mut lane, &before()[1..]);
+        assert!(lane.skip(1, 3).unwrap().is_none());
         let rest = [vec![stored(3, 7, None)], after(COMMIT)].concat();
         assert_eq!(take(&mut lane, &rest), Some(rest.concat()));
         assert!(left_out(&mut lane).is_empty());
@@ -212,7 +231,7 @@ mod tests {
     #[test]
     fn a_transaction_that_is_open_in_the_log_is_aborted_by_a_later_hole() {
         let mut lane = lane(3, &[(7, 1)], 3);
-        recall(&mut lane, &before()[1..], 3);
+        recall(&mut lane, &before()[1..]);
         lane.skip(3, 4).unwrap();
         assert_eq!(take(&mut lane, &after(COMMIT)), Some(after(ABORT).concat()));
         assert_eq!(left_out(&mut lane), [1, 3, 4]);

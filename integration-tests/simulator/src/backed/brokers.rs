@@ -325,7 +325,15 @@ impl restore::Target for Broker {
         self.port.here(move |process, _| {
             let shape = process.shard().log_shape(at).map_err(|code| refusal(at, code))?;
             let (leader_epoch, awaits_replicas) = (shape.leader_epoch, shape.awaits_replicas);
-            Ok(Shape { leader_epoch, start: shape.start, end: shape.end, open: shape.open, awaits_replicas })
+            let last_epoch = shape.epochs.last().map(|last| last.epoch);
+            Ok(Shape {
+                leader_epoch,
+                start: shape.start,
+                end: shape.end,
+                last_epoch,
+                open: shape.open,
+                awaits_replicas,
+            })
         })
     }
 

@@ -6,14 +6,15 @@ use archive::testing::{Fault, Op, batch, block_on, partition};
 use bytes::Bytes;
 use protocol::batch::{self as batches, BatchInfo, Limits, Origin};
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::LeaderEpoch;
+use protocol::ids::{LeaderEpoch, RestoreId};
 use protocol::rpc::pb::archivist::v1::RestoreSurvey;
 use protocol::rpc::pb::backup::v1::RestoreBackupRequest;
 use protocol::rpc::pb::backup::v1::restore_backup_request::Moment;
 
 use super::world::{Log, World, topic, whole};
 use crate::goal::Extent;
-use crate::lane::Lane;
+use crate::lane::{Lane, Tag};
+use crate::limits::HOLE_OFFSETS_MAX;
 use crate::{Notes, Shape};
 
 fn rounds(count: usize) -> World {
@@ -158,7 +159,12 @@ fn skipped_records_are_counted_also_by_a_leader_that_finds_the_log_complete() {
 fn the_report_names_the_holes_of_the_log_however_the_damage_changes() {
     let mut world = rounds(1);
     let (name, pack) = lose_a_round(&mut world);
-    world.round();
+    // Compaction has removed the offsets 20 to 24, so the next pack begins with a gap.
+    for at in [partition(1, 0), partition(1, 1)] {
+        world.scribe.row(at).end.as_mut().unwrap().offset += 5;
+    }
+    let (compacted_name, compacted) = lose_a_round(&mut world);
+    world.scribe.store.put(&compacted_name, compacted);
     world.restore(&RestoreBackupRequest { skip_damaged: true, ..whole() }).unwrap();
     // Both partitions skip the pack, but only the hole of the second reaches its log before the pack is back.
     world.logs.0.lock().refusing.insert(partition(1, 0));
@@ -171,6 +177,7 @@ fn the_report_names_the_holes_of_the_log_however_the_damage_changes() {
     for is_lost_again in [false, true] {
         if is_lost_again {
             world.scribe.store.remove(&name);
+            world.scribe.store.remove(&compacted_name);
         }
         world.notes = Notes::default();
         assert!(world.fill());
@@ -178,16 +185,47 @@ fn the_report_names_the_holes_of_the_log_however_the_damage_changes() {
     }
 }
 
+fn tag() -> Tag {
+    Tag::of(RestoreId::default())
+}
+
+/// The lane of a restore that skips damage, for a log that has one hole in epoch 3 below `log_end`.
+fn lane_with_a_hole(end: u64, log_end: u64) -> Lane {
+    let shape = Shape { leader_epoch: LeaderEpoch(9), end: log_end, last_epoch: Some(3), ..Shape::default() };
+    let mut lane = Lane::new(partition(1, 0), Extent { start: 0, end, epoch: 4, bytes: 0 }, shape, Some((tag(), 0)));
+    let (_, infos) = tag().hole(&(0..log_end), 3).unwrap();
+    lane.recall(&[infos[0].header]);
+    lane
+}
+
 #[test]
 fn a_batch_within_which_the_log_ends_is_left_out_if_damage_is_skipped() {
-    let shape = Shape { leader_epoch: LeaderEpoch(9), end: 9, ..Shape::default() };
-    let mut lane = Lane::new(partition(1, 0), Extent { start: 0, end: 10, epoch: 0, bytes: 0 }, shape, Some(0));
-    let gap = batches::Header::parse(&batches::gap(0, 9, 0)).unwrap();
-    lane.recall(&[gap], 9, std::slice::from_ref(&(0..10)));
-    let (bytes, infos) = piece(0, 10);
-    assert!(lane.take(0, &bytes, &infos).unwrap().is_none());
+    let mut lane = lane_with_a_hole(20, 9);
+    let next = batch(10, 10, 4);
+    let bytes = Bytes::from([batch(0, 10, 4), next.clone()].concat());
+    let check = |one: Bytes| batches::check(&one, &Limits::default(), Origin::Cluster).unwrap();
+    let infos: Vec<BatchInfo> = batches::batches(&bytes).map(Result::unwrap).map(check).collect();
+    let append = lane.take(0, &bytes, &infos).unwrap().unwrap();
+    assert_eq!((append.from, append.infos.len()), (9, 2));
+    assert_eq!(append.batches.to_vec(), [tag().hole(&(9..10), 3).unwrap().0, next].concat());
     assert_eq!(lane.take_left_out().into_iter().flatten().count(), 10);
-    assert_eq!(lane.close().unwrap().unwrap().from, 9);
+    assert!(lane.close().unwrap().is_none());
+}
+
+#[test]
+fn a_hole_at_the_end_of_the_cut_ends_in_the_epoch_of_the_cut() {
+    let mut lane = lane_with_a_hole(20, 9);
+    let append = lane.skip(9, 20).unwrap().unwrap();
+    let hole = |offsets, epoch| tag().hole(&offsets, epoch).unwrap().0;
+    assert_eq!(append.batches.to_vec(), [hole(9..19, 3), hole(19..20, 4)].concat());
+    assert!(lane.close().unwrap().is_none());
+}
+
+#[test]
+fn a_hole_is_limited_in_length_and_ends_within_the_cut() {
+    let too_far = 10 + HOLE_OFFSETS_MAX;
+    assert_eq!(lane_with_a_hole(too_far, 9).skip(9, too_far).unwrap_err().code, ErrorCode::BackupDamaged);
+    assert_eq!(lane_with_a_hole(20, 9).skip(9, 21).unwrap_err().code, ErrorCode::BackupDamaged);
 }
 
 #[test]

@@ -292,10 +292,13 @@ impl Target for Logs {
         if self.0.lock().unopened.contains(&at) {
             return ready(Err(ApiError::new(ErrorCode::NotLeader, "not open"))).boxed();
         }
-        let Log { start, end, .. } = self.log(at);
+        let Log { start, end, bytes } = self.log(at);
+        let all = bytes::Bytes::from(bytes);
+        let epochs = batch::batches(&all).filter_map(|one| Header::parse(&one.unwrap()).unwrap().leader_epoch);
+        let last_epoch = epochs.max();
         let state = self.0.lock();
         let (leader_epoch, awaits_replicas) = (state.epochs[&at], state.awaits_replicas);
-        ready(Ok(Shape { leader_epoch, start, end, open: BTreeMap::new(), awaits_replicas })).boxed()
+        ready(Ok(Shape { leader_epoch, start, end, last_epoch, open: BTreeMap::new(), awaits_replicas })).boxed()
     }
 
     /// Gives one batch at a time.

@@ -33,7 +33,8 @@ impl Target for Leaders {
         Box::pin(async move {
             let log = backup_partitions::shape(&context, at).await?;
             let (leader_epoch, awaits_replicas) = (log.leader_epoch, log.awaits_replicas);
-            Ok(Shape { leader_epoch, start: log.start, end: log.end, open: log.open, awaits_replicas })
+            let last_epoch = log.epochs.last().map(|last| last.epoch);
+            Ok(Shape { leader_epoch, start: log.start, end: log.end, last_epoch, open: log.open, awaits_replicas })
         })
     }
 
