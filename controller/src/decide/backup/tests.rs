@@ -4,8 +4,9 @@ use super::*;
 use crate::decide::command::{Command, Execute};
 use crate::decide::health::{self, Kind};
 use crate::decide::limits::{
-    BACKUP_BEHIND_MS, BACKUP_RESUME_MS, BACKUP_SILENT_MS, DEFERRED_CHECK_MS, REPLICATION_CHECK_MS,
+    BACKUP_BEHIND_MS, BACKUP_RESUME_MS, BACKUP_SILENT_MS, DEFERRED_CHECK_MS, DRAIN_BLOCKED_MS, REPLICATION_CHECK_MS,
 };
+use crate::decide::replicas::drain;
 use crate::decide::tests::world::*;
 use protocol::ids::{HistoryId, LeaderEpoch, RestoreId, TopicId, TopicPartition};
 use protocol::limits::LINK_EPOCH_GAP;
@@ -55,6 +56,21 @@ fn restoring(id: u128, is_whole: bool, topic_count: u32, name: &str) -> wire::Ch
         topics: vec![topic],
         producer_prefix: 0,
     }))
+}
+
+/// A restore of the topic `holed` that skips damage.
+fn restoring_around_damage(id: u128) -> wire::ChangeBackupRequest {
+    let Some(Change::BeginRestore(mut begin)) = restoring(id, false, 1, "holed").change else { panic!("it begins") };
+    begin.restore.as_mut().expect("it has one").skips_damaged = true;
+    begin.topics[0].replicas = 3;
+    request(Change::BeginRestore(begin))
+}
+
+/// The error of a move of partition 0 to these brokers, or of its cancellation.
+fn move_error(world: &mut World, topic: &str, to: &[u32]) -> Option<ErrorCode> {
+    let wanted = wire::Move { topic: topic.to_owned(), partition: 0, to: to.to_vec(), take_back: to.is_empty() };
+    let response = world.execute(wire::ReassignRequest { moves: vec![wanted], ..Default::default() });
+    code(&response.expect("decided").results[0].error)
 }
 
 fn ending(id: u128, cancel: bool) -> wire::ChangeBackupRequest {
@@ -227,6 +243,7 @@ fn a_restored_topic_is_guarded_until_all_topics_exist_and_open() {
     for command in [execute(delete("old")), execute(grow("old", 2)), execute(retention)].into_iter().chain(others) {
         assert_eq!(world.refused(command).code, ErrorCode::WrongBackupState);
     }
+    assert_eq!(move_error(&mut world, "old", &[]), Some(ErrorCode::NoReassignment), "no damage is skipped");
     world.execute(restoring(1, false, 2, "older")).expect("it gets its second topic");
     assert_eq!(world.refused(execute(restoring(1, false, 2, "oldest"))).field, "topics");
     for _ in 0..2 {
@@ -238,6 +255,31 @@ fn a_restored_topic_is_guarded_until_all_topics_exist_and_open() {
     assert_names(&world.refused(execute(restoring(2, false, 1, "old"))), ErrorCode::UnfitForRestore, "name", "old");
     assert_eq!(world.refused(execute(restoring(2, false, 1, "__audit_log"))).code, ErrorCode::InvalidName);
     world.delete("old");
+
+    world.execute(restoring_around_damage(2)).expect("it begins");
+    for to in [&[3, 2, 1][..], &[]] {
+        assert_eq!(move_error(&mut world, "holed", to), Some(ErrorCode::WrongBackupState));
+    }
+    let fewer = wire::AlterReplicationRequest { topic: "holed".to_owned(), replicas: 2, ..Default::default() };
+    assert_names(&world.refused(execute(fewer)), ErrorCode::WrongBackupState, "topic", "holed");
+    assert_eq!(move_error(&mut world, "older", &[]), Some(ErrorCode::NoReassignment), "it is open");
+    world.execute(ending(2, false)).expect("it ends");
+    assert_eq!(move_error(&mut world, "holed", &[3, 2, 1]), None);
+}
+
+#[test]
+fn a_drain_waits_for_the_end_of_a_restore_that_skips_damage() {
+    let (mut world, all) = (World::of(6), [1, 2, 3, 4, 5, 6]);
+    world.execute(restoring_around_damage(1)).expect("it begins");
+    let at = TopicPartition { topic: id_of(&world, "holed"), partition: 0 };
+    let before = world.partition(at).replicas.clone();
+    world.place(before[1].0, "drain");
+    world.pass(2 * DRAIN_BLOCKED_MS, &all);
+    assert_eq!(world.partition(at).replicas, before);
+    assert!(drain::describe(&world.image)[0].blocked[0].why.contains("--skip-damaged"));
+    world.execute(ending(1, false)).expect("it ends");
+    world.pass(2 * DRAIN_BLOCKED_MS, &all);
+    assert_eq!(world.partition(at).removing, [before[1]]);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use crate::decide::changes::push_changes;
 use crate::decide::command::Reply;
 use crate::decide::leaders::electorate::Electorate;
 use crate::decide::leaders::leader_preference::preferred_leader;
+use crate::decide::links::guards;
 use crate::decide::lookup::live;
 use crate::decide::replicas::moves;
 use crate::decide::sessions::Sessions;
@@ -53,6 +54,9 @@ fn change(image: &MetadataImage, barred: &BTreeSet<BrokerId>, step: &Step) -> Op
 /// Whether the settings, the partition and the brokers in this image allow the step.
 pub(super) fn is_allowed(image: &MetadataImage, step: &Step) -> bool {
     let Some((topic, old)) = live(image, step.at) else { return false };
+    if guards::must_stay(image, topic.id) {
+        return false;
+    }
     let is_current = old.partition_epoch == step.partition_epoch && old.target() == step.from;
     if !is_current || !Mode::of(image).allows(step.reason) || is_paused(image) || !suits_reason(image, old, step) {
         return false;

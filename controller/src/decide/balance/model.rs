@@ -10,6 +10,7 @@ use super::{Reason, Step, Timing};
 use crate::decide::limits::{
     BALANCE_BYTES_FLOOR, BALANCE_DISK_TARGET_PERCENT, BALANCE_SHAPE_REPLICAS_MAX, BALANCE_SHARED_DISK_PERCENT,
 };
+use crate::decide::links::guards;
 use crate::decide::replicas::placement::spread_rank;
 use protocol::ids::{BrokerId, Millis, TopicId, TopicPartition};
 use protocol::metadata::brokers::Broker;
@@ -155,6 +156,8 @@ pub(super) struct Model<'i> {
     pub(super) nodes: Vec<Node<'i>>,
     /// Ordered by topic id and number.
     pub(super) parts: Vec<Part<'i>>,
+    /// The partitions that a restore keeps where they are. Their load counts, but nothing is planned for them.
+    pub(super) staying: Vec<Part<'i>>,
     rules: Vec<Rules>,
     /// Bytes and replicas of each broker, including observers, once the plan has been carried out.
     pub(super) held: Tally,
@@ -177,6 +180,7 @@ impl<'i> Model<'i> {
             timing,
             nodes,
             parts,
+            staying: Vec::new(),
             rules: Vec::new(),
             held,
             led,
@@ -216,6 +220,9 @@ impl<'i> Model<'i> {
         }
         self.parts.push(part);
         self.count(self.parts.len() - 1, true);
+        if guards::must_stay(self.image, topic.id) {
+            self.staying.extend(self.parts.pop());
+        }
     }
 
     /// Brokers on one file system report the same size and nearly the same free space. Separate disks that were filled alike do so too, so

@@ -88,7 +88,7 @@ fn urgency(part: &Part<'_>, step: &Step) -> Urgency {
 
 fn shares(model: &Model<'_>) -> Vec<BrokerShare> {
     let (mut held, mut led) = (Tally::new(model.nodes.len()), Tally::new(model.nodes.len()));
-    for part in &model.parts {
+    for part in model.parts.iter().chain(&model.staying) {
         for node in part.state.hosts().filter_map(|broker| model.index(broker)) {
             held.add(node, part.weight.bytes - model.left_to_copy(part, model.id(node)));
         }

@@ -1,5 +1,6 @@
 //! What links and restores forbid to other commands. While a link takes no writes here, its topics change only as they do at the owner.
 //! A topic that is being restored is guarded alike: only its placement and durability can change, which a restore may need to go on.
+//! If it skips damage, its placement cannot change either.
 
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{TopicId, TopicPartition};
@@ -9,6 +10,7 @@ use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{Link, LinkState};
 use protocol::metadata::record::{ConfigChosen, Fact, TopicLinked};
+use protocol::metadata::topics::Topic;
 
 /// Refuses unless the link takes writes. `what` is the refused action, as in "you cannot …".
 fn expect_writes(link: &Link, field: &str, value: &str, what: &str) -> Result<(), ApiError> {
@@ -36,6 +38,28 @@ pub(in crate::decide) fn check_topic(image: &MetadataImage, topic: TopicId, verb
     }
     let Some((link, topic)) = image.links.of_topic(topic).zip(image.topics.get(topic)) else { return Ok(()) };
     expect_writes(link, "topic", &topic.name, &format!("{verb} topic {}", topic.name))
+}
+
+/// Whether the topic's replicas and observers have to stay on their brokers, because a restore that skips damage is filling it.
+///
+/// Two leaders may then put different batches at one offset and epoch, so a new one waits until all members have truncated their tails.
+/// A broker that had left would keep its tail, and nothing would show that if it got the partition again, even after the restore.
+pub(in crate::decide) fn must_stay(image: &MetadataImage, topic: TopicId) -> bool {
+    image.backup.running_restore().is_some_and(|restore| restore.skips_damaged) && image.backup.is_restoring(topic)
+}
+
+/// Refuses to move, add or remove replicas of a topic that [`must_stay`].
+pub(in crate::decide) fn check_placement(image: &MetadataImage, topic: &Topic) -> Result<(), ApiError> {
+    if !must_stay(image, topic.id) {
+        return Ok(());
+    }
+    let name = &topic.name;
+    let message = format!(
+        "cannot change the replicas of topic {name}: it is being restored with --skip-damaged; wait for that, or cancel it \
+         (`seawall backup restore --cancel`) and restore again"
+    );
+    let limit = "a topic that is not being restored with --skip-damaged";
+    Err(ApiError { message, ..ApiError::bad(ErrorCode::WrongBackupState, "topic", name, limit) })
 }
 
 /// Refuses to change a config that the topic's link copies from the owner.

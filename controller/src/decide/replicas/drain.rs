@@ -13,6 +13,7 @@ use crate::decide::changes::Work;
 use crate::decide::limits::{
     DRAIN_BLOCKED_MS, DRAIN_CHECK_MS, DRAIN_COUNTED_MAX, DRAIN_MOVES_MAX, DRAIN_SCAN_MAX, MOVES_LISTED_MAX,
 };
+use crate::decide::links::guards;
 use crate::decide::lookup::live;
 use crate::decide::resources::topics::takes_replicas;
 use crate::decide::sessions::Sessions;
@@ -27,6 +28,9 @@ use protocol::metadata::survival::Goal;
 use protocol::metadata::topics::{Partition, Topic};
 use protocol::rpc::pb::admin::v1 as wire;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Why a replica or an observer stays if [`guards::must_stay`] says so.
+const BEING_RESTORED: &str = "the topic is being restored with --skip-damaged; it moves once that has ended";
 
 fn draining(image: &MetadataImage) -> Vec<BrokerId> {
     let drains = |b: &BrokerId| image.placement(*b) == Placement::Drain;
@@ -139,6 +143,9 @@ impl<'i> Targets<'i> {
         at: TopicPartition,
         (before, broker): (&[BrokerId], BrokerId),
     ) -> Result<Vec<BrokerId>, String> {
+        if guards::must_stay(image, topic.id) {
+            return Err(BEING_RESTORED.to_owned());
+        }
         if old.leader.is_none() {
             return Err("the partition has no leader to copy from".to_owned());
         }
@@ -190,6 +197,7 @@ pub(crate) fn describe(image: &MetadataImage) -> Vec<wire::Draining> {
             scans_left -= 1;
             let Some((topic, old)) = live(image, at).filter(|(_, old)| !old.is_moving()) else { continue };
             let why = match old.observers.contains(&broker) {
+                true if guards::must_stay(image, topic.id) => Some(BEING_RESTORED.to_owned()),
                 true => observers::why_needed(old, broker).map(str::to_owned),
                 false => targets.without(image, topic, old, at, (&old.replicas, broker)).err(),
             };

@@ -11,6 +11,7 @@ use crate::decide::limits::{
     OBSERVER_BACKLOG_BYTES, OBSERVER_CHANGES_MAX, OBSERVER_CHECK_MS, OBSERVER_PASS_MS, OBSERVER_SCAN_MAX,
     OBSERVER_SIZE_WAIT_MS, OBSERVER_STALL_MS, PLACEMENT_BYTES_MIN,
 };
+use crate::decide::links::guards;
 use crate::decide::lookup::live;
 use crate::decide::resources::topics::takes_replicas;
 use crate::decide::survival::goals::is_repairing;
@@ -339,6 +340,7 @@ fn examine(work: &mut Work<'_>, hosts: &mut Hosts<'_>) -> Option<TopicPartition>
                 work.sessions.progress.observers.copying.entry((at, *observer)).or_insert((u64::MAX, work.now.mono));
             }
             if old.leader.is_some()
+                && !guards::must_stay(image, topic.id)
                 && let Some(change) =
                     change(partition, old, hosts.observers(&areas, Some(at), old, u64::from(partition) << 32))
             {

@@ -9,6 +9,7 @@ use super::{partition_factors, replication};
 use crate::decide::admin::error_and_text;
 use crate::decide::changes::push_changes;
 use crate::decide::limits::MOVES_MAX;
+use crate::decide::links::guards;
 use crate::decide::resources::topics::takes_replicas;
 use crate::decide::survival::goals;
 use crate::decide::text::broker_list;
@@ -70,6 +71,7 @@ fn decide_move(
     if wanted.to.is_empty() && !wanted.take_back {
         return Ok(unpin(draft, at));
     }
+    guards::check_placement(image, topic)?;
     let to = if !wanted.take_back {
         let to: Vec<_> = wanted.to.iter().copied().map(BrokerId).collect();
         check_count(image, topic, old, &to, request.change_replica_count)?;

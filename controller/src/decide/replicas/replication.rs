@@ -13,6 +13,7 @@ use crate::decide::admin::to_u32;
 use crate::decide::backup::deferred;
 use crate::decide::changes::{Work, push_changes};
 use crate::decide::limits::{DRAIN_MOVES_MAX, MOVES_MAX, REPLICATION_CHECK_MS, REPLICATION_LISTED_MAX};
+use crate::decide::links::guards;
 use crate::decide::lookup::{self, live};
 use crate::decide::resources::topics::{self, is_open, takes_replicas};
 use crate::decide::resources::{configs, upgrade};
@@ -93,7 +94,9 @@ pub(crate) fn alter(
     command: &wire::AlterReplicationRequest,
 ) -> Result<wire::AlterReplicationResponse, ApiError> {
     upgrade::require(draft.state(), Feature::ReplicationFactorChange, "a change of the replication factor")?;
-    let id = lookup::topic(draft.state(), &command.topic)?.id;
+    let named = lookup::topic(draft.state(), &command.topic)?;
+    guards::check_placement(draft.state(), named)?;
+    let id = named.id;
     goals::set_following(draft, id, false);
     deferred::forget(draft, ConfigResource::Topic(id), REPLICAS);
     let image = draft.state();
@@ -283,7 +286,7 @@ fn change_topic(work: &mut Work<'_>, space: &mut Space, growth: &Growth, id: Top
         if brokers < goal && count(old) < goal {
             continue;
         }
-        if *moves_left == 0 || work.budget.is_spent() {
+        if *moves_left == 0 || work.budget.is_spent() || guards::must_stay(work.draft.state(), id) {
             break;
         }
         if fits && !waits_for_gone_broker(work.draft.state(), work.sessions, work.now.mono, old) {
