@@ -147,4 +147,13 @@ pub struct ConnectionId {
     pub accepted_at: Millis,
     /// The client's port.
     pub port: u16,
+    /// Whether the client has named its software, and that is known to repeat a refused request on a new connection.
+    pub is_known_to_retry: bool,
+}
+
+impl ConnectionId {
+    /// A connection whose client has not named its software yet.
+    pub fn new(accepted_at: Millis, port: u16) -> Self {
+        Self { accepted_at, port, is_known_to_retry: false }
+    }
 }

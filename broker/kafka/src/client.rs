@@ -10,7 +10,7 @@ use kafka::messages::{
     OffsetCommitRequest, ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest, TxnOffsetCommitRequest,
 };
 use parking_lot::Mutex;
-use protocol::ids::Millis;
+use protocol::ids::{ConnectionId, Millis};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,7 +100,9 @@ impl Client {
         let reconnect = [EndTxnRequest::KEY, OffsetCommitRequest::KEY, TxnOffsetCommitRequest::KEY]
             .contains(&row.key)
             .then(|| self.reconnect.clone());
-        let caller = Caller { session, method: row.method, reconnect, ..self.caller.clone() };
+        let is_known_to_retry = self.stranded.is_librdkafka();
+        let connection = self.caller.connection.map(|id| ConnectionId { is_known_to_retry, ..id });
+        let caller = Caller { session, method: row.method, reconnect, connection, ..self.caller.clone() };
         caller.check_session(&self.service.context.images.load())?;
         Ok(caller)
     }

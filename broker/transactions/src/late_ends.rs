@@ -33,6 +33,7 @@ impl Opening {
     /// Admits an EndTxn that was certainly sent later, since a connection keeps its requests in order. A new coordinator that has seen no
     /// addition cannot tell which connection is in use, and takes the risk for a client that may not retry.
     pub(crate) fn admits(self, connection: ConnectionId, version: i16) -> bool {
-        self.connection.map_or(version < RETRIED_SINCE, |used| used == connection) || self.at <= connection.accepted_at
+        let may_not_retry = version < RETRIED_SINCE && !connection.is_known_to_retry;
+        self.connection.map_or(may_not_retry, |used| used == connection) || self.at <= connection.accepted_at
     }
 }

@@ -358,7 +358,7 @@ impl Incoming {
 
     /// Sets up an accepted connection. Returns `None` if the connection was closed, or will become ready later.
     fn begin(&mut self, stream: Stream, address: SocketAddr, mut permit: ConnectionPermit) -> Option<Connection> {
-        let connection = Some(ConnectionId { accepted_at: crate::clock::now(), port: address.port() });
+        let connection = Some(ConnectionId::new(crate::clock::now(), address.port()));
         let mut peer =
             Peer { address: Some(address), connection, handle: permit.outcome.handle.clone(), ..Peer::default() };
         let (protocol, listener) = (self.limits.protocol, self.limits.listener);

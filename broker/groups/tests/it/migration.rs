@@ -151,7 +151,7 @@ fn the_largest_group_that_goes_back_to_the_classic_protocol_rebalances_also_afte
 #[test]
 fn a_delayed_commit_is_recognised_across_a_change_of_protocol() {
     let commit_on = |world: &mut World, member: &Classic, accepted_at, offset| {
-        world.connection = Some(protocol::ids::ConnectionId { accepted_at, port: 1 });
+        world.connection = Some(protocol::ids::ConnectionId::new(accepted_at, 1));
         world.commit(8, commit(&member.id, member.generation, 0, offset))
     };
     let mut world = World::new();

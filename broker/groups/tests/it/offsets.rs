@@ -478,7 +478,7 @@ fn a_commit_on_an_older_connection_can_advance_an_offset_but_not_set_it_back() {
     let mut world = World::new();
     let (members, generation) = world.classic_members(1);
     for (accepted_at, offset, expected) in [(2, 20, 20), (1, 10, 20), (1, 30, 30), (2, 5, 5)] {
-        world.connection = Some(protocol::ids::ConnectionId { accepted_at, port: 1 });
+        world.connection = Some(protocol::ids::ConnectionId::new(accepted_at, 1));
         let error = if offset == expected { 0 } else { groups::OUTDATED_CONNECTION.code() };
         assert_eq!(world.commit(8, commit(&members[0], generation, 0, offset)), error);
         assert_eq!(world.committed(0).committed_offset, expected);

@@ -96,7 +96,7 @@ fn a_transaction_that_may_have_ended_needs_a_new_confirmation() {
 #[test]
 fn delayed_offsets_of_an_aborted_transaction_do_not_count_with_the_next() {
     let mut world = World::new();
-    let [abandoned, current] = [1, 2].map(|accepted_at| Some(ConnectionId { accepted_at, port: 1 }));
+    let [abandoned, current] = [1, 2].map(|accepted_at| Some(ConnectionId::new(accepted_at, 1)));
     world.connection = current;
     world.transact(0, 20);
     assert_eq!(world.end(marker(0, 1, false)), KafkaError::None);

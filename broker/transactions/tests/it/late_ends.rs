@@ -5,7 +5,7 @@ use protocol::ids::ConnectionId;
 use transactions::OUTDATED_CONNECTION;
 
 fn connect(world: &mut World) -> Option<ConnectionId> {
-    let connection = ConnectionId { accepted_at: world.now().mono, port: 1 };
+    let connection = ConnectionId::new(world.now().mono, 1);
     world.pass(1);
     Some(connection)
 }
@@ -28,6 +28,19 @@ fn a_delayed_request_of_version_1_does_not_end_the_next_transaction() {
         world.connection = connect(&mut world);
         assert_eq!((world.verify(producer, 0), world.end(3, producer, false)), (0, Ok(producer)));
     }
+}
+
+#[test]
+fn a_new_coordinator_takes_no_risk_for_an_old_request_of_a_client_that_retries() {
+    let mut world = World::new();
+    let of_librdkafka = |world: &mut World| connect(world).map(|it| ConnectionId { is_known_to_retry: true, ..it });
+    let (abandoned, producer) = (of_librdkafka(&mut world), world.init(None).expect("it is the first"));
+    assert_eq!(world.add(0, producer, 0), 0);
+    world.fail_over();
+    world.connection = abandoned;
+    assert_eq!(world.end(1, producer, true), Err(OUTDATED_CONNECTION.code()));
+    world.connection = of_librdkafka(&mut world);
+    assert!(world.end(1, producer, true).is_ok());
 }
 
 #[test]

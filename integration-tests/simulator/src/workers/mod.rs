@@ -239,7 +239,7 @@ impl World {
 
     /// Opens one if the producer has none to this broker.
     fn connection_of(&mut self, number: u64, to: (BrokerId, u64)) -> Option<ConnectionId> {
-        let new = ConnectionId { accepted_at: self.nodes.get(&to.0)?.clock.shows(self.now), port: 0 };
+        let new = ConnectionId::new(self.nodes.get(&to.0)?.clock.shows(self.now), 0);
         Some(*self.work.all.get_mut(&number)?.connections.entry(to).or_insert(new))
     }
 
