@@ -191,6 +191,10 @@ impl Archivist {
         let interval_ms = self.image.backup_settings().interval_ms;
         if image.backup_settings().check_bytes_per_second > self.image.backup_settings().check_bytes_per_second {
             self.work.checks.hurry();
+            // A rate of 0 has dropped the checks that these seals had called for.
+            for (at, _) in self.status.seal_troubles.iter().filter(|(_, trouble)| trouble.is_damage()) {
+                self.work.checks.check_stretches_next(&self.work.state, *at);
+            }
         }
         self.image = image;
         if matches!(self.step, Step::Idle) && self.image.backup_settings().interval_ms != interval_ms {

@@ -86,6 +86,14 @@ impl Checks {
         pass.named.extend(needed);
     }
 
+    /// Has the sealed stretches of a partition checked next: its newest one, and then the others from the oldest on.
+    pub(super) fn check_stretches_next(&mut self, state: &State, at: TopicPartition) {
+        let Some(index) = newest_index(state, at) else { return };
+        for depth in [Depth::Quick, Depth::Records] {
+            self.check_next(depth, state, index.clone());
+        }
+    }
+
     /// What has failed while the whole store was away says nothing about single objects.
     pub(super) fn store_is_back(&mut self) {
         for pass in &mut self.passes {
@@ -328,6 +336,9 @@ impl Archivist {
             Object::Pack { places, .. } => places.iter().map(|(at, place)| (*at, place.base)).collect(),
         };
         for (at, offset) in hurt {
+            if object.stretch().is_some() {
+                self.status.seal_troubles.remove(&at);
+            }
             let Some(entry) = self.work.entries.get_mut(&at) else { continue };
             entry.copy.damaged_from = Some(entry.copy.damaged_from.map_or(offset, |first| first.min(offset)));
         }

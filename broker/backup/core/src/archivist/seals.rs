@@ -11,6 +11,8 @@
 //! that compaction has removed. While rewrites fail, its tail is still sealed between the attempts.
 //!
 //! A copy whose sealed stretches keep deleted records for long is *pruned*. That takes the turn of a periodic rewrite.
+//!
+//! A seal that meets damage has the partition checked out of turn. The checks decide on a repair, since only its leader may be at fault.
 
 use archive::{stored_offset, tail_base};
 use protocol::error::{ApiError, ErrorCode};
@@ -24,7 +26,8 @@ use protocol::rpc::pb::archivist::v1::broker_request::Request;
 use protocol::rpc::pb::archivist::v1::{Seal, Sealed};
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Archivist, Asked, Now, status};
+use super::status::{self, Trouble};
+use super::{Archivist, Asked, Now};
 use crate::limits::{
     PLACES_MAX, PRUNE_SEAL_PERIODS, REWRITE_BACKOFF_STEPS, REWRITE_SEAL_PERIODS, REWRITES_MAX, SEAL_PATIENCE_MS,
     SEAL_RETRY_ROUNDS, SEALS_RUNNING_MAX, SEALS_WAITING_MAX,
@@ -86,9 +89,13 @@ impl Archivist {
             }
         }
         let is_live = |at: &TopicPartition| self.image.topics.get(at.topic).is_some_and(|topic| topic.is_live());
-        let needs_seal =
-            |at: &TopicPartition| rewrites.contains_key(at) || work.state.row(*at).is_some_and(has_live_tail);
-        self.status.seal_troubles.retain(|at, _| is_live(at) && needs_seal(at));
+        // Damage withholds the RPO, so it stays on record only while another attempt is due, which may succeed.
+        let needs_seal = |at: &TopicPartition, trouble: &Trouble| {
+            let tail = work.state.row(*at).filter(|row| has_live_tail(row)).and_then(|row| row.copy.as_ref());
+            rewrites.contains_key(at)
+                || tail.is_some_and(|copy| !trouble.is_damage() || is_due(*at, copy, work.head.elapsed_ms, &settings))
+        };
+        self.status.seal_troubles.retain(|at, trouble| is_live(at) && needs_seal(at, trouble));
         self.order_rewrites(rewrites.into_iter().map(|(at, since_ms)| (since_ms, at)).collect());
         tails.sort_unstable();
         for (_, at) in tails {
@@ -244,6 +251,9 @@ impl Archivist {
                 }
                 let mut trouble = self.status.seal_troubles.remove(&at);
                 status::note(&mut trouble, error, now.mono);
+                if trouble.as_ref().is_some_and(Trouble::calls_for_check) {
+                    self.work.checks.check_stretches_next(&self.work.state, at);
+                }
                 self.status.seal_troubles.extend(trouble.map(|trouble| (at, trouble)));
             }
         }

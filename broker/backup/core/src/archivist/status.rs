@@ -42,6 +42,16 @@ impl Trouble {
     pub(super) fn age_ms(&self, now: Millis) -> Millis {
         now.saturating_sub(self.since)
     }
+
+    /// Whether any attempt has found damage. One that fails for another reason does not show that it is gone.
+    pub(super) fn is_damage(&self) -> bool {
+        self.damaged > 0
+    }
+
+    /// Whether it is the first attempt that has found damage, the second, the fourth, and so on.
+    pub(super) fn calls_for_check(&self) -> bool {
+        self.latest.code == ErrorCode::BackupDamaged && self.damaged.is_power_of_two()
+    }
 }
 
 pub(super) fn note(trouble: &mut Option<Trouble>, latest: ApiError, now: Millis) {
@@ -250,7 +260,10 @@ pub(super) fn problem(kind: &str, is_critical: bool, message: String, cure: &str
 
 impl Archivist {
     pub fn report(&self, now: Now) -> BackupReport {
-        let is_in_doubt = self.lacks_key() || self.work.checks.is_rechecking() || self.may_be_damaged(now.mono);
+        let is_in_doubt = self.lacks_key()
+            || self.work.checks.is_rechecking()
+            || self.may_be_damaged(now.mono)
+            || self.status.seal_troubles.values().any(Trouble::is_damage);
         let rpo_ms = self.status.age.filter(|_| !is_in_doubt).map(|age| age.now(now.mono));
         BackupReport {
             term: self.term.number,
@@ -454,16 +467,19 @@ impl Archivist {
     }
 
     fn seal_problem(&self, now: Millis) -> Option<BackupProblem> {
-        let is_damage = |trouble: &Trouble| trouble.latest.code == ErrorCode::BackupDamaged;
         let mut troubles = self.status.seal_troubles.iter();
-        let damaged = troubles.clone().find(|(_, trouble)| is_damage(trouble));
+        let damaged = troubles.clone().find(|(_, trouble)| trouble.is_damage());
         let (at, trouble) = damaged.or_else(|| troubles.find(|(_, trouble)| now >= trouble.since + SEAL_TROUBLE_MS))?;
         let message = format!("{} cannot be sealed: {}", named(&self.image, *at), trouble.latest);
-        let cure = match is_damage(trouble) {
-            true => format!("`seawall backup verify` shows what is lost; {TAKE_OVER}"),
-            false => "remove the cause; until then old cuts cannot expire, and a restore takes longer".to_owned(),
+        let cure = match (trouble.is_damage(), self.image.backup_settings().check_bytes_per_second) {
+            (false, _) => "remove the cause; until then old cuts cannot expire, and a restore takes longer".to_owned(),
+            (true, 0) => "set backup.check.bytes.per.second above 0 until the damage is found and repaired".to_owned(),
+            (true, _) => format!(
+                "wait while the partition is checked and repaired; if this stays, `seawall backup verify --read-data` \
+                 shows what is lost, and {TAKE_OVER}"
+            ),
         };
-        Some(problem("backup-sealing", is_damage(trouble), message, &cure))
+        Some(problem("backup-sealing", trouble.is_damage(), message, &cure))
     }
 }
 

@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 use super::world::{INTERVAL_MS, Running, SMALL, World, at};
 use crate::entry::Entry;
 use crate::limits::{
-    REVIEW_PAUSE_MS, REWRITE_BACKOFF_STEPS, REWRITE_SEAL_PERIODS, REWRITES_MAX, SEAL_RETRY_ROUNDS, SEAL_TROUBLE_MS,
+    CHECK_PAUSE_MS, REVIEW_PAUSE_MS, REWRITE_BACKOFF_STEPS, REWRITE_SEAL_PERIODS, REWRITES_MAX, SEAL_RETRY_ROUNDS,
+    SEAL_TROUBLE_MS,
 };
 use crate::proven::earlier_seal;
 use crate::{Job, Throttle, seal};
@@ -208,6 +209,30 @@ fn trimmed_records_of_an_idle_partition_leave_the_store_and_little_is_uploaded_a
         assert!(after.iter().all(|place| place.end < start + 50 || before.contains(place)), "{after:?}");
         assert_erased(&mut world, &mut running, &before);
     }
+}
+
+#[test]
+fn damage_that_a_pruning_meets_leaves_no_rpo_until_it_is_repaired() {
+    const CHECK_RATE: &str = "backup.check.bytes.per.second";
+    let (mut world, mut running) = stretches(3);
+    world.configure(ConfigResource::Cluster, CHECK_RATE, "0");
+    let before = sealed_places(&world);
+    for name in world.store.names().iter().filter(|name| name.contains("/packs/")) {
+        let length = world.store.get(name).unwrap().len();
+        world.store.put(name, vec![0; length].into());
+    }
+    world.log(0).start = 41;
+    world.run(&mut running, 8 * SEAL_MS);
+    assert!(world.problems(&running).contains(&"backup-sealing".to_owned()), "{:?}", world.problems(&running));
+    assert_eq!(running.archivist.report(world.now).rpo_ms, None);
+
+    world.configure(ConfigResource::Cluster, CHECK_RATE, "1048576");
+    world.run(&mut running, 4 * CHECK_PAUSE_MS);
+    assert!(running.archivist.report(world.now).rpo_ms.is_some());
+    assert!(!world.problems(&running).contains(&"backup-sealing".to_owned()));
+    assert!(world.restored(archive::Moment::Cut(world.newest_cut())) == world.records());
+    assert_eq!(world.copy(0).first, 41);
+    assert!(world.copy(0).index.is_none() || sealed_places(&world).iter().all(|place| !before.contains(place)));
 }
 
 #[test]
