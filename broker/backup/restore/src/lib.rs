@@ -36,7 +36,7 @@ pub use fill::fill;
 pub use goal::Goal;
 pub use notes::Notes;
 pub use overseer::{Done, Job, JobId, Overseer};
-pub use pin::renew_pin;
+pub use pin::{pin_problem, renew_pin};
 pub use plan::{Plan, plan};
 pub use share::Share;
 pub use source::{Source, load_goal};

@@ -3,6 +3,7 @@
 use archive::{Archive, ArchiveError};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::backup::Restore;
+use protocol::rpc::pb::admin::v1::BackupProblem;
 use protocol::rpc::pb::archive::v1::Pin;
 
 use crate::limits::{PIN_MS, PIN_RENEWAL_MS};
@@ -80,5 +81,24 @@ pub async fn renew_pin(source: &Source, restore: &Restore, wall_ms: u64) -> Resu
     let pin = Pin { name: format!("{}-{day}", pin_name(restore)), cut: restore.cut, lasts_ms: PIN_MS, hash: None };
     // Not with the hash of the cut that the store has now, which may have replaced that of the restore.
     let hash = archive.pins_of(&pin_name(restore), restore.cut).await?.into_iter().find_map(|earlier| earlier.hash);
-    Ok(archive.renew_pin(&Pin { hash, ..pin }).await?)
+    match archive.renew_pin(&Pin { hash, ..pin }).await {
+        Err(ArchiveError::Refused(_)) if has_lasting_pin(&archive, restore.cut).await => Ok(()),
+        Err(ArchiveError::Refused(why)) => {
+            Err(ArchiveError::Refused(unpinned(&archive, restore.cut, &why).await).into())
+        }
+        renewed => Ok(renewed?),
+    }
+}
+
+/// What status and health say while [`renew_pin`] fails.
+pub fn pin_problem(restore: &Restore, error: &ApiError) -> BackupProblem {
+    BackupProblem {
+        kind: "restore-unpinned".to_owned(),
+        is_critical: false,
+        message: format!("the restore cannot keep cut {} from expiring: {}", restore.cut, error.message),
+        cure: format!(
+            "run `seawall backup pin-cut NAME --cut {}`, or no `expire` until the restore is done",
+            restore.cut
+        ),
+    }
 }

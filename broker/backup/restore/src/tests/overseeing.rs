@@ -1,7 +1,8 @@
 //! When the overseer commits offsets and opens the topics.
 
 use archive::Expiry;
-use archive::testing::{block_on, partition};
+use archive::store::StoreError;
+use archive::testing::{Fault, Op, block_on, partition};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{LinkId, Millis};
 use protocol::metadata::backup::RestoreState;
@@ -11,6 +12,7 @@ use protocol::metadata::record::Fact;
 use protocol::metadata::recovery::{begin_again, next_incarnation};
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::admin::v1::change_backup_request::Change;
+use protocol::rpc::pb::archive::v1::Pin;
 use protocol::rpc::pb::archivist::v1::BrokerResponse;
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
 use protocol::rpc::pb::backup::v1::RestoreBackupRequest;
@@ -19,7 +21,7 @@ use protocol::rpc::pb::cuts::v1::{CommittedOffset, GroupOffsets};
 use super::world::{Log, World, id, topic, warns, whole};
 use crate::limits::{OFFSETS_BYTES, PIN_RENEWAL_MS, SURVEY_MS, TROUBLE_MS};
 use crate::offsets::split_into_requests;
-use crate::{Done, Job, Overseer, cancel, load_goal, renew_pin};
+use crate::{Done, Job, Overseer, cancel, load_goal, pin_problem, renew_pin};
 
 struct Overseen {
     world: World,
@@ -235,6 +237,22 @@ fn a_restore_that_takes_weeks_keeps_its_cut_through_daily_expiries() {
     }
     assert_eq!(block_on(world.scribe.archive.pins()).unwrap().len(), 7, "the earlier ones have lapsed");
     assert!(world.fill());
+}
+
+#[test]
+fn a_refused_renewal_says_how_to_pin_the_cut_until_the_operator_has_done_so() {
+    let Overseen { world, overseer, .. } = Overseen::new();
+    let (store, restore) = (&world.scribe.store, overseer.restore());
+    let renew = || block_on(renew_pin(&world.source, restore, restore.began_ms + PIN_RENEWAL_MS));
+    store.set_faults(|op, name| {
+        let is_renewal = matches!(op, Op::Create) && name.contains("restore-");
+        is_renewal.then(|| Fault::Before(StoreError::Refused("read only".to_owned())))
+    });
+    let problem = pin_problem(restore, &renew().unwrap_err());
+    assert!(!problem.is_critical && problem.message.contains("--keep of at least"), "{problem:?}");
+    let own = Pin { name: "kept".to_owned(), cut: restore.cut, lasts_ms: 0, hash: None };
+    block_on(world.scribe.archive.pin(&own)).unwrap();
+    renew().unwrap();
 }
 
 #[test]

@@ -3,11 +3,12 @@
 //! Invariant: every job has one result, within a bounded time, unless the overseer ends first. A former overseer that has not heard of
 //! its successor does no harm, since both ask for the same.
 
+use parking_lot::Mutex;
 use protocol::error::ApiError;
 use protocol::ids::TopicId;
 use protocol::metadata::backup::Restore;
 use protocol::metadata::image::MetadataImage;
-use protocol::rpc::pb::admin::v1::{ChangeBackupRequest, ChangeBackupResponse};
+use protocol::rpc::pb::admin::v1::{BackupProblem, ChangeBackupRequest, ChangeBackupResponse};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -28,11 +29,11 @@ impl Backups {
             let overseer = self.overseen(&image).and_then(|_| Overseer::new(&image));
             drop(image);
             if let Some(overseer) = overseer {
-                let restore = overseer.restore().clone();
+                let (restore, unpinned) = (overseer.restore().clone(), Mutex::default());
                 tokio::select! {
                     biased;
-                    () = self.oversee(overseer) => {}
-                    () = self.keep_pinned(&restore) => {}
+                    () = self.oversee(overseer, &unpinned) => {}
+                    () = self.keep_pinned(&restore, &unpinned) => {}
                 }
             } else if applied.changed().await.is_err() {
                 return;
@@ -45,7 +46,7 @@ impl Backups {
         image.backup.running_restore().filter(|_| image.backup.term().is_some_and(|term| term.broker == self.parts.me))
     }
 
-    async fn oversee(&self, mut overseer: Overseer) {
+    async fn oversee(&self, mut overseer: Overseer, unpinned: &Mutex<Option<BackupProblem>>) {
         let (id, mut running, mut finished) = (overseer.restore().id, JoinSet::new(), None);
         tracing::info!(restore = %id, cut = overseer.restore().cut, "this broker oversees a restore");
         loop {
@@ -58,7 +59,9 @@ impl Backups {
             for job in jobs {
                 running.spawn(self.clone().run_restore_job(job));
             }
-            *self.restores.overseen.lock() = overseer.progress(now);
+            let mut progress = overseer.progress(now);
+            progress.problems.extend(unpinned.lock().clone());
+            *self.restores.overseen.lock() = progress;
             // Rounds follow each other closely, so there is no need to wake for images.
             let wait_ms = overseer.next_deadline().map_or(RESTORE_STORE_RETRY_MS, |at| at.saturating_sub(now));
             finished = tokio::select! {
@@ -70,18 +73,15 @@ impl Backups {
     }
 
     /// Never ends.
-    async fn keep_pinned(&self, restore: &Restore) {
-        let mut has_failed = false;
+    async fn keep_pinned(&self, restore: &Restore, unpinned: &Mutex<Option<BackupProblem>>) {
         loop {
             let wall_ms = u64::try_from(clock::wall_ms()).unwrap_or(0);
             let renewing =
                 async { restore::renew_pin(&self.source(&restore.store, false).await?, restore, wall_ms).await };
-            let failure = renewing.await.err();
-            if let Some(error) = failure.as_ref().filter(|_| !has_failed) {
-                tracing::warn!(cut = restore.cut, %error, "the restore cannot pin its cut; do not let that expire");
-            }
-            has_failed = failure.is_some();
-            sleep(Duration::from_millis(if has_failed { PIN_RETRY_MS } else { PIN_ATTEMPT_MS })).await;
+            let problem = renewing.await.err().map(|error| restore::pin_problem(restore, &error));
+            let pause_ms = if problem.is_some() { PIN_RETRY_MS } else { PIN_ATTEMPT_MS };
+            *unpinned.lock() = problem;
+            sleep(Duration::from_millis(pause_ms)).await;
         }
     }
 
