@@ -248,6 +248,26 @@ fn an_old_copy_does_not_get_the_readers_of_its_namesake() {
 }
 
 #[test]
+fn a_copy_that_still_has_its_old_name_does_not_get_the_readers_of_its_namesake() {
+    let (mut source, mut mirror) = permissive_pair();
+    source.add_acls(&["allow ann read topic shop.a"]);
+    mirror.follow(&source.catalog(), 0);
+    source.delete(id(1));
+    source.add_acls(&["allow ann read topic shop.old", "allow bob read topic shop.a"]);
+    source.restore(id(1), "shop.old");
+    source.create(id(3), "shop.a");
+    // A paused link follows only the ACLs.
+    let (catalog, link) = (source.catalog(), mirror.link());
+    while let Some(Change::MirrorAccess(change)) = mirror.follower.follow_acls(&mirror.image, &link, &catalog) {
+        mirror.mirror_access(change);
+    }
+    assert!(!reads(&mirror, "bob", "shop.a"));
+    mirror.follow(&catalog, 0);
+    assert_eq!(mirror.image.topics.by_name("shop.a").map(|topic| topic.id), Some(id(3)));
+    assert!(reads(&mirror, "bob", "shop.a") && !reads(&mirror, "bob", "shop.old"));
+}
+
+#[test]
 fn removing_a_suspended_acl_does_not_open_a_topic() {
     let (mut source, mut mirror) = permissive_pair();
     source.add_acls(&["allow root all topic shop.a"]);

@@ -210,7 +210,11 @@ impl Cluster {
         match self.image.topics.get(topic).map(|known| known.is_live()) {
             None => self.create(topic, &request.name),
             Some(false) => self.restore(topic, &request.name),
-            Some(true) => {}
+            Some(true) if self.image.topics.by_name(&request.name).is_some() => {}
+            Some(true) => {
+                self.delete(topic);
+                self.restore(topic, &request.name);
+            }
         }
         self.apply(Fact::TopicLinked(TopicLinked { topic, link: Some(self.link().id) }));
         self.grow(topic, request.source_epochs.len());

@@ -123,6 +123,19 @@ fn a_topic_is_deleted_only_if_the_source_says_so_and_returns_when_it_is_restored
 }
 
 #[test]
+fn copies_follow_topics_that_have_swapped_their_names() {
+    let (mut source, mut mirror) = pair();
+    source.create(id(2), "shop.stock");
+    mirror.follow(&source.catalog(), 0);
+    source.delete(id(1));
+    source.delete(id(2));
+    source.restore(id(1), "shop.stock");
+    source.restore(id(2), "shop.orders");
+    assert_eq!(mirror.follow(&source.catalog(), 0), Followed::default());
+    assert_eq!([named(&mirror, "shop.stock"), named(&mirror, "shop.orders")], [Some(id(1)), Some(id(2))]);
+}
+
+#[test]
 fn a_copy_stays_when_kafka_has_another_topic_under_its_name() {
     let (mut source, mut mirror) = pair();
     mirror.take_peer_for_kafka();

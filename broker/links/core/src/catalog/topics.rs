@@ -4,7 +4,8 @@
 //! absence deletes nothing, because a lost ACL or lost metadata look the same. A topic outside the link is never touched.
 
 use super::configs::{self, Round, Waits, own_configs};
-use super::findings::{Findings, Kind};
+use super::findings::{Findings, Kind, shown};
+use crate::context::topics_of;
 use crate::limits::MIRROR_TOPIC_PARTITIONS_MAX;
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::limits::{LINK_EPOCH_GAP, LINKED_EPOCH_MAX};
@@ -16,7 +17,7 @@ use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::change_link_request::Change;
 use protocol::rpc::pb::admin::v1::{DeleteMirror, MirrorTopic};
 use protocol::rpc::pb::link::v1::{Catalog, CatalogTopic};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// One of this cluster's topics, as the other one is told of it.
 pub(crate) fn listed(image: &MetadataImage, topic: &Topic) -> CatalogTopic {
@@ -112,11 +113,34 @@ fn note_same_id(local: &Topic, topic: &CatalogTopic, findings: &mut Findings) {
     findings.add(Kind::Clash, &format!("topic {}", topic.name), &what);
 }
 
-/// The names of the mirror's topics whose ids the source does not list.
+fn names_by_id(catalog: &Catalog) -> BTreeMap<TopicId, &String> {
+    catalog.topics.iter().filter_map(|topic| Some((topic_id(&topic.topic_id).ok()?, &topic.name))).collect()
+}
+
+/// The names of the mirror's topics that the source does not list, or lists under another name. Its ACLs for these names are not about them.
 pub(super) fn unlisted<'i>(image: &'i MetadataImage, link: &Link, catalog: &Catalog) -> Vec<&'i str> {
-    let listed: BTreeSet<TopicId> = catalog.topics.iter().filter_map(|topic| topic_id(&topic.topic_id).ok()).collect();
-    let absent = image.links.topics_of(link.id).filter(|id| !listed.contains(id));
-    absent.filter_map(|id| image.topics.get(id)).map(|topic| topic.name.as_str()).collect()
+    let listed = names_by_id(catalog);
+    let absent = topics_of(image, link.id).filter(|topic| listed.get(&topic.id) != Some(&&topic.name));
+    absent.map(|topic| topic.name.as_str()).collect()
+}
+
+/// Names the first copy that the source has restored under another name, and that has not followed yet.
+pub(crate) fn misnamed(image: &MetadataImage, link: &Link, catalog: Option<&Catalog>) -> Option<String> {
+    let listed = names_by_id(catalog?);
+    let renamed = |topic: &Topic| listed.get(&topic.id).copied().filter(|name| **name != topic.name);
+    let mut all = topics_of(image, link.id).filter_map(|topic| Some((&topic.name, renamed(topic)?)));
+    let (here, there) = all.next()?;
+    let more = match all.count() {
+        0 => String::new(),
+        count => format!(", and {count} more differ in their names"),
+    };
+    Some(format!("topic {here} is a copy of what the source now calls {}{more}", shown(there)))
+}
+
+/// Whether copies have taken each other's names at the source, beginning with this one. None of them can then be renamed first.
+fn is_in_ring_of_names(image: &MetadataImage, listed: &BTreeMap<TopicId, &String>, first: TopicId) -> bool {
+    let holder = |id: &TopicId| Some(image.topics.by_name(listed.get(id)?)?.id).filter(|holder| holder != id);
+    std::iter::successors(holder(&first), holder).take(listed.len()).any(|id| id == first)
 }
 
 /// The changes that bring the link's topics in line with the catalog.
@@ -129,7 +153,7 @@ pub(super) fn changes(
 ) -> Vec<Change> {
     let is_linked = |topic: &Topic| image.links.of_topic(topic.id).is_some_and(|own| own.id == link.id);
     let deleted: BTreeSet<TopicId> = catalog.deleted_topics.iter().filter_map(|id| topic_id(id).ok()).collect();
-    let (mut changes, mut replaced) = (Vec::new(), BTreeSet::new());
+    let (mut changes, mut replaced, listed) = (Vec::new(), BTreeSet::new(), names_by_id(catalog));
     for (id, topic) in usable(&link.terms, catalog, findings) {
         let namesake = image.topics.by_name(&topic.name).filter(|local| local.id != id);
         match (namesake, image.topics.get(id).filter(|local| local.is_live() && !is_linked(local))) {
@@ -139,20 +163,19 @@ pub(super) fn changes(
             }
             (_, Some(local)) => note_same_id(local, topic, findings),
             // A former owner may have created its topic while it was disconnected, or a recovery at the source has lost it.
-            (Some(local), None) if !deleted.contains(&local.id) => {
+            (Some(local), None) if !deleted.contains(&local.id) && !is_in_ring_of_names(image, &listed, id) => {
                 let what = "it is not copied, because the link has another topic of that name here, which the source is not known to have deleted";
                 findings.add(Kind::Clash, &format!("topic {}", topic.name), what);
             }
-            // It was created anew. The new one is mirrored once the name is free.
+            // It was created anew, or has swapped names. The new one is mirrored once the name is free.
             (Some(local), None) => _ = replaced.insert(local.id),
             (None, None) => changes.extend(mirror(image, (id, topic), round, findings)),
         }
     }
-    let listed: BTreeSet<TopicId> = catalog.topics.iter().filter_map(|topic| topic_id(&topic.topic_id).ok()).collect();
     for local in image.links.topics_of(link.id).filter_map(|id| image.topics.get(id)) {
-        if replaced.contains(&local.id) || (deleted.contains(&local.id) && !listed.contains(&local.id)) {
+        if replaced.contains(&local.id) || (deleted.contains(&local.id) && !listed.contains_key(&local.id)) {
             changes.push(Change::DeleteMirror(DeleteMirror { topic_id: topic_id_bytes(local.id) }));
-        } else if !listed.contains(&local.id) {
+        } else if !listed.contains_key(&local.id) {
             findings.add(Kind::MissingTopic, &format!("topic {}", local.name), "the source does not list it");
         }
     }

@@ -20,6 +20,7 @@ use super::switches::add_outcomes;
 use super::{deleted_copies, hand_back, is_kafka, lost_creation, partial_cuts, trims};
 use crate::catalog::added_topics;
 use crate::catalog::findings::shown;
+use crate::catalog::topics::misnamed;
 use crate::context::{Cx, Out, name_of, seconds, topics_of};
 use crate::effects::{JobId, RequestId};
 use crate::limits::{DRY_RUNS_MAX, HELD_TOPICS_NAMED_MAX, OFFLINE_PATIENCE_MS};
@@ -240,6 +241,7 @@ pub(super) fn assess(
     report.warnings.extend(torn);
     report.warnings.extend(of_state_topics(cx, shared, plan));
     report.warnings.extend(uncreated_topics(cx, catalog).into_iter().chain(uncreated_partitions(cx, catalog)));
+    report.warnings.extend(misnamed(cx.image, link, catalog));
     if !hand_back::is_taken_back(shared, link) {
         warn_of_old_owner(cx, shared, fence_ends, options, report);
     }

@@ -20,6 +20,7 @@ use super::tombstones::deleted_keys;
 use super::{claims, deleted_copies, hand_back, inventory, is_kafka, lost_cut, orphans};
 use crate::catalog::findings::shown;
 use crate::catalog::suspension;
+use crate::catalog::topics::misnamed;
 use crate::context::{Cx, name_of, numbered, partitions_of, seconds, topics_of};
 use crate::effects::RequestId;
 use crate::limits::{OWNER_PATIENCE_MS, SWITCHOVER_RPO_MS_MAX};
@@ -187,6 +188,9 @@ fn obstacle(cx: &Cx, shared: &Shared, mirror: &Mirror, faults: &Faults) -> Optio
         .or_else(|| suspension::notice(cx.image, link))
     {
         return Some(fault);
+    }
+    if let Some(which) = misnamed(cx.image, link, mirror.following.catalog.as_ref()) {
+        return Some(format!("it is incomplete: {which}"));
     }
     if let Some(catalog) = mirror.following.catalog.as_ref().filter(|catalog| !catalog.groups_unchecked.is_empty()) {
         return Some(catalog.groups_unchecked.clone());

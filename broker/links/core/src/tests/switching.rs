@@ -219,6 +219,19 @@ fn a_switchover_is_refused_by_name() {
 }
 
 #[test]
+fn a_failover_names_a_copy_that_has_not_followed_its_new_name() {
+    let mut world = World::linked(&terms());
+    world.alter(1, AlterLinkRequest { is_paused: Some(true), ..Default::default() }).unwrap();
+    world.sites[0].cluster.delete(orders(0).topic);
+    world.sites[0].cluster.restore(orders(0).topic, "shop.old");
+    world.run(10_000);
+    let request = SwitchLinkRequest { kind: Failover.into(), dry_run: true, ..Default::default() };
+    let warnings = world.switch_with(1, request).unwrap().warnings;
+    let expected = "topic shop.orders is a copy of what the source now calls shop.old";
+    assert!(warnings.iter().any(|warning| warning == expected), "{warnings:?}");
+}
+
+#[test]
 fn a_failover_leaves_no_transaction_torn_and_does_not_wait_for_a_peer_that_hangs() {
     let mut world = torn(&terms());
     let request = SwitchLinkRequest { kind: Failover.into(), dry_run: true, ..Default::default() };
