@@ -45,8 +45,15 @@ impl Patterns {
     }
 
     /// Whether they match every name that this pattern matches.
-    fn cover(&self, pattern: &str) -> bool {
+    pub fn cover(&self, pattern: &str) -> bool {
         pattern.strip_suffix('*').map_or_else(|| self.matches(pattern), |prefix| self.match_all_with(prefix))
+    }
+
+    /// The patterns of the names that both lists match.
+    pub fn intersection(&self, other: &Self) -> Self {
+        let ours = self.0.iter().filter(|pattern| other.cover(pattern));
+        let theirs = other.0.iter().filter(|pattern| self.cover(pattern) && !self.0.contains(pattern));
+        Self(ours.chain(theirs).cloned().collect())
     }
 
     /// Two patterns, one of each list, that match a common name.

@@ -12,7 +12,7 @@ use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::cuts::v1::{
     self as wire, CommittedOffset, Cut, DeletedTopic, MemberRecord, PartitionEnd, TopicEnds,
 };
-use protocol::rpc::pb::links::v1::CopyState;
+use protocol::rpc::pb::links::v1::{CopyState, PatternList};
 use protocol::ties::Ties;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;
@@ -152,6 +152,7 @@ impl Pending {
             asked_wall: asked.wall,
             topics: theirs.topics.0.clone(),
             excluded_topics: theirs.excluded_topics.0.clone(),
+            groups: Some(PatternList { patterns: ours.groups.intersection(&theirs.groups).0 }),
             ..Head::default()
         };
         let (topics, open_transactions) = (ends(cut.topics)?, cut.open_transactions);

@@ -8,7 +8,7 @@ use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::admin::v1::ConfigEntry;
 use protocol::rpc::pb::cuts::v1::{CommittedOffset, DeletedTopic, GroupOffsets, MemberRecord, TransactionalId};
-use protocol::rpc::pb::links::v1::SwitchReport;
+use protocol::rpc::pb::links::v1::{PatternList, SwitchReport};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::limits::{ENDS_PER_RECORD, OFFSETS_PER_RECORD};
@@ -460,6 +460,9 @@ pub(crate) struct Head {
     /// Likewise with the groups whose offsets in it are gone at the source.
     #[prost(message, repeated, tag = "23")]
     pub(crate) dropped_offsets: Vec<DeletedTopic>,
+    /// The patterns of the groups whose offsets it has. Release 0.3 stores none.
+    #[prost(message, optional, tag = "24")]
+    pub(crate) groups: Option<PatternList>,
 }
 
 /// How far the topics have come that no failure holds back.
@@ -568,6 +571,13 @@ impl StoredCut {
     pub(crate) fn selection(&self) -> Terms {
         let (topics, excluded_topics) = (self.head.topics.clone(), self.head.excluded_topics.clone());
         Terms { topics: Patterns(topics), excluded_topics: Patterns(excluded_topics), ..Terms::default() }
+    }
+
+    /// The patterns of the groups that `terms` select and that the cut was taken without.
+    pub(crate) fn missing_groups(&self, terms: &Terms) -> Vec<String> {
+        let Some(taken) = &self.head.groups else { return Vec::new() };
+        let taken = Patterns(taken.patterns.clone());
+        terms.groups.0.iter().filter(|pattern| !taken.cover(pattern)).cloned().collect()
     }
 
     /// Takes out a topic whose logs no longer have its ends. A bound applies to it, even one that is set later.

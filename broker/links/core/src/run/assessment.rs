@@ -9,7 +9,7 @@ use protocol::rpc::pb::links::v1::coordinator_response::Response;
 use protocol::rpc::pb::links::v1::{SwitchKind, SwitchLinkResponse, SwitchReport};
 use std::collections::BTreeSet;
 
-use super::describe::state_rpo;
+use super::describe::{state_rpo, uncovered_groups};
 use super::following::topics_left_out;
 use super::probe::{Options, Plan, Probe, may_be_compacted};
 use super::problems::first_of;
@@ -181,6 +181,8 @@ fn tears(cx: &Cx, shared: &Shared, catalog: Option<&Catalog>, options: Options, 
             left_out.extend(added_topics(&cut.selection(), &cx.link.terms));
         }
         torn.extend(leaves_out(&left_out));
+        let groups = uncovered_groups(shared, cx.link);
+        torn.extend(groups.map(|groups| format!("the cut is from before group {groups} joined the link")));
     }
     torn.extend(plan.short.map(|at| format!("{} has lost records of the cut", name_of(cx.image, at))));
     torn.iter().map(|why| format!("this failover is not atomic, and may tear transactions: {why}")).collect()

@@ -14,6 +14,7 @@ use protocol::rpc::pb::links::v1::{
 use std::collections::BTreeSet;
 
 use super::deleted_copies;
+use super::hand_back;
 use super::mirror::Mirror;
 use super::problems::{Faults, first_of, problems};
 use super::role::Role;
@@ -76,7 +77,7 @@ impl Status<'_> {
             Role::Owner(owner) => (owner.knows_rpo, !owner.has_uncovered_topic(self.shared, image, link)),
             role => (self.shared.has_timed_cut, uncovered_topics(self.shared, role.catalog(), image, link).is_empty()),
         };
-        let covers_all = covers_all && short.is_empty();
+        let covers_all = covers_all && short.is_empty() && uncovered_groups(self.shared, link).is_none();
         let cut = self.shared.cut.as_ref().filter(|cut| link.state.copies() && !cut.omits_all_topics());
         let advance_age_ms = cut.and_then(|cut| Some(since_wall(cut.head.advance.as_ref()?.asked_wall, now)));
         let has_outcomes = request.with_partitions || !request.name.is_empty();
@@ -214,6 +215,13 @@ fn uncovered_topics(shared: &Shared, catalog: Option<&Catalog>, image: &Metadata
     uncovered
 }
 
+/// Names the groups that have joined the link since a mirror's cut took its offsets. No RPO holds for them.
+pub(super) fn uncovered_groups(shared: &Shared, link: &Link) -> Option<String> {
+    let cut = shared.cut.as_ref().filter(|_| !link.state.owns() && !hand_back::is_taken_back(shared, link))?;
+    let missing = cut.missing_groups(&link.terms);
+    Some(first_of(missing.first()?, missing.len()))
+}
+
 /// States a failover's RPO, or says for which topics there is none.
 pub(super) fn state_rpo(
     cx: &Cx,
@@ -226,7 +234,12 @@ pub(super) fn state_rpo(
     let age = shared.confirmed.filter(|_| has_topics).map(|asked| asked.age(cx.now));
     let mut uncovered = uncovered_topics(shared, catalog, cx.image, cx.link);
     uncovered.extend_from_slice(leaving);
-    report.rpo_ms = age.filter(|_| uncovered.is_empty());
+    let groups = uncovered_groups(shared, cx.link);
+    report.rpo_ms = age.filter(|_| uncovered.is_empty() && groups.is_none());
+    if let Some(groups) = groups {
+        let warning = format!("no RPO holds for group {groups}, whose offsets may be missing or of any age");
+        report.warnings.push(warning);
+    }
     if let Some(first) = uncovered.first() {
         let others = age.map_or(String::new(), |age| format!("; the other topics lose at most {}", seconds(age)));
         let names = first_of(first, uncovered.len());

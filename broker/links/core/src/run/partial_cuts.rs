@@ -133,6 +133,7 @@ pub(super) fn hold_back(
         next.head.unmarked_topics = unmarked.into_iter().take(FINDINGS_LISTED_MAX).cloned().collect();
     }
     next.groups.clone_from(&stored.groups);
+    next.head.groups.clone_from(&stored.head.groups);
     next.head.deleted_topics.clone_from(&stored.head.deleted_topics);
     next.head.dropped_offsets.clone_from(&stored.head.dropped_offsets);
     next.head.newest_topic_ms = stored.head.newest_topic_ms;

@@ -565,6 +565,24 @@ fn a_mirror_states_no_rpo_for_added_topics_that_the_owner_has_not_listed() {
 }
 
 #[test]
+fn a_mirror_states_no_rpo_for_added_groups_until_a_cut_has_their_offsets() {
+    let mut world = World::linked(&terms());
+    let groups = Some(PatternList { patterns: [terms().groups.0, vec!["billing".to_owned()]].concat() });
+    world.alter(1, AlterLinkRequest { groups, ..Default::default() }).unwrap();
+    world.is_disconnected = true;
+    for _ in 0..2 {
+        let plan = plan_of_failover(&mut world);
+        assert_eq!((world.describe(1).rpo_ms, plan.rpo_ms, plan.is_atomic), (None, None, false));
+        assert!(failover_warns(&mut world, "no RPO holds for group billing,"));
+        world.restart(1);
+        world.run(12_000);
+    }
+    world.is_disconnected = false;
+    world.run(15_000);
+    assert!(world.describe(1).rpo_ms.is_some() && plan_of_failover(&mut world).is_atomic);
+}
+
+#[test]
 fn a_partial_cut_states_no_rpo_for_the_topics_that_it_leaves_out() {
     let mut world = World::linked(&Terms { max_lag_ms: Some(8_000), ..terms() });
     let at = TopicPartition { topic: id(2), partition: 0 };

@@ -322,6 +322,12 @@ fn a_memo_with_a_watched_topic() {
 }
 
 #[test]
+fn a_head_with_the_patterns_of_its_groups() {
+    let groups = Some(protocol::rpc::pb::links::v1::PatternList { patterns: vec!["*".to_owned()] });
+    check(key(Kind::Head, link(), &[]), Head { groups, ..Head::default() }, record("03 L", "01 c20103 0a012a"));
+}
+
+#[test]
 fn a_head_with_a_rewound_topic() {
     let head = Head { rewound_topics: vec![bytes("T")], ..Head::default() };
     check(key(Kind::Head, link(), &[]), head, record("03 L", "01 a20110T"));
