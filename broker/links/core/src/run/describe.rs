@@ -74,7 +74,10 @@ impl Status<'_> {
         let problems = problems(self.shared, self.role, self.faults, image, link, now);
         let cut_age_ms = cut_age_ms(self.shared, image, link, now);
         let (is_timed, covers_all) = match self.role {
-            Role::Owner(owner) => (owner.knows_rpo, !owner.has_uncovered_topic(self.shared, image, link)),
+            Role::Owner(owner) => (
+                owner.knows_rpo,
+                !owner.has_uncovered_topic(self.shared, image, link) && !owner.has_uncovered_groups(link),
+            ),
             role => (self.shared.has_timed_cut, uncovered_topics(self.shared, role.catalog(), image, link).is_empty()),
         };
         let covers_all = covers_all && short.is_empty() && uncovered_groups(self.shared, link).is_none();

@@ -4,7 +4,7 @@
 
 use protocol::ids::{Millis, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::{Link, LinkState};
+use protocol::metadata::links::{Link, LinkState, Patterns};
 use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::cuts::v1::{Cut, PartitionEnd};
 use protocol::rpc::pb::link::v1::{Catalog, Directory, SyncRequest};
@@ -45,6 +45,7 @@ struct RecentCut {
     id: u64,
     began: Millis,
     newest_topic_ms: u64,
+    groups: Patterns,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +62,8 @@ pub(super) struct Owner {
     confirmed_cut: u64,
     /// When the newest topic before that cut was created, if that is known.
     newest_topic_ms: Option<u64>,
+    /// The groups that it was taken for, if that is known.
+    confirmed_groups: Option<Patterns>,
     recent_cuts: VecDeque<RecentCut>,
     /// The mirror has confirmed one of them. Until then the RPO is an estimate, which may be too low.
     pub(super) knows_rpo: bool,
@@ -97,6 +100,11 @@ impl Owner {
         let mut absent = topics_of(image, link.id).filter(|topic| !shared.grants.keep().contains_key(&topic.id));
         let has_older = absent.any(|topic| self.newest_topic_ms.is_none_or(|newest| topic.created_ms <= newest));
         self.has_discarded_copy || (shared.confirmed.is_some() && has_older)
+    }
+
+    /// Whether groups have joined the link since the confirmed cut.
+    pub(super) fn has_uncovered_groups(&self, link: &Link) -> bool {
+        self.confirmed_groups.as_ref().is_some_and(|taken| !link.terms.groups.0.iter().all(|one| taken.cover(one)))
     }
 
     pub(super) fn catalog(&mut self, cx: &Cx, incoming: &Incoming) -> &Catalog {
@@ -155,6 +163,7 @@ impl Owner {
             let own = self.recent_cuts.iter().find(|cut| cut.id == id);
             if partial.is_none() {
                 (self.confirmed_cut, self.newest_topic_ms) = (id, own.map(|cut| cut.newest_topic_ms));
+                self.confirmed_groups = own.map(|cut| cut.groups.clone());
             }
             shared.grants.partial_cut = partial;
             let offsets = |ends: Vec<PartitionEnd>| ends.iter().map(|end| end.high_watermark).collect();
@@ -177,7 +186,8 @@ impl Owner {
                     None => self.no_cut.clear(),
                 }
                 let (id, began) = (taken.cut.id, taken.checked.asked.mono);
-                self.recent_cuts.push_back(RecentCut { id, began, newest_topic_ms: taken.newest_topic_ms });
+                let groups = taken.checked.source_groups.clone();
+                self.recent_cuts.push_back(RecentCut { id, began, newest_topic_ms: taken.newest_topic_ms, groups });
                 self.recent_cuts.drain(..self.recent_cuts.len().saturating_sub(RECENT_CUTS_MAX));
                 self.open_transactions = Some(taken.cut.open_transactions);
                 self.not_last.clone_from(&taken.not_last);

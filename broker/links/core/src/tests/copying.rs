@@ -583,6 +583,19 @@ fn a_mirror_states_no_rpo_for_added_groups_until_a_cut_has_their_offsets() {
 }
 
 #[test]
+fn an_owner_states_no_rpo_for_added_groups_until_its_mirror_has_confirmed_them() {
+    let mut world = World::linked(&terms());
+    world.is_disconnected = true;
+    let groups = Some(PatternList { patterns: [terms().groups.0, vec!["billing".to_owned()]].concat() });
+    world.alter(0, AlterLinkRequest { groups, ..Default::default() }).unwrap();
+    world.run(12_000);
+    assert_eq!(world.describe(0).rpo_ms, None);
+    world.is_disconnected = false;
+    world.run(15_000);
+    assert!(world.describe(0).rpo_ms.is_some());
+}
+
+#[test]
 fn a_partial_cut_states_no_rpo_for_the_topics_that_it_leaves_out() {
     let mut world = World::linked(&Terms { max_lag_ms: Some(8_000), ..terms() });
     let at = TopicPartition { topic: id(2), partition: 0 };
