@@ -4,7 +4,9 @@ use super::context::Context;
 use super::exit::{EXIT_CODES, Exit, Failure};
 use super::group_reset;
 use super::output::{cells, confirm, counted, facts, known, table};
-use crate::views::group::{Gap, Group, GroupDeletion, GroupDescriptions, GroupDetails, GroupList, LagList, TopicLag};
+use crate::views::group::{
+    BeyondEnd, Gap, Group, GroupDeletion, GroupDescriptions, GroupDetails, GroupList, LagList, TopicLag,
+};
 use clap::{Args, Subcommand};
 use client_core::admin::Listing;
 use client_core::limits::CLI_TIMEOUT_MS;
@@ -106,6 +108,11 @@ fn report(gaps: &[Gap]) -> Exit {
                 // No leader has a lease while the controllers are away, and scripts must keep working then.
                 continue;
             }
+            Gap::BeyondEnd(beyond) => {
+                eprintln!("warning: {}", beyond_end_text(beyond));
+                // Nothing is missing from the view.
+                continue;
+            }
             Gap::EndOffsets { topic, error } => {
                 eprintln!("warning: {topic}: {error}");
                 Exit::Partial
@@ -113,6 +120,18 @@ fn report(gaps: &[Gap]) -> Exit {
         };
     }
     exit
+}
+
+fn beyond_end_text(beyond: &BeyondEnd) -> String {
+    let BeyondEnd { group, topic, partitions, may_be_mirror } = beyond;
+    let named: Vec<String> = partitions.iter().map(|partition| format!("{topic}/{partition}")).collect();
+    let stop = if *may_be_mirror { "Unless the topic is a mirror, stop" } else { "Stop" };
+    format!(
+        "group {group} has committed beyond the log end of {}, so its lag of 0 there is wrong: it may fail or skip records. \
+         {stop} its consumers, and run `seawall group reset-offsets {group} --topic {} --to TIME` with a time before the log lost records",
+        named.join(", "),
+        named.join(" --topic ")
+    )
 }
 
 async fn describe(names: &[String], context: &Context) -> Result<Exit, Failure> {
@@ -222,6 +241,14 @@ mod tests {
         let (unleased, failed) = (|| Gap::Unleased { topic: "t".into() }, || Gap::Group(client_core::Error::Closed));
         assert_eq!(report(&[unleased()]), Exit::Ok);
         assert_eq!(report(&[failed(), unleased()]), report(&[failed()]));
+    }
+
+    #[test]
+    fn offsets_beyond_the_end_come_with_a_command_and_do_not_change_the_exit_code() {
+        let beyond = BeyondEnd { group: "g".into(), topic: "t".into(), partitions: vec![0, 2], may_be_mirror: false };
+        let text = beyond_end_text(&beyond);
+        assert!(text.contains("reset-offsets g --topic t/0 --topic t/2 --to") && !text.contains("mirror"), "{text}");
+        assert_eq!(report(&[Gap::BeyondEnd(beyond)]), Exit::Ok);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 use super::{TopicPartitions, each};
 use client_core::admin::Listing;
+use client_core::admin::wire::TopicDescription;
 use client_core::admin::wire_groups as wire;
 use client_core::limits::GROUPS_ASKED_TOGETHER;
 use client_core::{Admin, Consumer, Error, Offsets, Start};
@@ -45,7 +46,7 @@ impl From<&wire::ListedGroup> for Group {
     }
 }
 
-/// Something that is missing from a view of groups.
+/// Something that is missing from a view of groups, or makes it misleading.
 #[derive(Debug, Clone)]
 pub enum Gap {
     /// Some groups could not be listed.
@@ -56,6 +57,54 @@ pub enum Gap {
     EndOffsets { topic: String, error: Error },
     /// An end offset of a topic is from a leader without a lease, whose successor may have more records.
     Unleased { topic: String },
+    /// A group's lag in some partitions is 0 only because its offsets are beyond their ends.
+    BeyondEnd(BeyondEnd),
+}
+
+/// The partitions of a topic in which a group has committed an offset that the log has not reached.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BeyondEnd {
+    pub group: String,
+    pub topic: String,
+    pub partitions: Vec<u32>,
+    /// The cluster did not say whether the topic is a mirror, where this is normal.
+    pub may_be_mirror: bool,
+}
+
+impl BeyondEnd {
+    /// `ends` must have been read after `committed`, or a group that keeps up would seem to be beyond them. For the same reason, this
+    /// leaves out the topics whose ends may be out of date according to `gaps`.
+    fn find(group: &str, committed: &[wire::Offset], ends: &EndOffsets, gaps: &[Gap]) -> Vec<Self> {
+        let is_unleased = |name: &str| gaps.iter().any(|gap| matches!(gap, Gap::Unleased { topic } if topic == name));
+        let mut beyond = partition_lags(committed, &[], ends);
+        beyond.retain(|one| one.log_end_offset.is_some_and(|end| one.current_offset > Some(end)));
+        let of_topic = |partitions: &[PartitionLag]| Self {
+            group: group.to_owned(),
+            topic: partitions[0].topic.clone(),
+            partitions: partitions.iter().map(|one| one.partition).collect(),
+            may_be_mirror: true,
+        };
+        let topics = beyond.chunk_by(|one, next| one.topic == next.topic).map(of_topic);
+        topics.filter(|one| !is_unleased(&one.topic)).collect()
+    }
+
+    /// Leaves out mirrors, whose visible end is held at a cut. It asks the cluster only if something was found, and never fails the view.
+    async fn confirm(admin: &Admin, found: Vec<Self>) -> Vec<Gap> {
+        if found.is_empty() {
+            return Vec::new();
+        }
+        let names = Vec::from_iter(found.iter().map(|one| one.topic.clone()).collect::<BTreeSet<String>>());
+        let topics = admin.describe_topics(&names, false).await.map(|answer| answer.topics).unwrap_or_default();
+        Self::outside_mirrors(found, &topics)
+    }
+
+    fn outside_mirrors(found: Vec<Self>, topics: &[TopicDescription]) -> Vec<Gap> {
+        let gap = |one: Self| match topics.iter().find(|topic| topic.name == one.topic && topic.error.is_none()) {
+            Some(topic) if topic.is_mirror => None,
+            topic => Some(Gap::BeyondEnd(Self { may_be_mirror: topic.is_none(), ..one })),
+        };
+        found.into_iter().filter_map(gap).collect()
+    }
 }
 
 /// The log end offsets of partitions, by topic and number.
@@ -71,7 +120,7 @@ pub struct GroupDescriptions {
 
 impl GroupDescriptions {
     pub async fn gather(admin: &Admin, consumer: &Consumer, names: &[String]) -> Result<Self, Error> {
-        let mut view = Self::default();
+        let (mut view, mut beyond) = (Self::default(), Vec::new());
         for name in names {
             let group = match admin.describe_group(name).await {
                 Ok(group) => group,
@@ -84,8 +133,10 @@ impl GroupDescriptions {
             let assigned = group.members.iter().flat_map(|member| &member.assigned).map(|part| part.topic.as_str());
             let topics: BTreeSet<&str> = committed.iter().map(|offset| offset.topic.as_str()).chain(assigned).collect();
             let ends = end_offsets(consumer, &topics, &mut view.gaps).await;
+            beyond.extend(BeyondEnd::find(name, &committed, &ends, &view.gaps));
             view.groups.push(GroupDetails::new(name, &group, &committed, &ends));
         }
+        view.gaps.extend(BeyondEnd::confirm(admin, beyond).await);
         Ok(view)
     }
 }
@@ -187,6 +238,11 @@ impl LagList {
         }
         let topics: BTreeSet<&str> = committed.iter().flatten().map(|offset| offset.topic.as_str()).collect();
         let ends = end_offsets(consumer, &topics, &mut gaps).await;
+        let mut beyond = Vec::new();
+        for (name, offsets) in names.iter().zip(&committed) {
+            beyond.extend(BeyondEnd::find(name, offsets, &ends, &gaps));
+        }
+        gaps.extend(BeyondEnd::confirm(admin, beyond).await);
         let lag = names.iter().zip(&committed).flat_map(|(name, offsets)| TopicLag::of_group(name, offsets, &ends));
         Ok(Self { lag: lag.collect(), gaps })
     }
@@ -293,6 +349,28 @@ mod tests {
         assert_eq!(total_lag(&partitions), Some(10));
         let partitions = partition_lags(&[offset(0, 40), offset(3, 5)], &members, &ends);
         assert_eq!(total_lag(&partitions), None, "the end of partition 3 is unknown");
+    }
+
+    fn beyond_end(partitions: Vec<u32>, may_be_mirror: bool) -> BeyondEnd {
+        BeyondEnd { group: "g".into(), topic: "t".into(), partitions, may_be_mirror }
+    }
+
+    #[test]
+    fn an_offset_beyond_a_current_end_is_found() {
+        let offset = |partition, offset| wire::Offset { topic: "t".into(), partition, offset, ..Default::default() };
+        let committed = [offset(0, 49), offset(1, 50), offset(2, 51), offset(3, 90), offset(4, 90)];
+        let ends: EndOffsets = (0..4).map(|partition| (("t".to_owned(), partition), 50)).collect();
+        assert_eq!(BeyondEnd::find("g", &committed, &ends, &[]), [beyond_end(vec![2, 3], true)]);
+        assert!(BeyondEnd::find("g", &committed, &ends, &[Gap::Unleased { topic: "t".into() }]).is_empty());
+    }
+
+    #[test]
+    fn an_offset_beyond_the_end_of_a_mirror_is_not_reported() {
+        let topic = |is_mirror| TopicDescription { name: "t".into(), is_mirror, ..Default::default() };
+        let gaps = |topics: &[TopicDescription]| BeyondEnd::outside_mirrors(vec![beyond_end(vec![0], true)], topics);
+        assert!(gaps(&[topic(true)]).is_empty());
+        assert!(matches!(&gaps(&[topic(false)])[..], [Gap::BeyondEnd(one)] if !one.may_be_mirror));
+        assert!(matches!(&gaps(&[])[..], [Gap::BeyondEnd(one)] if one.may_be_mirror));
     }
 
     #[test]
