@@ -3,10 +3,11 @@
 use archive::Host;
 use futures_util::future::try_join_all;
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::{TopicId, TopicPartition};
+use protocol::ids::{LeaderEpoch, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
-use protocol::metadata::links::Patterns;
+use protocol::metadata::links::{Patterns, RewindTo};
 use protocol::metadata::names::OFFSETS_TOPIC;
+use protocol::metadata::recovery::is_across_recovery;
 use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
 use protocol::rpc::pb::archivist::v1::{BrokerResponse, GroupNow, ReadGroups, ResetOffsets};
@@ -91,6 +92,21 @@ fn may_have_parted(image: &MetadataImage, found: &Found, topic: TopicId) -> bool
     restored_below > 0 && !is_cut_since
 }
 
+/// Whether the log may have lost records below `offset` since the cut, so that others have taken their place. The image has only the
+/// latest rewind and the latest unclean election, and the end of that election says nothing about an earlier one.
+fn may_have_lost(image: &MetadataImage, found: &Found, at: TopicPartition, offset: i64) -> bool {
+    let (Some(row), Some(now)) = (found.chosen.state.row(at), image.topics.partition(at)) else { return false };
+    let (log, then) = (image.links.foreign_log(at), LeaderEpoch(row.leader_epoch));
+    let is_rewound = log.rewind.filter(|latest| latest.number > row.rewinds).is_some_and(|latest| match latest.to {
+        RewindTo::End(end) if latest.number == row.rewinds + 1 => u64::try_from(offset).is_ok_and(|it| it > end),
+        _ => true,
+    });
+    // The jump to `own_from` is no sign of a recovery.
+    is_rewound
+        || now.unclean_epoch.is_some_and(|unclean| unclean > then)
+        || is_across_recovery(then.max(log.own_from), now.leader_epoch)
+}
+
 /// The groups' offsets at the cut, in the partitions that exist now.
 fn chosen(draft: &mut Draft<'_>, found: &Found, patterns: &Patterns) -> Result<Vec<GroupOffsets>, ApiError> {
     let (image, state, mut groups) = (draft.image, &found.chosen.state, Vec::new());
@@ -101,7 +117,8 @@ fn chosen(draft: &mut Draft<'_>, found: &Found, patterns: &Patterns) -> Result<V
             let limit = "a group that does not belong to a link which the other cluster owns";
             return Err(ApiError::bad(ErrorCode::ReadOnlyMirror, "group", &group.group, limit));
         }
-        for id in group.offsets.iter().filter_map(|offset| topic_id(&offset.topic_id).ok()) {
+        for (at, offset) in group.offsets.iter().filter_map(|one| Some((partition(one)?, one.offset))) {
+            let id = at.topic;
             let Some(name) = state.topic(id).map(|topic| &topic.name) else {
                 if let Some(topic) =
                     image.topics.get(id).filter(|it| state.catalog().left_out_topics.contains(&it.name))
@@ -120,6 +137,11 @@ fn chosen(draft: &mut Draft<'_>, found: &Found, patterns: &Patterns) -> Result<V
                 Some(here) if *here != id || may_have_parted(image, found, id) => draft.report.warn(&format!(
                     "topic {name} was restored from a backup; the offsets are right only if it has the same records"
                 )),
+                Some(_) if may_have_lost(image, found, at, offset) => draft.report.warn_of(
+                    &format!("{} (group {})", named(image, at), group.group),
+                    "after a rewind, an unclean election or a recovery since the cut, these offsets may name other records, and skip \
+                     some; if so, use `seawall group reset-offsets` with a time before that",
+                ),
                 Some(_) => {}
             }
         }

@@ -5,8 +5,12 @@ use archive::Archive;
 use archive::testing::{TestHost, block_on, keys, partition};
 use protocol::cluster_id::kafka_form;
 use protocol::error::ErrorCode;
+use protocol::metadata::links::{Rewind, RewindTo};
 use protocol::metadata::names::OFFSETS_TOPIC;
-use protocol::metadata::record::{ConfigResource, Fact, RestoreEnded, TopicDeleted};
+use protocol::metadata::record::{
+    ConfigResource, Fact, PartitionChange, PartitionsChanged, PartitionsRewound, RecoveryState, RestoreEnded,
+    RewoundPartition, TopicDeleted,
+};
 use protocol::rpc::access as rights;
 use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::admin::v1 as wire;
@@ -261,4 +265,51 @@ fn offsets_for_a_topic_that_a_whole_restore_has_brought_back_come_with_a_warning
     world.round();
     let plan = world.plan(&RestoreBackupRequest { groups: vec!["billing".to_owned()], ..whole() }).unwrap();
     assert!(warns(&plan.response(), "only if it has the same records"));
+}
+
+/// The group `billing` is at offset 8 in both partitions of `orders`, which the cluster has too.
+fn with_billing() -> World {
+    let mut world = World::new(3);
+    world.round();
+    world.scribe.commit("billing", partition(1, 0), 8);
+    world.scribe.commit("billing", partition(1, 1), 8);
+    world.round();
+    world.site.0.lock().create(id(1), "orders", 2);
+    world
+}
+
+/// The partitions in which the plan doubts the offsets of `billing`.
+fn doubted(world: &World) -> Vec<u32> {
+    let request = RestoreBackupRequest { groups: vec!["billing".to_owned()], ..whole() };
+    let response = world.plan(&request).unwrap().response();
+    (0..2).filter(|number| warns(&response, &format!("orders/{number} (group billing)"))).collect()
+}
+
+#[test]
+fn offsets_from_before_an_unclean_election_come_with_a_warning() {
+    let mut world = with_billing();
+    world.site.0.lock().elect_again(partition(1, 0));
+    let recovery = Some(RecoveryState::Recovering);
+    let change = PartitionChange { partition: 1, bump_leader_epoch: true, recovery, ..Default::default() };
+    world.site.0.lock().apply(Fact::PartitionsChanged(PartitionsChanged { topic: id(1), changes: vec![change] }));
+    assert_eq!(doubted(&world), [1]);
+
+    let epoch = world.image().topics.partition(partition(1, 1)).unwrap().leader_epoch;
+    world.scribe.row(partition(1, 1)).leader_epoch = epoch.0;
+    world.round();
+    assert!(doubted(&world).is_empty(), "this cut is from after the election");
+}
+
+#[test]
+fn offsets_that_a_rewind_may_have_passed_come_with_a_warning() {
+    let world = with_billing();
+    let rewind = |partition, number, end| {
+        let partitions = vec![RewoundPartition { partition, rewind: Rewind { number, to: RewindTo::End(end) } }];
+        world.site.0.lock().apply(Fact::PartitionsRewound(PartitionsRewound { topic: id(1), partitions }));
+    };
+    rewind(0, 1, 7);
+    rewind(1, 1, 8);
+    assert_eq!(doubted(&world), [0]);
+    rewind(1, 2, 15);
+    assert_eq!(doubted(&world), [0, 1], "the image no longer says how far the first rewind went");
 }
