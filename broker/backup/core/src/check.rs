@@ -94,7 +94,14 @@ pub struct Checked {
 /// For the newest cut. That must not need a stand-in: older cuts are mended from it, and release 0.3 has to be able to restore it.
 pub(crate) async fn run(archive: &Archive, check: Check) -> Result<Checked, ArchiveError> {
     let originals = archive.without_stand_ins();
-    let mut checked = judge(&check.object, read(&originals, &check).await)?;
+    let mut checked = match judge(&check.object, read(&originals, &check).await) {
+        Ok(checked) => checked,
+        // A bad sector or a lost key must not count against a cut that no longer needs the object.
+        Err(error) => {
+            let is_unneeded = is_replaced(archive, &check).await.unwrap_or(false);
+            return if is_unneeded { Ok(Checked::default()) } else { Err(error) };
+        }
+    };
     if checked.damaged.is_some() {
         expect_history(archive).await?;
         if is_replaced(archive, &check).await? {

@@ -93,6 +93,15 @@ impl Review {
         }
     }
 
+    /// The one object that it is about.
+    pub(crate) fn object(&self) -> Option<Object> {
+        match self {
+            Self::Additions { later, .. } => Some(Object::Cut(*later)),
+            Self::Check { check, .. } => Some(check.object.clone()),
+            _ => None,
+        }
+    }
+
     /// The pack whose records it reads.
     pub(crate) fn read_pack(&self) -> Option<ShortName> {
         let Self::Check { check, .. } = self else { return None };

@@ -86,6 +86,15 @@ impl Checks {
         pass.named.extend(needed);
     }
 
+    /// The same for an object that may only be unreadable, or is reported again and again. A pass keeps track of one object that
+    /// fails, and each further one would hold it up.
+    pub(super) fn check_doubtful_next(&mut self, depth: Depth, state: &State, doubtful: Option<Object>) {
+        let has_room = self.passes[depth as usize].failed.is_none();
+        if let Some(object) = doubtful.filter(|_| has_room).and_then(|object| needed(state, object)) {
+            self.check_next(depth, state, object);
+        }
+    }
+
     /// Has the sealed stretches of a partition checked next: its newest one, and then the others from the oldest on.
     pub(super) fn check_stretches_next(&mut self, state: &State, at: TopicPartition) {
         let Some(index) = newest_index(state, at) else { return };
@@ -265,7 +274,8 @@ impl Archivist {
     pub(super) fn check_failed(&mut self, depth: Depth, object: Object, error: ApiError, now: Now) {
         let pass = &mut self.work.checks.passes[depth as usize];
         pass.next_at = Some(now.mono + CHECK_PAUSE_MS);
-        if pass.failed.as_ref().is_some_and(|(failed, _)| *failed != object) {
+        // A review may have come to the same object by another way than the pass.
+        if pass.failed.as_ref().is_some_and(|(failed, _)| failed.name() != object.name()) {
             pass.has_read_others = false;
             return;
         }

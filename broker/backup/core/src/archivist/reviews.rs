@@ -293,15 +293,16 @@ impl Reviews {
         }
     }
 
-    fn take_retried(&mut self, reviewed: Reviewed, is_repairing: bool, now: Millis) {
+    /// Returns whether the damage was found for the second time, the fourth, and so on.
+    fn take_retried(&mut self, reviewed: Reviewed, is_repairing: bool, now: Millis) -> bool {
         let Finding { review, found, .. } = self.findings.pop_front().expect("a finding stays while it is tried again");
-        match reviewed {
-            Reviewed::Damaged { why, .. } => {
-                self.add_finding(review, Some(why), if is_repairing { 1 } else { found + 1 }, now)
-            }
-            // The finding has hidden the objects that it names, or a later cut needs it now.
-            _ => self.keepers.extend(review.keeper().filter(|keeper| !self.keepers.contains(keeper)).cloned()),
+        if let Reviewed::Damaged { why, .. } = reviewed {
+            self.add_finding(review, Some(why), if is_repairing { 1 } else { found + 1 }, now);
+            return !is_repairing && (found + 1).is_power_of_two();
         }
+        // The finding has hidden the objects that it names, or a later cut needs it now.
+        self.keepers.extend(review.keeper().filter(|keeper| !self.keepers.contains(keeper)).cloned());
+        false
     }
 
     fn add_finding(&mut self, review: Review, why: Option<String>, found: u64, now: Millis) {
@@ -368,15 +369,21 @@ impl Archivist {
         let reviews = &mut self.work.checks.reviews[depth as usize];
         reviews.next_at = Some(next_at);
         match (cause, reviewed) {
-            (Cause::Retry, reviewed) => reviews.take_retried(reviewed, self.status.is_repairing(), next_at),
+            (Cause::Retry, reviewed) => {
+                if reviews.take_retried(reviewed, self.status.is_repairing(), next_at) {
+                    self.work.checks.check_doubtful_next(depth, &self.work.state, review.object());
+                }
+            }
             (Cause::Inventory, reviewed) => self.take_of_inventory(review, reviewed),
             (_, Reviewed::Damaged { part, .. }) => {
                 // The passes come back again and again to what the findings have no room for.
                 let is_new = part.is_some() && reviews.findings.len() < FINDINGS_MAX;
                 reviews.mending.extend(review.round().filter(|round| is_new && !reviews.lost.contains(round)));
+                let object = review.object();
                 reviews.add_finding(review, None, 1, next_at);
-                if let Some(part) = part {
-                    self.work.checks.check_next(depth, &self.work.state, *part.0);
+                match part {
+                    Some(part) => self.work.checks.check_next(depth, &self.work.state, *part.0),
+                    None => self.work.checks.check_doubtful_next(depth, &self.work.state, object),
                 }
             }
             (Cause::Pass, reviewed) => reviews.take_of_pass(&review, reviewed, depth, self.seed, now),
@@ -401,8 +408,10 @@ impl Archivist {
             return inventory.take(state, check.object, checked.named);
         }
         inventory.postpone(state, &check.object);
-        if matches!(reviewed, Reviewed::Damaged { part: Some(_), .. }) {
-            checks.check_next(Depth::Quick, state, check.object);
+        match reviewed {
+            Reviewed::Damaged { part: Some(_), .. } => checks.check_next(Depth::Quick, state, check.object),
+            Reviewed::Damaged { part: None, .. } => checks.check_doubtful_next(Depth::Quick, state, Some(check.object)),
+            _ => {}
         }
     }
 

@@ -7,9 +7,10 @@ use protocol::metadata::record::ConfigResource;
 use protocol::rpc::pb::archive::v1::Pin;
 
 use super::world::{Running, World, at};
-use crate::Tuning;
-use crate::check::{Object, additions};
+use crate::check::{self, Check, Earlier, Namer, Object, Stretch, additions};
 use crate::limits::{BEHIND_MS, CHECK_PAUSE_MS, CHECK_TROUBLE_MS, REVIEW_PAUSE_MS, UNREAD_MS};
+use crate::review::{Attempt, Review};
+use crate::{Done, Job, StoreDone, StoreJob, Tuning};
 
 /// Long enough for both passes to come round, and for the repair.
 const PATIENCE_MS: u64 = 4 * CHECK_PAUSE_MS;
@@ -461,4 +462,73 @@ fn a_pass_that_expiry_overtakes_goes_on_and_counts_from_its_beginning() {
     assert!(block_on(world.archive.expire(&expiry, &|_| {})).unwrap().deleted.objects > 0);
     world.run(&mut running, CHECK_PAUSE_MS);
     assert!((REVIEW_PAUSE_MS..expired_ms).contains(&read_back_ms(&world, &running)));
+}
+
+/// Carries out all jobs up to one that is wanted, which it returns.
+fn take_job(world: &mut World, running: &mut Running, is_wanted: impl Fn(&Job) -> bool) -> Job {
+    let end = world.now.mono + 3 * REVIEW_PAUSE_MS;
+    loop {
+        world.run_until(running, end - world.now.mono, |_| true);
+        let job = running.jobs.pop_front().expect("the job comes in time");
+        if is_wanted(&job) {
+            return job;
+        }
+        let done = world.carry_out(job);
+        running.jobs.extend(running.archivist.done(done, world.now));
+    }
+}
+
+/// The object of a check of the newest cut, in the pass that reads records.
+fn checked_object(job: &Job) -> Option<&Object> {
+    let Job::Store { job: StoreJob::Check(check), .. } = job else { return None };
+    check.reads_records.then_some(&check.object)
+}
+
+/// The sealed pack whose records a review reads.
+fn reviewed_pack(job: &Job) -> Option<archive::ShortName> {
+    let Job::Store { job: StoreJob::Review(Attempt { review, .. }), .. } = job else { return None };
+    let Review::Check { check, .. } = review else { return None };
+    review.read_pack().filter(|_| matches!(check.object, Object::Pack { named_by: Namer::Index(_), .. }))
+}
+
+#[test]
+fn a_pack_of_the_newest_cut_that_a_review_cannot_read_is_checked_next_also_after_a_retry() {
+    let (mut world, mut running) = backed_up();
+    let mut pack = None;
+    for attempt in ["first", "second"] {
+        let is_wanted = |job: &Job| reviewed_pack(job).is_some_and(|name| pack.is_none_or(|pack| pack == name));
+        let review = take_job(&mut world, &mut running, is_wanted);
+        pack = reviewed_pack(&review);
+        // The pass comes to a cut only when nothing else is waiting.
+        let cut = take_job(&mut world, &mut running, |job| matches!(checked_object(job), Some(Object::Cut(_))));
+        let Job::Store { id, .. } = cut else { panic!("a check calls the store") };
+
+        let error = || Fault::Before(StoreError::Unreachable("Input/output error".to_owned()));
+        world.store.set_faults(move |_, name| name.contains("/pack").then(error));
+        let reviewed = world.carry_out(review);
+        world.store.set_faults(|_, _| None);
+        for done in [reviewed, Done::Store(id, Ok(StoreDone::Checked(Box::default())))] {
+            running.jobs.extend(running.archivist.done(done, world.now));
+        }
+        let next = take_job(&mut world, &mut running, |job| checked_object(job).is_some());
+        assert_eq!(checked_object(&next).map(Object::name), pack, "the {attempt} attempt");
+        running.jobs.push_front(next);
+    }
+}
+
+#[test]
+fn an_unreadable_stretch_fails_its_check_only_while_the_newest_cut_needs_it() {
+    let (world, _) = backed_up();
+    let (old, unreadable) = (world.copy(0).index.unwrap(), names(&world, "/index"));
+    let contents = block_on(world.archive.read_index(&old)).unwrap();
+    let new = block_on(world.archive.write_index(world.newest_cut() + 1, &contents)).unwrap();
+    let error = || Fault::Before(StoreError::Unreachable("Input/output error".to_owned()));
+    world.store.set_faults(move |_, name| unreadable.iter().any(|one| one == name).then(error));
+    for (newest, is_needed) in [(old.clone(), true), (new, false)] {
+        let stretch = Stretch { at: at(0), index: old.clone(), end: 80 };
+        let object = Object::Index { stretch, leads_to: Earlier::Nothing };
+        let order = Check { object, reads_records: false, newest_index: Some(newest) };
+        let is_sound = block_on(check::run(&world.archive, order)).is_ok_and(|checked| checked.damaged.is_none());
+        assert_eq!(is_sound, !is_needed);
+    }
 }
