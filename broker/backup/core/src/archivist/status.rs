@@ -260,10 +260,7 @@ pub(super) fn problem(kind: &str, is_critical: bool, message: String, cure: &str
 
 impl Archivist {
     pub fn report(&self, now: Now) -> BackupReport {
-        let is_in_doubt = self.lacks_key()
-            || self.work.checks.is_rechecking()
-            || self.may_be_damaged(now.mono)
-            || self.status.seal_troubles.values().any(Trouble::is_damage);
+        let is_in_doubt = self.doubts_newest_cuts() || self.may_be_damaged(now.mono);
         let rpo_ms = self.status.age.filter(|_| !is_in_doubt).map(|age| age.now(now.mono));
         BackupReport {
             term: self.term.number,
@@ -273,6 +270,13 @@ impl Archivist {
             anchor: self.wanted_anchor(),
             problems: self.problems(now.mono).into_iter().chain(self.unread_problem(now)).collect(),
         }
+    }
+
+    /// Whether it has seen a sign that they cannot be restored. No RPO is stated then, not even for a part of the topics.
+    fn doubts_newest_cuts(&self) -> bool {
+        self.lacks_key()
+            || self.work.checks.is_rechecking()
+            || self.status.seal_troubles.values().any(Trouble::is_damage)
     }
 
     /// Whether the complete cut may need damage of the window. The checks of the newest cut stand for it only while it is close behind.
@@ -304,7 +308,7 @@ impl Archivist {
 
     fn partial(&self, now: Millis) -> Option<PartialCut> {
         let least = self.status.damaged_before.max(self.status.newest_complete.number + 1);
-        self.status.partial.describe(least, |age| age.now(now)).filter(|_| !self.lacks_key())
+        self.status.partial.describe(least, |age| age.now(now)).filter(|_| !self.doubts_newest_cuts())
     }
 
     fn topic_status(&self) -> Vec<TopicBackup> {

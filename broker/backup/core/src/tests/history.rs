@@ -3,6 +3,7 @@
 use archive::store::StoreError;
 use archive::testing::{Fault, Op, block_on};
 use archive::{Moment, Topics, Wanted};
+use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LeaderEpoch, LinkId};
 use protocol::metadata::backup::Tenure;
 use protocol::metadata::links::{Link, Patterns, Rewind, RewindTo, Terms};
@@ -14,7 +15,7 @@ use protocol::metadata::record::{
 use protocol::rpc::pb::archivist::v1::broker_request::Request;
 
 use super::world::{INTERVAL_MS, Running, SMALL, World, at};
-use crate::{Job, StoreJob, Tuning};
+use crate::{Done, Job, StoreJob, Tuning};
 
 const NONE: [&str; 0] = [];
 
@@ -418,8 +419,8 @@ fn an_archivist_that_was_copied_with_its_memory_does_not_continue_the_cuts_of_it
     assert!(world.halted(&running).contains("cut 2 was written by another cluster"));
 }
 
-#[test]
-fn a_topic_that_holds_up_the_backup_is_named_with_the_rpo_of_all_else() {
+/// `orders` has had records that cannot be uploaded for 20 rounds. Topic 2 is `quiet`, and is backed up.
+fn held_up() -> (World, Running) {
     let (mut world, mut running) = begun();
     let (topic, name) = (archive::testing::partition(2, 0).topic, "quiet".to_owned());
     world.fold(Fact::TopicCreated(TopicCreated { topic, name, replication_factor: 1, created_ms: 0 }));
@@ -430,6 +431,31 @@ fn a_topic_that_holds_up_the_backup_is_named_with_the_rpo_of_all_else() {
     world.produce(0, 10);
     world.log(0).damaged_below = 50;
     world.run(&mut running, 20 * INTERVAL_MS);
+    (world, running)
+}
+
+#[test]
+fn there_is_no_rpo_of_all_else_once_a_seal_has_met_damage() {
+    let (mut world, mut running) = held_up();
+    world.logs.0.get_mut(&archive::testing::partition(2, 0)).unwrap().epochs.push(0);
+    world.configure(ConfigResource::Cluster, "backup.seal.ms", &(4 * INTERVAL_MS).to_string());
+    running.archivist.set_image(world.image.clone());
+    world.run_until(
+        &mut running,
+        20 * INTERVAL_MS,
+        |job| matches!(job, Job::AskBroker { request, .. } if matches!(request.request, Some(Request::Seal(_)))),
+    );
+    assert!(running.archivist.describe(false, world.now).partial.is_some());
+    let Some(Job::AskBroker { id, .. }) = running.jobs.pop_front() else { panic!("a seal is due") };
+    let damage = ApiError::new(ErrorCode::BackupDamaged, "an index is damaged");
+    running.jobs.extend(running.archivist.done(Done::Broker(id, Err(damage)), world.now));
+    let described = running.archivist.describe(false, world.now);
+    assert_eq!((described.rpo_ms, described.partial), (None, None));
+}
+
+#[test]
+fn a_topic_that_holds_up_the_backup_is_named_with_the_rpo_of_all_else() {
+    let (mut world, mut running) = held_up();
     let described = running.archivist.describe(false, world.now);
     let partial = described.partial.unwrap();
     assert_eq!((described.rpo_ms, partial.rpo_ms), (Some(20 * INTERVAL_MS), INTERVAL_MS));
