@@ -321,7 +321,8 @@ impl Entry {
     pub(crate) fn adopt_pruned(&mut self, sealed: Sealed) {
         let copy = &mut self.copy;
         (copy.index, copy.first, copy.sealed_bytes) = (sealed.index, copy.first.max(sealed.first), sealed.sealed_bytes);
-        copy.trimmed = None;
+        // It could not examine its first batch, which may be damaged. Only another pruning tells why, so that stays due.
+        copy.trimmed = copy.trimmed.filter(|_| !sealed.is_pruned).map(|due| pb::Trimmed { start: sealed.first, ..due });
         if sealed.is_pruned {
             copy.pruned_below = sealed.first;
         }

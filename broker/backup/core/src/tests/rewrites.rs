@@ -236,6 +236,22 @@ fn damage_that_a_pruning_meets_leaves_no_rpo_until_it_is_repaired() {
 }
 
 #[test]
+fn damage_that_a_pruning_passes_over_is_reported_right_after_it() {
+    let (mut world, mut running) = stretches(3);
+    world.configure(ConfigResource::Cluster, "backup.check.bytes.per.second", "0");
+    for name in world.store.names().iter().filter(|name| name.contains("/packs/")) {
+        let length = world.store.get(name).unwrap().len();
+        world.store.put(name, vec![0; length].into());
+    }
+    // A stretch ends there, so no pack has to be rewritten.
+    world.log(0).start = 100;
+    world.run(&mut running, (crate::limits::PRUNE_SEAL_PERIODS + 2) * SEAL_MS);
+    assert_eq!(world.copy(0).first, 100);
+    assert!(world.problems(&running).contains(&"backup-sealing".to_owned()), "{:?}", world.problems(&running));
+    assert_eq!(running.archivist.report(world.now).rpo_ms, None);
+}
+
+#[test]
 fn pruning_leaves_the_tail_of_a_busy_partition_alone() {
     let (mut world, mut running) = stretches(2);
     world.log(0).start = 41;
