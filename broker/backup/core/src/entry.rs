@@ -336,6 +336,8 @@ impl Entry {
     /// Replaces the tail with the same batches in packs of its own. A generation names each offset once, so that begins a new one.
     pub(crate) fn adopt_repacked(&mut self, places: Vec<pb::Place>) {
         self.copy.tail_bytes = places.iter().map(|place| u64::from(place.length)).sum();
+        // All of the tail could be read, so only damage to the sealed stretches is left.
+        self.copy.damaged_from = self.copy.damaged_from.filter(|offset| *offset < tail_base(&self.copy));
         (self.is_new, self.reusable, self.repack_failure) = (true, places.clone(), None);
         self.places = places;
     }

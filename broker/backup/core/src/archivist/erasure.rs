@@ -90,6 +90,7 @@ impl Archivist {
         error: Option<ApiError>,
     ) {
         let (seal_ms, elapsed_ms) = (self.image.backup_settings().seal_ms, self.work.head.elapsed_ms);
+        let is_damage = error.is_none();
         let failure = match error {
             // A single object may be the cause, so ever smaller groups are tried.
             Some(error) => RepackFailure {
@@ -114,7 +115,14 @@ impl Archivist {
                     entry.adopt_repacked(places);
                 }
                 Some(_) => {}
-                None => entry.repack_failure = Some(Box::new(failure.clone())),
+                None => {
+                    entry.repack_failure = Some(Box::new(failure.clone()));
+                    // The repair waits until the topic is restored, and no cut counts from then until it is done.
+                    if is_damage && entry.is_as_written(*generation, *mark) {
+                        let base = tail_base(&entry.copy);
+                        entry.copy.damaged_from = Some(entry.copy.damaged_from.map_or(base, |first| first.min(base)));
+                    }
+                }
             }
         }
     }

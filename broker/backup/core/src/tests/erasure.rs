@@ -137,6 +137,33 @@ fn a_deleted_topic_that_cannot_be_repacked_is_named_by_every_archivist_until_it_
 }
 
 #[test]
+fn a_tail_that_a_repack_finds_damaged_is_uploaded_again_when_its_topic_is_restored_unless_it_is_back() {
+    for is_back in [false, true] {
+        let (mut world, mut running, shared) = unsealed();
+        delete(&mut world);
+        world.run(&mut running, ROUND_MS);
+        let sound = world.store.get(&shared[1]).unwrap();
+        // The size stays, so no check notices it at this rate.
+        world.store.put(&shared[1], vec![0; sound.len()].into());
+        world.run(&mut running, REPACK_MS + 3 * ROUND_MS);
+        assert_eq!(world.copy(0).damaged_from, Some(0));
+        assert!(running.archivist.report(world.now).rpo_ms.is_some(), "no restore needs a deleted topic");
+        if is_back {
+            world.store.put(&shared[1], sound);
+            world.run(&mut running, REPACK_MS + 3 * ROUND_MS);
+            assert_eq!(world.copy(0).damaged_from, None);
+        }
+
+        let before = world.copy(0).generation;
+        restore(&mut world);
+        world.run(&mut running, 5 * ROUND_MS);
+        assert_eq!(world.copy(0).generation == before, is_back);
+        assert!(world.restored(archive::Moment::Cut(world.newest_cut())) == world.records());
+        assert!(running.archivist.report(world.now).rpo_ms.is_some());
+    }
+}
+
+#[test]
 fn a_pack_that_the_store_does_not_give_holds_up_only_the_tails_in_it() {
     let (mut world, mut running, shared) = unsealed();
     world.produce(1, 1);
