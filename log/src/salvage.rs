@@ -1,7 +1,8 @@
 //! Makes a new log from what is intact in a damaged one, and says exactly what is missing. The damaged log is never changed.
 //!
 //! Records keep their offsets and dates. A transaction's records before a hole are left out if its producer goes on after it: the hole
-//! may have had an abort marker, and the next marker would then commit them.
+//! may have had an abort marker, and the next marker would then commit them. A mirror or a backup may have those records already,
+//! so the hole gets an abort marker for them.
 
 mod reader;
 
@@ -11,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
-use protocol::batch::{self, Header};
+use protocol::batch::{self, BatchBuilder, Compression, Header};
 use serde::Serialize;
 
 use crate::engine::shared::{DirState, load_state};
@@ -33,6 +34,12 @@ pub struct Salvage {
     pub lost: Vec<Range<u64>>,
     /// Offsets of intact batches that are left out, because their transaction's marker may be lost.
     pub undecided: Vec<Range<u64>>,
+    /// The markers that abort those batches in a copy that has them, by offset.
+    pub aborts: Vec<Abort>,
+    /// Offsets among `undecided` whose hole has no room for their marker.
+    pub unmarked: Vec<Range<u64>>,
+    /// Markers may be lost below this offset, see [`Log::forgotten`]. 0 in a log without holes or without transactions.
+    pub forgotten: u64,
     /// Offsets of transactions that stay open, although their marker may have been in a hole.
     pub open: Vec<Range<u64>>,
     /// Segments whose batches were checked one by one, but not by the hash over all of them.
@@ -41,6 +48,34 @@ pub struct Salvage {
     pub has_state: bool,
     /// False: the last segment, its header or its end is damaged, so records after the end may be lost too.
     pub is_end_known: bool,
+}
+
+/// An abort marker that takes the place of a lost offset.
+///
+/// Markers fill a hole from its end. So a copy either gets all of them, or has the original markers, or ends with a batch that differs
+/// from the one here, which a link and a backup both notice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct Abort {
+    pub offset: u64,
+    pub producer_id: i64,
+    /// That of the records, so that it fences nobody.
+    pub producer_epoch: i16,
+    /// That of the last record, ms.
+    pub timestamp: i64,
+}
+
+impl Abort {
+    fn batch(&self, leader_epoch: u32) -> Vec<u8> {
+        let mut builder = BatchBuilder::new(Compression::None);
+        builder.set_producer(self.producer_id, self.producer_epoch, -1);
+        // The key is a version and the type of an abort. The value is a version and the lowest coordinator epoch.
+        let (key, value): (&[u8], &[u8]) = (&[0; 4], &[0; 6]);
+        builder.push(self.timestamp, Some(key), Some(value), &[]).expect("its record has a few bytes");
+        let mut marker = builder.build().expect("it has a small record");
+        batch::set_transactional(&mut marker, true);
+        batch::stamp(&mut marker, self.offset, leader_epoch);
+        marker
+    }
 }
 
 /// The files of a damaged log.
@@ -63,24 +98,56 @@ fn extend(ranges: &mut Vec<Range<u64>>, offsets: Range<u64>) {
 /// Finds the batches whose marker may have been in a hole.
 #[derive(Default)]
 struct Transactions {
-    /// By producer: how many holes came before the transaction, and its offsets.
-    open: BTreeMap<i64, (usize, Vec<Range<u64>>)>,
+    /// By producer: how many holes came before the transaction, its last batch, and its offsets.
+    open: BTreeMap<i64, (usize, Header, Vec<Range<u64>>)>,
     undecided: Vec<Range<u64>>,
+    aborts: Vec<Abort>,
+    unmarked: Vec<Range<u64>>,
+    has_any: bool,
+}
+
+fn joined(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
+    ranges.sort_by_key(|offsets| offsets.start);
+    let mut all = Vec::new();
+    ranges.into_iter().for_each(|offsets| extend(&mut all, offsets));
+    all
 }
 
 impl Transactions {
-    fn take(&mut self, header: &Header, holes: usize) {
+    fn take(&mut self, header: &Header, holes: &[Range<u64>]) {
         if !header.attributes.is_transactional() {
             return;
         }
-        let (holes_before, mut offsets) = self.open.remove(&header.producer_id).unwrap_or_default();
-        if holes_before < holes {
+        self.has_any = true;
+        let (holes_before, last, mut offsets) =
+            self.open.remove(&header.producer_id).unwrap_or((holes.len(), *header, Vec::new()));
+        // Whichever hole has had the marker, a copy that lacks it has yet to pass the end of the last one.
+        if let Some(hole) = holes[holes_before..].last() {
+            let free_end = self.aborts.last().map(|abort| abort.offset).filter(|taken| hole.contains(taken));
+            let free_end = free_end.unwrap_or(hole.end);
+            if free_end > hole.start {
+                let Header { producer_id, producer_epoch, max_timestamp: timestamp, .. } = last;
+                self.aborts.push(Abort { offset: free_end - 1, producer_id, producer_epoch, timestamp });
+            } else {
+                self.unmarked.extend_from_slice(&offsets);
+            }
             self.undecided.append(&mut offsets);
         }
         if !header.attributes.is_control() {
             extend(&mut offsets, header.base_offset..header.next_offset());
-            self.open.insert(header.producer_id, (holes, offsets));
+            self.open.insert(header.producer_id, (holes.len(), *header, offsets));
         }
+    }
+
+    /// Completes the report after the last batch.
+    fn report(mut self, found: &mut Salvage) {
+        let open = self.open.into_values().filter(|(holes, ..)| *holes < found.lost.len());
+        found.open = open.flat_map(|(_, _, offsets)| offsets).collect();
+        self.aborts.sort_by_key(|abort| abort.offset);
+        (found.undecided, found.unmarked, found.aborts) = (joined(self.undecided), joined(self.unmarked), self.aborts);
+        // A copy can also have a transaction of which a hole has left nothing here.
+        let last_hole = found.lost.iter().rfind(|hole| hole.end <= found.offsets.end);
+        found.forgotten = last_hole.filter(|_| self.has_any).map_or(0, |hole| hole.end);
     }
 }
 
@@ -163,7 +230,7 @@ impl<'a> DamagedFiles<'a> {
                 }
                 reached = Reached { offset: header.next_offset(), epoch: header.leader_epoch };
                 if reached.offset > start {
-                    transactions.take(header, found.lost.len());
+                    transactions.take(header, &found.lost);
                     found.offsets.end = reached.offset;
                     visit(&intact)?;
                 }
@@ -176,10 +243,7 @@ impl<'a> DamagedFiles<'a> {
             found.is_end_known = reader.mark.is_some_and(|mark| !mark.finalized) && !reader.has_torn_end;
             reached.offset = end;
         }
-        let open = transactions.open.into_values().filter(|(holes, _)| *holes < found.lost.len());
-        found.open = open.flat_map(|(_, offsets)| offsets).collect();
-        transactions.undecided.sort_by_key(|offsets| offsets.start);
-        transactions.undecided.into_iter().for_each(|offsets| extend(&mut found.undecided, offsets));
+        transactions.report(&mut found);
         Ok(found)
     }
 
@@ -205,15 +269,21 @@ impl<'a> DamagedFiles<'a> {
         let (state, start) = (self.state.clone().unwrap_or_else(DirState::new), examined.offsets.start);
         let begin_at = |log: &mut Log, offset| {
             log.expect_history(&[&state.past[..], &state.epochs[..]].concat());
-            log.reset_for_copy(offset, state.forgotten)
+            log.reset_for_copy(offset, state.forgotten.max(examined.forgotten))
         };
         begin_at(&mut log, start)?;
         log.expect_times(HeaderTimes::Unchecked);
         let mut dated = self.dated()?.into_iter().peekable();
+        let mut aborts = examined.aborts.iter().peekable();
         let found = self.walk(&mut |Intact { header, bytes, .. }| {
             let (base, epoch) = (header.base_offset, header.leader_epoch.unwrap_or(0));
             if base < start {
                 begin_at(&mut log, base)?;
+            }
+            while let Some(abort) = aborts.next_if(|abort| abort.offset < base) {
+                log.append_gap(abort.offset, epoch)?;
+                let marker = abort.batch(log.last_epoch().unwrap_or(epoch));
+                log.append(abort.offset, &marker)?;
             }
             log.append_gap(base, epoch)?;
             let next_undecided = examined.undecided.partition_point(|offsets| offsets.end <= base);

@@ -173,6 +173,9 @@ fn judge(
     let is_unmarked = |base: &u64| last_write.is_some_and(|first| first <= *base);
     let names = |ranges: &[Range<u64>], base: u64| ranges.iter().any(|it| it.contains(&base.max(report.offsets.start)));
     for (base, batch) in after {
+        if names(&report.lost, *base) && report.aborts.iter().any(|abort| abort.offset == *base) {
+            continue;
+        }
         // Only the hash in an end mark shows that an epoch is damaged.
         let from = if touched.contains(base) && is_unmarked(base) { UNCHECKED_BYTES } else { 0 };
         if before.get(base).is_none_or(|old| old[from..] != batch[from..]) {

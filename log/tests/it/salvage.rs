@@ -10,7 +10,7 @@ use log::salvage::{DamagedFiles, Salvage};
 use log::storage::Storage;
 use log::storage::memory::MemStorage;
 use log::{Log, LogConfig, Verify};
-use protocol::batch::{BatchBuilder, Compression, Header, set_transactional, stamp};
+use protocol::batch::{BatchBuilder, Compression, Header, keys, set_transactional, stamp};
 
 use crate::common::{batch, disk, log_dir, open, read_all, tiny};
 use crate::compaction::{compact, eager};
@@ -209,7 +209,50 @@ fn records_whose_marker_is_lost_do_not_end_with_the_next_transaction() {
     disk.flip(&files[0], SEGMENT_HEADER_BYTES + 4 * written[0].len() as u64 - 1, 1).expect("it exists");
     let (found, kept) = salvaged(&disk);
     assert_eq!([found.lost, found.undecided].concat(), [3..4, 0..1]);
-    assert_eq!(kept, [1, 2, 4, 5].map(|n| written[n].clone()));
+    assert_eq!([&kept[..2], &kept[3..]].concat(), [1, 2, 4, 5].map(|n| written[n].clone()));
+}
+
+/// One batch for each producer and whether it is a marker, with damage in those at the `lost` offsets.
+fn damaged_transactions(steps: &[(i64, bool)], lost: &[u64]) -> MemStorage {
+    let written: Vec<_> = (0..).zip(steps).map(|(base, &(id, ends))| of_producer(base, id, ends, b"a")).collect();
+    let disk = disk();
+    let (mut log, _) = open(&disk, LogConfig::default());
+    written.iter().for_each(|batch| log.append(log.end_offset(), batch).expect("append"));
+    log.close_clean().expect("close");
+    let (file, len) = (log_dir().join(format!("{:020}.log", 0)), written[0].len() as u64);
+    for offset in lost {
+        disk.flip(&file, SEGMENT_HEADER_BYTES + (offset + 1) * len - 1, 1).expect("it exists");
+    }
+    disk
+}
+
+/// The offset and the producer of each abort marker.
+fn aborts(batches: &[Vec<u8>]) -> Vec<(u64, i64)> {
+    let is_abort = |batch: &&Vec<u8>| {
+        let mut is_abort = false;
+        keys(batch, |record| is_abort = record.key.is_some_and(|key| *key == [0; 4])).expect("a sound batch");
+        is_abort && header(batch).attributes.is_control()
+    };
+    batches.iter().filter(is_abort).map(|batch| (header(batch).base_offset, header(batch).producer_id)).collect()
+}
+
+#[test]
+fn a_copy_that_has_left_out_records_gets_their_abort_before_the_next_commit() {
+    let steps = [(7, false), (8, false), (7, true), (8, true), (9, false), (7, false), (8, false), (7, true)];
+    let (found, kept) = salvaged(&damaged_transactions(&steps, &[2, 3, 4]));
+    assert_eq!(aborts(&kept), [(3, 8), (4, 7)]);
+    assert_eq!([found.lost, found.undecided, found.unmarked].concat(), [2..5, 0..2]);
+}
+
+#[test]
+fn a_hole_without_room_for_all_aborts_is_reported_and_counts_as_forgotten() {
+    let steps = [(7, false), (8, false), (8, true), (7, true), (8, false), (8, true)];
+    let disk = damaged_transactions(&steps, &[2]);
+    let (found, kept) = salvaged(&disk);
+    assert_eq!(aborts(&kept), [(2, 7)]);
+    assert_eq!([found.undecided, found.unmarked].concat(), [0..2, 1..2]);
+    let (log, _) = Log::open(Arc::new(disk), Path::new("/data/new"), tiny()).expect("it is sound");
+    assert_eq!(log.forgotten(), 3);
 }
 
 #[test]

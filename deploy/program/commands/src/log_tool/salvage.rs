@@ -70,10 +70,23 @@ fn print(found: &Salvage) {
     for (what, ranges) in [
         ("LOST", &found.lost),
         ("LEFT OUT, since their transaction may have been aborted; if it was not, it lacks them", &found.undecided),
+        (
+            "NOT ABORTED in a mirror that has them without their marker, which may show them as committed",
+            &found.unmarked,
+        ),
         ("OPEN, and aborted unless a coordinator still knows of their commit", &found.open),
         ("checked batch by batch, but not by their segment's hash", &found.unconfirmed),
     ] {
         ranges.iter().for_each(|offsets| println!("offsets {} to {}: {what}", offsets.start, offsets.end - 1));
+    }
+    for abort in &found.aborts {
+        println!(
+            "offset {}: an abort marker for producer {}, for mirrors and backups",
+            abort.offset, abort.producer_id
+        );
+    }
+    if found.forgotten > 0 {
+        println!("a mirror that has only a part of a LOST range may show aborted records of that part as committed");
     }
     if !found.is_end_known {
         println!("the end of the log is damaged or unfinished: later records may be LOST too");
