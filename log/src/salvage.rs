@@ -46,8 +46,36 @@ pub struct Salvage {
     pub unconfirmed: Vec<Range<u64>>,
     /// Without its state file, the log begins with its first segment and knows of no rewind.
     pub has_state: bool,
-    /// False: the last segment, its header or its end is damaged, so records after the end may be lost too.
+    /// False: the log is cut off, or its last segment, that one's header or its end is damaged, so records after the end may be lost too.
     pub is_end_known: bool,
+    /// The offsets of the damaged log that follow the new one, if that ends early. See [`Salvage::for_mirror`].
+    pub cut_off: Option<Range<u64>>,
+}
+
+impl Salvage {
+    /// A log without holes, for a partition whose source still has the records: a link copies only from the log's end on.
+    ///
+    /// Nothing stays of a compacted one, since the source may have removed the tombstones and markers that have followed its first part.
+    pub fn for_mirror(&self, is_compacted: bool) -> Self {
+        match self.lost.first() {
+            Some(_) if is_compacted => self.cut_at(self.offsets.start),
+            Some(hole) => self.cut_at(hole.start.min(self.offsets.end)),
+            None => self.clone(),
+        }
+    }
+
+    /// No hole lies before `end`, so nothing is left out, and the open transactions get their markers with the rest.
+    fn cut_at(&self, end: u64) -> Self {
+        let old_end = self.lost.last().map_or(0, |hole| hole.end).max(self.offsets.end);
+        let unconfirmed = self.unconfirmed.iter().map(|offsets| offsets.start..offsets.end.min(end));
+        Self {
+            offsets: self.offsets.start..end,
+            unconfirmed: unconfirmed.filter(|offsets| !offsets.is_empty()).collect(),
+            has_state: self.has_state,
+            cut_off: Some(end..old_end),
+            ..Self::default()
+        }
+    }
 }
 
 /// An abort marker that takes the place of a lost offset.
@@ -276,6 +304,9 @@ impl<'a> DamagedFiles<'a> {
         let mut dated = self.dated()?.into_iter().peekable();
         let mut aborts = examined.aborts.iter().peekable();
         let found = self.walk(&mut |Intact { header, bytes, .. }| {
+            if header.next_offset() > examined.offsets.end {
+                return Ok(());
+            }
             let (base, epoch) = (header.base_offset, header.leader_epoch.unwrap_or(0));
             if base < start {
                 begin_at(&mut log, base)?;
@@ -298,7 +329,13 @@ impl<'a> DamagedFiles<'a> {
             log.date_last_batch(own);
             Ok(())
         })?;
-        if found != *examined {
+        // Holes that are new since the examination must not be cut away from the comparison.
+        let is_whole_to = |end: u64| found.offsets.end >= end && found.lost.iter().all(|hole| hole.start >= end);
+        let is_same = match &examined.cut_off {
+            Some(rest) => is_whole_to(rest.start) && found.cut_at(rest.start) == *examined,
+            None => found == *examined,
+        };
+        if !is_same {
             return Err(Damage::new(self.dir, 0, "two reads of the log differ; copy it to a sound disk first").into());
         }
         // An empty snapshot looks torn, so a start finds producers and transactions in the batches.

@@ -256,6 +256,27 @@ fn a_hole_without_room_for_all_aborts_is_reported_and_counts_as_forgotten() {
 }
 
 #[test]
+fn a_mirror_ends_before_its_first_hole_and_the_damaged_log_stays() {
+    let steps = [(8, false), (8, true), (7, false), (7, true), (7, false), (7, false), (7, true)];
+    for (is_compacted, end) in [(false, 3), (true, 0)] {
+        let storage: Arc<dyn Storage> = Arc::new(damaged_transactions(&steps, &[3, 5]));
+        let (dir, to) = (log_dir(), Path::new("/data/new"));
+        let files = DamagedFiles::open(&storage, &dir).expect("it exists");
+        let whole = files.examine().expect("it can be listed");
+        let found = whole.for_mirror(is_compacted);
+        assert_eq!((found.offsets.clone(), found.cut_off.clone()), (0..end, Some(end..7)));
+        assert!(found.lost.is_empty() && found.undecided.is_empty() && found.aborts.is_empty(), "{found:?}");
+        files.write(&found, to).and_then(Log::close_clean).expect("there is room");
+        let (log, _) = Log::open(storage.clone(), to, tiny()).expect("it is sound");
+        // The transaction at offset 2 stays, since the source has its marker.
+        let counts: Vec<_> = read_all(&log).iter().map(|batch| header(batch).record_count).collect();
+        assert_eq!((log.end_offset(), log.forgotten()), (end, 0));
+        assert_eq!(counts, vec![1; end as usize]);
+        assert_eq!(files.examine().expect("it can be listed"), whole);
+    }
+}
+
+#[test]
 fn a_last_write_whose_offset_is_erased_does_not_take_the_place_of_lost_records() {
     let written = numbered();
     // Under the salt of a reused file, zeros read as any offset.

@@ -43,6 +43,9 @@ enum Verb {
         /// Write the new log; without this option the offsets are only listed
         #[arg(long)]
         yes: bool,
+        /// At a mirror whose source is gone: keep the records after the damage, instead of leaving them to the link
+        #[arg(long)]
+        keep_holes: bool,
     },
     /// Delete the data that a stopped broker has set aside
     PurgeStrays {
@@ -74,7 +77,7 @@ pub(crate) fn run(args: &LogArgs, output: Format) -> Result<Exit, Failure> {
         Verb::Dump(args) => dump_all(args, output),
         Verb::Verify { path } => each(path, |log| verify(log, output)),
         Verb::Strays { dir } => show_strays(dir, false, output).map(|_| Exit::Ok),
-        Verb::Salvage { path, yes } => salvage::run(path, *yes, output),
+        Verb::Salvage { path, yes, keep_holes } => salvage::run(path, *yes, *keep_holes, output),
         Verb::PurgeStrays { dir, yes } => {
             let any = show_strays(dir, *yes, output)?;
             if any && !yes && output == Format::Table {

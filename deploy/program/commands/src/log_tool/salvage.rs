@@ -27,8 +27,12 @@ fn origin(stray: &Path) -> Option<(&Path, TopicPartition)> {
     stray.is_dir().then_some((root, TopicPartition { topic: TopicId(topic), partition }))
 }
 
-fn check_releases(root: &Path) -> Result<(), Failure> {
-    let copy = std::fs::read(root.join(FILE_NAME)).ok().and_then(|bytes| BrokerCopy::decode(&bytes).ok());
+/// Whether a link copies this topic from another cluster.
+fn is_mirror(copy: &BrokerCopy, topic: TopicId) -> bool {
+    copy.image.links.of_topic(topic).is_some_and(|link| link.state.copies())
+}
+
+fn check_releases(copy: Option<&BrokerCopy>) -> Result<(), Failure> {
     let refused = |why| Failure::new(Exit::Refused, format!("{why}; then start this broker once, and try again"));
     let copy =
         copy.ok_or_else(|| refused("the broker has no copy of the metadata: start the controllers".to_owned()))?;
@@ -36,15 +40,20 @@ fn check_releases(root: &Path) -> Result<(), Failure> {
     old.map_or(Ok(()), |old| Err(refused(format!("broker {} runs a release before 0.4: upgrade or remove it", old.id))))
 }
 
-pub(super) fn run(path: &Path, writes: bool, output: Format) -> Result<Exit, Failure> {
+pub(super) fn run(path: &Path, writes: bool, keeps_holes: bool, output: Format) -> Result<Exit, Failure> {
     let stray = std::fs::canonicalize(path).map_err(strays::unreadable(path))?;
     let wrong = || Failure::new(Exit::Usage, format!("{} is not a log that a broker has set aside", stray.display()));
     let (root, at) = origin(&stray).ok_or_else(wrong)?;
     let data = strays::open(root)?;
     let found = DamagedFiles::open(data.storage(), &stray).and_then(|files| files.examine());
     let found = found.map_err(|error| Failure::new(Exit::Other, error.to_string()))?;
+    let copy = std::fs::read(root.join(FILE_NAME)).ok().and_then(|bytes| BrokerCopy::decode(&bytes).ok());
+    let found = match copy.as_ref().filter(|copy| !keeps_holes && is_mirror(copy, at.topic)) {
+        Some(copy) => found.for_mirror(copy.image.topic_config(at.topic).compaction.is_some()),
+        None => found,
+    };
     if writes {
-        check_releases(root)?;
+        check_releases(copy.as_ref())?;
         put_back(&data, at, &stray, &found).map_err(|error| {
             let exit = if matches!(error, SalvageError::Occupied(_)) { Exit::Refused } else { Exit::Other };
             Failure::new(exit, error.to_string())
@@ -88,7 +97,10 @@ fn print(found: &Salvage) {
     if found.forgotten > 0 {
         println!("a mirror that has only a part of a LOST range may show aborted records of that part as committed");
     }
-    if !found.is_end_known {
+    if let Some(rest) = &found.cut_off {
+        println!("offsets {} to {}: CUT OFF, since this mirror's link copies them again", rest.start, rest.end - 1);
+        println!("if the source is gone or lacks them, use --keep-holes; that choice cannot be changed after --yes");
+    } else if !found.is_end_known {
         println!("the end of the log is damaged or unfinished: later records may be LOST too");
     }
     if !found.has_state {
