@@ -139,7 +139,11 @@ pub(crate) fn misnamed(image: &MetadataImage, link: &Link, catalog: Option<&Cata
 
 /// Whether copies have taken each other's names at the source, beginning with this one. None of them can then be renamed first.
 fn is_in_ring_of_names(image: &MetadataImage, listed: &BTreeMap<TopicId, &String>, first: TopicId) -> bool {
-    let holder = |id: &TopicId| Some(image.topics.by_name(listed.get(id)?)?.id).filter(|holder| holder != id);
+    let link_of = |id: TopicId| image.links.of_topic(id).map(|link| link.id);
+    let holder = |id: &TopicId| {
+        let holder = image.topics.by_name(listed.get(id)?)?.id;
+        (holder != *id && link_of(holder) == link_of(first)).then_some(holder)
+    };
     std::iter::successors(holder(&first), holder).take(listed.len()).any(|id| id == first)
 }
 
