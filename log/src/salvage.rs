@@ -38,7 +38,7 @@ pub struct Salvage {
     pub aborts: Vec<Abort>,
     /// Offsets among `undecided` whose hole has no room for their marker.
     pub unmarked: Vec<Range<u64>>,
-    /// Markers may be lost below this offset, see [`Log::forgotten`]. 0 in a log without holes or without transactions.
+    /// Markers may be lost below this offset, see [`Log::forgotten`]. 0 unless some offsets are `unmarked`.
     pub forgotten: u64,
     /// Offsets of transactions that stay open, although their marker may have been in a hole.
     pub open: Vec<Range<u64>>,
@@ -131,7 +131,6 @@ struct Transactions {
     undecided: Vec<Range<u64>>,
     aborts: Vec<Abort>,
     unmarked: Vec<Range<u64>>,
-    has_any: bool,
 }
 
 fn joined(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
@@ -146,7 +145,6 @@ impl Transactions {
         if !header.attributes.is_transactional() {
             return;
         }
-        self.has_any = true;
         let (holes_before, last, mut offsets) =
             self.open.remove(&header.producer_id).unwrap_or((holes.len(), *header, Vec::new()));
         // Whichever hole has had the marker, a copy that lacks it has yet to pass the end of the last one.
@@ -173,9 +171,9 @@ impl Transactions {
         found.open = open.flat_map(|(_, _, offsets)| offsets).collect();
         self.aborts.sort_by_key(|abort| abort.offset);
         (found.undecided, found.unmarked, found.aborts) = (joined(self.undecided), joined(self.unmarked), self.aborts);
-        // A copy can also have a transaction of which a hole has left nothing here.
+        // This makes a backup copy the log anew, and so costs it the records that were lost here.
         let last_hole = found.lost.iter().rfind(|hole| hole.end <= found.offsets.end);
-        found.forgotten = last_hole.filter(|_| self.has_any).map_or(0, |hole| hole.end);
+        found.forgotten = last_hole.filter(|_| !found.unmarked.is_empty()).map_or(0, |hole| hole.end);
     }
 }
 

@@ -240,7 +240,7 @@ fn aborts(batches: &[Vec<u8>]) -> Vec<(u64, i64)> {
 fn a_copy_that_has_left_out_records_gets_their_abort_before_the_next_commit() {
     let steps = [(7, false), (8, false), (7, true), (8, true), (9, false), (7, false), (8, false), (7, true)];
     let (found, kept) = salvaged(&damaged_transactions(&steps, &[2, 3, 4]));
-    assert_eq!(aborts(&kept), [(3, 8), (4, 7)]);
+    assert_eq!((aborts(&kept), found.forgotten), (vec![(3, 8), (4, 7)], 0));
     assert_eq!([found.lost, found.undecided, found.unmarked].concat(), [2..5, 0..2]);
 }
 

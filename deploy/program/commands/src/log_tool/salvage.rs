@@ -94,12 +94,17 @@ fn print(found: &Salvage) {
             abort.offset, abort.producer_id
         );
     }
-    if found.forgotten > 0 {
+    if !found.lost.is_empty() {
         println!("a mirror that has only a part of a LOST range may show aborted records of that part as committed");
+    }
+    if found.forgotten > 0 {
+        println!("a backup will copy this partition again; pin a cut before the election to keep the LOST records");
     }
     if let Some(rest) = &found.cut_off {
         println!("offsets {} to {}: CUT OFF, since this mirror's link copies them again", rest.start, rest.end - 1);
-        println!("if the source is gone or lacks them, use --keep-holes; that choice cannot be changed after --yes");
+        println!("those that the source lacks, as before a resync, then remain only in the damaged log");
+        println!("if the source is gone, or the link has switched since this broker stopped, use --keep-holes");
+        println!("that choice cannot be changed after --yes");
     } else if !found.is_end_known {
         println!("the end of the log is damaged or unfinished: later records may be LOST too");
     }
