@@ -5,11 +5,12 @@ use archive::Archive;
 use archive::testing::{TestHost, block_on, keys, partition};
 use protocol::cluster_id::kafka_form;
 use protocol::error::ErrorCode;
-use protocol::metadata::links::{Rewind, RewindTo};
+use protocol::ids::LinkId;
+use protocol::metadata::links::{Link, LinkState, Patterns, Rewind, RewindTo, Terms};
 use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::metadata::record::{
-    ConfigResource, Fact, PartitionChange, PartitionsChanged, PartitionsRewound, RecoveryState, RestoreEnded,
-    RewoundPartition, TopicDeleted,
+    ConfigResource, Fact, LeaderChange, PartitionChange, PartitionsChanged, PartitionsRewound, RecoveryState,
+    RestoreEnded, RewoundPartition, TopicDeleted, TopicLinked,
 };
 use protocol::rpc::access as rights;
 use protocol::rpc::convert::topic_id_bytes;
@@ -290,7 +291,8 @@ fn offsets_from_before_an_unclean_election_come_with_a_warning() {
     let mut world = with_billing();
     world.site.0.lock().elect_again(partition(1, 0));
     let recovery = Some(RecoveryState::Recovering);
-    let change = PartitionChange { partition: 1, bump_leader_epoch: true, recovery, ..Default::default() };
+    let leader = LeaderChange::Broker(world.image().topics.partition(partition(1, 1)).unwrap().replicas[0]);
+    let change = PartitionChange { partition: 1, leader, recovery, ..Default::default() };
     world.site.0.lock().apply(Fact::PartitionsChanged(PartitionsChanged { topic: id(1), changes: vec![change] }));
     assert_eq!(doubted(&world), [1]);
 
@@ -303,6 +305,11 @@ fn offsets_from_before_an_unclean_election_come_with_a_warning() {
 #[test]
 fn offsets_that_a_rewind_may_have_passed_come_with_a_warning() {
     let world = with_billing();
+    let (terms, state) =
+        (Terms { topics: Patterns(vec!["orders".to_owned()]), ..Terms::default() }, LinkState::Mirroring);
+    let link = Link { id: LinkId(id(7).0), name: "dr".to_owned(), terms, state, turn: 1, step: 1, ..Link::default() };
+    let linked = TopicLinked { topic: id(1), link: Some(link.id) };
+    [Fact::LinkSet(link), Fact::TopicLinked(linked)].into_iter().for_each(|fact| world.site.0.lock().apply(fact));
     let rewind = |partition, number, end| {
         let partitions = vec![RewoundPartition { partition, rewind: Rewind { number, to: RewindTo::End(end) } }];
         world.site.0.lock().apply(Fact::PartitionsRewound(PartitionsRewound { topic: id(1), partitions }));

@@ -222,8 +222,10 @@ fn a_switchover_is_refused_by_name() {
 fn a_failover_names_a_copy_that_has_not_followed_its_new_name() {
     let mut world = World::linked(&terms());
     world.alter(1, AlterLinkRequest { is_paused: Some(true), ..Default::default() }).unwrap();
-    world.sites[0].cluster.delete(orders(0).topic);
-    world.sites[0].cluster.restore(orders(0).topic, "shop.old");
+    let owner = &mut world.sites[0].cluster;
+    owner.delete(id(1));
+    owner.restore(id(1), "shop.old");
+    owner.apply(Fact::TopicLinked(TopicLinked { topic: id(1), link: Some(owner.link().id) }));
     world.run(10_000);
     let request = SwitchLinkRequest { kind: Failover.into(), dry_run: true, ..Default::default() };
     let warnings = world.switch_with(1, request).unwrap().warnings;
