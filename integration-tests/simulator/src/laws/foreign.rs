@@ -159,6 +159,13 @@ impl Foreign {
         self.partitions.get(&at).is_some_and(|known| known.end > 0)
     }
 
+    /// Whether a link or a restore fills the partition, and no replica has ever had a record below its high watermark. The committed end
+    /// alone does not show that, because a rewind or an unclean election lowers it.
+    pub(super) fn has_never_committed(&self, at: TopicPartition) -> bool {
+        self.partitions.get(&at).is_some_and(|known| known.end == 0)
+            && self.outlines.get(&at).is_none_or(|it| it.committed.is_empty())
+    }
+
     /// A broker has had its turn. `image` is the controllers'. Returns the high watermarks that it has raised as a leader.
     pub(super) fn look(
         &mut self,
@@ -288,6 +295,7 @@ mod tests {
     use crate::simulation::Simulation;
     use crate::trace::Detail;
     use crate::{Feature, Selection};
+    use protocol::ids::TopicId;
 
     #[test]
     fn a_record_that_this_cluster_has_written_must_have_an_attempt_that_was_not_refused() {
@@ -325,6 +333,18 @@ mod tests {
             Foreign { partitions, ..Foreign::default() }.member_holds(at, node, image).is_ok()
         });
         assert_eq!(passes, [true, false, false]);
+    }
+
+    #[test]
+    fn a_partition_has_never_committed_only_if_it_is_followed_and_no_high_watermark_has_covered_a_record() {
+        let at = TopicPartition { topic: TopicId(uuid::Uuid::nil()), partition: 0 };
+        let never = |end: u64, ever: &[(u32, u64)]| {
+            let partitions = [(at, Committed { end, ..Committed::default() })].into();
+            let outlines = [(at, Outlines { committed: ever.iter().copied().collect(), ..Outlines::default() })].into();
+            Foreign { partitions, outlines, ..Foreign::default() }.has_never_committed(at)
+        };
+        assert_eq!([never(0, &[]), never(5, &[]), never(0, &[(0, 5)])], [true, false, false]);
+        assert!(!Foreign::default().has_never_committed(at));
     }
 
     #[test]

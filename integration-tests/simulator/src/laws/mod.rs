@@ -226,7 +226,7 @@ impl Laws {
                 let has_cause = is_outdated || has_forgotten;
                 // A restarted member with an empty log may be a snapshot from before the first write (rule B20). Under a rule of two
                 // replicas, the controller cannot tell a second member's failed proof from a rule that was raised meanwhile.
-                let has_nothing_to_lose = !self.replicas.is_given_up(at)
+                let has_nothing_to_lose = (!self.replicas.is_given_up(at) || self.foreign.has_never_committed(at))
                     && self.replicas.committed_end(at) == 0
                     && (unclean.log_end > 0 || Rule::of(before, at).replicas > 1)
                     && before.topics.partition(at).is_some_and(|old| self.commits.has_only_empty_member(at, old));
