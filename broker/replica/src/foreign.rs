@@ -194,7 +194,7 @@ impl ForeignView {
     }
 
     /// What has to happen to a log of this provenance; None if it fits the image.
-    pub(crate) fn rewind_for(&self, found: Provenance) -> Option<RewindOrder> {
+    pub fn rewind_for(&self, found: Provenance) -> Option<RewindOrder> {
         let rewinds = self.log.rewind.map_or(0, |rewind| rewind.number);
         // Only a mirror can have the id of a topic that was purged.
         let is_of_purged_topic =

@@ -7,6 +7,7 @@ use log::storage::Shortage;
 use protocol::ids::{BrokerEpoch, LeaderEpoch, TopicId, TopicPartition};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::RewindTo;
 use protocol::metadata::recovery::{epoch_floor, is_across_recovery};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -148,6 +149,10 @@ impl<Io: CoreIo> ShardCore<Io> {
             }
             Op::SetAside(at) => self.set_aside(at, set_aside::MOVED, now)?,
             Op::Remove(at) if self.overruled_offsets(at).is_some() => self.set_aside(at, set_aside::MOVED, now)?,
+            Op::Remove(at) if self.has_records_to_rewind(at) => {
+                // A closed log no longer shows why it has to be kept. In this state, the next plan sets it aside anyway.
+                self.set_aside(at, set_aside::MOVED, now).inspect_err(|_| _ = self.local.insert(at, Local::Closed))?;
+            }
             Op::Purge(at) if keeps_purged && self.overruled_offsets(at).is_some() => {
                 self.set_aside(at, set_aside::PURGED, now)?;
             }
@@ -193,6 +198,21 @@ impl<Io: CoreIo> ShardCore<Io> {
         };
         let agreed = agreed.filter(|_| !offsets.is_empty())?;
         self.may_have_lost(at, agreed).then_some(offsets)
+    }
+
+    /// Whether a rewind that this log has not finished would keep records aside. A replica that takes its place copies the rewound log,
+    /// and never gets them.
+    fn has_records_to_rewind(&self, at: TopicPartition) -> bool {
+        let (Some(log), Some(view)) = (self.log_of(at), PartitionView::of(&self.image, at, self.me)) else {
+            return false;
+        };
+        let Some(order) = view.foreign.rewind_for(log.provenance()) else { return false };
+        let from = match order.to {
+            RewindTo::End(end) => end.max(log.start_offset()),
+            RewindTo::Empty(_) => log.start_offset(),
+        };
+        // A rewind that ran out of room may have left the records in a former log.
+        from < log.end_offset() || log.former().is_some()
     }
 
     /// Whether a recovery or an election may have lost records that were acknowledged up to this epoch.

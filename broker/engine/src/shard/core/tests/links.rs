@@ -14,8 +14,8 @@ const LINK: LinkId = LinkId(Uuid::from_u128(4));
 const LEASED: Now = Now { at: NOW.at, lease: Lease { valid_from: 0, valid_until: 1 << 40, grace_until: 1 << 41 } };
 const PARTITIONS: u32 = 10;
 
-/// Topic 10 is a mirror that this broker has alone. Its logs are to begin at offset 7.
-pub(super) fn mirror() -> MetadataImage {
+/// Topic 10 is a mirror that this broker has alone.
+fn unrewound_mirror() -> MetadataImage {
     let (mut image, topic) = (brokers(), at(10, 0).topic);
     create(&mut image, 10, &[&[1_u32] as &[u32]; PARTITIONS as usize]);
     let terms = Terms { topics: Patterns(vec!["t*".to_owned()]), ..Terms::default() };
@@ -23,6 +23,12 @@ pub(super) fn mirror() -> MetadataImage {
     image.fold(&Fact::TopicLinked(TopicLinked { topic, link: Some(LINK) }));
     let raised = |partition| RaisedEpoch { partition, own_from: LeaderEpoch(LINK_EPOCH_GAP + 3) };
     image.fold(&Fact::EpochsRaised(EpochsRaised { topic, partitions: (0..PARTITIONS).map(raised).collect() }));
+    image
+}
+
+/// That mirror, whose logs are to begin at offset 7.
+pub(super) fn mirror() -> MetadataImage {
+    let (mut image, topic) = (unrewound_mirror(), at(10, 0).topic);
     let rewound = |partition| RewoundPartition { partition, rewind: Rewind { number: 1, to: RewindTo::Empty(7) } };
     let partitions = (0..PARTITIONS).map(rewound).collect();
     image.fold(&Fact::PartitionsRewound(PartitionsRewound { topic, partitions }));
@@ -47,6 +53,28 @@ fn a_shard_rewinds_a_few_partitions_in_each_turn_and_reports_only_those_that_are
     assert_eq!(surveyed(&core, LEASED), [(7, 1); PARTITIONS as usize]);
     assert!(core.next_deadline() > NOW.at);
     assert_eq!(surveyed(&core, NOW), [], "without a lease");
+}
+
+#[test]
+fn a_replica_that_is_moved_away_before_its_rewind_keeps_what_that_would_remove() {
+    let moved = at(10, 0);
+    for (number, to, expected) in [
+        (1, RewindTo::End(0), (1, 0)),
+        (1, RewindTo::End(1), (0, 1)),
+        (1, RewindTo::Empty(7), (1, 0)),
+        (2, RewindTo::End(1), (1, 0)),
+    ] {
+        let (mut core, mut image) = (core(&MemStorage::new()), unrewound_mirror());
+        for number in 1..=number {
+            let partitions = vec![RewoundPartition { partition: 0, rewind: Rewind { number, to } }];
+            image.fold(&Fact::PartitionsRewound(PartitionsRewound { topic: moved.topic, partitions }));
+        }
+        super::recoveries::find(&mut core, moved);
+        take(&mut core, image);
+        core.carry_out(Op::Remove(moved), EPOCH, NOW).expect("a sound disk");
+        let found = (core.data.strays().expect("lists").len(), core.data.removed().expect("lists").len());
+        assert_eq!(found, expected, "rewind {number} to {to:?}");
+    }
 }
 
 #[test]
