@@ -27,6 +27,8 @@ pub(super) struct Found {
     pub(super) chosen: Chosen,
     /// The topics to restore, with the names that they get.
     pub(super) names: BTreeMap<TopicId, String>,
+    /// Those of the names that the restore under way has created.
+    pub(super) created: BTreeSet<String>,
     /// Whether it is the history of this cluster's backup. The cluster id does not tell, since a rebuilt cluster may have the old one.
     pub(super) is_own: bool,
 }
@@ -42,6 +44,8 @@ pub(super) async fn find(
         None => search(source, draft, request).await?,
     };
     let names = names(draft, &chosen, request);
+    // This comes first, since the uploads that the restore under way uses need not complete any other topic.
+    let created = running.map(|restore| created(draft, &names, restore)).transpose()?.unwrap_or_default();
     if let Some(restore) = running {
         if chosen.state.head().number != restore.cut {
             return Err(under_way(restore));
@@ -74,7 +78,22 @@ pub(super) async fn find(
     }
     except::report(&mut draft.report, &chosen, request);
     chosen.warnings.iter().for_each(|warning| draft.report.warn(warning));
-    Ok(Found { archive, chosen, names, is_own })
+    Ok(Found { archive, chosen, names, created, is_own })
+}
+
+/// The names of the topics that the restore under way has created. Fails unless the request is for the same topics.
+fn created(
+    draft: &Draft<'_>,
+    wanted: &BTreeMap<TopicId, String>,
+    restore: &Restore,
+) -> Result<BTreeSet<String>, ApiError> {
+    let mut names = BTreeSet::new();
+    for (here, source) in &draft.image.backup.restoring {
+        let name = draft.image.topics.get(*here).map(|topic| &topic.name);
+        let name = name.filter(|name| wanted.get(source) == Some(*name)).ok_or_else(|| under_way(restore))?;
+        names.insert(name.clone());
+    }
+    if wanted.len() == restore.topic_count as usize { Ok(names) } else { Err(under_way(restore)) }
 }
 
 /// Whoever may write to the store can make a history without a key, with users and ACLs of their choice.

@@ -90,7 +90,7 @@ pub(super) fn under_way(restore: &Restore) -> ApiError {
     ApiError::new(ErrorCode::WrongBackupState, text)
 }
 
-/// The restore under way, if the request may be the one that began it. Its topics and its time are compared later.
+/// The restore under way, if the request may be the one that began it. The ids of its topics and its time are compared later.
 pub(super) fn continued<'i>(
     image: &'i MetadataImage,
     request: &RestoreBackupRequest,
@@ -101,8 +101,16 @@ pub(super) fn continued<'i>(
         && !matches!(request.moment, Some(Moment::Cut(cut)) if cut != restore.cut)
         && (restore.is_whole, restore.is_inexact) == (is_whole(request), request.inexact)
         && restore.skips_damaged == request.skip_damaged
-        && restore.groups == group_patterns(request);
+        && restore.groups == group_patterns(request)
+        && (restore.is_whole || names_same_topics(image, request, restore));
     if is_same { Ok(Some(restore)) } else { Err(under_way(restore)) }
+}
+
+/// A request for other topics must not be tried on the cut of the restore under way: its refusal would blame the backup.
+fn names_same_topics(image: &MetadataImage, request: &RestoreBackupRequest, restore: &Restore) -> bool {
+    let asked: BTreeSet<&str> = request.topics.iter().map(new_name).collect();
+    let mut created = image.backup.restoring.keys().filter_map(|id| image.topics.get(*id));
+    asked.len() == restore.topic_count as usize && created.all(|topic| asked.contains(topic.name.as_str()))
 }
 
 /// Refuses a whole restore into a cluster that has topics, and a name that is in use.

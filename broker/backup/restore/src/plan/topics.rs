@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::choice::Found;
 use super::draft::{Draft, UNTIL_BROKERS_JOIN};
 use super::fitting::{Values, entries, in_force, refused_key, values};
-use super::request::{group_patterns, under_way};
+use super::request::group_patterns;
 use super::room;
 use crate::cluster::about;
 use crate::goal::{Extent, Goal};
@@ -46,7 +46,6 @@ pub(super) async fn plan(
     request: &RestoreBackupRequest,
     running: Option<&Restore>,
 ) -> Result<Option<Creation>, ApiError> {
-    let created = running.map(|restore| created(draft, found, restore)).transpose()?.unwrap_or_default();
     if found.names.is_empty() {
         return Ok(None);
     }
@@ -67,7 +66,7 @@ pub(super) async fn plan(
     }
     let producer_prefix = if found.is_own { 0 } else { found.chosen.state.catalog().producer_prefix };
     let begin = BeginRestore { restore: Some((&restore).into()), topics: Vec::new(), producer_prefix };
-    let (lists, mut commands) = (divided(topics, &created), Vec::new());
+    let (lists, mut commands) = (divided(topics, &found.created), Vec::new());
     for producer_prefix in prefixes_to_leave(draft, found, &goal, producer_prefix) {
         commands.push(command(&BeginRestore { producer_prefix, ..begin.clone() }, Vec::new(), false));
     }
@@ -94,17 +93,6 @@ fn prefixes_to_leave(draft: &Draft<'_>, found: &Found, goal: &Goal, last: u32) -
         cluster.chosen_prefix = Some(next);
     }
     prefixes
-}
-
-/// The names of the topics that the restore under way has created. Fails unless the request is for the same topics.
-fn created(draft: &Draft<'_>, found: &Found, restore: &Restore) -> Result<BTreeSet<String>, ApiError> {
-    let mut names = BTreeSet::new();
-    for (here, source) in &draft.image.backup.restoring {
-        let name = draft.image.topics.get(*here).map(|topic| &topic.name);
-        let name = name.filter(|name| found.names.get(source) == Some(*name)).ok_or_else(|| under_way(restore))?;
-        names.insert(name.clone());
-    }
-    if found.names.len() == restore.topic_count as usize { Ok(names) } else { Err(under_way(restore)) }
 }
 
 fn record(id: RestoreId, draft: &Draft<'_>, found: &Found, request: &RestoreBackupRequest) -> Restore {

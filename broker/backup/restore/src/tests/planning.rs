@@ -160,6 +160,24 @@ fn a_restore_under_way_is_not_continued_under_another_name() {
 }
 
 #[test]
+fn a_request_for_other_topics_is_told_of_the_restore_under_way_and_does_not_blame_the_backup() {
+    let mut world = backed_up(3);
+    world.scribe.create_topic(2, "late", 1);
+    world.scribe.produce(partition(2, 0), 10);
+    let cut = world.scribe.cut(false);
+    // Only `late` needs the uploads of this round.
+    world.round();
+    let at_cut = |name, new_name| RestoreBackupRequest { moment: Some(Moment::Cut(cut)), ..topic(name, new_name) };
+    world.plan(&at_cut("late", "new")).unwrap();
+    world.restore(&at_cut("orders", "old")).unwrap();
+    for request in [at_cut("late", "new"), at_cut("late", "old"), topic("absent", "new")] {
+        let error = world.refusal(&request);
+        assert_eq!(error.code, ErrorCode::WrongBackupState, "{error}");
+    }
+    assert!(world.plan(&at_cut("orders", "old")).unwrap().response().is_continued);
+}
+
+#[test]
 fn the_cut_is_pinned_or_the_operator_is_told() {
     let world = backed_up(3);
     world.restore(&whole()).unwrap();
