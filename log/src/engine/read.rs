@@ -362,8 +362,9 @@ impl Log {
         Finalized { storage: &*self.storage, dir: &self.dir, identity: &frozen.identity, mark: &frozen.mark }
     }
 
-    /// Calls `visit` with the header of every batch, starting with the batch that contains `from`. For large batches,
-    /// little more than the header is read. Errors: damage.
+    /// Calls `visit` with the header of every batch, starting with the batch that contains `from`. A batch that names
+    /// a producer is read whole, because only its checksum covers the producer, the sequence and the attributes. Of other
+    /// large batches, little more than the header is read. Errors: damage.
     pub fn headers(&self, from: u64, mut visit: impl FnMut(&Header)) -> Result<(), LogError> {
         self.headers_and_controls(from..self.end, |header, _| visit(header))
     }
@@ -400,7 +401,8 @@ impl Log {
         self.segment_headers(&self.segment_to_search(from)?, from, most.max(1), &mut visit)
     }
 
-    /// Returns the offset after the segment, or after `most` batches, or where an attempt has to pause.
+    /// Returns the offset after the segment, or after `most` batches, or where an attempt has to pause. A large batch
+    /// that is read whole counts as several.
     fn segment_headers(
         &self,
         segment: &Opened,
@@ -432,12 +434,25 @@ impl Log {
             }
             let header = self.header_at(segment, &cursor, rest)?;
             if header.next_offset() > from {
-                let control = match header.attributes.is_control() {
-                    true => segment.checked_batch(cursor.position, header.total_len(), rest)?,
+                // The chain hash covers the stored checksum, but not the fields that the checksum stands for.
+                let is_checked = header.attributes.is_control() || header.producer_id != -1;
+                let len = if is_checked { header.total_len() } else { 0 };
+                if len > rest.len() {
+                    match self.expect_bytes(segment, cursor.position..cursor.position + len as u64) {
+                        Err(_) if cursor.next > from => {
+                            most = 0;
+                            continue;
+                        }
+                        other => other?,
+                    }
+                }
+                let batch = match is_checked {
+                    true => segment.checked_batch(cursor.position, len, rest)?,
                     false => Cow::default(),
                 };
-                visit(&header, &control);
-                most -= 1;
+                let control: &[u8] = if header.attributes.is_control() { &batch[..] } else { &[] };
+                visit(&header, control);
+                most = most.saturating_sub(1 + len / HEADERS_READ_BYTES);
             }
             cursor.step(segment, &header)?;
         }

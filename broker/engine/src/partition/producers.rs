@@ -1,5 +1,5 @@
 //! Preserves the state of idempotent producers and transactions across restarts. Each log has a producer snapshot (the
-//! file `note`) of the replica's state. A start loads it, and reads the headers of the batches that were appended
+//! file `note`) of the replica's state. A start loads it, and reads the batches that were appended
 //! since.
 //!
 //! Invariant: a log that has batches of such producers has a snapshot. It may be torn, or belong to another history of the log. So a
@@ -623,6 +623,32 @@ mod tests {
         let length = disk.contents(oldest).expect("it exists").len();
         disk.damage(oldest, vec![0xff; length]).expect("it exists");
         assert!(matches!(recover(&mut log, at(0)), Err(LogError::Damaged(_))));
+    }
+
+    #[test]
+    fn a_flipped_bit_in_a_header_is_damage_and_never_another_producer_or_transaction() {
+        // Producer id, epoch, sequence and record count, which end the header of the first batch.
+        let fields = [&7_i64.to_be_bytes()[..], &[0; 6][..], &1_i32.to_be_bytes()[..]].concat();
+        // The transactional bit, the id's sign, the id, the epoch and the sequence.
+        for (byte, bit) in [(22, 0x10_u8), (43, 0x80), (44, 0x40), (52, 1), (56, 1)] {
+            let disk = MemStorage::new();
+            let open = || Log::open(Arc::new(disk.clone()), Path::new("/log"), LogConfig::default()).expect("sound").0;
+            let mut log = open();
+            store(&mut log, at(0), &mut Producers::default()).expect("there is room");
+            for first in [0, 3, 6] {
+                append(&mut log, true, first..first + 3);
+                log.roll().expect("there is room");
+            }
+            log.sync().expect("a sound disk");
+            drop(log);
+            let mut log = open();
+            let oldest = Path::new("/log/00000000000000000000.log");
+            let mut bytes = disk.contents(oldest).expect("it exists");
+            let id_at = bytes.windows(fields.len()).position(|it| it == &fields[..]).expect("the batch is there");
+            bytes[id_at - 43 + byte] ^= bit;
+            disk.damage(oldest, bytes).expect("it exists");
+            assert!(matches!(recover(&mut log, at(0)), Err(LogError::Damaged(_))), "byte {byte}");
+        }
     }
 
     #[test]
