@@ -35,6 +35,8 @@ pub(crate) struct ObserverProgress {
     has_found: bool,
     /// The last pass found none. Most clusters stay like this, and are never scanned again.
     is_idle: bool,
+    /// No pass runs, whatever wakes it.
+    is_stopped: bool,
     /// Since when this controller has seen each broker inactive.
     away_since: BTreeMap<BrokerId, Millis>,
     /// New observers that are catching up, each with the least that it has lacked, and since when.
@@ -68,6 +70,11 @@ impl ObserverProgress {
     /// Makes sure that a whole pass follows, because some topic may want observers now.
     pub(crate) fn wake(&mut self) {
         (self.is_idle, self.has_found) = (false, true);
+    }
+
+    /// Leaves all observers where they are from now on, for a forecast.
+    pub(in crate::decide) fn stop(&mut self) {
+        self.is_stopped = true;
     }
 
     /// Notes which brokers are away, and returns those that have been away for `broker.gone.ms`.
@@ -286,7 +293,8 @@ pub(crate) fn assign(image: &MetadataImage, topic: TopicId, partitions: &mut [Pa
 /// Examines the next few partitions, and changes the observers of those that need it.
 pub(crate) fn maintain(work: &mut Work<'_>) {
     let (progress, now) = (&mut work.sessions.progress.observers, work.now.mono);
-    if progress.is_idle || now < progress.check_at || !work.draft.state().cluster.allows(Feature::Observers) {
+    let rests = progress.is_idle || progress.is_stopped;
+    if rests || now < progress.check_at || !work.draft.state().cluster.allows(Feature::Observers) {
         return;
     }
     progress.check_at = now + OBSERVER_CHECK_MS;

@@ -172,6 +172,9 @@ impl Trial {
         sessions.log_ends.clear();
         sessions.unconfirmed = crate::decide::leaders::unconfirmed::Unconfirmed::default();
         sessions.batch_finished(true);
+        // A missing observer would always be placed on a survivor here. The real controller may place it on a lost broker that is not
+        // fenced yet, and it has the whole partition to copy.
+        sessions.progress.observers.stop();
         Self { image, sessions, now }
     }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::decide::sessions::Sessions;
+use crate::decide::survival::foresight::{Writes, foresee};
 use crate::decide::survival::goals::tests::*;
 use crate::decide::tests::world::*;
 use protocol::error::ErrorCode;
@@ -52,6 +53,20 @@ fn observers_follow_the_setting_a_few_partitions_at_a_time_and_leave_in_a_new_ep
     settle(&mut world);
     assert_eq!(count(&world), 0, "another controller continues");
     assert!(world.partition(at).leader_epoch > epoch);
+}
+
+#[test]
+fn a_forecast_does_not_count_on_an_observer_that_is_yet_to_be_added() {
+    let mut world = new_cluster(&THREE_BY_TWO);
+    world.topic("t", 50, 3, &[("survive", "broker"), ("min.insync.replicas", "3")]);
+    settle(&mut world);
+    set(&mut world, "t", &[("observers", "eu:1")]).expect("set");
+    let forecast = foresee(&world.image, &world.sessions, world.now(), "eu/a/1");
+    let lacking: Vec<_> = forecast.partitions.iter().filter(|it| world.partition(it.at).observers.is_empty()).collect();
+    assert!(!lacking.is_empty(), "the pass has not reached all partitions");
+    for foreseen in lacking {
+        assert_eq!((foreseen.after, foreseen.needs_observer), (Writes::Refused, false), "{}", foreseen.at);
+    }
 }
 
 #[test]
