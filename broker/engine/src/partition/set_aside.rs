@@ -201,6 +201,10 @@ pub fn dismiss(data: &DataDir) -> Result<(), LogError> {
     }
     create_dir_durably(&**storage, &to).map_err(LogError::room("create directory", &to, 0))?;
     for name in names {
+        // Only logs get a name that is free in both directories.
+        if name.ends_with(".batches") {
+            strays::rename_earlier(data, &to.join(&name))?;
+        }
         storage.rename(&from.join(&name), &to.join(&name)).map_err(LogError::room("rename", &from, 0))?;
     }
     [&to, &from].into_iter().try_for_each(|dir| storage.sync_dir(dir).map_err(LogError::room("sync directory", dir, 0)))

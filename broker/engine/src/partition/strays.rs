@@ -21,10 +21,9 @@ static RESERVING: Mutex<()> = Mutex::new(());
 
 /// Copies the batches from `from` on into a file of their own, which `log dump` can read. It is durable on return.
 pub fn keep_tail(log: &Log, data: &DataDir, at: TopicPartition, from: u64) -> Result<(), LogError> {
-    match Tail::of(log, at, from, tails_dir(data), "batches") {
-        Some(tail) => TailCopy::create(tail, data)?.step(log, data, u64::MAX).map(drop),
-        None => Ok(()),
-    }
+    let Some(tail) = Tail::of(log, at, from, tails_dir(data), "batches") else { return Ok(()) };
+    tail.spare_earlier(log, data)?;
+    TailCopy::create(tail, data)?.step(log, data, u64::MAX).map(drop)
 }
 
 /// The last records of a log, and the file in which they are to be kept.
@@ -98,12 +97,47 @@ impl Tail {
         let room = room(data)?;
         let piece = if room < COPY_BYTES as u64 { None } else { tail.piece(log.offset_before_end(room / 2)?) };
         let piece = piece.ok_or(no_room)?;
-        remove_copy(data, &tail.path())?;
+        tail.remove_unfinished(log, data)?;
         piece.reserve(log, data)
+    }
+
+    /// Removes what an attempt to copy this tail has left.
+    pub(super) fn remove_unfinished(&self, log: &Log, data: &DataDir) -> Result<(), LogError> {
+        self.spare_earlier(log, data)?;
+        remove_copy(data, &self.path())
+    }
+
+    /// Frees the name, unless the file is an attempt to copy these very batches. Records that were set aside can return with another
+    /// leader, and be compacted before they are lost again. They then have the same offsets and epoch, but the earlier file has more.
+    fn spare_earlier(&self, log: &Log, data: &DataDir) -> Result<(), LogError> {
+        let path = self.path();
+        let file = match data.storage().open(&path) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+            file => file.map_err(LogError::room("open", &path, 0))?,
+        };
+        let (mut next, mut position) = (self.offsets.start, 0_u64);
+        loop {
+            let ours = match next < self.offsets.end {
+                true => log.read(next, COPY_BYTES, self.offsets.end, true)?,
+                false => bytes::Bytes::new(),
+            };
+            let length = if ours.is_empty() { COPY_BYTES } else { ours.len() };
+            let found = file.read_new(position, length).map_err(LogError::room("read", &path, 0))?;
+            // An unfinished copy has zeros where nothing was written.
+            if found.iter().enumerate().any(|(index, byte)| *byte != 0 && ours.get(index) != Some(byte)) {
+                return rename_earlier(data, &path);
+            }
+            if found.len() < length {
+                return Ok(());
+            }
+            position += length as u64;
+            next = crate::partition::end_of(&ours).unwrap_or(self.offsets.end);
+        }
     }
 
     /// Takes the space for the copy.
     fn reserve(&self, log: &Log, data: &DataDir) -> Result<TailCopy, LogError> {
+        self.spare_earlier(log, data)?;
         let (bytes, path) = (log.bytes_from(self.offsets.start)?, self.path());
         // An unfinished copy has its space already.
         let held = match data.storage().open(&path).and_then(|file| file.len()) {
@@ -123,6 +157,20 @@ impl Tail {
         };
         copy.remove_after(taken, data).map(|()| copy)
     }
+}
+
+/// Gives the `.batches` file at `path`, if there is one, a free name in its directory. Durable on return.
+pub(super) fn rename_earlier(data: &DataDir, path: &Path) -> Result<(), LogError> {
+    let storage = data.storage();
+    let exists = |path: &Path| storage.exists(path).map_err(LogError::room("look up", path, 0));
+    let (mut to, mut number) = (path.to_owned(), 0_u64);
+    while exists(&to)? {
+        number += 1;
+        to = path.with_extension(format!("earlier-{number}.batches"));
+    }
+    let Some(dir) = path.parent().filter(|_| number > 0) else { return Ok(()) };
+    storage.rename(path, &to).map_err(LogError::room("rename", path, 0))?;
+    storage.sync_dir(dir).map_err(|e| failed("sync of directory", dir, e))
 }
 
 /// The file may be missing: it was never begun, or an operator has dismissed it.
@@ -210,4 +258,56 @@ impl TailCopy {
 /// The directory of kept tails.
 pub fn tails_dir(data: &DataDir) -> PathBuf {
     data.strays_dir().join("tails")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::set_aside::{acknowledged_dir, dismiss};
+    use super::*;
+    use crate::tests::data_dir;
+    use log::LogConfig;
+    use log::storage::memory::MemStorage;
+    use protocol::ids::TopicId;
+
+    /// Sets aside a log whose batches end at these offsets, and returns its bytes.
+    fn set_aside(data: &DataDir, ends: &[u64]) -> Vec<u8> {
+        let (mut log, _) =
+            Log::open(Arc::new(MemStorage::new()), Path::new("/log"), LogConfig::default()).expect("an empty disk");
+        for end in ends {
+            log.append_gap(*end, 1).expect("there is room");
+        }
+        let at = TopicPartition { topic: TopicId(uuid::Uuid::nil()), partition: 0 };
+        let tail = Tail::of(&log, at, 0, acknowledged_dir(data), "1.batches").expect("the log is not empty");
+        assert_eq!(tail.copy_some(&mut None, &log, data).expect("a sound disk"), Some(0));
+        log.read(0, COPY_BYTES, log.end_offset(), true).expect("a sound disk").to_vec()
+    }
+
+    /// The contents of the files in `dir`, longest first.
+    fn files(data: &DataDir, dir: &Path) -> Vec<Vec<u8>> {
+        let read = |name: &String| data.storage().open(&dir.join(name)).and_then(|file| file.read_new(0, COPY_BYTES));
+        let names = names(data, dir.to_owned()).expect("a sound disk");
+        let mut files: Vec<Vec<u8>> = names.iter().map(|name| read(name).expect("a sound disk")).collect();
+        files.sort_by_key(|file| std::cmp::Reverse(file.len()));
+        files
+    }
+
+    #[test]
+    fn a_tail_that_is_lost_again_after_compaction_does_not_replace_its_earlier_copy() {
+        let data = data_dir(&MemStorage::new());
+        let whole = set_aside(&data, &[2, 4, 7]);
+        set_aside(&data, &[2, 4, 7]);
+        assert_eq!(files(&data, &acknowledged_dir(&data)).len(), 1, "a second attempt takes the same file");
+        let compacted = set_aside(&data, &[4, 7]);
+        assert_eq!(files(&data, &acknowledged_dir(&data)), [whole, compacted]);
+    }
+
+    #[test]
+    fn dismissing_a_tail_does_not_replace_an_earlier_one_with_its_name() {
+        let data = data_dir(&MemStorage::new());
+        let whole = set_aside(&data, &[2, 4, 7]);
+        dismiss(&data).expect("a sound disk");
+        let compacted = set_aside(&data, &[4, 7]);
+        dismiss(&data).expect("a sound disk");
+        assert_eq!(files(&data, &tails_dir(&data)), [whole, compacted]);
+    }
 }

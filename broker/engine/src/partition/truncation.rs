@@ -6,7 +6,7 @@ use log::storage::Shortage;
 
 use super::io::PartitionIo;
 use super::set_aside::{Label, label_against};
-use super::strays::{Tail, TailCopy, remove_copy};
+use super::strays::{Tail, TailCopy};
 use super::{Partition, former};
 use crate::fatal::Fatal;
 use broker_replica::input::Input;
@@ -135,7 +135,7 @@ impl Partition {
                 }
                 Err(error) if may_rename(&error) && tail.is_large(&self.log)? => {
                     from = tail.offsets.start;
-                    remove_copy(&self.data, &tail.path())?;
+                    tail.remove_unfinished(&self.log, &self.data)?;
                     let label = Label::of(&tail.path().file_name().unwrap_or_default().to_string_lossy());
                     former::claim(&mut self.log, if renames { 0 } else { from }, from, label)?;
                     (renames, is_claimed) = (true, true);
