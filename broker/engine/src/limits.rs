@@ -100,8 +100,8 @@ pub const EMPTY_SHARD_DELAY_MS: u64 = 4_500;
 pub const REPORT_AGAIN_MS: u64 = 5_000;
 /// Time between checkpoints of high watermarks, ms: what a restart may have to learn again from the ISR.
 pub const CHECKPOINT_MS: u64 = 5_000;
-/// Bytes appended to a partition after which its producer snapshot is saved again. A start reads and checks that
-/// many bytes at most, which takes some milliseconds.
+/// Bytes appended to a partition after which its producer snapshot is saved again. A start with a sound snapshot reads
+/// that many bytes at most, which takes some milliseconds.
 pub const PRODUCERS_SAVED_EVERY_BYTES: u64 = 16 << 20;
 /// The same for each remembered producer, if that is more, so that snapshots add at most about 5% to what is written.
 pub(crate) const UNSAVED_BYTES_PER_PRODUCER: u64 = 4 << 10;

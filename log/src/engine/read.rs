@@ -362,9 +362,9 @@ impl Log {
         Finalized { storage: &*self.storage, dir: &self.dir, identity: &frozen.identity, mark: &frozen.mark }
     }
 
-    /// Calls `visit` with the header of every batch, starting with the batch that contains `from`. A batch that names
-    /// a producer is read whole, because only its checksum covers the producer, the sequence and the attributes. Of other
-    /// large batches, little more than the header is read. Errors: damage.
+    /// Calls `visit` with the header of every batch, starting with the batch that contains `from`. A transactional batch
+    /// is read whole, because only its checksum covers the producer. Of other large batches, little more than the header is
+    /// read: damage to their records can be mended later, and must not cost the whole log now. Errors: damage.
     pub fn headers(&self, from: u64, mut visit: impl FnMut(&Header)) -> Result<(), LogError> {
         self.headers_and_controls(from..self.end, |header, _| visit(header))
     }
@@ -385,7 +385,7 @@ impl Log {
             }
         };
         while next < upto {
-            next = self.segment_headers(&self.segment_to_search(next)?, next, usize::MAX, &mut visit_below)?;
+            next = self.segment_headers(&self.segment_to_search(next)?, next..upto, usize::MAX, &mut visit_below)?;
         }
         Ok(())
     }
@@ -398,7 +398,7 @@ impl Log {
         if from >= self.end {
             return Ok(from);
         }
-        self.segment_headers(&self.segment_to_search(from)?, from, most.max(1), &mut visit)
+        self.segment_headers(&self.segment_to_search(from)?, from..self.end, most.max(1), &mut visit)
     }
 
     /// Returns the offset after the segment, or after `most` batches, or where an attempt has to pause. A large batch
@@ -406,7 +406,7 @@ impl Log {
     fn segment_headers(
         &self,
         segment: &Opened,
-        from: u64,
+        Range { start: from, end: upto }: Range<u64>,
         mut most: usize,
         visit: &mut dyn FnMut(&Header, &[u8]),
     ) -> Result<u64, LogError> {
@@ -435,7 +435,8 @@ impl Log {
             let header = self.header_at(segment, &cursor, rest)?;
             if header.next_offset() > from {
                 // The chain hash covers the stored checksum, but not the fields that the checksum stands for.
-                let is_checked = header.attributes.is_control() || header.producer_id != -1;
+                let is_checked = header.attributes.is_control()
+                    || (header.attributes.is_transactional() && header.base_offset < upto);
                 let len = if is_checked { header.total_len() } else { 0 };
                 if len > rest.len() {
                     match self.expect_bytes(segment, cursor.position..cursor.position + len as u64) {

@@ -90,6 +90,30 @@ fn searches_scans_and_pages_give_the_same_answers_without_waiting_for_the_disk()
 }
 
 #[test]
+fn a_walk_over_large_transactional_batches_sees_each_once_without_waiting_for_the_disk() {
+    let disk = disk();
+    let (mut log, _) = open(&disk, LogConfig { index_interval_bytes: 2_000, ..LogConfig::default() });
+    for offset in 0..20 {
+        let mut batch = batch(offset, 1, 1, if offset % 3 == 0 { 100_000 } else { 100 }, 7);
+        protocol::batch::set_producer(&mut batch, 7, 0, offset as i32);
+        protocol::batch::set_transactional(&mut batch, false);
+        log.append(offset, &batch).expect("append");
+    }
+    log.sync().expect("sync");
+    let mut seen = Vec::new();
+    while (seen.len() as u64) < log.end_offset() {
+        let step = || {
+            let mut offsets = Vec::new();
+            log.some_headers(seen.len() as u64, 5, |header, _| offsets.push(header.base_offset)).map(|_| offsets)
+        };
+        let offsets = without_waiting(&disk, step);
+        assert!(!offsets.is_empty());
+        seen.extend(offsets);
+    }
+    assert_eq!(seen, Vec::from_iter(0..20));
+}
+
+#[test]
 fn a_check_of_timestamps_keeps_its_progress_over_prefetches() {
     let (disk, mut dice) = (disk(), Dice(4));
     let mut log = written(&disk, &mut dice);

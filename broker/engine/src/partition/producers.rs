@@ -626,11 +626,11 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_in_a_header_is_damage_and_never_another_producer_or_transaction() {
+    fn a_flipped_bit_in_the_producer_of_a_transactional_batch_is_damage() {
         // Producer id, epoch, sequence and record count, which end the header of the first batch.
         let fields = [&7_i64.to_be_bytes()[..], &[0; 6][..], &1_i32.to_be_bytes()[..]].concat();
-        // The transactional bit, the id's sign, the id, the epoch and the sequence.
-        for (byte, bit) in [(22, 0x10_u8), (43, 0x80), (44, 0x40), (52, 1), (56, 1)] {
+        // The id's sign, the id, the epoch and the sequence.
+        for (byte, bit) in [(43, 0x80_u8), (44, 0x40), (52, 1), (56, 1)] {
             let disk = MemStorage::new();
             let open = || Log::open(Arc::new(disk.clone()), Path::new("/log"), LogConfig::default()).expect("sound").0;
             let mut log = open();
