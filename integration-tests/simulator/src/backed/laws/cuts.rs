@@ -202,6 +202,7 @@ impl BackupLaws {
         self.judge_freshness(&state)?;
         self.judge_copier(&state)?;
         self.judge_settings(&state)?;
+        self.troubles.look_for_retired(world);
         self.judge_inexactness(&state, world.now)?;
         let head = state.head();
         for (at, row) in state.rows() {

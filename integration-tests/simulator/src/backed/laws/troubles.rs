@@ -4,6 +4,7 @@ use super::{BackupLaws, is_mirror};
 use crate::laws::{Law, holds};
 use crate::world::World;
 use archive::State;
+use broker_replica::RoleName;
 use protocol::ids::{BatchNo, Millis, TopicPartition};
 use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::metadata::topics::Topic;
@@ -47,6 +48,20 @@ impl Troubles {
         });
         let mut partitions = image.topics.iter().filter(|it| it.is_live()).flat_map(|topic| topic.partitions.iter());
         self.note_if(!all_serve || partitions.any(|it| it.leader.is_none() || it.isr.len() < it.replicas.len()), now);
+        self.look_for_retired(world);
+    }
+
+    /// A replica on a damaged disk gives up its role before the metadata shows that, and possibly long after the fault.
+    pub(super) fn look_for_retired(&mut self, world: &World) {
+        let has_retired = world.nodes.iter().any(|(id, node)| {
+            let Some(process) = node.process.as_ref() else { return false };
+            node.damaged.iter().any(|at| {
+                let is_in_sync = world.quorum.image.topics.partition(*at).is_some_and(|it| it.isr.contains(id));
+                let role = process.shard().partition(*at).map(|it| it.replica().role());
+                is_in_sync && matches!(role, Some(RoleName::Idle))
+            })
+        });
+        self.note_if(has_retired, world.now);
     }
 
     pub(in crate::backed) fn any_since(&self, since: Millis) -> bool {
