@@ -111,7 +111,8 @@ impl World {
     }
 
     /// A topic that was created after the loss of a broker can need more brokers in that data centre than are left. No planner weakens
-    /// its survival goal, so the operator does.
+    /// its survival goal, so the operator does. A topic that grew after the loss can even have a replica on every broker that is left.
+    /// No planner lowers a replication factor either, so the operator gives up the replica that has nowhere to go.
     fn move_stranded_replicas(&mut self, gone: BrokerId) {
         let (image, dc) = (self.quorum.image.clone(), |id: BrokerId| self.net.dc(self.net.broker(id)));
         let stranded = image.topics.replicas_on(gone).filter_map(|at| {
@@ -120,8 +121,8 @@ impl World {
             let to: Vec<_> = partition.replicas.iter().filter(|id| **id != gone).chain(free.first()).copied().collect();
             let needs_its_site = image.goal(ConfigResource::Topic(at.topic)) == Some(Goal::DataCentre);
             let is_room_elsewhere = !free.is_empty() && free.iter().all(|id| dc(*id) != dc(gone));
-            let is_stranded =
-                needs_its_site && is_room_elsewhere && partition.replicas.contains(&gone) && !partition.is_moving();
+            let has_no_place = free.is_empty() || (needs_its_site && is_room_elsewhere);
+            let is_stranded = has_no_place && partition.replicas.contains(&gone) && !partition.is_moving();
             let (topic, to) = (topic.name.clone(), brokers_wire(&to));
             is_stranded.then_some(wire::Move { topic, partition: at.partition, to, take_back: false })
         });
