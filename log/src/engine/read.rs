@@ -439,7 +439,9 @@ impl Log {
                     || (header.attributes.is_transactional() && header.base_offset < upto);
                 let len = if is_checked { header.total_len() } else { 0 };
                 if len > rest.len() {
-                    match self.expect_bytes(segment, cursor.position..cursor.position + len as u64) {
+                    // A range that begins where an earlier prefetch began would count as done.
+                    match self.expect_bytes(segment, cursor.position + rest.len() as u64..cursor.position + len as u64)
+                    {
                         Err(_) if cursor.next > from => {
                             most = 0;
                             continue;
