@@ -26,6 +26,8 @@ const CONNECTOR: usize = 2;
 pub(super) struct Producer {
     /// For a connector: the owner that it works for, and the input whose offset it writes next.
     connected: ((Side, usize), Option<u64>),
+    /// The first value of the batch that was last acknowledged.
+    acknowledged: Option<u64>,
     side: Side,
     follows: bool,
     id: Option<i64>,
@@ -45,6 +47,7 @@ impl Producer {
         let side = if number == 1 { Side::West } else { Side::East };
         Self {
             connected: ((side, 0), None),
+            acknowledged: None,
             side,
             follows: number >= 2,
             id: None,
@@ -59,6 +62,11 @@ impl Producer {
     /// Whether its writes have to succeed while this cluster is the owner.
     pub(super) fn is_served_by(&self, owner: Side) -> bool {
         self.follows || self.side == owner
+    }
+
+    /// The input whose offset a connector may write now. Its batch may instead have been postponed, replaced or refused for good.
+    fn take_acknowledged_input(&mut self) -> Option<u64> {
+        self.connected.1.take().filter(|input| self.acknowledged == Some(*input))
     }
 
     fn postpone_batch_if(&mut self, is_deleted: impl FnOnce(TopicPartition) -> bool) {
@@ -119,7 +127,7 @@ impl Pair {
             (connector.connected, connector.id) = ((owner, None), None);
         }
         if connector.batch.is_none() {
-            let written = connector.connected.1.take();
+            let written = connector.take_acknowledged_input();
             self.laws.connected.extend(written.map(|record| (values[0], record)));
             connector.connected.1 = written.is_none().then_some(values[0]);
             let topic = if written.is_some() { positions } else { input };
@@ -175,6 +183,7 @@ impl Pair {
         match answer {
             Some(Answer::Written { .. }) => {
                 if let Some((at, values)) = producer.batch.take() {
+                    producer.acknowledged = values.first().copied();
                     *producer.sequences.entry(at).or_default() += i32::try_from(values.len()).unwrap_or(0);
                     producer.apart.extend(self.laws.is_apart(at.topic).then_some(at));
                 }
@@ -209,6 +218,16 @@ impl Pair {
 mod tests {
     use super::*;
     use protocol::ids::TopicId;
+
+    #[test]
+    fn a_connector_writes_the_offset_only_of_acknowledged_input() {
+        for (acknowledged, input) in [(None, None), (Some(371), None), (Some(370), Some(370))] {
+            let mut connector = Producer::new(CONNECTOR);
+            (connector.connected.1, connector.acknowledged) = (Some(370), acknowledged);
+            assert_eq!(connector.take_acknowledged_input(), input);
+            assert_eq!(connector.take_acknowledged_input(), None);
+        }
+    }
 
     #[test]
     fn a_restored_topic_gets_its_unanswered_batch_again_under_the_same_id() {
