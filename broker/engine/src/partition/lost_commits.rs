@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use super::{Partition, end_of, markers, set_aside};
+use super::{Partition, end_of, markers, set_aside, strays};
 use crate::limits::{
     DISK_COORDINATION_FLOOR_BYTES, DISK_FLOOR_BYTES, END_SEARCH_STEP_BATCHES, SMALL_COPY_BYTES, TAIL_COPY_STEP_BYTES,
 };
@@ -143,9 +143,10 @@ impl Partition {
             return Err(LogError::DiskFull { shortage: Shortage::Space, path: dir, wanted });
         }
         create_dir_durably(&**storage, &dir).map_err(LogError::room("create directory", &dir, 0))?;
+        strays::spare_if_different(&self.data, path, copy.position, &bytes)?;
         let file = match storage.create(path) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => storage.open(path),
-            // An operator has dismissed the first part.
+            // An operator has dismissed the first part, or the file was that of an earlier loss.
             Ok(_) if copy.position > 0 => {
                 let first = copy.firsts.values().min().copied().unwrap_or(0);
                 (copy.next, copy.position) = (first.max(self.log.start_offset()), 0);

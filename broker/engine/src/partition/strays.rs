@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::set_aside::names;
+use super::set_aside::{RENAMING, names};
 use crate::limits::{DISK_FLOOR_BYTES, SMALL_COPY_BYTES, TAIL_COPY_STEP_BYTES};
 
 /// Bytes copied at a time into a kept tail.
@@ -111,27 +111,23 @@ impl Tail {
     /// leader, and be compacted before they are lost again. They then have the same offsets and epoch, but the earlier file has more.
     fn spare_earlier(&self, log: &Log, data: &DataDir) -> Result<(), LogError> {
         let path = self.path();
-        let file = match data.storage().open(&path) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-            file => file.map_err(LogError::room("open", &path, 0))?,
-        };
+        if !data.storage().exists(&path).map_err(LogError::room("look up", &path, 0))? {
+            return Ok(());
+        }
         let (mut next, mut position) = (self.offsets.start, 0_u64);
         loop {
             let ours = match next < self.offsets.end {
                 true => log.read(next, COPY_BYTES, self.offsets.end, true)?,
-                false => bytes::Bytes::new(),
+                false => bytes::Bytes::from(vec![0; COPY_BYTES]),
             };
-            let length = if ours.is_empty() { COPY_BYTES } else { ours.len() };
-            let found = file.read_new(position, length).map_err(LogError::room("read", &path, 0))?;
-            // An unfinished copy has zeros where nothing was written.
-            if found.iter().enumerate().any(|(index, byte)| *byte != 0 && ours.get(index) != Some(byte)) {
-                return rename_earlier(data, &path);
-            }
-            if found.len() < length {
+            if ours.is_empty() {
+                next = self.offsets.end;
+            } else if spare_if_different(data, &path, position, &ours)? {
+                position += ours.len() as u64;
+                next = if next < self.offsets.end { crate::partition::end_of(&ours).unwrap_or(u64::MAX) } else { next };
+            } else {
                 return Ok(());
             }
-            position += length as u64;
-            next = crate::partition::end_of(&ours).unwrap_or(self.offsets.end);
         }
     }
 
@@ -156,6 +152,22 @@ impl Tail {
             false => copy.write(log, u64::MAX),
         };
         copy.remove_after(taken, data).map(|()| copy)
+    }
+}
+
+/// Renames the file at `path` if it has other bytes than `ours` at `position`, or cannot be read there. Zeros are what an unfinished
+/// copy has not written yet. Returns whether the file is still in place, and covers that whole range.
+pub(super) fn spare_if_different(data: &DataDir, path: &Path, position: u64, ours: &[u8]) -> Result<bool, LogError> {
+    match data.storage().open(path).and_then(|file| file.read_new(position, ours.len())) {
+        Ok(found) if found.iter().zip(ours).all(|(found, ours)| *found == 0 || found == ours) => {
+            Ok(found.len() == ours.len())
+        }
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
+        Err(error) if Shortage::of(&error).is_some() => Err(LogError::room("open", path, 0)(error)),
+        Ok(_) | Err(_) => {
+            let _renaming = RENAMING.lock();
+            rename_earlier(data, path).map(|()| false)
+        }
     }
 }
 
@@ -266,7 +278,7 @@ mod tests {
     use super::*;
     use crate::tests::data_dir;
     use log::LogConfig;
-    use log::storage::memory::MemStorage;
+    use log::storage::memory::{Call, Fault, MemStorage, Op};
     use protocol::ids::TopicId;
 
     /// Sets aside a log whose batches end at these offsets, and returns its bytes.
@@ -299,6 +311,18 @@ mod tests {
         assert_eq!(files(&data, &acknowledged_dir(&data)).len(), 1, "a second attempt takes the same file");
         let compacted = set_aside(&data, &[4, 7]);
         assert_eq!(files(&data, &acknowledged_dir(&data)), [whole, compacted]);
+    }
+
+    #[test]
+    fn an_earlier_copy_that_cannot_be_read_is_kept_and_does_not_stop_the_next() {
+        let disk = MemStorage::new();
+        let data = data_dir(&disk);
+        let whole = set_aside(&data, &[2, 4, 7]);
+        let bad_sector = || Fault::Fail(std::io::Error::other("a bad sector"));
+        disk.set_hook(Some(Box::new(move |call: &Call<'_>| (call.op == Op::Read).then(bad_sector))));
+        set_aside(&data, &[2, 4, 7]);
+        disk.set_hook(None);
+        assert_eq!(files(&data, &acknowledged_dir(&data)), [whole.clone(), whole]);
     }
 
     #[test]
