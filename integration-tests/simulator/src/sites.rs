@@ -65,6 +65,11 @@ impl World {
             && !self.net.connects(a, b, self.now)
     }
 
+    /// Whether the operator has given up a data centre while the time until writes resume is being checked.
+    pub(super) fn has_failed_over_in_drill(&self) -> bool {
+        self.healed_at == Millis::MAX && self.outages.iter().any(|outage| outage.has_failed_over)
+    }
+
     /// Works out which controllers reach a majority, and deposes an active one that does not.
     pub(super) fn find_majority(&mut self) {
         let (count, now) = (self.quorum.members.len(), self.now);
@@ -212,5 +217,36 @@ impl World {
         let Some(Outage { dc, .. }) = returning else { return Ok(()) };
         self.quorum.rejoin(self.timers);
         self.brokers_in(dc).into_iter().try_for_each(|id| self.restart_itself(id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::draw::basic_plan;
+    use crate::plan::Plan;
+    use crate::trace::{Detail, Trace};
+    use protocol::metadata::configs::BALANCE_PAUSED;
+    use protocol::rpc::pb::admin::v1::ResourceKind;
+
+    #[test]
+    fn batches_reach_all_brokers_at_once_after_a_failover_in_a_drill() {
+        let (brokers, controllers, clocks) = (vec![0; 3], vec![0; 3], vec![1_000; 6]);
+        let plan = Plan { brokers, controllers, clocks, buggify: 0, faults_from_ms: 40_000, ..basic_plan(1) };
+        let mut world = World::new(plan, Trace::new("", Detail::None));
+        world.net.calm();
+        world.begin();
+        assert_eq!(world.go(8_000), Ok(()));
+        (world.faults, world.healed_at) = (false, Millis::MAX);
+        world.outages.push(Outage { dc: 1, since: world.now, until: 40_000, failover_at: None, has_failed_over: true });
+        for is_paused in [true, false, true, false] {
+            world.set(ResourceKind::ResourceCluster, "", BALANCE_PAUSED, is_paused.to_string());
+            assert_eq!(world.go(world.now + 200), Ok(()));
+            let committed = world.quorum.committed();
+            assert_eq!(world.go(world.now + 100), Ok(()));
+            for id in (1..=3).map(BrokerId) {
+                assert!(world.process(id).expect("it runs").image().batch_no >= committed, "broker {id}");
+            }
+        }
     }
 }

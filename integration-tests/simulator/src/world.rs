@@ -528,9 +528,10 @@ impl World {
             let answers = self.quorum.depose(self.now, &mut self.rng, &mut self.laws);
             self.send(answers);
         }
+        // Restarted brokers wait for half a dozen batches in turn. A second for each is a delay that the product does not have.
+        let is_prompt = Point::PromptFeeds.is_on(self.plan.buggify) || self.has_failed_over_in_drill();
         for (controller, applied) in applied.into_iter().enumerate() {
-            let is_woken =
-                Point::PromptFeeds.is_on(self.plan.buggify) && self.quorum.members[controller].applied > applied;
+            let is_woken = is_prompt && self.quorum.members[controller].applied > applied;
             if self.quorum.catch_up(controller, self.now, &mut self.rng) || is_woken {
                 self.feed_news(controller);
             }
