@@ -195,9 +195,11 @@ impl Cluster {
         node.running.as_ref().expect("started")
     }
 
-    /// The id of the active controller, waiting for one.
+    /// The id of the active controller, waiting for one. The first one becomes active before it has formed the cluster, and until then it
+    /// knows no incarnation and accepts no command, so this waits for that too.
     pub(crate) fn active(&self) -> u32 {
-        wait_until("an active controller", || self.nodes.keys().copied().find(|id| self.running(*id).is_active()))
+        let is_ready = |node: &RunningController| node.is_active() && node.quorum().committed().cluster.is_formed();
+        wait_until("an active controller", || self.nodes.keys().copied().find(|id| is_ready(self.running(*id))))
     }
 
     pub(crate) fn channel(&self, id: u32) -> Channel {
