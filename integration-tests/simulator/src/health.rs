@@ -1,4 +1,5 @@
 //! Asks the active controller for its health twice a second. Whatever it states while it says "healthy" goes to the laws.
+//! Damaged records excuse no statement, so the same holds while they are its only trouble.
 //!
 //! Never: draws a random number or schedules an event, so asking does not change a run.
 
@@ -10,6 +11,7 @@ use controller::decide::health::LinksHeard;
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::names::LINKS_TOPIC;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const ASKS_EVERY_MS: Millis = 500;
@@ -19,10 +21,11 @@ const ROUNDING_MS: Millis = 5;
 /// How far two wall clocks may differ without being noticed. A successor takes the age of a cut from the wall clock.
 const WALL_CLOCKS_DIFFER_MS: Millis = 400;
 
-/// What a controller has heard about the link and the backup.
+/// What a controller has heard about the link, the backup and damaged records.
 #[derive(Debug, Default)]
 pub(super) struct Heard {
     pub(super) links: LinksHeard,
+    pub(super) damage: BTreeMap<BrokerId, String>,
     /// The topics that were in the link's cut. The promises leave the others out of the RPO.
     covered: Arc<[String]>,
     /// For how long the last reports were on their way, which no controller can know.
@@ -34,6 +37,7 @@ impl Heard {
     /// `local` is the time on the controller's clock.
     pub(super) fn take(&mut self, image: &MetadataImage, from: BrokerId, report: &Report, now: Millis, local: Millis) {
         self.links.record(image, from, &report.links, local);
+        self.damage.insert(from, report.unmended_damage.clone());
         if links_coordinator(image) == Some(from) && !report.links.is_empty() {
             (self.covered, self.link_transit_ms) = (report.covered.clone(), now - report.sent_at);
         }
@@ -70,7 +74,7 @@ impl World {
         self.health.asked_at = self.now;
         let answer = self.quorum.health(self.now);
         self.health.troubles = answer.as_ref().map(|(_, summary)| summary.troubles.clone());
-        let Some((active, summary)) = answer.filter(|(_, summary)| summary.is_healthy) else {
+        let Some((active, summary)) = answer.filter(|(_, summary)| summary.is_healthy_but_for_damage) else {
             self.health.goals = Goals::default();
             return Ok(());
         };
@@ -96,5 +100,37 @@ impl World {
         let slack_ms = ROUNDING_MS + if may_differ { WALL_CLOCKS_DIFFER_MS } else { 0 };
         let slowest = self.health.slowest_clock.unwrap_or_else(|| self.plan.slowest_clock());
         stated_at.saturating_sub(rpo_ms.saturating_mul(1_000).div_ceil(slowest) + slack_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::draw::{basic_plan, durable_topic};
+    use crate::plan::{MAIN, Plan};
+    use crate::trace::{Detail, Trace};
+
+    #[test]
+    fn health_names_the_damage_that_a_scrubber_has_left_until_it_is_gone() {
+        let plan = Plan {
+            brokers: vec![0; 3],
+            controllers: vec![0; 3],
+            clocks: vec![1_000; 6],
+            buggify: 0,
+            faults_from_ms: 40_000,
+            topics: vec![durable_topic(MAIN, 1)],
+            ..basic_plan(1)
+        };
+        let mut world = World::new(plan, Trace::new("", Detail::None));
+        world.begin();
+        let mut is_named = |damage: &str, until: Millis| {
+            world.nodes.get_mut(&BrokerId(2)).expect("planned").monitor.unmended_damage = damage.to_owned();
+            assert_eq!(world.go(until), Ok(()));
+            let troubles = world.health.troubles.as_ref().expect("a controller has answered");
+            troubles.iter().any(|trouble| trouble.starts_with("broker 2 has damaged records"))
+        };
+        assert!(!is_named("", 8_000));
+        assert!(is_named("main/0 from byte 4096 of 0.log", 11_000));
+        assert!(!is_named("", 14_000));
     }
 }

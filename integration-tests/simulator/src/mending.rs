@@ -1,5 +1,5 @@
 //! The brokers' scrubbers. Once a second each reads its damaged logs, and fetches patches from other replicas. It writes them a
-//! round later, so that truncations, compactions and retention come in between.
+//! round later, so that truncations, compactions and retention come in between. Heartbeats report the damage that has no patch.
 //!
 //! Never: decides what is damaged, or which bytes a log may take.
 
@@ -10,6 +10,7 @@ use super::sometimes::Sometimes;
 use super::twists::Twist;
 use super::wire::{Ask, ToBroker};
 use super::world::World;
+use broker_engine::disk::damage::KnownDamage;
 use broker_engine::partition::end_of;
 use broker_replica::read::FetchQuery;
 use log::{Flaw, Log, Patch};
@@ -24,8 +25,7 @@ impl World {
         let awake = self.nodes.values().filter(|node| node.frozen_until.max(node.hangs_until) <= self.now);
         for id in awake.map(|node| node.id).collect::<Vec<_>>() {
             self.nodes[&id].disk.clone().unhooked(|| self.write_patches(id));
-            let patches = self.nodes[&id].damaged.iter().flat_map(|at| self.fetch_patches(id, *at)).collect();
-            self.nodes.entry(id).and_modify(|node| node.monitor.patches = patches);
+            self.fetch_patches(id);
         }
     }
 
@@ -99,16 +99,31 @@ impl World {
         }
     }
 
-    fn fetch_patches(&self, id: BrokerId, at: TopicPartition) -> Vec<(TopicPartition, Patch)> {
+    /// Fetches patches for a broker's next round, and notes for its heartbeats which damage has none.
+    fn fetch_patches(&mut self, id: BrokerId) {
+        let (mut patches, known) = (Vec::new(), KnownDamage::default());
+        for at in self.nodes[&id].damaged.iter().copied() {
+            for flaw in self.read_log(id, at, flaws).unwrap_or_default() {
+                if let Some(patch) = self.find_patch(id, at, &flaw) {
+                    patches.push((at, patch));
+                } else if self.read_log(id, at, |log| log.has(&flaw)) == Some(true) {
+                    known.note_unmended(at, &flaw.damage);
+                }
+            }
+        }
+        let unmended = self.process(id).map(|process| known.summary(process.image())).unwrap_or_default();
+        if let Some(node) = self.nodes.get_mut(&id) {
+            (node.monitor.patches, node.monitor.unmended_damage) = (patches, unmended);
+        }
+    }
+
+    fn find_patch(&self, id: BrokerId, at: TopicPartition, flaw: &Flaw) -> Option<Patch> {
         let is_reached = |peer: &&BrokerId| {
             **peer != id && self.net.connects(self.net.broker(id), self.net.broker(**peer), self.now)
         };
-        let patch = |flaw: Flaw| {
-            let Some(needs) = flaw.needs() else { return flaw.patch(Vec::new()) };
-            let mut peers = self.nodes.keys().filter(is_reached);
-            peers.find_map(|peer| flaw.patch(self.read_log(*peer, at, |log| stored(log, needs.clone()))??))
-        };
-        self.read_log(id, at, flaws).into_iter().flatten().filter_map(patch).map(|patch| (at, patch)).collect()
+        let Some(needs) = flaw.needs() else { return flaw.patch(Vec::new()) };
+        let mut peers = self.nodes.keys().filter(is_reached);
+        peers.find_map(|peer| flaw.patch(self.read_log(*peer, at, |log| stored(log, needs.clone()))??))
     }
 
     fn read_log<T>(&self, id: BrokerId, at: TopicPartition, read: impl FnOnce(&Log) -> T) -> Option<T> {

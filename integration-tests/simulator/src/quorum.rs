@@ -266,7 +266,8 @@ impl Quorum {
         let (active, (_, moment)) = (self.active?, self.active_sessions(now)?);
         let member = &mut self.members[active];
         let can_answer = member.frozen_until <= now && member.applied == self.log.len();
-        can_answer.then(|| (active, Summary::of(&self.image, &member.sessions, &mut member.heard.links, moment)))
+        let Heard { links, damage, .. } = &mut member.heard;
+        can_answer.then(|| (active, Summary::of(&self.image, &member.sessions, links, damage, moment)))
     }
 
     /// The vitals and loads in a heartbeat reach a controller.

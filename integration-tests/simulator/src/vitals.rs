@@ -49,6 +49,8 @@ pub(super) struct Monitor {
     pub(super) room: Room,
     /// What the scrubber has fetched, and writes in its next round.
     pub(super) patches: Vec<(TopicPartition, log::Patch)>,
+    /// The damage for which it has found no patch, as health names it.
+    pub(super) unmended_damage: String,
     /// The last report of an archivist in this process.
     pub(super) backup: BackupReports,
 }
@@ -143,7 +145,7 @@ impl World {
                 loads.push((at, Load { size_bytes, in_bytes_per_second: size_bytes / 60, out_bytes_per_second: 0 }));
             }
         }
-        let Monitor { vitals, room, backup, .. } = &node.monitor;
+        let Monitor { vitals, room, backup, unmended_damage, .. } = &node.monitor;
         let (local, reporting) = (node.clock.shows(self.now), &process.links.reporting);
         Some(Report {
             sent_at: self.now,
@@ -151,6 +153,7 @@ impl World {
             vitals: self.plan.vitals.then(|| vitals.clone()),
             loads,
             is_short_of_room: *room == Room::Short,
+            unmended_damage: unmended_damage.clone(),
             backup: backup.for_heartbeat(local),
             links: reporting.reports.for_heartbeat(local),
             covered: reporting.covered.clone(),

@@ -231,6 +231,8 @@ pub(super) struct Report {
     pub(super) vitals: Option<Vitals>,
     pub(super) loads: Vec<(TopicPartition, Load)>,
     pub(super) is_short_of_room: bool,
+    /// Empty if its scrubber has left nothing unmended.
+    pub(super) unmended_damage: String,
     pub(super) backup: Option<BackupReport>,
     pub(super) links: Vec<LinkReport>,
     /// The topics in the link's cut. Only the laws read that.

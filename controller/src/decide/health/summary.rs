@@ -1,15 +1,16 @@
 //! What `cluster health` states, for the simulation, which compares that with the truth.
 //!
-//! It knows neither the voters nor the nodes' reports about themselves. Those only add findings, so it is healthy whenever the
-//! whole verdict is.
+//! It does not know the voters, and of the nodes' reports about themselves only their damage. The rest only adds findings, so it is
+//! healthy whenever the whole verdict is.
 
 use super::finding::{Kind, Severity};
 use super::{LinksHeard, Reports, problems, verdict};
 use crate::decide::command::Now;
 use crate::decide::sessions::Sessions;
-use protocol::ids::Millis;
+use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::image::MetadataImage;
 use protocol::rpc::pb::admin::v1::LinkReport;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The verdict and the figures that are shown with it.
@@ -17,6 +18,8 @@ use std::sync::Arc;
 pub struct Summary {
     /// There are no findings, or only notes.
     pub is_healthy: bool,
+    /// It is healthy, or would be if no broker had damaged records.
+    pub is_healthy_but_for_damage: bool,
     /// What is wrong, and why.
     pub troubles: Vec<String>,
     /// The notes about topics whose settings keep them from their survival goal.
@@ -28,20 +31,31 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// As the active controller with these sessions would answer.
-    pub fn of(image: &MetadataImage, sessions: &Sessions, links: &mut LinksHeard, now: Now) -> Self {
+    /// As the active controller with these sessions would answer. `damage`: what brokers have reported that they cannot mend.
+    pub fn of(
+        image: &MetadataImage,
+        sessions: &Sessions,
+        links: &mut LinksHeard,
+        damage: &BTreeMap<BrokerId, String>,
+        now: Now,
+    ) -> Self {
         links.expect(image.links.iter(), sessions.active_since().unwrap_or(now.mono), now.mono);
-        let reports = Reports {
+        let mut reports = Reports {
             wall_ms: sessions.time_reached(now),
             links: links.clone(),
             problems: Arc::new(problems(image)),
             ..Reports::of_sessions(image, sessions, now.mono)
         };
+        for (id, report) in &mut reports.brokers {
+            report.condition.unmended_damage = damage.get(id).filter(|places| !places.is_empty()).cloned();
+        }
         let found = verdict(image, &reports, now.mono);
         let troubles = found.iter().filter(|finding| finding.kind.severity() != Severity::Note);
+        let is_healthy_but_for_damage = troubles.clone().all(|finding| finding.kind == Kind::LogDamaged);
         let troubles: Vec<_> = troubles.map(|finding| format!("{}: {}", finding.what, finding.why)).collect();
         Self {
             is_healthy: troubles.is_empty(),
+            is_healthy_but_for_damage,
             troubles,
             overridden_goals: found
                 .into_iter()
