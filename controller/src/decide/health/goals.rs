@@ -24,9 +24,13 @@ enum Cause {
     FewBrokers,
     /// Replicas are badly spread, and the brokers that could take them are down or closed.
     BrokersAway,
+    /// The topic is to gain replicas, and the brokers that could take them are down or closed.
+    GrowthLacksBrokers,
     BadlySpread,
     /// Replicas are being added or moved.
     BeingRepaired,
+    /// The topic is to gain replicas, and the brokers for them are there.
+    GrowthNotBegun,
     /// The replicas meet the goal, but the rule has not been raised yet.
     RuleLags,
     FewReplicas,
@@ -132,13 +136,16 @@ impl Cluster<'_> {
             };
         }
         let Some(needed) = needed.map(usize::from) else { return Cause::FewBrokers };
-        if is_met(&target) || (target.len() < needed && self.growth.factor(image, topic) >= needed) {
+        let lacks_brokers = self.within_reach < Some(goal);
+        if is_met(&target) {
             Cause::BeingRepaired
+        } else if target.len() < needed && self.growth.factor(image, topic) >= needed {
+            if lacks_brokers { Cause::GrowthLacksBrokers } else { Cause::GrowthNotBegun }
         } else if target.len() < needed {
             Cause::FewReplicas
         } else if partition.is_pinned {
             Cause::Pinned
-        } else if self.within_reach < Some(goal) {
+        } else if lacks_brokers {
             Cause::BrokersAway
         } else {
             Cause::BadlySpread
@@ -169,10 +176,18 @@ impl Cluster<'_> {
                 "their replicas are not spread widely enough, and brokers that could take them are down or closed",
                 "start or open those brokers; `seawall broker list` shows them".to_owned(),
             ),
+            Cause::GrowthLacksBrokers => (
+                "they need more replicas, and brokers that could take them are down or closed",
+                "start or open those brokers, or add others; `seawall broker list` shows them".to_owned(),
+            ),
             Cause::BadlySpread => ("their replicas are not spread widely enough", self.about_balancer().to_owned()),
             Cause::BeingRepaired => (
                 "their new replicas are not in sync yet",
                 "this is being repaired; `seawall partition status` shows the progress".to_owned(),
+            ),
+            Cause::GrowthNotBegun => (
+                "they need more replicas, which have not been added yet",
+                "that may wait for a restore, or for other moves; `seawall partition status` shows those".to_owned(),
             ),
             Cause::RuleLags => (
                 "their durability rule is raised only once the in-sync replicas satisfy it",

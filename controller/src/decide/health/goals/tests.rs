@@ -31,6 +31,23 @@ fn a_topic_from_before_the_third_data_centre_is_named_with_what_repairs_it() {
 }
 
 #[test]
+fn a_topic_that_has_to_grow_is_said_to_have_new_replicas_only_once_it_has_them() {
+    let mut world = new_cluster(&["eu/a/1", "eu/a/2", "eu/b/1"]);
+    world.topic("orders", 1, 0, &[]);
+    set(&mut world, "", &[("balance.paused", "true")]).expect("set");
+    world.start(4, "eu/b/2", 1);
+    world.kill(&[4]);
+    set(&mut world, "", &[("balance.paused", "false")]).expect("set");
+    settle(&mut world);
+    assert_eq!(world.image.topics.moving_count(), 0);
+    assert_eq!(only(&world).why, "they need more replicas, and brokers that could take them are down or closed");
+    world.start(5, "eu/b/3", 1);
+    assert_eq!(only(&world).why, "they need more replicas, which have not been added yet");
+    world.pass(1_000, &[1, 2, 3, 5]);
+    assert_eq!(only(&world).why, "their new replicas are not in sync yet");
+}
+
+#[test]
 fn a_small_factor_is_a_note_under_auto_and_a_weakness_under_a_goal_that_was_set() {
     let mut world = new_cluster(&TWO_BY_TWO);
     world.topic("t", 1, 3, &[]);
