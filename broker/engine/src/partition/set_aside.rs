@@ -10,7 +10,7 @@ use log::{EpochStart, LogError};
 use parking_lot::Mutex;
 use protocol::ids::{LeaderEpoch, TopicId, TopicPartition};
 use protocol::metadata::recovery::is_across_recovery;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -29,6 +29,8 @@ pub(super) const DAMAGED: &str = ".damaged";
 pub(crate) const PURGED: &str = ".purged";
 /// Ends the name of a [last write](super::last_writes).
 pub(crate) const TORN: &str = ".torn";
+/// Precedes a number in the name of a file that has made way for another copy of the same offsets.
+pub(super) const EARLIER_PREFIX: &str = "earlier-";
 
 /// What a name says about its records. A page stores it, so the order of the variants is fixed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -170,10 +172,16 @@ pub(crate) fn parse(name: &str) -> Option<(TopicPartition, Range<u64>)> {
     (offsets.start <= offsets.end).then_some((TopicPartition { topic: TopicId(topic), partition }, offsets))
 }
 
+/// The names under which these entries were set aside. All copies of one tail have the same, so its offsets count once.
+fn original_names(names: &[String]) -> BTreeSet<String> {
+    let parts = names.iter().map(|name| name.split('.').filter(|part| !part.starts_with(EARLIER_PREFIX)));
+    parts.map(|parts| parts.collect::<Vec<_>>().join(".")).collect()
+}
+
 /// How many offsets each partition has set aside and not dismissed.
 pub fn acknowledged(data: &DataDir) -> Result<BTreeMap<TopicPartition, u64>, LogError> {
     let mut found = BTreeMap::new();
-    for name in names(data, acknowledged_dir(data))? {
+    for name in original_names(&names(data, acknowledged_dir(data))?) {
         let Some((at, offsets)) = parse(&name) else { continue };
         let losses = Losses::of(data, &name)?.filter(|losses| losses.is_done);
         *found.entry(at).or_default() += losses.map_or(offsets.end - offsets.start, |losses| losses.count());
@@ -184,7 +192,7 @@ pub fn acknowledged(data: &DataDir) -> Result<BTreeMap<TopicPartition, u64>, Log
 /// How many offsets each partition has recently truncated, apart from those that [`acknowledged`] counts. It takes the names of the
 /// [recent tails](super::recent_tails).
 pub fn truncated(recent: &[String]) -> BTreeMap<TopicPartition, u64> {
-    let mut found = BTreeMap::new();
+    let (mut found, recent) = (BTreeMap::new(), original_names(recent));
     for (at, offsets) in recent.iter().filter(|name| !name.ends_with(TORN)).filter_map(|name| parse(name)) {
         *found.entry(at).or_default() += offsets.end - offsets.start;
     }

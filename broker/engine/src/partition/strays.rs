@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::set_aside::{RENAMING, names};
+use super::set_aside::{EARLIER_PREFIX, RENAMING, names};
 use crate::limits::{DISK_FLOOR_BYTES, SMALL_COPY_BYTES, TAIL_COPY_STEP_BYTES};
 
 /// Bytes copied at a time into a kept tail.
@@ -178,7 +178,7 @@ pub(super) fn rename_earlier(data: &DataDir, path: &Path) -> Result<(), LogError
     let (mut to, mut number) = (path.to_owned(), 0_u64);
     while exists(&to)? {
         number += 1;
-        to = path.with_extension(format!("earlier-{number}.batches"));
+        to = path.with_extension(format!("{EARLIER_PREFIX}{number}.batches"));
     }
     let Some(dir) = path.parent().filter(|_| number > 0) else { return Ok(()) };
     storage.rename(path, &to).map_err(LogError::room("rename", path, 0))?;
@@ -274,7 +274,7 @@ pub fn tails_dir(data: &DataDir) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
-    use super::super::set_aside::{acknowledged_dir, dismiss};
+    use super::super::set_aside::{acknowledged, acknowledged_dir, dismiss, truncated};
     use super::*;
     use crate::tests::data_dir;
     use log::LogConfig;
@@ -311,6 +311,22 @@ mod tests {
         assert_eq!(files(&data, &acknowledged_dir(&data)).len(), 1, "a second attempt takes the same file");
         let compacted = set_aside(&data, &[4, 7]);
         assert_eq!(files(&data, &acknowledged_dir(&data)), [whole, compacted]);
+    }
+
+    #[test]
+    fn the_copies_of_one_tail_count_once() {
+        let data = data_dir(&MemStorage::new());
+        for _ in 0..2 {
+            set_aside(&data, &[2, 4, 7]);
+            set_aside(&data, &[4, 7]);
+            assert_eq!(acknowledged(&data).expect("a sound disk").values().sum::<u64>(), 7);
+            dismiss(&data).expect("a sound disk");
+        }
+        let kept = names(&data, tails_dir(&data)).expect("a sound disk");
+        assert_eq!((kept.len(), truncated(&kept).values().sum::<u64>()), (4, 7));
+        for alone in kept {
+            assert_eq!(truncated(&[alone]).values().sum::<u64>(), 7);
+        }
     }
 
     #[test]
