@@ -24,7 +24,8 @@ impl Partition {
         self.may_retire = is_allowed;
     }
 
-    pub(crate) fn is_retired(&self) -> bool {
+    /// Whether it has given up its role because of damage, and waits to be replaced.
+    pub fn is_retired(&self) -> bool {
         self.is_retired
     }
 

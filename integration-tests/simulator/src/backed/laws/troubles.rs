@@ -4,7 +4,6 @@ use super::{BackupLaws, is_mirror};
 use crate::laws::{Law, holds};
 use crate::world::World;
 use archive::State;
-use broker_replica::RoleName;
 use protocol::ids::{BatchNo, Millis, TopicPartition};
 use protocol::metadata::names::OFFSETS_TOPIC;
 use protocol::metadata::topics::Topic;
@@ -57,8 +56,7 @@ impl Troubles {
             let Some(process) = node.process.as_ref() else { return false };
             node.damaged.iter().any(|at| {
                 let is_in_sync = world.quorum.image.topics.partition(*at).is_some_and(|it| it.isr.contains(id));
-                let role = process.shard().partition(*at).map(|it| it.replica().role());
-                is_in_sync && matches!(role, Some(RoleName::Idle))
+                is_in_sync && process.shard().partition(*at).is_some_and(|it| it.is_retired())
             })
         });
         self.note_if(has_retired, world.now);
