@@ -7,8 +7,8 @@
 //! power failure tears two of them. If no copy is usable, the whole log is read. What that cannot bring back, the remembered batches
 //! below the log start, is made durable before they are deleted.
 
-use log::{Damage, Log, LogError};
-use protocol::batch::Parts;
+use log::{Damage, Log, LogError, Visited};
+use protocol::batch::{Header, Parts};
 use protocol::ids::TopicPartition;
 use protocol::metadata::links::RewindTo;
 use serde::Serialize;
@@ -17,7 +17,7 @@ use std::collections::{BTreeSet, VecDeque};
 use super::{Partition, aborted, markers};
 use crate::limits;
 use broker_replica::input::{ForeignBatches, Input, Pushed};
-use broker_replica::producers::{Producers, Sequence, StoredBatch};
+use broker_replica::producers::{Producers, Sequence, StoredBatch, Verdict};
 use broker_replica::transactions::Transactions;
 
 /// Version of the snapshot. A start ignores later ones.
@@ -216,19 +216,34 @@ fn read_behind(log: &Log, at: TopicPartition, saved: Option<&ProducerSnapshot>) 
 
 /// Applies the batches from `from` on. Those below `earliest` count as committed.
 fn replay(log: &Log, mut producers: Producers, from: u64, earliest: u64) -> Result<Producers, LogError> {
-    log.headers_and_controls(from..log.end_offset(), |header, control| {
+    log.visit_batches(from..log.end_offset(), |Visited { header, control, doubt }| {
+        if let Some(damage) = doubt {
+            if !is_expected(&header, &producers) {
+                return Err(damage);
+            }
+            tracing::warn!(%damage, "a damaged batch is next in its producer's sequence, so its header is believed");
+        }
         let (base, end) = (header.base_offset, header.next_offset());
-        if let Some(sequence) = Sequence::of(header) {
+        if let Some(sequence) = Sequence::of(&header) {
             producers.found(StoredBatch { sequence, base, end });
         }
-        if let Some(step) = markers::step_of(header, control) {
+        if let Some(step) = markers::step_of(&header, &control) {
             let transactions = producers.transactions_mut();
             transactions.appended(step, base, end);
             // Records this old are hardly ever truncated. If they are, the log is read again.
             transactions.committed(earliest);
         }
+        Ok(())
     })?;
     Ok(producers)
+}
+
+/// Whether a leader with these producers would have appended a batch with this header at once. Damage hardly ever
+/// makes such a header out of another.
+fn is_expected(header: &Header, producers: &Producers) -> bool {
+    // Nobody is idle at time 0.
+    let is_next = |sequence: Sequence| producers.judge(&sequence, 0) == Verdict::Append;
+    header.attributes.is_known() && Sequence::of(header).is_some_and(is_next)
 }
 
 /// The state and offset from which to replay the log, if the snapshot is missing or far behind.
@@ -625,29 +640,62 @@ mod tests {
         assert!(matches!(recover(&mut log, at(0)), Err(LogError::Damaged(_))));
     }
 
+    /// Rebuilds the producers of six batches, after flipping bits in these bytes of the batch at `offset`, which is below 3.
+    fn recover_flipped(is_transactional: bool, offset: u8, flips: &[(usize, u8)]) -> Result<Producers, LogError> {
+        let disk = MemStorage::new();
+        let open = || Log::open(Arc::new(disk.clone()), Path::new("/log"), LogConfig::default()).expect("sound").0;
+        let mut log = open();
+        store(&mut log, at(0), &mut Producers::default()).expect("there is room");
+        for first in [0, 3] {
+            append(&mut log, is_transactional, first..first + 3);
+            log.roll().expect("there is room");
+        }
+        log.sync().expect("a sound disk");
+        drop(log);
+        let mut log = open();
+        let oldest = Path::new("/log/00000000000000000000.log");
+        let mut bytes = disk.contents(oldest).expect("it exists");
+        // Producer id, epoch, sequence and record count, which end the header.
+        let fields = [&7_i64.to_be_bytes()[..], &[0, 0, 0, 0, 0, offset][..], &1_i32.to_be_bytes()[..]].concat();
+        let id_at = bytes.windows(fields.len()).position(|it| it == &fields[..]).expect("the batch is there");
+        for (byte, bits) in flips {
+            bytes[id_at - 43 + byte] ^= bits;
+        }
+        disk.damage(oldest, bytes).expect("it exists");
+        recover(&mut log, at(0))
+    }
+
     #[test]
     fn a_flipped_bit_in_the_producer_of_a_transactional_batch_is_damage() {
-        // Producer id, epoch, sequence and record count, which end the header of the first batch.
-        let fields = [&7_i64.to_be_bytes()[..], &[0; 6][..], &1_i32.to_be_bytes()[..]].concat();
         // The id's sign, the id, the epoch and the sequence.
-        for (byte, bit) in [(43, 0x80_u8), (44, 0x40), (52, 1), (56, 1)] {
-            let disk = MemStorage::new();
-            let open = || Log::open(Arc::new(disk.clone()), Path::new("/log"), LogConfig::default()).expect("sound").0;
-            let mut log = open();
-            store(&mut log, at(0), &mut Producers::default()).expect("there is room");
-            for first in [0, 3, 6] {
-                append(&mut log, true, first..first + 3);
-                log.roll().expect("there is room");
-            }
-            log.sync().expect("a sound disk");
-            drop(log);
-            let mut log = open();
-            let oldest = Path::new("/log/00000000000000000000.log");
-            let mut bytes = disk.contents(oldest).expect("it exists");
-            let id_at = bytes.windows(fields.len()).position(|it| it == &fields[..]).expect("the batch is there");
-            bytes[id_at - 43 + byte] ^= bit;
-            disk.damage(oldest, bytes).expect("it exists");
-            assert!(matches!(recover(&mut log, at(0)), Err(LogError::Damaged(_))), "byte {byte}");
+        for flip in [(43, 0x80), (44, 0x40), (52, 1), (56, 1)] {
+            assert!(matches!(recover_flipped(true, 0, &[flip]), Err(LogError::Damaged(_))), "{flip:?}");
+        }
+    }
+
+    #[test]
+    fn the_first_batch_of_a_transaction_opens_it_although_it_has_lost_its_transactional_bit() {
+        let found = recover_flipped(true, 0, &[(22, 0x10)]).expect("one byte can be corrected");
+        assert_eq!(found.transactions().last_stable(6), 0);
+    }
+
+    #[test]
+    fn one_changed_byte_in_a_plain_batch_does_not_change_the_producers() {
+        let sound = recover_flipped(false, 2, &[]).expect("a sound disk");
+        // From the attributes to the records.
+        for byte in Header::CRC_FROM..Header::LEN + 8 {
+            assert_eq!(recover_flipped(false, 2, &[(byte, 0x41)]).ok().as_ref(), Some(&sound), "byte {byte}");
+        }
+    }
+
+    #[test]
+    fn a_plain_batch_with_wider_damage_is_believed_only_if_it_is_next_in_sequence() {
+        let recover_at = |byte: usize| recover_flipped(false, 2, &[(byte, 1), (byte + 1, 1)]);
+        let sound = recover_flipped(false, 2, &[]).expect("a sound disk");
+        assert_eq!(recover_at(Header::LEN + 5).expect("only its records are damaged"), sound);
+        // The attributes, the id, the epoch and the sequence.
+        for byte in [21, 49, 51, 55] {
+            assert!(matches!(recover_at(byte), Err(LogError::Damaged(_))), "byte {byte}");
         }
     }
 
