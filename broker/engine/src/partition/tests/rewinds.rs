@@ -350,3 +350,34 @@ fn a_resync_also_sets_aside_the_earlier_records_of_a_commit_that_it_removes() {
         }
     }
 }
+
+#[test]
+fn a_second_resync_does_not_write_over_the_lost_commits_of_the_first() {
+    let bytes = usize::try_from(TAIL_COPY_STEP_BYTES / 8).expect("small");
+    // With many batches in between, the files begin to differ only in a later step of the copy.
+    for last in [1, 10] {
+        let (mut trio, first) = (Trio::mirror(), in_transaction(0, 7, 0));
+        let (earlier, later) = (in_transaction(last, 7, 1), in_transaction(last, 8, 0));
+        let mut all = vec![first.clone()];
+        all.extend((1..last).map(|base| plain(base, 1, bytes)));
+        all.extend([earlier.clone(), marker(last + 1, 7, true)]);
+        assert_eq!(trio.copy(&all), Some(Ok(last + 2)));
+        trio.link(|link| link.state = LinkState::Resyncing);
+        trio.rewind_to(RewindTo::End(last + 1));
+        trio.rewind_to(RewindTo::End(last));
+        // Another record in the same epoch and at the same offset, so the second file gets the same name.
+        let again = [later.clone(), marker(last + 1, 7, true), marker(last + 2, 8, true)];
+        assert_eq!(trio.copy(&again), Some(Ok(last + 3)));
+        trio.rewind_to(RewindTo::End(last + 1));
+        trio.assert_equal(last + 1);
+
+        let node = &trio.nodes[&BrokerId(2)];
+        let files = node.storage.files_below(&acknowledged_dir(&node.partition.data)).expect("listable");
+        let files = files.iter().filter(|path| path.to_string_lossy().contains("-commits."));
+        let mut kept: Vec<_> = files.map(|path| node.storage.contents(path).expect("readable")).collect();
+        let mut expected = [earlier, later].map(|second| [first.clone(), second].concat());
+        kept.sort();
+        expected.sort();
+        assert_eq!(kept, expected, "up to offset {last}");
+    }
+}
