@@ -199,6 +199,13 @@ pub const BROKERS: &[Metric] = &[
         "Sum of a group's committed offsets in a topic. If it stands still while there is lag, the group is stuck.",
     ),
     metric(
+        "seawall_broker_group_beyond_end_partitions",
+        Kind::Gauge,
+        &["group", "topic"],
+        "Partitions of a topic, other than a mirror, in which a group has committed beyond the log end. They add 0 to \
+         its lag, although it may fail or skip records. A leader that is being replaced can raise it briefly.",
+    ),
+    metric(
         "seawall_broker_groups_unmeasured",
         Kind::Gauge,
         &[],

@@ -26,7 +26,7 @@ use transport::tls::ExpectedPeer;
 use crate::limits::{
     GROUP_LAG_AGE_MS_MAX, GROUP_LAG_PARTITIONS_MAX, GROUP_LAG_PATIENCE_MS, GROUP_LAG_PAUSE_MS, GROUP_LAG_SERIES_MAX,
 };
-use crate::metrics::{GROUP_COMMITTED, GROUP_LAG, GROUPS_UNMEASURED};
+use crate::metrics::{GROUP_BEYOND_END, GROUP_COMMITTED, GROUP_LAG, GROUPS_UNMEASURED};
 use broker_coordinators::Coordinators;
 use broker_engine::partition::OffsetQuestion;
 use broker_requests::groups::{client, list};
@@ -108,7 +108,9 @@ impl LagMeter {
         let (committed, unmeasured) = self.committed().await;
         let partitions = committed.iter().flat_map(|committed| &committed.offsets).map(|(at, _)| *at).collect();
         let ends = self.ends(partitions).await;
-        text(&committed, &ends, unmeasured)
+        let image = self.coordinators.images.load();
+        let is_mirror = |topic: TopicId| image.links.of_topic(topic).is_some_and(|link| !link.state.owns());
+        text(&committed, &ends, is_mirror, unmeasured)
     }
 
     /// The offsets that the groups have committed, and the number of groups left out because of the limits.
@@ -197,8 +199,13 @@ impl LagMeter {
     }
 }
 
-/// The lines of the page.
-fn text(committed: &[Committed], ends: &BTreeMap<TopicPartition, u64>, unmeasured: usize) -> String {
+/// The lines of the page. `ends` must have been read after `committed`, or a group that keeps up would seem to be beyond them.
+fn text(
+    committed: &[Committed],
+    ends: &BTreeMap<TopicPartition, u64>,
+    is_mirror: impl Fn(TopicId) -> bool,
+    unmeasured: usize,
+) -> String {
     let header = |name: &str| protocol::metrics::find(name).expect("every metric is in the table").header();
     let mut text = format!("{}{GROUPS_UNMEASURED} {unmeasured}\n", header(GROUPS_UNMEASURED));
     let mut gauge = |name: &str, value: &dyn Fn(&Committed) -> Option<u64>| {
@@ -212,6 +219,9 @@ fn text(committed: &[Committed], ends: &BTreeMap<TopicPartition, u64>, unmeasure
     };
     gauge(GROUP_LAG, &|one| one.offsets.iter().map(|(at, offset)| Some(ends.get(at)?.saturating_sub(*offset))).sum());
     gauge(GROUP_COMMITTED, &|one| Some(one.offsets.iter().map(|(_, offset)| offset).sum()));
+    // A mirror's visible end is held at a cut, so a correct offset can be beyond it.
+    let is_beyond = |&(at, offset): &(TopicPartition, u64)| Some(offset > *ends.get(&at)? && !is_mirror(at.topic));
+    gauge(GROUP_BEYOND_END, &|one| one.offsets.iter().map(|committed| is_beyond(committed).map(u64::from)).sum());
     text
 }
 
@@ -233,15 +243,27 @@ mod tests {
             one("c", "u", vec![(at(11, 0), 7), (at(11, 1), 7)]),
         ];
         let ends = [(at(10, 0), 40), (at(10, 1), 4), (at(11, 0), 100)].into();
-        let page = text(&committed, &ends, 3);
+        let page = text(&committed, &ends, |_| false, 3);
         let values: Vec<_> = page.lines().filter(|line| !line.starts_with('#')).collect();
         let expected = [
             "seawall_broker_groups_unmeasured 3",
             r#"seawall_broker_group_lag_records{group="a\"b",topic="t"} 10"#,
             r#"seawall_broker_group_committed_records{group="a\"b",topic="t"} 35"#,
             r#"seawall_broker_group_committed_records{group="c",topic="u"} 14"#,
+            r#"seawall_broker_group_beyond_end_partitions{group="a\"b",topic="t"} 1"#,
         ];
         assert_eq!(values, expected, "one end of u is not known");
+    }
+
+    #[test]
+    fn offsets_beyond_the_end_are_counted_except_in_a_mirror() {
+        let offsets = vec![(at(10, 0), 39), (at(10, 1), 40), (at(10, 2), 41), (at(10, 3), 90)];
+        let ends: BTreeMap<_, _> = offsets.iter().map(|(at, _)| (*at, 40_u64)).collect();
+        let committed = [Committed { group: "g".into(), topic: "t".into(), offsets }];
+        for (is_mirror, count) in [(false, 2), (true, 0)] {
+            let page = text(&committed, &ends, |_| is_mirror, 0);
+            assert!(page.contains(&format!("{GROUP_BEYOND_END}{{group=\"g\",topic=\"t\"}} {count}\n")), "{page}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,9 +4,7 @@ use super::context::Context;
 use super::exit::{EXIT_CODES, Exit, Failure};
 use super::group_reset;
 use super::output::{cells, confirm, counted, facts, known, table};
-use crate::views::group::{
-    BeyondEnd, Gap, Group, GroupDeletion, GroupDescriptions, GroupDetails, GroupList, LagList, TopicLag,
-};
+use crate::views::group::{Gap, Group, GroupDeletion, GroupDescriptions, GroupDetails, GroupList, LagList, TopicLag};
 use clap::{Args, Subcommand};
 use client_core::admin::Listing;
 use client_core::limits::CLI_TIMEOUT_MS;
@@ -109,7 +107,7 @@ fn report(gaps: &[Gap]) -> Exit {
                 continue;
             }
             Gap::BeyondEnd(beyond) => {
-                eprintln!("warning: {}", beyond_end_text(beyond));
+                eprintln!("warning: {beyond}");
                 // Nothing is missing from the view.
                 continue;
             }
@@ -120,18 +118,6 @@ fn report(gaps: &[Gap]) -> Exit {
         };
     }
     exit
-}
-
-fn beyond_end_text(beyond: &BeyondEnd) -> String {
-    let BeyondEnd { group, topic, partitions, may_be_mirror } = beyond;
-    let named: Vec<String> = partitions.iter().map(|partition| format!("{topic}/{partition}")).collect();
-    let stop = if *may_be_mirror { "Unless the topic is a mirror, stop" } else { "Stop" };
-    format!(
-        "group {group} has committed beyond the log end of {}, so its lag of 0 there is wrong: it may fail or skip records. \
-         {stop} its consumers, and run `seawall group reset-offsets {group} --topic {} --to TIME` with a time before the log lost records",
-        named.join(", "),
-        named.join(" --topic ")
-    )
 }
 
 async fn describe(names: &[String], context: &Context) -> Result<Exit, Failure> {
@@ -234,6 +220,7 @@ async fn delete_one(admin: &Admin, name: &str, topic: Option<&str>) -> Result<St
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::views::group::BeyondEnd;
     use client_core::admin::wire_groups as wire;
 
     #[test]
@@ -246,7 +233,7 @@ mod tests {
     #[test]
     fn offsets_beyond_the_end_come_with_a_command_and_do_not_change_the_exit_code() {
         let beyond = BeyondEnd { group: "g".into(), topic: "t".into(), partitions: vec![0, 2], may_be_mirror: false };
-        let text = beyond_end_text(&beyond);
+        let text = beyond.to_string();
         assert!(text.contains("reset-offsets g --topic t/0 --topic t/2 --to") && !text.contains("mirror"), "{text}");
         assert_eq!(report(&[Gap::BeyondEnd(beyond)]), Exit::Ok);
     }

@@ -194,6 +194,8 @@ export interface TopicRow extends Traffic {
   groups: { name: string; state: string; lag: number | null }[];
   /** The lag of the group that is furthest behind. Null if that of any group is unknown. */
   lag: number | null;
+  /** See `GroupRow.is_beyond_end`. */
+  has_group_beyond_end: boolean;
 }
 export type PartitionState = "ok" | "under-replicated" | "no-writes" | "offline";
 
@@ -240,6 +242,8 @@ export interface GroupRow {
   /** The three topics with the most lag; in api/group, all of them. */
   topics: { name: string; lag: number | null }[];
   lag: number | null;
+  /** It has committed beyond the end of a partition, which adds 0 to the lag although it may skip records there. */
+  is_beyond_end: boolean;
   /** Positive: it falls behind. */
   lag_per_second: number | null;
   /** How fast its committed offsets advance. */
@@ -250,6 +254,8 @@ export interface GroupRow {
 export interface Group {
   freshness: Freshness;
   group: GroupRow;
+  /** One for each topic in which it has committed beyond the end, with the remedy. */
+  warnings: string[];
   assignor: string;
   members: Member[];
   partitions: Page<GroupPartition>;

@@ -107,6 +107,21 @@ impl BeyondEnd {
     }
 }
 
+impl std::fmt::Display for BeyondEnd {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { group, topic, partitions, may_be_mirror } = self;
+        let named: Vec<String> = partitions.iter().map(|partition| format!("{topic}/{partition}")).collect();
+        let stop = if *may_be_mirror { "Unless the topic is a mirror, stop" } else { "Stop" };
+        write!(
+            out,
+            "group {group} has committed beyond the log end of {}, so its lag of 0 there is wrong: it may fail or skip records. \
+             {stop} its consumers, and run `seawall group reset-offsets {group} --topic {} --to TIME` with a time before the log lost records",
+            named.join(", "),
+            named.join(" --topic ")
+        )
+    }
+}
+
 /// The log end offsets of partitions, by topic and number.
 pub type EndOffsets = BTreeMap<(String, u32), u64>;
 

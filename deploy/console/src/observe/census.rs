@@ -116,6 +116,8 @@ pub(crate) struct Topic {
     pub(crate) traffic: Traffic,
     /// The position of each group that has committed offsets here, and its lag here. The one furthest behind is first.
     pub(crate) groups: Vec<(usize, Option<u64>)>,
+    /// The positions of those groups that have committed beyond the end of a partition, in ascending order.
+    pub(crate) groups_beyond_end: Vec<usize>,
 }
 
 impl Topic {
@@ -136,6 +138,8 @@ pub(crate) struct Reading {
     /// Each partition with its committed offset.
     pub(crate) offsets: Vec<(u32, u64)>,
     pub(crate) lag: Option<u64>,
+    /// The partitions whose lag is 0 only because the log has not reached the committed offset.
+    pub(crate) beyond_end: Vec<u32>,
 }
 
 /// The state of a group whose coordinator does not answer.
@@ -175,7 +179,7 @@ impl Group {
             let lag = |(partition, offset): &(u32, u64)| {
                 Some(census.topics[topic].end_offset(*partition)?.saturating_sub(*offset))
             };
-            Some(Reading { topic, lag: offsets.iter().map(lag).sum(), offsets })
+            Some(Reading { topic, lag: offsets.iter().map(lag).sum(), offsets, beyond_end: Vec::new() })
         });
         let mut readings: Vec<_> = readings.collect();
         readings.sort_by_key(|reading| (Reverse(reading.lag), reading.topic));
@@ -209,7 +213,7 @@ impl Group {
     fn unheard(&self, old: &Catalog, new: &Catalog) -> Self {
         let reading = |reading: &Reading| {
             let topic = *new.by_id.get(&old.topics[reading.topic].topic_id[..])?;
-            Some(Reading { topic, offsets: Vec::new(), lag: None })
+            Some(Reading { topic, offsets: Vec::new(), lag: None, beyond_end: Vec::new() })
         };
         Self {
             name: self.name.clone(),
@@ -304,13 +308,36 @@ impl Census {
         let rank = |group: &Group| (group.state == UNHEARD, Reverse(group.marks[2].position));
         groups.sort_by(|one, other| one.name.cmp(&other.name).then(rank(one).cmp(&rank(other))));
         groups.dedup_by(|one, other| one.name == other.name);
-        for (position, group) in groups.iter().enumerate() {
-            for reading in &group.readings {
-                census.topics[reading.topic].groups.push((position, reading.lag));
+        for (position, group) in groups.iter_mut().enumerate() {
+            for reading in &mut group.readings {
+                reading.beyond_end = census.beyond_end(&group.name, reading, last).unwrap_or_default();
+                let topic = &mut census.topics[reading.topic];
+                topic.groups.push((position, reading.lag));
+                topic.groups_beyond_end.extend((!reading.beyond_end.is_empty()).then_some(position));
             }
         }
         census.topics.iter_mut().for_each(|topic| topic.groups.sort_by_key(|(_, lag)| Reverse(*lag)));
         Self { groups, ..census }
+    }
+
+    /// The partitions in which a group has committed beyond the log end. Brokers measure offsets and ends in no order, so a group that
+    /// keeps up often seems to be there. It is only if its offset in the `last` census is beyond the present end too. The ends of a mirror
+    /// and of a replaced leader prove nothing.
+    fn beyond_end(&self, group: &str, reading: &Reading, last: Option<&Self>) -> Option<Vec<u32>> {
+        let described = &self.catalog.topics[reading.topic];
+        let is_beyond = |&(partition, offset): &(u32, u64)| {
+            let leader = described.partitions.get(partition as usize).map(|state| state.leader_id);
+            let measured = self.topics[reading.topic].partitions.get(partition as usize).and_then(Option::as_ref);
+            measured.is_some_and(|end| Some(end.broker) == leader && offset > end.figures.high_watermark)
+        };
+        let beyond = |of: &Reading| -> BTreeSet<u32> {
+            of.offsets.iter().copied().filter(is_beyond).map(|(partition, _)| partition).collect()
+        };
+        let now = beyond(reading);
+        let last = last.filter(|_| !now.is_empty() && !described.is_mirror)?;
+        let topic = *last.catalog.by_id.get(&described.topic_id[..])?;
+        let earlier = last.group(group)?.readings.iter().find(|earlier| earlier.topic == topic)?;
+        Some(now.intersection(&beyond(earlier)).copied().collect())
     }
 
     pub(crate) fn group(&self, name: &str) -> Option<&Group> {
@@ -359,7 +386,7 @@ fn topics(
     let topic = |(partitions, described): (Vec<Option<Measured>>, &TopicDescription)| {
         let parts = partitions.iter().zip(&described.partitions);
         let traffic = Traffic::sum(parts.map(|(slot, state)| traffic(slot, state.leader_id)));
-        Topic { partitions, traffic, groups: Vec::new() }
+        Topic { partitions, traffic, groups: Vec::new(), groups_beyond_end: Vec::new() }
     };
     all.into_iter().zip(&catalog.topics).map(topic).collect()
 }
@@ -447,6 +474,30 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn a_group_is_beyond_the_end_only_if_an_end_that_was_measured_later_is_below_its_offset() {
+        let found = |committed, end, last: Option<&Census>| {
+            let census = census(2_000, &[(1, 0, 1, 200), (1, 1, 1, end)], committed, last);
+            (census.groups[0].readings[0].beyond_end.clone(), census.topics[0].groups_beyond_end.clone())
+        };
+        let first = census(0, &[(1, 0, 1, 200), (1, 1, 1, 100)], 110, None);
+        assert_eq!(found(110, 105, Some(&first)), (vec![1], vec![0]));
+        assert_eq!(found(120, 110, Some(&first)), (vec![], vec![]), "it keeps up");
+        assert_eq!(found(90, 105, Some(&first)), (vec![], vec![]), "it was reset");
+        assert_eq!(found(110, 105, None), (vec![], vec![]));
+    }
+
+    #[test]
+    fn no_group_is_beyond_the_end_of_a_mirror_or_of_a_replaced_leader() {
+        let led = [(1, 0, 1, 100), (2, 1, 1, 100)];
+        let first = census(0, &led, 110, None);
+        let mut second = census(2_000, &led, 110, Some(&first));
+        assert_eq!(second.groups[0].readings[0].beyond_end, [0], "broker 1 leads both");
+        let mirror = TopicDescription { is_mirror: true, ..first.catalog.topics[0].clone() };
+        second.catalog = Arc::new(Catalog::new(vec![mirror], 2, 2_000));
+        assert_eq!(second.beyond_end("g", &second.groups[0].readings[0], Some(&first)), None);
+    }
+
+    #[test]
     fn a_reset_of_offsets_is_no_negative_speed() {
         let led = [(1, 0, 1, 100), (2, 1, 1, 100)];
         let first = census(0, &led, 10, None);
@@ -467,7 +518,9 @@ pub(crate) mod tests {
 
     #[test]
     fn the_lag_of_a_topic_is_unknown_if_that_of_any_group_is() {
-        let lag = |groups| Topic { partitions: Vec::new(), traffic: Traffic::default(), groups }.lag();
+        let lag = |groups| {
+            Topic { partitions: Vec::new(), traffic: Traffic::default(), groups, groups_beyond_end: Vec::new() }.lag()
+        };
         assert_eq!(lag(vec![(0, Some(9)), (1, Some(0))]), Some(9));
         assert_eq!([lag(vec![(1, Some(0)), (0, None)]), lag(Vec::new())], [None, None]);
     }

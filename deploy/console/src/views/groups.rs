@@ -4,7 +4,7 @@ use super::paging::{Column, Page, Paging, count, number, text};
 use crate::error::{ApiError, Kind};
 use crate::limits::NAMED_IN_ROW_MAX;
 use crate::observe::census::{Census, Group, Reading};
-use client_cli::views::group::{self, EndOffsets, Member, PartitionLag};
+use client_cli::views::group::{self, BeyondEnd, EndOffsets, Member, PartitionLag};
 use client_core::admin::wire_groups::{DescribeGroupResponse, Offset};
 use serde::Serialize;
 
@@ -24,6 +24,7 @@ pub(crate) struct GroupRow {
     topic_count: usize,
     topics: Vec<TopicLag>,
     lag: Option<u64>,
+    is_beyond_end: bool,
     lag_per_second: Option<f64>,
     records_per_second: Option<f64>,
 }
@@ -41,6 +42,7 @@ impl GroupRow {
             topic_count: group.readings.len(),
             topics: group.readings.iter().take(named).map(topic).collect(),
             lag: group.lag,
+            is_beyond_end: group.readings.iter().any(|reading| !reading.beyond_end.is_empty()),
             lag_per_second: group.lag_per_second,
             records_per_second: group.records_per_second,
         }
@@ -66,7 +68,8 @@ pub(crate) fn list(census: &Census, topic: Option<usize>, paging: &Paging) -> Re
         let whole = row(&census.groups[*group]);
         let here = |rate: Option<f64>| rate.filter(|_| whole.topic_count == 1);
         let (lag_per_second, records_per_second) = (here(whole.lag_per_second), here(whole.records_per_second));
-        GroupRow { lag: *lag, lag_per_second, records_per_second, ..whole }
+        let is_beyond_end = census.topics[topic].groups_beyond_end.binary_search(group).is_ok();
+        GroupRow { lag: *lag, is_beyond_end, lag_per_second, records_per_second, ..whole }
     };
     paging.page(census.topics[topic].groups.iter().map(reader), &GROUP_COLUMNS)
 }
@@ -82,6 +85,7 @@ const PARTITION_COLUMNS: [Column<PartitionLag>; 5] = [
 #[derive(Debug, Serialize)]
 pub(crate) struct GroupDetails {
     group: GroupRow,
+    warnings: Vec<String>,
     assignor: String,
     members: Vec<Member>,
     partitions: Page<PartitionLag>,
@@ -118,8 +122,16 @@ pub(crate) fn details(
         ends.extend(end.map(|end| ((topic.clone(), partition), end)));
     }
     let view = group::GroupDetails::new(&group.name, described, &committed, &ends);
+    let beyond_end = |reading: &Reading| BeyondEnd {
+        group: group.name.clone(),
+        topic: census.catalog.topics[reading.topic].name.clone(),
+        partitions: reading.beyond_end.clone(),
+        may_be_mirror: false,
+    };
+    let misleading = group.readings.iter().filter(|reading| !reading.beyond_end.is_empty());
     Ok(GroupDetails {
         group: GroupRow::new(census, group, usize::MAX),
+        warnings: misleading.map(|reading| beyond_end(reading).to_string()).collect(),
         assignor: view.assignor,
         members: view.members,
         partitions: paging.page(view.partitions.into_iter(), &PARTITION_COLUMNS)?,
@@ -142,6 +154,22 @@ mod tests {
     }
 
     #[test]
+    fn an_offset_beyond_the_end_is_marked_in_the_lists_and_explained_on_the_page() {
+        for (committed, is_beyond) in [(100, false), (110, true)] {
+            let led = [(1, 0, 1, 130), (1, 1, 1, 100)];
+            let census = census(2_000, &led, committed, Some(&census(0, &led, committed, None)));
+            for topic in [None, Some(0)] {
+                let page = list(&census, topic, &Paging::default()).expect("a legal request");
+                assert_eq!(page.rows[0].is_beyond_end, is_beyond);
+            }
+            let page = details(&census, &census.groups[0], &Default::default(), &Paging::default());
+            let warnings = page.expect("a legal request").warnings;
+            assert_eq!(warnings.len(), usize::from(is_beyond));
+            assert!(warnings.iter().all(|text| text.contains("reset-offsets g --topic t/1 --to")), "{warnings:?}");
+        }
+    }
+
+    #[test]
     fn the_trend_of_a_group_is_not_that_of_one_of_its_topics() {
         let first = census(0, &[(1, 0, 1, 100), (2, 1, 1, 100)], 90, None);
         let mut second = census(1_000, &[(1, 0, 1, 100), (2, 1, 1, 130)], 90, Some(&first));
@@ -149,7 +177,7 @@ mod tests {
             list(census, topic, &Paging::default()).expect("a legal request").rows[0].lag_per_second
         };
         assert_eq!(trend(&second, Some(0)), Some(30.0));
-        second.groups[0].readings.push(Reading { topic: 0, offsets: Vec::new(), lag: Some(0) });
+        second.groups[0].readings.push(Reading { topic: 0, offsets: Vec::new(), lag: Some(0), beyond_end: Vec::new() });
         assert_eq!([trend(&second, Some(0)), trend(&second, None)], [None, Some(30.0)]);
     }
 }

@@ -57,6 +57,7 @@ pub(crate) struct TopicRow {
     group_count: usize,
     groups: Vec<Reader>,
     lag: Option<u64>,
+    has_group_beyond_end: bool,
     #[serde(flatten)]
     traffic: Traffic,
 }
@@ -87,6 +88,7 @@ impl TopicRow {
             group_count: measured.groups.len(),
             groups: measured.groups.iter().take(named).map(reader).collect(),
             lag: measured.lag(),
+            has_group_beyond_end: !measured.groups_beyond_end.is_empty(),
             traffic: measured.traffic,
         }
     }

@@ -5,7 +5,7 @@ import { compact, count, plain, rate, UNKNOWN } from "../core/format.js";
 import { Poll } from "../core/poll.js";
 import { href } from "../core/router.js";
 import { actionButton } from "../parts/actions.js";
-import { card, heading, link, loaded, someLinks, stateBadge, tiles } from "../parts/blocks.js";
+import { badge, card, heading, link, loaded, notice, prose, someLinks, stateBadge, tiles } from "../parts/blocks.js";
 import { bar } from "../parts/chart.js";
 import { figures, Table } from "../parts/table.js";
 import { historyCharts } from "./charts.js";
@@ -43,7 +43,7 @@ export function groupsTable(topic, signal) {
       return topic === null ? "There are no groups that you may see." : "No group that you may see reads this topic.";
     },
     columns: [
-      { title: "Name", sort: "name", cell: (group) => link("groups", group.name) },
+      { title: "Name", sort: "name", cell: (group) => h("span.row", null, link("groups", group.name), group.is_beyond_end && badge("warn", "beyond the log end")) },
       { title: "State", sort: "state", cell: (group) => stateBadge(group.state) },
       figures("Members", (group) => group.members, { sort: "members", minor: true }),
       lagColumn(() => poll.data?.rows),
@@ -94,8 +94,9 @@ export function groupPage(name, signal) {
       actions: poll.data && [actionButton("group.delete", { fixed, look: "danger", done }), actionButton("group.reset", { fixed, look: "primary" })],
     }),
     loaded(poll, ({ group, ...answer }) => [
+      answer.warnings.map((warning) => notice("warn", prose(warning))),
       tiles([
-        ["Lag", count(group.lag)], ["Trend", trend(group.lag_per_second)], ["Members", count(group.members)], ["Topics", count(group.topic_count)],
+        ["Lag", count(group.lag), group.is_beyond_end && "warn"], ["Trend", trend(group.lag_per_second)], ["Members", count(group.members)], ["Topics", count(group.topic_count)],
         ["Protocol", group.kind], ["Assignor", answer.assignor || UNKNOWN], ["Coordinator", `broker ${group.coordinator}`],
       ]),
       charts(),

@@ -18,7 +18,10 @@ export function topicState({ state, troubled_partitions: troubled }) {
 
 /** @param {TopicRow} topic */
 export function topicMarks(topic) {
-  return [topic.internal && badge("neutral", "internal"), topic.link !== null && badge("info", topic.is_mirror ? "mirror" : "linked")];
+  return [
+    topic.internal && badge("neutral", "internal"), topic.link !== null && badge("info", topic.is_mirror ? "mirror" : "linked"),
+    topic.has_group_beyond_end && badge("warn", "a group is beyond the log end"),
+  ];
 }
 
 /** @param {string | null} loss */
