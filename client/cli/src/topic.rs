@@ -12,7 +12,8 @@ use crate::views::topic::{
 };
 use clap::{Args, Subcommand};
 use client_core::admin::{Admin, NewTopic, wire};
-use client_core::limits::LEADERS_WAIT_MS;
+use client_core::limits::{GROUPS_ASKED_TOGETHER, LEADERS_WAIT_MS};
+use futures_util::future::try_join_all;
 use protocol::error::ErrorCode;
 use protocol::metadata::configs::SURVIVE;
 use std::time::{Duration, UNIX_EPOCH};
@@ -467,6 +468,13 @@ async fn restore(arguments: Restore, context: &Context) -> Result<Exit, Failure>
         await_leaders(&admin, name, "restored", LEADERS_WAIT_MS).await?;
     }
     context.out.show(&view, || format!("topic {name} restored"))?;
+    if allow_incomplete_copy {
+        match groups_with_offsets(&admin, name).await {
+            Ok(groups) if groups.is_empty() => {}
+            Ok(groups) => eprintln!("warning: {}", returned_offsets_text(name, &groups)),
+            Err(error) => eprintln!("warning: cannot tell which groups have offsets in {name} again: {error}"),
+        }
+    }
     for partition in &view.unproved {
         eprintln!(
             "{name}/{partition} has no leader: no replica is known to have all records. To elect the one that has most:"
@@ -474,6 +482,27 @@ async fn restore(arguments: Restore, context: &Context) -> Result<Exit, Failure>
         eprintln!("  seawall partition elect {name}/{partition} --unclean");
     }
     Ok(if view.unproved.is_empty() { Exit::Ok } else { Exit::Partial })
+}
+
+async fn groups_with_offsets(admin: &Admin, topic: &str) -> Result<Vec<String>, client_core::Error> {
+    let (groups, mut found) = (admin.list_groups().await?, Vec::new());
+    for chunk in groups.chunks(GROUPS_ASKED_TOGETHER) {
+        let committed = try_join_all(chunk.iter().map(|listed| admin.committed_offsets(&listed.group))).await?;
+        for (listed, offsets) in chunk.iter().zip(committed) {
+            if offsets.iter().any(|offset| offset.topic == topic) {
+                found.push(listed.group.clone());
+            }
+        }
+    }
+    Ok(found)
+}
+
+fn returned_offsets_text(topic: &str, groups: &[String]) -> String {
+    format!(
+        "these groups have offsets in {topic} again: {}. In a link's copy they may be older than the owner's, or belong to a group that \
+         it has deleted since. To remove them, run `seawall group delete GROUP --topic {topic}`",
+        groups.join(", ")
+    )
 }
 
 fn config_text(configs: &[(String, String)]) -> String {
@@ -510,6 +539,12 @@ mod tests {
         let text = described("rack", unusual);
         assert!(text.contains("NOT met") && text.contains("OBSERVERS"), "{text}");
         assert!(text.contains("degraded since 1970-01-01T00:00:01Z, promoted 5, pinned"), "{text}");
+    }
+
+    #[test]
+    fn a_restored_copy_names_the_groups_whose_offsets_are_back() {
+        let text = returned_offsets_text("orders", &["billing".to_owned(), "audit".to_owned()]);
+        assert!(text.contains("in orders again: billing, audit.") && text.contains("GROUP --topic orders"), "{text}");
     }
 
     #[test]

@@ -63,8 +63,8 @@ pub enum Error {
     OffsetOutOfRange { topic: String, partition: u32, offset: u64, log_start: u64, high_watermark: Option<u64> },
     /// Records that this consumer has read are no longer in the log, because of an unclean election (KIP-320). Seek to continue.
     ///
-    /// It is also returned, without `diverged_at`, if the leader changed before it had told the epoch at the consumer's starting point,
-    /// and the new one cannot prove that it has the same records.
+    /// It is also returned, without `diverged_at`, if the consumer has fetched nothing yet, and a new leader cannot prove that it has
+    /// the same records before the starting point as the first one.
     #[error(
         "{topic}/{partition}: records read before offset {offset} are no longer in the log{}; seek to continue",
         diverged_at.map_or(", or a new leader cannot prove that they are".to_owned(), |at| format!(", which differs from offset {at} on"))

@@ -190,6 +190,25 @@ async fn a_consumer_that_waits_at_the_end_notices_a_truncation_before_its_first_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_at_a_log_start_without_an_epoch_notices_older_records_before_it() {
+    let fake = Fake::start(2).await;
+    fill(&fake, 1, 100);
+    // Only the second broker has these, from an epoch before the first one's.
+    let stale = fake.with("t", 0, |p| {
+        p.log_start = 50;
+        std::mem::take(&mut p.batches)
+    });
+    fake.lead("t", 0, 1);
+    let mut consumer = Consumer::new(config(&fake));
+    consumer.assign("t", None, Start::Earliest).await.unwrap();
+    eventually(|| consumer.reached("t", 0).is_some()).await;
+    fake.with("t", 0, |p| (p.leader, p.epoch, p.log_start, p.batches) = (2, 3, 0, stale));
+    fake.world.lock().batch_no += 1;
+    let error = next_error(&mut consumer).await;
+    assert!(matches!(error, Error::LogTruncated { offset: 50, diverged_at: None, .. }), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_truncated_log_is_an_error_even_with_a_reset_configured() {
     let fake = Fake::start(2).await;
     fill(&fake, 1, 100);

@@ -7,9 +7,11 @@
 //! If the log starts at the position, looking back is refused. The consumer then asks for the log start before it fetches, since
 //! that answer also confirms the position and has its epoch at once.
 //!
-//! A leader that has removed the record may name no epoch: it runs release 0.3, or began its copy after the deletion. That may last
-//! for days, in which clean elections must not fail the consumer. So there, and in a gap that compaction has left, the leader's own
-//! epoch serves as a bound: no record before the position is from a later one.
+//! A leader may name no epoch if the record was deleted or compacted away. Fetches then name the epoch of the *next* record. A leader
+//! accepts that only if it has this epoch up to the position or beyond, and two logs with an epoch in common agree up to the earlier
+//! of its ends. That record is committed, so no clean election loses it.
+//!
+//! A leader whose log starts at the position has no record that the consumer could skip, so it needs to prove nothing.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 /// What a leader has said about the record before a position.
@@ -17,9 +19,11 @@
 pub(super) enum Before {
     /// It has this leader epoch.
     Epoch(u32),
-    /// The log starts at the position, and the leader names no epoch before it.
-    LogStart,
-    /// Compaction has removed it. The next record has this epoch, so no earlier one has a later epoch.
+    /// The log starts at the position, and the deleted record had this epoch.
+    Deleted(u32),
+    /// The log starts at the position, and the leader names no epoch before it. `next_epoch`: that of its first committed record.
+    LogStart { next_epoch: Option<u32> },
+    /// Compaction has removed it. The next record has this epoch.
     Gap { next_epoch: u32 },
     /// Nothing so far. The next empty fetch causes another lookup.
     Unanswered,
@@ -50,8 +54,8 @@ pub(super) struct EpochSearch {
     seen_in: Option<u32>,
     /// The epoch of the latest leader that was asked to look back.
     looked_back_in: Option<u32>,
-    /// A leader has told all that it knows of the record before, so no better evidence than the bound was missed.
-    has_bound: bool,
+    /// The epoch of the first record at or after the position, if the trusted leader has shown that instead of the one before.
+    next_epoch: Option<u32>,
 }
 
 impl EpochSearch {
@@ -63,6 +67,11 @@ impl EpochSearch {
     /// Whether a leader has had the position in its log.
     pub(super) fn is_confirmed(self) -> bool {
         self.seen_in.is_some()
+    }
+
+    /// What fetches name instead of the epoch before the position.
+    pub(super) fn next_epoch(self) -> Option<u32> {
+        self.next_epoch
     }
 
     /// Returns whether the fetch from this leader has to look back. One that cannot read that record is not asked again.
@@ -122,15 +131,23 @@ impl EpochSearch {
 
     /// Whether a later leader has records before the position that may differ from those of the trusted one.
     pub(super) fn shows_loss(self, before: Before, leader_epoch: u32) -> bool {
-        let (Before::Epoch(epoch) | Before::Gap { next_epoch: epoch }) = before else { return false };
         let Some(seen_in) = self.seen_in.filter(|seen_in| *seen_in != leader_epoch) else { return false };
-        if self.has_bound { epoch > seen_in } else { epoch != seen_in }
+        match before {
+            Before::Epoch(epoch) | Before::Gap { next_epoch: epoch } => epoch != seen_in,
+            Before::Deleted(epoch) => epoch > seen_in,
+            Before::LogStart { .. } | Before::Unanswered => false,
+        }
     }
 
     /// Takes an answer that shows no loss.
     pub(super) fn end_lookup(&mut self, before: Before, leader_epoch: u32) {
         if before != Before::Unanswered {
-            (self.step, self.seen_in, self.has_bound) = (Step::Answered, Some(leader_epoch), true);
+            (self.step, self.seen_in) = (Step::Answered, Some(leader_epoch));
+            self.next_epoch = match before {
+                Before::Gap { next_epoch } => Some(next_epoch),
+                Before::LogStart { next_epoch } => next_epoch,
+                Before::Epoch(_) | Before::Deleted(_) | Before::Unanswered => None,
+            };
         } else if self.step == Step::Asked {
             self.step = Step::Due;
         }

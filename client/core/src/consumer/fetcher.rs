@@ -97,7 +97,7 @@ pub(super) type Routed = (Work, Leader);
 /// The answer for one partition. The number at the end is the leader epoch that the broker has shown with it.
 pub(super) enum Answer {
     /// The offset with the epoch before it, and whether the leader had a lease.
-    Offset(Option<Reached>, bool, u32),
+    Offset(Option<Reached>, bool, Marks, u32),
     Records(Bytes, Aborted, Marks, u32),
     Failed(ApiError, Option<Marks>),
 }
@@ -250,7 +250,7 @@ impl Fetcher {
         let mut state = self.shared.state.lock();
         for (work, answer) in answers {
             match answer {
-                Answer::Offset(found, _, shown) => {
+                Answer::Offset(found, _, _, shown) => {
                     state.positions.note_shown_epoch(&work, shown);
                     state.positions.resolved_at(&work, found);
                     without_epoch.extend(state.positions.epoch_lookup(&work).map(|lookup| (lookup, shown)));
@@ -455,7 +455,8 @@ pub(super) async fn list_offsets(
             None => {
                 let leased = listed.state.is_none_or(|state| !state.unleased);
                 let (epoch, shown) = (listed.epoch_before, listed.state.map_or(0, |state| state.leader_epoch));
-                Answer::Offset(u64::try_from(listed.offset).ok().map(|offset| Reached { offset, epoch }), leased, shown)
+                let found = u64::try_from(listed.offset).ok().map(|offset| Reached { offset, epoch });
+                Answer::Offset(found, leased, listed.state.as_ref().map(marks).unwrap_or_default(), shown)
             }
         };
         ((listed.topic_id, listed.partition), answer)

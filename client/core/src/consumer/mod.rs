@@ -324,7 +324,7 @@ impl Consumer {
                 let partition = work.key.partition;
                 match answer {
                     // A stale log start offset is harmless, so it is accepted from a leader without a lease.
-                    Answer::Offset(found, leased, _) if leased || start == Start::Earliest => {
+                    Answer::Offset(found, leased, ..) if leased || start == Start::Earliest => {
                         offsets.found.insert(partition, found.map(|found| found.offset));
                         positions.extend(found.map(|found| (partition, found)));
                     }

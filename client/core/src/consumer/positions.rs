@@ -70,7 +70,7 @@ impl Work {
 pub enum Ask {
     /// The offset of a starting point.
     Offset(Start),
-    /// Records from `offset` on. `last_epoch`: that of the batch before.
+    /// Records from `offset` on. `last_epoch`: that of the batch before or, if that batch is gone, of the next one.
     Records { offset: u64, last_epoch: Option<u32> },
 }
 
@@ -162,9 +162,19 @@ impl Position {
         }
     }
 
+    /// The epoch by which a leader checks its log before it answers a fetch.
+    fn epoch_to_check(&self) -> Option<u32> {
+        self.last_epoch.or(self.search.next_epoch())
+    }
+
+    /// Whether fetches name the epoch of a record that is yet to be read. A log without that need not differ before the position.
+    fn names_next_epoch(&self) -> bool {
+        self.last_epoch.is_none() && self.search.next_epoch().is_some()
+    }
+
     /// Whether a fetch has no epoch to name, although there may be records before it.
     fn lacks_epoch(&self) -> bool {
-        self.start.is_none() && self.last_epoch.is_none() && self.fetch > 0
+        self.start.is_none() && self.epoch_to_check().is_none() && self.fetch > 0
     }
 
     /// Whether a log that refuses the position as out of range has lost records that an earlier leader had.
@@ -373,7 +383,7 @@ impl Positions {
             let ask = match p.start {
                 Some(start) => Ask::Offset(start),
                 None if p.search.needs_log_start() => Ask::Offset(Start::Earliest),
-                None if room => Ask::Records { offset: p.fetch, last_epoch: p.last_epoch },
+                None if room => Ask::Records { offset: p.fetch, last_epoch: p.epoch_to_check() },
                 None => return None,
             };
             due.then(|| Work { key: key.clone(), generation: p.generation, ask })
@@ -471,10 +481,6 @@ impl Positions {
                 (position.fetch, position.last_epoch) = (offset, epoch);
                 position.search = EpochSearch::named_by(position.leader_epoch);
                 let from_start = work.ask == Ask::Offset(Start::Earliest);
-                if from_start {
-                    // If this answer names no epoch, a lookup would not find one either.
-                    position.search.end_lookup(Before::LogStart, position.leader_epoch);
-                }
                 let Key { topic, partition } = work.key.clone();
                 self.skipped.extend(overtaken.map(|(from, began)| {
                     // The log may start later by now. An answer to `Start::Earliest` is exactly its start.
@@ -525,7 +531,7 @@ impl Positions {
             let is_unanswered = before == Before::Unanswered;
             position.state = if is_unanswered { State::Waiting(now + LEADERLESS_PAUSE_MS) } else { State::Ready };
         }
-        if let Before::Epoch(epoch) = before {
+        if let Before::Epoch(epoch) | Before::Deleted(epoch) = before {
             position.learn_epoch_before(epoch);
         }
     }
@@ -554,7 +560,7 @@ impl Positions {
         }
         if work.is_unchecked() && !position.search.accepts_answer(position.leader_epoch) {
             // If the epoch was found meanwhile, the next fetch has the new leader check it.
-            if position.last_epoch.is_none() {
+            if position.epoch_to_check().is_none() {
                 position.state = State::Checking;
             }
             return;
@@ -588,6 +594,9 @@ impl Positions {
             ErrorCode::OffsetOutOfRange
                 if work.is_unchecked() && marks.is_some_and(|marks| position.has_shrunk(marks)) =>
             {
+                stop = Some(position.truncated(&work.key));
+            }
+            ErrorCode::OffsetOutOfRange if error.field == "last_fetched_epoch" && position.names_next_epoch() => {
                 stop = Some(position.truncated(&work.key));
             }
             ErrorCode::OffsetOutOfRange => match reset(work, &error, position.marks, settings.reset) {

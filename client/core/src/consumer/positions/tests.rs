@@ -141,7 +141,8 @@ fn at_40_without_epoch(before: Option<Before>) -> (Positions, Work) {
     (positions, work)
 }
 
-const WITHOUT_EPOCH: [Option<Before>; 3] = [None, Some(Before::Unanswered), Some(Before::LogStart)];
+const EMPTY_LOG: Before = Before::LogStart { next_epoch: None };
+const WITHOUT_EPOCH: [Option<Before>; 3] = [None, Some(Before::Unanswered), Some(EMPTY_LOG)];
 
 fn is_truncated_at_40(positions: &mut Positions) -> bool {
     matches!(positions.take_next(), Some(Err(Error::LogTruncated { offset: 40, diverged_at: None, .. })))
@@ -150,8 +151,9 @@ fn is_truncated_at_40(positions: &mut Positions) -> bool {
 #[test]
 fn a_new_leader_has_to_show_what_precedes_a_position_without_an_epoch() {
     let gap = |next_epoch| Before::Gap { next_epoch };
-    let kept = [Before::Epoch(2), gap(2), Before::LogStart].map(|before| (before, false));
-    for (before, is_lost) in kept.into_iter().chain([(Before::Epoch(3), true), (gap(3), true)]) {
+    let kept = [Before::Epoch(2), gap(2), EMPTY_LOG, Before::LogStart { next_epoch: Some(3) }];
+    let lost = [Before::Epoch(3), gap(3), Before::Deleted(3)];
+    for (before, is_lost) in kept.map(|it| (it, false)).into_iter().chain(lost.map(|it| (it, true))) {
         for first in WITHOUT_EPOCH {
             let (mut positions, work) = at_40_without_epoch(first);
             for answer in [Before::Unanswered, before] {
@@ -170,15 +172,46 @@ fn a_new_leader_has_to_show_what_precedes_a_position_without_an_epoch() {
 }
 
 #[test]
-fn an_earlier_epoch_at_a_new_leader_is_a_loss_unless_the_first_leader_could_not_tell_its_own() {
-    for before in [Before::Epoch(1), Before::Gap { next_epoch: 1 }] {
+fn an_earlier_epoch_at_a_new_leader_is_a_loss_unless_its_log_starts_at_the_position() {
+    for (before, is_lost) in
+        [(Before::Epoch(1), true), (Before::Gap { next_epoch: 1 }, true), (Before::Deleted(1), false)]
+    {
         for first in WITHOUT_EPOCH {
             let (mut positions, work) = at_40_without_epoch(first);
             positions.fetched(&work, batch(40, 42, 3).into(), marks(42));
             assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
             positions.looked_up(&work, before, 3, 0);
-            assert_eq!(is_truncated_at_40(&mut positions), first != Some(Before::LogStart), "{first:?}, {before:?}");
+            assert_eq!(is_truncated_at_40(&mut positions), is_lost, "{first:?}, {before:?}");
         }
+    }
+}
+
+const WITH_NEXT_EPOCH: [Before; 2] = [Before::Gap { next_epoch: 2 }, Before::LogStart { next_epoch: Some(2) }];
+
+#[test]
+fn a_leader_without_the_epoch_of_the_next_record_cannot_prove_what_precedes_it() {
+    for first in WITH_NEXT_EPOCH {
+        let (mut positions, _) = at_40_without_epoch(Some(first));
+        let work = only_work(&positions, 0);
+        assert_eq!(work.ask, Ask::Records { offset: 40, last_epoch: Some(2) });
+        // The next leader has records of epoch 1 up to offset 45.
+        let error = ApiError::bad(ErrorCode::OffsetOutOfRange, "last_fetched_epoch", 1, 45);
+        positions.failed(&work, error, Some(marks(45)), "b", 0);
+        assert!(is_truncated_at_40(&mut positions), "{first:?}");
+    }
+}
+
+#[test]
+fn the_epoch_of_the_next_record_is_not_taken_for_that_of_the_one_before() {
+    for first in WITH_NEXT_EPOCH {
+        let (mut positions, _) = at_40_without_epoch(Some(first));
+        assert_eq!(positions.reached(&key(0)), Some(Reached { offset: 40, epoch: None }));
+        // After a clean election, the leader has compacted less.
+        let work = only_work(&positions, 0);
+        positions.fetched(&work, batch(40, 42, 1).into(), marks(50));
+        assert_eq!(positions.epoch_lookup(&work), None);
+        assert_eq!(offsets(&mut positions), [40, 41]);
+        assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 42, last_epoch: Some(1) });
     }
 }
 
@@ -189,13 +222,13 @@ fn a_new_leader_may_still_have_records_before_the_earliest_one_of_its_predecesso
     let work = only_work(&positions, 0);
     positions.note_leader_epoch(&work, 2);
     positions.resolved(&work, Some(40));
-    assert_eq!(positions.epoch_lookup(&work), None, "the leader has nothing before its log start");
+    let lookup = positions.epoch_lookup(&work).expect("the answer has named no epoch");
+    positions.looked_up(&lookup, Before::LogStart { next_epoch: Some(1) }, 2, 0);
     let work = only_work(&positions, 0);
+    assert_eq!(work.ask, Ask::Records { offset: 40, last_epoch: Some(1) });
     positions.note_leader_epoch(&work, 3);
-    positions.fetched(&work, batch(40, 42, 3).into(), marks(42));
-    assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
-    positions.looked_up(&work, Before::Epoch(1), 3, 0);
-    assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 40, last_epoch: Some(1) });
+    positions.fetched(&work, batch(40, 42, 1).into(), marks(42));
+    assert_eq!(offsets(&mut positions), [40, 41]);
 }
 
 /// The first fetch for offset 40 is under way to the leader in epoch 2.
@@ -306,8 +339,8 @@ fn a_fetch_looks_back_again_after_an_error_that_passes() {
 }
 
 #[test]
-fn a_leader_that_names_no_epoch_before_a_named_log_start_gives_a_bound() {
-    for (before, is_lost) in [(Before::Epoch(1), false), (Before::LogStart, false), (Before::Epoch(3), true)] {
+fn records_before_a_named_log_start_without_an_epoch_are_a_loss_unless_the_first_leader_wrote_them() {
+    for (before, is_lost) in [(Before::Epoch(1), true), (EMPTY_LOG, false), (Before::Epoch(2), false)] {
         let (mut positions, work) = asking_for_log_start_at_40();
         positions.resolved(&work, Some(40));
         let work = only_work(&positions, 0);
@@ -320,7 +353,7 @@ fn a_leader_that_names_no_epoch_before_a_named_log_start_gives_a_bound() {
 }
 
 #[test]
-fn the_log_start_of_one_leader_is_no_bound_for_the_next() {
+fn the_log_start_of_one_leader_says_nothing_about_the_next() {
     let (mut positions, work) = asking_for_log_start_at_40();
     positions.note_leader_epoch(&work, 3);
     positions.resolved(&work, Some(30));
@@ -343,7 +376,7 @@ fn looking_back_does_not_confirm_a_position_just_past_the_end() {
 
 #[test]
 fn a_mirror_that_shows_a_later_epoch_than_the_routing_is_checked_like_a_new_leader() {
-    let (mut positions, work) = at_40_without_epoch(Some(Before::LogStart));
+    let (mut positions, work) = at_40_without_epoch(Some(EMPTY_LOG));
     positions.note_leader_epoch(&work, 2);
     positions.note_shown_epoch(&work, 3);
     positions.fetched(&work, batch(40, 42, 3).into(), marks(42));
