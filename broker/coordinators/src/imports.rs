@@ -10,13 +10,14 @@ use groups::{Committed, GroupOffsets, GroupState, Record};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{BrokerId, LinkId, TopicId, TopicPartition};
 use protocol::metadata::image::MetadataImage;
+use protocol::metadata::links::Patterns;
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::metadata::recovery::is_across_recovery;
 use protocol::rpc::backup::restore_id;
 use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::archivist::v1::RestoreOffsets;
 use protocol::rpc::pb::cuts::v1::{CommittedOffset, DeletedTopic};
-use protocol::rpc::pb::links::v1::{ImportOffsets, ImportTransactions};
+use protocol::rpc::pb::links::v1::{GroupsOfDeletedTopics, ImportOffsets, ImportTransactions};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::core::Answer;
@@ -57,21 +58,30 @@ pub fn offsets(
         let (offsets, members) = (group_offsets(group.offsets)?, members.collect());
         named.push((group.group, GroupState { offsets, members, ..GroupState::default() }));
     }
-    let mut dropped_offsets = BTreeMap::<String, BTreeSet<_>>::new();
-    for DeletedTopic { topic_id: id, groups } in import.dropped_offsets {
+    let mut shares = share_out(image, me, OFFSETS_TOPIC, &import.partitions, named)?;
+    let GroupsOfDeletedTopics { topics, patterns } = import.deleted.unwrap_or_default();
+    let mut deleted_topics = BTreeSet::new();
+    for DeletedTopic { topic_id: id, groups } in topics {
         let id = topic_id(&id)?;
-        if image.topics.get(id).is_some_and(|topic| is_restorable_in(image, link, topic)) {
-            for group in groups {
-                dropped_offsets.entry(group).or_default().insert(id.0);
+        if !image.topics.get(id).is_some_and(|topic| is_restorable_in(image, link, topic)) {
+            continue;
+        }
+        deleted_topics.insert(id.0);
+        for group in groups {
+            expect_length("bytes of a group id", &group, groups::limits::ID_BYTES_MAX)?;
+            let at = image.topics.by_name(OFFSETS_TOPIC).map(|topic| partition_of(topic, &group));
+            if let Some((share, true)) = at.and_then(|at| shares.get_mut(&at)) {
+                share.entry(group).or_default().topics.insert(id.0);
             }
         }
     }
     let asked = (coordinator_epoch, import.asked_at);
     let question = |(at, (groups, is_complete))| {
-        let import = groups::Import { link, asked, groups, is_complete, dropped_offsets: dropped_offsets.clone() };
+        let (deleted_topics, reported_groups) = (deleted_topics.clone(), Patterns(patterns.clone()));
+        let import = groups::Import { link, asked, groups, is_complete, deleted_topics, reported_groups };
         (at, groups::Request::Link(groups::LinkRequest::Import(import)))
     };
-    Ok(share_out(image, me, OFFSETS_TOPIC, &import.partitions, named)?.into_iter().map(question).collect())
+    Ok(shares.into_iter().map(question).collect())
 }
 
 /// Fails unless the image shows that this restore is under way.

@@ -6,6 +6,10 @@
 //!
 //! The coordinator refuses by the same image from which it reports offsets. So no commit is acknowledged that the last cut of a switchover
 //! lacks.
+//!
+//! Of a deleted topic, a cut only says which groups have offsets in it, because the offsets may lie beyond the end of the mirror's copy.
+//! The mirror keeps what it has for those groups, and drops the rest. A group for which it has nothing gets a **placeholder**, so that its
+//! own cuts name that group after a switch. Otherwise the former owner would drop offsets that nobody has deleted.
 
 use crate::backup::Changes;
 use crate::change::{Change, OFFSETS_RANK};
@@ -42,6 +46,13 @@ impl Committed {
     }
 }
 
+/// The offset of a placeholder. To clients it means that nothing is committed.
+const NO_OFFSET: i64 = -1;
+
+pub(crate) fn is_placeholder(value: &OffsetCommitValue) -> bool {
+    value.offset == NO_OFFSET && value.metadata.is_empty()
+}
+
 /// The offsets of a group, by topic id and partition.
 pub type GroupOffsets = BTreeMap<(Uuid, i32), Committed>;
 
@@ -51,7 +62,7 @@ pub struct GroupState {
     pub offsets: GroupOffsets,
     /// The records about its members. Empty unless its link is closed.
     pub members: Vec<Record>,
-    /// The topics in which it has offsets, including deleted ones. An import ignores them.
+    /// The topics in which it has offsets, including deleted ones. An import needs only those of [`Import::deleted_topics`].
     pub topics: BTreeSet<Uuid>,
 }
 
@@ -65,8 +76,10 @@ pub struct Import {
     pub groups: BTreeMap<String, GroupState>,
     /// Whether the link's other groups lose their offsets in its topics.
     pub is_complete: bool,
-    /// The deleted topics in which each group loses its offsets.
-    pub dropped_offsets: BTreeMap<String, BTreeSet<Uuid>>,
+    /// The deleted topics in which a group keeps its offsets only if its [`GroupState::topics`] has them.
+    pub deleted_topics: BTreeSet<Uuid>,
+    /// The groups to which that applies. The owner has said nothing about the others.
+    pub reported_groups: Patterns,
 }
 
 /// What cuts, links and restores ask of a coordinator. It concerns no single group.
@@ -265,16 +278,38 @@ impl Group {
         has_room
     }
 
-    /// Deletes a frozen group's offsets in these deleted topics, so that a restore does not bring back a group that the owner has deleted.
-    pub(crate) fn drop_hidden_offsets(&mut self, step: &mut Step<'_>, topics: &BTreeSet<Uuid>) {
+    /// Leaves a frozen group with offsets, or a placeholder, in exactly those `deleted` topics that are `wanted`. Returns false if a
+    /// placeholder was left out for lack of room.
+    pub(crate) fn import_deleted_topics(
+        &mut self,
+        step: &mut Step<'_>,
+        deleted: &BTreeSet<Uuid>,
+        wanted: &BTreeSet<Uuid>,
+    ) -> bool {
         self.follow_topics(step);
-        let hidden = self.deleted_topic_offsets.iter().filter(|(id, _)| topics.contains(id));
-        let changes =
-            hidden.flat_map(|(id, offsets)| offsets.keys().map(move |at| Change::DeletedTopicOffset(*id, *at, None)));
-        for change in changes.collect::<Vec<_>>() {
+        let mut changes = Vec::new();
+        for (id, offsets) in &self.deleted_topic_offsets {
+            if deleted.contains(id) && !wanted.contains(id) {
+                changes.extend(offsets.keys().map(|partition| Change::DeletedTopicOffset(*id, *partition, None)));
+            }
+        }
+        let mut has_room = true;
+        for id in wanted.intersection(deleted) {
+            if self.deleted_topic_offsets.contains_key(id) || !step.topics.is_restorable(*id) {
+                continue;
+            }
+            if step.is_full {
+                has_room = false;
+            } else {
+                let placeholder = Committed { offset: NO_OFFSET, leader_epoch: -1, metadata: String::new() };
+                changes.push(Change::DeletedTopicOffset(*id, 0, Some(placeholder.value(*id, step.now.wall))));
+            }
+        }
+        for change in changes {
             self.write(step, change);
             step.may_split();
         }
+        has_room
     }
 
     /// Takes the place of expiry in a frozen group. An offset that stands still is not imported again, and would otherwise expire right

@@ -7,6 +7,7 @@ use crate::change::Change;
 use crate::classic::ClassicGroupState;
 use crate::group::Group;
 use crate::limits::PENDING_WHEN_FULL_MAX;
+use crate::links::is_placeholder;
 use crate::pending::{OUTDATED_CONNECTION, Pending};
 use crate::requests::Client;
 use crate::step::Step;
@@ -545,7 +546,7 @@ impl Group {
                 // An offset that was committed after the topic was restored is newer, and wins.
                 let is_free =
                     |name: &&str| !self.offsets.get(*name).is_some_and(|offsets| offsets.contains_key(&partition));
-                if let Some(name) = name.filter(is_free) {
+                if let Some(name) = name.filter(is_free).filter(|_| !is_placeholder(&value)) {
                     self.write(step, Change::Offset(name.to_owned(), partition, Some(value)));
                 }
                 self.write(step, Change::DeletedTopicOffset(id, partition, None));

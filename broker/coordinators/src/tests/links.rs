@@ -14,7 +14,7 @@ use protocol::rpc::convert::{topic_id_bytes, uuid_bytes};
 use protocol::rpc::pb::cuts::v1::{
     CommittedOffset, CutRequest, DeletedTopic, GroupOffsets, Scope, Step, TransactionalId,
 };
-use protocol::rpc::pb::links::v1::{ImportOffsets, ImportTransactions};
+use protocol::rpc::pb::links::v1::{GroupsOfDeletedTopics, ImportOffsets, ImportTransactions};
 use std::sync::Arc;
 use transactions::{MarkerId, Partition};
 use uuid::Uuid;
@@ -124,18 +124,53 @@ fn a_cut_names_the_groups_of_a_deleted_topic_unless_that_is_purged_meanwhile() {
     }
 }
 
-#[test]
-fn a_restored_copy_brings_back_all_offsets_but_the_dropped_ones() {
-    let (mut mirror, mirroring) = (with_two_groups(), linked(LinkState::Mirroring));
-    let deleted = with_deleted_topic(mirroring.clone());
-    mirror.configure(Coordinator::settings_in(&deleted), NOW);
-    let import =
-        ImportOffsets { partitions: vec![0], dropped_offsets: deleted_topic(&["shop.a"]), ..Default::default() };
-    for (at, request) in imports::offsets(&deleted, ME, (LINK, 0), import).unwrap() {
-        assert_eq!(imports::offsets_answered(at, Ok(ask(&mut mirror, &deleted, request))), Ok(()));
+/// Tells a mirror which of the groups that match have offsets in the deleted topic at the owner.
+fn import_deleted(mirror: &mut Coordinator, topics: Vec<DeletedTopic>, pattern: &str) {
+    let image = with_deleted_topic(linked(LinkState::Mirroring));
+    mirror.configure(Coordinator::settings_in(&image), NOW);
+    let deleted = Some(GroupsOfDeletedTopics { topics, patterns: vec![pattern.to_owned()] });
+    let import = ImportOffsets { partitions: vec![0], deleted, ..Default::default() };
+    for (at, request) in imports::offsets(&image, ME, (LINK, 0), import).unwrap() {
+        assert_eq!(imports::offsets_answered(at, Ok(ask(mirror, &image, request))), Ok(()));
     }
-    let restored = offsets_in_cut(&mut mirror, &mirroring);
-    assert_eq!(Vec::from_iter(restored.iter().map(|it| (it.group.as_str(), it.offsets[0].offset))), [("shop.b", 42)]);
+}
+
+/// The groups that have offsets once the deleted topic is restored.
+fn restored_groups(coordinator: &mut Coordinator) -> Vec<String> {
+    let restored = linked(LinkState::Mirroring);
+    coordinator.tick(&ImageTopics(Arc::new(restored.clone())), NOW);
+    let groups = offsets_in_cut(coordinator, &restored);
+    assert!(groups.iter().flat_map(|group| &group.offsets).all(|it| it.offset == 42), "{groups:?}");
+    groups.into_iter().map(|group| group.group).collect()
+}
+
+#[test]
+fn a_restored_copy_brings_back_only_the_offsets_of_groups_that_the_owner_has_listed() {
+    let mut mirror = with_two_groups();
+    import_deleted(&mut mirror, deleted_topic(&["shop.b"]), "shop*");
+    assert_eq!(restored_groups(&mut mirror), ["shop.b"]);
+}
+
+#[test]
+fn a_deleted_copy_keeps_the_offsets_that_the_owner_says_nothing_about() {
+    let mut mirror = with_two_groups();
+    import_deleted(&mut mirror, Vec::new(), "shop*");
+    import_deleted(&mut mirror, deleted_topic(&[]), "shop.a");
+    assert_eq!(restored_groups(&mut mirror), ["shop.b"]);
+}
+
+#[test]
+fn a_former_owner_keeps_the_offsets_in_a_deleted_topic_that_never_reached_the_new_one() {
+    let (mut former, mut new) = (with_two_groups(), coordinator(&linked(LinkState::Mirroring)));
+    import_deleted(&mut new, deleted_topic(&["shop.a", "shop.b"]), "shop*");
+    let owning = with_deleted_topic(linked(LinkState::Owning));
+    new.configure(Coordinator::settings_in(&owning), NOW);
+    let mut step = step(&owning, Step::Offsets);
+    let Work::Groups(partitions, request) = step.work() else { panic!("no group is asked") };
+    step.groups_answered(partitions[0], Ok(ask(&mut new, &owning, request)));
+    import_deleted(&mut former, step.finish(&owning).unwrap().deleted_topics, "shop*");
+    assert_eq!(restored_groups(&mut former), ["shop.a", "shop.b"]);
+    assert!(restored_groups(&mut new).is_empty(), "a placeholder is no offset");
 }
 
 #[test]

@@ -131,10 +131,11 @@ impl Coordinator {
             effects.extend(self.on_group(&id, topics, now, |group, step| {
                 step.is_full = is_full;
                 group.import_members(step, &wanted.members);
-                if let Some(topics) = import.dropped_offsets.get(&id) {
-                    group.drop_hidden_offsets(step, topics);
+                let mut has_room = group.import(step, import.link, &wanted.offsets);
+                if import.is_complete && import.reported_groups.matches(&id) {
+                    has_room &= group.import_deleted_topics(step, &import.deleted_topics, &wanted.topics);
                 }
-                if !group.import(step, import.link, &wanted.offsets) {
+                if !has_room {
                     outcome = Err(LinkRefusal::Full(id.clone()));
                 }
             }));

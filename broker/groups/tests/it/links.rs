@@ -11,7 +11,7 @@ use protocol::metadata::draft::Fold;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::{AwaitedCoordinators, Link, LinkState, Patterns, Terms};
 use protocol::metadata::record::{ClusterFormed, Fact, METADATA_VERSION_MAX, TopicCreated};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 const LINK: LinkId = LinkId(Uuid::from_u128(77));
@@ -55,8 +55,9 @@ impl World {
     }
 
     fn import_cut(&mut self, asked_at: u64, groups: BTreeMap<String, GroupState>) -> Linked {
+        let (deleted_topics, reported_groups) = (BTreeSet::new(), Patterns::default());
         let import =
-            Import { link: LINK, asked: (1, asked_at), groups, is_complete: true, dropped_offsets: BTreeMap::new() };
+            Import { link: LINK, asked: (1, asked_at), groups, is_complete: true, deleted_topics, reported_groups };
         self.ask(0, Request::Link(LinkRequest::Import(import)))
     }
 

@@ -5,8 +5,8 @@
 
 use protocol::ids::{BrokerId, Millis};
 use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, coordinator_index};
-use protocol::rpc::pb::cuts::v1::{DeletedTopic, GroupOffsets, TransactionalId};
-use protocol::rpc::pb::links::v1::{ImportOffsets, ImportTransactions, broker_request::Request};
+use protocol::rpc::pb::cuts::v1::{GroupOffsets, TransactionalId};
+use protocol::rpc::pb::links::v1::{GroupsOfDeletedTopics, ImportOffsets, ImportTransactions, broker_request::Request};
 use std::collections::BTreeMap;
 
 use crate::context::{Cx, Trouble};
@@ -25,14 +25,14 @@ pub(crate) trait Item: prost::Message + Clone + PartialEq {
 
 impl Item for GroupOffsets {
     const TOPIC: &'static str = OFFSETS_TOPIC;
-    type Common = Vec<DeletedTopic>;
+    type Common = Option<GroupsOfDeletedTopics>;
 
     fn name(&self) -> &str {
         &self.group
     }
 
-    fn request(groups: Vec<Self>, dropped_offsets: Self::Common, partitions: Vec<u32>, now: Now) -> Request {
-        Request::ImportOffsets(ImportOffsets { groups, partitions, asked_at: now.mono, dropped_offsets })
+    fn request(groups: Vec<Self>, deleted: Self::Common, partitions: Vec<u32>, now: Now) -> Request {
+        Request::ImportOffsets(ImportOffsets { groups, partitions, asked_at: now.mono, deleted })
     }
 }
 
@@ -85,6 +85,7 @@ impl<T: Item + Default> Imports<T> {
     pub(crate) fn want_common(&mut self, common: T::Common) {
         if self.common != common {
             self.common = common;
+            self.slots.iter_mut().for_each(|slot| slot.has_items = false);
             self.tell_all_again();
         }
     }
@@ -164,7 +165,8 @@ impl<T: Item + Default> Imports<T> {
 
     /// Without the topic there is nothing to forget. A request makes a broker create it.
     fn without_topic(&mut self, cx: &mut Cx) {
-        self.unsorted.take_if(|items| items.is_empty());
+        let has_common = self.common != T::Common::default();
+        self.unsorted.take_if(|items| items.is_empty() && !has_common);
         let image = cx.image;
         if self.unsorted.is_some() && cx.is_due(self.nudge_at) {
             self.nudge_at = cx.now.mono + ROUND_MS;

@@ -4,6 +4,7 @@
 //! lost records. So the mirror reaches a cut however large its lag is.
 
 use bytes::Bytes;
+use prost::Message;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::limits::GROUP_ID_BYTES_MAX;
@@ -21,7 +22,10 @@ use std::sync::Arc;
 use crate::catalog::findings::shown;
 use crate::context::shortened;
 use crate::effects::Now;
-use crate::limits::{FINDINGS_LISTED_MAX, OFFSET_METADATA_BYTES_MAX, PENDING_CUTS_MAX, TRANSACTIONAL_ID_BYTES_MAX};
+use crate::limits::{
+    DELETED_TOPICS_BYTES_MAX, FINDINGS_LISTED_MAX, OFFSET_METADATA_BYTES_MAX, PENDING_CUTS_MAX,
+    TRANSACTIONAL_ID_BYTES_MAX,
+};
 use crate::stored::Head;
 use crate::survey::Log;
 
@@ -40,8 +44,7 @@ pub(crate) struct Pending {
     pub(crate) open_transactions: u64,
     /// Topics that were deleted in either cluster at about its time.
     pub(crate) deleted: BTreeSet<TopicId>,
-    /// The topics that the source can restore, each with those of `source_groups` that have offsets in it.
-    pub(crate) deleted_topics: Vec<DeletedTopic>,
+    /// The patterns by which the source chose its groups.
     pub(crate) source_groups: Patterns,
     /// The turn and the revision of the terms that the owner enforced, if they were the mirror's.
     pub(crate) enforced: Option<(u64, u64)>,
@@ -85,6 +88,21 @@ fn invalid(field: &str, value: impl Display, limit: impl Display) -> ApiError {
 
 fn check_length(field: &str, length: usize, max: usize) -> Result<(), ApiError> {
     if length <= max { Ok(()) } else { Err(invalid(field, format!("{length} bytes"), format!("at most {max} bytes"))) }
+}
+
+/// The deleted topics that a stored cut has room for. None is shortened, because a group that is missing loses its offsets.
+fn read_deleted_topics(topics: Vec<DeletedTopic>, ours: &Patterns) -> Result<Vec<DeletedTopic>, ApiError> {
+    let (mut fitting, mut room) = (Vec::new(), DELETED_TOPICS_BYTES_MAX);
+    for mut topic in topics {
+        topic_id(&topic.topic_id)?;
+        topic.groups.retain(|group| ours.matches(group));
+        topic.groups.iter().try_for_each(|group| check_length("group", group.len(), GROUP_ID_BYTES_MAX))?;
+        if let Some(left) = room.checked_sub(topic.encoded_len()) {
+            room = left;
+            fitting.push(topic);
+        }
+    }
+    Ok(fitting)
 }
 
 /// Reads the ends of a cut. Every topic must have each of its partitions once.
@@ -141,7 +159,6 @@ impl Pending {
             check_length("transactional_id", id.id.len() + id.record_value.len(), TRANSACTIONAL_ID_BYTES_MAX)?;
             transactional_ids.insert(id.id, id.record_value);
         }
-        cut.deleted_topics.iter().try_for_each(|topic| topic_id(&topic.topic_id).map(drop))?;
         let unmarked: BTreeSet<_> = cut.unmarked_topics.iter().filter(|name| ours.selects_topic(name)).collect();
         let head = Head {
             id: cut.id,
@@ -153,6 +170,7 @@ impl Pending {
             topics: theirs.topics.0.clone(),
             excluded_topics: theirs.excluded_topics.0.clone(),
             groups: Some(PatternList { patterns: ours.groups.intersection(&theirs.groups).0 }),
+            deleted_topics: read_deleted_topics(cut.deleted_topics, &ours.groups)?,
             ..Head::default()
         };
         let (topics, open_transactions) = (ends(cut.topics)?, cut.open_transactions);
@@ -165,7 +183,6 @@ impl Pending {
             transactional_ids,
             open_transactions,
             deleted: BTreeSet::new(),
-            deleted_topics: cut.deleted_topics,
             source_groups: theirs.groups.clone(),
             enforced: None,
             lacks_groups: cut.inexact.as_ref().is_some_and(|inexact| inexact.groups),

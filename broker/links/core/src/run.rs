@@ -15,7 +15,6 @@ mod calling;
 mod checks;
 mod copying;
 mod deleted_copies;
-mod deleted_groups;
 mod describe;
 mod fence;
 mod fence_wait;

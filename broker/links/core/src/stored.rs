@@ -454,12 +454,9 @@ pub(crate) struct Head {
     /// A recovery has lost a rewind from before the cut, and nothing shows whether a replica has missed it.
     #[prost(bool, tag = "21")]
     pub(crate) has_unknown_rewind: bool,
-    /// The topics that the source can restore, each with the groups that have offsets in it.
+    /// The topics that the source can restore, each with all of `groups` that have offsets in it.
     #[prost(message, repeated, tag = "22")]
     pub(crate) deleted_topics: Vec<DeletedTopic>,
-    /// Likewise with the groups whose offsets in it are gone at the source.
-    #[prost(message, repeated, tag = "23")]
-    pub(crate) dropped_offsets: Vec<DeletedTopic>,
     /// The patterns of the groups whose offsets it has. Release 0.3 stores none.
     #[prost(message, optional, tag = "24")]
     pub(crate) groups: Option<PatternList>,

@@ -421,7 +421,6 @@ fn why_behind(shared: &Shared, image: &MetadataImage, at: TopicPartition, end: &
 fn complete_groups(cx: &Cx, shared: &Shared, following: &Following, reached: &Pending, cut: &mut StoredCut) {
     cut.members.clone_from(&reached.members);
     carry_over_absent_topics(cx, shared, following, reached, cut);
-    super::deleted_groups::note(shared.cut.as_ref(), reached, &mut cut.head);
 }
 
 /// Marks the mirror topics that the source's cut lacks as incomplete, and keeps their groups' earlier offsets. They may be missing only

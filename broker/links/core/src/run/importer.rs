@@ -1,12 +1,15 @@
 //! Gives the coordinators of groups and transactions their share of a cut.
 
 use protocol::metadata::links::{AwaitedCoordinators, Link, LinkState};
-use protocol::rpc::pb::cuts::v1::{GroupOffsets, TransactionalId};
+use protocol::rpc::convert::topic_id;
+use protocol::rpc::pb::cuts::v1::{DeletedTopic, GroupOffsets, TransactionalId};
+use protocol::rpc::pb::links::v1::GroupsOfDeletedTopics;
 
 use super::shared::Shared;
 use crate::context::Cx;
 use crate::effects::{JobId, Now};
 use crate::imports::Imports;
+use crate::stored::Head;
 use crate::survey::Answer;
 
 #[derive(Debug, Default)]
@@ -21,14 +24,25 @@ pub(super) fn may_be_committing(shared: &Shared, link: &Link) -> bool {
     link.state == LinkState::Fenced && shared.memo.forgotten_turn < link.turn
 }
 
+/// What a cut says of the topics that are deleted here too. A copy that is deleted later changes the result, and so is imported then.
+fn groups_of_deleted_topics(cx: &Cx, head: &Head) -> Option<GroupsOfDeletedTopics> {
+    let is_deleted_here = |listed: &&DeletedTopic| {
+        let topic = topic_id(&listed.topic_id).ok().and_then(|id| cx.image.topics.get(id));
+        topic.is_some_and(|topic| topic.is_restorable() && cx.image.link_purging(topic).is_some())
+    };
+    let topics: Vec<_> = head.deleted_topics.iter().filter(is_deleted_here).cloned().collect();
+    let patterns = head.groups.as_ref().filter(|_| !topics.is_empty())?.patterns.clone();
+    Some(GroupsOfDeletedTopics { topics, patterns })
+}
+
 impl Importer {
     pub(super) fn state_changed(&mut self) {
         self.is_forgetting = false;
     }
 
     /// Call this before the offsets of the stored cut are wanted.
-    pub(super) fn want_dropped_offsets(&mut self, shared: &Shared) {
-        self.offsets.want_common(shared.cut.iter().flat_map(|cut| &cut.head.dropped_offsets).cloned().collect());
+    pub(super) fn want_deleted_topics(&mut self, cx: &Cx, shared: &Shared) {
+        self.offsets.want_common(shared.cut.as_ref().and_then(|cut| groups_of_deleted_topics(cx, &cut.head)));
     }
 
     /// For each coordinator, whether it has yet to confirm what is wanted.

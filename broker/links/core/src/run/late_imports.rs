@@ -78,7 +78,7 @@ pub(super) fn advance(cx: &mut Cx, shared: &mut Shared, running: &mut Option<Imp
         if let Some(cut) = &shared.cut {
             let groups = cut.groups.clone().into_iter();
             let groups = groups.map(|(group, offsets)| GroupOffsets { group, offsets, ..GroupOffsets::default() });
-            importer.want_dropped_offsets(shared);
+            importer.want_deleted_topics(cx, shared);
             importer.offsets.want_only(groups.collect(), &awaited.groups);
         }
         importer.transactional_ids.want_only(Vec::new(), &awaited.transactions);

@@ -74,7 +74,7 @@ impl Mirror {
                 .copying
                 .offsets_within(cx, shared, |at| shared.surveys.seen.get(at).map(|log| log.end.high_watermark));
             if !link.terms.groups.0.is_empty() {
-                self.importer.want_dropped_offsets(shared);
+                self.importer.want_deleted_topics(cx, shared);
                 self.importer.offsets.want(offsets);
             }
         }

@@ -149,7 +149,7 @@ impl Opening {
         let terms = &cx.link.terms;
         if shared.cut.is_some() && (is_switchover || ends.is_some()) && !terms.groups.0.is_empty() {
             let offsets = copying.offsets_within(cx, shared, |at| ends?.get(&at).copied());
-            importer.want_dropped_offsets(shared);
+            importer.want_deleted_topics(cx, shared);
             importer.offsets.want_anew(offsets);
         }
         if !terms.transactional_ids.0.is_empty() {

@@ -135,7 +135,6 @@ pub(super) fn hold_back(
     next.groups.clone_from(&stored.groups);
     next.head.groups.clone_from(&stored.head.groups);
     next.head.deleted_topics.clone_from(&stored.head.deleted_topics);
-    next.head.dropped_offsets.clone_from(&stored.head.dropped_offsets);
     next.head.newest_topic_ms = stored.head.newest_topic_ms;
     let topics = topics_of(cx.image, cx.link.id).filter(|topic| held.contains(&topic.id));
     let names: BTreeSet<&String> = topics.map(|topic| &topic.name).collect();

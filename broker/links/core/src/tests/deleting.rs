@@ -5,11 +5,12 @@ use protocol::metadata::links::{Link, Terms};
 use protocol::metadata::record::{ConfigResource, Fact, TopicDiscarded, TopicLinked};
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::cuts::v1::DeletedTopic;
+use protocol::rpc::pb::links::v1::GroupsOfDeletedTopics;
 use protocol::rpc::pb::links::v1::SwitchKind::{Failover, Resync, Switchover};
 
 use super::world::{World, orders, terms};
 use crate::catalog::testing::{id, patterns};
-use crate::limits::DELETED_TOPICS_MAX;
+use crate::limits::{DELETED_TOPICS_BYTES_MAX, DELETED_TOPICS_MAX};
 
 fn deleted() -> World {
     let mut world = World::linked(&terms());
@@ -52,47 +53,42 @@ fn deleted_with(groups: &[&str]) -> Vec<DeletedTopic> {
     vec![DeletedTopic { topic_id: topic_id_bytes(id(1)), groups }]
 }
 
-/// The owner has reported these groups for the deleted topic.
-fn deleted_with_groups(groups: &[&str]) -> World {
-    let mut world = deleted();
-    world.sites[0].groups.clear();
-    world.run(4_000);
-    world.sites[0].deleted_topics = deleted_with(groups);
-    world.run(4_000);
-    assert_eq!(world.sites[1].dropped_offsets, [], "the mirror may have groups that the owner never had");
-    world
+/// Whether a site's group coordinators were last told that only these groups have offsets in the deleted topic.
+fn was_told(world: &World, site: usize, groups: &[&str]) -> bool {
+    let expected = GroupsOfDeletedTopics { topics: deleted_with(groups), patterns: terms().groups.0 };
+    world.sites[site].imported_deleted == Some(expected)
 }
 
 #[test]
-fn a_group_that_the_owner_deletes_loses_its_offsets_in_a_deleted_copy_under_any_coordinator() {
-    let mut world = deleted_with_groups(&["shop.a", "shop.b"]);
-    world.restart(1);
-    world.sites[0].deleted_topics = deleted_with(&["shop.b"]);
-    world.run_until(6_000, |world| world.sites[1].dropped_offsets == deleted_with(&["shop.a"]));
+fn a_mirror_imports_the_groups_of_a_deleted_topic_under_any_coordinator() {
+    let mut world = deleted();
+    world.sites[0].deleted_topics = deleted_with(&["local", "shop.b"]);
+    world.run_until(6_000, |world| was_told(world, 1, &["shop.b"]));
+    world.run(1_000);
     world.is_disconnected = true;
     world.restart(1);
-    world.sites[1].dropped_offsets.clear();
-    world.run_until(4_000, |world| world.sites[1].dropped_offsets == deleted_with(&["shop.a"]));
+    world.sites[1].imported_deleted = None;
+    world.run_until(4_000, |world| was_told(world, 1, &["shop.b"]));
 }
 
 #[test]
-fn a_group_that_is_deleted_together_with_its_topic_loses_its_offsets_in_the_copy() {
-    let mut world = World::linked(&terms());
-    world.run(2_000);
-    world.is_producing = false;
-    world.run(2_000);
-    let group = world.sites[0].groups.remove(0).group;
-    world.sites[0].cluster.delete(id(1));
-    world.sites[0].deleted_topics = deleted_with(&[]);
-    world.run_until(6_000, |world| world.sites[1].dropped_offsets == deleted_with(&[&group]));
-}
-
-#[test]
-fn a_group_keeps_its_offsets_in_a_deleted_copy_if_the_owner_no_longer_reports_on_it() {
-    let mut world = deleted_with_groups(&["billing"]);
-    world.sites[0].deleted_topics = deleted_with(&[]);
+fn a_group_that_is_deleted_right_after_a_switch_loses_its_offsets_in_the_former_owners_deleted_topic() {
+    let mut world = deleted();
+    world.sites[0].deleted_topics = deleted_with(&["shop.a", "shop.b"]);
+    world.sites[1].deleted_topics = deleted_with(&["shop.b"]);
     world.run(4_000);
-    assert_eq!(world.sites[1].dropped_offsets, []);
+    world.switch(1, Switchover).unwrap();
+    world.run_until(10_000, |world| was_told(world, 0, &["shop.b"]));
+}
+
+#[test]
+fn a_deleted_topic_with_too_many_groups_is_left_out_as_a_whole() {
+    let mut world = deleted();
+    world.sites[0].deleted_topics = deleted_with(&[]);
+    world.run_until(6_000, |world| was_told(world, 1, &[]));
+    let groups = (0..DELETED_TOPICS_BYTES_MAX / 100).map(|number| format!("shop.{number:0100}"));
+    world.sites[0].deleted_topics[0].groups.extend(groups);
+    world.run_until(6_000, |world| world.sites[1].imported_deleted.is_none());
 }
 
 #[test]

@@ -262,9 +262,9 @@ fn a_head_that_knows_the_newest_topic() {
 #[test]
 fn a_head_with_the_groups_of_a_deleted_topic() {
     use protocol::rpc::pb::cuts::v1::DeletedTopic;
-    let with = |group: &str| vec![DeletedTopic { topic_id: bytes("T"), groups: vec![group.to_owned()] }];
-    let head = Head { deleted_topics: with("a"), dropped_offsets: with("b"), ..Head::default() };
-    check(key(Kind::Head, link(), &[]), head, record("03 L", "01 b20115 0a10T 120161 ba0115 0a10T 120162"));
+    let deleted_topics = vec![DeletedTopic { topic_id: bytes("T"), groups: vec!["a".to_owned()] }];
+    let head = Head { deleted_topics, ..Head::default() };
+    check(key(Kind::Head, link(), &[]), head, record("03 L", "01 b20115 0a10T 120161"));
 }
 
 #[test]

@@ -18,7 +18,7 @@ use protocol::rpc::pb::cuts::v1::{
 };
 use protocol::rpc::pb::cuts::v1::{PartitionEnd, Step, TopicEnds, TransactionalId};
 use protocol::rpc::pb::links::v1::{BrokerRequest, BrokerResponse, FoundEnd, PartitionSurvey, SurveyResponse};
-use protocol::rpc::pb::links::v1::{TopicOffsets, TopicSurvey, broker_request::Request};
+use protocol::rpc::pb::links::v1::{GroupsOfDeletedTopics, TopicOffsets, TopicSurvey, broker_request::Request};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::testing::{Cluster, id};
@@ -73,7 +73,7 @@ pub(super) struct Site {
     /// What its group coordinators report.
     pub(super) deleted_topics: Vec<DeletedTopic>,
     /// What they were last told.
-    pub(super) dropped_offsets: Vec<DeletedTopic>,
+    pub(super) imported_deleted: Option<GroupsOfDeletedTopics>,
     pub(super) transactional_ids: Vec<TransactionalId>,
     pub(super) open_transactions: u64,
     /// Until then a cut holds commits.
@@ -126,7 +126,7 @@ impl Site {
             copies: BTreeMap::new(),
             groups: Vec::new(),
             deleted_topics: Vec::new(),
-            dropped_offsets: Vec::new(),
+            imported_deleted: None,
             transactional_ids: Vec::new(),
             open_transactions: 0,
             held_until: 0,
@@ -383,7 +383,7 @@ impl Site {
                 let count = self.cluster.image.topics.by_name(OFFSETS_TOPIC).unwrap().partitions.len();
                 self.groups.retain(|old| !import.partitions.contains(&coordinator_index(&old.group, count)));
                 self.groups.extend(import.groups);
-                self.dropped_offsets = import.dropped_offsets;
+                self.imported_deleted = import.deleted;
             }
             Request::ImportTransactions(_) if self.is_transaction_log_down => {
                 return Err(ApiError::new(ErrorCode::CoordinatorLoading, "it is loading"));
