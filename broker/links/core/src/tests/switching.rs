@@ -219,6 +219,25 @@ fn a_switchover_is_refused_by_name() {
 }
 
 #[test]
+fn a_switchover_is_refused_until_a_copy_has_followed_its_new_name() {
+    let mut world = World::linked(&terms());
+    (world.is_producing, world.sites[1].refuses_all_but_rights) = (false, true);
+    let owner = &mut world.sites[0].cluster;
+    owner.delete(id(1));
+    owner.restore(id(1), "shop.old");
+    owner.apply(Fact::TopicLinked(TopicLinked { topic: id(1), link: Some(owner.link().id) }));
+    // The catalog has arrived by then, and the failing change is not yet a problem of its own.
+    world.run(2_000);
+    let refusal = world.switch(1, Switchover).unwrap_err().message;
+    assert!(refusal.contains("topic shop.orders is a copy of what the source now calls shop.old"), "{refusal}");
+    assert_eq!(world.states(), [Some(Owning), Some(Mirroring)]);
+    world.sites[1].refuses_all_but_rights = false;
+    world.run_until(10_000, |world| world.sites[1].cluster.image.topics.by_name("shop.old").is_some());
+    world.run(5_000);
+    world.switch(1, Switchover).unwrap();
+}
+
+#[test]
 fn a_failover_names_a_copy_that_has_not_followed_its_new_name() {
     let mut world = World::linked(&terms());
     world.alter(1, AlterLinkRequest { is_paused: Some(true), ..Default::default() }).unwrap();
