@@ -10,7 +10,7 @@ use crate::limits;
 use crate::nodes::{Node, Nodes};
 use crate::routes::{ClusterNo, FIRST, Routes};
 use crate::routing::{Routing, RoutingError, TopicInfo, cluster_of};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::{Mutex, RwLock};
 use protocol::error::{ApiError, ErrorCode, Hint};
@@ -82,13 +82,16 @@ impl Cluster {
         Self::with_routes(config, Routes::new())
     }
 
-    /// The same for a client that stays with the first cluster that answers.
+    /// The same for a client that stays with its home, or with the first cluster that answers.
     pub(crate) fn stationary(config: ClientConfig) -> Self {
         Self::with_routes(config, Routes::stationary())
     }
 
     fn with_routes(config: ClientConfig, mut routes: Routes) -> Self {
         routes.bootstrap.clone_from(&config.bootstrap);
+        if let Some(home) = config.home_cluster {
+            routes.set_home(home);
+        }
         let shared = Arc::new(ClusterInner {
             nodes: Nodes::new(config.connects(), config.connect_timeout_ms),
             config,
@@ -224,21 +227,57 @@ impl Cluster {
     pub(crate) async fn current_topic(&self, name: &str, within_ms: u64) -> Result<Arc<TopicInfo>, Error> {
         if self.routes().topic(name).is_some() {
             self.0.topics.lock().insert(name.to_owned(), self.0.clock.now());
-            let (place, mut last) = (self.routes().place(name), "no broker has sent the routing".to_owned());
-            let refreshing = async {
-                loop {
-                    match self.refresh_all(place).await {
-                        Err(error) if error.is_retriable() => last = error.to_string(),
-                        outcome => return outcome,
-                    }
-                    tokio::time::sleep(Duration::from_millis(limits::LEADERLESS_PAUSE_MS)).await;
-                }
-            };
-            let outcome = tokio::time::timeout(Duration::from_millis(within_ms), refreshing).await;
-            let (request, waited_ms, effect) = ("routing", within_ms, Effect::NotWritten);
-            outcome.unwrap_or(Err(Error::Timeout { request, waited_ms, effect, last }))?;
+            let place = self.routes().place(name);
+            self.refresh_within(place, within_ms).await?;
         }
         self.topic(name, within_ms).await
+    }
+
+    /// Repeats a refresh until this cluster has answered.
+    async fn refresh_within(&self, awaited: ClusterNo, within_ms: u64) -> Result<(), Error> {
+        let mut last = "no broker has sent the routing".to_owned();
+        let refreshing = async {
+            loop {
+                match self.refresh_all(awaited).await {
+                    Err(error) if error.is_retriable() => last = error.to_string(),
+                    outcome => return outcome,
+                }
+                tokio::time::sleep(Duration::from_millis(limits::LEADERLESS_PAUSE_MS)).await;
+            }
+        };
+        let outcome = tokio::time::timeout(Duration::from_millis(within_ms), refreshing).await;
+        let (request, waited_ms, effect) = ("routing", within_ms, Effect::NotWritten);
+        outcome.unwrap_or(Err(Error::Timeout { request, waited_ms, effect, last }))
+    }
+
+    /// Waits until an admin's home cluster, if it has one, has named its brokers.
+    pub(crate) async fn await_home(&self, within_ms: u64) -> Result<(), Error> {
+        if self.routing().is_only_named() { self.refresh_within(FIRST, within_ms).await } else { Ok(()) }
+    }
+
+    /// Learns the brokers if the bootstrap addresses may be of several clusters, so that the coordinator is sought where the topics are.
+    /// A failure is not reported, since the next request meets its cause.
+    pub(crate) async fn find_brokers(&self) {
+        let config = &self.0.config;
+        if self.routing().brokers().is_empty() && (config.bootstrap.len() > 1 || config.home_cluster.is_some()) {
+            self.refresh().await.ok();
+        }
+    }
+
+    /// Refuses a group's topics if one has a namesake in another cluster of the bootstrap addresses. Its members would join either
+    /// cluster's group. Topics that are missing or cannot be looked up now do not keep a member from joining.
+    pub(crate) async fn refuse_namesakes(&self, names: &[String]) -> Result<(), Error> {
+        if self.routes().has_home() {
+            return Ok(());
+        }
+        self.find_brokers().await;
+        if self.routes().possible_peers().is_empty() {
+            return Ok(());
+        }
+        let within_ms = self.0.config.request_timeout_ms.min(2 * limits::ROUTING_TIMEOUT_MS);
+        let found = join_all(names.iter().map(|name| self.topic(name, within_ms))).await;
+        let mut errors = found.into_iter().filter_map(Result::err);
+        errors.find(|error| matches!(error, Error::AmbiguousTopic { .. })).map_or(Ok(()), Err)
     }
 
     /// Finds out whose topic in no link a new name means, from the answers that come before the deadline.
@@ -356,9 +395,13 @@ impl Cluster {
     }
 
     /// All nodes that can be asked, most likely to answer first: known brokers, then bootstrap addresses, then fenced brokers; those
-    /// that failed are last.
+    /// that failed are last. A client with a home leaves out addresses that may be another cluster's.
     pub(crate) fn candidates(&self) -> Vec<Node> {
-        self.candidates_of(&self.routing())
+        let routes = self.routes();
+        let main = routes.cluster(routes.main());
+        let mut nodes = self.candidates_of(main);
+        nodes.retain(|node| !(routes.has_home() && main.is_stranger(node.endpoint())));
+        nodes
     }
 
     pub(crate) fn candidates_of(&self, routing: &Routing) -> Vec<Node> {
@@ -404,8 +447,14 @@ impl Cluster {
     }
 
     fn routing_request(&self) -> RoutingRequest {
-        let transactional_id = self.routes().transactional_id.clone();
-        RoutingRequest { topics: self.0.topics.lock().keys().cloned().collect(), all: false, transactional_id }
+        let routes = self.routes();
+        let mut topics: BTreeSet<String> = self.0.topics.lock().keys().cloned().collect();
+        if routes.has_home() {
+            // A member that has no partitions learns only from these that its group has failed over.
+            topics.extend(routes.group_topics.iter().cloned());
+        }
+        let transactional_id = routes.transactional_id.clone();
+        RoutingRequest { topics: topics.into_iter().collect(), all: false, transactional_id }
     }
 
     /// Fetches the routing of the owner that a mirror has named. If that fails, the mirror will name one again.
@@ -445,7 +494,7 @@ impl Cluster {
 
     async fn fetch_routing(&self, cluster: ClusterNo) -> Result<(), Error> {
         let routes = self.routes();
-        let routing = routes.cluster(cluster);
+        let (routing, start) = (routes.cluster(cluster), self.0.clock.now());
         let ask = |admits_takeover: bool| {
             self.ask_for_routing(
                 self.candidates_of(routing),
@@ -453,10 +502,19 @@ impl Cluster {
                 admits_takeover.then(|| routes.clone()),
             )
         };
-        let (node, answer) = match ask(!routes.asks_main_first()).await {
-            Err(Error::OtherCluster { .. }) if routes.asks_main_first() => ask(true).await?,
-            outcome => outcome?,
+        let outcome = match ask(!routes.asks_main_first()).await {
+            Err(Error::OtherCluster { .. }) if routes.asks_main_first() => ask(true).await,
+            outcome => outcome,
         };
+        let (node, answer) = outcome.map_err(|error| match error {
+            // Addresses of other clusters are no mistake if one is named, so this is an outage.
+            Error::OtherCluster { node, expected, found } if routes.has_home() => Error::Unreachable {
+                asked: format!("any address of cluster {expected}"),
+                waited_ms: self.0.clock.now() - start,
+                cause: format!("{node} belongs to cluster {found}"),
+            },
+            error => error,
+        })?;
         self.learn(node, answer, false)
     }
 

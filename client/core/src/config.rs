@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use transport::channel::Dialer;
 use transport::login::Login;
 use transport::tls::{Credentials, Files, TlsError, Use};
+use uuid::Uuid;
 
 /// An option that is unknown or has an illegal value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -40,6 +41,10 @@ const fn option(key: &'static str, doc: &'static str) -> OptionDoc {
 /// Keys that producers, consumers and admins have in common.
 pub const CLIENT_OPTIONS: &[OptionDoc] = &[
     option("bootstrap.servers", "Brokers to connect to first, HOST:PORT, comma separated"),
+    option(
+        "home.cluster",
+        "Id of the cluster whose topics are meant if they are in no link. An admin uses no other cluster",
+    ),
     option("client.id", "Name of this client in the servers' logs"),
     option("request.timeout.ms", "Longest wait for one answer"),
     option("socket.connection.setup.timeout.ms", "Longest wait for a connection"),
@@ -116,6 +121,7 @@ pub const CONSUMER_OPTIONS: &[OptionDoc] = &[
 #[derive(Debug, Clone)]
 pub struct ClientConfig {
     pub(crate) bootstrap: Vec<Endpoint>,
+    pub(crate) home_cluster: Option<Uuid>,
     pub(crate) client_id: String,
     pub(crate) request_timeout_ms: u64,
     pub(crate) connect_timeout_ms: u64,
@@ -215,6 +221,7 @@ impl ClientConfig {
     pub fn new(bootstrap: &str) -> Result<Self, ConfigError> {
         Ok(Self {
             bootstrap: addresses(bootstrap)?,
+            home_cluster: None,
             client_id: "seawall-client".to_owned(),
             request_timeout_ms: limits::REQUEST_TIMEOUT_MS,
             connect_timeout_ms: transport::limits::CONNECT_TIMEOUT_MS,
@@ -272,6 +279,7 @@ impl ClientConfig {
     pub fn get(&self, key: &str) -> Option<String> {
         let value = match key {
             "bootstrap.servers" => self.bootstrap.iter().map(show_address).collect::<Vec<_>>().join(","),
+            "home.cluster" => self.home_cluster?.to_string(),
             "client.id" => self.client_id.clone(),
             "request.timeout.ms" => self.request_timeout_ms.to_string(),
             "socket.connection.setup.timeout.ms" => self.connect_timeout_ms.to_string(),
@@ -288,6 +296,10 @@ impl ClientConfig {
     fn apply(&mut self, key: &'static str, value: &str) -> Result<(), ConfigError> {
         match key {
             "bootstrap.servers" => self.bootstrap = addresses(value)?,
+            "home.cluster" => {
+                let id = protocol::cluster_id::parse(value).map_err(|_| invalid(key, value, "CLUSTER-ID"))?;
+                self.home_cluster = Some(id);
+            }
             "client.id" => self.client_id = value.to_owned(),
             "request.timeout.ms" => self.request_timeout_ms = number(key, value, 10, 3_600_000)?,
             "socket.connection.setup.timeout.ms" => self.connect_timeout_ms = number(key, value, 10, 600_000)?,
@@ -638,6 +650,7 @@ mod tests {
     fn every_documented_option_can_be_set_and_reads_back() {
         let value = |key: &str| match key {
             "bootstrap.servers" => "h:1",
+            "home.cluster" => "01234567-89ab-cdef-0123-456789abcdef",
             "acks" | "client.id" => "1",
             "compression.type" => "zstd",
             "auto.offset.reset" => "latest",

@@ -5,7 +5,7 @@ use crate::cluster::{Cluster, Refused};
 use crate::limits::{COORDINATOR_HINTS_MAX, COORDINATOR_TIMEOUT_MS};
 use crate::nodes::Node;
 use parking_lot::Mutex;
-use protocol::error::{ApiError, ErrorCode};
+use protocol::error::{ApiError, ErrorCode, Next};
 use protocol::metadata::record::Endpoint;
 use std::future::Future;
 use std::time::Duration;
@@ -29,6 +29,7 @@ impl Coordinator {
         call: impl Fn(Node, Q, Duration) -> F,
     ) -> Result<A, ApiError> {
         let within = Duration::from_millis(self.cluster.config().request_timeout_ms.min(COORDINATOR_TIMEOUT_MS));
+        self.cluster.find_brokers().await;
         let mut hints = 0;
         loop {
             let node = self.node()?;
@@ -44,6 +45,10 @@ impl Coordinator {
             };
             let follows = self.update_from_error(node.endpoint(), &error) && hints < COORDINATOR_HINTS_MAX;
             if !follows {
+                if error.code.next() != Next::GiveUp && self.cluster.routes().confines_coordinator() {
+                    // Only the routing can tell of new brokers, or of a failover.
+                    self.cluster.refresh_soon();
+                }
                 return Err(error);
             }
             hints += 1;
@@ -63,11 +68,13 @@ impl Coordinator {
     /// The coordinator, or any broker if it is not known.
     fn node(&self) -> Result<Node, ApiError> {
         let (routes, known) = (self.cluster.routes(), self.known.lock().clone());
-        match known.filter(|address| !routes.is_outside(routes.main(), address)) {
+        match known.filter(|address| !routes.is_outside(routes.main(), address) && routes.may_coordinate(address)) {
             Some(address) => self.cluster.nodes().node(&address),
             None => {
-                let any = self.cluster.candidates().into_iter().next();
-                any.ok_or_else(|| ApiError::new(ErrorCode::NotReachable, "no broker's address can be used"))
+                let any = self.cluster.candidates().into_iter().find(|node| routes.may_coordinate(node.endpoint()));
+                any.ok_or_else(|| {
+                    ApiError::new(ErrorCode::NotReachable, "no broker of the client's cluster can be asked")
+                })
             }
         }
     }

@@ -86,7 +86,7 @@ pub enum Error {
     SpansClusters { kind: &'static str, name: String, cluster: Uuid, topics: Vec<String> },
     /// The bootstrap addresses lead to two clusters that each have a topic of this name, and no link says which one is meant.
     #[error(
-        "topic {topic} is in no link, and clusters {} and {} each have one; use a client with the bootstrap addresses of only one",
+        "topic {topic} is in no link, and clusters {} and {} each have one; set home.cluster to the one that you mean",
         clusters[0],
         clusters[1]
     )]

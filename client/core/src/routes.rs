@@ -7,6 +7,7 @@
 //! * A topic that is in no link stays, even while it is deleted. In another cluster its name would stand for another topic.
 //! * The main cluster changes only when the coordinator is redirected, the link of the transactional id has another owner, or the last
 //!   of the topics that it follows has left.
+//! * With `home.cluster`, a new name stands for a topic in no link only in that cluster, whether it answers or not.
 //! * An admin is stationary: it knows one cluster, and so do the readers and writers that share its routes.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -25,7 +26,7 @@ use uuid::Uuid;
 /// Numbers the clusters in the order in which the client has met them.
 pub(crate) type ClusterNo = usize;
 
-/// The cluster that has answered at a bootstrap address.
+/// The home cluster if one is named, and otherwise the one that has answered at a bootstrap address.
 pub(crate) const FIRST: ClusterNo = 0;
 
 /// Where a topic is used, and what was last known of it there.
@@ -40,7 +41,7 @@ struct Place {
 
 #[derive(Debug, Clone)]
 pub(crate) struct Routes {
-    /// Never empty. The first one has no id until a cluster has answered.
+    /// Never empty. The first one has no id until a cluster has answered, or is named as the home.
     clusters: Vec<Arc<Routing>>,
     places: BTreeMap<String, Place>,
     /// The latest turn that was heard of each link. It outlives the link, like the claim of a place.
@@ -51,6 +52,7 @@ pub(crate) struct Routes {
     /// Empty if the client has none.
     pub(crate) transactional_id: String,
     pub(crate) bootstrap: Vec<Endpoint>,
+    has_home: bool,
     is_stationary: bool,
 }
 
@@ -58,12 +60,32 @@ impl Routes {
     pub(crate) fn new() -> Self {
         let (places, turns, group_topics, transactional_id, bootstrap) = Default::default();
         let clusters = vec![Arc::default()];
-        Self { clusters, places, turns, main: FIRST, group_topics, transactional_id, bootstrap, is_stationary: false }
+        let (has_home, is_stationary) = (false, false);
+        Self {
+            clusters,
+            places,
+            turns,
+            main: FIRST,
+            group_topics,
+            transactional_id,
+            bootstrap,
+            has_home,
+            is_stationary,
+        }
     }
 
     /// The routes of a client that stays with the first cluster that answers.
     pub(crate) fn stationary() -> Self {
         Self { is_stationary: true, ..Self::new() }
+    }
+
+    /// Names the first cluster, before any has answered.
+    pub(crate) fn set_home(&mut self, cluster: Uuid) {
+        (self.clusters[FIRST], self.has_home) = (Arc::new(Routing::named(cluster)), true);
+    }
+
+    pub(crate) fn has_home(&self) -> bool {
+        self.has_home
     }
 
     pub(crate) fn is_stationary(&self) -> bool {
@@ -84,7 +106,11 @@ impl Routes {
 
     /// The cluster in which a topic is used, or would be looked up.
     pub(crate) fn place(&self, topic: &str) -> ClusterNo {
-        self.places.get(topic).map_or(self.main, |place| place.cluster)
+        match self.places.get(topic) {
+            Some(place) => place.cluster,
+            None if self.is_left_to_home(topic) => FIRST,
+            None => self.main,
+        }
     }
 
     /// The routing of that cluster.
@@ -134,12 +160,14 @@ impl Routes {
             && Arc::make_mut(&mut self.clusters[cluster]).follow(topic, partition, broker, address, epoch)
     }
 
-    /// Whether the cluster of this answer has taken over some of the topics that it was asked for.
+    /// Whether the cluster of this answer has taken over some of the topics that it was asked for. A client with a home asks no other
+    /// cluster for its coordinator, so there the transactional id counts too.
     pub(crate) fn is_takeover(&self, answer: &RoutingResponse) -> bool {
         let mut theirs = Routing::default();
         !self.is_stationary
             && theirs.update(answer.clone()).is_ok()
-            && theirs.topic_names().any(|name| self.winning_claim(&theirs, name).is_some())
+            && (theirs.topic_names().any(|name| self.winning_claim(&theirs, name).is_some())
+                || (self.has_home && self.has_taken_transactional_id(&theirs)))
     }
 
     /// The claim by which a cluster takes a topic from another one.
@@ -162,9 +190,8 @@ impl Routes {
             // A failover has lost the topic, or the new owner has deleted it.
             (Some(place), None) => (theirs.links.get(&place.link)?.claim, place.claim),
             (None, Some(topic)) if is_with_us(&topic.link) => {
-                // The first owner has taken nothing over.
                 let known = ours.links.get(&topic.link).map(|end| end.claim).unwrap_or_default();
-                (topic.claim, known.max(Claim::FIRST_OWNER))
+                (topic.claim, known.max(ours.least_claim()))
             }
             (None, _) => return None,
         };
@@ -208,7 +235,7 @@ impl Routes {
     fn has_taken_transactional_id(&self, theirs: &Routing) -> bool {
         let ours = &self.clusters[self.main];
         theirs.links.iter().any(|(link, end)| {
-            let to_beat = ours.links.get(link).map_or(Claim::FIRST_OWNER, |known| known.claim);
+            let to_beat = ours.links.get(link).map_or(ours.least_claim(), |known| known.claim);
             let has_won = end.claim.is_owner && end.claim > to_beat && !self.is_over(link, end.claim);
             end.has_transactional_id && end.peer == ours.cluster_id() && has_won
         })
@@ -308,12 +335,9 @@ impl Routes {
         let is_copied = |name: &str, topic: &TopicInfo| {
             main.links.contains_key(&topic.link) || main.topic(name).is_some_and(|copy| copy.id == topic.id)
         };
-        let topics = self.group_topics.iter().map(String::as_str);
-        self.check_in_main(
-            "group",
-            group,
-            topics.filter(|name| self.topic(name).is_some_and(|topic| !is_copied(name, topic))),
-        )
+        let lacks_copy =
+            |name: &&str| self.is_left_to_home(name) || self.topic(name).is_some_and(|topic| !is_copied(name, topic));
+        self.check_in_main("group", group, self.group_topics.iter().map(String::as_str).filter(lacks_copy))
     }
 
     fn check_in_main<'a>(

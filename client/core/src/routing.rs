@@ -127,6 +127,22 @@ pub struct Routing {
 }
 
 impl Routing {
+    /// The routing of a cluster of which only the id is known.
+    pub(crate) fn named(cluster: Uuid) -> Self {
+        Self { cluster: Some(cluster), ..Self::default() }
+    }
+
+    /// Whether this cluster was named, and has not answered yet.
+    pub(crate) fn is_only_named(&self) -> bool {
+        self.cluster.is_some() && self.brokers.is_empty()
+    }
+
+    /// What another cluster has to beat to take a topic from this one, at least. The first owner of a link has taken nothing over, but
+    /// may stand in for a cluster that has never answered.
+    pub(crate) fn least_claim(&self) -> Claim {
+        if self.is_only_named() { Claim::default() } else { Claim::FIRST_OWNER }
+    }
+
     /// The cluster's id, once known.
     pub fn cluster_id(&self) -> Option<Uuid> {
         self.cluster

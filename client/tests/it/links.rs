@@ -127,3 +127,47 @@ async fn an_admin_whose_region_is_lost_does_not_turn_to_the_new_owner() {
     set_role(&west, 2, false);
     assert!(admin.routing().await.is_err());
 }
+
+/// Options with the addresses of both clusters, of which the first is the home.
+fn at_home(home: &Fake, other: &Fake) -> ClientConfig {
+    let id = home.world.lock().cluster_id.to_string();
+    ClientConfig::new(&[other.bootstrap(), home.bootstrap()].join(",")).unwrap().set("home.cluster", &id).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_wait_for_their_home_instead_of_using_a_namesake() {
+    let (east, west) = (Fake::start(1).await, Fake::start(1).await);
+    for cluster in [&east, &west] {
+        cluster.topic("t", 1);
+    }
+    let config = at_home(&east, &west);
+    east.kill(1).await;
+    let impatient = config.clone().set("request.timeout.ms", "300").unwrap();
+    let error = Admin::new(impatient.clone()).delete_topic("t").await.unwrap_err();
+    assert!(error.is_retriable(), "{error}");
+    let error = Consumer::new(ConsumerConfig::with_client(impatient)).subscribe("t", "g").await.unwrap_err();
+    assert!(error.is_retriable(), "{error}");
+    let producer = Producer::new(ProducerConfig::with_client(config.clone()));
+    let error = producer.prepare(&"t".into(), Duration::from_millis(300)).await.unwrap_err();
+    assert!(error.is_retriable(), "{error}");
+
+    east.restart(1).await;
+    write(&producer, "at home").await;
+    assert_eq!(east.with("t", 0, |p| p.values()), ["at home"]);
+    Admin::new(config).delete_topic("t").await.unwrap();
+    assert!(east.world.lock().topics.is_empty());
+    assert!(west.with("t", 0, |p| p.values()).is_empty());
+    assert!(west.world.lock().coordinator.groups.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_member_that_starts_while_its_home_is_lost_follows_the_failover() {
+    let (east, west) = linked().await;
+    let config = ConsumerConfig::with_client(at_home(&east, &west));
+    east.kill(1).await;
+    set_role(&west, 2, false);
+    west.append("t", 0, &batch("after"));
+    let mut consumer = Consumer::new(config);
+    consumer.subscribe("t", "g").await.unwrap();
+    assert_eq!(read(&mut consumer).await, (0, "after".to_owned()));
+}

@@ -71,6 +71,7 @@ impl Admin {
         call: impl Fn(Node, Q, Duration) -> F,
     ) -> Result<A, Error> {
         let mut retry_loop = RetryLoop::new(self, what, attempts);
+        self.cluster.await_home(self.timeout_ms).await?;
         loop {
             let (node, left) = retry_loop.next_node()?;
             match call(node.clone(), request.clone(), left).await {
@@ -213,6 +214,10 @@ impl<'a> RetryLoop<'a> {
         self.attempts.failed(&error, node);
         if error.code.next() == Next::GiveUp {
             return Err(refused(self.what, node.address(), error));
+        }
+        if cluster.routes().has_home() {
+            // Only its brokers are asked, and their addresses may have changed.
+            cluster.refresh_soon();
         }
         let waited = clock.now() - self.start;
         if self.attempts.once && self.attempts.maybe_done {

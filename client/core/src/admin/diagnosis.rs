@@ -234,6 +234,7 @@ impl Admin {
 
     /// As whom the cluster serves this client. Every address is tried once. Errors: `NotLoggedIn`.
     pub async fn who_am_i(&self) -> Result<WhoAmIResponse, Error> {
+        self.cluster.await_home(self.timeout_ms).await?;
         Ok(self.cluster.ask_any(WhoAmIRequest {}, Node::who_am_i).await?.1)
     }
 

@@ -48,7 +48,7 @@ pub use protocol::rpc::pb::txn::v1 as wire_txn;
 /// Administers a cluster. Cheap to clone. Every method fails with [`Error::Unreachable`] or [`Error::Timeout`] if no node answers in time.
 ///
 /// A command is meant for the cluster that it is sent to. So an admin never follows a cluster link, and neither do the consumers and
-/// producers that it makes: they report the refusal of a mirror.
+/// producers that it makes: they report the refusal of a mirror. If the bootstrap addresses are of several clusters, set `home.cluster`.
 #[derive(Debug, Clone)]
 pub struct Admin {
     cluster: Cluster,

@@ -12,7 +12,7 @@ use super::record::{ConsumerRecord, Start};
 use crate::config::ConsumerConfig;
 use crate::coordinator::Coordinator;
 use crate::error::{Effect, Error};
-use crate::limits::{COMMITTED_REPORTED_MS, COMMITTED_TOGETHER, IDLE_MS, INSTANCE_PATIENCE_MS};
+use crate::limits::{COMMITTED_REPORTED_MS, COMMITTED_TOGETHER, IDLE_MS, INSTANCE_PATIENCE_MS, POLL_PAUSE_MS};
 use crate::nodes::Node;
 use crate::retry::{Dice, Retry};
 use crate::routes::ClusterNo;
@@ -145,6 +145,7 @@ pub(super) struct Group {
 /// `request.timeout.ms`. If another member has the instance id, it tries for at least [`INSTANCE_PATIENCE_MS`].
 pub(super) async fn join(shared: &Arc<ConsumerInner>, topics: Topics, name: &str) -> Result<(), Error> {
     let config = &shared.config;
+    shared.cluster.refuse_namesakes(topics.names()).await?;
     shared.cluster.edit_routes(|routes| routes.group_topics = topics.names().iter().cloned().collect());
     let group = Arc::new(Group {
         name: name.to_owned(),
@@ -396,6 +397,11 @@ impl Group {
         shared.cluster.edit_routes(|routes| routes.group_topics.extend(names.iter().map(|name| name.to_string())));
         let leaders = names.iter().map(|name| shared.cluster.topic(name, config.request_timeout_ms));
         let known = join_all(leaders).await;
+        if shared.cluster.routes().check_group(&self.name).is_err() {
+            // The offsets here may be those of a namesake. The next heartbeat reports it.
+            tokio::time::sleep_until(clock.instant(clock.now() + POLL_PAUSE_MS)).await;
+            return Ok(Vec::new());
+        }
         let known: BTreeSet<&Arc<str>> =
             names.iter().zip(known).filter(|(_, topic)| topic.is_ok()).map(|(name, _)| name).collect();
         parts.retain(|part| known.contains(&part.key.topic));

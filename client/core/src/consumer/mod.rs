@@ -120,7 +120,7 @@ impl Consumer {
     ///
     /// A consumer is in one group at a time, so this leaves the previous group. Do not also [`assign`](Consumer::assign) partitions
     /// of these topics. Errors: the group refuses the member, or there is no success within `request.timeout.ms`. If another member
-    /// has the instance id, this tries for at least a minute.
+    /// has the instance id, this tries for at least a minute. [`Error::AmbiguousTopic`]: two clusters have one of the topics.
     pub async fn subscribe(&self, topics: impl Into<Topics>, group: &str) -> Result<(), Error> {
         let topics = topics.into();
         group::leave(&self.shared).await?;

@@ -47,7 +47,7 @@ async fn new_id(cluster: &Cluster, of: Option<ClusterNo>) -> Result<Option<Produ
     let routes = cluster.routes();
     let routing = routes.cluster(of.unwrap_or(routes.main()));
     let mut nodes = cluster.candidates_of(routing);
-    nodes.retain(|node| of.is_none() || !routing.is_stranger(node.endpoint()));
+    nodes.retain(|node| (of.is_none() && !routes.has_home()) || !routing.is_stranger(node.endpoint()));
     let (_, producer) = cluster.ask_among(nodes, InitProducerRequest {}, ask).await?;
     if producer.is_some() {
         return Ok(producer);

@@ -1,7 +1,9 @@
 //! Decides which cluster's topic a new name stands for, if the main cluster has one in no link. Pure.
 //!
-//! It is that of the bootstrap addresses. The name is refused only if those are shown to lead to two clusters that each have such a
-//! topic. A silent address shows nothing, because the survivor's topics have to work while a region is lost.
+//! It is that of `home.cluster`, for which the client waits.
+//!
+//! Without that option it is that of the bootstrap addresses. The name is refused only if those are shown to lead to two clusters that
+//! each have such a topic. A silent address shows nothing, because the survivor's topics have to work while a region is lost.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::{FIRST, Routes};
@@ -10,12 +12,38 @@ use crate::routing::Routing;
 use protocol::metadata::record::Endpoint;
 
 impl Routes {
-    /// Whether a new name is that of a topic in no link in the main cluster, and may mean that of another cluster. A group's topics are
-    /// always those of its coordinator.
-    pub(crate) fn may_have_namesake(&self, name: &str) -> bool {
+    /// Whether a new name is that of a topic in no link in a main cluster that is not the home.
+    pub(super) fn is_left_to_home(&self, name: &str) -> bool {
+        self.has_home && self.main != FIRST && self.is_new_and_unlinked(name)
+    }
+
+    fn is_new_and_unlinked(&self, name: &str) -> bool {
         !self.places.contains_key(name)
-            && !self.group_topics.contains(name)
             && self.clusters[self.main].topic(name).is_some_and(|topic| topic.claim.turn == 0)
+    }
+
+    /// Whether only the main cluster's brokers may be asked for the coordinator. Another bootstrap address may lead to a group of the
+    /// same name in another cluster, which can only be right if a link has taken the group's topics there.
+    pub(crate) fn confines_coordinator(&self) -> bool {
+        let main = &self.clusters[self.main];
+        let mut places = self.group_topics.iter().filter_map(|name| self.places.get(name)).peekable();
+        self.has_home
+            || (!main.links.is_empty()
+                && places.peek().is_some()
+                && places.all(|place| place.cluster == self.main && place.link.is_empty()))
+    }
+
+    /// Whether the node at this address may be asked for the coordinator.
+    pub(crate) fn may_coordinate(&self, address: &Endpoint) -> bool {
+        !(self.clusters[self.main].is_stranger(address) && self.confines_coordinator())
+    }
+
+    /// Whether a new name is that of a topic in no link in the main cluster, and may mean that of another cluster. Once a group is
+    /// joined, its topics are those of its coordinator.
+    pub(crate) fn may_have_namesake(&self, name: &str) -> bool {
+        !self.has_home
+            && self.is_new_and_unlinked(name)
+            && !self.group_topics.contains(name)
             && (self.main != FIRST || !self.possible_peers().is_empty())
     }
 

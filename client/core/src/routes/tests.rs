@@ -353,3 +353,63 @@ fn a_client_with_the_addresses_of_one_cluster_asks_for_no_namesake() {
         assert_eq!(used_in(&routes, "local"), EAST);
     }
 }
+
+fn broker_of(cluster: u128) -> Endpoint {
+    Endpoint { host: cluster.to_string(), port: 9002 }
+}
+
+/// A client whose home is east, which has not answered.
+fn at_home_in_east() -> Routes {
+    let mut routes = Routes::new();
+    routes.set_home(Uuid::from_u128(EAST));
+    routes
+}
+
+#[test]
+fn a_client_whose_home_is_silent_follows_a_link_but_takes_no_namesake() {
+    for turn in [1, 2] {
+        let mut routes = at_home_in_east();
+        assert!(!routes.is_takeover(&from(WEST).topic("local", 9).mirrors("dr", turn, EAST).topic("t", 7).0));
+        assert!(!routes.is_takeover(&from(WEST).owns("other", turn, THIRD).topic("t", 7).0));
+        let west = from(WEST).topic("local", 9).owns("dr", turn, EAST).topic("t", 7);
+        assert!(routes.is_takeover(&west.0));
+        // The second answer finds west as the main cluster, and the third comes after the link was deleted.
+        for said in [west.clone(), west, from(WEST).topic("local", 9).topic("t", 7)] {
+            hear(&mut routes, said);
+            routes.choose_namesake("local", false);
+            routes.look_elsewhere("local");
+            assert_eq!((used_in(&routes, "t"), routes.main()), (WEST, 1));
+            assert_eq!((routes.topic("local"), routes.place("local")), (None, FIRST));
+        }
+        hear(&mut routes, from(EAST).topic("local", 8));
+        assert_eq!(used_in(&routes, "local"), EAST);
+    }
+}
+
+#[test]
+fn a_group_that_has_left_its_home_is_refused_the_namesake_of_a_topic_there() {
+    let mut routes = at_home_in_east();
+    routes.group_topics = ["t", "local"].map(str::to_owned).into();
+    hear(&mut routes, from(WEST).topic("local", 9).owns("dr", 2, EAST).topic("t", 7));
+    assert!(matches!(routes.check_group("g"), Err(Error::SpansClusters { topics, .. }) if topics == ["local"]));
+}
+
+#[test]
+fn a_transactional_id_leaves_a_silent_home_only_along_its_link() {
+    let (mut routes, west) = (at_home_in_east(), from(WEST).owns("dr", 2, EAST));
+    assert!(!routes.is_takeover(&west.0) && !routes.may_coordinate(&broker_of(WEST)));
+    let west = west.with_transactional_id();
+    assert!(routes.is_takeover(&west.0));
+    hear(&mut routes, west);
+    assert!(routes.may_coordinate(&broker_of(WEST)) && !routes.may_coordinate(&broker_of(EAST)));
+}
+
+#[test]
+fn a_group_with_only_topics_in_no_link_is_not_sought_in_another_cluster() {
+    for (topic, may_leave) in [("local", false), ("t", true)] {
+        let mut routes = knowing([east_with_local()]);
+        routes.group_topics = [topic.to_owned()].into();
+        assert!(routes.may_coordinate(&broker_of(EAST)));
+        assert_eq!(routes.may_coordinate(&broker_of(WEST)), may_leave, "{topic}");
+    }
+}

@@ -129,6 +129,9 @@ fn a_client_with_addresses_of_both_clusters_refuses_only_a_namesake_that_it_has_
     runtime.block_on(in_time(async {
         let refused = start().prepare(&"stock".into(), Duration::from_secs(30)).await;
         assert!(matches!(refused, Err(Error::AmbiguousTopic { .. })), "{refused:?}");
+        let member = Consumer::new(ConsumerConfig::new(&both).expect("addresses"));
+        let refused = member.subscribe("stock", "counters").await;
+        assert!(matches!(refused, Err(Error::AmbiguousTopic { .. })), "{refused:?}");
     }));
     pair.east.kill_all();
     runtime.block_on(in_time(async {
