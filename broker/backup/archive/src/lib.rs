@@ -58,7 +58,7 @@ pub use listing::ShortName;
 pub use mapping::Mapped;
 pub use pack::{PackWriter, begins_pack, records_from};
 pub use pins::{Pinned, check_pin_name};
-pub use records::{Part, Piece};
+pub use records::{Part, Piece, Unreadable};
 pub use rows::{LackCause, label, stored_offset, tail_base, time_text};
 pub use state::State;
 pub use summary::{CutSummary, Summary, TopicSummary};

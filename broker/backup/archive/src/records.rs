@@ -20,11 +20,13 @@ use futures_util::future::{self, BoxFuture, FutureExt};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use protocol::batch::{self, BatchInfo};
 use protocol::ids::{TopicId, TopicPartition};
+use protocol::rpc::convert::topic_id_bytes;
+use protocol::rpc::pb::archivist::v1::Suspect;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub enum Part {
     Piece(Piece),
     /// Offsets that cannot be read.
@@ -32,7 +34,17 @@ pub enum Part {
         at: TopicPartition,
         base: u64,
         end: u64,
+        cause: Box<Unreadable>,
     },
+}
+
+/// Why offsets are skipped.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Unreadable {
+    /// What a reader gets instead if it skips nothing.
+    pub error: ArchiveError,
+    /// Where the damage is.
+    pub suspect: Suspect,
 }
 
 /// At least one checked batch, all of one epoch. Compaction may have left holes before and between them.
@@ -54,8 +66,9 @@ impl Archive {
         skip_damaged: bool,
     ) -> BoxStream<'static, Result<Part>> {
         let topics = chosen.topics.iter().filter_map(|id| Some((*id, chosen.state.topic(*id)?.name.clone()))).collect();
+        let cut = chosen.state.head().number;
         match Planner::new(self, chosen, from) {
-            Ok(planner) => Fetcher { archive: self.clone(), topics, skip_damaged }.run(planner),
+            Ok(planner) => Fetcher { archive: self.clone(), cut, topics, skip_damaged }.run(planner),
             Err(error) => stream::iter([Err(error)]).boxed(),
         }
     }
@@ -80,7 +93,7 @@ impl Archive {
             expected: Some((cut.number, hash)),
             ready: VecDeque::new(),
         };
-        Fetcher { archive: self.clone(), topics: BTreeMap::new(), skip_damaged: true }.run(planner)
+        Fetcher { archive: self.clone(), cut: cut.number, topics: BTreeMap::new(), skip_damaged: true }.run(planner)
     }
 }
 
@@ -256,6 +269,7 @@ impl Planner {
 /// Carries reads out.
 struct Fetcher {
     archive: Archive,
+    cut: u64,
     topics: BTreeMap<TopicId, String>,
     skip_damaged: bool,
 }
@@ -333,16 +347,25 @@ impl Fetcher {
 
     fn part(&self, need: &Need, piece: Result<Piece>) -> Result<Part> {
         let (at, base, end) = (need.at, need.offsets.start, need.offsets.end);
-        match piece {
-            Ok(piece) => Ok(Part::Piece(piece)),
-            Err(_) if self.skip_damaged => Ok(Part::Skipped { at, base, end }),
-            Err(damage) => {
-                let (object, reason) = damage.into_object_and_reason();
-                let topic = self.topics.get(&at.topic).map_or("", String::as_str);
-                let lost = format!("offsets {base} to {} of topic {topic}, partition {}", end - 1, at.partition);
-                Err(ArchiveError::Damaged { object, reason: format!("{reason}, so {lost} cannot be read") })
-            }
+        let (object, reason) = match piece {
+            Ok(piece) => return Ok(Part::Piece(piece)),
+            Err(damage) => damage.into_object_and_reason(),
+        };
+        let namer = [Kind::Cut, Kind::Index].into_iter().find_map(|kind| self.archive.names().parse(kind, &object));
+        let topic = self.topics.get(&at.topic).map_or("", String::as_str);
+        let lost = format!("offsets {base} to {} of topic {topic}, partition {}", end - 1, at.partition);
+        let error = ArchiveError::Damaged { object, reason: format!("{reason}, so {lost} cannot be read") };
+        if !self.skip_damaged {
+            return Err(error);
         }
+        let suspect = Suspect {
+            topic_id: topic_id_bytes(at.topic),
+            partition: at.partition,
+            cut: self.cut,
+            place: need.place.as_ref().ok().cloned(),
+            round: namer.map(|(round, _)| round),
+        };
+        Ok(Part::Skipped { at, base, end, cause: Box::new(Unreadable { error, suspect }) })
     }
 }
 

@@ -1,10 +1,10 @@
 //! The archivist: the one broker that writes the cuts of a backup.
 //!
 //! * State: the fold of the cuts that are written, an [`Entry`] for each partition with what has come since, and the step of the round.
-//! * Inputs: images, the results of its jobs, and the time.
+//! * Inputs: images, the results of its jobs, reports of damage, and the time.
 //! * Effects: jobs. A round takes a cut, orders uploads and writes the cut (`rounds`). Seals (`seals`) and keeps (`orders`) follow from
-//!   the written cut. Beside the rounds it reads back what is stored (`checks`, `reviews`, `census`), writes `maps`, and
-//!   repacks the tails of deleted topics (`erasure`).
+//!   the written cut. Beside the rounds it reads back what is stored (`checks`, `reviews`, `census`, `reported`), writes
+//!   `maps`, and repacks the tails of deleted topics (`erasure`).
 //! * Invariants:
 //!   * It continues only a cut of its own cluster, and only with the next number, which one writer can create. If another has been
 //!     faster, it forgets all that is in no cut, and loads the history again. So there is one chain.
@@ -21,6 +21,7 @@ mod inventory;
 mod maps;
 mod orders;
 mod partial;
+mod reported;
 mod reviews;
 mod rounds;
 mod seals;
@@ -58,6 +59,7 @@ use checks::{Checks, Depth};
 pub use erasure::ERASURE_LATE;
 use maps::Maps;
 use orders::Peer;
+use reported::Reported;
 use reviews::Cause;
 pub use reviews::{MENDING, PIN_DAMAGED, WINDOW_DAMAGED};
 use rounds::{Draft, Round};
@@ -126,6 +128,7 @@ struct Work {
     /// The next cut is full and has a new catalog, so that it needs no earlier cut or catalog.
     needs_catalog: bool,
     checks: Checks,
+    reported: Reported,
     maps: Maps,
     /// Places that are stored, and in no cut yet.
     waiting_places: usize,

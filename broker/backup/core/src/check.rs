@@ -161,15 +161,40 @@ pub(crate) fn additions(stored: StoredCut) -> Checked {
     Checked { bytes: stored.size + stored.spare_size, named, damaged: None }
 }
 
-/// Whether the partition was sealed anew since the object was listed. It may then have expired.
+/// Whether the partition's newest index does not lead to the object, as after it was sealed anew. That may then have expired.
 async fn is_replaced(archive: &Archive, check: &Check) -> Result<bool, ArchiveError> {
-    let both = check.object.stretch().zip(check.newest_index.as_ref());
-    let Some((stretch, newest)) = both.filter(|(stretch, newest)| stretch.index != **newest) else { return Ok(false) };
-    match archive.read_index(newest).await {
-        Ok(index) => Ok(index.earlier.iter().all(|earlier| earlier.index.as_ref() != Some(&stretch.index))),
+    let Some((stretch, newest)) = check.object.stretch().zip(check.newest_index.as_ref()) else { return Ok(false) };
+    let is_reached = match &check.object {
+        Object::Pack { pack, places, .. } => {
+            let end = places.last().map_or(0, |(_, place)| place.end);
+            leads_to_pack(archive, newest, pack, end).await
+        }
+        _ if stretch.index == *newest => Ok(true),
+        _ => {
+            let index = archive.read_index(newest).await;
+            index.map(|index| index.earlier.iter().any(|earlier| earlier.index.as_ref() == Some(&stretch.index)))
+        }
+    };
+    match is_reached {
+        Ok(is_reached) => Ok(!is_reached),
         Err(error) if error.is_damage() => Ok(false),
         Err(error) => Err(error),
     }
+}
+
+/// Whether the stretch with the offset before `end` uses this pack. A pack can outlast the index that has first named it.
+async fn leads_to_pack(
+    archive: &Archive,
+    newest: &pb::ObjectRef,
+    pack: &pb::ObjectRef,
+    end: u64,
+) -> Result<bool, ArchiveError> {
+    let mut index = archive.read_index(newest).await?;
+    let earlier = index.earlier.iter().find(|stretch| end <= stretch.end).and_then(|stretch| stretch.index.clone());
+    if let Some(earlier) = earlier {
+        index = archive.read_index(&earlier).await?;
+    }
+    Ok(index.places.iter().any(|place| place.pack.as_ref() == Some(pack)))
 }
 
 pub(crate) async fn read(archive: &Archive, check: &Check) -> Result<Checked, ArchiveError> {
@@ -220,7 +245,7 @@ fn places_of(topics: Vec<pb::TopicRows>) -> Vec<(TopicPartition, pb::Place)> {
     places
 }
 
-fn packs(places: impl IntoIterator<Item = (TopicPartition, pb::Place)>, named_by: &Namer) -> Vec<Object> {
+pub(crate) fn packs(places: impl IntoIterator<Item = (TopicPartition, pb::Place)>, named_by: &Namer) -> Vec<Object> {
     let mut by_id = BTreeMap::<Bytes, (pb::ObjectRef, Vec<_>)>::new();
     for (at, place) in places {
         let Some(pack) = place.pack.clone() else { continue };

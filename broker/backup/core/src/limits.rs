@@ -107,6 +107,9 @@ pub const CHECK_PAUSE_MS: Millis = 20_000;
 pub const REVIEW_PAUSE_MS: Millis = 60_000;
 /// Objects that seem damaged, and wait for their second check. The pass stops meanwhile if there are more.
 pub const SUSPECTS_MAX: usize = 256;
+/// An object that a reader has reported is checked for that only once in this time, ms. A restore that is stuck reports it every few
+/// seconds. At most [`SUSPECTS_MAX`] objects are taken in that time, and the passes find the others.
+pub const REPORTED_MS: Millis = 60 * 60 * 1_000;
 /// Checks that fail for this long are reported, ms. An outage of the store is reported sooner, by the cuts.
 pub const CHECK_TROUBLE_MS: Millis = 10 * 60 * 1_000;
 /// Time between two listings of the objects of a thousand rounds, ms. Stores charge much for listings, and this covers a window of two

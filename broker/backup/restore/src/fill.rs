@@ -15,6 +15,7 @@ use protocol::batch::{self, Header};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::extract::ExtractRequest;
 use protocol::ids::{RestoreId, TopicPartition};
+use protocol::rpc::pb::archivist::v1::Suspect;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,9 +32,12 @@ use crate::share::{Led, Share};
 use crate::source::{Source, extents, reload};
 use crate::target::{Append, Shape, Target};
 
+/// Is told of all records that cannot be read, whether or not the restore skips them.
+pub type OnDamage<'a> = &'a (dyn Fn(Suspect) + Sync);
+
 /// Ends when every partition of the share is filled, and tries again after every error. Drop it, and begin another, when the share
 /// changes.
-pub async fn fill(source: &Source, target: &dyn Target, share: &Share, notes: &Notes) {
+pub async fn fill(source: &Source, target: &dyn Target, share: &Share, notes: &Notes, on_damage: OnDamage<'_>) {
     let (restore, mut pause_ms) = (share.restore.id, BACKOFF_MS_MIN);
     while !unfilled(share, notes).is_empty() {
         let mut pass = Pass {
@@ -46,7 +50,7 @@ pub async fn fill(source: &Source, target: &dyn Target, share: &Share, notes: &N
             bytes: 0,
             has_committed: false,
         };
-        let error = match pass.run(source, share).await {
+        let error = match pass.run(source, share, on_damage).await {
             Ok(()) => None,
             Err(error) => Some(explain(source, &share.restore, error).await),
         };
@@ -93,7 +97,7 @@ struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    async fn run(&mut self, source: &Source, share: &Share) -> Result<(), ApiError> {
+    async fn run(&mut self, source: &Source, share: &Share, on_damage: OnDamage<'_>) -> Result<(), ApiError> {
         let archive = source.open(share.restore.history).await?;
         let chosen = match self.notes.with(self.restore, |notes| notes.chosen.clone()) {
             Some(chosen) => chosen,
@@ -105,7 +109,7 @@ impl Pass<'_> {
         for source in self.lanes.keys().copied().collect::<Vec<_>>() {
             self.recall(source).await;
         }
-        let copied = self.copy(&archive, &chosen, share.restore.skips_damaged).await;
+        let copied = self.copy(&archive, &chosen, share.restore.skips_damaged, on_damage).await;
         for source in self.lanes.keys().copied().collect::<Vec<_>>() {
             self.close(source, copied.is_ok());
         }
@@ -157,19 +161,31 @@ impl Pass<'_> {
         Ok(())
     }
 
-    async fn copy(&mut self, archive: &Archive, chosen: &Chosen, skips_damaged: bool) -> Result<(), ApiError> {
-        let mut parts = archive.records(chosen, &self.unread(), skips_damaged);
+    async fn copy(
+        &mut self,
+        archive: &Archive,
+        chosen: &Chosen,
+        skips_damaged: bool,
+        on_damage: OnDamage<'_>,
+    ) -> Result<(), ApiError> {
+        let mut parts = archive.records(chosen, &self.unread(), true);
         let mut wasted = 0;
         while !self.lanes.is_empty() {
             let Some(part) = parts.next().await else { break };
             let part = part?;
+            if let Part::Skipped { cause, .. } = &part {
+                on_damage(cause.suspect.clone());
+                if !skips_damaged {
+                    return Err(cause.error.clone().into());
+                }
+            }
             wasted += match &part {
                 Part::Piece(piece) if !self.lanes.contains_key(&piece.at) => piece.batches.len(),
                 _ => 0,
             };
             let source = self.take(part);
             if wasted >= WASTED_BYTES_MAX {
-                (parts, wasted) = (archive.records(chosen, &self.unread(), skips_damaged), 0);
+                (parts, wasted) = (archive.records(chosen, &self.unread(), true), 0);
             }
             while let Some(appended) = self.in_flight.next().now_or_never().flatten() {
                 self.finish_append(appended);

@@ -32,7 +32,7 @@ mod undecided;
 
 pub use cancel::cancel;
 pub use cluster::{Asker, Cluster};
-pub use fill::fill;
+pub use fill::{OnDamage, fill};
 pub use goal::Goal;
 pub use notes::Notes;
 pub use overseer::{Done, Job, JobId, Overseer};

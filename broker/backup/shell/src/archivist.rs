@@ -83,13 +83,22 @@ impl Backups {
                 biased;
                 Some(Ok(done)) = running.join_next() => finished = Some(done),
                 Ok(()) = applied.changed() => {}
-                Some((request, reply)) = questions.recv() => {
-                    if let Some(archivist) = archivist.as_mut().filter(|_| request.awaits_cut) {
-                        archivist.hurry();
-                    }
-                    reply.send(self.described(archivist.as_ref(), request.with_topics)).ok();
-                }
+                Some(question) = questions.recv() => self.answer_question(question, archivist.as_mut()),
                 () = sleep(Duration::from_millis(wake_at.saturating_sub(clock::now()))) => {}
+            }
+        }
+    }
+
+    fn answer_question(&self, question: Question, mut archivist: Option<&mut Archivist>) {
+        match question {
+            Question::Describe(request, reply) => {
+                if let Some(archivist) = archivist.as_mut().filter(|_| request.awaits_cut) {
+                    archivist.hurry();
+                }
+                reply.send(self.described(archivist.as_deref(), request.with_topics)).ok();
+            }
+            Question::Damage(report, reply) => {
+                reply.send(archivist.is_some_and(|archivist| archivist.take_damage(report, self.now()))).ok();
             }
         }
     }

@@ -20,7 +20,7 @@ use transport::channel::backup_nodes_client;
 use transport::{clock, machine};
 
 use crate::limits::{APPLIED_MS, ARCHIVIST_POLL_MS, ARCHIVIST_SEARCH_MS, COMMAND_MS, WINDOW_MS};
-use crate::parts::{Backups, expect_backups, expect_encryption};
+use crate::parts::{Backups, Question, expect_backups, expect_encryption};
 use archive::{Archive, ArchiveError, check_conditional_writes, check_pin_name};
 use broker_links::within;
 use broker_requests::Caller;
@@ -192,7 +192,7 @@ impl Backups {
     /// What the archivist knows, if it is on this broker.
     pub async fn describe_here(&self, request: DescribeBackupRequest) -> Result<DescribeBackupResponse, ApiError> {
         let (reply, answer) = oneshot::channel();
-        self.questions.send((request, reply)).await.ok();
+        self.questions.send(Question::Describe(request, reply)).await.ok();
         let absent =
             |_| ApiError::new(ErrorCode::NotCoordinator, format!("broker {} is not the archivist", self.parts.me));
         answer.await.map_err(absent)

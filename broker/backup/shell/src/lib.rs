@@ -2,12 +2,14 @@
 //!
 //! The broker that the controller has appointed runs the archivist (`archivist`), and reports what it knows (`reports`). Every broker takes
 //! the commands of operators (`commands`), does what the archivist asks (`orders`), and has its part in a restore (`restore`).
+//! It tells the archivist of the damage that it meets in the store (`damage`).
 // What is public here is used only by the layers above, and most of it is clear from its name.
 #![allow(missing_docs)]
 
 mod archivist;
 mod commands;
 mod counted;
+mod damage;
 pub mod limits;
 mod lost_start;
 mod orders;

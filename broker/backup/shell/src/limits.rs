@@ -20,6 +20,13 @@ pub const REOPEN_MS: Millis = 60_000;
 /// Work and questions that wait for one of the two threads. Each takes them in at once, so senders hardly ever wait.
 pub const QUEUE_MAX: usize = 64;
 
+/// Unreadable places that wait to be reported to the archivist. It takes fewer objects than that in an hour, so further ones are dropped.
+pub const SIGHTINGS_MAX: usize = 1_024;
+/// Pause before such a report is sent again, ms: a round by default.
+pub const SIGHTING_RETRY_MS: Millis = 5_000;
+/// How often it is sent again. That outlasts a change of the archivist, and one of release 0.3 never takes it.
+pub const SIGHTING_RETRIES: u32 = 12;
+
 /// Time between two reports for health and metrics, ms: heartbeats carry a report only while it is fresh.
 pub const REPORT_INTERVAL_MS: Millis = 1_000;
 /// Pause before the stores are searched again for a backup that a recovery has lost, ms. Each failure is logged.

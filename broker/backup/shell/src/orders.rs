@@ -95,6 +95,10 @@ impl Backups {
                 let checking = self.clone().check_store(check);
                 response.store_checked = Some(self.off_shard(checking).await?);
             }
+            Request::ReportDamage(report) => {
+                running(&image, &request.history)?;
+                self.take_damage_here(report).await?;
+            }
             other => return self.handle_restore_request(other).await,
         }
         Ok(response)

@@ -3,10 +3,11 @@
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use protocol::error::{ApiError, ErrorCode};
-use protocol::ids::{BrokerEpoch, BrokerId, Millis};
+use protocol::ids::{BrokerEpoch, BrokerId, HistoryId, Millis};
 use protocol::metadata::backup::{Backup, Term};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
+use protocol::rpc::pb::archivist::v1::{ReportDamage, Suspect};
 use protocol::rpc::pb::backup::v1::{DescribeBackupRequest, DescribeBackupResponse};
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -44,7 +45,15 @@ pub struct Parts {
 pub(crate) type Work = BoxFuture<'static, ()>;
 
 /// A question to the archivist's thread. It drops the sender if this broker is not the archivist.
-pub(crate) type Question = (DescribeBackupRequest, oneshot::Sender<DescribeBackupResponse>);
+#[derive(Debug)]
+pub(crate) enum Question {
+    Describe(DescribeBackupRequest, oneshot::Sender<DescribeBackupResponse>),
+    /// The answer says whether the archivist has taken it.
+    Damage(ReportDamage, oneshot::Sender<bool>),
+}
+
+/// Damage that this broker has met in a history.
+pub(crate) type Sighting = (HistoryId, Suspect);
 
 #[derive(Debug)]
 struct OpenArchive {
@@ -74,11 +83,17 @@ pub struct Backups {
     pub(crate) writing: Arc<Writing>,
     pub(crate) restores: Restores,
     pub(crate) questions: mpsc::Sender<Question>,
+    pub(crate) sightings: mpsc::Sender<Sighting>,
     work: mpsc::Sender<Work>,
 }
 
 impl Backups {
-    pub(crate) fn new(parts: Parts, work: mpsc::Sender<Work>, questions: mpsc::Sender<Question>) -> Self {
+    pub(crate) fn new(
+        parts: Parts,
+        work: mpsc::Sender<Work>,
+        questions: mpsc::Sender<Question>,
+        sightings: mpsc::Sender<Sighting>,
+    ) -> Self {
         let writing = Writing {
             archive: Mutex::default(),
             throttle: Throttle::default(),
@@ -88,7 +103,7 @@ impl Backups {
             metrics: Mutex::default(),
         };
         let (parts, writing) = (Arc::new(parts), Arc::new(writing));
-        Self { parts, host: Arc::new(RealHost), writing, restores: Restores::default(), questions, work }
+        Self { parts, host: Arc::new(RealHost), writing, restores: Restores::default(), questions, sightings, work }
     }
 
     /// The present term, if it is that of this process.

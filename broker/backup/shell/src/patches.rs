@@ -1,6 +1,6 @@
 //! Reads batches from the backup for a replica that is damaged. The replica's log checks that they are the ones it had.
 
-use archive::{Moment, Part, Topics, Wanted};
+use archive::{Moment, Part, Topics, Unreadable, Wanted};
 use futures_util::StreamExt;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::TopicPartition;
@@ -27,11 +27,18 @@ impl Backups {
             let mut chosen = archive.choose(&wanted).await?;
             let span = chosen.spans.get_mut(&at).ok_or_else(absent)?;
             *span = offsets.start..offsets.end.min(span.end);
-            let (mut parts, mut batches) = (archive.records(&chosen, &[(at, 0)].into(), false), Vec::new());
+            let (mut parts, mut batches) = (archive.records(&chosen, &[(at, 0)].into(), true), Vec::new());
             while batches.len() < bytes
-                && let Some(Part::Piece(piece)) = parts.next().await.transpose()?
+                && let Some(part) = parts.next().await.transpose()?
             {
-                batches.extend_from_slice(&piece.batches);
+                match part {
+                    Part::Piece(piece) => batches.extend_from_slice(&piece.batches),
+                    Part::Skipped { cause, .. } => {
+                        let Unreadable { error, suspect } = *cause;
+                        backups.note_damage(&backup.store, backup.history, suspect);
+                        return Err(ApiError::from(error));
+                    }
+                }
             }
             Ok(batches)
         })

@@ -6,7 +6,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use transport::machine::{SpawnError, Worker};
 
-use crate::limits::QUEUE_MAX;
+use crate::limits::{QUEUE_MAX, SIGHTINGS_MAX};
 use crate::parts::{Backups, Parts, Work};
 use broker_membership::handles::BackupReports;
 
@@ -17,7 +17,8 @@ pub fn start(
     stop: CancellationToken,
 ) -> Result<(Backups, [Worker; 2]), SpawnError> {
     let ((work, queued), (questions, asked)) = (mpsc::channel(QUEUE_MAX), mpsc::channel(QUEUE_MAX));
-    let backups = Backups::new(parts, work, questions);
+    let (sightings, sighted) = mpsc::channel(SIGHTINGS_MAX);
+    let backups = Backups::new(parts, work, questions, sightings);
     let (mover, stop_moving) = (backups.clone(), stop.clone());
     let moving = async move {
         stop_moving.run_until_cancelled(async { tokio::join!(run(queued), mover.run_restores()) }).await;
@@ -25,7 +26,9 @@ pub fn start(
     let archivist = backups.clone();
     let archiving = async move {
         let watching = archivist.watch_for_lost_start(reports.clone());
-        stop.run_until_cancelled(async { tokio::join!(archivist.run_archivist(asked, reports), watching) }).await;
+        let reporting = archivist.report_damage(sighted);
+        stop.run_until_cancelled(async { tokio::join!(archivist.run_archivist(asked, reports), watching, reporting) })
+            .await;
     };
     let moving = Worker::start_with_sockets("backup", move || Ok::<_, SpawnError>(moving))?;
     let archiving = Worker::start_with_sockets("archivist", move || Ok::<_, SpawnError>(archiving))?;

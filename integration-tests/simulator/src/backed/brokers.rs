@@ -246,6 +246,7 @@ impl Broker {
                     reset_group(&self.port, group).await?;
                 }
             }
+            Request::ReportDamage(_) => unreachable!("no simulated broker reports damage"),
         }
         Ok(response)
     }

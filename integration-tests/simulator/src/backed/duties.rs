@@ -130,7 +130,7 @@ impl Backed {
 
 async fn fill(broker: Broker, share: Share) {
     broker.port.rest(0, broker.port.with(|run| run.plan.fill_delay_ms).await).await;
-    restore::fill(&broker.source(), &broker, &share, &broker.notes).await;
+    restore::fill(&broker.source(), &broker, &share, &broker.notes, &|_| {}).await;
 }
 
 /// Waits for a job to end, but not beyond the deadline or the next look at the image.

@@ -134,7 +134,7 @@ impl Specimen {
         let mut parts = archive.records(&chosen, &next, true);
         while let Some(part) = block_on(parts.next()) {
             let (at, offsets) = match part? {
-                Part::Skipped { at, base, end } => (at, base..end),
+                Part::Skipped { at, base, end, .. } => (at, base..end),
                 Part::Piece(piece) => {
                     let offsets = piece.from..piece.infos.last().expect("a piece has a batch").header.next_offset();
                     assert!(

@@ -133,7 +133,7 @@ fn read(
                 logs.get_mut(&piece.at).unwrap().extend_from_slice(&piece.batches);
                 (piece.at, piece.from..piece.infos.last().unwrap().header.next_offset())
             }
-            Part::Skipped { at, base, end } => {
+            Part::Skipped { at, base, end, .. } => {
                 skipped.push((at, base..end));
                 (at, base..end)
             }

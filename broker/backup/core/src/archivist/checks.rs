@@ -12,6 +12,7 @@ use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{Millis, TopicPartition};
 use protocol::rpc::pb::archive::v1 as pb;
 use std::collections::VecDeque;
+use std::mem;
 use std::ops::Range;
 
 use super::reviews::Reviews;
@@ -101,6 +102,11 @@ impl Checks {
         for depth in [Depth::Quick, Depth::Records] {
             self.check_next(depth, state, index.clone());
         }
+    }
+
+    /// Takes an object that was found damaged once. Its second check waits for two cuts, since the next may be on its way already.
+    pub(super) fn suspect(&mut self, depth: Depth, state: &State, object: Object) {
+        self.passes[depth as usize].suspects.push_back((object, state.head().number + 2));
     }
 
     /// What has failed while the whole store was away says nothing about single objects.
@@ -253,8 +259,13 @@ impl Archivist {
     fn begin_check(&mut self, depth: Depth, now: Now) {
         let (state, pass) = (&self.work.state, &mut self.work.checks.passes[depth as usize]);
         if depth == Depth::Records && self.image.backup_settings().check_bytes_per_second == 0 {
-            *pass = Pass { next_at: Some(now.mono + CHECK_PAUSE_MS), ..Pass::default() };
-            return;
+            // Only what somebody has already found damaged is still downloaded.
+            let suspects = mem::take(&mut pass.suspects);
+            let is_rechecking = pass.is_rechecking && !suspects.is_empty();
+            *pass = Pass { next_at: Some(now.mono + CHECK_PAUSE_MS), suspects, is_rechecking, ..Pass::default() };
+            if pass.suspects.is_empty() {
+                return;
+            }
         }
         let Some((object, is_suspect)) = pass.next(state, now.mono) else {
             let is_over = pass.suspects.is_empty();
@@ -302,8 +313,7 @@ impl Archivist {
         pass.add_named(checked.named);
         match checked.damaged.and_then(|(object, why)| Some((pass.follow(state, object)?, why))) {
             Some((object, why)) if is_suspect => self.note_damage(depth, &object, why),
-            // The next cut may be on its way already.
-            Some((object, _)) => pass.suspects.push_back((object, state.head().number + 2)),
+            Some((object, _)) => self.work.checks.suspect(depth, state, object),
             None => {}
         }
     }

@@ -177,6 +177,12 @@ impl Reviews {
         self.doubts_pins = true;
     }
 
+    /// Has the objects of a round checked next, after this review if there is one. Nothing is reported unless that finds damage.
+    pub(super) fn turn_to(&mut self, round: u64, first: Option<Review>) {
+        self.suspects.extend(first);
+        self.suspect_rounds.insert(round);
+    }
+
     /// A loss may hurt the pins and the window's first cut, which must not wait for the days that the rest of the window can take.
     fn turn_to_pins(&mut self) {
         let is_in_rest =

@@ -2,9 +2,11 @@
 
 use archive::store::StoreError;
 use archive::testing::{Fault, Op, Scribe, block_on};
-use archive::{Expiry, Moment};
+use archive::{Expiry, Moment, Part, Topics, Wanted};
+use futures_util::StreamExt;
 use protocol::metadata::record::ConfigResource;
 use protocol::rpc::pb::archive::v1::Pin;
+use protocol::rpc::pb::archivist::v1::{ReportDamage, Suspect};
 
 use super::world::{Running, World, at};
 use crate::check::{self, Check, Earlier, Namer, Object, Stretch, additions};
@@ -531,4 +533,80 @@ fn an_unreadable_stretch_fails_its_check_only_while_the_newest_cut_needs_it() {
         let is_sound = block_on(check::run(&world.archive, order)).is_ok_and(|checked| checked.damaged.is_none());
         assert_eq!(is_sound, !is_needed);
     }
+}
+
+/// What a restore of this cut cannot read.
+fn unreadable(world: &World, cut: u64) -> Vec<Suspect> {
+    let topics = Topics::Named(vec!["orders".to_owned()]);
+    let wanted = Wanted { moment: Moment::Cut(cut), topics, groups: true, inexact: false };
+    let chosen = block_on(world.archive.choose(&wanted)).unwrap();
+    let from = chosen.spans.keys().map(|at| (*at, 0)).collect();
+    let parts = block_on(world.archive.records(&chosen, &from, true).collect::<Vec<_>>());
+    let suspects = parts.into_iter().filter_map(|part| match part.unwrap() {
+        Part::Skipped { cause, .. } => Some(cause.suspect),
+        Part::Piece(_) => None,
+    });
+    suspects.collect()
+}
+
+fn report_damage(world: &World, running: &mut Running, cut: u64) {
+    assert!(running.archivist.take_damage(ReportDamage { suspects: unreadable(world, cut) }, world.now));
+}
+
+/// The size stays, so only reading the object shows it.
+fn zero(world: &World, name: &str) {
+    world.store.put(name, vec![0; world.store.get(name).unwrap().len()].into());
+}
+
+#[test]
+fn a_pack_that_a_restore_cannot_read_is_uploaded_again_if_the_newest_cut_needs_it_even_without_regular_checks() {
+    let generations = |world: &World| [0, 1].map(|number| world.copy(number).generation);
+    let mut needs = Vec::new();
+    for name in names(&backed_up().0, "/pack") {
+        let (mut world, mut running) = backed_up();
+        world.configure(ConfigResource::Cluster, "backup.check.bytes.per.second", "0");
+        let (last, before) = (world.newest_cut(), generations(&world));
+        zero(&world, &name);
+        world.run(&mut running, PATIENCE_MS);
+        assert_eq!(generations(&world), before, "no check has noticed {name}");
+
+        let is_needed = !unreadable(&world, last).is_empty();
+        (1..=last).for_each(|cut| report_damage(&world, &mut running, cut));
+        world.run(&mut running, 2 * PATIENCE_MS);
+        assert_restorable(&world, &running, &name);
+        assert_eq!(generations(&world) != before, is_needed, "{name}");
+        needs.push(is_needed);
+    }
+    assert!(needs.contains(&true) && needs.contains(&false));
+}
+
+#[test]
+fn a_reported_pack_that_the_archivist_can_read_costs_no_upload() {
+    let (mut world, mut running) = backed_up();
+    let before = [0, 1].map(|number| world.copy(number));
+    for name in names(&world, "/pack") {
+        let sound = world.store.get(&name).unwrap();
+        zero(&world, &name);
+        report_damage(&world, &mut running, world.newest_cut());
+        world.store.put(&name, sound);
+    }
+    world.run(&mut running, PATIENCE_MS);
+    assert_eq!([0, 1].map(|number| world.copy(number).generation), before.map(|copy| copy.generation));
+    assert_eq!(world.problems(&running), [""; 0]);
+}
+
+#[test]
+fn a_pack_of_an_older_cut_that_a_restore_cannot_read_is_mended_first() {
+    let (mut world, _) = backed_up();
+    let records = world.restored(Moment::Cut(2));
+    // The newest cut has the records of the larger one sealed.
+    let packs = names(&world, "/packs/000000/000/000000000002-");
+    zero(&world, packs.iter().max_by_key(|name| world.store.get(name).unwrap().len()).unwrap());
+    let mut running = world.begin_term(false);
+    assert!(!running.archivist.take_damage(ReportDamage::default(), world.now), "it has not loaded the history");
+    world.run(&mut running, 0);
+    report_damage(&world, &mut running, 2);
+    // That leaves time for one review.
+    world.run(&mut running, REVIEW_PAUSE_MS);
+    assert!(world.restored(Moment::Cut(2)) == records);
 }

@@ -4,10 +4,11 @@ use archive::Expiry;
 use archive::store::StoreError;
 use archive::testing::{Fault, Op, batch, block_on, partition};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use protocol::batch::{self as batches, BatchInfo, Limits, Origin};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::ids::{LeaderEpoch, RestoreId};
-use protocol::rpc::pb::archivist::v1::RestoreSurvey;
+use protocol::rpc::pb::archivist::v1::{RestoreSurvey, Suspect};
 use protocol::rpc::pb::backup::v1::RestoreBackupRequest;
 use protocol::rpc::pb::backup::v1::restore_backup_request::Moment;
 
@@ -124,6 +125,20 @@ fn appends_do_not_wait_for_commits_and_nothing_is_filled_without_them() {
     assert!(!world.fill());
     assert!(world.logs.0.lock().appends >= 4);
     assert_eq!(filled(&world), [false, false]);
+}
+
+#[test]
+fn a_place_that_cannot_be_read_is_passed_on_whether_or_not_it_is_skipped() {
+    for skip_damaged in [false, true] {
+        let mut world = rounds(1);
+        lose_a_round(&mut world);
+        let newest = world.round();
+        world.restore(&RestoreBackupRequest { skip_damaged, ..whole() }).unwrap();
+        let met = Mutex::new(Vec::<Suspect>::new());
+        assert_eq!(world.fill_reporting(&|suspect| met.lock().push(suspect)), skip_damaged);
+        let first = met.into_inner().remove(0);
+        assert_eq!((first.cut, first.place.map(|place| place.base)), (newest, Some(10)));
+    }
 }
 
 #[test]

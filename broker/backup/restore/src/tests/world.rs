@@ -26,7 +26,7 @@ use protocol::rpc::{access as rights, backup, convert};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::{Append, Asker, Cluster, Notes, Plan, Shape, Share, Source, Target};
+use crate::{Append, Asker, Cluster, Notes, OnDamage, Plan, Shape, Share, Source, Target};
 
 /// It leads every partition.
 pub(crate) const LEADER: BrokerId = BrokerId(1);
@@ -417,8 +417,12 @@ impl World {
 
     /// Fills for a while, and returns whether that has ended.
     pub(crate) fn fill(&self) -> bool {
+        self.fill_reporting(&|_| {})
+    }
+
+    pub(crate) fn fill_reporting(&self, on_damage: OnDamage<'_>) -> bool {
         let share = self.share();
-        let mut filling = Box::pin(crate::fill(&self.source, &self.logs, &share, &self.notes));
+        let mut filling = Box::pin(crate::fill(&self.source, &self.logs, &share, &self.notes, on_damage));
         (0..1_000).any(|_| filling.as_mut().now_or_never().is_some())
     }
 }

@@ -54,7 +54,8 @@ impl Backups {
             sleep(Duration::from_millis(RESTORE_STORE_RETRY_MS)).await;
         };
         let leaders = Leaders::start(self.parts.context.clone());
-        restore::fill(&source, &leaders, share, notes).await;
+        let on_damage = |suspect| self.note_damage(&share.restore.store, share.restore.history, suspect);
+        restore::fill(&source, &leaders, share, notes, &on_damage).await;
         drop(leaders);
         pending().await
     }

@@ -84,7 +84,7 @@ pub(super) async fn run(arguments: &Arguments, out: Output) -> Result<Exit, Fail
         {
             match part.map_err(failed)? {
                 Part::Piece(piece) => printer.batches(piece.at, from[&piece.at], &piece.batches)?,
-                Part::Skipped { at, base, end } => printer.skipped(at, base, end),
+                Part::Skipped { at, base, end, .. } => printer.skipped(at, base, end),
             }
         }
         from = printer.end_pass();

@@ -1,0 +1,92 @@
+//! Takes the damage that restores and the repairs of logs have run into, and has `checks` and `reviews` turn to it.
+//!
+//! It never decides that something is damaged, because the reader may have wanted an older cut, or have had a bad connection. A
+//! reported pack counts as found once, so one check of the archivist's own decides.
+
+use archive::{ShortName, State};
+use protocol::ids::{Millis, TopicPartition};
+use protocol::rpc::convert::topic_id;
+use protocol::rpc::pb::archivist::v1::{ReportDamage, Suspect};
+use std::collections::BTreeMap;
+
+use super::checks::{Depth, needed, newest_index};
+use super::{Archivist, Now, Step};
+use crate::check::{Namer, Object, packs};
+use crate::limits::{REPORTED_MS, SUSPECTS_MAX};
+use crate::review::{Keeper, Review};
+
+/// The objects that were reported lately, and when.
+#[derive(Debug, Default)]
+pub(super) struct Reported(BTreeMap<ShortName, Millis>);
+
+impl Reported {
+    /// Returns whether the object is to be checked.
+    fn admit(&mut self, object: &Object, now: Millis) -> bool {
+        self.0.retain(|_, since| now < *since + REPORTED_MS);
+        let is_new = self.0.len() < SUSPECTS_MAX && !self.0.contains_key(&object.name());
+        if is_new {
+            self.0.insert(object.name(), now);
+        }
+        is_new
+    }
+}
+
+/// The pack as a part of the newest cut's sealed stretches. Its check finds out whether it is one.
+fn as_sealed(state: &State, pack: Object) -> Option<Object> {
+    let Object::Pack { pack, mut places, .. } = pack else { return None };
+    // A pack that several partitions share is in no stretch, so any of them will do.
+    let stretch = newest_index(state, places.first()?.0)?.stretch()?.clone();
+    places.retain(|(at, place)| *at == stretch.at && place.end <= stretch.end);
+    needed(state, Object::Pack { pack, named_by: Namer::Index(stretch), places })
+}
+
+impl Archivist {
+    /// Returns false while it loads the history. The report then has to come again.
+    pub fn take_damage(&mut self, report: ReportDamage, now: Now) -> bool {
+        if matches!(self.step, Step::Loading) {
+            return false;
+        }
+        let mut by_cut = BTreeMap::<u64, Vec<_>>::new();
+        for Suspect { topic_id: id, partition, cut, place, round } in report.suspects {
+            let Ok(topic) = topic_id(&id) else { continue };
+            let at = TopicPartition { topic, partition };
+            match place {
+                Some(place) => by_cut.entry(cut).or_default().push((at, place)),
+                None => self.doubt_namers(at, round, now.mono),
+            }
+        }
+        for (cut, places) in by_cut {
+            for pack in packs(places, &Namer::Cut(cut)) {
+                self.doubt_pack(cut, pack, now.mono);
+            }
+        }
+        true
+    }
+
+    /// Other cuts may need other places of the pack, so its round is reviewed too.
+    fn doubt_pack(&mut self, cut: u64, pack: Object, now: Millis) {
+        if !self.work.reported.admit(&pack, now) {
+            return;
+        }
+        let (state, checks) = (&self.work.state, &mut self.work.checks);
+        let review = Review::check(Keeper::Window, cut, pack.clone(), true);
+        checks.reviews[Depth::Records as usize].turn_to(pack.round(), Some(review));
+        if let Some(object) = needed(state, pack.clone()).or_else(|| as_sealed(state, pack)) {
+            checks.suspect(Depth::Records, state, object);
+        }
+    }
+
+    /// An index or a cut has not told where some records of the partition are.
+    fn doubt_namers(&mut self, at: TopicPartition, round: Option<u64>, now: Millis) {
+        let (state, checks) = (&self.work.state, &mut self.work.checks);
+        for object in newest_index(state, at).into_iter().chain(round.map(Object::Cut)) {
+            if !self.work.reported.admit(&object, now) {
+                continue;
+            }
+            if let Object::Cut(round) = object {
+                checks.reviews[Depth::Quick as usize].turn_to(round, None);
+            }
+            checks.check_next(Depth::Quick, state, object);
+        }
+    }
+}
