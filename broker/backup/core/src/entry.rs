@@ -16,6 +16,7 @@ use std::mem;
 use crate::continuation::{add_prefixes, empty, later, restarted};
 use crate::digest;
 use crate::proven::go_back;
+use crate::repack::RepackedTail;
 
 #[derive(Debug, Default)]
 pub(crate) struct Entry {
@@ -67,6 +68,8 @@ pub(crate) struct Entry {
     /// The copy of a seal that has run out of time, with the number and the `elapsed_ms` of its cut.
     pub(crate) unsealed: Option<Box<(pb::Copy, (u64, u64))>>,
     pub(crate) repack_failure: Option<Box<RepackFailure>>,
+    /// The `tail_began_ms` that the next cut keeps, because a repack has left some of the tail in its old packs.
+    shared_since_ms: Option<u64>,
     /// The keep that its replicas were last sent, and the partition's epoch at that time.
     pub(crate) keep_sent: Option<(pb::Position, PartitionEpoch)>,
 }
@@ -334,12 +337,16 @@ impl Entry {
     }
 
     /// Replaces the tail with the same batches in packs of its own. A generation names each offset once, so that begins a new one.
-    pub(crate) fn adopt_repacked(&mut self, places: Vec<pb::Place>) {
-        self.copy.tail_bytes = places.iter().map(|place| u64::from(place.length)).sum();
-        // All of the tail could be read, so only damage to the sealed stretches is left.
-        self.copy.damaged_from = self.copy.damaged_from.filter(|offset| *offset < tail_base(&self.copy));
-        (self.is_new, self.reusable, self.repack_failure) = (true, places.clone(), None);
-        self.places = places;
+    pub(crate) fn adopt_repacked(&mut self, tail: RepackedTail) {
+        self.copy.tail_bytes = tail.places.iter().map(|place| u64::from(place.length)).sum();
+        if tail.is_whole() {
+            // Only damage to the sealed stretches is left.
+            self.copy.damaged_from = self.copy.damaged_from.filter(|offset| *offset < tail_base(&self.copy));
+            self.repack_failure = None;
+        } else {
+            self.shared_since_ms = Some(self.copy.tail_began_ms);
+        }
+        (self.is_new, self.places, self.reusable) = (true, tail.places, tail.own);
     }
 
     /// Lets go of an index or a tail that lies wholly below the log start.
@@ -371,7 +378,8 @@ impl Entry {
         }
         let base = tail_base(&self.copy);
         if self.places.first().is_some_and(|place| place.base == base) {
-            (self.copy.tail_since, self.copy.tail_began_ms) = (number, elapsed_ms);
+            self.copy.tail_since = number;
+            self.copy.tail_began_ms = self.shared_since_ms.take().unwrap_or(elapsed_ms);
         }
         let Self { start, end, leader_epoch, rewinds, .. } = *self;
         let first = self.copy.first;

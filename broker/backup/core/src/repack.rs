@@ -1,7 +1,8 @@
 //! Repacks the tails of deleted topics: copies them within the store into packs of their own, so that the shared ones can expire.
 //!
 //! * Effects: packs. They count only once a cut names them.
-//! * Invariants: every batch stays as it was. A tail is repacked as a whole or not at all. No log is read.
+//! * Invariants: every batch stays as it was. A place that cannot be read stays where it is, since its pack may be put back. A tail
+//!   whose places are not all known is not repacked. No log is read.
 
 use archive::{Archive, PackWriter, Part, Piece, stored_offset, tail_base};
 use futures_util::StreamExt;
@@ -24,8 +25,22 @@ pub struct Repack {
     pub(crate) tuning: Tuning,
 }
 
-/// The new places of each tail that could be read.
-pub(crate) type Repacked = BTreeMap<TopicPartition, Vec<pb::Place>>;
+/// Where a tail is after its repack.
+#[derive(Debug)]
+pub struct RepackedTail {
+    pub(crate) places: Vec<pb::Place>,
+    /// Those among them that are in its new packs.
+    pub(crate) own: Vec<pb::Place>,
+}
+
+impl RepackedTail {
+    /// Whether all of it could be read.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.own.len() == self.places.len()
+    }
+}
+
+pub(crate) type Repacked = BTreeMap<TopicPartition, RepackedTail>;
 
 pub(crate) async fn run(archive: &Archive, order: &Repack) -> Result<Repacked, ApiError> {
     let copies = order.rows.iter().filter_map(|(at, row)| Some((*at, row.copy.as_ref()?)));
@@ -43,7 +58,15 @@ pub(crate) async fn run(archive: &Archive, order: &Repack) -> Result<Repacked, A
                     tail.take(&piece).await?;
                 }
             }
-            Part::Skipped { at, .. } => drop(tails.remove(&at)),
+            Part::Skipped { at, base, end, cause } => {
+                let Some(place) = cause.suspect.place.filter(|place| (place.base, place.end) == (base, end)) else {
+                    tails.remove(&at);
+                    continue;
+                };
+                if let Some(tail) = tails.get_mut(&at) {
+                    tail.leave(place)?;
+                }
+            }
         }
         let wait_ms = throttle.wait_ms(host.now_ms());
         if wait_ms > 0 {
@@ -52,7 +75,7 @@ pub(crate) async fn run(archive: &Archive, order: &Repack) -> Result<Repacked, A
     }
     let mut repacked = Repacked::new();
     for (at, tail) in tails {
-        repacked.extend(tail.finish().await?.map(|places| (at, places)));
+        repacked.extend(tail.finish().await?.map(|tail| (at, tail)));
     }
     Ok(repacked)
 }
@@ -91,19 +114,30 @@ impl<'a> Tail<'a> {
         Ok(())
     }
 
+    /// Takes a place that cannot be read.
+    fn leave(&mut self, place: pb::Place) -> Result<(), ApiError> {
+        self.add_gathered()?;
+        self.offset = place.end;
+        self.places.push(place);
+        Ok(())
+    }
+
     fn add_gathered(&mut self) -> Result<(), ApiError> {
         self.places.extend(self.pack.add(self.at, &mem::take(&mut self.gathered), self.offset)?);
         self.offset = self.places.last().map_or(self.offset, |place| place.end);
         Ok(())
     }
 
-    /// None if the store has not given all of it.
-    async fn finish(mut self) -> Result<Option<Vec<pb::Place>>, ApiError> {
+    /// None if the places do not reach its end.
+    async fn finish(mut self) -> Result<Option<RepackedTail>, ApiError> {
         self.add_gathered()?;
         if self.offset != self.end {
             return Ok(None);
         }
         self.archive.write_pack(self.pack).await?;
-        Ok(Some(self.places))
+        let round = self.order.cut.number + 1;
+        let own = self.places.iter().filter(|place| place.pack.as_ref().is_some_and(|pack| pack.round == round));
+        let own = own.cloned().collect();
+        Ok(Some(RepackedTail { places: self.places, own }))
     }
 }

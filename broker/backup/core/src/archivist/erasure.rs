@@ -4,7 +4,7 @@
 //! store. That would not help a live partition without a leader: no cut is complete meanwhile, and expiry keeps the last one that was.
 //!
 //! Invariants: one job runs at a time. Its places count only for the copy that they were made from. Nothing here gives a tail up: the
-//! backup may have the last copy of those records.
+//! backup may have the last copy of those records. So a damaged pack stays, but none of the others that the tail has shared.
 
 use archive::{stored_offset, tail_base};
 use protocol::error::ApiError;
@@ -20,17 +20,21 @@ use crate::jobs::{Job, StoreJob};
 use crate::limits::{
     ERASURE_SEAL_PERIODS, REPACK_ATTEMPTS, REPACK_PARTITIONS_MAX, REPACK_SEAL_PERIODS, SEAL_TROUBLE_MS,
 };
-use crate::repack::{Repack, Repacked};
+use crate::repack::{Repack, Repacked, RepackedTail};
 
 /// The kind of the problem that erased records may stay in the store beyond their deadline.
 pub const ERASURE_LATE: &str = "backup-erasure-late";
 
 const HOUR_MS: Millis = 3_600_000;
 
+fn offsets_in(places: &[pb::Place]) -> u64 {
+    places.iter().map(|place| place.end.saturating_sub(place.base)).sum()
+}
+
 /// How long the row has had a tail, if some of that is in packs that other partitions may share.
 fn shared_ms(row: &pb::Row, elapsed_ms: u64) -> Option<Millis> {
     let copy = row.copy.as_ref()?;
-    let own: u64 = row.reusable.iter().map(|place| place.end.saturating_sub(place.base)).sum();
+    let own = offsets_in(&row.reusable);
     (stored_offset(copy).saturating_sub(tail_base(copy)) > own).then_some(elapsed_ms.saturating_sub(copy.tail_began_ms))
 }
 
@@ -109,20 +113,22 @@ impl Archivist {
             // The leader of a restored topic seals the tail, and may still complete earlier cuts in this generation.
             let is_deleted = self.is_deleted(*at);
             let Some(entry) = self.work.entries.get_mut(at).filter(|_| is_deleted) else { continue };
-            match repacked.remove(at) {
-                Some(places) if entry.is_as_written(*generation, *mark) => {
-                    self.work.waiting_places += places.len();
-                    entry.adopt_repacked(places);
-                }
-                Some(_) => {}
-                None => {
-                    entry.repack_failure = Some(Box::new(failure.clone()));
-                    // The repair waits until the topic is restored, and no cut counts from then until it is done.
-                    if is_damage && entry.is_as_written(*generation, *mark) {
-                        let base = tail_base(&entry.copy);
-                        entry.copy.damaged_from = Some(entry.copy.damaged_from.map_or(base, |first| first.min(base)));
-                    }
-                }
+            let (tail, is_as_written) = (repacked.remove(at), entry.is_as_written(*generation, *mark));
+            let is_whole = tail.as_ref().is_some_and(RepackedTail::is_whole);
+            // Another attempt may only have met the same damage.
+            let own = self.work.state.row(*at).map_or(0, |row| offsets_in(&row.reusable));
+            if let Some(tail) = tail.filter(|tail| is_as_written && (is_whole || offsets_in(&tail.own) > own)) {
+                self.work.waiting_places += tail.places.len();
+                entry.adopt_repacked(tail);
+            }
+            if is_whole {
+                continue;
+            }
+            entry.repack_failure = Some(Box::new(failure.clone()));
+            // The repair waits until the topic is restored, and no cut counts from then until it is done.
+            if is_damage && is_as_written {
+                let base = tail_base(&entry.copy);
+                entry.copy.damaged_from = Some(entry.copy.damaged_from.map_or(base, |first| first.min(base)));
             }
         }
     }

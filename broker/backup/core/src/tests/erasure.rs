@@ -87,6 +87,30 @@ fn the_packs_that_a_deleted_topic_shared_expire_and_it_keeps_every_record() {
 }
 
 #[test]
+fn a_damaged_pack_keeps_no_other_that_a_deleted_topic_shared_and_can_still_be_put_back() {
+    let (mut world, mut running, shared) = unsealed();
+    let left = |world: &World| packs(world).into_iter().filter(|name| shared.contains(name)).collect::<Vec<_>>();
+    delete(&mut world);
+    world.run(&mut running, ROUND_MS);
+    let sound = world.store.get(&shared[1]).unwrap();
+    world.store.put(&shared[1], vec![0; sound.len()].into());
+    world.run(&mut running, REPACK_MS + ROUND_MS);
+    expire(&mut world, &mut running);
+    assert_eq!(left(&world), shared[1..2].to_vec());
+
+    world.store.put(&shared[1], sound);
+    world.run(&mut running, REPACK_MS + ROUND_MS);
+    expire(&mut world, &mut running);
+    assert!(left(&world).is_empty());
+
+    restore(&mut world);
+    world.log(0).damaged_below = 39;
+    world.produce(0, 1);
+    world.run(&mut running, 2 * ROUND_MS);
+    world.assert_backed_up();
+}
+
+#[test]
 fn a_slow_repack_holds_up_expiry_and_counts_only_if_the_topic_is_still_deleted() {
     for is_restored in [false, true] {
         let (mut world, mut running, _) = unsealed();
@@ -118,8 +142,8 @@ fn a_deleted_topic_that_cannot_be_repacked_is_named_by_every_archivist_until_it_
     delete(&mut world);
     world.run(&mut running, ROUND_MS);
     world.store.remove(&shared[1]);
-    let before = world.copy(0);
     world.run(&mut running, DEADLINE_MS - SEAL_MS);
+    let before = world.copy(0);
     assert_eq!(late(&world, &running), None);
     world.run(&mut running, SEAL_MS);
     let message = late(&world, &running).unwrap();
