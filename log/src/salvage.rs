@@ -2,7 +2,8 @@
 //!
 //! Records keep their offsets and dates. A transaction's records before a hole are left out if its producer goes on after it: the hole
 //! may have had an abort marker, and the next marker would then commit them. A mirror or a backup may have those records already,
-//! so the hole gets an abort marker for them.
+//! so the hole gets an abort marker for them. That cannot cover a transaction of which nothing is left, or more than fit. So the last batch
+//! of each hole [says so](Header::ends_hole), and a mirror does not pass it with a transaction from before the salvage.
 
 mod reader;
 
@@ -93,9 +94,9 @@ pub struct Abort {
 }
 
 impl Abort {
-    fn batch(&self, leader_epoch: u32) -> Vec<u8> {
+    fn batch(&self, leader_epoch: u32, ends_hole: bool) -> Vec<u8> {
         let mut builder = BatchBuilder::new(Compression::None);
-        builder.set_producer(self.producer_id, self.producer_epoch, -1);
+        builder.set_producer(self.producer_id, self.producer_epoch, if ends_hole { Header::END_OF_HOLE } else { -1 });
         // The key is a version and the type of an abort. The value is a version and the lowest coordinator epoch.
         let (key, value): (&[u8], &[u8]) = (&[0; 4], &[0; 6]);
         builder.push(self.timestamp, Some(key), Some(value), &[]).expect("its record has a few bytes");
@@ -104,6 +105,24 @@ impl Abort {
         batch::stamp(&mut marker, self.offset, leader_epoch);
         marker
     }
+}
+
+/// Brings a log to the end of a hole. `aborts` are those of all holes, by offset. `epoch` counts only if the log has none yet.
+fn fill_hole(log: &mut Log, hole: &Range<u64>, aborts: &[Abort], epoch: u32) -> Result<(), LogError> {
+    let (last, epoch) = (hole.end - 1, log.last_epoch().unwrap_or(epoch));
+    let below = |offset: u64| aborts.partition_point(|abort| abort.offset < offset);
+    for abort in &aborts[below(hole.start)..below(hole.end)] {
+        log.append_gap(abort.offset, epoch)?;
+        log.append(abort.offset, &abort.batch(epoch, abort.offset == last))?;
+    }
+    if log.end_offset() <= last {
+        // A gap of several offsets would be cut or replaced for a copy that ends inside it.
+        let mut end = batch::gap(last, hole.end, epoch);
+        batch::set_producer(&mut end, -1, -1, Header::END_OF_HOLE);
+        log.append_gap(last, epoch)?;
+        log.append(last, &end)?;
+    }
+    Ok(())
 }
 
 /// The files of a damaged log.
@@ -300,7 +319,7 @@ impl<'a> DamagedFiles<'a> {
         begin_at(&mut log, start)?;
         log.expect_times(HeaderTimes::Unchecked);
         let mut dated = self.dated()?.into_iter().peekable();
-        let mut aborts = examined.aborts.iter().peekable();
+        let mut holes = examined.lost.iter().peekable();
         let found = self.walk(&mut |Intact { header, bytes, .. }| {
             if header.next_offset() > examined.offsets.end {
                 return Ok(());
@@ -309,10 +328,8 @@ impl<'a> DamagedFiles<'a> {
             if base < start {
                 begin_at(&mut log, base)?;
             }
-            while let Some(abort) = aborts.next_if(|abort| abort.offset < base) {
-                log.append_gap(abort.offset, epoch)?;
-                let marker = abort.batch(log.last_epoch().unwrap_or(epoch));
-                log.append(abort.offset, &marker)?;
+            while let Some(hole) = holes.next_if(|hole| hole.end <= base) {
+                fill_hole(&mut log, hole, &examined.aborts, epoch)?;
             }
             log.append_gap(base, epoch)?;
             let next_undecided = examined.undecided.partition_point(|offsets| offsets.end <= base);

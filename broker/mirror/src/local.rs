@@ -39,7 +39,13 @@ impl LocalLeaders {
         let (reply, answer) = oneshot::channel();
         self.send(at, Request::LogShape { at, reply });
         async move {
-            let shape = |LogShape { leader_epoch, start, end, epochs, .. }| Shape { leader_epoch, start, end, epochs };
+            let shape = |LogShape { leader_epoch, start, end, epochs, open, .. }| Shape {
+                leader_epoch,
+                start,
+                end,
+                epochs,
+                open,
+            };
             answer.await.unwrap_or_else(|_| Err(stopped())).map(shape).map_or_else(Done::Failed, Done::Shape)
         }
     }

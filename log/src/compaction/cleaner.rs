@@ -207,7 +207,8 @@ impl Cleaner {
             false => self.filter_records(header, batch),
         };
         let is_needed = self.rules.producers.range(header.base_offset..=header.last_offset()).next().is_some();
-        if is_needed && retention == BatchRetention::Delete {
+        // A mirror has to find the end of a hole however late it gets there.
+        if (is_needed || header.ends_hole()) && retention == BatchRetention::Delete {
             BatchRetention::Rewrite(batch::without_records(header))
         } else {
             retention

@@ -256,6 +256,31 @@ fn a_hole_without_room_for_all_aborts_is_reported_and_counts_as_forgotten() {
 }
 
 #[test]
+fn the_last_batch_of_each_hole_says_so_also_after_a_compaction() {
+    let steps = [(7, false), (7, false), (7, true), (8, false), (9, false), (8, true), (8, false), (8, true)];
+    let disk = damaged_transactions(&steps, &[1, 2, 4, 5]);
+    let (_, kept) = salvaged(&disk);
+    assert_eq!(aborts(&kept), [(5, 8)]);
+    let ends = |log: &Log| -> Vec<(u64, u64, i32)> {
+        let ends = read_all(log).into_iter().map(|batch| header(&batch)).filter(Header::ends_hole);
+        ends.map(|end| (end.base_offset, end.next_offset(), end.base_sequence)).collect()
+    };
+    let (log, _) = Log::open(Arc::new(disk), Path::new("/data/new"), tiny()).expect("it is sound");
+    // The next release has to find those that this one has written.
+    assert_eq!(ends(&log), [(2, 3, -2), (5, 6, -2)]);
+
+    let written = numbered();
+    let (disk, files) = stored(&written);
+    disk.flip(&files[0], SEGMENT_HEADER_BYTES + 2 * written[0].len() as u64 - 1, 1).expect("it exists");
+    salvaged(&disk);
+    let (mut log, _) = Log::open(Arc::new(disk), Path::new("/data/new"), tiny()).expect("it is sound");
+    log.roll().expect("roll");
+    log.sync().expect("sync");
+    assert!(!compact(&mut log, eager(0)).expect("a sound disk").is_empty());
+    assert_eq!(ends(&log), [(3, 4, -2)]);
+}
+
+#[test]
 fn a_mirror_ends_before_its_first_hole_and_the_damaged_log_stays() {
     let steps = [(8, false), (8, true), (7, false), (7, true), (7, false), (7, false), (7, true)];
     for (is_compacted, end) in [(false, 3), (true, 0)] {

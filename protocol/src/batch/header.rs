@@ -106,6 +106,8 @@ impl Header {
     pub const CRC_FROM: usize = 21;
     /// End of the largest timestamp.
     pub(super) const MAX_TIMESTAMP_END: usize = 43;
+    /// The base sequence of a batch that [ends a hole](Header::ends_hole). Readers take every negative one for none.
+    pub const END_OF_HOLE: i32 = -2;
 
     /// Size of the batch at the beginning of `bytes`, by its length field alone. `None` if that is impossible.
     pub fn announced_len(bytes: &[u8]) -> Option<usize> {
@@ -177,6 +179,11 @@ impl Header {
     pub fn has_doubtful_max_timestamp(&self) -> bool {
         let base_is_a_record = !self.attributes.is_log_append_time() && !self.attributes.has_delete_horizon();
         self.max_timestamp < self.base_timestamp && base_is_a_record && self.record_count > 0
+    }
+
+    /// Whether a salvage has written this batch, an empty one or an abort marker, at the last offset of a range that it has lost.
+    pub fn ends_hole(&self) -> bool {
+        self.base_sequence == Self::END_OF_HOLE && (self.record_count == 0 || self.attributes.is_control())
     }
 
     /// Offset of the last record.

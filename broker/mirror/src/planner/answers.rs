@@ -267,7 +267,8 @@ impl LinkCopy {
     pub(super) fn start_copying(&mut self, part: Part, broker: u32) {
         let Some(partition) = self.current(part) else { return };
         let Phase::Comparing(search) = &partition.phase else { return };
-        let stream = Stream::new(search.tip(), partition.status.peer_high_watermark.unwrap_or(0));
+        let limit = partition.status.peer_high_watermark.unwrap_or(0);
+        let stream = Stream::new(search.tip(), search.open_transactions(), limit);
         partition.compared = search.compared();
         let is_caught_up = stream.is_caught_up();
         if is_caught_up {
@@ -357,12 +358,12 @@ impl LinkCopy {
                 format!("the source's leader epoch {epoch} waits for the epochs here to be raised"),
             ),
             Stop::Invalid(why) => (CopyState::Failed, format!("the source's log cannot be copied {why}")),
-            // No copy ends inside a batch, so the logs differ although no sample could show it.
-            Stop::Straddles => {
+            // The logs differ, although no sample could show it.
+            Stop::Straddles | Stop::LostMarker(_) => {
+                let fork = if let Stop::LostMarker(first) = stop { Fork::At(first) } else { Fork::Unknown };
                 let leader_epoch = partition.leader.map(|leader| leader.epoch);
-                partition.compared =
-                    Some(Compared { leader_epoch, upto: stream.tip.end, difference: Some(Fork::Unknown) });
-                return self.conclude(at, CopyState::Diverged, Some(Fork::Unknown), jobs, now);
+                partition.compared = Some(Compared { leader_epoch, upto: stream.tip.end, difference: Some(fork) });
+                return self.conclude(at, CopyState::Diverged, Some(fork), jobs, now);
             }
         };
         self.stop(at, state, &detail, jobs, now);

@@ -8,6 +8,7 @@ use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
 use protocol::batch::{self, BatchError, BatchInfo, Header, Limits, Origin};
 use protocol::ids::LeaderEpoch;
 use protocol::limits::LINK_EPOCH_GAP;
+use std::collections::BTreeMap;
 
 /// Where all of Kafka's message formats have their version.
 const MAGIC_AT: usize = 16;
@@ -29,8 +30,10 @@ pub(super) enum Stop {
     Margin(u32),
     /// Seawall cannot store it, for this reason.
     Invalid(String),
-    /// It begins inside the local log, and ends beyond it.
+    /// It begins inside the local log, and ends beyond it. No copy of the source's log ends there.
     Straddles,
+    /// It ends a hole, which may have had the marker of the local log's transaction that begins at this offset.
+    LostMarker(u64),
 }
 
 /// The end of the local log, including appends that are under way.
@@ -114,6 +117,20 @@ impl Run {
         });
         if let Some((index, stop)) = refused {
             self.truncate(index, stop);
+        }
+    }
+
+    /// Removes the transactions from `open` that these batches end, and stops before the end of a hole if any are left there. A salvaged
+    /// source may know nothing of them, so their producers' next markers could commit aborted records.
+    pub(super) fn end_transactions(&mut self, open: &mut BTreeMap<i64, u64>) {
+        let lost = self.infos.iter().enumerate().find_map(|(index, BatchInfo { header, .. })| {
+            if header.attributes.is_control() && header.record_count > 0 {
+                open.remove(&header.producer_id);
+            }
+            if header.ends_hole() { open.values().min().map(|first| (index, *first)) } else { None }
+        });
+        if let Some((index, first)) = lost {
+            self.truncate(index, Stop::LostMarker(first));
         }
     }
 

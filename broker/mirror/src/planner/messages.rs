@@ -200,4 +200,6 @@ pub struct Shape {
     pub start: u64,
     pub end: u64,
     pub epochs: EpochTable,
+    /// Where each open transaction begins, by its producer.
+    pub open: BTreeMap<i64, u64>,
 }

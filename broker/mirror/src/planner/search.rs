@@ -10,6 +10,7 @@ use broker_engine::mailbox::message::StoredBatch;
 use log::epochs::EpochEnd;
 use protocol::batch::Sample;
 use protocol::metadata::links::PeerKind;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::batches::Tip;
@@ -129,6 +130,11 @@ impl Search {
     pub(super) fn tip(&self) -> Tip {
         let epoch = if let Tail::Gap(epoch) = self.tail { Some(epoch) } else { self.epoch_before(self.log.end) };
         Tip { end: self.log.end, epoch, is_empty: self.log.start == self.log.end }
+    }
+
+    /// See [`Shape::open`].
+    pub(super) fn open_transactions(&self) -> BTreeMap<i64, u64> {
+        self.log.open.clone()
     }
 
     fn epoch_before(&self, offset: u64) -> Option<u32> {

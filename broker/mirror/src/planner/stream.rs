@@ -6,6 +6,7 @@
 //! from the log end, or from before it, has shown that the source lacks them.
 
 use protocol::ids::LeaderEpoch;
+use std::collections::BTreeMap;
 
 use super::batches::{Run, Tip};
 use super::messages::JobId;
@@ -17,6 +18,8 @@ use crate::limits::{
 #[derive(Debug)]
 pub(super) struct Stream {
     pub(super) tip: Tip,
+    /// The open transactions that the log had before this stream: where each begins, by its producer.
+    earlier_transactions: BTreeMap<i64, u64>,
     /// The source has records to fetch below this offset.
     limit: u64,
     /// By offset.
@@ -102,8 +105,17 @@ pub(super) struct Want {
 }
 
 impl Stream {
-    pub(super) fn new(tip: Tip, limit: u64) -> Self {
-        Self { tip, limit, ranges: Vec::new(), sizes: None, window: WINDOW_BYTES_MIN, uncommitted_bytes: 0, appends: 0 }
+    pub(super) fn new(tip: Tip, earlier_transactions: BTreeMap<i64, u64>, limit: u64) -> Self {
+        Self {
+            tip,
+            earlier_transactions,
+            limit,
+            ranges: Vec::new(),
+            sizes: None,
+            window: WINDOW_BYTES_MIN,
+            uncommitted_bytes: 0,
+            appends: 0,
+        }
     }
 
     pub(super) fn is_caught_up(&self) -> bool {
@@ -201,6 +213,7 @@ impl Stream {
         let index = self.ranges.iter().position(|range| range.response().is_some() && range.covers().0 <= from)?;
         let RangeState::Arrived { response, mut run } = self.ranges.remove(index).state else { return None };
         run.continue_from(self.tip, own_from);
+        run.end_transactions(&mut self.earlier_transactions);
         if let Some(last) = run.infos.last() {
             assert!(self.tip.is_empty || run.base() >= Some(from), "no offset is appended twice");
             assert!(last.header.next_offset() > from, "an append moves the log end forward");

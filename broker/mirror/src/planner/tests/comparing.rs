@@ -1,6 +1,8 @@
 //! What the planner reports about two logs, against both kinds of source.
 
 use broker_engine::mailbox::message::{Sequence, StoredBatch};
+use bytes::Bytes;
+use protocol::batch::{self, Header};
 use protocol::error::{ApiError, ErrorCode};
 use protocol::metadata::links::PeerKind;
 use protocol::rpc::pb::cuts::v1::PartitionEnd;
@@ -64,11 +66,58 @@ fn the_divergence_is_found_exactly_and_nothing_is_appended_after_it() {
     }
 }
 
+/// A log that has the first 3 batches of a salvaged source, with these transactions open. The batches of a `hole` follow there.
+fn before_a_hole(open: &[(i64, u64)], hole: &[Bytes]) -> World {
+    let mut theirs = log(&[(1, 3)]);
+    let ours = LocalLog { open: open.iter().copied().collect(), ..theirs.copy() };
+    hole.iter().for_each(|batch| theirs.write(batch, 1));
+    theirs.write(&template(1, 10), 3);
+    theirs.leader.epoch = 2;
+    linked(PeerKind::Seawall, ours, theirs)
+}
+
+/// A batch in a hole: the marker of a producer, or else an empty one.
+fn in_hole(producer: Option<i64>, is_last: bool) -> Bytes {
+    let (mut bytes, sequence) = (batch::gap(0, 1, 0), if is_last { Header::END_OF_HOLE } else { -1 });
+    if producer.is_some() {
+        bytes = template(1, 10).to_vec();
+        batch::set_transactional(&mut bytes, true);
+    }
+    batch::set_producer(&mut bytes, producer.unwrap_or(-1), -1, sequence);
+    bytes.into()
+}
+
+#[test]
+fn a_transaction_whose_marker_a_salvage_may_have_lost_stops_the_copy_before_the_end_of_the_hole() {
+    for (last, first) in [(None, 1), (Some(8), 2)] {
+        let hole = [in_hole(Some(7), false), in_hole(last, true)];
+        let mut world = before_a_hole(&[(7, 0), (8, 1), (9, 2)], &hole);
+        world.run_until(DOUBT_MS, |world| world.status(0).state == CopyState::Diverged);
+        for _ in 0..3 * RECHECK_MS {
+            assert_eq!((world.status(0).state, world.status(0).diverges_at), (CopyState::Diverged, Some(first)));
+            world.run(1);
+        }
+        assert_eq!(world.local(0).end, 4);
+    }
+}
+
+#[test]
+fn a_hole_is_passed_if_it_ends_all_open_transactions_and_so_is_any_other_gap() {
+    let cases = [
+        (vec![], vec![in_hole(None, true)]),
+        (vec![(7, 0), (8, 1)], vec![in_hole(Some(7), false), in_hole(Some(8), true)]),
+        (vec![(7, 0)], vec![in_hole(None, false)]),
+    ];
+    for (open, hole) in cases {
+        before_a_hole(&open, &hole).run_until(DOUBT_MS, |world| world.is_in_sync(0));
+    }
+}
+
 #[test]
 fn a_log_that_ends_in_a_gap_in_which_an_epoch_of_kafka_begins_is_continued() {
     for (gap_end, expected) in [(8, (CopyState::Agrees, None)), (7, (CopyState::Diverged, Some(5)))] {
         let (mut ours, mut theirs) = (log(&[(1, 3)]), log(&[(1, 5), (2, 5)]));
-        ours.write(&protocol::batch::gap(0, 5, 1).into(), 1);
+        ours.write(&batch::gap(0, 5, 1).into(), 1);
         theirs.remove(3..gap_end);
         let mut world = linked(PeerKind::Kafka, ours.copy(), theirs);
         assert_eq!(verdict(&mut world), expected);

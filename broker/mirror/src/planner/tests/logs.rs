@@ -7,6 +7,7 @@ use protocol::batch::{self, BatchBuilder, Compression, Header, Limits, Sample};
 use protocol::ids::LeaderEpoch;
 use protocol::limits::LINK_EPOCH_GAP;
 use protocol::metadata::links::PeerKind;
+use std::collections::BTreeMap;
 
 use crate::planner::{Answer, Append, Done, Leader, Led, Outcome, Shape, Wanted};
 
@@ -159,6 +160,8 @@ pub(super) struct LocalLog {
     pub(super) start: u64,
     pub(super) end: u64,
     pub(super) epochs: EpochTable,
+    /// The test has to keep it current.
+    pub(super) open: BTreeMap<i64, u64>,
     pub(super) bytes: usize,
     /// Its appends are never committed.
     pub(super) is_stuck: bool,
@@ -168,13 +171,23 @@ impl Default for LocalLog {
     fn default() -> Self {
         let led =
             Led { leader_epoch: LeaderEpoch(LINK_EPOCH_GAP), own_from: LeaderEpoch(LINK_EPOCH_GAP), is_rewound: false };
-        Self { led, batches: Vec::new(), start: 0, end: 0, epochs: EpochTable::new(), bytes: 0, is_stuck: false }
+        Self {
+            led,
+            batches: Vec::new(),
+            start: 0,
+            end: 0,
+            epochs: EpochTable::new(),
+            open: BTreeMap::new(),
+            bytes: 0,
+            is_stuck: false,
+        }
     }
 }
 
 impl LocalLog {
     pub(super) fn shape(&self) -> Shape {
-        Shape { leader_epoch: self.led.leader_epoch, start: self.start, end: self.end, epochs: self.epochs.clone() }
+        let (epochs, open) = (self.epochs.clone(), self.open.clone());
+        Shape { leader_epoch: self.led.leader_epoch, start: self.start, end: self.end, epochs, open }
     }
 
     pub(super) fn sample(&self, offset: u64) -> Done {

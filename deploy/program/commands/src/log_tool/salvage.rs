@@ -79,10 +79,7 @@ fn print(found: &Salvage) {
     for (what, ranges) in [
         ("LOST", &found.lost),
         ("LEFT OUT, since their transaction may have been aborted; if it was not, it lacks them", &found.undecided),
-        (
-            "NOT ABORTED in a mirror that has them without their marker, which may show them as committed",
-            &found.unmarked,
-        ),
+        ("NOT ABORTED by a marker, so a mirror that has them without their own stops", &found.unmarked),
         ("OPEN, and aborted unless a coordinator still knows of their commit", &found.open),
         ("checked batch by batch, but not by their segment's hash", &found.unconfirmed),
     ] {
@@ -95,10 +92,13 @@ fn print(found: &Salvage) {
         );
     }
     if !found.lost.is_empty() {
-        println!("a mirror that has only a part of a LOST range may show aborted records of that part as committed");
+        println!("a mirror that reaches a LOST range with an open transaction may report link-diverged; resync it");
     }
     if found.forgotten > 0 {
         println!("a backup will copy this partition again; pin a cut before the election to keep the LOST records");
+    } else if !found.lost.is_empty() {
+        println!("a backup that has not sealed the LOST offsets may restore aborted records among them as committed");
+        println!("if the topic has transactions, pin a cut, and set backup.enable=false until the next one");
     }
     if let Some(rest) = &found.cut_off {
         println!("offsets {} to {}: CUT OFF, since this mirror's link copies them again", rest.start, rest.end - 1);
@@ -112,5 +112,48 @@ fn print(found: &Salvage) {
         println!(
             "the state file is gone: deleted records in the first segment come back, and a link may rewind the log again"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::ids::{BrokerId, LinkId};
+    use protocol::metadata::draft::Fold;
+    use protocol::metadata::features::METADATA_VERSION_MAX;
+    use protocol::metadata::image::MetadataImage;
+    use protocol::metadata::links::{Link, LinkState, Patterns, Terms};
+    use protocol::metadata::record::{ClusterFormed, Fact, TopicCreated, TopicLinked};
+    use uuid::Uuid;
+
+    const LINKED: TopicId = TopicId(Uuid::from_u128(1));
+    const LOCAL: TopicId = TopicId(Uuid::from_u128(2));
+
+    fn copy_with_link(state: LinkState) -> BrokerCopy {
+        let (cluster_id, id) = (Uuid::from_u128(3), LinkId(Uuid::from_u128(4)));
+        let created =
+            |topic, name: &str| TopicCreated { topic, name: name.to_owned(), replication_factor: 1, created_ms: 1 };
+        let terms = Terms { topics: Patterns(vec!["orders".to_owned()]), ..Terms::default() };
+        let mut image = MetadataImage::default();
+        for fact in [
+            Fact::ClusterFormed(ClusterFormed { cluster_id, incarnation: 1, metadata_version: METADATA_VERSION_MAX }),
+            Fact::TopicCreated(created(LINKED, "orders")),
+            Fact::TopicCreated(created(LOCAL, "notes")),
+            Fact::LinkSet(Link { id, name: "dr".to_owned(), state, terms, turn: 1, step: 1, ..Link::default() }),
+            Fact::TopicLinked(TopicLinked { topic: LINKED, link: Some(id) }),
+        ] {
+            image.fold(&fact);
+        }
+        BrokerCopy { broker: BrokerId(1), complete_at_ms: None, image }
+    }
+
+    #[test]
+    fn a_log_counts_as_a_mirror_only_while_its_link_would_copy_the_rest_again() {
+        let copying = [LinkState::Mirroring, LinkState::Resyncing, LinkState::TakingOver];
+        for state in LinkState::ALL {
+            let copy = copy_with_link(state);
+            assert_eq!(is_mirror(&copy, LINKED), copying.contains(&state), "{state:?}");
+            assert!(!is_mirror(&copy, LOCAL), "{state:?}");
+        }
     }
 }

@@ -77,8 +77,13 @@ impl Process {
                 // The planner ignores the responses that still arrive.
                 Effect::Disconnect(_) => {}
                 Effect::Shape { id, at } => {
-                    let shape =
-                        |LogShape { leader_epoch, start, end, epochs, .. }| Shape { leader_epoch, start, end, epochs };
+                    let shape = |LogShape { leader_epoch, start, end, epochs, open, .. }| Shape {
+                        leader_epoch,
+                        start,
+                        end,
+                        epochs,
+                        open,
+                    };
                     let done = self.core.log_shape(at).map(shape).map_or_else(refused, Done::Shape);
                     self.links.copying.done(id, done, moment.at);
                 }
