@@ -52,6 +52,21 @@ impl Visited<'_> {
     }
 }
 
+/// Which batches a walk over headers reads whole, besides control batches. Only a batch's checksum covers its producer, its
+/// sequence and its attributes.
+#[derive(Debug, Clone, Copy)]
+enum Verified {
+    Transactional,
+    /// Also all others that name a producer. In most logs that is every batch.
+    WithProducer,
+}
+
+impl Verified {
+    fn includes(self, header: &Header) -> bool {
+        header.attributes.is_transactional() || (matches!(self, Self::WithProducer) && header.producer_id != -1)
+    }
+}
+
 /// A segment that is open for reading.
 pub(super) struct Opened {
     pub(super) index: Arc<SegmentIndex>,
@@ -403,9 +418,9 @@ impl Log {
         Finalized { storage: &*self.storage, dir: &self.dir, identity: &frozen.identity, mark: &frozen.mark }
     }
 
-    /// Calls `visit` with the header of every batch, starting with the batch that contains `from`. A batch that names a
-    /// producer is read whole, because only its checksum covers the producer, the sequence and the attributes. Of other
-    /// large batches, little more than the header is read. Errors: damage, unless it is just a [`Visited::doubt`].
+    /// Calls `visit` with the header of every batch, starting with the batch that contains `from`. A transactional batch
+    /// is read whole, because only its checksum covers the producer. Of other large batches, little more than the header is
+    /// read. Errors: damage.
     pub fn headers(&self, from: u64, mut visit: impl FnMut(&Header)) -> Result<(), LogError> {
         self.headers_and_controls(from..self.end, |header, _| visit(header))
     }
@@ -418,24 +433,34 @@ impl Log {
         range: Range<u64>,
         mut visit: impl FnMut(&Header, &[u8]),
     ) -> Result<(), LogError> {
-        self.visit_batches(range, |batch| {
+        self.walk_headers(range, Verified::Transactional, |batch| {
             visit(&batch.header, &batch.control[..]);
             Ok(())
         })
     }
 
-    /// Like `headers_and_controls`, for a caller that relies on the producers' fields. It has to judge each doubt, and
-    /// may end the walk with it.
+    /// Like `headers_and_controls`, but reads every batch whole that names a producer. The caller has to judge each
+    /// doubt, and may end the walk with it.
     pub fn visit_batches(
         &self,
         range: Range<u64>,
+        visit: impl FnMut(Visited<'_>) -> Result<(), Damage>,
+    ) -> Result<(), LogError> {
+        self.walk_headers(range, Verified::WithProducer, visit)
+    }
+
+    fn walk_headers(
+        &self,
+        range: Range<u64>,
+        verified: Verified,
         mut visit: impl FnMut(Visited<'_>) -> Result<(), Damage>,
     ) -> Result<(), LogError> {
         self.shared.check()?;
         let (mut next, upto) = (range.start.max(self.start), range.end.min(self.end));
         let mut visit_below = |batch: Visited<'_>| if batch.header.base_offset < upto { visit(batch) } else { Ok(()) };
         while next < upto {
-            next = self.segment_headers(&self.segment_to_search(next)?, next..upto, usize::MAX, &mut visit_below)?;
+            let segment = self.segment_to_search(next)?;
+            next = self.segment_headers(&segment, next..upto, usize::MAX, verified, &mut visit_below)?;
         }
         Ok(())
     }
@@ -448,7 +473,8 @@ impl Log {
         if from >= self.end {
             return Ok(from);
         }
-        self.segment_headers(&self.segment_to_search(from)?, from..self.end, most.max(1), &mut |batch: Visited<'_>| {
+        let (segment, verified) = (self.segment_to_search(from)?, Verified::Transactional);
+        self.segment_headers(&segment, from..self.end, most.max(1), verified, &mut |batch: Visited<'_>| {
             visit(&batch.header, &batch.control[..]);
             Ok(())
         })
@@ -461,6 +487,7 @@ impl Log {
         segment: &Opened,
         Range { start: from, end: upto }: Range<u64>,
         mut most: usize,
+        verified: Verified,
         visit: &mut dyn FnMut(Visited<'_>) -> Result<(), Damage>,
     ) -> Result<u64, LogError> {
         let entry = segment.index.floor(from);
@@ -488,8 +515,8 @@ impl Log {
             let mut header = self.header_at(segment, &cursor, rest)?;
             if header.next_offset() > from {
                 // The chain hash covers the stored checksum, but not the fields that the checksum stands for.
-                let has_producer = header.producer_id != -1 || header.attributes.is_transactional();
-                let is_checked = header.attributes.is_control() || (has_producer && header.base_offset < upto);
+                let is_checked =
+                    header.attributes.is_control() || (verified.includes(&header) && header.base_offset < upto);
                 let len = if is_checked { header.total_len() } else { 0 };
                 if len > rest.len() {
                     // A range that begins where an earlier prefetch began would count as done.

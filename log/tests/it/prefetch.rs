@@ -114,6 +114,25 @@ fn a_walk_over_large_transactional_batches_sees_each_once_without_waiting_for_th
 }
 
 #[test]
+fn only_a_walk_that_relies_on_producers_reads_their_plain_batches_whole() {
+    let disk = disk();
+    let (mut log, _) = open(&disk, LogConfig::default());
+    for offset in 0..10 {
+        let mut batch = batch(offset, 1, 1, 100_000, 7);
+        protocol::batch::set_producer(&mut batch, 7, 0, offset as i32);
+        log.append(offset, &batch).expect("append");
+    }
+    log.sync().expect("sync");
+    // A batch that is read whole would count as several.
+    assert_eq!(log.some_headers(0, 5, |_, _| {}).expect("a sound log"), 5);
+    let before = disk.calls();
+    log.headers_and_controls(0..10, |_, _| {}).expect("a sound log");
+    let between = disk.calls();
+    log.visit_batches(0..10, |_| Ok(())).expect("a sound log");
+    assert!(disk.calls() - between > between - before);
+}
+
+#[test]
 fn a_check_of_timestamps_keeps_its_progress_over_prefetches() {
     let (disk, mut dice) = (disk(), Dice(4));
     let mut log = written(&disk, &mut dice);
