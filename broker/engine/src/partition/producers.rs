@@ -216,14 +216,18 @@ fn read_behind(log: &Log, at: TopicPartition, saved: Option<&ProducerSnapshot>) 
 
 /// Applies the batches from `from` on. Those below `earliest` count as committed.
 fn replay(log: &Log, mut producers: Producers, from: u64, earliest: u64) -> Result<Producers, LogError> {
+    let (mut next, mut has_gaps) = (from, false);
     log.visit_batches(from..log.end_offset(), |Visited { header, control, doubt }| {
+        let (base, end) = (header.base_offset, header.next_offset());
+        has_gaps |= base > next;
         if let Some(damage) = doubt {
-            if !is_expected(&header, &producers) {
+            if !is_credible(&header, &producers, has_gaps) {
                 return Err(damage);
             }
-            tracing::warn!(%damage, "a damaged batch is next in its producer's sequence, so its header is believed");
+            tracing::warn!(%damage, "the header of a damaged batch looks intact, so it is believed");
         }
-        let (base, end) = (header.base_offset, header.next_offset());
+        has_gaps |= u64::from(header.record_count) < end - base;
+        next = end;
         if let Some(sequence) = Sequence::of(&header) {
             producers.found(StoredBatch { sequence, base, end });
         }
@@ -238,12 +242,14 @@ fn replay(log: &Log, mut producers: Producers, from: u64, earliest: u64) -> Resu
     Ok(producers)
 }
 
-/// Whether a leader with these producers would have appended a batch with this header at once. Damage hardly ever
-/// makes such a header out of another.
-fn is_expected(header: &Header, producers: &Producers) -> bool {
+/// Whether the header of a damaged batch seems to be intact. A bad sector that reaches its producer also changes the record
+/// count after that, or a field that the log has verified. Shorter damage hardly ever leaves the batch next in its
+/// producer's sequence. But neither is a sound one if the log `has_gaps` before it, as after compaction.
+fn is_credible(header: &Header, producers: &Producers, has_gaps: bool) -> bool {
+    let count_fits = (1..=header.next_offset() - header.base_offset).contains(&u64::from(header.record_count));
     // Nobody is idle at time 0.
     let is_next = |sequence: Sequence| producers.judge(&sequence, 0) == Verdict::Append;
-    header.attributes.is_known() && Sequence::of(header).is_some_and(is_next)
+    header.attributes.is_known() && count_fits && (has_gaps || Sequence::of(header).is_some_and(is_next))
 }
 
 /// The state and offset from which to replay the log, if the snapshot is missing or far behind.
@@ -642,12 +648,22 @@ mod tests {
 
     /// Rebuilds the producers of six batches, after flipping bits in these bytes of the batch at `offset`, which is below 3.
     fn recover_flipped(is_transactional: bool, offset: u8, flips: &[(usize, u8)]) -> Result<Producers, LogError> {
+        let flip = |batch: &mut [u8]| flips.iter().for_each(|(byte, bits)| batch[*byte] ^= bits);
+        recover_damaged(|log, first| append(log, is_transactional, first..first + 3), offset, flip)
+    }
+
+    /// The same for any damage. `fill` appends three offsets, from the given one on.
+    fn recover_damaged(
+        fill: impl Fn(&mut Log, u32),
+        offset: u8,
+        damage: impl FnOnce(&mut [u8]),
+    ) -> Result<Producers, LogError> {
         let disk = MemStorage::new();
         let open = || Log::open(Arc::new(disk.clone()), Path::new("/log"), LogConfig::default()).expect("sound").0;
         let mut log = open();
         store(&mut log, at(0), &mut Producers::default()).expect("there is room");
         for first in [0, 3] {
-            append(&mut log, is_transactional, first..first + 3);
+            fill(&mut log, first);
             log.roll().expect("there is room");
         }
         log.sync().expect("a sound disk");
@@ -658,9 +674,7 @@ mod tests {
         // Producer id, epoch, sequence and record count, which end the header.
         let fields = [&7_i64.to_be_bytes()[..], &[0, 0, 0, 0, 0, offset][..], &1_i32.to_be_bytes()[..]].concat();
         let id_at = bytes.windows(fields.len()).position(|it| it == &fields[..]).expect("the batch is there");
-        for (byte, bits) in flips {
-            bytes[id_at - 43 + byte] ^= bits;
-        }
+        damage(&mut bytes[id_at - 43..]);
         disk.damage(oldest, bytes).expect("it exists");
         recover(&mut log, at(0))
     }
@@ -697,6 +711,26 @@ mod tests {
         for byte in [21, 49, 51, 55] {
             assert!(matches!(recover_at(byte), Err(LogError::Damaged(_))), "byte {byte}");
         }
+    }
+
+    #[test]
+    fn damaged_records_do_not_cost_a_log_whose_sequence_has_gaps_from_compaction() {
+        let fill = |log: &mut Log, first: u32| {
+            log.append_gap(u64::from(first) + 2, 1).expect("there is room");
+            append(log, false, first + 2..first + 3);
+        };
+        let sound = recover_damaged(fill, 2, |_| {}).expect("a sound disk");
+        let found = recover_damaged(fill, 2, |batch| batch[Header::LEN..Header::LEN + 8].fill(0));
+        assert_eq!(found.expect("only its records are damaged"), sound);
+        let found = recover_damaged(fill, 2, |batch| batch[50..Header::LEN + 8].fill(0));
+        assert!(matches!(found, Err(LogError::Damaged(_))), "the damage begins in its producer");
+    }
+
+    #[test]
+    fn zeros_from_the_producer_on_are_not_the_first_batch_of_another_producer() {
+        let fill = |log: &mut Log, first: u32| append(log, false, first..first + 3);
+        let found = recover_damaged(fill, 2, |batch| batch[43..Header::LEN + 8].fill(0));
+        assert!(matches!(found, Err(LogError::Damaged(_))));
     }
 
     #[test]
