@@ -50,10 +50,8 @@ impl Group {
     /// Its offsets, also in topics that are deleted or being restored: such a topic may be open by the time the cut reads its ends.
     pub(crate) fn backed_up(&self, topics: &dyn Topics) -> GroupOffsets {
         let mut found = self.committed(topics);
-        for (id, offsets) in &self.deleted_topic_offsets {
-            for (partition, value) in offsets {
-                found.entry((*id, *partition)).or_insert_with(|| Committed::of(value));
-            }
+        for (at, value) in self.offsets_set_aside() {
+            found.entry(at).or_insert_with(|| Committed::of(value));
         }
         found
     }

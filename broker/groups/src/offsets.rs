@@ -401,14 +401,21 @@ impl Group {
         let named = self.offsets.get(topic.name).and_then(|offsets| offsets.get(&partition));
         // The topic may have been restored a moment ago.
         let deleted_topic_offsets =
-            || self.deleted_topic_offsets.get(&topic.id).and_then(|offsets| offsets.get(&partition));
+            || self.deleted_topic_offsets.get(&topic.id)?.get(&partition).filter(|value| !is_placeholder(value));
         named.filter(|value| is_for(value, topic)).or_else(deleted_topic_offsets)
     }
 
     /// Whether it has offsets of a topic that is deleted or being restored, and may be open in newer metadata.
     pub(crate) fn has_hidden_offsets(&self, topics: &dyn Topics) -> bool {
         let named = self.offsets.values().flat_map(BTreeMap::values).map(|value| value.topic_id);
-        named.chain(self.deleted_topic_offsets.keys().copied()).any(|id| topics.is_restorable(id))
+        named.chain(self.offsets_set_aside().map(|((id, _), _)| id)).any(|id| topics.is_restorable(id))
+    }
+
+    /// Its offsets in deleted topics, by topic id and partition, without placeholders.
+    pub(crate) fn offsets_set_aside(&self) -> impl Iterator<Item = ((Uuid, i32), &OffsetCommitValue)> {
+        let topics = self.deleted_topic_offsets.iter();
+        let all = topics.flat_map(|(id, offsets)| offsets.iter().map(move |(at, value)| ((*id, *at), value)));
+        all.filter(|(_, value)| !is_placeholder(value))
     }
 
     /// Whether it has offsets under the former name of a topic that was restored under another one.

@@ -160,6 +160,20 @@ fn a_deleted_copy_keeps_the_offsets_that_the_owner_says_nothing_about() {
 }
 
 #[test]
+fn a_placeholder_reaches_no_backup_cut_or_client() {
+    let restored = linked(LinkState::Mirroring);
+    let (deleted, mut mirror) = (with_deleted_topic(restored.clone()), coordinator(&restored));
+    import_deleted(&mut mirror, deleted_topic(&["shop.a"]), "shop*");
+    let answer = ask(&mut mirror, &deleted, groups::Request::Link(groups::LinkRequest::Changes(Vec::new())));
+    let groups::Response::Link(Ok(groups::LinkResponse::Changes(changes))) = answer else { panic!("no changes") };
+    assert!(changes.groups.is_empty(), "{changes:?}");
+    let answer = ask(&mut mirror, &deleted, groups::Request::HasHiddenOffsets("shop.a".to_owned()));
+    assert!(matches!(answer, groups::Response::HasHiddenOffsets(false)));
+    // No tick has removed it yet.
+    assert!(offsets_in_cut(&mut mirror, &restored).is_empty());
+}
+
+#[test]
 fn a_former_owner_keeps_the_offsets_in_a_deleted_topic_that_never_reached_the_new_one() {
     let (mut former, mut new) = (with_two_groups(), coordinator(&linked(LinkState::Mirroring)));
     import_deleted(&mut new, deleted_topic(&["shop.a", "shop.b"]), "shop*");

@@ -60,7 +60,7 @@ impl Coordinator {
         let groups = self
             .groups
             .iter()
-            .filter(|(_, group)| !group.offsets.is_empty() || !group.deleted_topic_offsets.is_empty());
+            .filter(|(_, group)| !group.offsets.is_empty() || group.offsets_set_aside().next().is_some());
         Changes {
             version: self.versions.present,
             groups: groups.map(|(id, group)| (id.clone(), offsets(group))).collect(),
