@@ -85,7 +85,6 @@ impl<T: Item + Default> Imports<T> {
     pub(crate) fn want_common(&mut self, common: T::Common) {
         if self.common != common {
             self.common = common;
-            self.slots.iter_mut().for_each(|slot| slot.has_items = false);
             self.tell_all_again();
         }
     }
@@ -120,6 +119,11 @@ impl<T: Item + Default> Imports<T> {
 
     pub(crate) fn is_done(&self) -> bool {
         self.unsorted.is_none() && self.slots.iter().all(|slot| slot.is_stored)
+    }
+
+    /// What all partitions are told besides their items, once each has confirmed it.
+    pub(crate) fn stored_common(&self) -> Option<&T::Common> {
+        self.is_done().then_some(&self.common)
     }
 
     /// Whether every partition has what it should, though some may not have said so again.

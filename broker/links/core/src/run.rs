@@ -15,6 +15,7 @@ mod calling;
 mod checks;
 mod copying;
 mod deleted_copies;
+mod deleted_lists;
 mod describe;
 mod fence;
 mod fence_wait;

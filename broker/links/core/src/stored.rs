@@ -89,6 +89,23 @@ pub(crate) struct Memo {
     /// The [`CheckedRow`]s are up to date. A coordinator of release 0.3 leaves those as they are, and drops this field.
     #[prost(bool, tag = "63")]
     pub(crate) has_current_checks: bool,
+    #[prost(message, optional, tag = "64")]
+    pub(crate) complete_lists: Option<CompleteLists>,
+}
+
+/// The deleted topics of which an owner knows all groups. It holds for one turn and one incarnation.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct CompleteLists {
+    #[prost(uint64, tag = "1")]
+    pub(crate) turn: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) incarnation: u64,
+    /// Every group coordinator has stored the former owner's list for these.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub(crate) imported: Vec<Bytes>,
+    /// Those with this date or a later one were deleted after the first cut. None until that cut.
+    #[prost(uint64, optional, tag = "4")]
+    pub(crate) deleted_from_ms: Option<u64>,
 }
 
 /// What the source had forgotten of a compacted topic when the mirror last looked for missed tombstones.

@@ -17,6 +17,7 @@ use protocol::rpc::pb::links::v1::coordinator_response::Response;
 use std::collections::BTreeMap;
 
 use super::deleted_copies;
+use super::deleted_lists;
 use super::late_imports;
 use super::lost_creation;
 use super::orphans;
@@ -246,6 +247,7 @@ impl Responder {
             let taken = outcome
                 .map_err(|error| error.to_string())
                 .and_then(|cut| late_imports::complete(cx, shared, cut))
+                .map(|cut| deleted_lists::keep_complete(cx, shared, cut))
                 .and_then(|cut| judge(cx, shared, cut, began, newest_topic_ms));
             self.cut_ended(cx, shared, role, for_request, taken);
         }

@@ -7,7 +7,7 @@ use protocol::rpc::pb::links::v1::SwitchKind;
 
 use super::role::Role;
 use super::shared::Shared;
-use super::{claims, hand_back, is_kafka, late_imports, own_names, witness};
+use super::{claims, deleted_lists, hand_back, is_kafka, late_imports, own_names, witness};
 use crate::catalog::suspension;
 use crate::context::{Cx, Moment, partitions_of, since_wall};
 use crate::limits::{HOLD_BACK_MS, ROOM_AGAIN_MS};
@@ -45,6 +45,7 @@ pub(super) fn steer(cx: &mut Cx, shared: &mut Shared, role: &Role) {
             && let Role::Mirror(mirror) = role
         {
             mirror.opening.note_unimported(cx, shared, &mirror.importer);
+            deleted_lists::note_opening(cx, shared, &mirror.importer, next.turn);
             witness::note_opening(cx);
         }
         shared.set_record(cx, next);

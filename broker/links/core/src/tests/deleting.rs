@@ -8,6 +8,7 @@ use protocol::rpc::pb::cuts::v1::DeletedTopic;
 use protocol::rpc::pb::links::v1::GroupsOfDeletedTopics;
 use protocol::rpc::pb::links::v1::SwitchKind::{Failover, Resync, Switchover};
 
+use super::recovery::recover;
 use super::world::{World, orders, terms};
 use crate::catalog::testing::{id, patterns};
 use crate::limits::{DELETED_TOPICS_BYTES_MAX, DELETED_TOPICS_MAX};
@@ -89,6 +90,45 @@ fn a_deleted_topic_with_too_many_groups_is_left_out_as_a_whole() {
     let groups = (0..DELETED_TOPICS_BYTES_MAX / 100).map(|number| format!("shop.{number:0100}"));
     world.sites[0].deleted_topics[0].groups.extend(groups);
     world.run_until(6_000, |world| world.sites[1].imported_deleted.is_none());
+}
+
+#[test]
+fn a_new_owner_that_has_not_stored_the_list_of_a_deleted_topic_drops_nothing_at_the_former_one() {
+    let mut world = deleted();
+    world.sites[0].deleted_topics = deleted_with(&[]);
+    let groups = (0..DELETED_TOPICS_BYTES_MAX / 100).map(|number| format!("shop.{number:0100}"));
+    world.sites[0].deleted_topics[0].groups.extend(groups);
+    world.sites[1].deleted_topics = deleted_with(&["shop.b"]);
+    world.run(4_000);
+    world.switch(1, Switchover).unwrap();
+    world.run(10_000);
+    assert_eq!(world.sites[0].imported_deleted, None);
+}
+
+#[test]
+fn a_new_owner_lists_the_groups_of_a_topic_that_it_has_deleted_itself_under_any_coordinator() {
+    let mut world = World::linked(&terms());
+    world.is_producing = false;
+    world.run(2_000);
+    world.switch(1, Switchover).unwrap();
+    world.run(5_000);
+    world.sites[1].cluster.delete(id(1));
+    world.run(5_000);
+    world.restart(1);
+    world.sites[1].deleted_topics = deleted_with(&["shop.b"]);
+    world.run_until(10_000, |world| was_told(world, 0, &["shop.b"]));
+}
+
+#[test]
+fn a_recovery_that_undoes_a_purge_drops_no_offsets_at_the_mirror() {
+    let mut world = deleted();
+    world.sites[0].deleted_topics = deleted_with(&["shop.a"]);
+    world.run_until(6_000, |world| was_told(world, 1, &["shop.a"]));
+    let survivor = world.sites[0].cluster.image.clone();
+    recover(&mut world, 0, survivor);
+    // The offsets went with the purge, which the survivor has not heard of.
+    world.sites[0].deleted_topics = deleted_with(&[]);
+    world.run_until(10_000, |world| world.sites[1].imported_deleted.is_none());
 }
 
 #[test]

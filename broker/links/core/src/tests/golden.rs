@@ -312,6 +312,14 @@ fn a_checked_partition() {
 }
 
 #[test]
+fn a_memo_with_the_complete_lists_of_deleted_topics() {
+    let lists =
+        crate::stored::CompleteLists { turn: 1, incarnation: 2, imported: vec![bytes("T")], deleted_from_ms: Some(3) };
+    let memo = Memo { complete_lists: Some(lists), ..Memo::default() };
+    check(key(Kind::Memo, link(), &[]), memo, record("01 L", "01 820418 0801 1002 1a10T 2003"));
+}
+
+#[test]
 fn a_memo_with_a_watched_topic() {
     let watched = vec![crate::stored::Watched { topic_id: bytes("T"), turn: 1, forgotten: 2 }];
     check(
