@@ -597,7 +597,12 @@ impl Positions {
                 stop = Some(position.truncated(&work.key));
             }
             ErrorCode::OffsetOutOfRange if error.field == "last_fetched_epoch" && position.names_next_epoch() => {
-                stop = Some(position.truncated(&work.key));
+                if marks.is_some_and(|marks| marks.log_start >= position.fetch) {
+                    // This log has lost the next record, but has none before the position that could differ.
+                    position.search.end_lookup(Before::LogStart { next_epoch: None }, position.leader_epoch);
+                } else {
+                    stop = Some(position.truncated(&work.key));
+                }
             }
             ErrorCode::OffsetOutOfRange => match reset(work, &error, position.marks, settings.reset) {
                 Ok(start) => {

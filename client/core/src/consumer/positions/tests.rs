@@ -202,6 +202,23 @@ fn a_leader_without_the_epoch_of_the_next_record_cannot_prove_what_precedes_it()
 }
 
 #[test]
+fn a_leader_whose_log_starts_at_the_position_does_not_need_the_epoch_of_the_next_record() {
+    for first in WITH_NEXT_EPOCH {
+        let (mut positions, _) = at_40_without_epoch(Some(first));
+        // A failover has lost the records of epoch 2. The new owner has deleted those before them.
+        let error = ApiError::bad(ErrorCode::OffsetOutOfRange, "last_fetched_epoch", 1, 40);
+        let log = Marks { high_watermark: Some(42), log_start: 40 };
+        positions.failed(&only_work(&positions, 0), error, Some(log), "b", 0);
+        assert!(positions.take_next().is_none(), "{first:?}");
+        positions.unblock_all();
+        let work = only_work(&positions, 0);
+        assert_eq!(work.ask, Ask::Records { offset: 40, last_epoch: None });
+        positions.fetched(&work, batch(40, 42, 3).into(), log);
+        assert_eq!(offsets(&mut positions), [40, 41]);
+    }
+}
+
+#[test]
 fn the_epoch_of_the_next_record_is_not_taken_for_that_of_the_one_before() {
     for first in WITH_NEXT_EPOCH {
         let (mut positions, _) = at_40_without_epoch(Some(first));
