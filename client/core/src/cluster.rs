@@ -196,7 +196,7 @@ impl Cluster {
             let outcome = tokio::select! {
                 biased;
                 Some(topic) = self.once_known(name) => return Ok(topic),
-                outcome = self.refresh_all(place) => outcome,
+                outcome = self.refresh_for(name, place) => outcome,
             };
             // The caller needs the rest of its time to use the topic.
             let outcome = self.choose_namesake(name, start + within_ms / 2).await.and(outcome);
@@ -221,6 +221,12 @@ impl Cluster {
                 }
             }
         }
+    }
+
+    /// Waits for a refresh of the cluster in which a topic is looked up and, if that has not placed it, for one of the home.
+    async fn refresh_for(&self, name: &str, place: ClusterNo) -> Result<(), Error> {
+        self.refresh_all(place).await?;
+        if self.routes().may_be_at_home(name) { self.refresh_all(FIRST).await } else { Ok(()) }
     }
 
     /// Like [`Cluster::topic`], but refreshes a known routing first: the topic may have grown, or its name may belong to another one.

@@ -171,3 +171,16 @@ async fn a_group_member_that_starts_while_its_home_is_lost_follows_the_failover(
     consumer.subscribe("t", "g").await.unwrap();
     assert_eq!(read(&mut consumer).await, (0, "after".to_owned()));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_has_left_its_silent_home_does_not_call_a_topic_there_unknown() {
+    let (east, west) = linked().await;
+    east.topic("local", 1);
+    let config = ProducerConfig::with_client(at_home(&east, &west));
+    east.kill(1).await;
+    set_role(&west, 2, false);
+    let producer = Producer::new(config);
+    write(&producer, "after").await;
+    let error = producer.prepare(&"local".into(), Duration::from_millis(300)).await.unwrap_err();
+    assert!(error.is_retriable(), "{error}");
+}

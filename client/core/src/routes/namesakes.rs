@@ -12,9 +12,14 @@ use crate::routing::Routing;
 use protocol::metadata::record::Endpoint;
 
 impl Routes {
+    /// Whether the name is new, and the main cluster is not the home. Only the home can then say that there is no such topic.
+    pub(crate) fn may_be_at_home(&self, name: &str) -> bool {
+        self.has_home && self.main != FIRST && !self.places.contains_key(name)
+    }
+
     /// Whether a new name is that of a topic in no link in a main cluster that is not the home.
     pub(super) fn is_left_to_home(&self, name: &str) -> bool {
-        self.has_home && self.main != FIRST && self.is_new_and_unlinked(name)
+        self.may_be_at_home(name) && self.is_new_and_unlinked(name)
     }
 
     fn is_new_and_unlinked(&self, name: &str) -> bool {
