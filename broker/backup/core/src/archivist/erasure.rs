@@ -31,6 +31,15 @@ fn offsets_in(places: &[pb::Place]) -> u64 {
     places.iter().map(|place| place.end.saturating_sub(place.base)).sum()
 }
 
+/// Whether the repack of this row has taken anything out of a pack that other partitions may share.
+fn has_moved_shared(tail: &RepackedTail, row: &pb::Row) -> bool {
+    let is_left = |place: &pb::Place| {
+        tail.places.binary_search_by_key(&place.base, |left| left.base).is_ok_and(|index| tail.places[index] == *place)
+    };
+    let moved_own: Vec<_> = row.reusable.iter().filter(|place| !is_left(place)).cloned().collect();
+    offsets_in(&tail.own) > offsets_in(&moved_own)
+}
+
 /// How long the row has had a tail, if some of that is in packs that other partitions may share.
 fn shared_ms(row: &pb::Row, elapsed_ms: u64) -> Option<Millis> {
     let copy = row.copy.as_ref()?;
@@ -116,8 +125,9 @@ impl Archivist {
             let (tail, is_as_written) = (repacked.remove(at), entry.is_as_written(*generation, *mark));
             let is_whole = tail.as_ref().is_some_and(RepackedTail::is_whole);
             // Another attempt may only have met the same damage.
-            let own = self.work.state.row(*at).map_or(0, |row| offsets_in(&row.reusable));
-            if let Some(tail) = tail.filter(|tail| is_as_written && (is_whole || offsets_in(&tail.own) > own)) {
+            let row = self.work.state.row(*at);
+            let is_gain = is_whole || tail.as_ref().zip(row).is_some_and(|(tail, row)| has_moved_shared(tail, row));
+            if let Some(tail) = tail.filter(|_| is_as_written && is_gain) {
                 self.work.waiting_places += tail.places.len();
                 entry.adopt_repacked(tail);
             }

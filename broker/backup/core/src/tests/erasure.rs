@@ -111,6 +111,28 @@ fn a_damaged_pack_keeps_no_other_that_a_deleted_topic_shared_and_can_still_be_pu
 }
 
 #[test]
+fn damage_to_the_own_packs_of_a_deleted_topic_keeps_none_that_it_shared() {
+    let (mut world, mut running, shared) = unsealed();
+    // More records than the shared packs have, and enough for packs of its own.
+    world.produce(0, 100);
+    world.run(&mut running, ROUND_MS);
+    delete(&mut world);
+    world.run(&mut running, ROUND_MS);
+    let state = block_on(world.archive.load(world.newest_cut())).unwrap();
+    assert!(!state.row(at(0)).unwrap().reusable.is_empty());
+    for name in packs(&world).iter().filter(|name| !shared.contains(name)) {
+        world.store.put(name, vec![0; world.store.get(name).unwrap().len()].into());
+    }
+    world.run(&mut running, REPACK_MS + ROUND_MS);
+    expire(&mut world, &mut running);
+    assert!(packs(&world).iter().all(|name| !shared.contains(name)));
+
+    let generation = world.copy(0).generation;
+    world.run(&mut running, REPACK_MS + ROUND_MS);
+    assert_eq!(world.copy(0).generation, generation, "the same damage is no reason to adopt another repack");
+}
+
+#[test]
 fn a_slow_repack_holds_up_expiry_and_counts_only_if_the_topic_is_still_deleted() {
     for is_restored in [false, true] {
         let (mut world, mut running, _) = unsealed();
