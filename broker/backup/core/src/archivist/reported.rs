@@ -31,6 +31,12 @@ impl Reported {
     }
 }
 
+/// Whether it is about cuts that the store has lost since. What only they have named is not missed, and their numbers are used again.
+fn is_beyond(suspect: &Suspect, newest: u64) -> bool {
+    let pack = suspect.place.as_ref().and_then(|place| place.pack.as_ref());
+    [Some(suspect.cut), suspect.round, pack.map(|pack| pack.round)].into_iter().flatten().any(|round| round > newest)
+}
+
 /// The pack as a part of the newest cut's sealed stretches. Its check finds out whether it is one.
 fn as_sealed(state: &State, pack: Object) -> Option<Object> {
     let Object::Pack { pack, mut places, .. } = pack else { return None };
@@ -47,7 +53,9 @@ impl Archivist {
             return false;
         }
         let mut by_cut = BTreeMap::<u64, Vec<_>>::new();
-        for Suspect { topic_id: id, partition, cut, place, round } in report.suspects {
+        let newest = self.work.state.head().number;
+        let suspects = report.suspects.into_iter().filter(|suspect| !is_beyond(suspect, newest));
+        for Suspect { topic_id: id, partition, cut, place, round } in suspects {
             let Ok(topic) = topic_id(&id) else { continue };
             let at = TopicPartition { topic, partition };
             match place {

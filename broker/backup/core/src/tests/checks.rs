@@ -5,6 +5,7 @@ use archive::testing::{Fault, Op, Scribe, block_on};
 use archive::{Expiry, Moment, Part, Topics, Wanted};
 use futures_util::StreamExt;
 use protocol::metadata::record::ConfigResource;
+use protocol::rpc::convert::topic_id_bytes;
 use protocol::rpc::pb::archive::v1::Pin;
 use protocol::rpc::pb::archivist::v1::{ReportDamage, Suspect};
 
@@ -592,6 +593,23 @@ fn a_reported_pack_that_the_archivist_can_read_costs_no_upload() {
     }
     world.run(&mut running, PATIENCE_MS);
     assert_eq!([0, 1].map(|number| world.copy(number).generation), before.map(|copy| copy.generation));
+    assert_eq!(world.problems(&running), [""; 0]);
+}
+
+#[test]
+fn a_report_about_cuts_that_the_store_has_lost_since_is_no_damage() {
+    let (mut world, mut running) = backed_up();
+    let before = [0, 1].map(|number| world.copy(number).generation);
+    let (newest, lost) = (world.newest_cut(), world.newest_cut() + 1_000);
+    let stored = block_on(world.archive.read_cut(newest)).unwrap();
+    let rows = stored.cut.topics.iter().flat_map(|topic| &topic.rows);
+    let mut place = rows.filter(|row| row.partition == 1).find_map(|row| row.places.last().cloned()).unwrap();
+    place.pack.as_mut().unwrap().round = lost;
+    let of_tail = Suspect { topic_id: topic_id_bytes(at(1).topic), partition: 1, cut: lost, ..Suspect::default() };
+    let suspects = vec![Suspect { place: Some(place), ..of_tail.clone() }, Suspect { round: Some(lost), ..of_tail }];
+    assert!(running.archivist.take_damage(ReportDamage { suspects }, world.now));
+    world.run(&mut running, 2 * PATIENCE_MS);
+    assert_eq!([0, 1].map(|number| world.copy(number).generation), before);
     assert_eq!(world.problems(&running), [""; 0]);
 }
 
