@@ -209,6 +209,38 @@ async fn a_consumer_at_a_log_start_without_an_epoch_notices_older_records_before
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_of_an_empty_log_goes_on_at_a_successor_that_still_has_the_deleted_records() {
+    let fake = Fake::start(2).await;
+    fill(&fake, 1, 50);
+    let deleted = fake.with("t", 0, |p| {
+        p.log_start = 50;
+        std::mem::take(&mut p.batches)
+    });
+    fake.lead("t", 0, 1);
+    let mut consumer = Consumer::new(config(&fake));
+    consumer.assign("t", None, Start::Earliest).await.unwrap();
+    eventually(|| consumer.reached("t", 0).is_some()).await;
+    fake.with("t", 0, |p| (p.leader, p.epoch, p.log_start, p.batches) = (2, 3, 0, deleted));
+    fake.world.lock().batch_no += 1;
+    fake.append("t", 0, &batch(50..60));
+    assert_eq!(number(&next(&mut consumer).await), 50);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_start_without_an_epoch_costs_one_small_fetch() {
+    let fake = Fake::start(1).await;
+    fill(&fake, 1, 100);
+    fake.with("t", 0, |p| p.log_start = 50);
+    fake.world.lock().omits_epoch_before = true;
+    let mut consumer = Consumer::new(config(&fake));
+    consumer.assign("t", None, Start::Earliest).await.unwrap();
+    assert_eq!(number(&next(&mut consumer).await), 50);
+    eventually(|| fake.world.lock().fetched_from.contains(&(50, 1))).await;
+    let fetched = fake.world.lock().fetched_from.clone();
+    assert_eq!(fetched.iter().filter(|(offset, _)| *offset <= 50).count(), 2, "{fetched:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_truncated_log_is_an_error_even_with_a_reset_configured() {
     let fake = Fake::start(2).await;
     fill(&fake, 1, 100);

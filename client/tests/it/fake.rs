@@ -78,6 +78,16 @@ impl Partition {
         base
     }
 
+    fn data_state(&self) -> data::DataState {
+        data::DataState {
+            node_id: self.leader,
+            leader_epoch: self.epoch,
+            high_watermark: self.end() as i64,
+            log_start: self.log_start,
+            unleased: false,
+        }
+    }
+
     /// Values in log order.
     pub(crate) fn values(&self) -> Vec<String> {
         let limits = protocol::batch::Limits::with_max_batch_bytes(64 << 20);
@@ -121,6 +131,8 @@ pub(crate) struct World {
     pub(crate) omits_epoch_before: bool,
     /// The broker and the leader epoch of all fetches.
     pub(crate) fetched: Vec<(u32, i64)>,
+    /// The offset and the size limit of all fetches.
+    pub(crate) fetched_from: Vec<(u64, u32)>,
     pub(crate) cut_off: Option<CutOff>,
     /// The turn of the link that all topics are in; 0: there is none.
     pub(crate) link_turn: u64,
@@ -214,6 +226,7 @@ impl Fake {
             fetch_requests: 0,
             omits_epoch_before: false,
             fetched: Vec::new(),
+            fetched_from: Vec::new(),
             cut_off: None,
             link_turn: 0,
             is_mirror: false,
@@ -380,6 +393,7 @@ impl Node {
     fn fetch_one(&self, asked: &data::FetchPartition) -> data::FetchedPartition {
         let mut world = self.fake.world.lock();
         world.fetched.push((self.id, asked.leader_epoch));
+        world.fetched_from.push((asked.offset, asked.max_bytes));
         let mut answer = data::FetchedPartition {
             topic_id: asked.topic_id.clone(),
             partition: asked.partition,
@@ -392,13 +406,7 @@ impl Node {
                 return answer;
             }
         };
-        answer.state = Some(data::DataState {
-            node_id: self.id,
-            leader_epoch: partition.epoch,
-            high_watermark: partition.end() as i64,
-            log_start: partition.log_start,
-            unleased: false,
-        });
+        answer.state = Some(partition.data_state());
         let outside = asked.offset < partition.log_start || asked.offset > partition.end();
         if let Some(cut) = partition.cut_at.filter(|cut| asked.last_fetched_epoch >= 0 && asked.offset > *cut) {
             let mut error = ApiError::new(ErrorCode::OffsetOutOfRange, "the logs diverge");
@@ -503,6 +511,7 @@ impl data::data_server::Data for Node {
                     let mut headers = state.batches.iter().filter_map(|batch| Header::parse(batch).ok());
                     let before = headers.rfind(|header| (header.base_offset as i64) < listed.offset);
                     listed.epoch_before = before.and_then(|header| header.leader_epoch).filter(|_| !omits_epoch);
+                    listed.state = Some(state.data_state());
                 }
             }
             partitions.push(listed);

@@ -3,27 +3,37 @@
 
 use super::epoch_search::Before;
 use super::fetcher::{Answer, Routed, fetch, list_offsets};
-use super::positions::{Ask, Work};
+use super::positions::{Ask, Key, Work, first_epoch};
 use super::record::Start;
 use crate::cluster::Cluster;
 use protocol::batch::Header;
 use protocol::error::ErrorCode;
 use protocol::rpc::pb::data::v1 as pb;
+use std::collections::BTreeSet;
+
+/// A fetch, and its part of the consumer's request.
+type Wanted = (Routed, pb::FetchPartition);
 
 /// Asks one leader what precedes the offsets of these fetches. `request` is the consumer's request for them, in the same order.
 /// Most consumers wait at the end of the log, whose lookup names the epoch. For the others, it reads the batch before or, if the log
-/// starts at the offset, the first one.
+/// starts at the offset, the first one. For the partitions in `at_log_start`, the leader has just said that it does.
 pub(super) async fn look_up(
     cluster: Cluster,
     fetches: Vec<Routed>,
     request: pb::FetchRequest,
+    at_log_start: BTreeSet<Key>,
 ) -> Vec<(Routed, Before)> {
-    let for_end = |(work, leader): &Routed| (Work { ask: Ask::Offset(Start::Latest), ..work.clone() }, leader.clone());
+    let (mut at_start, others): (Vec<Wanted>, Vec<Wanted>) = fetches
+        .into_iter()
+        .zip(request.partitions.clone())
+        .partition(|((work, _), _)| at_log_start.contains(&work.key));
+    let for_end =
+        |((work, leader), _): &Wanted| (Work { ask: Ask::Offset(Start::Latest), ..work.clone() }, leader.clone());
     let options = pb::ListOffsetsRequest { committed_only: request.committed_only, ..Default::default() };
-    let ends = list_offsets(cluster.clone(), fetches.iter().map(for_end).collect(), options).await;
+    let ends = list_offsets(cluster.clone(), others.iter().map(for_end).collect(), options).await;
 
-    let (mut found, mut others, mut partitions) = (Vec::new(), Vec::new(), Vec::new());
-    for (((work, leader), wanted), (_, end)) in fetches.into_iter().zip(request.partitions).zip(ends) {
+    let (mut found, mut within) = (Vec::new(), Vec::new());
+    for ((routed, wanted), (_, end)) in others.into_iter().zip(ends) {
         let before = match end {
             Answer::Offset(Some(end), _, marks, _) if end.offset == wanted.offset => end
                 .epoch
@@ -31,36 +41,52 @@ pub(super) async fn look_up(
             _ => None,
         };
         match before {
-            Some(before) => found.push(((work, leader), before)),
-            None => {
-                others.push((work, leader));
-                partitions.push(pb::FetchPartition { offset: wanted.offset.saturating_sub(1), ..wanted });
-            }
+            Some(before) => found.push((routed, before)),
+            None => within.push((routed, wanted)),
         }
     }
-    // A batch may belong to an open transaction. Only its header is used.
-    let request = pb::FetchRequest { partitions, max_wait_ms: 0, committed_only: false, ..request };
-    let answers = fetch(cluster.clone(), others.clone(), request.clone()).await;
-
-    let (mut at_start, mut partitions) = (Vec::new(), Vec::new());
-    for ((routed, wanted), (_, answer)) in others.into_iter().zip(request.partitions).zip(answers) {
-        match read_at(wanted.offset, &answer) {
-            Before::LogStart { .. } => {
-                at_start.push(routed);
-                partitions.push(pb::FetchPartition { offset: wanted.offset + 1, ..wanted });
-            }
+    let answers = fetch_one_batch(&cluster, &within, 1, &request).await;
+    for ((routed, wanted), (_, answer)) in within.into_iter().zip(answers) {
+        match read_at(wanted.offset.saturating_sub(1), &answer) {
+            Before::LogStart { .. } => at_start.push((routed, wanted)),
             before => found.push((routed, before)),
         }
     }
-    let answers = fetch(cluster, at_start.clone(), pb::FetchRequest { partitions, ..request }).await;
-    let befores = answers.iter().map(|(_, answer)| Before::LogStart { next_epoch: first_epoch(answer) });
-    found.extend(at_start.into_iter().zip(befores));
+    let answers = fetch_one_batch(&cluster, &at_start, 0, &request).await;
+    for ((routed, wanted), (_, answer)) in at_start.into_iter().zip(answers) {
+        found.push((routed, read_log_start(wanted.offset, &answer)));
+    }
     found
 }
 
-fn first_epoch(answer: &Answer) -> Option<u32> {
-    let Answer::Records(batches, ..) = answer else { return None };
-    Header::parse(batches).ok()?.leader_epoch
+/// Fetches the batch that lies `back` records before each offset. It may belong to an open transaction, since only its header is used.
+async fn fetch_one_batch(
+    cluster: &Cluster,
+    fetches: &[Wanted],
+    back: u64,
+    request: &pb::FetchRequest,
+) -> Vec<(Work, Answer)> {
+    // The first batch of each partition may exceed its limit.
+    let one_batch = |(_, wanted): &Wanted| pb::FetchPartition {
+        offset: wanted.offset.saturating_sub(back),
+        max_bytes: 1,
+        ..wanted.clone()
+    };
+    let partitions = fetches.iter().map(one_batch).collect();
+    let request = pb::FetchRequest { partitions, max_wait_ms: 0, committed_only: false, ..request.clone() };
+    let work = fetches.iter().map(|(routed, _)| routed.clone()).collect();
+    fetch(cluster.clone(), work, request).await
+}
+
+/// What the answer to a fetch from `offset` says about a log that has started there.
+fn read_log_start(offset: u64, answer: &Answer) -> Before {
+    match answer {
+        Answer::Records(_, _, marks, _) if marks.is_empty_at(offset) => Before::Empty,
+        Answer::Records(batches, _, marks, _) if marks.log_start == offset => {
+            Before::LogStart { next_epoch: first_epoch(batches) }
+        }
+        Answer::Records(..) | Answer::Failed(..) | Answer::Offset(..) => Before::Unanswered,
+    }
 }
 
 /// What the answer to a fetch from `offset` says about the record there. A failure is not reported, since the next fetch meets its cause.

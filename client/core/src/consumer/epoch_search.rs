@@ -12,6 +12,10 @@
 //! of its ends. That record is committed, so no clean election loses it.
 //!
 //! A leader whose log starts at the position has no record that the consumer could skip, so it needs to prove nothing.
+//!
+//! An empty log has no next record, but says two things: all offsets before the position were deleted, and no later one has an
+//! earlier epoch than its leader. A successor passes if its epochs fit both. Whether it has the very records that were deleted cannot
+//! be told, but they are older than the consumer's start, and were not in the log then.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 /// What a leader has said about the record before a position.
@@ -23,6 +27,8 @@ pub(super) enum Before {
     Deleted(u32),
     /// The log starts at the position, and the leader names no epoch before it. `next_epoch`: that of its first committed record.
     LogStart { next_epoch: Option<u32> },
+    /// The log starts and ends at the position, and the leader names no epoch before it.
+    Empty,
     /// Compaction has removed it. The next record has this epoch.
     Gap { next_epoch: u32 },
     /// Nothing so far. The next empty fetch causes another lookup.
@@ -56,6 +62,10 @@ pub(super) struct EpochSearch {
     looked_back_in: Option<u32>,
     /// The epoch of the first record at or after the position, if the trusted leader has shown that instead of the one before.
     next_epoch: Option<u32>,
+    /// The epoch of the first leader whose log was empty at the position.
+    empty_in: Option<u32>,
+    /// No record from the position on may have an earlier epoch. It is set once older records before it are taken for deleted ones.
+    least_epoch: Option<u32>,
 }
 
 impl EpochSearch {
@@ -133,20 +143,31 @@ impl EpochSearch {
     pub(super) fn shows_loss(self, before: Before, leader_epoch: u32) -> bool {
         let Some(seen_in) = self.seen_in.filter(|seen_in| *seen_in != leader_epoch) else { return false };
         match before {
-            Before::Epoch(epoch) | Before::Gap { next_epoch: epoch } => epoch != seen_in,
+            Before::Epoch(epoch) => epoch != seen_in && self.empty_in.is_none_or(|empty_in| epoch > empty_in),
+            Before::Gap { next_epoch } => next_epoch != seen_in,
             Before::Deleted(epoch) => epoch > seen_in,
-            Before::LogStart { .. } | Before::Unanswered => false,
+            Before::LogStart { .. } | Before::Empty | Before::Unanswered => false,
         }
+    }
+
+    /// Whether a fetched batch of this epoch shows that the records before the position are not the deleted ones after all.
+    pub(super) fn is_too_old(self, epoch: u32) -> bool {
+        self.least_epoch.is_some_and(|least| epoch < least)
     }
 
     /// Takes an answer that shows no loss.
     pub(super) fn end_lookup(&mut self, before: Before, leader_epoch: u32) {
+        match before {
+            Before::Empty => self.empty_in = self.empty_in.or(Some(leader_epoch)),
+            Before::Epoch(_) if self.seen_in != Some(leader_epoch) => self.least_epoch = self.empty_in,
+            _ => {}
+        }
         if before != Before::Unanswered {
             (self.step, self.seen_in) = (Step::Answered, Some(leader_epoch));
             self.next_epoch = match before {
                 Before::Gap { next_epoch } => Some(next_epoch),
                 Before::LogStart { next_epoch } => next_epoch,
-                Before::Epoch(_) | Before::Deleted(_) | Before::Unanswered => None,
+                Before::Epoch(_) | Before::Deleted(_) | Before::Empty | Before::Unanswered => None,
             };
         } else if self.step == Step::Asked {
             self.step = Step::Due;

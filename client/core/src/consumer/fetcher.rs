@@ -246,13 +246,17 @@ impl Fetcher {
         }
         let now = self.shared.cluster.clock().now();
         let node = format!("broker {}", source.broker);
-        let mut without_epoch = Vec::new();
+        let (mut without_epoch, mut at_log_start) = (Vec::new(), BTreeSet::new());
         let mut state = self.shared.state.lock();
         for (work, answer) in answers {
             match answer {
-                Answer::Offset(found, _, _, shown) => {
+                Answer::Offset(found, _, marks, shown) => {
                     state.positions.note_shown_epoch(&work, shown);
                     state.positions.resolved_at(&work, found);
+                    state.positions.note_bounds(&work, marks);
+                    if work.ask == Ask::Offset(Start::Earliest) {
+                        at_log_start.insert(work.key.clone());
+                    }
                     without_epoch.extend(state.positions.epoch_lookup(&work).map(|lookup| (lookup, shown)));
                 }
                 Answer::Records(bytes, aborted, marks, shown) => {
@@ -279,13 +283,13 @@ impl Fetcher {
         }
         waker.into_iter().for_each(Waker::wake);
         if !without_epoch.is_empty() {
-            self.look_up_epochs(&source, without_epoch);
+            self.look_up_epochs(&source, without_epoch, at_log_start);
         }
     }
 
     /// Asks the broker that has just answered for these partitions what precedes their positions. Each comes with the leader epoch that
     /// the answer has shown, which at a mirror can be ahead of the routing.
-    fn look_up_epochs(&mut self, source: &Source, fetches: Vec<(Work, u32)>) {
+    fn look_up_epochs(&mut self, source: &Source, fetches: Vec<(Work, u32)>, at_log_start: BTreeSet<Key>) {
         let (cluster, mut routed) = (&self.shared.cluster, Vec::new());
         let routes = cluster.routes();
         for (work, shown) in fetches {
@@ -299,7 +303,7 @@ impl Fetcher {
             }
         }
         let request = self.fetch_request(routes.cluster(source.cluster), &routed);
-        self.epoch_lookups.push(Box::pin(epoch_lookup::look_up(cluster.clone(), routed, request)));
+        self.epoch_lookups.push(Box::pin(epoch_lookup::look_up(cluster.clone(), routed, request, at_log_start)));
     }
 
     fn epochs_found(&self, found: Vec<(Routed, Before)>) {

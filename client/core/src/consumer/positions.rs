@@ -83,6 +83,13 @@ pub struct Marks {
     pub log_start: u64,
 }
 
+impl Marks {
+    /// Whether the log starts and ends at this offset.
+    pub(super) fn is_empty_at(self, offset: u64) -> bool {
+        self.log_start == offset && self.high_watermark == Some(offset)
+    }
+}
+
 /// How far the application got in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reached {
@@ -167,9 +174,16 @@ impl Position {
         self.last_epoch.or(self.search.next_epoch())
     }
 
-    /// Whether fetches name the epoch of a record that is yet to be read. A log without that need not differ before the position.
-    fn names_next_epoch(&self) -> bool {
-        self.last_epoch.is_none() && self.search.next_epoch().is_some()
+    /// Whether a fetch was refused for naming the epoch of a record that is yet to be read. A log without that need not differ before
+    /// the position. A mirror says that it has not copied the epoch yet, which after a rewind it may never do. Waiting for it is
+    /// harmless only while it has no records to return.
+    fn is_next_epoch_refused(&self, error: &ApiError, marks: Option<Marks>) -> bool {
+        let is_refused = match error.code {
+            ErrorCode::OffsetOutOfRange => error.field == "last_fetched_epoch",
+            ErrorCode::OffsetNotAvailable => marks.is_some_and(|marks| marks.high_watermark > Some(self.fetch)),
+            _ => false,
+        };
+        is_refused && self.start.is_none() && self.last_epoch.is_none() && self.search.next_epoch().is_some()
     }
 
     /// Whether a fetch has no epoch to name, although there may be records before it.
@@ -492,6 +506,15 @@ impl Positions {
         }
     }
 
+    /// Notes the bounds of the log in the answer that has just named the position. If it is empty, a lookup would find nothing more.
+    pub(super) fn note_bounds(&mut self, work: &Work, marks: Marks) {
+        let is_in_empty_log =
+            |p: &&mut Position| p.lacks_epoch() && p.search.is_confirmed() && marks.is_empty_at(p.fetch);
+        if let Some(position) = self.asked_for(work).filter(is_in_empty_log) {
+            position.search.end_lookup(Before::Empty, position.leader_epoch);
+        }
+    }
+
     /// Whether this is the first fetch from an offset without an epoch. It must not wait for records, since a lookup of that may follow it.
     pub(super) fn is_unconfirmed(&mut self, work: &Work) -> bool {
         self.asked_for(work).is_some_and(|p| p.lacks_epoch() && !p.search.is_confirmed())
@@ -565,6 +588,11 @@ impl Positions {
             }
             return;
         }
+        if first_epoch(&bytes).is_some_and(|epoch| position.search.is_too_old(epoch)) {
+            position.state = State::Stopped;
+            position.report = Some(position.truncated(&work.key));
+            return;
+        }
         let before = position.queued;
         let outcome = position.enqueue(&bytes, aborted, check_crcs);
         let added = position.queued - before;
@@ -596,7 +624,7 @@ impl Positions {
             {
                 stop = Some(position.truncated(&work.key));
             }
-            ErrorCode::OffsetOutOfRange if error.field == "last_fetched_epoch" && position.names_next_epoch() => {
+            _ if position.is_next_epoch_refused(&error, marks) => {
                 if marks.is_some_and(|marks| marks.log_start >= position.fetch) {
                     // This log has lost the next record, but has none before the position that could differ.
                     position.search.end_lookup(Before::LogStart { next_epoch: None }, position.leader_epoch);
@@ -723,6 +751,11 @@ impl Positions {
     fn asked_for(&mut self, work: &Work) -> Option<&mut Position> {
         self.partitions.get_mut(&work.key).filter(|p| p.generation == work.generation)
     }
+}
+
+/// The leader epoch of the first of these batches.
+pub(super) fn first_epoch(batches: &Bytes) -> Option<u32> {
+    Header::parse(batches).ok()?.leader_epoch
 }
 
 /// Where to continue if the position is outside the log, or the error to return. `earliest` is used only before the start of the log:

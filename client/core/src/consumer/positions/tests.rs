@@ -141,8 +141,9 @@ fn at_40_without_epoch(before: Option<Before>) -> (Positions, Work) {
     (positions, work)
 }
 
-const EMPTY_LOG: Before = Before::LogStart { next_epoch: None };
-const WITHOUT_EPOCH: [Option<Before>; 3] = [None, Some(Before::Unanswered), Some(EMPTY_LOG)];
+/// The log starts at the position. Its leader names no epoch, and has not shown that it is empty.
+const BARE_START: Before = Before::LogStart { next_epoch: None };
+const WITHOUT_EPOCH: [Option<Before>; 3] = [None, Some(Before::Unanswered), Some(BARE_START)];
 
 fn is_truncated_at_40(positions: &mut Positions) -> bool {
     matches!(positions.take_next(), Some(Err(Error::LogTruncated { offset: 40, diverged_at: None, .. })))
@@ -151,7 +152,7 @@ fn is_truncated_at_40(positions: &mut Positions) -> bool {
 #[test]
 fn a_new_leader_has_to_show_what_precedes_a_position_without_an_epoch() {
     let gap = |next_epoch| Before::Gap { next_epoch };
-    let kept = [Before::Epoch(2), gap(2), EMPTY_LOG, Before::LogStart { next_epoch: Some(3) }];
+    let kept = [Before::Epoch(2), gap(2), BARE_START, Before::Empty, Before::LogStart { next_epoch: Some(3) }];
     let lost = [Before::Epoch(3), gap(3), Before::Deleted(3)];
     for (before, is_lost) in kept.map(|it| (it, false)).into_iter().chain(lost.map(|it| (it, true))) {
         for first in WITHOUT_EPOCH {
@@ -216,6 +217,61 @@ fn a_leader_whose_log_starts_at_the_position_does_not_need_the_epoch_of_the_next
         positions.fetched(&work, batch(40, 42, 3).into(), log);
         assert_eq!(offsets(&mut positions), [40, 41]);
     }
+}
+
+#[test]
+fn a_mirror_without_the_epoch_of_the_next_record_is_awaited_only_while_it_has_nothing_to_return() {
+    let refused_with = |first, high_watermark, log_start| {
+        let (mut positions, _) = at_40_without_epoch(Some(first));
+        let error = ApiError::new(ErrorCode::OffsetNotAvailable, "not copied yet");
+        positions.failed(&only_work(&positions, 0), error, Some(Marks { high_watermark, log_start }), "b", 0);
+        positions.unblock_all();
+        positions
+    };
+    for first in WITH_NEXT_EPOCH {
+        for end in [None, Some(30), Some(40)] {
+            let positions = refused_with(first, end, 0);
+            assert_eq!(only_work(&positions, 0).ask, Ask::Records { offset: 40, last_epoch: Some(2) });
+        }
+        assert!(is_truncated_at_40(&mut refused_with(first, Some(42), 0)), "{first:?}");
+        let mut positions = refused_with(first, Some(42), 40);
+        let work = only_work(&positions, 0);
+        assert_eq!(work.ask, Ask::Records { offset: 40, last_epoch: None });
+        positions.fetched(&work, batch(40, 42, 1).into(), Marks { high_watermark: Some(42), log_start: 40 });
+        assert_eq!(offsets(&mut positions), [40, 41]);
+    }
+}
+
+#[test]
+fn the_successor_of_an_empty_log_may_have_older_records_only_before_the_position() {
+    for (before, next, is_lost) in [(1, 2, false), (1, 3, false), (2, 3, false), (1, 1, true), (3, 3, true)] {
+        let (mut positions, work) = at_40_without_epoch(Some(Before::Empty));
+        positions.fetched(&work, Bytes::new(), marks(42));
+        assert_eq!(positions.epoch_lookup(&work).as_ref(), Some(&work));
+        positions.looked_up(&work, Before::Epoch(before), 3, 0);
+        for work in positions.work(0) {
+            positions.fetched(&work, batch(40, 42, next).into(), marks(42));
+        }
+        if is_lost {
+            assert!(is_truncated_at_40(&mut positions), "{before}, {next}");
+        } else {
+            assert_eq!(offsets(&mut positions), [40, 41], "{before}, {next}");
+        }
+    }
+}
+
+#[test]
+fn an_empty_mirror_needs_no_lookup_and_may_yet_copy_records_of_earlier_epochs() {
+    let mut positions = positions();
+    positions.seek(key(0), Start::Earliest);
+    let work = only_work(&positions, 0);
+    positions.note_leader_epoch(&work, 2);
+    positions.resolved(&work, Some(40));
+    positions.note_bounds(&work, Marks { high_watermark: Some(40), log_start: 40 });
+    assert_eq!(positions.epoch_lookup(&work), None);
+    let log = Marks { high_watermark: Some(42), log_start: 40 };
+    positions.fetched(&only_work(&positions, 0), batch(40, 42, 1).into(), log);
+    assert_eq!(offsets(&mut positions), [40, 41]);
 }
 
 #[test]
@@ -357,7 +413,7 @@ fn a_fetch_looks_back_again_after_an_error_that_passes() {
 
 #[test]
 fn records_before_a_named_log_start_without_an_epoch_are_a_loss_unless_the_first_leader_wrote_them() {
-    for (before, is_lost) in [(Before::Epoch(1), true), (EMPTY_LOG, false), (Before::Epoch(2), false)] {
+    for (before, is_lost) in [(Before::Epoch(1), true), (BARE_START, false), (Before::Epoch(2), false)] {
         let (mut positions, work) = asking_for_log_start_at_40();
         positions.resolved(&work, Some(40));
         let work = only_work(&positions, 0);
@@ -393,7 +449,7 @@ fn looking_back_does_not_confirm_a_position_just_past_the_end() {
 
 #[test]
 fn a_mirror_that_shows_a_later_epoch_than_the_routing_is_checked_like_a_new_leader() {
-    let (mut positions, work) = at_40_without_epoch(Some(EMPTY_LOG));
+    let (mut positions, work) = at_40_without_epoch(Some(BARE_START));
     positions.note_leader_epoch(&work, 2);
     positions.note_shown_epoch(&work, 3);
     positions.fetched(&work, batch(40, 42, 3).into(), marks(42));
