@@ -474,6 +474,39 @@ impl Cluster {
         self.learn(node, answer, refused == Refused::Coordination)
     }
 
+    /// The main cluster has refused a group or a transactional id as a mirror, and named no owner. Looks for that among the bootstrap
+    /// addresses, so that it does not matter which of them has answered first. Returns whether the coordinator has moved.
+    pub(crate) async fn find_owner(&self) -> bool {
+        let (before, bootstrap) = (self.routes(), &self.0.config.bootstrap);
+        let is_other = |address: &&Endpoint| before.cluster(before.main()).is_stranger(address);
+        let nodes: Vec<Node> =
+            bootstrap.iter().filter(is_other).filter_map(|address| self.0.nodes.node(address).ok()).collect();
+        if before.is_stationary() || bootstrap.len() < 2 || nodes.is_empty() {
+            return false;
+        }
+        // The mirror's role may be newer than its routing here.
+        self.refresh().await.ok();
+        let routes = self.routes();
+        let call = |node: Node, request, within| -> BoxFuture<'static, Result<RoutingResponse, ApiError>> {
+            let (routes, answer) = (routes.clone(), node.routing(request, within));
+            Box::pin(async move {
+                let answer = answer.await?;
+                if routes.may_be_unnamed_owner(&answer) {
+                    Ok(answer)
+                } else {
+                    Err(ApiError::new(ErrorCode::WrongLinkState, "its cluster does not own the link"))
+                }
+            })
+        };
+        if routes.main() == before.main() {
+            let found = self.ask_among(nodes, self.routing_request(), call).await;
+            if let Err(error) = found.and_then(|(node, answer)| self.learn(node, answer, true)) {
+                tracing::debug!(target: LOG_TARGET, %error, "no bootstrap address leads to the owner of a link");
+            }
+        }
+        self.routes().main() != before.main()
+    }
+
     /// The first answer of the expected cluster, or of one that has taken over topics of `routes`. Bootstrap addresses may include those
     /// of a mirror, which must not win a race against a slow owner.
     async fn ask_for_routing(

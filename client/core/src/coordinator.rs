@@ -33,8 +33,10 @@ impl Coordinator {
         let mut hints = 0;
         loop {
             let node = self.node()?;
-            let outcome = call(node.clone(), request.clone(), within).await;
-            let outcome = outcome.map_err(|error| self.unless_misdirected(node.endpoint(), error));
+            let outcome = match call(node.clone(), request.clone(), within).await {
+                Ok(answer) => Ok(answer),
+                Err(error) => Err(self.unless_misdirected(node.endpoint(), error).await),
+            };
             self.cluster.record_outcome(node.endpoint(), outcome.as_ref().err());
             let error = match outcome {
                 Ok(answer) => {
@@ -56,11 +58,14 @@ impl Coordinator {
     }
 
     /// Turns a mirror's refusal into one that is retried, if the mirror names the owner, or was asked only because it is among the
-    /// bootstrap addresses and the client's own cluster is silent.
-    fn unless_misdirected(&self, asked: &Endpoint, error: ApiError) -> ApiError {
+    /// bootstrap addresses and the client's own cluster is silent, or if another of those addresses leads to the owner.
+    async fn unless_misdirected(&self, asked: &Endpoint, error: ApiError) -> ApiError {
         let error = self.cluster.redirected(error, Refused::Coordination);
         if error.code == ErrorCode::ReadOnlyMirror && self.cluster.routing().is_stranger(asked) {
             return ApiError { code: ErrorCode::NotReachable, ..error };
+        }
+        if error.code == ErrorCode::ReadOnlyMirror && self.cluster.find_owner().await {
+            return ApiError { code: ErrorCode::LinkClosed, ..error };
         }
         error
     }

@@ -5,8 +5,8 @@
 //!
 //! * A topic moves only along its link, and only to an owner with a higher claim. So a late answer never leads it back.
 //! * A topic that is in no link stays, even while it is deleted. In another cluster its name would stand for another topic.
-//! * The main cluster changes only when the coordinator is redirected, the link of the transactional id has another owner, or the last
-//!   of the topics that it follows has left.
+//! * The main cluster changes only when a mirror refuses the coordinator's work, the link of the transactional id has another owner,
+//!   or the last of the topics that it follows has left.
 //! * With `home.cluster`, a new name stands for a topic in no link only in that cluster, whether it answers or not.
 //! * An admin is stationary: it knows one cluster, and so do the readers and writers that share its routes.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
@@ -311,6 +311,24 @@ impl Routes {
         if links.is_empty() || links.iter().any(|(id, end)| end.claim.is_owner && !self.is_over(id, end.claim)) {
             self.main = to;
         }
+    }
+
+    /// Whether the cluster of this answer may be the owner that the main one has not named when it refused the coordinator's work.
+    /// It has to be the peer of a mirrored link: of that with the transactional id or the group's topics, if there is one.
+    pub(crate) fn may_be_unnamed_owner(&self, answer: &RoutingResponse) -> bool {
+        let main = &self.clusters[self.main];
+        let Some(theirs) = cluster_of(answer).ok().filter(|id| main.cluster_id() != Some(*id)) else { return false };
+        let (mut peers, mut used) = (Vec::new(), Vec::new());
+        for (link, end) in main.links.iter().filter(|(_, end)| !end.claim.is_owner) {
+            let mut topics = self.group_topics.iter().filter_map(|name| main.topic(name));
+            if end.has_transactional_id || topics.any(|topic| topic.link == *link) {
+                used.push(end.peer);
+            }
+            peers.push(end.peer);
+        }
+        let owners = if used.is_empty() { peers } else { used };
+        // Release 0.3 names no links.
+        main.links.is_empty() || owners.contains(&Some(theirs))
     }
 
     /// Whether both lead to the same brokers.

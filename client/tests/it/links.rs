@@ -87,6 +87,21 @@ async fn a_group_member_is_sent_to_the_owner() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_member_that_hears_the_mirror_first_finds_the_owner_among_its_addresses() {
+    let (east, west) = linked().await;
+    east.append("t", 0, &batch("only at the owner"));
+    east.kill(1).await;
+    let mut consumer = Consumer::new(ConsumerConfig::new(&[east.bootstrap(), west.bootstrap()].join(",")).unwrap());
+    let error = consumer.subscribe("t", "g").await.unwrap_err();
+    assert_eq!(error.code(), Some(ErrorCode::ReadOnlyMirror));
+    east.restart(1).await;
+    // The connection that has failed may not be tried again at once.
+    let join = async { while consumer.subscribe("t", "g").await.is_err() {} };
+    tokio::time::timeout(Duration::from_secs(10), join).await.expect("it joins at the owner");
+    assert_eq!(read(&mut consumer).await, (0, "only at the owner".to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_consumer_whose_region_is_lost_goes_on_after_the_failover() {
     let (east, west) = linked().await;
     for cluster in [&east, &west] {

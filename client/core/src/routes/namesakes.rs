@@ -28,7 +28,8 @@ impl Routes {
     }
 
     /// Whether only the main cluster's brokers may be asked for the coordinator. Another bootstrap address may lead to a group of the
-    /// same name in another cluster, which can only be right if a link has taken the group's topics there.
+    /// same name in another cluster, which can only be right if a link has taken the group's topics there. The topics of a pattern are
+    /// those that the member was given: at the other cluster it could be given their namesakes.
     pub(crate) fn confines_coordinator(&self) -> bool {
         let main = &self.clusters[self.main];
         let mut places = self.group_topics.iter().filter_map(|name| self.places.get(name)).peekable();

@@ -413,3 +413,16 @@ fn a_group_with_only_topics_in_no_link_is_not_sought_in_another_cluster() {
         assert_eq!(routes.may_coordinate(&broker_of(WEST)), may_leave, "{topic}");
     }
 }
+
+#[test]
+fn a_mirror_that_names_no_owner_is_left_only_for_the_peer_of_the_link_in_use() {
+    let owners = |routes: &Routes| [EAST, WEST, THIRD].map(|cluster| routes.may_be_unnamed_owner(&from(cluster).0));
+    let hub = from(WEST).mirrors("dr", 1, EAST).topic("t", 7).mirrors("other", 1, THIRD);
+    let mut routes = knowing([hub.clone()]);
+    assert_eq!(owners(&routes), [true, false, true]);
+    routes.group_topics = ["t".to_owned()].into();
+    assert_eq!(owners(&routes), [true, false, false]);
+    assert_eq!(owners(&knowing([hub.clone().with_transactional_id()])), [false, false, true]);
+    assert_eq!(owners(&knowing([hub.without_links()])), [true, false, true]);
+    assert_eq!(owners(&knowing([from(WEST).mirrors("dr", 1, EAST).owns("other", 1, THIRD)])), [true, false, false]);
+}
