@@ -268,8 +268,11 @@ impl LinkCopy {
         let Some(partition) = self.current(part) else { return };
         let Phase::Comparing(search) = &partition.phase else { return };
         let limit = partition.status.peer_high_watermark.unwrap_or(0);
-        let stream = Stream::new(search.tip(), search.open_transactions(), limit);
-        partition.compared = search.compared();
+        let (tip, epoch) = (search.tip(), partition.leader.map(|leader| leader.epoch));
+        // A salvaged log begins a leader epoch, so the source still knows every transaction that it has sent in this one.
+        let since = partition.copied_since.filter(|(known, _)| *known == epoch).map_or(tip.end, |(_, since)| since);
+        let stream = Stream::new(tip, search.may_be_lost(since), limit);
+        (partition.compared, partition.copied_since) = (search.compared(), Some((epoch, since)));
         let is_caught_up = stream.is_caught_up();
         if is_caught_up {
             (partition.failures, partition.goes_alone) = (0, false);

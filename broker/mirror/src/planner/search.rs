@@ -132,9 +132,11 @@ impl Search {
         Tip { end: self.log.end, epoch, is_empty: self.log.start == self.log.end }
     }
 
-    /// See [`Shape::open`].
-    pub(super) fn open_transactions(&self) -> BTreeMap<i64, u64> {
-        self.log.open.clone()
+    /// Those [open transactions](Shape::open) from before this offset that a salvage at the source may have lost. Kafka has no salvage,
+    /// and its compaction can leave an empty batch with any sequence number that a producer has sent.
+    pub(super) fn may_be_lost(&self, offset: u64) -> BTreeMap<i64, u64> {
+        let open = self.log.open.iter().map(|(producer, first)| (*producer, *first));
+        open.filter(|(_, first)| self.kind == PeerKind::Seawall && *first < offset).collect()
     }
 
     fn epoch_before(&self, offset: u64) -> Option<u32> {

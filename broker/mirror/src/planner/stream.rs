@@ -18,7 +18,7 @@ use crate::limits::{
 #[derive(Debug)]
 pub(super) struct Stream {
     pub(super) tip: Tip,
-    /// The open transactions that the log had before this stream: where each begins, by its producer.
+    /// The open transactions that the log may have from before a salvage at the source: where each begins, by its producer.
     earlier_transactions: BTreeMap<i64, u64>,
     /// The source has records to fetch below this offset.
     limit: u64,

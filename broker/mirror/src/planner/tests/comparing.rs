@@ -114,6 +114,31 @@ fn a_hole_is_passed_if_it_ends_all_open_transactions_and_so_is_any_other_gap() {
 }
 
 #[test]
+fn a_transaction_that_was_copied_in_the_same_leader_epoch_passes_a_hole_also_after_an_interruption() {
+    for is_elected in [false, true] {
+        let mut theirs = log(&[(1, 3)]);
+        theirs.write(&in_hole(None, true), 1);
+        (theirs.leader.epoch, theirs.uncommitted) = (2, 1);
+        let mut world = linked(PeerKind::Seawall, LocalLog::default(), theirs);
+        world.run_until(DOUBT_MS, |world| world.is_in_sync(0));
+        world.local(0).open.insert(7, 1);
+        world.reconnect();
+        let source = world.source(0);
+        (source.leader.epoch, source.uncommitted) = (2 + u32::from(is_elected), 0);
+        world.run_until(DOUBT_MS, |world| world.is_in_sync(0) || world.status(0).state == CopyState::Diverged);
+        assert_eq!(world.status(0).diverges_at, is_elected.then_some(1));
+    }
+}
+
+#[test]
+fn no_batch_of_kafka_counts_as_the_end_of_a_hole() {
+    let mut world = before_a_hole(&[(7, 0)], &[in_hole(None, true)]);
+    world.origin.kind = PeerKind::Kafka;
+    world.assign();
+    world.run_until(DOUBT_MS, |world| world.is_in_sync(0));
+}
+
+#[test]
 fn a_log_that_ends_in_a_gap_in_which_an_epoch_of_kafka_begins_is_continued() {
     for (gap_end, expected) in [(8, (CopyState::Agrees, None)), (7, (CopyState::Diverged, Some(5)))] {
         let (mut ours, mut theirs) = (log(&[(1, 3)]), log(&[(1, 5), (2, 5)]));
