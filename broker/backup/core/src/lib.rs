@@ -16,6 +16,7 @@ mod continuation;
 mod digest;
 mod ends;
 mod entry;
+mod holes;
 mod jobs;
 mod leader;
 pub mod limits;

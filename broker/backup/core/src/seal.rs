@@ -3,17 +3,21 @@
 //! * Effects: packs, one at a time, and then the index. They count only once a cut adopts it.
 //! * Invariants: the stretch ends exactly where the copy did, and no transaction is open in it. It is read within one leadership. It
 //!   follows the earlier stretches only if the log still has every tombstone that they need, and otherwise replaces them.
+//! * If a salvage has left a [hole](holes) in the tail, the stretch is read from the store instead, and follows them in any case.
 
-use archive::{PackWriter, stored_offset, tail_base};
+use archive::{PackWriter, Part, stored_offset, tail_base};
+use futures_util::StreamExt;
 use protocol::error::{ApiError, ErrorCode};
 use protocol::extract::{Extract, ExtractRequest};
 use protocol::ids::TopicPartition;
-use protocol::rpc::convert::topic_id;
+use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::archive::v1 as pb;
 use protocol::rpc::pb::archivist::v1::{Seal, Sealed};
+use std::collections::BTreeMap;
 use std::mem;
 
 use crate::continuation::{checks, horizon_of, is_same_log, later, restart, shows_deletions};
+use crate::holes;
 use crate::leader::Leader;
 use crate::limits::{STABLE_PATIENCE_MS, STABLE_POLL_MS};
 use crate::prune::Pruning;
@@ -26,45 +30,123 @@ pub async fn seal(leader: Leader<'_>, request: Seal) -> Result<Sealed, ApiError>
         return Pruning { leader, round, at, start }.run(&copy).await;
     }
     let log = stable_log(leader, at, &copy).await?;
-    let (start, base) = (log.log_start.max(copy.first), tail_base(&copy));
-    let follows = !is_anew && start < base && shows_deletions(copy.forgotten, &log, base);
-    let mut earlier = match &copy.index {
-        Some(index) if follows => stretches(leader, index).await?,
-        _ => Vec::new(),
-    };
-    // A place that was read at another time may have a value whose tombstone is gone now, or the reverse.
-    let reusable_from = if follows { 0 } else { log.forgotten.max(copy.forgotten) };
-    let (offset, forgotten) = if follows { (base, copy.forgotten) } else { (start, log.forgotten) };
-    let pack = leader.archive.new_pack(round);
-    let mut run = Run { leader, round, at, log, forgotten, start, offset, pack, places: Vec::new(), horizon: None };
-    let end = stored_offset(&copy);
-    let request = ExtractRequest { with_aborted: true, ..run.request(end, 0) };
-    let aborted = run.read(request).await?.aborted;
-    // A pack is reused from its beginning or not at all, or it would keep deleted records that no index tells of.
-    let packs: Vec<&[pb::Place]> =
-        reusable.chunk_by(|one, next| one.pack == next.pack && one.end == next.base).collect();
-    for places in packs {
-        if is_anew || places[0].base < reusable_from {
-            continue;
-        }
-        run.copy_to(places[0].base).await?;
-        if places[0].base == run.offset {
-            run.offset = places[places.len() - 1].end;
-            run.places.extend_from_slice(places);
+    let order = Order { leader, round, at, copy, log };
+    let mut sealed = order.seal_log(&reusable, is_anew).await?;
+    if sealed.is_none() {
+        sealed = order.seal_stored_tail().await?;
+    }
+    if sealed.is_none() {
+        // The log has the only readable version of the hole, so no part of the copy may stay.
+        sealed = order.seal_log(&[], true).await?;
+    }
+    Ok(sealed.expect("a seal that begins anew passes holes"))
+}
+
+struct Order<'a> {
+    leader: Leader<'a>,
+    round: u64,
+    at: TopicPartition,
+    copy: pb::Copy,
+    /// The answer that the copy was compared with.
+    log: Extract,
+}
+
+impl<'a> Order<'a> {
+    /// Nothing below it is needed.
+    fn start(&self) -> u64 {
+        self.log.log_start.max(self.copy.first)
+    }
+
+    fn run(&self, offset: u64, forgotten: u64, is_anew: bool) -> Run<'a> {
+        let Self { leader, round, at, .. } = *self;
+        Run {
+            leader,
+            round,
+            at,
+            log: self.log.clone(),
+            forgotten,
+            start: self.start(),
+            offset,
+            pack: leader.archive.new_pack(round),
+            places: Vec::new(),
+            horizon: None,
+            is_anew,
+            has_met_hole: false,
         }
     }
-    run.copy_to(end).await?;
-    let Run { pack, places, horizon, start, offset, .. } = run;
-    assert!(places.windows(2).all(|pair| pair[0].end == pair[1].base), "a sealed stretch has no gap");
-    if offset != end {
-        return Err(changed());
+
+    async fn stretches(&self, follows: bool) -> Result<Vec<pb::Stretch>, ApiError> {
+        match &self.copy.index {
+            Some(index) if follows => stretches(self.leader, index).await,
+            _ => Ok(Vec::new()),
+        }
     }
-    leader.archive.write_pack(pack).await?;
-    earlier.retain(|stretch| stretch.end > start);
-    let aborted =
-        aborted.into_iter().map(|(producer_id, first_offset)| pb::AbortedTransaction { producer_id, first_offset });
-    let index = pb::Index { topic_id: id, partition, places, aborted: aborted.collect(), earlier };
-    Ok(Sealed { horizon, ..finish(leader, round, &index).await? })
+
+    /// Seals what the log has now. None if that would replace uploaded batches with a part of a hole.
+    async fn seal_log(&self, reusable: &[pb::Place], is_anew: bool) -> Result<Option<Sealed>, ApiError> {
+        let (copy, log) = (&self.copy, &self.log);
+        let (start, base, end) = (self.start(), tail_base(copy), stored_offset(copy));
+        let follows = !is_anew && start < base && shows_deletions(copy.forgotten, log, base);
+        let earlier = self.stretches(follows).await?;
+        // A place that was read at another time may have a value whose tombstone is gone now, or the reverse.
+        let reusable_from = if follows { 0 } else { log.forgotten.max(copy.forgotten) };
+        let (offset, forgotten) = if follows { (base, copy.forgotten) } else { (start, log.forgotten) };
+        let mut run = self.run(offset, forgotten, is_anew);
+        let aborted = run.aborted(end).await?;
+        // A pack is reused from its beginning or not at all, or it would keep deleted records that no index tells of.
+        let packs: Vec<&[pb::Place]> =
+            reusable.chunk_by(|one, next| one.pack == next.pack && one.end == next.base).collect();
+        for places in packs {
+            if is_anew || places[0].base < reusable_from {
+                continue;
+            }
+            run.copy_to(places[0].base).await?;
+            if places[0].base == run.offset {
+                run.offset = places[places.len() - 1].end;
+                run.places.extend_from_slice(places);
+            }
+        }
+        run.copy_to(end).await?;
+        if run.has_met_hole {
+            return Ok(None);
+        }
+        run.finish(end, aborted, earlier).await.map(Some)
+    }
+
+    /// Seals the tail as the store has it, with the records and markers that the log has lost. None if some of it cannot be read.
+    async fn seal_stored_tail(&self) -> Result<Option<Sealed>, ApiError> {
+        let (start, base, end) = (self.start(), tail_base(&self.copy), stored_offset(&self.copy));
+        let earlier = self.stretches(start < base).await?;
+        let mut run = self.run(start.max(base), self.log.forgotten, false);
+        let aborted = run.aborted(end).await?;
+        // The order is for the copy in the cut before its round.
+        let stored = self.leader.archive.read_cut_or_spare(self.round.saturating_sub(1)).await?;
+        let copy = pb::Copy { first: run.offset, ..self.copy.clone() };
+        let rows = BTreeMap::from([(self.at, pb::Row { copy: Some(copy), ..pb::Row::default() })]);
+        let mut parts = self.leader.archive.tail_records(&stored.cut, stored.hash, &rows);
+        // Small uploads are joined, since each place takes room in the index.
+        let mut gathered = Vec::new();
+        while let Some(part) = parts.next().await {
+            let Part::Piece(piece) = part? else { return Ok(None) };
+            // Only the first batch of a place may begin before the end of the place before.
+            let overlaps = piece.infos.first().is_some_and(|first| first.header.base_offset < piece.from);
+            if overlaps || gathered.len() >= self.leader.tuning.read_bytes {
+                run.add(&mem::take(&mut gathered)).await?;
+            }
+            gathered.extend_from_slice(&piece.batches);
+            self.leader.throttle.charge(piece.batches.len(), self.leader.now());
+            await_throttle(self.leader).await;
+        }
+        run.add(&gathered).await?;
+        run.finish(end, aborted, earlier).await.map(Some)
+    }
+}
+
+async fn await_throttle(leader: Leader<'_>) {
+    let wait_ms = leader.throttle.wait_ms(leader.now());
+    if wait_ms > 0 {
+        leader.archive.host().pause(wait_ms).await;
+    }
 }
 
 /// Writes the newest index of a copy.
@@ -132,6 +214,10 @@ struct Run<'a> {
     pack: PackWriter,
     places: Vec<pb::Place>,
     horizon: Option<pb::Position>,
+    /// It keeps nothing of the copy, so it may pass holes.
+    is_anew: bool,
+    /// It reads no further.
+    has_met_hole: bool,
 }
 
 impl Run<'_> {
@@ -140,21 +226,23 @@ impl Run<'_> {
     }
 
     async fn read(&mut self, request: ExtractRequest) -> Result<Extract, ApiError> {
-        let leader = self.leader;
-        let wait_ms = leader.throttle.wait_ms(leader.now());
-        if wait_ms > 0 {
-            leader.archive.host().pause(wait_ms).await;
-        }
-        let log = leader.read_one(request).await?;
+        await_throttle(self.leader).await;
+        let log = self.leader.read_one(request).await?;
         let fits =
             is_same_log(&self.log, &log) && shows_deletions(self.forgotten, &log, self.offset.max(log.log_start));
         if fits { Ok(log) } else { Err(changed()) }
     }
 
+    async fn aborted(&mut self, end: u64) -> Result<Vec<pb::AbortedTransaction>, ApiError> {
+        let request = ExtractRequest { with_aborted: true, ..self.request(end, 0) };
+        let aborted = self.read(request).await?.aborted.into_iter();
+        Ok(aborted.map(|(producer_id, first_offset)| pb::AbortedTransaction { producer_id, first_offset }).collect())
+    }
+
     /// Uploads the log again, up to this offset.
     async fn copy_to(&mut self, upto: u64) -> Result<(), ApiError> {
         let Leader { archive, tuning, .. } = self.leader;
-        while self.offset < upto {
+        while self.offset < upto && !self.has_met_hole {
             let request = self.request(upto, tuning.read_bytes);
             let log = self.read(request).await?;
             if log.log_start > self.offset {
@@ -167,12 +255,37 @@ impl Run<'_> {
                 return Err(changed());
             }
             self.horizon = later(self.horizon, horizon_of(&log, self.offset));
-            self.places.extend(self.pack.add_from(self.at, &log.batches, self.offset)?);
-            self.offset = self.places.last().map_or(self.offset, |place| place.end);
-            if self.pack.len() >= tuning.pack_bytes {
-                archive.write_pack(mem::replace(&mut self.pack, archive.new_pack(self.round))).await?;
-            }
+            self.has_met_hole = !self.is_anew && holes::is_among(self.leader, self.at, &log.batches).await?;
+            self.add(&log.batches).await?;
         }
         Ok(())
+    }
+
+    async fn add(&mut self, batches: &[u8]) -> Result<(), ApiError> {
+        let Leader { archive, tuning, .. } = self.leader;
+        self.places.extend(self.pack.add_from(self.at, batches, self.offset)?);
+        self.offset = self.places.last().map_or(self.offset, |place| place.end);
+        if self.pack.len() >= tuning.pack_bytes {
+            archive.write_pack(mem::replace(&mut self.pack, archive.new_pack(self.round))).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the last pack and the index.
+    async fn finish(
+        self,
+        end: u64,
+        aborted: Vec<pb::AbortedTransaction>,
+        mut earlier: Vec<pb::Stretch>,
+    ) -> Result<Sealed, ApiError> {
+        let Self { leader, round, at, pack, places, horizon, start, offset, .. } = self;
+        assert!(places.windows(2).all(|pair| pair[0].end == pair[1].base), "a sealed stretch has no gap");
+        if offset != end {
+            return Err(changed());
+        }
+        leader.archive.write_pack(pack).await?;
+        earlier.retain(|stretch| stretch.end > start);
+        let index = pb::Index { topic_id: topic_id_bytes(at.topic), partition: at.partition, places, aborted, earlier };
+        Ok(Sealed { horizon, ..finish(leader, round, &index).await? })
     }
 }

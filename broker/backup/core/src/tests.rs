@@ -9,4 +9,5 @@ mod mirrors;
 mod outages;
 mod rewrites;
 mod rows;
+mod salvages;
 mod world;

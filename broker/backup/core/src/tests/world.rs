@@ -58,6 +58,8 @@ pub(super) struct Log {
     /// The offsets whose batches another producer has written.
     pub(super) others: std::ops::Range<u64>,
     pub(super) rewinds: u32,
+    /// The offsets of a hole that a salvage has left.
+    pub(super) lost: std::ops::Range<u64>,
     /// A batch that takes the place of the first ones.
     pub(super) head: Vec<u8>,
 }
@@ -68,7 +70,15 @@ impl Log {
     }
 
     fn batch(&self, offset: u64) -> Vec<u8> {
-        let mut bytes = batch(offset, 1, self.epochs[offset as usize]);
+        let epoch = self.epochs[offset as usize];
+        if self.lost.contains(&offset) {
+            let mut gap = protocol::batch::gap(offset, offset + 1, epoch);
+            if offset + 1 == self.lost.end {
+                protocol::batch::set_producer(&mut gap, -1, -1, protocol::batch::Header::END_OF_HOLE);
+            }
+            return gap;
+        }
+        let mut bytes = batch(offset, 1, epoch);
         if self.others.contains(&offset) {
             protocol::batch::set_producer(&mut bytes, 7, 0, 0);
         }

@@ -97,8 +97,11 @@ fn print(found: &Salvage) {
     if found.forgotten > 0 {
         println!("a backup will copy this partition again; pin a cut before the election to keep the LOST records");
     } else if !found.lost.is_empty() {
-        println!("a backup that has not sealed the LOST offsets may restore aborted records among them as committed");
-        println!("if the topic has transactions, pin a cut, and set backup.enable=false until the next one");
+        println!("a backup may copy this partition again; pin a cut before the election to keep the LOST records");
+        if found.lost.len() > 1 {
+            println!("a backup that ends between two LOST ranges may restore aborted records as committed");
+            println!("if it may, and the topic has transactions, set backup.enable=false until the next cut");
+        }
     }
     if let Some(rest) = &found.cut_off {
         println!("offsets {} to {}: CUT OFF, since this mirror's link copies them again", rest.start, rest.end - 1);
