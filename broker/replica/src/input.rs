@@ -165,6 +165,8 @@ pub enum ToFollower {
         log_start: u64,
         /// Tombstones below this offset may be gone in the copy.
         forgotten: u64,
+        /// The leader may have lost any of the follower's records, even where their epochs agree. The follower sets them all aside.
+        sets_aside: bool,
     },
     /// The subscription is refused, or ends.
     Refused(ErrorCode),

@@ -142,8 +142,9 @@ pub(super) fn handshake_message(subscription: SubscriptionId, answer: ToFollower
         ToFollower::BeginAt { leader_epoch, log_start } => {
             Message::BeginAt(wire::BeginAt { subscription, leader_epoch: leader_epoch.0, log_start })
         }
-        ToFollower::CopyAnew { leader_epoch, log_start, forgotten } => {
-            Message::CopyAnew(wire::CopyAnew { subscription, leader_epoch: leader_epoch.0, log_start, forgotten })
+        ToFollower::CopyAnew { leader_epoch, log_start, forgotten, sets_aside } => {
+            let leader_epoch = leader_epoch.0;
+            Message::CopyAnew(wire::CopyAnew { subscription, leader_epoch, log_start, forgotten, sets_aside })
         }
         ToFollower::Ping { leader_epoch, number } => Message::Advance(wire::Advance {
             subscription,
@@ -236,7 +237,8 @@ pub fn from_leader(says: SplitLeaderMessage) -> Option<(SubscriptionId, Said)> {
         }
         Message::CopyAnew(m) => {
             let (leader_epoch, log_start) = (LeaderEpoch(m.leader_epoch), m.log_start);
-            (m.subscription, ToFollower::CopyAnew { leader_epoch, log_start, forgotten: m.forgotten })
+            let (forgotten, sets_aside) = (m.forgotten, m.sets_aside);
+            (m.subscription, ToFollower::CopyAnew { leader_epoch, log_start, forgotten, sets_aside })
         }
         Message::Refused(m) => {
             let code = m.error.map_or(ErrorCode::Internal, |error| ErrorCode::from_wire(error.code));

@@ -3,7 +3,8 @@
 //! Compaction removes a record for the sake of a later one. If an unclean election or a rewind takes that one back, the key has its
 //! older value only in the replicas that had not compacted yet. So each log remembers the last record that it relies on, its *basis*,
 //! and a copy inherits that with the gaps. A follower whose basis the leader lacks copies the log anew. A leader that lacks its own
-//! begins an *edition*, and the followers of other editions copy anew.
+//! begins an *edition*, and the followers of other editions copy anew. A salvaged log begins one too, so a follower that has missed an
+//! unclean election and an edition may have the only copy of any of its records, and sets them all aside.
 //!
 //! Durability comes first: members leave the ISR for this one at a time, and only while all others are in it. One that has lost its basis
 //! serves no consumer meanwhile.
@@ -78,6 +79,15 @@ impl Leadership {
         self.isr.maximal().any(|id| id == follower) || self.view.elr.contains(&follower)
     }
 
+    /// Whether this log may lack records of a follower that no comparison of epochs would show, such as those in a salvaged hole.
+    pub(super) fn may_lack_records_of(&self, s: &FollowerLog, own: &Own) -> bool {
+        let log = &own.log;
+        let has_missed_edition = s.basis.is_some_and(|theirs| theirs.edition < log.basis.edition);
+        let has_missed_election = s.last_epoch.is_some_and(|last| self.view.predates_unclean(last));
+        let overlaps = s.log_start.max(log.start) < s.log_end.min(log.basis.end);
+        has_missed_edition && has_missed_election && overlaps
+    }
+
     /// The member that is to leave this ISR in order to copy anew.
     pub(super) fn next_to_copy_anew(&self, isr: &[BrokerId]) -> Option<BrokerId> {
         let next = self.differing.iter().copied().find(|id| isr.contains(id))?;
@@ -106,7 +116,7 @@ impl Leadership {
         while let Some(id) = self.differing.iter().copied().find(|id| self.copies_anew_now(*id)) {
             self.differing.remove(&id);
             if let Some(reported) = self.positions.reported(id) {
-                self.end_subscription(id, reported.subscription, Some(self.copy_anew(own)), effects);
+                self.end_subscription(id, reported.subscription, Some(self.copy_anew(false, own)), effects);
             }
         }
     }

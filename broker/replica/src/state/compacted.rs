@@ -74,8 +74,8 @@ impl Leadership {
         !is_copy
     }
 
-    pub(super) fn copy_anew(&self, own: &Own) -> ToFollower {
+    pub(super) fn copy_anew(&self, sets_aside: bool, own: &Own) -> ToFollower {
         let (log_start, forgotten) = (own.log.start, own.log.forgotten);
-        ToFollower::CopyAnew { leader_epoch: self.epoch(), log_start, forgotten }
+        ToFollower::CopyAnew { leader_epoch: self.epoch(), log_start, forgotten, sets_aside }
     }
 }

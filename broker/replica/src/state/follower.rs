@@ -253,7 +253,7 @@ impl Following {
             ToFollower::BeginAt { leader_epoch, log_start } if leader_epoch == self.epoch() => {
                 return self.truncate(log_start, true, own, now, effects);
             }
-            ToFollower::CopyAnew { leader_epoch, log_start, forgotten } if leader_epoch == self.epoch() => {
+            ToFollower::CopyAnew { leader_epoch, log_start, forgotten, sets_aside } if leader_epoch == self.epoch() => {
                 // An active member of the ELR lacks committed records if its disk is an old copy. For other members, the
                 // leader has a newer image or the controller has yet to check their proof: retry later.
                 if self.view.can_succeed(own.id.me) {
@@ -264,7 +264,7 @@ impl Following {
                     // A log that lacks neither tombstones nor its basis may have values that the leader's edition has lost.
                     let log = &own.log;
                     let is_intact = log.start < log.end && log.end >= forgotten && log.has(log.basis);
-                    let overruled = is_intact.then_some(log.start);
+                    let overruled = (sets_aside || is_intact).then_some(log.start);
                     return self.copy_anew(log_start, forgotten, overruled, own, effects);
                 }
             }

@@ -545,19 +545,22 @@ impl Leadership {
         }
     }
 
-    /// Compares the follower's log with this one. A follower keeps nothing when it is told to copy anew, so one that may
-    /// have overruled records is first told to truncate those.
+    /// Compares the follower's log with this one. A follower may keep nothing when it is told to copy anew, so one that may
+    /// have overruled records is either told to set its whole log aside, or first to truncate those.
     fn compare(&self, s: &FollowerLog, own: &Own) -> ToFollower {
+        if !self.is_member(s.follower) && self.may_lack_records_of(s, own) {
+            return self.copy_anew(true, own);
+        }
         let answer = self.compare_epochs(s, own);
         if matches!(answer, ToFollower::Started { .. }) && own.log.differs_from(s) && self.copies_anew_now(s.follower) {
-            return self.copy_anew(own);
+            return self.copy_anew(false, own);
         }
         let truncates_first = s.last_epoch.is_some_and(|last| match answer {
             ToFollower::Diverged { .. } => true,
             ToFollower::BeginAt { .. } => is_across_recovery(last, self.epoch()) || self.view.predates_unclean(last),
             _ => false,
         });
-        if !truncates_first && self.must_copy_anew(s, own) { self.copy_anew(own) } else { answer }
+        if !truncates_first && self.must_copy_anew(s, own) { self.copy_anew(false, own) } else { answer }
     }
 
     /// See [`super::Replica::deleted_to_catch_up`].

@@ -127,7 +127,7 @@ fn a_follower_takes_gaps_only_where_the_leader_has_sent_its_log_and_every_node_t
 
 #[test]
 fn a_follower_copies_anew_and_remembers_what_the_copy_lacks() {
-    let answer = ToFollower::CopyAnew { leader_epoch: LeaderEpoch(5), log_start: 3, forgotten: 300 };
+    let answer = ToFollower::CopyAnew { leader_epoch: LeaderEpoch(5), log_start: 3, forgotten: 300, sets_aside: false };
     let (mut rig, subscription) = follower(false, true);
     rig.no_room = true;
     rig.step(Input::Answered { subscription, answer });
@@ -228,5 +228,44 @@ fn a_member_that_has_lost_its_basis_serves_no_consumer() {
             stable_only: false,
         };
         assert_eq!(rig.replica.fetch(&query, rig.moment()).is_ok(), serves);
+    }
+}
+
+/// What broker 3 is told by a leader whose log was salvaged up to 30, and has forgotten markers below 20.
+fn answer_after_salvage(log_end: u64, basis: log::Basis, unclean_epoch: u32) -> ToFollower {
+    let unique = log::Basis { end: u64::MAX, epoch: 0, edition: 0 };
+    let mut rig = Rig::over(RecoveredLog { forgotten: 20, basis: unique, ..Rig::log(&[(0, 30, 1)]) }, 0);
+    let mut elected = compacted(PartitionView { leader_epoch: LeaderEpoch(5), ..view() });
+    elected.unclean.epoch = Some(LeaderEpoch(unclean_epoch));
+    rig.assign(elected);
+    let (basis, last_epoch) = (Some(basis), Some(LeaderEpoch(1)));
+    let stale = FollowerLog { basis, last_epoch, ..rig.ack(THREE, 1, log_end, log_end) };
+    answered(&rig.step(Input::Subscribe(stale))).expect("every subscription is answered")
+}
+
+#[test]
+fn a_follower_that_has_missed_a_salvage_sets_its_whole_log_aside() {
+    let uncompacted = log::Basis::default();
+    for (what, end, basis) in [
+        ("it ends below what is forgotten", 15, uncompacted),
+        ("it ends after the holes", 25, uncompacted),
+        ("it is an unfinished copy", 25, LOST_BASIS),
+        ("it is longer than the salvaged log", 35, uncompacted),
+    ] {
+        let answer = answer_after_salvage(end, basis, 5);
+        let mut rig = Rig::over(RecoveredLog { basis, ..Rig::log(&[(0, end, 1)]) }, end);
+        let outside = PartitionView { isr: [TWO, THREE].into(), ..compacted(following(TWO, 5)) };
+        let subscription = subscribed(&rig.assign(outside)).expect("it subscribes").subscription;
+        let effects = rig.step(Input::Answered { subscription, answer });
+        let reset = Effect::ResetForCopy { start: 0, forgotten: 20, keep_aside: false, overruled: Some(0) };
+        assert!(effects.contains(&reset), "{what}: {effects:?}");
+    }
+}
+
+#[test]
+fn a_follower_is_told_to_keep_its_log_only_if_it_has_missed_both_an_edition_and_an_unclean_election() {
+    for (edition, unclean_epoch) in [(5, 5), (0, 1)] {
+        let answer = answer_after_salvage(15, log::Basis { end: 30, epoch: 1, edition }, unclean_epoch);
+        assert!(matches!(answer, ToFollower::CopyAnew { sets_aside: false, .. }), "{answer:?}");
     }
 }
