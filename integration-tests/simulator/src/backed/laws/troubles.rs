@@ -4,8 +4,8 @@ use super::{BackupLaws, is_mirror};
 use crate::laws::{Law, holds};
 use crate::world::World;
 use archive::State;
-use protocol::ids::{BatchNo, Millis, TopicPartition};
-use protocol::metadata::names::OFFSETS_TOPIC;
+use protocol::ids::{BatchNo, BrokerId, Millis, TopicPartition};
+use protocol::metadata::names::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use protocol::metadata::topics::Topic;
 use protocol::rpc::convert::{topic_id, topic_id_bytes};
 use protocol::rpc::pb::cuts::v1::Inexact;
@@ -81,6 +81,14 @@ fn awaits_own_marker(inexact: &Inexact, topic: &Topic) -> bool {
     inexact.reason.contains("does not take the marker") && !inexact.everything && is_named
 }
 
+/// Whether the cut lacks only the topics of a commit that waits for its markers, and the leader of a partition of this topic is its
+/// coordinator. That sends no marker until the partition has committed the decision.
+fn awaits_decision(inexact: &Inexact, topic: &str, leader: Option<BrokerId>) -> bool {
+    let is_coordinator =
+        topic == TRANSACTIONS_TOPIC && leader.is_some_and(|id| inexact.reason.starts_with(&format!("broker {id}: ")));
+    inexact.reason.contains("does not take the marker") && !inexact.everything && is_coordinator
+}
+
 impl BackupLaws {
     /// Mirrors and their groups also depend on the other cluster.
     pub(super) fn judge_inexactness(&mut self, state: &State, now: Millis) -> Result<(), String> {
@@ -88,10 +96,14 @@ impl BackupLaws {
         let since = if head.was_queued { begun_at } else { written_at };
         self.troubles.cut_at = [now, since];
         let Some(inexact) = head.inexact.as_ref().filter(|_| !self.troubles.any_since(since)) else { return Ok(()) };
-        // A coordinator loads only once its partition has committed a record, and a marker has to be committed too.
+        // A coordinator loads only once its partition has committed a record. Decisions and markers have to be committed too.
         let is_stalled = self.troubles.replication_stalled_until.iter().any(|(at, until)| {
-            let is_cause =
-                |topic: &Topic| awaits_load(inexact, &topic.name, at.partition) || awaits_own_marker(inexact, topic);
+            let leader = self.image.topics.partition(*at).and_then(|it| it.leader);
+            let is_cause = |topic: &Topic| {
+                awaits_load(inexact, &topic.name, at.partition)
+                    || awaits_decision(inexact, &topic.name, leader)
+                    || awaits_own_marker(inexact, topic)
+            };
             since <= until.saturating_add(SETTLES_IN_MS) && self.image.topics.get(at.topic).is_some_and(is_cause)
         });
         // The coordinator sends a lost marker again only once it has given up on the answer.
@@ -140,6 +152,18 @@ mod tests {
         assert!(awaits_load(&inexact, OFFSETS_TOPIC, 0));
         assert!(!awaits_load(&inexact, OFFSETS_TOPIC, 1) && !awaits_load(&inexact, "orders", 0));
         assert!(!awaits_load(&Inexact { everything: true, ..inexact }, OFFSETS_TOPIC, 0));
+    }
+
+    #[test]
+    fn a_stalled_transaction_log_explains_only_the_missing_markers_of_its_leader() {
+        let reason = "broker 2: a partition does not take the marker".to_owned();
+        let (inexact, leader) = (Inexact { groups: true, reason, ..Inexact::default() }, Some(BrokerId(2)));
+        assert!(awaits_decision(&inexact, TRANSACTIONS_TOPIC, leader));
+        assert!(!awaits_decision(&inexact, TRANSACTIONS_TOPIC, Some(BrokerId(1))));
+        assert!(!awaits_decision(&inexact, "orders", leader));
+        let other = Inexact { reason: "broker 2: its coordinator has failed".to_owned(), ..inexact.clone() };
+        assert!(!awaits_decision(&other, TRANSACTIONS_TOPIC, leader));
+        assert!(!awaits_decision(&Inexact { everything: true, ..inexact }, TRANSACTIONS_TOPIC, leader));
     }
 
     #[test]
