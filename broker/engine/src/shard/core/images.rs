@@ -40,10 +40,27 @@ impl<Io: CoreIo> ShardCore<Io> {
         if image.cluster.allows(Feature::JournalFileList) {
             self.data.journal().keep_file_list();
         }
+        self.remember_purged(&image, &change.purged);
         self.image = image;
         self.purge_returned_topics(now);
         let scope = if self.planned && !concerns_all { Scope::Touched(&change.delta) } else { Scope::Everything };
         self.plan(scope, &change.purged, now);
+    }
+
+    /// A purge forgets by how much a restore or a link has raised a topic's epochs. Without that, its logs seem newer than any recovery.
+    fn remember_purged(&mut self, next: &MetadataImage, purged: &BTreeSet<TopicId>) {
+        for &topic in purged {
+            let is_restorable = self.image.topics.get(topic).is_some_and(|known| known.is_restorable());
+            // The records of a link's copy were acknowledged by the other cluster.
+            if is_restorable && !self.image.is_deleted_copy(topic) {
+                self.before_purge.insert(topic, self.image.clone());
+            }
+        }
+        let local = &self.local;
+        self.before_purge.retain(|&topic, _| {
+            let at = |partition| TopicPartition { topic, partition };
+            next.topics.get(topic).is_none() && local.range(at(0)..=at(u32::MAX)).next().is_some()
+        });
     }
 
     pub(super) fn plan_everything(&mut self, now: Now) {
@@ -226,8 +243,10 @@ impl<Io: CoreIo> ShardCore<Io> {
             // If no recovery has lost the partition, its topic was purged.
             None => {
                 let cluster = &self.image.cluster;
-                is_across_recovery(agreed, epoch_floor(cluster.incarnation))
-                    && cluster.lossless_since.is_none_or(|since| agreed < since)
+                let is_older = is_across_recovery(agreed, epoch_floor(cluster.incarnation))
+                    && cluster.lossless_since.is_none_or(|since| agreed < since);
+                let last = self.before_purge.get(&at.topic).and_then(|image| PartitionView::of(image, at, self.me));
+                is_older || last.is_some_and(|view| view.may_lack(agreed))
             }
         }
     }

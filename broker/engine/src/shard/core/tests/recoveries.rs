@@ -193,3 +193,39 @@ fn a_moved_replica_is_reported_although_a_link_has_raised_the_epochs_since_the_r
         assert_eq!(reported(&core), expected);
     }
 }
+
+#[test]
+fn a_purge_after_a_recovery_keeps_a_log_whose_epochs_were_raised_before_it() {
+    use protocol::metadata::delta::Delta;
+    use protocol::metadata::links::{Link, Patterns, Terms};
+    use protocol::metadata::record::{EpochsRaised, RaisedEpoch, TopicLinked, TopicPurged};
+    let (first, own_from, mut deleted) = (at(10, 0), LeaderEpoch(1 << 20), image());
+    let (topic, id) = (first.topic, protocol::ids::LinkId(first.topic.0));
+    deleted.cluster.metadata_version = METADATA_VERSION_MAX;
+    let terms = Terms { topics: Patterns(vec!["*".to_owned()]), ..Terms::default() };
+    deleted.fold(&Fact::LinkSet(Link { id, name: "dr".to_owned(), terms, turn: 1, step: 1, ..Link::default() }));
+    deleted.fold(&Fact::TopicLinked(TopicLinked { topic, link: Some(id) }));
+    deleted.fold(&Fact::EpochsRaised(EpochsRaised { topic, partitions: vec![RaisedEpoch { partition: 0, own_from }] }));
+    deleted.fold(&Fact::TopicLinked(TopicLinked { topic, link: None }));
+    deleted.fold(&Fact::TopicDeleted(TopicDeleted { topic, at_ms: 1 }));
+    // The recovery has lost that the topic was restored, and written to.
+    let recovered = begin_again(&deleted, next_incarnation(1, 7), 3);
+    for (before, expected) in [(recovered, 2), (deleted, 0)] {
+        let mut core = core(&MemStorage::new());
+        find(&mut core, first);
+        let mut builder = BatchBuilder::new(Compression::None);
+        builder.push(0, None, Some(b"new"), &[]).expect("a small record");
+        let mut batch = builder.build().expect("a small batch");
+        stamp(&mut batch, 1, own_from.0);
+        core.recovered.get_mut(&first).expect("it was found").log.append(1, &batch).expect("room");
+        take(&mut core, before.clone());
+        let mut after = before.clone();
+        after.fold(&Fact::TopicPurged(TopicPurged { topic }));
+        let change = Change { delta: Delta::between(&before, &after), purged: [topic].into() };
+        let after = Arc::new(after);
+        core.take_image(after.clone(), &change, NOW);
+        assert_eq!((reported(&core), core.log_of(first).is_none()), (expected, true));
+        core.take_image(after, &Change::default(), NOW);
+        assert!(core.before_purge.is_empty());
+    }
+}
