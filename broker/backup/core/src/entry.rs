@@ -339,7 +339,7 @@ impl Entry {
     /// Replaces the tail with the same batches in packs of its own. A generation names each offset once, so that begins a new one.
     pub(crate) fn adopt_repacked(&mut self, tail: RepackedTail) {
         self.copy.tail_bytes = tail.places.iter().map(|place| u64::from(place.length)).sum();
-        if tail.is_whole() {
+        if tail.is_whole {
             // Only damage to the sealed stretches is left.
             self.copy.damaged_from = self.copy.damaged_from.filter(|offset| *offset < tail_base(&self.copy));
             self.repack_failure = None;

@@ -29,25 +29,44 @@ pub struct Repack {
 #[derive(Debug)]
 pub struct RepackedTail {
     pub(crate) places: Vec<pb::Place>,
-    /// Those among them that are in its new packs.
+    /// Those among them that are in packs of its own, new or damaged.
     pub(crate) own: Vec<pb::Place>,
-}
-
-impl RepackedTail {
     /// Whether all of it could be read.
-    pub(crate) fn is_whole(&self) -> bool {
-        self.own.len() == self.places.len()
-    }
+    pub(crate) is_whole: bool,
 }
 
+/// Only the tails that could be read as a whole, or have left a shared pack.
 pub(crate) type Repacked = BTreeMap<TopicPartition, RepackedTail>;
 
+pub(crate) fn offsets_in(places: &[pb::Place]) -> u64 {
+    places.iter().map(|place| place.end.saturating_sub(place.base)).sum()
+}
+
+/// A tail with known damage gets a dry run first, or each attempt would write packs that no cut names.
 pub(crate) async fn run(archive: &Archive, order: &Repack) -> Result<Repacked, ApiError> {
-    let copies = order.rows.iter().filter_map(|(at, row)| Some((*at, row.copy.as_ref()?)));
-    let mut tails: BTreeMap<_, _> = copies.map(|(at, copy)| (at, Tail::new(archive, order, at, copy))).collect();
+    let mut damaged = order.rows.clone();
+    damaged.retain(|_, row| row.copy.as_ref().is_some_and(|copy| copy.damaged_from.is_some()));
+    let gains = copy_tails(archive, order, &damaged, true).await?;
+    let mut rows = order.rows.clone();
+    rows.retain(|at, _| !damaged.contains_key(at) || gains.contains_key(at));
+    copy_tails(archive, order, &rows, false).await
+}
+
+async fn copy_tails(
+    archive: &Archive,
+    order: &Repack,
+    rows: &BTreeMap<TopicPartition, pb::Row>,
+    is_dry_run: bool,
+) -> Result<Repacked, ApiError> {
+    if rows.is_empty() {
+        return Ok(Repacked::new());
+    }
+    let copies = rows.iter().filter_map(|(at, row)| Some((*at, row.copy.as_ref()?)));
+    let mut tails: BTreeMap<_, _> =
+        copies.map(|(at, copy)| (at, Tail::new(archive, order, at, copy, is_dry_run))).collect();
     let (host, throttle) = (archive.host(), Throttle::default());
     throttle.set_rate(order.bytes_per_second);
-    let mut parts = archive.tail_records(&order.cut, order.hash, &order.rows);
+    let mut parts = archive.tail_records(&order.cut, order.hash, rows);
     while !tails.is_empty()
         && let Some(part) = parts.next().await
     {
@@ -85,6 +104,7 @@ struct Tail<'a> {
     archive: &'a Archive,
     order: &'a Repack,
     at: TopicPartition,
+    is_dry_run: bool,
     /// Where the places end, and where they have to.
     offset: u64,
     end: u64,
@@ -95,9 +115,9 @@ struct Tail<'a> {
 }
 
 impl<'a> Tail<'a> {
-    fn new(archive: &'a Archive, order: &'a Repack, at: TopicPartition, copy: &pb::Copy) -> Self {
+    fn new(archive: &'a Archive, order: &'a Repack, at: TopicPartition, copy: &pb::Copy, is_dry_run: bool) -> Self {
         let (offset, end, pack) = (tail_base(copy), stored_offset(copy), archive.new_pack(order.cut.number + 1));
-        Self { archive, order, at, offset, end, gathered: Vec::new(), pack, places: Vec::new() }
+        Self { archive, order, at, is_dry_run, offset, end, gathered: Vec::new(), pack, places: Vec::new() }
     }
 
     async fn take(&mut self, piece: &Piece) -> Result<(), ApiError> {
@@ -108,8 +128,15 @@ impl<'a> Tail<'a> {
         }
         self.gathered.extend_from_slice(&piece.batches);
         if self.pack.len() >= self.order.tuning.pack_bytes {
-            let next = self.archive.new_pack(self.order.cut.number + 1);
-            self.archive.write_pack(mem::replace(&mut self.pack, next)).await?;
+            self.end_pack().await?;
+        }
+        Ok(())
+    }
+
+    async fn end_pack(&mut self) -> Result<(), ApiError> {
+        let pack = mem::replace(&mut self.pack, self.archive.new_pack(self.order.cut.number + 1));
+        if !self.is_dry_run {
+            self.archive.write_pack(pack).await?;
         }
         Ok(())
     }
@@ -128,16 +155,25 @@ impl<'a> Tail<'a> {
         Ok(())
     }
 
-    /// None if the places do not reach its end.
+    /// None if the places do not reach its end, or if damage has kept all that it shares where it was.
     async fn finish(mut self) -> Result<Option<RepackedTail>, ApiError> {
         self.add_gathered()?;
         if self.offset != self.end {
             return Ok(None);
         }
-        self.archive.write_pack(self.pack).await?;
-        let round = self.order.cut.number + 1;
-        let own = self.places.iter().filter(|place| place.pack.as_ref().is_some_and(|pack| pack.round == round));
-        let own = own.cloned().collect();
-        Ok(Some(RepackedTail { places: self.places, own }))
+        let (round, reusable) = (self.order.cut.number + 1, &self.order.rows[&self.at].reusable);
+        let is_new = |place: &pb::Place| place.pack.as_ref().is_some_and(|pack| pack.round == round);
+        let was_own = |place: &pb::Place| {
+            reusable.binary_search_by_key(&place.base, |own| own.base).is_ok_and(|index| reusable[index] == *place)
+        };
+        let own: Vec<_> = self.places.iter().filter(|place| is_new(place) || was_own(place)).cloned().collect();
+        let is_whole = self.places.iter().all(is_new);
+        if !is_whole && offsets_in(&own) <= offsets_in(reusable) {
+            return Ok(None);
+        }
+        if !self.is_dry_run {
+            self.archive.write_pack(self.pack).await?;
+        }
+        Ok(Some(RepackedTail { places: self.places, own, is_whole }))
     }
 }

@@ -20,25 +20,12 @@ use crate::jobs::{Job, StoreJob};
 use crate::limits::{
     ERASURE_SEAL_PERIODS, REPACK_ATTEMPTS, REPACK_PARTITIONS_MAX, REPACK_SEAL_PERIODS, SEAL_TROUBLE_MS,
 };
-use crate::repack::{Repack, Repacked, RepackedTail};
+use crate::repack::{Repack, Repacked, offsets_in};
 
 /// The kind of the problem that erased records may stay in the store beyond their deadline.
 pub const ERASURE_LATE: &str = "backup-erasure-late";
 
 const HOUR_MS: Millis = 3_600_000;
-
-fn offsets_in(places: &[pb::Place]) -> u64 {
-    places.iter().map(|place| place.end.saturating_sub(place.base)).sum()
-}
-
-/// Whether the repack of this row has taken anything out of a pack that other partitions may share.
-fn has_moved_shared(tail: &RepackedTail, row: &pb::Row) -> bool {
-    let is_left = |place: &pb::Place| {
-        tail.places.binary_search_by_key(&place.base, |left| left.base).is_ok_and(|index| tail.places[index] == *place)
-    };
-    let moved_own: Vec<_> = row.reusable.iter().filter(|place| !is_left(place)).cloned().collect();
-    offsets_in(&tail.own) > offsets_in(&moved_own)
-}
 
 /// How long the row has had a tail, if some of that is in packs that other partitions may share.
 fn shared_ms(row: &pb::Row, elapsed_ms: u64) -> Option<Millis> {
@@ -47,15 +34,26 @@ fn shared_ms(row: &pb::Row, elapsed_ms: u64) -> Option<Millis> {
     (stored_offset(copy).saturating_sub(tail_base(copy)) > own).then_some(elapsed_ms.saturating_sub(copy.tail_began_ms))
 }
 
+/// The same, or if only its tail is damaged. A repack finds out whether the packs have been put back.
+fn repackable_ms(row: &pb::Row, elapsed_ms: u64) -> Option<Millis> {
+    let copy = row.copy.as_ref()?;
+    let is_damaged = copy.damaged_from.is_some_and(|offset| (tail_base(copy)..stored_offset(copy)).contains(&offset));
+    shared_ms(row, elapsed_ms).or(is_damaged.then_some(elapsed_ms.saturating_sub(copy.tail_began_ms)))
+}
+
 impl Archivist {
     fn is_deleted(&self, at: TopicPartition) -> bool {
         self.image.topics.get(at.topic).is_some_and(|topic| !topic.is_live())
     }
 
-    /// The tails of deleted topics in the newest cut that have shared packs for at least this long. The oldest come first.
-    fn deleted_tails(&self, least_ms: Millis) -> Vec<(Millis, TopicPartition)> {
+    /// The tails of deleted topics in the newest cut that are at least this old by the given measure. The oldest come first.
+    fn deleted_tails(
+        &self,
+        age: fn(&pb::Row, u64) -> Option<Millis>,
+        least_ms: Millis,
+    ) -> Vec<(Millis, TopicPartition)> {
         let work = &self.work;
-        let tails = work.state.rows().iter().filter_map(|(at, row)| Some((shared_ms(row, work.head.elapsed_ms)?, *at)));
+        let tails = work.state.rows().iter().filter_map(|(at, row)| Some((age(row, work.head.elapsed_ms)?, *at)));
         let mut old: Vec<_> = tails.filter(|(age_ms, at)| *age_ms >= least_ms && self.is_deleted(*at)).collect();
         old.sort_unstable_by(|one, other| other.cmp(one));
         old
@@ -68,7 +66,7 @@ impl Archivist {
             return;
         }
         let (mut rows, mut marks, mut bytes, mut most) = (BTreeMap::new(), BTreeMap::new(), 0, REPACK_PARTITIONS_MAX);
-        let mut due = self.deleted_tails(REPACK_SEAL_PERIODS * settings.seal_ms);
+        let mut due = self.deleted_tails(repackable_ms, REPACK_SEAL_PERIODS * settings.seal_ms);
         // Those that keep failing take turns with the others.
         due.sort_by_key(|(_, at)| Some(work.entries.get(at)?.repack_failure.as_ref()?.retry_ms));
         for (_, at) in due {
@@ -111,7 +109,7 @@ impl Archivist {
                 retry_ms: elapsed_ms + seal_ms / REPACK_ATTEMPTS,
                 tails_max: marks.len().div_ceil(2),
             },
-            // Only an operator can put the objects back, and each attempt leaves packs that no cut names.
+            // Only an operator can put the objects back, and each attempt reads the whole tail.
             None => RepackFailure {
                 reason: "some of them are damaged".to_owned(),
                 retry_ms: elapsed_ms + REPACK_SEAL_PERIODS * seal_ms,
@@ -123,11 +121,8 @@ impl Archivist {
             let is_deleted = self.is_deleted(*at);
             let Some(entry) = self.work.entries.get_mut(at).filter(|_| is_deleted) else { continue };
             let (tail, is_as_written) = (repacked.remove(at), entry.is_as_written(*generation, *mark));
-            let is_whole = tail.as_ref().is_some_and(RepackedTail::is_whole);
-            // Another attempt may only have met the same damage.
-            let row = self.work.state.row(*at);
-            let is_gain = is_whole || tail.as_ref().zip(row).is_some_and(|(tail, row)| has_moved_shared(tail, row));
-            if let Some(tail) = tail.filter(|_| is_as_written && is_gain) {
+            let is_whole = tail.as_ref().is_some_and(|tail| tail.is_whole);
+            if let Some(tail) = tail.filter(|_| is_as_written) {
                 self.work.waiting_places += tail.places.len();
                 entry.adopt_repacked(tail);
             }
@@ -162,7 +157,7 @@ impl Archivist {
             let failure = work.entries.get(&at)?.repack_failure.as_ref();
             Some((age_ms, at, failure.map(|failure| failure.reason.as_str()).or(slowness)?))
         };
-        let old = self.deleted_tails((ERASURE_SEAL_PERIODS * seal_ms).max(SEAL_TROUBLE_MS));
+        let old = self.deleted_tails(shared_ms, (ERASURE_SEAL_PERIODS * seal_ms).max(SEAL_TROUBLE_MS));
         let old: Vec<_> = old.into_iter().filter_map(with_reason).collect();
         let (age_ms, at, reason) = *old.first()?;
         let topics: BTreeSet<_> = old.iter().map(|(_, at, _)| at.topic).collect();

@@ -133,6 +133,29 @@ fn damage_to_the_own_packs_of_a_deleted_topic_keeps_none_that_it_shared() {
 }
 
 #[test]
+fn lasting_damage_to_an_own_pack_delays_no_erasure_and_costs_no_writes_and_the_pack_can_be_put_back() {
+    let (mut world, mut running, shared) = unsealed();
+    world.produce(0, 100);
+    world.run(&mut running, ROUND_MS);
+    delete(&mut world);
+    world.run(&mut running, ROUND_MS);
+    let new = packs(&world).into_iter().filter(|name| !shared.contains(name));
+    let own = new.max_by_key(|name| world.store.get(name).unwrap().len()).unwrap();
+    let sound = world.store.get(&own).unwrap();
+    world.store.put(&own, vec![0; sound.len()].into());
+    world.run(&mut running, REPACK_MS + 3 * ROUND_MS);
+    let before = packs(&world);
+    world.run(&mut running, DEADLINE_MS);
+    assert_eq!(late(&world, &running), None);
+    assert_eq!(packs(&world), before);
+    assert_eq!(world.copy(0).damaged_from, Some(0));
+
+    world.store.put(&own, sound);
+    world.run(&mut running, REPACK_MS + 3 * ROUND_MS);
+    assert_eq!(world.copy(0).damaged_from, None);
+}
+
+#[test]
 fn a_slow_repack_holds_up_expiry_and_counts_only_if_the_topic_is_still_deleted() {
     for is_restored in [false, true] {
         let (mut world, mut running, _) = unsealed();
