@@ -105,7 +105,8 @@ pub const CHECK_GAP_MS: Millis = 100;
 pub const CHECK_PAUSE_MS: Millis = 20_000;
 /// Pause before each pass over the pinned and older cuts, ms. It lists folders, which costs more than reading.
 pub const REVIEW_PAUSE_MS: Millis = 60_000;
-/// Objects that seem damaged, and wait for their second check. The pass stops meanwhile if there are more.
+/// Objects that seem damaged, and wait for their second check. With so many, the pass stops and no report is taken. As many wait for a
+/// review, besides those of the round that is being searched. Of further ones only the round is noted, and each round once.
 pub const SUSPECTS_MAX: usize = 256;
 /// An object that a reader has reported is checked for that only once in this time, ms. A restore that is stuck reports it every few
 /// seconds. At most [`SUSPECTS_MAX`] objects are taken in that time, and the passes find the others.

@@ -109,6 +109,11 @@ impl Checks {
         self.passes[depth as usize].suspects.push_back((object, state.head().number + 2));
     }
 
+    /// Without room the pass stops, so whatever else is added to it would only pile up.
+    pub(super) fn has_room(&self, depth: Depth) -> bool {
+        self.passes[depth as usize].suspects.len() < SUSPECTS_MAX
+    }
+
     /// What has failed while the whole store was away says nothing about single objects.
     pub(super) fn store_is_back(&mut self) {
         for pass in &mut self.passes {

@@ -9,7 +9,7 @@ use protocol::rpc::convert::topic_id;
 use protocol::rpc::pb::archivist::v1::{ReportDamage, Suspect};
 use std::collections::BTreeMap;
 
-use super::checks::{Depth, needed, newest_index};
+use super::checks::{Checks, Depth, needed, newest_index};
 use super::{Archivist, Now, Step};
 use crate::check::{Namer, Object, packs};
 use crate::limits::{REPORTED_MS, SUSPECTS_MAX};
@@ -20,10 +20,10 @@ use crate::review::{Keeper, Review};
 pub(super) struct Reported(BTreeMap<ShortName, Millis>);
 
 impl Reported {
-    /// Returns whether the object is to be checked.
-    fn admit(&mut self, object: &Object, now: Millis) -> bool {
+    /// Returns whether the object is to be checked at this depth.
+    fn admit(&mut self, checks: &Checks, depth: Depth, object: &Object, now: Millis) -> bool {
         self.0.retain(|_, since| now < *since + REPORTED_MS);
-        let is_new = self.0.len() < SUSPECTS_MAX && !self.0.contains_key(&object.name());
+        let is_new = checks.has_room(depth) && self.0.len() < SUSPECTS_MAX && !self.0.contains_key(&object.name());
         if is_new {
             self.0.insert(object.name(), now);
         }
@@ -73,7 +73,7 @@ impl Archivist {
 
     /// Other cuts may need other places of the pack, so its round is reviewed too.
     fn doubt_pack(&mut self, cut: u64, pack: Object, now: Millis) {
-        if !self.work.reported.admit(&pack, now) {
+        if !self.work.reported.admit(&self.work.checks, Depth::Records, &pack, now) {
             return;
         }
         let (state, checks) = (&self.work.state, &mut self.work.checks);
@@ -88,7 +88,7 @@ impl Archivist {
     fn doubt_namers(&mut self, at: TopicPartition, round: Option<u64>, now: Millis) {
         let (state, checks) = (&self.work.state, &mut self.work.checks);
         for object in newest_index(state, at).into_iter().chain(round.map(Object::Cut)) {
-            if !self.work.reported.admit(&object, now) {
+            if !self.work.reported.admit(checks, Depth::Quick, &object, now) {
                 continue;
             }
             if let Object::Cut(round) = object {
@@ -96,5 +96,23 @@ impl Archivist {
             }
             checks.check_next(Depth::Quick, state, object);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_do_not_pile_up_while_nothing_is_checked() {
+        let (mut reported, mut checks, state) = (Reported::default(), Checks::default(), State::default());
+        let mut waiting = 0;
+        for number in 1..=2 * SUSPECTS_MAX as u64 {
+            if reported.admit(&checks, Depth::Records, &Object::Cut(number), number * REPORTED_MS) {
+                checks.suspect(Depth::Records, &state, Object::Cut(number));
+                waiting += 1;
+            }
+        }
+        assert_eq!(waiting, SUSPECTS_MAX);
     }
 }

@@ -19,7 +19,7 @@ use super::status::problem;
 use super::{Archivist, Asked, Now};
 use crate::check::{Earlier, Object};
 use crate::jobs::{Job, StoreJob};
-use crate::limits::{CHECK_PAUSE_MS, FINDING_PAUSE_MS, FINDINGS_MAX, REVIEW_PAUSE_MS};
+use crate::limits::{CHECK_PAUSE_MS, FINDING_PAUSE_MS, FINDINGS_MAX, REVIEW_PAUSE_MS, SUSPECTS_MAX};
 use crate::review::{Attempt, Keeper, Review, Reviewed};
 
 /// The kinds of its problems. None holds up new cuts.
@@ -171,15 +171,16 @@ impl Reviews {
 
     /// Takes a damaged object that this cut needs. Earlier cuts may need more of it.
     pub(super) fn suspect(&mut self, object: &Object, cut: u64, depth: Depth) {
-        self.suspects.push(Review::check(Keeper::Window, cut, object.clone(), depth == Depth::Records));
-        self.suspect_rounds.insert(object.round());
+        let review = Review::check(Keeper::Window, cut, object.clone(), depth == Depth::Records);
+        self.turn_to(object.round(), Some(review));
         self.mending.insert(object.round());
         self.doubts_pins = true;
     }
 
-    /// Has the objects of a round checked next, after this review if there is one. Nothing is reported unless that finds damage.
+    /// Has the objects of a round checked next, after this review if there is room for it. Nothing is reported unless that finds damage.
     pub(super) fn turn_to(&mut self, round: u64, first: Option<Review>) {
-        self.suspects.extend(first);
+        let has_room = self.suspects.len() < SUSPECTS_MAX;
+        self.suspects.extend(first.filter(|_| has_room));
         self.suspect_rounds.insert(round);
     }
 
@@ -477,5 +478,19 @@ impl Archivist {
             problems.push(problem(WINDOW_DAMAGED, false, message, cure));
         }
         problems
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_a_suspect_without_room_only_the_round_is_noted() {
+        let (mut reviews, last) = (Reviews::default(), 2 * SUSPECTS_MAX as u64);
+        for round in 1..=last {
+            reviews.suspect(&Object::Cut(round), last, Depth::Quick);
+        }
+        assert_eq!((reviews.suspects.len(), reviews.suspect_rounds.last()), (SUSPECTS_MAX, Some(&last)));
     }
 }
