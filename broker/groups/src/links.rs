@@ -8,7 +8,7 @@
 //! lacks.
 //!
 //! Of a deleted topic, a cut only says which groups have offsets in it, because the offsets may lie beyond the end of the mirror's copy.
-//! The mirror keeps what it has for those groups, and drops the rest. A group for which it has nothing gets a **placeholder**, so that its
+//! The mirror keeps what it has for those groups, and drops the rest. A group for which it has nothing gets a **blank offset**, so that its
 //! own cuts name that group after a switch. Otherwise the former owner would drop offsets that nobody has deleted.
 
 use crate::backup::Changes;
@@ -46,10 +46,10 @@ impl Committed {
     }
 }
 
-/// The offset of a placeholder. To clients it means that nothing is committed.
+/// What a blank offset holds. To clients it means that nothing is committed.
 const NO_OFFSET: i64 = -1;
 
-pub(crate) fn is_placeholder(value: &OffsetCommitValue) -> bool {
+pub(crate) fn is_blank(value: &OffsetCommitValue) -> bool {
     value.offset == NO_OFFSET && value.metadata.is_empty()
 }
 
@@ -278,8 +278,8 @@ impl Group {
         has_room
     }
 
-    /// Leaves a frozen group with offsets, or a placeholder, in exactly those `deleted` topics that are `wanted`. Returns false if a
-    /// placeholder was left out for lack of room.
+    /// Leaves a frozen group with offsets, or a blank one, in exactly those `deleted` topics that are `wanted`. Returns false if a
+    /// blank one was left out for lack of room.
     pub(crate) fn import_deleted_topics(
         &mut self,
         step: &mut Step<'_>,
@@ -301,8 +301,8 @@ impl Group {
             if step.is_full {
                 has_room = false;
             } else {
-                let placeholder = Committed { offset: NO_OFFSET, leader_epoch: -1, metadata: String::new() };
-                changes.push(Change::DeletedTopicOffset(*id, 0, Some(placeholder.value(*id, step.now.wall))));
+                let blank = Committed { offset: NO_OFFSET, leader_epoch: -1, metadata: String::new() };
+                changes.push(Change::DeletedTopicOffset(*id, 0, Some(blank.value(*id, step.now.wall))));
             }
         }
         for change in changes {

@@ -7,7 +7,7 @@ use crate::change::Change;
 use crate::classic::ClassicGroupState;
 use crate::group::Group;
 use crate::limits::PENDING_WHEN_FULL_MAX;
-use crate::links::is_placeholder;
+use crate::links::is_blank;
 use crate::pending::{OUTDATED_CONNECTION, Pending};
 use crate::requests::Client;
 use crate::step::Step;
@@ -401,7 +401,7 @@ impl Group {
         let named = self.offsets.get(topic.name).and_then(|offsets| offsets.get(&partition));
         // The topic may have been restored a moment ago.
         let deleted_topic_offsets =
-            || self.deleted_topic_offsets.get(&topic.id)?.get(&partition).filter(|value| !is_placeholder(value));
+            || self.deleted_topic_offsets.get(&topic.id)?.get(&partition).filter(|value| !is_blank(value));
         named.filter(|value| is_for(value, topic)).or_else(deleted_topic_offsets)
     }
 
@@ -411,11 +411,11 @@ impl Group {
         named.chain(self.offsets_set_aside().map(|((id, _), _)| id)).any(|id| topics.is_restorable(id))
     }
 
-    /// Its offsets in deleted topics, by topic id and partition, without placeholders.
+    /// Its offsets in deleted topics, by topic id and partition, without blank ones.
     pub(crate) fn offsets_set_aside(&self) -> impl Iterator<Item = ((Uuid, i32), &OffsetCommitValue)> {
         let topics = self.deleted_topic_offsets.iter();
         let all = topics.flat_map(|(id, offsets)| offsets.iter().map(move |(at, value)| ((*id, *at), value)));
-        all.filter(|(_, value)| !is_placeholder(value))
+        all.filter(|(_, value)| !is_blank(value))
     }
 
     /// Whether it has offsets under the former name of a topic that was restored under another one.
@@ -553,7 +553,7 @@ impl Group {
                 // An offset that was committed after the topic was restored is newer, and wins.
                 let is_free =
                     |name: &&str| !self.offsets.get(*name).is_some_and(|offsets| offsets.contains_key(&partition));
-                if let Some(name) = name.filter(is_free).filter(|_| !is_placeholder(&value)) {
+                if let Some(name) = name.filter(is_free).filter(|_| !is_blank(&value)) {
                     self.write(step, Change::Offset(name.to_owned(), partition, Some(value)));
                 }
                 self.write(step, Change::DeletedTopicOffset(id, partition, None));

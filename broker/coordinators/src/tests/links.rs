@@ -160,7 +160,7 @@ fn a_deleted_copy_keeps_the_offsets_that_the_owner_says_nothing_about() {
 }
 
 #[test]
-fn a_placeholder_reaches_no_backup_cut_or_client() {
+fn a_blank_offset_reaches_no_backup_cut_or_client() {
     let restored = linked(LinkState::Mirroring);
     let (deleted, mut mirror) = (with_deleted_topic(restored.clone()), coordinator(&restored));
     import_deleted(&mut mirror, deleted_topic(&["shop.a"]), "shop*");
@@ -184,7 +184,7 @@ fn a_former_owner_keeps_the_offsets_in_a_deleted_topic_that_never_reached_the_ne
     step.groups_answered(partitions[0], Ok(ask(&mut new, &owning, request)));
     import_deleted(&mut former, step.finish(&owning).unwrap().deleted_topics, "shop*");
     assert_eq!(restored_groups(&mut former), ["shop.a", "shop.b"]);
-    assert!(restored_groups(&mut new).is_empty(), "a placeholder is no offset");
+    assert!(restored_groups(&mut new).is_empty(), "a blank offset does not count");
 }
 
 #[test]
