@@ -151,6 +151,8 @@ impl TransactionMetadata {
 #[derive(Debug)]
 pub(crate) struct PendingMarkers {
     pub(crate) number: u64,
+    /// When this coordinator began to send them, by the monotonic clock.
+    pub(crate) sent_at: u64,
     /// Partitions that do not have theirs yet.
     pub(crate) left: Partitions,
     /// Where the others have theirs.

@@ -17,11 +17,11 @@ use protocol::ties::Ties;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The partitions that lack the marker of a commit, and when that was decided, in ms since 1970.
-fn unfinished_commit(transaction: &Transaction) -> Option<(&Partitions, i64)> {
+/// The partitions that lack the marker of a commit, and since when this coordinator has been sending it, by the monotonic clock.
+fn unfinished_commit(transaction: &Transaction) -> Option<(&Partitions, u64)> {
     let metadata = transaction.metadata.as_ref()?;
     let markers = transaction.pending_markers.as_ref()?;
-    (metadata.state == TransactionState::Prepare(Outcome::Commit)).then_some((&markers.left, metadata.updated))
+    (metadata.state == TransactionState::Prepare(Outcome::Commit)).then_some((&markers.left, markers.sent_at))
 }
 
 impl Coordinator {
@@ -62,8 +62,8 @@ impl Coordinator {
         for (id, transaction) in self.open_transactions() {
             let commit =
                 unfinished_commit(transaction).filter(|(left, _)| hold.is_touched_by(left, &self.settings.topics));
-            let Some((_, decided_at)) = commit else { continue };
-            if !u64::try_from(now.wall.saturating_sub(decided_at)).is_ok_and(|ms| ms >= HOLD_PATIENCE_MS) {
+            let Some((_, sent_at)) = commit else { continue };
+            if now.mono.saturating_sub(sent_at) < HOLD_PATIENCE_MS {
                 finishing.insert(id.clone());
             } else if !hold.tolerates_stuck_commits() {
                 return Err(LinkRefusal::Stuck(id.clone()));

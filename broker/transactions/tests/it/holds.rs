@@ -123,6 +123,32 @@ fn a_commit_whose_marker_is_stuck_does_not_hold_up_the_others_again_and_again() 
 }
 
 #[test]
+fn a_jump_of_the_wall_clock_does_not_change_which_commits_are_stuck() {
+    for clock_error_ms in [3_600_000, -3_600_000] {
+        let (mut world, producer) = World::in_transaction(5);
+        assert!(world.end(5, producer, true).is_ok());
+        world.clock_error_ms = clock_error_ms;
+        let (holding, stuck) = (world.send(0, hold(of_events(1))), Err(LinkRefusal::Stuck("t".to_owned())));
+        assert_eq!(world.answer::<Linked>(holding), None);
+        world.pass(HOLD_PATIENCE_MS);
+        assert_eq!(world.answer::<Linked>(holding), Some(stuck.clone()));
+        assert_eq!(world.ask::<Linked>(0, hold(of_events(2))), stuck);
+    }
+}
+
+#[test]
+fn a_new_coordinator_waits_for_the_markers_of_an_old_commit() {
+    let (mut world, producer) = World::in_transaction(5);
+    assert!(world.end(5, producer, true).is_ok());
+    world.pass(2 * HOLD_PATIENCE_MS);
+    world.fail_over();
+    let holding = world.send(0, hold(of_events(1)));
+    assert_eq!(world.answer::<Linked>(holding), None);
+    world.write_markers();
+    assert_eq!(world.answer::<Linked>(holding), Some(held(0)));
+}
+
+#[test]
 fn a_stuck_commit_delays_the_backup_once_and_all_its_topics_are_named() {
     let of_backup = |cut| hold(Hold { cut, ms: HOLD_MS, is_for_backup: true, ..Hold::default() });
     let (mut world, producer) = World::in_transaction(3);

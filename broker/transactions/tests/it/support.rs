@@ -77,6 +77,8 @@ pub(crate) struct World {
     /// Every record so far.
     pub(crate) log: Vec<Record>,
     pub(crate) ms: u64,
+    /// How far the wall clock is ahead, ms.
+    pub(crate) clock_error_ms: i64,
     /// Markers that are on their way.
     pub(crate) marks: Vec<WriteMarkers>,
     /// What the coordinators have reported.
@@ -98,6 +100,7 @@ impl World {
             settings,
             log: Vec::new(),
             ms: 0,
+            clock_error_ms: 0,
             marks: Vec::new(),
             reported: Vec::new(),
             has_ids: true,
@@ -129,7 +132,8 @@ impl World {
     }
 
     pub(crate) fn now(&self) -> Now {
-        Now { mono: 5_000 + self.ms, wall: BEGIN + i64::try_from(self.ms).expect("tests are short") }
+        let wall = BEGIN + self.clock_error_ms + i64::try_from(self.ms).expect("tests are short");
+        Now { mono: 5_000 + self.ms, wall }
     }
 
     pub(crate) fn carry_out(&mut self, effects: Vec<Effect>) {
