@@ -211,7 +211,9 @@ impl ForeignView {
             _ => RewindTo::Empty(0),
         };
         let provenance = Provenance { rewinds, topic_created_ms: Some(self.topic_created_ms) };
-        let diverged = self.link.is_some_and(|link| matches!(link.state, LinkState::Resyncing | LinkState::Fenced));
+        // Below `metadata.version` 9, only the link's present state tells.
+        let diverged =
+            found.rewinds < self.log.reported_rewind || self.link.is_some_and(|link| link.state.has_diverged());
         Some(RewindOrder { to, provenance, is_reported: diverged && !is_of_purged_topic })
     }
 }

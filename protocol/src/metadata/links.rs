@@ -178,6 +178,11 @@ impl LinkState {
         self.takes_writes() || self == Self::Closed
     }
 
+    /// Whether a rewind may remove acknowledged records that the owner lacks.
+    pub fn has_diverged(self) -> bool {
+        matches!(self, Self::Resyncing | Self::Fenced)
+    }
+
     /// Whether this cluster's coordinators send a marker to the link's topics. A fenced owner finishes the commits that it has decided:
     /// its logs stay its own until it resyncs, and its backup would otherwise have half of them.
     pub fn needs_marker(self, is_commit: bool) -> bool {
@@ -308,6 +313,9 @@ pub struct ForeignLog {
     pub shown: LeaderEpoch,
     /// The latest rewind.
     pub rewind: Option<Rewind>,
+    /// The number of the latest rewind that was ordered while the link had [diverged](LinkState::has_diverged); 0 for none. A replica
+    /// may get to it only later, if it was down or its topic was deleted.
+    pub reported_rewind: u32,
     /// A failover has gone on without this partition. It serves nobody until it has been rewound like the others.
     pub is_waiting: bool,
 }

@@ -182,12 +182,17 @@ impl MetadataImage {
 
     /// A member of the ELR may have missed the rewind before this one. It would then begin with an empty log, and must not be elected.
     pub(in crate::metadata) fn fold_rewound(&mut self, fact: &PartitionsRewound, delta: &mut Delta) {
+        let has_diverged = self.links.of_topic(fact.topic).is_some_and(|link| link.state.has_diverged());
+        let is_reported = has_diverged && self.cluster.allows(Feature::DistinctEpochs);
         for rewound in &fact.partitions {
             self.change_foreign(
                 TopicPartition { topic: fact.topic, partition: rewound.partition },
                 delta,
                 |partition, log| {
                     partition.leader_epoch = partition.leader_epoch.next();
+                    if is_reported {
+                        log.reported_rewind = rewound.rewind.number;
+                    }
                     if log.rewind.replace(rewound.rewind).is_some() {
                         partition.elr.clear();
                     }

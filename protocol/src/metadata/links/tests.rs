@@ -187,6 +187,21 @@ fn a_deleted_topic_leaves_its_link_and_keeps_its_foreign_log_until_it_is_purged(
 }
 
 #[test]
+fn the_rewind_of_a_resync_stays_known_as_such_over_a_deletion_and_later_rewinds() {
+    for (version, expected) in [(8, 0), (9, 1)] {
+        let resyncing = in_state(&in_state(&cluster(version), LinkState::Owning), LinkState::Resyncing);
+        let ordered = applied(&resyncing, &[rewound(1)]).0;
+        let deleted = applied(&ordered, &[Fact::TopicDeleted(TopicDeleted { topic: AT.topic, at_ms: 1 })]).0;
+        let recopied = applied(&in_state(&ordered, LinkState::Mirroring), &[rewound(2)]).0;
+        for image in [in_state(&deleted, LinkState::Mirroring), recopied] {
+            assert_eq!(image.links.foreign_log(AT).reported_rewind, expected);
+            assert_eq!(decode(encode(&image)).as_ref(), Ok(&image));
+        }
+    }
+    assert_eq!(applied(&mirror(), &[rewound(1)]).0.links.foreign_log(AT).reported_rewind, 0);
+}
+
+#[test]
 fn the_links_topic_belongs_to_the_cluster_only_from_the_version_that_has_links() {
     let is_internal = |image: &MetadataImage| image.topics.by_name(LINKS_TOPIC).expect("it is live").is_internal();
     let [old, new] = [6, 7].map(|version| applied(&cluster(version), &[created(8, LINKS_TOPIC)]).0);

@@ -185,6 +185,18 @@ fn a_new_replica_takes_the_number_and_keeps_what_it_copies() {
 }
 
 #[test]
+fn what_a_resync_has_ordered_is_reported_though_the_rewind_comes_after_its_end() {
+    let mut trio = Trio::filled();
+    trio.order(RewindTo::End(6));
+    trio.commit(|view| view.foreign.log.reported_rewind = 1);
+    trio.settle();
+    trio.assert_equal(6);
+    assert_eq!([1, 2, 3].map(|id| trio.kept(id)), [(14, 0); 3]);
+    trio.rewind_to(RewindTo::End(2));
+    assert_eq!(trio.kept(2), (14, 1), "a later rewind is the mirror's own business");
+}
+
+#[test]
 fn a_rewind_below_the_log_start_sets_the_whole_log_aside_and_a_resync_reports_it() {
     let mut trio = Trio::filled();
     trio.with(1, |p, now, out| p.step(Input::Retain { upto: 12 }, now, out));

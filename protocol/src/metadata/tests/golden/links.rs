@@ -105,7 +105,7 @@ pub(super) fn restored() -> [Restored; 7] {
         }),
         Restored::ForeignLogRestored(ForeignLogRestored {
             at,
-            log: ForeignLog { restored_below: LeaderEpoch(300), shown: LeaderEpoch(7), ..log },
+            log: ForeignLog { restored_below: LeaderEpoch(300), shown: LeaderEpoch(7), reported_rewind: 2, ..log },
         }),
         Restored::PrefixRestored(ProducerPrefixChosen { prefix: 2_000 }),
     ]
