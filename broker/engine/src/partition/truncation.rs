@@ -124,24 +124,27 @@ impl Partition {
         }
         let (mut from, mut is_claimed) = (to, false);
         if let Some(tail) = &truncating.tail {
-            let may_rename = |error: &LogError| {
-                !is_tail && self.log.former().is_none() && error.shortage().is_some_and(Shortage::is_disk_space)
+            let may_rename = !is_tail && self.log.former().is_none();
+            let lacks_room = |error: &LogError| error.shortage().is_some_and(Shortage::is_disk_space);
+            // A former log with the same records as the copy would only take their room a second time.
+            let copied = if may_rename && renames && tail.offsets.start == self.log.start_offset() {
+                None
+            } else {
+                match tail.copy_some(&mut truncating.copy, &self.log, &self.data) {
+                    Ok(None) => return Ok(false),
+                    Err(error) if may_rename && lacks_room(&error) && tail.is_large(&self.log)? => None,
+                    other => other?,
+                }
             };
-            let file = match tail.copy_some(&mut truncating.copy, &self.log, &self.data) {
-                Ok(None) => return Ok(false),
-                Ok(Some(kept_from)) => {
-                    from = kept_from;
-                    tail.piece(from).as_ref().unwrap_or(tail).path()
-                }
-                Err(error) if may_rename(&error) && tail.is_large(&self.log)? => {
-                    from = tail.offsets.start;
-                    tail.remove_unfinished(&self.log, &self.data)?;
-                    let label = Label::of(&tail.path().file_name().unwrap_or_default().to_string_lossy());
-                    former::claim(&mut self.log, if renames { 0 } else { from }, from, label)?;
-                    (renames, is_claimed) = (true, true);
-                    tail.path().with_file_name("")
-                }
-                Err(error) => return Err(error),
+            from = copied.unwrap_or(tail.offsets.start);
+            let file = if copied.is_some() {
+                tail.piece(from).as_ref().unwrap_or(tail).path()
+            } else {
+                tail.remove_unfinished(&self.log, &self.data)?;
+                let label = Label::of(&tail.path().file_name().unwrap_or_default().to_string_lossy());
+                former::claim(&mut self.log, if renames { 0 } else { from }, from, label)?;
+                (renames, is_claimed) = (true, true);
+                tail.path().with_file_name("")
             };
             let (end, file) = (tail.offsets.end, file.display());
             tracing::warn!(partition = %self.at, from, end, %file, "the leader lacks records that may have been acknowledged: setting them aside");

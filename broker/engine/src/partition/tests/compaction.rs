@@ -1,5 +1,6 @@
 //! Compacted logs with replicas that copy them, were away, or had other records.
 
+use super::super::truncation::Truncation;
 use super::*;
 use crate::limits::LOSS_NOTED_MS;
 use broker_replica::limits::ABORTED_PER_PAGE;
@@ -8,6 +9,7 @@ use protocol::batch::{batches, records};
 use protocol::metadata::configs::{CompactionConfig, TopicConfig};
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::RewindTo;
+use std::sync::atomic::AtomicU64;
 
 /// Compacts whatever can be, and keeps no tombstones.
 pub(super) fn compacted_topic() -> TopicConfig {
@@ -532,6 +534,42 @@ fn an_unfinished_copy_that_has_led_and_its_old_log_are_both_compared_after_a_thi
     trio.elect_alone(3);
     trio.finish_copy(1);
     assert_eq!(trio.lacking(1), ["offsets 0 to 1 (Uncompared)", "offsets 1 to 2", "offsets 3 to 3"]);
+}
+
+#[test]
+fn a_log_that_is_both_kept_and_set_aside_is_stored_once_and_reported_whenever_the_power_fails() {
+    let begin_copy = |trio: &mut Trio| {
+        let all = Truncation::ForCopy { forgotten: 0, overruled: Some(0) };
+        trio.with(2, |p, _, out| matches!(p.truncate(0, all, true, out), Ok(Some(Input::Truncated { .. }))))
+    };
+    for every in [1, 2, 3, usize::MAX] {
+        for changes in 0.. {
+            let mut trio = Trio::compacted();
+            ["a", "b", "c"].into_iter().for_each(|key| trio.put(key, Some("value")));
+            trio.with(2, |p, _, _| p.log.sync()).expect("a sound disk");
+            let (batches, made, mut asked) = (trio.log(2).2, AtomicU64::new(0), 0);
+            trio.nodes[&BrokerId(2)].storage.set_hook(Some(Box::new(move |call: &Call<'_>| {
+                let is_dead = call.op.changes_disk() && made.fetch_add(1, Ordering::Relaxed) >= changes;
+                is_dead.then(|| Fault::Fail(std::io::Error::other("no power")))
+            })));
+            let is_done = begin_copy(&mut trio);
+            let Node { storage, partition, policy, directory, .. } = trio.nodes.remove(&BrokerId(2)).expect("there");
+            drop(partition);
+            storage.set_hook(None);
+            storage.crash(&mut || {
+                asked += 1;
+                asked % every == 0
+            });
+            trio.start(BrokerId(2), storage, policy, directory);
+            trio.with(2, |p, _, _| p.settle_former()).expect("a sound disk");
+            assert!(trio.log(2).1 == 0 || begin_copy(&mut trio));
+            assert_eq!((trio.former(2), trio.kept(2)), (None, (3, 0)), "after {changes} changes, 1 in {every} kept");
+            assert!(trio.aside(2) == batches, "after {changes} changes, 1 in {every} kept");
+            if is_done {
+                break;
+            }
+        }
+    }
 }
 
 #[test]
