@@ -4,6 +4,8 @@
 //! may have had an abort marker, and the next marker would then commit them. A mirror or a backup may have those records already,
 //! so the hole gets an abort marker for them. That cannot cover a transaction of which nothing is left, or more than fit. So the last batch
 //! of each hole [says so](Header::ends_hole), and a mirror does not pass it with a transaction from before the salvage.
+//! A backup does not know its open transactions. One can begin in a hole and end in another, so a log with several holes counts as
+//! having [forgotten](Salvage::forgotten) markers, and a backup that has not passed them all begins again.
 
 mod reader;
 
@@ -39,7 +41,7 @@ pub struct Salvage {
     pub aborts: Vec<Abort>,
     /// Offsets among `undecided` whose hole has no room for their marker.
     pub unmarked: Vec<Range<u64>>,
-    /// Markers may be lost below this offset, see [`Log::forgotten`]. 0 unless some offsets are `unmarked`.
+    /// Markers may be lost below this offset, see [`Log::forgotten`]. 0 unless the log has several holes, or some offsets are `unmarked`.
     pub forgotten: u64,
     /// Offsets of transactions that stay open, although their marker may have been in a hole.
     pub open: Vec<Range<u64>>,
@@ -150,6 +152,8 @@ struct Transactions {
     undecided: Vec<Range<u64>>,
     aborts: Vec<Abort>,
     unmarked: Vec<Range<u64>>,
+    /// The log has a hole from an earlier salvage.
+    has_old_hole: bool,
 }
 
 fn joined(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
@@ -161,6 +165,7 @@ fn joined(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
 
 impl Transactions {
     fn take(&mut self, header: &Header, holes: &[Range<u64>]) {
+        self.has_old_hole |= header.ends_hole();
         if !header.attributes.is_transactional() {
             return;
         }
@@ -190,9 +195,14 @@ impl Transactions {
         found.open = open.flat_map(|(_, _, offsets)| offsets).collect();
         self.aborts.sort_by_key(|abort| abort.offset);
         (found.undecided, found.unmarked, found.aborts) = (joined(self.undecided), joined(self.unmarked), self.aborts);
-        // This makes a backup copy the log anew, and so costs it the records that were lost here.
+        let has_several = found.lost.len() + usize::from(self.has_old_hole) > 1;
+        if let Some(last) = found.lost.last().filter(|_| has_several) {
+            // If the log ended before its last hole, a copy could go on from there, and would never meet it.
+            found.offsets.end = found.offsets.end.max(last.end);
+        }
+        // This makes a backup that is behind copy the log anew, and so costs it the records that were lost here.
         let last_hole = found.lost.iter().rfind(|hole| hole.end <= found.offsets.end);
-        found.forgotten = last_hole.filter(|_| !found.unmarked.is_empty()).map_or(0, |hole| hole.end);
+        found.forgotten = last_hole.filter(|_| has_several || !found.unmarked.is_empty()).map_or(0, |hole| hole.end);
     }
 }
 
@@ -222,6 +232,11 @@ impl<'a> DamagedFiles<'a> {
     /// None if the state file is gone or damaged.
     pub fn provenance(&self) -> Option<Provenance> {
         self.state.as_ref().map(|state| state.provenance)
+    }
+
+    /// The default if the state file is gone or damaged.
+    pub fn basis(&self) -> Basis {
+        self.state.as_ref().map(|state| state.basis).unwrap_or_default()
     }
 
     /// The offsets after the last intact batch that another log has had too, by its history below `their_end`. An unreadable end
@@ -312,9 +327,12 @@ impl<'a> DamagedFiles<'a> {
         let (mut log, _) = Log::open(self.storage.clone(), to, config)?;
         log.owner = Owner::of_dir(self.dir);
         let (state, start) = (self.state.clone().unwrap_or_else(DirState::new), examined.offsets.start);
+        // A copy that is under way notices only a change.
+        let forgotten =
+            if examined.forgotten > 0 { examined.forgotten.max(state.forgotten + 1) } else { state.forgotten };
         let begin_at = |log: &mut Log, offset| {
             log.expect_history(&[&state.past[..], &state.epochs[..]].concat());
-            log.reset_for_copy(offset, state.forgotten.max(examined.forgotten))
+            log.reset_for_copy(offset, forgotten)
         };
         begin_at(&mut log, start)?;
         log.expect_times(HeaderTimes::Unchecked);
@@ -352,6 +370,9 @@ impl<'a> DamagedFiles<'a> {
         };
         if !is_same {
             return Err(Damage::new(self.dir, 0, "two reads of the log differ; copy it to a sound disk first").into());
+        }
+        if let Some(hole) = holes.next_if(|hole| hole.end <= examined.offsets.end) {
+            fill_hole(&mut log, hole, &examined.aborts, 0)?;
         }
         // An empty snapshot looks torn, so a start finds producers and transactions in the batches.
         log.store_producer_snapshot(&[])?;

@@ -256,6 +256,21 @@ fn a_hole_without_room_for_all_aborts_is_reported_and_counts_as_forgotten() {
 }
 
 #[test]
+fn a_transaction_that_lies_wholly_in_two_holes_counts_as_forgotten_also_if_one_ends_the_log() {
+    let steps = [(8, false), (8, true), (7, false), (9, false), (9, true), (7, true), (7, false), (7, true)];
+    for end in [8, 6] {
+        let disk = damaged_transactions(&steps[..end], &[2, 5]);
+        let (found, _) = salvaged(&disk);
+        assert!(found.aborts.is_empty() && found.unmarked.is_empty(), "{found:?}");
+        assert_eq!((found.lost, found.offsets), (vec![2..3, 5..6], 0..end as u64));
+        let (log, _) = Log::open(Arc::new(disk), Path::new("/data/new"), tiny()).expect("it is sound");
+        let ends = read_all(&log).into_iter().map(|batch| header(&batch)).filter(Header::ends_hole);
+        assert_eq!(ends.map(|end| end.base_offset).collect::<Vec<_>>(), [2, 5]);
+        assert_eq!(log.forgotten(), 6);
+    }
+}
+
+#[test]
 fn the_last_batch_of_each_hole_says_so_also_after_a_compaction() {
     let steps = [(7, false), (7, false), (7, true), (8, false), (9, false), (8, true), (8, false), (8, true)];
     let disk = damaged_transactions(&steps, &[1, 2, 4, 5]);

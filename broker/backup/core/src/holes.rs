@@ -2,7 +2,8 @@
 //!
 //! A salvaged log knows nothing of a transaction that lay wholly in a hole. If a copy has its records from before the salvage and takes
 //! the rest of the hole from the log, it lacks the marker, and the producer's next one commits records that may have been aborted.
-//! So a copy has each hole either as it was uploaded, or as the log has it now.
+//! So a copy has each hole either as it was uploaded, or as the log has it now. A log with several holes counts as having forgotten
+//! markers up to the last, so no copy goes on between them.
 
 use bytes::Bytes;
 use protocol::batch::{self, Header};

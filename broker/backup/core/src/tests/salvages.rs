@@ -77,6 +77,24 @@ fn a_copy_begins_again_only_if_it_ends_inside_a_hole() {
 }
 
 #[test]
+fn a_copy_that_ends_between_two_holes_begins_again_and_one_that_has_passed_them_keeps_its_records() {
+    for (last_hole_end, is_between) in [(58, true), (48, false)] {
+        let (mut world, mut running) = sealed();
+        upload(&mut world, &mut running, 10);
+        let generation = world.copy(0).generation;
+        world.produce(0, 10);
+        let before = world.records();
+        world.log(0).forgotten = last_hole_end;
+        salvage(&mut world, 42..45);
+        world.run(&mut running, 3 * INTERVAL_MS);
+        assert_eq!(world.copy(0).generation != generation, is_between);
+        world.run(&mut running, 2 * SEAL_MS);
+        let expected = if is_between { world.records() } else { before };
+        assert!(world.restored(Moment::Cut(world.newest_cut())) == expected, "{last_hole_end}");
+    }
+}
+
+#[test]
 fn a_tail_does_not_begin_again_inside_a_hole() {
     let (mut world, mut running) = sealed();
     upload(&mut world, &mut running, 10);

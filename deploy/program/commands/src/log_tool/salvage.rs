@@ -94,13 +94,10 @@ fn print(found: &Salvage) {
     if !found.lost.is_empty() {
         println!("a mirror that reaches a LOST range with an open transaction may report link-diverged; resync it");
     }
-    if found.forgotten > 0 {
-        println!("a backup will copy this partition again; pin a cut before the election to keep the LOST records");
-    } else if !found.lost.is_empty() {
+    if !found.lost.is_empty() {
         println!("a backup may copy this partition again; pin a cut before the election to keep the LOST records");
-        if found.lost.len() > 1 {
-            println!("a backup that ends between two LOST ranges may restore aborted records as committed");
-            println!("if it may, and the topic has transactions, set backup.enable=false until the next cut");
+        if found.forgotten > 0 {
+            println!("it will if it ends before offset {}", found.forgotten);
         }
     }
     if let Some(rest) = &found.cut_off {
@@ -110,6 +107,10 @@ fn print(found: &Salvage) {
         println!("that choice cannot be changed after --yes");
     } else if !found.is_end_known {
         println!("the end of the log is damaged or unfinished: later records may be LOST too");
+        if found.lost.first().is_some_and(|hole| hole.end < found.offsets.end) {
+            println!("so may the marker of a transaction of which only a mirror or a backup still has records");
+            println!("if the topic has transactions, have those copy it anew, or they may show aborted records");
+        }
     }
     if !found.has_state {
         println!(
