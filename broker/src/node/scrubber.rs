@@ -143,7 +143,12 @@ impl Scrubber {
                     && self.mend(at, &flaw).await == Outcome::Outdated
                 {
                     is_whole = false;
-                    break;
+                    let order = |reply| RepairOrder::ScrubAround(at, flaw.damage.clone(), reply);
+                    if let Some(fresh) = self.shards.of(at).repair(order).await {
+                        scrub.resume(&flaw, fresh);
+                    }
+                    // A segment that is missing counts with its whole size, which nobody has read.
+                    continue;
                 }
                 self.pay_for(bytes.saturating_sub(SCRUB_STEP_BYTES_MIN), credit).await;
             }

@@ -33,6 +33,8 @@ pub struct Scrub {
     checks_header: bool,
     /// The next step begins with the stretch that has this byte.
     position: u64,
+    /// It does not [go back](Self::resume) to a flaw before this byte.
+    resumes_from: u64,
 }
 
 /// The result of one step.
@@ -80,6 +82,7 @@ impl Log {
             index,
             checks_header: is_finalized && position < SEGMENT_HEADER_BYTES,
             position,
+            resumes_from: 0,
         })
     }
 }
@@ -101,6 +104,17 @@ impl Scrub {
 
     pub fn is_done(&self) -> bool {
         self.position >= self.mark.end
+    }
+
+    /// Goes on after a flaw that the log no longer [has](Log::has). `fresh` is what [`Log::scrub_around`] now returns for it. The
+    /// damage may still be there, so its place is read again, but only once: a log that keeps changing must not hold the scrub up.
+    pub fn resume(&mut self, outdated: &Flaw, fresh: Option<Scrub>) {
+        let place = outdated.damage.position;
+        match fresh {
+            Some(fresh) if place >= self.resumes_from => *self = Self { resumes_from: place + 1, ..fresh },
+            Some(_) => {}
+            None => self.position = self.mark.end,
+        }
     }
 
     /// Checks about a megabyte, up to the end of the first damage in it. Errors: a file cannot be opened now.

@@ -113,3 +113,55 @@ fn a_damaged_header_is_written_again_before_a_start_needs_it() {
     crash(&disk, 1);
     assert_eq!(read_all(&open(&disk, config(40_000)).0), read_all(&source));
 }
+
+/// Finishes a scrub as a broker does, and returns the positions of the flaws that count.
+fn confirmed(log: &Log, mut scrub: Scrub) -> Vec<u64> {
+    let mut found = Vec::new();
+    while !scrub.is_done() {
+        match scrub.step().expect("step").flaw {
+            Some(flaw) if log.has(&flaw) => found.push(flaw.damage.position),
+            Some(flaw) => scrub.resume(&flaw, log.scrub_around(&flaw.damage)),
+            None => {}
+        }
+    }
+    found
+}
+
+/// A log whose only segment has two flaws, and a scrub that has yet to find them.
+fn damaged_twice() -> (Log, Scrub, [Flaw; 2]) {
+    let (disk, log) = written(1 << 20, 0);
+    [9_000, 100_000].into_iter().for_each(|position| flip(&disk, 0, position));
+    let (scrub, both) = (log.scrub(0).expect("it has records"), flaws(&log).try_into().expect("two flaws"));
+    (log, scrub, both)
+}
+
+#[test]
+fn damage_that_was_deleted_during_a_scrub_hides_none_behind_it() {
+    let (mut log, scrub, [first, second]) = damaged_twice();
+    log.drop_head(first.needs().expect("batches are damaged").0.end).expect("drop");
+    assert_eq!(confirmed(&log, scrub), [second.damage.position]);
+}
+
+#[test]
+fn a_truncation_during_a_scrub_hides_no_damage_before_it() {
+    let (mut log, scrub, both) = damaged_twice();
+    log.truncate(199).expect("truncate");
+    assert_eq!(confirmed(&log, scrub), both.map(|flaw| flaw.damage.position));
+}
+
+#[test]
+fn a_scrub_ends_even_if_none_of_its_flaws_ever_counts() {
+    let (log, scrub, _) = damaged_twice();
+    let _unfinished = log.head_job(1).expect("healthy").expect("the start is lower");
+    assert!(confirmed(&log, scrub).is_empty());
+}
+
+#[test]
+fn a_scrub_ends_with_its_segment_and_outlasts_the_deletion_of_others() {
+    let (disk, mut log) = written(40_000, 0);
+    let second = log.segments()[1].base;
+    flip(&disk, second, 9_000);
+    let [deleted, kept] = [0, second].map(|from| log.scrub(from).expect("it has records"));
+    log.drop_head(second).expect("drop");
+    assert_eq!((confirmed(&log, deleted).len(), confirmed(&log, kept).len()), (0, 1));
+}
