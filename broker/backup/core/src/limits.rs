@@ -107,6 +107,7 @@ pub const CHECK_PAUSE_MS: Millis = 20_000;
 pub const REVIEW_PAUSE_MS: Millis = 60_000;
 /// Objects that seem damaged, and wait for their second check. With so many, the pass stops and no report is taken. As many wait for a
 /// review, besides those of the round that is being searched. Of further ones only the round is noted, and each round once.
+/// No report of a cut or an index is taken either while so many reported ones wait for their first check.
 pub const SUSPECTS_MAX: usize = 256;
 /// An object that a reader has reported is checked for that only once in this time, ms. A restore that is stuck reports it every few
 /// seconds. At most [`SUSPECTS_MAX`] objects are taken in that time, and the passes find the others.

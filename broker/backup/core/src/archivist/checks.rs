@@ -37,6 +37,8 @@ pub(super) struct Pass {
     named: Vec<Object>,
     cuts: Range<u64>,
     partitions: Vec<TopicPartition>,
+    /// Where `named` has the objects that readers have reported. Its length says nothing of them, since one cut may name thousands.
+    reported: Vec<usize>,
     /// The catalog that was named last. Most cuts name the same one.
     catalog: Option<pb::ObjectRef>,
     /// Each with the cut that has to be written before its second check.
@@ -87,6 +89,14 @@ impl Checks {
         pass.named.extend(needed);
     }
 
+    /// The same for a cut or an index that a reader has reported. It takes up [room](Self::has_room) until its check begins.
+    pub(super) fn check_reported_next(&mut self, state: &State, reported: Object) {
+        let place = self.passes[Depth::Quick as usize].named.len();
+        self.check_next(Depth::Quick, state, reported);
+        let pass = &mut self.passes[Depth::Quick as usize];
+        pass.reported.extend(place..pass.named.len());
+    }
+
     /// The same for an object that may only be unreadable, or is reported again and again. A pass keeps track of one object that
     /// fails, and each further one would hold it up.
     pub(super) fn check_doubtful_next(&mut self, depth: Depth, state: &State, doubtful: Option<Object>) {
@@ -109,9 +119,10 @@ impl Checks {
         self.passes[depth as usize].suspects.push_back((object, state.head().number + 2));
     }
 
-    /// Without room the pass stops, so whatever else is added to it would only pile up.
+    /// Whether a report is taken. They would pile up while a check hangs, or while the pass waits for its suspects.
     pub(super) fn has_room(&self, depth: Depth) -> bool {
-        self.passes[depth as usize].suspects.len() < SUSPECTS_MAX
+        let pass = &self.passes[depth as usize];
+        pass.suspects.len() < SUSPECTS_MAX && pass.reported.len() < SUSPECTS_MAX
     }
 
     /// What has failed while the whole store was away says nothing about single objects.
@@ -208,6 +219,7 @@ impl Pass {
                 Some(object) => Some(object),
                 None => newest_index(state, self.partitions.pop()?),
             };
+            self.reported.retain(|place| *place < self.named.len());
             let is_cut = matches!(object, Some(Object::Cut(_)));
             match object.and_then(|object| needed(state, object)) {
                 Some(object) => return Some((object, false)),
@@ -398,5 +410,26 @@ impl Archivist {
     /// Whether the newest cut needs an object for which this broker has no key.
     pub(super) fn lacks_key(&self) -> bool {
         self.work.checks.troubles().any(|trouble| trouble.latest.code == ErrorCode::WrongBackupKey)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reported_cuts_do_not_pile_up_while_a_check_hangs_and_the_passes_own_objects_take_none_of_their_room() {
+        let (mut checks, state, own) = (Checks::default(), State::default(), 2 * SUSPECTS_MAX);
+        let cuts = |numbers: Range<usize>| numbers.map(|number| Object::Cut(number as u64));
+        checks.passes[Depth::Quick as usize].add_named(cuts(0..own).collect());
+        for cut in cuts(own..2 * own) {
+            if checks.has_room(Depth::Quick) {
+                checks.check_reported_next(&state, cut);
+            }
+        }
+        let pass = &mut checks.passes[Depth::Quick as usize];
+        assert_eq!(pass.named.len(), own + SUSPECTS_MAX);
+        assert_eq!(pass.next(&state, 0), Some((Object::Cut((own + SUSPECTS_MAX - 1) as u64), false)));
+        assert!(checks.has_room(Depth::Quick));
     }
 }

@@ -94,7 +94,7 @@ impl Archivist {
             if let Object::Cut(round) = object {
                 checks.reviews[Depth::Quick as usize].turn_to(round, None);
             }
-            checks.check_next(Depth::Quick, state, object);
+            checks.check_reported_next(state, object);
         }
     }
 }
