@@ -4,6 +4,9 @@
 /// Groups of a coordinator. With 50 partitions a cluster has five million.
 pub const GROUPS_MAX: usize = 100_000;
 
+/// Groups beyond [`GROUPS_MAX`] for which a mirror still takes blank offsets: more than one cut can list for its deleted topics.
+pub const BLANK_RESERVE_GROUPS: usize = 25_000;
+
 /// Members of a group, with those that were given an id and have yet to join with it. The leader of a classic group gets a list of all.
 pub const MEMBERS_MAX: usize = 5_000;
 
@@ -16,7 +19,7 @@ pub const GROUP_BYTES_MAX: usize = 12 * 1024 * 1024;
 pub const STATE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Bytes beyond [`STATE_BYTES_MAX`] within which groups that have offsets still take members, so that their consumers can restart. The
-/// pending offsets of all their partitions may be there too.
+/// pending offsets of all their partitions may be there too, and so may a mirror's blank offsets.
 pub const MEMBER_RESERVE_BYTES: usize = 128 * 1024 * 1024;
 
 /// Transactions that may have pending offsets for one partition of a group while its coordinator is full: enough for a small pool of

@@ -285,6 +285,7 @@ impl Group {
         step: &mut Step<'_>,
         deleted: &BTreeSet<Uuid>,
         wanted: &BTreeSet<Uuid>,
+        takes_blanks: bool,
     ) -> bool {
         self.follow_topics(step);
         let mut changes = Vec::new();
@@ -298,11 +299,11 @@ impl Group {
             if self.deleted_topic_offsets.contains_key(id) || !step.topics.is_restorable(*id) {
                 continue;
             }
-            if step.is_full {
-                has_room = false;
-            } else {
+            if takes_blanks {
                 let blank = Committed { offset: NO_OFFSET, leader_epoch: -1, metadata: String::new() };
                 changes.push(Change::DeletedTopicOffset(*id, 0, Some(blank.value(*id, step.now.wall))));
+            } else {
+                has_room = false;
             }
         }
         for change in changes {

@@ -173,9 +173,34 @@ fn a_blank_offset_reaches_no_backup_cut_or_client() {
     assert!(offsets_in_cut(&mut mirror, &restored).is_empty());
 }
 
+/// A mirror whose own groups leave no room for any offset of the link.
+fn full_mirror() -> Coordinator {
+    let (image, note) = (linked(LinkState::Mirroring), "x".repeat(4_096));
+    let (mut mirror, topics) = (coordinator(&image), ImageTopics(Arc::new(image.clone())));
+    for number in 0..groups::limits::STATE_BYTES_MAX / note.len() {
+        mirror.handle(RequestId(1), &client(), commit(&format!("local{number}"), 42, &note), &topics, NOW);
+    }
+    let groups = offsets_in_cut(&mut with_two_groups(), &linked(LinkState::Owning));
+    let import = ImportOffsets { groups, partitions: vec![0], ..Default::default() };
+    let (at, request) = imports::offsets(&image, ME, (LINK, 0), import).unwrap().into_iter().next().unwrap();
+    let refusal = imports::offsets_answered(at, Ok(ask(&mut mirror, &image, request))).unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::GroupFull);
+    mirror
+}
+
 #[test]
 fn a_former_owner_keeps_the_offsets_in_a_deleted_topic_that_never_reached_the_new_one() {
-    let (mut former, mut new) = (with_two_groups(), coordinator(&linked(LinkState::Mirroring)));
+    switch_with_blank_offsets(coordinator(&linked(LinkState::Mirroring)));
+}
+
+#[test]
+fn a_full_coordinator_still_takes_blank_offsets() {
+    switch_with_blank_offsets(full_mirror());
+}
+
+/// Makes a mirror without offsets of the link the owner, and checks that the former one keeps its own in the deleted topic.
+fn switch_with_blank_offsets(mut new: Coordinator) {
+    let mut former = with_two_groups();
     import_deleted(&mut new, deleted_topic(&["shop.a", "shop.b"]), "shop*");
     let owning = with_deleted_topic(linked(LinkState::Owning));
     new.configure(Coordinator::settings_in(&owning), NOW);

@@ -3,7 +3,9 @@
 use super::Coordinator;
 use crate::backup::Changes;
 use crate::group::Group;
-use crate::limits::{BATCH_BYTES, GROUP_BYTES_MAX};
+use crate::limits::{
+    BATCH_BYTES, BLANK_RESERVE_GROUPS, GROUP_BYTES_MAX, GROUPS_MAX, MEMBER_RESERVE_BYTES, STATE_BYTES_MAX,
+};
 use crate::links::{GroupOffsets, GroupState, Import, LinkRefusal, LinkRequest, LinkResponse};
 use crate::requests::{Effect, Now, Record, RequestId, Response};
 use crate::topics::Topics;
@@ -128,12 +130,13 @@ impl Coordinator {
         let (none, mut outcome) = (GroupState::default(), Ok(LinkResponse::Imported));
         for id in ids {
             let (wanted, is_full) = (import.groups.get(&id).unwrap_or(&none), self.is_full_for(&id));
+            let takes_blanks = self.takes_blanks_of(&id);
             effects.extend(self.on_group(&id, topics, now, |group, step| {
                 step.is_full = is_full;
                 group.import_members(step, &wanted.members);
                 let mut has_room = group.import(step, import.link, &wanted.offsets);
                 if import.is_complete && import.reported_groups.matches(&id) {
-                    has_room &= group.import_deleted_topics(step, &import.deleted_topics, &wanted.topics);
+                    has_room &= group.import_deleted_topics(step, &import.deleted_topics, &wanted.topics, takes_blanks);
                 }
                 if !has_room {
                     outcome = Err(LinkRefusal::Full(id.clone()));
@@ -141,6 +144,13 @@ impl Coordinator {
             }));
         }
         outcome
+    }
+
+    /// Blank offsets may use the reserves. Refusing one fails the import, and leaving it out would cost the owner its offsets after a
+    /// switch.
+    fn takes_blanks_of(&self, id: &str) -> bool {
+        self.bytes < STATE_BYTES_MAX + MEMBER_RESERVE_BYTES
+            && (self.groups.len() < GROUPS_MAX + BLANK_RESERVE_GROUPS || self.groups.contains_key(id))
     }
 
     /// If the links have changed, freezes the groups of those that take no writes.
