@@ -136,7 +136,11 @@ fn a_damaged_log_is_reported_unless_a_complete_replica_takes_over() {
 
 /// Broker 2 leads alone. This one keeps an old log with the offsets 0 to 3, and the copy that was to replace it is damaged.
 fn with_damaged_copy() -> Core {
-    let mut core = core(&MemStorage::new());
+    with_damaged_copy_on(&MemStorage::new())
+}
+
+fn with_damaged_copy_on(disk: &MemStorage) -> Core {
+    let mut core = core(disk);
     let (mut log, _) = core.data.open_partition(at(10, 0).topic.0, 0, LogConfig::default()).expect("a new log");
     ["first", "second"].into_iter().for_each(|value| append(&mut log, value));
     log.set_aside_for_copy(0, 4).expect("room");
@@ -164,6 +168,25 @@ fn the_old_log_in_a_damaged_copy_is_reported_and_compared_if_the_leader_is_lost(
         log.compare(&core.data, &core.image, &history).expect("reads");
     }
     assert_eq!((noticed(&core), has_unjudged(&core)), (vec![(Kind::Lacking, "offsets 2 to 3".to_owned())], false));
+}
+
+#[test]
+fn a_damaged_copy_is_reported_with_its_old_log_inside_if_that_is_unreadable_but_not_for_a_shortage() {
+    use std::io::ErrorKind::{Other, StorageFull};
+    for (kind, expected) in [(Other, (2, false, true)), (StorageFull, (0, true, false))] {
+        let disk = MemStorage::new();
+        disk.set_hook(Some(Box::new(move |call: &Call<'_>| {
+            let is_old_log = call.path.starts_with("/data/strays") && call.path.ends_with("former");
+            (call.op == DiskOp::List && is_old_log).then(|| Fault::Fail(kind.into()))
+        })));
+        let core = with_damaged_copy_on(&disk);
+        disk.set_hook(None);
+        let is_reported =
+            |(path, _): &(std::path::PathBuf, u64)| path.starts_with(set_aside::acknowledged_dir(&core.data));
+        let old_log = places(&disk, Path::new("/data"), "second");
+        assert_eq!(old_log.len(), 1, "it is kept in any case");
+        assert_eq!((reported(&core), has_unjudged(&core), old_log.iter().any(is_reported)), expected, "{kind:?}");
+    }
 }
 
 /// Broker 2 leads alone after an unclean election. Returns its epoch too.
