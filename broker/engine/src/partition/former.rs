@@ -185,9 +185,10 @@ impl super::Partition {
 
     /// Has the former log compared with the leader's, if an election or a recovery may have lost its records since the copy began.
     pub(super) fn keep_former_in_doubt(&mut self) -> Result<(), LogError> {
-        match Agreement::of(&self.log, &self.data)? {
-            Some(agreement) if self.replica.may_have_lost(agreement.epoch) => self.report_former(&agreement, MOVED),
-            _ => Ok(()),
+        let is_in_doubt = |epoch| self.replica.may_have_lost(epoch) || self.replica.may_be_salvaged_since(epoch);
+        match Agreement::of(&self.log, &self.data)?.filter(|agreement| is_in_doubt(agreement.epoch)) {
+            Some(agreement) => self.report_former(&agreement, MOVED),
+            None => Ok(()),
         }
     }
 

@@ -64,6 +64,11 @@ impl Replica {
         self.own.log.basis
     }
 
+    /// Whether this log may lack records that the leader of this epoch had, although its epochs agree and even if it is a mirror's.
+    pub fn may_be_salvaged_since(&self, epoch: LeaderEpoch) -> bool {
+        epoch.0 < self.own.log.basis.edition && self.view().is_some_and(|view| Some(epoch) < view.unclean.epoch)
+    }
+
     /// A compaction up to this offset is about to begin. A lost basis stays, since nothing else shows the loss.
     pub fn will_compact(&mut self, upto: u64) {
         let log = &mut self.own.log;
@@ -82,8 +87,12 @@ impl Leadership {
     /// Whether this log may lack records of a follower that no comparison of epochs would show, such as those in a salvaged hole.
     pub(super) fn may_lack_records_of(&self, s: &FollowerLog, own: &Own) -> bool {
         let log = &own.log;
-        let has_missed_edition = s.basis.is_some_and(|theirs| theirs.edition < log.basis.edition);
-        let has_missed_election = s.last_epoch.is_some_and(|last| self.view.predates_unclean(last));
+        let (Some(theirs), Some(last)) = (s.basis, s.last_epoch) else { return false };
+        let has_missed_edition = theirs.edition < log.basis.edition;
+        // A foreign epoch does not date a log, but an edition does. A mirror counts too, since no link fills a hole.
+        let is_undated = self.view.foreign.is_mirror() || last < self.view.foreign.log.own_from;
+        let has_missed_election = self.view.predates_unclean(last)
+            || (is_undated && Some(LeaderEpoch(theirs.edition)) < self.view.unclean.epoch);
         let overlaps = s.log_start.max(log.start) < s.log_end.min(log.basis.end);
         has_missed_edition && has_missed_election && overlaps
     }

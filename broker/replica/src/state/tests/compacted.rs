@@ -231,13 +231,19 @@ fn a_member_that_has_lost_its_basis_serves_no_consumer() {
     }
 }
 
-/// What broker 3 is told by a leader whose log was salvaged up to 30, and has forgotten markers below 20.
-fn answer_after_salvage(log_end: u64, basis: log::Basis, unclean_epoch: u32) -> ToFollower {
+/// The leader of epoch 5, whose log was salvaged up to 30, and has forgotten markers below 20.
+fn salvaged(unclean_epoch: u32, own_from: u32) -> Rig {
     let unique = log::Basis { end: u64::MAX, epoch: 0, edition: 0 };
     let mut rig = Rig::over(RecoveredLog { forgotten: 20, basis: unique, ..Rig::log(&[(0, 30, 1)]) }, 0);
     let mut elected = compacted(PartitionView { leader_epoch: LeaderEpoch(5), ..view() });
     elected.unclean.epoch = Some(LeaderEpoch(unclean_epoch));
+    elected.foreign.log.own_from = LeaderEpoch(own_from);
     rig.assign(elected);
+    rig
+}
+
+/// What that leader tells broker 3.
+fn answer_after_salvage(mut rig: Rig, log_end: u64, basis: log::Basis) -> ToFollower {
     let (basis, last_epoch) = (Some(basis), Some(LeaderEpoch(1)));
     let stale = FollowerLog { basis, last_epoch, ..rig.ack(THREE, 1, log_end, log_end) };
     answered(&rig.step(Input::Subscribe(stale))).expect("every subscription is answered")
@@ -252,7 +258,7 @@ fn a_follower_that_has_missed_a_salvage_sets_its_whole_log_aside() {
         ("it is an unfinished copy", 25, LOST_BASIS),
         ("it is longer than the salvaged log", 35, uncompacted),
     ] {
-        let answer = answer_after_salvage(end, basis, 5);
+        let answer = answer_after_salvage(salvaged(5, 0), end, basis);
         let mut rig = Rig::over(RecoveredLog { basis, ..Rig::log(&[(0, end, 1)]) }, end);
         let outside = PartitionView { isr: [TWO, THREE].into(), ..compacted(following(TWO, 5)) };
         let subscription = subscribed(&rig.assign(outside)).expect("it subscribes").subscription;
@@ -265,7 +271,23 @@ fn a_follower_that_has_missed_a_salvage_sets_its_whole_log_aside() {
 #[test]
 fn a_follower_is_told_to_keep_its_log_only_if_it_has_missed_both_an_edition_and_an_unclean_election() {
     for (edition, unclean_epoch) in [(5, 5), (0, 1)] {
-        let answer = answer_after_salvage(15, log::Basis { end: 30, epoch: 1, edition }, unclean_epoch);
+        let answer = answer_after_salvage(salvaged(unclean_epoch, 0), 15, log::Basis { end: 30, epoch: 1, edition });
         assert!(matches!(answer, ToFollower::CopyAnew { sets_aside: false, .. }), "{answer:?}");
+    }
+}
+
+#[test]
+fn a_follower_with_foreign_epochs_is_told_to_keep_its_log_after_a_salvage() {
+    for (edition, is_kept) in [(0, true), (5, false)] {
+        let answer = answer_after_salvage(salvaged(5, 5), 15, log::Basis { end: 30, epoch: 1, edition });
+        assert_eq!(matches!(answer, ToFollower::CopyAnew { sets_aside: true, .. }), is_kept, "{answer:?}");
+    }
+}
+
+#[test]
+fn an_old_log_is_in_doubt_if_an_edition_and_an_unclean_election_have_followed_it() {
+    for (agreed, unclean_epoch, is_in_doubt) in [(4, 5, true), (5, 5, false), (4, 4, false)] {
+        let rig = salvaged(unclean_epoch, 5);
+        assert_eq!(rig.replica.may_be_salvaged_since(LeaderEpoch(agreed)), is_in_doubt, "{agreed}, {unclean_epoch}");
     }
 }

@@ -93,8 +93,6 @@ fn print(found: &Salvage) {
     }
     if !found.lost.is_empty() {
         println!("a mirror that reaches a LOST range with an open transaction may report link-diverged; resync it");
-    }
-    if !found.lost.is_empty() {
         println!("a backup may copy this partition again; pin a cut before the election to keep the LOST records");
         if found.forgotten > 0 {
             println!("it will if it ends before offset {}", found.forgotten);
