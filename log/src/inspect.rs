@@ -12,7 +12,7 @@ use crate::engine::recovery::{Recovery, Truncation, check};
 use crate::engine::shared::load_state;
 use crate::engine::truncate::FORMER;
 use crate::error::{Damage, LogError};
-use crate::limits::SEGMENT_HEADER_BYTES;
+use crate::limits::{MAX_STATE_FILE_BYTES, SEGMENT_HEADER_BYTES};
 use crate::segment::walk::{Stop, Walker};
 use crate::segment::{Salt, SegmentFile, SegmentIndex, identity_of, marks_of, salt_at, segment_base, segment_path};
 use crate::state_file::StateFile;
@@ -155,6 +155,12 @@ pub fn former(storage: &dyn Storage, dir: &Path) -> Result<Option<PathBuf>, LogE
 /// Like [`crate::Log::load_durable_page`], for the log in `dir`.
 pub fn durable_page(storage: &Arc<dyn Storage>, dir: &Path, name: &str) -> Result<Option<Vec<u8>>, LogError> {
     StateFile::new(storage.clone(), page_path(dir, name)).read()
+}
+
+/// Like [`crate::Log::load_snapshot_page`], for the log in `dir`. None if the page is missing or cannot be read.
+pub fn snapshot_page(storage: &dyn Storage, dir: &Path, name: &str) -> Option<Vec<u8>> {
+    let file = storage.open(&page_path(dir, name)).ok()?;
+    read_up_to(&*file, 0, file.len().ok()?.min(MAX_STATE_FILE_BYTES) as usize).ok()
 }
 
 /// The bytes that a recovery is about to truncate in one segment, up to the size of the largest batch, and how many records their

@@ -8,6 +8,7 @@ use protocol::ids::{LeaderEpoch, TopicId, TopicPartition};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use super::age;
 use super::notices::describe;
 use super::orphans::Orphan;
 use super::set_aside::{DAMAGED, MOVED, acknowledged_dir, free_name};
@@ -104,6 +105,10 @@ pub(crate) fn list(
 }
 
 impl DamagedLog {
+    pub(crate) fn age(&self, data: &DataDir) -> LeaderEpoch {
+        age::of_damaged(data, &self.path, self.at, self.epoch)
+    }
+
     /// Call this before [`Self::settle`].
     pub(crate) fn detach_former(&self, data: &DataDir) -> Result<Option<Orphan>, LogError> {
         Orphan::detach(data, self.at, &self.path)

@@ -3,6 +3,7 @@
 //! completion counts only for the partition instance that requested it.
 
 mod aborted;
+pub(crate) mod age;
 pub(crate) mod agreement;
 mod compaction;
 pub(crate) mod compaction_choice;
@@ -54,6 +55,7 @@ use std::sync::Arc;
 
 use crate::fatal::Fatal;
 use crate::vitals::load::LoadMeter;
+use age::Dating;
 use broker_replica::effect::{Effect, ProduceOutcome};
 use broker_replica::input::{Input, IsrOutcome, Produce};
 use broker_replica::producers::Producers;
@@ -124,6 +126,7 @@ pub struct Partition {
     source_end: Option<broker_replica::read::SourceEnd>,
     /// The agreement that this process has stored, and the log's end at that time.
     kept_agreement: Option<(LeaderEpoch, u64)>,
+    dating: Dating,
     /// A rewind that has begun.
     rewinding: Option<Box<Rewinding>>,
     /// When reads found damage first and last, since the log was last mended.
@@ -182,6 +185,7 @@ impl Partition {
             keeps: Keeps::default(),
             source_end: None,
             kept_agreement: None,
+            dating: Dating::default(),
             rewinding: None,
             damage_found: None,
             truncating: None,
@@ -330,7 +334,7 @@ impl Partition {
         if let Err(error) = self.renew_copy() {
             return self.fail("save of transactions", &error, out);
         }
-        if let Err(error) = self.keep_agreement() {
+        if let Err(error) = self.keep_agreement().and_then(|()| self.keep_age()) {
             return self.fail("save of the agreement with the leader", &error, out);
         }
         if let Err(error) = self.remove_former() {
@@ -434,6 +438,7 @@ impl Partition {
     pub fn close(mut self) -> Result<(), LogError> {
         self.renew_snapshot(0)?;
         self.keep_agreement()?;
+        self.keep_age()?;
         self.log.close_clean()
     }
 

@@ -118,10 +118,12 @@ impl Partition {
     /// None: a part of the tail is still to be copied.
     fn rewind_log(&mut self, rewinding: &mut Rewinding) -> Result<Option<RewoundLog>, LogError> {
         let RewindOrder { to, provenance, is_reported } = rewinding.order;
-        let aside = if is_reported { set_aside::acknowledged_dir(&self.data) } else { tails_dir(&self.data) };
+        let is_lost = self.is_of_lost_topic(provenance);
+        let aside =
+            if is_reported || is_lost { set_aside::acknowledged_dir(&self.data) } else { tails_dir(&self.data) };
         // The image does not say how far the rewinds went that this log has missed.
         let has_missed_one = provenance.rewinds > self.log.provenance().rewinds + 1;
-        let label = if has_missed_one { set_aside::Label::Uncompared } else { set_aside::Label::None };
+        let label = if has_missed_one || is_lost { set_aside::Label::Uncompared } else { set_aside::Label::None };
         let before = self.log.start_offset()..self.log.end_offset();
         self.compaction.cancel();
         // What is kept aside has its offsets in its name, so a second attempt has to find the same ones.

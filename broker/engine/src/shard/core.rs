@@ -129,8 +129,6 @@ pub struct ShardCore<Io> {
     postponed: bool,
     /// Purged topics whose deletion was postponed. They are remembered here because no later image names them.
     unpurged: BTreeSet<TopicId>,
-    /// For purged topics that still have partitions here, the last image in which they could be restored.
-    before_purge: BTreeMap<TopicId, Arc<MetadataImage>>,
     /// The offsets of closed logs that a recovery may have overruled, and whose move to the strays was postponed.
     overruled: BTreeMap<TopicPartition, Range<u64>>,
     /// Partitions that the registry marks as set aside because the image had no replica of them here, until they have a new log.
@@ -182,7 +180,6 @@ impl<Io: CoreIo> ShardCore<Io> {
             planned: false,
             postponed: false,
             unpurged: BTreeSet::new(),
-            before_purge: BTreeMap::new(),
             overruled: BTreeMap::new(),
             strayed: BTreeSet::new(),
             touched: BTreeSet::new(),
@@ -513,6 +510,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         for at in &touched {
             let Some(partition) = self.partitions.get_mut(at) else { continue };
             self.io.progressed();
+            partition.date_log(&mut self.io);
             partition.flush_and_push(now, &mut self.io);
             if partition.is_retired()
                 && let Some(state) = self.image.topics.partition(*at)

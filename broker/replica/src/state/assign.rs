@@ -124,7 +124,7 @@ impl Replica {
             return leadership.apply(view, &self.own, now, effects);
         }
         self.become_idle(effects);
-        self.own.agreed_in = Some(view.leader_epoch);
+        self.own.agree(view.leader_epoch);
         self.own.log.lead_in(view.leader_epoch);
         self.role = Role::Leader(Box::new(Leadership::new(view, &self.own, now)));
     }

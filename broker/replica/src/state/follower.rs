@@ -237,7 +237,7 @@ impl Following {
                 if self.phase == Phase::Subscribing(subscription) && leader_epoch == self.epoch() =>
             {
                 if from == own.log.end {
-                    own.agreed_in = Some(leader_epoch);
+                    own.agree(leader_epoch);
                     self.phase = Phase::Copying(subscription);
                     self.lags_from = 0;
                     self.track_lag(high_watermark, own, now);

@@ -433,6 +433,11 @@ impl Replica {
         self.own.agreed_in.filter(|agreed| *agreed > last && self.may_have_lost(last))
     }
 
+    /// Whether a leader of the present incarnation is known to have had all records of this log.
+    pub fn has_agreed(&self) -> bool {
+        self.own.has_agreed
+    }
+
     /// Whether a recovery or an election is known that may have lost records which the leader of this epoch had.
     pub fn may_have_lost(&self, epoch: LeaderEpoch) -> bool {
         self.view().is_some_and(|view| view.may_lack(epoch) || view.predates_unclean(epoch))

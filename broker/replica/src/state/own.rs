@@ -35,8 +35,10 @@ pub(super) struct Own {
     pub(super) log: OwnLog,
     pub(super) producers: Producers,
     pub(super) high_watermark: HighWatermark,
-    /// The latest epoch in which this process has led, or has found that its log is a prefix of the leader's.
+    /// The latest epoch in which this replica has led, or has found that its log is a prefix of the leader's.
     pub(super) agreed_in: Option<LeaderEpoch>,
+    /// That has happened in this process, and so in the present incarnation of the cluster.
+    pub(super) has_agreed: bool,
     /// What the applied image says about other clusters, whatever the role.
     pub(super) foreign: ForeignView,
     /// [`crate::view::Unclean::of_coordinators`] in that image.
@@ -59,12 +61,18 @@ impl Own {
             producers,
             high_watermark,
             agreed_in: None,
+            has_agreed: false,
             foreign: ForeignView::default(),
             coordinator_losses: 0,
             coordinators_lost_at: Default::default(),
             subscriptions: 0,
             isr_attempts: 0,
         }
+    }
+
+    /// The leader of this epoch has all records of this log.
+    pub(super) fn agree(&mut self, epoch: LeaderEpoch) {
+        (self.agreed_in, self.has_agreed) = (Some(epoch), true);
     }
 
     /// The latest epoch whose leader is known to have had all records of this log. None if the log has no epochs.

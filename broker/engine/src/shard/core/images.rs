@@ -8,7 +8,6 @@ use protocol::ids::{BrokerEpoch, LeaderEpoch, TopicId, TopicPartition};
 use protocol::metadata::features::Feature;
 use protocol::metadata::image::MetadataImage;
 use protocol::metadata::links::RewindTo;
-use protocol::metadata::recovery::{epoch_floor, is_across_recovery};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,7 +19,7 @@ use crate::limits::PURGE_TURN_MS;
 use crate::mailbox::owner;
 use crate::metadata::feed::Change;
 use crate::metadata::reconcile::{Local, Me, Op, Scope, plan};
-use crate::partition::{Opened, Partition, agreement, former, log_config, set_aside};
+use crate::partition::{Opened, Partition, age, agreement, former, log_config, set_aside};
 use broker_replica::input::Input;
 use broker_replica::lease::Now;
 use broker_replica::producers::Producers;
@@ -40,27 +39,10 @@ impl<Io: CoreIo> ShardCore<Io> {
         if image.cluster.allows(Feature::JournalFileList) {
             self.data.journal().keep_file_list();
         }
-        self.remember_purged(&image, &change.purged);
         self.image = image;
         self.purge_returned_topics(now);
         let scope = if self.planned && !concerns_all { Scope::Touched(&change.delta) } else { Scope::Everything };
         self.plan(scope, &change.purged, now);
-    }
-
-    /// A purge forgets by how much a restore or a link has raised a topic's epochs. Without that, its logs seem newer than any recovery.
-    fn remember_purged(&mut self, next: &MetadataImage, purged: &BTreeSet<TopicId>) {
-        for &topic in purged {
-            let is_restorable = self.image.topics.get(topic).is_some_and(|known| known.is_restorable());
-            // The records of a link's copy were acknowledged by the other cluster.
-            if is_restorable && !self.image.is_deleted_copy(topic) {
-                self.before_purge.insert(topic, self.image.clone());
-            }
-        }
-        let local = &self.local;
-        self.before_purge.retain(|&topic, _| {
-            let at = |partition| TopicPartition { topic, partition };
-            next.topics.get(topic).is_none() && local.range(at(0)..=at(u32::MAX)).next().is_some()
-        });
     }
 
     pub(super) fn plan_everything(&mut self, now: Now) {
@@ -196,7 +178,8 @@ impl<Io: CoreIo> ShardCore<Io> {
             None => self.partitions.get_mut(&at).map_or(Ok(()), |partition| partition.settle_former())?,
         }
         let agreement = self.log_of(at).map_or(Ok(None), |log| former::Agreement::of(log, &self.data))?;
-        let in_doubt = agreement.filter(|agreement| self.may_have_lost(at, agreement.epoch));
+        let age_of = |epoch| self.log_of(at).map(|log| age::of_log(log, at, epoch)).unwrap_or_default();
+        let in_doubt = agreement.filter(|former| self.may_have_lost(at, former.epoch, || age_of(former.epoch)));
         let Some((agreement, kind)) = in_doubt.zip(kind) else { return Ok(()) };
         match self.recovered.get_mut(&at) {
             Some(opened) => agreement.report(&mut opened.log, &self.data, at, kind),
@@ -214,7 +197,8 @@ impl<Io: CoreIo> ShardCore<Io> {
             None => log.epochs().last().map(|last| LeaderEpoch(last.epoch)).max(agreement::recall(log, at)),
         };
         let agreed = agreed.filter(|_| !offsets.is_empty())?;
-        self.may_have_lost(at, agreed).then_some(offsets)
+        let age = || self.partition(at).map_or_else(|| age::of_log(log, at, agreed), Partition::age);
+        self.may_have_lost(at, agreed, age).then_some(offsets)
     }
 
     /// Whether a rewind that this log has not finished would keep records aside. A replica that takes its place copies the rewound log,
@@ -232,23 +216,23 @@ impl<Io: CoreIo> ShardCore<Io> {
         from < log.end_offset() || log.former().is_some()
     }
 
-    /// Whether a recovery or an election may have lost records that were acknowledged up to this epoch.
-    pub(super) fn may_have_lost(&self, at: TopicPartition, agreed: LeaderEpoch) -> bool {
-        match PartitionView::of(&self.image, at, self.me) {
-            Some(view) => {
-                let is_wanted =
-                    self.image.topics.get(at.topic).is_some_and(|topic| topic.is_live() || topic.is_restorable());
-                view.may_lack(agreed) || (is_wanted && view.predates_unclean(agreed))
-            }
-            // If no recovery has lost the partition, its topic was purged.
-            None => {
-                let cluster = &self.image.cluster;
-                let is_older = is_across_recovery(agreed, epoch_floor(cluster.incarnation))
-                    && cluster.lossless_since.is_none_or(|since| agreed < since);
-                let last = self.before_purge.get(&at.topic).and_then(|image| PartitionView::of(image, at, self.me));
-                is_older || last.is_some_and(|view| view.may_lack(agreed))
-            }
+    /// Whether a recovery or an election may have lost records that were acknowledged up to this epoch. If their partition is gone, only
+    /// their [age](crate::partition::age) counts, so it does not matter which images this broker has seen.
+    pub(super) fn may_have_lost(
+        &self,
+        at: TopicPartition,
+        agreed: LeaderEpoch,
+        age: impl FnOnce() -> LeaderEpoch,
+    ) -> bool {
+        let created = self.log_of(at).and_then(|log| log.provenance().topic_created_ms);
+        let is_wanted = self.image.topics.get(at.topic).is_some_and(|topic| {
+            (topic.is_live() || topic.is_restorable()) && created.is_none_or(|ms| ms == topic.created_ms)
+        });
+        if let Some(view) = PartitionView::of(&self.image, at, self.me).filter(|_| is_wanted) {
+            return view.may_lack(agreed) || view.predates_unclean(agreed);
         }
+        let lost_below = age::lost_below(&self.image.cluster);
+        lost_below.0 > 0 && age() < lost_below
     }
 
     /// Closes the partition and moves its directory to the strays. If it has overruled offsets, health reports it as this `kind`.
@@ -307,6 +291,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         }
         if let Some(partition) = self.partitions.get_mut(&at) {
             partition.configure(&self.image.topic_config(at.topic));
+            partition.join_incarnation(&self.image.cluster);
             partition.allow_retiring(self.image.cluster.allows(Feature::DamagedReplicas));
         }
         self.step(at, Input::Assign(view), now);

@@ -4,9 +4,14 @@ use super::*;
 use crate::partition::notices::{Kind, of_set_aside};
 use crate::partition::set_aside::{acknowledged, dismiss};
 use broker_replica::producers::Producers;
+use protocol::ids::LinkId;
+use protocol::limits::{LINK_EPOCH_GAP, RECOVERY_GAP};
+use protocol::metadata::delta::Delta;
 use protocol::metadata::draft::Fold;
+use protocol::metadata::links::{Link, Patterns, Terms};
 use protocol::metadata::record::{
-    Fact, LeaderChange, METADATA_VERSION_MAX, PartitionChange, PartitionsChanged, RecoveryState,
+    BrokerRef, EpochsRaised, Fact, LeaderChange, METADATA_VERSION_MAX, PartitionChange, PartitionsChanged, RaisedEpoch,
+    RecoveryState, TopicLinked, TopicPurged,
 };
 use protocol::metadata::recovery::{begin_again, next_incarnation};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -176,12 +181,10 @@ fn a_whole_log_is_called_lacking_only_if_its_leader_knows_the_epochs_of_its_offs
 
 #[test]
 fn a_moved_replica_is_reported_although_a_link_has_raised_the_epochs_since_the_recovery() {
-    use protocol::metadata::links::{Link, Patterns, Terms};
-    use protocol::metadata::record::{EpochsRaised, RaisedEpoch, TopicLinked};
     for (mut image, expected) in [(recovered_image(None), 1), (recovered_image(LOSSLESS), 0), (image(), 0)] {
         image.cluster.metadata_version = METADATA_VERSION_MAX;
         let topic = at(10, 1).topic;
-        let id = protocol::ids::LinkId(topic.0);
+        let id = LinkId(topic.0);
         let terms = Terms { topics: Patterns(vec!["*".to_owned()]), ..Terms::default() };
         image.fold(&Fact::LinkSet(Link { id, name: "dr".to_owned(), terms, turn: 1, step: 1, ..Link::default() }));
         image.fold(&Fact::TopicLinked(TopicLinked { topic, link: Some(id) }));
@@ -194,38 +197,101 @@ fn a_moved_replica_is_reported_although_a_link_has_raised_the_epochs_since_the_r
     }
 }
 
-#[test]
-fn a_purge_after_a_recovery_keeps_a_log_whose_epochs_were_raised_before_it() {
-    use protocol::metadata::delta::Delta;
-    use protocol::metadata::links::{Link, Patterns, Terms};
-    use protocol::metadata::record::{EpochsRaised, RaisedEpoch, TopicLinked, TopicPurged};
-    let (first, own_from, mut deleted) = (at(10, 0), LeaderEpoch(1 << 20), image());
-    let (topic, id) = (first.topic, protocol::ids::LinkId(first.topic.0));
-    deleted.cluster.metadata_version = METADATA_VERSION_MAX;
+/// A partition that this broker has alone.
+fn alone() -> TopicPartition {
+    at(10, 2)
+}
+
+/// A link has raised the epochs of that partition, and this broker is fit to lead it.
+fn raised(mut image: MetadataImage) -> MetadataImage {
+    let (topic, id) = (alone().topic, LinkId(Uuid::from_u128(4)));
     let terms = Terms { topics: Patterns(vec!["*".to_owned()]), ..Terms::default() };
-    deleted.fold(&Fact::LinkSet(Link { id, name: "dr".to_owned(), terms, turn: 1, step: 1, ..Link::default() }));
-    deleted.fold(&Fact::TopicLinked(TopicLinked { topic, link: Some(id) }));
-    deleted.fold(&Fact::EpochsRaised(EpochsRaised { topic, partitions: vec![RaisedEpoch { partition: 0, own_from }] }));
-    deleted.fold(&Fact::TopicLinked(TopicLinked { topic, link: None }));
-    deleted.fold(&Fact::TopicDeleted(TopicDeleted { topic, at_ms: 1 }));
-    // The recovery has lost that the topic was restored, and written to.
-    let recovered = begin_again(&deleted, next_incarnation(1, 7), 3);
-    for (before, expected) in [(recovered, 2), (deleted, 0)] {
+    image.fold(&Fact::LinkSet(Link { id, name: "dr".to_owned(), terms, turn: 1, step: 1, ..Link::default() }));
+    image.fold(&Fact::TopicLinked(TopicLinked { topic, link: Some(id) }));
+    let partitions = vec![RaisedEpoch { partition: alone().partition, own_from: LeaderEpoch(2 * LINK_EPOCH_GAP) }];
+    image.fold(&Fact::EpochsRaised(EpochsRaised { topic, partitions }));
+    image.fold(&Fact::TopicLinked(TopicLinked { topic, link: None }));
+    image.fold(&Fact::BrokerUnfenced(BrokerRef { broker: ME, epoch: EPOCH }));
+    image
+}
+
+/// Like [`find`], for a log from a link or a backup whose second record has this epoch.
+fn find_copy(core: &mut Core, epoch: u32, topic_created_ms: u64) {
+    find(core, alone());
+    let mut builder = BatchBuilder::new(Compression::None);
+    builder.push(0, None, Some(b"new"), &[]).expect("a small record");
+    let mut batch = builder.build().expect("a small batch");
+    stamp(&mut batch, 1, epoch);
+    let log = &mut core.recovered.get_mut(&alone()).expect("it was found").log;
+    log.belong_to_topic(topic_created_ms);
+    log.append(1, &batch).expect("room");
+}
+
+/// Hands over one image without the topic. Returns how many records are reported, and how many logs are deleted.
+fn lose_topic(core: &mut Core, mut image: MetadataImage, is_purge: bool) -> (u64, usize) {
+    let topic = alone().topic;
+    image.fold(&Fact::TopicDeleted(TopicDeleted { topic, at_ms: 1 }));
+    image.fold(&Fact::TopicPurged(TopicPurged { topic }));
+    let purged = is_purge.then_some(topic).into_iter().collect();
+    let change = Change { delta: Delta::between(&core.image, &image), purged };
+    core.take_image(Arc::new(image), &change, NOW);
+    assert!(core.log_of(alone()).is_none());
+    (reported(core), core.data.removed().expect("lists").len())
+}
+
+#[test]
+fn a_copy_from_before_a_recovery_is_reported_whatever_its_epochs_and_however_its_topic_goes() {
+    // A raised epoch, and that of a source which has had recoveries of its own.
+    for epoch in [LINK_EPOCH_GAP, 3 * RECOVERY_GAP] {
+        for is_purge in [false, true] {
+            let ordinary = (0, usize::from(is_purge));
+            for (image, expected) in
+                [(recovered_image(None), (2, 0)), (recovered_image(LOSSLESS), ordinary), (image(), ordinary)]
+            {
+                let mut core = core(&MemStorage::new());
+                find_copy(&mut core, epoch, 0);
+                assert_eq!(lose_topic(&mut core, image, is_purge), expected, "epoch {epoch}, purge: {is_purge}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_copy_that_was_led_since_the_recovery_goes_without_a_report_until_the_next_one() {
+    let first = recovered_image(None);
+    let second = begin_again(&first, next_incarnation(first.cluster.incarnation, 7), 3);
+    for (last, is_purge, expected) in [(&first, true, (0, 1)), (&first, false, (0, 0)), (&second, true, (2, 0))] {
         let mut core = core(&MemStorage::new());
-        find(&mut core, first);
-        let mut builder = BatchBuilder::new(Compression::None);
-        builder.push(0, None, Some(b"new"), &[]).expect("a small record");
-        let mut batch = builder.build().expect("a small batch");
-        stamp(&mut batch, 1, own_from.0);
-        core.recovered.get_mut(&first).expect("it was found").log.append(1, &batch).expect("room");
-        take(&mut core, before.clone());
-        let mut after = before.clone();
-        after.fold(&Fact::TopicPurged(TopicPurged { topic }));
-        let change = Change { delta: Delta::between(&before, &after), purged: [topic].into() };
-        let after = Arc::new(after);
-        core.take_image(after.clone(), &change, NOW);
-        assert_eq!((reported(&core), core.log_of(first).is_none()), (expected, true));
-        core.take_image(after, &Change::default(), NOW);
-        assert!(core.before_purge.is_empty());
+        find_copy(&mut core, LINK_EPOCH_GAP, 0);
+        take(&mut core, raised(first.clone()));
+        core.finish_turn(NOW);
+        // The process dies without closing the log.
+        drop(core.take_out(alone(), NOW));
+        let (at, producers) = (alone(), Producers::default());
+        let (log, _) = core.data.open_partition(at.topic.0, at.partition, LogConfig::default()).expect("a whole log");
+        let opened =
+            Opened { at, log, saved_policy: None, directory_saved: true, producers, damaged: false, checkpoint: None };
+        core.recovered.insert(at, opened);
+        core.local.insert(at, Local::Closed);
+        assert_eq!(lose_topic(&mut core, last.clone(), is_purge), expected);
+    }
+}
+
+#[test]
+fn a_purge_deletes_a_copy_that_was_led_since_the_recovery_although_its_age_is_not_stored() {
+    let mut core = core(&MemStorage::new());
+    find_copy(&mut core, LINK_EPOCH_GAP, 0);
+    take(&mut core, raised(recovered_image(None)));
+    assert_eq!(lose_topic(&mut core, recovered_image(None), true), (0, 1));
+}
+
+#[test]
+fn a_copy_from_before_a_recovery_is_reported_if_its_topic_was_created_again() {
+    for (image, expected) in [(recovered_image(None), 2), (recovered_image(LOSSLESS), 0), (image(), 0)] {
+        let mut core = core(&MemStorage::new());
+        find_copy(&mut core, LINK_EPOCH_GAP, 5);
+        take(&mut core, raised(image));
+        core.finish_turn(NOW);
+        assert_eq!((reported(&core), end(&core, alone())), (expected, Some(0)));
     }
 }
