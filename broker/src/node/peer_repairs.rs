@@ -5,7 +5,7 @@ use protocol::ids::{BrokerId, LeaderEpoch, TopicPartition};
 use protocol::rpc::convert::{status, topic_id, topic_id_bytes};
 use protocol::rpc::pb::replication::v1::repair_server::Repair;
 use protocol::rpc::pb::replication::v1::{
-    EpochStart, ReadEpochsRequest, ReadEpochsResponse, ReadStoredRequest, ReadStoredResponse,
+    Basis, EpochStart, ReadEpochsRequest, ReadEpochsResponse, ReadStoredRequest, ReadStoredResponse,
 };
 use std::ops::Range;
 use tonic::{Request, Response, Status};
@@ -36,9 +36,10 @@ impl Repair for RepairService {
         let history = self.0.of(at).repair(|reply| RepairOrder::History(at, LeaderEpoch(leader_epoch), reply)).await;
         let refusal =
             || status(ApiError::new(ErrorCode::NotLeader, "no high watermark of that leader epoch is known here"));
-        let History { epochs, high_watermark } = history.ok_or_else(refusal)?;
+        let History { epochs, high_watermark, basis } = history.ok_or_else(refusal)?;
         let epochs = epochs.iter().map(|it| EpochStart { epoch: it.epoch, start_offset: it.start }).collect();
-        Ok(Response::new(ReadEpochsResponse { epochs, high_watermark }))
+        let basis = basis.map(|log::Basis { end, epoch, edition }| Basis { end, epoch, edition });
+        Ok(Response::new(ReadEpochsResponse { epochs, high_watermark, basis }))
     }
 }
 
@@ -52,9 +53,10 @@ pub(super) async fn history(
     let request =
         ReadEpochsRequest { topic_id: topic_id_bytes(at.topic), partition: at.partition, leader_epoch: epoch.0 };
     let call = |channel| async move { repair_client(channel).read_epochs(request).await };
-    let ReadEpochsResponse { epochs, high_watermark } = peers.call(leader, REPAIR_READ_MS, call).await.ok()?;
+    let ReadEpochsResponse { epochs, high_watermark, basis } = peers.call(leader, REPAIR_READ_MS, call).await.ok()?;
     let epochs = epochs.iter().map(|it| log::EpochStart { epoch: it.epoch, start: it.start_offset }).collect();
-    Some(History { epochs, high_watermark })
+    let basis = basis.map(|Basis { end, epoch, edition }| log::Basis { end, epoch, edition });
+    Some(History { epochs, high_watermark, basis })
 }
 
 /// Another broker's batches with these offsets, up to about `bytes`. None if it does not have them, or does not answer.

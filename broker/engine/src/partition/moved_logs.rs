@@ -1,10 +1,11 @@
 //! Logs that left this broker after a recovery or an unclean election, before any leader had compared them with its own. Such a log is
 //! reported as a whole, under a name that ends in `.moved`. Once a leader has sent its epochs, one rename narrows the report to the records
 //! that the cluster lacks, or ends it. So it is with reported logs that end in `.damaged`. Nothing is deleted.
+//! Epochs do not show the holes of a salvage, so a log that has missed an edition stays reported as a whole.
 
 use log::data_dir::DataDir;
 use log::salvage::DamagedFiles;
-use log::{EpochStart, Log, LogConfig, LogError, Provenance};
+use log::{Basis, EpochStart, Log, LogConfig, LogError, Provenance};
 use protocol::ids::{LeaderEpoch, TopicPartition};
 use protocol::metadata::image::MetadataImage;
 use std::ops::Range;
@@ -22,6 +23,8 @@ use broker_replica::RoleName;
 pub struct History {
     pub epochs: Vec<EpochStart>,
     pub high_watermark: u64,
+    /// None if all its records are deleted, or the leader's release does not tell.
+    pub basis: Option<Basis>,
 }
 
 #[derive(Debug)]
@@ -37,7 +40,8 @@ impl Partition {
     pub(crate) fn history(&self, leader_epoch: LeaderEpoch) -> Option<History> {
         let leads = self.replica.role() == RoleName::Leader(leader_epoch);
         let high_watermark = self.replica.wire_state().high_watermark.filter(|_| leads)?;
-        Some(History { epochs: self.log.epochs().history_below(high_watermark), high_watermark })
+        let basis = Some(self.replica.basis()).filter(|basis| basis.end > self.log.start_offset());
+        Some(History { epochs: self.log.epochs().history_below(high_watermark), high_watermark, basis })
     }
 }
 
@@ -88,15 +92,18 @@ impl MovedLog {
             found.rewinds == image.links.foreign_log(self.at).rewinds() && found.topic_created_ms.or(created) == created
         };
         let (whole, epochs, end) = (self.offsets.clone(), &history.epochs, history.high_watermark);
+        let is_of_edition = |ours: Basis| {
+            history.basis.is_none_or(|theirs| theirs.edition <= ours.edition || theirs.end <= self.offsets.start)
+        };
         match (!self.is_damaged).then(|| Log::open(data.storage().clone(), &self.path, LogConfig::default())) {
-            Some(Ok((log, _))) if is_comparable(log.provenance()) => {
+            Some(Ok((log, _))) if is_comparable(log.provenance()) && is_of_edition(log.basis()) => {
                 let from = log.epochs().shared_with(epochs, end, log.end_offset()).max(whole.start);
                 Ok((from..whole.end, label_against(epochs, end, from)))
             }
             Some(Ok(_)) => Ok((whole, Label::Uncompared)),
             None | Some(Err(LogError::Damaged(_))) => {
                 let files = DamagedFiles::open(data.storage(), &self.path)?;
-                if !files.provenance().is_some_and(is_comparable) {
+                if !files.provenance().is_some_and(is_comparable) || !is_of_edition(files.basis()) {
                     return Ok((whole, Label::Uncompared));
                 }
                 let (offsets, is_end_known) = files.unshared(epochs, end)?;

@@ -163,7 +163,8 @@ fn the_old_log_in_a_damaged_copy_is_reported_and_compared_if_the_leader_is_lost(
     let (leader, isr, elr) = (LeaderChange::Nobody, Some(Vec::new()), Some(Vec::new()));
     change(&mut core, PartitionChange { leader, isr, elr, ..PartitionChange::default() });
     tick(&mut core);
-    let history = moved_logs::History { epochs: vec![log::EpochStart { epoch: 1, start: 0 }], high_watermark: 2 };
+    let history =
+        moved_logs::History { epochs: vec![log::EpochStart { epoch: 1, start: 0 }], high_watermark: 2, basis: None };
     for log in moved_logs::list(&core.data).expect("lists") {
         log.compare(&core.data, &core.image, &history).expect("reads");
     }
@@ -350,10 +351,20 @@ fn a_damaged_log_is_compared_by_its_intact_batches() {
         [(8, None), (6, Some((Kind::Lacking, "offsets 6 to 7"))), (4, Some((Kind::Uncompared, "offsets 2 to 7")))];
     for (high_watermark, expected) in cases {
         let core = with_damaged_batch();
-        let history = moved_logs::History { epochs: vec![log::EpochStart { epoch: 1, start: 0 }], high_watermark };
+        let history =
+            moved_logs::History { epochs: vec![log::EpochStart { epoch: 1, start: 0 }], high_watermark, basis: None };
         moved_logs::list(&core.data).expect("lists")[0].compare(&core.data, &core.image, &history).expect("reads");
         assert_eq!(noticed(&core).pop(), expected.map(|(kind, offsets)| (kind, offsets.to_owned())));
     }
+}
+
+#[test]
+fn a_damaged_log_stays_reported_if_another_replica_was_salvaged() {
+    let (core, basis) = (with_damaged_batch(), Some(log::Basis { end: 8, epoch: 1, edition: 2 }));
+    let epochs = vec![log::EpochStart { epoch: 1, start: 0 }];
+    let history = moved_logs::History { epochs, high_watermark: 8, basis };
+    moved_logs::list(&core.data).expect("lists")[0].compare(&core.data, &core.image, &history).expect("reads");
+    assert_eq!(noticed(&core), [(Kind::Uncompared, "offsets 0 to 7".to_owned())]);
 }
 
 /// What shows that there was a last write.

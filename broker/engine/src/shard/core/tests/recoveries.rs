@@ -152,9 +152,23 @@ fn a_moved_replica_stays_reported_only_if_its_leader_never_had_the_record() {
         let mut core = core(&MemStorage::new());
         find(&mut core, at(10, 1));
         take(&mut core, recovered_image(None));
-        let history = History { epochs: vec![log::EpochStart { epoch, start: 0 }], high_watermark };
+        let history = History { epochs: vec![log::EpochStart { epoch, start: 0 }], high_watermark, basis: None };
         list(&core.data).expect("lists")[0].compare(&core.data, &core.image, &history).expect("a sound disk");
         assert_eq!((reported(&core), list(&core.data).expect("lists").len()), (expected, 0));
+    }
+}
+
+#[test]
+fn a_moved_replica_that_has_missed_a_salvage_stays_reported_although_its_epochs_agree() {
+    use crate::partition::moved_logs::{History, list};
+    for (edition, expected) in [(2, Some(Kind::Uncompared)), (0, None)] {
+        let mut core = core(&MemStorage::new());
+        find(&mut core, at(10, 1));
+        take(&mut core, recovered_image(None));
+        let basis = Some(log::Basis { end: 5, epoch: 1, edition });
+        let history = History { epochs: vec![log::EpochStart { epoch: 1, start: 0 }], high_watermark: 5, basis };
+        list(&core.data).expect("lists")[0].compare(&core.data, &core.image, &history).expect("a sound disk");
+        assert_eq!(noticed(&core).pop().map(|(kind, _)| kind), expected);
     }
 }
 
@@ -173,7 +187,7 @@ fn a_whole_log_is_called_lacking_only_if_its_leader_knows_the_epochs_of_its_offs
         core.carry_out(Op::Purge(at(10, 0)), EPOCH, NOW).expect("a sound disk");
         let kinds = || noticed(&core).into_iter().map(|(kind, _)| kind).collect::<Vec<_>>();
         assert_eq!(kinds(), [Kind::TopicPurged, Kind::AwaitsLeader, Kind::TopicUnknown]);
-        let history = History { epochs: vec![log::EpochStart { epoch: 2, start }], high_watermark: 5 };
+        let history = History { epochs: vec![log::EpochStart { epoch: 2, start }], high_watermark: 5, basis: None };
         list(&core.data).expect("lists")[0].compare(&core.data, &core.image, &history).expect("a sound disk");
         assert_eq!(kinds()[1], compared);
     }
