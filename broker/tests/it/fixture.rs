@@ -242,7 +242,7 @@ fn open_empty_in(data: &Arc<DataDir>, slot: u32, dir: impl AsRef<Path>) -> Parti
         log,
         saved_policy: None,
         directory_saved: false,
-        producers: Producers::default(),
+        producers: Some(Producers::default()),
         damaged: false,
         checkpoint: None,
     };

@@ -156,7 +156,7 @@ impl Attacked {
             log,
             saved_policy: Some(FlushPolicy::Sync),
             directory_saved: false,
-            producers: Default::default(),
+            producers: Some(Default::default()),
             damaged: false,
             checkpoint: None,
         };

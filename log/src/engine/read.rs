@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
-use protocol::batch::{self, BatchError, Header, Limits, Origin};
+use protocol::batch::{self, Header, Limits, Origin};
 
 use super::Log;
 use super::loaded::Finalized;
@@ -21,9 +21,7 @@ use super::times::newest_time;
 use crate::error::{Damage, LogError};
 use crate::limits::{HEADERS_READ_BYTES, SEARCH_DECOMPRESSED_BYTES_MAX};
 use crate::segment::walk::{Stop, Walker};
-use crate::segment::{
-    ChainPoint, EndMark, Entry, Identity, SegmentFile, SegmentIndex, chain_next, changed_byte, segment_path,
-};
+use crate::segment::{ChainPoint, EndMark, Entry, Identity, SegmentFile, SegmentIndex, chain_next, segment_path};
 use crate::storage::{StorageFile, read_up_to};
 
 /// What [`Log::read_limited`] has found.
@@ -33,38 +31,6 @@ pub struct LimitedRead {
     pub batches: Bytes,
     /// Size in bytes of the first batch if it is too large to be returned, otherwise 0.
     pub withheld: usize,
-}
-
-/// What a walk over headers knows of a batch.
-#[derive(Debug)]
-pub struct Visited<'a> {
-    pub header: Header,
-    /// All bytes of a control batch, since only its record tells what it means. Empty for other batches.
-    pub control: Cow<'a, [u8]>,
-    /// The batch has this damage, which may or may not have changed the header. Never in a batch that is marked as
-    /// transactional.
-    pub doubt: Option<Damage>,
-}
-
-impl Visited<'_> {
-    fn unverified(header: Header, doubt: Option<Damage>) -> Self {
-        Self { header, control: Cow::default(), doubt }
-    }
-}
-
-/// Which batches a walk over headers reads whole, besides control batches. Only a batch's checksum covers its producer, its
-/// sequence and its attributes.
-#[derive(Debug, Clone, Copy)]
-enum Verified {
-    Transactional,
-    /// Also all others that name a producer. In most logs that is every batch.
-    WithProducer,
-}
-
-impl Verified {
-    fn includes(self, header: &Header) -> bool {
-        header.attributes.is_transactional() || (matches!(self, Self::WithProducer) && header.producer_id != -1)
-    }
 }
 
 /// A segment that is open for reading.
@@ -88,38 +54,21 @@ impl Opened {
         Ok(bytes)
     }
 
-    /// Verifies the batch that begins with `header`. `held` is what has already been read from `position` on, which may
-    /// be less or more than the batch. Outside transactions, one changed byte is corrected in memory, and wider damage
-    /// is only a doubt: it can be mended later, and must not cost the whole log now.
-    fn verify<'a>(&self, position: u64, header: Header, held: &'a [u8]) -> Result<Visited<'a>, Damage> {
-        let len = header.total_len();
-        let is_plain = !header.attributes.is_control() && !header.attributes.is_transactional();
-        let mut bytes = match held.get(..len) {
+    /// Returns a whole, verified batch. `held` is what has already been read from `position` on, which may be less or
+    /// more than the batch.
+    fn checked_batch<'a>(&self, position: u64, header: &Header, held: &'a [u8]) -> Result<Cow<'a, [u8]>, Damage> {
+        let bytes = match held.get(..header.total_len()) {
             Some(whole) => Cow::Borrowed(whole),
-            None => match self.read(position, len) {
-                Err(damage) if is_plain => return Ok(Visited::unverified(header, Some(damage))),
-                other => Cow::Owned(other?),
-            },
+            None => Cow::Owned(self.read(position, header.total_len())?),
         };
         let limits = Limits { max_batch_bytes: MAX_BATCH_BYTES_CEILING, ..Limits::default() };
-        let mut checked = batch::check(&bytes, &limits, Origin::Cluster);
-        if is_plain
-            && let Err(BatchError::Crc { stored, computed }) = checked
-            && let Some((at, bits)) = changed_byte(len, stored ^ computed)
-        {
-            let damage = self.damage(position + at as u64, "one byte of a batch has changed");
-            tracing::warn!(%damage, "a header was verified in spite of damage; check the disk");
-            bytes.to_mut()[at] ^= bits;
-            checked = batch::check(&bytes, &limits, Origin::Cluster);
+        let checked =
+            batch::check(&bytes, &limits, Origin::Cluster).map_err(|e| self.damage(position, e.to_string()))?;
+        // The checksum of a second read says nothing about the first.
+        if checked.header != *header {
+            return Err(self.damage(position, "two reads of a header differ"));
         }
-        let verified = match checked.map_err(|e| self.damage(position, e.to_string())) {
-            Err(damage) if is_plain => return Ok(Visited::unverified(header, Some(damage))),
-            other => other?.header,
-        };
-        // The checksum omits these two, and a second read may have got them wrong.
-        let header = Header { base_offset: header.base_offset, leader_epoch: header.leader_epoch, ..verified };
-        let control = if header.attributes.is_control() { bytes } else { Cow::default() };
-        Ok(Visited { header, control, doubt: None })
+        Ok(bytes)
     }
 
     /// A walker over the batches before the position `end`.
@@ -418,9 +367,8 @@ impl Log {
         Finalized { storage: &*self.storage, dir: &self.dir, identity: &frozen.identity, mark: &frozen.mark }
     }
 
-    /// Calls `visit` with the header of every batch, starting with the batch that contains `from`. A transactional batch
-    /// is read whole, because only its checksum covers the producer. Of other large batches, little more than the header is
-    /// read. Errors: damage.
+    /// Calls `visit` with the header of every batch, starting with the batch that contains `from`. Each batch is read
+    /// whole, because only its checksum covers its producer and its attributes. Errors: damage.
     pub fn headers(&self, from: u64, mut visit: impl FnMut(&Header)) -> Result<(), LogError> {
         self.headers_and_controls(from..self.end, |header, _| visit(header))
     }
@@ -433,34 +381,10 @@ impl Log {
         range: Range<u64>,
         mut visit: impl FnMut(&Header, &[u8]),
     ) -> Result<(), LogError> {
-        self.walk_headers(range, Verified::Transactional, |batch| {
-            visit(&batch.header, &batch.control[..]);
-            Ok(())
-        })
-    }
-
-    /// Like `headers_and_controls`, but reads every batch whole that names a producer. The caller has to judge each
-    /// doubt, and may end the walk with it.
-    pub fn visit_batches(
-        &self,
-        range: Range<u64>,
-        visit: impl FnMut(Visited<'_>) -> Result<(), Damage>,
-    ) -> Result<(), LogError> {
-        self.walk_headers(range, Verified::WithProducer, visit)
-    }
-
-    fn walk_headers(
-        &self,
-        range: Range<u64>,
-        verified: Verified,
-        mut visit: impl FnMut(Visited<'_>) -> Result<(), Damage>,
-    ) -> Result<(), LogError> {
         self.shared.check()?;
         let (mut next, upto) = (range.start.max(self.start), range.end.min(self.end));
-        let mut visit_below = |batch: Visited<'_>| if batch.header.base_offset < upto { visit(batch) } else { Ok(()) };
         while next < upto {
-            let segment = self.segment_to_search(next)?;
-            next = self.segment_headers(&segment, next..upto, usize::MAX, verified, &mut visit_below)?;
+            next = self.segment_headers(&self.segment_to_search(next)?, next..upto, usize::MAX, &mut visit)?;
         }
         Ok(())
     }
@@ -473,22 +397,17 @@ impl Log {
         if from >= self.end {
             return Ok(from);
         }
-        let (segment, verified) = (self.segment_to_search(from)?, Verified::Transactional);
-        self.segment_headers(&segment, from..self.end, most.max(1), verified, &mut |batch: Visited<'_>| {
-            visit(&batch.header, &batch.control[..]);
-            Ok(())
-        })
+        self.segment_headers(&self.segment_to_search(from)?, from..self.end, most.max(1), &mut visit)
     }
 
     /// Returns the offset after the segment, or after `most` batches, or where an attempt has to pause. A large batch
-    /// that is read whole counts as several.
+    /// counts as several.
     fn segment_headers(
         &self,
         segment: &Opened,
         Range { start: from, end: upto }: Range<u64>,
         mut most: usize,
-        verified: Verified,
-        visit: &mut dyn FnMut(Visited<'_>) -> Result<(), Damage>,
+        visit: &mut dyn FnMut(&Header, &[u8]),
     ) -> Result<u64, LogError> {
         let entry = segment.index.floor(from);
         let entry = entry.expect("an offset below the log end lies in a segment with batches");
@@ -512,12 +431,9 @@ impl Log {
                 (held, held_at) = (segment.read(cursor.position, HEADERS_READ_BYTES.min(left))?, cursor.position);
                 rest = &held;
             }
-            let mut header = self.header_at(segment, &cursor, rest)?;
-            if header.next_offset() > from {
-                // The chain hash covers the stored checksum, but not the fields that the checksum stands for.
-                let is_checked =
-                    header.attributes.is_control() || (verified.includes(&header) && header.base_offset < upto);
-                let len = if is_checked { header.total_len() } else { 0 };
+            let header = self.header_at(segment, &cursor, rest)?;
+            if header.next_offset() > from && header.base_offset < upto {
+                let len = header.total_len();
                 if len > rest.len() {
                     // A range that begins where an earlier prefetch began would count as done.
                     match self.expect_bytes(segment, cursor.position + rest.len() as u64..cursor.position + len as u64)
@@ -529,15 +445,10 @@ impl Log {
                         other => other?,
                     }
                 }
-                let batch = match is_checked {
-                    true => segment.verify(cursor.position, header, rest)?,
-                    false => Visited::unverified(header, None),
-                };
-                header = batch.header;
-                // A corrected header may end earlier.
-                if header.next_offset() > from {
-                    visit(batch)?;
-                }
+                // The chain hash covers the stored checksum, but not the fields that the checksum stands for.
+                let batch = segment.checked_batch(cursor.position, &header, rest)?;
+                let control: &[u8] = if header.attributes.is_control() { &batch[..] } else { &[] };
+                visit(&header, control);
                 most = most.saturating_sub(1 + len / HEADERS_READ_BYTES);
             }
             cursor.step(segment, &header)?;

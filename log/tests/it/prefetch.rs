@@ -114,22 +114,23 @@ fn a_walk_over_large_transactional_batches_sees_each_once_without_waiting_for_th
 }
 
 #[test]
-fn only_a_walk_that_relies_on_producers_reads_their_plain_batches_whole() {
+fn every_walk_over_headers_finds_a_batch_that_has_lost_its_transactional_bit() {
     let disk = disk();
     let (mut log, _) = open(&disk, LogConfig::default());
     for offset in 0..10 {
         let mut batch = batch(offset, 1, 1, 100_000, 7);
         protocol::batch::set_producer(&mut batch, 7, 0, offset as i32);
+        protocol::batch::set_transactional(&mut batch, false);
         log.append(offset, &batch).expect("append");
     }
     log.sync().expect("sync");
-    // A batch that is read whole would count as several.
-    assert_eq!(log.some_headers(0, 5, |_, _| {}).expect("a sound log"), 5);
-    let before = disk.calls();
-    log.headers_and_controls(0..10, |_, _| {}).expect("a sound log");
-    let between = disk.calls();
-    log.visit_batches(0..10, |_| Ok(())).expect("a sound log");
-    assert!(disk.calls() - between > between - before);
+    let segment = log.dir().join("00000000000000000000.log");
+    assert!(disk.flip(&segment, log::limits::SEGMENT_HEADER_BYTES + 22, 4).expect("it exists"));
+    let visit = |header: &protocol::batch::Header, _: &[u8]| assert!(header.attributes.is_transactional());
+    assert!(matches!(log.some_headers(0, 5, visit), Err(LogError::Damaged(_))));
+    assert!(matches!(log.headers_and_controls(0..10, visit), Err(LogError::Damaged(_))));
+    // A large batch counts as several, so that a step stays short.
+    assert_eq!(log.some_headers(1, 5, visit).expect("the rest is sound"), 2);
 }
 
 #[test]

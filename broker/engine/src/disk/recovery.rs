@@ -233,7 +233,7 @@ fn open_one(
         let (mut log, recovery) =
             data.open_partition_announcing(at.topic.0, at.partition, LogConfig::default(), &announce)?;
         former::try_settling(&mut log, data, at)?;
-        let producers = producers::recover(&mut log, at)?;
+        let producers = producers::try_recovering(&mut log, at)?;
         Ok((log, recovery, producers))
     };
     let expected = entry.dir_created && !entry.set_aside;
@@ -312,7 +312,7 @@ fn found(log: &Log, recovery: &Recovery, entry: Entry, lost: bool) -> Found {
     }
 }
 
-fn opened(at: TopicPartition, (log, producers): (Log, Producers), entry: Entry, damaged: bool) -> Opened {
+fn opened(at: TopicPartition, (log, producers): (Log, Option<Producers>), entry: Entry, damaged: bool) -> Opened {
     log.close_idle_file();
     Opened {
         at,

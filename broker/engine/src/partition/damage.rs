@@ -1,16 +1,62 @@
 //! Damage that a read has found. The broker gets time to mend it, and only then does the replica hear of it and give way.
 //! It does so by *retiring*: it takes no role any more, and its shard has it replaced.
+//!
+//! A rewind or a rebuild of the producers cannot go on without the damaged batch, so its replica has no role until that is mended.
 
-use log::{Damage, LogError, Patch, WrittenPatch};
+use log::{Damage, Log, LogError, Patch, WrittenPatch};
+use protocol::ids::Millis;
 
 use super::Partition;
 use super::io::PartitionIo;
 use crate::fatal::Fatal;
-use crate::limits::{DAMAGE_FORGOTTEN_MS, REPAIR_PATIENCE_MS};
+use crate::limits::{DAMAGE_FORGOTTEN_MS, REPAIR_PATIENCE_MS, REPAIR_PATIENCE_MS_MAX};
 use broker_replica::RoleName;
 use broker_replica::lease::Now;
 
+/// A rewind or a rebuild that has met damage.
+#[derive(Debug)]
+pub(super) struct RepairWait {
+    damage: Damage,
+    began: Millis,
+    /// When the replica last had to [wait for another broker](broker_replica::Replica::awaits_peer).
+    peer_awaited: Millis,
+}
+
+impl RepairWait {
+    fn is_over(&self, now: Millis) -> bool {
+        now >= (self.peer_awaited + REPAIR_PATIENCE_MS).min(self.began + REPAIR_PATIENCE_MS_MAX)
+    }
+}
+
+/// The damage behind an error, if it is in a segment, for which another copy may have the bytes.
+pub(super) fn mendable<'a>(log: &Log, error: &'a LogError) -> Option<&'a Damage> {
+    let LogError::Damaged(damage) = error else { return None };
+    (!log.is_poisoned() && log.scrub_around(damage).is_some()).then_some(damage)
+}
+
 impl Partition {
+    /// Whether the next step of a rewind or a rebuild has to wait. If so, this asks for the repair again.
+    pub(crate) fn waits_for_repair(&mut self, now: Now, out: &mut dyn PartitionIo) -> bool {
+        if !self.is_cut_due() {
+            self.repair_wait = None;
+        }
+        let Some(wait) = &mut self.repair_wait else { return false };
+        if self.replica.awaits_peer() {
+            wait.peer_awaited = now.at;
+        }
+        out.repair(self.at, &wait.damage) && !wait.is_over(now.at)
+    }
+
+    /// Whether a step that has failed is to be repeated after a repair.
+    pub(super) fn waits_after(&mut self, error: &LogError, now: Now, out: &mut dyn PartitionIo) -> bool {
+        let Some(damage) = mendable(&self.log, error).cloned() else { return false };
+        tracing::error!(partition = %self.at, %damage, "the replica cannot go on until the damage is mended");
+        let earlier = self.repair_wait.take();
+        let (began, peer_awaited) = earlier.map_or((now.at, now.at), |wait| (wait.began, wait.peer_awaited));
+        self.repair_wait = Some(Box::new(RepairWait { damage, began, peer_awaited }));
+        self.waits_for_repair(now, out)
+    }
+
     /// Asks for a repair. False if there is no more hope for one.
     pub(super) fn awaits_repair(&mut self, damage: &Damage, now: Now, out: &mut dyn PartitionIo) -> bool {
         let recent = self.damage_found.filter(|(_, last)| now.at < last + DAMAGE_FORGOTTEN_MS);
@@ -40,7 +86,7 @@ impl Partition {
         out.moved(self.at, None);
     }
 
-    /// A truncation or a rewind has failed for good. A leader cannot retire here, because the request behind it would get no answer.
+    /// A truncation, a rewind or a rebuild has failed for good. A leader cannot retire here, because the request behind it would get no answer.
     pub(super) fn cut_failed(&mut self, op: &str, error: &LogError, out: &mut dyn PartitionIo) -> Result<(), Fatal> {
         let leads = matches!(self.replica.role(), RoleName::Leader(_));
         if !matches!(error, LogError::Damaged(_)) || !self.may_retire || leads || self.log.is_poisoned() {
@@ -53,7 +99,25 @@ impl Partition {
 
     pub(crate) fn mend(&mut self, patch: Patch) -> Result<Option<WrittenPatch>, LogError> {
         let written = if self.dead { None } else { self.log.mend(patch)? };
-        self.damage_found.take_if(|_| written.is_some());
+        if written.is_some() {
+            (self.damage_found, self.repair_wait) = (None, None);
+        }
         Ok(written)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::path::Path;
+
+    #[test]
+    fn a_broker_that_is_away_prolongs_the_wait_for_a_repair_but_not_for_ever() {
+        let is_over = |peer_awaited, now| {
+            RepairWait { damage: Damage::new(Path::new("0.log"), 0, "flipped"), began: 0, peer_awaited }.is_over(now)
+        };
+        assert!(!is_over(0, REPAIR_PATIENCE_MS - 1) && is_over(0, REPAIR_PATIENCE_MS));
+        assert!(!is_over(REPAIR_PATIENCE_MS_MAX - 1, REPAIR_PATIENCE_MS_MAX - 1));
+        assert!(is_over(REPAIR_PATIENCE_MS_MAX, REPAIR_PATIENCE_MS_MAX));
     }
 }

@@ -61,6 +61,7 @@ use broker_replica::input::{Input, IsrOutcome, Produce};
 use broker_replica::producers::Producers;
 use broker_replica::{Checkpoint, Identity, Now, RecoveredLog, Replica, RoleName};
 use compaction::CompactionState;
+use damage::RepairWait;
 use flush::FlushState;
 use holding::Keeps;
 use idle::IdleState;
@@ -87,8 +88,8 @@ pub struct Opened {
     pub saved_policy: Option<FlushPolicy>,
     /// Its directory is in the registry.
     pub directory_saved: bool,
-    /// The idempotent producers of its batches, and their transactions.
-    pub producers: Producers,
+    /// The idempotent producers of its batches, and their transactions. None: a damaged batch has to be mended first.
+    pub producers: Option<Producers>,
     /// Part of the log was set aside as damaged.
     pub damaged: bool,
     /// The remembered high watermark, if any. It is used only if the log has its record.
@@ -131,6 +132,7 @@ pub struct Partition {
     rewinding: Option<Box<Rewinding>>,
     /// When reads found damage first and last, since the log was last mended.
     damage_found: Option<(Millis, Millis)>,
+    repair_wait: Option<Box<RepairWait>>,
     /// A truncation that waits for another thread.
     truncating: Option<Box<Truncating>>,
     /// The shard can lend the partition after the input that is being stepped.
@@ -148,12 +150,13 @@ impl Partition {
     /// Runs a partition under one registration of this broker. `slot`: see [`Identity::slot`].
     pub fn new(me: BrokerId, broker_epoch: BrokerEpoch, slot: u32, opened: Opened, data: Arc<DataDir>) -> Self {
         let Opened { at, log, saved_policy, directory_saved, producers, damaged, checkpoint } = opened;
+        let lacks_producers = producers.is_none();
         let facts = RecoveredLog {
             start: log.start_offset(),
             end: log.end_offset(),
             durable_end: log.durable_end(),
             epochs: log.epochs().clone(),
-            producers,
+            producers: producers.unwrap_or_default(),
             saved_policy,
             directory_saved,
             damaged,
@@ -163,7 +166,7 @@ impl Partition {
         };
         let mut replica = Replica::new(Identity { at, me, broker_epoch, slot }, facts, checkpoint);
         replica.recall_agreement(agreement::recall(&log, at));
-        Self {
+        let mut partition = Self {
             at,
             slot,
             replica,
@@ -188,6 +191,7 @@ impl Partition {
             dating: Dating::default(),
             rewinding: None,
             damage_found: None,
+            repair_wait: None,
             truncating: None,
             may_be_lent: false,
             may_retire: false,
@@ -196,7 +200,11 @@ impl Partition {
             dead: false,
             idle: IdleState::default(),
             load: LoadMeter::default(),
+        };
+        if lacks_producers {
+            partition.lose_producers();
         }
+        partition
     }
 
     /// Which partition.

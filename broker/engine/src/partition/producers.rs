@@ -7,17 +7,17 @@
 //! power failure tears two of them. If no copy is usable, the whole log is read. What that cannot bring back, the remembered batches
 //! below the log start, is made durable before they are deleted.
 
-use log::{Damage, Log, LogError, Visited};
-use protocol::batch::{Header, Parts};
+use log::{Damage, Log, LogError};
+use protocol::batch::Parts;
 use protocol::ids::TopicPartition;
 use protocol::metadata::links::RewindTo;
 use serde::Serialize;
 use std::collections::{BTreeSet, VecDeque};
 
-use super::{Partition, aborted, markers};
+use super::{Partition, aborted, damage, markers};
 use crate::limits;
 use broker_replica::input::{ForeignBatches, Input, Pushed};
-use broker_replica::producers::{Producers, Sequence, StoredBatch, Verdict};
+use broker_replica::producers::{Producers, Sequence, StoredBatch};
 use broker_replica::transactions::Transactions;
 
 /// Version of the snapshot. A start ignores later ones.
@@ -174,6 +174,17 @@ pub(crate) fn recover(log: &mut Log, at: TopicPartition) -> Result<Producers, Lo
     }
 }
 
+/// Like [`recover`]. None: a damaged batch is in the way, and may yet be mended.
+pub(crate) fn try_recovering(log: &mut Log, at: TopicPartition) -> Result<Option<Producers>, LogError> {
+    match recover(log, at) {
+        Err(error) if damage::mendable(log, &error).is_some() => {
+            tracing::warn!(partition = %at, %error, "the producers are not known yet");
+            Ok(None)
+        }
+        other => other.map(Some),
+    }
+}
+
 /// Whether the log's state says so or, as in a log of release 0.3, a page that is only stored after a snapshot. Every log with
 /// transactions has the first copy.
 fn had_snapshot(log: &Log) -> Result<bool, LogError> {
@@ -216,40 +227,19 @@ fn read_behind(log: &Log, at: TopicPartition, saved: Option<&ProducerSnapshot>) 
 
 /// Applies the batches from `from` on. Those below `earliest` count as committed.
 fn replay(log: &Log, mut producers: Producers, from: u64, earliest: u64) -> Result<Producers, LogError> {
-    let (mut next, mut has_gaps) = (from, false);
-    log.visit_batches(from..log.end_offset(), |Visited { header, control, doubt }| {
+    log.headers_and_controls(from..log.end_offset(), |header, control| {
         let (base, end) = (header.base_offset, header.next_offset());
-        has_gaps |= base > next;
-        if let Some(damage) = doubt {
-            if !is_credible(&header, &producers, has_gaps) {
-                return Err(damage);
-            }
-            tracing::warn!(%damage, "the header of a damaged batch looks intact, so it is believed");
-        }
-        has_gaps |= u64::from(header.record_count) < end - base;
-        next = end;
-        if let Some(sequence) = Sequence::of(&header) {
+        if let Some(sequence) = Sequence::of(header) {
             producers.found(StoredBatch { sequence, base, end });
         }
-        if let Some(step) = markers::step_of(&header, &control) {
+        if let Some(step) = markers::step_of(header, control) {
             let transactions = producers.transactions_mut();
             transactions.appended(step, base, end);
             // Records this old are hardly ever truncated. If they are, the log is read again.
             transactions.committed(earliest);
         }
-        Ok(())
     })?;
     Ok(producers)
-}
-
-/// Whether the header of a damaged batch seems to be intact. A bad sector that reaches its producer also changes the record
-/// count after that, or a field that the log has verified. Shorter damage hardly ever leaves the batch next in its
-/// producer's sequence. But neither is a sound one if the log `has_gaps` before it, as after compaction.
-fn is_credible(header: &Header, producers: &Producers, has_gaps: bool) -> bool {
-    let count_fits = (1..=header.next_offset() - header.base_offset).contains(&u64::from(header.record_count));
-    // Nobody is idle at time 0.
-    let is_next = |sequence: Sequence| producers.judge(&sequence, 0) == Verdict::Append;
-    header.attributes.is_known() && count_fits && (has_gaps || Sequence::of(header).is_some_and(is_next))
 }
 
 /// The state and offset from which to replay the log, if the snapshot is missing or far behind.
@@ -321,7 +311,7 @@ pub(super) struct SnapshotState {
     copy_behind: u64,
     /// Copies that this process has stored.
     copies: usize,
-    /// A rewind has truncated the log, and the replica's producers are still those from before. They must not be stored.
+    /// The replica's producers are unknown, or still those from before a rewind has truncated the log. They must not be stored.
     pub(super) is_void: bool,
 }
 
@@ -457,9 +447,19 @@ impl Partition {
         let (producers, end) = (self.replica.producers(), self.log.end_offset());
         let is_foreign = self.replica.foreign().has_foreign_epochs();
         if !producers.transactions().can_truncate(end) || (is_foreign && producers.would_lose_track(end)) {
-            *self.replica.producers_mut() = recover(&mut self.log, self.at)?;
+            match try_recovering(&mut self.log, self.at)? {
+                Some(found) => *self.replica.producers_mut() = found,
+                None => self.lose_producers(),
+            }
         }
         Ok(())
+    }
+
+    /// Leaves the replica without a role until its producers are rebuilt.
+    pub(super) fn lose_producers(&mut self) {
+        self.replica.lose_producers();
+        self.snapshot.is_void = true;
+        self.compaction.cancel();
     }
 
     /// The producers of a log that a rewind may have truncated. The replica remembers too few batches to undo such a truncation.
@@ -508,7 +508,7 @@ mod tests {
     use log::LogConfig;
     use log::storage::Storage;
     use log::storage::memory::MemStorage;
-    use protocol::batch::{BatchBuilder, Compression, set_producer, set_transactional, stamp};
+    use protocol::batch::{BatchBuilder, Compression, Header, set_producer, set_transactional, stamp};
     use std::ops::Range;
     use std::path::Path;
     use std::sync::Arc;
@@ -646,24 +646,14 @@ mod tests {
         assert!(matches!(recover(&mut log, at(0)), Err(LogError::Damaged(_))));
     }
 
-    /// Rebuilds the producers of six batches, after flipping bits in these bytes of the batch at `offset`, which is below 3.
-    fn recover_flipped(is_transactional: bool, offset: u8, flips: &[(usize, u8)]) -> Result<Producers, LogError> {
-        let flip = |batch: &mut [u8]| flips.iter().for_each(|(byte, bits)| batch[*byte] ^= bits);
-        recover_damaged(|log, first| append(log, is_transactional, first..first + 3), offset, flip)
-    }
-
-    /// The same for any damage. `fill` appends three offsets, from the given one on.
-    fn recover_damaged(
-        fill: impl Fn(&mut Log, u32),
-        offset: u8,
-        damage: impl FnOnce(&mut [u8]),
-    ) -> Result<Producers, LogError> {
+    /// Rebuilds the producers of six batches, after damage from the third on. Checks that no snapshot is stored without them.
+    fn recover_damaged(is_transactional: bool, spoil: impl FnOnce(&mut [u8])) -> Option<Producers> {
         let disk = MemStorage::new();
         let open = || Log::open(Arc::new(disk.clone()), Path::new("/log"), LogConfig::default()).expect("sound").0;
         let mut log = open();
         store(&mut log, at(0), &mut Producers::default()).expect("there is room");
         for first in [0, 3] {
-            fill(&mut log, first);
+            append(&mut log, is_transactional, first..first + 3);
             log.roll().expect("there is room");
         }
         log.sync().expect("a sound disk");
@@ -672,65 +662,32 @@ mod tests {
         let oldest = Path::new("/log/00000000000000000000.log");
         let mut bytes = disk.contents(oldest).expect("it exists");
         // Producer id, epoch, sequence and record count, which end the header.
-        let fields = [&7_i64.to_be_bytes()[..], &[0, 0, 0, 0, 0, offset][..], &1_i32.to_be_bytes()[..]].concat();
+        let fields = [&7_i64.to_be_bytes()[..], &[0, 0, 0, 0, 0, 2][..], &1_i32.to_be_bytes()[..]].concat();
         let id_at = bytes.windows(fields.len()).position(|it| it == &fields[..]).expect("the batch is there");
-        damage(&mut bytes[id_at - 43..]);
+        spoil(&mut bytes[id_at - 43..]);
         disk.damage(oldest, bytes).expect("it exists");
-        recover(&mut log, at(0))
+        let before = log.load_producer_snapshot().expect("a sound disk");
+        let found = try_recovering(&mut log, at(0)).expect("a segment can be mended");
+        assert_eq!(log.load_producer_snapshot().expect("a sound disk") == before, found.is_none());
+        found
     }
 
     #[test]
-    fn a_flipped_bit_in_the_producer_of_a_transactional_batch_is_damage() {
-        // The id's sign, the id, the epoch and the sequence.
-        for flip in [(43, 0x80), (44, 0x40), (52, 1), (56, 1)] {
-            assert!(matches!(recover_flipped(true, 0, &[flip]), Err(LogError::Damaged(_))), "{flip:?}");
+    fn no_producer_is_taken_from_a_batch_with_a_wrong_checksum() {
+        for is_transactional in [false, true] {
+            assert!(recover_damaged(is_transactional, |_| {}).is_some());
+            // From the attributes to the records. The bit is the one that marks a batch as transactional.
+            for byte in Header::CRC_FROM..Header::LEN + 7 {
+                for len in [1, 2] {
+                    let flip = |batch: &mut [u8]| batch[byte..byte + len].iter_mut().for_each(|it| *it ^= 0x10);
+                    assert_eq!(recover_damaged(is_transactional, flip), None, "{len} from byte {byte}");
+                }
+            }
+            // These pass for the first batch of producer 0, and for a batch without a producer.
+            for filler in [0, 0xff] {
+                assert_eq!(recover_damaged(is_transactional, |batch| batch[43..57].fill(filler)), None);
+            }
         }
-    }
-
-    #[test]
-    fn the_first_batch_of_a_transaction_opens_it_although_it_has_lost_its_transactional_bit() {
-        let found = recover_flipped(true, 0, &[(22, 0x10)]).expect("one byte can be corrected");
-        assert_eq!(found.transactions().last_stable(6), 0);
-    }
-
-    #[test]
-    fn one_changed_byte_in_a_plain_batch_does_not_change_the_producers() {
-        let sound = recover_flipped(false, 2, &[]).expect("a sound disk");
-        // From the attributes to the records.
-        for byte in Header::CRC_FROM..Header::LEN + 8 {
-            assert_eq!(recover_flipped(false, 2, &[(byte, 0x41)]).ok().as_ref(), Some(&sound), "byte {byte}");
-        }
-    }
-
-    #[test]
-    fn a_plain_batch_with_wider_damage_is_believed_only_if_it_is_next_in_sequence() {
-        let recover_at = |byte: usize| recover_flipped(false, 2, &[(byte, 1), (byte + 1, 1)]);
-        let sound = recover_flipped(false, 2, &[]).expect("a sound disk");
-        assert_eq!(recover_at(Header::LEN + 5).expect("only its records are damaged"), sound);
-        // The attributes, the id, the epoch and the sequence.
-        for byte in [21, 49, 51, 55] {
-            assert!(matches!(recover_at(byte), Err(LogError::Damaged(_))), "byte {byte}");
-        }
-    }
-
-    #[test]
-    fn damaged_records_do_not_cost_a_log_whose_sequence_has_gaps_from_compaction() {
-        let fill = |log: &mut Log, first: u32| {
-            log.append_gap(u64::from(first) + 2, 1).expect("there is room");
-            append(log, false, first + 2..first + 3);
-        };
-        let sound = recover_damaged(fill, 2, |_| {}).expect("a sound disk");
-        let found = recover_damaged(fill, 2, |batch| batch[Header::LEN..Header::LEN + 8].fill(0));
-        assert_eq!(found.expect("only its records are damaged"), sound);
-        let found = recover_damaged(fill, 2, |batch| batch[50..Header::LEN + 8].fill(0));
-        assert!(matches!(found, Err(LogError::Damaged(_))), "the damage begins in its producer");
-    }
-
-    #[test]
-    fn zeros_from_the_producer_on_are_not_the_first_batch_of_another_producer() {
-        let fill = |log: &mut Log, first: u32| append(log, false, first..first + 3);
-        let found = recover_damaged(fill, 2, |batch| batch[43..Header::LEN + 8].fill(0));
-        assert!(matches!(found, Err(LogError::Damaged(_))));
     }
 
     #[test]

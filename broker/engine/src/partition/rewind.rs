@@ -7,6 +7,8 @@
 //!
 //! Every step can be repeated. So after a power failure, or when the disk had no room, the rewind simply begins again. The directory stays
 //! in its place, and is synced before it changes, so the restart proof means the same before, during and after a rewind.
+//!
+//! Producers that damage has hidden are derived by the same kind of step, before any rewind.
 
 use log::LogError;
 use protocol::metadata::links::RewindTo;
@@ -16,10 +18,11 @@ use super::holding::Keeps;
 use super::io::PartitionIo;
 use super::lost_commits::LostCommits;
 use super::strays::{Tail, TailCopy, tails_dir};
-use super::{Partition, former, set_aside};
+use super::{Partition, former, producers, set_aside};
 use broker_replica::foreign::RewindOrder;
 use broker_replica::input::{Input, RewoundLog};
 use broker_replica::lease::Now;
+use broker_replica::producers::Producers;
 
 /// What a step of a rewind has led to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +31,7 @@ pub enum RewindProgress {
     Done,
     /// There is more to do.
     Working,
-    /// Disk space or file descriptors have run out. Try again after a pause.
+    /// Disk space or file descriptors have run out, or damage has to be mended. Try again after a pause.
     NoRoom,
 }
 
@@ -48,6 +51,8 @@ pub enum CutStep {
     Uncut(RewindProgress),
     /// The result for the replica.
     Ended(Box<Input>),
+    /// The producers that the replica has lacked.
+    Rebuilt(Box<Producers>),
     /// Which operation, and why.
     Failed(&'static str, LogError),
 }
@@ -59,8 +64,22 @@ impl Partition {
         self.apply_cut(step, now, out)
     }
 
-    /// The next step of a truncation or a rewind: all of its work on the disk, and nothing else.
+    /// Whether the replica waits for a rewind, or for its producers.
+    pub(crate) fn is_cut_due(&self) -> bool {
+        !self.dead && (self.replica.is_rebuild_due() || self.replica.rewind_due().is_some())
+    }
+
+    /// The next step of a truncation, a rewind or a rebuild: all of its work on the disk, and nothing else.
     pub fn cut_some(&mut self) -> CutStep {
+        if self.replica.is_rebuild_due() && !self.dead {
+            return match producers::recover(&mut self.log, self.at) {
+                Ok(found) => CutStep::Rebuilt(Box::new(found)),
+                Err(error) if error.shortage().is_some() && !self.log.is_poisoned() => {
+                    CutStep::Uncut(RewindProgress::NoRoom)
+                }
+                Err(error) => CutStep::Failed("rebuild of producers", error),
+            };
+        }
         let Some(mut truncating) = self.truncating.take() else { return self.rewind_some() };
         match self.truncate_some(&mut truncating) {
             Ok(Some(result)) => CutStep::Ended(Box::new(result)),
@@ -80,13 +99,26 @@ impl Partition {
                 self.step(*result, now, out);
                 out.moved(self.at, None);
             }
-            CutStep::Failed(op, error) => match self.cut_failed(op, &error, out) {
-                // This carries out the effects of retiring.
-                Ok(()) => self.step(Input::Withdraw, now, out),
-                Err(fatal) => self.die(fatal, out),
-            },
+            CutStep::Rebuilt(found) => {
+                self.snapshot.is_void = false;
+                if let Some(view) = self.replica.rebuilt(*found) {
+                    self.step(Input::Assign(Box::new(view)), now, out);
+                }
+                out.moved(self.at, None);
+            }
+            CutStep::Failed(op, error) => {
+                if self.waits_after(&error, now, out) {
+                    return RewindProgress::NoRoom;
+                }
+                match self.cut_failed(op, &error, out) {
+                    // This carries out the effects of retiring.
+                    Ok(()) => self.step(Input::Withdraw, now, out),
+                    Err(fatal) => self.die(fatal, out),
+                }
+            }
         }
-        RewindProgress::Done
+        self.repair_wait = None;
+        if self.is_cut_due() { RewindProgress::Working } else { RewindProgress::Done }
     }
 
     fn rewind_some(&mut self) -> CutStep {

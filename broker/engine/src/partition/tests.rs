@@ -190,7 +190,7 @@ impl Trio {
         let (mut log, data) = open(&storage, id);
         let opened = Opened {
             at: AT,
-            producers: super::producers::recover(&mut log, AT).expect("a sound disk"),
+            producers: super::producers::try_recovering(&mut log, AT).expect("a sound disk"),
             log,
             saved_policy: policy,
             directory_saved: directory,

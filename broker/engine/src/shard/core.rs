@@ -521,6 +521,10 @@ impl<Io: CoreIo> ShardCore<Io> {
                 self.housekeeping.busy.push(*at);
             }
             let due = partition.next_deadline(now.at);
+            // A truncation has met damage.
+            if partition.replica().is_rebuild_due() {
+                self.queue_rewind(*at, now);
+            }
             self.set_deadline(*at, due);
         }
         touched

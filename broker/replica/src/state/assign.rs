@@ -13,6 +13,7 @@ use protocol::ids::BrokerId;
 enum Wanted {
     Idle,
     Leaderless,
+    Rebuild,
     Rewind,
     Lead,
     Resign,
@@ -57,6 +58,7 @@ impl Replica {
         match wanted {
             Wanted::Idle => self.become_idle(effects),
             Wanted::Leaderless => self.become_leaderless(view, effects),
+            Wanted::Rebuild => self.await_producers(view, effects),
             Wanted::Rewind => {
                 self.become_idle(effects);
                 self.role = Role::Rewinding(Box::new(view));
@@ -81,7 +83,11 @@ impl Replica {
         if !view.registered(me, epoch) {
             return Wanted::Idle;
         }
-        if view.foreign.rewind_for(self.own.log.provenance).is_some() {
+        let must_rewind = view.foreign.rewind_for(self.own.log.provenance).is_some();
+        if self.lacks_producers && (must_rewind || view.leader.is_some()) {
+            return Wanted::Rebuild;
+        }
+        if must_rewind {
             return Wanted::Rewind;
         }
         match view.leader {
@@ -174,7 +180,7 @@ impl Replica {
         match std::mem::replace(&mut self.role, Role::Idle) {
             Role::Leader(leadership) => leadership.end(effects),
             Role::Follower(following) => following.end(effects),
-            Role::Idle | Role::Leaderless(_) | Role::Resigned(_) | Role::Rewinding(_) => {}
+            Role::Idle | Role::Leaderless(_) | Role::Resigned(_) | Role::Rewinding(_) | Role::Rebuilding(_) => {}
         }
     }
 }

@@ -171,6 +171,9 @@ impl Replica {
                 "named as leader in epoch {}, which this process may not lead: a new leader epoch is needed",
                 view.leader_epoch
             )),
+            Role::Rebuilding(_) => {
+                notes.push("its producers are unknown until a damaged batch is mended, so it has no role".to_owned());
+            }
             Role::Rewinding(_) => {
                 notes.push("the log is being rewound, which needs some room on the disk".into());
             }

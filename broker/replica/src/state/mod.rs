@@ -17,6 +17,7 @@ mod own_log;
 mod policy;
 mod positions;
 pub mod read;
+mod rebuild;
 mod rewind;
 mod transactions;
 mod waiting;
@@ -58,12 +59,14 @@ enum Role {
     Resigned(Box<PartitionView>),
     /// The log has to be rewound before this replica may take the role that the image gives it.
     Rewinding(Box<PartitionView>),
+    /// Its producers have to be derived from the log first.
+    Rebuilding(Box<PartitionView>),
 }
 
 /// A replica's role, for others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RoleName {
-    /// This broker has no replica, the image does not show its registration yet, or the log is being rewound.
+    /// This broker has no replica, the image does not show its registration yet, or the log is being rewound or mended.
     Idle,
     /// Nobody leads.
     Leaderless,
@@ -91,6 +94,8 @@ pub struct Replica {
     /// An ELR member needs the damaged records, so it can never join the ISR. It has every committed record, so it can
     /// lead once this broker stops.
     blocks_successor: bool,
+    /// Damage has kept the producers from being derived from the log.
+    lacks_producers: bool,
     /// There was a fatal effect.
     halted: bool,
 }
@@ -108,6 +113,7 @@ impl Replica {
             applied: None,
             found_damage: false,
             blocks_successor: false,
+            lacks_producers: false,
             halted: false,
         }
     }
@@ -147,6 +153,12 @@ impl Replica {
     fn after_step(&mut self, now: Now, effects: &mut Vec<Effect>) {
         if self.found_damage && (self.blocks_successor || !self.may_be_last_copy()) {
             effects.push(Effect::Fatal(FatalReason::Damaged));
+        }
+        if self.lacks_producers
+            && let Role::Follower(following) = &self.role
+        {
+            let view = following.view.clone();
+            self.await_producers(view, effects);
         }
         let interval = self.view().map_or(0, |view| view.config.flush_interval_ms);
         if let Role::Leader(leadership) = &mut self.role {
@@ -315,7 +327,9 @@ impl Replica {
         match &self.role {
             Role::Leader(leadership) => leadership.isr.may_be_only(me),
             Role::Follower(following) => only_me(&following.view),
-            Role::Leaderless(view) | Role::Resigned(view) | Role::Rewinding(view) => only_me(view),
+            Role::Leaderless(view) | Role::Resigned(view) | Role::Rewinding(view) | Role::Rebuilding(view) => {
+                only_me(view)
+            }
             // The topic may have been deleted, and may yet be restored from this data.
             Role::Idle => true,
         }
@@ -400,7 +414,9 @@ impl Replica {
     fn view(&self) -> Option<&PartitionView> {
         match &self.role {
             Role::Idle => None,
-            Role::Leaderless(view) | Role::Resigned(view) | Role::Rewinding(view) => Some(view),
+            Role::Leaderless(view) | Role::Resigned(view) | Role::Rewinding(view) | Role::Rebuilding(view) => {
+                Some(view)
+            }
             Role::Leader(leadership) => Some(&leadership.view),
             Role::Follower(following) => Some(&following.view),
         }
@@ -414,7 +430,7 @@ impl Replica {
     /// This replica's role.
     pub fn role(&self) -> RoleName {
         match &self.role {
-            Role::Idle | Role::Rewinding(_) => RoleName::Idle,
+            Role::Idle | Role::Rewinding(_) | Role::Rebuilding(_) => RoleName::Idle,
             Role::Leaderless(_) => RoleName::Leaderless,
             Role::Leader(leadership) => RoleName::Leader(leadership.epoch()),
             Role::Follower(following) => RoleName::Follower(following.leader, following.epoch()),

@@ -267,7 +267,7 @@ impl<Io: CoreIo> ShardCore<Io> {
                         log,
                         saved_policy: None,
                         directory_saved: false,
-                        producers: Producers::default(),
+                        producers: Some(Producers::default()),
                         damaged: self.damaged.replaced.remove(&at),
                         checkpoint: None,
                     }

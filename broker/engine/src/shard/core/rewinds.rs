@@ -1,5 +1,5 @@
 //! Schedules the rewinds of a shard's partitions: a few steps in each turn, and the partitions in rotation, so that neither a
-//! thousand rewinds nor one long tail keeps the others waiting.
+//! thousand rewinds nor one long tail keeps the others waiting. A rebuild of producers that damage has put off is scheduled like a rewind.
 
 use protocol::ids::{Millis, TopicPartition};
 use std::collections::BTreeSet;
@@ -38,9 +38,9 @@ impl Rewinds {
 }
 
 impl<Io: CoreIo> ShardCore<Io> {
-    /// Queues a partition if its image asks for a rewind.
+    /// Queues a partition if its image asks for a rewind, or it lacks its producers.
     pub(super) fn queue_rewind(&mut self, at: TopicPartition, now: Now) {
-        if self.partition(at).is_some_and(|partition| partition.replica().rewind_due().is_some()) {
+        if self.partition(at).is_some_and(|partition| partition.is_cut_due()) {
             self.rewinds.push(at, now.at);
         }
     }
@@ -49,8 +49,12 @@ impl<Io: CoreIo> ShardCore<Io> {
         for _ in 0..REWIND_STEPS_PER_TURN {
             let Some(at) = self.rewinds.pop(now.at) else { return };
             let Some(partition) = self.partitions.get_mut(&at) else { continue };
+            if partition.waits_for_repair(now, &mut self.io) {
+                self.rewinds.push(at, now.at.saturating_add(STORE_RETRY_MS));
+                continue;
+            }
             // An image may have withdrawn the order, and given the replica a role.
-            if self.io.can_lend() && partition.replica().rewind_due().is_some() {
+            if self.io.can_lend() && partition.is_cut_due() {
                 self.lend(at);
                 continue;
             }

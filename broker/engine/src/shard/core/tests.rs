@@ -48,6 +48,7 @@ struct TestIo {
     /// None: there are no threads to lend partitions to.
     lent: Option<VecDeque<Box<Partition>>>,
     subscriptions: Vec<FollowerLog>,
+    mends: bool,
 }
 
 impl PartitionIo for TestIo {
@@ -76,6 +77,9 @@ impl PartitionIo for TestIo {
         if let ToLeader::Subscribe(subscription) = message {
             self.subscriptions.push(subscription);
         }
+    }
+    fn repair(&mut self, _: TopicPartition, _: &log::Damage) -> bool {
+        self.mends
     }
     fn can_lend(&self) -> bool {
         self.lent.is_some()

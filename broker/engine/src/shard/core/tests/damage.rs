@@ -97,6 +97,75 @@ fn a_follower_whose_truncation_meets_damage_keeps_its_log_until_the_next_leader_
     assert!(matches!((role(&core), end(&core, first)), (RoleName::Follower(..), Some(0))));
 }
 
+/// A shard that is named as leader after a start that had to read an open transaction, whose batch has lost its transactional bit and
+/// its producer. Returns that batch as it was.
+fn elected_without_producers(disk: &MemStorage) -> (Core, Vec<u8>) {
+    let (mut core, first) = (core(disk), at(10, 0));
+    let (mut log, _) = core.data.open_partition(first.topic.0, 0, LogConfig::default()).expect("a new log");
+    log.store_producer_snapshot(b"torn").expect("room");
+    let batches = [0, 1, 2].map(|offset| {
+        let mut builder = BatchBuilder::new(Compression::None);
+        builder.set_producer(7, 0, offset as i32);
+        builder.push(0, None, Some(b"old"), &[]).expect("a small record");
+        let mut batch = builder.build().expect("a small batch");
+        protocol::batch::set_transactional(&mut batch, false);
+        stamp(&mut batch, offset, 1);
+        log.append(offset, &batch).expect("room");
+        log.roll().expect("room");
+        log.sync().expect("a sound disk");
+        batch
+    });
+    let oldest = log.dir().join("00000000000000000000.log");
+    log.close_clean().expect("a sound disk");
+    for byte in [22, 50] {
+        assert!(disk.flip(&oldest, log::limits::SEGMENT_HEADER_BYTES + byte, 4).expect("it exists"));
+    }
+    let mut registry = Registry::open(core.data.storage(), &core.data.registry_dir()).expect("formatted");
+    core.recovered = recover(&core.data, &mut registry, &NoCheckpoints, 1).expect("recovers").partitions;
+    core.local.insert(first, Local::Closed);
+    (core.io.mends, core.io.lent) = (true, Some(VecDeque::new()));
+    take(&mut core, image());
+    for id in [2, 1] {
+        change(&mut core, elect(id));
+    }
+    turn_after(&mut core, 0);
+    let [sound, ..] = batches;
+    (core, sound)
+}
+
+fn turn_after(core: &mut Core, ms: Millis) {
+    core.finish_turn(Now { at: NOW.at + ms, ..NOW });
+    run_lent(core);
+}
+
+#[test]
+fn a_replica_whose_producers_are_behind_damage_leads_only_once_that_is_mended() {
+    let (mut core, sound) = elected_without_producers(&MemStorage::new());
+    let first = at(10, 0);
+    turn_after(&mut core, limits::STORE_RETRY_MS);
+    assert_eq!((role(&core), end(&core, first), core.io.subscriptions.len()), (RoleName::Idle, Some(3), 0));
+    let partition = core.partitions.get_mut(&first).expect("it is placed here");
+    let flaw = partition.log().scrub(0).expect("it has records").step().expect("it opens").flaw.expect("damaged");
+    let written = partition.mend(flaw.patch(sound).expect("the same batch")).expect("a sound disk");
+    written.expect("the log is unchanged").sync().expect("a sound disk");
+    turn_after(&mut core, 2 * limits::STORE_RETRY_MS);
+    assert!(matches!(role(&core), RoleName::Leader(_)));
+    let producers = core.partition(first).expect("it is placed here").replica().producers();
+    assert_eq!((producers.count(), producers.batches().len(), producers.transactions().last_stable(3)), (1, 3, 0));
+}
+
+#[test]
+fn a_replica_whose_producers_stay_behind_damage_retires() {
+    let (mut core, _) = elected_without_producers(&MemStorage::new());
+    let is_retired = |core: &Core| core.partition(at(10, 0)).expect("it is placed here").is_retired();
+    turn_after(&mut core, limits::REPAIR_PATIENCE_MS - 1);
+    assert!(!is_retired(&core));
+    let late = Now { at: NOW.at + limits::REPAIR_PATIENCE_MS_MAX, ..NOW };
+    core.io.lent = None;
+    core.finish_turn(late);
+    assert!(is_retired(&core));
+}
+
 /// An earlier start has found the log damaged, and died.
 fn after_damaged_start(image: MetadataImage) -> Core {
     let disk = MemStorage::new();

@@ -30,7 +30,7 @@ pub(super) fn recovered_image(lossless_since: Option<LeaderEpoch>) -> MetadataIm
 pub(super) fn find(core: &mut Core, at: TopicPartition) {
     write(core, at);
     let (log, _) = core.data.open_partition(at.topic.0, at.partition, LogConfig::default()).expect("a whole log");
-    let producers = Producers::default();
+    let producers = Some(Producers::default());
     let opened =
         Opened { at, log, saved_policy: None, directory_saved: true, producers, damaged: false, checkpoint: None };
     core.recovered.insert(at, opened);

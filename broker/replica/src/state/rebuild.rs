@@ -1,0 +1,45 @@
+//! A replica whose producers and transactions cannot be derived from its log until a damaged batch is mended.
+//!
+//! Invariant: it neither leads, follows nor rewinds, so nothing is decided, served or deleted without them. It still reports its log end,
+//! which does not depend on them: an election must not overlook its records.
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
+
+use super::{Replica, Role};
+use crate::effect::Effect;
+use crate::producers::Producers;
+use crate::view::PartitionView;
+use protocol::ids::BrokerId;
+
+impl Replica {
+    /// The producers are unknown. Call it before the first input, or before the result of a follower's truncation.
+    pub fn lose_producers(&mut self) {
+        self.own.producers = Producers::default();
+        self.lacks_producers = true;
+    }
+
+    /// Whether the caller has to derive the producers from the log, and then call [`Self::rebuilt`].
+    pub fn is_rebuild_due(&self) -> bool {
+        self.lacks_producers && self.view().is_some()
+    }
+
+    /// Takes the producers of the whole log. Returns the view that has to be assigned again.
+    pub fn rebuilt(&mut self, producers: Producers) -> Option<PartitionView> {
+        self.own.producers = producers;
+        self.own.producers.transactions_mut().committed(self.own.high_watermark.get());
+        self.lacks_producers = false;
+        self.view().cloned()
+    }
+
+    /// Whether giving this log up would leave the partition offline, while a broker is away that may be able to mend it.
+    pub fn awaits_peer(&self) -> bool {
+        self.view().is_some_and(|view| {
+            let can_lead = |id: &BrokerId| *id != self.own.id.me && view.members.get(id).is_some_and(|m| !m.fenced);
+            view.members.values().any(|m| m.fenced) && !view.isr.iter().chain(&view.elr).any(can_lead)
+        })
+    }
+
+    pub(super) fn await_producers(&mut self, view: PartitionView, effects: &mut Vec<Effect>) {
+        self.become_idle(effects);
+        self.role = Role::Rebuilding(Box::new(view));
+    }
+}
