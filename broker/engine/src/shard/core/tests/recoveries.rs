@@ -229,16 +229,20 @@ fn raised(mut image: MetadataImage) -> MetadataImage {
     image
 }
 
-/// Like [`find`], for a log from a link or a backup whose second record has this epoch.
-fn find_copy(core: &mut Core, epoch: u32, topic_created_ms: u64) {
+/// Like [`find`], for a log whose second record has this epoch.
+fn find_in_epoch(core: &mut Core, epoch: u32) {
     find(core, alone());
     let mut builder = BatchBuilder::new(Compression::None);
     builder.push(0, None, Some(b"new"), &[]).expect("a small record");
     let mut batch = builder.build().expect("a small batch");
     stamp(&mut batch, 1, epoch);
-    let log = &mut core.recovered.get_mut(&alone()).expect("it was found").log;
-    log.belong_to_topic(topic_created_ms);
-    log.append(1, &batch).expect("room");
+    core.recovered.get_mut(&alone()).expect("it was found").log.append(1, &batch).expect("room");
+}
+
+/// The same for a log from a link or a backup.
+fn find_copy(core: &mut Core, epoch: u32, topic_created_ms: u64) {
+    find_in_epoch(core, epoch);
+    core.recovered.get_mut(&alone()).expect("it was found").log.belong_to_topic(topic_created_ms);
 }
 
 /// Hands over one image without the topic. Returns how many records are reported, and how many logs are deleted.
@@ -281,7 +285,7 @@ fn a_copy_that_was_led_since_the_recovery_goes_without_a_report_until_the_next_o
         core.finish_turn(NOW);
         // The process dies without closing the log.
         drop(core.take_out(alone(), NOW));
-        let (at, producers) = (alone(), Producers::default());
+        let (at, producers) = (alone(), Some(Producers::default()));
         let (log, _) = core.data.open_partition(at.topic.0, at.partition, LogConfig::default()).expect("a whole log");
         let opened =
             Opened { at, log, saved_policy: None, directory_saved: true, producers, damaged: false, checkpoint: None };
@@ -307,5 +311,26 @@ fn a_copy_from_before_a_recovery_is_reported_if_its_topic_was_created_again() {
         take(&mut core, raised(image));
         core.finish_turn(NOW);
         assert_eq!((reported(&core), end(&core, alone())), (expected, Some(0)));
+    }
+}
+
+#[test]
+fn a_purge_keeps_a_log_from_before_a_recovery_although_its_partition_has_had_thousands_of_elections() {
+    // Each repetition raises the partition's epoch by another gap, and leaves the floor as it is.
+    let again = |image: MetadataImage| begin_again(&image, image.cluster.incarnation, 3);
+    let recovered = again(again(recovered_image(None)));
+    let mut deleted = recovered.clone();
+    deleted.fold(&Fact::TopicDeleted(TopicDeleted { topic: alone().topic, at_ms: 1 }));
+    for (epoch, seen, expected) in [
+        (RECOVERY_GAP - 1, None, (2, 0)),
+        (2 * RECOVERY_GAP, Some(&deleted), (2, 0)),
+        (3 * RECOVERY_GAP, Some(&deleted), (0, 1)),
+    ] {
+        let mut core = core(&MemStorage::new());
+        find_in_epoch(&mut core, epoch);
+        if let Some(image) = seen {
+            take(&mut core, image.clone());
+        }
+        assert_eq!(lose_topic(&mut core, recovered.clone(), true), expected, "epoch {epoch}");
     }
 }
