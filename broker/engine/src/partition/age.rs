@@ -8,9 +8,10 @@ use log::data_dir::DataDir;
 use log::salvage::DamagedFiles;
 use log::{Log, LogError, Provenance};
 use protocol::ids::{LeaderEpoch, TopicPartition};
-use protocol::limits::{RECOVERY_GAP, RESTORE_EPOCH_GAP_MIN};
+use protocol::limits::RESTORE_EPOCH_GAP_MIN;
 use protocol::metadata::cluster::ClusterImage;
-use protocol::metadata::recovery::epoch_floor;
+use protocol::metadata::image::MetadataImage;
+use protocol::metadata::recovery::{epoch_floor, is_across_recovery};
 use std::path::Path;
 
 use super::Partition;
@@ -25,6 +26,8 @@ const PAGE: &str = "incarnation";
 pub(super) struct Dating {
     floor: LeaderEpoch,
     lost_below: LeaderEpoch,
+    /// The partition's epoch in the last image that had it. 0 if the last recovery is known to have lost nothing.
+    leader_epoch: LeaderEpoch,
     page: Page,
 }
 
@@ -39,8 +42,8 @@ enum Page {
 
 /// A recovery may have lost what the metadata said about logs below this age. 0 if there was none that may have.
 pub(crate) fn lost_below(cluster: &ClusterImage) -> LeaderEpoch {
-    let across_recovery = LeaderEpoch(epoch_floor(cluster.incarnation).0.saturating_sub(RECOVERY_GAP / 2 - 1));
-    cluster.lossless_since.map_or(across_recovery, |since| since.min(across_recovery))
+    let floor = epoch_floor(cluster.incarnation);
+    cluster.lossless_since.map_or(floor, |since| since.min(floor))
 }
 
 /// The age that one of this cluster's own epochs proves.
@@ -59,6 +62,10 @@ pub(super) fn of_damaged(data: &DataDir, dir: &Path, at: TopicPartition, agreed:
     proven(at, log::inspect::snapshot_page(&**data.storage(), dir, PAGE), provenance, agreed)
 }
 
+fn encode(at: TopicPartition, floor: LeaderEpoch) -> Vec<u8> {
+    with_checksum(at, &floor.0)
+}
+
 fn proven(at: TopicPartition, page: Option<Vec<u8>>, found: Option<Provenance>, agreed: LeaderEpoch) -> LeaderEpoch {
     let floor = page.and_then(|page| postcard::from_bytes::<u32>(verified_body(at, &page)?).ok());
     // Only a log that may have foreign batches stores when its topic was created.
@@ -67,8 +74,11 @@ fn proven(at: TopicPartition, page: Option<Vec<u8>>, found: Option<Provenance>, 
 }
 
 impl Partition {
-    /// A process belongs to one incarnation, so this is the same each time.
-    pub(crate) fn join_incarnation(&mut self, cluster: &ClusterImage) {
+    /// For each image that has this partition. A process belongs to one incarnation.
+    pub(crate) fn join_incarnation(&mut self, image: &MetadataImage) {
+        let cluster = &image.cluster;
+        let state = image.topics.partition(self.at).filter(|_| cluster.lossless_since.is_none());
+        self.dating.leader_epoch = state.map(|state| state.leader_epoch).unwrap_or_default();
         (self.dating.floor, self.dating.lost_below) = (epoch_floor(cluster.incarnation), lost_below(cluster));
     }
 
@@ -76,7 +86,9 @@ impl Partition {
         if self.replica.has_agreed() {
             return self.dating.floor;
         }
-        of_log(&self.log, self.at, self.replica.agreed_epoch().unwrap_or_default())
+        // Enough elections take an epoch above the floor of the next incarnation. Only the jump shows its age then.
+        let agreed = self.replica.agreed_epoch().filter(|epoch| !is_across_recovery(*epoch, self.dating.leader_epoch));
+        of_log(&self.log, self.at, agreed.unwrap_or_default())
     }
 
     /// Whether the log is of an earlier topic with this id, which a recovery may have lost.
@@ -96,7 +108,7 @@ impl Partition {
 
     /// On a full disk, a later call tries again.
     pub(super) fn keep_age(&mut self) -> Result<(), LogError> {
-        let Dating { floor, lost_below, page } = self.dating;
+        let Dating { floor, lost_below, page, .. } = self.dating;
         if lost_below.0 == 0 || page == Page::Stored || self.dead || self.is_retired {
             return Ok(());
         }
@@ -108,13 +120,26 @@ impl Partition {
             return Ok(());
         }
         let needs_page = of_log(&self.log, self.at, agreed) < lost_below;
-        let stored =
-            if needs_page { self.log.store_snapshot_page(PAGE, &with_checksum(self.at, &floor.0)) } else { Ok(()) };
+        let stored = if needs_page { self.log.store_snapshot_page(PAGE, &encode(self.at, floor)) } else { Ok(()) };
         self.dating.page = match stored {
             Ok(()) => Page::Stored,
             Err(LogError::DiskFull { .. }) => Page::Postponed,
             Err(error) => return Err(error),
         };
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::at;
+
+    #[test]
+    fn the_page_has_the_golden_format_and_counts_only_whole_and_in_its_place() {
+        let golden: [u8; 6] = [241, 91, 31, 181, 144, 78];
+        assert_eq!(encode(at(3), LeaderEpoch(10_000)), golden, "the format changed: that needs another name");
+        let age = |partition, page: &[u8]| proven(at(partition), Some(page.to_vec()), None, LeaderEpoch(7)).0;
+        assert_eq!([age(3, &golden), age(3, &golden[..5]), age(3, &[]), age(4, &golden)], [10_000, 0, 0, 0]);
     }
 }

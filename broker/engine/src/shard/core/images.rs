@@ -139,6 +139,9 @@ impl<Io: CoreIo> ShardCore<Io> {
                 if self.recovered.contains_key(&at) {
                     self.open(at, epoch)?;
                 }
+                if let Some(partition) = self.partitions.get_mut(&at) {
+                    partition.join_incarnation(&self.image);
+                }
                 self.withdraw(at, now);
                 self.local.insert(at, Local::Parked);
             }
@@ -167,8 +170,8 @@ impl<Io: CoreIo> ShardCore<Io> {
         Ok(())
     }
 
-    /// A former log that still waits for its move to the strays must not go with the partition. Neither must one whose records a recovery
-    /// or an election may have lost, if there is a `kind` as which to report it.
+    /// A former log that still waits for its move to the strays must not go with the partition. Neither must one whose records a recovery,
+    /// an election or a resync may have lost, if there is a `kind` as which to report it.
     fn settle_former(&mut self, at: TopicPartition, kind: Option<&str>) -> Result<(), LogError> {
         if self.log_of(at).is_none_or(|log| log.former().is_none()) {
             return Ok(());
@@ -179,7 +182,9 @@ impl<Io: CoreIo> ShardCore<Io> {
         }
         let agreement = self.log_of(at).map_or(Ok(None), |log| former::Agreement::of(log, &self.data))?;
         let age_of = |epoch| self.log_of(at).map(|log| age::of_log(log, at, epoch)).unwrap_or_default();
-        let in_doubt = agreement.filter(|former| self.may_have_lost(at, former.epoch, || age_of(former.epoch)));
+        let awaits_resync = self.pending_rewind(at).is_some_and(|(_, is_reported)| is_reported);
+        let in_doubt =
+            agreement.filter(|former| awaits_resync || self.may_have_lost(at, former.epoch, || age_of(former.epoch)));
         let Some((agreement, kind)) = in_doubt.zip(kind) else { return Ok(()) };
         match self.recovered.get_mut(&at) {
             Some(opened) => agreement.report(&mut opened.log, &self.data, at, kind),
@@ -188,7 +193,7 @@ impl<Io: CoreIo> ShardCore<Io> {
     }
 
     /// The offsets of a log that leaves this broker, if it may have acknowledged records that a recovery or an election has lost. All of
-    /// it counts, until it has been [compared](crate::partition::moved_logs).
+    /// it counts, until it has been [compared](crate::partition::moved_logs). Otherwise, those that a resync has yet to rewind.
     fn overruled_offsets(&self, at: TopicPartition) -> Option<Range<u64>> {
         let Some(log) = self.log_of(at) else { return self.overruled.get(&at).cloned() };
         let offsets = log.start_offset()..log.end_offset();
@@ -198,22 +203,29 @@ impl<Io: CoreIo> ShardCore<Io> {
         };
         let agreed = agreed.filter(|_| !offsets.is_empty())?;
         let age = || self.partition(at).map_or_else(|| age::of_log(log, at, agreed), Partition::age);
-        self.may_have_lost(at, agreed, age).then_some(offsets)
+        if self.may_have_lost(at, agreed, age) {
+            return Some(offsets);
+        }
+        self.pending_rewind(at).and_then(|(cut, is_reported)| (is_reported && !cut.is_empty()).then_some(cut))
     }
 
     /// Whether a rewind that this log has not finished would keep records aside. A replica that takes its place copies the rewound log,
     /// and never gets them.
     fn has_records_to_rewind(&self, at: TopicPartition) -> bool {
-        let (Some(log), Some(view)) = (self.log_of(at), PartitionView::of(&self.image, at, self.me)) else {
-            return false;
-        };
-        let Some(order) = view.foreign.rewind_for(log.provenance()) else { return false };
+        // A rewind that ran out of room may have left the records in a former log.
+        let has_former = self.log_of(at).is_some_and(|log| log.former().is_some());
+        self.pending_rewind(at).is_some_and(|(cut, _)| has_former || !cut.is_empty())
+    }
+
+    /// The offsets that a rewind which this log has not finished would remove, and whether it would report them.
+    fn pending_rewind(&self, at: TopicPartition) -> Option<(Range<u64>, bool)> {
+        let log = self.log_of(at)?;
+        let order = PartitionView::of(&self.image, at, self.me)?.foreign.rewind_for(log.provenance())?;
         let from = match order.to {
             RewindTo::End(end) => end.max(log.start_offset()),
             RewindTo::Empty(_) => log.start_offset(),
         };
-        // A rewind that ran out of room may have left the records in a former log.
-        from < log.end_offset() || log.former().is_some()
+        Some((from..log.end_offset(), order.is_reported))
     }
 
     /// Whether a recovery or an election may have lost records that were acknowledged up to this epoch. If their partition is gone, only
@@ -291,7 +303,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         }
         if let Some(partition) = self.partitions.get_mut(&at) {
             partition.configure(&self.image.topic_config(at.topic));
-            partition.join_incarnation(&self.image.cluster);
+            partition.join_incarnation(&self.image);
             partition.allow_retiring(self.image.cluster.allows(Feature::DamagedReplicas));
         }
         self.step(at, Input::Assign(view), now);

@@ -8,7 +8,9 @@ use protocol::ids::{HistoryId, LinkId};
 use protocol::limits::LINK_EPOCH_GAP;
 use protocol::metadata::configs::FlushPolicy;
 use protocol::metadata::links::{Link, LinkState, Patterns, Rewind, RewindTo, Terms};
-use protocol::metadata::record::{EpochsRaised, PartitionsRewound, RaisedEpoch, RewoundPartition, TopicLinked};
+use protocol::metadata::record::{
+    EpochsRaised, METADATA_VERSION_MAX, PartitionsRewound, RaisedEpoch, RewoundPartition, TopicLinked,
+};
 
 const LINK: LinkId = LinkId(Uuid::from_u128(4));
 const LEASED: Now = Now { at: NOW.at, lease: Lease { valid_from: 0, valid_until: 1 << 40, grace_until: 1 << 41 } };
@@ -74,6 +76,29 @@ fn a_replica_that_is_moved_away_before_its_rewind_keeps_what_that_would_remove()
         core.carry_out(Op::Remove(moved), EPOCH, NOW).expect("a sound disk");
         let found = (core.data.strays().expect("lists").len(), core.data.removed().expect("lists").len());
         assert_eq!(found, expected, "rewind {number} to {to:?}");
+    }
+}
+
+#[test]
+fn a_replica_that_is_moved_away_before_the_rewind_of_a_resync_reports_what_that_would_remove() {
+    let moved = at(10, 0);
+    for (state, end, expected) in
+        [(LinkState::Resyncing, 0, 1), (LinkState::Resyncing, 1, 0), (LinkState::Mirroring, 0, 0)]
+    {
+        for op in [Op::Remove(moved), Op::SetAside(moved)] {
+            let (mut core, mut image) = (core(&MemStorage::new()), unrewound_mirror());
+            image.cluster.metadata_version = METADATA_VERSION_MAX;
+            let link = image.links.get(LINK).cloned().expect("it was set");
+            image.fold(&Fact::LinkSet(Link { state, ..link.clone() }));
+            let partitions =
+                vec![RewoundPartition { partition: 0, rewind: Rewind { number: 1, to: RewindTo::End(end) } }];
+            image.fold(&Fact::PartitionsRewound(PartitionsRewound { topic: moved.topic, partitions }));
+            image.fold(&Fact::LinkSet(link));
+            super::recoveries::find(&mut core, moved);
+            take(&mut core, image);
+            core.carry_out(op, EPOCH, NOW).expect("a sound disk");
+            assert_eq!(super::recoveries::reported(&core), expected, "{state:?}, to {end}");
+        }
     }
 }
 
