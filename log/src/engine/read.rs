@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::batch::limits::MAX_BATCH_BYTES_CEILING;
-use protocol::batch::{self, Header, Limits, Origin};
+use protocol::batch::{self, BatchError, Header, Limits, Origin};
 
 use super::Log;
 use super::loaded::Finalized;
@@ -21,7 +21,9 @@ use super::times::newest_time;
 use crate::error::{Damage, LogError};
 use crate::limits::{HEADERS_READ_BYTES, SEARCH_DECOMPRESSED_BYTES_MAX};
 use crate::segment::walk::{Stop, Walker};
-use crate::segment::{ChainPoint, EndMark, Entry, Identity, SegmentFile, SegmentIndex, chain_next, segment_path};
+use crate::segment::{
+    ChainPoint, EndMark, Entry, Identity, SegmentFile, SegmentIndex, chain_next, changed_byte, segment_path,
+};
 use crate::storage::{StorageFile, read_up_to};
 
 /// What [`Log::read_limited`] has found.
@@ -54,21 +56,33 @@ impl Opened {
         Ok(bytes)
     }
 
-    /// Returns a whole, verified batch. `held` is what has already been read from `position` on, which may be less or
-    /// more than the batch.
-    fn checked_batch<'a>(&self, position: u64, header: &Header, held: &'a [u8]) -> Result<Cow<'a, [u8]>, Damage> {
-        let bytes = match held.get(..header.total_len()) {
+    /// Returns a whole batch and its verified header. `held` is what has already been read from `position` on, which may be less
+    /// or more than the batch. One changed byte is corrected in memory.
+    fn checked_batch<'a>(
+        &self,
+        position: u64,
+        header: &Header,
+        held: &'a [u8],
+    ) -> Result<(Header, Cow<'a, [u8]>), Damage> {
+        let mut bytes = match held.get(..header.total_len()) {
             Some(whole) => Cow::Borrowed(whole),
             None => Cow::Owned(self.read(position, header.total_len())?),
         };
-        let limits = Limits { max_batch_bytes: MAX_BATCH_BYTES_CEILING, ..Limits::default() };
-        let checked =
-            batch::check(&bytes, &limits, Origin::Cluster).map_err(|e| self.damage(position, e.to_string()))?;
         // The checksum of a second read says nothing about the first.
-        if checked.header != *header {
+        if !Header::parse(&bytes).is_ok_and(|again| again == *header) {
             return Err(self.damage(position, "two reads of a header differ"));
         }
-        Ok(bytes)
+        let limits = Limits { max_batch_bytes: MAX_BATCH_BYTES_CEILING, ..Limits::default() };
+        let mut checked = batch::check(&bytes, &limits, Origin::Cluster);
+        if let Err(BatchError::Crc { stored, computed }) = checked
+            && let Some((at, bits)) = changed_byte(bytes.len(), stored ^ computed)
+        {
+            let damage = self.damage(position + at as u64, "one byte of a batch has changed");
+            tracing::warn!(%damage, "a header was verified in spite of damage; check the disk");
+            bytes.to_mut()[at] ^= bits;
+            checked = batch::check(&bytes, &limits, Origin::Cluster);
+        }
+        Ok((checked.map_err(|e| self.damage(position, e.to_string()))?.header, bytes))
     }
 
     /// A walker over the batches before the position `end`.
@@ -368,7 +382,8 @@ impl Log {
     }
 
     /// Calls `visit` with the header of every batch, starting with the batch that contains `from`. Each batch is read
-    /// whole, because only its checksum covers its producer and its attributes. Errors: damage.
+    /// whole, because only its checksum covers its producer and its attributes. Errors: damage, except for one changed
+    /// byte that the checksum locates.
     pub fn headers(&self, from: u64, mut visit: impl FnMut(&Header)) -> Result<(), LogError> {
         self.headers_and_controls(from..self.end, |header, _| visit(header))
     }
@@ -431,7 +446,7 @@ impl Log {
                 (held, held_at) = (segment.read(cursor.position, HEADERS_READ_BYTES.min(left))?, cursor.position);
                 rest = &held;
             }
-            let header = self.header_at(segment, &cursor, rest)?;
+            let mut header = self.header_at(segment, &cursor, rest)?;
             if header.next_offset() > from && header.base_offset < upto {
                 let len = header.total_len();
                 if len > rest.len() {
@@ -446,9 +461,13 @@ impl Log {
                     }
                 }
                 // The chain hash covers the stored checksum, but not the fields that the checksum stands for.
-                let batch = segment.checked_batch(cursor.position, &header, rest)?;
-                let control: &[u8] = if header.attributes.is_control() { &batch[..] } else { &[] };
-                visit(&header, control);
+                let (verified, batch) = segment.checked_batch(cursor.position, &header, rest)?;
+                header = verified;
+                // A corrected header may end earlier.
+                if header.next_offset() > from {
+                    let control: &[u8] = if header.attributes.is_control() { &batch[..] } else { &[] };
+                    visit(&header, control);
+                }
                 most = most.saturating_sub(1 + len / HEADERS_READ_BYTES);
             }
             cursor.step(segment, &header)?;

@@ -14,6 +14,7 @@
 //! | 3, by compaction | offset up to which it went, chain hash after the last batch | offsets may be missing |
 
 mod chain;
+mod checksum;
 mod file;
 mod header;
 mod index;
@@ -23,6 +24,7 @@ mod times;
 pub(crate) mod walk;
 
 pub(crate) use chain::{Mismatch, chain_next, chain_seed, mix};
+pub(crate) use checksum::changed_byte;
 pub(crate) use file::{SegmentFile, index_path, salt_at, segment_base, segment_path};
 pub(crate) use header::{
     Compacted, Dates, EndMark, Identity, SegmentEnd, decode, encode, finalized_page, identity_of, marks_of,

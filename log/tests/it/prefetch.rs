@@ -127,10 +127,12 @@ fn every_walk_over_headers_finds_a_batch_that_has_lost_its_transactional_bit() {
     let segment = log.dir().join("00000000000000000000.log");
     assert!(disk.flip(&segment, log::limits::SEGMENT_HEADER_BYTES + 22, 4).expect("it exists"));
     let visit = |header: &protocol::batch::Header, _: &[u8]| assert!(header.attributes.is_transactional());
+    log.headers_and_controls(0..10, visit).expect("one byte is corrected");
+    // A large batch counts as several, so that a step stays short.
+    assert_eq!(log.some_headers(0, 5, visit).expect("one byte is corrected"), 1);
+    assert!(disk.flip(&segment, log::limits::SEGMENT_HEADER_BYTES + 50, 4).expect("it exists"));
     assert!(matches!(log.some_headers(0, 5, visit), Err(LogError::Damaged(_))));
     assert!(matches!(log.headers_and_controls(0..10, visit), Err(LogError::Damaged(_))));
-    // A large batch counts as several, so that a step stays short.
-    assert_eq!(log.some_headers(1, 5, visit).expect("the rest is sound"), 2);
 }
 
 #[test]

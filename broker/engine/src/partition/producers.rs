@@ -673,14 +673,14 @@ mod tests {
     }
 
     #[test]
-    fn no_producer_is_taken_from_a_batch_with_a_wrong_checksum() {
+    fn one_changed_byte_is_corrected_and_no_producer_is_taken_from_a_batch_with_more() {
         for is_transactional in [false, true] {
-            assert!(recover_damaged(is_transactional, |_| {}).is_some());
+            let sound = recover_damaged(is_transactional, |_| {}).expect("a sound disk");
             // From the attributes to the records. The bit is the one that marks a batch as transactional.
             for byte in Header::CRC_FROM..Header::LEN + 7 {
-                for len in [1, 2] {
+                for (len, expected) in [(1, Some(&sound)), (2, None)] {
                     let flip = |batch: &mut [u8]| batch[byte..byte + len].iter_mut().for_each(|it| *it ^= 0x10);
-                    assert_eq!(recover_damaged(is_transactional, flip), None, "{len} from byte {byte}");
+                    assert_eq!(recover_damaged(is_transactional, flip).as_ref(), expected, "{len} from byte {byte}");
                 }
             }
             // These pass for the first batch of producer 0, and for a batch without a producer.
