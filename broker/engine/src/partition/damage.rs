@@ -18,6 +18,8 @@ use broker_replica::lease::Now;
 pub(super) struct RepairWait {
     damage: Damage,
     began: Millis,
+    /// When the step last failed.
+    tried: Millis,
     /// When the replica last had to [wait for another broker](broker_replica::Replica::awaits_peer).
     peer_awaited: Millis,
 }
@@ -44,7 +46,8 @@ impl Partition {
         if self.replica.awaits_peer() {
             wait.peer_awaited = now.at;
         }
-        out.repair(self.at, &wait.damage) && !wait.is_over(now.at)
+        // Reads may have failed only for a while, and then no repair ends the wait.
+        out.repair(self.at, &wait.damage) && !wait.is_over(now.at) && now.at < wait.tried + REPAIR_PATIENCE_MS
     }
 
     /// Whether a step that has failed is to be repeated after a repair.
@@ -53,7 +56,7 @@ impl Partition {
         tracing::error!(partition = %self.at, %damage, "the replica cannot go on until the damage is mended");
         let earlier = self.repair_wait.take();
         let (began, peer_awaited) = earlier.map_or((now.at, now.at), |wait| (wait.began, wait.peer_awaited));
-        self.repair_wait = Some(Box::new(RepairWait { damage, began, peer_awaited }));
+        self.repair_wait = Some(Box::new(RepairWait { damage, began, tried: now.at, peer_awaited }));
         self.waits_for_repair(now, out)
     }
 
@@ -114,7 +117,8 @@ mod tests {
     #[test]
     fn a_broker_that_is_away_prolongs_the_wait_for_a_repair_but_not_for_ever() {
         let is_over = |peer_awaited, now| {
-            RepairWait { damage: Damage::new(Path::new("0.log"), 0, "flipped"), began: 0, peer_awaited }.is_over(now)
+            let damage = Damage::new(Path::new("0.log"), 0, "flipped");
+            RepairWait { damage, began: 0, tried: 0, peer_awaited }.is_over(now)
         };
         assert!(!is_over(0, REPAIR_PATIENCE_MS - 1) && is_over(0, REPAIR_PATIENCE_MS));
         assert!(!is_over(REPAIR_PATIENCE_MS_MAX - 1, REPAIR_PATIENCE_MS_MAX - 1));

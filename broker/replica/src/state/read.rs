@@ -81,7 +81,7 @@ pub struct WireState {
     pub leader_epoch: LeaderEpoch,
     /// The high watermark; None while a leader does not know it in its epoch.
     pub high_watermark: Option<u64>,
-    /// The last stable offset, if the high watermark is known.
+    /// The last stable offset, if the high watermark and the open transactions are known.
     pub last_stable: Option<u64>,
     /// First offset of the log.
     pub log_start: u64,
@@ -277,7 +277,7 @@ impl Replica {
             _ => Some(self.own.high_watermark.get()),
         };
         let leader_epoch = self.view().map(|v| v.leader_epoch).unwrap_or_default();
-        let last_stable = high_watermark.map(|_| self.last_stable_offset());
+        let last_stable = high_watermark.filter(|_| !self.lacks_producers).map(|_| self.last_stable_offset());
         WireState { leader_epoch, high_watermark, last_stable, log_start: self.own.log.start }
     }
 

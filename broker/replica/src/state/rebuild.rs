@@ -17,6 +17,11 @@ impl Replica {
         self.lacks_producers = true;
     }
 
+    /// Whether it knows nothing of its producers, and so has no last stable offset.
+    pub fn lacks_producers(&self) -> bool {
+        self.lacks_producers
+    }
+
     /// Whether the caller has to derive the producers from the log, and then call [`Self::rebuilt`].
     pub fn is_rebuild_due(&self) -> bool {
         self.lacks_producers && self.view().is_some()

@@ -100,7 +100,9 @@ fn transactions(name: &str, condition: &Condition) -> Option<Finding> {
 fn damage(name: &str, condition: &Condition) -> Option<Finding> {
     Some(Finding {
         why: format!("neither a replica nor the backup could mend {}", condition.unmended_damage.as_ref()?),
-        cost: "those records have one copy less, and cannot be read from this broker".to_owned(),
+        cost: "those records have one copy less, and cannot be read from this broker. If it needs them to find a \
+               partition's producers, it neither leads nor follows there"
+            .to_owned(),
         next: "bring the other replicas back; it keeps trying. If they are in sync and intact, replace this disk"
             .to_owned(),
         ..Finding::of(Kind::LogDamaged, name, "has damaged records")

@@ -429,6 +429,10 @@ impl Transactions {
     /// Looks at the last stable offset of a replica.
     pub(super) fn look(&mut self, who: Who, partition: &Partition) -> Result<(), String> {
         let (at, slot, replica) = (partition.at(), partition.instance().slot, partition.replica());
+        if replica.lacks_producers() {
+            let what = || format!("{at}: broker {} has a last stable offset without its transactions", who.id);
+            return holds(Law::StableOffsetIsRight, replica.wire_state().last_stable.is_none(), what);
+        }
         let (high_watermark, found) = (replica.high_watermark(), replica.last_stable_offset());
         let before = self.stable.insert((who.id, at), (who, slot, high_watermark, found));
 

@@ -4,6 +4,7 @@ mod backup;
 mod damage;
 mod lending;
 mod links;
+mod rebuilds;
 mod recoveries;
 
 use super::*;

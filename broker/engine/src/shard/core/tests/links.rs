@@ -17,7 +17,7 @@ const LEASED: Now = Now { at: NOW.at, lease: Lease { valid_from: 0, valid_until:
 const PARTITIONS: u32 = 10;
 
 /// Topic 10 is a mirror that this broker has alone.
-fn unrewound_mirror() -> MetadataImage {
+pub(super) fn unrewound_mirror() -> MetadataImage {
     let (mut image, topic) = (brokers(), at(10, 0).topic);
     create(&mut image, 10, &[&[1_u32] as &[u32]; PARTITIONS as usize]);
     let terms = Terms { topics: Patterns(vec!["t*".to_owned()]), ..Terms::default() };
