@@ -291,8 +291,9 @@ impl Part {
             }
             let report = &mut self.report;
             (report.leader_epoch, report.rewinds, report.log_bytes) = (log.leader_epoch.0, log.rewinds, log.log_bytes);
-            // A replica that has copied a compacted log knows only what that one had forgotten.
-            (report.deduplicated, report.compared) = (log.deduplicated.max(log.forgotten), None);
+            // No rewrite can reach an offset beyond the log's end, so one would always be due.
+            report.forgotten = log.forgotten.min(log.high_watermark);
+            (report.deduplicated, report.compared) = (log.deduplicated, None);
             report.restart = match self.comparison.filter(Comparison::differs) {
                 Some(comparison) => restart_unanchored(&self.copy, &log, comparison),
                 None => restart(&self.copy, &log),

@@ -57,6 +57,19 @@ fn an_idle_partition_is_rewritten_once_after_a_compaction() {
 }
 
 #[test]
+fn a_leader_that_has_only_copied_a_compacted_log_causes_one_rewrite_even_if_it_has_forgotten_beyond_its_end() {
+    for forgotten in [10, 41] {
+        let (mut world, mut running) = tables(1);
+        (world.log(0).others, world.log(0).forgotten) = (0..10, forgotten);
+        world.run(&mut running, 2 * WITHIN_MS);
+        world.assert_backed_up();
+        let index = world.copy(0).index;
+        world.run(&mut running, 2 * PERIOD_MS);
+        assert_eq!(world.copy(0).index, index, "{forgotten}");
+    }
+}
+
+#[test]
 fn an_idle_partition_is_rewritten_although_compaction_was_switched_off_again() {
     let (mut world, mut running) = stretches(1);
     let topic = ConfigResource::Topic(at(0).topic);

@@ -5,6 +5,7 @@ use protocol::metadata::record::ConfigResource;
 use std::ops::Range;
 
 use super::world::{INTERVAL_MS, Running, SMALL, World};
+use crate::limits::REWRITE_SEAL_PERIODS;
 
 const SEAL_MS: u64 = 8 * INTERVAL_MS;
 
@@ -92,6 +93,16 @@ fn a_copy_that_ends_between_two_holes_begins_again_and_one_that_has_passed_them_
         let expected = if is_between { world.records() } else { before };
         assert!(world.restored(Moment::Cut(world.newest_cut())) == expected, "{last_hole_end}");
     }
+}
+
+#[test]
+fn a_salvage_does_not_cause_a_rewrite_of_a_topic_that_was_never_compacted() {
+    let (mut world, mut running) = sealed();
+    let before = world.records();
+    world.log(0).forgotten = 30;
+    salvage(&mut world, 25..30);
+    world.run(&mut running, 2 * REWRITE_SEAL_PERIODS * SEAL_MS);
+    assert!(world.restored(Moment::Cut(world.newest_cut())) == before);
 }
 
 #[test]
