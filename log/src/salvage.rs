@@ -42,7 +42,10 @@ pub struct Salvage {
     /// Offsets among `undecided` whose hole has no room for their marker.
     pub unmarked: Vec<Range<u64>>,
     /// Markers may be lost below this offset, see [`Log::forgotten`]. 0 unless the log has several holes, or some offsets are `unmarked`.
+    /// A copy that is under way notices only a change, so it is above that of the damaged log, even if that takes it beyond the end.
     pub forgotten: u64,
+    /// A transaction may have begun in a hole, of this salvage or an earlier one, and ended in records that are lost after the end.
+    pub may_hide_transaction: bool,
     /// Offsets of transactions that stay open, although their marker may have been in a hole.
     pub open: Vec<Range<u64>>,
     /// Segments whose batches were checked one by one, but not by the hash over all of them.
@@ -189,8 +192,8 @@ impl Transactions {
         }
     }
 
-    /// Completes the report after the last batch.
-    fn report(mut self, found: &mut Salvage) {
+    /// Completes the report after the last batch. `forgotten` is that of the damaged log.
+    fn report(mut self, found: &mut Salvage, forgotten: u64) {
         let open = self.open.into_values().filter(|(holes, ..)| *holes < found.lost.len());
         found.open = open.flat_map(|(_, _, offsets)| offsets).collect();
         self.aborts.sort_by_key(|abort| abort.offset);
@@ -202,7 +205,9 @@ impl Transactions {
         }
         // This makes a backup that is behind copy the log anew, and so costs it the records that were lost here.
         let last_hole = found.lost.iter().rfind(|hole| hole.end <= found.offsets.end);
-        found.forgotten = last_hole.filter(|_| has_several || !found.unmarked.is_empty()).map_or(0, |hole| hole.end);
+        found.may_hide_transaction = !found.is_end_known && (last_hole.is_some() || self.has_old_hole);
+        let last_hole = last_hole.filter(|_| has_several || !found.unmarked.is_empty());
+        found.forgotten = last_hole.map_or(0, |hole| hole.end.max(forgotten + 1));
     }
 }
 
@@ -303,7 +308,7 @@ impl<'a> DamagedFiles<'a> {
             found.is_end_known = reader.mark.is_some_and(|mark| !mark.finalized) && !reader.has_torn_end;
             reached.offset = end;
         }
-        transactions.report(&mut found);
+        transactions.report(&mut found, self.state.as_ref().map_or(0, |state| state.forgotten));
         Ok(found)
     }
 
@@ -327,9 +332,9 @@ impl<'a> DamagedFiles<'a> {
         let (mut log, _) = Log::open(self.storage.clone(), to, config)?;
         log.owner = Owner::of_dir(self.dir);
         let (state, start) = (self.state.clone().unwrap_or_else(DirState::new), examined.offsets.start);
-        // A copy that is under way notices only a change.
-        let forgotten =
-            if examined.forgotten > 0 { examined.forgotten.max(state.forgotten + 1) } else { state.forgotten };
+        // This stores the provenance. A later rewind would lower `forgotten` to the log's end.
+        log.rewind(0, state.provenance)?;
+        let forgotten = examined.forgotten.max(state.forgotten.min(examined.offsets.end));
         let begin_at = |log: &mut Log, offset| {
             log.expect_history(&[&state.past[..], &state.epochs[..]].concat());
             log.reset_for_copy(offset, forgotten)
@@ -376,7 +381,7 @@ impl<'a> DamagedFiles<'a> {
         }
         // An empty snapshot looks torn, so a start finds producers and transactions in the batches.
         log.store_producer_snapshot(&[])?;
-        log.rewind(log.end_offset(), state.provenance)?;
+        log.sync()?;
         log.drop_head(start)?;
         log.store_basis(UNIQUE_BASIS)?;
         Ok(log)

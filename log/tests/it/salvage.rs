@@ -9,7 +9,7 @@ use log::retention::Arrival;
 use log::salvage::{DamagedFiles, Salvage};
 use log::storage::Storage;
 use log::storage::memory::MemStorage;
-use log::{Log, LogConfig, Verify};
+use log::{Log, LogConfig, Provenance, Verify};
 use protocol::batch::{BatchBuilder, Compression, Header, keys, set_transactional, stamp};
 
 use crate::common::{batch, disk, log_dir, open, read_all, tiny};
@@ -268,6 +268,44 @@ fn a_transaction_that_lies_wholly_in_two_holes_counts_as_forgotten_also_if_one_e
         assert_eq!(ends.map(|end| end.base_offset).collect::<Vec<_>>(), [2, 5]);
         assert_eq!(log.forgotten(), 6);
     }
+}
+
+#[test]
+fn several_holes_raise_what_is_forgotten_even_if_compaction_had_reached_the_end() {
+    let provenance = Provenance { rewinds: 3, ..Provenance::default() };
+    let cases: [(u64, &[u64], u64); 4] = [(7, &[2, 5], 8), (8, &[2, 5], 9), (8, &[2], 8), (20, &[2], 8)];
+    for (before, lost, after) in cases {
+        let disk = disk();
+        let (mut log, _) = open(&disk, LogConfig::default());
+        log.rewind(0, provenance).and_then(|()| log.reset_for_copy(0, before)).expect("a sound disk");
+        (0..8).for_each(|base| log.append(base, &batch(base, 1, 1, 20, 7)).expect("append"));
+        log.close_clean().expect("close");
+        let (file, len) = (log_dir().join(format!("{:020}.log", 0)), batch(0, 1, 1, 20, 7).len() as u64);
+        for offset in lost {
+            disk.flip(&file, SEGMENT_HEADER_BYTES + (offset + 1) * len - 1, 1).expect("it exists");
+        }
+        let (found, _) = salvaged(&disk);
+        assert_eq!((found.offsets, found.forgotten), (0..8, if lost.len() > 1 { after } else { 0 }));
+        let (log, _) = Log::open(Arc::new(disk), Path::new("/data/new"), tiny()).expect("it is sound");
+        assert_eq!((log.forgotten(), log.provenance()), (after, provenance));
+    }
+}
+
+#[test]
+fn an_unknown_end_may_hide_a_transaction_only_after_a_hole_which_may_be_from_an_earlier_salvage() {
+    let may_hide = |disk: &MemStorage, dir: &Path| {
+        let storage: Arc<dyn Storage> = Arc::new(disk.clone());
+        let examine = || DamagedFiles::open(&storage, dir).expect("it exists").examine().expect("it can be listed");
+        assert!(!examine().may_hide_transaction, "the end is known");
+        let file = disk.open(&dir.join(format!("{:020}.log", 0))).expect("it exists");
+        file.write_at(0, &[0; SEGMENT_HEADER_BYTES as usize]).expect("there is room");
+        examine().may_hide_transaction
+    };
+    let steps = [(8, false), (8, true), (7, false), (9, false), (9, true)];
+    assert!(!may_hide(&damaged_transactions(&steps, &[]), &log_dir()));
+    let disk = damaged_transactions(&steps, &[2]);
+    salvaged(&disk);
+    assert!(may_hide(&disk, &log_dir()) && may_hide(&disk, Path::new("/data/new")));
 }
 
 #[test]

@@ -105,7 +105,7 @@ fn print(found: &Salvage) {
         println!("that choice cannot be changed after --yes");
     } else if !found.is_end_known {
         println!("the end of the log is damaged or unfinished: later records may be LOST too");
-        if found.lost.first().is_some_and(|hole| hole.end < found.offsets.end) {
+        if found.may_hide_transaction {
             println!("so may the marker of a transaction of which only a mirror or a backup still has records");
             println!("if the topic has transactions, have those copy it anew, or they may show aborted records");
         }
