@@ -85,6 +85,7 @@ features! {
     9 MirroredRestores "A mirror knows which of its records came from a backup";
     9 JournalFileList "Noticing that a file of the flush journal was removed";
     9 TaggedExpiry "Topic ids for offsets with a client's own retention time";
+    9 PurgedTopics "Remembering purged topics, so that a broker that was away deletes their logs";
 }
 
 /// Lowest `metadata.version` that this build supports.

@@ -112,6 +112,7 @@ impl MetadataImage {
         self.touch_topic(topic, delta);
         self.forget_foreign_logs(topic, delta);
         self.topics.purge(topic);
+        self.remember_purge(topic);
         self.forget_configs(ConfigResource::Topic(topic), delta);
     }
 

@@ -34,6 +34,7 @@ pub mod names;
 pub mod outline;
 mod producer_prefix;
 pub mod properties;
+pub mod purged_topics;
 mod reassignment;
 pub mod record;
 pub mod recovery;

@@ -9,7 +9,9 @@ use super::record::{Assignment, LeaderChange, PartitionChange, RecoveryState, To
 use super::survival::Protection;
 use crate::ids::{BrokerId, LeaderEpoch, PartitionEpoch, TopicId, TopicPartition};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync, VectorSync};
+use std::collections::VecDeque;
 use std::ops::Bound;
+use std::sync::Arc;
 
 /// State of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -167,6 +169,8 @@ pub struct TopicsImage {
     pub(super) readers: RedBlackTreeMapSync<TopicId, FormerReaders>,
     /// The deleted topics that another cluster owned.
     pub(super) copies: RedBlackTreeSetSync<TopicId>,
+    /// The latest purged topics, oldest first.
+    pub(super) purged: Arc<VecDeque<TopicId>>,
     pub(super) outlines: Outlines,
 }
 
@@ -340,8 +344,9 @@ impl TopicsImage {
 
     /// What a snapshot has to store: the topics, and the latest unclean elections. The indexes are rebuilt from the topics.
     pub(super) fn stored_parts(&self) -> (impl Iterator<Item = &Topic>, impl Iterator<Item = &UncleanElection>) {
-        // A snapshot takes `readers` and `copies` as they are.
-        let Self { topics, unclean, readers: _, copies: _, names: _, live: _, deleted: _, outlines: _ } = self;
+        // A snapshot takes `readers`, `copies` and `purged` as they are.
+        let Self { topics, unclean, readers: _, copies: _, purged: _, names: _, live: _, deleted: _, outlines: _ } =
+            self;
         (topics.values(), unclean.values())
     }
 

@@ -22,8 +22,8 @@ use crate::limits;
 pub struct Change {
     /// The parts of the image that differ.
     pub delta: Delta,
-    /// Topics named by `TopicPurged` facts. Only such a fact removes their data; a mere difference between two images
-    /// does not.
+    /// Topics named by `TopicPurged` facts. Only such a fact, or the image's memory of it, removes their data; a mere
+    /// difference between two images does not.
     pub purged: BTreeSet<TopicId>,
 }
 

@@ -67,8 +67,8 @@ pub struct Me {
 }
 
 /// Returns the operations that make one shard's partitions (`mine`) match the image. `purged` has the topics that
-/// `TopicPurged` facts have named since the last plan. Returns None if the image does not show this process's
-/// registration yet; the next plan must then cover `Everything`.
+/// `TopicPurged` facts have named since the last plan, since the image [may not remember](MetadataImage::is_purged) them.
+/// Returns None if the image does not show this process's registration yet; the next plan must then cover `Everything`.
 #[must_use]
 pub fn plan(
     local: &BTreeMap<TopicPartition, Local>,
@@ -147,7 +147,7 @@ fn plan_one(
     let partition = topic.and_then(|t| t.partition(at.partition));
     let placed = partition.is_some_and(|p| p.replicas.contains(&me.id) || p.observers.contains(&me.id));
     match (topic, local) {
-        (None, Some(_)) if purged.contains(&at.topic) => vec![Op::Purge(at)],
+        (None, Some(_)) if purged.contains(&at.topic) || image.is_purged(at.topic) => vec![Op::Purge(at)],
         (Some(topic), Some(_)) if !topic.is_live() && !topic.is_restorable() => vec![Op::Purge(at)],
         (Some(topic), Some(local @ (Local::Open | Local::Leaving))) if !placed && partition.is_some() => {
             let suffices = |p: &Partition| p.leader.is_some() && image.satisfies(topic, p, &p.isr);

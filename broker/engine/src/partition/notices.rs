@@ -63,7 +63,9 @@ fn kind_of(name: &str, at: TopicPartition, image: &MetadataImage) -> Kind {
     if !name.ends_with(MOVED) && !name.ends_with(DAMAGED) {
         return if Label::of(name) == Label::Uncompared { Kind::Uncompared } else { Kind::Lacking };
     }
-    let Some(topic) = image.topics.get(at.topic) else { return Kind::TopicUnknown };
+    let Some(topic) = image.topics.get(at.topic) else {
+        return if image.is_purged(at.topic) { Kind::TopicPurged } else { Kind::TopicUnknown };
+    };
     match topic.partition(at.partition) {
         _ if !topic.is_live() && topic.is_restorable() => Kind::TopicDeleted,
         _ if !topic.is_live() => Kind::TopicPurged,

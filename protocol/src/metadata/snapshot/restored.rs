@@ -12,6 +12,7 @@ use super::super::former_readers::FormerReaders;
 use super::super::image::MetadataImage;
 use super::super::legality::{Verdict, check_lists, ensure};
 use super::super::links::{ForeignLogRestored, Link, SpentEpochsRestored};
+use super::super::purged_topics::PurgedTopic;
 use super::super::record::{
     BrokerRef, ConfigChosen, ConfigResource, ConfigSet, DataCentreLost, FactTooNew, GroupConfigChanged,
     ListenersAnnounced, METADATA_VERSION_MAX, METADATA_VERSION_MIN, PartitionReplicationChanged, ProducerPrefixChosen,
@@ -88,6 +89,8 @@ pub enum Restored {
     SpentEpochsRestored(SpentEpochsRestored),
     /// Only written after a recovery or failover that was not provably safe.
     LossyRestored(LossyRestored),
+    /// One of the latest purged topics.
+    PurgeRestored(PurgedTopic),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -227,7 +230,8 @@ fn of_cluster(cluster: &ClusterImage) -> impl Iterator<Item = Restored> {
 
 fn of_deleted_topics(image: &MetadataImage) -> impl Iterator<Item = Restored> {
     let copies = image.topics.copies.iter().map(|topic| Restored::CopyRestored(DeletedCopy { topic: *topic }));
-    image.topics.readers.values().cloned().map(Restored::ReadersRestored).chain(copies)
+    let purged = image.topics.purged.iter().map(|topic| Restored::PurgeRestored(PurgedTopic { topic: *topic }));
+    image.topics.readers.values().cloned().map(Restored::ReadersRestored).chain(copies).chain(purged)
 }
 
 fn of_backup(image: &BackupImage) -> impl Iterator<Item = Restored> {
@@ -285,13 +289,7 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
     match fact {
         Restored::ClusterRestored(f) => restore_cluster(image, f),
         Restored::RecoveryRestored(f) => restore_recovery(&mut image.cluster, f.former_voters),
-        Restored::BrokerRestored(f) => {
-            ensure(image.brokers.get(f.id).is_none(), || format!("broker {} twice", f.id))?;
-            let newest = image.cluster.last_broker_epoch;
-            ensure(f.epoch <= newest, || format!("broker epoch {} above {newest}", f.epoch))?;
-            image.brokers.brokers.insert_mut(f.id, f);
-            Ok(())
-        }
+        Restored::BrokerRestored(f) => restore_broker(image, f),
         Restored::TopicRestored(f) => restore_topic(image, f),
         Restored::PartitionsRestored(f) => restore_partitions(image, f),
         Restored::FactorRestored(f) => {
@@ -341,6 +339,7 @@ pub(super) fn restore(image: &mut MetadataImage, fact: Restored) -> Verdict {
         Restored::SpentEpochsRestored(f) => image.links.restore_spent_epochs(f),
         Restored::ReadersRestored(f) => image.restore_readers(f),
         Restored::CopyRestored(f) => image.restore_copy(f),
+        Restored::PurgeRestored(f) => image.restore_purge(f),
         Restored::RestoreRestored(f) => image.backup.restore_restore(f),
         Restored::RestoringRestored(f) => image.restore_restoring(f),
         Restored::EventRestored(f) => restore_event(image, f),
@@ -358,6 +357,14 @@ fn restore_cluster(image: &mut MetadataImage, cluster: ClusterImage) -> Verdict 
         format!("metadata.version {version}; this build supports up to {METADATA_VERSION_MAX}")
     })?;
     image.cluster = cluster;
+    Ok(())
+}
+
+fn restore_broker(image: &mut MetadataImage, f: Broker) -> Verdict {
+    ensure(image.brokers.get(f.id).is_none(), || format!("broker {} twice", f.id))?;
+    let newest = image.cluster.last_broker_epoch;
+    ensure(f.epoch <= newest, || format!("broker epoch {} above {newest}", f.epoch))?;
+    image.brokers.brokers.insert_mut(f.id, f);
     Ok(())
 }
 

@@ -21,6 +21,7 @@ use crate::metadata::deleted_copies::DeletedCopy;
 use crate::metadata::envelope::kinds;
 use crate::metadata::features::Feature;
 use crate::metadata::links::SpentEpochsRestored;
+use crate::metadata::purged_topics::PurgedTopic;
 use crate::metadata::snapshot::{
     AncestorsRestored, LosslessRestored, LossyRestored, PartitionsRestored, RecoveryRestored, Restored, SnapshotBegan,
     SnapshotEnded,
@@ -65,6 +66,7 @@ kinds! { pub Restored, values need feature_of_value;
     1031 AnchorRestored [1: AnchorV1, Tenures];
     1032 SpentEpochsRestored [1: SpentEpochsRestoredV1, DistinctEpochs];
     1033 LossyRestored [1: LossyRestoredV1, TransactionOutcomes];
+    1034 PurgeRestored [1: PurgedTopicV1, PurgedTopics];
 }
 
 fn feature_of_value(fact: &Restored) -> Option<Feature> {
@@ -78,6 +80,8 @@ stored_structs! {
     struct SnapshotBeganV1 for SnapshotBegan { batch_no: u64, chain_hash: u64 }
 
     struct DeletedCopyV1 for DeletedCopy { topic: Uuid }
+
+    struct PurgedTopicV1 for PurgedTopic { topic: Uuid }
 
     struct SnapshotEndedV1 for SnapshotEnded { records: u64, image_hash: u64 }
 

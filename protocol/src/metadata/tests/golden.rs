@@ -10,6 +10,7 @@ use crate::metadata::envelope::{Envelope, FactError};
 use crate::metadata::events::Event;
 use crate::metadata::former_readers::FormerReaders;
 use crate::metadata::links::SpentEpochsRestored;
+use crate::metadata::purged_topics::PurgedTopic;
 use crate::metadata::record::*;
 use crate::metadata::snapshot::*;
 use crate::metadata::survival::{Degraded, Goal, Protection};
@@ -287,6 +288,7 @@ fn restored() -> Vec<Restored> {
     .chain([Restored::CopyRestored(DeletedCopy { topic: topic() }), Restored::AnchorRestored(backup::ANCHOR)])
     .chain([Restored::SpentEpochsRestored(SpentEpochsRestored { topic: topic(), count: 300 })])
     .chain([Restored::LossyRestored(LossyRestored { at_ms: 300 })])
+    .chain([Restored::PurgeRestored(PurgedTopic { topic: topic() })])
     .collect()
 }
 
@@ -389,7 +391,7 @@ fn an_unknown_kind_halts_with_a_message_that_says_so() {
         assert!(text.contains("must be upgraded"), "{text}");
     }
     let error = Restored::from_envelope(&Fact::TopicPurged(TopicPurged { topic: topic() }).to_envelope());
-    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_033, .. })), "{error:?}");
+    assert!(matches!(error, Err(FactError::UnknownKind { kind: 12, first: 1_001, known: 1_034, .. })), "{error:?}");
 }
 
 #[test]

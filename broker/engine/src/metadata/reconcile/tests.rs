@@ -3,6 +3,7 @@
 use super::*;
 use crate::testing::{at, create, image, topic};
 use protocol::metadata::draft::Fold;
+use protocol::metadata::features::Feature;
 use protocol::metadata::record::{
     BrokerRef, ConfigResource, ConfigSet, Fact, LeaderChange, PartitionChange, PartitionsChanged, TopicDeleted,
     TopicDiscarded, TopicPurged, TopicUndeleted,
@@ -80,6 +81,7 @@ fn partitions_without_a_replica_here_are_set_aside_and_never_purged() {
 #[test]
 fn a_deleted_topic_is_parked_and_purged_only_by_the_committed_fact() {
     let mut image = image();
+    image.cluster.metadata_version = Feature::PurgedTopics.since() - 1;
     image.fold(&Fact::TopicDeleted(TopicDeleted { topic: topic(10), at_ms: 1 }));
     let open = local(&[(at(10, 0), Local::Open), (at(10, 2), Local::Closed)]);
     assert_eq!(short(&everything(&open, &image)), [("park", at(10, 0)), ("park", at(10, 2))]);
@@ -97,6 +99,23 @@ fn a_deleted_topic_is_parked_and_purged_only_by_the_committed_fact() {
         [("set aside", at(10, 0)), ("set aside", at(10, 2))],
         "without the fact, it is a stray"
     );
+}
+
+#[test]
+fn a_purge_that_the_image_remembers_removes_that_topic_and_no_other() {
+    let mut image = image();
+    image.cluster.metadata_version = Feature::PurgedTopics.since();
+    let before = image.clone();
+    image.fold(&Fact::TopicDeleted(TopicDeleted { topic: topic(10), at_ms: 1 }));
+    image.fold(&Fact::TopicPurged(TopicPurged { topic: topic(10) }));
+    let (open, delta) = (local(&[(at(10, 0), Local::Open)]), Delta::between(&before, &image));
+    let cut_off = plan(&open, &image, ME, Scope::Touched(&delta), &BTreeSet::new()).expect("registered");
+    assert_eq!(short(&cut_off), [("purge", at(10, 0))]);
+    let found = local(&[(at(10, 0), Local::Closed), (at(77, 0), Local::Closed)]);
+    assert_eq!(short(&everything(&found, &image)), [("purge", at(10, 0)), ("set aside", at(77, 0))]);
+
+    create(&mut image, 10, &[&[1]]);
+    assert_eq!(short(&everything(&open, &image)), [("assign", at(10, 0))], "a link has created it again");
 }
 
 #[test]

@@ -55,7 +55,7 @@ impl<Io: CoreIo> ShardCore<Io> {
         }
     }
 
-    /// The next process would not know of the purge, and would keep the logs as strays.
+    /// The next process may not learn of the purge, and would then keep the logs as strays.
     pub(super) fn purge_before_closing(&mut self) {
         let now = self.io.time_after(Now { at: self.purges.due, lease: Lease::NONE });
         while let Some(&at) = self.purges.waiting.first() {

@@ -8,6 +8,7 @@ use protocol::ids::LinkId;
 use protocol::limits::{LINK_EPOCH_GAP, RECOVERY_GAP};
 use protocol::metadata::delta::Delta;
 use protocol::metadata::draft::Fold;
+use protocol::metadata::features::Feature;
 use protocol::metadata::links::{Link, Patterns, Terms};
 use protocol::metadata::record::{
     BrokerRef, EpochsRaised, Fact, LeaderChange, METADATA_VERSION_MAX, PartitionChange, PartitionsChanged, RaisedEpoch,
@@ -245,12 +246,48 @@ fn find_copy(core: &mut Core, epoch: u32, topic_created_ms: u64) {
     core.recovered.get_mut(&alone()).expect("it was found").log.belong_to_topic(topic_created_ms);
 }
 
-/// Hands over one image without the topic. Returns how many records are reported, and how many logs are deleted.
-fn lose_topic(core: &mut Core, mut image: MetadataImage, is_purge: bool) -> (u64, usize) {
-    let topic = alone().topic;
+/// The image after the purge of that partition's topic. One that does not remember it looks as if it had never had the topic.
+fn without_topic(mut image: MetadataImage, remembers: bool) -> MetadataImage {
+    let (topic, version) = (alone().topic, image.cluster.metadata_version);
+    image.cluster.metadata_version = Feature::PurgedTopics.since() - u16::from(!remembers);
     image.fold(&Fact::TopicDeleted(TopicDeleted { topic, at_ms: 1 }));
     image.fold(&Fact::TopicPurged(TopicPurged { topic }));
-    let purged = is_purge.then_some(topic).into_iter().collect();
+    image.cluster.metadata_version = version;
+    image
+}
+
+#[test]
+fn a_broker_that_has_missed_a_purge_deletes_the_log_unless_it_is_from_before_a_recovery() {
+    let kept = (vec![Kind::TopicPurged], 0);
+    for (image, epoch, expected) in [
+        (recovered_image(None), 1, kept),
+        (recovered_image(None), RECOVERY_GAP, (vec![], 1)),
+        (recovered_image(LOSSLESS), 1, (vec![], 1)),
+        (image(), 1, (vec![], 1)),
+    ] {
+        let mut core = core(&MemStorage::new());
+        find_in_epoch(&mut core, epoch);
+        take(&mut core, without_topic(image, true));
+        let kinds: Vec<_> = noticed(&core).into_iter().map(|(kind, _)| kind).collect();
+        assert_eq!((kinds, core.data.removed().expect("lists").len()), expected, "epoch {epoch}");
+    }
+}
+
+#[test]
+fn a_log_that_was_set_aside_earlier_is_said_to_be_purged_only_if_the_image_remembers_that() {
+    for (remembers, expected) in [(true, Kind::TopicPurged), (false, Kind::TopicUnknown)] {
+        let mut core = core(&MemStorage::new());
+        find(&mut core, at(10, 1));
+        take(&mut core, recovered_image(None));
+        take(&mut core, without_topic(recovered_image(None), remembers));
+        assert_eq!(noticed(&core).pop().map(|(kind, _)| kind), Some(expected));
+    }
+}
+
+/// Hands over one image without the topic. Returns how many records are reported, and how many logs are deleted.
+fn lose_topic(core: &mut Core, image: MetadataImage, is_purge: bool) -> (u64, usize) {
+    let image = without_topic(image, false);
+    let purged = is_purge.then_some(alone().topic).into_iter().collect();
     let change = Change { delta: Delta::between(&core.image, &image), purged };
     core.take_image(Arc::new(image), &change, NOW);
     assert!(core.log_of(alone()).is_none());
