@@ -362,9 +362,9 @@ fn damage_a_closed_segment(node: &Node, has_transactions: bool) {
     }
 }
 
-/// Retries would be stored twice, and readers of committed records would be shown all others, too.
+/// With incomplete producers, retries would be stored twice, and readers of committed records would be shown all others, too.
 #[test]
-fn a_log_whose_producers_or_transactions_cannot_be_found_is_set_aside() {
+fn a_log_whose_producers_or_transactions_cannot_be_found_is_kept_without_them_for_a_repair() {
     for has_transactions in [false, true] {
         let node = Node::new();
         node.write(0, FlushPolicy::Sync, true);
@@ -372,9 +372,9 @@ fn a_log_whose_producers_or_transactions_cannot_be_found_is_set_aside() {
         node.disk.kill_process();
         let (data, recovered) = node.start();
         let found = &recovered.partitions[&at()];
-        assert_eq!((found.log.end_offset(), found.damaged), (0, true));
-        assert_eq!(data.strays().expect("lists").len(), 1);
-        assert!(!restart_state(recovered.found, true).proves(at(), EPOCH, FlushPolicy::Sync));
+        assert_eq!((found.log.end_offset(), found.damaged), (4, false));
+        assert!(found.producers.is_none(), "transactions: {has_transactions}");
+        assert_eq!(data.strays().expect("lists").len(), 0);
     }
 }
 

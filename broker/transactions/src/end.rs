@@ -169,7 +169,8 @@ impl Transaction {
         let number = step.send_markers(ending, partitions, lineage, lineage.number());
         let in_groups = lineage.number().map(|number| Position::of_number(number + 1));
         let written = partitions.of_groups().filter_map(|at| Some((at, in_groups?))).collect();
-        self.pending_markers = Some(PendingMarkers { number, sent_at: step.now.mono, left: partitions.clone(), written });
+        self.pending_markers =
+            Some(PendingMarkers { number, sent_at: step.now.mono, left: partitions.clone(), written });
     }
 
     /// Notes where markers are. Those of the transaction that is ending are stored when it is complete.

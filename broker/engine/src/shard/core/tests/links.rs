@@ -89,11 +89,11 @@ fn a_replica_that_is_moved_away_before_the_rewind_of_a_resync_reports_what_that_
             let (mut core, mut image) = (core(&MemStorage::new()), unrewound_mirror());
             image.cluster.metadata_version = METADATA_VERSION_MAX;
             let link = image.links.get(LINK).cloned().expect("it was set");
-            image.fold(&Fact::LinkSet(Link { state, ..link.clone() }));
+            image.fold(&Fact::LinkSet(Link { state, step: link.step + 1, ..link.clone() }));
             let partitions =
                 vec![RewoundPartition { partition: 0, rewind: Rewind { number: 1, to: RewindTo::End(end) } }];
             image.fold(&Fact::PartitionsRewound(PartitionsRewound { topic: moved.topic, partitions }));
-            image.fold(&Fact::LinkSet(link));
+            image.fold(&Fact::LinkSet(Link { step: link.step + 2, ..link }));
             super::recoveries::find(&mut core, moved);
             take(&mut core, image);
             core.carry_out(op, EPOCH, NOW).expect("a sound disk");

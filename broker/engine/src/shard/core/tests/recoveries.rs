@@ -226,7 +226,18 @@ fn raised(mut image: MetadataImage) -> MetadataImage {
     let partitions = vec![RaisedEpoch { partition: alone().partition, own_from: LeaderEpoch(2 * LINK_EPOCH_GAP) }];
     image.fold(&Fact::EpochsRaised(EpochsRaised { topic, partitions }));
     image.fold(&Fact::TopicLinked(TopicLinked { topic, link: None }));
-    image.fold(&Fact::BrokerUnfenced(BrokerRef { broker: ME, epoch: EPOCH }));
+    if image.brokers.get(ME).is_some_and(|broker| broker.is_fenced()) {
+        let elect = |at: TopicPartition, leader| {
+            let changes = vec![PartitionChange { partition: at.partition, leader, ..Default::default() }];
+            Fact::PartitionsChanged(PartitionsChanged { topic: at.topic, changes })
+        };
+        let led: Vec<_> = image.topics.led_by(ME).collect();
+        for at in led {
+            image.fold(&elect(at, LeaderChange::Nobody));
+        }
+        image.fold(&Fact::BrokerUnfenced(BrokerRef { broker: ME, epoch: EPOCH }));
+        image.fold(&elect(alone(), LeaderChange::Broker(ME)));
+    }
     image
 }
 
