@@ -37,7 +37,8 @@ pub(super) fn mendable<'a>(log: &Log, error: &'a LogError) -> Option<&'a Damage>
 }
 
 impl Partition {
-    /// Whether the next step of a rewind or a rebuild has to wait. If so, this asks for the repair again.
+    /// Whether the next step of a rewind or a rebuild has to wait. If so, this asks for the repair again, and for the
+    /// partition to go on without this replica.
     pub(crate) fn waits_for_repair(&mut self, now: Now, out: &mut dyn PartitionIo) -> bool {
         if !self.is_cut_due() {
             self.repair_wait = None;
@@ -47,7 +48,12 @@ impl Partition {
             wait.peer_awaited = now.at;
         }
         // Reads may have failed only for a while, and then no repair ends the wait.
-        out.repair(self.at, &wait.damage) && !wait.is_over(now.at) && now.at < wait.tried + REPAIR_PATIENCE_MS
+        let waits =
+            out.repair(self.at, &wait.damage) && !wait.is_over(now.at) && now.at < wait.tried + REPAIR_PATIENCE_MS;
+        if waits && let Some(report) = self.replica.withdrawal() {
+            out.report_log_end(self.at, report);
+        }
+        waits
     }
 
     /// Whether a step that has failed is to be repeated after a repair.

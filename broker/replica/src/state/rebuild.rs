@@ -5,10 +5,11 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use super::{Replica, Role};
-use crate::effect::Effect;
+use crate::effect::{Effect, LogEndReport};
 use crate::producers::Producers;
 use crate::view::PartitionView;
 use protocol::ids::BrokerId;
+use std::collections::BTreeSet;
 
 impl Replica {
     /// The producers are unknown. Call it before the first input, or before the result of a follower's truncation.
@@ -37,10 +38,24 @@ impl Replica {
 
     /// Whether giving this log up would leave the partition offline, while a broker is away that may be able to mend it.
     pub fn awaits_peer(&self) -> bool {
-        self.view().is_some_and(|view| {
-            let can_lead = |id: &BrokerId| *id != self.own.id.me && view.members.get(id).is_some_and(|m| !m.fenced);
-            view.members.values().any(|m| m.fenced) && !view.isr.iter().chain(&view.elr).any(can_lead)
-        })
+        self.view().is_some_and(|view| view.members.values().any(|m| m.fenced) && !self.has_successor(view))
+    }
+
+    /// The report that takes this replica out of the ISR while it waits for a repair, if the partition can go on without it.
+    /// The controller ignores that of a leader unless another can be elected at once.
+    pub fn withdrawal(&self) -> Option<LogEndReport> {
+        let (Role::Rebuilding(view) | Role::Rewinding(view)) = &self.role else { return None };
+        let me = self.own.id.me;
+        let leads = view.leader? == me;
+        let others: BTreeSet<BrokerId> = view.isr.iter().copied().filter(|id| *id != me).collect();
+        // A follower that leaves a smaller ISR would only lose its place in the ELR.
+        let is_due = if leads { self.has_successor(view) } else { view.isr.contains(&me) && view.satisfies(&others) };
+        is_due.then(|| LogEndReport { damaged: leads, ..self.own.report(view.leader_epoch) })
+    }
+
+    fn has_successor(&self, view: &PartitionView) -> bool {
+        let can_lead = |id: &BrokerId| *id != self.own.id.me && view.members.get(id).is_some_and(|m| !m.fenced);
+        view.isr.iter().chain(&view.elr).any(can_lead)
     }
 
     pub(super) fn await_producers(&mut self, view: PartitionView, effects: &mut Vec<Effect>) {

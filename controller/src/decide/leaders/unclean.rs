@@ -30,7 +30,7 @@ use std::ops::Bound;
 ///
 /// A follower that reports although it has a leader is about to reset its log, and waits until it has left the ISR and ELR. So does any
 /// replica with a damaged log, the leader included. That one also waits for a new leader epoch, in which its earlier positions do not count.
-/// Without a leader, a damaged member leaves only if it offers no records, since it may have the last copy.
+/// A damaged member that offers records may have the last copy and may yet be mended, so it leaves only if the partition then has a leader.
 pub(crate) fn report(
     draft: &mut Draft<MetadataImage>,
     sessions: &mut Sessions,
@@ -62,6 +62,9 @@ pub(crate) fn report(
                 let electorate = Electorate::new(image, topic).deciding(sessions.standing(), now.wall);
                 let change = electorate.doubting(&sessions.unconfirmed).elect(end.at.partition, old, Some(broker));
                 let change = PartitionChange { partition: end.at.partition, ..change.unwrap_or_default() };
+                if end.log_end > 0 && change.leader == LeaderChange::Nobody {
+                    continue;
+                }
                 let bump_leader_epoch = change.leader == LeaderChange::Unchanged;
                 withdrawals.insert(end.at, PartitionChange { bump_leader_epoch, ..change });
             }

@@ -592,6 +592,20 @@ fn a_damaged_replica_leaves_the_isr_and_elr_in_a_new_leader_epoch_even_if_it_lea
 }
 
 #[test]
+fn a_leader_that_waits_for_a_repair_keeps_its_place_unless_another_can_be_elected_at_once() {
+    for (min_isr, log_end, leader) in [("1", 100, Some(1)), ("1", 0, None), ("2", 100, Some(2))] {
+        let (mut world, at) = led_by_1(min_isr);
+        world.set_isr(at, &[1, 2]);
+        world.set_isr(at, &[1]);
+        let leader_epoch = world.partition(at).leader_epoch;
+        let ends = vec![ReportedEnd { at, leader_epoch, last_epoch: Some(0), log_end, log_start: 0, damaged: true }];
+        world.run(Command::ReportLogEnds(ReportLogEnds { broker: b(1), epoch: world.epoch(1), ends })).expect("taken");
+        assert_eq!(elected(&world, at), leader.map(|id| (id, false)), "{min_isr}, {log_end}");
+        assert_eq!(world.partition(at).leader_epoch == leader_epoch, leader == Some(1));
+    }
+}
+
+#[test]
 fn a_retired_member_of_a_leaderless_partition_leaves_the_elr_and_is_never_elected() {
     let (mut world, at) = after_power_failure("2", &[1, 2, 3]);
     restart(&mut world, at, 1);
